@@ -22,6 +22,8 @@ use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::RowCodec;
+use isochrone_exec::claims::{ANNOUNCED_KEYS_MAX, claim_entry, claim_row};
+use isochrone_exec::moves::note_arrival;
 use isochrone_kv::{BoxFuture, KvStore, KvTxn, Lock, Sorter, TxnOptions};
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::store_error::kv_error;
@@ -63,6 +65,8 @@ pub struct Loader {
     indexes: Vec<IndexCodec>,
     with_rows: bool,
     mode: Mode,
+    /// Others write into the table too, so unique keys are claimed.
+    is_shared: bool,
     creating: bool,
     sorter: Sorter,
     /// Per key prefix, the largest key written in bulk, if everything written is known.
@@ -95,6 +99,7 @@ impl Loader {
             indexes,
             with_rows: !matches!(target, Target::Index(_)),
             mode: if target == Target::Visible { Mode::Buffer } else { Mode::Staged },
+            is_shared: target == Target::Visible,
             creating: matches!(target, Target::Index(_)),
             sorter: Sorter::new(store.temp_space(), &settings.memory),
             largest: matches!(target, Target::Fresh { empty: true } | Target::Index(_)).then(BTreeMap::new),
@@ -189,13 +194,32 @@ impl Loader {
     }
 
     async fn write_buffer(&self, entries: Vec<(Key, Value)>, txn: &mut dyn KvTxn) -> Result<(), Error> {
-        let may_collide = self.may_collide(&entries[0].0);
-        for (key, value) in entries {
-            self.settings.interrupt.check()?;
-            if may_collide && txn.get(&key, Lock::None).await.map_err(kv_error)?.is_some() {
-                return Err(self.violation(&key, &value, txn).await?);
+        let (may_collide, is_row) = (self.may_collide(&entries[0].0), self.index_of(&entries[0].0).is_none());
+        // An entry with a NULL ends in its row's key, so nobody else takes it; claiming it does no harm.
+        let claims = may_collide && self.is_shared;
+        for some in entries.chunks(ANNOUNCED_KEYS_MAX) {
+            if claims {
+                txn.announce_locks(some.iter().map(|(key, _)| key.clone()).collect(), Lock::Delete);
             }
-            txn.put(key, Some(value)).map_err(kv_error)?;
+            for (key, value) in some {
+                self.settings.interrupt.check()?;
+                let is_taken = match (claims, is_row) {
+                    (true, true) => claim_row(txn, key).await?.is_some(),
+                    (true, false) => claim_entry(txn, &self.rows_codec, key).await?.is_some(),
+                    _ => may_collide && txn.get(key, Lock::None).await.map_err(kv_error)?.is_some(),
+                };
+                if is_taken {
+                    return Err(self.violation(key, value, txn).await?);
+                }
+                if claims && is_row {
+                    note_arrival(txn, &*self.store, key)?;
+                }
+                match may_collide || is_row {
+                    true => txn.put(key.clone(), Some(value.clone())),
+                    false => txn.put_entry(key.clone(), Some(value.clone())),
+                }
+                .map_err(kv_error)?;
+            }
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use isochrone_base::Key;
 use isochrone_catalog::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
 use isochrone_catalog::routines::Event;
 use isochrone_catalog::snapshot::index_oid;
-use isochrone_kv::{BoxFuture, Lock};
+use isochrone_kv::{BoxFuture, Isolation, Lock};
 use isochrone_plan::Cascade;
 use isochrone_plan::batch::ROW_BYTES;
 use isochrone_plan::references::{Link, Side, Values, guard, weight};
@@ -22,7 +22,8 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, fit};
 
 use crate::checks::{Checker, Checks};
-use crate::dml::{check_row, refresh_entries, remove_row, replace_row};
+use crate::dml::{check_row, remove_row, replace_row};
+use crate::row_locks::Request;
 use crate::triggers::Change;
 use crate::unique::UniqueKey;
 use crate::{Exec, row_by_row};
@@ -79,8 +80,9 @@ pub(crate) async fn note_unique(
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
     let key = UniqueKey(table, index);
+    let _wait = x.activity.waits_for(Wait::Row);
     if let Some(values) = key.of_row(row)
-        && key.is_shared(&mut *x.txn, &values, true).await?
+        && !key.claim(&mut *x.txn, &values).await?.is_empty()
     {
         x.state.charge(weight(&values))?;
         let noted = x.state.noted.shared.entry(index_oid(table.oid, index.id));
@@ -105,9 +107,9 @@ pub(crate) async fn note_parent(
         let Some(key) = link.parent_key(&old)? else { continue };
         if new.is_some() {
             let _wait = x.activity.waits_for(Wait::Row);
-            x.txn.queue_for(row, Lock::Exclusive).await.map_err(kv_error)?;
+            x.txn.queue_for(row, Lock::Delete).await.map_err(kv_error)?;
         }
-        x.txn.put(guard(&key), None).map_err(kv_error)?; // FK2
+        x.txn.put_entry(guard(&key), None).map_err(kv_error)?; // FK2
         if link.key.action(new.is_none()) == ReferentialAction::NoAction {
             note_check(link, Side::Parent, old, x)?;
             continue;
@@ -227,19 +229,12 @@ async fn act(
         change.begin(x).await?;
         for key in rows.remove(&lost).unwrap_or_default() {
             x.pause(1).await?;
-            let found = x.txn.peek(&key).await.map_err(kv_error)?;
-            let Some(value) =
-                x.get_locked(&key, if deletes { Lock::Exclusive } else { Lock::NoKeyUpdate }).await?
+            let lock = if deletes { Lock::Delete } else { Lock::NoKeyUpdate };
+            let Some((key, old)) =
+                lock_child(link, &lost, key, Request::waiting(&writer.rows, lock), x).await?
             else {
                 continue;
             };
-            let old = writer.rows.decode(&key, &value)?;
-            if link.of_child(&old, settings)?.as_ref() != Some(&lost) {
-                continue;
-            }
-            if found != Some(value) {
-                refresh_entries(writer, 1..=indexes.len(), &old, x).await?;
-            }
             if deletes {
                 if x.plan.calls {
                     row_by_row::write(change, &[], &key, &old, None, x).await?;
@@ -262,6 +257,30 @@ async fn act(
         }
     }
     Ok(())
+}
+
+/// Locks a child that was found with a lost key. Gives its key and the row, if it still has that one.
+async fn lock_child(
+    link: &Link,
+    lost: &Values,
+    key: Key,
+    request: Request<'_>,
+    x: &mut Exec<'_>,
+) -> Result<Option<(Key, Vec<Datum>)>, Error> {
+    let settings = x.eval.settings;
+    let is_child = |row: &[Datum]| Ok::<_, Error>(link.of_child(row, settings)?.as_ref() == Some(lost));
+    let found = if x.txn.isolation() == Isolation::ReadCommitted {
+        let locked = request.lock(&key, |row| is_child(row).unwrap_or(false), x).await?;
+        locked.map(|locked| (locked.moved_to.unwrap_or(key), locked.row))
+    } else {
+        // A child that the snapshot lacks is 40001.
+        let value = x.get_locked(&key, request.lock).await?;
+        value.map(|value| request.codec.decode(&key, &value)).transpose()?.map(|row| (key, row))
+    };
+    match found {
+        Some((key, row)) if is_child(&row)? => Ok(Some((key, row))),
+        _ => Ok(None),
+    }
 }
 
 /// A child row after an action that keeps it.

@@ -6,8 +6,6 @@
 //!   XC3  Foreign keys act and are checked after the last change.
 //!
 //! XC1 holds for a statement that calls routines too; the volatile ones see all that was written.
-//!
-//! A row that MERGE has waited for, and that its clause no longer applies to, is 40001.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -15,8 +13,8 @@ use isochrone_base::Key;
 use isochrone_kv::{BoxFuture, KvTxn, Savepoint};
 use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::{Plan, PlanKind};
+use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Error, SqlState};
 use rustc_hash::FxHashSet;
 
 use crate::triggers::Change;
@@ -64,7 +62,12 @@ pub(crate) fn run<'a>(
     if plan.calls {
         return Box::pin(with_triggers(plan, x));
     }
-    if plan.changes.is_empty() { Box::pin(dml::run(&plan.kind, x)) } else { Box::pin(several(plan, x)) }
+    if is_one_change(plan) { Box::pin(dml::run(&plan.kind, x)) } else { Box::pin(several(plan, x)) }
+}
+
+/// MERGE counts as several: it writes while it reads, in any way.
+fn is_one_change(plan: &Plan) -> bool {
+    plan.changes.is_empty() && !matches!(plan.kind, PlanKind::Merge(_))
 }
 
 async fn with_triggers(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
@@ -74,8 +77,7 @@ async fn with_triggers(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<B
             Change { writer, event, set }.begin(x).await?;
         }
     }
-    let result =
-        if plan.changes.is_empty() { dml::run(&plan.kind, x).await? } else { several(plan, x).await? };
+    let result = if is_one_change(plan) { dml::run(&plan.kind, x).await? } else { several(plan, x).await? };
     if !x.state.copying
         && let Some(after) = x.state.after.take()
     {
@@ -86,10 +88,9 @@ async fn with_triggers(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<B
 
 async fn several(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
     x.state.changes.get_or_insert_with(|| Changes::new(x.txn.savepoint(), &[])).several = true;
-    let (mut changed, mut noted) = (0, Vec::new());
+    let mut noted = Vec::new();
     for (id, kind) in &plan.changes {
-        let (count, rows) = Box::pin(part(kind, x)).await?;
-        changed += if noted.len() < plan.first_clause { 0 } else { count };
+        let (_, rows) = Box::pin(part(kind, x)).await?;
         noted.push((kind, std::mem::take(&mut x.state.noted)));
         spool::fill(
             plan.ctes[*id].as_ref().ok_or_else(|| Error::internal("a WITH query has no plan"))?,
@@ -105,7 +106,7 @@ async fn several(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>)
         x.state.noted = noted;
         cascade::finish(writer, x).await?;
     }
-    Ok((if plan.is_merge { changed } else { count }, rows))
+    Ok((count, rows))
 }
 
 async fn part(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
@@ -117,7 +118,7 @@ async fn part(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>
             return Ok((rows.iter().map(|b| b.len() as u64).sum(), rows));
         }
         // Its own hiding of rows would end with ours.
-        PlanKind::Insert(_) => written(x),
+        PlanKind::Insert(_) | PlanKind::Merge(_) => written(x),
         _ if x.plan.calls => written(x),
         _ => {}
     }
@@ -164,36 +165,23 @@ impl Exec<'_> {
         Ok(())
     }
 
-    /// Has the row another value than it had before the statement, by a write of this transaction?
-    pub(crate) async fn has_written(&mut self, key: &[u8]) -> Result<bool, Error> {
-        let now = self.txn.peek(key).await.map_err(kv_error)?;
-        self.state.changes.iter().for_each(|c| self.txn.hide(c.before));
-        let then = self.txn.peek(key).await;
-        self.txn.show();
-        Ok(then.map_err(kv_error)? != now)
-    }
-
     /// XC2: is the statement about to change this row for the first time?
     pub(crate) fn first_change(&mut self, key: &[u8]) -> Result<bool, Error> {
         let Some(changes) = self.state.changes.as_mut().filter(|c| c.several) else { return Ok(true) };
         match changes.rows.insert(key.to_vec()) {
             true => self.state.charge(key.len() + ROW_BYTES).map(|()| true),
-            false if self.plan.is_merge => Err(Error::new(
-                SqlState::CARDINALITY_VIOLATION,
-                "MERGE command cannot affect row a second time",
-            )),
             false => Ok(false),
         }
     }
 
-    /// A row no longer qualifies after the wait for its lock.
-    pub(crate) fn lost_row(&self) -> Result<(), Error> {
-        if self.plan.is_merge {
-            return Err(Error::new(
-                SqlState::SERIALIZATION_FAILURE,
-                "could not serialize access: a row changed while MERGE waited for it",
-            ));
-        }
-        Ok(())
+    /// XC2: has it changed the row already?
+    pub(crate) fn has_changed(&self, key: &[u8]) -> bool {
+        self.state.changes.as_ref().is_some_and(|c| c.rows.contains(key))
+    }
+
+    /// Has any of the statement's changes or routines written the key? Never in a statement of one change that calls none.
+    pub(crate) fn written_by_statement(&mut self, key: &[u8]) -> Result<bool, Error> {
+        let Some(changes) = &self.state.changes else { return Ok(false) };
+        self.txn.has_written(key, changes.before).map_err(kv_error)
     }
 }

@@ -1,7 +1,9 @@
 //! The checks of foreign keys. Whichever side was changed, a key is in order if the parent has it or no child does; so a
 //! check needs only the key, and can wait while rows come and go.
 //!
-//! At READ COMMITTED checks move the snapshot to the present; they run when the statement has read all it needs.
+//! At READ COMMITTED checks move the snapshot to the present; they run when the statement has read all it needs. As in
+//! PostgreSQL, REPEATABLE READ finds parents in its snapshot and children in the present. A pin is made under the lock of the
+//! parent row, which its other writers need too. So below SERIALIZABLE it fails only if locks were lost.
 //!
 //! A statement that gives children very many keys looks for their parents on the way, and forgets the keys that it finds: whoever
 //! takes such a parent away later, in this transaction too, has a check of its own.
@@ -10,19 +12,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::memory::Account;
-use isochrone_base::{Key, KeyRange};
+use isochrone_base::{Key, KeyRange, Timestamp};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::descriptor::{ForeignKeyDescriptor, IndexDescriptor, TableDescriptor};
 use isochrone_catalog::routines::Trigger;
 use isochrone_catalog::rows::{BATCH_ROWS, index_range};
 use isochrone_catalog::snapshot::index_oid;
-use isochrone_kv::{KvTxn, Lock, ScanOptions};
+use isochrone_kv::{Isolation, KvTxn, Lock, Page, ScanOptions};
 use isochrone_plan::references::{Link, Side, Values, guard, weight};
 use isochrone_sched::{Activity, Wait};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, Settings, SqlState};
 
+use crate::moves::is_own;
+use crate::row_locks::{concurrent_update, release_unused};
 use crate::unique::UniqueKey;
 
 /// Reads between two yields to other sessions.
@@ -85,9 +90,9 @@ impl<'a> Checker<'a> {
 
     /// 23505 if several rows have one of the keys.
     pub async fn check_unique(&mut self, key: UniqueKey<'_>, keys: BTreeSet<Values>) -> Result<(), Error> {
-        self.txn.begin_statement();
         for values in keys {
             self.pause(1).await?;
+            let _wait = self.activity.waits_for(Wait::Row);
             key.check(self.txn, values, self.settings, false).await?;
         }
         Ok(())
@@ -97,14 +102,18 @@ impl<'a> Checker<'a> {
     async fn hold_parents(&mut self, link: &Link, keys: BTreeSet<Values>) -> Result<BTreeSet<Values>, Error> {
         let (mut keys, mut missing) = (keys.into_iter(), BTreeSet::new());
         while keys.len() > 0 {
-            let (mut some, mut rows) = (Vec::new(), Vec::new());
+            self.txn.begin_statement();
+            if keys.len() > 1 && self.txn.isolation() == Isolation::ReadCommitted {
+                self.txn.observe().await;
+            }
+            let mut some = Vec::new();
             for values in keys.by_ref().take(LOCK_KEYS) {
                 self.pause(1).await?;
                 let Some(key) = link.parent_key(&values)? else {
                     missing.insert(values);
                     continue;
                 };
-                rows.extend(match link.parents.index_id {
+                let row = match link.parents.index_id {
                     0 => Some(key.clone()),
                     _ => self
                         .txn
@@ -112,42 +121,94 @@ impl<'a> Checker<'a> {
                         .await
                         .map_err(kv_error)?
                         .map(|value| link.parents.row(&key, &value)),
-                });
-                some.push((values, key));
+                };
+                some.push((values, key, self.txn.read_ts(), row));
             }
-            if rows.len() > 1 {
-                self.txn.announce_locks(rows.clone(), Lock::KeyShare);
+            if some.len() > 1 {
+                self.txn.announce_locks(
+                    some.iter().filter_map(|(.., row)| row.clone()).collect(),
+                    Lock::KeyShare,
+                );
             }
-            for row in rows {
-                let _wait = self.activity.waits_for(Wait::Row);
-                self.txn.queue_for(&row, Lock::KeyShare).await.map_err(kv_error)?;
-            }
-            self.txn.begin_statement();
-            for (values, key) in some {
+            for (values, key, found_at, row) in some {
                 self.pause(1).await?;
-                if !self.pin_parent(link, key).await? {
-                    missing.insert(values);
+                match self.lock_parent(&key, row, found_at).await? {
+                    Some(since) => self.pin_parent(link, key, since)?,
+                    None => _ = missing.insert(values),
                 }
             }
         }
         Ok(missing)
     }
 
-    /// False: the parent has no such key.
-    async fn pin_parent(&mut self, link: &Link, key: Key) -> Result<bool, Error> {
-        // The client may hear that it is absent: that is an ordinary read.
-        if self.txn.peek(&key).await.map_err(kv_error)?.is_none()
-            && self.txn.get(&key, Lock::None).await.map_err(kv_error)?.is_none()
-        {
-            return Ok(false);
+    /// Locks the row that had a parent's key at `found_at`. Gives a timestamp since which the parent has the key.
+    async fn lock_parent(
+        &mut self,
+        key: &Key,
+        row: Option<Key>,
+        found_at: Timestamp,
+    ) -> Result<Option<Timestamp>, Error> {
+        let _wait = self.activity.waits_for(Wait::Row);
+        let isolation = self.txn.isolation();
+        if isolation == Isolation::Serializable {
+            if let Some(row) = row {
+                self.txn.queue_for(&row, Lock::KeyShare).await.map_err(kv_error)?;
+            }
+            // The client may hear that it is absent: that is an ordinary read.
+            let is_there = self.txn.peek(key).await.map_err(kv_error)?.is_some()
+                || self.txn.get(key, Lock::None).await.map_err(kv_error)?.is_some();
+            return Ok(is_there.then(|| self.txn.read_ts()));
         }
-        self.txn.pin(KeyRange::point(&guard(&key))).map_err(kv_error)?;
+        let Some(row) = row else { return Ok(None) };
+        let is_there = self.txn.lock_row(&row, Lock::KeyShare).await.map_err(kv_error)?.is_some();
+        // A primary key was not read before its lock.
+        let since = if row == *key { self.txn.read_ts() } else { found_at };
+        let is_unchanged = is_there && !self.txn.found_newer() && since == self.txn.read_ts();
+        if is_unchanged || !is_there && row == *key || is_own(self.txn, key)? {
+            return Ok(is_there.then_some(since));
+        }
+        // Whoever takes the key away deletes its guard (FK2). A row that has only moved may have kept it.
+        let losses = self.txn.deletions(&KeyRange::point(&guard(key)), since).await.map_err(kv_error)?;
+        match (losses.is_empty(), isolation) {
+            (true, Isolation::ReadCommitted) if !is_there => {
+                Box::pin(self.lock_moved_parent(key, &row)).await
+            }
+            (true, _) => Ok(is_there.then_some(since)),
+            (false, Isolation::ReadCommitted) => Ok(None),
+            (false, _) => Err(concurrent_update(&row)),
+        }
+    }
+
+    /// [`Checker::lock_parent`] for the row that has a key of a secondary index now. `gone` had it before.
+    async fn lock_moved_parent(&mut self, key: &Key, gone: &[u8]) -> Result<Option<Timestamp>, Error> {
+        let (snapshot, mut last) = (self.txn.statement(), (gone.to_vec(), false));
+        let since = loop {
+            self.pause(1).await?;
+            self.txn.begin_statement();
+            let Some(columns) = self.txn.peek(key).await.map_err(kv_error)? else { break None };
+            let row = [&gone[..INDEX_PREFIX_BYTES], &columns].concat();
+            if row == last.0 {
+                break last.1.then(|| self.txn.read_ts());
+            }
+            let is_locked = self.txn.lock_row(&row, Lock::KeyShare).await.map_err(kv_error)?.is_some();
+            last = (row, is_locked);
+        };
+        self.txn.resume_statement(snapshot);
+        Ok(since)
+    }
+
+    /// FK2 and FK3, for a key that the parent has.
+    fn pin_parent(&mut self, link: &Link, key: Key, since: Timestamp) -> Result<(), Error> {
+        // A key that the transaction has written is validated as such.
+        if !is_own(self.txn, &key)? {
+            self.txn.pin_since(KeyRange::point(&guard(&key)), since).map_err(kv_error)?;
+        }
         if link.is_unindexed() {
             let mut mark = link.marks(&key).start;
             mark.extend(self.txn.id().0.to_be_bytes());
-            self.txn.put(mark, None).map_err(kv_error)?;
+            self.txn.put_entry(mark, None).map_err(kv_error)?;
         }
-        Ok(true)
+        Ok(())
     }
 
     /// 23503 if a child has one of the keys. Otherwise none has at commit (FK3).
@@ -167,16 +228,45 @@ impl<'a> Checker<'a> {
             let Some((values, row)) = found else { break };
             // Somebody may be deleting it.
             let _wait = self.activity.waits_for(Wait::Row);
-            self.txn.queue_for(&row, Lock::KeyShare).await.map_err(kv_error)?;
-            self.txn.begin_statement();
-            if let Some(value) = self.txn.get(&row, Lock::None).await.map_err(kv_error)?
-                && link.of_child(&link.child_rows.decode(&row, &value)?, self.settings)?.as_ref()
-                    == Some(&values)
-            {
-                return Err(link.violation(side, &values, self.settings));
+            let value = match self.txn.isolation() {
+                Isolation::Serializable => {
+                    self.txn.queue_for(&row, Lock::KeyShare).await.map_err(kv_error)?;
+                    self.txn.get(&row, Lock::None).await
+                }
+                _ => self.txn.get_newest(&row, Lock::KeyShare).await,
+            };
+            match value.map_err(kv_error)? {
+                Some(value) => {
+                    let child = link.child_rows.decode(&row, &value)?;
+                    if link.of_child(&child, self.settings)?.as_ref() == Some(&values) {
+                        return Err(link.violation(side, &values, self.settings));
+                    }
+                }
+                None if self.txn.isolation() == Isolation::RepeatableRead => {
+                    return Err(concurrent_update(&row));
+                }
+                None => release_unused(self.txn, &row)?,
             }
         }
         Ok(())
+    }
+
+    /// A page of children or of their marks, and the timestamp at which it was so. `is_read`: SERIALIZABLE validates it.
+    async fn page(
+        &mut self,
+        range: &KeyRange,
+        rows_max: usize,
+        is_read: bool,
+    ) -> Result<(Page, Timestamp), Error> {
+        let options = ScanOptions { reverse: false, rows_max };
+        let page = match self.txn.isolation() {
+            Isolation::RepeatableRead => {
+                return self.txn.peek_scan_newest(range, options).await.map_err(kv_error);
+            }
+            Isolation::Serializable if is_read => self.txn.scan(range, options).await,
+            _ => self.txn.peek_scan(range, options).await,
+        };
+        Ok((page.map_err(kv_error)?, self.txn.read_ts()))
     }
 
     /// Visits the children of the keys. `pin`: where the visit went to its end, no other child is there at commit.
@@ -187,18 +277,14 @@ impl<'a> Checker<'a> {
         pin: bool,
         visit: &mut Visit<'_>,
     ) -> Result<(), Error> {
+        self.txn.begin_statement();
         let Some(index) = &link.children else { return self.scan_children(link, keys, pin, visit).await };
         for values in keys {
             let Some(span) = index.prefix(values)?.map(|p| KeyRange::prefix(&p)) else { continue };
-            self.txn.begin_statement();
-            let mut rest = Some(span.clone());
+            let (mut rest, mut since) = (Some(span.clone()), Timestamp::MAX);
             while let Some(range) = rest {
-                // If the snapshot moves between two pages, the earlier ones are validated up to it.
-                let page = self
-                    .txn
-                    .scan(&range, ScanOptions { reverse: false, rows_max: if pin { 1 } else { BATCH_ROWS } })
-                    .await
-                    .map_err(kv_error)?;
+                let (page, ts) = self.page(&range, if pin { 1 } else { BATCH_ROWS }, true).await?;
+                since = since.min(ts);
                 self.pause(1 + page.rows.len()).await?;
                 for (key, value) in &page.rows {
                     if visit(values, index.row(key, value))?.is_break() {
@@ -208,7 +294,7 @@ impl<'a> Checker<'a> {
                 rest = page.rest;
             }
             if pin {
-                self.txn.pin(span).map_err(kv_error)?;
+                self.txn.pin_since(span, since).map_err(kv_error)?;
             }
         }
         Ok(())
@@ -222,18 +308,16 @@ impl<'a> Checker<'a> {
         pin: bool,
         visit: &mut Visit<'_>,
     ) -> Result<(), Error> {
-        let options = ScanOptions { reverse: false, rows_max: BATCH_ROWS };
-        self.txn.begin_statement();
         for values in keys.iter().filter(|_| pin) {
             let Some(marks) = link.parent_key(values)?.map(|key| link.marks(&key)) else { continue };
-            // Finds nothing, but moves the snapshot above marks that may have been acknowledged (R5).
-            self.txn.peek_scan(&marks, options).await.map_err(kv_error)?;
-            self.txn.pin(marks).map_err(kv_error)?;
+            // Finds nothing, but reads above marks that may have been acknowledged (R5).
+            let (_, since) = self.page(&marks, BATCH_ROWS, false).await?;
+            self.txn.pin_since(marks, since).map_err(kv_error)?;
             self.pause(1).await?;
         }
         let mut rest = Some(index_range(link.child.table_id, 0));
         while let Some(range) = rest {
-            let page = self.txn.peek_scan(&range, options).await.map_err(kv_error)?;
+            let (page, _) = self.page(&range, BATCH_ROWS, false).await?;
             self.pause(1 + page.rows.len()).await?;
             for (key, value) in &page.rows {
                 if let Some(values) = link.of_child(&link.child_rows.decode(key, value)?, self.settings)?

@@ -1,59 +1,51 @@
 //! ON CONFLICT: finds the row that a new one conflicts with, and updates it.
 //!
-//! An upsert of one row by its only unique key locks that key before it reads it, whether there is a row or not. So it reads once, and
-//! upserts of the same key wait for each other. Any other looks first, and locks only what it finds: a load of new rows takes no
-//! locks. That fails with 40001 if the row goes in between.
+//! The keys that the clause speaks of are claimed first. So upserts of one key wait for each other, and the row that is in the
+//! way may be newer than the snapshot. As in PostgreSQL, READ COMMITTED goes on with it, and REPEATABLE READ fails with 40001.
 
-use isochrone_base::keyspace::index_prefix;
 use isochrone_base::{Key, Value};
-use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::routines::Event;
-use isochrone_kv::{Lock, Savepoint};
+use isochrone_kv::{Isolation, Lock, Savepoint};
 use isochrone_plan::node::{Exprs, NodeOp};
 use isochrone_plan::{ConflictPlan, InsertPlan};
+use isochrone_sched::Wait;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 use rustc_hash::FxHashSet;
 
+use crate::claims::{self, Owner, unique_entry};
 use crate::dml::{check_row, check_violation, replace_row};
+use crate::row_locks::{concurrent_update, release_unused};
 use crate::triggers::Change;
 use crate::{Exec, row_by_row};
 
 /// A row that is in the way.
 pub(crate) struct Existing {
-    key: Key,
-    /// Its value, if it is locked already.
+    pub key: Key,
+    /// For DO UPDATE, which has locked it.
     locked: Option<Value>,
 }
 
-/// The lock under which [`find`] reads the primary key. With one, that read stands: at READ COMMITTED it is newer than the snapshot.
-pub(crate) fn first_lock(p: &InsertPlan) -> Lock {
-    // Other unique keys are checked at the snapshot, where a row that has gone since would be in its own way.
-    if p.writer.indexes.iter().any(|codec| codec.index().unique) {
-        return Lock::None;
-    }
-    match (&p.conflict, &p.source.op) {
-        (Some(c), NodeOp::Values { rows, .. }) if c.index == Some(0) && rows.len() == 1 => c.lock,
-        _ => Lock::None,
+impl Existing {
+    /// An estimate of its memory.
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.locked.as_ref().map_or(0, Value::len)
     }
 }
 
-/// The row that a new row conflicts with, in the index that ON CONFLICT speaks of (or any).
-pub(crate) async fn find(
+/// The keys of a new row in the indexes that ON CONFLICT speaks of, each with the index's number.
+pub(crate) fn arbiter_keys(
     p: &InsertPlan,
     conflict: &ConflictPlan,
     row: &[Datum],
-    x: &mut Exec<'_>,
-) -> Result<Option<Existing>, Error> {
-    let writer = &p.writer;
+    x: &Exec<'_>,
+) -> Result<Vec<(usize, Key)>, Error> {
+    let (writer, mut keys) = (&p.writer, Vec::new());
     if conflict.index.is_none_or(|i| i == 0) && !writer.table.has_row_id() {
-        let (key, lock) = (writer.rows.key(row)?, first_lock(p));
-        if let Some(value) = x.get_locked(&key, lock).await? {
-            return Ok(Some(Existing { key, locked: (lock != Lock::None).then_some(value) }));
-        }
+        keys.push((0, writer.rows.key(row)?));
     }
-    for (n, codec) in writer.indexes.iter().enumerate() {
-        if conflict.index.is_some_and(|i| i != n + 1) || !codec.index().unique {
+    for (n, codec) in (1..).zip(&writer.indexes) {
+        if conflict.index.is_some_and(|i| i != n) || !codec.index().unique {
             continue;
         }
         if codec.index().deferrable {
@@ -62,32 +54,106 @@ pub(crate) async fn find(
                 "ON CONFLICT cannot use a deferrable constraint",
             ));
         }
-        let Some((entry, _, true)) = codec.entries(&writer.rows, row, x.eval.settings)?.next() else {
-            continue;
+        keys.extend(unique_entry(&writer.rows, codec, row, x.eval.settings)?.map(|key| (n, key)));
+    }
+    Ok(keys)
+}
+
+/// Does it update one row by its primary key? Then one request locks the key and reads the row, whether there is one or not.
+pub(crate) fn locks_first(p: &InsertPlan, conflict: &ConflictPlan, x: &Exec<'_>) -> bool {
+    conflict.index == Some(0)
+        && conflict.lock != Lock::None
+        && matches!(&p.source.op, NodeOp::Values { rows, .. } if rows.len() == 1)
+        // There a row that was deleted after the snapshot cannot be locked, though its key can be claimed.
+        && x.txn.isolation() != Isolation::RepeatableRead
+}
+
+/// The row that a new row conflicts with. If there is none, the arbiters' keys are claimed.
+pub(crate) async fn find(
+    p: &InsertPlan,
+    conflict: &ConflictPlan,
+    row: &[Datum],
+    x: &mut Exec<'_>,
+) -> Result<Option<Existing>, Error> {
+    let keys = arbiter_keys(p, conflict, row, x)?;
+    if let [(0, key)] = &keys[..]
+        && locks_first(p, conflict, x)
+    {
+        let value = x.get_locked(key, conflict.lock).await?;
+        return Ok(value.map(|value| Existing { key: key.clone(), locked: Some(value) }));
+    }
+    let rows = &p.writer.rows;
+    for _ in 0..claims::OWNERS_MAX {
+        x.check_cancel()?;
+        let Some((at, Owner { key, after_snapshot })) = first_taken(p, &keys, x).await? else {
+            return Ok(None);
         };
-        if let Some(suffix) = x.txn.get(&entry, Lock::None).await.map_err(kv_error)? {
-            return Ok(Some(Existing { key: primary_key(&writer.table, &suffix), locked: None }));
+        if after_snapshot && x.txn.isolation() != Isolation::ReadCommitted {
+            return Err(concurrent_update(&key));
+        }
+        if conflict.lock == Lock::None {
+            return Ok(Some(Existing { key, locked: None }));
+        }
+        let was_held = x.txn.holds_lock(&key);
+        if let Some(value) = lock_newest(&key, conflict.lock, x).await? {
+            let (n, entry) = &keys[at];
+            let entry_now = |n: usize| {
+                unique_entry(rows, &p.writer.indexes[n - 1], &rows.decode(&key, &value)?, x.eval.settings)
+            };
+            if *n == 0 || entry_now(*n)?.as_ref() == Some(entry) {
+                if x.txn.isolation() == Isolation::RepeatableRead && x.txn.found_newer() {
+                    return Err(concurrent_update(&key));
+                }
+                return Ok(Some(Existing { key, locked: Some(value) }));
+            }
+        }
+        // The row has lost the key during the wait for its lock.
+        if !was_held {
+            release_unused(&mut *x.txn, &key)?;
+        }
+    }
+    Err(concurrent_update(&rows.key(row)?))
+}
+
+async fn lock_newest(key: &[u8], lock: Lock, x: &mut Exec<'_>) -> Result<Option<Value>, Error> {
+    let _wait = x.activity.waits_for(Wait::Row);
+    match x.txn.isolation() {
+        Isolation::RepeatableRead => x.txn.get_newest(key, lock).await,
+        _ => x.txn.get(key, lock).await,
+    }
+    .map_err(kv_error)
+}
+
+/// Claims all the keys, or else none: then it gives the position of one that is taken, and its row.
+async fn first_taken(
+    p: &InsertPlan,
+    keys: &[(usize, Key)],
+    x: &mut Exec<'_>,
+) -> Result<Option<(usize, Owner)>, Error> {
+    let _wait = x.activity.waits_for(Wait::Row);
+    for (at, (n, key)) in keys.iter().enumerate() {
+        let owner = match n {
+            0 => claims::claim_row(&mut *x.txn, key).await?,
+            _ => claims::claim_entry(&mut *x.txn, &p.writer.rows, key).await?,
+        };
+        if let Some(owner) = owner {
+            keys[..at].iter().try_for_each(|(_, key)| release_unused(&mut *x.txn, key))?;
+            return Ok(Some((at, owner)));
         }
     }
     Ok(None)
 }
 
-fn primary_key(table: &TableDescriptor, suffix: &Value) -> Key {
-    let mut key = index_prefix(table.table_id, 0);
-    key.extend_from_slice(suffix);
-    key
-}
-
-/// ON CONFLICT DO UPDATE of one row; `None`: its WHERE says no.
+/// ON CONFLICT DO UPDATE of one row; `None`: its WHERE says no. `touched` has the keys of the rows that the INSERT has written.
 pub(crate) async fn update(
     p: &InsertPlan,
-    Existing { key, mut locked }: Existing,
+    Existing { key, locked }: Existing,
     proposed: &[Datum],
     (set, exprs, filtered): (&[usize], &Exprs, bool),
-    (touched, before): (&mut FxHashSet<Key>, Option<Savepoint>),
+    (touched, before): (&FxHashSet<Key>, Option<Savepoint>),
     x: &mut Exec<'_>,
 ) -> Result<Option<Vec<Datum>>, Error> {
-    if !touched.insert(key.clone()) {
+    if touched.contains(&key) || x.written_by_statement(&key)? {
         return Err(Error::new(
             SqlState::CARDINALITY_VIOLATION,
             "ON CONFLICT DO UPDATE command cannot affect row a second time",
@@ -96,15 +162,7 @@ pub(crate) async fn update(
             "Ensure that no rows proposed for insertion within the same command have duplicate constrained values.",
         ));
     }
-    if locked.is_none() {
-        locked = x.get_locked(&key, p.conflict.as_ref().map_or(Lock::Exclusive, |c| c.lock)).await?;
-    }
-    let Some(value) = locked else {
-        return Err(Error::new(
-            SqlState::SERIALIZATION_FAILURE,
-            "could not serialize access due to concurrent delete",
-        ));
-    };
+    let value = locked.ok_or_else(|| Error::internal("the row of an upsert is not locked"))?;
     let old = p.writer.rows.decode(&key, &value)?;
     let checks = match p.conflict.as_ref().and_then(|c| c.checks.split_first()) {
         None => &p.checks[..],

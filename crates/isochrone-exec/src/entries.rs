@@ -1,14 +1,15 @@
-//! Keeps an index equal to its table while a row comes, changes or goes.
+//! Keeps an index equal to its table while a row comes, changes or goes. The row is locked or claimed.
 //!
 //! Failure: 23505 when another row has the key of a unique index; for a deferrable one, later.
 
 use isochrone_kv::Lock;
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_plan::table::TableWriter;
+use isochrone_sched::Wait;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
 
-use crate::{Exec, cascade};
+use crate::{Exec, cascade, claims};
 
 /// Writes the difference between the entries of the old row and those of the new one.
 pub(crate) async fn replace(
@@ -19,6 +20,9 @@ pub(crate) async fn replace(
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
     let settings = x.eval.settings;
+    if let (Some(old), Some(new), true) = (old, new, codec.index().unique) {
+        Box::pin(lock_freed_key(writer, codec, [old, new], x)).await?;
+    }
     let mut before = old
         .map(|row| codec.entries(&writer.rows, row, settings))
         .transpose()?
@@ -29,14 +33,18 @@ pub(crate) async fn replace(
         for (key, value, unique) in codec.entries(&writer.rows, row, settings)? {
             settings.interrupt.check()?;
             while let Some((gone, ..)) = before.next_if(|entry| entry.0 < key) {
-                x.txn.put(gone, None).map_err(kv_error)?;
+                x.txn.put_entry(gone, None).map_err(kv_error)?;
             }
             match before.next_if(|entry| entry.0 == key) {
                 Some(kept) if kept.1 == value => continue,
-                None if unique && x.txn.get(&key, Lock::None).await.map_err(kv_error)?.is_some() => {
-                    return Err(codec.violation(row, settings, false));
+                None if unique => {
+                    let _wait = x.activity.waits_for(Wait::Row);
+                    if claims::claim_entry(&mut *x.txn, &writer.rows, &key).await?.is_some() {
+                        return Err(codec.violation(row, settings, false));
+                    }
+                    x.txn.put(key, Some(value)).map_err(kv_error)?;
                 }
-                _ => x.txn.put(key, Some(value)).map_err(kv_error)?,
+                _ => x.txn.put_entry(key, Some(value)).map_err(kv_error)?,
             }
             if codec.index().deferrable {
                 Box::pin(cascade::note_unique(&writer.table, codec.index(), row, x)).await?;
@@ -44,6 +52,28 @@ pub(crate) async fn replace(
         }
     }
     before.try_for_each(|(gone, ..)| {
-        settings.interrupt.check().and_then(|()| x.txn.put(gone, None).map_err(kv_error))
+        settings.interrupt.check().and_then(|()| x.txn.put_entry(gone, None).map_err(kv_error))
     })
+}
+
+/// UK2 for an update. No foreign key refers to a partial or an expression index, so a change there leaves the row to those who
+/// hold it FOR KEY SHARE.
+async fn lock_freed_key(
+    writer: &TableWriter,
+    codec: &IndexCodec,
+    [old, new]: [&[Datum]; 2],
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    let entry = |row| Ok::<_, Error>(codec.entries(&writer.rows, row, x.eval.settings)?.next());
+    let Some((freed, _, unique)) = entry(old)? else { return Ok(()) };
+    if entry(new)?.is_some_and(|(key, ..)| key == freed) || !unique && !codec.index().is_plain() {
+        return Ok(());
+    }
+    let key = match codec.index().is_plain() {
+        true => writer.rows.key(old)?,
+        false if x.txn.holds_lock(&freed) => return Ok(()),
+        false => freed,
+    };
+    let _wait = x.activity.waits_for(Wait::Row);
+    x.txn.queue_for(&key, Lock::Delete).await.map_err(kv_error)
 }

@@ -3,19 +3,20 @@
 use std::sync::Arc;
 
 use isochrone_base::Key;
-use isochrone_kv::Lock;
+use isochrone_kv::{BoxFuture, Lock};
 use isochrone_pgwire::face::RowSink;
 use isochrone_plan::eval::{RowRef, eval, eval_true};
 use isochrone_plan::node::{KeyPart, Node, NodeOp, Scan};
-use isochrone_plan::{InsertColumn, Plan, PlanKind};
+use isochrone_plan::{InsertColumn, InsertPlan, Plan, PlanKind};
+use isochrone_syntax::stack::Depth;
 use isochrone_types::key::encode_key;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
 
-use crate::{Exec, ExecContext, RunOutcome, State, cascade, dml};
+use crate::{Exec, ExecContext, RunOutcome, State, cascade, dml, insert, row_locks};
 
 /// One key of the primary key, with a value for each column?
-fn point(scan: &Scan) -> bool {
+pub(crate) fn point(scan: &Scan) -> bool {
     scan.index == 0 && scan.point && scan.parts.iter().all(|p| matches!(p, KeyPart::One(_)))
 }
 
@@ -41,6 +42,7 @@ pub fn reads_one_key_at_most(plan: &Plan) -> bool {
         PlanKind::Insert(insert) => &insert.source,
         PlanKind::Update(update) => &update.input,
         PlanKind::Delete(delete) => &delete.input,
+        PlanKind::Merge(_) => return false,
     };
     let is_plain = !plan.calls && plan.subs.is_empty() && plan.ctes.is_empty() && plan.changes.is_empty();
     is_plain && (plan.tables().is_empty() || plan.tables().len() == 1 && is_one_key(input))
@@ -61,6 +63,78 @@ fn key_of(scan: &Scan, x: &Exec<'_>) -> Result<Option<Key>, Error> {
     Ok(Some(key))
 }
 
+/// Does it insert one row of VALUES, with no subquery, ON CONFLICT or RETURNING?
+fn is_one_plain_row(insert: &InsertPlan) -> bool {
+    let NodeOp::Values { rows, reserve, items, .. } = &insert.source.op else { return false };
+    rows.len() == 1
+        && items.is_empty()
+        && insert.conflict.is_none()
+        && insert.returning.is_none()
+        && insert.defaults.items.is_empty()
+        // Two reserves of one sequence do not add up.
+        && (reserve.is_empty() || insert.defaults.reserve.is_empty())
+}
+
+/// Makes and checks that row.
+async fn plain_row(insert: &InsertPlan, x: &mut Exec<'_>) -> Result<Vec<Datum>, Error> {
+    let NodeOp::Values { rows, reserve, .. } = &insert.source.op else {
+        return Err(Error::internal("a plain row comes from VALUES"));
+    };
+    x.reserve(reserve, 1).await?;
+    x.reserve(&insert.defaults.reserve, 1).await?;
+    let (mut row, cx) = (Vec::with_capacity(insert.columns.len()), x.cx());
+    for column in &insert.columns {
+        let e = match column {
+            InsertColumn::Source(s) => &rows[0][*s],
+            InsertColumn::Default(n) => &insert.defaults.exprs[*n],
+        };
+        row.push(eval(e, RowRef::NONE, &cx)?);
+    }
+    dml::check_row(&insert.writer, &insert.checks, &mut row, x)?;
+    Ok(row)
+}
+
+/// Runs an INSERT that calls no routine once for each list of parameters, as COPY does. Their keys are claimed together.
+pub fn insert_each<'a>(
+    plan: &'a Arc<Plan>,
+    params: Vec<Vec<Datum>>,
+    context: &'a mut ExecContext<'_>,
+    sink: &'a mut dyn RowSink,
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        let is_short = plan.depth() == Depth::Shallow && plan.subs.is_empty() && plan.hoisted.is_empty();
+        let insert = match &plan.kind {
+            PlanKind::Insert(insert) if is_short && is_one_plain_row(insert) => insert,
+            _ => {
+                for params in params {
+                    crate::run_to_sink(plan, params, context, sink).await?;
+                }
+                return Ok(());
+            }
+        };
+        let mut state = State::new(plan, Vec::new(), context.activity.account());
+        let mut x = Exec::new(context, plan, &mut state);
+        x.reserve(&insert.defaults.reserve, params.len()).await?;
+        let mut rows = Vec::with_capacity(params.len());
+        // The rows before a bad one may fail first.
+        let made = async {
+            for mut params in params {
+                x.pause(1).await?;
+                crate::admit(plan, &mut params, x.eval)?;
+                x.state.params = params;
+                let row = plain_row(insert, &mut x).await?;
+                x.state.charge(row.iter().map(Datum::memory_bytes).sum())?;
+                rows.push(row);
+            }
+            Ok::<(), Error>(())
+        };
+        let made = made.await;
+        insert::insert_rows(&insert.writer, &rows, &mut x).await?;
+        made?;
+        cascade::finish(&insert.writer, &mut x).await
+    })
+}
+
 /// Runs the plan if it is of the short kind; `None`: it is not.
 pub(crate) async fn run(
     plan: &Arc<Plan>,
@@ -72,17 +146,7 @@ pub(crate) async fn run(
         return Ok(None);
     }
     let mut state = State::new(plan, params.to_vec(), context.activity.account());
-    let mut x = Exec {
-        txn: context.txn.lend(),
-        store: context.store,
-        catalog: context.catalog,
-        eval: context.eval,
-        sequences: context.sequences,
-        cancel: context.cancel,
-        activity: context.activity,
-        plan,
-        state: &mut state,
-    };
+    let mut x = Exec::new(context, plan, &mut state);
     let done = |rows| Ok(Some(RunOutcome { rows, complete: true }));
     match &plan.kind {
         PlanKind::Query { node, slots } => {
@@ -132,6 +196,7 @@ pub(crate) async fn run(
         PlanKind::Update(u) => {
             let Some(scan) = scan_of(&u.input) else { return Ok(None) };
             if scan.lock == Lock::None
+                || !dml::locks_while_reading(&u.input, &x)
                 || u.returning.is_some()
                 || !u.values.items.is_empty()
                 || !u.values.reserve.is_empty()
@@ -140,7 +205,7 @@ pub(crate) async fn run(
             }
             x.check_cancel()?;
             let Some(key) = key_of(scan, &x)? else { return Ok(None) };
-            let Some(value) = x.get_locked(&key, scan.lock).await? else {
+            let Some(value) = row_locks::lock_by_key(&key, scan.lock, &mut x).await? else {
                 return done(0);
             };
             let input = scan.reader.decode(&key, &value)?;
@@ -169,41 +234,25 @@ pub(crate) async fn run(
             done(1)
         }
         PlanKind::Insert(i) => {
-            let NodeOp::Values { rows, reserve, items, .. } = &i.source.op else { return Ok(None) };
-            let [values] = rows.as_slice() else { return Ok(None) };
-            if i.conflict.is_some()
-                || i.returning.is_some()
-                || !i.defaults.items.is_empty()
-                || !items.is_empty()
-            {
+            if !is_one_plain_row(i) {
                 return Ok(None);
             }
             x.check_cancel()?;
-            x.reserve(reserve, 1).await?;
-            x.reserve(&i.defaults.reserve, 1).await?;
-            let mut row = Vec::with_capacity(i.columns.len());
-            {
-                let cx = x.cx();
-                for c in &i.columns {
-                    let e = match c {
-                        InsertColumn::Source(s) => &values[*s],
-                        InsertColumn::Default(n) => &i.defaults.exprs[*n],
-                    };
-                    row.push(eval(e, RowRef::NONE, &cx)?);
-                }
-            }
-            dml::check_row(&i.writer, &i.checks, &mut row, &x)?;
-            dml::insert_row(&i.writer, &row, &mut x).await?;
+            let row = plain_row(i, &mut x).await?;
+            insert::insert_row(&i.writer, &row, &mut x).await?;
             cascade::finish(&i.writer, &mut x).await?;
             done(1)
         }
+        PlanKind::Merge(_) => Ok(None),
         PlanKind::Delete(d) => {
-            let Some(scan) = scan_of(&d.input).filter(|_| d.locked && d.returning.is_none()) else {
+            let Some(scan) = scan_of(&d.input)
+                .filter(|_| d.locked && d.returning.is_none() && dml::locks_while_reading(&d.input, &x))
+            else {
                 return Ok(None);
             };
             x.check_cancel()?;
             let Some(key) = key_of(scan, &x)? else { return Ok(None) };
-            let Some(value) = x.get_locked(&key, scan.lock).await? else { return done(0) };
+            let Some(value) = row_locks::lock_by_key(&key, scan.lock, &mut x).await? else { return done(0) };
             let input = scan.reader.decode(&key, &value)?;
             if let Some(f) = &scan.filter
                 && !eval_true(f, RowRef::Slice(&input), &x.cx())?

@@ -7,7 +7,8 @@
 //! * `ops` operators; `scan` reading tables; `join`; `group`; `distinct` (and set operations); `sorter`, with its `runs` on disk
 //! * `function` set-returning functions; `window`; `repeat` lateral joins and recursion; `spool` rows that are read again
 //! * `memo` answers of correlated subqueries; `pushdown` long scans, at the shards
-//! * `dml` INSERT, UPDATE, DELETE; `fast` the short way for statements on one row
+//! * `insert`, with `conflict`; `dml` UPDATE and DELETE; `merge`; `fast` the short way for statements on one row
+//! * [`claims`] unique keys; `row_locks` rows that changed while they were waited for; [`moves`] where they went
 //!
 //! Invariants
 //!   OP1  Rows kept by sorts, hash tables and materialised results are charged to the statement's account before more
@@ -25,6 +26,7 @@ mod branches;
 mod cascade;
 mod changes;
 pub mod checks;
+pub mod claims;
 mod computed;
 mod conflict;
 pub mod copy;
@@ -36,16 +38,20 @@ pub mod firing;
 mod function;
 mod group;
 pub mod host;
+mod insert;
 mod join;
 pub mod sample;
 pub mod unique;
 
 mod memo;
+mod merge;
+pub mod moves;
 mod ops;
 mod postings;
 mod pushdown;
 mod repeat;
 mod row_by_row;
+mod row_locks;
 mod runs;
 mod scan;
 mod size;
@@ -79,7 +85,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use ops::Op;
 
-pub use fast::reads_one_key_at_most;
+pub use fast::{insert_each, reads_one_key_at_most};
 pub use host::{Host, HostSession, Running};
 pub use triggers::AfterTriggers;
 
@@ -129,6 +135,8 @@ pub(crate) struct State {
     spilled: u64,
     /// Rows that the client still asks for; the select list is computed for no more.
     demand: usize,
+    /// The scan of the running change locks its rows ([`dml::locks_while_reading`]).
+    scan_locks: bool,
 }
 
 impl State {
@@ -151,6 +159,7 @@ impl State {
             work: 0,
             spilled: 0,
             demand: usize::MAX,
+            scan_locks: false,
         }
     }
 
@@ -204,7 +213,21 @@ pub(crate) struct Exec<'a> {
     pub state: &'a mut State,
 }
 
-impl Exec<'_> {
+impl<'a> Exec<'a> {
+    fn new(context: &'a mut ExecContext<'_>, plan: &'a Plan, state: &'a mut State) -> Exec<'a> {
+        Exec {
+            txn: context.txn.lend(),
+            store: context.store,
+            catalog: context.catalog,
+            eval: context.eval,
+            sequences: context.sequences,
+            cancel: context.cancel,
+            activity: context.activity,
+            plan,
+            state,
+        }
+    }
+
     /// For evaluation.
     #[inline]
     pub fn cx(&self) -> EvalCx<'_> {
@@ -496,17 +519,7 @@ impl Cursor {
             admit(&plan, &mut self.state.params, context.eval)?;
             self.state.mark_for_calls(&plan, &mut *context.txn, plan.kind.target().as_slice());
         }
-        let mut exec = Exec {
-            txn: context.txn.lend(),
-            store: context.store,
-            catalog: context.catalog,
-            eval: context.eval,
-            sequences: context.sequences,
-            cancel: context.cancel,
-            activity: context.activity,
-            plan: &plan,
-            state: &mut self.state,
-        };
+        let mut exec = Exec::new(context, &plan, &mut self.state);
         exec.check_cancel()?;
         for (n, call) in plan.hoisted[..if begins { plan.hoisted.len() } else { 0 }].iter().enumerate() {
             let value = Box::pin(exec.exprs(call, &[])).await?.swap_remove(0);

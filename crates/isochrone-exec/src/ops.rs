@@ -1,14 +1,12 @@
 //! The operators. Each keeps its state here; what it is to do it reads from its node at every call.
 
-use isochrone_catalog::rows::RowCodec;
-use isochrone_kv::{self as kv, BoxFuture};
+use isochrone_kv::BoxFuture;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use isochrone_plan::eval::{RowRef, eval, eval_filter, eval_some, sub_value};
 use isochrone_plan::expr::Expr;
-use isochrone_plan::node::{ApplyItem, LockTarget, Node, NodeOp, Scan};
+use isochrone_plan::node::{ApplyItem, Node, NodeOp, Scan};
 use isochrone_plan::rel::JoinKind;
 use isochrone_syntax::parse::locks::RowWait;
-use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::computed::VirtualRun;
@@ -22,7 +20,7 @@ use crate::scan::ScanRun;
 use crate::sorter::SortRun;
 use crate::spool::{self, HashLookupRun};
 use crate::window::WindowRun;
-use crate::{BATCH_WORK, Exec, memo};
+use crate::{BATCH_WORK, Exec, memo, row_locks};
 
 /// An operator in progress.
 pub(crate) struct Op {
@@ -331,8 +329,8 @@ impl Op {
                 }
                 Ok(Some(b))
             }
-            (Run::Lock(input, batch, at), NodeOp::Lock { input: source, target }) => {
-                if target.wait != RowWait::Wait {
+            (Run::Lock(input, batch, at), NodeOp::Lock { input: source, plan }) => {
+                if plan.targets.iter().any(|target| target.wait != RowWait::Wait) {
                     // Nor does its scan wait in a queue for hot rows.
                     x.txn.hold_snapshot();
                 }
@@ -348,9 +346,9 @@ impl Op {
                     let Some(b) = batch else { return Ok(None) };
                     x.pause(1).await?;
                     *at += 1;
-                    if let Some(row) = lock_row(target, b.row(*at - 1), x).await? {
+                    if let Some(row) = row_locks::lock_rows(plan, b.row(*at - 1), x).await? {
                         out.push_row(row);
-                        if target.one_by_one {
+                        if plan.one_by_one || out.len() >= x.state.demand {
                             return Ok(Some(out));
                         }
                     }
@@ -535,62 +533,4 @@ pub(crate) async fn apply_item(item: &ApplyItem, row: RowRef<'_>, x: &mut Exec<'
             crate::waiting::run(*call, args, x).await
         }
     }
-}
-
-/// Locks a row that qualified. If it has changed, what it is now must qualify too; `None`: it does not, or is gone, or
-/// somebody else holds it and it is skipped.
-pub(crate) async fn lock_row(
-    target: &LockTarget,
-    mut row: Vec<Datum>,
-    x: &mut Exec<'_>,
-) -> Result<Option<Vec<Datum>>, Error> {
-    let table = &target.table;
-    let mut full = vec![Datum::Null; table.columns.len()];
-    for (p, s) in target.slots.iter().enumerate() {
-        if let Some(s) = s {
-            full[p] = row[*s].clone();
-        }
-    }
-    let codec = RowCodec::new(table)?;
-    let key = codec.key(&full)?;
-    let found = match target.wait {
-        RowWait::Wait => Ok(x.get_locked(&key, target.lock).await?),
-        RowWait::Skip | RowWait::Fail => x.txn.try_get(&key, target.lock).await,
-    };
-    let value = match found {
-        Ok(Some(value)) => value,
-        Ok(None) => return Ok(None),
-        Err(kv::Error::LockTimeout(_)) if target.wait == RowWait::Skip => return Ok(None),
-        Err(kv::Error::LockTimeout(_)) if target.wait == RowWait::Fail => {
-            return Err(Error::new(
-                SqlState::LOCK_NOT_AVAILABLE,
-                format!("could not obtain lock on row in relation \"{}\"", table.name),
-            ));
-        }
-        Err(e) => return Err(kv_error(e)),
-    };
-    let now = codec.decode(&key, &value)?;
-    let mut changed = false;
-    for (p, s) in target.slots.iter().enumerate() {
-        if let Some(s) = s
-            && row[*s] != now[p]
-        {
-            changed = true;
-            row[*s] = now[p].clone();
-        }
-    }
-    if changed && target.outer {
-        return Err(Error::new(
-            SqlState::SERIALIZATION_FAILURE,
-            "could not serialize access: a row of an outer join changed while its lock was waited for",
-        ));
-    }
-    // For SKIP LOCKED an index's entry and the row may have been read at different moments.
-    if changed || target.wait == RowWait::Skip {
-        let values = x.exprs(&target.recheck, &row).await?;
-        if !values.iter().all(Datum::is_true) {
-            return Ok(None);
-        }
-    }
-    Ok(Some(row))
 }

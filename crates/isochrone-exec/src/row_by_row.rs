@@ -7,15 +7,17 @@ use std::collections::VecDeque;
 
 use isochrone_base::Key;
 use isochrone_catalog::routines::Event;
-use isochrone_kv::{BoxFuture, Lock};
+use isochrone_kv::{BoxFuture, Isolation, Lock};
 use isochrone_plan::PlanKind;
 use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::node::{Exprs, Node};
+use isochrone_plan::table::TableWriter;
 use isochrone_types::{Datum, Error, SqlState};
 use rustc_hash::FxHashSet;
 
 use crate::dml::{self, Returned};
 use crate::ops::Op;
+use crate::row_locks::{self, Locked, Request};
 use crate::triggers::Change;
 use crate::{Exec, cascade};
 
@@ -77,6 +79,7 @@ pub(crate) fn write<'a>(
 }
 
 /// Replaces the batches by the next ones, from which the statement's writes are hidden (XC1). With subqueries, by all that are left.
+/// A volatile routine sees the rows so far: then by one.
 async fn next_round(
     op: &mut Option<Op>,
     source: &Node,
@@ -87,7 +90,11 @@ async fn next_round(
     cascade::check_early(x).await?;
     let mut bytes = 0;
     while let Some(input) = op
-        && (bytes < dml::ROUND_BYTES || !x.plan.subs.is_empty())
+        && if x.plan.calls_volatile {
+            batches.is_empty()
+        } else {
+            bytes < dml::ROUND_BYTES || !x.plan.subs.is_empty()
+        }
     {
         match input.next(source, x).await? {
             Some(batch) => {
@@ -109,7 +116,7 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
         PlanKind::Delete(p) => (&p.writer, &p.input, &p.slots, &p.recheck, p.returning.as_ref(), None),
         _ => return Err(Error::internal("it is neither UPDATE nor DELETE")),
     };
-    let (event, set, checks, lock) = update.map_or((Event::Delete, &[][..], &[][..], Lock::Exclusive), |p| {
+    let (event, set, checks, lock) = update.map_or((Event::Delete, &[][..], &[][..], Lock::Delete), |p| {
         (Event::Update, &p.set, &p.checks, p.lock)
     });
     let (change, mut returned, mut changed) = (Change { writer, event, set }, Returned::new(returning), 0);
@@ -118,20 +125,11 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
         matches!(kind, PlanKind::Delete(p) if p.distinct_rows) || update.is_some_and(|p| p.distinct_rows);
     let (mut op, mut batches) = (Some(Op::new(source)), Vec::new());
     let (mut batch, mut row, mut keys) = (0, 0, Vec::new().into_iter());
-    let mut snapshot = x.txn.statement();
+    x.state.scan_locks = x.txn.isolation() == Isolation::Serializable;
     while batch < batches.len() || op.is_some() {
         if batch == batches.len() {
             batch = 0;
-            // Routines may have moved the snapshot of READ COMMITTED.
-            let moved = snapshot.read_ts != x.txn.read_ts();
-            if moved {
-                x.txn.resume_statement(snapshot);
-            }
             next_round(&mut op, source, &mut batches, x).await?;
-            snapshot = x.txn.statement();
-            if moved {
-                x.txn.begin_statement();
-            }
         }
         while let Some(rows) = batches.get(batch) {
             x.pause(1).await?;
@@ -140,26 +138,20 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
             }
             let mut input = rows.row(row);
             (batch, row) = if row + 1 < rows.len() { (batch, row + 1) } else { (batch + 1, 0) };
-            let (mut key, mut old, mut moved) =
-                (Key::new(), Vec::from_iter(slots.iter().map(|s| input[*s].clone())), false);
+            let (mut key, mut old) = (Key::new(), Vec::from_iter(slots.iter().map(|s| input[*s].clone())));
             if let Some(target) = keys.next() {
                 key = target;
                 if !x.first_change(&key)? || !distinct && !seen.insert(key.clone()) {
                     continue;
                 }
                 x.state.charge(if distinct { 0 } else { key.len() + ROW_BYTES })?;
-                let now = dml::lock_target(writer, slots, recheck, (&key, lock), &mut input, x).await?;
-                if now.as_ref().is_none_or(|now| now.1)
-                    && x.state.written_by_routines.contains(&writer.table.oid)
-                    && x.has_written(&key).await?
-                {
-                    return Err(already_modified());
-                }
-                let Some(now) = now else {
-                    x.lost_row()?;
+                let Some(now) = lock_target(writer, slots, (&key, lock), &mut input, x).await? else {
                     continue;
                 };
-                (old, moved) = now;
+                if now.is_changed && !row_locks::holds(recheck, &input, x).await? {
+                    continue;
+                }
+                (key, old) = (now.moved_to.unwrap_or(key), now.row);
             }
             let mut new = None;
             if let Some(p) = update {
@@ -170,17 +162,12 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
                     .zip(set)
                     .for_each(|(value, at)| row[*at] = value);
             }
-            if moved {
-                for row in new.iter().chain([&old]) {
-                    dml::refresh_entries(writer, 1..=writer.indexes.len(), row, x).await?;
-                }
-            }
             let bytes =
                 3 * ROW_BYTES + new.iter().flatten().chain(&old).map(Datum::memory_bytes).sum::<usize>();
             x.state.charge(bytes)?;
             ready.push((key, old, new, input, bytes));
             // Subqueries run before the first write: each would pass over the hidden ones, in quadratic time.
-            if x.plan.subs.is_empty() {
+            if x.plan.subs.is_empty() || x.plan.calls_volatile {
                 break;
             }
         }
@@ -196,6 +183,24 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
     }
     cascade::finish(writer, x).await?;
     Ok((changed, returned.finish()))
+}
+
+/// [`row_locks::lock_target`], unless a routine of the statement has changed the row.
+pub(crate) async fn lock_target(
+    writer: &TableWriter,
+    slots: &[usize],
+    (key, lock): (&[u8], Lock),
+    input: &mut [Datum],
+    x: &mut Exec<'_>,
+) -> Result<Option<Locked>, Error> {
+    let now = row_locks::lock_target(Request::waiting(&writer.rows, lock), key, slots, input, x).await?;
+    if now.as_ref().is_none_or(|now| now.moved_to.is_none())
+        && x.state.written_by_routines.contains(&writer.table.oid)
+        && x.written_by_statement(key)?
+    {
+        return Err(already_modified());
+    }
+    Ok(now)
 }
 
 fn already_modified() -> Error {

@@ -240,7 +240,10 @@ impl ScanRun {
                     let Some(key) = self.points.pop_front() else { break };
                     let found = match scan.peek {
                         true => x.txn.peek(&key).await,
-                        false => Ok(x.get_locked(&key, scan.lock).await?),
+                        false if scan.lock != Lock::None && x.state.scan_locks => {
+                            Ok(crate::row_locks::lock_by_key(&key, scan.lock, x).await?)
+                        }
+                        false => x.txn.get(&key, Lock::None).await,
                     };
                     let Some(value) = found.map_err(kv_error)? else { continue };
                     bytes += match is_direct {

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use isochrone_catalog::relation::WaitingCall;
 use isochrone_kv::Lock;
 use isochrone_syntax::compile;
-use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::{Datum, Error, Type};
 
 use crate::barrier::is_leakproof;
@@ -14,10 +13,8 @@ use crate::branches::Branching;
 use crate::correlated::{is_invariant, memo_key};
 use crate::estimate::{Estimates, ROWS_UNKNOWN, selectivity};
 use crate::expr::{ColId, Expr, Kind, SubKind};
-use crate::node::{
-    AggregateNode, ApplyItem, Exprs, LockTarget, Node, NodeOp, Reserve, SortNodeKey, SubPlan, VirtualRef,
-};
-use crate::rel::{GroupingSet, Rel, SetOpKind, SortKey};
+use crate::node::{AggregateNode, ApplyItem, Exprs, Node, NodeOp, Reserve, SortNodeKey, SubPlan, VirtualRef};
+use crate::rel::{GroupingSet, LockedTable, Rel, SetOpKind, SortKey};
 use crate::simplify::simplify;
 
 /// Nodes by which a predicate may grow when it moves below a projection; it could double at each one.
@@ -64,7 +61,7 @@ pub(crate) struct Planner<'p, 'a> {
     nodes: usize,
     pub used: BTreeSet<ColId>,
     /// First columns of the tables that are read for SKIP LOCKED.
-    peeked: BTreeSet<ColId>,
+    pub peeked: BTreeSet<ColId>,
 }
 
 /// The slot of a column; XX000 when it is not there.
@@ -135,6 +132,7 @@ impl<'p, 'a> Planner<'p, 'a> {
             Bound::Insert(i) => add_rel(&i.source),
             Bound::Update(u) => add_rel(&u.rel),
             Bound::Delete(d) => add_rel(&d.rel),
+            Bound::Merge(m) => add_rel(&m.rel),
         }
         let mut exprs: Vec<&Expr> = Vec::new();
         match bound {
@@ -157,6 +155,10 @@ impl<'p, 'a> Planner<'p, 'a> {
                 exprs.extend(u.checks.iter().map(|(_, e)| e));
                 exprs.extend(u.set.iter().map(|(_, e)| e));
                 exprs.extend(u.returning.iter().flatten().map(|(_, e)| e));
+            }
+            Bound::Merge(m) => {
+                used.extend(&m.cols);
+                exprs.extend(m.matched.iter().chain(&m.unmatched).flat_map(|clause| clause.exprs()));
             }
             Bound::Delete(d) => {
                 used.extend(&d.cols);
@@ -447,22 +449,9 @@ impl<'p, 'a> Planner<'p, 'a> {
                 let node = self.node(NodeOp::Cte { id, alias, slots }, out, rows, rows);
                 self.filter(node, predicates)
             }
-            Rel::Lock { input, table, cols, predicates: conditions, lock, wait, outer } => {
-                self.locks = true;
-                if wait == RowWait::Skip {
-                    self.peeked.extend(cols.first());
-                }
+            Rel::Lock { input, locking } => {
+                let node = self.lock(*input, *locking, hint)?;
                 // What comes from above decides about rows as they are under the lock.
-                let input = self.plan(*input, Vec::new(), hint)?;
-                let slots: Vec<Option<usize>> =
-                    cols.iter().map(|c| input.cols.iter().position(|x| x == c)).collect();
-                let recheck = self.exprs(conditions, &input.cols)?;
-                let (out, rows, cost, order) =
-                    (input.cols.clone(), input.rows, input.cost + input.rows * 4.0, input.order.clone());
-                let one_by_one = hint.first_rows;
-                let target = Box::new(LockTarget { table, slots, recheck, lock, wait, outer, one_by_one });
-                let mut node = self.node(NodeOp::Lock { input: Box::new(input), target }, out, rows, cost);
-                node.order = order;
                 self.filter(node, predicates)
             }
         }
@@ -882,11 +871,11 @@ fn note_used(r: &Rel, used: &mut BTreeSet<ColId>) {
             used.extend(cols);
         }
         Rel::Recursive { sides, .. } => used.extend(sides.iter().flatten()),
-        Rel::Lock { table, cols, .. } => {
-            for (id, _) in &table.primary.columns {
-                if let Some(p) = table.position(*id) {
-                    used.insert(cols[p]);
-                }
+        Rel::Lock { locking, .. } => {
+            for LockedTable { table, cols, .. } in &locking.tables {
+                used.extend(
+                    table.primary.columns.iter().filter_map(|(id, _)| Some(cols[table.position(*id)?])),
+                );
             }
         }
         _ => {}

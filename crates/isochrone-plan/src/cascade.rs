@@ -37,7 +37,12 @@ impl Planner<'_, '_> {
     /// Gives the writer of a statement its foreign keys, and the tables that they lead to.
     pub(crate) fn link(&mut self, writer: &mut TableWriter, changes: &Changes) -> Result<(), Error> {
         self.own_links(writer, changes)?;
-        let mut todo: Vec<_> = writer.children.iter().map(|link| (link.clone(), changes.deletes)).collect();
+        // A MERGE may both delete and update.
+        let kinds =
+            [(true, changes.deletes), (false, !changes.updates.is_empty())].into_iter().filter(|kind| kind.1);
+        let mut todo: Vec<_> = kinds
+            .flat_map(|(deleted, _)| writer.children.iter().map(move |link| (link.clone(), deleted)))
+            .collect();
         let mut seen = BTreeSet::new();
         while let Some((link, deleted)) = todo.pop() {
             self.binder.settings.interrupt.check()?;

@@ -88,7 +88,7 @@ pub struct UpdatePlan {
     pub input: Node,
     /// Slots of the table's columns in the input.
     pub slots: Vec<usize>,
-    /// The rows are locked by the scan.
+    /// The scan can lock the rows.
     pub locked: bool,
     /// How they are locked.
     pub lock: Lock,
@@ -121,7 +121,7 @@ pub struct DeletePlan {
     pub input: Node,
     /// Slots of the table's columns in the input.
     pub slots: Vec<usize>,
-    /// The rows are locked by the scan.
+    /// The scan can lock the rows.
     pub locked: bool,
     /// What must still hold.
     pub recheck: Exprs,
@@ -179,14 +179,27 @@ fn subquery_reads<'e>(exprs: impl Iterator<Item = &'e Expr>, table: &TableDescri
 
 /// How an UPDATE of these columns locks its rows: NO KEY UPDATE, unless the primary key or a unique index has one of them.
 /// Where children hold rows FOR KEY SHARE, the stronger lock is taken only once a referenced key does change.
-fn update_lock(planner: &Planner, table: &TableDescriptor, changed: &BTreeSet<usize>) -> Lock {
+pub(crate) fn update_lock(planner: &Planner, table: &TableDescriptor, changed: &BTreeSet<usize>) -> Lock {
     let referenced =
         planner.binder.catalog.names().is_some_and(|n| n.snapshot.referring(table.oid).next().is_some());
     let mut keys = table.named_indexes().filter(|i| i.unique && i.is_plain()).flat_map(|i| &i.columns);
     match !referenced && keys.any(|(id, _)| table.position(*id).is_some_and(|at| changed.contains(&at))) {
-        true => Lock::Exclusive,
+        true => Lock::Delete,
         false => Lock::NoKeyUpdate,
     }
+}
+
+/// Can a change of these columns give a row another primary key? And in which indexes can it change entries?
+pub(crate) fn changed_indexes(writer: &TableWriter, changed: &BTreeSet<usize>) -> (bool, Vec<usize>) {
+    let table = &writer.table;
+    let moves = table
+        .primary
+        .columns
+        .iter()
+        .any(|(id, _)| table.position(*id).is_some_and(|at| changed.contains(&at)));
+    let indexes =
+        (1..).zip(&writer.indexes).filter(|(_, index)| moves || !index.reads().is_disjoint(changed));
+    (moves, indexes.map(|(n, _)| n).collect())
 }
 
 /// Is the input one scan of the table, at most filtered? Does the scan lock its rows?
@@ -302,14 +315,7 @@ impl Planner<'_, '_> {
             &Hint { lock: if table.view.is_some() { Lock::None } else { lock }, ..Hint::default() },
         )?;
         let slots = u.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
-        let touches = |columns: &[(u32, bool)]| {
-            columns.iter().any(|(id, _)| table.position(*id).is_some_and(|p| changed.contains(&p)))
-        };
-        let moves = touches(&table.primary.columns);
-        let indexes: Vec<usize> = (0..table.indexes.len())
-            .filter(|n| moves || !writer.indexes[*n].reads().is_disjoint(&changed))
-            .map(|n| n + 1)
-            .collect();
+        let (moves, indexes) = changed_indexes(&writer, &changed);
         let scan = scan_of(&input);
         let locked = scan.is_some_and(|s| s.lock != Lock::None);
         let streaming = !joined
@@ -350,10 +356,7 @@ impl Planner<'_, '_> {
         let input = self.plan(
             d.rel,
             Vec::new(),
-            &Hint {
-                lock: if table.view.is_some() { Lock::None } else { Lock::Exclusive },
-                ..Hint::default()
-            },
+            &Hint { lock: if table.view.is_some() { Lock::None } else { Lock::Delete }, ..Hint::default() },
         )?;
         let slots = d.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
         let locked = scan_of(&input).is_some_and(|s| s.lock != Lock::None);

@@ -64,7 +64,7 @@ fn lines(plan: &Plan, stats: Option<&[NodeStats]>) -> Explained {
         settings: Settings::default(),
         shown: BTreeSet::new(),
     };
-    for kind in plan.changes.iter().map(|(_, kind)| kind).chain((!plan.is_merge).then_some(&plan.kind)) {
+    for kind in plan.changes.iter().map(|(_, kind)| kind).chain([&plan.kind]) {
         match kind {
             PlanKind::Query { node, .. } => p.node(node, 0),
             PlanKind::Insert(i) => {
@@ -74,6 +74,10 @@ fn lines(plan: &Plan, stats: Option<&[NodeStats]>) -> Explained {
             PlanKind::Update(u) => {
                 p.line(0, format!("Update on {}", u.writer.table.name));
                 p.node(&u.input, 1);
+            }
+            PlanKind::Merge(m) => {
+                p.line(0, format!("Merge on {}", m.writer.table.name));
+                p.node(&m.input, 1);
             }
             PlanKind::Delete(d) => {
                 p.line(0, format!("Delete on {}", d.writer.table.name));

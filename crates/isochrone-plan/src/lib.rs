@@ -6,7 +6,7 @@
 //! * `join` methods of joins; `order` their order; `semi` IN as a join; `nulls` outer joins that are inner ones
 //! * `estimate` rows and selectivities, from statistics
 //! * `simplify` conditions; `correlated` what runs once for each row of something else; [`window`] window functions
-//! * `dml` INSERT, UPDATE, DELETE
+//! * `dml` INSERT, UPDATE, DELETE; `merge`; `locking` FOR UPDATE and its relatives
 //! * `explain` plans as text
 //!
 //! Missing: statistics of expressions and of several columns, merge joins, joins in parallel or at the shards.
@@ -30,6 +30,8 @@ mod hoist;
 pub mod implies;
 pub mod index_codec;
 mod join;
+mod locking;
+mod merge;
 pub mod node;
 mod nulls;
 mod order;
@@ -62,6 +64,8 @@ pub use cascade::Cascade;
 pub use dml::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, UpdatePlan};
 pub use explain::{Explained, Format, NodeStats, explain, explain_analyze, explained};
 pub(crate) use join::relations;
+pub use locking::{LockPlan, LockTarget};
+pub use merge::{MergeAction, MergeClause, MergePlan};
 
 /// What a plan does at the top.
 #[derive(Debug)]
@@ -79,6 +83,8 @@ pub enum PlanKind {
     Update(Box<UpdatePlan>),
     /// DELETE.
     Delete(Box<DeletePlan>),
+    /// MERGE.
+    Merge(Box<MergePlan>),
 }
 
 impl PlanKind {
@@ -94,6 +100,7 @@ impl PlanKind {
             PlanKind::Insert(p) => Some(&p.writer),
             PlanKind::Update(p) => Some(&p.writer),
             PlanKind::Delete(p) => Some(&p.writer),
+            PlanKind::Merge(p) => Some(&p.writer),
         }
     }
 }
@@ -115,8 +122,6 @@ pub struct PlanTree {
     pub subs: Vec<SubPlan>,
     /// Changes that run first, each with its number as a WITH query.
     pub changes: Vec<(usize, PlanKind)>,
-    /// They are the clauses of a MERGE, and all that it does.
-    pub is_merge: bool,
     /// Those that it may fire.
     pub triggers: triggers::Triggers,
     /// The values of further parameters, behind the client's.
@@ -151,8 +156,6 @@ pub struct Plan {
     pub wants_constants: bool,
     /// See [`CatalogView::is_for_cursor`].
     pub is_for_cursor: bool,
-    /// Of a MERGE: how many of the changes are those of its WITH.
-    pub first_clause: usize,
     /// As what strings would be read that stood in place of its parameters. `None`: with constants it could be a better
     /// plan, as a table has a partial or an expression index.
     pub literal_types: Option<Vec<(usize, Type)>>,
@@ -221,12 +224,12 @@ impl Plan {
     /// The first word of the command tag.
     pub fn tag(&self) -> &'static str {
         match self.kind {
-            _ if self.is_merge => "MERGE",
             _ if self.procedure.is_some() => "CALL",
             PlanKind::Query { .. } => "SELECT",
             PlanKind::Insert(_) => "INSERT",
             PlanKind::Update(_) => "UPDATE",
             PlanKind::Delete(_) => "DELETE",
+            PlanKind::Merge(_) => "MERGE",
         }
     }
 
@@ -283,10 +286,9 @@ fn prepare_here(
     if positioned {
         columns.as_mut().and_then(Vec::pop);
     }
-    let is_merge = planner.binder.is_merge;
     let triggers = planner.triggers(changes.iter().map(|c| &c.1).chain([&kind]))?;
     let (calls, procedure) = (planner.binder.calls.need_session, planner.binder.calls.procedure.take());
-    let columns = procedure.as_ref().map_or(columns.filter(|_| !is_merge), |p| p.columns.clone());
+    let columns = procedure.as_ref().map_or(columns, |p| p.columns.clone());
     let read_only = kind.target().is_none() && changes.is_empty() && !planner.locks && !calls;
     let locks = planner.locks;
     let is_short = planner.cost_max < SHORT_COST && !calls && procedure.is_none();
@@ -300,7 +302,7 @@ fn prepare_here(
     tables.sort_unstable();
     tables.dedup();
     Ok(Arc::new(Plan {
-        tree: Tree::new(depth, || PlanTree { kind, ctes, subs, changes, is_merge, triggers, hoisted }),
+        tree: Tree::new(depth, || PlanTree { kind, ctes, subs, changes, triggers, hoisted }),
         calls,
         calls_volatile: binder.calls.volatile,
         calls_stable: binder.calls.stable,
@@ -315,7 +317,6 @@ fn prepare_here(
             .iter()
             .all(|(t, _)| t.indexes.iter().all(|i| i.is_plain()))
             .then(|| std::mem::take(&mut binder.inferred)),
-        first_clause: binder.first_clause,
         refusal: binder.refusal(),
         params: binder.param_types(),
         columns,
@@ -362,6 +363,7 @@ fn plan_part(
             let columns = dml::returning_columns(planner, u.returning.as_deref());
             (PlanKind::Update(Box::new(planner.update(*u)?)), columns)
         }
+        Bound::Merge(m) => (PlanKind::Merge(Box::new(planner.merge(*m)?)), None),
         Bound::Delete(d) => {
             let columns = dml::returning_columns(planner, d.returning.as_deref());
             (PlanKind::Delete(Box::new(planner.delete(*d)?)), columns)

@@ -11,10 +11,10 @@ use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::{VirtualTable, WaitingCall};
 use isochrone_catalog::routines::call::Call;
 use isochrone_kv::Lock;
-use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::AggregateSpec;
 use isochrone_types::inverted::Strategy;
 
+use crate::LockPlan;
 use crate::branches::Branching;
 use crate::expr::{ColId, Expr, SubKind};
 use crate::rel::{GroupingSet, JoinKind, SetCall, SetOpKind};
@@ -397,32 +397,13 @@ pub enum NodeOp {
         /// What to add.
         items: Vec<ApplyItem>,
     },
-    /// Locks rows of a table and makes sure that they still qualify.
+    /// Locks rows of tables and makes sure that they still qualify.
     Lock {
         /// Input.
         input: Box<Node>,
-        /// The lock.
-        target: Box<LockTarget>,
+        /// The locks.
+        plan: Box<LockPlan>,
     },
-}
-
-/// Which rows to lock, where they are in the input, and what they must satisfy.
-#[derive(Debug)]
-pub struct LockTarget {
-    /// The table.
-    pub table: Arc<TableDescriptor>,
-    /// For each column of the table its slot in the input, if it is there. Key columns always are.
-    pub slots: Vec<Option<usize>>,
-    /// What a row that has changed must satisfy.
-    pub recheck: Exprs,
-    /// How strongly.
-    pub lock: Lock,
-    /// What to do about rows that others hold.
-    pub wait: RowWait,
-    /// Below is an outer join: a row that has changed is a conflict.
-    pub outer: bool,
-    /// A LIMIT above may want few rows: no more are locked than it takes.
-    pub one_by_one: bool,
 }
 
 /// Expressions with the subqueries that they need first.
@@ -553,7 +534,10 @@ impl Node {
             }
             NodeOp::Limit { limit, offset, ties, .. } => limit.iter().chain(offset).chain(ties).for_each(f),
             NodeOp::Apply { items, .. } => items.iter().for_each(|i| i.visit(f)),
-            NodeOp::Lock { target, .. } => target.recheck.visit(f),
+            NodeOp::Lock { plan, .. } => {
+                plan.outer_joins.iter().for_each(|(on, _)| on.visit(f));
+                plan.recheck.visit(f);
+            }
         }
     }
 

@@ -261,23 +261,37 @@ pub enum Rel {
         /// Its name in the query.
         alias: Arc<str>,
     },
-    /// FOR UPDATE and its weaker relatives, of one table.
+    /// FOR UPDATE and its weaker relatives.
     Lock {
         /// Input.
         input: Box<Rel>,
-        /// The table.
-        table: Arc<TableDescriptor>,
-        /// Its columns.
-        cols: Vec<ColId>,
-        /// What must still hold for the locked row.
-        predicates: Vec<Expr>,
-        /// How strongly.
-        lock: Lock,
-        /// What to do about rows that others hold.
-        wait: RowWait,
-        /// Below is an outer join: what a changed row is joined with cannot be told without joining again.
-        outer: bool,
+        /// What is locked.
+        locking: Box<Locking>,
     },
+}
+
+/// The locking clauses of a query.
+#[derive(Clone)]
+pub struct Locking {
+    /// In the order of the FROM clause.
+    pub tables: Vec<LockedTable>,
+    /// The conditions of each left join, inner ones first, and the columns of its right side.
+    pub outer_joins: Vec<(Vec<Expr>, Vec<ColId>)>,
+    /// What must still hold for the locked rows.
+    pub predicates: Vec<Expr>,
+}
+
+/// A table that a locking clause speaks of.
+#[derive(Clone)]
+pub struct LockedTable {
+    /// The table.
+    pub table: Arc<TableDescriptor>,
+    /// Its columns.
+    pub cols: Vec<ColId>,
+    /// How strongly.
+    pub lock: Lock,
+    /// What to do about rows that others hold.
+    pub wait: RowWait,
 }
 
 impl std::fmt::Debug for Rel {
@@ -355,9 +369,13 @@ impl Rel {
             Rel::Function { calls, .. } => calls.iter_mut().flat_map(|c| &mut c.args).for_each(f),
             Rel::Window { window, .. } => window.exprs_mut().for_each(f),
             Rel::Join { on, .. } | Rel::Lateral { on, .. } => on.iter_mut().for_each(f),
-            Rel::Filter { predicates, .. } | Rel::Lock { predicates, .. } => {
-                predicates.iter_mut().for_each(f)
-            }
+            Rel::Filter { predicates, .. } => predicates.iter_mut().for_each(f),
+            Rel::Lock { locking, .. } => locking
+                .outer_joins
+                .iter_mut()
+                .flat_map(|(on, _)| on)
+                .chain(&mut locking.predicates)
+                .for_each(f),
             Rel::Project { exprs, .. } => exprs.iter_mut().for_each(|(_, e)| f(e)),
             Rel::Aggregate { keys, aggregates, .. } => {
                 keys.iter_mut().for_each(|(_, e)| f(e));
@@ -382,7 +400,10 @@ impl Rel {
             Rel::Function { calls, .. } => calls.iter().flat_map(|c| &c.args).for_each(f),
             Rel::Window { window, .. } => window.exprs().for_each(f),
             Rel::Join { on, .. } | Rel::Lateral { on, .. } => on.iter().for_each(f),
-            Rel::Filter { predicates, .. } | Rel::Lock { predicates, .. } => predicates.iter().for_each(f),
+            Rel::Filter { predicates, .. } => predicates.iter().for_each(f),
+            Rel::Lock { locking, .. } => {
+                locking.outer_joins.iter().flat_map(|(on, _)| on).chain(&locking.predicates).for_each(f)
+            }
             Rel::Project { exprs, .. } => exprs.iter().for_each(|(_, e)| f(e)),
             Rel::Aggregate { keys, aggregates, .. } => {
                 keys.iter().for_each(|(_, e)| f(e));

@@ -28,6 +28,7 @@ impl PlanKind {
                 _ => vec![(Event::Insert, &[])],
             },
             PlanKind::Update(p) => vec![(Event::Update, &p.set)],
+            PlanKind::Merge(p) => p.events(),
             PlanKind::Delete(_) => vec![(Event::Delete, &[])],
         }
     }

@@ -9,7 +9,7 @@ use isochrone_types::{Error, SqlState};
 use sqlparser::ast;
 
 use crate::expr::{ColId, Expr};
-use crate::rel::{JoinKind, Rel};
+use crate::rel::{JoinKind, LockedTable, Locking, Rel};
 
 pub(super) fn not_lockable(lock: Lock, text: &str) -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{} {text}", words(lock)))
@@ -25,7 +25,8 @@ struct Lockable {
     predicates: Vec<Expr>,
     /// The same, from behind barriers.
     barriers: Vec<Expr>,
-    outer: bool,
+    /// See [`Locking::outer_joins`].
+    outer_joins: Vec<(Vec<Expr>, Vec<ColId>)>,
     /// There is a subquery whose rows are not rows of tables.
     opaque: bool,
 }
@@ -49,26 +50,21 @@ impl Lockable {
                 nullable,
                 lock_clause: None,
             }),
-            Rel::Join { kind, left, right, on } => {
-                match kind {
-                    JoinKind::Inner if !nullable => self.predicates.extend(on.iter().cloned()),
-                    JoinKind::Inner => {}
-                    _ => self.outer = true,
+            Rel::Join { kind, left, right, on } | Rel::Lateral { kind, left, right, on } => {
+                if *kind == JoinKind::Inner && !nullable {
+                    self.predicates.extend(on.iter().cloned());
                 }
                 self.look(left, nullable || *kind == JoinKind::Full);
                 self.look(right, nullable || *kind != JoinKind::Inner);
+                if *kind == JoinKind::Left && !nullable {
+                    self.outer_joins.push((on.clone(), right.output()));
+                }
             }
             Rel::Filter { input, predicates } => {
                 if !nullable {
                     self.predicates.extend(predicates.iter().cloned());
                 }
                 self.look(input, nullable);
-            }
-            Rel::Lateral { kind, left, right, .. } => {
-                // A changed row would have to be joined again.
-                self.outer = true;
-                self.look(left, nullable);
-                self.look(right, nullable || *kind != JoinKind::Inner);
             }
             Rel::Sort { input, .. } | Rel::Lock { input, .. } => self.look(input, nullable),
             // The barrier of policies.
@@ -96,7 +92,7 @@ impl Lockable {
 
 /// FOR UPDATE and its relatives: each table is locked once, as strongly as any clause wants it, and of what clauses do
 /// about rows that others hold NOWAIT goes before SKIP LOCKED, and that before waiting (as in PostgreSQL).
-pub(super) fn lock_rows(mut rel: Rel, clauses: &[ast::LockClause]) -> Result<Rel, Error> {
+pub(super) fn lock_rows(rel: Rel, clauses: &[ast::LockClause]) -> Result<Rel, Error> {
     let mut at = Lockable::default();
     at.look(&rel, false);
     for clause in clauses {
@@ -127,18 +123,14 @@ pub(super) fn lock_rows(mut rel: Rel, clauses: &[ast::LockClause]) -> Result<Rel
             _ => {}
         }
     }
-    let Lockable { tables, mut predicates, barriers, outer, .. } = at;
+    let Lockable { tables, mut predicates, barriers, outer_joins, .. } = at;
     crate::barrier::guard(barriers, &mut predicates);
-    if predicates.iter().any(Expr::has_subquery)
-        && tables.iter().filter(|t| t.lock_clause.is_some()).count() > 1
-    {
-        return Err(Error::unsupported("FOR UPDATE of a join with a subquery in WHERE"));
+    let locked = |LockableTable { table, cols, lock_clause, .. }| {
+        lock_clause.map(|(lock, wait)| LockedTable { table, cols, lock, wait })
+    };
+    let tables: Vec<LockedTable> = tables.into_iter().filter_map(locked).collect();
+    if tables.is_empty() {
+        return Ok(rel);
     }
-    for LockableTable { table, cols, lock_clause, .. } in tables {
-        if let Some((lock, wait)) = lock_clause {
-            let (input, predicates) = (Box::new(rel), predicates.clone());
-            rel = Rel::Lock { input, table, cols, predicates, lock, wait, outer };
-        }
-    }
-    Ok(rel)
+    Ok(Rel::Lock { input: Box::new(rel), locking: Box::new(Locking { tables, outer_joins, predicates }) })
 }

@@ -32,6 +32,7 @@ mod json;
 mod locking;
 pub mod log_functions;
 mod lookup;
+mod merge;
 mod moments;
 mod ordered_set;
 mod overloads;
@@ -78,6 +79,7 @@ use crate::expr::{ColId, Expr};
 use crate::rel::{Aggregate, OutCol, Rel, SetCall};
 
 pub use dml::{BoundConflict, BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
+pub use merge::{BoundMerge, BoundMergeAction, BoundMergeClause};
 pub use moments::fix_literals;
 pub(crate) use rows::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
 
@@ -97,6 +99,8 @@ pub enum Bound {
     Update(Box<BoundUpdate>),
     /// DELETE.
     Delete(Box<BoundDelete>),
+    /// MERGE.
+    Merge(Box<BoundMerge>),
 }
 
 /// A query and its columns.
@@ -207,10 +211,6 @@ pub struct Binder<'a> {
     pub ctes: Vec<CteDef>,
     /// Changes beside the main statement, each with its number as a WITH query.
     pub(crate) changes: Vec<(usize, Bound)>,
-    /// They are the clauses of a MERGE.
-    pub(crate) is_merge: bool,
-    /// From this one on; those before it are of its WITH.
-    pub(crate) first_clause: usize,
     /// The next WITH clause is that of the whole statement.
     at_top: bool,
     /// Those in sight, innermost last.
@@ -297,8 +297,6 @@ impl<'a> Binder<'a> {
             row_fields: Default::default(),
             ctes: Vec::new(),
             changes: Vec::new(),
-            is_merge: false,
-            first_clause: 0,
             at_top: false,
             cte_scope: Vec::new(),
             cte_count: 0,

@@ -180,7 +180,8 @@ impl Binder<'_> {
     /// The privileges for a change, on each view that it goes through and on its table. Gives who changes the table.
     pub(super) fn require_change(&mut self, change: &Bound) -> u32 {
         match change {
-            Bound::Query(_) => self.reader(),
+            // The clauses of a MERGE are asked one by one.
+            Bound::Query(_) | Bound::Merge(_) => self.reader(),
             Bound::Insert(i) => {
                 if let Some(BoundConflictAction::Update { set, .. }) = i.conflict.as_ref().map(|c| &c.action)
                 {
@@ -193,7 +194,12 @@ impl Binder<'_> {
         }
     }
 
-    fn require_write(&mut self, table: &TableDescriptor, letter: &str, positions: Vec<usize>) -> u32 {
+    pub(super) fn require_write(
+        &mut self,
+        table: &TableDescriptor,
+        letter: &str,
+        positions: Vec<usize>,
+    ) -> u32 {
         let mut role = self.reader();
         self.note_assigned(table, &positions);
         for (view, columns) in self.through(table).map(|t| t.views(&positions)).unwrap_or_default() {

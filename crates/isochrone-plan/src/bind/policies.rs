@@ -16,7 +16,7 @@ use isochrone_types::{Error, Type};
 use super::{Binder, Bound, BoundConflictAction, Scope};
 use crate::barrier;
 use crate::expr::{ColId, Expr, Kind};
-use crate::rel::Rel;
+use crate::rel::{LockedTable, Rel};
 
 /// The name of the check that stands for a table's policies. No constraint's name has this character.
 pub const POLICY_CHECK: &str = "\0\0";
@@ -163,18 +163,19 @@ impl Binder<'_> {
     }
 
     /// The locks at the top of a tree are for rows that could be updated.
-    pub(super) fn restrict_locks(&mut self, mut rel: &mut Rel) -> Result<(), Error> {
+    pub(super) fn restrict_locks(&mut self, rel: &mut Rel) -> Result<(), Error> {
+        let Rel::Lock { input, locking } = rel else { return Ok(()) };
         let mut updatable = Vec::new();
-        while let Rel::Lock { input, table, cols, predicates, .. } = rel {
+        for LockedTable { table, cols, .. } in &locking.tables {
             let role = self.require_lock(cols);
             if self.has_policies(table, role) {
                 updatable.extend(self.policies(Subject { table, cols, role }, "w", false)?);
-                predicates.extend(self.policies(Subject { table, cols, role }, "w", false)?);
+                locking.predicates.extend(self.policies(Subject { table, cols, role }, "w", false)?);
             }
-            rel = input;
         }
         if !updatable.is_empty() {
-            *rel = Rel::Filter { input: Box::new(std::mem::replace(rel, Rel::One)), predicates: updatable };
+            **input =
+                Rel::Filter { input: Box::new(std::mem::replace(input, Rel::One)), predicates: updatable };
         }
         Ok(())
     }
@@ -182,7 +183,7 @@ impl Binder<'_> {
     /// Adds the policies to a change that `role` makes. One that reads its target needs those of SELECT too.
     pub(super) fn restrict_change(&mut self, change: &mut Bound, role: u32) -> Result<(), Error> {
         let (table, cols) = match change {
-            Bound::Query(_) => return Ok(()),
+            Bound::Query(_) | Bound::Merge(_) => return Ok(()),
             Bound::Insert(i) => (&i.table, &i.cols),
             Bound::Update(u) => (&u.table, &u.cols),
             Bound::Delete(d) => (&d.table, &d.cols),
@@ -194,7 +195,7 @@ impl Binder<'_> {
         let [insert, update, delete] =
             if self.reads_target(subject.cols[0]) { ["ar", "wr", "dr"] } else { ["a", "w", "d"] };
         match change {
-            Bound::Query(_) => {}
+            Bound::Query(_) | Bound::Merge(_) => {}
             Bound::Insert(i) => {
                 if let Some(conflict) =
                     i.conflict.as_mut().filter(|c| matches!(c.action, BoundConflictAction::Update { .. }))

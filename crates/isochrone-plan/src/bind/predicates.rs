@@ -103,7 +103,7 @@ impl Binder<'_> {
         let (mut nodes, mut varies) = (0, false);
         rel.visit_rels(&mut |r| {
             nodes += 1;
-            varies |= matches!(r, Rel::Lock { wait: RowWait::Skip, .. });
+            varies |= matches!(r, Rel::Lock { locking, .. } if locking.tables.iter().any(|t| t.wait == RowWait::Skip));
             r.exprs(&mut |e| varies |= e.is_volatile());
         });
         if varies && out.len() > 1 {

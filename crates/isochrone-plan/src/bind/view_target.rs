@@ -336,7 +336,7 @@ impl Binder<'_> {
             through.layers.iter().for_each(|layer| self.forget_read(layer.view.oid, &layer.cols));
         }
         let returning = match &mut bound {
-            Bound::Query(_) => &mut None,
+            Bound::Query(_) | Bound::Merge(_) => &mut None,
             Bound::Insert(i) => {
                 if let Some(BoundConflictAction::Update { set, filter, .. }) =
                     i.conflict.as_mut().map(|c| &mut c.action)

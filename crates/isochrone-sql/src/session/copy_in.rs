@@ -16,8 +16,9 @@ use isochrone_catalog::rows::check_forms;
 use isochrone_catalog::stored::to_stored;
 use isochrone_ddl::{Loader, Target};
 use isochrone_exec::checks::Checker;
+use isochrone_exec::claims::{AHEAD_BYTES, ANNOUNCED_KEYS_MAX};
 use isochrone_exec::copy::{CopyReader, Fields, check_count, check_header};
-use isochrone_exec::{ExecContext, run_to_sink};
+use isochrone_exec::{ExecContext, insert_each};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_plan::bind::formula::{Formula, Yields};
@@ -56,6 +57,8 @@ pub struct CopyIn {
     fields: Fields,
     header: Option<bool>,
     way: Way,
+    /// Rows that wait to be inserted together, and their bytes.
+    pending: (Vec<Vec<Datum>>, usize),
     /// Of its rows so far.
     after: Option<Box<isochrone_exec::AfterTriggers>>,
     /// What its routines start from, once a row has called them.
@@ -188,6 +191,7 @@ impl Session {
             fields: Fields::default(),
             header: copy.options.header.then_some(copy.options.header_match),
             way,
+            pending: Default::default(),
             rows: 0,
             after: None,
             view: None,
@@ -312,6 +316,11 @@ impl Session {
 
     async fn finish_copy(&mut self, copy: &mut CopyIn) -> Result<u64, Error> {
         self.take_rows(copy, true).await?;
+        if let Way::Insert(planned) = &copy.way
+            && !copy.pending.0.is_empty()
+        {
+            self.insert_rows(planned, std::mem::take(&mut copy.pending).0).await?;
+        }
         if let Way::Load { loader, .. } = &mut copy.way {
             self.flush(loader, true).await?;
             let bulk = loader.is_bulk();
@@ -427,8 +436,13 @@ impl Session {
                 Ok(())
             }
             Way::Insert(planned) => {
-                let planned = planned.clone();
-                self.insert_row(&planned, values).await
+                let (rows, bytes) = &mut copy.pending;
+                *bytes += values.iter().map(Datum::memory_bytes).sum::<usize>();
+                rows.push(values);
+                if rows.len() < ANNOUNCED_KEYS_MAX && *bytes < AHEAD_BYTES {
+                    return Ok(());
+                }
+                self.insert_rows(planned, std::mem::take(&mut copy.pending).0).await
             }
             Way::Load { loader, fill } => {
                 let mut row = vec![Datum::Null; copy.table.columns.len()];
@@ -459,7 +473,7 @@ impl Session {
         }
     }
 
-    async fn insert_row(&mut self, planned: &Planned, values: Vec<Datum>) -> Result<(), Error> {
+    async fn insert_rows(&mut self, planned: &Planned, rows: Vec<Vec<Datum>>) -> Result<(), Error> {
         let view = self.view();
         let db = self.db.clone();
         let cancel = self.cancel.clone();
@@ -483,7 +497,7 @@ impl Session {
             activity: &self.activity,
         };
         let mut sink = cursor::Rows::default();
-        run_to_sink(&planned.plan, values, &mut context, &mut sink).await?;
+        insert_each(&planned.plan, rows, &mut context, &mut sink).await?;
         let links = planned.kind.writer().map_or(&[][..], |writer| &writer.parents);
         let mut checker = Checker::new(&mut *txn.kv, self.settings.eval(), &self.activity);
         txn.ddl.deferred.check_early(&mut checker, links).await

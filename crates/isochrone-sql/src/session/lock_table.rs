@@ -69,12 +69,13 @@ pub(super) fn locks_of(plan: &Plan, catalog: &CatalogSnapshot) -> Vec<(u32, Mode
             PlanKind::Insert(insert) => &insert.source,
             PlanKind::Update(update) => &update.input,
             PlanKind::Delete(delete) => &delete.input,
+            PlanKind::Merge(merge) => &merge.input,
         });
         let others = plan.ctes.iter().flatten().chain(plan.subs.iter().map(|sub| &sub.node));
         let mut nodes: Vec<&Node> = roots.chain(others).collect();
         while let Some(node) = nodes.pop() {
-            if let NodeOp::Lock { target, .. } = &node.op {
-                rows_locked.insert(target.table.oid);
+            if let NodeOp::Lock { plan, .. } = &node.op {
+                rows_locked.extend(plan.targets.iter().map(|target| target.codec.table().oid));
             }
             nodes.extend(node.inputs());
         }

@@ -51,11 +51,13 @@ async fn without_locks_the_second_to_commit_fails() {
 async fn with_locks_the_second_waits() {
     for (first, second) in [(ADD, DELETE), (DELETE, ADD)] {
         everywhere("", async |_, a, b| {
-            let code = if b.rows("show transaction_isolation").await == ["read committed"] {
-                "23503"
-            } else {
-                "40001"
+            let code = match b.rows("show transaction_isolation").await[0].as_str() {
+                "read committed" => "23503",
+                "repeatable read" if first == ADD => "23503",
+                _ => "40001",
             };
+            // The first statement of a block would be run again.
+            b.ok("select from p where id = 2").await;
             a.ok(first).await;
             let second = format!("{second}; commit");
             let (out, ()) = tokio::join!(biased; b.run(&second), a.ok("commit"));

@@ -213,10 +213,14 @@ async fn what_was_waited_for_is_judged_again() {
         b.ok("rollback").await;
         a.ok("delete from t; insert into t select g, g, 0 from generate_series(1, 5) g").await;
     }
-    // Above it, and where it cannot be told, it is a conflict.
-    for (level, sql) in [
-        ("repeatable read", "select id from t where id = 1 for update"),
-        ("read committed", "select t.id from t left join q on q.k = t.n where t.id = 1 for update of t"),
+    // Above it, it is a conflict.
+    for (level, sql, answer) in [
+        ("repeatable read", "select id from t where id = 1 for update", "40001"),
+        (
+            "read committed",
+            "select t.n, q.k from t left join q on q.k = t.n where t.id = 1 for update of t",
+            "\n1|∅\n",
+        ),
     ] {
         a.ok("begin isolation level read committed; update t set n = 1 where id = 1").await;
         b.ok(&format!("begin isolation level {level}; select 1")).await;
@@ -228,7 +232,7 @@ async fn what_was_waited_for_is_judged_again() {
             },
             b.run(sql)
         );
-        assert!(out.contains("40001"), "{out}");
+        assert!(out.contains(answer), "{out}");
         b.ok("rollback").await;
         a.ok("update t set n = 0 where id = 1").await;
     }

@@ -30,6 +30,7 @@ mod names;
 mod notify;
 mod privileges;
 mod queries;
+mod races;
 mod routines;
 mod schemas;
 mod sequence_order;

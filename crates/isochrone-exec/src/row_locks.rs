@@ -1,0 +1,242 @@
+//! Locks the rows that a statement has found in its snapshot, in their newest versions.
+//!
+//! At READ COMMITTED a row may have changed meanwhile. It is followed to a new primary key ([`crate::moves`]), and the caller
+//! judges it again. Above that level the transaction itself refuses such a row, or moves its snapshot.
+//!
+//! As in PostgreSQL, a locking clause judges a changed row together with the rows that it was joined with. It looks for no
+//! other partners: where the condition of an outer join fails now, the other side becomes NULL.
+
+use isochrone_base::{Key, Value};
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::rows::RowCodec;
+use isochrone_kv::{self as kv, Conflict, Isolation, KvTxn, Lock};
+use isochrone_plan::node::Exprs;
+use isochrone_plan::{LockPlan, LockTarget};
+use isochrone_sched::Wait;
+use isochrone_syntax::parse::locks::RowWait;
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Datum, Error, SqlState};
+
+use crate::Exec;
+use crate::moves::{self, Fate, Moment};
+
+/// A row under its lock.
+pub(crate) struct Locked {
+    /// The key that it has now, if that is not the one under which it was found.
+    pub moved_to: Option<Key>,
+    pub row: Vec<Datum>,
+    /// It differs from what was found.
+    pub is_changed: bool,
+}
+
+/// How a row is locked.
+#[derive(Clone, Copy)]
+pub(crate) struct Request<'a> {
+    pub codec: &'a RowCodec,
+    pub lock: Lock,
+    pub wait: RowWait,
+}
+
+/// 40001, for a row that another transaction has changed since the snapshot.
+pub(crate) fn concurrent_update(key: &[u8]) -> Error {
+    kv_error(kv::Error::Serialization(Conflict::Updated(key.to_vec())))
+}
+
+/// Releases a key that was locked in vain. SERIALIZABLE keeps it, since COMMIT has to validate what was read there.
+pub(crate) fn release_unused(txn: &mut dyn KvTxn, key: &[u8]) -> Result<(), Error> {
+    if txn.isolation() != Isolation::Serializable && !moves::is_own(txn, key)? {
+        txn.release(key);
+    }
+    Ok(())
+}
+
+impl<'a> Request<'a> {
+    pub fn waiting(codec: &'a RowCodec, lock: Lock) -> Request<'a> {
+        Request { codec, lock, wait: RowWait::Wait }
+    }
+
+    /// The outer `None`: another transaction holds the row, which is to be skipped.
+    async fn acquire(self, key: &[u8], x: &mut Exec<'_>) -> Result<Option<Option<Value>>, Error> {
+        let _wait = (self.wait == RowWait::Wait).then(|| x.activity.waits_for(Wait::Row));
+        let found = match self.wait {
+            RowWait::Wait => x.txn.lock_row(key, self.lock).await,
+            RowWait::Skip | RowWait::Fail => x.txn.try_get(key, self.lock).await,
+        };
+        match (found, self.wait) {
+            (Err(kv::Error::LockTimeout(_)), RowWait::Skip) => Ok(None),
+            (Err(kv::Error::LockTimeout(_)), RowWait::Fail) => Err(Error::new(
+                SqlState::LOCK_NOT_AVAILABLE,
+                format!("could not obtain lock on row in relation \"{}\"", self.codec.table().name),
+            )),
+            (found, _) => found.map(Some).map_err(kv_error),
+        }
+    }
+
+    /// Locks the row that the snapshot has under this key. `None`: it is gone, or skipped. `is_as_found` compares a row with
+    /// what the statement has read.
+    pub async fn lock(
+        self,
+        key: &[u8],
+        is_as_found: impl Fn(&[Datum]) -> bool + Send + Sync,
+        x: &mut Exec<'_>,
+    ) -> Result<Option<Locked>, Error> {
+        let was_held = x.txn.holds_lock(key);
+        let Some(value) = self.acquire(key, x).await? else { return Ok(None) };
+        let (mut moved_to, mut row) = (None, value.map(|value| self.codec.decode(key, &value)).transpose()?);
+        // What the statement itself has written under the key may be another row, too.
+        let is_in_doubt = x.txn.found_newer() || !row.as_deref().is_some_and(&is_as_found);
+        if is_in_doubt && x.txn.isolation() != Isolation::Serializable {
+            (moved_to, row) = Box::pin(self.follow(key, row, was_held, x)).await?;
+        }
+        Ok(row.map(|row| Locked { is_changed: moved_to.is_some() || !is_as_found(&row), moved_to, row }))
+    }
+
+    /// From what is locked under `key` to the row that the snapshot has there, and that row's key if it is another one.
+    async fn follow(
+        self,
+        key: &[u8],
+        mut row: Option<Vec<Datum>>,
+        mut was_held: bool,
+        x: &mut Exec<'_>,
+    ) -> Result<(Option<Key>, Option<Vec<Datum>>), Error> {
+        let (mut at, mut since) = (key.to_vec(), Moment::after(x.txn.read_ts()));
+        // Each round goes on to a later commit. The statement's timeout bounds a row that keeps moving.
+        loop {
+            x.pause(1).await?;
+            let fate = moves::fate(&mut *x.txn, &at, since).await?;
+            if fate == Fate::Stayed {
+                if let Some(old) = row.take_if(|_| self.lock == Lock::KeyShare) {
+                    row = self.with_newest_keys(&at, old, x).await?;
+                }
+                return Ok(((at != key).then_some(at), row));
+            }
+            if !was_held {
+                release_unused(&mut *x.txn, &at)?;
+            }
+            if x.txn.isolation() != Isolation::ReadCommitted {
+                return Err(concurrent_update(key));
+            }
+            let Fate::Moved(to, moment) = fate else { return Ok((None, None)) };
+            (at, since) = (to, moment);
+            was_held = x.txn.holds_lock(&at);
+            // The statement's snapshot lacks the row under its new key.
+            let snapshot = x.txn.statement();
+            x.txn.begin_statement();
+            let found = self.acquire(&at, x).await;
+            x.txn.resume_statement(snapshot);
+            let Some(value) = found? else { return Ok((None, None)) };
+            row = value.map(|value| self.codec.decode(&at, &value)).transpose()?;
+        }
+    }
+
+    /// KEY SHARE keeps the version of the snapshot, unless a unique column has changed since.
+    async fn with_newest_keys(
+        self,
+        key: &[u8],
+        old: Vec<Datum>,
+        x: &mut Exec<'_>,
+    ) -> Result<Option<Vec<Datum>>, Error> {
+        let Some(value) = x.txn.get_newest(key, Lock::None).await.map_err(kv_error)? else { return Ok(None) };
+        let new = self.codec.decode(key, &value)?;
+        match x.txn.isolation() {
+            _ if has_same_keys(self.codec.table(), &old, &new) => Ok(Some(old)),
+            Isolation::ReadCommitted => Ok(Some(new)),
+            _ => Err(concurrent_update(key)),
+        }
+    }
+}
+
+fn has_same_keys(table: &TableDescriptor, old: &[Datum], new: &[Datum]) -> bool {
+    let columns = table
+        .indexes
+        .iter()
+        .filter(|index| index.unique && index.is_plain())
+        .flat_map(|index| &index.columns);
+    columns.filter_map(|(id, _)| table.position(*id)).all(|at| old[at] == new[at])
+}
+
+/// Locks and reads the row with this key, for a statement that wants no other. Below SERIALIZABLE, a row that has taken
+/// the key since the snapshot does not count.
+pub(crate) async fn lock_by_key(key: &[u8], lock: Lock, x: &mut Exec<'_>) -> Result<Option<Value>, Error> {
+    let value = {
+        let _wait = x.activity.waits_for(Wait::Row);
+        x.txn.lock_row(key, lock).await.map_err(kv_error)?
+    };
+    if value.is_some()
+        && x.txn.isolation() == Isolation::ReadCommitted
+        && x.txn.found_newer()
+        && !Box::pin(is_back_or_stayed(key, x)).await?
+    {
+        return release_unused(&mut *x.txn, key).map(|()| None);
+    }
+    Ok(value)
+}
+
+/// Is the row that the snapshot has under this key the one that has it now? The key is locked.
+async fn is_back_or_stayed(key: &[u8], x: &mut Exec<'_>) -> Result<bool, Error> {
+    // Nothing was read at the snapshot, and what lies in its uncertainty window may have preceded the statement.
+    let (mut at, mut since) = (key.to_vec(), Moment::after(x.txn.uncertain_to()));
+    loop {
+        x.pause(1).await?;
+        match moves::fate(&mut *x.txn, &at, since).await? {
+            Fate::Stayed => return Ok(at == key),
+            Fate::Deleted => return Ok(false),
+            Fate::Moved(to, moment) => (at, since) = (to, moment),
+        }
+    }
+}
+
+/// Locks the row of a target, whose columns are in these slots of an input row, and brings the input row up to date.
+pub(crate) async fn lock_target(
+    request: Request<'_>,
+    key: &[u8],
+    slots: &[usize],
+    input: &mut [Datum],
+    x: &mut Exec<'_>,
+) -> Result<Option<Locked>, Error> {
+    let locked = request.lock(key, |row| slots.iter().zip(row).all(|(s, now)| input[*s] == *now), x).await?;
+    if let Some(locked) = locked.as_ref().filter(|locked| locked.is_changed) {
+        slots.iter().zip(&locked.row).for_each(|(s, now)| input[*s] = now.clone());
+    }
+    Ok(locked)
+}
+
+/// Are all conditions true of the row?
+pub(crate) async fn holds(conditions: &Exprs, row: &[Datum], x: &mut Exec<'_>) -> Result<bool, Error> {
+    Ok(x.exprs(conditions, row).await?.iter().all(Datum::is_true))
+}
+
+/// A locking clause: locks the rows that a row of the query is made of. `None`: one of them is gone or skipped, or they no
+/// longer qualify.
+pub(crate) async fn lock_rows(
+    plan: &LockPlan,
+    mut row: Vec<Datum>,
+    x: &mut Exec<'_>,
+) -> Result<Option<Vec<Datum>>, Error> {
+    let mut must_recheck = false;
+    for LockTarget { codec, slots, lock, wait } in &plan.targets {
+        let found = Vec::from_iter(slots.iter().map(|s| s.map_or(Datum::Null, |s| row[s].clone())));
+        let key = codec.key(&found)?;
+        if x.changed_since_start(&key)? {
+            return Ok(None);
+        }
+        let is_as_found =
+            |now: &[Datum]| (0..slots.len()).all(|at| slots[at].is_none() || found[at] == now[at]);
+        let request = Request { codec, lock: *lock, wait: *wait };
+        let Some(locked) = request.lock(&key, is_as_found, x).await? else { return Ok(None) };
+        // For SKIP LOCKED an index's entry and the row may have been read at different moments.
+        must_recheck |= locked.is_changed || *wait == RowWait::Skip;
+        if locked.is_changed {
+            slots.iter().zip(locked.row).for_each(|(s, now)| s.iter().for_each(|s| row[*s] = now.clone()));
+        }
+    }
+    if !must_recheck {
+        return Ok(Some(row));
+    }
+    for (on, nullable) in &plan.outer_joins {
+        if !holds(on, &row, x).await? {
+            nullable.iter().for_each(|s| row[*s] = Datum::Null);
+        }
+    }
+    Ok(holds(&plan.recheck, &row, x).await?.then_some(row))
+}
