@@ -179,7 +179,8 @@ impl Exec<'_> {
         self.state.changes.as_ref().is_some_and(|c| c.rows.contains(key))
     }
 
-    /// Has any of the statement's changes or routines written the key? Never in a statement of one change that calls none.
+    /// Has any of the statement's changes or routines written the key? Never in a statement of one change
+    /// that calls none.
     pub(crate) fn written_by_statement(&mut self, key: &[u8]) -> Result<bool, Error> {
         let Some(changes) = &self.state.changes else { return Ok(false) };
         self.txn.has_written(key, changes.before).map_err(kv_error)

@@ -1,9 +1,10 @@
 //! The checks of foreign keys. Whichever side was changed, a key is in order if the parent has it or no child does; so a
 //! check needs only the key, and can wait while rows come and go.
 //!
-//! At READ COMMITTED checks move the snapshot to the present; they run when the statement has read all it needs. As in
-//! PostgreSQL, REPEATABLE READ finds parents in its snapshot and children in the present. A pin is made under the lock of the
-//! parent row, which its other writers need too. So below SERIALIZABLE it fails only if locks were lost.
+//! At READ COMMITTED checks move the snapshot to the present; they run when the statement has read all it
+//! needs. As in PostgreSQL, REPEATABLE READ finds parents in its snapshot and children in the present. A pin
+//! is made under the lock of the parent row, which its other writers need too. So below SERIALIZABLE it fails
+//! only if locks were lost.
 //!
 //! A statement that gives children very many keys looks for their parents on the way, and forgets the keys that it finds: whoever
 //! takes such a parent away later, in this transaction too, has a check of its own.
@@ -141,7 +142,8 @@ impl<'a> Checker<'a> {
         Ok(missing)
     }
 
-    /// Locks the row that had a parent's key at `found_at`. Gives a timestamp since which the parent has the key.
+    /// Locks the row that had a parent's key at `found_at`. Gives a timestamp since which the parent has the
+    /// key.
     async fn lock_parent(
         &mut self,
         key: &Key,
@@ -251,7 +253,8 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    /// A page of children or of their marks, and the timestamp at which it was so. `is_read`: SERIALIZABLE validates it.
+    /// A page of children or of their marks, and the timestamp at which it was so. `is_read`: SERIALIZABLE
+    /// validates it.
     async fn page(
         &mut self,
         range: &KeyRange,

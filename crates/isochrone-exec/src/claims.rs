@@ -1,9 +1,10 @@
-//! Claims of unique keys. Whoever gives a row a key waits for the open transactions that may yet take the key or free it.
+//! Claims of unique keys. Whoever gives a row a key waits for the open transactions that may yet take the key
+//! or free it.
 //!
 //! Invariant
-//!   UK2  Who frees a key holds, until it ends, the exclusive lock of the key's row, or of its entry in a partial or an
-//!        expression index. Who finds a key taken waits for both. So 23505 and ON CONFLICT never depend on a transaction
-//!        that is still deleting the row or changing its key.
+//!   UK2  Who frees a key holds, until it ends, the exclusive lock of the key's row, or of its entry in a
+//!        partial or an expression index. Who finds a key taken waits for both. So 23505 and ON CONFLICT
+//!        never depend on a transaction that is still deleting the row or changing its key.
 //!
 //! Locks only order the writers. If they are lost, COMMIT still validates each claimed key.
 
@@ -78,7 +79,8 @@ pub async fn claim_entry(txn: &mut dyn KvTxn, rows: &RowCodec, entry: &[u8]) -> 
             return Ok(Some(Owner { key, after_snapshot: false }));
         }
         match await_row(txn, &key).await? {
-            // A row that has not changed since the snapshot still has the entry. SERIALIZABLE may have moved its snapshot.
+            // A row that has not changed since the snapshot still has the entry. SERIALIZABLE may have moved
+            // its snapshot.
             Some(owner) if !owner.after_snapshot && txn.isolation() != Isolation::Serializable => {
                 return Ok(Some(owner));
             }
@@ -105,8 +107,8 @@ pub(crate) async fn take_key(
 /// A row before and after a write.
 pub(crate) type RowChange<'a> = (Option<&'a [Datum]>, &'a [Datum]);
 
-/// Claims the keys that these writes will take, one index after the other, so that each shard is asked once for many. The
-/// writes still claim their keys, at no cost then, and report what is wrong.
+/// Claims the keys that these writes will take, one index after the other, so that each shard is asked once
+/// for many. The writes still claim their keys, at no cost then, and report what is wrong.
 pub(crate) async fn claim_ahead(
     writer: &TableWriter,
     changes: &[RowChange<'_>],

@@ -1,7 +1,8 @@
 //! ON CONFLICT: finds the row that a new one conflicts with, and updates it.
 //!
-//! The keys that the clause speaks of are claimed first. So upserts of one key wait for each other, and the row that is in the
-//! way may be newer than the snapshot. As in PostgreSQL, READ COMMITTED goes on with it, and REPEATABLE READ fails with 40001.
+//! The keys that the clause speaks of are claimed first. So upserts of one key wait for each other, and the
+//! row that is in the way may be newer than the snapshot. As in PostgreSQL, READ COMMITTED goes on with it,
+//! and REPEATABLE READ fails with 40001.
 
 use isochrone_base::{Key, Value};
 use isochrone_catalog::routines::Event;
@@ -59,7 +60,8 @@ pub(crate) fn arbiter_keys(
     Ok(keys)
 }
 
-/// Does it update one row by its primary key? Then one request locks the key and reads the row, whether there is one or not.
+/// Does it update one row by its primary key? Then one request locks the key and reads the row, whether there
+/// is one or not.
 pub(crate) fn locks_first(p: &InsertPlan, conflict: &ConflictPlan, x: &Exec<'_>) -> bool {
     conflict.index == Some(0)
         && conflict.lock != Lock::None
@@ -144,7 +146,8 @@ async fn first_taken(
     Ok(None)
 }
 
-/// ON CONFLICT DO UPDATE of one row; `None`: its WHERE says no. `touched` has the keys of the rows that the INSERT has written.
+/// ON CONFLICT DO UPDATE of one row; `None`: its WHERE says no. `touched` has the keys of the rows that the
+/// INSERT has written.
 pub(crate) async fn update(
     p: &InsertPlan,
     Existing { key, locked }: Existing,

@@ -2,7 +2,8 @@
 //!
 //! Rows are locked and computed first and written afterwards (OP3): a batch at a time where the input cannot meet what is written,
 //! else in rounds whose writes are hidden from the input.
-//! A row that changed between being found and being locked is judged again by what it is now ([`crate::row_locks`]).
+//! A row that changed between being found and being locked is judged again by what it is now
+//! ([`crate::row_locks`]).
 
 use std::collections::VecDeque;
 
@@ -261,8 +262,9 @@ pub(crate) fn target_keys(
     Ok(keys)
 }
 
-/// Does the scan of a change lock its rows as it reads them? It can where it reads by key. Below SERIALIZABLE only a row that
-/// qualifies in the snapshot may be waited for, so there must be one key, and no other condition.
+/// Does the scan of a change lock its rows as it reads them? It can where it reads by key. Below SERIALIZABLE
+/// only a row that qualifies in the snapshot may be waited for, so there must be one key, and no other
+/// condition.
 pub(crate) fn locks_while_reading(input: &Node, x: &Exec<'_>) -> bool {
     x.txn.isolation() == Isolation::Serializable
         || matches!(&input.op, NodeOp::Scan(scan) if scan.filter.is_none() && crate::fast::point(scan))

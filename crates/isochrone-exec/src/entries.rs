@@ -56,8 +56,8 @@ pub(crate) async fn replace(
     })
 }
 
-/// UK2 for an update. No foreign key refers to a partial or an expression index, so a change there leaves the row to those who
-/// hold it FOR KEY SHARE.
+/// UK2 for an update. No foreign key refers to a partial or an expression index, so a change there leaves the
+/// row to those who hold it FOR KEY SHARE.
 async fn lock_freed_key(
     writer: &TableWriter,
     codec: &IndexCodec,

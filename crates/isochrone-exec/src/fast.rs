@@ -94,7 +94,8 @@ async fn plain_row(insert: &InsertPlan, x: &mut Exec<'_>) -> Result<Vec<Datum>, 
     Ok(row)
 }
 
-/// Runs an INSERT that calls no routine once for each list of parameters, as COPY does. Their keys are claimed together.
+/// Runs an INSERT that calls no routine once for each list of parameters, as COPY does. Their keys are
+/// claimed together.
 pub fn insert_each<'a>(
     plan: &'a Arc<Plan>,
     params: Vec<Vec<Datum>>,

@@ -1,9 +1,11 @@
 //! INSERT.
 //!
-//! Subqueries see the tables as they were before the statement: where they read what it writes, its rows are hidden from them.
+//! Subqueries see the tables as they were before the statement: where they read what it writes, its rows are
+//! hidden from them.
 //!
-//! Each unique key is claimed before it is written ([`crate::claims`]). Where no routine can tell the difference, the rows of a
-//! batch are made first, and their keys claimed together. Hidden row ids need no claim: they never repeat.
+//! Each unique key is claimed before it is written ([`crate::claims`]). Where no routine can tell the
+//! difference, the rows of a batch are made first, and their keys claimed together. Hidden row ids need no
+//! claim: they never repeat.
 
 use std::collections::VecDeque;
 
@@ -220,7 +222,8 @@ impl Insertion<'_> {
         Ok(found)
     }
 
-    /// Inserts a row, or does what ON CONFLICT says. `existing` was in its way before the rows ahead of it were written.
+    /// Inserts a row, or does what ON CONFLICT says. `existing` was in its way before the rows ahead of it
+    /// were written.
     async fn add(
         &mut self,
         mut row: Vec<Datum>,

@@ -7,8 +7,10 @@
 //! * `ops` operators; `scan` reading tables; `join`; `group`; `distinct` (and set operations); `sorter`, with its `runs` on disk
 //! * `function` set-returning functions; `window`; `repeat` lateral joins and recursion; `spool` rows that are read again
 //! * `memo` answers of correlated subqueries; `pushdown` long scans, at the shards
-//! * `insert`, with `conflict`; `dml` UPDATE and DELETE; `merge`; `fast` the short way for statements on one row
-//! * [`claims`] unique keys; `row_locks` rows that changed while they were waited for; [`moves`] where they went
+//! * `insert`, with `conflict`; `dml` UPDATE and DELETE; `merge`; `fast` the short way for statements on one
+//!   row
+//! * [`claims`] unique keys; `row_locks` rows that changed while they were waited for; [`moves`] where they
+//!   went
 //!
 //! Invariants
 //!   OP1  Rows kept by sorts, hash tables and materialised results are charged to the statement's account before more

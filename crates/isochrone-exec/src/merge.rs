@@ -1,7 +1,8 @@
 //! MERGE: each row of the source, joined with its target if it has one, takes the first clause that applies.
 //!
-//! A target is locked once a clause wants to change it. If it has changed since the snapshot, the clauses are tried again on
-//! what it is now. If it is gone, or no longer meets the join's condition, the row counts as not matched.
+//! A target is locked once a clause wants to change it. If it has changed since the snapshot, the clauses are
+//! tried again on what it is now. If it is gone, or no longer meets the join's condition, the row counts as
+//! not matched.
 
 use std::collections::VecDeque;
 
@@ -41,7 +42,8 @@ fn lock_of(action: &MergeAction) -> Lock {
 pub(crate) async fn run(p: &MergePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
     let (mut op, mut changed) = (Op::new(&p.input), 0);
     while let Some(batch) = op.next(&p.input, x).await? {
-        // Where no routine can tell, many rows are decided first, so that their locks and claims take few requests.
+        // Where no routine can tell, many rows are decided first, so that their locks and claims take few
+        // requests.
         let rows_max = if x.plan.calls || batch.len() < AHEAD_ROWS_MIN { 1 } else { ANNOUNCED_KEYS_MAX };
         let mut next = 0;
         while next < batch.len() {

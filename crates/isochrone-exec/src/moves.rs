@@ -1,14 +1,15 @@
 //! Where a row has gone that a statement waited for (ADR 45).
 //!
-//! A row is stored under its primary key, so a new key looks like a deletion and an insertion, and a deletion and an
-//! insertion of one key look like an update. The writer tells them apart by *departure marks*: keys just behind the row's
-//! that never have a value. It deletes them, so scans and the global log pass them by, and they are collected with old
-//! versions. Only a waiter that finds its row changed reads them, from the history of these keys.
+//! A row is stored under its primary key, so a new key looks like a deletion and an insertion, and a deletion
+//! and an insertion of one key look like an update. The writer tells them apart by *departure marks*: keys
+//! just behind the row's that never have a value. It deletes them, so scans and the global log pass them by,
+//! and they are collected with old versions. Only a waiter that finds its row changed reads them, from the
+//! history of these keys.
 //!
 //! Invariant
-//!   MV1  From cluster version 3, a transaction that gives a row another key, or fills a key that it has emptied, leaves a
-//!        mark there. So the first mark or deletion of a key after some moment tells what became of the row that had
-//!        the key then; if there is none, that row still has it.
+//!   MV1  From cluster version 3, a transaction that gives a row another key, or fills a key that it has
+//!        emptied, leaves a mark there. So the first mark or deletion of a key after some moment tells what
+//!        became of the row that had the key then; if there is none, that row still has it.
 
 use isochrone_base::limits::{INDEX_PREFIX_BYTES, KEY_BYTES_MAX};
 use isochrone_base::{Key, KeyRange, Timestamp, version};
@@ -20,7 +21,8 @@ use isochrone_types::store_error::kv_error;
 const TAG: u8 = 1;
 /// The tag, the mark's place among those of its transaction, and its kind.
 const HEAD_BYTES: usize = 10;
-/// Kinds of marks: the key is filled again; the row has the key that follows; it has a key that is too long to tell.
+/// Kinds of marks: the key is filled again; the row has the key that follows; it has a key that is too long
+/// to tell.
 const REFILLED: u8 = 0;
 const MOVED: u8 = 1;
 const MOVED_UNTOLD: u8 = 2;

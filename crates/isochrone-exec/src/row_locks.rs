@@ -1,10 +1,11 @@
 //! Locks the rows that a statement has found in its snapshot, in their newest versions.
 //!
-//! At READ COMMITTED a row may have changed meanwhile. It is followed to a new primary key ([`crate::moves`]), and the caller
-//! judges it again. Above that level the transaction itself refuses such a row, or moves its snapshot.
+//! At READ COMMITTED a row may have changed meanwhile. It is followed to a new primary key
+//! ([`crate::moves`]), and the caller judges it again. Above that level the transaction itself refuses such a
+//! row, or moves its snapshot.
 //!
-//! As in PostgreSQL, a locking clause judges a changed row together with the rows that it was joined with. It looks for no
-//! other partners: where the condition of an outer join fails now, the other side becomes NULL.
+//! As in PostgreSQL, a locking clause judges a changed row together with the rows that it was joined with. It
+//! looks for no other partners: where the condition of an outer join fails now, the other side becomes NULL.
 
 use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
@@ -42,7 +43,8 @@ pub(crate) fn concurrent_update(key: &[u8]) -> Error {
     kv_error(kv::Error::Serialization(Conflict::Updated(key.to_vec())))
 }
 
-/// Releases a key that was locked in vain. SERIALIZABLE keeps it, since COMMIT has to validate what was read there.
+/// Releases a key that was locked in vain. SERIALIZABLE keeps it, since COMMIT has to validate what was read
+/// there.
 pub(crate) fn release_unused(txn: &mut dyn KvTxn, key: &[u8]) -> Result<(), Error> {
     if txn.isolation() != Isolation::Serializable && !moves::is_own(txn, key)? {
         txn.release(key);
@@ -72,8 +74,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Locks the row that the snapshot has under this key. `None`: it is gone, or skipped. `is_as_found` compares a row with
-    /// what the statement has read.
+    /// Locks the row that the snapshot has under this key. `None`: it is gone, or skipped. `is_as_found`
+    /// compares a row with what the statement has read.
     pub async fn lock(
         self,
         key: &[u8],
@@ -91,7 +93,8 @@ impl<'a> Request<'a> {
         Ok(row.map(|row| Locked { is_changed: moved_to.is_some() || !is_as_found(&row), moved_to, row }))
     }
 
-    /// From what is locked under `key` to the row that the snapshot has there, and that row's key if it is another one.
+    /// From what is locked under `key` to the row that the snapshot has there, and that row's key if it is
+    /// another one.
     async fn follow(
         self,
         key: &[u8],
@@ -155,8 +158,8 @@ fn has_same_keys(table: &TableDescriptor, old: &[Datum], new: &[Datum]) -> bool 
     columns.filter_map(|(id, _)| table.position(*id)).all(|at| old[at] == new[at])
 }
 
-/// Locks and reads the row with this key, for a statement that wants no other. Below SERIALIZABLE, a row that has taken
-/// the key since the snapshot does not count.
+/// Locks and reads the row with this key, for a statement that wants no other. Below SERIALIZABLE, a row that
+/// has taken the key since the snapshot does not count.
 pub(crate) async fn lock_by_key(key: &[u8], lock: Lock, x: &mut Exec<'_>) -> Result<Option<Value>, Error> {
     let value = {
         let _wait = x.activity.waits_for(Wait::Row);
@@ -174,7 +177,8 @@ pub(crate) async fn lock_by_key(key: &[u8], lock: Lock, x: &mut Exec<'_>) -> Res
 
 /// Is the row that the snapshot has under this key the one that has it now? The key is locked.
 async fn is_back_or_stayed(key: &[u8], x: &mut Exec<'_>) -> Result<bool, Error> {
-    // Nothing was read at the snapshot, and what lies in its uncertainty window may have preceded the statement.
+    // Nothing was read at the snapshot, and what lies in its uncertainty window may have preceded the
+    // statement.
     let (mut at, mut since) = (key.to_vec(), Moment::after(x.txn.uncertain_to()));
     loop {
         x.pause(1).await?;
@@ -186,7 +190,8 @@ async fn is_back_or_stayed(key: &[u8], x: &mut Exec<'_>) -> Result<bool, Error> 
     }
 }
 
-/// Locks the row of a target, whose columns are in these slots of an input row, and brings the input row up to date.
+/// Locks the row of a target, whose columns are in these slots of an input row, and brings the input row up
+/// to date.
 pub(crate) async fn lock_target(
     request: Request<'_>,
     key: &[u8],
@@ -206,8 +211,8 @@ pub(crate) async fn holds(conditions: &Exprs, row: &[Datum], x: &mut Exec<'_>) -
     Ok(x.exprs(conditions, row).await?.iter().all(Datum::is_true))
 }
 
-/// A locking clause: locks the rows that a row of the query is made of. `None`: one of them is gone or skipped, or they no
-/// longer qualify.
+/// A locking clause: locks the rows that a row of the query is made of. `None`: one of them is gone or
+/// skipped, or they no longer qualify.
 pub(crate) async fn lock_rows(
     plan: &LockPlan,
     mut row: Vec<Datum>,

@@ -5,8 +5,8 @@
 //!   UK1  Who gives a row a key finds, before it commits, one entry at most in the span of that key, and pins the span. Of
 //!        two such transactions the later one has seen the other, or fails with 40001, at every isolation level.
 //!
-//! It first claims the start of the span, and then reads the newest entries. So the later one waits, and the pin fails only
-//! if locks were lost.
+//! It first claims the start of the span, and then reads the newest entries. So the later one waits, and the
+//! pin fails only if locks were lost.
 
 use isochrone_base::{Bytes, KeyRange, Timestamp, Value};
 use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
@@ -60,7 +60,8 @@ impl UniqueKey<'_> {
         Lookup::new(self.0, self.1, &ids).ok_or_else(|| Error::internal("a key column is missing"))
     }
 
-    /// Claims the key. Gives two of its entries if several rows have it. Otherwise they have not at commit either (UK1).
+    /// Claims the key. Gives two of its entries if several rows have it. Otherwise they have not at commit
+    /// either (UK1).
     pub(crate) async fn claim(
         self,
         txn: &mut dyn KvTxn,

@@ -103,8 +103,8 @@ pub trait KvTxn: Send {
     fn found_newer(&self) -> bool;
     /// Does it hold a lock on this key, in any mode? With very many locks it may say so wrongly.
     fn holds_lock(&self, key: &[u8]) -> bool;
-    /// The deletions that were committed in a small range after a timestamp, each with its own. Those of absent keys
-    /// count. Not validated, and empty before [`isochrone_base::version::CONCURRENCY`].
+    /// The deletions that were committed in a small range after a timestamp, each with its own. Those of
+    /// absent keys count. Not validated, and empty before [`isochrone_base::version::CONCURRENCY`].
     fn deletions<'a>(
         &'a mut self,
         range: &'a KeyRange,

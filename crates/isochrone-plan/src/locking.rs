@@ -1,4 +1,5 @@
-//! The plan of a locking clause: one operator locks the rows of all its tables, and then judges them together.
+//! The plan of a locking clause: one operator locks the rows of all its tables, and then judges them
+//! together.
 
 use isochrone_catalog::rows::RowCodec;
 use isochrone_kv::Lock;

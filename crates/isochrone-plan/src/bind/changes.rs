@@ -1,4 +1,5 @@
-//! INSERT, UPDATE and DELETE in WITH. All of them see the tables as they were before the statement (`exec::changes`).
+//! INSERT, UPDATE and DELETE in WITH. All of them see the tables as they were before the statement
+//! (`exec::changes`).
 
 use super::{Binder, Bound, CteDef};
 use crate::rel::{OutCol, Rel};

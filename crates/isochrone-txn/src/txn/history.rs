@@ -1,4 +1,5 @@
-//! The deletions that other transactions have committed since a snapshot. They tell a waiter what became of its row.
+//! The deletions that other transactions have committed since a snapshot. They tell a waiter what became of
+//! its row.
 
 use isochrone_base::changes::Position;
 use isochrone_base::{Key, KeyRange, Timestamp, version};

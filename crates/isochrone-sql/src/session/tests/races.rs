@@ -1,8 +1,9 @@
 //! Transactions that meet on rows and keys. The scripts in `races/` hold PostgreSQL 15's answers.
 //!
-//! A script begins with a sentence and the statements that make its tables. Each schedule has a title, `# LEVEL: what`, and
-//! then steps, `session: statement => answer`. The answer `waits` is followed, after the step that ends the wait, by
-//! `session: .. => answer`. Session `x` runs single statements; the others begin in a block that has its snapshot.
+//! A script begins with a sentence and the statements that make its tables. Each schedule has a title, `#
+//! LEVEL: what`, and then steps, `session: statement => answer`. The answer `waits` is followed, after the
+//! step that ends the wait, by `session: .. => answer`. Session `x` runs single statements; the others begin
+//! in a block that has its snapshot.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
