@@ -159,6 +159,11 @@ impl WriteBuffer {
         Savepoint { writes: self.last, locks: 0 }
     }
 
+    /// Was a mark ever taken? Only then can writes be hidden.
+    pub fn is_marked(&self) -> bool {
+        self.marked
+    }
+
     /// Back to a mark (WB2). A mark from a later state than now changes nothing.
     pub fn rollback_to(&mut self, savepoint: Savepoint) {
         self.show();
