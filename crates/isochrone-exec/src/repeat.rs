@@ -82,6 +82,10 @@ impl LateralRun {
             run.close(x);
             self.right = None;
             self.row += 1;
+            // The next call of a volatile routine must see what the statement does with these rows.
+            if x.plan.calls_volatile && !out.is_empty() {
+                break;
+            }
         }
         Ok(Some(out))
     }
