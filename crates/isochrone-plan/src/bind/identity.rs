@@ -24,6 +24,21 @@ fn key_of(table: &TableDescriptor, cols: &[ColId]) -> Vec<Expr> {
     positions.map(|at| Expr::col(cols[at], table.columns[at].ty)).collect()
 }
 
+fn encoded<'a>(columns: impl Iterator<Item = (u32, &'a Datum)>) -> Datum {
+    let mut out = Vec::new();
+    encode_row(&Vec::from_iter(columns), &mut out);
+    Datum::bytes(out)
+}
+
+/// One column of what [`encoded`] has made; NULL if it is absent.
+fn decoded(row: &Datum, id: u32) -> Result<Datum, Error> {
+    let mut value = Datum::Null;
+    if let Datum::Bytes(row) = row {
+        decode_row(row, &[(id, 0)], std::slice::from_mut(&mut value))?;
+    }
+    Ok(value)
+}
+
 impl Binder<'_> {
     /// The system column of that name, if a stored table in sight has it.
     pub(super) fn system_column(&self, qualifier: Option<&str>, name: &str) -> Result<Option<Expr>, Error> {
@@ -73,23 +88,35 @@ impl Binder<'_> {
         }))
     }
 
-    /// If each row of the query is a row of one table, it gets a last column with that table's id and the row's key.
+    /// If each row of the query is a row of one table, or of tables that it locks, it gets a last column with their
+    /// keys by table id. A table that is locked twice has no key there.
     pub(crate) fn add_position(&mut self, query: &mut BoundQuery) -> bool {
         let mut below = if let Rel::Project { input, .. } = &query.rel { &**input } else { &query.rel };
-        while let Rel::Filter { input, .. }
-        | Rel::Sort { input, .. }
-        | Rel::Limit { input, .. }
-        | Rel::Lock { input, .. } = below
-        {
+        while let Rel::Filter { input, .. } | Rel::Sort { input, .. } | Rel::Limit { input, .. } = below {
             below = input;
         }
-        let Rel::Table { table, cols, .. } = below else { return false };
-        let parts =
-            [vec![Expr::constant(Datum::Oid(table.table_id), Type::Oid)], key_of(table, cols)].concat();
-        let position = computed("position", parts, Type::Bytea, |a, _| {
-            let mut out = Vec::new();
-            encode_row(&(1..).zip(a).collect::<Vec<_>>(), &mut out);
-            Ok(Datum::bytes(out))
+        let mut tables = match below {
+            Rel::Table { table, cols, .. } => vec![(table, cols)],
+            Rel::Lock { locking, .. } => locking.tables.iter().map(|t| (&t.table, &t.cols)).collect(),
+            _ => return false,
+        };
+        tables.sort_by_key(|(table, _)| table.table_id);
+        let (mut widths, mut parts) = (Vec::new(), Vec::new());
+        for same in tables.chunk_by(|a, b| a.0.table_id == b.0.table_id) {
+            let [(table, cols)] = same else { continue };
+            let key = key_of(table, cols);
+            widths.push((table.table_id, key.len()));
+            parts.extend(key);
+        }
+        if parts.is_empty() {
+            return false;
+        }
+        let position = computed("position", parts, Type::Bytea, move |a, _| {
+            let mut values = a.iter();
+            let keys = Vec::from_iter(
+                widths.iter().map(|(_, width)| encoded((1..).zip(values.by_ref().take(*width)))),
+            );
+            Ok(encoded(widths.iter().map(|(table_id, _)| *table_id).zip(&keys)))
         });
         let col = self.new_col("position", Type::Bytea);
         if let Rel::Project { exprs, .. } = &mut query.rel {
@@ -128,7 +155,7 @@ impl Binder<'_> {
             .unwrap_or_else(|| Expr::constant(ident(cursor).into(), Type::Text));
         let position = self.call(CURRENT_OF, vec![name], cursor.span)?;
         let mut equal = Vec::new();
-        for (id, column) in (2..).zip(key_of(table, cols)) {
+        for (id, column) in (1..).zip(key_of(table, cols)) {
             let table_id = table.table_id;
             let other = format!(
                 "cursor \"{}\" is not a simply updatable scan of table \"{}\"",
@@ -136,15 +163,11 @@ impl Binder<'_> {
                 table.name
             );
             let value =
-                computed(&format!("key {}", id - 1), vec![position.clone()], column.ty, move |a, _| {
-                    let mut found = [Datum::Null, Datum::Null];
-                    if let Datum::Bytes(position) = &a[0] {
-                        decode_row(position, &[(1, 0), (id, 1)], &mut found)?;
-                    }
-                    match found {
-                        [Datum::Oid(of), value] if of == table_id => Ok(value),
-                        _ => Err(Error::new(SqlState::INVALID_CURSOR_STATE, other.clone())),
-                    }
+                computed(&format!("key {id}"), vec![position.clone()], column.ty, move |a, _| match decoded(
+                    &a[0], table_id,
+                )? {
+                    Datum::Null => Err(Error::new(SqlState::INVALID_CURSOR_STATE, other.clone())),
+                    key => decoded(&key, id),
                 });
             equal.push(self.operator("=", column, value, None)?);
         }
