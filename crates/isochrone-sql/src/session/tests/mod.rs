@@ -36,6 +36,7 @@ mod schemas;
 mod sequence_order;
 mod sequences;
 mod sessions;
+mod snapshots;
 mod spill;
 mod startup;
 mod statements;
