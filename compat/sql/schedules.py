@@ -10,6 +10,8 @@ PostgreSQL's own answer is not always determined. These cases are avoided:
 
 - If two waiting statements would be woken together and then race, the later one is cancelled.
 - While a statement that visits several rows waits, the others only read or end their transactions.
+- FOR KEY SHARE may wait despite NOWAIT or SKIP LOCKED while PostgreSQL locks the newer versions of a row. The
+  schedule then ends before that step.
 
 These cases end the comparison of a schedule, and are counted:
 
@@ -63,6 +65,7 @@ FINAL = "final"  # The session that reads the final rows.
 SCHEDULES_PER_DATABASE = 1000  # Old row versions and dropped columns pile up.
 SHRINK_SECONDS_MAX = 60
 EXPLAINED = ("alike", "victim", "order")
+KEY_SHARE_AT_ONCE = re.compile("FOR KEY SHARE.* (NOWAIT|SKIP LOCKED)")
 ENDS = ("COMMIT", "ROLLBACK")
 # Index scans make PostgreSQL visit rows in key order, as Isochrone does.
 POSTGRES_SETTINGS = {"deadlock_timeout": "5ms", "enable_seqscan": "off", "enable_bitmapscan": "off"}
@@ -128,6 +131,7 @@ class Determined:
         self.recorder = recorder
         self.last: dict[str, str] = {}  # The last statement of each session, oldest first.
         self.commits: dict[str, bool] = {}  # Whether that statement ends by committing.
+        self.cut = False  # Whether the schedule has ended early.
 
     def admits(self, step: Step) -> bool:
         waits = self.recorder.waits
@@ -139,15 +143,22 @@ class Determined:
         )
 
     def run(self, step: Step) -> None:
-        if not self.admits(step):
+        if self.cut or not self.admits(step):
             return
         if step.action == "run":
             self.last.pop(step.session, None)
             self.last[step.session] = step.text
             self.commits[step.session] = step.text == "COMMIT" or self.recorder.sessions[step.session].idle
+        self.record(step)
+        while not self.cut and (later := self.racing()):
+            self.record(Step(later, "", "cancel"))
+
+    def record(self, step: Step) -> None:
         self.recorder.run(step)
-        while later := self.racing():
-            self.recorder.run(Step(later, "", "cancel"))
+        for name, wait in self.recorder.waits.items():
+            self.cut |= wait.event != "relation" and bool(KEY_SHARE_AT_ONCE.search(self.last[name]))
+        if self.cut:
+            self.recorder.trace.pop()
 
     def racing(self) -> str | None:
         waits = self.recorder.waits
@@ -165,7 +176,7 @@ class Determined:
 
     def finish(self, tables: Iterable[str]) -> list[Rest]:
         sessions = self.recorder.sessions
-        while names := [name for name, session in sessions.items() if not session.idle and not session.busy]:
+        while not self.cut and (names := [name for name, s in sessions.items() if not s.idle and not s.busy]):
             self.run(Step(names[0], "COMMIT"))
         for table in tables:
             self.run(Step(FINAL, f"SELECT * FROM {table}"))
