@@ -9,6 +9,7 @@ mod locks;
 mod members;
 mod not_ready;
 mod schema;
+mod sequences;
 mod sessions;
 mod sql;
 mod upgrade;
