@@ -2,39 +2,44 @@
 //!
 //!     key `a` class number [database]     holders and waiters: node, epoch of its lease, session, modes
 //!
-//! A lock is a row in the system keys, read and written in transactions of its own, so that its safety is the commit
-//! protocol's. A session's claims are counted in its gateway's memory ([`Claims`]); the row says which sessions hold it and
-//! how, not how often.
+//! A lock is a row in the system keys, read and written in transactions of its own, so that its safety is the
+//! commit protocol's. A session's claims are counted in its gateway's memory ([`Claims`]); the row says which
+//! sessions hold it and how, not how often.
 //!
 //!     session at node 1                          the row of lock 7                       session at node 2
-//!       pg_advisory_lock(7) ── txn: put ────────▶ (1, epoch 4, session s: exclusive)
-//!                                                 (2, epoch 9, session t waits) ◀── txn ── pg_advisory_lock(7)
-//!       pg_advisory_unlock(7) ── txn: put ──────▶ (2, epoch 9, session t waits)
-//!                             ── wakes t ────────────────────────────────────────────────▶ looks again
-//!                                                 (2, epoch 9, session t: exclusive) ◀──── has it
+//!       pg_advisory_lock(7) ── txn: put ────▶ (1, epoch 4, session s: exclusive)
+//!                                             (2, epoch 9, session t waits) ◀── txn ── pg_advisory_lock(7)
+//!       pg_advisory_unlock(7) ── txn: put ──▶ (2, epoch 9, session t waits)
+//!                             ── wakes t ────────────────────────────────────────────▶ looks again
+//!                                             (2, epoch 9, session t: exclusive) ◀──── has it
 //!
 //! Invariants
-//!   ADL1  Two sessions whose modes exclude each other are never in a row together, but for one whose holder is certainly
-//!         over: its node's lease of that epoch has ended for good (LV1: read at T above its end, or with another epoch), or it is
-//!         a session of this very gateway that this gateway does not have.
+//!   ADL1  Two sessions whose modes exclude each other are never in a row together, but for one whose holder
+//!         is certainly over: its node's lease of that epoch has ended for good (LV1: read at T above its
+//!         end, or with another epoch), or it is a session of this very gateway that this gateway does not
+//!         have.
 //!   ADL2  A claim commits at or below the end of the lease of the epoch that it names.
-//!   ADL3  A gateway whose lease was lost ends the claims of all its sessions before it gets another lease; a session whose
-//!         claims were ended that way does nothing any more: every statement of it fails with 57P01, COMMIT included.
-//!   ADL4  A claim that nobody was told of (the statement was cancelled, or its session is gone) is given back, and what is to be
-//!         given back is tried again until it is done or ADL3 has done it. So is the place of a waiter that has left.
-//!   ADL5  A session gets a lock only after the earlier waiters whose modes exclude its own, unless it holds the lock
-//!         already or waiting for them is a deadlock. A waiter that is not woken looks again by itself.
+//!   ADL3  A gateway whose lease was lost ends the claims of all its sessions before it gets another lease; a
+//!         session whose claims were ended that way does nothing any more: every statement of it fails with
+//!         57P01, COMMIT included.
+//!   ADL4  A claim that nobody was told of (the statement was cancelled, or its session is gone) is given
+//!         back, and what is to be given back is tried again until it is done or ADL3 has done it. So is the
+//!         place of a waiter that has left.
+//!   ADL5  A session gets a lock only after the earlier waiters whose modes exclude its own, unless it holds
+//!         the lock already or waiting for them is a deadlock. A waiter that is not woken looks again by
+//!         itself.
 //!
-//! What is promised. Whatever a session commits while it holds an exclusive lock comes, in the order of commit timestamps,
-//! before everything that the next holder reads or commits: the session's transactions commit at or below the end of an
-//! unbroken row of leases (GW3), the next holder's claim commits above that end (ADL1), and its statements run above its claim.
-//! So *inside* the database the lock is a fence even against a holder that was cut off and does not know it yet. *Outside*,
-//! nobody can promise that: a client whose node lost contact may go on for as long as it does not ask the database; when it
-//! asks, it hears 57P01.
+//! What is promised. Whatever a session commits while it holds an exclusive lock comes, in the order of
+//! commit timestamps, before everything that the next holder reads or commits: the session's transactions
+//! commit at or below the end of an unbroken row of leases (GW3), the next holder's claim commits above that
+//! end (ADL1), and its statements run above its claim. So *inside* the database the lock is a fence even
+//! against a holder that was cut off and does not know it yet. *Outside*, nobody can promise that: a client
+//! whose node lost contact may go on for as long as it does not ask the database; when it asks, it hears
+//! 57P01.
 //!
-//! Failure: without a quorum for the system keys a claim fails or waits (57P03), and is not given back meanwhile. A wait ends
-//! with 55P03 at `lock_timeout` or [`WAIT_MAX`], and with 40P01 in a deadlock ([`crate::waits`]). Before cluster
-//! version 3 the row has no waiters, so they are not ordered.
+//! Failure: without a quorum for the system keys a claim fails or waits (57P03), and is not given back
+//! meanwhile. A wait ends with 55P03 at `lock_timeout` or [`WAIT_MAX`], and with 40P01 in a deadlock
+//! ([`crate::waits`]). Before cluster version 3 the row has no waiters, so they are not ordered.
 
 mod row;
 mod waiters;
@@ -63,10 +68,13 @@ pub const LOCKS_MAX: usize = 10_000;
 pub const HOLDERS_MAX: usize = 10_000;
 /// Longest wait for a lock, when `lock_timeout` says nothing.
 pub const WAIT_MAX: Duration = Duration::from_secs(3_600);
-/// The first and the longest pause between two looks at a lock that somebody else holds. Who gives one back wakes
-/// the waiters that it knows of.
+/// The first and the longest pause between two looks at a lock that somebody else holds. Who gives one back
+/// wakes the waiters that it knows of.
 const LOOK_MIN: Duration = Duration::from_millis(10);
 const LOOK_MAX: Duration = Duration::from_millis(200);
+/// The pause of a waiter that has others ahead of it. Each look locks the row, so a long queue must not look
+/// often.
+const LOOK_BEHIND_OTHERS: Duration = Duration::from_secs(1);
 /// Attempts of one look or change that meets others.
 const ATTEMPTS_MAX: usize = 32;
 /// The longest pause between two tries to give something back.
@@ -197,7 +205,8 @@ impl NodeAdvisory {
 
     fn know(&self, claims: &Arc<Claims>) {
         let mut state = self.lock();
-        // What was cancelled and ended late may have left its name behind; now and then, so that it costs nothing much.
+        // What was cancelled and ended late may have left its name behind; now and then, so that it costs
+        // nothing much.
         if state.sessions.len() >= SESSIONS_SWEPT_FROM && state.sessions.len().is_power_of_two() {
             state.sessions.retain(|_, c| c.strong_count() > 0);
         }
@@ -294,7 +303,8 @@ pub struct Claims {
     /// Its wait may be over.
     woken: Notify,
     inner: Mutex<Inner>,
-    /// Rows are changed by one at a time in the name of a session: what a cancelled statement began, and the next statement.
+    /// Rows are changed by one at a time in the name of a session: what a cancelled statement began, and the
+    /// next statement.
     one: tokio::sync::Mutex<()>,
 }
 
@@ -302,8 +312,8 @@ pub struct Claims {
 enum Looked {
     /// The claim is in the row; how often the lease had been lost before.
     Free { losses: u64 },
-    /// Others are in the way.
-    Taken,
+    /// Others are in the way; whether waiters are among them.
+    Taken { by_waiters: bool },
 }
 
 /// Why a look found nothing.
@@ -316,7 +326,7 @@ struct Failed {
 /// What a look came to for the statement.
 enum Look {
     Granted(Granted),
-    Blocked,
+    Blocked { by_waiters: bool },
 }
 
 /// A claim on its way to the statement that wants it; dropped before it arrives, it is given back (ADL4).
@@ -509,8 +519,8 @@ impl Claims {
         }
     }
 
-    /// Makes the row say what this session holds and wants, which is less than it said. Returns the waiters whose turn
-    /// it is then. Under `one`.
+    /// Makes the row say what this session holds and wants, which is less than it said. Returns the waiters
+    /// whose turn it is then. Under `one`.
     async fn write(&self, tag: Tag) -> Result<Vec<Holder>, Error> {
         for _ in 0..ATTEMPTS_MAX {
             let (modes, wants) = {
@@ -645,7 +655,7 @@ impl Claims {
                             continue;
                         }
                     }
-                    return Ok(Looked::Taken);
+                    return Ok(Looked::Taken { by_waiters: in_the_way.iter().any(|h| h.modes == 0) });
                 }
                 // The same again does no harm: the row names the session.
                 Err(kv::Error::Serialization(_) | kv::Error::Deadlock) => {}
@@ -664,10 +674,11 @@ impl Claims {
             // From here on this gateway knows the session (ADL1).
             this.node.know(&this);
             match this.look(claim.tag, claim.mode, ask).await {
-                Ok(Looked::Taken) => Ok(Look::Blocked),
+                Ok(Looked::Taken { by_waiters }) => Ok(Look::Blocked { by_waiters }),
                 Ok(Looked::Free { losses }) => {
                     let mut inner = this.lock();
-                    // ADL3: from here on the end of the lease finds the claim, or it has come before and the epoch is over.
+                    // ADL3: from here on the end of the lease finds the claim, or it has come before and the
+                    // epoch is over.
                     if inner.lost || this.node.lock().losses != losses {
                         return Err(kv_error(kv::Error::Unavailable("this node has lost its lease".into())));
                     }
@@ -717,19 +728,21 @@ impl Claims {
         let mut waiting = wait_max.map(|wait| (Waiting::new(self, claim), self.node.env.timer.sleep(wait)));
         let mut pause = LOOK_MIN;
         loop {
-            let look = self.look_safely(claim, pause == LOOK_MIN || pause == LOOK_MAX).await?;
-            if let Look::Granted(mut granted) = look {
-                granted.arrived = true;
-                self.note(claim);
-                if let Some((waiting, _)) = &mut waiting {
-                    waiting.is_queued = false;
+            let by_waiters = match self.look_safely(claim, pause == LOOK_MIN || pause == LOOK_MAX).await? {
+                Look::Granted(mut granted) => {
+                    granted.arrived = true;
+                    self.note(claim);
+                    if let Some((waiting, _)) = &mut waiting {
+                        waiting.is_queued = false;
+                    }
+                    return Ok(true);
                 }
-                return Ok(true);
-            }
+                Look::Blocked { by_waiters } => by_waiters,
+            };
             let Some((waiting, timeout)) = &mut waiting else { return Ok(false) };
             waiting.goes_on()?;
             if self.node.has_queues() {
-                pause = LOOK_MAX;
+                pause = if by_waiters { LOOK_BEHIND_OTHERS } else { LOOK_MAX };
             }
             let jitter = self.node.env.random.next_u64() % (pause.as_micros() as u64 / 2 + 1);
             tokio::select! {

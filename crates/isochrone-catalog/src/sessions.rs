@@ -1,11 +1,13 @@
-//! The sessions of the whole cluster. Each gateway keeps only its own, and the others ask it when a client wants to know.
+//! The sessions of the whole cluster. Each gateway keeps only its own, and the others ask it when a client
+//! wants to know.
 //!
-//! A list is gathered from every gateway with a lease. A request about one session goes to the gateway that its pid
-//! names ([`pids`]). Privileges are checked where the client is, against the role of the session concerned.
+//! A list is gathered from every gateway with a lease. A request about one session goes to the gateway that
+//! its pid names ([`pids`]). Privileges are checked where the client is, against the role of the session
+//! concerned.
 //!
 //! Invariants
-//!   SL2  A gateway that does not answer within [`ANSWER_WAIT_MAX`] is named as missing. It is never taken for one
-//!        without sessions.
+//!   SL2  A gateway that does not answer within [`ANSWER_WAIT_MAX`] is named as missing. It is never taken
+//!        for one without sessions.
 //!   SL3  A signal reaches only the session whose role was checked, not a later one with the same pid.
 //!
 //! Before cluster version 3 no other gateway is asked.

@@ -1,10 +1,11 @@
 //! Who waits for whom: one graph of row, table and advisory locks over all nodes. Its vertices are sessions.
 //!
-//!     every gateway ──▶ its sessions with their transactions, its waits for tables and advisory locks ─┐
-//!     leaseholders  ──▶ the waits of those transactions for rows ──────────────────────────────────────┴─▶ Graph
+//!     every gateway ──▶ its sessions and transactions, its waits for tables and advisory locks ─┐
+//!     leaseholders  ──▶ the waits of those transactions for rows ───────────────────────────────┴─▶ Graph
 //!
-//! The graph is kept nowhere. It is gathered for `pg_blocking_pids`, and by the [`Detector`] of a gateway that has waiters.
-//! Its parts are of different moments, and those of a gateway that does not answer are missing.
+//! The graph is kept nowhere. It is gathered for `pg_blocking_pids`, and by the [`Detector`] of a gateway
+//! that has waiters. Its parts are of different moments, and those of a gateway that does not answer are
+//! missing.
 
 mod cycles;
 mod detector;
@@ -23,7 +24,8 @@ use crate::database::Database;
 use crate::locks::LockEntry;
 use crate::sessions::{self, Gathered, Request};
 
-/// The earlier waiters that a wait names: the first of the queue. Without a bound, a queue has quadratically many edges.
+/// The earlier waiters that a wait names: the first of the queue. Without a bound, a queue has quadratically
+/// many edges.
 pub(crate) const EARLIER_MAX: usize = 100;
 /// A gateway with more table and advisory locks than this refuses to list them.
 const LOCKS_MAX: usize = 500_000;
@@ -175,7 +177,8 @@ impl Graph {
     }
 }
 
-/// The sessions that keep this one from getting a lock, in order. `client` is warned of gateways that do not answer.
+/// The sessions that keep this one from getting a lock, in order. `client` is warned of gateways that do not
+/// answer.
 pub async fn blockers(db: &Database, pid: i32, client: &Activity) -> Vec<i32> {
     // Monitors ask about every session, and most of them are idle.
     match sessions::find(db, pid).await {

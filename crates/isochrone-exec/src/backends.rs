@@ -51,7 +51,8 @@ pub(crate) async fn call(
     })
 }
 
-/// The session that got the signal. Without one, the client is warned. 42501 if the current role may not signal it.
+/// The session that got the signal. Without one, the client is warned. 42501 if the current role may not
+/// signal it.
 async fn signal(
     pid: i32,
     signal: Signal,

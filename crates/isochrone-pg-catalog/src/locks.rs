@@ -1,4 +1,5 @@
-//! The locks of the whole cluster: `pg_locks` has all kinds, and `isochrone.locks` has row locks with their keys.
+//! The locks of the whole cluster: `pg_locks` has all kinds, and `isochrone.locks` has row locks with their
+//! keys.
 
 use std::collections::BTreeMap;
 
@@ -77,8 +78,8 @@ pub(crate) async fn pg_locks(s: &Source<'_>) -> Rows {
     Ok(out)
 }
 
-/// Rows have no place in a page. `page` and `tuple` hold a hash of the key instead, so that a waiter can be joined with
-/// the holders of its row.
+/// Rows have no place in a page. `page` and `tuple` hold a hash of the key instead, so that a waiter can be
+/// joined with the holders of its row.
 fn tuple_locks(s: &Source<'_>, locks: Vec<LockRow>, pids: &BTreeMap<TxnId, i32>) -> Vec<Row> {
     let root = s.names.db.catalog().current();
     let mut tables = BTreeMap::new();
@@ -92,9 +93,9 @@ fn tuple_locks(s: &Source<'_>, locks: Vec<LockRow>, pids: &BTreeMap<TxnId, i32>)
         let (database, oid) = table_of(&l.key).and_then(&mut relation).unzip();
         let hash = s.names.db.secret_hash(&l.key);
         row!(s; locktype: "tuple", database: database, relation: oid, page: (hash >> 33) as i32,
-            tuple: (hash & 0x7fff) as i16, virtualtransaction: l.txn.to_string(), pid: pids.get(&l.txn).copied(),
-            mode: mode_words(l.mode), granted: l.waiting_since.is_none(), fastpath: false,
-            waitstart: l.waiting_since.map(moment))
+            tuple: (hash & 0x7fff) as i16, virtualtransaction: l.txn.to_string(),
+            pid: pids.get(&l.txn).copied(), mode: mode_words(l.mode), granted: l.waiting_since.is_none(),
+            fastpath: false, waitstart: l.waiting_since.map(moment))
     };
     locks.into_iter().map(row).collect()
 }

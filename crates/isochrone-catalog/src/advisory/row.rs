@@ -1,4 +1,5 @@
-//! The row of an advisory lock: the sessions that hold it or wait for it. Waiters stand in the order of their arrival.
+//! The row of an advisory lock: the sessions that hold it or wait for it. Waiters stand in the order of their
+//! arrival.
 //!
 //!     version, count, then for each: node, epoch, session (16 bytes), modes held | mode wanted << 2
 
@@ -139,7 +140,7 @@ mod tests {
     proptest! {
         #[test]
         fn those_are_woken_whom_a_look_would_grant(bits in prop::collection::vec((0..4u8, 0..3u8), 0..6)) {
-            let row = Vec::from_iter(bits.into_iter().zip(1..).map(|((modes, wants), n)| holder(n, modes, wants)));
+            let row = Vec::from_iter(bits.iter().zip(1..).map(|(bits, n)| holder(n, bits.0, bits.1)));
             let is_granted = |h: &&Holder| {
                 let (holding, earlier) = obstacles(&row, h);
                 h.wants != 0 && holding.chain(earlier).next().is_none()

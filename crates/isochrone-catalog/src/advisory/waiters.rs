@@ -1,4 +1,5 @@
-//! The sessions of a gateway that wait for advisory locks: waking them, listing them, and ending their deadlocks.
+//! The sessions of a gateway that wait for advisory locks: waking them, listing them, and ending their
+//! deadlocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -58,7 +59,8 @@ impl<'a> Waiting<'a> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        // In this order (ADL4): a look that is still to come joins no queue, and one that runs ends before the write.
+        // In this order (ADL4): a look that is still to come joins no queue, and one that runs ends before
+        // the write.
         let waiter = self.claims.lock().waiter.take();
         if self.is_queued && self.claims.node.has_queues() {
             self.claims.write_later(waiter.iter().map(|waiter| waiter.tag).collect());

@@ -1,7 +1,7 @@
 //! What gateways ask each other about sessions and locks, as bytes (`docs/formats/cluster-messages.md`).
 //!
-//! A request begins as those of [`crate::messages`] do, with a kind from 32 to 47. An answer is the version and a list.
-//! Bytes from the network never panic, and nothing is allocated by a declared length.
+//! A request begins as those of [`crate::messages`] do, with a kind from 32 to 47. An answer is the version
+//! and a list. Bytes from the network never panic, and nothing is allocated by a declared length.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -166,8 +166,8 @@ macro_rules! records {
 
 records! {
     SessionEntry {
-        pid, user, role, database, application, client, encrypted, state, txn, deadlock_timeout, query, started,
-        transaction_started, query_started, state_changed, wait, processor, memory, copy, index
+        pid, user, role, database, application, client, encrypted, state, txn, deadlock_timeout, query,
+        started, transaction_started, query_started, state_changed, wait, processor, memory, copy, index
     }
     CopyProgress { from, table, bytes, rows, excluded }
     IndexProgress { table, index, online, rows }

@@ -6,8 +6,8 @@
 //! Invariants
 //!   SL1  Two open sessions never share a pid, unless the ids of their nodes differ by a multiple of 22,000.
 //!
-//! A node's pids keep up with its clock, a hundred a second. So after a restart it goes on behind those that it gave
-//! out before, unless it opened sessions faster than that.
+//! A node's pids keep up with its clock, a hundred a second. So after a restart it goes on behind those that
+//! it gave out before, unless it opened sessions faster than that.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

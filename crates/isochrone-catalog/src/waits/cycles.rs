@@ -1,7 +1,9 @@
-//! What to do about the cycles of a wait graph. This is a pure function, so gateways that see the same waits agree (WG2).
+//! What to do about the cycles of a wait graph. This is a pure function, so gateways that see the same waits
+//! agree (WG2).
 //!
-//! Sessions that all lead to each other are one deadlock. If waits for holders are enough to make it, one session fails.
-//! Otherwise one is moved ahead in its queue. If cycles remain after that, the next round deals with them.
+//! Sessions that all lead to each other are one deadlock. If waits for holders are enough to make it, one
+//! session fails. Otherwise one is moved ahead in its queue. If cycles remain after that, the next round
+//! deals with them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +23,8 @@ pub(super) enum Remedy {
 /// From each waiting session to those that it waits for.
 type Edges = BTreeMap<i32, BTreeSet<i32>>;
 
-/// The remedies that are due at `now`, each with its wait and the node that keeps it. No wait for a row is among them.
+/// The remedies that are due at `now`, each with its wait and the node that keeps it. No wait for a row is
+/// among them.
 pub(super) fn remedies(graph: &Graph, now: i64) -> Vec<(NodeId, &Wait, Remedy)> {
     let (mut to_holders, mut to_all) = (Edges::new(), Edges::new());
     for (_, wait) in &graph.waits {
@@ -43,7 +46,8 @@ pub(super) fn remedies(graph: &Graph, now: i64) -> Vec<(NodeId, &Wait, Remedy)> 
     }
     for group in components(&to_all).iter().filter(|group| deadlocks.iter().all(|d| d.is_disjoint(group))) {
         let waits = waits_in(group);
-        // One that waits for no holder in the group is out of all its cycles once it is at the head of the queue.
+        // One that waits for no holder in the group is out of all its cycles once it is at the head of the
+        // queue.
         let only_queued =
             waits.iter().map(|(_, wait)| wait).filter(|wait| to_holders[&wait.pid].is_disjoint(group));
         let Some(oldest) = only_queued.min_by_key(|wait| (wait.since, wait.pid)) else { continue };
@@ -55,8 +59,9 @@ pub(super) fn remedies(graph: &Graph, now: i64) -> Vec<(NodeId, &Wait, Remedy)> 
     out
 }
 
-/// The session that would find the cycle in PostgreSQL, if it has by `now`: the first whose `deadlock_timeout` ends after
-/// the last of these waits began. For one whose timeout ended before, it runs again from then.
+/// The session that would find the cycle in PostgreSQL, if it has by `now`: the first whose
+/// `deadlock_timeout` ends after the last of these waits began. For one whose timeout ended before, it runs
+/// again from then.
 fn first_to_check(graph: &Graph, waits: &[&(NodeId, Wait)], now: i64) -> Option<i32> {
     let closed = waits.iter().map(|(_, wait)| wait.since).max()?;
     let check = |wait: &Wait| {
@@ -218,11 +223,14 @@ pub(super) mod tests {
             let mut edges = Edges::new();
             pairs.iter().for_each(|(from, to)| _ = edges.entry(*from).or_default().insert(*to));
             let reaches = |from: i32, to: i32| {
-                let step = |at: BTreeSet<i32>, _| &at | &pairs.iter().filter(|p| at.contains(&p.0)).map(|p| p.1).collect();
+                let step = |at: BTreeSet<i32>, _| {
+                    &at | &pairs.iter().filter(|p| at.contains(&p.0)).map(|p| p.1).collect()
+                };
                 (0..8).fold(BTreeSet::from([from]), step).contains(&to)
             };
-            let groups = (0..8).map(|a| BTreeSet::from_iter((0..8).filter(|b| reaches(a, *b) && reaches(*b, a))));
-            prop_assert_eq!(BTreeSet::from_iter(components(&edges)), groups.filter(|g| g.len() > 1).collect());
+            let group = |a| BTreeSet::from_iter((0..8).filter(|b| reaches(a, *b) && reaches(*b, a)));
+            let groups = BTreeSet::from_iter((0..8).map(group).filter(|group| group.len() > 1));
+            prop_assert_eq!(BTreeSet::from_iter(components(&edges)), groups);
         }
     }
 }

@@ -1,13 +1,15 @@
 //! Ends the deadlocks that have a wait for a table or an advisory lock in them.
 //!
-//! Each gateway has one task, which sleeps while nobody waits there. Otherwise it gathers the graph in rounds, and ends or
-//! moves those of its own waits that [`super::cycles`] chooses. Cycles of row locks alone are broken by the leaseholders
-//! (DK1).
+//! Each gateway has one task, which sleeps while nobody waits there. Otherwise it gathers the graph in
+//! rounds, and ends or moves those of its own waits that [`super::cycles`] chooses. Cycles of row locks alone
+//! are broken by the leaseholders (DK1).
 //!
 //! Invariants
-//!   WG1  No victim without a deadlock. The graph is gathered a second time, and only edges count that both have under the
-//!        same ticket. A session that stays in one wait gives up no lock, so all edges of such a cycle were there together.
-//!   WG2  One victim for one deadlock: the choice depends only on the waits of the deadlock, so all gateways agree.
+//!   WG1  No victim without a deadlock. The graph is gathered a second time, and only edges count that both
+//!        have under the same ticket. A session that stays in one wait gives up no lock, so all edges of such
+//!        a cycle were there together.
+//!   WG2  One victim for one deadlock: the choice depends only on the waits of the deadlock, so all gateways
+//!        agree.
 //!   WG3  A cycle through the order of a queue has no victim. A waiter is moved ahead instead.
 //!
 //! Nothing is remembered between rounds: what a lost answer hides, a later round finds.

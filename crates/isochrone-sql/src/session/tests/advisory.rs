@@ -198,18 +198,15 @@ async fn a_circle_is_broken() {
     let (mut a, mut b) = (Client::new(&db).await, Client::new(&db).await);
     a.ok("select pg_advisory_lock(1)").await;
     b.ok("select pg_advisory_lock(2)").await;
-    let waiting = tokio::spawn(async move {
-        let out = a.run("select pg_advisory_lock(2)").await;
-        (a, out)
-    });
-    pause(Duration::from_millis(50)).await;
-    let out = b.run("select pg_advisory_lock(1)").await;
-    let broken = out.contains("ERROR 40P01");
-    if broken {
-        b.ok("select pg_advisory_unlock_all()").await;
-    }
-    let (_a, other) = waiting.await.unwrap();
-    assert!(broken != other.contains("ERROR 40P01"), "{out}{other}");
+    let closing =
+        super::cluster_sessions::start(b, "select pg_sleep(0.05); select pg_advisory_lock(1)").await;
+    // The victim is the one that began to wait first, and it keeps the locks of its session.
+    let out = a.run("select pg_advisory_lock(2)").await;
+    assert!(out.contains("ERROR 40P01"), "{out}");
+    pause(Duration::from_secs(5)).await;
+    assert!(!closing.is_finished());
+    a.ok("select pg_advisory_unlock(1)").await;
+    assert!(!closing.await.unwrap().1.contains("ERROR"));
 }
 
 #[tokio::test(start_paused = true)]

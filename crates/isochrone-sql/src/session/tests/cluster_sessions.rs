@@ -1,4 +1,5 @@
-//! The sessions of several gateways as one list: seeing them, signalling them, and a gateway that does not answer.
+//! The sessions of several gateways as one list: seeing them, signalling them, and a gateway that does not
+//! answer.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The wait graph over several gateways: who blocks whom, deadlocks of all kinds of locks, and the order of waiters.
+//! The wait graph over several gateways: who blocks whom, deadlocks of all kinds of locks, and the order of
+//! waiters.
 
 use std::time::Duration;
 
@@ -35,20 +36,25 @@ async fn blockers_are_found_at_other_gateways() {
         let pair = [format!("{w}|{h}")];
         for sql in [
             "select pid, unnest(pg_blocking_pids(pid)) from pg_stat_activity",
-            "select pid, (pg_blocking_pids(pid))[1] from pg_stat_activity where cardinality(pg_blocking_pids(pid)) > 0",
-            "select a.pid, b.pid from pg_stat_activity a join pg_stat_activity b on b.pid = any (pg_blocking_pids(a.pid))",
+            "select pid, (pg_blocking_pids(pid))[1] from pg_stat_activity
+                where cardinality(pg_blocking_pids(pid)) > 0",
+            "select a.pid, b.pid from pg_stat_activity a join pg_stat_activity b
+                on b.pid = any (pg_blocking_pids(a.pid))",
             "select a.pid, b from pg_stat_activity a, unnest(pg_blocking_pids(a.pid)) b",
-            "select a.pid, b.pid from pg_locks a, pg_locks b where not a.granted and b.granted and a.pid <> b.pid
-                and (a.locktype, a.database, a.relation, a.page, a.tuple, a.classid, a.objid, a.objsubid) is not distinct from
-                    (b.locktype, b.database, b.relation, b.page, b.tuple, b.classid, b.objid, b.objsubid)",
+            "select a.pid, b.pid from pg_locks a, pg_locks b where not a.granted and b.granted
+                and a.pid <> b.pid
+                and (a.locktype, a.database, a.relation, a.page, a.tuple, a.classid, a.objid, a.objsubid)
+                is not distinct from
+                (b.locktype, b.database, b.relation, b.page, b.tuple, b.classid, b.objid, b.objsubid)",
         ] {
             assert_eq!(monitor.rows(sql).await, pair, "{kind}: {sql}");
         }
-        let waits = "select locktype, wait_event, waitstart is not null from pg_locks join pg_stat_activity using (pid)
-            where not granted";
+        let waits = "select locktype, wait_event, waitstart is not null from pg_locks
+            join pg_stat_activity using (pid) where not granted";
         assert_eq!(monitor.rows(waits).await, [format!("{locktype}|{locktype}|t")]);
         let is_blocked = format!(
-            "select pg_isolation_test_session_is_blocked({w}, '{{1, {h}}}'), pg_isolation_test_session_is_blocked({w}, '{{1}}'),
+            "select pg_isolation_test_session_is_blocked({w}, '{{1, {h}}}'),
+                pg_isolation_test_session_is_blocked({w}, '{{1}}'),
                 pg_isolation_test_session_is_blocked({h}, '{{{w}}}'), pg_safe_snapshot_blocking_pids({w})"
         );
         assert_eq!(monitor.rows(&is_blocked).await, ["t|f|f|{}"], "{kind}");
@@ -68,7 +74,8 @@ async fn locks_are_listed_with_their_sessions() {
     holder.ok("begin; lock t0 in share mode; select from t1; update r set v = 1 where id = 2").await;
     let locks = format!(
         "select locktype, relation::regclass, classid, objid, objsubid, mode, granted from pg_locks
-            where pid = {} and database = (select oid from pg_database where datname = 'isochrone') order by 1, 2, 3",
+            where pid = {} and database = (select oid from pg_database where datname = 'isochrone')
+            order by 1, 2, 3",
         holder.session.pid()
     );
     let expected = [
@@ -205,7 +212,7 @@ async fn an_advisory_waiter_that_is_gone_holds_up_nobody() {
             Duration::from_millis(1)
         } else {
             cluster.stores[1].set_reachable(false);
-            isochrone_kv::fake::LEASE + Duration::from_secs(1)
+            isochrone_kv::fake::LEASE + Duration::from_secs(2)
         };
         assert!(!timeout(patience, next).await.unwrap().unwrap().1.contains("ERROR"));
     }

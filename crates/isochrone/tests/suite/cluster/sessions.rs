@@ -41,7 +41,8 @@ async fn sessions_are_seen_and_signalled_from_any_node() {
     a.batch_execute("BEGIN; UPDATE r SET v = 1 WHERE id = 1").await.unwrap();
     let cancel = async {
         until_blocked(&c, pid_b, pid_a).await;
-        let sql = "SELECT pg_blocking_pids(pid), query FROM pg_stat_activity JOIN pg_locks USING (pid) WHERE NOT granted";
+        let sql = "SELECT pg_blocking_pids(pid), query FROM pg_stat_activity
+            JOIN pg_locks USING (pid) WHERE NOT granted";
         let row = c.query_one(sql, &[]).await.unwrap();
         assert_eq!((row.get(0), row.get(1)), (vec![pid_a], "DELETE FROM r"));
         let socket = TcpStream::connect(cluster.gateways()[2]).await.unwrap();
