@@ -391,9 +391,12 @@ impl Claims {
         inner.gave_back = false;
     }
 
-    /// May the statement be run again? Not when it gave a lock back, which somebody else may have by now.
-    pub fn may_retry(&self) -> bool {
-        !self.lock().gave_back
+    /// May the statement be run again after this error? Not when it gave a lock back, which somebody else may
+    /// have by now. Nor after a deadlock that may run through a lock of the session, which a retry would keep.
+    pub fn may_retry(&self, error: &Error) -> bool {
+        let inner = self.lock();
+        let outlasts = |counts: &Counts| counts.session != [0; 2];
+        !(inner.gave_back || crate::waits::is_deadlock(error) && inner.held.values().any(outlasts))
     }
 
     /// The statement is run again: what it claimed goes.

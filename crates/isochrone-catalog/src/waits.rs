@@ -16,7 +16,7 @@ use std::time::Duration;
 use isochrone_base::{NodeId, Timestamp, TxnId};
 use isochrone_kv as kv;
 use isochrone_sched::{self as sched, Activity, SessionEntry, State};
-use isochrone_types::EPOCH_2000_US;
+use isochrone_types::{EPOCH_2000_US, Error, SqlState};
 
 pub(crate) use self::detector::Detector;
 use crate::advisory::Tag;
@@ -196,6 +196,11 @@ pub async fn blockers(db: &Database, pid: i32, client: &Activity) -> Vec<i32> {
         graph.add_row_waits(db, [pid]).await;
     }
     Vec::from_iter(BTreeSet::from_iter(graph.waits.iter().flat_map(|(_, wait)| wait.blockers())))
+}
+
+/// Did a wait for a table or an advisory lock end in a deadlock? Unlike that of rows, its error has a detail.
+pub(crate) fn is_deadlock(error: &Error) -> bool {
+    error.sqlstate == SqlState::DEADLOCK_DETECTED && error.detail.is_some()
 }
 
 /// The table and advisory locks of all sessions.

@@ -578,7 +578,7 @@ impl Session {
             && attempt < RETRIES_MAX
             && !self.cancel.is_asked()
             && self.block.status != TxnStatus::Failed
-            && self.claims.may_retry()
+            && self.claims.may_retry(e)
     }
 
     /// Forgets what may have come before the transaction's snapshot.

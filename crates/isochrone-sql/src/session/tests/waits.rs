@@ -150,6 +150,22 @@ async fn a_long_chain_has_no_victim_until_it_is_closed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_single_statement_is_not_retried_into_the_same_deadlock() {
+    for wait in ["select pg_advisory_lock(2)", "alter table t0 add b int"] {
+        let cluster = cluster().await;
+        let (mut a, mut b) = (cluster.client(0).await, cluster.client(1).await);
+        a.ok("select pg_advisory_lock(1)").await;
+        b.ok("begin; select pg_advisory_lock(2); select from t0").await;
+        let a = start(a, wait).await;
+        let b = start(b, "select pg_advisory_lock(1)").await;
+        let (mut a, out) = timeout(Duration::from_millis(1_800), a).await.unwrap().unwrap();
+        assert!(out.contains("ERROR 40P01"), "{wait}\n{out}");
+        a.ok("select pg_advisory_unlock(1)").await;
+        assert!(!b.await.unwrap().1.contains("ERROR"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cycle_through_queues_is_reordered() {
     for (shared, exclusive) in
         [("select from t#", KINDS[1]), ("select pg_advisory_xact_lock_shared(#)", KINDS[2])]
