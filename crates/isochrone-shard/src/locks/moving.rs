@@ -2,6 +2,7 @@
 //!
 //! Waiters are not copied: they hear that the shard has moved, and ask again.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::{Key, KeyRange, TxnId};
@@ -35,8 +36,12 @@ impl LockManager {
             mode: span.mode,
             span: Some((span.first.clone(), span.last.clone())),
         }));
+        // Their transactions do not know of these, and the spans make them again.
+        let of_spans =
+            BTreeSet::from_iter(spans().flat_map(|s| s.rows.iter().map(|key| (s.owner.txn, key, s.mode))));
         for key in t.held.keys(range, |_| true) {
-            for holder in t.held.get(&key).into_iter().flat_map(|held| held.holders()) {
+            let holders = t.held.get(&key).into_iter().flat_map(|held| held.holders());
+            for holder in holders.filter(|h| !of_spans.contains(&(h.owner.txn, &key, h.mode))) {
                 out.push(MovedLock { owner: holder.owner, key: key.clone(), mode: holder.mode, span: None });
             }
         }

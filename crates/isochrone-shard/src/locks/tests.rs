@@ -134,6 +134,7 @@ fn copied_rows_and_spans_are_held_until_they_are_given_back() {
     let key = |n: u8| [&b"one index "[..], &[n]].concat();
     assert!(take(&old, T[0], &key(5)) && take(&old, T[0], &key(50)));
     assert_eq!(old.try_lock_span(owner(T[1]), &[key(0), key(2), key(4)], Update), 3);
+    assert!(!take(&old, T[2], &key(3)));
     new.adopt(&old.held_in(&KeyRange::new(key(1), key(10))));
     assert_eq!([3, 5, 50].map(|n| take(&new, T[2], &key(n))), [false, false, true]);
     new.unlock(T[0], &[key(5)]);
