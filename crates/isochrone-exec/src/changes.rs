@@ -49,7 +49,7 @@ impl crate::State {
     /// XC1 from now on, if the plan calls routines: for these tables, and those that the routines write.
     pub(crate) fn mark_for_calls(&mut self, plan: &Plan, txn: &mut dyn KvTxn, tables: &[u32]) {
         if plan.calls {
-            self.changes.get_or_insert_with(|| Changes::new(txn.savepoint(), tables));
+            self.changes.get_or_insert_with(|| Changes::new(txn.mark(), tables));
         }
     }
 }
@@ -87,7 +87,7 @@ async fn with_triggers(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<B
 }
 
 async fn several(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
-    x.state.changes.get_or_insert_with(|| Changes::new(x.txn.savepoint(), &[])).several = true;
+    x.state.changes.get_or_insert_with(|| Changes::new(x.txn.mark(), &[])).several = true;
     let mut noted = Vec::new();
     for (id, kind) in &plan.changes {
         let (_, rows) = Box::pin(part(kind, x)).await?;

@@ -50,7 +50,7 @@ impl Rounds {
     pub fn is_over(&mut self, x: &mut Exec<'_>) -> bool {
         let over = self.bytes >= ROUND_BYTES && x.state.changes.is_none();
         if over {
-            self.mark.get_or_insert_with(|| x.txn.savepoint());
+            self.mark.get_or_insert_with(|| x.txn.mark());
         }
         over
     }

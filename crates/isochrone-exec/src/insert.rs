@@ -80,7 +80,7 @@ pub(crate) async fn run(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeq
         change: Change { writer: &p.writer, event: Event::Insert, set: &[] },
         changed: 0,
         returned: Returned::new(p.returning.as_ref()),
-        before: (p.subqueries_read_table && !x.plan.calls).then(|| x.txn.savepoint()),
+        before: (p.subqueries_read_table && !x.plan.calls).then(|| x.txn.mark()),
         later: Vec::new(),
         touched: FxHashSet::default(),
     };

@@ -181,7 +181,11 @@ pub trait KvTxn: Send {
     fn has_written(&mut self, key: &[u8], since: Savepoint) -> Result<bool, Error>;
     /// Bytes buffered so far.
     fn buffered_bytes(&self) -> usize;
-    /// Marks the buffer.
+    /// Marks the buffer, for [`KvTxn::hide`]. Unlike a savepoint, it costs nothing for each later lock.
+    fn mark(&mut self) -> Savepoint {
+        self.savepoint()
+    }
+    /// Marks the buffer and the locks, for [`KvTxn::rollback_to`].
     fn savepoint(&mut self) -> Savepoint;
     /// Drops the writes, locks and pins since the mark. Reads stay in the read set. A read or lock that ended
     /// with a conflict or a deadlock counts as abandoned: the transaction goes on at its snapshot, and COMMIT

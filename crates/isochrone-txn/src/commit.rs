@@ -270,6 +270,7 @@ pub(crate) async fn stage_if_large(txn: &mut Txn) -> Result<(), Error> {
     let (mut staged, validate);
     if txn.spilled.is_empty() {
         let written = txn.buffer.take();
+        txn.forget_lost_locks();
         validate = to_validate(txn, &written, wrote);
         staged =
             stage::stage(&coordinator, txn.id, writes(txn, written).map(Some).map(Ok), rows, bytes).await?;
@@ -277,10 +278,8 @@ pub(crate) async fn stage_if_large(txn: &mut Txn) -> Result<(), Error> {
         txn.spill()?;
         let (spilled, none) = (std::mem::take(&mut txn.spilled), txn.buffer.take());
         staged = stage::stage(&coordinator, txn.id, spilled.writes(&mut txn.reads)?, rows, bytes).await?;
-        // The reads of writes that were rolled back have returned from the files, but not their locks (X9).
-        if txn.escalated.is_none() {
-            txn.reads.unlock_unless(|key| txn.locks.contains_key(key));
-        }
+        // The reads of writes that were rolled back have returned from the files.
+        txn.forget_lost_locks();
         validate = to_validate(txn, &none, wrote);
     }
     // Otherwise all was rolled back, and only its reads were left in the files.

@@ -86,6 +86,9 @@ impl Txn {
             return;
         }
         if escalate && mode >= LockMode::NoKeyUpdate {
+            if self.escalated.is_none() {
+                self.undo.escalation();
+            }
             self.escalated = Some(self.escalated.map_or(mode, |held| held.min(mode)));
         }
         for key in if escalate { &keys[..1] } else { keys } {

@@ -278,7 +278,10 @@ impl ReadSet {
             return;
         }
         if range.is_point() {
-            self.point(range.start, seen, false);
+            // RS4.
+            if !self.points.get(&range.start).is_some_and(|point| point.written) {
+                self.point(range.start, seen, false);
+            }
             return;
         }
         self.assign(range, seen);
@@ -610,6 +613,7 @@ mod tests {
         set.point(b"k", ts(5), false);
         set.keep_as_known(b"k");
         set.keep_as_known(b"never read");
+        set.span(KeyRange::point(b"k"), ts(8));
         set.span(KeyRange::all(), ts(9));
         assert_eq!(set.seen(b"k"), Some(ts(5)));
         assert_eq!(set.seen(b"never read"), Some(ts(9)));

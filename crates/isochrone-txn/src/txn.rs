@@ -819,6 +819,10 @@ impl KvTxn for Txn {
         if self.buffer.is_empty() { self.staged_bytes } else { self.buffer.bytes() + self.spilled.bytes }
     }
 
+    fn mark(&mut self) -> Savepoint {
+        Savepoint { locks: usize::MAX, ..self.buffer.savepoint() }
+    }
+
     fn savepoint(&mut self) -> Savepoint {
         Savepoint { locks: self.undo.mark(), ..self.buffer.savepoint() }
     }

@@ -27,7 +27,7 @@ struct Start {
 
 impl Start {
     fn new(session: &mut Session) -> Start {
-        Start { writes: session.transaction().kv.savepoint(), snapshot: None }
+        Start { writes: session.transaction().kv.mark(), snapshot: None }
     }
 
     async fn fire(&mut self, firing: Firing, session: &mut Session) -> Result<(), Error> {

@@ -28,7 +28,7 @@ pub(super) struct StatementView {
 impl StatementView {
     /// Of the statement that has just taken its snapshot.
     pub fn current(txn: &mut dyn KvTxn) -> StatementView {
-        StatementView { snapshot: txn.statement(), writes: txn.savepoint() }
+        StatementView { snapshot: txn.statement(), writes: txn.mark() }
     }
 }
 

@@ -63,7 +63,7 @@ impl Txn {
         let (seen, at) = self.read_locked(key, mode, only_if, wait_max).await?;
         if seen.is_none() && only_if == LockIf::Present {
             self.reads.forget_pending();
-            self.restore_lock(key, held);
+            self.give_back(key, held);
         } else if mode == LockMode::KeyShare && !self.is_serializable() && seen.is_some() {
             self.reads.point(key, at, false);
             self.key_shared.insert(key.to_vec()); // X11
@@ -80,7 +80,8 @@ impl Txn {
     }
 
     fn note_locked_read(&mut self, key: &[u8], at: Timestamp) {
-        if self.reads.point(key, at, true) {
+        // Rows without a lock of their own are too many to log.
+        if self.reads.point(key, at, true) && self.locks.contains_key(key) {
             self.undo.locked_read(key);
         }
     }
@@ -92,9 +93,20 @@ impl Txn {
         only_if: LockIf,
         wait_max: Duration,
     ) -> Result<Read, Error> {
-        let granted = match !wait_max.is_zero() && self.lock_ahead(key, mode).await {
-            true => Granted::Unchanged,
-            false => self.request_lock(self.at_snapshot(), key, mode, Some(only_if), wait_max).await?,
+        let (who, reads) = (self.at_snapshot(), Some(only_if));
+        let granted = if !wait_max.is_zero() && self.lock_ahead(key, mode).await {
+            Granted::Unchanged
+        } else if self.options.isolation == Isolation::RepeatableRead {
+            match self.request_lock(who, key, mode, reads, Duration::ZERO).await {
+                // A row that has changed already is a conflict, and its holder is not waited for.
+                Err(Error::LockTimeout(_)) => {
+                    Box::pin(self.read_changed(key, mode, only_if)).await?;
+                    self.request_lock(self.at_snapshot(), key, mode, reads, wait_max).await?
+                }
+                granted => granted?,
+            }
+        } else {
+            self.request_lock(who, key, mode, reads, wait_max).await?
         };
         match (granted, self.options.isolation) {
             (Granted::Row(seen), _) => return Ok((seen, self.read_ts)),
@@ -211,13 +223,12 @@ impl Txn {
         };
         self.seen(seen.as_ref().map_or(at, |s| s.ts)).await?;
         let Some(Seen { value, ts }) = seen else {
-            // What the client has seen of the key must still hold at COMMIT.
-            let earlier = self.reads.seen(key).filter(|_| self.is_serializable());
-            self.note_locked_read(key, earlier.unwrap_or(at));
+            // At SERIALIZABLE the snapshot must lack the key too, because other reads of it go there.
+            self.note_locked_read(key, if self.is_serializable() { self.read_ts } else { at });
             self.reads.claimed(key);
             return Ok(Claim::Free);
         };
-        self.restore_lock(key, held);
+        self.give_back(key, held);
         if ts > self.read_ts
             && (self.is_serializable() || self.above_read_committed() && ts <= self.uncertain_to)
         {

@@ -2,7 +2,8 @@
 //!
 //! Invariant
 //!   X9  After a rollback, each lock has the mode that it had at the savepoint, and nothing is validated for
-//!       a lock or pin that was undone. Rows that a span holds (LA3) stay locked while the span does.
+//!       a lock or pin that was undone. If the transaction had a span by then (LA3), all its locks stay,
+//!       because the leaseholder cannot tell them from the span's.
 
 use isochrone_base::{Key, KeyRange, version};
 use isochrone_shard::api::LockMode;
@@ -19,6 +20,8 @@ enum Entry {
     /// A row was read under its lock for the first time.
     LockedRead(Key),
     Pin(KeyRange),
+    /// The first span of rows that may be changed was asked for.
+    Escalation,
 }
 
 /// It is kept from the first savepoint on, so a transaction without savepoints pays nothing.
@@ -44,6 +47,10 @@ impl UndoLog {
         self.push(|| Entry::Pin(range));
     }
 
+    pub fn escalation(&mut self) {
+        self.push(|| Entry::Escalation);
+    }
+
     /// The position of a savepoint.
     pub fn mark(&mut self) -> usize {
         self.0.get_or_insert_default().len()
@@ -58,17 +65,40 @@ impl Txn {
     /// X9.
     pub(super) fn undo_locks(&mut self, mark: usize) {
         let Some(entries) = &mut self.undo.0 else { return };
+        let undone = entries.split_off(mark.min(entries.len()));
+        let ends_spans = undone.iter().any(|entry| matches!(entry, Entry::Escalation));
+        self.escalated.take_if(|_| ends_spans);
         let mut released = Vec::new();
-        for entry in entries.split_off(mark.min(entries.len())).into_iter().rev() {
+        for entry in undone.into_iter().rev() {
             match entry {
-                Entry::Lock(key, None) => released.extend(self.locks.remove(&key).map(|_| key)),
-                Entry::Lock(key, before) => self.restore_lock(&key, before),
+                Entry::Lock(key, None) if self.escalated.is_none() => {
+                    released.extend(self.locks.remove(&key).map(|_| key))
+                }
+                Entry::Lock(key, before) => self.give_back(&key, before),
                 Entry::LockedRead(key) => self.reads.unlock(&key),
                 Entry::Pin(range) => self.reads.unpin(range),
+                Entry::Escalation => {}
             }
+        }
+        if ends_spans {
+            self.forget_lost_locks();
         }
         self.key_shared.retain(|key| self.locks.contains_key(key));
         unlock(&*self.coordinator.client, self.id, &released);
+    }
+
+    /// Keeps rows out of V that were read under a lock which the undo log knows nothing of, and which is gone.
+    pub(crate) fn forget_lost_locks(&mut self) {
+        if self.escalated.is_none() {
+            self.reads.unlock_unless(|key| self.locks.contains_key(key));
+        }
+    }
+
+    /// As [`Txn::restore_lock`], unless a span may begin with the key or hold it.
+    pub(super) fn give_back(&mut self, key: &[u8], before: Option<LockMode>) {
+        if self.escalated.is_none() {
+            self.restore_lock(key, before);
+        }
     }
 
     /// Lowers a lock to the mode that it had before, or releases it.

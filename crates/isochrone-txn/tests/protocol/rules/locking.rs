@@ -145,3 +145,16 @@ async fn cm7_a_commit_that_recovery_has_aborted_is_tried_again_once() {
     assert_eq!([b"a", b"z"].map(|key| world.state().rows[&key[..]].len()), [1, 1]);
     world.assert_clean();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_serializable_claim_does_not_hide_a_deletion() {
+    let (world, n) = setup(&[]);
+    write(&n, &[(b"k", "old")]).await;
+    let mut txn = serializable(&n);
+    delete(&n, b"k").await;
+    assert_eq!(txn.claim(b"k").await, Ok(Claim::Free));
+    txn.lock_row(b"k", Lock::Exclusive).await.unwrap();
+    put(&mut txn, b"k", "updated");
+    assert!(is_serialization(txn.commit().await));
+    assert_eq!(world.value(b"k"), None);
+}
