@@ -308,3 +308,25 @@ async fn short_scans_in_key_order_share_requests_and_validate_only_their_ranges(
         assert_eq!(txn.commit().await.is_ok(), commits);
     }
 }
+
+/// A routine removes an index entry that is newer than its caller's snapshot, and then the caller scans the index.
+#[tokio::test(start_paused = true)]
+async fn an_older_snapshot_does_not_outdate_a_hidden_entry() {
+    let world = World::new(&[]);
+    let n = node(&world, 1, Config::default());
+    let begin =
+        || n.coordinator.begin(TxnOptions { isolation: Isolation::ReadCommitted, ..TxnOptions::default() });
+    let mut txn = begin();
+    let (snapshot, mark) = (txn.statement(), txn.savepoint());
+    let mut other = begin();
+    other.put(b"entry".to_vec(), Some("row".into())).unwrap();
+    other.commit().await.unwrap();
+    txn.begin_statement();
+    txn.put_entry(b"entry".to_vec(), None).unwrap();
+    txn.resume_statement(snapshot);
+    txn.hide(mark);
+    txn.scan(&KeyRange::prefix(b"e"), ScanOptions { reverse: false, rows_max: 10 }).await.unwrap();
+    txn.show();
+    txn.commit().await.unwrap();
+    assert_eq!(begin().get(b"entry", Lock::None).await, Ok(None));
+}
