@@ -33,6 +33,8 @@
 //!   GW5  A freeze that was let go is never taken for one that holds: `held` in a message is checked, and a message that
 //!        comes after the end of its transaction freezes nothing.
 //!   GW6  A hold whose outcome is unknown is neither published nor released: its freezes end by themselves (GW2).
+//!   GW7  Every change of the catalog is announced by a hold before it commits, even if it locks no table. So the others
+//!        read the catalog within [`FREEZE_FOR`] if its gateway dies before it has published the change.
 //!
 //! Why that is enough. Transactions of other gateways on the table have ended when Frozen is answered, and the next ones
 //! use a catalog that is read after Publish (GW1) or after the end (GW2). Transactions of a gateway that was waited out
@@ -48,6 +50,7 @@
 mod freezes;
 mod hold;
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -196,6 +199,7 @@ impl Gateway for DatabaseGateway {
 pub async fn publish(db: &Arc<Database>, id: TxnId, version: u64) -> bool {
     let message = Message::Publish { id, version };
     if publish_within(db, &message, PUBLISH_ATTEMPTS_MAX, PUBLISH_PAUSE).await {
+        db.catalog().announced.fetch_max(version, Ordering::Relaxed);
         return true;
     }
     warn!(version, "a schema change is committed, but not every node has heard of it yet");
@@ -206,6 +210,15 @@ pub async fn publish(db: &Arc<Database>, id: TxnId, version: u64) -> bool {
         }
     }));
     false
+}
+
+/// After DDL that found nothing to do, such as CREATE TABLE IF NOT EXISTS: its client counts on what it found
+/// at every gateway, although whoever committed that may not have told them yet.
+pub async fn confirm(db: &Arc<Database>) {
+    let version = db.catalog().current().version;
+    if db.catalog().announced.load(Ordering::Relaxed) < version {
+        publish(db, db.store().begin(Default::default()).id(), version).await;
+    }
 }
 
 async fn publish_within(db: &Arc<Database>, message: &Message, attempts_max: usize, pause: Duration) -> bool {

@@ -5,6 +5,8 @@
 //! A DDL transaction works on a copy of its own (the overlay) whose `stamp` no other snapshot has, so that a plan made
 //! under an overlay is never taken for one made under the committed catalog.
 
+pub mod delta;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};

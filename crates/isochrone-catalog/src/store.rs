@@ -1,20 +1,20 @@
 //! Where the catalog's rows are, and the gateway's cached snapshot of them.
 //!
 //!     table 1, oid        a descriptor (`codec`); those of another database than the first have its oid as their index
-//!     table 2             the version of the catalog: read under a lock and raised by every DDL transaction
+//!     table 2             the version of the catalog: locked and raised by the commit of every DDL transaction
+//!     table 2, index 1    no rows: keys whose row locks stand for objects and names
 //!     table 3, oid        where a sequence stands (`sequences`)
 //!
 //! Invariants
-//!   CAT1  Two DDL transactions never commit on the same version: each locks and writes the version key, so the second
-//!         waits for the first, or fails with 40001.
+//!   CAT1  Two DDL transactions never commit on the same version: each locks and writes the version key.
 //!   CAT2  The cached snapshot never goes back: `publish` keeps the higher version.
 //!   CAT3  A DDL statement's transaction has returned only after its snapshot was published here, and every other gateway
 //!         was told of it or has lost its schema lease ([`crate::gateways`]).
 //!   CAT4  Nobody uses a stale snapshot: it is fresh when the catalog has been read after the invalidation, not when
 //!         somebody begins to read.
 //!   CAT5  The first reading under a new schema lease (at the start, or after one was lost) comes behind a write of the
-//!         version key, the *fence*: a DDL transaction that was under way, and may not have told this gateway, fails
-//!         then by CAT1; one that reads the version later finds our lease.
+//!         version key, the *fence*: a DDL transaction that was committing, and may not have told this gateway, is
+//!         waited for or fails by CAT1; one that reads the version later finds our lease.
 //!
 //! Failure: a COMMIT whose outcome is unknown marks the cache as stale; the next statement reads the catalog again.
 
@@ -77,6 +77,11 @@ pub fn descriptors_of(database: u32) -> isochrone_base::KeyRange {
 /// The key of the catalog's version.
 pub fn version_key() -> Key {
     index_prefix(VERSION, 0)
+}
+
+/// The key whose row lock stands for an object, or for a part of it or a name in it.
+pub fn object_lock_key(database: u32, oid: u32, part: &[u8]) -> Key {
+    [&index_prefix(VERSION, 1)[..], &database.to_be_bytes(), &oid.to_be_bytes(), part].concat()
 }
 
 /// The key of a sequence's state.
@@ -157,6 +162,13 @@ pub fn decode_version(value: Option<&Value>) -> Result<u64, Error> {
     }
 }
 
+/// The version of the catalog that is committed now.
+pub async fn newest_version(store: &Arc<dyn KvStore>) -> Result<u64, Error> {
+    let options =
+        TxnOptions { isolation: Isolation::ReadCommitted, read_only: true, ..TxnOptions::default() };
+    decode_version(store.begin(options).get(&version_key(), Lock::None).await.map_err(kv_error)?.as_ref())
+}
+
 /// Reads the whole catalog as the transaction sees it.
 pub async fn load(txn: &mut dyn KvTxn) -> Result<CatalogSnapshot, Error> {
     let mut snapshot = CatalogSnapshot::default();
@@ -210,16 +222,16 @@ pub fn add(snapshot: &mut CatalogSnapshot, descriptor: Descriptor) {
     }
 }
 
-/// Had the table of the database this descriptor at the transaction's timestamp?
-pub async fn was_the_same(
+/// The descriptor that a table had at the transaction's snapshot.
+pub async fn table_at_snapshot(
     txn: &mut dyn KvTxn,
     database: u32,
-    table: &TableDescriptor,
-) -> Result<bool, Error> {
-    let row = txn.get(&descriptor_key(database, table.oid), Lock::None).await.map_err(kv_error)?;
+    oid: u32,
+) -> Result<Option<TableDescriptor>, Error> {
+    let row = txn.peek(&descriptor_key(database, oid)).await.map_err(kv_error)?;
     Ok(match row.map(codec::decode).transpose()? {
-        Some(Descriptor::Table(then)) => then.version == table.version && then.table_id == table.table_id,
-        Some(_) | None => false,
+        Some(Descriptor::Table(then)) => Some(then),
+        Some(_) | None => None,
     })
 }
 
@@ -268,6 +280,8 @@ pub struct CatalogCache {
     fenced: AtomicU64,
     /// There is a version at least this high: others told us.
     version_told: AtomicU64,
+    /// This gateway has told all others of a version at least this high.
+    pub(crate) announced: AtomicU64,
     /// Held by who reads the catalog: others wait for what comes of it.
     reading: tokio::sync::Mutex<()>,
 }
@@ -283,6 +297,7 @@ impl Default for CatalogCache {
             losses: AtomicU64::new(1),
             fenced: AtomicU64::new(0),
             version_told: AtomicU64::new(0),
+            announced: AtomicU64::new(0),
             reading: tokio::sync::Mutex::default(),
         }
     }

@@ -241,6 +241,21 @@ pub fn relations(text: &str, schema: &str, names: &Names) -> Vec<u32> {
     looked.map_or_else(|_| Vec::new(), |_| found)
 }
 
+/// The oids of the objects that a stored expression of a table of the schema names, and the other schemas that it
+/// names them in.
+pub fn objects_in(text: &str, schema: &str, names: &Names) -> (BTreeSet<u32>, BTreeSet<String>) {
+    let (mut oids, mut schemas) = (split(text).0, BTreeSet::new());
+    for oid in relations(text, schema, names) {
+        oids.insert(oid);
+        schemas.extend(names.snapshot.name_of(oid).map(|(schema, _)| schema.to_owned()));
+    }
+    for (name, _) in objects_named(text).into_iter().filter(|(name, _)| name.schema.is_some()) {
+        oids.extend(names.find_type(&name).map(Type::oid));
+        schemas.extend(name.schema);
+    }
+    (oids, schemas)
+}
+
 /// A stored expression after relations (oids) got other schemas and names, and its table perhaps another schema.
 pub fn relocated(
     text: &str,

@@ -8,6 +8,7 @@ use isochrone_catalog::descriptor::{
     CheckDescriptor, IndexState, ROW_ID, SequenceDescriptor, TableDescriptor,
 };
 use isochrone_catalog::grants::Kind;
+use isochrone_catalog::locks::Mode;
 use isochrone_catalog::stored::to_stored;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_syntax::name::Name;
@@ -83,7 +84,11 @@ pub(crate) async fn change(
     name: &Name,
     changes: &[TableChange],
 ) -> Result<(), Error> {
-    let oid = lock(ctx, name).await?;
+    let modes = changes.iter().map(|change| match change {
+        TableChange::Parameters(_) | TableChange::Tuning => Mode::ShareUpdateExclusive,
+        _ => Mode::AccessExclusive,
+    });
+    let oid = lock(ctx, name, modes).await?;
     let texts: Vec<&str> = changes
         .iter()
         .filter_map(|c| if let TableChange::ForParser(text) = c { Some(text.as_str()) } else { None })
@@ -137,8 +142,26 @@ pub(crate) async fn change(
     Ok(())
 }
 
-async fn lock(ctx: &mut DdlContext<'_>, name: &Name) -> Result<u32, Error> {
-    let table = ctx.lock_named(name).await?;
+/// The lock that PostgreSQL takes for an operation.
+fn lock_mode(operation: &AlterTableOperation) -> Mode {
+    match operation {
+        AlterTableOperation::ValidateConstraint { .. } | AlterTableOperation::SetOptionsParens { .. } => {
+            Mode::ShareUpdateExclusive
+        }
+        AlterTableOperation::AddConstraint { constraint: TableConstraint::ForeignKey(_), .. } => {
+            Mode::ShareRowExclusive
+        }
+        _ => Mode::AccessExclusive,
+    }
+}
+
+/// Locks the table in the strongest of these modes.
+async fn lock(
+    ctx: &mut DdlContext<'_>,
+    name: &Name,
+    modes: impl Iterator<Item = Mode>,
+) -> Result<u32, Error> {
+    let table = ctx.lock_named(name, modes.max().unwrap_or(Mode::AccessExclusive)).await?;
     ctx.state.deferred.refuse("ALTER TABLE", &table, false)?;
     Ok(table.oid)
 }
@@ -162,7 +185,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, alter: &AlterTable) -> Result<
     {
         return rename_index(ctx, table, id, &Name::of(new)?.name).await.map(|()| tag);
     }
-    let oid = lock(ctx, &name).await?;
+    let oid = lock(ctx, &name, alter.operations.iter().map(lock_mode)).await?;
     let (table, mut operations, mut retyped) =
         (ctx.table(oid)?, Vec::from_iter(&alter.operations), BTreeSet::new());
     operations.sort_by_cached_key(|operation| pass(&table, operation));
@@ -425,7 +448,7 @@ async fn validate(ctx: &mut DdlContext<'_>, table: &Arc<TableDescriptor>, name: 
             .find(|k| k.name == name)
             .ok_or_else(|| other_constraint(table, name, "foreign key or check"))?;
         if std::mem::take(&mut key.not_valid) {
-            foreign_key::verify(ctx, table.oid, key).await?;
+            foreign_key::validate(ctx, table.oid, key).await?;
         }
     }
     ctx.put_table(next)
@@ -599,7 +622,7 @@ pub(crate) async fn rename_index(
     id: u32,
     new: &str,
 ) -> Result<(), Error> {
-    let table = ctx.lock_table(table).await?;
+    let table = ctx.lock_table_in(table, Mode::ShareUpdateExclusive).await?;
     ctx.catalog().check_free(&table.schema, new)?;
     let mut next = TableDescriptor::clone(&table);
     for index in next.named_indexes_mut().filter(|i| i.id == id) {

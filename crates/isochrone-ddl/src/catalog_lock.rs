@@ -1,65 +1,33 @@
-//! The catalog lock: when a transaction takes it, and when it releases it early.
+//! The catalog lock, which is the row lock of the version key (CAT1).
 //!
-//! One lock orders all DDL of the cluster (CAT1), so its holder delays every REVOKE and ALTER ROLE.
+//! A transaction takes it at COMMIT ([`crate::overlay`]). At cluster version 2, gateways know no locks on
+//! objects, so there it orders all DDL from the first statement on. Its holder then delays every REVOKE.
 //!
 //! Invariants
 //!   CL1  A statement that changes no permanent object and locks no table does not keep the lock. Neither
 //!        does one that is rolled back to a savepoint.
-//!   CL2  A role that can neither create nor alter a permanent object works without the lock, and takes it at
-//!        COMMIT, or before it locks a table. If other DDL commits first, its next statement fails (40001).
+//!   CL2  A role that can neither create nor alter a permanent object takes the lock only at COMMIT, or before
+//!        it locks a table. No code of the client runs after COMMIT has taken it.
 
-use std::sync::Arc;
-
-use isochrone_catalog::database::Database;
+use isochrone_base::version::CONCURRENCY;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::roles::SUPERUSER;
-use isochrone_catalog::{CatalogSnapshot, store};
-use isochrone_kv::{BoxFuture, Isolation, Lock};
+use isochrone_catalog::store;
+use isochrone_kv::Lock;
+use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Error, SqlState};
 
-use crate::{DdlContext, DdlState, access, database};
-
-fn concurrent_change() -> Error {
-    Error::new(
-        SqlState::SERIALIZATION_FAILURE,
-        "could not serialize access due to a concurrent change of the catalog",
-    )
-    .with_hint("The transaction might succeed if retried.")
-}
-
-impl DdlState {
-    /// Whether the transaction has changed the catalog without holding the lock (CL2).
-    pub fn is_optimistic(&self) -> bool {
-        self.overlay.is_some() && !self.catalog_locked
-    }
-
-    /// Fails if the transaction's own catalog lacks DDL that others have committed (CL2).
-    #[inline]
-    pub fn check_current(&self, db: &Database) -> Result<(), Error> {
-        match &self.overlay {
-            Some(own) if own.version <= db.catalog().current().version => Err(concurrent_change()),
-            _ => Ok(()),
-        }
-    }
-}
+use crate::DdlContext;
+use crate::overlay::concurrent_change;
 
 impl DdlContext<'_> {
-    /// Gives the transaction its own copy of the catalog, under the lock if the role may hold it (CL2).
-    pub fn begin(&mut self) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move {
-            if self.state.catalog_locked || self.may_hold_lock() {
-                self.lock_catalog().await
-            } else if self.state.overlay.is_none() {
-                database::check_place(self)?;
-                self.make_overlay(&self.db.catalog().current())
-            } else {
-                Ok(())
-            }
-        })
+    /// Whether the transaction locks single objects, and not the whole catalog.
+    pub(crate) fn locks_objects(&self) -> bool {
+        !self.state.catalog_locked && self.store().has_version(CONCURRENCY)
     }
 
-    fn may_hold_lock(&self) -> bool {
+    /// CL2.
+    pub(crate) fn may_hold_lock(&self) -> bool {
         let (root, [_, role]) = (self.root(), self.query.roles);
         if root.roles.has(role, "createrole") || root.roles.has(role, "createdb") {
             return true;
@@ -75,84 +43,29 @@ impl DdlContext<'_> {
             })
     }
 
-    /// Like [`DdlContext::begin`], but takes the lock for any role.
-    pub async fn lock_catalog(&mut self) -> Result<(), Error> {
+    /// Takes the lock, and bases the transaction's catalog on the newest version.
+    pub(crate) async fn lock_catalog(&mut self) -> Result<(), Error> {
         if self.state.catalog_locked {
             return Ok(());
         }
-        database::check_place(self)?;
-        // Set first: a request that is cancelled may still be granted, and the rollback must release it.
+        let row = self.txn.get_newest(&store::version_key(), Lock::Exclusive).await.map_err(kv_error)?;
         self.state.catalog_locked = true;
-        let key = store::version_key();
-        if self.state.isolation == Isolation::Serializable {
-            // DDL committed since the snapshot is no conflict. What fails here would fail at COMMIT.
-            self.txn.queue_for(&key, Lock::Exclusive).await.map_err(kv_error)?;
-            self.txn.refresh().await.map_err(kv_error)?;
-        }
-        let row = self.txn.get(&key, Lock::Exclusive).await.map_err(kv_error)?;
         let version = store::decode_version(row.as_ref())?;
-        match &self.state.overlay {
-            Some(own) if own.version == version + 1 => Ok(()),
-            Some(_) => Err(concurrent_change()),
-            None => {
-                let base = self.committed_catalog(version).await?;
-                self.make_overlay(&base)
-            }
-        }
-    }
-
-    /// The catalog at the version that was read under the lock.
-    async fn committed_catalog(&mut self, version: u64) -> Result<Arc<CatalogSnapshot>, Error> {
-        let cached = self.db.catalog().current();
-        if cached.version == version && !self.db.catalog().is_stale() {
-            return Ok(cached);
-        }
-        if self.state.isolation == Isolation::ReadCommitted {
-            // The statement's snapshot is older than the DDL that it has waited for.
-            self.txn.refresh().await.map_err(kv_error)?;
-        }
-        let mut read = store::load(self.txn).await?;
-        if read.version != version {
+        self.catch_up(version).await?;
+        let before = self.state.base.as_ref().map(|base| base.version);
+        if self.state.settled.is_some() && before.is_some_and(|before| before != version) {
+            // The running statement has worked with an older catalog.
             return Err(concurrent_change());
         }
-        read.keep_valid_from(&cached);
-        let read = Arc::new(read);
-        // If the overlay is discarded (CL1), later statements must still see what this one has seen.
-        self.db.catalog().publish(read.clone());
-        Ok(read)
+        self.state.rebase(self.db)?;
+        self.make_overlay()?;
+        if self.root().version == version + 1 { Ok(()) } else { Err(concurrent_change()) }
     }
 
-    fn make_overlay(&mut self, base: &Arc<CatalogSnapshot>) -> Result<(), Error> {
-        if base.of(self.database.oid).database != self.database.oid {
-            // It was dropped through another gateway.
-            return Err(database::missing(&self.database.name));
+    /// CL1.
+    pub(crate) fn release_catalog(&mut self) {
+        if std::mem::take(&mut self.state.catalog_locked) {
+            self.txn.release(&store::version_key());
         }
-        let mut overlay = base.edit();
-        overlay.version += 1;
-        access::settle(self)?;
-        self.state.unchanged = Some(self.state.overlay.insert(Arc::new(overlay)).clone());
-        self.state.settled = Some(self.catalog());
-        Ok(())
-    }
-
-    /// Makes the statement count as a change of the catalog, even if it edits no descriptor.
-    pub fn keep_overlay(&mut self) {
-        self.state.unchanged = None;
-    }
-
-    /// After a statement that began without the lock has succeeded: raises the version of the catalog, or
-    /// releases the lock if nothing has changed (CL1).
-    pub fn keep_or_release_catalog(&mut self) -> Result<(), Error> {
-        let Some(overlay) = &self.state.overlay else { return Ok(()) };
-        if self.state.unchanged.take().is_some_and(|unchanged| Arc::ptr_eq(&unchanged, overlay)) {
-            self.state.overlay = None;
-            if std::mem::take(&mut self.state.catalog_locked) {
-                self.txn.release(&store::version_key());
-            }
-        } else if self.state.catalog_locked {
-            let row = overlay.version.to_be_bytes().to_vec();
-            self.txn.put(store::version_key(), Some(row.into())).map_err(kv_error)?;
-        }
-        Ok(())
     }
 }

@@ -233,6 +233,8 @@ async fn drop_database(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> 
 
 /// Copies the context's database into a new one. Its tables are locked meanwhile.
 async fn copy_content(ctx: &mut DdlContext<'_>, target: u32) -> Result<(), Error> {
+    // Open DDL in the template ends first. If it commits, the statement runs again.
+    ctx.exclude_ddl_in_database().await?;
     let (source, mut copies) = (ctx.catalog(), Vec::new());
     for table in source.tables() {
         ctx.lock(table.oid).await?;
@@ -316,6 +318,8 @@ async fn drop_content(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
         ctx.lock(table.oid).await?;
         ctx.state.on_commit.push(Action::ClearTable(table.table_id));
     }
+    ctx.exclude_ddl_in_database().await?;
+    ctx.txn.refresh().await.map_err(kv_error)?;
     catalog.sequences().try_for_each(|s| ctx.remove_counter(s.oid))?;
     catalog_rows(ctx, ctx.database.oid)
         .await?

@@ -1,7 +1,7 @@
 //! Foreign keys in DDL: made, validated, and dropped with what they depend on.
 //!
-//! Child and parent are both locked while a foreign key is added or validated, so no row changes meanwhile, and every later
-//! transaction knows of it (FK4 of [`isochrone_plan::references`]).
+//! Child and parent are both locked against writers while a foreign key is added, so no row changes meanwhile, and every later
+//! writer knows of it (FK4 of [`isochrone_plan::references`]).
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,7 @@ use isochrone_catalog::descriptor::{
     ForeignKeyDescriptor, Generated, IndexState, ReferentialAction, TableDescriptor,
 };
 use isochrone_catalog::grants::Kind;
+use isochrone_catalog::locks::Mode;
 use isochrone_catalog::store;
 use isochrone_plan::references::{Link, Side, alike};
 use isochrone_syntax::fold;
@@ -21,7 +22,7 @@ use sqlparser::ast::{self, ConstraintReferenceMatchKind, DeferrableInitial, Fore
 use crate::DdlContext;
 use crate::create_table::{KEYS_MAX, constraint_name};
 use crate::drop::{depended_on, described};
-use crate::rewrite::Reader;
+use crate::rewrite::{Reader, is_private, may_read_aside};
 
 fn action(action: Option<ast::ReferentialAction>) -> ReferentialAction {
     match action {
@@ -211,26 +212,44 @@ pub(crate) async fn verify(
     table: u32,
     key: &ForeignKeyDescriptor,
 ) -> Result<(), Error> {
-    let (child, parent) = (ctx.lock_table(table).await?, ctx.lock_table(key.parent).await?);
+    ctx.lock_in(table, Mode::ShareRowExclusive).await?;
+    ctx.lock_in(key.parent, Mode::ShareRowExclusive).await?;
+    check_rows(ctx, table, key).await
+}
+
+/// VALIDATE CONSTRAINT, beside writers, which keep the foreign key already.
+pub(crate) async fn validate(
+    ctx: &mut DdlContext<'_>,
+    table: u32,
+    key: &ForeignKeyDescriptor,
+) -> Result<(), Error> {
+    ctx.lock_in(key.parent, Mode::RowShare).await?;
+    check_rows(ctx, table, key).await
+}
+
+async fn check_rows(ctx: &mut DdlContext<'_>, table: u32, key: &ForeignKeyDescriptor) -> Result<(), Error> {
+    let (child, parent) = (ctx.table(table)?, ctx.table(key.parent)?);
     let link = Link::new(&ctx.catalog(), &child, key)?;
     check_columns(&link)?;
     if key.not_valid {
         return Ok(());
     }
-    let (mut children, mut parents) = (Reader::new(ctx, &child).await?, None);
+    // Where both tables can change meanwhile, one transaction reads both.
+    let is_aside = may_read_aside(ctx, &child) && may_read_aside(ctx, &parent);
+    let (mut children, mut parents) = (Reader::open(ctx, &child, is_aside).await?, None);
     while let Some(rows) = children.next(ctx).await? {
         let keys: BTreeSet<_> = rows
             .iter()
             .filter_map(|row| link.of_child(row, ctx.settings).transpose())
             .collect::<Result<_, _>>()?;
-        if parents.is_none() {
-            // Moves the snapshot behind the parent's lock.
+        if parents.is_none() && !keys.is_empty() && is_private(ctx, &child) {
             parents = Some(Reader::new(ctx, &parent).await?);
         }
+        let parents = parents.as_mut().unwrap_or(&mut children);
         for values in keys {
             ctx.check_hold()?;
             match link.parent_key(&values)? {
-                Some(entry) if ctx.txn.peek(&entry).await.map_err(kv_error)?.is_some() => {}
+                Some(entry) if parents.txn(ctx).peek(&entry).await.map_err(kv_error)?.is_some() => {}
                 _ => return Err(link.violation(Side::Child, &values, ctx.settings)),
             }
         }

@@ -3,13 +3,13 @@
 //! Outside of a transaction block it is built online, so that the table can be used meanwhile:
 //!
 //!     1. a transaction adds the index in state Building; when it has committed, every transaction maintains it
-//!        (the table's exclusive lock waited for those that did not know of it)
+//!        (the table's SHARE lock waited for the writers that did not know of it)
 //!     2. the entries of the rows that are there are written, in batches ([`crate::backfill`])
 //!     3. a transaction makes it Public
 //!
 //! Over several gateways: step 1 has frozen the table on all of them ([`isochrone_catalog::gateways`]), and returns when
 //! each has read the catalog with the new index, or has lost its schema lease, so no writer misses it. The batches take
-//! the shared lock of their own gateway only. That is enough: writers elsewhere may go on, because they maintain the
+//! a weak lock at their own gateway only. That is enough: writers elsewhere may go on, because they maintain the
 //! index, and a batch is validated against their writes like any transaction; and who wants to *change* the table, on any
 //! gateway, must freeze it on this one first, which waits for the running batch and holds back the next. That one
 //! looks at the catalog after it got the lock and when it is fresh. If this gateway is cut off instead, the
@@ -22,6 +22,7 @@
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
+use isochrone_catalog::locks::Mode;
 use isochrone_catalog::store;
 use isochrone_jobs::assignment::Assignment;
 use isochrone_kv::BoxFuture;
@@ -68,7 +69,7 @@ async fn prepare(
         }
         None => index.name.clone(),
     };
-    let table = ctx.lock_table(table.oid).await?;
+    let table = ctx.lock_table_in(table.oid, Mode::Share).await?;
     ctx.state.deferred.refuse("CREATE INDEX", &table, false)?;
     add(ctx, &table, IndexDescriptor { name, state, ..index }).await.map(Some)
 }
@@ -132,12 +133,13 @@ pub(crate) fn gone() -> Error {
 async fn locked(
     ctx: &mut DdlContext<'_>,
     online: &OnlineIndex,
+    mode: Mode,
 ) -> Result<Option<Arc<TableDescriptor>>, Error> {
     ctx.begin().await?;
     if ctx.catalog().table_by_oid(online.table_oid).is_none() {
         return Ok(None);
     }
-    let table = ctx.lock_table(online.table_oid).await?;
+    let table = ctx.lock_table_in(online.table_oid, mode).await?;
     Ok(table.indexes.iter().any(|i| i.id == online.index_id).then_some(table))
 }
 
@@ -147,7 +149,7 @@ pub fn finish_index<'a>(
     online: &'a OnlineIndex,
 ) -> BoxFuture<'a, Result<(), Error>> {
     Box::pin(async move {
-        let table = locked(ctx, online).await?.ok_or_else(gone)?;
+        let table = locked(ctx, online, Mode::ShareUpdateExclusive).await?.ok_or_else(gone)?;
         let mut next = TableDescriptor::clone(&table);
         for index in next.indexes.iter_mut().filter(|i| i.id == online.index_id) {
             index.state = IndexState::Public;
@@ -166,7 +168,7 @@ pub fn abandon_index<'a>(
         let building = |t: &Arc<TableDescriptor>| {
             t.indexes.iter().any(|i| i.id == online.index_id && i.state == IndexState::Building)
         };
-        if let Some(table) = locked(ctx, online).await?.filter(building) {
+        if let Some(table) = locked(ctx, online, Mode::AccessExclusive).await?.filter(building) {
             remove_index(ctx, &table, online.index_id)?;
         }
         builds::end(ctx, online)

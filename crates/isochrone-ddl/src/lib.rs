@@ -8,12 +8,13 @@
 //! * `create_table` CREATE TABLE; `alter` ALTER TABLE; `drop` DROP and TRUNCATE; `schema` schemas and extensions;
 //!   `database`; `sequence`; `index` CREATE INDEX
 //! * `column` ALTER TABLE on columns; `foreign_key`; `index_keys` what an index is on; `comment`
+//! * `overlay` runs a statement beside other DDL; `footprint` what it has to lock
 //! * `expressions` the columns that stored expressions use
 //! * `rewrite` moves a table's rows to a new id or fills an index, in bounded batches
 //!
 //! Invariants
-//!   DDL1  A descriptor is changed only while its table's exclusive lock is held, on this gateway and on all others
-//!         ([`isochrone_catalog::gateways`]), or in a table made by the same transaction. Row estimates and comments are exceptions.
+//!   DDL1  A table's descriptor is changed only under a lock, at all gateways ([`isochrone_catalog::gateways`]), that keeps
+//!         out every transaction whose plans the change would make wrong.
 //!   DDL2  The overlay and the rows written say the same.
 //!
 //! Not supported, and refused by name (0A000): inheritance, PostgreSQL's partitioned tables, exclusion constraints.
@@ -32,11 +33,13 @@ mod drop;
 mod enums;
 pub mod evaluator;
 pub mod expressions;
+mod footprint;
 mod foreign_key;
 mod index;
 pub mod index_keys;
 mod like;
 mod loader;
+mod overlay;
 mod parameters;
 mod partition;
 pub mod publication;
@@ -88,6 +91,7 @@ pub use create_table::create_as;
 pub use database::{DatabaseStatement, run as run_database};
 pub use index::{OnlineIndex, abandon_index, finish_index, start_index};
 pub use loader::{Loader, Target};
+pub use overlay::Statement;
 pub use parameters::Parameters;
 pub use partition::PartitionBy;
 pub use relation::{AlterRelation, RelationChange, alter as alter_relation};
@@ -111,9 +115,11 @@ pub enum Action {
 pub struct DdlState {
     /// The transaction's own catalog, once it changed something.
     pub overlay: Option<Arc<CatalogSnapshot>>,
+    /// The committed catalog that the overlay is based on.
+    pub base: Option<Arc<CatalogSnapshot>>,
     /// The overlay as the running statement made it, before any change.
     pub unchanged: Option<Arc<CatalogSnapshot>>,
-    /// It holds the catalog lock, or has asked for it.
+    /// It holds the catalog lock.
     pub catalog_locked: bool,
     /// The session's temporary schema, as the transaction has it.
     pub temporary: Option<Arc<TemporarySchema>>,
@@ -148,7 +154,9 @@ pub struct DdlState {
 #[derive(Clone, Debug)]
 pub struct DdlMark {
     temporary: Option<Arc<TemporarySchema>>,
+    base: Option<Arc<CatalogSnapshot>>,
     overlay: Option<Arc<CatalogSnapshot>>,
+    catalog_locked: bool,
     changed: BTreeSet<u32>,
     deferred: DeferredMark,
     triggers: [usize; 2],
@@ -160,7 +168,14 @@ impl DdlState {
     /// A mark to come back to.
     pub fn mark(&mut self) -> DdlMark {
         self.fresh.clear();
+        self.position()
+    }
+
+    /// A mark for a statement that loads in bulk only what it makes itself.
+    fn position(&mut self) -> DdlMark {
         DdlMark {
+            base: self.base.clone(),
+            catalog_locked: self.catalog_locked,
             overlay: self.overlay.clone(),
             temporary: self.temporary.clone(),
             changed: self.changed.clone(),
@@ -178,7 +193,8 @@ impl DdlState {
         self.on_commit.extend(self.on_rollback.drain(mark.on_rollback..));
         let undone = &self.on_commit[mark.on_commit..];
         self.on_rollback.extend_from_slice(undone);
-        self.overlay = mark.overlay;
+        (self.base, self.overlay, self.unchanged) = (mark.base, mark.overlay, None);
+        self.catalog_locked = mark.catalog_locked;
         self.temporary = mark.temporary;
         self.changed = mark.changed;
 
@@ -407,34 +423,46 @@ impl DdlContext<'_> {
         }
     }
 
-    /// DDL1: the table of that name, locked against everybody else.
-    pub async fn lock_named(&mut self, name: &Name) -> Result<Arc<TableDescriptor>, Error> {
-        let table = self.named(name)?;
-        self.lock_table(table.oid).await
+    /// DDL1: the table of that name, locked.
+    pub(crate) async fn lock_named(
+        &mut self,
+        name: &Name,
+        mode: Mode,
+    ) -> Result<Arc<TableDescriptor>, Error> {
+        self.lock_table_in(self.named(name)?.oid, mode).await
     }
 
     /// DDL1: the table, locked against everybody else.
     pub(crate) async fn lock_table(&mut self, oid: u32) -> Result<Arc<TableDescriptor>, Error> {
-        self.lock(oid).await?;
-        // CAT1 keeps other DDL away since `begin`, so the descriptor cannot have changed while we waited.
+        self.lock_table_in(oid, Mode::AccessExclusive).await
+    }
+
+    /// DDL1: the table, locked.
+    pub(crate) async fn lock_table_in(
+        &mut self,
+        oid: u32,
+        mode: Mode,
+    ) -> Result<Arc<TableDescriptor>, Error> {
+        self.lock_in(oid, mode).await?;
         self.table(oid)
     }
 
     /// Waits for the transactions that use a relation, on all gateways, and keeps new ones away.
     pub(crate) async fn lock(&mut self, oid: u32) -> Result<(), Error> {
-        if self.is_temporary(oid) {
-            return Ok(());
+        self.lock_in(oid, Mode::AccessExclusive).await
+    }
+
+    /// Before the triggers of TRUNCATE are looked up: locks a table, so that none is added.
+    pub async fn lock_for_truncate(&mut self, name: &Name) -> Result<(), Error> {
+        self.begin_with(name, access::Need::Privilege("D")).await?;
+        match self.find(name)? {
+            Some(Object::Table(oid)) => self.lock(oid).await,
+            _ => Ok(()),
         }
-        if self.state.is_optimistic() {
-            Box::pin(self.lock_catalog()).await?;
-        }
-        self.keep_overlay();
-        let (relation, mode) = (Relation { database: self.database.oid, oid }, Mode::AccessExclusive);
-        let _wait = self.activity.waits_for(isochrone_sched::Wait::Table);
-        match self.state.made.contains(&oid) {
-            true => self.locks.acquire_here(self.db, relation, mode, self.lock_wait).await,
-            false => self.locks.acquire(self.db, relation, mode, self.lock_wait).await,
-        }
+    }
+
+    fn relation(&self, oid: u32) -> Relation {
+        Relation { database: self.database.oid, oid }
     }
 
     /// In long work on locked tables, now and then: do other gateways still keep them, and is the statement to go on?

@@ -128,7 +128,9 @@ async fn reindex(ctx: &mut DdlContext<'_>, oid: u32) -> Result<String, Error> {
     if table.plain_view().is_some() {
         return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", table.name)));
     }
-    let next = fresh_copy(ctx, &table).await?;
+    let mut next = fresh_copy(ctx, &table).await?;
+    // By this an older snapshot tells it from TRUNCATE (OS2).
+    next.next_index_id += 1;
     rewrite_table(ctx, &table, &next.clone().into(), None, &Ok).await?;
     ctx.write_table(next).map(|()| "REINDEX".to_owned())
 }

@@ -8,38 +8,91 @@ use isochrone_base::KeyRange;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, index_range};
 use isochrone_exec::unique::UniqueKey;
-use isochrone_kv::{Isolation, ScanOptions};
+use isochrone_kv::{Isolation, KvTxn, ScanOptions, Snapshot, TxnOptions};
 use isochrone_plan::bind::formula::Formula;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::{DdlContext, Loader, Target};
 
+const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: BATCH_ROWS };
+
 /// Reads a locked table as it will be at COMMIT.
+///
+/// Rows that others committed before the lock may lie above the snapshot. So the snapshot moves to the present,
+/// unless [`may_read_aside`] lets another transaction read them.
 pub(crate) struct Reader {
     codec: RowCodec,
-
+    aside: Option<Box<dyn KvTxn>>,
     rest: Option<KeyRange>,
+}
+
+/// Whether only this transaction can have written the table.
+pub(crate) fn is_private(ctx: &DdlContext<'_>, table: &TableDescriptor) -> bool {
+    ctx.is_temporary(table.oid) || ctx.state.made.contains(&table.oid)
+}
+
+/// REPEATABLE READ keeps its snapshot if it has not written the table.
+pub(crate) fn may_read_aside(ctx: &DdlContext<'_>, table: &TableDescriptor) -> bool {
+    ctx.state.isolation == Isolation::RepeatableRead
+        && !is_private(ctx, table)
+        && !ctx.state.dirty.contains(&table.oid)
+}
+
+fn begin_aside(ctx: &DdlContext<'_>, snapshot: Snapshot) -> Box<dyn KvTxn> {
+    let isolation = Isolation::RepeatableRead;
+    ctx.store().begin(TxnOptions { isolation, read_only: true, snapshot, ..TxnOptions::default() })
+}
+
+/// Whether the table has the same rows now as at the transaction's snapshot.
+async fn is_unchanged(ctx: &mut DdlContext<'_>, table: &TableDescriptor) -> Result<bool, Error> {
+    let (mut then, mut now) =
+        (begin_aside(ctx, Snapshot::At(ctx.txn.read_ts())), begin_aside(ctx, Snapshot::Now));
+    let mut rest = Some(index_range(table.table_id, 0));
+    while let Some(range) = rest {
+        ctx.check_hold()?;
+        let old = then.peek_scan(&range, PAGE).await.map_err(kv_error)?;
+        let new = now.peek_scan(&range, PAGE).await.map_err(kv_error)?;
+        if (&old.rows, &old.rest) != (&new.rows, &new.rest) {
+            return Ok(false);
+        }
+        rest = new.rest;
+    }
+    Ok(true)
 }
 
 impl Reader {
     pub async fn new(ctx: &mut DdlContext<'_>, table: &Arc<TableDescriptor>) -> Result<Reader, Error> {
-        // Rows that others committed while we waited for the lock lie above the snapshot. Behind it nothing needs validation.
-        if !ctx.is_temporary(table.oid) && !ctx.state.made.contains(&table.oid) {
+        let is_aside = may_read_aside(ctx, table);
+        Reader::open(ctx, table, is_aside).await
+    }
+
+    /// `is_aside` needs [`may_read_aside`].
+    pub async fn open(
+        ctx: &mut DdlContext<'_>,
+        table: &Arc<TableDescriptor>,
+        is_aside: bool,
+    ) -> Result<Reader, Error> {
+        if !is_aside && !is_private(ctx, table) {
             ctx.txn.refresh().await.map_err(kv_error)?;
         }
-        Ok(Reader { codec: RowCodec::new(table)?, rest: Some(index_range(table.table_id, 0)) })
+        let aside = is_aside.then(|| begin_aside(ctx, Snapshot::Now));
+        Ok(Reader { codec: RowCodec::new(table)?, aside, rest: Some(index_range(table.table_id, 0)) })
+    }
+
+    /// The transaction that reads.
+    pub fn txn<'a>(&'a mut self, ctx: &'a mut DdlContext<'_>) -> &'a mut dyn KvTxn {
+        match &mut self.aside {
+            Some(aside) => &mut **aside,
+            None => &mut *ctx.txn,
+        }
     }
 
     /// The next rows, [`BATCH_ROWS`] at most.
     pub async fn next(&mut self, ctx: &mut DdlContext<'_>) -> Result<Option<Vec<Vec<Datum>>>, Error> {
         let Some(range) = self.rest.take() else { return Ok(None) };
         ctx.check_hold()?;
-        let page = ctx
-            .txn
-            .peek_scan(&range, ScanOptions { reverse: false, rows_max: BATCH_ROWS })
-            .await
-            .map_err(kv_error)?;
+        let page = self.txn(ctx).peek_scan(&range, PAGE).await.map_err(kv_error)?;
         self.rest = page.rest;
         if self.rest.is_some() {
             tokio::task::yield_now().await;
@@ -52,6 +105,7 @@ impl Reader {
 async fn feed(
     ctx: &mut DdlContext<'_>,
     old: &Arc<TableDescriptor>,
+    is_aside: bool,
     loader: &mut Loader,
     computed: Option<&Formula>,
     map: &(dyn Fn(Vec<Datum>) -> Result<Vec<Datum>, Error> + Send + Sync),
@@ -61,7 +115,7 @@ async fn feed(
         // LD3 would fail if the tables that it was filled from have changed.
         loader.never_bulk();
     }
-    let mut reader = Reader::new(ctx, old).await?;
+    let mut reader = Reader::open(ctx, old, is_aside).await?;
     while let Some(rows) = reader.next(ctx).await? {
         for mut row in rows {
             if let Some(formula) = computed {
@@ -93,7 +147,8 @@ pub(crate) async fn rewrite_table(
         ctx.settings,
     )?
     .creating();
-    feed(ctx, old, &mut loader, computed, map).await?;
+    let is_aside = may_read_aside(ctx, old);
+    feed(ctx, old, is_aside, &mut loader, computed, map).await?;
     if loader.is_bulk() {
         ctx.state.loaded.insert(new.table_id);
     } else {
@@ -135,7 +190,9 @@ pub(crate) async fn fill_index(
         progress.rows.fetch_add(1, Relaxed);
         Ok(row)
     };
-    feed(ctx, table, &mut loader, None, &count).await?;
+    // The transaction may read the index, which must then have the rows of its snapshot.
+    let is_aside = may_read_aside(ctx, table) && is_unchanged(ctx, table).await?;
+    feed(ctx, table, is_aside, &mut loader, None, &count).await?;
     if !loader.is_bulk() && loader.rows() > 0 {
         ctx.state.dirty.insert(table.oid);
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::grants::Kind;
+use isochrone_catalog::locks::Mode;
 use isochrone_catalog::routines::{Declared, Event, Timing, Trigger};
 use isochrone_catalog::{codec, store, stored};
 use isochrone_plan::bind::Binder;
@@ -29,7 +30,7 @@ pub(crate) async fn create(
     replace: bool,
 ) -> Result<(), Error> {
     ctx.require_on(table, crate::access::Need::Privilege("t"))?;
-    let (table, names) = (ctx.lock_named(table).await?, ctx.names());
+    let (table, names) = (ctx.lock_named(table, Mode::ShareRowExclusive).await?, ctx.names());
     if let Some(n) = (0..columns.len()).find(|n| columns[..*n].contains(&columns[*n])) {
         return Err(Error::new(
             SqlState::DUPLICATE_COLUMN,
@@ -130,7 +131,13 @@ pub(crate) async fn change(
     if ctx.require_on(table, crate::access::Need::Owner)?.is_none() {
         return ctx.skip_if(if_exists, ctx.names().missing(table));
     }
-    let mut next = TableDescriptor::clone(&*ctx.lock_named(table).await?);
+    let mode = changes.iter().map(|(_, change)| match change {
+        TriggerChange::Comment(_) => Mode::ShareUpdateExclusive,
+        TriggerChange::Enable(_) => Mode::ShareRowExclusive,
+        TriggerChange::Drop | TriggerChange::Rename(_) => Mode::AccessExclusive,
+    });
+    let mut next =
+        TableDescriptor::clone(&*ctx.lock_named(table, mode.max().unwrap_or(Mode::AccessShare)).await?);
     for (which, change) in changes {
         let triggers = &mut next.triggers;
         let range = match which {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::grants::Kind;
+use isochrone_catalog::locks::Mode;
 use isochrone_catalog::store;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::bind;
@@ -112,6 +113,7 @@ pub fn run<'a>(
             ViewAction::Refresh { concurrently, unpopulated } => {
                 let (mut table, view) = named(ctx, name, "materialized view")?;
                 if *concurrently {
+                    ctx.lock_in(table.oid, Mode::Exclusive).await?;
                     return check_concurrent(&table, &view).map(|()| Some(table));
                 }
                 ctx.state.on_commit.push(Action::ClearTable(table.table_id));

@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_base::Timestamp;
 use isochrone_types::Error;
 use tokio::task::JoinHandle;
 
 use super::{Mode, Modes, Owner, Relation, Request, deadlock, timed_out};
 use crate::database::Database;
-use crate::gateways::Hold;
+use crate::gateways::{FREEZE_FOR, Hold};
 
 /// How long a strong request waits at one gateway before it looks at the others again.
 const POLL: Duration = Duration::from_millis(250);
@@ -52,6 +53,22 @@ impl TxnLocks {
     /// Whether the transaction has locked the relation in this mode.
     pub fn holds_in(&self, relation: Relation, mode: Mode) -> bool {
         self.modes.get(&relation).is_some_and(|modes| modes.contains(mode))
+    }
+
+    /// Whether the transaction has locked the relation in this mode or one that comes after it.
+    pub fn holds_at_least(&self, relation: Relation, mode: Mode) -> bool {
+        Mode::ALL.into_iter().any(|held| held >= mode && self.holds_in(relation, held))
+    }
+
+    /// Before a change of the catalog commits: makes the other gateways expect it (GW7). Gives the highest
+    /// timestamp at which it may commit (GW2).
+    pub async fn seal_change(&mut self, db: &Arc<Database>) -> Result<Timestamp, Error> {
+        if let Some(hold) = &self.hold {
+            return hold.seal().await;
+        }
+        // Without locks, nothing is unsafe if they have not heard it.
+        let sealed = self.hold.insert(Hold::new(db)).seal().await;
+        Ok(sealed.unwrap_or_else(|_| db.store().now().plus_micros(FREEZE_FOR.as_micros() as u64)))
     }
 
     /// What other gateways keep for the transaction.
@@ -160,7 +177,7 @@ impl TxnLocks {
     /// Releases all locks. The next ones belong to another transaction.
     pub fn release(&mut self, db: &Database) {
         self.rollback_to(db, 0);
-        self.owner = None;
+        (self.owner, self.hold) = (None, None);
     }
 
     /// Hands the locks over to a commit, which may outlive the session.

@@ -1,6 +1,6 @@
 //! What DDL needs of the current role, checked where a statement finds its objects. Refusals are 42501.
 //!
-//! A check that counts comes behind [`DdlContext::begin`]: from there on no other DDL changes what a name means.
+//! A check that counts comes behind [`DdlContext::begin`]: from there on the statement's catalog stays as it is.
 
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
@@ -29,8 +29,8 @@ impl DdlContext<'_> {
     pub async fn begin_with(&mut self, name: &Name, need: Need) -> Result<(), Error> {
         match self.require_on(name, need)? {
             Some(oid) if self.is_temporary(oid) => return Ok(()),
-            Some(_) => self.lock_catalog().await?,
-            None => self.begin().await?,
+            Some(_) if !self.locks_objects() => self.lock_catalog().await?,
+            _ => self.begin().await?,
         }
         self.require_on(name, need).map(drop)
     }

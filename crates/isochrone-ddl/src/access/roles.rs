@@ -10,12 +10,14 @@ use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC, RoleDescriptor, SUPERUSER
 use isochrone_catalog::settings::HISTORICAL_READS;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::store::{self, FIRST_USER_OID};
+use isochrone_kv::{Isolation, Lock};
 use isochrone_pgwire::password;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState, Type, text};
 
 use super::{Grant, Role, RoleOption, check_version};
 use crate::DdlContext;
+use crate::footprint::{Class, Target};
 
 /// Every gateway keeps all roles in memory. More of them, or more bytes in one, are 54000.
 const ROLES_MAX: usize = 10_000;
@@ -235,6 +237,11 @@ pub(super) async fn set(
     }
     if (oid, database) == (PUBLIC, FIRST_DATABASE) {
         ctx.keep_overlay();
+        ctx.lock_object(&Target::new(Class::Settings, FIRST_DATABASE, 0), Lock::Exclusive).await?;
+        if ctx.state.isolation != Isolation::RepeatableRead {
+            // What the last holder of the lock has written is no conflict.
+            ctx.txn.refresh().await.map_err(kv_error)?;
+        }
         return defaults::change(ctx.txn, change).await;
     }
     let mut role = get(ctx, oid)?;

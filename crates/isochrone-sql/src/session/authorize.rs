@@ -126,8 +126,8 @@ impl Session {
             Box::pin(self.db.settle()).await?;
         }
         if statement.needs_catalog() {
+            self.rebase()?;
             self.follow_roles();
-            self.txn.as_ref().map_or(Ok(()), |txn| txn.ddl.check_current(&self.db))?;
         }
         if is_ordinary(statement) {
             return Ok(());

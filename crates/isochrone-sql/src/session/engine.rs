@@ -6,7 +6,7 @@ use std::sync::Arc;
 use isochrone_catalog::SessionView;
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::relation::CatalogView;
-use isochrone_catalog::store::was_the_same;
+use isochrone_catalog::store::table_at_snapshot;
 use isochrone_exec::{Cursor, ExecContext, run_to_sink};
 use isochrone_kv::{Isolation, StatementSnapshot};
 use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, TxnStatus};
@@ -16,13 +16,14 @@ use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
 use sqlparser::ast;
 
 use super::as_of::{self, AsOf};
+use super::older_snapshot::changed_after_snapshot;
 use super::plans::{self, PlanRef, Prepared};
 use super::portal::{Portal, PortalState};
 use super::utility::{Explain, Statement};
 use super::{Session, lock_table, run};
 
 /// How often a statement is planned again because the catalog changed while it waited for its tables.
-const REPLANS_MAX: usize = 100;
+pub(super) const REPLANS_MAX: usize = 100;
 
 /// A scan may pass over each of the transaction's later writes, so a cursor reads one row ahead for so many of them.
 const WRITES_PER_ROW_AHEAD: usize = 64;
@@ -170,6 +171,7 @@ impl Session {
         for _ in 0..REPLANS_MAX {
             let losses = self.db.catalog().losses();
             self.db.settle().await?;
+            self.rebase()?;
             let mut reference = self.current_plan(prepared)?;
             reference.plan.permitted()?;
             // The transaction begins, and takes its snapshot, only when the tables are locked.
@@ -178,6 +180,7 @@ impl Session {
                 reference.plan =
                     Box::pin(self.follow_statistics(prepared, reference.plan, reference.stamp)).await?;
             }
+            self.rebase()?;
             // Stale: the table was released, and the outcome of the DDL that froze it is unknown.
             if reference.stamp == self.stamp() && !self.db.catalog().is_stale() {
                 self.same_lease(losses)?;
@@ -185,7 +188,7 @@ impl Session {
             }
             // DDL came in between; what was locked stays locked.
         }
-        Err(Error::new(SqlState::SERIALIZATION_FAILURE, "the catalog changes too fast for this statement"))
+        Err(too_many_replans())
     }
 
     /// Checks that need the transaction: levels, snapshots, tables loaded in bulk.
@@ -240,21 +243,16 @@ impl Session {
             let Some(entry) = snapshot.table_by_oid(*oid) else { continue };
             if read_ts < entry.valid_from && txn.fixed {
                 // Rows of then may have other columns. The descriptor of then says whether they have.
-                if !was_the_same(&mut *txn.kv, snapshot.database, &entry.table).await? {
+                let then = table_at_snapshot(&mut *txn.kv, snapshot.database, *oid).await?;
+                if then.is_none_or(|t| (t.version, t.table_id) != (entry.table.version, entry.table.table_id))
+                {
                     return Err(Error::unsupported(format!(
                         "reading table \"{}\" as of before its last change by DDL",
                         entry.table.name
                     )));
                 }
-            } else if read_ts < entry.valid_from {
-                return Err(Error::new(
-                    SqlState::SERIALIZATION_FAILURE,
-                    format!(
-                        "could not serialize access: table \"{}\" was changed after the transaction's snapshot",
-                        entry.table.name
-                    ),
-                )
-                .with_hint("The transaction might succeed if retried."));
+            } else if !txn.older.allows(entry, read_ts) {
+                return Err(changed_after_snapshot(&entry.table));
             }
             if !loading {
                 txn.ddl.fresh.remove(&entry.table.table_id);
@@ -543,6 +541,10 @@ fn needs_observation(plan: &Plan, isolation: Isolation, is_alone: bool) -> bool 
     }
     let is_snapshot_kept = !is_alone && isolation != Isolation::ReadCommitted;
     is_snapshot_kept || !isochrone_exec::reads_one_key_at_most(plan)
+}
+
+pub(super) fn too_many_replans() -> Error {
+    Error::new(SqlState::SERIALIZATION_FAILURE, "the catalog changes too fast for this statement")
 }
 
 /// 0A000 when a new plan gives other columns than the client was told.

@@ -9,6 +9,7 @@ use isochrone_catalog::locks::{Mode, Relation, TABLE_LOCK_WAIT_MAX};
 use isochrone_catalog::settings::parse_bool;
 use isochrone_catalog::temporary::is_temporary;
 use isochrone_catalog::{CatalogSnapshot, Found, Names};
+use isochrone_kv::Isolation;
 use isochrone_pgwire::face::TxnStatus;
 use isochrone_plan::node::{Node, NodeOp};
 use isochrone_plan::{Plan, PlanKind};
@@ -17,13 +18,11 @@ use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
 use super::Session;
-use super::engine::Planned;
+use super::engine::{Planned, REPLANS_MAX, too_many_replans};
+use super::older_snapshot::OlderSnapshot;
 use super::run::Job;
 use super::tables::names;
 use super::utility::{Statement, Tokens};
-
-/// How often LOCK TABLE follows a name that has come to mean another table while it waited; then 40001.
-const LOOKUPS_MAX: usize = 100;
 
 /// LOCK TABLE.
 #[derive(Clone, Debug)]
@@ -129,7 +128,7 @@ impl Session {
         self.settings.lock_timeout().unwrap_or(bound)
     }
 
-    /// Locks what a plan uses. True if it has taken a new lock: the catalog may have changed before.
+    /// Locks what a plan uses. True if the session's catalog may have changed meanwhile.
     pub(super) async fn lock_relations(&mut self, planned: &Planned) -> Result<bool, Error> {
         let before = self.locks.mark();
         for &(oid, mode) in &planned.locks {
@@ -139,7 +138,33 @@ impl Session {
                 Box::pin(self.locks.acquire(&self.db, relation, mode, wait_max)).await?;
             }
         }
-        Ok(self.locks.mark() > before)
+        if !self.reads_older_tables(planned) {
+            return Ok(self.locks.mark() > before);
+        }
+        let catalog = self.snapshot();
+        if let Some(txn) = &mut self.txn {
+            Box::pin(txn.older.examine(&mut *txn.kv, &catalog, planned)).await?;
+        }
+        Ok(true)
+    }
+
+    /// Whether the plan may run at a snapshot from before the last change of one of its tables.
+    fn reads_older_tables(&mut self, planned: &Planned) -> bool {
+        let Some(txn) = self.txn.as_mut().filter(|txn| !txn.fixed) else { return false };
+        match self.nesting.snapshots.stable {
+            Some(stable) => txn.kv.resume_statement(stable.snapshot),
+            // The statement takes its snapshot later.
+            None if txn.isolation == Isolation::ReadCommitted => {
+                if self.nesting.depth == 0 && txn.older.hides_indexes() {
+                    txn.older = OlderSnapshot::default();
+                }
+                return false;
+            }
+            None => {}
+        }
+        let (view, txn) = (self.view(), self.transaction());
+        let mut entries = planned.tables().iter().filter_map(|oid| view.snapshot().table_by_oid(*oid));
+        entries.any(|entry| !txn.older.allows(entry, txn.kv.read_ts()))
     }
 
     /// LOCK TABLE.
@@ -167,9 +192,27 @@ impl Session {
         Ok(())
     }
 
+    /// VACUUM and ANALYZE lock those of the named tables that the role owns. Outside a block they only wait.
+    pub(super) async fn lock_for_maintenance(&mut self, names: &[Name]) -> Result<(), Error> {
+        let lock = LockTables { tables: Vec::new(), mode: Mode::ShareUpdateExclusive, nowait: false };
+        let (tables, known, mark) = (self.tables_named(names)?, self.names(), self.locks.mark());
+        let is_owned =
+            |oid| [oid, known.snapshot.database].iter().any(|oid| known.snapshot.owns(known.role, *oid));
+        for table in tables.iter().filter(|table| is_owned(table.oid)) {
+            if self.db.store().has_version(CONCURRENCY) {
+                self.lock_one(&known, table.oid, &lock).await?;
+            }
+            if self.block.status == TxnStatus::Idle {
+                self.locks.rollback_to(&self.db, mark);
+            }
+        }
+        self.next_txn.has_locked |= self.locks.mark() > mark;
+        Ok(())
+    }
+
     async fn lock_named(&mut self, name: &Name, lock: &LockTables) -> Result<(), Error> {
         let (mark, mut locked) = (self.locks.mark(), Vec::new());
-        for _ in 0..LOOKUPS_MAX {
+        for _ in 0..REPLANS_MAX {
             self.settings.eval().interrupt.check()?;
             let losses = self.db.catalog().losses();
             self.db.settle().await?;
@@ -190,7 +233,7 @@ impl Session {
             }
             locked = wanted;
         }
-        Err(Error::new(SqlState::SERIALIZATION_FAILURE, "the catalog changes too fast for this statement"))
+        Err(too_many_replans())
     }
 
     async fn lock_one(&mut self, names: &Names, oid: u32, lock: &LockTables) -> Result<(), Error> {

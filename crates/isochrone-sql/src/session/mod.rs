@@ -35,6 +35,7 @@ mod login;
 mod nested;
 mod next_txn;
 mod notices;
+mod older_snapshot;
 mod online_index;
 mod placement;
 mod plans;
@@ -309,7 +310,16 @@ impl Session {
             Some(overlay) => overlay,
             None => self.db.catalog().current(),
         };
-        TemporarySchema::over(self.temporary().as_deref(), root.of(self.database.oid))
+        let catalog = TemporarySchema::over(self.temporary().as_deref(), root.of(self.database.oid));
+        match &self.txn {
+            Some(txn) => txn.older.adapt(catalog),
+            None => catalog,
+        }
+    }
+
+    /// Lets a transaction that has changed the catalog see what others have committed since.
+    fn rebase(&mut self) -> Result<(), Error> {
+        self.txn.as_mut().map_or(Ok(()), |txn| txn.ddl.rebase(&self.db))
     }
 
     fn temporary(&self) -> &Option<Arc<TemporarySchema>> {
@@ -317,7 +327,7 @@ impl Session {
     }
 
     fn stamp(&self) -> u64 {
-        match self.txn.as_ref().and_then(|t| t.ddl.overlay.as_ref()) {
+        match self.txn.as_ref().filter(|t| t.ddl.overlay.is_some() || t.older.hides_indexes()) {
             None if self.database.oid == FIRST_DATABASE && self.temporary().is_none() => {
                 self.db.catalog().stamp()
             }

@@ -230,9 +230,9 @@ impl Session {
     /// SE1 for an inner statement. True if it has locked a table: the catalog may have changed before.
     pub(crate) async fn lock_nested(&mut self, plan: &Planned) -> Result<bool, Error> {
         plan.permitted()?;
-        let (db, locked) = (self.db.clone(), self.lock_relations(plan).await?);
-        db.settle().await?;
-        self.same_lease(db.catalog().losses()).map(|()| locked)
+        let (stamp, locked) = (self.stamp(), self.lock_relations(plan).await?);
+        self.db.settle().await?;
+        self.same_lease(self.db.catalog().losses()).map(|()| locked || self.stamp() != stamp)
     }
 
     fn statement_time(&mut self) -> i64 {

@@ -397,7 +397,8 @@ impl Session {
 
     /// Waits for a schema lease and for the catalog.
     async fn settle(&mut self) -> Result<(), Error> {
-        self.cancel.guard(self.db.settle()).await
+        self.cancel.guard(self.db.settle()).await?;
+        self.rebase()
     }
 
     /// Cuts a script into its statements; an error of syntax anywhere means that none runs.

@@ -16,7 +16,7 @@ use isochrone_ddl::routine_statement::RoutineStatement;
 use isochrone_ddl::temporary::on_commit;
 use isochrone_ddl::types::TypeStatement;
 use isochrone_ddl::view::ViewStatement;
-use isochrone_ddl::{DdlContext, dependents};
+use isochrone_ddl::{DdlContext, Statement as _};
 use isochrone_jobs::assignment::Assignment;
 use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_sched::State;
@@ -470,7 +470,7 @@ impl Session {
                         "VACUUM cannot run inside a transaction block",
                     ));
                 }
-                self.tables_named(tables)?;
+                Box::pin(self.lock_for_maintenance(tables)).await?;
                 if *analyze {
                     self.analyze(tables).await?;
                 }
@@ -482,7 +482,7 @@ impl Session {
                 tag("REINDEX")
             }
             Statement::Analyze(tables) => {
-                self.tables_named(tables)?;
+                Box::pin(self.lock_for_maintenance(tables)).await?;
                 if self.block.status == TxnStatus::Idle && last {
                     self.analyze(tables).await?;
                 }
@@ -706,7 +706,7 @@ impl Session {
     }
 
     /// The stored tables among those named; tables of the system have no statistics.
-    fn tables_named(&self, names: &[Name]) -> Result<Vec<Arc<TableDescriptor>>, Error> {
+    pub(super) fn tables_named(&self, names: &[Name]) -> Result<Vec<Arc<TableDescriptor>>, Error> {
         let known = self.names();
         let is_stored = |n: &&Name| !matches!(known.find(n), Ok(Some(Found::Computed(_))));
         names.iter().filter(is_stored).map(|n| self.table_named(n)).collect()
@@ -732,7 +732,7 @@ impl Session {
         self.with_ddl(Job::Statement(tree)).await.map(Made::tag)
     }
 
-    /// Gives a piece of DDL what it works on.
+    /// Runs a piece of DDL in the session's transaction.
     pub(super) async fn with_ddl(&mut self, job: Job<'_>) -> Result<Made, Error> {
         self.share_names();
         let lock_wait = self.table_lock_wait();
@@ -749,7 +749,7 @@ impl Session {
             sequences: self.sequences.clone(),
         };
         let txn = self.txn.as_mut().expect("it was just begun");
-        if txn.read_only && !matches!(job, Job::BeforeCommit | Job::LockCatalog) {
+        if txn.read_only && !matches!(job, Job::BeforeCommit | Job::RaiseVersion) {
             return Err(Error::new(
                 SqlState::READ_ONLY_SQL_TRANSACTION,
                 format!("cannot execute {} in a read-only transaction", job.word()),
@@ -758,6 +758,7 @@ impl Session {
         if txn.isolation == isochrone_kv::Isolation::ReadCommitted {
             txn.kv.begin_statement();
         }
+        txn.kv.set_lock_wait_max(self.settings.lock_timeout().unwrap_or(isochrone_kv::LOCK_WAIT_MAX));
         let mut ctx = DdlContext {
             activity: &self.activity,
             db: &db,
@@ -771,24 +772,12 @@ impl Session {
             settings: &eval,
             query: &query,
         };
-        ctx.state.settled = Some(ctx.catalog());
-        let cascades = job.cascades();
-        let (was_locked, is_step) = (ctx.state.catalog_locked, job.is_step());
         // Boxed, so that the future of every other statement stays small.
-        let work: isochrone_kv::BoxFuture<'_, _> = Box::pin(async {
-            let made = job.run(&mut ctx).await?;
-            dependents::settle(&mut ctx, cascades).await.map(|()| made)
-        });
-        let result = work.await.and_then(|made| {
-            isochrone_ddl::access::settle(&mut ctx)?;
-            if is_step {
-                ctx.keep_overlay();
-            }
-            if !was_locked {
-                ctx.keep_or_release_catalog()?;
-            }
-            Ok(made)
-        });
+        let work: isochrone_kv::BoxFuture<'_, _> = match job {
+            Job::RaiseVersion => job.attempt(&mut ctx),
+            _ => Box::pin(ctx.execute(&job)),
+        };
+        let result = work.await;
         notices.retain(|notice| self.settings.sends(notice.severity));
         notices.into_iter().for_each(|notice| self.notices.push(notice));
         self.view = None;
@@ -963,7 +952,7 @@ pub(super) enum Job<'a> {
     Publication(&'a str, &'a [(String, PublicationStep)]),
     Access(&'a AccessStatement),
     BeforeCommit,
-    LockCatalog,
+    RaiseVersion,
     Comment(&'a isochrone_ddl::Comment),
     BeforeLock(&'a Name),
     BeforeTruncate(&'a Name),
@@ -984,15 +973,22 @@ pub(super) enum Made {
     Nothing,
 }
 
-impl Job<'_> {
-    /// Whether it is one step of a statement, which relies on the catalog lock even if it changes nothing.
-    fn is_step(&self) -> bool {
-        matches!(
-            self,
-            Job::BeforeLock(_) | Job::BeforeTruncate(_) | Job::FinishIndex(_) | Job::AbandonIndex(_)
-        )
+impl isochrone_ddl::Statement for Job<'_> {
+    type Output = Made;
+
+    fn attempt<'a>(
+        &'a self,
+        ctx: &'a mut DdlContext<'_>,
+    ) -> isochrone_kv::BoxFuture<'a, Result<Made, Error>> {
+        Box::pin(self.clone().run(ctx))
     }
 
+    fn cascades(&self) -> bool {
+        Job::cascades(self)
+    }
+}
+
+impl Job<'_> {
     /// The statement's first words.
     fn word(&self) -> String {
         match self {
@@ -1005,7 +1001,7 @@ impl Job<'_> {
             Job::BeforeTruncate(_) => "TRUNCATE TABLE".to_string(),
             Job::Routine(statement, _) => statement.tag.clone(),
             Job::BeforeLock(_) => "LOCK TABLE".to_string(),
-            Job::BeforeCommit | Job::LockCatalog => "COMMIT".to_string(),
+            Job::BeforeCommit | Job::RaiseVersion => "COMMIT".to_string(),
             Job::Access(access) => access.tag.clone(),
             Job::RowEstimate(..) => "ANALYZE".to_string(),
             Job::Database(statement) => statement.tag().to_string(),
@@ -1037,17 +1033,17 @@ impl Job<'_> {
             Job::Publication(_, steps) => publication::run(ctx, steps).await.map(|()| Made::Nothing)?,
             Job::Restore(restored) => install::run(ctx, restored).await.map(|()| Made::Nothing)?,
             Job::Comment(comment) => isochrone_ddl::comment(ctx, comment).await.map(|()| Made::Nothing)?,
-            Job::LockCatalog => ctx.lock_catalog().await.map(|()| Made::Nothing)?,
+            Job::RaiseVersion => ctx.raise_version().await.map(|()| Made::Nothing)?,
             Job::BeforeCommit => on_commit(ctx).await.map(|()| Made::Nothing)?,
             Job::Access(access) => isochrone_ddl::access::run(ctx, access).await.map(|()| Made::Nothing)?,
-            Job::BeforeTruncate(name) => {
-                ctx.begin_with(name, Need::Privilege("D")).await.map(|()| Made::Nothing)?
-            }
+            Job::BeforeTruncate(name) => ctx.lock_for_truncate(name).await.map(|()| Made::Nothing)?,
             Job::Routine(statement, settings) => {
                 Made::Routine(isochrone_ddl::routine::run(ctx, statement, settings).await?)
             }
             Job::BeforeLock(name) => {
-                ctx.begin_with(name, Need::Privilege("wdD")).await.map(|()| Made::Nothing)?
+                ctx.begin_with(name, Need::Privilege("wdD")).await?;
+                ctx.keep_overlay();
+                Made::Nothing
             }
             Job::RowEstimate(oid, rows) => {
                 isochrone_ddl::set_row_estimate(ctx, oid, rows).await?;

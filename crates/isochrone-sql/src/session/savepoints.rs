@@ -38,18 +38,16 @@ pub(super) struct Save {
 struct TxnMark {
     kv: Savepoint,
     ddl: DdlMark,
-    catalog_locked: bool,
 }
 
 impl TxnMark {
     fn of(txn: &mut Txn) -> TxnMark {
-        TxnMark { kv: txn.kv.savepoint(), ddl: txn.ddl.mark(), catalog_locked: txn.ddl.catalog_locked }
+        TxnMark { kv: txn.kv.savepoint(), ddl: txn.ddl.mark() }
     }
 
     fn restore(&self, txn: &mut Txn) {
         txn.kv.rollback_to(self.kv);
         txn.ddl.restore(self.ddl.clone());
-        txn.ddl.catalog_locked = self.catalog_locked;
     }
 }
 

@@ -12,9 +12,10 @@ use std::time::Duration;
 use isochrone_base::keyspace::{index_prefix, table_range};
 use isochrone_base::{KeyRange, Timestamp};
 use isochrone_catalog::database::Database;
-use isochrone_catalog::gateways::{self, FREEZE_FOR, Hold};
+use isochrone_catalog::gateways::{self, Hold};
 use isochrone_catalog::locks::{Owner, TxnLocks};
 use isochrone_catalog::settings::Freshness;
+use isochrone_catalog::store::version_key;
 use isochrone_catalog::temporary::remove_sequence;
 use isochrone_ddl::{Action, DdlState};
 use isochrone_kv::{self as kv, BoxFuture, ClockWaits, Isolation, KvTxn, Snapshot, TxnOptions};
@@ -25,6 +26,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use super::engine::Planned;
+use super::older_snapshot::OlderSnapshot;
 use super::run::Job;
 use super::statement::COMMIT_PATIENCE;
 use super::{AsOf, Session};
@@ -51,6 +53,7 @@ pub(super) struct Txn {
     /// How often the schema lease had been lost when the transaction's first plan was made.
     pub losses: u64,
     pub ddl: DdlState,
+    pub older: OlderSnapshot,
     /// R24: how long it waited for the clock.
     pub waits: Option<ClockWaits>,
     committed: kv::Committed,
@@ -103,6 +106,7 @@ impl Session {
                 owner: self.locks.owner(&self.db),
                 losses,
                 ddl: DdlState { isolation, temporary: self.temporary.clone(), ..DdlState::default() },
+                older: OlderSnapshot::default(),
                 waits,
                 committed,
                 fixed,
@@ -245,8 +249,8 @@ impl Session {
                 "could not serialize access: the node lost contact with the cluster during the transaction",
             ));
         }
-        match &self.txn {
-            Some(txn) => txn.ddl.check_current(&self.db),
+        match &mut self.txn {
+            Some(txn) => txn.ddl.rebase(&self.db),
             None => {
                 self.next_txn.losses = Some(losses);
                 Ok(())
@@ -395,9 +399,19 @@ impl Session {
         }
         self.before_commit().await?;
         // After the triggers and cursors, so that no code of the client runs under the lock (CL2).
-        if self.txn.as_ref().is_some_and(|txn| txn.ddl.is_optimistic()) {
-            let work: BoxFuture<'_, _> = Box::pin(self.with_ddl(Job::LockCatalog));
+        if self.txn.as_ref().is_some_and(|txn| txn.ddl.overlay.is_some()) {
+            let work: BoxFuture<'_, _> = Box::pin(self.with_ddl(Job::RaiseVersion));
             cancel.guard_always(work).await?;
+        } else if self.locks.hold().is_some()
+            && self.db.store().schema_lease() != Timestamp::MAX
+            && let Some(txn) = self.txn.as_mut().filter(|txn| txn.kv.buffered_bytes() > 0)
+        {
+            // The fence of a new gateway, which lacks the table locks, waits for this commit (GW4).
+            txn.kv.set_lock_wait_max(kv::LOCK_WAIT_MAX);
+            let key = version_key();
+            cancel
+                .guard_always(async { txn.kv.queue_for(&key, kv::Lock::Share).await.map_err(kv_error) })
+                .await?;
         }
         if self.shared.objects.channels().is_pending() {
             cancel.guard_always(Box::pin(self.prepare_channels())).await?;
@@ -700,12 +714,12 @@ async fn bound(
     db: &Arc<Database>,
     losses: u64,
     ddl: &DdlState,
-    locks: &TxnLocks,
+    locks: &mut TxnLocks,
 ) -> Result<Timestamp, Error> {
     // First, because a freeze may have to be prolonged, while the lease is prolonged by itself.
     let held = match locks.hold() {
-        Some(hold) => hold.seal().await?,
-        None if ddl.overlay.is_some() => after(db, FREEZE_FOR),
+        _ if ddl.overlay.is_some() => Box::pin(locks.seal_change(db)).await?,
+        Some(hold) => Box::pin(hold.seal()).await?,
         None => Timestamp::MAX,
     };
     Ok(db.lease_of(losses).await?.min(held))
@@ -725,7 +739,7 @@ fn finish(
 ) -> Finish {
     Finish(Some(Box::pin(async move {
         let Txn { mut kv, losses, mut ddl, notify_deadline, .. } = txn;
-        let max_ts = match cancel.guard_always(bound(&db, losses, &ddl, &locks)).await {
+        let max_ts = match cancel.guard_always(bound(&db, losses, &ddl, &mut locks)).await {
             Ok(max_ts) => max_ts.min(notify_deadline),
             Err(e) => {
                 kv.rollback();

@@ -18,7 +18,7 @@ use isochrone_syntax::{IDENTIFIER_BYTES_MAX, quoted};
 use isochrone_types::Error;
 use sqlparser::tokenizer::Token;
 
-use super::engine::{Ran, make_plan};
+use super::engine::{Planned, REPLANS_MAX, Ran, make_plan, too_many_replans};
 use super::run::{Job, Made};
 use super::utility::{self, Statement, Tokens};
 use super::{Session, cursor};
@@ -229,22 +229,37 @@ impl Session {
             format!("DELETE FROM {}", table.sql_name()),
             format!("INSERT INTO {} SELECT * FROM {}", table.sql_name(), query.sql_name()),
         ];
-        let mut catalog = self.snapshot().edit();
-        catalog.put_table(table, Timestamp::MIN);
-        catalog.put_table(query, Timestamp::MIN);
-        let catalog =
-            SessionView::new(Names { snapshot: Arc::new(catalog), ..self.names() }, self.shared.clone());
         let mut tag = statement.tag.to_owned();
         for sql in &statements {
-            for parsed in isochrone_syntax::parse::parse(sql)? {
-                let planned = make_plan(&parsed.statement, sql, &catalog, &[], self.settings.eval())?;
-                self.admit(&planned, false).await?;
-                let ran = self.run_whole(&planned, Vec::new(), &mut cursor::Rows::default()).await?;
-                if let (Ran::Complete(done), ViewAction::Create { .. }) = (ran, &statement.action) {
-                    tag = done.replace("INSERT 0", "SELECT");
-                }
+            let planned = self.lock_refresh(sql, [&table, &query]).await?;
+            self.admit(&planned, false).await?;
+            let ran = self.run_whole(&planned, Vec::new(), &mut cursor::Rows::default()).await?;
+            if let (Ran::Complete(done), ViewAction::Create { .. }) = (ran, &statement.action) {
+                tag = done.replace("INSERT 0", "SELECT");
             }
         }
         Ok(tag)
+    }
+
+    /// SE1 for a statement that fills a materialized view, in a catalog with these two relations.
+    async fn lock_refresh(
+        &mut self,
+        sql: &str,
+        stand_ins: [&TableDescriptor; 2],
+    ) -> Result<Arc<Planned>, Error> {
+        for _ in 0..REPLANS_MAX {
+            let (stamp, mut catalog) = (self.stamp(), self.snapshot().edit());
+            stand_ins.iter().for_each(|&table| catalog.put_table(table.clone(), Timestamp::MIN));
+            let catalog =
+                SessionView::new(Names { snapshot: Arc::new(catalog), ..self.names() }, self.shared.clone());
+            let parsed =
+                isochrone_syntax::parse::parse(sql)?.pop().ok_or_else(|| Error::internal("no statement"))?;
+            let planned = make_plan(&parsed.statement, sql, &catalog, &[], self.settings.eval())?;
+            self.lock_nested(&planned).await?;
+            if self.stamp() == stamp {
+                return Ok(planned);
+            }
+        }
+        Err(too_many_replans())
     }
 }

@@ -57,11 +57,11 @@ async fn ddl_waits_for_transactions_that_use_the_table() {
     a.ok("commit").await;
     let mut b = alter.await.unwrap();
     assert_eq!(b.rows("select * from t order by id").await, ["1|1|3", "2|2|3"]);
-    // A transaction with an older snapshot must not use the new table.
+    // A transaction with an older snapshot can use the changed table.
     a.ok("create table other (x int primary key)").await;
     a.ok("begin; select * from other").await;
     b.ok("create index on t (n)").await;
-    assert!(a.run("select * from t where n = 1").await.contains("40001"));
+    assert_eq!(a.rows("select * from t where n = 1").await, ["1|1|3"]);
     a.ok("rollback").await;
     assert_eq!(a.rows("select id from t where n = 2").await, ["2"]);
 }

@@ -125,11 +125,11 @@ async fn a_change_waits_for_transactions_elsewhere() {
     let mut a = alter.await.unwrap();
     assert_eq!(a.rows("select * from t order by id").await, ["1|1|3", "2|2|3"]);
     assert_eq!(b.rows("select * from t order by id").await, ["1|1|3", "2|2|3"]);
-    // A transaction elsewhere with an older snapshot must not use the new table; what did not change, it may use.
+    // A transaction elsewhere with an older snapshot uses the new definition.
     b.ok("begin isolation level repeatable read; select * from other").await;
     a.ok("alter table t add column k int").await;
     b.ok("select * from other").await;
-    assert!(b.run("select * from t").await.contains("40001"));
+    assert_eq!(b.rows("select * from t order by id").await, ["1|1|3|∅", "2|2|3|∅"]);
     b.ok("rollback").await;
 }
 
@@ -528,15 +528,14 @@ async fn changes_race_from_two_gateways() {
     a.ok("commit").await;
     let (out, mut b) = other.await.unwrap();
     assert!(out.contains("42P07"), "{out}");
-    // A transaction elsewhere that uses the table and then wants to change it itself: one of them gives up in time.
+    // A transaction elsewhere that uses the table and then wants to change it itself goes first.
     b.ok("begin; select * from t").await;
     let first = tokio::spawn(async move { (a.run("alter table t add column x int").await, a) });
     pause(Duration::from_secs(1)).await;
     let mine = b.run("alter table t add column y int").await;
     let commit = b.run("commit").await;
     let (theirs, mut a) = first.await.unwrap();
-    let failed = [mine.contains("ERROR"), theirs.contains("ERROR")];
-    assert!(failed != [true, true] && failed != [false, false], "{mine}{commit}{theirs}");
+    assert!(![&mine, &commit, &theirs].iter().any(|out| out.contains("ERROR")), "{mine}{commit}{theirs}");
     assert_eq!(a.rows("select count(*) from t").await, b.rows("select count(*) from t").await);
 }
 

@@ -6,7 +6,7 @@ use crate::common::cluster::Cluster;
 const SETUP: &str = "create role guest; create role maker; create role other;
     create table t (k int); create table mine (k int); create table closed (k int);
     grant select on t to public; alter table mine owner to maker; set lock_timeout = '20s'";
-/// Needs the catalog lock and the locks of both tables.
+/// Needs the locks of a role and of both tables.
 const ADMINISTER: &str = "alter role other nologin; revoke all on t from other; truncate t, mine";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -54,15 +54,22 @@ async fn what_every_role_may_change_yields_to_an_administrator() {
     let (root, guest) = (cluster.connect(1).await, cluster.connect(2).await);
     root.batch_execute(SETUP).await.unwrap();
     guest.batch_execute("set role guest").await.unwrap();
-    for (sql, next) in [
-        ("alter role guest password 'pencil'", "commit"),
-        ("alter role guest set lock_timeout = 1", "table t"),
-        ("alter default privileges grant select on tables to other", "lock t in access share mode"),
+    for (sql, next, changes_the_role) in [
+        ("alter role guest password 'pencil'", "commit", true),
+        ("alter role guest set lock_timeout = 1", "table t", true),
+        ("alter default privileges grant select on tables to other", "lock t in access share mode", false),
     ] {
-        guest.batch_execute(&format!("begin; {sql}")).await.unwrap();
-        root.batch_execute(ADMINISTER).await.unwrap();
-        assert_eq!(ask(&guest, next).await, "40001", "{sql}");
-        guest.batch_execute(&format!("rollback; begin; {sql}; commit")).await.unwrap();
+        for administers_guest in [true, false] {
+            guest.batch_execute(&format!("begin; {sql}")).await.unwrap();
+            root.batch_execute(ADMINISTER).await.unwrap();
+            if administers_guest {
+                root.batch_execute(&format!("alter role guest connection limit {}", sql.len()))
+                    .await
+                    .unwrap();
+            }
+            assert_eq!(ask(&guest, next).await == "40001", administers_guest && changes_the_role, "{sql}");
+            guest.batch_execute("commit").await.unwrap();
+        }
     }
     let changed = "select from pg_authid, pg_db_role_setting, pg_default_acl where rolpassword is not null";
     assert_eq!(ask(&root, changed).await.trim(), "(1)");
