@@ -9,8 +9,8 @@
 //! | `Exclusive` | an object that is dropped, renamed or changes its shape; a name that is taken |
 //!
 //! Invariant
-//!   FP1  Two changes of one catalog whose footprints do not conflict can both be applied to it. In the result
-//!        names are unique, and every descriptor finds what it refers to.
+//!   FP1  Two changes of one catalog whose footprints do not conflict can both be applied to it. In the
+//!        result names are unique, and every descriptor finds what it refers to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! A transaction's own catalog, and how it stays in step with the DDL that others commit.
 //!
 //! A statement changes the overlay first. Then it locks what it has touched ([`Footprint`]) until the end of
-//! its transaction, and looks at the newest committed catalog. If a change there conflicts with its own, it is
-//! undone and runs again, now with those locks. Otherwise the transaction's changes move on top of that
+//! its transaction, and looks at the newest committed catalog. If a change there conflicts with its own, it
+//! is undone and runs again, now with those locks. Otherwise the transaction's changes move on top of that
 //! catalog. COMMIT locks the version key (CAT1), does the same once more, and raises the version.
 //!
 //! Invariants
@@ -266,8 +266,8 @@ impl DdlContext<'_> {
         self.state.unchanged = None;
     }
 
-    /// DDL1: takes a relation's lock at all gateways. If that finds the relation changed, the statement fails,
-    /// and [`DdlContext::execute`] runs it again.
+    /// DDL1: takes a relation's lock at all gateways. If that finds the relation changed, the statement
+    /// fails, and [`DdlContext::execute`] runs it again.
     pub(crate) async fn lock_in(&mut self, oid: u32, mode: Mode) -> Result<(), Error> {
         let relation = self.relation(oid);
         if self.is_temporary(oid) || self.locks.holds_in(relation, mode) {

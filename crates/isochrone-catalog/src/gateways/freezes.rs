@@ -134,7 +134,7 @@ pub(super) enum Wanted {
 }
 
 impl Database {
-    /// Answers a message that takes, prolongs or releases locks. It waits a while for a lock that is not free.
+    /// Answers a message that takes, prolongs or releases locks. It may wait a while for a lock.
     pub(super) async fn freeze(
         self: &Arc<Database>,
         from: NodeId,

@@ -5,8 +5,8 @@
 //!
 //! Invariants
 //!   OS1  No plan reads an index that was not complete at its snapshot.
-//!   OS2  A snapshot never sees a part of a bulk load, nor an empty table where PostgreSQL would have kept the
-//!        rows. The snapshot moves to the present instead, which fails with 40001 if something read has changed.
+//!   OS2  A snapshot never sees a part of a bulk load, nor an empty table where PostgreSQL would have kept
+//!        the rows. It moves to the present instead, which fails with 40001 if something read has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;

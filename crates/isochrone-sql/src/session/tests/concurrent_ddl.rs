@@ -10,7 +10,8 @@ use super::table_locks::{Waiting, cluster, conflicts};
 use super::*;
 
 const SETUP: &str = "create schema s; create role r; create role g; create type mood as enum ('sad', 'ok');
-    create table plain (); create domain small as int; create sequence q; create function f() returns int language sql as 'select 1';
+    create table plain (); create domain small as int; create sequence q;
+    create function f() returns int language sql as 'select 1';
     create function tf() returns trigger language plpgsql as 'begin return new; end';
     create table t (k int primary key, v int); create table u (k int, m mood); insert into t values (1, 1)";
 
