@@ -62,7 +62,7 @@ impl Running {
     /// How many rows to compute at least. None is computed early if that would show.
     pub(super) fn rows_ahead(&self, txn: &mut dyn isochrone_kv::KvTxn) -> usize {
         let start = self.cursor.view().filter(|_| !self.planned.has_effects_by_row());
-        start.map_or(0, |start| txn.savepoint().writes.saturating_sub(start.writes) / WRITES_PER_ROW_AHEAD)
+        start.map_or(0, |start| txn.mark().writes.saturating_sub(start.writes) / WRITES_PER_ROW_AHEAD)
     }
 }
 
@@ -296,7 +296,7 @@ impl Session {
         let txn = &mut *self.transaction().kv;
         // A statement that writes runs to its end at once.
         if planned.writes.is_none() {
-            cursor.keep_view(stable.map_or_else(|| txn.savepoint(), |view| view.writes));
+            cursor.keep_view(stable.map_or_else(|| txn.mark(), |view| view.writes));
         }
         Box::new(Running { cursor, planned, owner, snapshot: txn.statement() })
     }
@@ -501,6 +501,11 @@ impl Session {
     ) -> Result<isochrone_plan::Explained, Error> {
         let planned = self.lock_plan(prepared).await?;
         if !explain.analyze {
+            // It takes its block's snapshot, as in PostgreSQL.
+            if self.in_block() && self.block.isolation(&self.settings) == Isolation::RepeatableRead {
+                self.choose_snapshot(&planned)?;
+                self.transaction().kv.observe().await;
+            }
             return Ok(isochrone_plan::explained(&planned.plan, None));
         }
         self.admit(&planned, false).await?;
