@@ -37,7 +37,7 @@ enum Granted {
     /// Somebody else held it or has changed it.
     Waited,
     /// No request was needed.
-    Held,
+    Already,
 }
 
 impl Txn {
@@ -111,8 +111,8 @@ impl Txn {
         match (granted, self.options.isolation) {
             (Granted::Row(seen), _) => return Ok((seen, self.read_ts)),
             (Granted::Waited, Isolation::Serializable) => self.move_up_after_wait(key, mode).await?,
-            (Granted::Unchanged, _) | (Granted::Held, Isolation::Serializable) => {}
-            (Granted::Waited | Granted::Held, _) => {
+            (Granted::Unchanged, _) | (Granted::Already, Isolation::Serializable) => {}
+            (Granted::Waited | Granted::Already, _) => {
                 return Box::pin(self.read_changed(key, mode, only_if)).await;
             }
         }
@@ -286,7 +286,7 @@ impl Txn {
     ) -> Result<Granted, Error> {
         let held = self.locks.get(key).copied().flatten();
         if held >= Some(mode) {
-            return Ok(Granted::Held);
+            return Ok(Granted::Already);
         }
         if self.locks.len() >= LOCKS_MAX {
             self.reads.forget_pending();
