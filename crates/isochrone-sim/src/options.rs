@@ -267,6 +267,8 @@ pub enum Workload {
     Log,
     /// Values are drawn from one sequence at all nodes, and it is set forward.
     Sequence,
+    /// Tables are created, altered and dropped at all nodes, and the catalog is read.
+    Catalog,
 }
 
 impl Workload {
@@ -277,6 +279,7 @@ impl Workload {
         (Workload::Register, "register"),
         (Workload::Log, "log"),
         (Workload::Sequence, "sequence"),
+        (Workload::Catalog, "catalog"),
     ];
 
     /// Its name on the command line.
@@ -511,7 +514,9 @@ impl Options {
         let random = SplitMix64::split(seed, "options");
         let mut options = Options { nodes, seconds, ..Options::quiet(seed) };
         let picked = Workload::ALL.iter().map(|(w, _)| *w).filter(|w| match w {
-            Workload::Log | Workload::Sequence => SplitMix64::split(seed, w.name()).below(3) == 0,
+            Workload::Log | Workload::Sequence | Workload::Catalog => {
+                SplitMix64::split(seed, w.name()).below(3) == 0
+            }
             _ => random.below(2) == 0,
         });
         options.workloads = picked.filter(|w| wanted.workloads.contains(w)).collect();

@@ -5,6 +5,7 @@
 
 mod append;
 mod bank;
+mod catalog;
 pub mod custom;
 mod guests;
 mod log;
@@ -46,6 +47,7 @@ pub(crate) struct Books {
     custom: custom::Book,
     log: log::Book,
     sequence: sequence::Book,
+    catalog: catalog::Book,
     /// How many workloads are set up, in the order of [`Workload::ALL`]; the user's own comes last.
     set_up: AtomicUsize,
 }
@@ -78,6 +80,7 @@ impl Books {
             custom: custom::Book::default(),
             log: log::Book::default(),
             sequence: sequence::Book::default(),
+            catalog: catalog::Book::default(),
             set_up: AtomicUsize::new(0),
         }
     }
@@ -95,6 +98,7 @@ impl Books {
         sum += self.custom.counts();
         sum += self.log.counts();
         sum += self.sequence.counts();
+        sum += self.catalog.counts();
         sum
     }
 }
@@ -181,6 +185,7 @@ pub(crate) async fn load(world: &Arc<World>, node: &Arc<Gateway>, life: u64) -> 
                 }
                 tasks.push(Box::pin(log::consumer(world.clone(), node.clone(), life)));
             }
+            Workload::Catalog => tasks.push(Box::pin(catalog::client(world.clone(), node.clone(), life))),
             Workload::Sequence => {
                 for id in 0..world.options.clients {
                     tasks.push(Box::pin(sequence::client(world.clone(), node.clone(), life, id)));
@@ -257,6 +262,7 @@ async fn set_up_all(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found
                 }
                 Workload::Append => append::set_up(world, node).await?,
                 Workload::Log => log::set_up(node).await?,
+                Workload::Catalog => catalog::set_up(node).await?,
                 Workload::Sequence => sequence::set_up(node).await?,
                 Workload::Register => register::set_up(world, node).await?,
             }
@@ -332,6 +338,9 @@ pub(crate) async fn last_checks(world: &Arc<World>, node: &Arc<Gateway>) -> Resu
     }
     if is_there(world, Workload::Sequence) {
         sequence::draw_once(world, node).await?;
+    }
+    if is_there(world, Workload::Catalog) {
+        catalog::check(world, node).await?;
     }
     if is_there(world, Workload::Log) {
         log::last_checks(world, node).await?;

@@ -54,7 +54,12 @@ impl Client {
         Ok(rows.0)
     }
 
-    /// The same, for whoever takes the rows as they come.
+    /// Whether the server has sent a warning since the last call.
+    pub(crate) fn was_warned(&mut self) -> bool {
+        self.0.take_notices().iter().any(|notice| notice.severity == "WARNING")
+    }
+
+    /// As [`Client::run`], for whoever takes the rows as they come.
     pub(crate) async fn run_into(
         &mut self,
         sql: &str,
