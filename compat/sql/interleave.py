@@ -38,6 +38,7 @@ class Answer:
     results: list[tuple[str, list[list[str | None]]]] = field(default_factory=list)
     state: str | None = None
     message: str = field(default="", compare=False)
+    in_block: bool = field(default=False, compare=False)  # Whether a block was open before or after the step.
 
     @property
     def rows(self) -> list[list[str | None]]:
@@ -79,6 +80,7 @@ class Session:
         return self.connection.transaction_status == pq.TransactionStatus.INERROR
 
     def send(self, sql: str) -> None:
+        in_block = not self.idle
         self.ordered = "order by" in sql.lower() and ";" not in sql.rstrip("; \t\n")
         try:
             if self.extended:
@@ -87,7 +89,7 @@ class Session:
                 self.connection.send_query(sql.encode())
         except OperationalError as error:
             raise Failure(f"{sql}: {error}") from error
-        self.busy, self.answer = True, Answer()
+        self.busy, self.answer = True, Answer(in_block=in_block)
 
     def receive(self) -> None:
         """Reads what has arrived, without waiting."""
@@ -96,6 +98,7 @@ class Session:
             while self.busy and not self.connection.is_busy():
                 if (result := self.connection.get_result()) is None:
                     self.busy = False
+                    self.answer.in_block |= not self.idle
                 else:
                     self.add(result)
         except OperationalError as error:
@@ -109,6 +112,8 @@ class Session:
         if result.status == pq.ExecStatus.FATAL_ERROR:
             self.answer.state = (result.error_field(pq.DiagnosticField.SQLSTATE) or b"lost").decode()
             self.answer.message = (result.error_field(pq.DiagnosticField.MESSAGE_PRIMARY) or b"").decode()
+            if self.extended:  # PostgreSQL sends the tag before an implicit commit fails.
+                self.answer.results.clear()
             return
         tag = (result.command_status or b"").decode()
         rows = [

@@ -4,7 +4,8 @@
 Each spec runs on one node and with its sessions dealt over three, at READ COMMITTED and at REPEATABLE READ.
 That level is the sessions' default, and replaces SERIALIZABLE where a spec names it. Compared are the rows,
 tags and SQLSTATE of each step, which steps wait after each step, and the final rows of all tables. Notices
-and plans are not compared. A deadlock may have another victim, which ends the permutation.
+and plans are not compared. A permutation ends early, and is counted apart, if a deadlock has another victim
+or if Isochrone runs a statement outside a block again where PostgreSQL reports 40001.
 
 isolation.ini lists the specs that cannot run or may differ, with reasons. Any other difference fails.
 """
@@ -237,6 +238,14 @@ class Run:
                     found = Follower(sessions, monitors).follow(trace)
                 if not found or found.kind == "victim":
                     yield "with another victim" if found else "alike", ""
+                    continue
+                if (
+                    found.want
+                    and found.want.state == "40001"
+                    and not found.want.in_block
+                    and found.kind != "hangs"
+                ):
+                    yield "run again", ""
                     continue
                 names = (
                     [*permutation[: found.at], f"[{permutation[found.at]}]"]

@@ -6,18 +6,24 @@ from workload.py. Between statements, shards split and their leaders move. Compa
 SQLSTATE of each statement, which statements wait after each step, and the final rows. A schedule that differs
 is shrunk, and printed as a file for --replay.
 
-PostgreSQL's own answer is not always determined. These cases are avoided:
+These cases are avoided, mostly because PostgreSQL's own answer is not determined:
 
 - If two waiting statements would be woken together and then race, the later one is cancelled.
 - While a statement that visits several rows waits, the others only read or end their transactions.
 - FOR KEY SHARE may wait despite NOWAIT or SKIP LOCKED while PostgreSQL locks the newer versions of a row. The
   schedule then ends before that step.
+- LOCK .. NOWAIT does not run while a statement waits for a table. PostgreSQL 15 would refuse it even if the
+  waiter waits for the same session.
+- At REPEATABLE READ, only reads run outside blocks. Isochrone runs such a statement again where PostgreSQL
+  reports 40001.
 
 These cases end the comparison of a schedule, and are counted:
 
 - "victim": both servers break a deadlock at the same step, but fail different sessions.
 - "order": a statement that visits several rows fails or waits on both servers, but not alike, and PostgreSQL
   does what Isochrone did when it is made to visit another of the rows first.
+- "twin": at REPEATABLE READ, a session has inserted a key whose earlier row was deleted after its snapshot.
+  PostgreSQL then shows it both rows, and Isochrone only its own.
 """
 
 import argparse
@@ -64,7 +70,7 @@ LEVELS = ["read committed", "repeatable read"]
 FINAL = "final"  # The session that reads the final rows.
 SCHEDULES_PER_DATABASE = 1000  # Old row versions and dropped columns pile up.
 SHRINK_SECONDS_MAX = 60
-EXPLAINED = ("alike", "victim", "order")
+EXPLAINED = ("alike", "victim", "order", "twin")
 KEY_SHARE_AT_ONCE = re.compile("FOR KEY SHARE.* (NOWAIT|SKIP LOCKED)")
 ENDS = ("COMMIT", "ROLLBACK")
 # Index scans make PostgreSQL visit rows in key order, as Isochrone does.
@@ -127,8 +133,9 @@ class Schedule:
 class Determined:
     """Records a schedule on PostgreSQL, and avoids the cases in which its answers depend on chance."""
 
-    def __init__(self, recorder: Recorder) -> None:
+    def __init__(self, recorder: Recorder, clients: dict[str, Client]) -> None:
         self.recorder = recorder
+        self.repeatable = {name for name, client in clients.items() if client.level == "repeatable read"}
         self.last: dict[str, str] = {}  # The last statement of each session, oldest first.
         self.commits: dict[str, bool] = {}  # Whether that statement ends by committing.
         self.cut = False  # Whether the schedule has ended early.
@@ -138,6 +145,11 @@ class Determined:
         if step.action != "run":
             return step.action == "shards" or step.session in waits
         harmless = step.text in ENDS or is_read(step.text)
+        alone = self.recorder.sessions[step.session].idle and step.text != "BEGIN"
+        if step.session in self.repeatable and alone and not harmless:
+            return False
+        if step.text.endswith("MODE NOWAIT") and any(wait.event == "relation" for wait in waits.values()):
+            return False
         return step.session not in waits and (
             harmless or not any(visits_several_rows(self.last[w]) for w in waits)
         )
@@ -309,14 +321,14 @@ class Outcome(NamedTuple):
     schedule: Schedule
     trace: list[Rest]
     found: Difference | None
-    by_order: bool = False
+    explanation: str = ""
 
     def verdict(self) -> str:
         """One of `EXPLAINED`, or else a description that equal differences are likely to share."""
         if not (found := self.found):
             return "alike"
-        if found.kind == "victim" or self.by_order:
-            return "order" if self.by_order else "victim"
+        if self.explanation:
+            return self.explanation
         if found.session == FINAL:
             return "other final rows"
         sql = self.schedule.steps[last_statement(self.schedule.steps, found.session)].text
@@ -359,7 +371,7 @@ class Worker:
         tables = FAMILIES[schedule.family].tables
         with self.theirs.prepared(schedule) as sessions:
             recorder = Recorder(sessions, self.theirs.monitors[0])
-            determined = Determined(recorder)
+            determined = Determined(recorder, schedule.clients)
             for step in draw_steps(statements.rng, statements, recorder) if statements else schedule.steps:
                 determined.run(step)
             trace = determined.finish(tables)
@@ -372,25 +384,52 @@ class Worker:
         self.shards.spread -= {rest.step.text.removeprefix("TRUNCATE ") for rest in trace}
         steps = [rest.step for rest in trace[: found.at + 1 if found else None] if rest.step.session != FINAL]
         schedule = replace(schedule, steps=steps)
-        return Outcome(schedule, trace, found, found is not None and self.depends_on_order(schedule, found))
+        return Outcome(schedule, trace, found, self.explain(schedule, found) if found else "")
+
+    def explain(self, schedule: Schedule, found: Difference) -> str:
+        if found.kind == "victim":
+            return "victim"
+        if found.kind == "hangs" or found.session == FINAL:
+            return ""
+        return (
+            "order" if self.depends_on_order(schedule, found) else "twin" * self.sees_twins(schedule, found)
+        )
+
+    @contextlib.contextmanager
+    def rerun(self, schedule: Schedule, steps: list[Step]) -> Iterator[dict[str, Session]]:
+        """Yields PostgreSQL's sessions as they are after the steps."""
+        with self.theirs.prepared(schedule) as sessions:
+            determined = Determined(Recorder(sessions, self.theirs.monitors[0]), schedule.clients)
+            for step in steps:
+                determined.run(step)
+            self.theirs.note_ddl(schedule, determined.recorder.trace)
+            yield sessions
+
+    def sees_twins(self, schedule: Schedule, found: Difference) -> bool:
+        """Whether PostgreSQL shows the session two rows with one key before the statement that differs."""
+        at = last_statement(schedule.steps, found.session)
+        if schedule.clients[found.session].level != "repeatable read":
+            return False
+        with self.rerun(schedule, schedule.steps[:at]) as sessions:
+            session = sessions[found.session]
+            if session.idle or session.busy or session.ask("SET LOCAL lock_timeout = 50").state:
+                return False
+            answers = [
+                session.ask(f"SELECT id FROM {table} GROUP BY id HAVING count(*) > 1")
+                for table in FAMILIES[schedule.family].tables
+            ]
+            return any(not answer.state and answer.rows for answer in answers)
 
     def depends_on_order(self, schedule: Schedule, found: Difference) -> bool:
         """Whether PostgreSQL fails or waits as Isochrone did if it visits another row first."""
-        if found.kind in ("hangs", "victim") or "success" in (ending(found.want), ending(found.got)):
+        if "success" in (ending(found.want), ending(found.got)):
             return False
-        if found.session == FINAL:
-            return False
-        at = last_statement(schedule.steps, found.session)
-        for sql in other_orders(schedule.steps[at].text):
-            with self.theirs.prepared(schedule) as sessions:
-                determined = Determined(Recorder(sessions, self.theirs.monitors[0]))
-                for step in [*schedule.steps[:at], Step(found.session, sql), *schedule.steps[at + 1 :]]:
-                    determined.run(step)
+        steps, at = schedule.steps, last_statement(schedule.steps, found.session)
+        for sql in other_orders(steps[at].text):
+            with self.rerun(schedule, [*steps[:at], Step(found.session, sql), *steps[at + 1 :]]) as sessions:
                 session = sessions[found.session]
-                same = ending(None if session.busy else session.answer) == ending(found.got)
-            self.theirs.note_ddl(schedule, determined.recorder.trace)
-            if same:
-                return True
+                if ending(None if session.busy else session.answer) == ending(found.got):
+                    return True
         return False
 
     def shrink(self, outcome: Outcome) -> Outcome:

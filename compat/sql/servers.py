@@ -30,7 +30,7 @@ def postgres(fsync=False):
             subprocess.run([f"{POSTGRES}/{tool}", "-D", "data", *args], check=True, stdout=subprocess.DEVNULL, cwd=work, user=user)
 
         run("initdb", "-N", "-U", "root", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8")
-        run("pg_ctl", "-o", f"-p {port} -h 127.0.0.1 -k '' -c fsync={fsync} -c jit=off -c autovacuum=off", "-l", "log", "-w", "start")
+        run("pg_ctl", "-o", f"-p {port} -h 127.0.0.1 -k '' -c fsync={fsync} -c jit=off -c autovacuum=off -N 500", "-l", "log", "-w", "start")
         try:
             Client(port, "postgres").ask("CREATE DATABASE isochrone")
             yield port

@@ -74,9 +74,9 @@ FAMILIES = {
             RETURN NEW;
         END $$;
         CREATE FUNCTION tally() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-            INSERT INTO total VALUES (coalesce(NEW.id, OLD.id) % 2 + 1, 1, 0)
-                ON CONFLICT (id) DO UPDATE SET u = total.u + 1;
-            UPDATE total SET v = (SELECT sum(v) FROM account) WHERE id = coalesce(NEW.id, OLD.id) % 2 + 1;
+            PERFORM FROM total WHERE id = coalesce(NEW.id, OLD.id) % 2 + 1 FOR NO KEY UPDATE;
+            INSERT INTO total VALUES (coalesce(NEW.id, OLD.id) % 2 + 1, 1, (SELECT sum(v) FROM account))
+                ON CONFLICT (id) DO UPDATE SET u = total.u + 1, v = excluded.v;
             RETURN NULL;
         END $$;
         CREATE TRIGGER stamp BEFORE UPDATE ON account FOR EACH ROW EXECUTE FUNCTION stamp();
