@@ -160,6 +160,17 @@ def record(database: Database, permutation: Permutation) -> list[Rest]:
         return recorder.trace
 
 
+def without_waits(trace: list[Rest], steps: set[Step]) -> list[Rest]:
+    """The trace, without the demand that these steps wait."""
+    last, relaxed = {}, []
+    for rest in trace:
+        last[rest.step.session] = rest.step
+        relaxed.append(
+            rest._replace(waits={s: wait for s, wait in rest.waits.items() if last[s] not in steps})
+        )
+    return relaxed
+
+
 class Oracle:
     """PostgreSQL's traces. A cached one is used until the spec or the code that records it changes."""
 
@@ -224,7 +235,9 @@ class Run:
         return outcome, counts
 
     def compare(self, spec: Spec, level: str, listed: dict[str, str]) -> Iterator[tuple[str, str]]:
-        skipped, omitted = (re.compile("|".join(listed.get(key, "").split())) for key in ("skip", "omit"))
+        skipped, omitted, early = (
+            re.compile("|".join(listed.get(key, "").split())) for key in ("skip", "omit", "early")
+        )
         chosen = [p for p in spec.permutations() if not any(skipped.fullmatch(n.rstrip("*")) for n in p)]
         if self.args.sample and self.args.sample < len(chosen):
             seed = f"{self.args.seed} {spec.name} {level} {len(self.ports)}"
@@ -234,6 +247,7 @@ class Run:
             for permutation in chosen:
                 permutation = tuple(n for n in permutation if not omitted.fullmatch(n))
                 trace = self.oracle.trace(theirs, permutation)
+                trace = without_waits(trace, {s for name, s in spec.steps.items() if early.fullmatch(name)})
                 with ours.prepared() as (sessions, monitors):
                     found = Follower(sessions, monitors).follow(trace)
                 if not found or found.kind == "victim":
