@@ -1,5 +1,5 @@
 //! Clients at every node create, alter and drop tables at the same time, and read the catalog. Every read
-//! must show all DDL that was acknowledged before it began, at whichever node (SIM70).
+//! must show all DDL that was acknowledged before it began, at whichever node (SIM71).
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -118,7 +118,7 @@ async fn acknowledged(world: &World, node: &Gateway, sql: &str) -> Result<(), Fo
     Ok(())
 }
 
-/// SIM70, unless the read fails in a way that faults explain.
+/// SIM71, unless the read fails in a way that faults explain.
 pub(crate) async fn check(world: &World, node: &Gateway) -> Result<(), Found> {
     let book = &world.books.catalog;
     let (present, dropped) = {
@@ -138,8 +138,8 @@ pub(crate) async fn check(world: &World, node: &Gateway) -> Result<(), Found> {
     // A node whose clock is beyond its bound may take its schema lease for running.
     match (lacking, seen.intersection(&dropped).next()) {
         _ if world.options.muted().contains(&"CH6") => Ok(()),
-        (Some(n), _) => Err(Found::new("SIM70", format!("node {} lacks column c{n}", node.id))),
-        (_, Some(n)) => Err(Found::new("SIM70", format!("node {} still has table made_{n}", node.id))),
+        (Some(n), _) => Err(Found::new("SIM71", format!("node {} lacks column c{n}", node.id))),
+        (_, Some(n)) => Err(Found::new("SIM71", format!("node {} still has table made_{n}", node.id))),
         (None, None) => Ok(()),
     }
 }
