@@ -107,6 +107,33 @@ pub(crate) async fn take_key(
 /// A row before and after a write.
 pub(crate) type RowChange<'a> = (Option<&'a [Datum]>, &'a [Datum]);
 
+/// Locks the rows whose primary key or plain unique key these writes will free (UK2), with few requests.
+pub(crate) async fn free_ahead(
+    writer: &TableWriter,
+    changes: &[RowChange<'_>],
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    let (rows, settings) = (&writer.rows, x.eval.settings);
+    let plain = || writer.indexes.iter().filter(|codec| codec.index().unique && codec.index().is_plain());
+    let freeing = |&(old, new): &RowChange| {
+        let (old, entry) =
+            (old?, |codec: &IndexCodec, row| Some(codec.entries(rows, row, settings).ok()?.next()?.0));
+        let key = rows.key(old).ok()?;
+        (rows.key(new).ok()? != key || plain().any(|codec| entry(codec, old) != entry(codec, new)))
+            .then_some(key)
+    };
+    for some in changes.chunks(ANNOUNCED_KEYS_MAX) {
+        let keys: Vec<Key> = some.iter().filter_map(freeing).collect();
+        x.txn.announce_locks(keys.clone(), Lock::Delete);
+        for key in keys {
+            x.pause(1).await?;
+            let _wait = x.activity.waits_for(Wait::Row);
+            x.txn.queue_for(&key, Lock::Delete).await.map_err(kv_error)?;
+        }
+    }
+    Ok(())
+}
+
 /// Claims the keys that these writes will take, one index after the other, so that each shard is asked once
 /// for many. The writes still claim their keys, at no cost then, and report what is wrong.
 pub(crate) async fn claim_ahead(

@@ -317,6 +317,7 @@ async fn replace_all(p: &UpdatePlan, rows: Vec<Replacement>, x: &mut Exec<'_>) -
         && (p.moves || p.indexes.iter().any(|n| p.writer.indexes[n - 1].index().unique))
     {
         let changes = Vec::from_iter(rows.iter().map(|(_, old, new)| (Some(&old[..]), &new[..])));
+        Box::pin(claims::free_ahead(&p.writer, &changes, x)).await?;
         Box::pin(claims::claim_ahead(&p.writer, &changes, x)).await?;
     }
     for (key, old, new) in rows {

@@ -207,9 +207,13 @@ impl Insertion<'_> {
     ) -> Result<Vec<Option<Existing>>, Error> {
         let p = self.plan;
         let Some(conflict) = &p.conflict else { return Ok(rows.iter().map(|_| None).collect()) };
-        let first_key =
-            |row: &Vec<Datum>| Some(conflict::arbiter_keys(p, conflict, row, x).ok()?.into_iter().next()?.1);
-        let keys = rows.iter().filter_map(first_key).collect();
+        // An index entry that is locked ahead would be held during the wait for an earlier entry's row.
+        let only_primary = |row: &Vec<Datum>| match &mut conflict::arbiter_keys(p, conflict, row, x).ok()?[..]
+        {
+            [(0, key)] => Some(std::mem::take(key)),
+            _ => None,
+        };
+        let keys = rows.iter().map_while(only_primary).collect();
         x.txn.announce_locks(keys, Lock::Delete);
         let mut found = Vec::with_capacity(rows.len());
         for row in rows {

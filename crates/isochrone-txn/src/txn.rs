@@ -355,9 +355,10 @@ impl Txn {
     }
 
     /// Of a row that it has written. A new one nobody else can lock; one that was changed is locked, perhaps
-    /// not so strongly.
+    /// not so strongly. The keys that a large transaction frees are locked before they are written.
     fn may_need_lock(&self, key: &[u8], mode: LockMode) -> bool {
-        self.locks.contains_key(key) || self.escalated.is_some_and(|held| held < mode.min(LockMode::Update))
+        self.locks.contains_key(key)
+            || mode < LockMode::Delete && self.escalated.is_some_and(|held| held < mode)
     }
 
     /// R5 for the reads that were spilled (SP2).

@@ -171,12 +171,17 @@ impl Txn {
     }
 
     /// Locks a key and reads its newest version, whatever the snapshot is.
-    async fn lock_newest(&mut self, key: &[u8], mode: LockMode, only_if: LockIf) -> Result<Read, Error> {
+    async fn lock_newest(
+        &mut self,
+        key: &[u8],
+        mode: LockMode,
+        only_if: LockIf,
+        wait_max: Duration,
+    ) -> Result<Read, Error> {
         if self.lock_ahead(key, mode).await {
             return self.read_at_snapshot(key).await;
         }
         let (ts, uncertain_to) = self.now();
-        let wait_max = self.options.lock_wait_max;
         match self.request_lock(self.who(ts, uncertain_to), key, mode, Some(only_if), wait_max).await? {
             Granted::Row(seen) => {
                 self.found_newer = seen.as_ref().is_none_or(|seen| seen.ts > self.read_ts);
@@ -184,6 +189,24 @@ impl Txn {
             }
             _ => self.read_newest(key).await,
         }
+    }
+
+    /// Reads a key's newest version when nobody is writing it, and holds its lock if there is none.
+    async fn lock_if_absent(&mut self, key: &[u8], mode: LockMode) -> Result<Read, Error> {
+        let (held, wait_max) = (self.held(key), self.options.lock_wait_max);
+        match self.lock_newest(key, mode, LockIf::Absent, Duration::ZERO).await {
+            Err(Error::LockTimeout(_)) => {}
+            read => return read,
+        }
+        // SHARE waits for the writer of a row that exists, and not for those who only keep it from going.
+        if self.escalated.is_none() && Box::pin(self.read_newest(key)).await?.0.is_some() {
+            let read = Box::pin(self.lock_newest(key, LockMode::Share, LockIf::Always, wait_max)).await?;
+            if read.0.is_some() {
+                return Ok(read);
+            }
+            self.give_back(key, held);
+        }
+        Box::pin(self.lock_newest(key, mode, LockIf::Absent, wait_max)).await
     }
 
     /// See [`isochrone_kv::KvTxn::get_newest`].
@@ -196,7 +219,7 @@ impl Txn {
             return self.get_at(key, mode, LockIf::Always, self.options.lock_wait_max).await;
         }
         let (seen, at) = match mode {
-            Some(mode) => self.lock_newest(key, mode, LockIf::Always).await?,
+            Some(mode) => self.lock_newest(key, mode, LockIf::Always, self.options.lock_wait_max).await?,
             None => self.read_newest(key).await?,
         };
         if mode > Some(LockMode::KeyShare) {
@@ -217,9 +240,14 @@ impl Txn {
         }
         // A span would keep all other inserts out of the index.
         let is_load = self.has_many_locks() && self.announced.held_before(key).is_none();
-        let (seen, at) = match is_load || bank::has("claim-takes-no-lock") {
-            true => self.read_at_snapshot(key).await?,
-            false => self.lock_newest(key, mode, LockIf::Absent).await?,
+        let unlocked = match is_load || bank::has("claim-takes-no-lock") {
+            // A row of the snapshot may have been deleted since.
+            true => Some(self.read_at_snapshot(key).await?).filter(|(seen, _)| seen.is_none()),
+            false => None,
+        };
+        let (seen, at) = match unlocked {
+            Some(read) => read,
+            None => self.lock_if_absent(key, mode).await?,
         };
         self.seen(seen.as_ref().map_or(at, |s| s.ts)).await?;
         let Some(Seen { value, ts }) = seen else {
