@@ -619,6 +619,9 @@ impl Claims {
                 holders.retain(|h| self.is_mine(h) || !self.is_over(h, epoch, &over));
                 let me =
                     Holder { node: store.node(), epoch, session: self.id, modes: held, wants: mode.bit() };
+                // An attempt whose outcome was unknown may have taken the lock, and others have queued since.
+                let has_it = |h: &Holder| self.is_mine(h) && h.epoch == epoch && h.modes & mode.bit() != 0;
+                let passes = passes || may_be_written && holders.iter().any(has_it);
                 let (holding, earlier) = obstacles(&holders, &me);
                 in_the_way = holding.chain(earlier.filter(|_| !passes)).cloned().collect();
                 let me = match in_the_way.is_empty() {

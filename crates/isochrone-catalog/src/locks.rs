@@ -339,6 +339,13 @@ impl TableLocks {
         self.queues().values().flat_map(Queue::list_waiters).collect()
     }
 
+    /// When each of those waits began.
+    pub fn waiting_since(&self) -> Vec<Timestamp> {
+        let queues = self.queues();
+        let waiters = queues.values().flat_map(|queue| &queue.entries).filter(|e| !e.granted && !e.aborted);
+        waiters.map(|e| e.request.since).collect()
+    }
+
     /// Gets a `notify_one` whenever a request begins to wait.
     pub fn wait_began(&self) -> &Arc<Notify> {
         &self.wait_began

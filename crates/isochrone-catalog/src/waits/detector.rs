@@ -55,8 +55,8 @@ async fn run(db: Weak<Database>, wait_began: Arc<Notify>, timer: Arc<dyn Timer>)
         for round in 1_u64.. {
             timer.sleep(ROUND).await;
             let Some(db) = db.upgrade() else { return };
-            let (now, tables) = (now(&db), db.locks().waits());
-            let began = tables.iter().map(|wait| since_2000(wait.since)).chain(db.advisory().waiting_since());
+            let (now, tables) = (now(&db), db.locks().waiting_since());
+            let began = tables.into_iter().map(since_2000).chain(db.advisory().waiting_since());
             let ages = Vec::from_iter(began.map(|since| Duration::from_micros((now - since).max(0) as u64)));
             if ages.is_empty() {
                 break;
