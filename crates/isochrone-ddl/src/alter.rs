@@ -536,6 +536,8 @@ async fn add_primary_key(
     }
     next.columns.remove(hidden);
     next.primary = primary;
+    // An older snapshot tells by this that the table was not truncated.
+    next.next_index_id += 1;
     drop::drop_owned(ctx, table, Some(row_id))?;
     let next = Arc::new(next);
     let old = table.clone();

@@ -166,8 +166,11 @@ pub fn named(ctx: &DdlContext<'_>, name: &str) -> Result<u32, Error> {
 
 /// 55006 while a session of any gateway is connected to the database.
 async fn vacate(ctx: &mut DdlContext<'_>, database: u32, name: &str, force: bool) -> Result<(), Error> {
+    // Before version 3 the roles of the sessions at other gateways are not known, so they were not checked.
+    let may_force = ctx.store().has_version(version::CONCURRENCY) || ctx.names().is_superuser();
+    let message = Message::Vacate { database, force: force && may_force };
     for _ in 0..LEAVING.0 {
-        let answers = tell(ctx.store(), &Message::Vacate { database, force }).await.map_err(kv_error)?;
+        let answers = tell(ctx.store(), &message).await.map_err(kv_error)?;
         if ctx.db.vacate(database, force) && answers.iter().all(|(_, answer)| *answer == Ok(Answer::Done)) {
             return Ok(());
         }

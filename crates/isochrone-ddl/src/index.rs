@@ -26,6 +26,7 @@ use isochrone_catalog::locks::Mode;
 use isochrone_catalog::store;
 use isochrone_jobs::assignment::Assignment;
 use isochrone_kv::BoxFuture;
+use isochrone_plan::references::Lookup;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::CreateIndex;
@@ -69,9 +70,17 @@ async fn prepare(
         }
         None => index.name.clone(),
     };
-    let table = ctx.lock_table_in(table.oid, Mode::Share).await?;
+    let mode =
+        if state == IndexState::Public { mode_to_publish(&table, &index, Mode::Share) } else { Mode::Share };
+    let table = ctx.lock_table_in(table.oid, mode).await?;
     ctx.state.deferred.refuse("CREATE INDEX", &table, false)?;
     add(ctx, &table, IndexDescriptor { name, state, ..index }).await.map(Some)
+}
+
+/// An index on a foreign key changes how parents look for their children, so those who do are waited for (FK4).
+fn mode_to_publish(table: &TableDescriptor, index: &IndexDescriptor, usual: Mode) -> Mode {
+    let mut keys = table.foreign_keys.iter().map(|key| Vec::from_iter(key.columns.iter().map(|(id, _)| *id)));
+    if keys.any(|ids| Lookup::new(table, index, &ids).is_some()) { Mode::Exclusive } else { usual }
 }
 
 /// Gives an index its id and adds it to a locked table, empty.
@@ -150,6 +159,8 @@ pub fn finish_index<'a>(
 ) -> BoxFuture<'a, Result<(), Error>> {
     Box::pin(async move {
         let table = locked(ctx, online, Mode::ShareUpdateExclusive).await?.ok_or_else(gone)?;
+        let index = table.indexes.iter().find(|i| i.id == online.index_id).ok_or_else(gone)?;
+        ctx.lock_in(table.oid, mode_to_publish(&table, index, Mode::ShareUpdateExclusive)).await?;
         let mut next = TableDescriptor::clone(&table);
         for index in next.indexes.iter_mut().filter(|i| i.id == online.index_id) {
             index.state = IndexState::Public;

@@ -121,6 +121,8 @@ pub struct DdlState {
     pub unchanged: Option<Arc<CatalogSnapshot>>,
     /// It holds the catalog lock.
     pub catalog_locked: bool,
+    /// The lock on the session's own role, which is put off until COMMIT.
+    pub own_role: Option<(isochrone_base::Key, isochrone_kv::Lock)>,
     /// The session's temporary schema, as the transaction has it.
     pub temporary: Option<Arc<TemporarySchema>>,
     /// Temporary schemas that it discarded: their rows are removed after its end.

@@ -192,6 +192,8 @@ impl DdlContext<'_> {
         for (target, &lock) in footprint.targets.iter().filter(|(target, _)| target.is_public(&committed)) {
             if lock == Lock::KeyShare || own.as_ref() != Some(target) {
                 self.lock_object(target, lock).await?;
+            } else if self.locks_objects() {
+                self.state.own_role = Some((target.key(), lock));
             }
         }
         Ok(())
@@ -296,6 +298,9 @@ impl DdlContext<'_> {
 
     /// Before COMMIT: locks the version key, and raises the version (OV2).
     pub async fn raise_version(&mut self) -> Result<(), Error> {
+        if let Some((key, lock)) = self.state.own_role.take() {
+            self.txn.queue_for(&key, lock).await.map_err(kv_error)?;
+        }
         // The key is held only by commits, so `lock_timeout` does not apply.
         self.state.settled = None;
         self.txn.set_lock_wait_max(isochrone_kv::LOCK_WAIT_MAX);

@@ -251,7 +251,7 @@ impl Session {
                         entry.table.name
                     )));
                 }
-            } else if !txn.older.allows(entry, read_ts) {
+            } else if !txn.older.allows(planned, entry, read_ts) {
                 return Err(changed_after_snapshot(&entry.table));
             }
             if !loading {

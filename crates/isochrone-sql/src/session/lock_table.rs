@@ -142,8 +142,9 @@ impl Session {
             return Ok(self.locks.mark() > before);
         }
         let catalog = self.snapshot();
+        let tells_rewrites = self.db.store().has_version(isochrone_base::version::CONCURRENCY);
         if let Some(txn) = &mut self.txn {
-            Box::pin(txn.older.examine(&mut *txn.kv, &catalog, planned)).await?;
+            Box::pin(txn.older.examine(&mut *txn.kv, &catalog, planned, tells_rewrites)).await?;
         }
         Ok(true)
     }
@@ -164,7 +165,7 @@ impl Session {
         }
         let (view, txn) = (self.view(), self.transaction());
         let mut entries = planned.tables().iter().filter_map(|oid| view.snapshot().table_by_oid(*oid));
-        entries.any(|entry| !txn.older.allows(entry, txn.kv.read_ts()))
+        entries.any(|entry| !txn.older.allows(planned, entry, txn.kv.read_ts()))
     }
 
     /// LOCK TABLE.

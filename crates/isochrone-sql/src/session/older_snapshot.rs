@@ -7,6 +7,8 @@
 //!   OS1  No plan reads an index that was not complete at its snapshot.
 //!   OS2  A snapshot never sees a part of a bulk load, nor an empty table where PostgreSQL would have kept
 //!        the rows. It moves to the present instead, which fails with 40001 if something read has changed.
+//!   OS3  SERIALIZABLE checks foreign keys at its snapshot. So that moves before a write, if a child table's
+//!        foreign keys, indexes or storage are newer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -17,7 +19,7 @@ use isochrone_base::keyspace::table_range;
 use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
 use isochrone_catalog::snapshot::TableEntry;
 use isochrone_catalog::{CatalogSnapshot, store};
-use isochrone_kv::{KvTxn, ScanOptions};
+use isochrone_kv::{Isolation, KvTxn, ScanOptions};
 use isochrone_plan::Plan;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState, Type};
@@ -25,8 +27,9 @@ use isochrone_types::{Error, SqlState, Type};
 /// What a transaction has found out about such tables.
 #[derive(Default)]
 pub(super) struct OlderSnapshot {
-    /// By oid: the version of the table that was examined, and the snapshot from which on it can be read.
-    examined: BTreeMap<u32, (u64, Timestamp)>,
+    /// By oid, and by whether the plan only reads: the version of the table that was examined, and the snapshot
+    /// from which on it can be used.
+    examined: BTreeMap<(u32, bool), (u64, Timestamp)>,
     /// Oids of tables and ids of indexes that must not be read.
     incomplete: BTreeSet<(u32, u32)>,
     /// The stamp of a catalog, and that catalog without those indexes.
@@ -46,10 +49,11 @@ pub(super) fn changed_after_snapshot(table: &TableDescriptor) -> Error {
 
 impl OlderSnapshot {
     /// Whether a plan that was made under [`OlderSnapshot::adapt`] may read the table at this snapshot.
-    pub fn allows(&self, entry: &TableEntry, read_ts: Timestamp) -> bool {
+    pub fn allows(&self, plan: &Plan, entry: &TableEntry, read_ts: Timestamp) -> bool {
         let is_examined =
             |&(version, since): &(u64, Timestamp)| version == entry.table.version && since <= read_ts;
-        entry.valid_from <= read_ts || self.examined.get(&entry.table.oid).is_some_and(is_examined)
+        entry.valid_from <= read_ts
+            || self.examined.get(&(entry.table.oid, plan.is_read_only())).is_some_and(is_examined)
     }
 
     pub fn hides_indexes(&self) -> bool {
@@ -78,28 +82,35 @@ impl OlderSnapshot {
         adapted.get_or_insert_with(adapt).1.clone()
     }
 
-    /// Compares the plan's tables with what they were at the snapshot.
+    /// Compares the plan's tables with what they were at the snapshot. `tells_rewrites`: all nodes leave the
+    /// traces by which TRUNCATE is told from other rewrites.
     pub async fn examine(
         &mut self,
         txn: &mut dyn KvTxn,
         catalog: &CatalogSnapshot,
         plan: &Plan,
+        tells_rewrites: bool,
     ) -> Result<(), Error> {
+        let checks_at_snapshot = txn.isolation() == Isolation::Serializable && !plan.is_read_only();
         for entry in plan.tables().iter().filter_map(|oid| catalog.table_by_oid(*oid)) {
             let (table, read_ts) = (&entry.table, txn.read_ts());
-            if self.allows(entry, read_ts) {
+            if self.allows(plan, entry, read_ts) {
                 continue;
             }
-            let is_readable = match store::table_at_snapshot(txn, catalog.database, table.oid).await? {
+            let then = store::table_at_snapshot(txn, catalog.database, table.oid).await?;
+            let is_readable = match then {
+                _ if checks_at_snapshot && has_other_links(then.as_ref(), table) => false,
                 Some(then) if then.table_id == table.table_id => self.hide_new_indexes(catalog, &then, table),
-                Some(then) if !is_emptied_in_postgresql(&then, table) => false,
+                Some(then) if !(tells_rewrites && is_emptied_in_postgresql(&then, table)) => false,
                 _ => is_empty(txn, table).await?,
             };
             if !is_readable {
                 txn.refresh().await.map_err(|_| changed_after_snapshot(table))?;
             }
-            self.examined
-                .insert(table.oid, (table.version, if is_readable { read_ts } else { txn.read_ts() }));
+            self.examined.insert(
+                (table.oid, plan.is_read_only()),
+                (table.version, if is_readable { read_ts } else { txn.read_ts() }),
+            );
         }
         Ok(())
     }
@@ -125,6 +136,14 @@ impl OlderSnapshot {
     }
 }
 
+/// OS3.
+fn has_other_links(then: Option<&TableDescriptor>, now: &TableDescriptor) -> bool {
+    let is_same = |then: &TableDescriptor| {
+        (then.table_id, &then.foreign_keys, &then.indexes) == (now.table_id, &now.foreign_keys, &now.indexes)
+    };
+    !now.foreign_keys.is_empty() && !then.is_some_and(is_same)
+}
+
 async fn is_empty(txn: &mut dyn KvTxn, table: &TableDescriptor) -> Result<bool, Error> {
     let (mut rest, first) = (Some(table_range(table.table_id)), ScanOptions { reverse: false, rows_max: 1 });
     while let Some(range) = rest {
@@ -137,8 +156,8 @@ async fn is_empty(txn: &mut dyn KvTxn, table: &TableDescriptor) -> Result<bool, 
     Ok(true)
 }
 
-/// Whether PostgreSQL, too, has given the table new storage. It does not for a new primary key, for REINDEX
-/// (which uses up an index id), or for some changes of a column's type.
+/// Whether PostgreSQL, too, has given the table new storage. It does not for a new primary key or REINDEX
+/// (which use up an index id), or for some changes of a column's type. A refreshed view keeps its rows there.
 fn is_emptied_in_postgresql(then: &TableDescriptor, now: &TableDescriptor) -> bool {
     let may_be_relabelled = |ty| {
         matches!(ty, Type::Timestamp(_) | Type::Timestamptz(_) | Type::Inet | Type::Oid | Type::Varbit(_))
@@ -151,6 +170,9 @@ fn is_emptied_in_postgresql(then: &TableDescriptor, now: &TableDescriptor) -> bo
             && !may_be_relabelled(new)
             && !matches!(old, Type::Varchar(_) | Type::Text | Type::Oid)
     };
+    if now.view.is_some() {
+        return false;
+    }
     retyped.iter().any(is_converted)
         || retyped.is_empty()
             && (&then.primary.columns, then.next_index_id) == (&now.primary.columns, now.next_index_id)

@@ -81,3 +81,32 @@ async fn ddl_checks_the_newest_rows_and_leaves_the_snapshot_where_it_is() {
         a.ok("commit").await;
     }
 }
+
+/// OS2.
+#[tokio::test(start_paused = true)]
+async fn a_refreshed_view_is_not_empty() {
+    let (_nodes, [mut a, mut b, _]) = cluster(SETUP).await;
+    b.ok("create materialized view m as table t").await;
+    a.ok("begin isolation level repeatable read; table other").await;
+    b.ok("refresh materialized view m").await;
+    assert_eq!(a.rows("select count(*) from m").await, ["300"]);
+}
+
+/// OS3.
+#[tokio::test(start_paused = true)]
+async fn a_parent_sees_the_children_of_a_foreign_key_from_after_the_snapshot() {
+    for change in [
+        "create table n (k int references t); insert into n values (5)",
+        "create index on kid (k)",
+        "truncate kid; insert into kid values (5)",
+    ] {
+        let (_nodes, [mut a, mut b, _]) = cluster(SETUP).await;
+        b.ok("create table kid (k int references t)").await;
+        if change.contains("index") {
+            b.ok("insert into kid values (5)").await;
+        }
+        a.ok("begin isolation level serializable; table other").await;
+        b.ok(change).await;
+        assert!(a.run("delete from t where k = 5").await.contains("23503"), "{change}");
+    }
+}
