@@ -149,6 +149,26 @@ impl Session {
         Ok(true)
     }
 
+    /// Waits until a plan's tables could be read, and keeps no lock. True if it had to wait.
+    pub(super) async fn await_ddl(&mut self, planned: &Planned) -> Result<bool, Error> {
+        let (before, mut waited) = (self.locks.mark(), false);
+        // The statement's own checks report a missing privilege, and without one it must not queue.
+        for &(oid, _) in planned.locks.iter().filter(|_| planned.permitted().is_ok()) {
+            let (relation, mode) = (self.relation(oid), Mode::AccessShare);
+            if !self.locks.holds(relation) && !self.locks.try_acquire(&self.db, relation, mode) {
+                let wait_max = self.table_lock_wait();
+                let acquire = async {
+                    let _waiting = self.activity.waits_for(Wait::Table);
+                    self.cancel.guard(self.locks.acquire(&self.db, relation, mode, wait_max)).await
+                };
+                Box::pin(self.activity.watch(acquire)).await?;
+                waited = true;
+            }
+            self.locks.rollback_to(&self.db, before);
+        }
+        Ok(waited)
+    }
+
     /// Whether the plan may run at a snapshot from before the last change of one of its tables.
     fn reads_older_tables(&mut self, planned: &Planned) -> bool {
         let Some(txn) = self.txn.as_mut().filter(|txn| !txn.fixed) else { return false };

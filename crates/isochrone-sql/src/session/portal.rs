@@ -102,7 +102,7 @@ impl Session {
         };
         self.begin_statement();
         let scheduler = self.scheduler.clone();
-        let result = scheduler.run(pin!(self.prepare_text(text, param_types))).await;
+        let result = scheduler.run(pin!(self.prepare_after_ddl(text, param_types))).await;
         self.end_statement();
         result.map_err(|e| self.fail_with(shifted(e, before.chars().count() as u32)))
     }
@@ -138,6 +138,21 @@ impl Session {
             let memory = plans::account(text, None, &self.db.env().memory)?;
             Ok((utility::parse_statement(text)?, memory))
         })
+    }
+
+    /// The client is told the result's columns now, so DDL that is changing them is waited for.
+    async fn prepare_after_ddl(
+        &mut self,
+        text: &str,
+        declared: &[Option<Type>],
+    ) -> Result<Arc<Prepared>, Error> {
+        let prepared = self.prepare_text(text, declared).await?;
+        match prepared.plan.as_ref().filter(|_| prepared.columns.is_some()) {
+            Some(reference) if self.await_ddl(&reference.plan).await? => {
+                Box::pin(self.prepare_text(text, declared)).await
+            }
+            _ => Ok(prepared),
+        }
     }
 
     async fn prepare_text(&mut self, text: &str, declared: &[Option<Type>]) -> Result<Arc<Prepared>, Error> {

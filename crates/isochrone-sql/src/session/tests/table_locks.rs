@@ -179,3 +179,13 @@ async fn a_savepoint_takes_no_snapshot_and_ends_read_only_mode() {
     assert!(a.run("set transaction isolation level read committed").await.contains("25001"));
     a.ok("rollback to s; commit").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn parse_describes_the_columns_that_a_running_migration_leaves() {
+    let (_nodes, [mut a, mut b, _]) = cluster("create table t (k int)").await;
+    a.ok("begin; alter table t add v int").await;
+    let parse = b.session.parse("select * from t", &[]);
+    let (prepared, ()) = tokio::join!(biased; parse, a.ok("commit"));
+    assert_eq!(prepared.unwrap().columns().map(<[_]>::len), Some(2));
+    a.ok("begin; lock t nowait; commit").await;
+}
