@@ -7,7 +7,7 @@ use std::time::Duration;
 use isochrone_base::{Key, NodeId, Timestamp, TxnId};
 use isochrone_storage::mvcc;
 
-use crate::api::{BoxFuture, Error, LockIf, LockMode, Locked, LockedRow, ReadAs, Seen};
+use crate::api::{BoxFuture, Error, LockIf, LockMode, Locked, LockedRow, ReadAs, Seen, ShardClient};
 use crate::locks::{MovedLock, Owner, TryLock};
 use crate::pending_writes::PendingWrite;
 use crate::read::{Step, storage};
@@ -58,7 +58,14 @@ impl LocalShards {
                 LockIf::Present | LockIf::Absent => shard.get(who, key),
             };
             match row {
-                Ok(Step::Done(row)) if !wants(only_if, row.as_ref()) => Some(LockedRow::Newest(row)),
+                Ok(Step::Done(row)) if !wants(only_if, row.as_ref()) => {
+                    Some(ready(Ok(LockedRow::Newest(row))))
+                }
+                // The shard has been idle. A read of its own raises the read limit.
+                Ok(Step::Limit(_)) => Some(Box::pin(async move {
+                    self.get(ReadAs { uncertain_to: who.ts, ..who }, key).await?;
+                    self.lock_and_read_for(gateway, who, key, mode, only_if, wait_max).await
+                }) as BoxFuture<'a, _>),
                 _ => None,
             }
         };
@@ -88,7 +95,7 @@ impl LocalShards {
         key: &'a [u8],
         (mode, wait_max): (LockMode, Duration),
         read_ts: Timestamp,
-        instead: impl FnOnce(&Shard) -> Option<T>,
+        instead: impl FnOnce(&Shard) -> Option<BoxFuture<'a, Result<T, Error>>>,
         answer: impl FnOnce(&Shard, bool, Option<LockMode>) -> Result<T, Error> + Send + 'a,
     ) -> BoxFuture<'a, Result<T, Error>> {
         let txn = owner.txn;
@@ -109,7 +116,7 @@ impl LocalShards {
             }
             TryLock::Granted | TryLock::AlreadyGranted => ready(after(false)),
             TryLock::Busy => match instead(&shard) {
-                Some(answer) => ready(Ok(answer)),
+                Some(answer) => answer,
                 None if wait_max.is_zero() => ready(Err(Error::LockTimeout(Duration::ZERO))),
                 None => Box::pin(async move {
                     let now = self.shards.clock.latest();
