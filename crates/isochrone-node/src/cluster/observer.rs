@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{Shared, join_all};
+use futures_util::future::{Shared, WeakShared, join_all};
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
 use isochrone_base::{NodeId, Timestamp, bank};
 use isochrone_clock::Hlc;
@@ -70,13 +70,14 @@ enum Peer {
     Removed,
 }
 
-type Round = Shared<BoxFuture<'static, Observation>>;
+type Round = BoxFuture<'static, Observation>;
 
+/// A round belongs to those who wait for it, and is dropped with the last of them.
 #[derive(Default)]
 struct Rounds {
     /// The one that has not begun.
-    next: Option<Round>,
-    under_way: Option<Round>,
+    next: Option<WeakShared<Round>>,
+    under_way: Option<WeakShared<Round>>,
     /// The highest clock of any answer, and above the observation of every round that has ended.
     highest: Timestamp,
 }
@@ -206,23 +207,22 @@ impl Observer {
     }
 
     /// Joins the next round.
-    pub(super) fn observe(self: &Arc<Observer>) -> Round {
+    pub(super) fn observe(self: &Arc<Observer>) -> Shared<Round> {
         let mut rounds = self.rounds();
-        let (this, earlier) = (Arc::downgrade(self), rounds.under_way.clone());
-        let next = rounds.next.get_or_insert_with(|| {
-            let round: BoxFuture<'static, Observation> = Box::pin(async move {
-                if let Some(earlier) = earlier {
-                    earlier.await;
-                }
-                let Some(this) = this.upgrade() else {
-                    return Observation { at: Timestamp::MIN, is_complete: false };
-                };
-                this.begin_round();
-                this.round().await
-            });
-            round.shared()
+        if let Some(next) = rounds.next.as_ref().and_then(WeakShared::upgrade) {
+            return next;
+        }
+        let (this, earlier) = (self.clone(), rounds.under_way.as_ref().and_then(WeakShared::upgrade));
+        let round: Round = Box::pin(async move {
+            if let Some(earlier) = earlier {
+                earlier.await;
+            }
+            this.begin_round();
+            this.round().await
         });
-        next.clone()
+        let next = round.shared();
+        rounds.next = next.downgrade();
+        next
     }
 
     /// Whoever comes from now on waits for another round.
