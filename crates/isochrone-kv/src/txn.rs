@@ -74,7 +74,7 @@ pub trait KvTxn: Send {
     /// [`KvTxn::statement`] said when it paused. [`KvTxn::begin_statement`] must follow when it pauses again.
     fn resume_statement(&mut self, snapshot: StatementSnapshot);
     /// Moves the snapshot to now at any level. Above READ COMMITTED it is [`Error::Serialization`] unless all
-    /// that was read is still so (R5). Only for transactions that may write.
+    /// that was read is still so (R5). A read-only transaction does not know what it has read, and fails.
     fn refresh(&mut self) -> BoxFuture<'_, Result<(), Error>>;
     /// Forgets all reads, writes and savepoints, and takes a new snapshot at this level. Row locks stay. Only
     /// for transactions at [`Snapshot::Now`] that have not staged, and of which no client has seen anything.

@@ -623,6 +623,9 @@ impl KvTxn for Txn {
             self.start().await?;
             self.begin_statement();
             if self.above_read_committed() {
+                if self.options.read_only {
+                    return Err(Error::Serialization("a read-only snapshot cannot advance".into()));
+                }
                 let (now, uncertain_to) = self.now();
                 self.move_up(now).await.map_err(|e| self.fail(e))?;
                 (self.uncertain_to, self.observed) = (uncertain_to, Timestamp::MIN);

@@ -215,7 +215,7 @@ impl FakeTxn {
         let is_serializable = self.options.isolation == Isolation::Serializable;
         let is_writer = |(txn, mode): (&TxnId, &LockMode)| *txn != self.id && mode.is_of_a_writer();
         if exists && self.shared.lock().locks.get(key).into_iter().flatten().any(is_writer) {
-            self.lock(key, LockMode::Delete, self.options.lock_wait_max).await?;
+            self.lock(key, LockMode::Share, self.options.lock_wait_max).await?;
             self.restore_lock(key, held);
         }
         if is_own || self.shared.lock().get(key, Timestamp::MAX).is_none() {

@@ -158,3 +158,16 @@ async fn a_serializable_claim_does_not_hide_a_deletion() {
     assert!(is_serialization(txn.commit().await));
     assert_eq!(world.value(b"k"), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_read_only_snapshot_is_not_refreshed() {
+    let (_, n) = setup(&[]);
+    write(&n, &[(b"k", "old")]).await;
+    let options =
+        TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
+    let mut txn = n.coordinator.begin(options);
+    txn.observe().await;
+    get(&mut txn, b"k").await.unwrap();
+    write(&n, &[(b"k", "new")]).await;
+    assert!(matches!(txn.refresh().await, Err(Error::Serialization(_))));
+}
