@@ -149,7 +149,8 @@ impl Session {
         Ok(true)
     }
 
-    /// Waits until a plan's tables could be read, and keeps no lock. True if it had to wait.
+    /// Waits until a plan's tables could be read. True if it had to wait. Then it keeps the locks, so that the
+    /// next change in the queue does not come between Parse and Execute.
     pub(super) async fn await_ddl(&mut self, planned: &Planned) -> Result<bool, Error> {
         let (before, mut waited) = (self.locks.mark(), false);
         // The statement's own checks report a missing privilege, and without one it must not queue.
@@ -164,6 +165,8 @@ impl Session {
                 Box::pin(self.activity.watch(acquire)).await?;
                 waited = true;
             }
+        }
+        if !waited {
             self.locks.rollback_to(&self.db, before);
         }
         Ok(waited)

@@ -394,6 +394,10 @@ impl Session {
         if self.block.status == TxnStatus::Idle && self.txn.is_some() {
             return self.commit_implicit().await;
         }
+        if self.block.status == TxnStatus::Idle {
+            // Parse may have kept some.
+            self.locks.release(&self.db);
+        }
         self.end_implicit();
         Ok(())
     }

@@ -187,5 +187,7 @@ async fn parse_describes_the_columns_that_a_running_migration_leaves() {
     let parse = b.session.parse("select * from t", &[]);
     let (prepared, ()) = tokio::join!(biased; parse, a.ok("commit"));
     assert_eq!(prepared.unwrap().columns().map(<[_]>::len), Some(2));
-    a.ok("begin; lock t nowait; commit").await;
+    assert!(a.run("begin; lock t nowait").await.contains("55P03"));
+    b.session.sync().await.unwrap();
+    a.ok("rollback; begin; lock t nowait; commit").await;
 }
