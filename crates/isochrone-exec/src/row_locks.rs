@@ -86,8 +86,8 @@ impl<'a> Request<'a> {
         let Some(value) = self.acquire(key, x).await? else { return Ok(None) };
         let (mut moved_to, mut row) = (None, value.map(|value| self.codec.decode(key, &value)).transpose()?);
         // What the statement itself has written under the key may be another row, too.
-        let is_in_doubt = x.txn.found_newer() || !row.as_deref().is_some_and(&is_as_found);
-        if is_in_doubt && x.txn.isolation() != Isolation::Serializable {
+        let may_have_moved = x.txn.found_newer() || !row.as_deref().is_some_and(&is_as_found);
+        if may_have_moved && x.txn.isolation() != Isolation::Serializable {
             (moved_to, row) = Box::pin(self.follow(key, row, was_held, x)).await?;
         }
         Ok(row.map(|row| Locked { is_changed: moved_to.is_some() || !is_as_found(&row), moved_to, row }))

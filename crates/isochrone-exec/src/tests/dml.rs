@@ -172,7 +172,7 @@ async fn hidden_row_ids_and_sequences() {
     db.check("SELECT nextval('s'), nextval('s'::regclass) FROM generate_series(1,2)", "1|2\n3|4").await;
     db.check("SELECT currval('s'), lastval() IS NULL", "4|f").await;
     db.check("SELECT setval('s', 100)", "100").await;
-    db.fails("SELECT currval('s'), setval('s', 100)", "0A000").await;
+    db.check("SELECT currval('s'), setval('s', 100)", "100|100").await;
     db.check("SELECT nextval('s')", "101").await;
     db.fails("SELECT nextval('nope')", "42P01").await;
 }

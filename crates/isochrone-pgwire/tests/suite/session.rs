@@ -216,7 +216,10 @@ async fn an_idle_client_is_notified_in_its_encoding() {
     a.ask(&query("set names 'latin9'; listen c")).await;
     b.ask(&query("set names 'win1252'")).await;
     b.ask(&framed(b'Q', b"notify c, '\x80'\0")).await;
-    assert_eq!(a.message().await, Some((b'A', b"\0\0\0\x02c\0\xa4\0".to_vec())));
+    let (kind, body) = a.message().await.unwrap();
+    assert_eq!((kind, &body[4..]), (b'A', &b"c\0\xa4\0"[..]));
+    let sender = i32::from_be_bytes(body[..4].try_into().unwrap());
+    assert!(b.ask(&query("select pg_backend_pid()")).await.contains(&format!("D {sender}")));
     assert!(a.ask(&query("select chr(164)")).await[1].contains("22P05"));
 }
 

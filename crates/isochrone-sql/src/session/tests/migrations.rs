@@ -45,11 +45,10 @@ async fn one_of_two_gets_a_deferrable_key() {
         let db = database();
         let (mut a, mut b) = (Client::new(&db).await, Client::new(&db).await);
         a.ok("create table t (k int primary key initially deferred)").await;
-        for c in [&mut a, &mut b] {
-            c.ok(&format!("begin isolation level {level}; insert into t values (1)")).await;
-        }
-        a.ok("commit").await;
-        assert!(b.run("commit").await.contains("ERROR 40001"), "{level}");
+        let insert = format!("begin isolation level {level}; insert into t values (1)");
+        a.ok(&insert).await;
+        tokio::join!(biased; b.ok(&insert), a.ok("commit"));
+        assert!(b.run("commit").await.contains("ERROR 23505"), "{level}");
         assert!(a.copy("copy t from stdin", b"2\n2\n", 9).await.contains("23505"));
     }
 }
