@@ -25,8 +25,8 @@ use std::time::Duration;
 use isochrone_base::keyspace::{COUNTER, FIRST_USER_TABLE, index_prefix, table_range};
 use isochrone_base::{Key, Timestamp, Value, ordered};
 use isochrone_kv::{self as kv, BoxFuture, Isolation, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
-use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
+use isochrone_types::{Error, SqlState};
 
 use crate::codec::{self, Descriptor};
 use crate::descriptor::TableDescriptor;
@@ -377,10 +377,12 @@ impl CatalogCache {
             let options =
                 TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
             let mut txn = store.begin(options);
-            let mut snapshot = load(&mut *txn).await?;
-            if snapshot.version < told {
-                return Ok(false);
-            }
+            let mut snapshot = match load(&mut *txn).await {
+                Ok(snapshot) if snapshot.version >= told => snapshot,
+                // DDL that commits during the read is no conflict of the statement that waits for it.
+                Err(e) if e.sqlstate != SqlState::SERIALIZATION_FAILURE => return Err(e),
+                _ => return Ok(false),
+            };
             let mut current = self.current.write().expect("no panic while the lock is held");
             // Every committed change raises the version (CAT1): at the same one the catalog is the same, and so plans stay.
             if snapshot.version > current.version {
