@@ -142,7 +142,7 @@ impl Session {
             return Ok(self.locks.mark() > before);
         }
         let catalog = self.snapshot();
-        let tells_rewrites = self.db.store().has_version(isochrone_base::version::CONCURRENCY);
+        let tells_rewrites = self.db.store().has_version(CONCURRENCY);
         if let Some(txn) = &mut self.txn {
             Box::pin(txn.older.examine(&mut *txn.kv, &catalog, planned, tells_rewrites)).await?;
         }
@@ -152,9 +152,12 @@ impl Session {
     /// Waits until a plan's tables could be read. True if it had to wait. Then it keeps the locks, so that the
     /// next change in the queue does not come between Parse and Execute.
     pub(super) async fn await_ddl(&mut self, planned: &Planned) -> Result<bool, Error> {
-        let (before, mut waited) = (self.locks.mark(), false);
         // The statement's own checks report a missing privilege, and without one it must not queue.
-        for &(oid, _) in planned.locks.iter().filter(|_| planned.permitted().is_ok()) {
+        if planned.permitted().is_err() {
+            return Ok(false);
+        }
+        let (before, mut waited) = (self.locks.mark(), false);
+        for &(oid, _) in &planned.locks {
             let (relation, mode) = (self.relation(oid), Mode::AccessShare);
             if !self.locks.holds(relation) && !self.locks.try_acquire(&self.db, relation, mode) {
                 let wait_max = self.table_lock_wait();
