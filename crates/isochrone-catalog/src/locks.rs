@@ -9,6 +9,8 @@
 //!   TL1  No two owners hold conflicting modes on a relation.
 //!   TL2  A request waits behind earlier requests that it conflicts with, so a strong one is not starved. It
 //!        goes ahead of those that wait for a lock of its own owner.
+//!   TL3  A request that yields is never granted, and nobody waits behind it. It is free when the transactions
+//!        that held a conflicting lock at its arrival have ended, and nobody holds a strong one.
 //!
 //! Failure: a wait ends with 55P03 at its bound. Two owners who each wait for the other's lock on one
 //! relation get 40P01 at once. Other cycles are for the wait graph, which reads [`TableLocks::waits`].
@@ -76,6 +78,8 @@ pub struct Request {
     pub since: Timestamp,
     /// The modes that its transaction holds on the relation already.
     pub holds: Modes,
+    /// It only waits for the present holders (TL3).
+    pub yields: bool,
 }
 
 /// A lock that is held or awaited at this gateway.
@@ -107,6 +111,8 @@ struct Entry {
     /// Orders the queue. A request that goes ahead of another takes over its rank.
     rank: (Timestamp, i32),
     ticket: u64,
+    /// The weak locks of later owners do not stand in its way (TL3).
+    last_awaited: Owner,
     granted: bool,
     aborted: bool,
 }
@@ -131,14 +137,16 @@ impl Queue {
         let Entry { owner, request, .. } = &self.entries[at];
         self.entries[..count].iter().filter(move |e| {
             e.owner != *owner
+                && (e.granted || !e.request.yields && !request.yields)
                 && e.request.relation.overlaps(request.relation)
                 && request.mode.conflicts_with(e.request.mode)
         })
     }
 
     fn holders(&self, at: usize) -> impl Iterator<Item = i32> {
-        let Entry { owner, request, .. } = &self.entries[at];
+        let Entry { owner, request, last_awaited, .. } = &self.entries[at];
         let weak = (!request.mode.is_weak()).then_some(&self.weak).into_iter().flatten();
+        let weak = weak.take_while(move |((holder, _), _)| holder <= last_awaited);
         let weak = weak.filter(move |((holder, relation), (_, modes))| {
             holder != owner && relation.overlaps(request.relation) && request.mode.conflicts_with(*modes)
         });
@@ -154,6 +162,10 @@ impl Queue {
         self.conflicting(at, at).next().is_none() && self.holders(at).next().is_none()
     }
 
+    fn is_contended(&self) -> bool {
+        self.entries.iter().any(|e| !e.request.yields)
+    }
+
     fn can_advance(&self) -> bool {
         (0..self.entries.len()).any(|at| !self.entries[at].granted && self.is_free_for(at))
     }
@@ -163,6 +175,7 @@ impl Queue {
         let rank = (request.since, request.pid);
         let waits_for_us = |e: &Entry| {
             e.owner != owner
+                && !e.request.yields
                 && e.request.relation.overlaps(request.relation)
                 && e.request.mode.conflicts_with(request.holds)
         };
@@ -170,7 +183,10 @@ impl Queue {
         let next = self.entries.iter().position(|e| e.rank > rank || waits_for_us(e));
         let rank = next.map_or(rank, |at| self.entries[at].rank.min(rank));
         let at = next.unwrap_or(self.entries.len());
-        self.entries.insert(at, Entry { owner, request, rank, ticket, granted: false, aborted: false });
+        let last_holder = self.weak.keys().next_back().map_or(0, |(holder, _)| *holder);
+        let last_awaited = if request.yields { last_holder } else { Owner::MAX };
+        let entry = Entry { owner, request, rank, ticket, last_awaited, granted: false, aborted: false };
+        self.entries.insert(at, entry);
         at
     }
 
@@ -222,10 +238,16 @@ impl TableLocks {
     fn try_weak(&self, owner: Owner, pid: i32, relation: Relation, mode: Mode) -> bool {
         let mut queues = self.queues();
         let queue = queues.entry(relation.number()).or_default();
-        if queue.entries.is_empty() {
+        let is_free = !queue.is_contended();
+        if is_free {
             queue.grant_weak(owner, pid, relation, mode);
         }
-        queue.entries.is_empty()
+        is_free
+    }
+
+    /// Whether somebody has or wants a strong lock on the relation.
+    pub fn is_contended(&self, relation: Relation) -> bool {
+        self.queues().get(&relation.number()).is_some_and(Queue::is_contended)
     }
 
     /// Whether the request would wait for somebody who waits for its own transaction, on this relation.

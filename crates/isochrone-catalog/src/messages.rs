@@ -134,7 +134,7 @@ fn put_step(out: &mut Vec<u8>, step: &LockStep) {
     put_u64(out, step.number);
     put_u64(out, step.held.into());
     let Some(request) = &step.wanted else { return out.push(0) };
-    out.push(1 + u8::from(step.take));
+    out.push(if request.yields { 3 } else { 1 + u8::from(step.take) });
     put_u64(out, request.relation.database.into());
     put_u64(out, request.relation.oid.into());
     out.extend([request.mode as u8, request.holds.0]);
@@ -144,15 +144,15 @@ fn put_step(out: &mut Vec<u8>, step: &LockStep) {
 
 fn get_step(r: &mut Reader) -> Result<LockStep, DecodeError> {
     let step = LockStep { number: r.u64()?, held: r.u32()?, wanted: None, take: false };
-    let take = match r.u8()? {
+    let (take, yields) = match r.u8()? {
         0 => return Ok(step),
-        kind @ (1 | 2) => kind == 2,
+        kind @ 1..=3 => (kind == 2, kind == 3),
         _ => return Err(DecodeError::Invalid("kind of step")),
     };
     let relation = Relation { database: r.u32()?, oid: r.u32()? };
     let mode = Mode::ALL.get(usize::from(r.u8()?)).copied().filter(|mode| !mode.is_weak());
     let (mode, holds) = (mode.ok_or(DecodeError::Invalid("lock mode"))?, Modes(r.u8()?));
-    let request = Request { relation, mode, holds, pid: r.u32()?.cast_signed(), since: r.ts()? };
+    let request = Request { relation, mode, holds, yields, pid: r.u32()?.cast_signed(), since: r.ts()? };
     Ok(LockStep { wanted: Some(request), take, ..step })
 }
 
@@ -277,10 +277,12 @@ mod tests {
     fn all() -> Vec<Message> {
         let id = TxnId(7 << 100);
         let (relation, holds) = (Relation { database: 5, oid: 16_384 }, Mode::RowShare.into());
-        let request = Request { relation, mode: Mode::Share, pid: 1 << 20, since: Timestamp(98), holds };
+        let request =
+            Request { relation, mode: Mode::Share, pid: 1 << 20, since: Timestamp(98), holds, yields: false };
         let lock = |step| Message::Lock { id, step, until: Timestamp(99), wait_ms: 250 };
         vec![
             lock(LockStep { number: 3, held: 1, wanted: Some(request), take: true }),
+            lock(LockStep { wanted: Some(Request { yields: true, ..request }), ..LockStep::default() }),
             lock(LockStep::default()),
             Message::Freeze {
                 id,

@@ -125,6 +125,9 @@ pub fn start_index<'a>(
         if ctx.named(&Name::of(&create.table_name)?).is_ok_and(|t| ctx.is_temporary(t.oid)) {
             return build_at_once(ctx, create).await.map(|_| None);
         }
+        if create.concurrently {
+            ctx.locks.yield_to_traffic(ctx.db);
+        }
         let Some((table, index_id)) = prepare(ctx, create, IndexState::Building).await? else {
             return Ok(None);
         };
@@ -144,6 +147,7 @@ async fn locked(
     online: &OnlineIndex,
     mode: Mode,
 ) -> Result<Option<Arc<TableDescriptor>>, Error> {
+    ctx.locks.yield_to_traffic(ctx.db);
     ctx.begin().await?;
     if ctx.catalog().table_by_oid(online.table_oid).is_none() {
         return Ok(None);

@@ -75,6 +75,7 @@ impl Freeze {
                 pid: 0,
                 since: db.store().now(),
                 holds: Modes::default(),
+                yields: false,
             });
             if !known.contains_key(&oid) {
                 self.add(request)?;

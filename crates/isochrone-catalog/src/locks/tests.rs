@@ -7,7 +7,14 @@ const TABLE: Relation = Relation { database: FIRST_DATABASE, oid: 16_384 };
 
 /// Session `pid` is the owner of that number, and asks at that time.
 fn request(pid: i32, mode: Mode) -> Request {
-    Request { relation: TABLE, mode, pid, since: Timestamp(pid as u64), holds: Modes::default() }
+    Request {
+        relation: TABLE,
+        mode,
+        pid,
+        since: Timestamp(pid as u64),
+        holds: Modes::default(),
+        yields: false,
+    }
 }
 
 fn take(locks: &TableLocks, request: Request) -> bool {

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::Timestamp;
-use isochrone_types::Error;
+use isochrone_base::{Timestamp, version};
+use isochrone_types::{Error, SqlState};
 use tokio::task::JoinHandle;
 
 use super::{Mode, Modes, Owner, Relation, Request, deadlock, timed_out};
@@ -20,6 +20,19 @@ use crate::gateways::{FREEZE_FOR, Hold};
 const POLL: Duration = Duration::from_millis(250);
 /// How long the end of a transaction waits for other gateways to release its locks.
 const RELEASE_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// How long others may have to queue behind the first attempt of [`TxnLocks::yield_to_traffic`]. It doubles
+/// with each attempt, so that a table whose transactions always overlap is locked in the end.
+const FIRST_ATTEMPT: Duration = Duration::from_millis(50);
+
+/// How a lock is asked for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reach {
+    Here,
+    Everywhere,
+    /// Everywhere, but only to wait for its present holders (TL3).
+    Yielding,
+}
 
 /// The locks in the order in which they were taken. They stay until [`TxnLocks::rollback_to`] releases them.
 #[derive(Default, Debug)]
@@ -32,6 +45,7 @@ pub struct TxnLocks {
     hold: Option<Hold>,
     /// Tells other gateways of the last release.
     releasing: Option<JoinHandle<()>>,
+    yields: bool,
 }
 
 impl TxnLocks {
@@ -81,6 +95,12 @@ impl TxnLocks {
         self.hold.take()
     }
 
+    /// From now on the transaction's strong locks wait for open transactions outside the queue, and stand in
+    /// it only briefly. So others do not wait behind it for a transaction that stays open.
+    pub fn yield_to_traffic(&mut self, db: &Database) {
+        self.yields = db.store().has_version(version::CONCURRENCY);
+    }
+
     /// Takes a weak lock if that needs no wait.
     pub fn try_acquire(&mut self, db: &Database, relation: Relation, mode: Mode) -> bool {
         let granted = mode.is_weak() && db.locks().try_weak(self.owner(db), self.pid, relation, mode);
@@ -98,7 +118,18 @@ impl TxnLocks {
         mode: Mode,
         wait_max: Duration,
     ) -> Result<(), Error> {
-        self.acquire_at(db, relation, mode, wait_max, !mode.is_weak()).await
+        if !self.yields || !mode.conflicts_with(Mode::RowExclusive) {
+            let reach = if mode.is_weak() { Reach::Here } else { Reach::Everywhere };
+            return self.acquire_at(db, relation, mode, wait_max, reach).await;
+        }
+        let (left, mut attempt) = (countdown(db, wait_max), FIRST_ATTEMPT);
+        loop {
+            self.acquire_at(db, relation, mode, left()?, Reach::Yielding).await?;
+            match self.acquire_at(db, relation, mode, left()?.min(attempt), Reach::Everywhere).await {
+                Err(e) if e.sqlstate == SqlState::LOCK_NOT_AVAILABLE => attempt = attempt.saturating_mul(2),
+                done => return done,
+            }
+        }
     }
 
     /// Takes a lock at this gateway only: on a relation that no other gateway can know.
@@ -109,7 +140,7 @@ impl TxnLocks {
         mode: Mode,
         wait_max: Duration,
     ) -> Result<(), Error> {
-        self.acquire_at(db, relation, mode, wait_max, false).await
+        self.acquire_at(db, relation, mode, wait_max, Reach::Here).await
     }
 
     async fn acquire_at(
@@ -118,13 +149,14 @@ impl TxnLocks {
         relation: Relation,
         mode: Mode,
         wait_max: Duration,
-        everywhere: bool,
+        reach: Reach,
     ) -> Result<(), Error> {
         if self.holds_in(relation, mode) || self.try_acquire(db, relation, mode) {
             return Ok(());
         }
         let holds = self.modes.get(&relation).copied().unwrap_or_default();
-        let request = Request { relation, mode, pid: self.pid, since: db.store().now(), holds };
+        let (everywhere, yields) = (reach != Reach::Here, reach == Reach::Yielding);
+        let request = Request { relation, mode, pid: self.pid, since: db.store().now(), holds, yields };
         if !wait_max.is_zero() && db.locks().would_deadlock(&request) {
             return Err(deadlock());
         }
@@ -138,7 +170,7 @@ impl TxnLocks {
         } else if !db.locks().wait(owner, &request, true, wait_max, db.timer()).await? {
             return Err(timed_out());
         }
-        pending.mark = None;
+        pending.mark.take_if(|_| !yields);
         Ok(())
     }
 
@@ -177,7 +209,7 @@ impl TxnLocks {
     /// Releases all locks. The next ones belong to another transaction.
     pub fn release(&mut self, db: &Database) {
         self.rollback_to(db, 0);
-        (self.owner, self.hold) = (None, None);
+        (self.owner, self.hold, self.yields) = (None, None, false);
     }
 
     /// Hands the locks over to a commit, which may outlive the session.
@@ -212,6 +244,15 @@ impl Drop for Pending<'_> {
     }
 }
 
+/// Tells how much of a wait is left, or that it is over (55P03).
+fn countdown(db: &Database, wait_max: Duration) -> impl Fn() -> Result<Duration, Error> {
+    let began_ns = db.env().clock.monotonic_ns();
+    move || {
+        let waited = Duration::from_nanos(db.env().clock.monotonic_ns().saturating_sub(began_ns));
+        Some(wait_max.saturating_sub(waited)).filter(|left| !left.is_zero()).ok_or_else(timed_out)
+    }
+}
+
 async fn acquire_everywhere(
     db: &Database,
     hold: &Hold,
@@ -219,13 +260,13 @@ async fn acquire_everywhere(
     request: &Request,
     wait_max: Duration,
 ) -> Result<(), Error> {
-    let (table, began_ns) = (db.locks(), db.env().clock.monotonic_ns());
-    let next_wait = || {
-        let waited = Duration::from_nanos(db.env().clock.monotonic_ns().saturating_sub(began_ns));
-        Some(wait_max.saturating_sub(waited).min(POLL)).filter(|left| !left.is_zero()).ok_or_else(timed_out)
-    };
+    let (table, left) = (db.locks(), countdown(db, wait_max));
+    let next_wait = || left().map(|left| left.min(POLL));
     loop {
-        if table.ask(owner, request, true)? && hold.ask(request, true, Duration::ZERO).await? {
+        if !request.yields
+            && table.ask(owner, request, true)?
+            && hold.ask(request, true, Duration::ZERO).await?
+        {
             hold.keep();
             return Ok(());
         }
@@ -236,6 +277,9 @@ async fn acquire_everywhere(
             {
                 break;
             }
+        }
+        if request.yields {
+            return Ok(());
         }
     }
 }
