@@ -366,6 +366,12 @@ impl TableDescriptor {
         (!self.has_row_id()).then_some(&mut self.primary).into_iter().chain(&mut self.indexes)
     }
 
+    /// The positions of the columns that a foreign key could refer to: those of plain unique indexes.
+    pub fn unique_positions(&self) -> impl Iterator<Item = usize> {
+        let keys = self.named_indexes().filter(|index| index.unique && index.is_plain());
+        keys.flat_map(|index| &index.columns).filter_map(|(id, _)| self.position(*id))
+    }
+
     /// The types of the keys of one of its indexes.
     pub fn key_types(&self, index: &IndexDescriptor) -> impl Iterator<Item = Type> {
         index

@@ -133,7 +133,7 @@ impl Footprint {
     pub(crate) fn conflicts_with(&self, other: &Footprint) -> bool {
         self.targets.iter().any(|(target, ours)| {
             let theirs = other.targets.get(target).and_then(|lock| lock.mode());
-            theirs.zip(ours.mode()).is_some_and(|(theirs, ours)| theirs.conflicts_with(ours))
+            theirs.zip(ours.mode()).is_some_and(|(theirs, ours)| theirs.blocks(ours))
         })
     }
 }

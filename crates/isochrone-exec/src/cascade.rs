@@ -11,6 +11,7 @@ use std::sync::Arc;
 use isochrone_base::Key;
 use isochrone_catalog::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
 use isochrone_catalog::routines::Event;
+use isochrone_catalog::rows::RowCodec;
 use isochrone_catalog::snapshot::index_oid;
 use isochrone_kv::{BoxFuture, Isolation, Lock};
 use isochrone_plan::Cascade;
@@ -23,7 +24,7 @@ use isochrone_types::{Datum, Error, fit};
 
 use crate::checks::{Checker, Checks};
 use crate::dml::{check_row, remove_row, replace_row};
-use crate::row_locks::Request;
+use crate::row_locks::{leave_unwritten, lock_found};
 use crate::triggers::Change;
 use crate::unique::UniqueKey;
 use crate::{Exec, row_by_row};
@@ -72,7 +73,7 @@ pub(crate) fn note_child(
     Ok(())
 }
 
-/// Notes the key that a row was just given in a deferrable constraint, if another row has it too.
+/// Notes the key that a row was just given in a deferrable constraint, if another row may have it too.
 pub(crate) async fn note_unique(
     table: &Arc<TableDescriptor>,
     index: &IndexDescriptor,
@@ -82,7 +83,7 @@ pub(crate) async fn note_unique(
     let key = UniqueKey(table, index);
     let _wait = x.activity.waits_for(Wait::Row);
     if let Some(values) = key.of_row(row)
-        && !key.claim(&mut *x.txn, &values).await?.is_empty()
+        && !key.join_writers(&mut *x.txn, &values).await?
     {
         x.state.charge(weight(&values))?;
         let noted = x.state.noted.shared.entry(index_oid(table.oid, index.id));
@@ -229,10 +230,8 @@ async fn act(
         change.begin(x).await?;
         for key in rows.remove(&lost).unwrap_or_default() {
             x.pause(1).await?;
-            let lock = if deletes { Lock::Delete } else { Lock::NoKeyUpdate };
-            let Some((key, old)) =
-                lock_child(link, &lost, key, Request::waiting(&writer.rows, lock), x).await?
-            else {
+            let lock = if deletes { Lock::Delete } else { Lock::Write };
+            let Some((key, old)) = lock_child(link, &lost, key, (&writer.rows, lock), x).await? else {
                 continue;
             };
             if deletes {
@@ -264,22 +263,23 @@ async fn lock_child(
     link: &Link,
     lost: &Values,
     key: Key,
-    request: Request<'_>,
+    (codec, lock): (&RowCodec, Lock),
     x: &mut Exec<'_>,
 ) -> Result<Option<(Key, Vec<Datum>)>, Error> {
     let settings = x.eval.settings;
     let is_child = |row: &[Datum]| Ok::<_, Error>(link.of_child(row, settings)?.as_ref() == Some(lost));
     let found = if x.txn.isolation() == Isolation::ReadCommitted {
-        let locked = request.lock(&key, |row| is_child(row).unwrap_or(false), x).await?;
+        let locked = lock_found(codec, (&key, lock), |row| is_child(row).unwrap_or(false), x).await?;
         locked.map(|locked| (locked.moved_to.unwrap_or(key), locked.row))
     } else {
         // A child that the snapshot lacks is 40001.
-        let value = x.get_locked(&key, request.lock).await?;
-        value.map(|value| request.codec.decode(&key, &value)).transpose()?.map(|row| (key, row))
+        let value = x.get_locked(&key, lock).await?;
+        value.map(|value| codec.decode(&key, &value)).transpose()?.map(|row| (key, row))
     };
     match found {
         Some((key, row)) if is_child(&row)? => Ok(Some((key, row))),
-        _ => Ok(None),
+        Some((key, _)) => leave_unwritten(&key, x).map(|()| None),
+        None => Ok(None),
     }
 }
 

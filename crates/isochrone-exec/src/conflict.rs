@@ -6,7 +6,7 @@
 
 use isochrone_base::{Key, Value};
 use isochrone_catalog::routines::Event;
-use isochrone_kv::{Isolation, Lock, Savepoint};
+use isochrone_kv::{Isolation, KvTxn, Lock, Savepoint};
 use isochrone_plan::node::{Exprs, NodeOp};
 use isochrone_plan::{ConflictPlan, InsertPlan};
 use isochrone_sched::Wait;
@@ -16,7 +16,7 @@ use rustc_hash::FxHashSet;
 
 use crate::claims::{self, Owner, unique_entry};
 use crate::dml::{check_row, check_violation, replace_row};
-use crate::row_locks::{concurrent_update, release_unused};
+use crate::row_locks::{NoWait, concurrent_update, leave_unwritten, release_unused};
 use crate::triggers::Change;
 use crate::{Exec, row_by_row};
 
@@ -113,6 +113,7 @@ pub(crate) async fn find(
         if !was_held {
             release_unused(&mut *x.txn, &key)?;
         }
+        leave_unwritten(&key, x)?;
     }
     Err(concurrent_update(&rows.key(row)?))
 }
@@ -126,22 +127,42 @@ async fn lock_newest(key: &[u8], lock: Lock, x: &mut Exec<'_>) -> Result<Option<
     .map_err(kv_error)
 }
 
-/// Claims all the keys, or else none: then it gives the position of one that is taken, and its row.
+async fn claim(p: &InsertPlan, (n, key): &(usize, Key), txn: &mut dyn KvTxn) -> Result<Option<Owner>, Error> {
+    match n {
+        0 => claims::claim_row(txn, key).await,
+        _ => claims::claim_entry(txn, &p.writer.rows, key).await,
+    }
+}
+
+/// Claims all the keys, or else none: then it gives the position of one that is taken, and its row. As in
+/// PostgreSQL, it holds none of them while it waits for another.
 async fn first_taken(
     p: &InsertPlan,
     keys: &[(usize, Key)],
     x: &mut Exec<'_>,
 ) -> Result<Option<(usize, Owner)>, Error> {
-    let _wait = x.activity.waits_for(Wait::Row);
-    for (at, (n, key)) in keys.iter().enumerate() {
-        let owner = match n {
-            0 => claims::claim_row(&mut *x.txn, key).await?,
-            _ => claims::claim_entry(&mut *x.txn, &p.writer.rows, key).await?,
-        };
-        if let Some(owner) = owner {
-            keys[..at].iter().try_for_each(|(_, key)| release_unused(&mut *x.txn, key))?;
-            return Ok(Some((at, owner)));
+    let (_wait, txn) = (x.activity.waits_for(Wait::Row), &mut *x.txn);
+    let (mut at, mut waits) = (0, 0);
+    while let Some(key) = keys.get(at) {
+        let may_wait = at == 0 || waits == claims::OWNERS_MAX;
+        let owner =
+            if may_wait { claim(p, key, txn).await } else { claim(p, key, NoWait::new(txn).txn).await };
+        if let Ok(None) = owner {
+            at += 1;
+            continue;
         }
+        keys[..at].iter().try_for_each(|(_, key)| release_unused(txn, key))?;
+        match owner {
+            Err(e) if !may_wait && e.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {}
+            owner => return Ok(owner?.map(|owner| (at, owner))),
+        }
+        match claim(p, key, txn).await? {
+            // A row that is always being written must not keep this one waiting.
+            Some(owner) if waits > 0 => return Ok(Some((at, owner))),
+            Some(_) => {}
+            None => release_unused(txn, &key.1)?,
+        }
+        (at, waits) = (0, waits + 1);
     }
     Ok(None)
 }
@@ -180,7 +201,7 @@ pub(crate) async fn update(
     let mut values = x.exprs(exprs, &both).await?;
     x.txn.show();
     if filtered && !values.pop().is_some_and(|v| v.is_true()) {
-        return Ok(None);
+        return leave_unwritten(&key, x).map(|()| None);
     }
     x.first_change(&key)?;
     let mut new = old.clone();

@@ -3,7 +3,7 @@
 //! Rows are locked and computed first and written afterwards (OP3): a batch at a time where the input cannot meet what is written,
 //! else in rounds whose writes are hidden from the input.
 //! A row that changed between being found and being locked is judged again by what it is now
-//! ([`crate::row_locks`]).
+//! ([`crate::targets`]).
 
 use std::collections::VecDeque;
 
@@ -11,12 +11,12 @@ use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::permissions;
 use isochrone_catalog::rows::{check_forms, check_room};
-use isochrone_kv::{Isolation, Lock, Savepoint};
+use isochrone_kv::{Lock, Savepoint};
 use isochrone_plan::batch::{BATCH_ROWS, Batch, ROW_BYTES};
 use isochrone_plan::bind::policies::POLICY_CHECK;
 use isochrone_plan::bind::view_target::CHECK_OPTION;
 use isochrone_plan::eval::{RowRef, eval};
-use isochrone_plan::node::{Exprs, Node, NodeOp};
+use isochrone_plan::node::Exprs;
 use isochrone_plan::table::TableWriter;
 use isochrone_plan::{DeletePlan, PlanKind, UpdatePlan};
 use isochrone_sched::Wait;
@@ -25,8 +25,7 @@ use isochrone_types::{Datum, Error, SqlState, text};
 use rustc_hash::FxHashSet;
 
 use crate::ops::Op;
-use crate::row_locks::{self, Locked, Request};
-use crate::{Exec, cascade, claims, insert, merge, moves, row_by_row};
+use crate::{Exec, cascade, claims, insert, merge, moves, row_by_row, targets};
 
 /// Bytes of rows that wait to be written at which a round ends.
 pub(crate) const ROUND_BYTES: usize = if cfg!(test) { 16 << 10 } else { 4 << 20 };
@@ -241,50 +240,6 @@ pub(crate) async fn remove_row(
     x.txn.put(key, None).map_err(kv_error)
 }
 
-/// The keys of the targets of a batch. With a lock, the transaction hears of them, and can lock them together.
-pub(crate) fn target_keys(
-    writer: &TableWriter,
-    slots: &[usize],
-    batch: &Batch,
-    lock: Option<Lock>,
-    x: &mut Exec<'_>,
-) -> Result<Vec<Key>, Error> {
-    let mut row = Vec::with_capacity(slots.len());
-    let key = |r| {
-        row.clear();
-        row.extend(slots.iter().map(|s| batch.get(*s, r).clone()));
-        writer.rows.key(&row)
-    };
-    let keys: Vec<Key> = (0..batch.len()).map(key).collect::<Result<_, _>>()?;
-    if let Some(lock) = lock.filter(|_| keys.len() > 1) {
-        x.txn.announce_locks(keys.clone(), lock);
-    }
-    Ok(keys)
-}
-
-/// Does the scan of a change lock its rows as it reads them? It can where it reads by key. Below SERIALIZABLE
-/// only a row that qualifies in the snapshot may be waited for, so there must be one key, and no other
-/// condition.
-pub(crate) fn locks_while_reading(input: &Node, x: &Exec<'_>) -> bool {
-    x.txn.isolation() == Isolation::Serializable
-        || matches!(&input.op, NodeOp::Scan(scan) if scan.filter.is_none() && crate::fast::point(scan))
-}
-
-/// Locks the row of a target in an input row, and brings the input row up to date; `None`: it no longer qualifies.
-async fn lock_target(
-    writer: &TableWriter,
-    slots: &[usize],
-    recheck: &Exprs,
-    (key, lock): (&[u8], Lock),
-    input: &mut [Datum],
-    x: &mut Exec<'_>,
-) -> Result<Option<Locked>, Error> {
-    match row_locks::lock_target(Request::waiting(&writer.rows, lock), key, slots, input, x).await? {
-        Some(locked) if locked.is_changed && !row_locks::holds(recheck, input, x).await? => Ok(None),
-        locked => Ok(locked),
-    }
-}
-
 /// A row that is written when its round was read: as it is stored, which is a fraction of what its values take.
 struct Later {
     key: Key,
@@ -348,12 +303,13 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
     let mut changed = 0;
     let mut seen: FxHashSet<Key> = FxHashSet::default();
     let mut later: Vec<Later> = Vec::new();
-    let is_locked = p.locked && locks_while_reading(&p.input, x);
+    let is_locked = targets::update_locks_while_reading(p, x);
     x.state.scan_locks = is_locked;
     let mut op = Op::new(&p.input);
     let mut rounds = Rounds::default();
     while let Some(b) = op.next(&p.input, x).await? {
-        let keys = target_keys(&p.writer, &p.slots, &b, (!is_locked).then_some(p.lock), x)?;
+        let lock = targets::update_lock(p, b.len(), x);
+        let keys = targets::keys(&p.writer, &p.slots, &b, lock.filter(|_| !is_locked), x)?;
         // Written only when the batch was read: see OP3.
         let mut now = Vec::new();
         for (r, key) in keys.into_iter().enumerate() {
@@ -368,20 +324,14 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 }
                 x.state.charge(key.len() + ROW_BYTES)?;
             }
-            let (old, moved_to) = if is_locked {
-                (p.slots.iter().map(|s| input[*s].clone()).collect(), None)
+            let (old, moved_to, new) = if is_locked {
+                (targets::row_of(&p.slots, &input), None, targets::new_row(p, &input, x).await?)
             } else {
-                match lock_target(&p.writer, &p.slots, &p.recheck, (&key, p.lock), &mut input, x).await? {
-                    Some(locked) => (locked.row, locked.moved_to),
+                match targets::lock_for_update(p, (&key, lock), &mut input, x).await? {
+                    Some((locked, new)) => (locked.row, locked.moved_to, new),
                     None => continue,
                 }
             };
-            let values = x.exprs(&p.values, &input).await?;
-            let mut new = old.clone();
-            for (at, v) in p.set.iter().zip(values) {
-                new[*at] = v;
-            }
-            check_row(&p.writer, &p.checks, &mut new, x)?;
             if p.returning.is_some() {
                 for (at, s) in p.slots.iter().enumerate() {
                     input[*s] = new[at].clone();
@@ -431,12 +381,12 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
     let mut later: Vec<(Key, Vec<Datum>)> = Vec::new();
     let bytes =
         |key: &Key, old: &[Datum]| key.len() + ROW_BYTES + old.iter().map(Datum::memory_bytes).sum::<usize>();
-    let is_locked = p.locked && locks_while_reading(&p.input, x);
+    let is_locked = p.locked && targets::locks_while_reading(&p.input, x);
     x.state.scan_locks = is_locked;
     let mut op = Op::new(&p.input);
     let mut rounds = Rounds::default();
     while let Some(b) = op.next(&p.input, x).await? {
-        let keys = target_keys(&p.writer, &p.slots, &b, (!is_locked).then_some(Lock::Delete), x)?;
+        let keys = targets::keys(&p.writer, &p.slots, &b, (!is_locked).then_some(Lock::Delete), x)?;
         let mut now = Vec::new();
         for (r, key) in keys.into_iter().enumerate() {
             x.pause(1).await?;
@@ -451,10 +401,17 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 x.state.charge(key.len() + ROW_BYTES)?;
             }
             let (old, moved_to) = if is_locked {
-                (p.slots.iter().map(|s| input[*s].clone()).collect(), None)
+                (targets::row_of(&p.slots, &input), None)
             } else {
-                match lock_target(&p.writer, &p.slots, &p.recheck, (&key, Lock::Delete), &mut input, x)
-                    .await?
+                match targets::lock_and_recheck(
+                    &p.writer,
+                    &p.slots,
+                    &p.recheck,
+                    (&key, Lock::Delete),
+                    &mut input,
+                    x,
+                )
+                .await?
                 {
                     Some(locked) => (locked.row, locked.moved_to),
                     None => continue,

@@ -13,7 +13,7 @@ use isochrone_types::key::encode_key;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
 
-use crate::{Exec, ExecContext, RunOutcome, State, cascade, dml, insert, row_locks};
+use crate::{Exec, ExecContext, RunOutcome, State, cascade, dml, insert, row_locks, targets};
 
 /// One key of the primary key, with a value for each column?
 pub(crate) fn point(scan: &Scan) -> bool {
@@ -196,8 +196,7 @@ pub(crate) async fn run(
         }
         PlanKind::Update(u) => {
             let Some(scan) = scan_of(&u.input) else { return Ok(None) };
-            if scan.lock == Lock::None
-                || !dml::locks_while_reading(&u.input, &x)
+            if !targets::update_locks_while_reading(u, &x)
                 || u.returning.is_some()
                 || !u.values.items.is_empty()
                 || !u.values.reserve.is_empty()
@@ -206,7 +205,7 @@ pub(crate) async fn run(
             }
             x.check_cancel()?;
             let Some(key) = key_of(scan, &x)? else { return Ok(None) };
-            let Some(value) = row_locks::lock_by_key(&key, scan.lock, &mut x).await? else {
+            let Some(value) = row_locks::lock_by_key(&key, scan, &mut x).await? else {
                 return done(0);
             };
             let input = scan.reader.decode(&key, &value)?;
@@ -247,13 +246,13 @@ pub(crate) async fn run(
         PlanKind::Merge(_) => Ok(None),
         PlanKind::Delete(d) => {
             let Some(scan) = scan_of(&d.input)
-                .filter(|_| d.locked && d.returning.is_none() && dml::locks_while_reading(&d.input, &x))
+                .filter(|_| d.locked && d.returning.is_none() && targets::locks_while_reading(&d.input, &x))
             else {
                 return Ok(None);
             };
             x.check_cancel()?;
             let Some(key) = key_of(scan, &x)? else { return Ok(None) };
-            let Some(value) = row_locks::lock_by_key(&key, scan.lock, &mut x).await? else { return done(0) };
+            let Some(value) = row_locks::lock_by_key(&key, scan, &mut x).await? else { return done(0) };
             let input = scan.reader.decode(&key, &value)?;
             if let Some(f) = &scan.filter
                 && !eval_true(f, RowRef::Slice(&input), &x.cx())?

@@ -59,6 +59,7 @@ mod scan;
 mod size;
 mod sorter;
 mod spool;
+mod targets;
 #[cfg(test)]
 mod tests;
 mod triggers;

@@ -16,9 +16,9 @@ use isochrone_types::{Datum, Error, SqlState};
 
 use crate::claims::{self, AHEAD_BYTES, AHEAD_ROWS_MIN, ANNOUNCED_KEYS_MAX};
 use crate::ops::Op;
-use crate::row_locks::holds;
+use crate::row_locks::{holds, leave_unwritten};
 use crate::triggers::Change;
-use crate::{Exec, cascade, dml, insert, row_by_row};
+use crate::{Exec, cascade, dml, insert, row_by_row, targets};
 
 /// What is to be done for a row of the join.
 enum Step<'p> {
@@ -36,7 +36,7 @@ impl Step<'_> {
 }
 
 fn lock_of(action: &MergeAction) -> Lock {
-    if let MergeAction::Update { lock, .. } = action { *lock } else { Lock::Delete }
+    if let MergeAction::Update { .. } = action { Lock::Write } else { Lock::Delete }
 }
 
 pub(crate) async fn run(p: &MergePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
@@ -143,18 +143,23 @@ async fn take(p: &MergePlan, step: Step<'_>, x: &mut Exec<'_>) -> Result<bool, E
         .with_hint("Ensure that not more than one source row matches any one target row."));
     }
     let lock = lock_of(action);
-    let locked = match row_by_row::lock_target(&p.writer, &p.slots, (&key, lock), &mut input, x).await? {
+    let locked = match targets::lock(&p.writer, &p.slots, (&key, lock), &mut input, x).await? {
         Some(locked) if !locked.is_changed || holds(&p.on, &input, x).await? => locked,
-        _ => {
+        unmatched => {
+            if let Some(locked) = unmatched {
+                leave_unwritten(locked.key(&key), x)?;
+            }
             return match decide_unmatched(p, &input, x).await? {
                 Some(Step::Insert(row, checks)) => insert(p, row, checks, x).await,
                 _ => Ok(false),
             };
         }
     };
-    let at = locked.moved_to.as_ref().unwrap_or(&key);
+    let at = locked.key(&key);
     if locked.is_changed {
-        let Some(other) = choose(&p.matched, &input, x).await? else { return Ok(false) };
+        let Some(other) = choose(&p.matched, &input, x).await? else {
+            return leave_unwritten(at, x).map(|()| false);
+        };
         action = other;
         if lock_of(action) > lock {
             x.get_locked(at, lock_of(action)).await?;

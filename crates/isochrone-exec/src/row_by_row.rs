@@ -11,13 +11,13 @@ use isochrone_kv::{BoxFuture, Isolation, Lock};
 use isochrone_plan::PlanKind;
 use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::node::{Exprs, Node};
-use isochrone_plan::table::TableWriter;
-use isochrone_types::{Datum, Error, SqlState};
+use isochrone_types::{Datum, Error};
 use rustc_hash::FxHashSet;
 
 use crate::dml::{self, Returned};
 use crate::ops::Op;
-use crate::row_locks::{self, Locked, Request};
+use crate::row_locks::leave_unwritten;
+use crate::targets::{self, already_modified};
 use crate::triggers::Change;
 use crate::{Exec, cascade};
 
@@ -51,15 +51,17 @@ pub(crate) fn write<'a>(
 ) -> BoxFuture<'a, Result<bool, Error>> {
     Box::pin(async move {
         let (writer, go_on) = (change.writer, change.before(Some(old), new.as_deref_mut(), x).await?);
-        if !go_on || change.is_of_view() {
+        if change.is_of_view() {
             return Ok(go_on);
+        } else if !go_on {
+            return leave_unwritten(key, x).map(|()| false);
         }
         if let Some(new) = &mut new {
             change.check(checks, new, x).await?;
         }
         if x.state.written_by_routines.contains(&writer.table.oid) {
             let now = x
-                .get_locked(key, Lock::NoKeyUpdate)
+                .get_locked(key, Lock::Write)
                 .await?
                 .map(|value| writer.rows.decode(key, &value))
                 .transpose()?;
@@ -116,15 +118,14 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
         PlanKind::Delete(p) => (&p.writer, &p.input, &p.slots, &p.recheck, p.returning.as_ref(), None),
         _ => return Err(Error::internal("it is neither UPDATE nor DELETE")),
     };
-    let (event, set, checks, lock) = update.map_or((Event::Delete, &[][..], &[][..], Lock::Delete), |p| {
-        (Event::Update, &p.set, &p.checks, p.lock)
-    });
+    let (event, set, checks) =
+        update.map_or((Event::Delete, &[][..], &[][..]), |p| (Event::Update, &p.set, &p.checks));
     let (change, mut returned, mut changed) = (Change { writer, event, set }, Returned::new(returning), 0);
     let (mut seen, mut ready) = (FxHashSet::default(), Vec::new());
     let distinct =
         matches!(kind, PlanKind::Delete(p) if p.distinct_rows) || update.is_some_and(|p| p.distinct_rows);
     let (mut op, mut batches) = (Some(Op::new(source)), Vec::new());
-    let (mut batch, mut row, mut keys) = (0, 0, Vec::new().into_iter());
+    let (mut batch, mut row, mut keys, mut lock) = (0, 0, Vec::new().into_iter(), None);
     x.state.scan_locks = x.txn.isolation() == Isolation::Serializable;
     while batch < batches.len() || op.is_some() {
         if batch == batches.len() {
@@ -134,33 +135,33 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
         while let Some(rows) = batches.get(batch) {
             x.pause(1).await?;
             if row == 0 && !change.is_of_view() {
-                keys = dml::target_keys(writer, slots, rows, Some(lock), x)?.into_iter();
+                lock = update.map_or(Some(Lock::Delete), |p| targets::update_lock(p, rows.len(), x));
+                keys = targets::keys(writer, slots, rows, lock, x)?.into_iter();
             }
             let mut input = rows.row(row);
             (batch, row) = if row + 1 < rows.len() { (batch, row + 1) } else { (batch + 1, 0) };
-            let (mut key, mut old) = (Key::new(), Vec::from_iter(slots.iter().map(|s| input[*s].clone())));
+            let (mut key, mut old, mut new) = (Key::new(), targets::row_of(slots, &input), None);
             if let Some(target) = keys.next() {
                 key = target;
                 if !x.first_change(&key)? || !distinct && !seen.insert(key.clone()) {
                     continue;
                 }
                 x.state.charge(if distinct { 0 } else { key.len() + ROW_BYTES })?;
-                let Some(now) = lock_target(writer, slots, (&key, lock), &mut input, x).await? else {
-                    continue;
+                let now;
+                (now, new) = match update {
+                    Some(p) => targets::lock_for_update(p, (&key, lock), &mut input, x).await?.unzip(),
+                    None => {
+                        let request = (&key[..], Lock::Delete);
+                        (
+                            targets::lock_and_recheck(writer, slots, recheck, request, &mut input, x).await?,
+                            None,
+                        )
+                    }
                 };
-                if now.is_changed && !row_locks::holds(recheck, &input, x).await? {
-                    continue;
-                }
+                let Some(now) = now else { continue };
                 (key, old) = (now.moved_to.unwrap_or(key), now.row);
-            }
-            let mut new = None;
-            if let Some(p) = update {
-                let row = new.insert(old.clone());
-                x.exprs(&p.values, &input)
-                    .await?
-                    .into_iter()
-                    .zip(set)
-                    .for_each(|(value, at)| row[*at] = value);
+            } else if let Some(p) = update {
+                new = Some(targets::new_row(p, &input, x).await?);
             }
             let bytes =
                 3 * ROW_BYTES + new.iter().flatten().chain(&old).map(Datum::memory_bytes).sum::<usize>();
@@ -183,29 +184,4 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
     }
     cascade::finish(writer, x).await?;
     Ok((changed, returned.finish()))
-}
-
-/// [`row_locks::lock_target`], unless a routine of the statement has changed the row.
-pub(crate) async fn lock_target(
-    writer: &TableWriter,
-    slots: &[usize],
-    (key, lock): (&[u8], Lock),
-    input: &mut [Datum],
-    x: &mut Exec<'_>,
-) -> Result<Option<Locked>, Error> {
-    let now = row_locks::lock_target(Request::waiting(&writer.rows, lock), key, slots, input, x).await?;
-    if now.as_ref().is_none_or(|now| now.moved_to.is_none())
-        && x.state.written_by_routines.contains(&writer.table.oid)
-        && x.written_by_statement(key)?
-    {
-        return Err(already_modified());
-    }
-    Ok(now)
-}
-
-fn already_modified() -> Error {
-    Error::new(
-        SqlState::TRIGGERED_DATA_CHANGE_VIOLATION,
-        "the row was already modified by an operation triggered by the current command",
-    )
 }

@@ -7,11 +7,14 @@
 //! As in PostgreSQL, a locking clause judges a changed row together with the rows that it was joined with. It
 //! looks for no other partners: where the condition of an outer join fails now, the other side becomes NULL.
 
+use std::time::Duration;
+
 use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::RowCodec;
-use isochrone_kv::{self as kv, Conflict, Isolation, KvTxn, Lock};
-use isochrone_plan::node::Exprs;
+use isochrone_kv::{self as kv, Conflict, Isolation, KvTxn, Lock, LockMode};
+use isochrone_plan::node::{Exprs, Scan};
+use isochrone_plan::rel::Derivation;
 use isochrone_plan::{LockPlan, LockTarget};
 use isochrone_sched::Wait;
 use isochrone_syntax::parse::locks::RowWait;
@@ -26,16 +29,23 @@ pub(crate) struct Locked {
     /// The key that it has now, if that is not the one under which it was found.
     pub moved_to: Option<Key>,
     pub row: Vec<Datum>,
-    /// It differs from what was found.
+    /// It may not be the version that was found.
     pub is_changed: bool,
+}
+
+impl Locked {
+    /// The key that it has now.
+    pub fn key<'a>(&'a self, found_at: &'a [u8]) -> &'a [u8] {
+        self.moved_to.as_deref().unwrap_or(found_at)
+    }
 }
 
 /// How a row is locked.
 #[derive(Clone, Copy)]
-pub(crate) struct Request<'a> {
-    pub codec: &'a RowCodec,
-    pub lock: Lock,
-    pub wait: RowWait,
+struct Request<'a> {
+    table: &'a TableDescriptor,
+    lock: Lock,
+    wait: RowWait,
 }
 
 /// 40001, for a row that another transaction has changed since the snapshot.
@@ -52,11 +62,45 @@ pub(crate) fn release_unused(txn: &mut dyn KvTxn, key: &[u8]) -> Result<(), Erro
     Ok(())
 }
 
-impl<'a> Request<'a> {
-    pub fn waiting(codec: &'a RowCodec, lock: Lock) -> Request<'a> {
-        Request { codec, lock, wait: RowWait::Wait }
+/// A row that was locked for a write stays as it is. As in PostgreSQL it stays locked, but claims of its keys
+/// do not wait.
+pub(crate) fn leave_unwritten(key: &[u8], x: &mut Exec<'_>) -> Result<(), Error> {
+    if !moves::is_own(&mut *x.txn, key)? {
+        x.txn.downgrade(key, LockMode::unwritten);
     }
+    Ok(())
+}
 
+/// A transaction whose requests for locks fail with 55P03 instead of waiting, until this is dropped.
+pub(crate) struct NoWait<'a> {
+    pub txn: &'a mut dyn KvTxn,
+    wait_max: Duration,
+}
+
+impl<'a> NoWait<'a> {
+    pub fn new(txn: &'a mut dyn KvTxn) -> NoWait<'a> {
+        NoWait { wait_max: txn.set_lock_wait_max(Duration::ZERO), txn }
+    }
+}
+
+impl Drop for NoWait<'_> {
+    fn drop(&mut self) {
+        self.txn.set_lock_wait_max(self.wait_max);
+    }
+}
+
+/// Locks the row that the snapshot has under this key, and waits for it. `None`: it is gone. `is_as_found`
+/// compares a row with what the statement has read.
+pub(crate) async fn lock_found(
+    codec: &RowCodec,
+    (key, lock): (&[u8], Lock),
+    is_as_found: impl Fn(&[Datum]) -> bool + Send + Sync,
+    x: &mut Exec<'_>,
+) -> Result<Option<Locked>, Error> {
+    Request { table: codec.table(), lock, wait: RowWait::Wait }.lock(codec, key, is_as_found, x).await
+}
+
+impl Request<'_> {
     /// The outer `None`: another transaction holds the row, which is to be skipped.
     async fn acquire(self, key: &[u8], x: &mut Exec<'_>) -> Result<Option<Option<Value>>, Error> {
         let _wait = (self.wait == RowWait::Wait).then(|| x.activity.waits_for(Wait::Row));
@@ -68,29 +112,37 @@ impl<'a> Request<'a> {
             (Err(kv::Error::LockTimeout(_)), RowWait::Skip) => Ok(None),
             (Err(kv::Error::LockTimeout(_)), RowWait::Fail) => Err(Error::new(
                 SqlState::LOCK_NOT_AVAILABLE,
-                format!("could not obtain lock on row in relation \"{}\"", self.codec.table().name),
+                format!("could not obtain lock on row in relation \"{}\"", self.table.name),
             )),
             (found, _) => found.map(Some).map_err(kv_error),
         }
     }
 
-    /// Locks the row that the snapshot has under this key. `None`: it is gone, or skipped. `is_as_found`
-    /// compares a row with what the statement has read.
-    pub async fn lock(
+    /// See [`lock_found`]. `None` also if the row is skipped.
+    async fn lock(
         self,
+        codec: &RowCodec,
         key: &[u8],
         is_as_found: impl Fn(&[Datum]) -> bool + Send + Sync,
         x: &mut Exec<'_>,
     ) -> Result<Option<Locked>, Error> {
         let was_held = x.txn.holds_lock(key);
         let Some(value) = self.acquire(key, x).await? else { return Ok(None) };
-        let (mut moved_to, mut row) = (None, value.map(|value| self.codec.decode(key, &value)).transpose()?);
+        let row = value.as_ref().map(|value| codec.decode(key, value)).transpose()?;
         // What the statement itself has written under the key may be another row, too.
-        let may_have_moved = x.txn.found_newer() || !row.as_deref().is_some_and(&is_as_found);
-        if may_have_moved && x.txn.isolation() != Isolation::Serializable {
-            (moved_to, row) = Box::pin(self.follow(key, row, was_held, x)).await?;
+        let is_changed = x.txn.found_newer() || !row.as_deref().is_some_and(&is_as_found);
+        if !is_changed || x.txn.isolation() == Isolation::Serializable {
+            return Ok(row.map(|row| Locked { is_changed, moved_to: None, row }));
         }
-        Ok(row.map(|row| Locked { is_changed: moved_to.is_some() || !is_as_found(&row), moved_to, row }))
+        let (moved_to, Some(value)) = Box::pin(self.follow(key, value, was_held, x)).await? else {
+            return Ok(None);
+        };
+        let at = moved_to.as_deref().unwrap_or(key);
+        let row = match codec.decode(at, &value)? {
+            old if self.lock == Lock::KeyShare => Box::pin(self.with_newest_keys(codec, at, old, x)).await?,
+            row => Some(row),
+        };
+        Ok(row.map(|row| Locked { is_changed, moved_to, row }))
     }
 
     /// From what is locked under `key` to the row that the snapshot has there, and that row's key if it is
@@ -98,19 +150,16 @@ impl<'a> Request<'a> {
     async fn follow(
         self,
         key: &[u8],
-        mut row: Option<Vec<Datum>>,
+        mut row: Option<Value>,
         mut was_held: bool,
         x: &mut Exec<'_>,
-    ) -> Result<(Option<Key>, Option<Vec<Datum>>), Error> {
+    ) -> Result<(Option<Key>, Option<Value>), Error> {
         let (mut at, mut since) = (key.to_vec(), Moment::after(x.txn.read_ts()));
         // Each round goes on to a later commit. The statement's timeout bounds a row that keeps moving.
         loop {
             x.pause(1).await?;
             let fate = moves::fate(&mut *x.txn, &at, since).await?;
             if fate == Fate::Stayed {
-                if let Some(old) = row.take_if(|_| self.lock == Lock::KeyShare) {
-                    row = self.with_newest_keys(&at, old, x).await?;
-                }
                 return Ok(((at != key).then_some(at), row));
             }
             if !was_held {
@@ -128,48 +177,51 @@ impl<'a> Request<'a> {
             let found = self.acquire(&at, x).await;
             x.txn.resume_statement(snapshot);
             let Some(value) = found? else { return Ok((None, None)) };
-            row = value.map(|value| self.codec.decode(&at, &value)).transpose()?;
+            row = value;
         }
     }
 
     /// KEY SHARE keeps the version of the snapshot, unless a unique column has changed since.
     async fn with_newest_keys(
         self,
+        codec: &RowCodec,
         key: &[u8],
         old: Vec<Datum>,
         x: &mut Exec<'_>,
     ) -> Result<Option<Vec<Datum>>, Error> {
         let Some(value) = x.txn.get_newest(key, Lock::None).await.map_err(kv_error)? else { return Ok(None) };
-        let new = self.codec.decode(key, &value)?;
+        let new = codec.decode(key, &value)?;
         match x.txn.isolation() {
-            _ if has_same_keys(self.codec.table(), &old, &new) => Ok(Some(old)),
+            _ if has_same_keys(self.table, &old, &new) => Ok(Some(old)),
             Isolation::ReadCommitted => Ok(Some(new)),
             _ => Err(concurrent_update(key)),
         }
     }
 }
 
-fn has_same_keys(table: &TableDescriptor, old: &[Datum], new: &[Datum]) -> bool {
-    let columns = table
-        .indexes
-        .iter()
-        .filter(|index| index.unique && index.is_plain())
-        .flat_map(|index| &index.columns);
-    columns.filter_map(|(id, _)| table.position(*id)).all(|at| old[at] == new[at])
+pub(crate) fn has_same_keys(table: &TableDescriptor, old: &[Datum], new: &[Datum]) -> bool {
+    table.unique_positions().all(|at| old[at] == new[at])
 }
 
 /// Locks and reads the row with this key, for a statement that wants no other. Below SERIALIZABLE, a row that
 /// has taken the key since the snapshot does not count.
-pub(crate) async fn lock_by_key(key: &[u8], lock: Lock, x: &mut Exec<'_>) -> Result<Option<Value>, Error> {
+pub(crate) async fn lock_by_key(key: &[u8], scan: &Scan, x: &mut Exec<'_>) -> Result<Option<Value>, Error> {
+    let lock = scan.lock;
     let value = {
         let _wait = x.activity.waits_for(Wait::Row);
         x.txn.lock_row(key, lock).await.map_err(kv_error)?
     };
-    if value.is_some()
-        && x.txn.isolation() == Isolation::ReadCommitted
-        && x.txn.found_newer()
-        && !Box::pin(is_back_or_stayed(key, x)).await?
-    {
+    if !x.txn.found_newer() || x.txn.isolation() != Isolation::ReadCommitted {
+        return Ok(value);
+    }
+    if x.txn.awaited_holder() {
+        let request = Request { table: &scan.table, lock, wait: RowWait::Wait };
+        return match Box::pin(request.follow(key, value, false, x)).await? {
+            (Some(moved_to), _) => leave_unwritten(&moved_to, x).map(|()| None),
+            (None, value) => Ok(value),
+        };
+    }
+    if value.is_some() && !Box::pin(is_back_or_stayed(key, x)).await? {
         return release_unused(&mut *x.txn, key).map(|()| None);
     }
     Ok(value)
@@ -190,25 +242,17 @@ async fn is_back_or_stayed(key: &[u8], x: &mut Exec<'_>) -> Result<bool, Error> 
     }
 }
 
-/// Locks the row of a target, whose columns are in these slots of an input row, and brings the input row up
-/// to date.
-pub(crate) async fn lock_target(
-    request: Request<'_>,
-    key: &[u8],
-    slots: &[usize],
-    input: &mut [Datum],
-    x: &mut Exec<'_>,
-) -> Result<Option<Locked>, Error> {
-    let locked = request.lock(key, |row| slots.iter().zip(row).all(|(s, now)| input[*s] == *now), x).await?;
-    if let Some(locked) = locked.as_ref().filter(|locked| locked.is_changed) {
-        slots.iter().zip(&locked.row).for_each(|(s, now)| input[*s] = now.clone());
-    }
-    Ok(locked)
-}
-
 /// Are all conditions true of the row?
 pub(crate) async fn holds(conditions: &Exprs, row: &[Datum], x: &mut Exec<'_>) -> Result<bool, Error> {
     Ok(x.exprs(conditions, row).await?.iter().all(Datum::is_true))
+}
+
+fn assign(row: &mut [Datum], slots: &[Option<usize>], values: Vec<Datum>) {
+    slots
+        .iter()
+        .zip(values)
+        .filter_map(|(s, value)| Some(((*s)?, value)))
+        .for_each(|(s, value)| row[s] = value);
 }
 
 /// A locking clause: locks the rows that a row of the query is made of. `None`: one of them is gone or
@@ -218,7 +262,7 @@ pub(crate) async fn lock_rows(
     mut row: Vec<Datum>,
     x: &mut Exec<'_>,
 ) -> Result<Option<Vec<Datum>>, Error> {
-    let mut must_recheck = false;
+    let mut is_changed = false;
     for LockTarget { codec, slots, lock, wait } in &plan.targets {
         let found = Vec::from_iter(slots.iter().map(|s| s.map_or(Datum::Null, |s| row[s].clone())));
         let key = codec.key(&found)?;
@@ -227,21 +271,24 @@ pub(crate) async fn lock_rows(
         }
         let is_as_found =
             |now: &[Datum]| (0..slots.len()).all(|at| slots[at].is_none() || found[at] == now[at]);
-        let request = Request { codec, lock: *lock, wait: *wait };
-        let Some(locked) = request.lock(&key, is_as_found, x).await? else { return Ok(None) };
-        // For SKIP LOCKED an index's entry and the row may have been read at different moments.
-        must_recheck |= locked.is_changed || *wait == RowWait::Skip;
+        let request = Request { table: codec.table(), lock: *lock, wait: *wait };
+        let Some(locked) = request.lock(codec, &key, is_as_found, x).await? else { return Ok(None) };
         if locked.is_changed {
-            slots.iter().zip(locked.row).for_each(|(s, now)| s.iter().for_each(|s| row[*s] = now.clone()));
+            is_changed = true;
+            assign(&mut row, slots, locked.row);
         }
     }
-    if !must_recheck {
+    // For SKIP LOCKED an index's entry and the row may have been read at different moments.
+    if !is_changed && plan.targets.iter().all(|target| target.wait != RowWait::Skip) {
         return Ok(Some(row));
     }
-    for (on, nullable) in &plan.outer_joins {
-        if !holds(on, &row, x).await? {
-            nullable.iter().for_each(|s| row[*s] = Datum::Null);
-        }
+    for (how, exprs, slots) in &plan.derived {
+        let values = match how {
+            Derivation::Projection if is_changed => x.exprs(exprs, &row).await?,
+            Derivation::OuterJoin if !holds(exprs, &row, x).await? => vec![Datum::Null; slots.len()],
+            _ => continue,
+        };
+        assign(&mut row, slots, values);
     }
     Ok(holds(&plan.recheck, &row, x).await?.then_some(row))
 }

@@ -241,7 +241,7 @@ impl ScanRun {
                     let found = match scan.peek {
                         true => x.txn.peek(&key).await,
                         false if scan.lock != Lock::None && x.state.scan_locks => {
-                            Ok(crate::row_locks::lock_by_key(&key, scan.lock, x).await?)
+                            Ok(crate::row_locks::lock_by_key(&key, scan, x).await?)
                         }
                         false => x.txn.get(&key, Lock::None).await,
                     };

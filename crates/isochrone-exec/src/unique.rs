@@ -2,20 +2,24 @@
 //! rows can have one key for a while.
 //!
 //! Invariant
-//!   UK1  Who gives a row a key finds, before it commits, one entry at most in the span of that key, and pins the span. Of
-//!        two such transactions the later one has seen the other, or fails with 40001, at every isolation level.
+//!   UK1  Who gives a row a key claims the start of that key's span before it commits, finds no second entry
+//!        among the newest, and deletes the claimed key, which never has a value. Of two such transactions the
+//!        later one has seen the other, or fails with 40001, at every isolation level. Before cluster version 3
+//!        it also pins the span, because older nodes write only their entries.
 //!
-//! It first claims the start of the span, and then reads the newest entries. So the later one waits, and the
-//! pin fails only if locks were lost.
+//! All open writers of a key share a lock on the start of its span. The first does the above at once. As in
+//! PostgreSQL, a later one goes on, and waits for the others when the constraint is checked. So the 40001
+//! comes only if locks were lost.
 
-use isochrone_base::{Bytes, KeyRange, Timestamp, Value};
+use isochrone_base::{Bytes, KeyRange, Timestamp, Value, version};
 use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
-use isochrone_catalog::rows::unique_violation;
-use isochrone_kv::{KvTxn, ScanOptions};
+use isochrone_catalog::rows::{BATCH_ROWS, unique_violation};
+use isochrone_kv::{KvTxn, Lock, LockMode, ScanOptions};
 use isochrone_plan::references::{Lookup, Values};
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, Error, Settings};
+use isochrone_types::{Datum, Error, Settings, SqlState};
 
+use crate::row_locks::NoWait;
 use crate::{claims, moves};
 
 /// A deferrable constraint and its table.
@@ -42,6 +46,35 @@ async fn two_entries(
     Ok((entries, since))
 }
 
+/// Is an entry that the transaction has written still in the span?
+async fn has_own_entry(txn: &mut dyn KvTxn, span: &KeyRange) -> Result<bool, Error> {
+    let (mut rest, options) = (Some(span.clone()), ScanOptions { reverse: false, rows_max: BATCH_ROWS });
+    while let Some(range) = rest {
+        let (page, _) = txn.peek_scan_newest(&range, options).await.map_err(kv_error)?;
+        for (entry, _) in &page.rows {
+            if moves::is_own(txn, entry)? {
+                return Ok(true);
+            }
+        }
+        rest = page.rest;
+    }
+    Ok(false)
+}
+
+/// UK1, after a wait for the key's other writers. False: there is a second entry.
+async fn take(txn: &mut dyn KvTxn, span: &KeyRange) -> Result<bool, Error> {
+    txn.claim(&span.start).await.map_err(kv_error)?;
+    txn.downgrade(&span.start, |_| LockMode::KeyShare);
+    let (entries, since) = two_entries(txn, span, true).await?;
+    if entries.len() > 1 {
+        return Ok(false);
+    }
+    if !txn.has_version(version::CONCURRENCY) {
+        txn.pin_since(span.clone(), since).map_err(kv_error)?;
+    }
+    txn.put(span.start.clone(), None).map(|()| true).map_err(kv_error)
+}
+
 impl UniqueKey<'_> {
     /// The key of a row; `None`: its NULLs make it differ from all others.
     pub fn of_row(self, row: &[Datum]) -> Option<Values> {
@@ -60,33 +93,31 @@ impl UniqueKey<'_> {
         Lookup::new(self.0, self.1, &ids).ok_or_else(|| Error::internal("a key column is missing"))
     }
 
-    /// Claims the key. Gives two of its entries if several rows have it. Otherwise they have not at commit
-    /// either (UK1).
-    pub(crate) async fn claim(
-        self,
-        txn: &mut dyn KvTxn,
-        values: &[Datum],
-    ) -> Result<Vec<(Bytes, Value)>, Error> {
-        let Some(prefix) = self.lookup()?.prefix(values)? else { return Ok(Vec::new()) };
-        txn.claim(&prefix).await.map_err(kv_error)?;
-        let span = KeyRange::prefix(&prefix);
-        let (entries, since) = two_entries(txn, &span, true).await?;
-        match &entries[..] {
-            [_, _, ..] => return Ok(entries),
-            // The row of another transaction may go at any time.
-            [(entry, _)] if moves::is_own(txn, entry)? => txn.pin_since(span, since).map_err(kv_error)?,
-            _ => {}
+    /// A row has just got this key. True: no other has it, now or at commit. Otherwise
+    /// [`UniqueKey::check`] must follow.
+    pub(crate) async fn join_writers(self, txn: &mut dyn KvTxn, values: &[Datum]) -> Result<bool, Error> {
+        let Some(prefix) = self.lookup()?.prefix(values)? else { return Ok(true) };
+        let taken = take(NoWait::new(txn).txn, &KeyRange::prefix(&prefix)).await;
+        match taken {
+            Err(e) if e.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {
+                txn.queue_for(&prefix, Lock::KeyShare).await.map(|()| false).map_err(kv_error)
+            }
+            taken => taken,
         }
-        Ok(Vec::new())
     }
 
-    /// Have several rows this key, once those who are deleting them or changing their keys have ended (UK2)?
-    async fn stays_shared(self, txn: &mut dyn KvTxn, values: &[Datum]) -> Result<bool, Error> {
+    /// Does the transaction's row share its key, once the writers of the other rows have ended (UK2)?
+    async fn stays_shared(self, txn: &mut dyn KvTxn, span: &KeyRange) -> Result<bool, Error> {
+        if !has_own_entry(txn, span).await? {
+            return Ok(false);
+        }
         let (lookup, mut awaited) = (self.lookup()?, Vec::new());
         for _ in 0..claims::OWNERS_MAX {
-            let entries = self.claim(txn, values).await?;
-            if entries.is_empty() {
-                return Ok(false);
+            let (entries, _) = two_entries(txn, span, true).await?;
+            if entries.len() < 2 {
+                if take(txn, span).await? {
+                    return Ok(false);
+                }
             } else if entries == awaited {
                 break;
             }
@@ -110,7 +141,7 @@ impl UniqueKey<'_> {
             Some(prefix) if creating => {
                 two_entries(txn, &KeyRange::prefix(&prefix), false).await?.0.len() >= 2
             }
-            Some(_) => self.stays_shared(txn, &values).await?,
+            Some(prefix) => self.stays_shared(txn, &KeyRange::prefix(&prefix)).await?,
             None => false,
         };
         if !is_shared {

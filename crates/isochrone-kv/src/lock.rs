@@ -19,10 +19,11 @@ pub enum Lock {
     Share,
     /// FOR NO KEY UPDATE.
     NoKeyUpdate,
+    /// The row is about to be updated, and keeps its keys.
+    Write,
     /// FOR UPDATE.
     Exclusive,
-    /// The key is about to be deleted or inserted. It conflicts as [`Lock::Exclusive`], but unlike that one
-    /// it makes a claim of a key that exists wait.
+    /// The row is about to be deleted or inserted, or one of its keys to change.
     Delete,
 }
 
@@ -34,47 +35,95 @@ impl Lock {
             Lock::KeyShare => Some(LockMode::KeyShare),
             Lock::Share => Some(LockMode::Share),
             Lock::NoKeyUpdate => Some(LockMode::NoKeyUpdate),
+            Lock::Write => Some(LockMode::Write),
             Lock::Exclusive => Some(LockMode::Update),
             Lock::Delete => Some(LockMode::Delete),
         }
     }
 }
 
-/// How strongly a row is locked, as PostgreSQL has it. Each mode conflicts with all that the weaker ones
-/// conflict with.
+/// How strongly a row is locked. PostgreSQL's four modes conflict as they do there. PostgreSQL also knows
+/// whether a holder has written the row, which the last two columns say here.
 ///
-/// | | KEY SHARE | SHARE | NO KEY UPDATE | UPDATE |
-/// |---|---|---|---|---|
-/// | KEY SHARE | | | | X |
-/// | SHARE | | | X | X |
-/// | NO KEY UPDATE | | X | X | X |
-/// | UPDATE | X | X | X | X |
+/// | wanted \ held | KEY SHARE | SHARE | NO KEY UPDATE | UPDATE | Write | Delete |
+/// |---|---|---|---|---|---|---|
+/// | Probe | | | | | X | X |
+/// | KEY SHARE | | | | X | | X |
+/// | SHARE | | | X | X | X | X |
+/// | NO KEY UPDATE, Write | | X | X | X | X | X |
+/// | UPDATE, Delete | X | X | X | X | X | X |
+///
+/// From KEY SHARE on, each mode waits for all that an earlier one waits for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum LockMode {
+    /// Only waits for the row's writer, and is never held. Since cluster version 3.
+    Probe,
     /// The row stays, and keeps its key: what a foreign key needs of its parent.
     KeyShare,
     /// The row stays as it is.
     Share,
-    /// It is about to be changed, but for its key.
+    /// Its holder may go on to change it, but for its key.
     NoKeyUpdate,
+    /// NO KEY UPDATE of a holder that writes the row. Since cluster version 3.
+    Write,
     /// Its holder may go on to delete it, or to give it another key.
     Update,
-    /// It is about to be deleted or inserted. It conflicts as UPDATE does. Since cluster version 3.
+    /// UPDATE of a holder that writes the row. Since cluster version 3.
     Delete,
 }
 
 impl LockMode {
-    /// All, the weakest first.
-    pub const ALL: [LockMode; 5] =
-        [LockMode::KeyShare, LockMode::Share, LockMode::NoKeyUpdate, LockMode::Update, LockMode::Delete];
+    /// All, in the order of their codes between nodes.
+    pub const ALL: [LockMode; 7] = [
+        LockMode::KeyShare,
+        LockMode::Share,
+        LockMode::NoKeyUpdate,
+        LockMode::Update,
+        LockMode::Delete,
+        LockMode::Write,
+        LockMode::Probe,
+    ];
+
+    /// Its position in [`LockMode::ALL`].
+    pub fn code(self) -> u8 {
+        LockMode::ALL.iter().take_while(|mode| **mode != self).count() as u8
+    }
 
     /// Is it what an INSERT, UPDATE or DELETE takes? A claim of a key that exists waits only for these.
     pub const fn is_of_a_writer(self) -> bool {
-        matches!(self, LockMode::NoKeyUpdate | LockMode::Delete)
+        matches!(self, LockMode::Write | LockMode::Delete)
     }
 
-    /// May two transactions not hold these at a time?
-    pub const fn conflicts_with(self, other: LockMode) -> bool {
-        self as u8 + other as u8 >= 3
+    /// The mode of the same strength for a holder that does not write the row.
+    pub const fn unwritten(self) -> LockMode {
+        match self {
+            LockMode::Write => LockMode::NoKeyUpdate,
+            LockMode::Delete => LockMode::Update,
+            other => other,
+        }
+    }
+
+    /// What a transaction holds once it has been granted this mode on top of `held`.
+    pub fn on_top_of(self, held: Option<LockMode>) -> LockMode {
+        match (self, held.unwrap_or(self)) {
+            (LockMode::Write, LockMode::Update) | (LockMode::Update, LockMode::Write) => LockMode::Delete,
+            (_, held) => self.max(held),
+        }
+    }
+
+    /// Would a request for this mode change nothing for a transaction that holds `held`?
+    pub fn is_implied_by(self, held: Option<LockMode>) -> bool {
+        self != LockMode::Probe && held == Some(self.on_top_of(held))
+    }
+
+    /// Must another transaction's request for `wanted` wait for who holds this mode, or waits for it?
+    pub fn blocks(self, wanted: LockMode) -> bool {
+        match wanted {
+            LockMode::Probe => self.is_of_a_writer(),
+            LockMode::KeyShare => self >= LockMode::Update,
+            LockMode::Share => self >= LockMode::NoKeyUpdate,
+            LockMode::NoKeyUpdate | LockMode::Write => self >= LockMode::Share,
+            LockMode::Update | LockMode::Delete => self >= LockMode::KeyShare,
+        }
     }
 }

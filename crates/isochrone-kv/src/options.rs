@@ -95,6 +95,8 @@ pub struct TxnOptions {
     /// A client hears of its conflicts. At SERIALIZABLE it then waits for others with which it would probably
     /// conflict.
     pub interactive: bool,
+    /// Its caller runs it again after a conflict, unless it is `interactive`.
+    pub is_repeatable: bool,
 }
 
 impl TxnOptions {
@@ -116,6 +118,7 @@ impl Default for TxnOptions {
             committed: Committed::default(),
             memory: None,
             interactive: false,
+            is_repeatable: true,
         }
     }
 }

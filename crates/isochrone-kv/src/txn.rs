@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, Value};
 
-use crate::{BoxFuture, Error, Isolation, Lock, Offer, Page, ScanOptions};
+use crate::{BoxFuture, Error, Isolation, Lock, LockMode, Offer, Page, ScanOptions};
 #[cfg(doc)]
 use crate::{Snapshot, TxnOptions};
 
@@ -51,6 +51,8 @@ pub trait KvTxn: Send {
     fn id(&self) -> TxnId;
     /// Its level.
     fn isolation(&self) -> Isolation;
+    /// See [`crate::KvStore::has_version`].
+    fn has_version(&self, version: u32) -> bool;
     /// The timestamp reads run at now.
     fn read_ts(&self) -> Timestamp;
     /// A statement begins: at READ COMMITTED the snapshot moves to now.
@@ -101,6 +103,9 @@ pub trait KvTxn: Send {
     fn try_get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>>;
     /// May the last read under a lock have met a committed version, or a deletion, above the snapshot?
     fn found_newer(&self) -> bool;
+    /// Did the last [`KvTxn::lock_row`] find its row in the snapshot, with no version in the uncertainty
+    /// window, and then wait for a holder? All that has happened to the row since has followed the snapshot.
+    fn awaited_holder(&self) -> bool;
     /// Does it hold a lock on this key, in any mode? With very many locks it may say so wrongly.
     fn holds_lock(&self, key: &[u8]) -> bool;
     /// The deletions that were committed in a small range after a timestamp, each with its own. Those of
@@ -169,8 +174,8 @@ pub trait KvTxn: Send {
     fn cap_uncertainty(&mut self, _to: Timestamp) {}
     /// From now on it is not [`TxnOptions::interactive`], so no queue delays it or moves its snapshot.
     fn hold_snapshot(&mut self) {}
-    /// Locks asked for from now on are waited for so long at most.
-    fn set_lock_wait_max(&mut self, wait_max: Duration);
+    /// Locks asked for from now on are waited for so long at most. Gives the limit that held before.
+    fn set_lock_wait_max(&mut self, wait_max: Duration) -> Duration;
     /// Buffers a write; `None` deletes. Sent only at commit. A key that this transaction read before (point
     /// or scan) is validated at commit: first committer wins.
     fn put(&mut self, key: Key, value: Option<Value>) -> Result<(), Error>;
@@ -194,6 +199,8 @@ pub trait KvTxn: Send {
     /// Releases the lock on a key and forgets the read of it. The transaction must have no write of the key,
     /// and none that depends on its value.
     fn release(&mut self, key: &[u8]);
+    /// Lowers the lock on a key, if it is held. What was read under it is still validated.
+    fn downgrade(&mut self, key: &[u8], to: fn(LockMode) -> LockMode);
     /// Reads do not see what was written since the mark, until [`KvTxn::show`] or the next write: what a
     /// subquery of the statement that writes must read.
     fn hide(&mut self, since: Savepoint);

@@ -22,8 +22,8 @@ fn by_transaction(sessions: &[SessionEntry]) -> BTreeMap<TxnId, i32> {
 fn mode_words(mode: LockMode) -> &'static str {
     match mode {
         LockMode::KeyShare => "FOR KEY SHARE",
-        LockMode::Share => "FOR SHARE",
-        LockMode::NoKeyUpdate => "FOR NO KEY UPDATE",
+        LockMode::Share | LockMode::Probe => "FOR SHARE",
+        LockMode::NoKeyUpdate | LockMode::Write => "FOR NO KEY UPDATE",
         LockMode::Update | LockMode::Delete => "FOR UPDATE",
     }
 }

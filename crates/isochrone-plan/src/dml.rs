@@ -90,8 +90,8 @@ pub struct UpdatePlan {
     pub slots: Vec<usize>,
     /// The scan can lock the rows.
     pub locked: bool,
-    /// How they are locked.
-    pub lock: Lock,
+    /// It assigns to a key column, so a row may need the strongest lock.
+    pub sets_key: bool,
     /// What must still hold for a row that changed meanwhile, over the input.
     pub recheck: Exprs,
     /// Positions set.
@@ -177,16 +177,9 @@ fn subquery_reads<'e>(exprs: impl Iterator<Item = &'e Expr>, table: &TableDescri
     found
 }
 
-/// How an UPDATE of these columns locks its rows: NO KEY UPDATE, unless the primary key or a unique index has one of them.
-/// Where children hold rows FOR KEY SHARE, the stronger lock is taken only once a referenced key does change.
-pub(crate) fn update_lock(planner: &Planner, table: &TableDescriptor, changed: &BTreeSet<usize>) -> Lock {
-    let referenced =
-        planner.binder.catalog.names().is_some_and(|n| n.snapshot.referring(table.oid).next().is_some());
-    let mut keys = table.named_indexes().filter(|i| i.unique && i.is_plain()).flat_map(|i| &i.columns);
-    match !referenced && keys.any(|(id, _)| table.position(*id).is_some_and(|at| changed.contains(&at))) {
-        true => Lock::Delete,
-        false => Lock::NoKeyUpdate,
-    }
+/// Is one of these columns part of a key that a foreign key could refer to?
+fn sets_key(table: &TableDescriptor, changed: &BTreeSet<usize>) -> bool {
+    table.unique_positions().any(|at| changed.contains(&at))
 }
 
 /// Can a change of these columns give a row another primary key? And in which indexes can it change entries?
@@ -258,7 +251,7 @@ impl Planner<'_, '_> {
                     BoundConflictAction::Nothing => Lock::None,
                     BoundConflictAction::Update { set, .. } => {
                         changes.updates = writer.with_generated(set.iter().map(|(p, _)| *p).collect());
-                        update_lock(self, &i.table, &changes.updates)
+                        if sets_key(&i.table, &changes.updates) { Lock::Delete } else { Lock::Write }
                     }
                 },
                 action: match c.action {
@@ -308,11 +301,10 @@ impl Planner<'_, '_> {
         let mut writer = TableWriter::new(&table, self.binder.catalog)?;
         let changed = writer.with_generated(u.set.iter().map(|(p, _)| *p).collect());
         self.link(&mut writer, &Changes { updates: changed.clone(), ..Changes::default() })?;
-        let lock = update_lock(self, &table, &changed);
         let input = self.plan(
             u.rel,
             Vec::new(),
-            &Hint { lock: if table.view.is_some() { Lock::None } else { lock }, ..Hint::default() },
+            &Hint { lock: if table.view.is_some() { Lock::None } else { Lock::Write }, ..Hint::default() },
         )?;
         let slots = u.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
         let (moves, indexes) = changed_indexes(&writer, &changed);
@@ -335,7 +327,7 @@ impl Planner<'_, '_> {
             input,
             slots,
             locked,
-            lock,
+            sets_key: sets_key(&table, &changed),
             recheck,
             set,
             values,

@@ -8,15 +8,15 @@ use isochrone_types::Error;
 
 use crate::build::{Hint, Planner};
 use crate::node::{Exprs, Node, NodeOp};
-use crate::rel::{Locking, Rel};
+use crate::rel::{Derivation, Locking, Rel};
 
 /// Which rows to lock, and what they must satisfy if one of them has changed.
 #[derive(Debug)]
 pub struct LockPlan {
     /// In the order of the FROM clause.
     pub targets: Vec<LockTarget>,
-    /// For each left join, inner ones first: its conditions, and the slots that become NULL if these fail.
-    pub outer_joins: Vec<(Exprs, Vec<usize>)>,
+    /// [`Locking::derived`], with the slots of those columns that are in the input.
+    pub derived: Vec<(Derivation, Exprs, Vec<Option<usize>>)>,
     /// What must hold after that.
     pub recheck: Exprs,
     /// A LIMIT above may want few rows: no more are locked than it takes.
@@ -48,13 +48,13 @@ impl Planner<'_, '_> {
             let slots = t.cols.into_iter().map(slot).collect();
             targets.push(LockTarget { codec: RowCodec::new(&t.table)?, slots, lock: t.lock, wait: t.wait });
         }
-        let mut outer_joins = Vec::new();
-        for (on, nullable) in locking.outer_joins {
-            outer_joins.push((self.exprs(on, &input.cols)?, nullable.into_iter().filter_map(slot).collect()));
+        let mut derived = Vec::new();
+        for (how, exprs, cols) in locking.derived {
+            derived.push((how, self.exprs(exprs, &input.cols)?, cols.into_iter().map(slot).collect()));
         }
         let recheck = self.exprs(locking.predicates, &input.cols)?;
         let cost = input.cost + input.rows * 4.0 * targets.len() as f64;
-        let plan = Box::new(LockPlan { targets, outer_joins, recheck, one_by_one: hint.first_rows });
+        let plan = Box::new(LockPlan { targets, derived, recheck, one_by_one: hint.first_rows });
         let (cols, rows, order) = (input.cols.clone(), input.rows, input.order.clone());
         Ok(Node { order, ..self.node(NodeOp::Lock { input: Box::new(input), plan }, cols, rows, cost) })
     }

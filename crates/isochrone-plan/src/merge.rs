@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 
 use isochrone_catalog::routines::Event;
-use isochrone_kv::Lock;
 use isochrone_types::Error;
 
 use crate::bind::{BoundMerge, BoundMergeAction, BoundMergeClause};
 use crate::build::{Hint, Planner, slot};
 use crate::cascade::Changes;
-use crate::dml::{changed_indexes, update_lock};
+use crate::dml::changed_indexes;
 use crate::expr::ColId;
 use crate::node::{Exprs, Node};
 use crate::table::TableWriter;
@@ -64,8 +63,6 @@ pub enum MergeAction {
         checks: Vec<(String, Exprs)>,
         /// Indexes (n: the n-th secondary one) whose entries can change.
         indexes: Vec<usize>,
-        /// How the target is locked.
-        lock: Lock,
     },
     /// DELETE.
     Delete,
@@ -143,7 +140,6 @@ impl Planner<'_, '_> {
                     values: self.exprs(values, input)?,
                     checks: self.checks(checks, target)?,
                     indexes: changed_indexes(writer, &changed).1,
-                    lock: update_lock(self, &writer.table, &changed),
                 })
             }
         };

@@ -535,7 +535,7 @@ impl Node {
             NodeOp::Limit { limit, offset, ties, .. } => limit.iter().chain(offset).chain(ties).for_each(f),
             NodeOp::Apply { items, .. } => items.iter().for_each(|i| i.visit(f)),
             NodeOp::Lock { plan, .. } => {
-                plan.outer_joins.iter().for_each(|(on, _)| on.visit(f));
+                plan.derived.iter().for_each(|(_, exprs, _)| exprs.visit(f));
                 plan.recheck.visit(f);
             }
         }

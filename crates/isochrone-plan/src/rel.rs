@@ -275,10 +275,19 @@ pub enum Rel {
 pub struct Locking {
     /// In the order of the FROM clause.
     pub tables: Vec<LockedTable>,
-    /// The conditions of each left join, inner ones first, and the columns of its right side.
-    pub outer_joins: Vec<(Vec<Expr>, Vec<ColId>)>,
+    /// How other columns follow from the locked rows, innermost first.
+    pub derived: Vec<(Derivation, Vec<Expr>, Vec<ColId>)>,
     /// What must still hold for the locked rows.
     pub predicates: Vec<Expr>,
+}
+
+/// How columns follow from expressions over locked rows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Derivation {
+    /// They are the right side of a left join, and NULL unless all expressions are true.
+    OuterJoin,
+    /// Each is the value of one expression.
+    Projection,
 }
 
 /// A table that a locking clause speaks of.
@@ -371,9 +380,9 @@ impl Rel {
             Rel::Join { on, .. } | Rel::Lateral { on, .. } => on.iter_mut().for_each(f),
             Rel::Filter { predicates, .. } => predicates.iter_mut().for_each(f),
             Rel::Lock { locking, .. } => locking
-                .outer_joins
+                .derived
                 .iter_mut()
-                .flat_map(|(on, _)| on)
+                .flat_map(|(_, exprs, _)| exprs)
                 .chain(&mut locking.predicates)
                 .for_each(f),
             Rel::Project { exprs, .. } => exprs.iter_mut().for_each(|(_, e)| f(e)),
@@ -402,7 +411,7 @@ impl Rel {
             Rel::Join { on, .. } | Rel::Lateral { on, .. } => on.iter().for_each(f),
             Rel::Filter { predicates, .. } => predicates.iter().for_each(f),
             Rel::Lock { locking, .. } => {
-                locking.outer_joins.iter().flat_map(|(on, _)| on).chain(&locking.predicates).for_each(f)
+                locking.derived.iter().flat_map(|(_, exprs, _)| exprs).chain(&locking.predicates).for_each(f)
             }
             Rel::Project { exprs, .. } => exprs.iter().for_each(|(_, e)| f(e)),
             Rel::Aggregate { keys, aggregates, .. } => {

@@ -223,6 +223,9 @@ pub enum LockedRow {
     Newest(Option<Seen>),
     /// It is locked, and has yet to be read.
     Unread(Locked),
+    /// The same for [`LockIf::Present`], after a wait. When that began, the reader's snapshot had the row, and
+    /// its uncertainty window had no version of it.
+    Awaited,
 }
 
 /// Why a shard did not answer a request. Each kind says what the caller does.

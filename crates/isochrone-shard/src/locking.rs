@@ -61,6 +61,14 @@ impl LocalShards {
                 Ok(Step::Done(row)) if !wants(only_if, row.as_ref()) => {
                     Some(ready(Ok(LockedRow::Newest(row))))
                 }
+                Ok(Step::Done(Some(_))) if only_if == LockIf::Present => Some(self.lock_then(
+                    Owner { txn, gateway },
+                    key,
+                    (mode, wait_max),
+                    who.ts,
+                    |_| None,
+                    |shard, _, _| shard.served(&shard.lock()).map(|_| LockedRow::Awaited),
+                )),
                 // The shard has been idle. A read of its own raises the read limit.
                 Ok(Step::Limit(_)) => Some(Box::pin(async move {
                     self.get(ReadAs { uncertain_to: who.ts, ..who }, key).await?;

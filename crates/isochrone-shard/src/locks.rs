@@ -3,7 +3,7 @@
 //!     key ──▶ holder, holder ... ◀── waiter 1 ◀── waiter 2 ...      a waiter waits for every holder, and every waiter
 //!                                                                   before it, whose mode conflicts with its own
 //!
-//! The four modes and their conflicts are PostgreSQL's ([`LockMode`]). One table for all shards of a node, so that
+//! The modes conflict as PostgreSQL's do ([`LockMode`]). One table for all shards of a node, so that
 //! cycles over several shards of the node are seen at once. Cycles over several nodes are found by whoever walks the
 //! tables of all ([`LockManager::waiting`], [`LockManager::obstacles`]) and broken with [`LockManager::give_way`].
 //!
@@ -21,6 +21,7 @@
 //!   RW5  A span stands for the locks of very many rows of one index (lock escalation). Before anybody asks for a key in a foreign
 //!        span, its owner is made a holder of that key, unless a holder conflicts; so RW1 to RW4 know rows only. A span and the
 //!        locks made for it go with the row lock that it began with.
+//!   RW6  A probe waits for the holders that write the row, and for nobody else. Nobody waits for it, and it leaves no lock.
 //!
 //! A planned change of leader copies the holders to the new one ([`MovedLock`]). The old leaseholder forgets its locks at its next
 //! tick ([`LockManager::forget`]): who waits there hears `NotServed`, asks the new leaseholder, where the queue begins anew, and
@@ -121,13 +122,13 @@ impl LockHolders {
 
     /// Does no other holder conflict?
     fn allows(&self, txn: TxnId, mode: LockMode) -> bool {
-        !self.holders().any(|h| h.owner.txn != txn && h.mode.conflicts_with(mode))
+        !self.holders().any(|h| h.owner.txn != txn && h.mode.blocks(mode))
     }
 
     fn add(&mut self, owner: Owner, mode: LockMode, ticket: u64) {
         if let Some(h) = self.holder_mut(owner.txn) {
             (h.before, h.ticket) = (Some(h.mode), ticket);
-            h.mode = h.mode.max(mode);
+            h.mode = mode.on_top_of(Some(h.mode));
             return;
         }
         let holder = Holder { owner, mode, ticket, before: None };
@@ -194,13 +195,15 @@ impl Table<'_> {
     fn expand_spans(&mut self, txn: TxnId, key: &[u8], mode: LockMode) {
         for span in &mut self.rest.spans {
             let Span { owner, first, last, .. } = &*span;
-            if owner.txn == txn || !span.mode.conflicts_with(mode) || *key < **first || *key > **last {
+            if owner.txn == txn || !span.mode.blocks(mode) || *key < **first || *key > **last {
                 continue;
             }
             let held = self.held.of(key).entry(key).or_default();
             // With a queue it could close a cycle unseen (RW2); and then it has not locked this row in this mode.
-            let nobody_waits = !held.queue.iter().any(|w| w.mode.conflicts_with(span.mode));
-            if held.mode_of(owner.txn) < Some(span.mode) && held.allows(owner.txn, span.mode) && nobody_waits
+            let nobody_waits = !held.queue.iter().any(|w| span.mode.blocks(w.mode));
+            if !span.mode.is_implied_by(held.mode_of(owner.txn))
+                && held.allows(owner.txn, span.mode)
+                && nobody_waits
             {
                 held.add(*owner, span.mode, 0);
                 span.rows.push(key.to_vec());
@@ -219,7 +222,8 @@ impl Table<'_> {
                 let Some(h) = self.held.get(key) else { continue };
                 let Some(at) = h.position_of(t) else { continue };
                 let mode = h.queue[at].mode;
-                if looked.get(key.as_slice()).is_some_and(|(upto, m)| *upto >= at && *m >= mode) {
+                let is_covered = |(upto, m): &(usize, LockMode)| *upto >= at && mode.is_implied_by(Some(*m));
+                if looked.get(key.as_slice()).is_some_and(is_covered) {
                     continue;
                 }
                 looked.insert(key, (at, mode));
@@ -228,7 +232,7 @@ impl Table<'_> {
                 let mut strongest = mode;
                 let mut others = (t != txn).then_some(mode);
                 for w in h.queue.range(..at).rev() {
-                    if !w.mode.conflicts_with(strongest) {
+                    if !w.mode.blocks(strongest) {
                         continue;
                     }
                     if w.owner.txn == txn {
@@ -245,10 +249,10 @@ impl Table<'_> {
                 }
                 for holder in h.holders() {
                     if holder.owner.txn == txn {
-                        if others.is_some_and(|m| m.conflicts_with(holder.mode)) {
+                        if others.is_some_and(|m| holder.mode.blocks(m)) {
                             return true;
                         }
-                    } else if holder.mode.conflicts_with(strongest) && seen.insert(holder.owner.txn) {
+                    } else if holder.mode.blocks(strongest) && seen.insert(holder.owner.txn) {
                         todo.push(holder.owner.txn);
                     }
                 }
@@ -275,14 +279,14 @@ impl Table<'_> {
         let mut at = 0;
         while at < held.queue.len() && ahead < Some(LockMode::Update) {
             let w = &held.queue[at];
-            if ahead.is_some_and(|m| m.conflicts_with(w.mode)) || !held.allows(w.owner.txn, w.mode) {
+            if ahead.is_some_and(|m| m.blocks(w.mode)) || !held.allows(w.owner.txn, w.mode) {
                 ahead = ahead.max(Some(w.mode));
                 at += 1;
                 continue;
             }
             let w = held.queue.remove(at).expect("it was just looked at");
             self.stop_waiting(w.owner.txn, key);
-            if w.granted.send(Ok(())).is_ok() {
+            if w.granted.send(Ok(())).is_ok() && w.mode != LockMode::Probe {
                 held.add(w.owner, w.mode, w.ticket);
             }
         }
@@ -414,13 +418,19 @@ impl LockManager {
     }
 
     fn try_in(stripe: &mut Stripe, owner: Owner, key: &[u8], mode: LockMode) -> (TryLock, Option<LockMode>) {
+        if mode == LockMode::Probe {
+            let held = stripe.get(key);
+            let is_free = held.is_none_or(|held| held.allows(owner.txn, mode));
+            let tried = if is_free { TryLock::AlreadyGranted } else { TryLock::Busy };
+            return (tried, held.and_then(|held| held.mode_of(owner.txn)));
+        }
         let Some(held) = stripe.get_mut(key) else {
             let first = Some(Holder { owner, mode, ticket: 0, before: None });
             stripe.insert(key, Box::new(LockHolders { first, ..LockHolders::default() }));
             return (TryLock::Granted, None);
         };
         let has = held.mode_of(owner.txn);
-        if has.is_some_and(|m| m >= mode) {
+        if mode.is_implied_by(has) {
             return (TryLock::AlreadyGranted, has);
         }
         let full = has.is_none() && held.more.len() >= QUEUE_MAX;
@@ -433,8 +443,7 @@ impl LockManager {
 
     /// Does another transaction hold the key in one of the modes that writers take?
     pub fn is_being_written(&self, txn: TxnId, key: &[u8]) -> bool {
-        let is_writer = |h: &Holder| h.owner.txn != txn && h.mode.is_of_a_writer();
-        self.stripes.of(key).get(key).is_some_and(|held| held.holders().any(is_writer))
+        self.stripes.of(key).get(key).is_some_and(|held| !held.allows(txn, LockMode::Probe))
     }
 
     /// Lowers a lock to this mode. A request for a stronger one that was given up leaves the queue.
@@ -540,8 +549,7 @@ impl LockManager {
 
         t.expand_spans(owner.txn, key, mode);
         let Some(held) = t.held.get_mut(key) else {
-            let first = Some(Holder { owner, mode, ticket: 0, before: None });
-            t.held.of(key).insert(key, Box::new(LockHolders { first, ..LockHolders::default() }));
+            LockManager::try_in(t.held.of(key), owner, key, mode);
             return Ok(None);
         };
         let ticket = t.rest.next_ticket;
@@ -551,16 +559,18 @@ impl LockManager {
             // RW4. Stronger than the first, it waits for more, and nobody behind it for less than before.
             Some(at) => {
                 let first = &mut held.queue[at];
-                (waiter.mode, waiter.since) = (mode.max(first.mode), first.since);
+                (waiter.mode, waiter.since) = (mode.on_top_of(Some(first.mode)), first.since);
                 *first = waiter;
             }
             None if held.queue.len() >= QUEUE_MAX || held.more.len() >= QUEUE_MAX => {
                 return Err(Error::LockTimeout(Duration::ZERO));
             }
             None => {
-                // RW1: upgrades in front, in the order of asking.
+                // Probes come first (RW6), and then upgrades in the order of asking (RW1).
+                let is_ahead = |w: &&Waiter| w.mode == LockMode::Probe || held.mode_of(w.owner.txn).is_some();
                 let at = match held.mode_of(owner.txn) {
-                    Some(_) => held.queue.iter().take_while(|w| held.mode_of(w.owner.txn).is_some()).count(),
+                    _ if mode == LockMode::Probe => 0,
+                    Some(_) => held.queue.iter().take_while(is_ahead).count(),
                     None => held.queue.len(),
                 };
                 held.queue.insert(at, waiter);
@@ -679,8 +689,8 @@ impl LockManager {
         let held = t.held.get(key)?;
         let at = held.position_of(txn)?;
         let (ticket, mode) = (held.queue[at].ticket, held.queue[at].mode);
-        let holders = held.holders().filter(|h| h.owner.txn != txn && h.mode.conflicts_with(mode));
-        let earlier = held.queue.range(..at).rev().filter(|w| w.mode.conflicts_with(mode));
+        let holders = held.holders().filter(|h| h.owner.txn != txn && h.mode.blocks(mode));
+        let earlier = held.queue.range(..at).rev().filter(|w| w.mode.blocks(mode));
         Some(Obstacles {
             ticket,
             holders: holders.map(|h| h.owner).take(OBSTACLES_MAX).collect(),

@@ -368,9 +368,12 @@ impl Request {
             {
                 VERSION_OBSERVED
             }
-            Request::Lock { mode: LockMode::Delete, .. }
-            | Request::LockMany { mode: LockMode::Delete, .. }
-            | Request::LockIf { .. }
+            Request::Lock { mode, .. } | Request::LockMany { mode, .. }
+                if mode.is_of_a_writer() || *mode == LockMode::Probe =>
+            {
+                VERSION_OBSERVED
+            }
+            Request::LockIf { .. }
             | Request::Changes(ChangeRequest { only_deletions: true, .. })
             | Request::Downgrade(..) => VERSION_OBSERVED,
             Request::Fix(_) | Request::Alive(_) | Request::LockMany { .. } => VERSION_STAGED,
@@ -405,7 +408,7 @@ impl Request {
                 out.push(if *reads { 0x52 } else { 3 });
                 put_txn(&mut out, *txn);
                 put_bytes(&mut out, key);
-                out.push(*mode as u8);
+                out.push(mode.code());
                 put_ts(&mut out, *read_ts);
                 put_duration(&mut out, *wait_max);
             }
@@ -413,7 +416,7 @@ impl Request {
                 out.push(0x60);
                 put_who(&mut out, *who);
                 put_bytes(&mut out, key);
-                out.push(*mode as u8);
+                out.push(mode.code());
                 out.push(*only_if as u8);
                 put_duration(&mut out, *wait_max);
             }
@@ -421,7 +424,7 @@ impl Request {
                 out.push(0x61);
                 put_txn(&mut out, *txn);
                 put_bytes(&mut out, key);
-                out.push(*mode as u8);
+                out.push(mode.code());
             }
             Request::Unlock { txn, keys } => {
                 out.push(4);
@@ -488,7 +491,7 @@ impl Request {
                 out.push(if *escalate { 0x40 } else { 15 });
                 put_txn(&mut out, *txn);
                 put_list(&mut out, keys, |out, key| put_bytes(out, key));
-                out.push(*mode as u8);
+                out.push(mode.code());
                 put_ts(&mut out, *read_ts);
             }
             Request::Alive(anchor) => {

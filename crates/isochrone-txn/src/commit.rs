@@ -20,9 +20,10 @@
 //!   CM5  The clock has been told of c before anybody hears of c or gets a lock (R25).
 //!   CM6  An attempt in one piece that was refused only because it was pushed (R13) is followed by a new one
 //!        (R22) with the same writes, which validates everything anew; at most [`PUSHED_MAX`] times.
-//!   CM7  The commit of a block, or at READ COMMITTED, is tried again in the same way after any certain abort
-//!        that no changed row has caused: a split, a recovery, another commit in the way. It keeps its locks
-//!        meanwhile. Once pushed, it prepares before it validates (R15), so readers cannot starve it.
+//!   CM7  A transaction's commit is tried again in the same way after any certain abort that no changed row
+//!        has caused: a split, a recovery, another commit in the way. It keeps its locks meanwhile. Once
+//!        pushed, it prepares before it validates (R15), so readers cannot starve it. Excepted are those above
+//!        READ COMMITTED that their callers can run again.
 //!
 //! Failure: a dropped future goes on in the background (R19). What a background part cannot finish within its
 //! bounds is left to recovery (R18). Locks are given back in any case: they are memory and prove nothing.
@@ -313,7 +314,7 @@ pub(crate) fn commit(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, 
     let validate = to_validate(&txn, &written, !written.is_empty());
     let key_shared = key_shared(&mut txn, &written);
     let writes = writes(&txn, written).collect();
-    let TxnOptions { isolation, interactive, .. } = txn.options;
+    let TxnOptions { isolation, interactive, is_repeatable, .. } = txn.options;
     let request = Request {
         txn: txn.id,
         writes,
@@ -326,7 +327,8 @@ pub(crate) fn commit(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, 
         contended: txn.contended.take(),
         is_backfill: false,
         key_shared,
-        retried_at: (interactive || isolation == Isolation::ReadCommitted).then_some(isolation),
+        retried_at: (interactive || !is_repeatable || isolation == Isolation::ReadCommitted)
+            .then_some(isolation),
     };
     commit_request(coordinator, request)
 }

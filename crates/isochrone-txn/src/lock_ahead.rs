@@ -102,7 +102,7 @@ impl Txn {
             // A row that has changed is asked for again by itself, which moves the snapshot.
             if !locked.waited && (!escalate || *key == keys[0]) {
                 let held = self.locks.entry(key).or_default();
-                *held = Some(mode).max(*held);
+                *held = Some(mode.on_top_of(*held));
             }
             self.announced
                 .unchanged

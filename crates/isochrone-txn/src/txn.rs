@@ -115,6 +115,7 @@ pub(crate) struct Txn {
     pub(crate) key_shared: BTreeSet<Key>,
     pub(crate) undo: UndoLog,
     found_newer: bool,
+    awaited_holder: bool,
     /// The last row that another transaction held or had just changed.
     pub(crate) contended: Option<Key>,
     pub(crate) announced: LockAhead,
@@ -206,6 +207,7 @@ impl Txn {
             observed: Timestamp::MIN,
             is_unused: true,
             found_newer: false,
+            awaited_holder: false,
             coordinator,
             options,
             read_ts,
@@ -465,15 +467,15 @@ impl Txn {
 
     /// The mode of a lock, among those that the cluster's version has.
     fn mode(&self, lock: Lock) -> Option<LockMode> {
-        let is_new = lock == Lock::Delete && !self.coordinator.config.version.has(version::CONCURRENCY);
-        if is_new { Some(LockMode::Update) } else { lock.mode() }
+        let mode = lock.mode()?;
+        Some(if self.coordinator.config.version.has(version::CONCURRENCY) { mode } else { mode.unwritten() })
     }
 
     /// As [`Txn::start`], for an operation on one key.
     async fn start_on_key(&mut self, lock: Lock) -> Result<(), Error> {
         self.start().await?;
         self.count()?;
-        self.found_newer = false;
+        (self.found_newer, self.awaited_holder) = (false, false);
         if lock != Lock::None && self.options.read_only { Err(Error::ReadOnly) } else { Ok(()) }
     }
 
@@ -610,8 +612,16 @@ impl KvTxn for Txn {
         self.options.isolation
     }
 
+    fn has_version(&self, version: u32) -> bool {
+        self.coordinator.config.version.has(version)
+    }
+
     fn found_newer(&self) -> bool {
         self.found_newer
+    }
+
+    fn awaited_holder(&self) -> bool {
+        self.awaited_holder
     }
 
     fn holds_lock(&self, key: &[u8]) -> bool {
@@ -784,8 +794,8 @@ impl KvTxn for Txn {
         self.count()
     }
 
-    fn set_lock_wait_max(&mut self, wait_max: Duration) {
-        self.options.lock_wait_max = wait_max;
+    fn set_lock_wait_max(&mut self, wait_max: Duration) -> Duration {
+        std::mem::replace(&mut self.options.lock_wait_max, wait_max)
     }
 
     fn put(&mut self, key: Key, value: Option<Value>) -> Result<(), Error> {
@@ -847,6 +857,12 @@ impl KvTxn for Txn {
         self.reads.take(key);
         self.key_shared.remove(key);
         self.restore_lock(key, None);
+    }
+
+    fn downgrade(&mut self, key: &[u8], to: fn(LockMode) -> LockMode) {
+        if let Some(held) = self.held(key).filter(|held| to(*held) < *held) {
+            self.give_back(key, Some(to(held)));
+        }
     }
 
     fn hide(&mut self, since: Savepoint) {

@@ -123,7 +123,7 @@ impl State {
     /// The transactions whose locks on a key conflict with this request.
     pub fn blockers(&self, txn: TxnId, key: &[u8], mode: LockMode) -> impl Iterator<Item = TxnId> {
         let holders = self.locks.get(key).into_iter().flatten();
-        holders.filter(move |(t, m)| **t != txn && m.conflicts_with(mode)).map(|(t, _)| *t)
+        holders.filter(move |(t, m)| **t != txn && m.blocks(mode)).map(|(t, _)| *t)
     }
 
     /// Would `txn` waiting for `key` close a cycle?

@@ -27,6 +27,7 @@ pub(super) struct FakeTxn {
     /// What a rollback undoes, in order: a lock with the mode that was held before, or else a pin.
     taken: Vec<Option<(Key, Option<LockMode>)>>,
     found_newer: bool,
+    awaited_holder: bool,
 }
 
 impl FakeTxn {
@@ -43,6 +44,7 @@ impl FakeTxn {
             pins: Vec::new(),
             taken: Vec::new(),
             found_newer: false,
+            awaited_holder: false,
         }
     }
 
@@ -127,10 +129,9 @@ impl FakeTxn {
                 let mut state = self.shared.lock();
                 state.waits.remove(&self.id);
                 if state.blockers(self.id, key, mode).next().is_none() {
-                    let holders = state.locks.entry(key.to_vec()).or_default();
-                    let before = holders.get(&self.id).copied();
-                    if before < Some(mode) {
-                        holders.insert(self.id, mode);
+                    let before = state.locks.get(key).and_then(|holders| holders.get(&self.id)).copied();
+                    if mode != LockMode::Probe && !mode.is_implied_by(before) {
+                        state.locks.entry(key.to_vec()).or_default().insert(self.id, mode.on_top_of(before));
                         self.taken.push(Some((key.to_vec(), before)));
                     }
                     return Ok(());
@@ -142,6 +143,7 @@ impl FakeTxn {
                     return Err(Error::Deadlock);
                 }
                 state.waits.insert(self.id, (key.to_vec(), mode));
+                self.awaited_holder = true;
             }
             tokio::select! {
                 biased;
@@ -163,7 +165,7 @@ impl FakeTxn {
         only_rows: bool,
     ) -> Result<Option<Value>, Error> {
         let (own, held) = (self.buffer.get(key).cloned(), self.held(key));
-        self.found_newer = false;
+        (self.found_newer, self.awaited_holder) = (false, false);
         let old = self.shared.lock().get(key, self.read_ts);
         let Some(mode) =
             lock.mode().filter(|_| self.options.read_only || !only_rows || own.is_some() || old.is_some())
@@ -189,6 +191,7 @@ impl FakeTxn {
         match (self.options.isolation, &value) {
             _ if !changed => {}
             (Isolation::Serializable, _) => self.move_up()?,
+            (Isolation::ReadCommitted, _) if self.awaited_holder => {}
             (_, Some(_)) if !minds_changes && old.is_some() => value = old,
             (Isolation::ReadCommitted, _) => {}
             (_, Some(_)) => return Err(Error::Serialization(Conflict::Updated(key.to_vec()))),
@@ -213,10 +216,8 @@ impl FakeTxn {
         let (held, is_own) = (self.held(key), self.buffer.get(key).is_some());
         let exists = !is_own && self.shared.lock().get(key, Timestamp::MAX).is_some();
         let is_serializable = self.options.isolation == Isolation::Serializable;
-        let is_writer = |(txn, mode): (&TxnId, &LockMode)| *txn != self.id && mode.is_of_a_writer();
-        if exists && self.shared.lock().locks.get(key).into_iter().flatten().any(is_writer) {
-            self.lock(key, LockMode::Share, self.options.lock_wait_max).await?;
-            self.restore_lock(key, held);
+        if exists {
+            self.lock(key, LockMode::Probe, self.options.lock_wait_max).await?;
         }
         if is_own || self.shared.lock().get(key, Timestamp::MAX).is_none() {
             self.lock(key, LockMode::Delete, self.options.lock_wait_max).await?;
@@ -327,7 +328,7 @@ impl KvTxn for FakeTxn {
         after: Timestamp,
     ) -> BoxFuture<'a, Result<Vec<(Key, Timestamp)>, Error>> {
         let mut found = Vec::new();
-        if !self.shared.upgrading.load(std::sync::atomic::Ordering::Relaxed) {
+        if self.has_version(isochrone_base::version::CONCURRENCY) {
             for (key, versions) in range_of(&self.shared.lock().rows, range) {
                 let deleted = versions.iter().filter(|(ts, value)| *ts > after && value.is_none());
                 found.extend(deleted.map(|(ts, _)| (key.clone(), *ts)));
@@ -372,8 +373,17 @@ impl KvTxn for FakeTxn {
         self.options.isolation
     }
 
+    fn has_version(&self, since: u32) -> bool {
+        since <= isochrone_base::version::OLDEST
+            || !self.shared.upgrading.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     fn found_newer(&self) -> bool {
         self.found_newer
+    }
+
+    fn awaited_holder(&self) -> bool {
+        self.awaited_holder
     }
 
     fn holds_lock(&self, key: &[u8]) -> bool {
@@ -386,8 +396,8 @@ impl KvTxn for FakeTxn {
         Ok(())
     }
 
-    fn set_lock_wait_max(&mut self, wait_max: Duration) {
-        self.options.lock_wait_max = wait_max;
+    fn set_lock_wait_max(&mut self, wait_max: Duration) -> Duration {
+        std::mem::replace(&mut self.options.lock_wait_max, wait_max)
     }
 
     fn scan<'a>(
@@ -456,6 +466,12 @@ impl KvTxn for FakeTxn {
     fn release(&mut self, key: &[u8]) {
         self.points.remove(key);
         self.restore_lock(key, None);
+    }
+
+    fn downgrade(&mut self, key: &[u8], to: fn(LockMode) -> LockMode) {
+        if let Some(held) = self.held(key) {
+            self.restore_lock(key, Some(to(held)));
+        }
     }
 
     fn hide(&mut self, since: Savepoint) {

@@ -549,6 +549,7 @@ impl ShardClient for Router {
         Box::pin(self.ask(key, request, wait_max.saturating_add(ANSWER_WAIT_MAX), |answer| match answer {
             Response::Seen(seen) => Some(LockedRow::Newest(seen)),
             Response::Locked(locked) => Some(LockedRow::Unread(locked)),
+            Response::Awaited => Some(LockedRow::Awaited),
             _ => None,
         }))
     }

@@ -11,7 +11,7 @@ use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 
 use super::function::argument;
 use super::{Binder, Entry, ident, qualified_name, too_many};
-use crate::expr::{Expr, Kind};
+use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{JoinKind, Rel};
 
 /// Joins of a query and those around it; more are 54001.
@@ -247,11 +247,13 @@ impl Binder<'_> {
                 self.function_item("unnest", &args, *with_ordinality, alias.as_ref())
             }
             TableFactor::Derived { lateral, subquery, alias, sample: None } => {
+                let first = self.cols.len();
                 let query = match lateral {
                     true => self.laterally(|b| b.query(subquery, false))?,
                     false => self.query(subquery, false)?,
                 };
                 let qualifier = alias.as_ref().map(|a| Arc::from(ident(&a.name)));
+                qualifier.iter().for_each(|name| self.note_from_item(name, first));
                 let mut entries: Vec<Entry> =
                     query.out.iter().map(|o| Entry::derived(qualifier.as_ref(), &o.name, o.col)).collect();
                 rename(&mut entries, alias.as_ref())?;
@@ -269,6 +271,12 @@ impl Binder<'_> {
             }
             _ => Err(Error::unsupported("this form of FROM item")),
         }
+    }
+
+    /// The columns from `first` on were made for the item of this name.
+    fn note_from_item(&mut self, name: &Arc<str>, first: usize) {
+        let cols = first as ColId..self.cols.len() as ColId;
+        self.scope().from_items.push((name.clone(), cols));
     }
 
     fn named_table(
@@ -291,7 +299,9 @@ impl Binder<'_> {
         self.note_place(name, alias.is_some())?;
         match self.catalog.relation(&table)? {
             Some(Relation::Table(t)) => {
+                let first = self.cols.len();
                 let (rel, cols) = self.read(&t, &shown)?;
+                self.note_from_item(&shown, first);
                 let rel = self.visible_rows(rel, &t, &cols)?;
                 let mut entries = match source {
                     Some(source) => self.source_entries(&source, &t, &cols, &shown),

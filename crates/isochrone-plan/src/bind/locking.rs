@@ -1,136 +1,168 @@
-//! Binding of FOR UPDATE and its relatives. Rows that are no rows of tables cannot be locked (0A000).
+//! Binding of FOR UPDATE and its relatives. A clause reaches into views and subqueries. Rows that are no rows
+//! of tables cannot be locked (0A000).
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::ops::Range;
 
-use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_kv::Lock;
 use isochrone_syntax::parse::locks::{LockClause, RowWait, lock_clause, words};
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast;
 
+use super::Binder;
 use crate::expr::{ColId, Expr};
-use crate::rel::{JoinKind, LockedTable, Locking, Rel};
+use crate::rel::{Derivation, JoinKind, LockedTable, Locking, Rel};
 
 pub(super) fn not_lockable(lock: Lock, text: &str) -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{} {text}", words(lock)))
 }
 
-/// What locking clauses can speak of in a FROM clause.
-#[derive(Default)]
-struct Lockable {
-    tables: Vec<LockableTable>,
-    /// Names of WITH queries.
-    ctes: Vec<Arc<str>>,
-    /// What must hold for a row of a table that cannot be missing.
-    predicates: Vec<Expr>,
-    /// The same, from behind barriers.
+fn opaque(lock: Lock) -> Error {
+    Error::unsupported(format!("{} of this view or subquery in FROM", words(lock)))
+}
+
+/// Collects from a FROM clause what is locked, and what must be judged again if it has changed.
+struct Collector<'b, 'c> {
+    binder: &'b Binder<'c>,
+    /// Each clause with the columns of the items that it names.
+    clauses: Vec<(Range<ColId>, Lock, RowWait)>,
+    locking: Locking,
+    /// Predicates from behind the barriers of policies.
     barriers: Vec<Expr>,
-    /// See [`Locking::outer_joins`].
-    outer_joins: Vec<(Vec<Expr>, Vec<ColId>)>,
-    /// There is a subquery whose rows are not rows of tables.
-    opaque: bool,
 }
 
-struct LockableTable {
-    table: Arc<TableDescriptor>,
-    cols: Vec<ColId>,
-    alias: Arc<str>,
-    /// An outer join may leave it out.
-    nullable: bool,
-    lock_clause: Option<(Lock, RowWait)>,
-}
+impl Collector<'_, '_> {
+    /// As in PostgreSQL, the strongest lock counts. NOWAIT goes before SKIP LOCKED, and that before waiting.
+    fn clause_for(&self, cols: &[ColId]) -> Option<(Lock, RowWait)> {
+        let naming = self.clauses.iter().filter(|(named, ..)| cols.iter().any(|col| named.contains(col)));
+        naming.map(|(_, lock, wait)| (*lock, *wait)).reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)))
+    }
 
-impl Lockable {
-    fn look(&mut self, rel: &Rel, nullable: bool) {
+    /// `nullable`: an outer join may leave the relation out.
+    fn look(&mut self, rel: &mut Rel, nullable: bool) -> Result<(), Error> {
         match rel {
-            Rel::Table { table, cols, alias } => self.tables.push(LockableTable {
-                table: table.clone(),
-                cols: cols.clone(),
-                alias: alias.clone(),
-                nullable,
-                lock_clause: None,
-            }),
+            Rel::Table { table, cols, .. } => {
+                let Some((lock, wait)) = self.clause_for(cols) else { return Ok(()) };
+                if nullable {
+                    return Err(not_lockable(
+                        lock,
+                        "cannot be applied to the nullable side of an outer join",
+                    ));
+                }
+                self.locking.tables.push(LockedTable {
+                    table: table.clone(),
+                    cols: cols.clone(),
+                    lock,
+                    wait,
+                });
+            }
             Rel::Join { kind, left, right, on } | Rel::Lateral { kind, left, right, on } => {
                 if *kind == JoinKind::Inner && !nullable {
-                    self.predicates.extend(on.iter().cloned());
+                    self.locking.predicates.extend(on.iter().cloned());
                 }
-                self.look(left, nullable || *kind == JoinKind::Full);
-                self.look(right, nullable || *kind != JoinKind::Inner);
+                self.look(left, nullable || *kind == JoinKind::Full)?;
+                self.look(right, nullable || *kind != JoinKind::Inner)?;
                 if *kind == JoinKind::Left && !nullable {
-                    self.outer_joins.push((on.clone(), right.output()));
+                    self.locking.derived.push((Derivation::OuterJoin, on.clone(), right.output()));
                 }
             }
             Rel::Filter { input, predicates } => {
                 if !nullable {
-                    self.predicates.extend(predicates.iter().cloned());
+                    self.locking.predicates.extend(predicates.iter().cloned());
                 }
-                self.look(input, nullable);
+                self.look(input, nullable)?;
             }
-            Rel::Sort { input, .. } | Rel::Lock { input, .. } => self.look(input, nullable),
+            Rel::Sort { input, .. } | Rel::Lock { input, .. } => self.look(input, nullable)?,
             // The barrier of policies.
             Rel::Limit { input, limit: None, offset: None, .. }
                 if let Rel::Filter { input: scan, .. } = &**input
                     && matches!(&**scan, Rel::Table { table, .. } if table.row_security.enabled) =>
             {
-                let own = std::mem::take(&mut self.predicates);
-                self.look(input, nullable);
-                self.barriers.append(&mut std::mem::replace(&mut self.predicates, own));
+                let own = std::mem::take(&mut self.locking.predicates);
+                self.look(input, nullable)?;
+                self.barriers.append(&mut std::mem::replace(&mut self.locking.predicates, own));
             }
-            Rel::Cte { alias, .. } => self.ctes.push(alias.clone()),
-            Rel::One | Rel::Virtual { .. } | Rel::Values { .. } | Rel::Function { .. } => {}
-            Rel::Project { .. }
-            | Rel::Aggregate { .. }
+            Rel::Project { input, exprs } => self.look_below_projection(input, exprs, nullable)?,
+            Rel::Cte { .. } | Rel::One | Rel::Virtual { .. } | Rel::Values { .. } | Rel::Function { .. } => {}
+            Rel::Aggregate { .. }
             | Rel::Distinct { .. }
             | Rel::Limit { .. }
             | Rel::Window { .. }
             | Rel::Recursive { .. }
             | Rel::WorkTable { .. }
-            | Rel::SetOp { .. } => self.opaque = true,
+            | Rel::SetOp { .. } => {
+                if let Some((lock, _)) = self.clause_for(&rel.output()) {
+                    return Err(opaque(lock));
+                }
+            }
         }
+        Ok(())
+    }
+
+    /// A projection above a locked table passes its input on too, so that it can be computed again.
+    fn look_below_projection(
+        &mut self,
+        input: &mut Rel,
+        exprs: &mut Vec<(ColId, Expr)>,
+        nullable: bool,
+    ) -> Result<(), Error> {
+        let Locking { tables, derived, predicates } = &self.locking;
+        let [tables, derived, predicates, barriers] =
+            [tables.len(), derived.len(), predicates.len(), self.barriers.len()];
+        self.look(input, nullable)?;
+        let Some(locked) = self.locking.tables.get(tables) else {
+            self.locking.derived.truncate(derived);
+            self.locking.predicates.truncate(predicates);
+            self.barriers.truncate(barriers);
+            return Ok(());
+        };
+        // It would be computed for a version of the row that a policy hides.
+        if !self.barriers.is_empty() {
+            return Err(opaque(locked.lock));
+        }
+        let (cols, values): (Vec<ColId>, _) = exprs.iter().cloned().unzip();
+        let hidden = &BTreeSet::from_iter(input.output()) - &cols.iter().copied().collect();
+        exprs.extend(hidden.into_iter().map(|col| (col, Expr::col(col, self.binder.cols[col as usize].ty))));
+        self.locking.derived.push((Derivation::Projection, values, cols));
+        Ok(())
     }
 }
 
-/// FOR UPDATE and its relatives: each table is locked once, as strongly as any clause wants it, and of what clauses do
-/// about rows that others hold NOWAIT goes before SKIP LOCKED, and that before waiting (as in PostgreSQL).
-pub(super) fn lock_rows(rel: Rel, clauses: &[ast::LockClause]) -> Result<Rel, Error> {
-    let mut at = Lockable::default();
-    at.look(&rel, false);
-    for clause in clauses {
-        let LockClause { lock, of, wait } = lock_clause(clause)?;
-        let mut found = false;
-        for t in at.tables.iter_mut().filter(|t| of.as_deref().is_none_or(|o| o == &*t.alias)) {
-            found = true;
-            if t.nullable {
-                return Err(not_lockable(lock, "cannot be applied to the nullable side of an outer join"));
+impl Binder<'_> {
+    /// Locks the rows that the clauses of the present query name. Each table is locked once.
+    pub(super) fn lock_rows(&mut self, mut rel: Rel, written: &[ast::LockClause]) -> Result<Rel, Error> {
+        let mut clauses = Vec::new();
+        for clause in written {
+            let LockClause { lock, of, wait } = lock_clause(clause)?;
+            let Some(of) = of else {
+                clauses.push((0..ColId::MAX, lock, wait));
+                continue;
+            };
+            let (before, items) = (clauses.len(), self.scope().from_items.iter());
+            clauses
+                .extend(items.filter(|(name, _)| **name == *of).map(|(_, cols)| (cols.clone(), lock, wait)));
+            if clauses.len() == before {
+                return Err(not_in_from(&rel, &of, lock));
             }
-            let (l, w) = t.lock_clause.unwrap_or((lock, wait));
-            t.lock_clause = Some((l.max(lock), w.max(wait)));
         }
-        match of {
-            None if at.opaque => {
-                return Err(Error::unsupported(format!("{} of a subquery in FROM", words(lock))));
-            }
-            Some(of) if !found && at.ctes.iter().any(|c| **c == *of) => {
-                return Err(not_lockable(lock, "cannot be applied to a WITH query"));
-            }
-            Some(of) if !found => {
-                let clause = words(lock);
-                return Err(Error::new(
-                    SqlState::UNDEFINED_TABLE,
-                    format!("relation \"{of}\" in {clause} clause not found in FROM clause"),
-                ));
-            }
-            _ => {}
+        let locking = Locking { tables: Vec::new(), derived: Vec::new(), predicates: Vec::new() };
+        let mut collector = Collector { binder: self, clauses, locking, barriers: Vec::new() };
+        collector.look(&mut rel, false)?;
+        let Collector { mut locking, barriers, .. } = collector;
+        if locking.tables.is_empty() {
+            return Ok(rel);
         }
+        crate::barrier::guard(barriers, &mut locking.predicates);
+        Ok(Rel::Lock { input: Box::new(rel), locking: Box::new(locking) })
     }
-    let Lockable { tables, mut predicates, barriers, outer_joins, .. } = at;
-    crate::barrier::guard(barriers, &mut predicates);
-    let locked = |LockableTable { table, cols, lock_clause, .. }| {
-        lock_clause.map(|(lock, wait)| LockedTable { table, cols, lock, wait })
-    };
-    let tables: Vec<LockedTable> = tables.into_iter().filter_map(locked).collect();
-    if tables.is_empty() {
-        return Ok(rel);
+}
+
+fn not_in_from(rel: &Rel, name: &str, lock: Lock) -> Error {
+    let mut is_with_query = false;
+    rel.visit_rels(&mut |rel| is_with_query |= matches!(rel, Rel::Cte { alias, .. } if **alias == *name));
+    if is_with_query {
+        return not_lockable(lock, "cannot be applied to a WITH query");
     }
-    Ok(Rel::Lock { input: Box::new(rel), locking: Box::new(Locking { tables, outer_joins, predicates }) })
+    let message = format!("relation \"{name}\" in {} clause not found in FROM clause", words(lock));
+    Error::new(SqlState::UNDEFINED_TABLE, message)
 }

@@ -180,6 +180,8 @@ pub(crate) struct Scope {
     pub in_aggregate: bool,
     /// It has a FROM clause, if only of tables without columns.
     pub has_from: bool,
+    /// The tables, views and subqueries in FROM, each with the column ids that were made for it.
+    pub from_items: Vec<(Arc<str>, std::ops::Range<ColId>)>,
     /// Names of the FROM items to the left of the one that is being bound.
     pub lateral: Vec<Vec<Entry>>,
     /// Calls of GROUPING, and their arguments.

@@ -9,7 +9,7 @@ use isochrone_types::{Error, SqlState, Type, common_type};
 use sqlparser::ast::{self, Distinct, LimitClause, OrderByKind, SetExpr};
 
 use super::expr::strip;
-use super::locking::{lock_rows, not_lockable};
+use super::locking::not_lockable;
 use super::{Binder, BoundQuery, Entry, Scope, ident};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{OutCol, Rel, SortKey};
@@ -615,7 +615,7 @@ impl Binder<'_> {
             rel = Rel::Sort { input: Box::new(rel), keys: order.into_iter().map(|(k, _)| k).collect() };
         }
         if !locks.is_empty() {
-            rel = lock_rows(rel, locks)?;
+            rel = self.lock_rows(rel, locks)?;
             self.restrict_locks(&mut rel)?;
         }
         if let Some(a) = around {

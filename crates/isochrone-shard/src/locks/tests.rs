@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use isochrone_env::fake::NoWait;
 use proptest::prelude::*;
 
-use super::LockMode::{KeyShare, NoKeyUpdate, Share, Update};
+use super::LockMode::{Delete, KeyShare, NoKeyUpdate, Probe, Share, Update, Write};
 use super::*;
 
 struct Never;
@@ -54,21 +54,36 @@ fn holders(m: &LockManager, key: &[u8]) -> Vec<(TxnId, LockMode)> {
 #[test]
 fn modes_conflict_as_in_postgresql() {
     let conflicts = [
-        (KeyShare, vec![Update, LockMode::Delete]),
-        (Share, vec![NoKeyUpdate, Update, LockMode::Delete]),
-        (NoKeyUpdate, vec![Share, NoKeyUpdate, Update, LockMode::Delete]),
-        (LockMode::Delete, LockMode::ALL.to_vec()),
-        (Update, LockMode::ALL.to_vec()),
+        (KeyShare, vec![Update, Delete]),
+        (Share, vec![NoKeyUpdate, Write, Update, Delete]),
+        (NoKeyUpdate, vec![Share, NoKeyUpdate, Write, Update, Delete]),
+        (Write, vec![Probe, Share, NoKeyUpdate, Write, Update, Delete]),
+        (Update, vec![KeyShare, Share, NoKeyUpdate, Write, Update, Delete]),
+        (Delete, LockMode::ALL.to_vec()),
     ];
     for (a, with) in conflicts {
         for b in LockMode::ALL {
-            assert_eq!(a.conflicts_with(b), with.contains(&b), "{a:?} {b:?}");
+            assert_eq!(a.blocks(b), with.contains(&b), "{a:?} {b:?}");
             let m = LockManager::new(Arc::new(Never));
             assert_eq!(m.try_lock(owner(T[0]), b"k", a), TryLock::Granted);
             let busy = m.try_lock(owner(T[1]), b"k", b) == TryLock::Busy;
             assert_eq!(busy, with.contains(&b), "{a:?} {b:?}");
         }
     }
+}
+
+/// RW6.
+#[test]
+fn a_probe_waits_for_the_writer_alone() {
+    let m = LockManager::new(Arc::new(Never));
+    assert_eq!(m.try_lock(owner(T[0]), b"k", Update), TryLock::Granted);
+    assert_eq!(m.try_lock(owner(T[0]), b"k", Write), TryLock::Granted);
+    let (mut next, mut probe) = (ask_for(&m, T[1], b"k", Delete), ask_for(&m, T[2], b"k", Probe));
+    assert!(poll(&mut next).is_pending() && poll(&mut probe).is_pending());
+    m.unlock(T[0], &[b"k".to_vec()]);
+    assert_eq!(poll(&mut probe), Poll::Ready(Ok(true)));
+    assert_eq!(poll(&mut next), Poll::Ready(Ok(true)));
+    assert_eq!(holders(&m, b"k"), [(T[1], Delete)]);
 }
 
 #[test]
@@ -348,7 +363,7 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let mode = (0..4usize).prop_map(|m| LockMode::ALL[m]);
+    let mode = proptest::sample::select(&LockMode::ALL);
     prop_oneof![
         6 => (0..6usize, 0..3usize, mode).prop_map(|(t, k, m)| Step::Ask(t, k, m)),
         1 => (0..6usize).prop_map(Step::Drop),
@@ -366,14 +381,14 @@ fn check(m: &LockManager) {
         let holders: Vec<(TxnId, LockMode)> = held.holders().map(|h| (h.owner.txn, h.mode)).collect();
         assert!(!holders.is_empty(), "a key without holders is dropped");
         for (i, (a, m)) in holders.iter().enumerate() {
-            assert!(holders[i + 1..].iter().all(|(b, n)| a != b && !m.conflicts_with(*n)), "{holders:?}");
+            assert!(holders[i + 1..].iter().all(|(b, n)| a != b && !m.blocks(*n)), "{holders:?}");
         }
         for (i, w) in held.queue.iter().enumerate() {
             let mut stopped = false;
             for (other, mode) in
                 holders.iter().copied().chain(held.queue.range(..i).map(|e| (e.owner.txn, e.mode)))
             {
-                if other != w.owner.txn && mode.conflicts_with(w.mode) {
+                if other != w.owner.txn && mode.blocks(w.mode) {
                     stopped = true;
                     edges.push((w.owner.txn, other));
                 }
@@ -409,7 +424,11 @@ proptest! {
                     let mut f = ask_for(&m, T[t], keys[k], mode);
                     match poll(&mut f) {
                         Poll::Pending => waiting[t] = Some(f),
-                        Poll::Ready(Ok(_)) => prop_assert!(holders(&m, keys[k]).iter().any(|(h, n)| *h == T[t] && *n >= mode)),
+                        Poll::Ready(Ok(_)) if mode == Probe => prop_assert!(!m.is_being_written(T[t], keys[k])),
+                        Poll::Ready(Ok(_)) => {
+                            let is_granted = |(h, n): &(TxnId, LockMode)| *h == T[t] && mode.is_implied_by(Some(*n));
+                            prop_assert!(holders(&m, keys[k]).iter().any(is_granted));
+                        }
                         Poll::Ready(Err(e)) => {
                             prop_assert_eq!(e, Error::Deadlock);
                             deadlocks += 1;

@@ -25,6 +25,8 @@ pub enum Response {
     Changes(ChangePage),
     /// To `Lock`.
     Locked(Locked),
+    /// To a `LockIf`: see [`LockedRow::Awaited`].
+    Awaited,
     /// To `LockMany`.
     EachLocked(Vec<Locked>),
     /// To `Unlock`, `Validate`, `Resolve`, `Acked` and `Alive`.
@@ -44,6 +46,7 @@ impl From<LockedRow> for Response {
         match row {
             LockedRow::Newest(seen) => Response::Seen(seen),
             LockedRow::Unread(locked) => Response::Locked(locked),
+            LockedRow::Awaited => Response::Awaited,
         }
     }
 }
@@ -164,6 +167,7 @@ impl Response {
             {
                 VERSION_OBSERVED
             }
+            Response::Awaited => VERSION_OBSERVED,
             Response::Prepared(Prepared::Staged)
             | Response::EachLocked(_)
             | Response::Changes(_)
@@ -226,6 +230,7 @@ impl Response {
                 put_list(&mut out, all, |out, locked| put_bool(out, locked.waited));
             }
             Response::Done => out.push(4),
+            Response::Awaited => out.push(0x60),
             Response::Prepared(prepared) => {
                 out.push(5);
                 match prepared {
@@ -301,6 +306,7 @@ impl Response {
             3 => Response::Locked(Locked { waited: take_bool(r)? }),
             9 => Response::EachLocked(take_list(r, 1, |r| Ok(Locked { waited: take_bool(r)? }))?),
             4 => Response::Done,
+            0x60 => Response::Awaited,
             0x50 => Response::Changes(ChangePage {
                 shard: ShardId(r.u64()?),
                 changes: take_list(r, 13, take_change)?,

@@ -107,7 +107,7 @@ fn request() -> impl Strategy<Value = Request> {
         (who(), key(), 0..3usize).prop_map(|(who, key, n)| Request::LockIf {
             who,
             key,
-            mode: LockMode::ALL[n + 2],
+            mode: LockMode::ALL[n + 4],
             only_if: [LockIf::Always, LockIf::Present, LockIf::Absent][n],
             wait_max: Duration::from_secs(n as u64)
         }),
@@ -182,6 +182,7 @@ fn response() -> impl Strategy<Value = Response> {
         vec(any::<bool>().prop_map(|waited| Locked { waited }), 0..4).prop_map(Response::EachLocked),
         any::<bool>().prop_map(|waited| Response::Locked(Locked { waited })),
         Just(Response::Done),
+        Just(Response::Awaited),
         ts().prop_map(|p| Response::Prepared(Prepared::At(p))),
         ts().prop_map(|c| Response::Prepared(Prepared::Committed(c))),
         conflict().prop_map(|why| Response::Prepared(Prepared::Refused(why))),

@@ -88,6 +88,7 @@ impl Session {
                 external: waits.clone(),
                 memory: Some(self.activity.memory().clone()),
                 interactive: self.block.status != TxnStatus::Idle,
+                is_repeatable: self.nesting.is_alone(),
                 ..TxnOptions::default()
             };
             let committed = options.committed.clone();

@@ -124,7 +124,8 @@ impl Txn {
         let (newest, at) = self.read_newest(key).await?;
         let is_in_snapshot = |txn: &Txn| newest.as_ref().is_some_and(|seen| seen.ts <= txn.read_ts);
         let takes_newest = !self.above_read_committed();
-        if is_in_snapshot(self) || takes_newest && (mode > LockMode::KeyShare || newest.is_none()) {
+        let minds_changes = mode > LockMode::KeyShare || self.awaited_holder;
+        if is_in_snapshot(self) || takes_newest && (minds_changes || newest.is_none()) {
             return Ok((newest, at));
         }
         let old = self.read_at_snapshot(key).await?;
@@ -193,18 +194,20 @@ impl Txn {
 
     /// Reads a key's newest version when nobody is writing it, and holds its lock if there is none.
     async fn lock_if_absent(&mut self, key: &[u8], mode: LockMode) -> Result<Read, Error> {
-        let (held, wait_max) = (self.held(key), self.options.lock_wait_max);
+        let wait_max = self.options.lock_wait_max;
         match self.lock_newest(key, mode, LockIf::Absent, Duration::ZERO).await {
             Err(Error::LockTimeout(_)) => {}
             read => return read,
         }
-        // SHARE waits for the writer of a row that exists, and not for those who only keep it from going.
-        if self.escalated.is_none() && Box::pin(self.read_newest(key)).await?.0.is_some() {
-            let read = Box::pin(self.lock_newest(key, LockMode::Share, LockIf::Always, wait_max)).await?;
+        // Only the writer of a row that exists is waited for (RW6).
+        if self.coordinator.config.version.has(version::CONCURRENCY)
+            && Box::pin(self.read_newest(key)).await?.0.is_some()
+        {
+            Box::pin(self.request_lock(self.at_snapshot(), key, LockMode::Probe, None, wait_max)).await?;
+            let read = Box::pin(self.read_newest(key)).await?;
             if read.0.is_some() {
                 return Ok(read);
             }
-            self.give_back(key, held);
         }
         Box::pin(self.lock_newest(key, mode, LockIf::Absent, wait_max)).await
     }
@@ -313,7 +316,7 @@ impl Txn {
         wait_max: Duration,
     ) -> Result<Granted, Error> {
         let held = self.locks.get(key).copied().flatten();
-        if held >= Some(mode) {
+        if mode.is_implied_by(held) {
             return Ok(Granted::Already);
         }
         if self.locks.len() >= LOCKS_MAX {
@@ -338,11 +341,12 @@ impl Txn {
         };
         let granted = match answer {
             Ok(LockedRow::Newest(seen)) => Granted::Row(seen),
-            Ok(LockedRow::Unread(locked)) if locked.waited => {
+            Ok(LockedRow::Unread(locked)) if !locked.waited => Granted::Unchanged,
+            Ok(waited) => {
+                self.awaited_holder = waited == LockedRow::Awaited;
                 self.contended = Some(key.to_vec());
                 Granted::Waited
             }
-            Ok(LockedRow::Unread(_)) => Granted::Unchanged,
             Err(e) => {
                 if matches!(e, api::Error::LockTimeout(_)) {
                     // Nothing happened: the row was not read. It stays in `locks`, in case a copy of the
@@ -352,7 +356,9 @@ impl Txn {
                 return Err(not_committed(e));
             }
         };
-        self.locks.insert(key, Some(mode));
+        if mode != LockMode::Probe {
+            self.locks.insert(key, Some(mode.on_top_of(held)));
+        }
         Ok(granted)
     }
 }

@@ -45,7 +45,7 @@ impl Message for LockRow {
         put_u64(out, self.shard.map_or(0, |s| s.0));
         put_bytes(out, &self.key);
         Owner { txn: self.txn, gateway: self.gateway }.put(out);
-        out.push(self.mode as u8);
+        out.push(self.mode.code());
         put_ts(out, self.waiting_since.unwrap_or(Timestamp::MIN));
     }
 
@@ -109,7 +109,7 @@ impl Message for MovedLock {
     fn put(&self, out: &mut Vec<u8>) {
         self.owner.put(out);
         put_bytes(out, &self.key);
-        out.push(self.mode as u8);
+        out.push(self.mode.code());
         self.span.is_some().put(out);
         if let Some((first, last)) = &self.span {
             put_bytes(out, first);

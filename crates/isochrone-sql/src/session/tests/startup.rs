@@ -193,8 +193,17 @@ impl KvTxn for SlowTxn {
     ) -> BoxFuture<'a, Result<Page, KvError>> {
         self.0.peek_scan(range, options)
     }
-    fn set_lock_wait_max(&mut self, wait_max: Duration) {
-        self.0.set_lock_wait_max(wait_max);
+    fn has_version(&self, version: u32) -> bool {
+        self.0.has_version(version)
+    }
+    fn awaited_holder(&self) -> bool {
+        self.0.awaited_holder()
+    }
+    fn downgrade(&mut self, key: &[u8], to: fn(isochrone_kv::LockMode) -> isochrone_kv::LockMode) {
+        self.0.downgrade(key, to);
+    }
+    fn set_lock_wait_max(&mut self, wait_max: Duration) -> Duration {
+        self.0.set_lock_wait_max(wait_max)
     }
     fn put(&mut self, key: Key, value: Option<Value>) -> Result<(), KvError> {
         self.0.put(key, value)
