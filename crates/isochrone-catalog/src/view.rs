@@ -1,7 +1,8 @@
 //! The catalog as one session sees it: a snapshot, the session's search path, and the functions that know the session.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, Type};
@@ -19,6 +20,7 @@ pub struct SessionView {
     names: Names,
     shared: Arc<SessionShared>,
     bound: AtomicBool,
+    tables_named: Mutex<BTreeSet<u32>>,
     variables: Option<Arc<Variables>>,
     replica: bool,
     cursor: bool,
@@ -31,6 +33,7 @@ impl SessionView {
             names,
             shared,
             bound: AtomicBool::new(false),
+            tables_named: Mutex::default(),
             variables: None,
             replica: false,
             cursor: false,
@@ -57,6 +60,11 @@ impl SessionView {
     /// The catalog behind it.
     pub fn snapshot(&self) -> &Arc<CatalogSnapshot> {
         &self.names.snapshot
+    }
+
+    /// The oids of the tables that were looked up.
+    pub fn tables_named(&self) -> Vec<u32> {
+        self.tables_named.lock().expect("nothing panics while it is held").iter().copied().collect()
     }
 
     /// Was a function looked up that belongs to this session alone? A plan made with it is not for others.
@@ -97,6 +105,7 @@ impl CatalogView for SessionView {
         }
         Ok(match self.names.find(name)? {
             Some(Found::Stored(Object::Table(oid))) => {
+                self.tables_named.lock().expect("nothing panics while it is held").insert(oid);
                 self.names.snapshot.table_by_oid(oid).map(|e| Relation::Table(e.table.clone()))
             }
             Some(Found::Computed(t)) => Some(Relation::Virtual(t)),

@@ -112,7 +112,8 @@ impl Session {
             // Literals such as 'now' are read while binding.
             self.settings.set_transaction_time(self.current.arrived);
         }
-        let planned = make_plan(tree, text, &view, declared, self.settings.eval())?;
+        let planned = make_plan(tree, text, &view, declared, self.settings.eval())
+            .inspect_err(|_| self.current.unplanned_tables = view.tables_named())?;
         let bound = view.is_session_bound() || planned.depends_on_settings();
         let reference = PlanRef { plan: planned, stamp, fingerprint: self.settings.fingerprint() };
         Ok((reference, bound))
@@ -174,7 +175,6 @@ impl Session {
             self.rebase()?;
             let mut reference = self.current_plan(prepared)?;
             reference.plan.permitted()?;
-            // The transaction begins, and takes its snapshot, only when the tables are locked.
             self.lock_relations(&reference.plan).await?;
             if !reference.plan.statistics.is_empty() {
                 reference.plan =

@@ -6,7 +6,7 @@ use std::time::Duration;
 use isochrone_base::version::CONCURRENCY;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::locks::{Mode, Relation, TABLE_LOCK_WAIT_MAX};
-use isochrone_catalog::settings::parse_bool;
+use isochrone_catalog::settings::{Freshness, parse_bool};
 use isochrone_catalog::temporary::is_temporary;
 use isochrone_catalog::{CatalogSnapshot, Found, Names};
 use isochrone_kv::Isolation;
@@ -17,12 +17,12 @@ use isochrone_sched::Wait;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
-use super::Session;
 use super::engine::{Planned, REPLANS_MAX, too_many_replans};
 use super::older_snapshot::OlderSnapshot;
 use super::run::Job;
 use super::tables::names;
 use super::utility::{Statement, Tokens};
+use super::{Session, as_of};
 
 /// LOCK TABLE.
 #[derive(Clone, Debug)]
@@ -134,6 +134,9 @@ impl Session {
         for &(oid, mode) in &planned.locks {
             let relation = self.relation(oid);
             if !self.locks.holds_in(relation, mode) && !self.locks.try_acquire(&self.db, relation, mode) {
+                if planned.as_of.is_none() {
+                    Box::pin(self.snapshot_before_wait()).await;
+                }
                 let (wait_max, _waiting) = (self.table_lock_wait(), self.activity.waits_for(Wait::Table));
                 Box::pin(self.locks.acquire(&self.db, relation, mode, wait_max)).await?;
             }
@@ -149,30 +152,58 @@ impl Session {
         Ok(true)
     }
 
-    /// Waits until a plan's tables could be read. True if it had to wait. Then it keeps the locks, so that the
-    /// next change in the queue does not come between Parse and Execute.
+    /// As in PostgreSQL, REPEATABLE READ takes its snapshot before a query waits for a table. The other levels
+    /// take it afterwards.
+    async fn snapshot_before_wait(&mut self) {
+        if self.block.isolation(&self.settings) == Isolation::RepeatableRead
+            && self.settings.read_freshness() == Freshness::Strong
+            && !self.reads_the_past()
+        {
+            self.transaction().kv.observe().await;
+        }
+    }
+
+    /// Waits until a plan's tables could be read. True if DDL may have come first. Then it keeps the locks, so
+    /// that the next change in the queue does not come between Parse and Execute.
     pub(super) async fn await_ddl(&mut self, planned: &Planned) -> Result<bool, Error> {
         // The statement's own checks report a missing privilege, and without one it must not queue.
         if planned.permitted().is_err() {
             return Ok(false);
         }
-        let (before, mut waited) = (self.locks.mark(), false);
-        for &(oid, _) in &planned.locks {
-            let (relation, mode) = (self.relation(oid), Mode::AccessShare);
-            if !self.locks.holds(relation) && !self.locks.try_acquire(&self.db, relation, mode) {
-                let wait_max = self.table_lock_wait();
-                let acquire = async {
-                    let _waiting = self.activity.waits_for(Wait::Table);
-                    self.cancel.guard(self.locks.acquire(&self.db, relation, mode, wait_max)).await
-                };
-                Box::pin(self.activity.watch(acquire)).await?;
-                waited = true;
+        self.await_tables(&planned.locks, planned.as_of.is_none()).await
+    }
+
+    /// After a query could not be planned: waits for open DDL on its tables, which may add what it lacks.
+    /// Gives the error back if there is none.
+    pub(super) async fn await_ddl_after(&mut self, error: Error, text: &str) -> Result<(), Error> {
+        let (tables, before) = (std::mem::take(&mut self.current.unplanned_tables), self.locks.mark());
+        let tables = Vec::from_iter(tables.into_iter().map(|oid| (oid, Mode::AccessShare)));
+        if !self.await_tables(&tables, matches!(as_of::find(text), Ok(None))).await? {
+            return Err(error);
+        }
+        // No privilege was checked, so the locks are not kept.
+        self.locks.rollback_to(&self.db, before);
+        Ok(())
+    }
+
+    /// Takes these locks if one of them may have to be waited for. True if it took them.
+    async fn await_tables(&mut self, tables: &[(u32, Mode)], reads_present: bool) -> Result<bool, Error> {
+        if !tables.iter().any(|(oid, _)| self.db.locks().is_contended(self.relation(*oid))) {
+            return Ok(false);
+        }
+        let (activity, cancel, wait_max) =
+            (self.activity.clone(), self.cancel.clone(), self.table_lock_wait());
+        let acquire = async {
+            if reads_present {
+                self.snapshot_before_wait().await;
             }
-        }
-        if !waited {
-            self.locks.rollback_to(&self.db, before);
-        }
-        Ok(waited)
+            let _waiting = activity.waits_for(Wait::Table);
+            for &(oid, mode) in tables {
+                self.locks.acquire(&self.db, self.relation(oid), mode, wait_max).await?;
+            }
+            Ok(true)
+        };
+        Box::pin(cancel.guard(acquire)).await
     }
 
     /// Whether the plan may run at a snapshot from before the last change of one of its tables.

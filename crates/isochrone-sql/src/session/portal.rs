@@ -101,8 +101,9 @@ impl Session {
             }
         };
         self.begin_statement();
-        let scheduler = self.scheduler.clone();
-        let result = scheduler.run(pin!(self.prepare_after_ddl(text, param_types))).await;
+        let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
+        let result =
+            activity.watch(pin!(scheduler.run(pin!(self.prepare_after_ddl(text, param_types))))).await;
         self.end_statement();
         result.map_err(|e| self.fail_with(shifted(e, before.chars().count() as u32)))
     }
@@ -146,13 +147,27 @@ impl Session {
         text: &str,
         declared: &[Option<Type>],
     ) -> Result<Arc<Prepared>, Error> {
-        let prepared = self.prepare_text(text, declared).await?;
+        let prepared = match self.prepare_text(text, declared).await {
+            Ok(prepared) => prepared,
+            Err(e) => Box::pin(self.prepare_again(e, text, declared)).await?,
+        };
         match prepared.plan.as_ref().filter(|_| prepared.columns.is_some()) {
             Some(reference) if self.await_ddl(&reference.plan).await? => {
                 Box::pin(self.prepare_text(text, declared)).await
             }
             _ => Ok(prepared),
         }
+    }
+
+    /// The error of a first attempt stands, unless DDL on the statement's tables was open.
+    async fn prepare_again(
+        &mut self,
+        error: Error,
+        text: &str,
+        declared: &[Option<Type>],
+    ) -> Result<Arc<Prepared>, Error> {
+        self.await_ddl_after(error, text).await?;
+        self.prepare_text(text, declared).await
     }
 
     async fn prepare_text(&mut self, text: &str, declared: &[Option<Type>]) -> Result<Arc<Prepared>, Error> {
@@ -533,7 +548,10 @@ impl Session {
                 s
             }
         };
-        let prepared = self.prepare_statement(step.text, Some(statement), Vec::new())?;
+        let prepared = match self.prepare_statement(step.text.clone(), Some(statement), Vec::new()) {
+            Ok(prepared) => prepared,
+            Err(e) => Box::pin(self.prepare_again(e, &step.text, &[])).await?,
+        };
         self.run_prepared(prepared, last, sink).await
     }
 

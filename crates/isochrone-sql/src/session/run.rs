@@ -33,7 +33,7 @@ use super::engine::Ran;
 use super::notices::NoticeMark;
 use super::plans::Prepared;
 use super::portal::{Portal, PortalState};
-use super::utility::{Discard, Explain, Modes, Statement};
+use super::utility::{Discard, Explain, Modes, Statement, Tokens};
 
 /// Rows that SHOW, EXPLAIN and their like may have.
 const SMALL_ROWS_MAX: usize = 100_000;
@@ -726,6 +726,13 @@ impl Session {
         {
             return self.create_index_online(create).await;
         }
+        // The parser's tree lacks that word.
+        if let ast::Statement::Drop { .. } = tree
+            && self.is_alone(last)
+            && Tokens::new(&portal.prepared.text)?.eat(&["drop", "index", "concurrently"])
+        {
+            self.locks.yield_to_traffic(&self.db);
+        }
         if let ast::Statement::Truncate(truncate) = tree {
             return self.truncate(tree, truncate).await.map(Made::tag);
         }
@@ -757,6 +764,9 @@ impl Session {
         }
         if txn.isolation == isochrone_kv::Isolation::ReadCommitted {
             txn.kv.begin_statement();
+        } else if !self.nesting.is_alone() {
+            // Later statements read at this snapshot (OB1).
+            txn.kv.observe().await;
         }
         txn.kv.set_lock_wait_max(self.settings.lock_timeout().unwrap_or(isochrone_kv::LOCK_WAIT_MAX));
         let mut ctx = DdlContext {

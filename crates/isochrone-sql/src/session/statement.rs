@@ -35,6 +35,8 @@ pub(super) struct CurrentStatement {
     pub window_end: Option<Timestamp>,
     /// It is one of several in a message, which form an implicit block.
     pub in_script: bool,
+    /// If it could not be planned, the oids of the tables that were found until then.
+    pub unplanned_tables: Vec<u32>,
 }
 
 /// The timer of a statement, which ends with it.
@@ -52,6 +54,7 @@ impl Session {
         // The last one may have been dropped inside a routine.
         self.set_definer(None);
         self.current.arrived = self.db.now();
+        self.current.unplanned_tables.clear();
         self.shared.slots.changed.store(false, Ordering::Relaxed);
         let number = self.cancel.begin();
         // In a task of its own, so that it reaches work that never waits.
