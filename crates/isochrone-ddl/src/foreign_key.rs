@@ -15,14 +15,13 @@ use isochrone_plan::references::{Link, Side, alike};
 use isochrone_syntax::fold;
 use isochrone_syntax::name::{Name, made_name};
 use isochrone_syntax::parse::marks::SETS;
-use isochrone_types::store_error::kv_error;
 use isochrone_types::{CastContext, Error, SqlState, cast};
 use sqlparser::ast::{self, ConstraintReferenceMatchKind, DeferrableInitial, ForeignKeyConstraint};
 
 use crate::DdlContext;
 use crate::create_table::{KEYS_MAX, constraint_name};
 use crate::drop::{depended_on, described};
-use crate::rewrite::{Reader, is_private, may_read_aside};
+use crate::rewrite::{Reader, is_private};
 
 fn action(action: Option<ast::ReferentialAction>) -> ReferentialAction {
     match action {
@@ -234,9 +233,7 @@ async fn check_rows(ctx: &mut DdlContext<'_>, table: u32, key: &ForeignKeyDescri
     if key.not_valid {
         return Ok(());
     }
-    // Where both tables can change meanwhile, one transaction reads both.
-    let is_aside = may_read_aside(ctx, &child) && may_read_aside(ctx, &parent);
-    let (mut children, mut parents) = (Reader::open(ctx, &child, is_aside).await?, None);
+    let (mut children, mut parents) = (Reader::at_one_moment(ctx, &child, &parent).await?, None);
     while let Some(rows) = children.next(ctx).await? {
         let keys: BTreeSet<_> = rows
             .iter()
@@ -249,7 +246,7 @@ async fn check_rows(ctx: &mut DdlContext<'_>, table: u32, key: &ForeignKeyDescri
         for values in keys {
             ctx.check_hold()?;
             match link.parent_key(&values)? {
-                Some(entry) if parents.txn(ctx).peek(&entry).await.map_err(kv_error)?.is_some() => {}
+                Some(entry) if parents.get(ctx, &entry).await?.is_some() => {}
                 _ => return Err(link.violation(Side::Child, &values, ctx.settings)),
             }
         }

@@ -60,6 +60,14 @@ async fn prepare(
         Some(name) => {
             let name = bare_name(name, schema)?;
             if let Err(e) = ctx.catalog().check_free(schema, &name) {
+                // An open transaction may be dropping it. Then the statement runs again.
+                if ctx.locks_objects() {
+                    ctx.lock_in(
+                        table.oid,
+                        if create.if_not_exists { Mode::AccessShare } else { Mode::Share },
+                    )
+                    .await?;
+                }
                 if create.if_not_exists {
                     ctx.notice("42P07", format!("relation \"{name}\" already exists, skipping"));
                     return Ok(None);

@@ -140,6 +140,9 @@ pub struct DdlState {
     pub made: BTreeSet<u32>,
     /// Tables (oids) that DML of this transaction wrote through its buffer.
     pub dirty: BTreeSet<u32>,
+    /// Indexes, by their table's oid and their id, that the last statement has filled with other rows than
+    /// those of the snapshot. The transaction must not read them (OS1).
+    pub newer_indexes: Vec<(u32, u32)>,
     /// Checks of foreign keys that wait for COMMIT.
     pub deferred: Deferred,
     /// Triggers that do.

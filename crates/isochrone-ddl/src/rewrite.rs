@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use isochrone_base::KeyRange;
+use isochrone_base::{KeyRange, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::locks::Mode;
 use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, index_range};
 use isochrone_exec::unique::UniqueKey;
-use isochrone_kv::{Isolation, KvTxn, ScanOptions, Snapshot, TxnOptions};
+use isochrone_kv::{Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_plan::bind::formula::Formula;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
@@ -19,12 +20,21 @@ const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: BATCH_ROWS };
 
 /// Reads a locked table as it will be at COMMIT.
 ///
-/// Rows that others committed before the lock may lie above the snapshot. So the snapshot moves to the present,
-/// unless [`may_read_aside`] lets another transaction read them.
+/// Rows that others committed before the lock may lie above the snapshot. REPEATABLE READ keeps its snapshot
+/// and reads the newest rows. At the other levels, the snapshot moves to the present.
 pub(crate) struct Reader {
     codec: RowCodec,
-    aside: Option<Box<dyn KvTxn>>,
+    source: Source,
     rest: Option<KeyRange>,
+}
+
+enum Source {
+    /// The transaction's snapshot.
+    Snapshot,
+    /// The transaction, with each read at the present.
+    Newest,
+    /// Another transaction, which lacks this one's writes.
+    Aside(Box<dyn KvTxn>),
 }
 
 /// Whether only this transaction can have written the table.
@@ -32,27 +42,17 @@ pub(crate) fn is_private(ctx: &DdlContext<'_>, table: &TableDescriptor) -> bool 
     ctx.is_temporary(table.oid) || ctx.state.made.contains(&table.oid)
 }
 
-/// REPEATABLE READ keeps its snapshot if it has not written the table.
-pub(crate) fn may_read_aside(ctx: &DdlContext<'_>, table: &TableDescriptor) -> bool {
-    ctx.state.isolation == Isolation::RepeatableRead
-        && !is_private(ctx, table)
-        && !ctx.state.dirty.contains(&table.oid)
-}
-
-fn begin_aside(ctx: &DdlContext<'_>, snapshot: Snapshot) -> Box<dyn KvTxn> {
-    let isolation = Isolation::RepeatableRead;
-    ctx.store().begin(TxnOptions { isolation, read_only: true, snapshot, ..TxnOptions::default() })
+fn reads_newest(ctx: &DdlContext<'_>, table: &TableDescriptor) -> bool {
+    ctx.state.isolation == Isolation::RepeatableRead && !is_private(ctx, table)
 }
 
 /// Whether the table has the same rows now as at the transaction's snapshot.
 async fn is_unchanged(ctx: &mut DdlContext<'_>, table: &TableDescriptor) -> Result<bool, Error> {
-    let (mut then, mut now) =
-        (begin_aside(ctx, Snapshot::At(ctx.txn.read_ts())), begin_aside(ctx, Snapshot::Now));
     let mut rest = Some(index_range(table.table_id, 0));
     while let Some(range) = rest {
         ctx.check_hold()?;
-        let old = then.peek_scan(&range, PAGE).await.map_err(kv_error)?;
-        let new = now.peek_scan(&range, PAGE).await.map_err(kv_error)?;
+        let old = ctx.txn.peek_scan(&range, PAGE).await.map_err(kv_error)?;
+        let (new, _) = ctx.txn.peek_scan_newest(&range, PAGE).await.map_err(kv_error)?;
         if (&old.rows, &old.rest) != (&new.rows, &new.rest) {
             return Ok(false);
         }
@@ -63,36 +63,66 @@ async fn is_unchanged(ctx: &mut DdlContext<'_>, table: &TableDescriptor) -> Resu
 
 impl Reader {
     pub async fn new(ctx: &mut DdlContext<'_>, table: &Arc<TableDescriptor>) -> Result<Reader, Error> {
-        let is_aside = may_read_aside(ctx, table);
-        Reader::open(ctx, table, is_aside).await
+        let source = if reads_newest(ctx, table) { Source::Newest } else { Source::Snapshot };
+        Reader::open(ctx, table, source).await
     }
 
-    /// `is_aside` needs [`may_read_aside`].
-    pub async fn open(
+    /// All its reads of both tables show one moment, even beside their writers.
+    pub async fn at_one_moment(
         ctx: &mut DdlContext<'_>,
         table: &Arc<TableDescriptor>,
-        is_aside: bool,
+        other: &TableDescriptor,
     ) -> Result<Reader, Error> {
-        if !is_aside && !is_private(ctx, table) {
-            ctx.txn.refresh().await.map_err(kv_error)?;
-        }
-        let aside = is_aside.then(|| begin_aside(ctx, Snapshot::Now));
-        Ok(Reader { codec: RowCodec::new(table)?, aside, rest: Some(index_range(table.table_id, 0)) })
+        let both = [&**table, other];
+        let are_unwritten = both.iter().all(|t| reads_newest(ctx, t) && !ctx.state.dirty.contains(&t.oid));
+        let have_no_writers = both
+            .iter()
+            .all(|t| is_private(ctx, t) || ctx.locks.holds_at_least(ctx.relation(t.oid), Mode::Share));
+        let source = if are_unwritten {
+            let isolation = Isolation::RepeatableRead;
+            let mut aside =
+                ctx.store().begin(TxnOptions { isolation, read_only: true, ..TxnOptions::default() });
+            aside.observe().await;
+            Source::Aside(aside)
+        } else if reads_newest(ctx, table) && have_no_writers {
+            Source::Newest
+        } else {
+            Source::Snapshot
+        };
+        Reader::open(ctx, table, source).await
     }
 
-    /// The transaction that reads.
-    pub fn txn<'a>(&'a mut self, ctx: &'a mut DdlContext<'_>) -> &'a mut dyn KvTxn {
-        match &mut self.aside {
-            Some(aside) => &mut **aside,
-            None => &mut *ctx.txn,
+    async fn open(
+        ctx: &mut DdlContext<'_>,
+        table: &Arc<TableDescriptor>,
+        source: Source,
+    ) -> Result<Reader, Error> {
+        if matches!(source, Source::Snapshot) && !is_private(ctx, table) {
+            ctx.txn.refresh().await.map_err(kv_error)?;
         }
+        Ok(Reader { codec: RowCodec::new(table)?, source, rest: Some(index_range(table.table_id, 0)) })
+    }
+
+    /// Reads one key in the same way as the rows.
+    pub async fn get(&mut self, ctx: &mut DdlContext<'_>, key: &[u8]) -> Result<Option<Value>, Error> {
+        let read = match &mut self.source {
+            Source::Snapshot => ctx.txn.peek(key),
+            Source::Newest => ctx.txn.get_newest(key, Lock::None),
+            Source::Aside(aside) => aside.peek(key),
+        };
+        read.await.map_err(kv_error)
     }
 
     /// The next rows, [`BATCH_ROWS`] at most.
     pub async fn next(&mut self, ctx: &mut DdlContext<'_>) -> Result<Option<Vec<Vec<Datum>>>, Error> {
         let Some(range) = self.rest.take() else { return Ok(None) };
         ctx.check_hold()?;
-        let page = self.txn(ctx).peek_scan(&range, PAGE).await.map_err(kv_error)?;
+        let page = match &mut self.source {
+            Source::Snapshot => ctx.txn.peek_scan(&range, PAGE).await,
+            Source::Newest => ctx.txn.peek_scan_newest(&range, PAGE).await.map(|(page, _)| page),
+            Source::Aside(aside) => aside.peek_scan(&range, PAGE).await,
+        };
+        let page = page.map_err(kv_error)?;
         self.rest = page.rest;
         if self.rest.is_some() {
             tokio::task::yield_now().await;
@@ -105,7 +135,6 @@ impl Reader {
 async fn feed(
     ctx: &mut DdlContext<'_>,
     old: &Arc<TableDescriptor>,
-    is_aside: bool,
     loader: &mut Loader,
     computed: Option<&Formula>,
     map: &(dyn Fn(Vec<Datum>) -> Result<Vec<Datum>, Error> + Send + Sync),
@@ -115,7 +144,7 @@ async fn feed(
         // LD3 would fail if the tables that it was filled from have changed.
         loader.never_bulk();
     }
-    let mut reader = Reader::open(ctx, old, is_aside).await?;
+    let mut reader = Reader::new(ctx, old).await?;
     while let Some(rows) = reader.next(ctx).await? {
         for mut row in rows {
             if let Some(formula) = computed {
@@ -147,8 +176,7 @@ pub(crate) async fn rewrite_table(
         ctx.settings,
     )?
     .creating();
-    let is_aside = may_read_aside(ctx, old);
-    feed(ctx, old, is_aside, &mut loader, computed, map).await?;
+    feed(ctx, old, &mut loader, computed, map).await?;
     if loader.is_bulk() {
         ctx.state.loaded.insert(new.table_id);
     } else {
@@ -190,9 +218,11 @@ pub(crate) async fn fill_index(
         progress.rows.fetch_add(1, Relaxed);
         Ok(row)
     };
-    // The transaction may read the index, which must then have the rows of its snapshot.
-    let is_aside = may_read_aside(ctx, table) && is_unchanged(ctx, table).await?;
-    feed(ctx, table, is_aside, &mut loader, None, &count).await?;
+    feed(ctx, table, &mut loader, None, &count).await?;
+    // A load in bulk has moved the snapshot (LD3).
+    if !loader.is_bulk() && reads_newest(ctx, table) && !is_unchanged(ctx, table).await? {
+        ctx.state.newer_indexes.push((table.oid, index));
+    }
     if !loader.is_bulk() && loader.rows() > 0 {
         ctx.state.dirty.insert(table.oid);
     }

@@ -127,12 +127,15 @@ impl OlderSnapshot {
         if catalog.referring(now.oid).any(|(_, key)| new.contains(&key.parent_index)) {
             return false;
         }
-        for id in new {
-            if self.incomplete.insert((now.oid, id)) {
-                self.adapted = Mutex::default();
-            }
-        }
+        new.into_iter().for_each(|id| self.hide_index(now.oid, id));
         true
+    }
+
+    /// OS1.
+    pub fn hide_index(&mut self, table: u32, index: u32) {
+        if self.incomplete.insert((table, index)) {
+            self.adapted = Mutex::default();
+        }
     }
 }
 

@@ -287,8 +287,7 @@ impl Session {
                     self.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
                 }
                 self.rollback();
-                self.claims.settled().await;
-                self.locks.released(&self.db).await;
+                self.await_releases().await;
                 self.begin_chained(modes)?;
                 tag("ROLLBACK")
             }
@@ -302,8 +301,7 @@ impl Session {
             }
             Statement::RollbackTo(name) => {
                 self.rollback_to(name)?;
-                self.claims.settled().await;
-                self.locks.released(&self.db).await;
+                self.await_releases().await;
                 tag("ROLLBACK")
             }
             Statement::SetTransaction(modes) => {
@@ -788,6 +786,7 @@ impl Session {
             _ => Box::pin(ctx.execute(&job)),
         };
         let result = work.await;
+        txn.ddl.newer_indexes.drain(..).for_each(|(table, index)| txn.older.hide_index(table, index));
         notices.retain(|notice| self.settings.sends(notice.severity));
         notices.into_iter().for_each(|notice| self.notices.push(notice));
         self.view = None;

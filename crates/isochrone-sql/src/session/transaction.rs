@@ -387,9 +387,16 @@ impl Session {
             self.temporary = temporary;
         }
         self.claims.back_to(0);
+        self.await_releases().await;
+        result
+    }
+
+    /// Waits a short while until other nodes know of the locks that were released. The statement has had its
+    /// effect by then, so a timeout does not fail it.
+    pub(super) async fn await_releases(&mut self) {
+        let _shield = self.cancel.shield();
         self.claims.settled().await;
         self.locks.released(&self.db).await;
-        result
     }
 
     /// The work that a transaction has put off until COMMIT.
