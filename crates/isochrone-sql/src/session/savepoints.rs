@@ -110,7 +110,9 @@ impl Session {
         let Some(at) = self.saves.iter().rposition(|save| save.name != BLOCK) else { return false };
         if let Some(txn) = &mut self.txn {
             // A conflict of a schema change may mean that other nodes no longer keep its tables.
-            let conflict = error.is_retryable() && self.locks.hold().is_none();
+            let is_of_rows_or_waits =
+                error.conflict.is_some() || error.sqlstate == SqlState::DEADLOCK_DETECTED;
+            let conflict = error.is_retryable() && (is_of_rows_or_waits || self.locks.hold().is_none());
             txn.dead |= !conflict && !survives_savepoint(error);
         }
         self.undo_to(at);
