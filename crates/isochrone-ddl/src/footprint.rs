@@ -177,6 +177,9 @@ impl Tracer<'_> {
                 if after.is_some() { Mode::ShareUpdateExclusive } else { Mode::AccessExclusive },
             );
         }
+        if let Some(Item::Table(old)) = before {
+            self.trace_foreign_keys(old, if let Some(Item::Table(new)) = after { Some(new) } else { None });
+        }
         if *database != CLUSTER {
             self.add(Target::new(Class::Object, CLUSTER, *database), Lock::KeyShare);
         }
@@ -186,6 +189,24 @@ impl Tracer<'_> {
             self.add(name, Lock::Exclusive);
         }
         self.trace_uses(item);
+    }
+
+    /// Writers lock the other table of a foreign key only when they check it (FK4). So dropping the key, or
+    /// changing the type of one of its columns, waits for them at their own table, as in PostgreSQL.
+    fn trace_foreign_keys(&mut self, old: &TableDescriptor, new: Option<&TableDescriptor>) {
+        let keeps = |id| old.column(id).map(|c| c.ty) == new.and_then(|new| new.column(id)).map(|c| c.ty);
+        for key in &old.foreign_keys {
+            let stays = new.is_some_and(|new| new.foreign_keys.iter().any(|k| k.oid == key.oid));
+            if !stays || !key.columns.iter().all(|(id, _)| keeps(*id)) {
+                self.lock_relation(key.parent, Mode::AccessExclusive);
+            }
+        }
+        let catalog = self.names.snapshot.clone();
+        for (child, key) in catalog.referring(old.oid) {
+            if !key.columns.iter().all(|(_, id)| keeps(*id)) {
+                self.lock_relation(child.oid, Mode::AccessExclusive);
+            }
+        }
     }
 
     /// The names that an object takes.

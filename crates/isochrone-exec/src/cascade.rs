@@ -161,7 +161,7 @@ async fn settle(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
         for ((_, deleted), (link, losses)) in std::mem::take(&mut x.state.noted.losses) {
             let keys = losses.iter().map(|(old, _)| old.clone()).collect();
             if link.key.action(deleted) == ReferentialAction::Restrict {
-                checker(x).refuse_children(&link, Side::Parent, &keys).await?;
+                checker(x).restrict(&link, &keys).await?;
                 continue;
             }
             let child = writer
@@ -184,7 +184,7 @@ async fn settle(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
     }
     for (oid, (table, index, keys)) in std::mem::take(&mut x.state.noted.shared) {
         if x.txn.deferred().defers_unique(oid, &index) {
-            x.txn.deferred().add_keys([oid, table.oid, table.oid], Side::Child, keys, x.activity)?;
+            x.txn.deferred().add_keys([oid, table.oid, table.oid], None, Side::Child, keys, x.activity)?;
         } else {
             checker(x).check_unique(UniqueKey(&table, &index), keys).await?;
         }
@@ -200,7 +200,8 @@ async fn settle(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
 }
 
 fn checker<'x>(x: &'x mut Exec<'_>) -> Checker<'x> {
-    Checker::new(&mut *x.txn, x.eval.settings, x.activity)
+    let (txn, locks) = x.txn.with_locks();
+    Checker::new(txn, locks, x.eval.settings, x.activity)
 }
 
 /// Deletes or changes the children of lost keys, in the order of the losses.
@@ -219,7 +220,7 @@ async fn act(
         rows.entry(values.clone()).or_default().push(row);
         Ok(ControlFlow::Continue(()))
     };
-    Checker::new(&mut *x.txn, settings, x.activity).children(link, keys, false, &mut keep).await?;
+    Checker::new(&mut *x.txn, None, settings, x.activity).children(link, keys, false, &mut keep).await?;
     for (lost, successor) in losses {
         let deletes = successor.is_none() && link.key.on_delete == ReferentialAction::Cascade;
         let change = Change {

@@ -15,8 +15,9 @@ use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::{Plan, PlanKind};
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
-use rustc_hash::FxHashSet;
+use rustc_hash::{FxHashMap, FxHashSet};
 
+use crate::targets::already_modified;
 use crate::triggers::Change;
 use crate::{Exec, cascade, collect, dml, spool};
 
@@ -27,6 +28,8 @@ pub(crate) struct Changes {
     tables: BTreeSet<u32>,
     /// Keys of the rows that it has updated or deleted.
     rows: FxHashSet<Key>,
+    /// Those of them that another transaction had changed first, each with a mark after the statement's write.
+    followed: FxHashMap<Key, Savepoint>,
     /// An operator is running, and whether the writes are hidden from it.
     reading: Option<bool>,
     /// Several changes are under way.
@@ -39,6 +42,7 @@ impl Changes {
             before,
             tables: tables.iter().copied().collect(),
             rows: FxHashSet::default(),
+            followed: FxHashMap::default(),
             reading: None,
             several: false,
         })
@@ -168,10 +172,21 @@ impl Exec<'_> {
     /// XC2: is the statement about to change this row for the first time?
     pub(crate) fn first_change(&mut self, key: &[u8]) -> Result<bool, Error> {
         let Some(changes) = self.state.changes.as_mut().filter(|c| c.several) else { return Ok(true) };
-        match changes.rows.insert(key.to_vec()) {
-            true => self.state.charge(key.len() + ROW_BYTES).map(|()| true),
-            false => Ok(false),
+        if changes.rows.insert(key.to_vec()) {
+            return self.state.charge(key.len() + ROW_BYTES).map(|()| true);
         }
+        match changes.followed.get(key) {
+            Some(mark) if self.txn.has_written(key, *mark).map_err(kv_error)? => Err(already_modified()),
+            _ => Ok(false),
+        }
+    }
+
+    /// It has just written a row that another transaction had changed. As in PostgreSQL, a later change follows
+    /// such a row to its last version, and fails with 27000 if that is a routine's.
+    pub(crate) fn note_followed(&mut self, key: &[u8]) -> Result<(), Error> {
+        let Some(changes) = self.state.changes.as_mut().filter(|c| c.several) else { return Ok(()) };
+        changes.followed.insert(key.to_vec(), self.txn.mark());
+        self.state.charge(key.len() + ROW_BYTES)
     }
 
     /// XC2: has it changed the row already?

@@ -27,6 +27,7 @@ use isochrone_sched::{Activity, Wait};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, Settings, SqlState};
 
+use crate::link_locks::LinkLocks;
 use crate::moves::is_own;
 use crate::row_locks::{concurrent_update, release_unused};
 use crate::unique::UniqueKey;
@@ -46,18 +47,31 @@ pub type Checks = BTreeMap<(Side, u32), (Arc<Link>, BTreeSet<Values>)>;
 /// Takes a key and the key of a child row that has it.
 type Visit<'v> = dyn FnMut(&Values, Key) -> Result<ControlFlow<()>, Error> + Send + 'v;
 
-/// Reads for foreign keys in a transaction that holds the locks of their tables.
+/// Reads for foreign keys.
 pub struct Checker<'a> {
     txn: &'a mut dyn KvTxn,
+    locks: Option<LinkLocks<'a>>,
     settings: &'a Settings,
     activity: &'a Activity,
     reads: usize,
 }
 
 impl<'a> Checker<'a> {
-    /// In this transaction.
-    pub fn new(txn: &'a mut dyn KvTxn, settings: &'a Settings, activity: &'a Activity) -> Checker<'a> {
-        Checker { txn, settings, activity, reads: 0 }
+    /// In this transaction. Without `locks`, the tables must be locked already.
+    pub fn new(
+        txn: &'a mut dyn KvTxn,
+        locks: Option<LinkLocks<'a>>,
+        settings: &'a Settings,
+        activity: &'a Activity,
+    ) -> Checker<'a> {
+        Checker { txn, locks, settings, activity, reads: 0 }
+    }
+
+    async fn lock(&mut self, link: &Arc<Link>) -> Result<Arc<Link>, Error> {
+        match &mut self.locks {
+            Some(locks) => locks.lock(link, self.txn, self.activity).await,
+            None => Ok(link.clone()),
+        }
     }
 
     async fn pause(&mut self, reads: usize) -> Result<(), Error> {
@@ -70,9 +84,16 @@ impl<'a> Checker<'a> {
     }
 
     /// 23503 unless each key has a parent or no child.
-    pub async fn check(&mut self, link: &Link, side: Side, keys: BTreeSet<Values>) -> Result<(), Error> {
+    pub async fn check(&mut self, link: &Arc<Link>, side: Side, keys: BTreeSet<Values>) -> Result<(), Error> {
+        let link = &self.lock(link).await?;
         let missing = self.hold_parents(link, keys).await?;
         self.refuse_children(link, side, &missing).await
+    }
+
+    /// 23503 if a child has one of the keys, even one that the parent has again.
+    pub async fn restrict(&mut self, link: &Arc<Link>, keys: &BTreeSet<Values>) -> Result<(), Error> {
+        let link = self.lock(link).await?;
+        self.refuse_children(&link, Side::Parent, keys).await
     }
 
     /// Is it time for [`Checker::check_early`] with so many keys, of which the last call left `kept`?
@@ -81,7 +102,12 @@ impl<'a> Checker<'a> {
     }
 
     /// In the middle of a statement: removes the keys of children that have their parent. Gives their [`weight`].
-    pub async fn check_early(&mut self, link: &Link, keys: &mut BTreeSet<Values>) -> Result<usize, Error> {
+    pub async fn check_early(
+        &mut self,
+        link: &Arc<Link>,
+        keys: &mut BTreeSet<Values>,
+    ) -> Result<usize, Error> {
+        let link = &self.lock(link).await?;
         let bytes = |keys: &BTreeSet<Values>| keys.iter().map(|values| weight(values)).sum::<usize>();
         let (before, snapshot) = (bytes(keys), self.txn.statement());
         *keys = self.hold_parents(link, std::mem::take(keys)).await?;
@@ -214,7 +240,7 @@ impl<'a> Checker<'a> {
     }
 
     /// 23503 if a child has one of the keys. Otherwise none has at commit (FK3).
-    pub async fn refuse_children(
+    async fn refuse_children(
         &mut self,
         link: &Link,
         side: Side,
@@ -359,6 +385,8 @@ struct Waiting {
     oid: u32,
     child: u32,
     parent: u32,
+    /// The foreign key as the statement knew it.
+    link: Option<Arc<Link>>,
     side: Side,
     keys: BTreeSet<Values>,
     /// The round that checked them. They are kept, since a savepoint may undo what made them right.
@@ -451,18 +479,19 @@ impl Deferred {
     /// Keeps keys for later; 53200 when they do not fit.
     pub fn add(
         &mut self,
-        link: &Link,
+        link: &Arc<Link>,
         side: Side,
         keys: impl IntoIterator<Item = Values>,
         activity: &Activity,
     ) -> Result<(), Error> {
-        self.add_keys([link.key.oid, link.child.oid, link.parent.oid], side, keys, activity)
+        self.add_keys([link.key.oid, link.child.oid, link.parent.oid], Some(link), side, keys, activity)
     }
 
     /// The same, by the oids of a constraint and its tables.
     pub fn add_keys(
         &mut self,
         [oid, child, parent]: [u32; 3],
+        link: Option<&Arc<Link>>,
         side: Side,
         keys: impl IntoIterator<Item = Values>,
         activity: &Activity,
@@ -472,7 +501,15 @@ impl Deferred {
         let at = (self.copying.unwrap_or(end)..end).find(|at| self.waiting[*at].oid == oid).unwrap_or(end);
         if at == end {
             memory.grow(LIST_BYTES)?;
-            self.waiting.push(Waiting { oid, child, parent, side, keys: BTreeSet::new(), checked: None });
+            self.waiting.push(Waiting {
+                oid,
+                child,
+                parent,
+                link: link.cloned(),
+                side,
+                keys: BTreeSet::new(),
+                checked: None,
+            });
         }
         for values in keys {
             // They are copied when they are checked.
@@ -503,6 +540,10 @@ impl Deferred {
                 if !all && self.modes.defer(key) {
                     continue;
                 }
+                // Its snapshot may have to advance, if the other table was rebuilt since the statement.
+                if let Some(link) = &waiting.link {
+                    checker.lock(link).await?;
+                }
                 due.entry((waiting.side, key.oid))
                     .or_insert((child, key, BTreeSet::new()))
                     .2
@@ -520,7 +561,7 @@ impl Deferred {
             waiting.checked = Some(self.rounds);
         }
         for ((side, _), (child, key, keys)) in due {
-            checker.check(&*Link::new(catalog, child, key)?, side, keys).await?;
+            checker.check(&Link::new(catalog, child, key)?, side, keys).await?;
         }
         Ok(())
     }

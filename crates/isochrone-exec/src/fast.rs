@@ -45,7 +45,7 @@ pub fn reads_one_key_at_most(plan: &Plan) -> bool {
         PlanKind::Merge(_) => return false,
     };
     let is_plain = !plan.calls && plan.subs.is_empty() && plan.ctes.is_empty() && plan.changes.is_empty();
-    is_plain && (plan.tables().is_empty() || plan.tables().len() == 1 && is_one_key(input))
+    is_plain && (plan.tables().is_empty() || plan.locked_first.len() == 1 && is_one_key(input))
 }
 
 /// The key; `None` when a part is NULL or not of the column's type: the long way decides.

@@ -13,6 +13,7 @@ use isochrone_types::{Datum, Error};
 
 use crate::checks::Deferred;
 use crate::firing::Firing;
+use crate::link_locks::LinkLocks;
 
 /// What the plans that run inside each other know of one another.
 #[derive(Default)]
@@ -33,6 +34,8 @@ pub trait HostSession: Send {
     fn lent(&self) -> &(dyn KvTxn + 'static);
     /// The session's transaction and its deferred checks.
     fn lent_mut(&mut self) -> (&mut (dyn KvTxn + 'static), &mut Deferred);
+    /// The session's transaction and its table locks.
+    fn lent_with_locks(&mut self) -> (&mut (dyn KvTxn + 'static), LinkLocks<'_>);
     /// The plans that are running.
     fn running(&mut self) -> &mut Running;
     /// Runs a routine in the session's transaction. `tables` are the transition tables of a trigger.
@@ -53,8 +56,8 @@ pub trait HostSession: Send {
 
 /// Dereferences to the transaction.
 pub enum Host<'a> {
-    /// A transaction and its deferred checks.
-    Txn(&'a mut (dyn KvTxn + 'static), &'a mut Deferred),
+    /// A transaction, its deferred checks, and its table locks if it belongs to a session.
+    Txn(&'a mut (dyn KvTxn + 'static), &'a mut Deferred, Option<LinkLocks<'a>>),
     /// The same, for a routine that cannot wait, not even for its next time slice.
     Detached(&'a mut (dyn KvTxn + 'static), &'a mut Deferred),
     /// A session that has a transaction.
@@ -64,7 +67,7 @@ pub enum Host<'a> {
 impl Host<'_> {
     pub(crate) fn lend(&mut self) -> Host<'_> {
         match self {
-            Host::Txn(txn, deferred) => Host::Txn(*txn, deferred),
+            Host::Txn(txn, deferred, locks) => Host::Txn(*txn, deferred, locks.as_mut().map(LinkLocks::lend)),
             Host::Detached(txn, deferred) => Host::Detached(*txn, deferred),
             Host::Session(session) => Host::Session(*session),
         }
@@ -77,10 +80,22 @@ impl Host<'_> {
         }
     }
 
+    /// The transaction and its table locks.
+    pub(crate) fn with_locks(&mut self) -> (&mut (dyn KvTxn + 'static), Option<LinkLocks<'_>>) {
+        match self {
+            Host::Txn(txn, _, locks) => (*txn, locks.as_mut().map(LinkLocks::lend)),
+            Host::Detached(txn, _) => (*txn, None),
+            Host::Session(session) => {
+                let (txn, locks) = session.lent_with_locks();
+                (txn, Some(locks))
+            }
+        }
+    }
+
     /// The transaction's deferred checks.
     pub(crate) fn deferred(&mut self) -> &mut Deferred {
         match self {
-            Host::Txn(_, deferred) | Host::Detached(_, deferred) => deferred,
+            Host::Txn(_, deferred, _) | Host::Detached(_, deferred) => deferred,
             Host::Session(session) => session.lent_mut().1,
         }
     }
@@ -91,7 +106,7 @@ impl Deref for Host<'_> {
 
     fn deref(&self) -> &Self::Target {
         match self {
-            Host::Txn(txn, _) | Host::Detached(txn, _) => *txn,
+            Host::Txn(txn, ..) | Host::Detached(txn, _) => *txn,
             Host::Session(session) => session.lent(),
         }
     }
@@ -101,7 +116,7 @@ impl DerefMut for Host<'_> {
     #[inline]
     fn deref_mut(&mut self) -> &mut Self::Target {
         match self {
-            Host::Txn(txn, _) | Host::Detached(txn, _) => *txn,
+            Host::Txn(txn, ..) | Host::Detached(txn, _) => *txn,
             Host::Session(session) => session.lent_mut().0,
         }
     }

@@ -45,6 +45,7 @@ mod join;
 pub mod sample;
 pub mod unique;
 
+pub mod link_locks;
 mod memo;
 mod merge;
 pub mod moves;

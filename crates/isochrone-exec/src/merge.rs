@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use isochrone_base::Key;
 use isochrone_catalog::routines::Event;
-use isochrone_kv::Lock;
+use isochrone_kv::{Isolation, Lock};
 use isochrone_plan::batch::Batch;
 use isochrone_plan::node::Exprs;
 use isochrone_plan::{MergeAction, MergeClause, MergePlan};
@@ -16,7 +16,7 @@ use isochrone_types::{Datum, Error, SqlState};
 
 use crate::claims::{self, AHEAD_BYTES, AHEAD_ROWS_MIN, ANNOUNCED_KEYS_MAX};
 use crate::ops::Op;
-use crate::row_locks::{holds, leave_unwritten};
+use crate::row_locks::{has_same_keys, holds, leave_unwritten};
 use crate::triggers::Change;
 use crate::{Exec, cascade, dml, insert, row_by_row, targets};
 
@@ -142,7 +142,11 @@ async fn take(p: &MergePlan, step: Step<'_>, x: &mut Exec<'_>) -> Result<bool, E
         )
         .with_hint("Ensure that not more than one source row matches any one target row."));
     }
-    let lock = lock_of(action);
+    // As for an UPDATE, the new row comes before the wait (`crate::targets`).
+    let is_early = !x.plan.calls && x.txn.isolation() != Isolation::Serializable;
+    let mut new = if is_early { new_row(p, action, &input, x).await? } else { None };
+    let changes_keys = |new| !has_same_keys(&p.writer.table, &targets::row_of(&p.slots, &input), new);
+    let lock = if new.as_deref().is_some_and(changes_keys) { Lock::Delete } else { lock_of(action) };
     let locked = match targets::lock(&p.writer, &p.slots, (&key, lock), &mut input, x).await? {
         Some(locked) if !locked.is_changed || holds(&p.on, &input, x).await? => locked,
         unmatched => {
@@ -166,7 +170,26 @@ async fn take(p: &MergePlan, step: Step<'_>, x: &mut Exec<'_>) -> Result<bool, E
         }
     }
     x.first_change(&key)?;
-    change(p, action, at, &locked.row, &input, x).await
+    if locked.is_changed || !is_early {
+        new = new_row(p, action, &input, x).await?;
+    }
+    change(p, action, at, &locked.row, new, x).await
+}
+
+/// What an action makes of its target; `None`: it deletes it. It is checked, unless a trigger may come first.
+async fn new_row(
+    p: &MergePlan,
+    action: &MergeAction,
+    input: &[Datum],
+    x: &mut Exec<'_>,
+) -> Result<Option<Vec<Datum>>, Error> {
+    let MergeAction::Update { set, values, checks, .. } = action else { return Ok(None) };
+    let mut new = targets::row_of(&p.slots, input);
+    x.exprs(values, input).await?.into_iter().zip(set).for_each(|(value, at)| new[*at] = value);
+    if !x.plan.calls {
+        dml::check_row(&p.writer, checks, &mut new, x)?;
+    }
+    Ok(Some(new))
 }
 
 async fn insert(
@@ -193,11 +216,11 @@ async fn change(
     action: &MergeAction,
     key: &[u8],
     old: &[Datum],
-    input: &[Datum],
+    new: Option<Vec<Datum>>,
     x: &mut Exec<'_>,
 ) -> Result<bool, Error> {
     let writer = &p.writer;
-    let MergeAction::Update { set, values, checks, indexes, .. } = action else {
+    let (MergeAction::Update { checks, indexes, .. }, Some(mut new)) = (action, new) else {
         if x.plan.calls {
             return row_by_row::write(
                 Change { writer, event: Event::Delete, set: &[] },
@@ -211,12 +234,9 @@ async fn change(
         }
         return dml::remove_row(writer, key.to_vec(), old, x).await.map(|()| true);
     };
-    let mut new = old.to_vec();
-    x.exprs(values, input).await?.into_iter().zip(set).for_each(|(value, at)| new[*at] = value);
     if x.plan.calls {
         let change = Change { writer, event: Event::Update, set: &p.set };
         return row_by_row::write(change, checks, key, old, Some(&mut new), x).await;
     }
-    dml::check_row(writer, checks, &mut new, x)?;
     dml::replace_row(writer, indexes, true, key, old, &new, x).await.map(|()| true)
 }

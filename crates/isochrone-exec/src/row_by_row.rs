@@ -141,6 +141,7 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
             let mut input = rows.row(row);
             (batch, row) = if row + 1 < rows.len() { (batch, row + 1) } else { (batch + 1, 0) };
             let (mut key, mut old, mut new) = (Key::new(), targets::row_of(slots, &input), None);
+            let mut was_changed = false;
             if let Some(target) = keys.next() {
                 key = target;
                 if !x.first_change(&key)? || !distinct && !seen.insert(key.clone()) {
@@ -159,22 +160,25 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
                     }
                 };
                 let Some(now) = now else { continue };
-                (key, old) = (now.moved_to.unwrap_or(key), now.row);
+                (key, old, was_changed) = (now.moved_to.unwrap_or(key), now.row, now.is_changed);
             } else if let Some(p) = update {
                 new = Some(targets::new_row(p, &input, x).await?);
             }
             let bytes =
                 3 * ROW_BYTES + new.iter().flatten().chain(&old).map(Datum::memory_bytes).sum::<usize>();
             x.state.charge(bytes)?;
-            ready.push((key, old, new, input, bytes));
+            ready.push((key, old, new, input, was_changed, bytes));
             // Subqueries run before the first write: each would pass over the hidden ones, in quadratic time.
             if x.plan.subs.is_empty() || x.plan.calls_volatile {
                 break;
             }
         }
-        for (key, old, mut new, mut input, bytes) in ready.drain(..) {
+        for (key, old, mut new, mut input, was_changed, bytes) in ready.drain(..) {
             x.pause(1).await?;
             if write(change, checks, &key, &old, new.as_deref_mut(), x).await? {
+                if was_changed {
+                    x.note_followed(&key)?;
+                }
                 new.into_iter().flatten().zip(slots).for_each(|(value, s)| input[*s] = value);
                 returned.add(returning, &input, x).await?;
                 changed += 1;

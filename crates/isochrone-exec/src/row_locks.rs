@@ -214,7 +214,7 @@ pub(crate) async fn lock_by_key(key: &[u8], scan: &Scan, x: &mut Exec<'_>) -> Re
     if !x.txn.found_newer() || x.txn.isolation() != Isolation::ReadCommitted {
         return Ok(value);
     }
-    if x.txn.awaited_holder() {
+    if x.txn.awaited_deleter() {
         let request = Request { table: &scan.table, lock, wait: RowWait::Wait };
         return match Box::pin(request.follow(key, value, false, x)).await? {
             (Some(moved_to), _) => leave_unwritten(&moved_to, x).map(|()| None),
@@ -286,6 +286,7 @@ pub(crate) async fn lock_rows(
         let values = match how {
             Derivation::Projection if is_changed => x.exprs(exprs, &row).await?,
             Derivation::OuterJoin if !holds(exprs, &row, x).await? => vec![Datum::Null; slots.len()],
+            Derivation::Filter if !holds(exprs, &row, x).await? => return Ok(None),
             _ => continue,
         };
         assign(&mut row, slots, values);

@@ -66,9 +66,9 @@ fn fires_before(p: &UpdatePlan, x: &Exec<'_>) -> bool {
 }
 
 /// The lock for all rows of a batch of this size. `None`: it depends on each new row. A large batch is locked
-/// together, and the locks of rows whose keys change are strengthened later.
+/// together. Where children may hold its rows, those whose keys change get the strongest lock later.
 pub(crate) fn update_lock(p: &UpdatePlan, rows: usize, x: &Exec<'_>) -> Option<Lock> {
-    if p.sets_key && fires_before(p, x) {
+    if p.sets_key && (fires_before(p, x) || rows >= AHEAD_ROWS_MIN && !p.is_referenced) {
         return Some(Lock::Delete);
     }
     (!p.sets_key || rows >= AHEAD_ROWS_MIN).then_some(Lock::Write)

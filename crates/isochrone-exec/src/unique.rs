@@ -64,9 +64,10 @@ async fn has_own_entry(txn: &mut dyn KvTxn, span: &KeyRange) -> Result<bool, Err
 /// UK1, after a wait for the key's other writers. False: there is a second entry.
 async fn take(txn: &mut dyn KvTxn, span: &KeyRange) -> Result<bool, Error> {
     txn.claim(&span.start).await.map_err(kv_error)?;
-    txn.downgrade(&span.start, |_| LockMode::KeyShare);
+    txn.downgrade(&span.start, |_| LockMode::NoKeyUpdate);
     let (entries, since) = two_entries(txn, span, true).await?;
     if entries.len() > 1 {
+        txn.downgrade(&span.start, |_| LockMode::KeyShare);
         return Ok(false);
     }
     if !txn.has_version(version::CONCURRENCY) {
@@ -97,6 +98,9 @@ impl UniqueKey<'_> {
     /// [`UniqueKey::check`] must follow.
     pub(crate) async fn join_writers(self, txn: &mut dyn KvTxn, values: &[Datum]) -> Result<bool, Error> {
         let Some(prefix) = self.lookup()?.prefix(values)? else { return Ok(true) };
+        if !txn.has_version(version::CONCURRENCY) {
+            return take(txn, &KeyRange::prefix(&prefix)).await;
+        }
         let taken = take(NoWait::new(txn).txn, &KeyRange::prefix(&prefix)).await;
         match taken {
             Err(e) if e.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {
@@ -112,9 +116,14 @@ impl UniqueKey<'_> {
             return Ok(false);
         }
         let (lookup, mut awaited) = (self.lookup()?, Vec::new());
+        let mut has_awaited_first = !txn.has_version(version::CONCURRENCY);
         for _ in 0..claims::OWNERS_MAX {
             let (entries, _) = two_entries(txn, span, true).await?;
-            if entries.len() < 2 {
+            if entries.len() < 2 && !std::mem::replace(&mut has_awaited_first, true) {
+                // Later writers wait for each other only if the first one does not commit.
+                txn.queue_for(&span.start, Lock::Share).await.map_err(kv_error)?;
+                txn.downgrade(&span.start, |_| LockMode::KeyShare);
+            } else if entries.len() < 2 {
                 if take(txn, span).await? {
                     return Ok(false);
                 }

@@ -64,6 +64,9 @@ pub trait KvTxn: Send {
     fn observe(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }
+    /// In place of [`KvTxn::observe`] at SERIALIZABLE, for a statement that locks all that it reads. The next
+    /// call of that makes up for it, unless the transaction has written by then (OB5).
+    fn postpone_observation(&mut self) {}
     /// The snapshot of the running statement.
     fn statement(&self) -> StatementSnapshot {
         StatementSnapshot {
@@ -104,8 +107,8 @@ pub trait KvTxn: Send {
     /// May the last read under a lock have met a committed version, or a deletion, above the snapshot?
     fn found_newer(&self) -> bool;
     /// Did the last [`KvTxn::lock_row`] find its row in the snapshot, with no version in the uncertainty
-    /// window, and then wait for a holder? All that has happened to the row since has followed the snapshot.
-    fn awaited_holder(&self) -> bool;
+    /// window, and then wait for a holder of [`Lock::Delete`]? What that one did has followed the snapshot.
+    fn awaited_deleter(&self) -> bool;
     /// Does it hold a lock on this key, in any mode? With very many locks it may say so wrongly.
     fn holds_lock(&self, key: &[u8]) -> bool;
     /// The deletions that were committed in a small range after a timestamp, each with its own. Those of

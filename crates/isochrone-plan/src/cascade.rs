@@ -1,6 +1,7 @@
 //! Which foreign keys a changing statement concerns, and which tables their actions may change.
 //!
-//! All these tables become tables of the plan, and so are locked before it runs (FK4 of [`crate::references`]).
+//! All these become tables of the plan. Those that actions may change are locked before it runs, and the others
+//! when a check reads them (FK4 of [`crate::references`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -106,7 +107,7 @@ impl Planner<'_, '_> {
             }
         }
         let others = writer.parents.iter().map(|l| &l.parent).chain(writer.children.iter().map(|l| &l.child));
-        self.binder.instances.extend(others.map(|table| (table.clone(), Vec::new())));
+        self.binder.linked.extend(others.map(|table| table.oid));
         Ok(())
     }
 }

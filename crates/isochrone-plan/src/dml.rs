@@ -92,6 +92,8 @@ pub struct UpdatePlan {
     pub locked: bool,
     /// It assigns to a key column, so a row may need the strongest lock.
     pub sets_key: bool,
+    /// A foreign key refers to the table.
+    pub is_referenced: bool,
     /// What must still hold for a row that changed meanwhile, over the input.
     pub recheck: Exprs,
     /// Positions set.
@@ -328,6 +330,11 @@ impl Planner<'_, '_> {
             slots,
             locked,
             sets_key: sets_key(&table, &changed),
+            is_referenced: self
+                .binder
+                .catalog
+                .names()
+                .is_some_and(|n| n.snapshot.referring(table.oid).next().is_some()),
             recheck,
             set,
             values,

@@ -146,6 +146,8 @@ pub struct Plan {
     pub calls_volatile: bool,
     /// An expression of it calls a stable or immutable routine, which reads at its snapshot.
     pub calls_stable: bool,
+    /// It may sleep, or wait for an advisory lock.
+    pub pauses: bool,
     /// It has a locking clause.
     locks: bool,
     /// It is expected to read few rows, and calls no routine.
@@ -165,6 +167,9 @@ pub struct Plan {
     refusal: Option<Error>,
     settings_dependent: bool,
     tables: Vec<u32>,
+    /// Those of [`Plan::tables`] that are locked before it runs, in the order in which it names them. The
+    /// others are only read by checks of foreign keys.
+    pub locked_first: Vec<u32>,
     /// Oids of the tables that referential actions may change.
     pub cascades: Vec<u32>,
     /// Names of columns by id, for EXPLAIN.
@@ -297,15 +302,16 @@ fn prepare_here(
         planner.estimates.informed && !statistics.is_empty() && planner.cost_max >= OWN_PLAN_COST;
     let hoisted = std::mem::take(&mut planner.hoisted);
     let build::Parts { ctes, subs, outers, nodes } = planner.finish();
-    let mut tables: Vec<u32> = binder.instances.iter().map(|(t, _)| t.oid).collect();
-    tables.extend(&binder.sequences);
-    tables.sort_unstable();
-    tables.dedup();
+    let used = binder.instances.iter().map(|(t, _)| &t.oid).chain(&binder.cascades).chain(&binder.sequences);
+    let mut tables = std::collections::BTreeSet::new();
+    let locked_first = used.copied().filter(|oid| tables.insert(*oid)).collect();
+    tables.extend(&binder.linked);
     Ok(Arc::new(Plan {
         tree: Tree::new(depth, || PlanTree { kind, ctes, subs, changes, triggers, hoisted }),
         calls,
         calls_volatile: binder.calls.volatile,
         calls_stable: binder.calls.stable,
+        pauses: binder.calls.pauses,
         locks,
         is_short,
         statistics,
@@ -326,7 +332,8 @@ fn prepare_here(
         read_only,
         settings_dependent: binder.settings_dependent,
         cascades: std::mem::take(&mut binder.cascades),
-        tables,
+        tables: tables.into_iter().collect(),
+        locked_first,
         names: binder.cols.iter().map(|c| c.name.clone()).collect(),
     }))
 }

@@ -12,7 +12,8 @@
 //!   FK3  P finds no child of k and pins where a new one would leave a trace. That is the span of k in an index of the
 //!        child. Without such an index it is the *marks* of k: keys that never have a value, one of which C deletes. So
 //!        P never conflicts with the children of other parents.
-//!   FK4  C and P hold shared locks on both tables, so they agree on the foreign keys and indexes that there are.
+//!   FK4  From their checks on, C and P hold shared locks on both tables, so they agree on the foreign keys and
+//!        indexes that there are.
 //!
 //! C also locks the parent row FOR KEY SHARE. That makes one wait for the other, as in PostgreSQL, and saves retries;
 //! nothing above relies on it.
@@ -123,6 +124,10 @@ pub struct Link {
     pub children: Option<Lookup>,
 }
 
+fn incomplete(key: &ForeignKeyDescriptor) -> Error {
+    Error::internal(format!("a part of foreign key \"{}\" is missing", key.name))
+}
+
 impl Link {
     /// For a foreign key of `child`.
     pub fn new(
@@ -130,9 +135,17 @@ impl Link {
         child: &Arc<TableDescriptor>,
         key: &ForeignKeyDescriptor,
     ) -> Result<Arc<Link>, Error> {
+        Link::between(child, &catalog.table_by_oid(key.parent).ok_or_else(|| incomplete(key))?.table, key)
+    }
+
+    /// The same, with the table that it refers to.
+    pub fn between(
+        child: &Arc<TableDescriptor>,
+        parent: &Arc<TableDescriptor>,
+        key: &ForeignKeyDescriptor,
+    ) -> Result<Arc<Link>, Error> {
         let child_rows = RowCodec::new(child)?;
         let link = || {
-            let parent = &catalog.table_by_oid(key.parent)?.table;
             let (child_ids, parent_ids): (Vec<u32>, Vec<u32>) = key.columns.iter().copied().unzip();
             let child_at: Vec<usize> =
                 child_ids.iter().map(|id| child.position(*id)).collect::<Option<_>>()?;
@@ -158,9 +171,7 @@ impl Link {
                 child_rows,
             })
         };
-        link()
-            .map(Arc::new)
-            .ok_or_else(|| Error::internal(format!("a part of foreign key \"{}\" is missing", key.name)))
+        link().map(Arc::new).ok_or_else(|| incomplete(key))
     }
 
     /// The key that a child row refers to; `None`: its NULLs say that it refers to none.

@@ -288,6 +288,8 @@ pub enum Derivation {
     OuterJoin,
     /// Each is the value of one expression.
     Projection,
+    /// There are none. The row is dropped unless all expressions are true.
+    Filter,
 }
 
 /// A table that a locking clause speaks of.

@@ -223,8 +223,8 @@ pub enum LockedRow {
     Newest(Option<Seen>),
     /// It is locked, and has yet to be read.
     Unread(Locked),
-    /// The same for [`LockIf::Present`], after a wait. When that began, the reader's snapshot had the row, and
-    /// its uncertainty window had no version of it.
+    /// The same for [`LockIf::Present`], after a wait for a holder of [`LockMode::Delete`]. When that began,
+    /// the reader's snapshot had the row, and its uncertainty window had no version of it.
     Awaited,
 }
 

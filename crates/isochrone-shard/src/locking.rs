@@ -67,7 +67,13 @@ impl LocalShards {
                     (mode, wait_max),
                     who.ts,
                     |_| None,
-                    |shard, _, _| shard.served(&shard.lock()).map(|_| LockedRow::Awaited),
+                    move |shard, _, _| {
+                        shard.served(&shard.lock())?;
+                        Ok(match self.locks().had_deleter(key) {
+                            true => LockedRow::Awaited,
+                            false => LockedRow::Unread(Locked { waited: true }),
+                        })
+                    },
                 )),
                 // The shard has been idle. A read of its own raises the read limit.
                 Ok(Step::Limit(_)) => Some(Box::pin(async move {

@@ -105,6 +105,8 @@ struct LockHolders {
     first: Option<Holder>,
     more: Vec<Holder>,
     queue: VecDeque<Waiter>,
+    /// An earlier holder had the mode that a deletion or a change of keys needs.
+    had_deleter: bool,
 }
 
 impl LockHolders {
@@ -140,6 +142,7 @@ impl LockHolders {
     }
 
     fn remove(&mut self, txn: TxnId) -> bool {
+        self.had_deleter |= self.mode_of(txn) == Some(LockMode::Delete);
         if self.first.as_ref().is_some_and(|h| h.owner.txn == txn) {
             self.first = self.more.pop();
             return true;
@@ -444,6 +447,11 @@ impl LockManager {
     /// Does another transaction hold the key in one of the modes that writers take?
     pub fn is_being_written(&self, txn: TxnId, key: &[u8]) -> bool {
         self.stripes.of(key).get(key).is_some_and(|held| !held.allows(txn, LockMode::Probe))
+    }
+
+    /// Since the key was last free, has a holder left it that may have deleted its row or changed its keys?
+    pub fn had_deleter(&self, key: &[u8]) -> bool {
+        self.stripes.of(key).get(key).is_some_and(|held| held.had_deleter)
     }
 
     /// Lowers a lock to this mode. A request for a stronger one that was given up leaves the queue.

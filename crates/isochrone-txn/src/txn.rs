@@ -34,6 +34,8 @@
 //!   OB1  An observed snapshot lies above all that a node had acknowledged when it answered a round that began
 //!       after the snapshot was asked for (CM5). If all nodes have answered, it has no window, so no read
 //!       moves it.
+//!   OB5  A SERIALIZABLE transaction whose first statement writes needs no observation. Its snapshot can fail to
+//!       move only if something that it has read has changed, and then its COMMIT would fail too.
 //!
 //! SKIP LOCKED looks for rows without recording what it read (`peek`, `peek_scan`): gaps and rows that were
 //! skipped are not in V, at no level; a row that is returned is, by its lock. With a wait of zero a row that
@@ -100,6 +102,8 @@ pub(crate) struct Txn {
     observed: Timestamp,
     /// Nothing was read or locked since the snapshot was taken, and it was not observed.
     is_unused: bool,
+    /// OB5.
+    owes_observation: bool,
     /// Where the running statement of READ COMMITTED began; its reads are those known at or above this.
     statement_ts: Timestamp,
     /// X8: the last snapshot that was taken, and when by the monotonic clock.
@@ -115,7 +119,7 @@ pub(crate) struct Txn {
     pub(crate) key_shared: BTreeSet<Key>,
     pub(crate) undo: UndoLog,
     found_newer: bool,
-    awaited_holder: bool,
+    awaited_deleter: bool,
     /// The last row that another transaction held or had just changed.
     pub(crate) contended: Option<Key>,
     pub(crate) announced: LockAhead,
@@ -206,8 +210,9 @@ impl Txn {
             uncertain_to,
             observed: Timestamp::MIN,
             is_unused: true,
+            owes_observation: false,
             found_newer: false,
-            awaited_holder: false,
+            awaited_deleter: false,
             coordinator,
             options,
             read_ts,
@@ -246,7 +251,12 @@ impl Txn {
     async fn observe_clocks(&mut self) {
         let (window_end, behind_us) = (self.uncertain_to, self.coordinator.clock.behind_max_us());
         let observation = self.coordinator.client.observe().await;
-        self.take_snapshot();
+        if self.is_unused {
+            self.take_snapshot();
+        } else if self.move_up(self.now().0).await.is_err() {
+            // A lock was lost. The snapshot keeps its window.
+            return;
+        }
         (self.observed, self.is_unused) = (observation.at, false);
         if bank::has("window-cut-anew") {
             self.observed = Timestamp::MIN;
@@ -467,7 +477,8 @@ impl Txn {
 
     /// The mode of a lock, among those that the cluster's version has.
     fn mode(&self, lock: Lock) -> Option<LockMode> {
-        let mode = lock.mode()?;
+        let is_mistaken = lock == Lock::NoKeyUpdate && bank::has("locker-counts-as-writer");
+        let mode = if is_mistaken { LockMode::Write } else { lock.mode()? };
         Some(if self.coordinator.config.version.has(version::CONCURRENCY) { mode } else { mode.unwritten() })
     }
 
@@ -475,7 +486,7 @@ impl Txn {
     async fn start_on_key(&mut self, lock: Lock) -> Result<(), Error> {
         self.start().await?;
         self.count()?;
-        (self.found_newer, self.awaited_holder) = (false, false);
+        (self.found_newer, self.awaited_deleter) = (false, false);
         if lock != Lock::None && self.options.read_only { Err(Error::ReadOnly) } else { Ok(()) }
     }
 
@@ -586,10 +597,16 @@ impl KvTxn for Txn {
 
     fn observe(&mut self) -> BoxFuture<'_, ()> {
         let has_window = self.uncertain_to > self.read_ts && self.options.external.is_none();
-        match self.is_unused && has_window && self.coordinator.config.version.has(version::CONCURRENCY) {
+        let is_due = std::mem::take(&mut self.owes_observation) && self.buffer.is_empty() || self.is_unused;
+        match is_due && has_window && self.coordinator.config.version.has(version::CONCURRENCY) {
             true => Box::pin(self.observe_clocks()),
             false => Box::pin(std::future::ready(())),
         }
+    }
+
+    fn postpone_observation(&mut self) {
+        // Once it has written, the snapshot cannot simply be taken anew.
+        self.owes_observation |= std::mem::take(&mut self.is_unused);
     }
 
     fn statement(&self) -> StatementSnapshot {
@@ -620,8 +637,8 @@ impl KvTxn for Txn {
         self.found_newer
     }
 
-    fn awaited_holder(&self) -> bool {
-        self.awaited_holder
+    fn awaited_deleter(&self) -> bool {
+        self.awaited_deleter && !bank::has("waiter-takes-a-refilled-key")
     }
 
     fn holds_lock(&self, key: &[u8]) -> bool {

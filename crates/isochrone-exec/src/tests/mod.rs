@@ -361,7 +361,7 @@ impl Db {
         let mut sink = TextSink::default();
         let mut deferred = Default::default();
         let mut context = ExecContext {
-            txn: crate::Host::Txn(txn, &mut deferred),
+            txn: crate::Host::Txn(txn, &mut deferred, None),
             store: &self.store,
             catalog: &self.catalog,
             eval: &eval,
@@ -450,7 +450,7 @@ impl Db {
         cursor.analyze();
         let mut deferred = Default::default();
         let mut context = ExecContext {
-            txn: crate::Host::Txn(txn.as_mut(), &mut deferred),
+            txn: crate::Host::Txn(txn.as_mut(), &mut deferred, None),
             store: &self.store,
             catalog: &self.catalog,
             eval: &eval,

@@ -27,7 +27,7 @@ pub(super) struct FakeTxn {
     /// What a rollback undoes, in order: a lock with the mode that was held before, or else a pin.
     taken: Vec<Option<(Key, Option<LockMode>)>>,
     found_newer: bool,
-    awaited_holder: bool,
+    awaited_deleter: bool,
 }
 
 impl FakeTxn {
@@ -44,7 +44,7 @@ impl FakeTxn {
             pins: Vec::new(),
             taken: Vec::new(),
             found_newer: false,
-            awaited_holder: false,
+            awaited_deleter: false,
         }
     }
 
@@ -143,7 +143,7 @@ impl FakeTxn {
                     return Err(Error::Deadlock);
                 }
                 state.waits.insert(self.id, (key.to_vec(), mode));
-                self.awaited_holder = true;
+                self.awaited_deleter |= state.locks[key].values().any(|held| *held >= LockMode::Update);
             }
             tokio::select! {
                 biased;
@@ -165,7 +165,7 @@ impl FakeTxn {
         only_rows: bool,
     ) -> Result<Option<Value>, Error> {
         let (own, held) = (self.buffer.get(key).cloned(), self.held(key));
-        (self.found_newer, self.awaited_holder) = (false, false);
+        (self.found_newer, self.awaited_deleter) = (false, false);
         let old = self.shared.lock().get(key, self.read_ts);
         let Some(mode) =
             lock.mode().filter(|_| self.options.read_only || !only_rows || own.is_some() || old.is_some())
@@ -191,7 +191,7 @@ impl FakeTxn {
         match (self.options.isolation, &value) {
             _ if !changed => {}
             (Isolation::Serializable, _) => self.move_up()?,
-            (Isolation::ReadCommitted, _) if self.awaited_holder => {}
+            (Isolation::ReadCommitted, _) if self.awaited_deleter => {}
             (_, Some(_)) if !minds_changes && old.is_some() => value = old,
             (Isolation::ReadCommitted, _) => {}
             (_, Some(_)) => return Err(Error::Serialization(Conflict::Updated(key.to_vec()))),
@@ -382,8 +382,8 @@ impl KvTxn for FakeTxn {
         self.found_newer
     }
 
-    fn awaited_holder(&self) -> bool {
-        self.awaited_holder
+    fn awaited_deleter(&self) -> bool {
+        self.awaited_deleter
     }
 
     fn holds_lock(&self, key: &[u8]) -> bool {

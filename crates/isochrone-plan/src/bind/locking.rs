@@ -40,6 +40,7 @@ impl Collector<'_, '_> {
 
     /// `nullable`: an outer join may leave the relation out.
     fn look(&mut self, rel: &mut Rel, nullable: bool) -> Result<(), Error> {
+        let is_lateral = matches!(rel, Rel::Project { .. }) && !rel.free().is_empty();
         match rel {
             Rel::Table { table, cols, .. } => {
                 let Some((lock, wait)) = self.clause_for(cols) else { return Ok(()) };
@@ -82,7 +83,11 @@ impl Collector<'_, '_> {
                 self.look(input, nullable)?;
                 self.barriers.append(&mut std::mem::replace(&mut self.locking.predicates, own));
             }
-            Rel::Project { input, exprs } => self.look_below_projection(input, exprs, nullable)?,
+            Rel::Project { input, exprs } => {
+                // A row that an outer join may have made up cannot be computed again.
+                let follows_others = is_lateral && (!nullable || matches!(**input, Rel::One));
+                self.look_below_projection(input, exprs, nullable, follows_others)?;
+            }
             Rel::Cte { .. } | Rel::One | Rel::Virtual { .. } | Rel::Values { .. } | Rel::Function { .. } => {}
             Rel::Aggregate { .. }
             | Rel::Distinct { .. }
@@ -99,27 +104,28 @@ impl Collector<'_, '_> {
         Ok(())
     }
 
-    /// A projection above a locked table passes its input on too, so that it can be computed again.
+    /// A projection that lies above a locked table, or follows other items of FROM, passes its input on too,
+    /// so that it can be computed again.
     fn look_below_projection(
         &mut self,
         input: &mut Rel,
         exprs: &mut Vec<(ColId, Expr)>,
         nullable: bool,
+        follows_others: bool,
     ) -> Result<(), Error> {
         let Locking { tables, derived, predicates } = &self.locking;
         let [tables, derived, predicates, barriers] =
             [tables.len(), derived.len(), predicates.len(), self.barriers.len()];
         self.look(input, nullable)?;
-        let Some(locked) = self.locking.tables.get(tables) else {
+        let mut conditions = self.locking.predicates.split_off(predicates);
+        if self.locking.tables.len() == tables && !follows_others {
             self.locking.derived.truncate(derived);
-            self.locking.predicates.truncate(predicates);
             self.barriers.truncate(barriers);
             return Ok(());
-        };
-        // It would be computed for a version of the row that a policy hides.
-        if !self.barriers.is_empty() {
-            return Err(opaque(locked.lock));
         }
+        // It is not computed for a version that its own conditions or a policy reject.
+        crate::barrier::guard(self.barriers.clone(), &mut conditions);
+        self.locking.derived.push((Derivation::Filter, conditions, Vec::new()));
         let (cols, values): (Vec<ColId>, _) = exprs.iter().cloned().unzip();
         let hidden = &BTreeSet::from_iter(input.output()) - &cols.iter().copied().collect();
         exprs.extend(hidden.into_iter().map(|col| (col, Expr::col(col, self.binder.cols[col as usize].ty))));

@@ -233,6 +233,8 @@ pub struct Binder<'a> {
     through: Option<view_target::Through>,
     /// Tables by instance: descriptor and column ids.
     pub(crate) instances: Vec<(Arc<TableDescriptor>, Vec<ColId>)>,
+    /// Oids of the other tables of the foreign keys that the statement concerns.
+    pub(crate) linked: Vec<u32>,
     /// Oids of the sequences that it uses.
     pub(crate) sequences: Vec<u32>,
     /// Oids of the tables that referential actions may change.
@@ -311,6 +313,7 @@ impl<'a> Binder<'a> {
             optional: Default::default(),
             through: None,
             instances: Vec::new(),
+            linked: Vec::new(),
             sequences: Vec::new(),
             cascades: Vec::new(),
             references: Vec::new(),

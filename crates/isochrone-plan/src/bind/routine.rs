@@ -51,6 +51,8 @@ pub(crate) struct Calls {
     pub volatile: bool,
     /// One of those is stable or immutable.
     pub stable: bool,
+    /// The statement may sleep, or wait for an advisory lock.
+    pub pauses: bool,
     /// The statement calls `set_config`.
     pub sets_config: bool,
     pub procedure: Option<Procedure>,

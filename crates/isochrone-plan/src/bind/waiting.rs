@@ -97,6 +97,8 @@ impl Binder<'_> {
         }
         let args =
             args.into_iter().zip(types).map(|(a, ty)| self.coerce(a, *ty)).collect::<Result<_, _>>()?;
+        self.calls.pauses |=
+            matches!(call, WaitingCall::Sleep | WaitingCall::Advisory(AdvisoryCall::Lock { wait: true, .. }));
         Ok(Expr::new(Kind::Waiting(call, args), result))
     }
 }

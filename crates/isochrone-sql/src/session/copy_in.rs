@@ -485,10 +485,11 @@ impl Session {
             clock: &clock,
             random: &random,
         };
+        let mut locks = super::host::link_locks!(self);
         let txn = self.txn.as_mut().ok_or_else(|| Error::internal("COPY has a transaction"))?;
         let catalog: &dyn CatalogView = &*view;
         let mut context = ExecContext {
-            txn: isochrone_exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred),
+            txn: isochrone_exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred, Some(locks.lend())),
             store: db.store(),
             catalog,
             eval: &eval,
@@ -499,7 +500,7 @@ impl Session {
         let mut sink = cursor::Rows::default();
         insert_each(&planned.plan, rows, &mut context, &mut sink).await?;
         let links = planned.kind.writer().map_or(&[][..], |writer| &writer.parents);
-        let mut checker = Checker::new(&mut *txn.kv, self.settings.eval(), &self.activity);
+        let mut checker = Checker::new(&mut *txn.kv, Some(locks), self.settings.eval(), &self.activity);
         txn.ddl.deferred.check_early(&mut checker, links).await
     }
 }

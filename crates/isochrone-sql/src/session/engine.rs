@@ -16,6 +16,7 @@ use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
 use sqlparser::ast;
 
 use super::as_of::{self, AsOf};
+use super::host::link_locks;
 use super::older_snapshot::changed_after_snapshot;
 use super::plans::{self, PlanRef, Prepared};
 use super::portal::{Portal, PortalState};
@@ -215,6 +216,7 @@ impl Session {
             self.settings.require_historical_reads(snapshot)?;
         }
         let is_alone = self.nesting.is_alone() && self.current.window_end.is_none();
+        let keeps_writes = !nested && self.saves.is_empty();
         let txn = self.transaction();
         if txn.read_only && planned.writes.is_some() {
             return Err(Error::new(
@@ -226,9 +228,12 @@ impl Session {
             txn.kv.resume_statement(stable.snapshot); // NE4
         } else {
             txn.kv.begin_statement();
-            if needs_observation(planned, txn.isolation, is_alone) && txn.kv.uncertain_to() > txn.kv.read_ts()
+            if txn.kv.uncertain_to() > txn.kv.read_ts() && needs_observation(planned, txn.isolation, is_alone)
             {
-                txn.kv.observe().await;
+                match keeps_writes && txn.isolation == Isolation::Serializable && writes_one_key(planned) {
+                    true => txn.kv.postpone_observation(),
+                    false => txn.kv.observe().await,
+                }
             }
         }
         if !nested {
@@ -342,7 +347,7 @@ impl Session {
             PortalState::Running(running) => {
                 // A rollback to a savepoint may have released its locks.
                 let is_locked = |oid: &u32| self.locks.holds(self.relation(*oid));
-                if !running.planned.tables().iter().all(is_locked) {
+                if !running.planned.locked_first.iter().all(is_locked) {
                     return Err(Error::new(
                         SqlState::INVALID_CURSOR_STATE,
                         "the portal's transaction has ended",
@@ -423,9 +428,10 @@ impl Session {
             clock: &clock,
             random: &random,
         };
+        let locks = link_locks!(self);
         let txn = self.txn.as_mut().ok_or_else(|| Error::internal("a query runs in a transaction"))?;
         let mut context = ExecContext {
-            txn: isochrone_exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred),
+            txn: isochrone_exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred, Some(locks)),
             store: db.store(),
             catalog: &*view,
             eval: &eval,
@@ -463,11 +469,12 @@ impl Session {
             clock: &clock,
             random: &random,
         };
+        let locks = link_locks!(self);
         let txn = self.txn.as_mut().filter(|t| t.owner == running.owner).ok_or_else(|| {
             Error::new(SqlState::INVALID_CURSOR_STATE, "the portal's transaction has ended")
         })?;
         let mut context = ExecContext {
-            txn: isochrone_exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred),
+            txn: isochrone_exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred, Some(locks)),
             store: db.store(),
             catalog: &*view,
             eval: &eval,
@@ -536,8 +543,13 @@ impl Session {
 /// Must the snapshot be certain before the statement reads (OB1)? `is_alone`: it is the first attempt of a
 /// statement that has a transaction to itself.
 fn needs_observation(plan: &Plan, isolation: Isolation, is_alone: bool) -> bool {
-    // A short statement sends nothing before its end, so it can be run again (SE2).
-    if is_alone && plan.is_short {
+    // Others can tell that it has begun, so it must not see what they commit meanwhile.
+    if plan.pauses && !plan.tables().is_empty() {
+        return true;
+    }
+    // A short statement sends nothing before its end, so it can be run again (SE2). Below SERIALIZABLE, one
+    // that may wait for a row must not see what is committed meanwhile.
+    if is_alone && plan.is_short && (plan.is_read_only() || isolation == Isolation::Serializable) {
         return false;
     }
     // Volatile routines take their own snapshots (NE2).
@@ -546,6 +558,17 @@ fn needs_observation(plan: &Plan, isolation: Isolation, is_alone: bool) -> bool 
     }
     let is_snapshot_kept = !is_alone && isolation != Isolation::ReadCommitted;
     is_snapshot_kept || !isochrone_exec::reads_one_key_at_most(plan)
+}
+
+/// Does the statement read nothing at its snapshot but one row, which it locks in order to write it?
+fn writes_one_key(plan: &Plan) -> bool {
+    let locks_its_row = match &plan.kind {
+        PlanKind::Insert(insert) => insert.conflict.is_none(),
+        PlanKind::Update(update) => update.locked,
+        PlanKind::Delete(delete) => delete.locked,
+        PlanKind::Query { .. } | PlanKind::Merge(_) => false,
+    };
+    locks_its_row && isochrone_exec::reads_one_key_at_most(plan)
 }
 
 pub(super) fn too_many_replans() -> Error {

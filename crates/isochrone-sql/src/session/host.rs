@@ -10,10 +10,24 @@ use isochrone_exec::HostSession;
 use isochrone_exec::checks::Deferred;
 use isochrone_exec::firing::Firing;
 use isochrone_exec::host::Running;
+use isochrone_exec::link_locks::LinkLocks;
 use isochrone_kv::{BoxFuture, KvTxn};
 use isochrone_types::{Datum, Error};
 
 use crate::session::Session;
+
+/// A session's [`LinkLocks`]. Unlike a method, it leaves the session's other fields free to be borrowed.
+macro_rules! link_locks {
+    ($session:expr) => {
+        isochrone_exec::link_locks::LinkLocks {
+            wait_max: $session.table_lock_wait(),
+            database: $session.database.oid,
+            db: &$session.db,
+            locks: &mut $session.locks,
+        }
+    };
+}
+pub(super) use link_locks;
 
 impl HostSession for Session {
     fn lent(&self) -> &(dyn KvTxn + 'static) {
@@ -23,6 +37,11 @@ impl HostSession for Session {
     fn lent_mut(&mut self) -> (&mut (dyn KvTxn + 'static), &mut Deferred) {
         let txn = self.transaction();
         (&mut *txn.kv, &mut txn.ddl.deferred)
+    }
+
+    fn lent_with_locks(&mut self) -> (&mut (dyn KvTxn + 'static), LinkLocks<'_>) {
+        let locks = link_locks!(self);
+        (&mut *self.txn.as_mut().expect("no transaction ends while a plan runs").kv, locks)
     }
 
     fn running(&mut self) -> &mut Running {

@@ -58,10 +58,6 @@ pub(super) fn locks_of(plan: &Plan, catalog: &CatalogSnapshot) -> Vec<(u32, Mode
     let kinds = || plan.changes.iter().map(|(_, change)| change).chain([&plan.kind]);
     let written: BTreeSet<u32> = kinds().filter_map(PlanKind::target).chain(plan.cascades.clone()).collect();
     let mut rows_locked = BTreeSet::new();
-    for writer in kinds().filter_map(PlanKind::writer) {
-        let links = writer.parents.iter().chain(&writer.children);
-        rows_locked.extend(links.flat_map(|link| [link.parent.oid, link.child.oid]));
-    }
     if !plan.is_read_only() {
         let roots = kinds().map(|kind| match kind {
             PlanKind::Query { node, .. } => &**node,
@@ -88,7 +84,7 @@ pub(super) fn locks_of(plan: &Plan, catalog: &CatalogSnapshot) -> Vec<(u32, Mode
             Mode::AccessShare
         }
     };
-    plan.tables().iter().map(|&oid| (oid, mode(oid))).collect()
+    plan.locked_first.iter().map(|&oid| (oid, mode(oid))).collect()
 }
 
 /// The relation of that name and, for a view, all that it reads. Fails unless they may be locked.
@@ -131,7 +127,10 @@ impl Session {
     /// Locks what a plan uses. True if the session's catalog may have changed meanwhile.
     pub(super) async fn lock_relations(&mut self, planned: &Planned) -> Result<bool, Error> {
         let before = self.locks.mark();
-        for &(oid, mode) in &planned.locks {
+        // Until the upgrade is finished, DDL on a foreign key locks only one of its tables.
+        let linked = if self.db.store().has_version(CONCURRENCY) { &[] } else { planned.tables() };
+        let linked = Vec::from_iter(linked.iter().map(|oid| (*oid, Mode::AccessShare)));
+        for &(oid, mode) in planned.locks.iter().chain(&linked) {
             let relation = self.relation(oid);
             if !self.locks.holds_in(relation, mode) && !self.locks.try_acquire(&self.db, relation, mode) {
                 if planned.as_of.is_none() {

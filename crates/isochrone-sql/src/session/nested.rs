@@ -403,10 +403,11 @@ impl Session {
                 .iter()
                 .flat_map(|p| p.tables())
                 .filter_map(|oid| before.table_by_oid(*oid));
+            let committed = self.db.catalog().current().of(self.database.oid);
             match used.find(|e| {
-                view.snapshot()
-                    .table_by_oid(e.table.oid)
-                    .is_none_or(|now| now.table.version != e.table.version)
+                let [now, of_others] = [view.snapshot(), &committed]
+                    .map(|catalog| catalog.table_by_oid(e.table.oid).map(|now| now.table.version));
+                now.is_none() || now != Some(e.table.version) && now > of_others
             }) {
                 Some(e) => Err(Error::new(
                     SqlState::OBJECT_IN_USE,

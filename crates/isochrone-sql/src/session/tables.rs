@@ -93,7 +93,7 @@ impl Session {
         self.check_deferred(false).await
     }
 
-    /// Runs the checks of foreign keys that need not wait any more, or `all`. Their tables are locked since they were noted.
+    /// Runs the checks of foreign keys that need not wait any more, or `all`.
     pub(super) async fn check_deferred(&mut self, all: bool) -> Result<(), Error> {
         if self.txn.as_ref().is_some_and(|txn| txn.ddl.triggers.tables().next().is_some()) {
             self.fire_deferred(all).await?;
@@ -101,9 +101,9 @@ impl Session {
         if self.txn.as_ref().is_none_or(|txn| txn.ddl.deferred.is_empty()) {
             return Ok(());
         }
-        let catalog = self.snapshot();
+        let (catalog, locks) = (self.snapshot(), super::host::link_locks!(self));
         let Some(txn) = &mut self.txn else { return Ok(()) };
-        let mut checker = Checker::new(&mut *txn.kv, self.settings.eval(), &self.activity);
+        let mut checker = Checker::new(&mut *txn.kv, Some(locks), self.settings.eval(), &self.activity);
         let work: BoxFuture<'_, _> = Box::pin(txn.ddl.deferred.check(&mut checker, &catalog, all));
         self.cancel.guard_always(work).await
     }

@@ -124,7 +124,7 @@ impl Txn {
         let (newest, at) = self.read_newest(key).await?;
         let is_in_snapshot = |txn: &Txn| newest.as_ref().is_some_and(|seen| seen.ts <= txn.read_ts);
         let takes_newest = !self.above_read_committed();
-        let minds_changes = mode > LockMode::KeyShare || self.awaited_holder;
+        let minds_changes = mode > LockMode::KeyShare || self.awaited_deleter;
         if is_in_snapshot(self) || takes_newest && (minds_changes || newest.is_none()) {
             return Ok((newest, at));
         }
@@ -343,7 +343,7 @@ impl Txn {
             Ok(LockedRow::Newest(seen)) => Granted::Row(seen),
             Ok(LockedRow::Unread(locked)) if !locked.waited => Granted::Unchanged,
             Ok(waited) => {
-                self.awaited_holder = waited == LockedRow::Awaited;
+                self.awaited_deleter = waited == LockedRow::Awaited;
                 self.contended = Some(key.to_vec());
                 Granted::Waited
             }

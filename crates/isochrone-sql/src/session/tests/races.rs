@@ -98,3 +98,13 @@ async fn children_and_parents_wait_for_each_other() {
 async fn merge_judges_a_changed_row_again() {
     check("merge").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn nobody_waits_for_more_than_in_postgresql() {
+    check("waits").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn traffic_goes_on_beside_migrations() {
+    check("migrations").await;
+}

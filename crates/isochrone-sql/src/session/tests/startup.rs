@@ -196,8 +196,8 @@ impl KvTxn for SlowTxn {
     fn has_version(&self, version: u32) -> bool {
         self.0.has_version(version)
     }
-    fn awaited_holder(&self) -> bool {
-        self.0.awaited_holder()
+    fn awaited_deleter(&self) -> bool {
+        self.0.awaited_deleter()
     }
     fn downgrade(&mut self, key: &[u8], to: fn(isochrone_kv::LockMode) -> isochrone_kv::LockMode) {
         self.0.downgrade(key, to);

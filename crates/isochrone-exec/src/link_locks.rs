@@ -1,0 +1,78 @@
+//! Locks the other table of a foreign key when a check first reads it (FK4), as PostgreSQL does. So a write
+//! that checks nothing, or only at COMMIT, neither waits for DDL on that table nor holds it up.
+//!
+//! DDL may have changed the table since the statement was planned. The check then uses the new definition.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use isochrone_catalog::database::Database;
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::locks::{Mode, Relation, TxnLocks};
+use isochrone_kv::{Isolation, KvTxn};
+use isochrone_plan::references::Link;
+use isochrone_sched::{Activity, Wait};
+use isochrone_types::Error;
+use isochrone_types::store_error::kv_error;
+
+/// A session's table locks.
+pub struct LinkLocks<'a> {
+    /// Those that its transaction holds.
+    pub locks: &'a mut TxnLocks,
+    /// Its gateway.
+    pub db: &'a Arc<Database>,
+    /// The oid of its database.
+    pub database: u32,
+    /// The longest wait for a table.
+    pub wait_max: Duration,
+}
+
+impl LinkLocks<'_> {
+    /// The same locks, for a shorter time.
+    pub fn lend(&mut self) -> LinkLocks<'_> {
+        LinkLocks { locks: self.locks, ..*self }
+    }
+
+    /// Locks both tables, and gives the link between them as they are now.
+    pub(crate) async fn lock(
+        &mut self,
+        link: &Arc<Link>,
+        txn: &mut dyn KvTxn,
+        activity: &Activity,
+    ) -> Result<Arc<Link>, Error> {
+        for oid in [link.parent.oid, link.child.oid] {
+            let (relation, mode) = (Relation { database: self.database, oid }, Mode::RowShare);
+            if !self.locks.holds_at_least(relation, mode) && !self.locks.try_acquire(self.db, relation, mode)
+            {
+                let _wait = activity.waits_for(Wait::Table);
+                Box::pin(self.locks.acquire(self.db, relation, mode, self.wait_max)).await?;
+            }
+        }
+        self.db.settle().await?;
+        let catalog = self.db.catalog().current().of(self.database);
+        // What the transaction itself has made or changed is newer than anything that is committed.
+        let newest = |known: &Arc<TableDescriptor>| {
+            let committed = catalog.table_by_oid(known.oid).map(|entry| &entry.table);
+            committed.filter(|table| table.version >= known.version).unwrap_or(known).clone()
+        };
+        let (child, parent) = (newest(&link.child), newest(&link.parent));
+        if Arc::ptr_eq(&child, &link.child) && Arc::ptr_eq(&parent, &link.parent) {
+            return Ok(link.clone());
+        }
+        let now = Link::between(&child, &parent, &link.key)?;
+        let changed_at = |oid| catalog.table_by_oid(oid).map(|entry| entry.valid_from);
+        if reads_new_storage(link, &now, txn.isolation())
+            && changed_at(child.oid).max(changed_at(parent.oid)) > Some(txn.read_ts())
+        {
+            txn.refresh().await.map_err(kv_error)?;
+        }
+        Ok(now)
+    }
+}
+
+/// Would a check read, at the transaction's snapshot, a table or an index that was built since (OS2, OS3)?
+fn reads_new_storage(then: &Link, now: &Link, isolation: Isolation) -> bool {
+    let children = |link: &Link| (link.child.table_id, link.children.as_ref().map(|index| index.index_id));
+    isolation != Isolation::ReadCommitted && then.parent.table_id != now.parent.table_id
+        || isolation == Isolation::Serializable && children(then) != children(now)
+}
