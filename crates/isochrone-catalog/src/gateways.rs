@@ -54,7 +54,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use isochrone_base::{Bytes, NodeId, Timestamp, TxnId};
+use isochrone_base::{Bytes, NodeId, Timestamp, TxnId, bank};
 use isochrone_kv::{self as kv, BoxFuture, Gateway, KvStore};
 use tracing::{debug, warn};
 
@@ -101,7 +101,7 @@ impl Database {
     /// next statement the wait.
     async fn published(self: &Arc<Database>, id: TxnId, version: u64) -> Answer {
         let before = self.catalog().current();
-        if before.version < version {
+        if before.version < version && !bank::has("published-ddl-not-read") {
             self.catalog().expect_version(version);
         }
         self.let_go(id);

@@ -26,6 +26,7 @@ pub mod races;
 pub mod registers;
 pub mod round_trips;
 pub mod sequences;
+pub mod sessions;
 pub mod steps;
 pub mod write_skew;
 

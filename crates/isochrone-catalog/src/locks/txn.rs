@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::{Timestamp, version};
+use isochrone_base::{Timestamp, bank, version};
 use isochrone_types::{Error, SqlState};
 use tokio::task::JoinHandle;
 
@@ -98,7 +98,7 @@ impl TxnLocks {
     /// From now on the transaction's strong locks wait for open transactions outside the queue, and stand in
     /// it only briefly. So others do not wait behind it for a transaction that stays open.
     pub fn yield_to_traffic(&mut self, db: &Database) {
-        self.yields = db.store().has_version(version::CONCURRENCY);
+        self.yields = db.store().has_version(version::CONCURRENCY) && !bank::has("concurrent-index-queues");
     }
 
     /// Takes a weak lock if that needs no wait.

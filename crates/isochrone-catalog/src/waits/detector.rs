@@ -75,6 +75,9 @@ fn now(db: &Database) -> i64 {
 
 async fn end_deadlocks(db: &Database) {
     let (here, mut graph) = (db.store().node(), Graph::gather(db).await);
+    if isochrone_base::bank::has("wait-graph-lacks-rows") {
+        graph.waits.retain(|(_, wait)| wait.kind != Kind::Row);
+    }
     if !remedies(&graph, now(db)).iter().any(|(node, ..)| *node == here) {
         return;
     }

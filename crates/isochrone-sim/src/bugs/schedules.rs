@@ -2,7 +2,7 @@
 
 use isochrone_base::bank::{self, Bug};
 
-use crate::script::{clock_steps, commits, concurrency, lost_writes, races, sequences, write_skew};
+use crate::script::{clock_steps, commits, concurrency, lost_writes, races, sequences, sessions, write_skew};
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
 pub type Schedule = fn(u64) -> Result<(), String>;
@@ -50,6 +50,11 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("split-aborts-the-commit", concurrency::commit_across_a_split),
     ("window-cut-anew", concurrency::reader_beside_a_writer),
     ("silent-node-counts-as-observed", concurrency::reader_that_observes_nobody),
+    ("wait-graph-lacks-rows", sessions::deadlock_of_three_kinds),
+    ("locker-counts-as-writer", sessions::insert_beside_a_locker),
+    ("waiter-takes-a-refilled-key", sessions::key_refilled_during_a_wait),
+    ("concurrent-index-queues", sessions::writer_beside_a_waiting_index),
+    ("published-ddl-not-read", sessions::catalog_read_after_ddl),
 ];
 
 /// The schedule that shows a bug, if it has one.

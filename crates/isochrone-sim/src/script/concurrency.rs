@@ -29,7 +29,7 @@ fn begin(node: &Node, isolation: Isolation) -> Box<dyn KvTxn> {
 
 /// Locks an account and adds to it.
 async fn add(txn: &mut dyn KvTxn, id: u64, amount: i64) -> Result<(), Error> {
-    let row = txn.lock_row(&account_key(id), Lock::NoKeyUpdate).await?;
+    let row = txn.lock_row(&account_key(id), Lock::Write).await?;
     let balance = number(&row.unwrap_or_default()).map_err(Error::Internal)?;
     txn.put(account_key(id), Some(bytes(balance + amount)))
 }

@@ -12,7 +12,7 @@ mod log;
 mod register;
 pub(crate) mod sequence;
 mod split;
-mod sql;
+pub(crate) mod sql;
 mod transfers;
 
 use std::future::Future;
@@ -106,7 +106,7 @@ impl Books {
 /// A node as clients see it. Its SQL side is opened once a life: other nodes' schema changes wait for it.
 pub(crate) struct Gateway {
     node: Arc<Node>,
-    database: Arc<Frontend>,
+    pub(crate) database: Arc<Frontend>,
 }
 
 impl Gateway {
