@@ -65,6 +65,10 @@ class Session:
         self.port, self.pid = port, self.connection.backend_pid
         self.extended = False  # Whether to use the extended query protocol.
         self.busy, self.ordered, self.answer = False, False, Answer()
+        self.last, self.is_first = (
+            "",
+            True,
+        )  # The last statement, and whether it began its transaction's work.
 
     @property
     def connected(self) -> bool:
@@ -81,6 +85,7 @@ class Session:
 
     def send(self, sql: str) -> None:
         in_block = not self.idle
+        self.last, self.is_first = sql, self.idle or self.last == "BEGIN"
         self.ordered = "order by" in sql.lower() and ";" not in sql.rstrip("; \t\n")
         try:
             if self.extended:
@@ -283,7 +288,10 @@ class Follower:
         return None
 
     def compare(self, at: int, rest: Rest) -> Difference | None:
-        """Where PostgreSQL broke a deadlock, Isochrone must break one too, but may fail other sessions."""
+        """Where PostgreSQL broke a deadlock, Isochrone must break one too, but may fail other sessions.
+
+        It runs a victim again that is the first statement of its transaction.
+        """
         theirs = {name for name, answer in rest.answers.items() if answer.state == DEADLOCK}
         involved = {name: self.sessions[name] for name in [*rest.answers, *rest.waits]}
 
@@ -301,6 +309,9 @@ class Follower:
         if theirs and ours() and ours() != theirs:
             name = min(ours() ^ theirs)
             return Difference(at, name, "victim", rest.answers.get(name), involved[name].answer)
+        is_broken = not all(session.busy for session in involved.values())
+        if theirs and found and not ours() and is_broken and any(s.is_first for s in involved.values()):
+            return found._replace(kind="victim")
         return found
 
     def await_answers(self, at: int, rest: Rest) -> Difference | None:

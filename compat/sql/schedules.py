@@ -16,14 +16,21 @@ These cases are avoided, mostly because PostgreSQL's own answer is not determine
   waiter waits for the same session.
 - At REPEATABLE READ, only reads run outside blocks. Isochrone runs such a statement again where PostgreSQL
   reports 40001.
+- Beside table locks and DDL, no foreign key is NULL. PostgreSQL would lock the parent although it reads nothing.
 
 These cases end the comparison of a schedule, and are counted:
 
-- "victim": both servers break a deadlock at the same step, but fail different sessions.
+- "victim": both servers break a deadlock at the same step, but fail different sessions. Isochrone runs its
+  victim again if that is the first statement of a transaction.
 - "order": a statement that visits several rows fails or waits on both servers, but not alike, and PostgreSQL
   does what Isochrone did when it is made to visit another of the rows first.
 - "twin": at REPEATABLE READ, a session has inserted a key whose earlier row was deleted after its snapshot.
   PostgreSQL then shows it both rows, and Isochrone only its own.
+- "action": a write to a parent locks the table that its referential actions may change, even if none runs.
+  PostgreSQL does what Isochrone did when a trigger takes that lock.
+- "share": FOR KEY SHARE meets a row that was both locked FOR UPDATE and updated, and has kept its keys. At
+  REPEATABLE READ, PostgreSQL fails with 40001, and does what Isochrone did when that lock is FOR NO KEY UPDATE.
+  At READ COMMITTED, Isochrone's waiter gets the new version, which PostgreSQL gives only when asked again.
 """
 
 import argparse
@@ -63,6 +70,7 @@ from workload import (
     other_orders,
     undo_ddl,
     visits_several_rows,
+    weaken,
 )
 
 NODES = 3
@@ -70,7 +78,7 @@ LEVELS = ["read committed", "repeatable read"]
 FINAL = "final"  # The session that reads the final rows.
 SCHEDULES_PER_DATABASE = 1000  # Old row versions and dropped columns pile up.
 SHRINK_SECONDS_MAX = 60
-EXPLAINED = ("alike", "victim", "order", "twin")
+EXPLAINED = ("alike", "victim", "order", "twin", "action", "share")
 KEY_SHARE_AT_ONCE = re.compile("FOR KEY SHARE.* (NOWAIT|SKIP LOCKED)")
 ENDS = ("COMMIT", "ROLLBACK")
 # Index scans make PostgreSQL visit rows in key order, as Isochrone does.
@@ -309,6 +317,11 @@ class Shards:
             self.spread.add(table)
 
 
+def answer_of(session: Session) -> Answer | None:
+    """None if the statement waits, or was cancelled because its wait would end in a race."""
+    return None if session.busy or session.answer.state == "57014" else session.answer
+
+
 def ending(answer: Answer | None) -> str:
     return answer.state or "success" if answer else "wait"
 
@@ -391,9 +404,13 @@ class Worker:
             return "victim"
         if found.kind == "hangs" or found.session == FINAL:
             return ""
-        return (
-            "order" if self.depends_on_order(schedule, found) else "twin" * self.sees_twins(schedule, found)
-        )
+        tests = {
+            "order": self.depends_on_order,
+            "twin": self.sees_twins,
+            "action": self.locks_for_actions,
+            "share": self.shares_updated_row,
+        }
+        return next((name for name, holds in tests.items() if holds(schedule, found)), "")
 
     @contextlib.contextmanager
     def rerun(self, schedule: Schedule, steps: list[Step]) -> Iterator[dict[str, Session]]:
@@ -427,10 +444,38 @@ class Worker:
         steps, at = schedule.steps, last_statement(schedule.steps, found.session)
         for sql in other_orders(steps[at].text):
             with self.rerun(schedule, [*steps[:at], Step(found.session, sql), *steps[at + 1 :]]) as sessions:
-                session = sessions[found.session]
-                if ending(None if session.busy else session.answer) == ending(found.got):
+                if ending(answer_of(sessions[found.session])) == ending(found.got):
                     return True
         return False
+
+    def locks_for_actions(self, schedule: Schedule, found: Difference) -> bool:
+        """Whether PostgreSQL ends as Isochrone did if writes to the parent always lock the child."""
+        family, monitor = FAMILIES[schedule.family], self.theirs.monitors[0]
+        if "CASCADE" not in family.create or ending(found.want) == ending(found.got):
+            return False
+        parent, child = family.tables
+        monitor.must(f"""
+            CREATE FUNCTION lock_child() RETURNS trigger LANGUAGE plpgsql
+                AS 'BEGIN LOCK {child} IN ROW EXCLUSIVE MODE; RETURN NULL; END';
+            CREATE TRIGGER lock_child BEFORE DELETE OR UPDATE OF {family.references} ON {parent}
+                EXECUTE FUNCTION lock_child()""")
+        try:
+            with self.rerun(schedule, schedule.steps) as sessions:
+                return ending(answer_of(sessions[found.session])) == ending(found.got)
+        finally:
+            monitor.must("DROP FUNCTION lock_child CASCADE")
+
+    def shares_updated_row(self, schedule: Schedule, found: Difference) -> bool:
+        """Whether it matters only that an update of a row went together with its strongest lock."""
+        steps, at = schedule.steps, last_statement(schedule.steps, found.session)
+        if ending(found.want) != "40001":
+            if "KEY SHARE" not in steps[at].text or at == len(steps) - 1 or not found.want or not found.got:
+                return False
+            with self.rerun(schedule, [*steps, steps[at]]) as sessions:
+                return answer_of(sessions[found.session]) == found.got
+        weakened = [s if s.session == found.session else s._replace(text=weaken(s.text)) for s in steps]
+        with self.rerun(schedule, weakened) as sessions:
+            return answer_of(sessions[found.session]) == found.got
 
     def shrink(self, outcome: Outcome) -> Outcome:
         """Removes sessions, steps and rows for as long as the same kind of difference remains."""

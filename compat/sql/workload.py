@@ -37,6 +37,17 @@ def foreign_key(name: str, clause: str, column: str = "id", indexed: bool = True
     return Family((parent, child), create + f"CREATE INDEX ON {child} (u)" * indexed, column)
 
 
+def booking(name: str, lock: str) -> str:
+    return f"""
+        CREATE FUNCTION {name}(r int, b int) RETURNS text LANGUAGE plpgsql AS $$ BEGIN
+            PERFORM FROM room WHERE id = r FOR {lock};
+            IF EXISTS (SELECT FROM booking WHERE u = r) THEN RETURN 'taken'; END IF;
+            INSERT INTO booking VALUES (b, r, 0);
+            RETURN 'booked';
+        EXCEPTION WHEN unique_violation THEN RETURN 'duplicate';
+        END $$;"""
+
+
 FAMILIES = {
     "plain": Family(
         ("plain", "heap"),
@@ -85,16 +96,11 @@ FAMILIES = {
     ),
     "routine": Family(
         ("room", "booking"),
-        """
+        f"""
         CREATE TABLE room (id int PRIMARY KEY, u int, v int);
         CREATE TABLE booking (id int PRIMARY KEY, u int, v int);
-        CREATE FUNCTION book(r int, b int) RETURNS text LANGUAGE plpgsql AS $$ BEGIN
-            PERFORM FROM room WHERE id = r FOR UPDATE;
-            IF EXISTS (SELECT FROM booking WHERE u = r) THEN RETURN 'taken'; END IF;
-            INSERT INTO booking VALUES (b, r, 0);
-            RETURN 'booked';
-        EXCEPTION WHEN unique_violation THEN RETURN 'duplicate';
-        END $$;
+        {booking("book", "UPDATE")}
+        {booking("book_weakly", "NO KEY UPDATE")}
         CREATE FUNCTION volatile_sum() RETURNS bigint LANGUAGE sql VOLATILE AS 'SELECT sum(v) FROM room';
         CREATE FUNCTION stable_sum() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT sum(v) FROM room'""",
     ),
@@ -103,7 +109,7 @@ FAMILIES = {
 
 def is_read(sql: str) -> bool:
     """Whether the statement reads one table and locks no row."""
-    return sql.startswith("SELECT") and not re.search(r" FOR | JOIN |book\(|advisory", sql)
+    return sql.startswith("SELECT") and not re.search(r" FOR | JOIN |book\w*\(|advisory", sql)
 
 
 def is_ddl(sql: str) -> bool:
@@ -123,6 +129,20 @@ def other_orders(sql: str) -> list[str]:
     if found := re.search(r"VALUES (\([^)]*\)), (\([^)]*\))", sql):
         return [sql.replace(found[0], f"VALUES {found[2]}, {found[1]}")]
     return []
+
+
+def weaken(sql: str) -> str:
+    """A statement with the same effect, which takes a row's strongest lock only to delete it or change a key."""
+    upsert = r"INSERT INTO (\w+) AS t VALUES (.*) ON CONFLICT \((\w+)\) DO UPDATE (SET .*excluded.u)(?: WHERE (.*= 0))?"
+    if found := re.match(upsert, sql):
+        table, rows, key, assignments, condition = found.groups()
+        return (
+            f"MERGE INTO {table} t USING (SELECT id, u::int, v FROM (VALUES {rows}) s (id, u, v)) excluded "
+            f"ON t.{key} = excluded.{key} WHEN MATCHED AND {condition or 'true'} THEN UPDATE {assignments} "
+            "WHEN NOT MATCHED THEN INSERT VALUES (excluded.id, excluded.u, excluded.v)"
+        )
+    sql = re.sub(r"SET id = (\d)( WHERE id = \1)", r"SET v = v\2", sql).replace("id = id, ", "")
+    return sql.replace("FOR UPDATE", "FOR NO KEY UPDATE").replace("book(", "book_weakly(")
 
 
 def undo_ddl(table: str) -> str:
@@ -156,6 +176,8 @@ class Statements:
         kinds |= {self.ddl: 4} if rng.random() < 0.15 else {}
         # Each schedule leaves some kinds out, so that the others meet more often.
         self.kinds = {kind: weight for kind, weight in kinds.items() if rng.random() < 0.75} or kinds
+        locks_tables = self.lock in self.kinds or self.ddl in self.kinds
+        self.null = str(KEYS[0]) if family.references and locks_tables else "NULL"
 
     def rows(self) -> list[str]:
         """The INSERT statements that fill the tables."""
@@ -189,7 +211,7 @@ class Statements:
         return self.rng.randrange(1, 100)
 
     def row(self) -> str:
-        return f"({self.key()}, {self.key() if self.rng.random() < 0.8 else 'NULL'}, {self.value()})"
+        return f"({self.key()}, {self.key() if self.rng.random() < 0.8 else self.null}, {self.value()})"
 
     def other(self, table: str) -> str:
         return self.family.tables[table == self.family.tables[0]]
@@ -253,7 +275,7 @@ class Statements:
             f"id = {self.key()}",
             f"u = {self.key()}",
             f"u = {self.rng.choice(KEYS)}",
-            "u = NULL",
+            f"u = {self.null}",
             "id = id, v = v + 1",
         )
         return f"UPDATE {table} SET {change} WHERE {self.where(table, several=0)}{self.returning()}"
