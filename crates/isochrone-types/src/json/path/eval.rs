@@ -159,7 +159,6 @@ impl<'a> Scope<'a> {
             Node::Context("@") => self.current.clone(),
             Node::Context(_) => Item::of(self.last.to_string()),
             Node::Literal(json) => Item::of(&**json),
-            Node::Variable(_) if self.variables.is_empty() => Item::of("null"),
             Node::Variable(name) => self.member(self.variables, name)?.ok_or_else(|| {
                 Error::new(SqlState::UNDEFINED_OBJECT, format!("could not find jsonpath variable \"{name}\""))
             })?,

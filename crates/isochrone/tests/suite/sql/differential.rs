@@ -454,7 +454,11 @@ async fn compare_answers(theirs: Client, ours: Client) {
     let questions: Vec<Question> = questions().into_iter().filter(|q| q.0.contains(&only)).collect();
     let want = their_answers(&theirs, &questions).await;
     let got = our_answers(&ours, &questions, &want).await;
-    let known = known();
+    let mut known = known();
+    if ask(&theirs, "SELECT '1'::jsonb @? '$a'").await.is_ok() {
+        let reason = "Older releases of PostgreSQL 15 take an operator's undefined variable for null.";
+        known.push(["*::jsonb) @* ('*$a)'::jsonpath)", "*", "!42704", reason]);
+    }
     let mut needed = vec![false; known.len()];
     let mut wrong: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (((signature, question), want), got) in
