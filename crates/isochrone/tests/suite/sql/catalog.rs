@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 use tokio_postgres::config::Host;
-use tokio_postgres::{Client, Config, SimpleQueryMessage};
+use tokio_postgres::{Client, Column, Config, SimpleQueryMessage};
 
 use crate::common::postgres::Postgres;
 use crate::common::skip::skip;
@@ -144,6 +144,18 @@ async fn added_rows(database: &Config, queries: &[(String, String)]) -> Lines {
         .collect()
 }
 
+/// An expression for the part of a column that does not depend on PostgreSQL's internals.
+fn comparable(column: &Column) -> String {
+    match (column.name(), column.type_().name()) {
+        (name, "pg_node_tree") => format!("\"{name}\" IS NULL"),
+        // PostgreSQL 15.20 keeps an internal version number among the options of every column.
+        ("attoptions", _) => {
+            "(SELECT array_agg(o) FROM unnest(attoptions) o WHERE o !~ '^pg_attver=')".to_owned()
+        }
+        (name, _) => format!("\"{name}\""),
+    }
+}
+
 #[tokio::test]
 async fn every_column_of_every_system_relation() {
     let Some(servers) = Servers::start() else { return };
@@ -172,15 +184,7 @@ async fn every_column_of_every_system_relation() {
             }));
         }
         let compared = columns.iter().filter(|c| !is_known(&format!("{name}.{}", c.name())));
-        let list: Vec<_> = compared
-            .map(|c| {
-                format!(
-                    "\"{}\"{}",
-                    c.name(),
-                    if c.type_().name() == "pg_node_tree" { " IS NULL" } else { "" }
-                )
-            })
-            .collect();
+        let list: Vec<_> = compared.map(comparable).collect();
         let condition =
             known.lines().find_map(|line| line.strip_prefix(&format!("{name}: "))).unwrap_or("true");
         if !list.is_empty() {
