@@ -142,7 +142,7 @@ async fn clauses_can_be_many() {
         ("select 1 from t union select 2 from t for update", "0A000"),
         ("values (1) for update", "0A000"),
         ("(select 1 from t) for update nowait", "55P03"),
-        ("select * from (select id + 1 as x from t) s for update", "0A000"),
+        ("select * from (select id + 1 as x from t) s for update nowait", "55P03"),
         ("select 1 from t left join q on t.id = q.id for update", "0A000"),
         ("with w as (select 1) select * from w, t for update of w", "0A000"),
     ] {
