@@ -54,6 +54,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("locker-counts-as-writer", sessions::insert_beside_a_locker),
     ("waiter-takes-a-refilled-key", sessions::key_refilled_during_a_wait),
     ("concurrent-index-queues", sessions::writer_beside_a_waiting_index),
+    ("observation-never-made-up", sessions::reader_that_began_with_a_write),
     ("published-ddl-not-read", sessions::catalog_read_after_ddl),
 ];
 

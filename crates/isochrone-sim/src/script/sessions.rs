@@ -1,5 +1,5 @@
 //! SQL sessions at three nodes of a healthy cluster wait for each other as in PostgreSQL (SIM70), and see each
-//! other's DDL (SIM71). Each schedule is a timetable of statements at READ COMMITTED.
+//! other's DDL (SIM71). Each schedule is a timetable of statements, by default at READ COMMITTED.
 
 use std::time::Duration;
 
@@ -95,6 +95,18 @@ pub fn key_refilled_during_a_wait(seed: u64) -> Result<(), String> {
         (4, "COMMIT", "0"),
     ];
     play(seed, "SIM70", &[refiller, &[(3, "DELETE FROM t WHERE id = 1 RETURNING n", "0")]])
+}
+
+/// A SERIALIZABLE block whose first write finds no row is a reader, and is not aborted (OB5).
+pub fn reader_that_began_with_a_write(seed: u64) -> Result<(), String> {
+    let reader: Timetable = &[
+        (4, "BEGIN ISOLATION LEVEL SERIALIZABLE", "0"),
+        (0, "DELETE FROM u WHERE id = 1", "0"),
+        (0, "SELECT * FROM t WHERE id = 1 AND n = 0", "1"),
+        (3, "SELECT * FROM t WHERE id = 2 AND n = 0", "1"),
+        (0, "COMMIT", "0"),
+    ];
+    play(seed, "SIM70", &[&[(5, "UPDATE t SET n = 1", "0")], reader])
 }
 
 /// Writers pass CREATE INDEX CONCURRENTLY while it waits for an open transaction (TL3).
