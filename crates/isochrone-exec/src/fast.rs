@@ -31,6 +31,7 @@ fn scan_of(node: &Node) -> Option<&Scan> {
 pub fn reads_one_key_at_most(plan: &Plan) -> bool {
     fn is_one_key(node: &Node) -> bool {
         match &node.op {
+            NodeOp::One => true,
             NodeOp::Scan(scan) => point(scan),
             NodeOp::Values { items, .. } => items.is_empty(),
             NodeOp::Project { input, .. } => is_one_key(input),
@@ -45,7 +46,7 @@ pub fn reads_one_key_at_most(plan: &Plan) -> bool {
         PlanKind::Merge(_) => return false,
     };
     let is_plain = !plan.calls && plan.subs.is_empty() && plan.ctes.is_empty() && plan.changes.is_empty();
-    is_plain && (plan.tables().is_empty() || plan.locked_first.len() == 1 && is_one_key(input))
+    is_plain && (plan.tables().is_empty() || plan.cascades.is_empty() && is_one_key(input))
 }
 
 /// The key; `None` when a part is NULL or not of the column's type: the long way decides.

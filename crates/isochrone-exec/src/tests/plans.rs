@@ -157,3 +157,12 @@ async fn analyze_counts() {
         "{text}"
     );
 }
+
+#[tokio::test]
+async fn a_sequence_is_no_read_at_the_snapshot() {
+    let db = Db::script("CREATE TABLE keyed (id int PRIMARY KEY); CREATE TABLE heap (n int);").await;
+    let reads_one_key = |sql| crate::reads_one_key_at_most(&db.plan(sql).unwrap());
+    assert!(reads_one_key("INSERT INTO heap VALUES (1)"));
+    assert!(reads_one_key("SELECT nextval('heap_rowid_seq')"));
+    assert!(!reads_one_key("INSERT INTO heap SELECT id FROM keyed"));
+}
