@@ -18,7 +18,7 @@ use self::parts::{Parts, Side};
 use crate::ops::Op;
 use crate::scan::ScanRun;
 use crate::sorter::{Sorted, Sorter};
-use crate::{BATCH_WORK, Exec};
+use crate::{BATCH_WORK, Exec, demand};
 
 /// No further row in a chain.
 const NONE: u32 = u32::MAX;
@@ -255,13 +255,16 @@ impl JoinRun {
         let Join { kind, left, right, left_keys, right_keys, .. } = join;
         if self.right.is_none() {
             let mut op = Op::new(right);
-            if kind != JoinKind::Full && right.is_virtual() && self.read_ahead(left, left_keys, x).await? {
+            let demand = std::mem::replace(&mut x.state.demand, demand::ALL);
+            let may_narrow = kind != JoinKind::Full && right.is_virtual() && demand == demand::ALL;
+            if may_narrow && self.read_ahead(left, left_keys, x).await? {
                 right_keys
                     .iter()
                     .zip(&self.left_keys)
                     .for_each(|(key, values)| op.narrow(right, key, values.clone()));
             }
             self.build(op, join, x).await?;
+            x.state.demand = demand;
             if kind == JoinKind::Inner && self.parts.is_none() && node.rows * 2.0 < left.rows {
                 self.restrict_left(left, left_keys, x)?;
             }
@@ -307,7 +310,7 @@ impl JoinRun {
         let Join { kind, left, right, left_keys, residual, .. } = join;
         let mut out = Batch::empty(left.cols.len() + right.cols.len());
         self.out_numbers.clear();
-        while out.len() < BATCH_ROWS {
+        while out.len() < BATCH_ROWS.min(x.state.demand) {
             if let Some(from) = self.tail {
                 let all = self.right.as_ref().expect("the right side is built");
                 if kind != JoinKind::Full {
@@ -441,7 +444,7 @@ impl LookupRun {
         };
         let mut out = Batch::empty(left.cols.len() + scan.columns.len());
         let mut bytes = 0;
-        while out.len() < BATCH_ROWS && bytes < BATCH_BYTES {
+        while out.len() < BATCH_ROWS.min(x.state.demand) && bytes < BATCH_BYTES {
             if self.batch.is_none() {
                 let Some(b) = self.left.next(left, x).await? else { break };
                 self.batch = Some(b);

@@ -22,6 +22,7 @@
 //!        clients and the node's background tasks must not wait for its end ([`Exec::pause`], [`isochrone_sched`]).
 //!   OP5  Once the statement holds half of its share, a sort, grouping, DISTINCT or hash join that holds a sixteenth goes on in temporary
 //!        files ([`Exec::keep`]). It gives the same rows, and keeps every order that its plan counts on.
+//!   OP6  An operator gives no more rows than are asked of it, and has no side effects for others (`demand`).
 
 mod backends;
 mod branches;
@@ -32,6 +33,7 @@ pub mod claims;
 mod computed;
 mod conflict;
 pub mod copy;
+mod demand;
 mod distinct;
 mod dml;
 mod entries;
@@ -137,7 +139,7 @@ pub(crate) struct State {
     work: u32,
     /// Bytes that the running operator has written to temporary files.
     spilled: u64,
-    /// Rows that the client still asks for; the select list is computed for no more.
+    /// Rows that are asked of the operator that is called next (OP6). Never 0.
     demand: usize,
     /// The scan of the running change locks its rows ([`dml::locks_while_reading`]).
     scan_locks: bool,
@@ -162,7 +164,7 @@ impl State {
             written_by_routines: Default::default(),
             work: 0,
             spilled: 0,
-            demand: usize::MAX,
+            demand: demand::ALL,
             scan_locks: false,
         }
     }
@@ -337,6 +339,14 @@ impl<'a> Exec<'a> {
 
     /// Runs a subquery with the outer columns as they are bound now. Only its answer stays charged.
     pub async fn run_sub(&mut self, number: usize, kind: &SubKind) -> Result<SubAnswer, Error> {
+        let stops_early = matches!(kind, SubKind::Exists) && self.plan.subs[number].node.has_effects;
+        let outer = std::mem::replace(&mut self.state.demand, if stops_early { 1 } else { demand::ALL });
+        let answer = self.answer_sub(number, kind).await;
+        self.state.demand = outer;
+        answer
+    }
+
+    async fn answer_sub(&mut self, number: usize, kind: &SubKind) -> Result<SubAnswer, Error> {
         let plan = self.plan;
         let sub = &plan.subs[number];
         let mut op = repeat::Scoped::new(&sub.node);
@@ -540,6 +550,7 @@ impl Cursor {
             }
             Progress::Changed { returning, .. } => returning.pop_front(),
             Progress::Waiting => {
+                exec.state.demand = demand::ALL;
                 let (rows, mut returning) = changes::run(&plan, &mut exec).await?;
                 let first = returning.pop_front();
                 self.progress = Progress::Changed { rows, returning };
@@ -578,7 +589,7 @@ impl Cursor {
         let mut given = 0u64;
         let mut row: Vec<Datum> = Vec::new();
         loop {
-            self.state.demand = if rows_max == 0 { usize::MAX } else { (rows_max - given) as usize };
+            self.state.demand = demand::of_client(rows_max, given);
             let Some(mut batch) = self.next_batch(context).await? else {
                 let rows = match &self.progress {
                     Progress::Changed { rows, .. } => *rows,

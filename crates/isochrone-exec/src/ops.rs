@@ -10,6 +10,7 @@ use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::computed::VirtualRun;
+use crate::demand::{self, Surplus};
 use crate::distinct::{Seen, SetOpRun};
 use crate::function::FunctionRun;
 use crate::group::AggregateRun;
@@ -26,6 +27,7 @@ use crate::{BATCH_WORK, Exec, memo, row_locks};
 pub(crate) struct Op {
     run: Run,
     loops: bool,
+    surplus: Surplus,
 }
 
 enum Run {
@@ -37,7 +39,6 @@ enum Run {
     Input(Box<Op>),
     /// With rows of the input that did not fit the last batch.
     Compute(Box<Op>, Option<Batch>),
-    Lock(Box<Op>, Option<Batch>, usize),
     Join(Box<JoinRun>),
     Lookup(Box<LookupRun>),
     Aggregate(Box<AggregateRun>),
@@ -64,11 +65,10 @@ impl Op {
             NodeOp::Virtual { .. } => Run::Virtual(Default::default()),
             NodeOp::Values { .. } => Run::Values(0),
             NodeOp::Function { .. } => Run::Function(None),
-            NodeOp::Filter { input, .. } => Run::Input(Box::new(Op::new(input))),
+            NodeOp::Filter { input, .. } | NodeOp::Lock { input, .. } => Run::Input(Box::new(Op::new(input))),
             NodeOp::Project { input, .. } | NodeOp::Apply { input, .. } => {
                 Run::Compute(Box::new(Op::new(input)), None)
             }
-            NodeOp::Lock { input, .. } => Run::Lock(Box::new(Op::new(input)), None, 0),
             NodeOp::HashJoin { left, .. } | NodeOp::LoopJoin { left, .. } => {
                 Run::Join(Box::new(JoinRun::new(Op::new(left))))
             }
@@ -88,7 +88,7 @@ impl Op {
             }
             NodeOp::Cte { .. } => Run::Cte(0),
         };
-        Op { run, loops: false }
+        Op { run, loops: false, surplus: Surplus::default() }
     }
 
     /// Before the first batch: rows whose `key` is none of `values` may be left out.
@@ -147,29 +147,36 @@ impl Op {
                 return batch;
             }
             x.pause(BATCH_WORK).await?;
+            let demand = x.state.demand;
+            if let Some(batch) = self.surplus.take(demand) {
+                return Ok(Some(batch));
+            }
             x.ensure_subs(&|f| node.exprs(f)).await?;
             let began =
                 x.state.stats.is_some().then(|| ((x.eval.clock)(), std::mem::take(&mut x.state.spilled)));
+            x.state.demand = demand::of_input(node, demand, x.plan);
             let result = self.step(node, x).await;
-            let Some((started, outer)) = began else { return result };
-            let elapsed = (x.eval.clock)() - started;
-            let spilled = std::mem::replace(&mut x.state.spilled, outer);
-            if let Some(s) = x.state.stats.as_mut().and_then(|s| s.get_mut(node.id)) {
-                s.spilled += spilled;
-                s.micros += elapsed.max(0) as u64;
-                if let Run::Scan(scan) = &mut self.run {
-                    scan.count(s);
-                }
-                if !self.loops {
-                    s.loops += 1;
-                }
-                if let Ok(Some(b)) = &result {
-                    s.rows += b.len() as u64;
-                }
+            x.state.demand = demand;
+            let batch = result?;
+            if let Some(began) = began {
+                self.count(node, began, batch.as_ref().map_or(0, Batch::len), x);
             }
-            self.loops = true;
-            result
+            Ok(batch.and_then(|batch| self.surplus.cut(batch, demand)))
         })
+    }
+
+    /// Adds a step to the figures of EXPLAIN ANALYZE. `outer` is what its consumer had spilled before it.
+    fn count(&mut self, node: &Node, (started, outer): (i64, u64), rows: usize, x: &mut Exec<'_>) {
+        let elapsed = (x.eval.clock)() - started;
+        let spilled = std::mem::replace(&mut x.state.spilled, outer);
+        let Some(stats) = x.state.stats.as_mut().and_then(|stats| stats.get_mut(node.id)) else { return };
+        stats.spilled += spilled;
+        stats.micros += elapsed.max(0) as u64;
+        stats.rows += rows as u64;
+        stats.loops += u64::from(!std::mem::replace(&mut self.loops, true));
+        if let Run::Scan(scan) = &mut self.run {
+            scan.count(stats);
+        }
     }
 
     async fn step(&mut self, node: &Node, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
@@ -196,7 +203,7 @@ impl Op {
                     *at += 1;
                     return Ok(Some(batch));
                 }
-                let end = (*at + BATCH_ROWS).min(rows.len());
+                let end = (*at + BATCH_ROWS.min(x.state.demand)).min(rows.len());
                 x.reserve(reserve, end - *at).await?;
                 let cx = x.cx();
                 let mut bytes = 0;
@@ -260,8 +267,7 @@ impl Op {
                     None => input.next(source, x).await?,
                 };
                 let Some(mut b) = next else { return Ok(None) };
-                let is_root = matches!(&x.plan.kind, isochrone_plan::PlanKind::Query { node: root, .. } if std::ptr::eq(&**root, node));
-                let wanted = if is_root { b.len().min(x.state.demand) } else { b.len() };
+                let wanted = b.len().min(x.state.demand);
                 x.reserve(reserve, wanted).await?;
                 let cx = x.cx();
                 let (out, done) = if reserve.is_empty() {
@@ -303,7 +309,7 @@ impl Op {
                 let Some(mut b) = next else { return Ok(None) };
                 let mut columns: Vec<Vec<Datum>> = vec![Vec::new(); items.len()];
                 let (mut done, mut bytes) = (0, 0);
-                // A routine with effects is called only for the rows that are asked for.
+                // The next call of a volatile routine must see what the statement does with this row.
                 let mut rows = b.len();
                 for item in items.iter().filter(|_| x.plan.calls) {
                     item.leaves(&mut |leaf| if matches!(leaf, ApplyItem::Routine(call, ..) if call.routine.volatility == isochrone_types::Volatility::Volatile) { rows = 1; });
@@ -329,30 +335,22 @@ impl Op {
                 }
                 Ok(Some(b))
             }
-            (Run::Lock(input, batch, at), NodeOp::Lock { input: source, plan }) => {
+            (Run::Input(input), NodeOp::Lock { input: source, plan }) => {
                 if plan.targets.iter().any(|target| target.wait != RowWait::Wait) {
                     // Nor does its scan wait in a queue for hot rows.
                     x.txn.hold_snapshot();
                 }
                 let mut out = Batch::empty(node.cols.len());
-                loop {
-                    if batch.as_ref().is_none_or(|b| *at >= b.len()) {
-                        if !out.is_empty() {
-                            return Ok(Some(out));
-                        }
-                        *at = 0;
-                        *batch = input.next(source, x).await?;
-                    }
-                    let Some(b) = batch else { return Ok(None) };
-                    x.pause(1).await?;
-                    *at += 1;
-                    if let Some(row) = row_locks::lock_rows(plan, b.row(*at - 1), x).await? {
-                        out.push_row(row);
-                        if plan.one_by_one || out.len() >= x.state.demand {
-                            return Ok(Some(out));
+                while out.is_empty() {
+                    let Some(b) = input.next(source, x).await? else { return Ok(None) };
+                    for at in 0..b.len() {
+                        x.pause(1).await?;
+                        if let Some(row) = row_locks::lock_rows(plan, b.row(at), x).await? {
+                            out.push_row(row);
                         }
                     }
                 }
+                Ok(Some(out))
             }
             (Run::Join(run), NodeOp::HashJoin { .. } | NodeOp::LoopJoin { .. }) => run.next(node, x).await,
             (Run::Lookup(run), NodeOp::LookupJoin { .. }) => run.next(node, x).await,
@@ -381,9 +379,13 @@ impl Op {
                         left.insert((limit, offset))
                     }
                 };
+                let demand = x.state.demand;
                 loop {
                     if *rest == Some(0) && last.is_none() {
                         return Ok(None);
+                    }
+                    if source.has_effects {
+                        x.state.demand = demand::of_limit(demand, *skip, *rest);
                     }
                     let Some(mut b) = input.next(source, x).await? else { return Ok(None) };
                     let from = (*skip).min(b.len() as u64);

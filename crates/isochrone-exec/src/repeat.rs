@@ -57,7 +57,7 @@ impl LateralRun {
         x: &mut Exec<'_>,
     ) -> Result<Option<Batch>, Error> {
         let (mut out, mut bytes) = (Batch::empty(left.cols.len() + right.cols.len()), 0);
-        while out.len() < BATCH_ROWS && bytes < BATCH_BYTES {
+        while out.len() < BATCH_ROWS.min(x.state.demand) && bytes < BATCH_BYTES {
             if self.row == self.batch.len() {
                 if !out.is_empty() {
                     break;

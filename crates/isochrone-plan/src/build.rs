@@ -41,7 +41,7 @@ pub(crate) struct Parts {
 
 pub(crate) struct Planner<'p, 'a> {
     pub binder: &'p mut Binder<'a>,
-    ctes: Vec<Option<Node>>,
+    pub ctes: Vec<Option<Node>>,
     pub subs: Vec<SubPlan>,
     /// Outer columns so far.
     pub outers: usize,
@@ -203,7 +203,9 @@ impl<'p, 'a> Planner<'p, 'a> {
             cost,
             order: Vec::new(),
             invariant: false,
+            has_effects: false,
         };
+        node.has_effects = self.has_effects(&node);
         node.invariant = self.repeated && is_invariant(&node);
         node
     }

@@ -22,6 +22,7 @@ mod correlated;
 mod decimal;
 pub mod deparse;
 mod dml;
+mod effects;
 mod estimate;
 pub mod eval;
 pub mod explain;
@@ -209,10 +210,11 @@ impl Plan {
         self.read_only
     }
 
-    /// Is it a query that locks rows or calls volatile routines? Then it shows when each row is computed.
+    /// Is it a query that locks rows or has other side effects? Then it shows when each row is computed.
     pub fn has_effects_by_row(&self) -> bool {
-        let is_query = self.kind.target().is_none() && self.changes.is_empty() && self.procedure.is_none();
-        is_query && (self.locks || self.calls_volatile)
+        let PlanKind::Query { node, .. } = &self.kind else { return false };
+        let is_query = self.changes.is_empty() && self.procedure.is_none();
+        is_query && (self.locks || self.calls_volatile || node.has_effects)
     }
 
     /// A literal was read with the settings of the planning session (time zone, date order, or `now`): the plan must

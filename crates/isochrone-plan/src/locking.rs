@@ -19,8 +19,6 @@ pub struct LockPlan {
     pub derived: Vec<(Derivation, Exprs, Vec<Option<usize>>)>,
     /// What must hold after that.
     pub recheck: Exprs,
-    /// A LIMIT above may want few rows: no more are locked than it takes.
-    pub one_by_one: bool,
 }
 
 /// A table whose rows are locked.
@@ -54,7 +52,7 @@ impl Planner<'_, '_> {
         }
         let recheck = self.exprs(locking.predicates, &input.cols)?;
         let cost = input.cost + input.rows * 4.0 * targets.len() as f64;
-        let plan = Box::new(LockPlan { targets, derived, recheck, one_by_one: hint.first_rows });
+        let plan = Box::new(LockPlan { targets, derived, recheck });
         let (cols, rows, order) = (input.cols.clone(), input.rows, input.order.clone());
         Ok(Node { order, ..self.node(NodeOp::Lock { input: Box::new(input), plan }, cols, rows, cost) })
     }

@@ -38,6 +38,8 @@ pub struct Node {
     pub order: Vec<(ColId, bool, bool)>,
     /// It may be opened many times in one execution, and gives the same rows each time.
     pub invariant: bool,
+    /// Computing a row, here or in an input, may take a lock or have another side effect.
+    pub has_effects: bool,
 }
 
 /// A key column of a lookup.

@@ -108,3 +108,8 @@ async fn nobody_waits_for_more_than_in_postgresql() {
 async fn traffic_goes_on_beside_migrations() {
     check("migrations").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn side_effects_stop_with_the_reader() {
+    check("demand").await;
+}

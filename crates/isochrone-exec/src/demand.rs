@@ -1,0 +1,75 @@
+//! How many rows an operator may compute ahead of its consumer.
+//!
+//! A LIMIT, an EXISTS or a cursor may stop reading at any row. Locks and other side effects must not happen for
+//! the rows after that one (OP6). So a demand goes down the plan with each call, as far as there are effects.
+//! Operators below them work in whole batches, which are handed on in parts.
+
+use isochrone_plan::batch::Batch;
+use isochrone_plan::node::{Node, NodeOp};
+use isochrone_plan::rel::SetOpKind;
+use isochrone_plan::{Plan, PlanKind};
+
+/// The demand of a consumer that reads to the end.
+pub(crate) const ALL: usize = usize::MAX;
+
+/// What a client still asks for. A limit of 0, or one that no result reaches, stands for all rows.
+pub(crate) fn of_client(rows_max: u64, given: u64) -> usize {
+    if rows_max == 0 || rows_max > u32::MAX.into() { ALL } else { (rows_max - given) as usize }
+}
+
+/// How many rows a node certainly needs from its input in order to give `demand` rows.
+pub(crate) fn of_input(node: &Node, demand: usize, plan: &Plan) -> usize {
+    let is_root = matches!(&plan.kind, PlanKind::Query { node: root, .. } if root.id == node.id);
+    match &node.op {
+        // An error in the select list belongs to the row that is fetched.
+        NodeOp::Project { .. } if is_root => demand,
+        _ if demand == ALL || !node.has_effects => ALL,
+        NodeOp::Sort { .. } | NodeOp::Aggregate { .. } | NodeOp::Window { .. } => ALL,
+        NodeOp::SetOp { op, .. } if *op != SetOpKind::Union => ALL,
+        // One row may have enough partners.
+        NodeOp::HashJoin { .. }
+        | NodeOp::LoopJoin { .. }
+        | NodeOp::LookupJoin { .. }
+        | NodeOp::Lateral { .. } => 1,
+        _ => demand,
+    }
+}
+
+/// The same for a LIMIT that has still to skip and to give so many rows.
+pub(crate) fn of_limit(demand: usize, skip: u64, rest: Option<u64>) -> usize {
+    // WITH TIES reads on after the limit.
+    let rows = rest.map_or(demand as u64, |rest| rest.max(1).min(demand as u64));
+    usize::try_from(rows.saturating_add(skip)).unwrap_or(ALL)
+}
+
+/// The rows that an operator has computed beyond the demand.
+#[derive(Default)]
+pub(crate) struct Surplus {
+    batch: Batch,
+    given: usize,
+}
+
+impl Surplus {
+    /// Gives at most `demand` rows of a new batch, and keeps the others.
+    pub fn cut(&mut self, batch: Batch, demand: usize) -> Option<Batch> {
+        if batch.len() <= demand {
+            return Some(batch);
+        }
+        *self = Surplus { batch, given: 0 };
+        self.take(demand)
+    }
+
+    /// Gives at most `demand` of the rows that were kept.
+    pub fn take(&mut self, demand: usize) -> Option<Batch> {
+        if self.batch.is_empty() {
+            return None;
+        }
+        let end = self.given.saturating_add(demand).min(self.batch.len());
+        let part = self.batch.gather(&Vec::from_iter(self.given as u32..end as u32));
+        self.given = end;
+        if end == self.batch.len() {
+            *self = Surplus::default();
+        }
+        Some(part)
+    }
+}
