@@ -373,6 +373,7 @@ pub const BUGS: &[Bug] = &[
     bug("concurrent-index-queues", "writers queue behind CREATE INDEX CONCURRENTLY", &["SIM70"]),
     bug("published-ddl-not-read", "a gateway keeps its catalog when it is told of a change", &["SIM71"]),
     bug("observation-never-made-up", "a block whose first write finds no row stays unobserved", &["SIM70"]),
+    bug("new-labels-not-told", "a gateway meets an enum label before it has heard of it", &["SIM71"]),
     bug("locks-stay-behind", "a leader hands its shard over without the row locks", &["SIM70"]),
     bug("split-aborts-the-commit", "a commit that meets a split is not tried again", &["SIM70"]),
     bug("window-cut-anew", "an observed snapshot still moves when it meets a later write", &["SIM70"]),

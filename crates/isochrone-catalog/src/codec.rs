@@ -69,7 +69,7 @@ pub enum Descriptor {
     Routine(crate::routines::Routine),
 }
 
-fn put_str(out: &mut Vec<u8>, s: &str) {
+pub(crate) fn put_str(out: &mut Vec<u8>, s: &str) {
     put_bytes(out, s.as_bytes());
 }
 
@@ -245,7 +245,7 @@ pub fn encode_extension(e: &ExtensionDescriptor) -> Vec<u8> {
     out
 }
 
-fn get_str(r: &mut Reader) -> Result<String, DecodeError> {
+pub(crate) fn get_str(r: &mut Reader) -> Result<String, DecodeError> {
     String::from_utf8(r.bytes()?.to_vec()).map_err(|_| DecodeError::Invalid("text"))
 }
 

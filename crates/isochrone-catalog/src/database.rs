@@ -19,6 +19,7 @@ use crate::advisory::NodeAdvisory;
 use crate::defaults::Defaults;
 use crate::gateways::{DatabaseGateway, Freezes};
 use crate::locks::{Owner, TableLocks};
+use crate::new_labels::{NewLabels, Place};
 use crate::registry::Registry;
 use crate::routines::call::Interpreter;
 use crate::sequences::NodeSequences;
@@ -50,6 +51,7 @@ pub struct Database {
     pub(crate) defaults: Defaults,
     locks: TableLocks,
     freezes: Freezes,
+    pub(crate) new_labels: NewLabels,
     sequences: Arc<NodeSequences>,
     advisory: Arc<NodeAdvisory>,
     /// The samples of tables that the planner uses.
@@ -98,6 +100,7 @@ impl Database {
             defaults: Defaults::default(),
             locks,
             freezes: Freezes::default(),
+            new_labels: NewLabels::default(),
             processors: Arc::default(),
             log: Log::new(jobs.clone(), version_key()),
             jobs,
@@ -253,6 +256,15 @@ impl Database {
     /// Table locks.
     pub fn locks(&self) -> &TableLocks {
         &self.locks
+    }
+
+    /// The name of any enum label that a committed row can hold (NL1).
+    pub fn newest_label(&self, place: Place) -> Option<String> {
+        let root = self.catalog().current();
+        let catalog = root.of(place.database);
+        let labels = &catalog.enums.get(&place.ty)?.labels;
+        let label = labels.iter().find(|label| label.order.to_bits() == place.order);
+        label.map(|label| label.name.clone()).or_else(|| self.new_labels.find(place, root.version))
     }
 
     /// What other gateways have frozen here.

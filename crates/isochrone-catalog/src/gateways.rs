@@ -61,6 +61,7 @@ use tracing::{debug, warn};
 use self::freezes::Wanted;
 use crate::database::Database;
 use crate::messages::{Answer, Message};
+use crate::new_labels::Place;
 
 pub use freezes::Freezes;
 pub use hold::Hold;
@@ -130,6 +131,10 @@ impl Database {
                 self.freeze(from, id, Wanted::Step(step), until, wait_ms).await
             }
             Message::Publish { id, version } => Ok(self.published(id, version).await),
+            Message::Labels { version, labels } => {
+                self.new_labels.remember(version, labels);
+                Ok(Answer::Done)
+            }
             Message::Release { id } => {
                 self.let_go(id);
                 Ok(Answer::Done)
@@ -193,6 +198,19 @@ impl Gateway for DatabaseGateway {
             db.lease_lost();
         }
     }
+}
+
+/// Tells every gateway of the enum labels that a version of the catalog is about to add (NL1).
+pub async fn announce_labels(
+    db: &Arc<Database>,
+    version: u64,
+    labels: Vec<(Place, String)>,
+) -> Result<(), kv::Error> {
+    db.new_labels.remember(version, labels.clone());
+    let is_heard = publish_within(db, &Message::Labels { version, labels }, 1, Duration::ZERO).await;
+    is_heard
+        .then_some(())
+        .ok_or_else(|| kv::Error::Unavailable("a node has not heard of the new enum labels".into()))
 }
 
 /// A committed change is told to all; false: not all have heard it yet, and it is told on in the background.

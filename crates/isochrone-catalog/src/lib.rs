@@ -24,6 +24,7 @@ pub mod locks;
 pub mod login;
 pub mod messages;
 pub mod names;
+pub mod new_labels;
 pub mod notify;
 pub mod oids;
 pub mod opaque;

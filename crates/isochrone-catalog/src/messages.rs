@@ -7,6 +7,7 @@
 //!                                               5 Notified commit timestamp (cluster version 2)
 //!                                              16 Vacate   oid of a database, force
 //!                                              17 Lock     id, step, until, wait_ms (cluster version 3)
+//!                                              18 Labels   version of the catalog, labels (cluster version 3)
 //!     answer    version, kind                  1 Frozen   2 Waiting   3 Lost   4 Done   17 Deadlock
 //!     step      number, held, u8 (0 no request, 1 queue, 2 take), then the request:
 //!               database, oid, mode u8, modes held u8, pid, since
@@ -18,7 +19,9 @@
 use isochrone_base::codec::{DecodeError, Reader, put_ts, put_txn, put_u64};
 use isochrone_base::{Bytes, Timestamp, TxnId};
 
+use crate::codec::{get_str, put_str};
 use crate::locks::{Mode, Modes, Relation, Request};
+use crate::new_labels::{NEW_LABELS_MAX, Place};
 
 /// Version of the encoding written today.
 pub const VERSION: u8 = 1;
@@ -71,6 +74,13 @@ pub enum Message {
         id: TxnId,
         /// The catalog's version.
         version: u64,
+    },
+    /// These enum labels are about to be committed (NL1).
+    Labels {
+        /// The version of the catalog that will have them.
+        version: u64,
+        /// Their places and names.
+        labels: Vec<(Place, String)>,
     },
     /// The transaction has changed nothing: let go.
     Release {
@@ -130,6 +140,24 @@ fn get_tables(r: &mut Reader) -> Result<Vec<u32>, DecodeError> {
     (0..n).map(|_| r.u32()).collect()
 }
 
+fn put_labels(out: &mut Vec<u8>, labels: &[(Place, String)]) {
+    put_u64(out, labels.len() as u64);
+    for (place, name) in labels {
+        for number in [place.database, place.ty, place.order] {
+            put_u64(out, number.into());
+        }
+        put_str(out, name);
+    }
+}
+
+fn get_labels(r: &mut Reader) -> Result<Vec<(Place, String)>, DecodeError> {
+    let n = r.count(4)?;
+    if n > NEW_LABELS_MAX {
+        return Err(DecodeError::Invalid("number of labels"));
+    }
+    (0..n).map(|_| Ok((Place { database: r.u32()?, ty: r.u32()?, order: r.u32()? }, get_str(r)?))).collect()
+}
+
 fn put_step(out: &mut Vec<u8>, step: &LockStep) {
     put_u64(out, step.number);
     put_u64(out, step.held.into());
@@ -181,6 +209,11 @@ impl Message {
                 put_txn(&mut out, *id);
                 put_u64(&mut out, *version);
             }
+            Message::Labels { version, labels } => {
+                out.push(18);
+                put_u64(&mut out, *version);
+                put_labels(&mut out, labels);
+            }
             Message::Vacate { database, force } => {
                 out.push(16);
                 put_u64(&mut out, (*database).into());
@@ -219,6 +252,7 @@ impl Message {
             2 => Message::Publish { id: r.txn()?, version: r.u64()? },
             16 => Message::Vacate { database: r.u32()?, force: r.u8()? == 1 },
             17 => Message::Lock { id: r.txn()?, step: get_step(&mut r)?, until: r.ts()?, wait_ms: r.u64()? },
+            18 => Message::Labels { version: r.u64()?, labels: get_labels(&mut r)? },
             3 => Message::Release { id: r.txn()? },
             4 => {
                 let (oid, epoch) = (r.u32()?, r.u64()?);
@@ -292,6 +326,10 @@ mod tests {
                 wait_ms: 1_000,
             },
             Message::Publish { id, version: 300 },
+            Message::Labels {
+                version: 300,
+                labels: vec![(Place { database: 5, ty: 6, order: 7 }, "ä".into())],
+            },
             Message::Release { id },
             Message::Notified { at: Timestamp(99) },
             Message::Sequence { oid: 16_400, epoch: 3, base: i128::MIN },

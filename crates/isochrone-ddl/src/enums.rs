@@ -1,18 +1,23 @@
 //! CREATE and ALTER TYPE of enums.
 //!
-//! A value holds its label's place in the order, which never changes: adding or renaming a label rewrites no row. A change
-//! locks the tables that use the type, so that no running statement meets a label that it does not know.
+//! A value holds its label's place in the order, which never changes: adding or renaming a label rewrites no
+//! row. Nor does it lock a table, since running statements learn of new labels (NL1).
 //!
 //! Failure: 54000 when no place is left between two labels; 0A000 for a new name while a stored definition has the old
 //! one ([`crate::dependents`]).
 
 use std::sync::Arc;
 
+use isochrone_base::version::CONCURRENCY;
+use isochrone_catalog::locks::Mode;
+use isochrone_catalog::new_labels::{NEW_LABELS_MAX, Place};
+use isochrone_catalog::snapshot::delta::{Delta, Item};
 use isochrone_catalog::types::EnumDescriptor;
-use isochrone_catalog::{codec, store};
+use isochrone_catalog::{codec, gateways, store};
 use isochrone_syntax::name::Name;
 use isochrone_syntax::{IDENTIFIER_BYTES_MAX, fold};
 use isochrone_types::catalog::Label;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::types::ENUM_OIDS;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{
@@ -135,6 +140,30 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, alter: &ast::AlterType) -> R
             labels[at].name = new_name(&labels, &rename.to)?;
         }
     }
-    lock_users(ctx, Type::Enum(e.oid)).await?;
+    if !ctx.store().has_version(CONCURRENCY) {
+        lock_users(ctx, Type::Enum(e.oid), Mode::AccessExclusive).await?;
+    }
     put(ctx, EnumDescriptor { labels: labels.into(), ..e }).map(|()| tag)
+}
+
+/// Before COMMIT: tells all gateways of the labels that the transaction has added to existing enums (NL1).
+pub(crate) async fn announce_labels(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
+    let (root, mut labels) = (ctx.root(), Vec::new());
+    for change in ctx.state.base.iter().flat_map(|base| Delta::written(base, &root).0) {
+        if let (Some(Item::Enum(old)), Some(Item::Enum(new))) = (&change.before, &change.after) {
+            let place =
+                |l: &Label| Place { database: change.database, ty: new.oid, order: l.order.to_bits() };
+            let is_new =
+                |l: &&Label| old.labels.binary_search_by(|had| had.order.total_cmp(&l.order)).is_err();
+            labels.extend(new.labels.iter().filter(is_new).map(|l| (place(l), l.name.clone())));
+        }
+    }
+    if labels.is_empty() || !ctx.store().has_version(CONCURRENCY) {
+        return Ok(());
+    }
+    if labels.len() > NEW_LABELS_MAX {
+        let message = format!("a transaction can add at most {NEW_LABELS_MAX} labels to existing enums");
+        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    gateways::announce_labels(ctx.db, root.version, labels).await.map_err(kv_error)
 }

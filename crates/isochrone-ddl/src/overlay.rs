@@ -26,7 +26,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use crate::footprint::{Class, Footprint, Target, is_relation};
-use crate::{DdlContext, DdlMark, DdlState, access, database, dependents};
+use crate::{DdlContext, DdlMark, DdlState, access, database, dependents, enums};
 
 /// How often a statement runs again because of DDL that it has waited for; then 40001.
 const ATTEMPTS_MAX: usize = 100;
@@ -305,6 +305,7 @@ impl DdlContext<'_> {
         self.state.settled = None;
         self.txn.set_lock_wait_max(isochrone_kv::LOCK_WAIT_MAX);
         self.lock_catalog().await?;
+        enums::announce_labels(self).await?;
         let version = self.root().version.to_be_bytes();
         self.txn.put(store::version_key(), Some(version.to_vec().into())).map_err(kv_error)
     }

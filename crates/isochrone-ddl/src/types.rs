@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::collations::{self, is_linguistic};
 use isochrone_catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
+use isochrone_catalog::locks::Mode;
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::opclass::default_of;
 use isochrone_catalog::types::{EnumDescriptor, TypeDescriptor, no_type};
@@ -124,13 +125,13 @@ pub fn run<'a>(
             }
             TypeAction::AlterDomain(name, change) => {
                 let mut domain = descriptor(ctx, named(ctx, name, true)?)?;
-                lock_users(ctx, domain.ty).await?;
+                lock_users(ctx, domain.ty, Mode::Share).await?;
                 change_domain(ctx, &mut domain, change).await?;
                 put(ctx, domain)?;
             }
             TypeAction::AlterComposite(name, changes) => {
                 let old = composite(ctx, name)?;
-                lock_users(ctx, old.ty).await?;
+                lock_users(ctx, old.ty, Mode::AccessExclusive).await?;
                 change_attributes(ctx, old, changes)?;
             }
             TypeAction::Drop { if_exists, names, cascade } => {

@@ -606,7 +606,8 @@ impl KvTxn for Txn {
 
     fn postpone_observation(&mut self) {
         // Once it has written, the snapshot cannot simply be taken anew.
-        self.owes_observation |= std::mem::take(&mut self.is_unused) && !bank::has("observation-never-made-up");
+        self.owes_observation |=
+            std::mem::take(&mut self.is_unused) && !bank::has("observation-never-made-up");
     }
 
     fn statement(&self) -> StatementSnapshot {

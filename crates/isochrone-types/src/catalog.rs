@@ -29,6 +29,8 @@ pub trait Catalog: Send + Sync {
     fn oid(&self, ty: Type, name: &str) -> Result<u32>;
     /// The labels of an enum, in order.
     fn labels(&self, ty: u32) -> Option<Arc<[Label]>>;
+    /// The name of a label that was added after this catalog was read.
+    fn newer_label(&self, ty: u32, order: f32) -> Option<String>;
     /// The fields of a composite type, with their declared types.
     fn fields(&self, ty: Type) -> Option<Fields>;
     /// The type that a domain is declared over.
@@ -190,11 +192,14 @@ impl CurrentCatalog {
     }
 
     pub(crate) fn write_label(&self, ty: u32, order: f32, out: &mut Vec<u8>) -> Result<()> {
-        let labels = self.labels(ty)?;
-        let label = labels.iter().find(|l| l.order == order).ok_or_else(|| {
+        if let Some(label) = self.labels(ty)?.iter().find(|l| l.order == order) {
+            out.extend_from_slice(label.name.as_bytes());
+            return Ok(());
+        }
+        let name = self.get().and_then(|catalog| catalog.newer_label(ty, order)).ok_or_else(|| {
             Error::new(SqlState::INVALID_BINARY_REPRESENTATION, "invalid internal value for enum")
         })?;
-        out.extend_from_slice(label.name.as_bytes());
+        out.extend_from_slice(name.as_bytes());
         Ok(())
     }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use isochrone_catalog::locks::Mode;
 use isochrone_catalog::types::is_of;
 use isochrone_catalog::{CatalogSnapshot, Names, stored};
 use isochrone_plan::bind::formula::{Formula, Yields, fixed_settings};
@@ -58,9 +59,9 @@ fn stored_in(ctx: &DdlContext<'_>, ty: Type) -> Result<Vec<(Arc<TableDescriptor>
 }
 
 /// Locks the tables that can store a value of a type.
-pub(crate) async fn lock_users(ctx: &mut DdlContext<'_>, ty: Type) -> Result<(), Error> {
+pub(crate) async fn lock_users(ctx: &mut DdlContext<'_>, ty: Type, mode: Mode) -> Result<(), Error> {
     for (table, _) in stored_in(ctx, ty)? {
-        ctx.lock(table.oid).await?;
+        ctx.lock_in(table.oid, mode).await?;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::{SYSTEM, no_schema};
+use isochrone_catalog::new_labels::Place;
 use isochrone_catalog::type_names::{object_name, signature};
 use isochrone_catalog::{Names, builtin, collations};
 use isochrone_syntax::name::Name;
@@ -122,6 +123,10 @@ impl Catalog for SessionNames {
 
     fn domain_check(&self, domain: u32) -> Result<DomainCheck, Error> {
         crate::bind::domains::compile(&self.0, Type::Domain(domain))
+    }
+
+    fn newer_label(&self, ty: u32, order: f32) -> Option<String> {
+        self.0.db.newest_label(Place { database: self.0.snapshot.database, ty, order: order.to_bits() })
     }
 
     fn labels(&self, ty: u32) -> Option<Arc<[Label]>> {

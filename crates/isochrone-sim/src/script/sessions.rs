@@ -122,6 +122,20 @@ pub fn writer_beside_a_waiting_index(seed: u64) -> Result<(), String> {
     play(seed, "SIM70", &[open, builder, &[(8, "INSERT INTO t VALUES (3, 7)", "0")]])
 }
 
+/// Waiters get a row with a label that was added by the commit that they waited for (NL1).
+pub fn label_added_during_a_wait(seed: u64) -> Result<(), String> {
+    let migration: Timetable = &[
+        (0, "CREATE TYPE mood AS ENUM ('sad')", "0"),
+        (0, "ALTER TABLE t ADD m mood", "0"),
+        (0, "BEGIN", "0"),
+        (0, "ALTER TYPE mood ADD VALUE 'glad'", "0"),
+        (0, "UPDATE t SET m = 'glad' WHERE id = 1", "0"),
+        (12, "COMMIT", "0"),
+    ];
+    let waiter: Timetable = &[(10, "SELECT length(m::text)::int8 FROM t WHERE id = 1 FOR SHARE", "1")];
+    play(seed, "SIM71", &[waiter, migration, waiter])
+}
+
 /// Another node's catalog has a table as soon as its creation has returned.
 pub fn catalog_read_after_ddl(seed: u64) -> Result<(), String> {
     let reader: Timetable = &[(8, "SELECT * FROM information_schema.columns WHERE table_name = 'v'", "1")];
