@@ -375,6 +375,7 @@ pub const BUGS: &[Bug] = &[
     bug("observation-never-made-up", "a block whose first write finds no row stays unobserved", &["SIM70"]),
     bug("new-labels-not-told", "a gateway meets an enum label before it has heard of it", &["SIM71"]),
     bug("locks-stay-behind", "a leader hands its shard over without the row locks", &["SIM70"]),
+    bug("returning-leader-forgets-locks", "a leader that returns at once drops its new locks", &["SIM70"]),
     bug("split-aborts-the-commit", "a commit that meets a split is not tried again", &["SIM70"]),
     bug("window-cut-anew", "an observed snapshot still moves when it meets a later write", &["SIM70"]),
     bug(

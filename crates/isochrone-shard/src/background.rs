@@ -41,9 +41,7 @@ impl LocalShards {
             shard.drop_old_checkpoint();
             shard.look_after_left_alone();
             shard.lock().changes.take_if(|index| !index.trim(now));
-            if shard.take_left() {
-                self.locks().forget(&shard.range());
-            }
+            shard.forget_lost_locks(self.locks());
             if shard.hand_over_is_stuck() {
                 stuck.push(shard);
             }

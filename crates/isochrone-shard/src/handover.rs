@@ -27,6 +27,7 @@ use crate::api::Error;
 use crate::command::Command;
 use crate::config::us;
 use crate::evaluate::Evaluated;
+use crate::locks::LockManager;
 use crate::outcome::Outcome;
 use crate::service::LocalShards;
 use crate::shard::{INFLIGHT_MAX, Shard};
@@ -200,8 +201,11 @@ impl Shard {
         since.is_some_and(|at| self.clock.monotonic_ns().saturating_sub(at) >= max_ns)
     }
 
-    /// Was the leadership lost since the last call?
-    pub(crate) fn take_left(&self) -> bool {
-        std::mem::take(&mut self.lock().left)
+    /// Forgets the row locks of a leadership that was lost. The shard cannot be led again meanwhile.
+    pub(crate) fn forget_lost_locks(&self, locks: &LockManager) {
+        let mut g = self.lock();
+        if std::mem::take(&mut g.left) {
+            locks.forget(&g.repl.range);
+        }
     }
 }

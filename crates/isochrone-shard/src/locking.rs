@@ -170,8 +170,8 @@ impl LocalShards {
     /// Takes over the locks of the shard that holds this key, from its leader (LH1).
     pub fn adopt_locks(&self, key: &[u8], locks: &[MovedLock]) {
         // The next tick would forget the new locks with those of an earlier leadership.
-        if let Some(shard) = self.shards.of_key(key).filter(|shard| shard.take_left()) {
-            self.locks().forget(&shard.range());
+        if let Some(shard) = self.shards.of_key(key) {
+            shard.forget_lost_locks(self.locks());
         }
         self.locks().adopt(locks);
     }

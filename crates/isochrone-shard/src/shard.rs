@@ -424,6 +424,8 @@ impl Shard {
         self.config.activity.leading.fetch_add(usize::from(g.term == 0), Ordering::Relaxed);
         self.touch();
         g.term = term;
+        // Its earlier locks are still given back here, and new ones must not be forgotten with them.
+        g.left &= bank::has("returning-leader-forgets-locks");
         if bank::has("serves-before-its-first-entry") {
             g.cache = TsCache::new(g.repl.read_limit);
             self.start_serving(&mut g);

@@ -46,6 +46,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("pushed-not-validated-again", write_skew::with_two_pieces),
     ("no-low-water-mark", write_skew::across_a_lease_transfer),
     ("claim-takes-no-lock", concurrency::inserts_of_one_key),
+    ("returning-leader-forgets-locks", concurrency::locks_of_a_returning_leader),
     ("locks-stay-behind", concurrency::locks_across_transfers),
     ("split-aborts-the-commit", concurrency::commit_across_a_split),
     ("window-cut-anew", concurrency::reader_beside_a_writer),

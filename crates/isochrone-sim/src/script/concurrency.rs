@@ -121,6 +121,30 @@ pub fn locks_across_transfers(seed: u64) -> Result<(), String> {
     })
 }
 
+/// A leadership goes away and returns between two ticks of its node. The locks that it then grants stay.
+pub fn locks_of_a_returning_leader(seed: u64) -> Result<(), String> {
+    let (mut stage, key) = (Stage::open(seed, false, [0; 3])?, account_key(4));
+    stage.place(&[(key.clone(), NODES[0])])?;
+    let shard = stage.shard_of(&key)?;
+    let part = stage.spawn(NODES[0], |node| async move {
+        for round in 0..10 {
+            for to in [NODES[1], NODES[0]] {
+                while node.store.transfer_leader(shard, to).await.is_err() {
+                    sleep(Duration::from_millis(1)).await;
+                }
+            }
+            let [mut holder, mut other] = [(); 2].map(|()| begin(&node, Isolation::ReadCommitted));
+            add(&mut *holder, 4, 1).await?;
+            sleep((10 + round) * MOMENT).await;
+            if other.try_get(&key, Lock::Write).await.is_ok() {
+                return Err(Error::Internal("its lock was granted to another transaction".into()));
+            }
+        }
+        Ok(())
+    });
+    stage.succeeds("a holder", part)
+}
+
 /// Row locks follow a merge into a shard that another node leads.
 pub fn locks_across_a_merge(seed: u64) -> Result<(), String> {
     let options = Options { nodes: 3, faults: [(Fault::Merge, 1)].into(), ..Options::quiet(seed) };
