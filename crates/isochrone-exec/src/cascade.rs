@@ -23,7 +23,9 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, fit};
 
 use crate::checks::{Checker, Checks};
+use crate::children::Children;
 use crate::dml::{check_row, remove_row, replace_row};
+use crate::moves::is_own;
 use crate::row_locks::{leave_unwritten, lock_found};
 use crate::triggers::Change;
 use crate::unique::UniqueKey;
@@ -38,6 +40,8 @@ pub(crate) struct Noted {
     /// By oid of the foreign key, and whether they are deletions.
     losses: BTreeMap<(u32, bool), (Arc<Link>, Vec<Loss>)>,
     checks: Checks,
+    /// By oid of a deferrable foreign key: the children that those checks are for.
+    children: BTreeMap<u32, Children>,
     /// Keys that the last early check has left in `checks`.
     kept: usize,
     /// Keys of deferrable constraints that several rows had, by the oid of the index.
@@ -46,7 +50,7 @@ pub(crate) struct Noted {
 
 fn note_check(link: &Arc<Link>, side: Side, values: Values, x: &mut Exec<'_>) -> Result<(), Error> {
     if x.txn.deferred().is_copying() {
-        return x.txn.deferred().add(link, side, [values], x.activity);
+        return x.txn.deferred().add(link, side, [values], Children::Unknown, x.activity);
     }
     let bytes = weight(&values);
     let (_, keys) =
@@ -54,19 +58,28 @@ fn note_check(link: &Arc<Link>, side: Side, values: Values, x: &mut Exec<'_>) ->
     if keys.insert(values) { x.state.charge(bytes) } else { Ok(()) }
 }
 
-/// Notes the keys that a row refers to from now on. `old`: what it was, and whether its primary key changes.
+/// Notes the keys that a row refers to from now on, before it is written. Both rows come with their own keys.
 pub(crate) fn note_child(
     writer: &TableWriter,
-    old: Option<(&[Datum], bool)>,
-    new: &[Datum],
+    old: Option<(&[u8], &[Datum])>,
+    (row, new): (&[u8], &[Datum]),
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
     for link in &writer.parents {
-        // A scan for children could miss a row that moves: it leaves a mark like a new one (FK3).
-        let same = old.is_some_and(|(old, moves)| {
-            !(moves && link.is_unindexed()) && link.child_at.iter().all(|at| old[*at] == new[*at])
-        });
-        if !same && let Some(values) = link.of_child(new, x.eval.settings)? {
+        if let Some((from, old)) = old
+            && link.child_at.iter().all(|at| old[*at] == new[*at])
+        {
+            // A row that moves counts as new where a scan for children (FK3) or a deferred check could miss it.
+            let may_be_missed =
+                from != row && (link.is_unindexed() || link.key.deferrable && is_own(&mut *x.txn, from)?);
+            if !may_be_missed {
+                continue;
+            }
+        }
+        if let Some(values) = link.of_child(new, x.eval.settings)? {
+            if link.key.deferrable {
+                x.state.noted.children.entry(link.key.oid).or_insert(Children::Rows(Vec::new())).push(row);
+            }
             note_check(link, Side::Child, values, x)?;
         }
     }
@@ -189,9 +202,10 @@ async fn settle(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
             checker(x).check_unique(UniqueKey(&table, &index), keys).await?;
         }
     }
-    for ((side, _), (link, keys)) in std::mem::take(&mut x.state.noted.checks) {
+    for ((side, oid), (link, keys)) in std::mem::take(&mut x.state.noted.checks) {
+        let children = if side == Side::Child { x.state.noted.children.remove(&oid) } else { None };
         if x.txn.deferred().defers(&link.key) {
-            x.txn.deferred().add(&link, side, keys, x.activity)?;
+            x.txn.deferred().add(&link, side, keys, children.unwrap_or(Children::Unknown), x.activity)?;
         } else {
             checker(x).check(&link, side, keys).await?;
         }

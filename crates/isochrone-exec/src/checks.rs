@@ -27,6 +27,7 @@ use isochrone_sched::{Activity, Wait};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, Settings, SqlState};
 
+use crate::children::Children;
 use crate::link_locks::LinkLocks;
 use crate::moves::is_own;
 use crate::row_locks::{concurrent_update, release_unused};
@@ -387,6 +388,7 @@ struct Waiting {
     parent: u32,
     /// The foreign key as the statement knew it.
     link: Option<Arc<Link>>,
+    children: Children,
     side: Side,
     keys: BTreeSet<Values>,
     /// The round that checked them. They are kept, since a savepoint may undo what made them right.
@@ -477,14 +479,21 @@ impl Deferred {
     }
 
     /// Keeps keys for later; 53200 when they do not fit.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         link: &Arc<Link>,
         side: Side,
         keys: impl IntoIterator<Item = Values>,
+        children: Children,
         activity: &Activity,
     ) -> Result<(), Error> {
-        self.add_keys([link.key.oid, link.child.oid, link.parent.oid], Some(link), side, keys, activity)
+        self.add_keys([link.key.oid, link.child.oid, link.parent.oid], Some(link), side, keys, activity)?;
+        // The rows of a COPY share their lists.
+        if let (None, Some(list), Some(memory)) = (self.copying, self.waiting.last_mut(), &mut self.memory) {
+            memory.grow(children.bytes())?;
+            list.children = children;
+        }
+        Ok(())
     }
 
     /// The same, by the oids of a constraint and its tables.
@@ -506,6 +515,7 @@ impl Deferred {
                 child,
                 parent,
                 link: link.cloned(),
+                children: Children::Unknown,
                 side,
                 keys: BTreeSet::new(),
                 checked: None,
@@ -540,14 +550,22 @@ impl Deferred {
                 if !all && self.modes.defer(key) {
                     continue;
                 }
-                // Its snapshot may have to advance, if the other table was rebuilt since the statement.
+                let mut keys = waiting.keys.clone();
                 if let Some(link) = &waiting.link {
-                    checker.lock(link).await?;
+                    if all && link.child.table_id == child.table_id {
+                        waiting.children.retain_used(&mut keys, link, checker.txn, checker.settings).await?;
+                    }
+                    // Its snapshot may have to advance, if the other table was rebuilt since the statement.
+                    if !keys.is_empty() {
+                        checker.lock(link).await?;
+                    }
                 }
-                due.entry((waiting.side, key.oid))
-                    .or_insert((child, key, BTreeSet::new()))
-                    .2
-                    .extend(waiting.keys.iter().cloned());
+                if !keys.is_empty() {
+                    due.entry((waiting.side, key.oid))
+                        .or_insert((child, key, BTreeSet::new()))
+                        .2
+                        .extend(keys);
+                }
             }
             if let Some(table) = catalog.table_by_oid(waiting.child).map(|e| &e.table)
                 && let Some(index) =

@@ -199,10 +199,10 @@ pub(crate) async fn replace_row(
     check_room(&**x.store)?;
     cascade::note_parent(writer, old_key, old, Some(new), x).await?;
     let new_key = if moves { Some(writer.rows.key(new)?).filter(|key| key != old_key) } else { None };
+    cascade::note_child(writer, Some((old_key, old)), (new_key.as_deref().unwrap_or(old_key), new), x)?;
     if let Some(key) = &new_key {
         Box::pin(move_row(writer, old_key, key, new, x)).await?;
     }
-    cascade::note_child(writer, Some((old, new_key.is_some())), new, x)?;
     let value = writer.rows.value(new)?;
     x.txn.put(new_key.unwrap_or_else(|| old_key.to_vec()), Some(value)).map_err(kv_error)?;
     for n in indexes {

@@ -39,7 +39,7 @@ pub(crate) async fn insert_row(writer: &TableWriter, row: &[Datum], x: &mut Exec
 /// The same, once its primary key is the transaction's.
 async fn put_row(writer: &TableWriter, key: Key, row: &[Datum], x: &mut Exec<'_>) -> Result<(), Error> {
     check_room(&**x.store)?;
-    cascade::note_child(writer, None, row, x)?;
+    cascade::note_child(writer, None, (&key, row), x)?;
     for codec in &writer.indexes {
         crate::entries::replace(writer, codec, None, Some(row), x).await?;
     }

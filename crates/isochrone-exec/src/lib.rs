@@ -29,6 +29,7 @@ mod branches;
 mod cascade;
 mod changes;
 pub mod checks;
+mod children;
 pub mod claims;
 mod computed;
 mod conflict;

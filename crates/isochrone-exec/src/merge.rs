@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use isochrone_base::Key;
 use isochrone_catalog::routines::Event;
-use isochrone_kv::{Isolation, Lock};
+use isochrone_kv::{Isolation, Lock, LockMode};
 use isochrone_plan::batch::Batch;
 use isochrone_plan::node::Exprs;
 use isochrone_plan::{MergeAction, MergeClause, MergePlan};
@@ -145,6 +145,7 @@ async fn take(p: &MergePlan, step: Step<'_>, x: &mut Exec<'_>) -> Result<bool, E
     // As for an UPDATE, the new row comes before the wait (`crate::targets`).
     let is_early = !x.plan.calls && x.txn.isolation() != Isolation::Serializable;
     let mut new = if is_early { new_row(p, action, &input, x).await? } else { None };
+    let was_held = x.txn.holds_lock(&key);
     let changes_keys = |new| !has_same_keys(&p.writer.table, &targets::row_of(&p.slots, &input), new);
     let lock = if new.as_deref().is_some_and(changes_keys) { Lock::Delete } else { lock_of(action) };
     let locked = match targets::lock(&p.writer, &p.slots, (&key, lock), &mut input, x).await? {
@@ -172,6 +173,11 @@ async fn take(p: &MergePlan, step: Step<'_>, x: &mut Exec<'_>) -> Result<bool, E
     x.first_change(&key)?;
     if locked.is_changed || !is_early {
         new = new_row(p, action, &input, x).await?;
+    }
+    // It has waited in order to delete the row, and now only updates it.
+    let keeps_keys = |new| has_same_keys(&p.writer.table, &locked.row, new);
+    if is_early && lock == Lock::Delete && !was_held && new.as_deref().is_some_and(keeps_keys) {
+        x.txn.downgrade(at, |_| LockMode::Write);
     }
     change(p, action, at, &locked.row, new, x).await
 }
