@@ -368,7 +368,7 @@ impl Session {
             self.set_definer(None);
             self.audit_failure(e);
             self.failed(e);
-            self.claims.settled().await;
+            self.await_releases().await;
         } else if last {
             self.end_implicit();
         }
