@@ -15,6 +15,7 @@ use isochrone_plan::node::{Node, NodeOp};
 use isochrone_plan::{Plan, PlanKind};
 use isochrone_sched::Wait;
 use isochrone_syntax::name::Name;
+use isochrone_syntax::script;
 use isochrone_types::{Error, SqlState};
 
 use super::engine::{Planned, REPLANS_MAX, too_many_replans};
@@ -134,7 +135,7 @@ impl Session {
             let relation = self.relation(oid);
             if !self.locks.holds_in(relation, mode) && !self.locks.try_acquire(&self.db, relation, mode) {
                 if planned.as_of.is_none() {
-                    Box::pin(self.snapshot_before_wait()).await;
+                    Box::pin(self.take_snapshot_early()).await;
                 }
                 let (wait_max, _waiting) = (self.table_lock_wait(), self.activity.waits_for(Wait::Table));
                 Box::pin(self.locks.acquire(&self.db, relation, mode, wait_max)).await?;
@@ -151,9 +152,9 @@ impl Session {
         Ok(true)
     }
 
-    /// As in PostgreSQL, REPEATABLE READ takes its snapshot before a query waits for a table. The other levels
-    /// take it afterwards.
-    async fn snapshot_before_wait(&mut self) {
+    /// As in PostgreSQL, REPEATABLE READ takes its snapshot before a query is planned or waits for a table.
+    /// The other levels take it afterwards.
+    async fn take_snapshot_early(&mut self) {
         if self.block.isolation(&self.settings) == Isolation::RepeatableRead
             && self.settings.read_freshness() == Freshness::Strong
             && !self.reads_the_past()
@@ -177,7 +178,13 @@ impl Session {
     pub(super) async fn await_ddl_after(&mut self, error: Error, text: &str) -> Result<(), Error> {
         let (tables, before) = (std::mem::take(&mut self.current.unplanned_tables), self.locks.mark());
         let tables = Vec::from_iter(tables.into_iter().map(|oid| (oid, Mode::AccessShare)));
-        if !self.await_tables(&tables, matches!(as_of::find(text), Ok(None))).await? {
+        let reads_present = matches!(as_of::find(text), Ok(None));
+        if !self.await_tables(&tables, reads_present).await? {
+            // The block may go on from a savepoint.
+            let may_go_on = self.block.status == TxnStatus::InBlock && !self.saves.is_empty();
+            if may_go_on && reads_present && script::is_query(text) {
+                self.take_snapshot_early().await;
+            }
             return Err(error);
         }
         // No privilege was checked, so the locks are not kept.
@@ -194,7 +201,7 @@ impl Session {
             (self.activity.clone(), self.cancel.clone(), self.table_lock_wait());
         let acquire = async {
             if reads_present {
-                self.snapshot_before_wait().await;
+                self.take_snapshot_early().await;
             }
             let _waiting = activity.waits_for(Wait::Table);
             for &(oid, mode) in tables {

@@ -52,8 +52,10 @@ impl OlderSnapshot {
     pub fn allows(&self, plan: &Plan, entry: &TableEntry, read_ts: Timestamp) -> bool {
         let is_examined =
             |&(version, since): &(u64, Timestamp)| version == entry.table.version && since <= read_ts;
-        entry.valid_from <= read_ts
-            || self.examined.get(&(entry.table.oid, plan.is_read_only())).is_some_and(is_examined)
+        let was_allowed =
+            |only_reads| self.examined.get(&(entry.table.oid, only_reads)).is_some_and(is_examined);
+        // What may be written may be read, although the transaction's own rows are in it by now.
+        entry.valid_from <= read_ts || was_allowed(false) || was_allowed(plan.is_read_only())
     }
 
     pub fn hides_indexes(&self) -> bool {
