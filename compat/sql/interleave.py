@@ -310,7 +310,9 @@ class Follower:
             name = min(ours() ^ theirs)
             return Difference(at, name, "victim", rest.answers.get(name), involved[name].answer)
         is_broken = not all(session.busy for session in involved.values())
-        if theirs and found and not ours() and is_broken and any(s.is_first for s in involved.values()):
+        # After its victim has run again, a third session may close the cycle once more.
+        is_rerun = (not ours() or len(involved) > 2) and any(s.is_first for s in involved.values())
+        if theirs and found and is_broken and is_rerun:
             return found._replace(kind="victim")
         return found
 

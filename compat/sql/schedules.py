@@ -6,31 +6,8 @@ from workload.py. Between statements, shards split and their leaders move. Compa
 SQLSTATE of each statement, which statements wait after each step, and the final rows. A schedule that differs
 is shrunk, and printed as a file for --replay.
 
-These cases are avoided, mostly because PostgreSQL's own answer is not determined:
-
-- If two waiting statements would be woken together and then race, the later one is cancelled.
-- While a statement that visits several rows waits, the others only read or end their transactions.
-- FOR KEY SHARE may wait despite NOWAIT or SKIP LOCKED while PostgreSQL locks the newer versions of a row. The
-  schedule then ends before that step.
-- LOCK .. NOWAIT does not run while a statement waits for a table. PostgreSQL 15 would refuse it even if the
-  waiter waits for the same session.
-- At REPEATABLE READ, only reads run outside blocks. Isochrone runs such a statement again where PostgreSQL
-  reports 40001.
-- Beside table locks and DDL, no foreign key is NULL. PostgreSQL would lock the parent although it reads nothing.
-
-These cases end the comparison of a schedule, and are counted:
-
-- "victim": both servers break a deadlock at the same step, but fail different sessions. Isochrone runs its
-  victim again if that is the first statement of a transaction.
-- "order": a statement that visits several rows fails or waits on both servers, but not alike, and PostgreSQL
-  does what Isochrone did when it is made to visit another of the rows first.
-- "twin": at REPEATABLE READ, a session has inserted a key whose earlier row was deleted after its snapshot.
-  PostgreSQL then shows it both rows, and Isochrone only its own.
-- "action": a write to a parent locks the table that its referential actions may change, even if none runs.
-  PostgreSQL does what Isochrone did when a trigger takes that lock.
-- "share": FOR KEY SHARE meets a row that was both locked FOR UPDATE and updated, and has kept its keys. At
-  REPEATABLE READ, PostgreSQL fails with 40001, and does what Isochrone did when that lock is FOR NO KEY UPDATE.
-  At READ COMMITTED, Isochrone's waiter gets the new version, which PostgreSQL gives only when asked again.
+recording.py lists the cases that are avoided. explanations.py lists the differences that end the comparison of
+a schedule, and are only counted.
 """
 
 import argparse
@@ -42,165 +19,24 @@ import re
 import sys
 import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
 from cluster import cluster
-from interleave import (
-    Answer,
-    Difference,
-    Failure,
-    Follower,
-    Recorder,
-    Rest,
-    Session,
-    Step,
-    abandon,
-)
+from explanations import EXPLANATIONS, ending, explain, last_statement
+from interleave import Difference, Failure, Follower, Recorder, Rest, Session, Step
+from recording import ENDS, FINAL, LEVELS, NODES, Client, Database, Determined, Schedule
 from servers import postgres
-from workload import (
-    FAMILIES,
-    KEYS,
-    Statements,
-    is_ddl,
-    is_read,
-    other_orders,
-    undo_ddl,
-    visits_several_rows,
-    weaken,
-)
+from workload import FAMILIES, KEYS, Statements
 
-NODES = 3
-LEVELS = ["read committed", "repeatable read"]
-FINAL = "final"  # The session that reads the final rows.
 SCHEDULES_PER_DATABASE = 1000  # Old row versions and dropped columns pile up.
 SHRINK_SECONDS_MAX = 60
-EXPLAINED = ("alike", "victim", "order", "twin", "action", "share")
-KEY_SHARE_AT_ONCE = re.compile("FOR KEY SHARE.* (NOWAIT|SKIP LOCKED)")
-ENDS = ("COMMIT", "ROLLBACK")
+EXPLAINED = ("alike", "victim", *EXPLANATIONS)
 # Index scans make PostgreSQL visit rows in key order, as Isochrone does.
 POSTGRES_SETTINGS = {"deadlock_timeout": "5ms", "enable_seqscan": "off", "enable_bitmapscan": "off"}
-
-
-class Client(NamedTuple):
-    node: int
-    protocol: str
-    level: str
-
-
-@dataclass(frozen=True)
-class Schedule:
-    family: str
-    clients: dict[str, Client]
-    rows: list[str]
-    steps: list[Step]
-
-    @staticmethod
-    def parse(text: str) -> "Schedule":
-        family, clients, rows, steps = "", {}, [], []
-        for head, rest in re.findall(r"(?m)^\s*(\w+): (.*?)\s*(?:--.*)?$", text):
-            if head == "family":
-                family = rest
-            elif head == "session":
-                name, node, protocol, level = rest.split(", ")
-                clients[name] = Client(int(node.removeprefix("node ")), protocol, level)
-            elif head == "setup":
-                rows.append(rest)
-            elif head == "cancel":
-                steps.append(Step(rest, "", "cancel"))
-            else:
-                steps.append(Step("", rest, "shards") if head == "shards" else Step(head, rest))
-        return Schedule(family, clients, rows, steps)
-
-    def show(self, trace: list[Rest]) -> str:
-        """The file that `parse` reads, with PostgreSQL's answers as comments."""
-        lines = [f"family: {self.family}"]
-        lines += [
-            f"session: {name}, node {c.node}, {c.protocol}, {c.level}" for name, c in self.clients.items()
-        ]
-        lines += [f"setup: {row}" for row in self.rows]
-        for step, answers, waits in trace:
-            line = (
-                f"{step.session}: {step.text}"
-                if step.action == "run"
-                else f"{step.action}: {step.session}{step.text}"
-            )
-            notes = ["waits"] if step.session in waits else []
-            notes += [
-                f"{name} gets " * (name != step.session) + str(answer)
-                for name, answer in answers.items()
-                if not step.text.startswith(str(answer))
-            ]
-            lines.append(line + "  -- " * bool(notes) + "; ".join(notes))
-        return "\n".join(lines)
-
-
-class Determined:
-    """Records a schedule on PostgreSQL, and avoids the cases in which its answers depend on chance."""
-
-    def __init__(self, recorder: Recorder, clients: dict[str, Client]) -> None:
-        self.recorder = recorder
-        self.repeatable = {name for name, client in clients.items() if client.level == "repeatable read"}
-        self.last: dict[str, str] = {}  # The last statement of each session, oldest first.
-        self.commits: dict[str, bool] = {}  # Whether that statement ends by committing.
-        self.cut = False  # Whether the schedule has ended early.
-
-    def admits(self, step: Step) -> bool:
-        waits = self.recorder.waits
-        if step.action != "run":
-            return step.action == "shards" or step.session in waits
-        harmless = step.text in ENDS or is_read(step.text)
-        alone = self.recorder.sessions[step.session].idle and step.text != "BEGIN"
-        if step.session in self.repeatable and alone and not harmless:
-            return False
-        if step.text.endswith("MODE NOWAIT") and any(wait.event == "relation" for wait in waits.values()):
-            return False
-        return step.session not in waits and (
-            harmless or not any(visits_several_rows(self.last[w]) for w in waits)
-        )
-
-    def run(self, step: Step) -> None:
-        if self.cut or not self.admits(step):
-            return
-        if step.action == "run":
-            self.last.pop(step.session, None)
-            self.last[step.session] = step.text
-            self.commits[step.session] = step.text == "COMMIT" or self.recorder.sessions[step.session].idle
-        self.record(step)
-        while not self.cut and (later := self.racing()):
-            self.record(Step(later, "", "cancel"))
-
-    def record(self, step: Step) -> None:
-        self.recorder.run(step)
-        for name, wait in self.recorder.waits.items():
-            self.cut |= wait.event != "relation" and bool(KEY_SHARE_AT_ONCE.search(self.last[name]))
-        if self.cut:
-            self.recorder.trace.pop()
-
-    def racing(self) -> str | None:
-        waits = self.recorder.waits
-        for a, b in itertools.combinations([name for name in self.last if name in waits], 2):
-            queued = any(waits[x].event == "tuple" and y in waits[x].blockers for x, y in [(a, b), (b, a)])
-            together = queued or set(waits[a].blockers) & set(waits[b].blockers)
-            if together and not self.unaffected(a, b) and not self.unaffected(b, a):
-                return b
-        return None
-
-    def unaffected(self, name: str, other: str) -> bool:
-        """Whether it cannot matter which of two woken statements goes on first, because of what one is."""
-        sees_nothing = not self.commits[other] or is_read(self.last[other])
-        return self.last[name].startswith("LOCK") or is_read(self.last[name]) and sees_nothing
-
-    def finish(self, tables: Iterable[str]) -> list[Rest]:
-        sessions = self.recorder.sessions
-        while not self.cut and (names := [name for name, s in sessions.items() if not s.idle and not s.busy]):
-            self.run(Step(names[0], "COMMIT"))
-        for table in tables:
-            self.run(Step(FINAL, f"SELECT * FROM {table}"))
-        return self.recorder.trace
 
 
 def draw_steps(rng: random.Random, statements: Statements, recorder: Recorder) -> Iterator[Step]:
@@ -235,60 +71,6 @@ def draw_steps(rng: random.Random, statements: Statements, recorder: Recorder) -
             savepoints[name] += {"SAVEPOINT s": 1, "RELEASE s": -1}.get(sql, 0)
 
 
-class Database:
-    """A database on one server, whose connections and tables serve many schedules."""
-
-    def __init__(self, ports: list[int], name: str, **settings: str) -> None:
-        self.ports, self.name, self.settings = ports, name, settings
-        self.administer(f"CREATE DATABASE {name}")
-        self.monitors = [Session(port, name, lock_timeout="20s") for port in ports]
-        self.pool: dict[tuple[str, int, str], Session] = {}
-        self.created: set[str] = set()
-        self.altered: set[str] = set()
-
-    def administer(self, sql: str) -> None:
-        with contextlib.closing(Session(self.ports[0], "postgres")) as session:
-            session.must(sql)
-
-    def close(self) -> None:
-        for session in [*self.pool.values(), *self.monitors]:
-            session.close()
-        self.administer(f"DROP DATABASE {self.name} WITH (FORCE)")
-
-    @contextlib.contextmanager
-    def prepared(self, schedule: Schedule) -> Iterator[dict[str, Session]]:
-        """Resets the tables, and yields the schedule's sessions."""
-        family, monitor = FAMILIES[schedule.family], self.monitors[0]
-        if schedule.family not in self.created:
-            monitor.must(family.create)
-            self.created.add(schedule.family)
-        for table in sorted(self.altered):
-            monitor.must(undo_ddl(table))
-        self.altered.clear()
-        order = family.tables[::-1] if family.references else family.tables
-        monitor.must("; ".join([f"DELETE FROM {table}" for table in order] + schedule.rows))
-        sessions = {}
-        for name, client in {**schedule.clients, FINAL: Client(NODES, "simple", LEVELS[0])}.items():
-            port = self.ports[(client.node - 1) % len(self.ports)]
-            if (key := (name, port, client.level)) not in self.pool:
-                self.pool[key] = Session(
-                    port, self.name, default_transaction_isolation=client.level, **self.settings
-                )
-            sessions[name] = self.pool[key]
-            sessions[name].extended = client.protocol == "extended"
-        try:
-            yield sessions
-        finally:
-            cancelled = [key for key, session in self.pool.items() if session.busy]
-            abandon(sessions.values())
-            for key in cancelled:  # A late cancel request must not meet the next schedule.
-                self.pool.pop(key).close()
-
-    def note_ddl(self, schedule: Schedule, trace: list[Rest]) -> None:
-        if any(is_ddl(rest.step.text) for rest in trace):
-            self.altered.update(FAMILIES[schedule.family].tables)
-
-
 class Shards:
     """Splits tables and moves leaders. A change that a table lock holds up is left out."""
 
@@ -315,19 +97,6 @@ class Shards:
             for n in range(2):
                 self.change(f"transfer {table} {n} to {(len(self.spread) + n) % NODES + 1}")
             self.spread.add(table)
-
-
-def answer_of(session: Session) -> Answer | None:
-    """None if the statement waits, or was cancelled because its wait would end in a race."""
-    return None if session.busy or session.answer.state == "57014" else session.answer
-
-
-def ending(answer: Answer | None) -> str:
-    return answer.state or "success" if answer else "wait"
-
-
-def last_statement(steps: list[Step], session: str) -> int:
-    return max(n for n, step in enumerate(steps) if step.session == session and step.action == "run")
 
 
 class Outcome(NamedTuple):
@@ -397,85 +166,7 @@ class Worker:
         self.shards.spread -= {rest.step.text.removeprefix("TRUNCATE ") for rest in trace}
         steps = [rest.step for rest in trace[: found.at + 1 if found else None] if rest.step.session != FINAL]
         schedule = replace(schedule, steps=steps)
-        return Outcome(schedule, trace, found, self.explain(schedule, found) if found else "")
-
-    def explain(self, schedule: Schedule, found: Difference) -> str:
-        if found.kind == "victim":
-            return "victim"
-        if found.kind == "hangs" or found.session == FINAL:
-            return ""
-        tests = {
-            "order": self.depends_on_order,
-            "twin": self.sees_twins,
-            "action": self.locks_for_actions,
-            "share": self.shares_updated_row,
-        }
-        return next((name for name, holds in tests.items() if holds(schedule, found)), "")
-
-    @contextlib.contextmanager
-    def rerun(self, schedule: Schedule, steps: list[Step]) -> Iterator[dict[str, Session]]:
-        """Yields PostgreSQL's sessions as they are after the steps."""
-        with self.theirs.prepared(schedule) as sessions:
-            determined = Determined(Recorder(sessions, self.theirs.monitors[0]), schedule.clients)
-            for step in steps:
-                determined.run(step)
-            self.theirs.note_ddl(schedule, determined.recorder.trace)
-            yield sessions
-
-    def sees_twins(self, schedule: Schedule, found: Difference) -> bool:
-        """Whether PostgreSQL shows the session two rows with one key before the statement that differs."""
-        at = last_statement(schedule.steps, found.session)
-        if schedule.clients[found.session].level != "repeatable read":
-            return False
-        with self.rerun(schedule, schedule.steps[:at]) as sessions:
-            session = sessions[found.session]
-            if session.idle or session.busy or session.ask("SET LOCAL lock_timeout = 50").state:
-                return False
-            answers = [
-                session.ask(f"SELECT id FROM {table} GROUP BY id HAVING count(*) > 1")
-                for table in FAMILIES[schedule.family].tables
-            ]
-            return any(not answer.state and answer.rows for answer in answers)
-
-    def depends_on_order(self, schedule: Schedule, found: Difference) -> bool:
-        """Whether PostgreSQL fails or waits as Isochrone did if it visits another row first."""
-        if "success" in (ending(found.want), ending(found.got)):
-            return False
-        steps, at = schedule.steps, last_statement(schedule.steps, found.session)
-        for sql in other_orders(steps[at].text):
-            with self.rerun(schedule, [*steps[:at], Step(found.session, sql), *steps[at + 1 :]]) as sessions:
-                if ending(answer_of(sessions[found.session])) == ending(found.got):
-                    return True
-        return False
-
-    def locks_for_actions(self, schedule: Schedule, found: Difference) -> bool:
-        """Whether PostgreSQL ends as Isochrone did if writes to the parent always lock the child."""
-        family, monitor = FAMILIES[schedule.family], self.theirs.monitors[0]
-        if "CASCADE" not in family.create or ending(found.want) == ending(found.got):
-            return False
-        parent, child = family.tables
-        monitor.must(f"""
-            CREATE FUNCTION lock_child() RETURNS trigger LANGUAGE plpgsql
-                AS 'BEGIN LOCK {child} IN ROW EXCLUSIVE MODE; RETURN NULL; END';
-            CREATE TRIGGER lock_child BEFORE DELETE OR UPDATE OF {family.references} ON {parent}
-                EXECUTE FUNCTION lock_child()""")
-        try:
-            with self.rerun(schedule, schedule.steps) as sessions:
-                return ending(answer_of(sessions[found.session])) == ending(found.got)
-        finally:
-            monitor.must("DROP FUNCTION lock_child CASCADE")
-
-    def shares_updated_row(self, schedule: Schedule, found: Difference) -> bool:
-        """Whether it matters only that an update of a row went together with its strongest lock."""
-        steps, at = schedule.steps, last_statement(schedule.steps, found.session)
-        if ending(found.want) != "40001":
-            if "KEY SHARE" not in steps[at].text or at == len(steps) - 1 or not found.want or not found.got:
-                return False
-            with self.rerun(schedule, [*steps, steps[at]]) as sessions:
-                return answer_of(sessions[found.session]) == found.got
-        weakened = [s if s.session == found.session else s._replace(text=weaken(s.text)) for s in steps]
-        with self.rerun(schedule, weakened) as sessions:
-            return answer_of(sessions[found.session]) == found.got
+        return Outcome(schedule, trace, found, explain(self.theirs, schedule, found) if found else "")
 
     def shrink(self, outcome: Outcome) -> Outcome:
         """Removes sessions, steps and rows for as long as the same kind of difference remains."""
@@ -536,6 +227,8 @@ class Campaign:
 
     def check(self, worker: Worker, seed: int) -> None:
         outcome = worker.generate(seed, self.args.family or list(FAMILIES))
+        if outcome.explanation == "release" and worker.run(outcome.schedule).found:
+            outcome = outcome._replace(explanation="")  # A race does not repeat itself.
         verdict, compared = outcome.verdict(), outcome.trace[: outcome.found.at if outcome.found else None]
         with self.lock:
             self.counts.update(worker.counts)
