@@ -26,6 +26,7 @@ pub(crate) fn of_input(node: &Node, demand: usize, plan: &Plan) -> usize {
         _ if demand == ALL || !node.has_effects => ALL,
         NodeOp::Sort { .. } | NodeOp::Aggregate { .. } | NodeOp::Window { .. } => ALL,
         NodeOp::SetOp { op, .. } if *op != SetOpKind::Union => ALL,
+        NodeOp::HashJoin { left, .. } | NodeOp::LoopJoin { left, .. } if !left.has_effects => ALL,
         // One row may have enough partners.
         NodeOp::HashJoin { .. }
         | NodeOp::LoopJoin { .. }

@@ -29,12 +29,12 @@ fn scan_of(node: &Node) -> Option<&Scan> {
 
 /// Does the statement read at most one key at its snapshot? Then no earlier read can keep that from moving.
 pub fn reads_one_key_at_most(plan: &Plan) -> bool {
-    fn is_one_key(node: &Node) -> bool {
+    fn is_one_key(node: &Node, may_scan: bool) -> bool {
         match &node.op {
             NodeOp::One => true,
-            NodeOp::Scan(scan) => point(scan),
+            NodeOp::Scan(scan) => may_scan && point(scan),
             NodeOp::Values { items, .. } => items.is_empty(),
-            NodeOp::Project { input, .. } => is_one_key(input),
+            NodeOp::Project { input, .. } => is_one_key(input, may_scan),
             _ => false,
         }
     }
@@ -45,8 +45,10 @@ pub fn reads_one_key_at_most(plan: &Plan) -> bool {
         PlanKind::Delete(delete) => &delete.input,
         PlanKind::Merge(_) => return false,
     };
+    // The one key of an insert is that of its new row.
+    let may_scan = !matches!(plan.kind, PlanKind::Insert(_));
     let is_plain = !plan.calls && plan.subs.is_empty() && plan.ctes.is_empty() && plan.changes.is_empty();
-    is_plain && (plan.tables().is_empty() || plan.cascades.is_empty() && is_one_key(input))
+    is_plain && (plan.tables().is_empty() || plan.cascades.is_empty() && is_one_key(input, may_scan))
 }
 
 /// The key; `None` when a part is NULL or not of the column's type: the long way decides.

@@ -23,6 +23,7 @@
 //!   OP5  Once the statement holds half of its share, a sort, grouping, DISTINCT or hash join that holds a sixteenth goes on in temporary
 //!        files ([`Exec::keep`]). It gives the same rows, and keeps every order that its plan counts on.
 //!   OP6  An operator gives no more rows than are asked of it, and has no side effects for others (`demand`).
+//!        Sorts, groupings, windows and the built side of a join still read their whole input.
 
 mod backends;
 mod branches;

@@ -164,5 +164,5 @@ async fn a_sequence_is_no_read_at_the_snapshot() {
     let reads_one_key = |sql| crate::reads_one_key_at_most(&db.plan(sql).unwrap());
     assert!(reads_one_key("INSERT INTO heap VALUES (1)"));
     assert!(reads_one_key("SELECT nextval('heap_rowid_seq')"));
-    assert!(!reads_one_key("INSERT INTO heap SELECT id FROM keyed"));
+    assert!(!reads_one_key("INSERT INTO heap SELECT id FROM keyed WHERE id = 1"));
 }
