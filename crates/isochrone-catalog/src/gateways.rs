@@ -207,7 +207,8 @@ pub async fn announce_labels(
     labels: Vec<(Place, String)>,
 ) -> Result<(), kv::Error> {
     db.new_labels.remember(version, labels.clone());
-    let is_heard = publish_within(db, &Message::Labels { version, labels }, 1, Duration::ZERO).await;
+    let is_heard =
+        publish_within(db, &Message::Labels { version, labels }, PUBLISH_ATTEMPTS_MAX, PUBLISH_PAUSE).await;
     is_heard
         .then_some(())
         .ok_or_else(|| kv::Error::Unavailable("a node has not heard of the new enum labels".into()))

@@ -29,6 +29,8 @@ pub trait Catalog: Send + Sync {
     fn oid(&self, ty: Type, name: &str) -> Result<u32>;
     /// The labels of an enum, in order.
     fn labels(&self, ty: u32) -> Option<Arc<[Label]>>;
+    /// The labels of an enum in the newest committed catalog that the node has.
+    fn newest_labels(&self, ty: u32) -> Option<Arc<[Label]>>;
     /// The name of a label that was added after this catalog was read.
     fn newer_label(&self, ty: u32, order: f32) -> Option<String>;
     /// The fields of a composite type, with their declared types.
@@ -184,7 +186,11 @@ impl CurrentCatalog {
     }
 
     pub(crate) fn read_label(&self, ty: u32, text: &str) -> Result<Datum> {
-        self.labels(ty)?.iter().find(|l| l.name == text).map(|l| Datum::Enum(ty, l.order)).ok_or_else(|| {
+        let known = self.labels(ty)?;
+        let find = |labels: &[Label]| labels.iter().find(|l| l.name == text).map(|l| l.order);
+        let is_added = |order: &f32| known.iter().all(|l| l.order != *order);
+        let order = find(&known).or_else(|| find(&self.get()?.newest_labels(ty)?).filter(is_added));
+        order.map(|order| Datum::Enum(ty, order)).ok_or_else(|| {
             let message =
                 format!("invalid input value for enum {}: \"{text}\"", self.name(Type::Regtype, ty));
             Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message)

@@ -125,6 +125,10 @@ impl Catalog for SessionNames {
         crate::bind::domains::compile(&self.0, Type::Domain(domain))
     }
 
+    fn newest_labels(&self, ty: u32) -> Option<Arc<[Label]>> {
+        self.0.db.catalog().current().of(self.0.snapshot.database).enums.get(&ty).map(|e| e.labels.clone())
+    }
+
     fn newer_label(&self, ty: u32, order: f32) -> Option<String> {
         self.0.db.newest_label(Place { database: self.0.snapshot.database, ty, order: order.to_bits() })
     }
