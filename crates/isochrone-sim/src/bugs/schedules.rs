@@ -56,7 +56,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("waiter-takes-a-refilled-key", sessions::key_refilled_during_a_wait),
     ("concurrent-index-queues", sessions::writer_beside_a_waiting_index),
     ("observation-never-made-up", sessions::reader_that_began_with_a_write),
-    ("new-labels-not-told", sessions::label_added_during_a_wait),
+    ("new-labels-not-told", sessions::label_ahead_of_its_catalog),
     ("published-ddl-not-read", sessions::catalog_read_after_ddl),
 ];
 

@@ -33,6 +33,7 @@ pub(super) type Rule = fn(NodeId, NodeId, &Request) -> Action;
 #[derive(Default)]
 struct State {
     rule: Option<Rule>,
+    holds_publish: bool,
     /// Ids of the calls whose answers are to be held.
     answers: BTreeSet<u64>,
     /// Sender, receiver and content, in the order of sending.
@@ -52,6 +53,7 @@ impl Calls {
     pub(crate) fn apply(&self, from: NodeId, to: NodeId, body: Body) -> Option<Body> {
         let state = &mut *self.state();
         let action = match (&body, state.rule) {
+            (Body::Call(_, payload), _) if state.holds_publish && is_publish(payload) => Action::Hold,
             (Body::Call(_, payload), Some(rule)) => {
                 match request(payload).filter(|r| r.key() >= account_key(0).as_slice()) {
                     None => Action::Pass,
@@ -84,7 +86,16 @@ pub(super) fn request(payload: &Bytes) -> Option<Request> {
     body.get(8..).and_then(|_| Request::decode(body.slice(8..)).ok())
 }
 
+/// Whether a gateway tells another of a committed schema change: encoding 1, kind 2.
+fn is_publish(payload: &Bytes) -> bool {
+    matches!(Kind::split(payload), Ok((Kind::Gateway, body)) if body.starts_with(&[1, 2]))
+}
+
 impl Stage {
+    /// Other gateways hear of no committed schema change until [`Stage::release_calls`].
+    pub(super) fn hold_publish(&self) {
+        self.watch().calls.state().holds_publish = true;
+    }
     /// Replaces the rule, and sends everything that was held again under the new one.
     pub(super) fn intercept_calls(&self, rule: Rule) {
         let fresh = State { rule: Some(rule), ..State::default() };

@@ -45,19 +45,22 @@ fn start(stage: &Stage, node: NodeId, timetable: Timetable) -> Result<Part<Resul
     }))
 }
 
-/// Plays the first timetable at node 1, the second at node 2, and so on.
+/// Runs the first timetable at node 1, the second at node 2, and so on, until all have ended.
+fn run(stage: &mut Stage, invariant: &str, timetables: &[Timetable]) -> Result<(), String> {
+    let sessions = (1..).zip(timetables).map(|(node, timetable)| start(stage, NodeId(node), timetable));
+    let sessions = sessions.collect::<Result<Vec<_>, _>>()?;
+    stage.until(SET_UP_MAX, "the sessions end", |_| sessions.iter().all(Part::is_done))?;
+    for session in sessions {
+        session.take().expect("it is done").map_err(|wrong| format!("{invariant}: {wrong}"))?;
+    }
+    stage.wait(Duration::from_secs(1))
+}
+
+/// The same on a new cluster that has the tables of [`SET_UP`].
 fn play(seed: u64, invariant: &str, timetables: &[Timetable]) -> Result<(), String> {
     let mut stage = Stage::open(seed, false, [0; 3])?;
-    for timetables in [&[SET_UP], timetables] {
-        let sessions = (1..).zip(timetables).map(|(node, timetable)| start(&stage, NodeId(node), timetable));
-        let sessions = sessions.collect::<Result<Vec<_>, _>>()?;
-        stage.until(SET_UP_MAX, "the sessions end", |_| sessions.iter().all(Part::is_done))?;
-        for session in sessions {
-            session.take().expect("it is done").map_err(|wrong| format!("{invariant}: {wrong}"))?;
-        }
-        stage.wait(Duration::from_secs(1))?;
-    }
-    Ok(())
+    run(&mut stage, invariant, &[SET_UP])?;
+    run(&mut stage, invariant, timetables)
 }
 
 /// A row lock, a table lock and an advisory lock close a cycle. The first waiter fails, and no other (WG2).
@@ -122,18 +125,25 @@ pub fn writer_beside_a_waiting_index(seed: u64) -> Result<(), String> {
     play(seed, "SIM70", &[open, builder, &[(8, "INSERT INTO t VALUES (3, 7)", "0")]])
 }
 
-/// Waiters get a row with a label that was added by the commit that they waited for (NL1).
-pub fn label_added_during_a_wait(seed: u64) -> Result<(), String> {
-    let migration: Timetable = &[
+/// Readers meet a new enum label before their gateways have heard that it is committed (NL1).
+pub fn label_ahead_of_its_catalog(seed: u64) -> Result<(), String> {
+    let set_up: Timetable = &[
         (0, "CREATE TYPE mood AS ENUM ('sad')", "0"),
-        (0, "ALTER TABLE t ADD m mood", "0"),
+        (0, "CREATE TABLE t (id int8 PRIMARY KEY, m mood)", "0"),
+    ];
+    let migration: Timetable = &[
         (0, "BEGIN", "0"),
         (0, "ALTER TYPE mood ADD VALUE 'glad'", "0"),
-        (0, "UPDATE t SET m = 'glad' WHERE id = 1", "0"),
-        (12, "COMMIT", "0"),
+        (0, "INSERT INTO t VALUES (1, 'glad')", "0"),
+        (0, "COMMIT", "0"),
     ];
-    let waiter: Timetable = &[(10, "SELECT length(m::text)::int8 FROM t WHERE id = 1 FOR SHARE", "1")];
-    play(seed, "SIM71", &[waiter, migration, waiter])
+    let reader: Timetable = &[(0, "SELECT id FROM t WHERE m::text = 'glad'", "1")];
+    let mut stage = Stage::open(seed, false, [0; 3])?;
+    run(&mut stage, "SIM71", &[set_up])?;
+    stage.hold_publish();
+    let _migration = start(&stage, NodeId(3), migration)?;
+    stage.until_held_from(NodeId(3))?;
+    run(&mut stage, "SIM71", &[reader, reader])
 }
 
 /// Another node's catalog has a table as soon as its creation has returned.
