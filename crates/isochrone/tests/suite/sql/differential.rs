@@ -434,6 +434,18 @@ fn known() -> Vec<[&'static str; 4]> {
         .collect()
 }
 
+/// Further such lines, for bugs that PostgreSQL 15.20 no longer has. Each holds where its query gives true.
+const MENDED: [(&str, [&str; 4]); 2] = [
+    (
+        "SELECT '1'::jsonb @? '$a'",
+        ["*::jsonb) @* ('*$a)'::jsonpath)", "*", "!42704", "It takes an undefined variable for null."],
+    ),
+    (
+        "SELECT right('a', '-2147483648') = 'a'",
+        ["*.right(*'-2147483648'*", "*", "", "It overflows when it negates the count, and cuts nothing off."],
+    ),
+];
+
 fn fits(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,
@@ -455,9 +467,10 @@ async fn compare_answers(theirs: Client, ours: Client) {
     let want = their_answers(&theirs, &questions).await;
     let got = our_answers(&ours, &questions, &want).await;
     let mut known = known();
-    if ask(&theirs, "SELECT '1'::jsonb @? '$a'").await.is_ok() {
-        let reason = "Older releases of PostgreSQL 15 take an operator's undefined variable for null.";
-        known.push(["*::jsonb) @* ('*$a)'::jsonpath)", "*", "!42704", reason]);
+    for (probe, line) in MENDED {
+        if ask(&theirs, probe).await.is_ok_and(|answer| answer == ["t"]) {
+            known.push(line);
+        }
     }
     let mut needed = vec![false; known.len()];
     let mut wrong: BTreeMap<&str, Vec<String>> = BTreeMap::new();
