@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use isochrone_base::memory::Budget;
 use isochrone_kv::Isolation;
+use isochrone_types::planner::{PlannerSettings, Rule};
 use isochrone_types::{
     ByteaOutput, DateOrder, DateStyle, Encoding, Error, IntervalStyle, SqlState, TimeZone,
 };
@@ -56,6 +57,8 @@ enum Kind {
     Freshness,
     /// A list of schemas.
     Path,
+    /// A list of the planner's rules.
+    Rules,
 }
 
 struct Setting {
@@ -109,6 +112,7 @@ const SETTINGS: &[Setting] = &[
     s("default_transaction_deferrable", "off", Kind::Bool),
     s("default_transaction_isolation", "serializable", Kind::Isolation),
     r("default_transaction_read_only", "off", Kind::Bool),
+    s("disabled_planner_rules", "", Kind::Rules),
     s("effective_cache_size", "524288", I32),
     s("effective_io_concurrency", "1", I32),
     s("enable_async_append", "on", Kind::Bool),
@@ -374,6 +378,7 @@ fn normalise(setting: &Setting, old: &str, value: &str) -> Result<String, Error>
             value.trim().to_string()
         }
         Kind::Text | Kind::Path => value.to_string(),
+        Kind::Rules => Rule::parse_list(value).map(|_| value.to_ascii_lowercase()).ok_or_else(bad)?,
         Kind::Enum(words) => {
             let lower = value.to_ascii_lowercase();
             let word = match (words.contains(&"on"), parse_bool(value)) {
@@ -707,6 +712,7 @@ impl Settings {
                 _ => DateOrder::Mdy,
             },
             pushdown_after_rows: get("pushdown_after_rows").parse().unwrap_or(0),
+            planner: PlannerSettings::read(get),
             extra_float_digits: get("extra_float_digits").parse().unwrap_or(1),
             bytea_output: if get("bytea_output") == "escape" {
                 ByteaOutput::Escape
@@ -739,6 +745,7 @@ impl Settings {
             hash.update(get(name).as_bytes());
             hash.update([0]);
         }
+        hash.update(eval.planner.fingerprint().to_be_bytes());
         let [session_user, current_user] = self.users();
         hash.update(format!("{session_user}\0{current_user}\0").as_bytes());
         let user = |schema: String| if schema == "$user" { current_user.clone() } else { schema };

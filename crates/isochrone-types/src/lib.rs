@@ -52,6 +52,7 @@ pub mod json;
 pub mod key;
 pub mod numeric;
 pub mod packed;
+pub mod planner;
 #[cfg(test)]
 mod proptests;
 pub mod pushdown;

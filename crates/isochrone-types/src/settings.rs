@@ -164,6 +164,8 @@ pub struct Settings {
     pub transaction_time: i64,
     /// `pushdown_after_rows`: a scan reads so many rows of a range itself, before the shards compute. 0: all.
     pub pushdown_after_rows: u32,
+    /// What steers the planner.
+    pub planner: crate::planner::PlannerSettings,
     /// Set when the running statement is to stop.
     pub interrupt: Interrupt,
     /// What the node may hold: functions ask it before they make a large value.
@@ -186,6 +188,7 @@ impl Default for Settings {
             interval_style: IntervalStyle::Postgres,
             transaction_time: 0,
             pushdown_after_rows: 128,
+            planner: Default::default(),
             interrupt: Interrupt::default(),
             memory: Budget::unlimited(),
             catalog: Default::default(),
