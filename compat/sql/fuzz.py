@@ -6,6 +6,7 @@ What either server refuses with 0A000 is counted apart. Where several constraint
 """
 import argparse, collections, itertools, sys
 
+import settings
 from generate import Generator
 from servers import Client, difference, isochrone, postgres
 
@@ -51,6 +52,7 @@ def main():
     parser.add_argument("--seed", type=int, default=0, help="the first seed")
     parser.add_argument("--seeds", type=int, default=10, help="how many")
     parser.add_argument("--print", action="store_true", help="only print the statements of the first seed")
+    settings.add_option(parser)
     args = parser.parse_args()
     if args.print:
         return print(*(sql + ";" for sql, _ in script(args.seed)), sep="\n")
@@ -60,7 +62,11 @@ def main():
         for first in range(0, len(seeds), SEEDS_PER_NODE):
             with postgres() as pg, isochrone() as iso:
                 for seed in seeds[first:first + SEEDS_PER_NODE]:
-                    run(seed, *(Client(port, zone="America/New_York") for port in (pg, iso)), counts, refused)
+                    theirs, ours = (Client(port, zone="America/New_York") for port in (pg, iso))
+                    for sql in args.set:
+                        if (answer := ours.ask(sql)).state:
+                            sys.exit(f"{sql}: {answer.message}")
+                    run(seed, theirs, ours, counts, refused)
     except KeyboardInterrupt:
         pass
     for message, n in refused.most_common():
