@@ -84,6 +84,9 @@ class Proxy:
         self.errors: list[Error] = []
         self.connections = dict.fromkeys(ports, 0)
 
+    def session(self) -> Session:
+        return Session(self.errors)
+
     @contextlib.contextmanager
     def listening(self) -> Iterator[int]:
         """Serves from another thread, and yields the port."""
@@ -103,7 +106,7 @@ class Proxy:
 
     async def deal(self, client: asyncio.StreamReader, to_client: asyncio.StreamWriter) -> None:
         with contextlib.closing(to_client), contextlib.suppress(OSError, EOFError, asyncio.CancelledError):
-            packet, session = await startup_packet(client, to_client), Session(self.errors)
+            packet, session = await startup_packet(client, to_client), self.session()
             server, to_server = await self.connect()
             to_server.write(packet)
             await asyncio.gather(
