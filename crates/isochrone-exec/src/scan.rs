@@ -1,31 +1,31 @@
-//! Reading tables: keys and ranges from key parts, pages from the transaction, rows from pages.
+//! Reading tables: pages from the transaction, and rows from pages.
+//!
+//! Keys and ranges that will be read together are announced to the transaction first, which asks each shard once.
 
 use std::collections::VecDeque;
 
+use isochrone_base::memory::Account;
 use isochrone_base::range::prefix_end;
 use isochrone_base::{Bytes, Key, KeyRange, Value};
-use isochrone_catalog::rows::narrow;
 use isochrone_kv::{Lock, Page, ScanOptions};
 use isochrone_plan::NodeStats;
-use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use isochrone_plan::eval::{EvalCx, RowRef, eval, eval_true};
-use isochrone_plan::expr::Expr;
-use isochrone_plan::node::{KeyPart, Scan};
+use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch, LOOKUP_ROWS, ROW_BYTES};
+use isochrone_plan::eval::{EvalCx, RowRef, eval_true};
+use isochrone_plan::node::Scan;
 use isochrone_plan::table::TableReader;
-use isochrone_types::function::like_range;
-use isochrone_types::key::encode_key;
+use isochrone_types::key::decode_key;
 use isochrone_types::pushdown::Bloom;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, Error, SqlState, Type};
+use isochrone_types::{Datum, Error, SqlState};
 
+use crate::demand::{self, Ramp};
 use crate::postings::Postings;
 use crate::pushdown::{Next, Pushdown};
+use crate::spans::Spans;
 use crate::{BATCH_WORK, Exec, Host};
 
-/// Rows of the first page of a scan that may end early; each further one has four times as many, up to a batch.
-const FIRST_PAGE_ROWS: usize = 32;
-/// Keys that one scan may look up; more are 54000.
-const KEYS_MAX: usize = 1 << 20;
+/// Rows of the first page of a scan that is read to its end. Further pages grow up to a batch.
+const FIRST_PAGE_ROWS: usize = 128;
 
 /// A scan that has read so many times the rows that its table was believed to have, and so many more, asks for new statistics.
 const OUTGROWN_FACTOR: f64 = 1.5;
@@ -37,18 +37,27 @@ pub(crate) struct ScanRun {
     opened: bool,
     points: VecDeque<Key>,
     ranges: VecDeque<KeyRange>,
-    /// Of the last page, what did not fit a batch.
+    /// How many of the first points or ranges have been announced, and for pages of how many rows.
+    announced: (usize, usize),
+    /// The first range is what a page has left.
+    is_within_range: bool,
+    ranges_begun: usize,
+    /// Of a skip scan: the keys whose first column has not been looked at.
+    unseen: Option<KeyRange>,
+    /// For the points that its sources have found.
+    memory: Option<Account>,
+    /// Rows or entries that have been read, and are yet to be decoded.
     rows: std::vec::IntoIter<(Bytes, Value)>,
-    page: usize,
-    /// The rows that a LIMIT above it takes: its first page has no more.
-    pub(crate) wanted: Option<u64>,
+    /// Sizes its pages, if it may end early.
+    ramp: Option<Ramp>,
     /// Of an inverted index that rules out rows. Without them, its table is read.
     postings: Option<Box<Postings>>,
-    /// Rows that were decoded.
-    taken: u64,
-    /// Since it was opened: rows that were read, and those of them that passed the filter.
+    /// Since it was opened: rows or entries in its pages, rows that were decoded, and those that passed the filter.
+    paged: usize,
     read: u64,
     passed: u64,
+    /// What [`ScanRun::count`] has told.
+    told: [u64; 4],
     /// The row that is being decoded.
     row: Vec<Datum>,
     /// Of the joins that it feeds, by slot; and readers that take those slots in the first of two steps.
@@ -56,21 +65,6 @@ pub(crate) struct ScanRun {
     key_stages: Option<Box<[TableReader; 2]>>,
     /// Once a range has turned out to be long.
     pub(crate) pushdown: Option<Box<Pushdown>>,
-    /// Of [`Pushdown::read`], what [`ScanRun::count`] has told.
-    told: u64,
-}
-
-/// The value of a bound as the key column's type, where it need not fit: the largest or smallest then stands for it.
-/// The second says that the bound lies beyond all values of the type, above (true) or below (false).
-fn clamp(d: Datum, ty: Type) -> (Datum, Option<bool>) {
-    match narrow(d.clone(), ty) {
-        Some(d) => (d, None),
-        None => (Datum::Null, Some(d.as_i64().unwrap_or(0) > 0)),
-    }
-}
-
-fn too_many() -> Error {
-    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, format!("a scan would look up more than {KEYS_MAX} keys"))
 }
 
 /// Some keys of a range.
@@ -86,20 +80,79 @@ pub(crate) async fn read_page(
         .map_err(kv_error)
 }
 
-/// Should the shards go on with a scan that has read so many rows? One that may end early is slower to read ahead.
-fn is_for_shards(scan: &Scan, read: u64, x: &Exec<'_>) -> bool {
-    let after = u64::from(x.eval.settings.pushdown_after_rows) * if scan.first_rows { 16 } else { 1 };
-    (1..=read).contains(&after) && !scan.reverse && !scan.peek && !matches!(x.txn, Host::Detached(..))
+async fn announce(scan: &Scan, keys: &[Key], ranges: &[KeyRange], rows_max: usize, x: &mut Exec<'_>) {
+    if keys.len() + ranges.len() > 1 {
+        x.txn.announce_reads(keys, ranges, ScanOptions { reverse: scan.reverse, rows_max }).await;
+    }
+}
+
+/// Announces the rows that entries of an index lead to.
+async fn announce_rows(scan: &Scan, runs: &[ScanRun], x: &mut Exec<'_>) {
+    let entries = runs.iter().filter(|run| !run.is_direct(scan)).flat_map(|run| run.rows.as_slice());
+    let keys = Vec::from_iter(entries.take(BATCH_ROWS).map(|(_, entry)| primary_key(scan, entry)));
+    announce(scan, &keys, &[], 1, x).await;
+}
+
+fn primary_key(scan: &Scan, entry: &[u8]) -> Key {
+    [&scan.reader.primary_prefix, entry].concat()
+}
+
+/// Opens a scan for each of some rows of a batch. They share their first requests to the shards.
+pub(crate) async fn open_together(
+    scan: &Scan,
+    (batch, rows): (&Batch, std::ops::Range<usize>),
+    wanted: Option<usize>,
+    x: &mut Exec<'_>,
+) -> Result<Vec<ScanRun>, Error> {
+    x.before_scan(scan.table.oid);
+    let (first, mut runs) = (rows.start, Vec::with_capacity(rows.len()));
+    let (mut keys, mut ranges, mut page) = (Vec::new(), Vec::new(), 1);
+    for row in rows {
+        let mut run = ScanRun::default();
+        wanted.into_iter().for_each(|wanted| run.want(scan, wanted));
+        run.open(scan, RowRef::Batch(batch, row), x).await?;
+        let count = run.points.len() + run.ranges.len();
+        let shares = keys.len() + ranges.len() + count <= BATCH_ROWS && scan.searches.is_empty();
+        if shares {
+            page = run.page_rows(x);
+            run.announced = (count, page);
+            keys.extend(run.points.iter().cloned());
+            ranges.extend(run.ranges.iter().cloned());
+        }
+        runs.push(run);
+        if !shares {
+            break;
+        }
+    }
+    announce(scan, &keys, &ranges, page, x).await;
+    let mut entries = 0;
+    for (run, row) in runs.iter_mut().zip(first..) {
+        if run.is_direct(scan) || entries + page > BATCH_ROWS {
+            break;
+        }
+        run.fill(scan, RowRef::Batch(batch, row), x).await?;
+        entries += run.rows.len();
+    }
+    announce_rows(scan, &runs, x).await;
+    Ok(runs)
 }
 
 impl ScanRun {
+    /// Before it is opened: probably only so many rows will be read.
+    pub fn want(&mut self, scan: &Scan, rows: usize) {
+        let factor = if scan.filter.is_some() { scan.found / scan.rows } else { 1.0 };
+        self.ramp = Some(Ramp::new(demand::scaled(rows, factor)));
+    }
+
     /// Adds what it has done since the last call, beside giving batches.
     pub fn count(&mut self, stats: &mut NodeStats) {
-        stats.postings.0 += self.postings.as_mut().map_or(0, |p| std::mem::take(&mut p.entries));
-        stats.postings.1 += std::mem::take(&mut self.taken);
-        if let Some(pushdown) = &mut self.pushdown {
-            stats.at_shards += pushdown.read - std::mem::replace(&mut self.told, pushdown.read);
-            stats.rows += std::mem::take(&mut pushdown.reduced);
+        stats.postings += self.postings.as_mut().map_or(0, |p| std::mem::take(&mut p.entries));
+        stats.rows += self.pushdown.as_mut().map_or(0, |p| std::mem::take(&mut p.reduced));
+        let at_shards = self.pushdown.as_ref().map_or(0, |pushdown| pushdown.read);
+        let now = [self.paged as u64 + at_shards, self.read + at_shards, at_shards, self.read];
+        let sums = [&mut stats.read, &mut stats.examined, &mut stats.at_shards, &mut stats.decoded];
+        for ((sum, now), told) in sums.into_iter().zip(now).zip(&mut self.told) {
+            *sum += now - std::mem::replace(told, now);
         }
     }
 
@@ -110,205 +163,252 @@ impl ScanRun {
         self.key_stages = Some(Box::new(scan.reader.in_stages(scan.filter.as_ref(), slots)));
     }
 
-    /// Computes keys and ranges. `row` is what key parts see.
-    fn open(&mut self, scan: &Scan, row: RowRef<'_>, x: &Exec<'_>) -> Result<(), Error> {
+    /// Are its pages rows of the table?
+    fn reads_table(&self, scan: &Scan) -> bool {
+        scan.index == 0 || !scan.searches.is_empty() && self.postings.is_none()
+    }
+
+    /// Do its pages have all that it needs? Otherwise they are entries of an index that lead to the rows.
+    fn is_direct(&self, scan: &Scan) -> bool {
+        scan.covering || self.reads_table(scan)
+    }
+
+    /// Of its next page.
+    fn page_rows(&self, x: &Exec<'_>) -> usize {
+        let rows = self.ramp.map_or((4 * self.paged).max(FIRST_PAGE_ROWS), |ramp| ramp.after(self.paged));
+        match x.eval.settings.pushdown_after_rows as usize {
+            first @ 1.. if self.paged == 0 => rows.min(first).min(BATCH_ROWS),
+            _ => rows.min(BATCH_ROWS),
+        }
+    }
+
+    /// Computes keys and ranges. `row` is what its spans see.
+    async fn open(&mut self, scan: &Scan, row: RowRef<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
         self.opened = true;
-        self.page = match self.wanted {
-            Some(rows) => rows.clamp(1, 4 * FIRST_PAGE_ROWS as u64) as usize,
-            None if scan.first_rows => FIRST_PAGE_ROWS,
-            None => 4 * FIRST_PAGE_ROWS,
-        };
-        if let rows @ 1.. = x.eval.settings.pushdown_after_rows {
-            self.page = self.page.min(rows as usize);
-        }
         self.row.resize(scan.columns.len(), Datum::Null);
-        if !scan.searches.is_empty() {
+        let prefix = &scan.reader.index_prefix;
+        if !scan.sources.is_empty() {
+            return Box::pin(self.read_sources(scan, row, x)).await;
+        } else if !scan.searches.is_empty() {
             self.postings = Postings::open(scan, row, x)?.map(Box::new);
-            self.ranges
-                .extend(self.postings.is_none().then(|| KeyRange::prefix(&scan.reader.primary_prefix)));
-            return Ok(());
-        }
-        let cx = x.cx();
-        let mut prefixes: Vec<Key> = vec![scan.reader.index_prefix.clone()];
-        let mut several = false;
-        for (part, (ty, desc)) in scan.parts.iter().zip(&scan.reader.key_types) {
-            if let KeyPart::One(e) = part {
-                // The usual case: one value, no new list.
-                let Some(d) = narrow(eval(e, row, &cx)?, *ty).filter(|d| !d.is_null()) else {
-                    return Ok(());
-                };
-                for p in &mut prefixes {
-                    encode_key(&d, ty, *desc, p)?;
-                }
-                continue;
-            }
-            let values: Vec<Datum> = match part {
-                KeyPart::One(_) => Vec::new(),
-                KeyPart::Many(list) => list.iter().map(|e| eval(e, row, &cx)).collect::<Result<_, _>>()?,
-                KeyPart::Array(e) => match eval(e, row, &cx)? {
-                    Datum::Array(a) => a.items.clone(),
-                    _ => Vec::new(),
-                },
-            };
-            several = true;
-            let mut next = Vec::new();
-            for p in &prefixes {
-                for d in &values {
-                    x.eval.settings.interrupt.check()?;
-                    let Some(d) = narrow(d.clone(), *ty).filter(|d| !d.is_null()) else { continue };
-                    let mut key = p.clone();
-                    encode_key(&d, ty, *desc, &mut key)?;
-                    next.push(key);
-                }
-                if next.len() > KEYS_MAX {
-                    return Err(too_many());
-                }
-            }
-            prefixes = next;
-        }
-        if several {
-            prefixes.sort_unstable();
-            prefixes.dedup();
-            if scan.reverse {
-                prefixes.reverse();
-            }
-        }
-        if scan.point {
-            self.points = prefixes.into();
-            return Ok(());
-        }
-        if scan.spans.is_empty() {
-            self.ranges.extend(prefixes.iter().map(|p| KeyRange::prefix(p)));
-            return Ok(());
-        }
-        let (ty, desc) = scan.reader.key_types[scan.parts.len()];
-        let value = |b: &Option<(Expr, bool)>| -> Result<Option<(Datum, bool)>, Error> {
-            match b {
-                None => Ok(None),
-                Some((e, inclusive)) => Ok(Some((eval(e, row, &cx)?, *inclusive))),
-            }
-        };
-        let mut bounds = Vec::with_capacity(scan.spans.len());
-        for span in &scan.spans {
-            bounds.push(match value(&span.low)? {
-                Some((Datum::Text(pattern), _)) if span.pattern => {
-                    let (low, high) = like_range(&pattern);
-                    (Some((low.into(), true)), high.map(|high| (high.into(), false)))
-                }
-                low => (low, value(&span.high)?),
-            });
-        }
-        if prefixes.len().saturating_mul(bounds.len()) > KEYS_MAX {
-            return Err(too_many());
-        }
-        for p in prefixes {
-            let mut ranges = Vec::with_capacity(bounds.len());
-            for (low, high) in &bounds {
-                ranges.extend(bounded(&p, ty, desc, low, high)?);
-            }
-            if ranges.len() > 1 {
-                ranges = disjoint(ranges);
-                if scan.reverse {
-                    ranges.reverse();
-                }
-            }
-            self.ranges.extend(ranges);
+            self.ranges.extend(self.postings.is_none().then(|| KeyRange::prefix(&scan.reader.primary_prefix)));
+        } else if scan.skips {
+            self.unseen = Some(KeyRange::prefix(prefix));
+        } else if scan.point {
+            self.points = Spans { scan, prefix, row, cx: &x.cx() }.points()?.into();
+        } else {
+            self.ranges = Spans { scan, prefix, row, cx: &x.cx() }.ranges()?.into();
         }
         Ok(())
     }
 
-    /// The next rows; `None` at the end. `row` must be the same in every call of one scan.
-    pub async fn next(
+    /// Finds its points. If they do not fit, it reads the whole table: its filter has all conditions.
+    async fn read_sources(&mut self, scan: &Scan, row: RowRef<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
+        let (mut keys, mut memory) = (Vec::new(), x.activity.account());
+        for source in &scan.sources {
+            let mut run = ScanRun::default();
+            run.open(source, row, x).await?;
+            while run.fill(source, row, x).await? {
+                let (before, has_keys) = (keys.len(), run.reads_table(source));
+                let key = |(key, entry): (Bytes, Value)| if has_keys { key.to_vec() } else { primary_key(scan, &entry) };
+                keys.extend(run.rows.by_ref().map(key));
+                let bytes: usize = keys[before..].iter().map(|key| key.len() + ROW_BYTES).sum();
+                if memory.held() + bytes > x.work_bytes() || memory.grow(bytes).is_err() {
+                    self.ranges.push_back(KeyRange::prefix(&scan.reader.primary_prefix));
+                    return Ok(());
+                }
+            }
+            if let Some(stats) = x.state.stats.as_mut().and_then(|stats| stats.get_mut(source.id)) {
+                stats.loops += 1;
+                stats.rows += run.paged as u64;
+                run.count(stats);
+            }
+        }
+        keys.sort_unstable_by(|a, b| if scan.reverse { b.cmp(a) } else { a.cmp(b) });
+        keys.dedup();
+        (self.points, self.memory) = (keys.into(), Some(memory));
+        Ok(())
+    }
+
+    /// The next rows; `None` at the end.
+    pub async fn next(&mut self, scan: &Scan, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+        let mut out = Batch::empty(scan.columns.len());
+        Ok(self.append(scan, RowRef::NONE, &mut out, x).await?.map(|_| out))
+    }
+
+    /// Adds its next rows to a batch, and gives their bytes; `None` at the end. `row` is the same in every call.
+    pub async fn append(
         &mut self,
         scan: &Scan,
         row: RowRef<'_>,
+        out: &mut Batch,
         x: &mut Exec<'_>,
-    ) -> Result<Option<Batch>, Error> {
+    ) -> Result<Option<usize>, Error> {
         x.before_scan(scan.table.oid);
         if !self.opened {
-            self.open(scan, row, x)?;
+            self.open(scan, row, x).await?;
         }
-        let mut out = Batch::empty(scan.columns.len());
-        let mut bytes = 0;
-        // Or entries of an index lead to the rows.
-        let is_direct =
-            scan.index == 0 || scan.covering || !scan.searches.is_empty() && self.postings.is_none();
-        while out.is_empty() {
-            x.pause(BATCH_WORK).await?;
-            if !self.points.is_empty() {
-                while out.len() < BATCH_ROWS && bytes < BATCH_BYTES {
-                    let Some(key) = self.points.pop_front() else { break };
-                    let found = match scan.peek {
-                        true => x.txn.peek(&key).await,
-                        false if scan.lock != Lock::None && x.state.scan_locks => {
-                            Ok(crate::row_locks::lock_by_key(&key, scan, x).await?)
-                        }
-                        false => x.txn.get(&key, Lock::None).await,
-                    };
-                    let Some(value) = found.map_err(kv_error)? else { continue };
-                    bytes += match is_direct {
-                        true => self.take(scan, &key, &value, &mut out, &x.cx())?,
-                        false => self.fetch(scan, &value, &mut out, x).await?,
-                    };
-                }
-                continue;
-            }
-            if self.passed * 2 > self.read {
+        let (before, is_direct, mut bytes) = (out.len(), self.is_direct(scan), 0);
+        loop {
+            if scan.filter.is_none() && self.keys.is_empty() || self.passed * 2 > self.read {
                 out.reserve(self.rows.len());
             }
-            // Each row behind an index is a read of its own: few at first, if few may be wanted.
-            let rows_max = if scan.first_rows && !is_direct {
-                BATCH_ROWS.min(self.passed as usize + 1)
-            } else {
-                BATCH_ROWS
-            };
-            while out.len() < rows_max
-                && bytes < BATCH_BYTES
+            while bytes < BATCH_BYTES
                 && let Some((key, value)) = self.rows.next()
             {
                 bytes += match is_direct {
-                    true => self.take(scan, &key, &value, &mut out, &x.cx())?,
-                    false => self.fetch(scan, &value, &mut out, x).await?,
+                    true => self.take(scan, &key, &value, out, &x.cx())?,
+                    false => self.fetch(scan, &value, out, x).await?,
                 };
             }
-            while out.len() < FIRST_PAGE_ROWS
-                && bytes < BATCH_BYTES
-                && let Some(postings) = &mut self.postings
-                && let Some(primary) = Box::pin(postings.next(scan, x)).await?
-            {
-                bytes += self.fetch(scan, &primary, &mut out, x).await?;
-            }
-            if !out.is_empty() {
-                break;
+            if out.len() > before {
+                return Ok(Some(bytes));
             }
             if let Some(pushdown) = &mut self.pushdown {
                 match Box::pin(pushdown.next(scan, &self.keys, x)).await? {
-                    Next::Batch(batch) => return Ok(Some(batch)),
-                    Next::Scan(rest) => rest.into_iter().for_each(|rest| self.ranges.push_front(rest)),
+                    // Partial groups have other columns.
+                    Next::Batch(batch) if before == 0 => *out = batch,
+                    Next::Batch(batch) => out.append(batch),
+                    Next::Scan(rest) => self.resume_with(rest),
+                }
+                if out.len() > before {
+                    return Ok(Some(BATCH_BYTES));
                 }
             }
-            let Some(range) = self.ranges.pop_front() else {
-                let read = (self.read + self.pushdown.as_ref().map_or(0, |pushdown| pushdown.read)) as f64;
-                if read > scan.table_rows * OUTGROWN_FACTOR + OUTGROWN_ROWS
-                    && let Some(names) = x.catalog.names()
-                {
-                    names.db.statistics.outgrown(&scan.table, read);
-                }
+            if !self.fill(scan, row, x).await? {
                 return Ok(None);
-            };
-            let Page { rows, mut rest } = read_page(scan, &range, self.page, x).await?;
-            self.page = (self.page * 4).min(BATCH_ROWS);
-            if is_direct
-                && let Some(long) = rest.take_if(|_| is_for_shards(scan, self.read + rows.len() as u64, x))
-            {
-                rest = self.pushdown.get_or_insert_default().take(long);
             }
-            if let Some(rest) = rest {
-                self.ranges.push_front(rest);
+            match is_direct {
+                true => self.offer_to_shards(scan, x),
+                false if self.rows.len() > 1 => announce_rows(scan, std::slice::from_ref(self), x).await,
+                false => {}
             }
-            self.rows = rows.into_iter();
         }
-        Ok(Some(out))
+    }
+
+    fn resume_with(&mut self, rest: Option<KeyRange>) {
+        self.is_within_range |= rest.is_some();
+        rest.into_iter().for_each(|rest| self.ranges.push_front(rest));
+    }
+
+    /// Has the shards go on with a range that is long. A scan that may end early is slower to read ahead.
+    fn offer_to_shards(&mut self, scan: &Scan, x: &Exec<'_>) {
+        let ends_early = self.ramp.is_some();
+        let after = x.eval.settings.pushdown_after_rows as usize * if ends_early { 16 } else { 1 };
+        let is_for_shards =
+            (1..=self.paged).contains(&after) && !scan.reverse && !scan.peek && !matches!(x.txn, Host::Detached(..));
+        if is_for_shards
+            && std::mem::take(&mut self.is_within_range)
+            && let Some(long) = self.ranges.pop_front()
+        {
+            let rest = self.pushdown.get_or_insert_with(|| Pushdown::new(ends_early)).take(long);
+            self.resume_with(rest);
+        }
+    }
+
+    /// Reads its next rows or entries, perhaps none. False: it is at its end.
+    async fn fill(&mut self, scan: &Scan, row: RowRef<'_>, x: &mut Exec<'_>) -> Result<bool, Error> {
+        let (wanted, mut rows) = (self.page_rows(x), Vec::new());
+        let mut goes_on = true;
+        if !self.points.is_empty() {
+            rows = self.read_points(scan, wanted, x).await?;
+        } else if !self.ranges.is_empty() {
+            rows = self.read_ranges(scan, wanted, x).await?;
+        } else if let Some(unseen) = self.unseen.take() {
+            Box::pin(self.skip(scan, unseen, row, x)).await?;
+        } else {
+            while let Some(postings) = self.postings.as_mut().filter(|_| rows.len() < wanted)
+                && let Some(primary) = Box::pin(postings.next(scan, x)).await?
+            {
+                rows.push((Bytes::new(), primary));
+            }
+            goes_on = !rows.is_empty();
+        }
+        self.paged += rows.len();
+        let read = self.paged as f64 + self.pushdown.as_ref().map_or(0.0, |pushdown| pushdown.read as f64);
+        if read > scan.table_rows * OUTGROWN_FACTOR + OUTGROWN_ROWS
+            && let Some(names) = x.catalog.names()
+        {
+            names.db.statistics.outgrown(&scan.table, read);
+        }
+        self.rows = rows.into_iter();
+        x.pause(u32::from(goes_on) + BATCH_WORK.min(self.rows.len() as u32 / 4)).await.map(|()| goes_on)
+    }
+
+    async fn read_points(&mut self, scan: &Scan, wanted: usize, x: &mut Exec<'_>) -> Result<Vec<(Bytes, Value)>, Error> {
+        let locks = scan.lock != Lock::None && x.state.scan_locks;
+        if self.announced.0 == 0 {
+            self.announced.0 = wanted.min(self.points.len());
+            if !locks {
+                announce(scan, &self.points.make_contiguous()[..self.announced.0], &[], 1, x).await;
+            }
+        }
+        let (mut rows, mut bytes) = (Vec::with_capacity(self.announced.0), 0);
+        while self.announced.0 > 0
+            && bytes < BATCH_BYTES
+            && let Some(key) = self.points.pop_front()
+        {
+            self.announced.0 -= 1;
+            let found = match scan.peek {
+                true => x.txn.peek(&key).await,
+                false if locks => Ok(Box::pin(crate::row_locks::lock_by_key(&key, scan, x)).await?),
+                false => x.txn.get(&key, Lock::None).await,
+            };
+            if let Some(value) = found.map_err(kv_error)? {
+                bytes += value.len();
+                rows.push((key.into(), value));
+            }
+        }
+        Ok(rows)
+    }
+
+    /// The first pages of announced ranges, up to one that is longer; or a further page of that one.
+    async fn read_ranges(&mut self, scan: &Scan, wanted: usize, x: &mut Exec<'_>) -> Result<Vec<(Bytes, Value)>, Error> {
+        if self.announced.0 == 0 && !self.is_within_range {
+            // Under a limit, the first ranges may have enough rows.
+            let most = if self.ramp.is_some() { self.ranges_begun.clamp(1, LOOKUP_ROWS) } else { LOOKUP_ROWS };
+            let count = most.min(self.ranges.len());
+            self.announced = (count, if count > 1 { wanted.min(FIRST_PAGE_ROWS) } else { wanted });
+            announce(scan, &[], &self.ranges.make_contiguous()[..count], self.announced.1, x).await;
+        }
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        while let Some(range) = self.ranges.pop_front() {
+            let begins = !std::mem::take(&mut self.is_within_range);
+            self.announced.0 -= usize::from(begins);
+            self.ranges_begun += usize::from(begins);
+            let mut page = read_page(scan, &range, if begins { self.announced.1 } else { wanted }, x).await?;
+            self.resume_with(page.rest);
+            let is_last = self.is_within_range || self.announced.0 == 0;
+            if is_last && rows.is_empty() {
+                return Ok(page.rows);
+            }
+            bytes += page.rows.iter().map(|(_, value)| value.len()).sum::<usize>();
+            rows.append(&mut page.rows);
+            if is_last || bytes >= BATCH_BYTES || rows.len() >= wanted.min(BATCH_ROWS - FIRST_PAGE_ROWS) {
+                break;
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Finds the next value of the first column, and the ranges under it.
+    async fn skip(&mut self, scan: &Scan, unseen: KeyRange, row: RowRef<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
+        let page = read_page(scan, &unseen, 1, x).await?;
+        let Some((key, _)) = page.rows.first() else {
+            self.unseen = page.rest;
+            return Ok(());
+        };
+        self.paged += 1;
+        let ((ty, desc), mut rest) = (scan.reader.key_types[0], &key[scan.reader.index_prefix.len()..]);
+        decode_key(&ty, desc, &mut rest)?;
+        let prefix = &key[..key.len() - rest.len()];
+        self.ranges = Spans { scan, prefix, row, cx: &x.cx() }.ranges()?.into();
+        let unseen = match scan.reverse {
+            true => KeyRange { end: prefix.to_vec(), ..unseen },
+            false => KeyRange { start: prefix_end(prefix), ..unseen },
+        };
+        self.unseen = (unseen.start < unseen.end).then_some(unseen);
+        Ok(())
     }
 
     /// [`ScanRun::take`] for the row that an entry of an index leads to.
@@ -319,7 +419,7 @@ impl ScanRun {
         out: &mut Batch,
         x: &mut Exec<'_>,
     ) -> Result<usize, Error> {
-        let primary = [&scan.reader.primary_prefix, entry].concat();
+        let primary = primary_key(scan, entry);
         let found = match scan.peek {
             true => x.txn.peek(&primary).await,
             false => x.txn.get(&primary, Lock::None).await,
@@ -344,10 +444,8 @@ impl ScanRun {
         out: &mut Batch,
         cx: &EvalCx<'_>,
     ) -> Result<usize, Error> {
-        self.taken += 1;
         self.read += 1;
         // Two passes over a row pay while most rows fail.
-
         let stages =
             self.key_stages.as_deref().or(scan.stages.as_ref()).filter(|_| self.passed * 2 < self.read);
         stages.map_or(&scan.reader, |[first, _]| first).decode_into(key, value, &mut self.row)?;
@@ -369,61 +467,3 @@ impl ScanRun {
     }
 }
 
-/// The union of ranges as ranges in order that share no key: no row comes twice.
-fn disjoint(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
-    ranges.sort_unstable_by(|a, b| a.start.cmp(&b.start));
-    let mut out: Vec<KeyRange> = Vec::with_capacity(ranges.len());
-    for r in ranges {
-        match out.last_mut() {
-            Some(last) if r.start <= last.end => {
-                if r.end > last.end {
-                    last.end = r.end;
-                }
-            }
-            _ => out.push(r),
-        }
-    }
-    out
-}
-
-/// The keys under a prefix whose next column lies between bounds; `None` when there are none. NULLs never qualify.
-fn bounded(
-    prefix: &[u8],
-    ty: Type,
-    desc: bool,
-    low: &Option<(Datum, bool)>,
-    high: &Option<(Datum, bool)>,
-) -> Result<Option<KeyRange>, Error> {
-    let encode = |d: &Datum| -> Result<Key, Error> {
-        let mut key = prefix.to_vec();
-        encode_key(d, &ty, desc, &mut key)?;
-        Ok(key)
-    };
-    let nulls = encode(&Datum::Null)?;
-    // Ascending: values, then NULLs. Descending: NULLs, then values from the largest.
-    let (mut start, mut end) =
-        if desc { (prefix_end(&nulls), prefix_end(prefix)) } else { (prefix.to_vec(), nulls) };
-    for (bound, is_low) in [(low, true), (high, false)] {
-        let Some((d, inclusive)) = bound else { continue };
-        if d.is_null() {
-            return Ok(None);
-        }
-        let (d, beyond) = clamp(d.clone(), ty);
-        if let Some(above) = beyond {
-            // Below everything as a lower bound, above everything as an upper one: no bound.
-            if above == is_low {
-                return Ok(None);
-            }
-            continue;
-        }
-        let key = encode(&d)?;
-        match (is_low != desc, *inclusive) {
-            (true, true) => start = key,
-            (true, false) => start = prefix_end(&key),
-            (false, true) => end = prefix_end(&key),
-            (false, false) => end = key,
-        }
-    }
-    let range = KeyRange { start, end };
-    Ok(if range.is_empty() { None } else { Some(range) })
-}

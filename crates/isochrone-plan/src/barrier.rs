@@ -5,7 +5,7 @@
 
 use isochrone_types::Type;
 
-use crate::expr::{Expr, Function, Kind, QuantOp};
+use crate::expr::{Expr, Function, Kind, QuantOp, SubKind};
 use crate::rel::Rel;
 
 pub(crate) fn over(rel: Rel) -> Rel {
@@ -25,6 +25,7 @@ pub(crate) fn is_leakproof(e: &Expr) -> bool {
             | Col(_)
             | Outer(_)
             | Param(_)
+            | Kind::SubValue(_, SubKind::Scalar | SubKind::Array(_), _)
             | Compare(..)
             | And(_)
             | Or(_)
@@ -78,20 +79,17 @@ pub(crate) fn narrow(rel: &mut Rel, predicates: &mut Vec<Expr>, conditions: Vec<
     *rel = Rel::Filter { input, predicates: predicates.clone() };
 }
 
-/// Takes the barriers off the tables of a join whose conditions are all leakproof, so that rows can be looked up.
-pub(crate) fn remove_needless(leaves: &mut [Rel], conditions: &mut Vec<Expr>) {
-    if !leaves.iter().any(|leaf| matches!(leaf, Rel::Limit { .. })) || !conditions.iter().all(is_leakproof) {
-        return;
-    }
-    for leaf in leaves {
-        // Its own conditions stay with the scan: they must not run for each hidden row of another table.
-        if let Rel::Limit { input, limit: None, offset: None, .. } = leaf
-            && let Rel::Filter { input, predicates } = &mut **input
-            && let Rel::Table { cols, .. } = &**input
-            && predicates.iter().all(|p| p.refers_to(cols) && !p.has_subquery() && !p.is_volatile())
-        {
-            conditions.splice(..0, std::mem::take(predicates));
-            *leaf = std::mem::replace(input, Rel::One);
-        }
+/// Takes the barrier off a table in a join whose conditions are all leakproof, so that its rows can be looked up.
+pub(crate) fn remove_needless(leaf: &mut Rel, own: &mut Vec<Expr>) {
+    // Its conditions stay with the scan: they must not run for each hidden row of another table.
+    if let Rel::Limit { input, limit: None, offset: None, .. } = leaf
+        && let Rel::Filter { input, predicates } = &mut **input
+        && let Rel::Table { cols, .. } = &**input
+        && predicates.iter().all(|p| p.refers_to(cols) && p.is_plain())
+    {
+        let mut conjuncts = Vec::new();
+        predicates.drain(..).for_each(|p| p.into_conjuncts(&mut conjuncts));
+        own.splice(..0, conjuncts);
+        *leaf = input.take();
     }
 }

@@ -4,6 +4,8 @@ use isochrone_types::Datum;
 
 /// Rows of one batch, about: operators stop filling a batch when it has so many.
 pub const BATCH_ROWS: usize = 1024;
+/// Rows of a join's outer side whose lookups share their requests to the shards.
+pub const LOOKUP_ROWS: usize = 256;
 /// Bytes of one batch, about: where values are read or computed, a batch ends with the row that passes this.
 pub const BATCH_BYTES: usize = 1 << 20;
 

@@ -3,7 +3,8 @@
 
 use isochrone_types::Error;
 
-use crate::build::{Planner, reserve};
+use crate::build::Planner;
+use crate::lift::reserve;
 use crate::expr::{ColId, Expr, Kind, SubKind};
 use crate::node::{ApplyItem, Exprs};
 
@@ -61,6 +62,8 @@ impl Planner<'_, '_> {
         items: &mut Vec<ApplyItem>,
     ) -> Result<(), Error> {
         let (mut result, mut lifted, mut lazy) = (Ok(()), Vec::new(), false);
+        // Subqueries that were planned before may be used elsewhere too.
+        let first_own = self.subs.len();
         e.children_mut(&mut |operand| {
             let (mut own, width, subs) = (Vec::new(), cols.len(), self.subs.len());
             if lifted.is_empty() {
@@ -83,6 +86,7 @@ impl Planner<'_, '_> {
             value.visit(&mut |e| {
                 e.visit_own(&mut |e| {
                     if let Kind::SubValue(n, kind, _) = &e.kind
+                        && *n >= first_own
                         && !std::mem::replace(&mut self.subs[*n].lazy, true)
                     {
                         subs.push((*n, kind.clone()));

@@ -5,14 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use isochrone_kv::Lock;
 use isochrone_types::Error;
+use isochrone_types::planner::{Method, Rule};
 
-use crate::build::{Hint, Planner, slot};
+use crate::barrier::is_leakproof;
+use crate::build::{Planner, slot};
+use crate::goal::Goal;
 use crate::expr::{ColId, Comparison, Expr, Kind, Sub};
 use crate::node::{Node, NodeOp};
 use crate::rel::{JoinKind, Rel};
-use crate::simplify::simplify;
+use crate::cost::{self, Cost};
 
 /// Columns that one operator binds, and their numbers as outer columns. No two operators share a number.
 pub(crate) struct Outers(BTreeMap<ColId, usize>);
@@ -94,8 +96,8 @@ fn may_fail(e: &Expr) -> bool {
 impl Planner<'_, '_> {
     /// Gives the columns numbers as outer columns.
     pub(crate) fn make_outer(&mut self, cols: BTreeSet<ColId>) -> Outers {
-        let first = self.outers;
-        self.outers += cols.len();
+        let first = self.outers.len();
+        self.outers.extend(&cols);
         Outers(cols.into_iter().zip(first..).collect())
     }
 
@@ -110,7 +112,7 @@ impl Planner<'_, '_> {
     /// Predicates for the rows that go into a hash lookup, and the others; all are of the first kind if none is a
     /// correlation. One that may fail stays behind a correlation that was written before it, which may be its guard.
     pub(crate) fn split_at_lookup(&self, predicates: Vec<Expr>) -> (Vec<Expr>, Vec<Expr>) {
-        if !self.repeated || !predicates.iter().any(|p| correlation(p).is_some()) {
+        if !self.repeated || !self.allows(Method::Material) || !predicates.iter().any(|p| correlation(p).is_some()) {
             return (predicates, Vec::new());
         }
         let mut guarded = false;
@@ -147,20 +149,21 @@ impl Planner<'_, '_> {
             return Ok((input, rest));
         }
         let mut node = self.over(input, |input| NodeOp::HashLookup { input, keys, values });
+        let shared = node.cost.shared + node.cost.total + node.rows * cost::BUILD;
         node.rows = (node.rows / distinct.unwrap_or(100.0)).max(1.0);
-        node.cost = node.rows;
+        node.cost = Cost { startup: 0.0, total: node.rows, shared, ..node.cost };
         Ok((node, rest))
     }
 
-    pub(crate) fn lateral(
-        &mut self,
-        kind: JoinKind,
-        left: Rel,
-        right: Rel,
-        mut on: Vec<Expr>,
-        predicates: Vec<Expr>,
-        hint: &Hint,
-    ) -> Result<Node, Error> {
+    /// Plans a tree that runs for each row of the columns that it refers to.
+    pub(crate) fn plan_correlated(&mut self, mut rel: Rel) -> Result<(Node, Outers), Error> {
+        let outers = self.make_outer(rel.free());
+        outers.replace_in(&mut rel);
+        Ok((self.repeating(true, |p| p.plan_whole(rel))?, outers))
+    }
+
+    pub(crate) fn plan_lateral(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
+        let Rel::Lateral { kind, left, right, mut on } = rel else { unreachable!("it is called for lateral joins") };
         let right_cols = right.output();
         let (mut below, mut above) = (Vec::new(), Vec::new());
         for p in predicates {
@@ -170,11 +173,15 @@ impl Planner<'_, '_> {
                 _ => above.push(p),
             }
         }
-        let left = self.plan(left, below, &Hint { lock: Lock::None, ..hint.clone() })?;
-        let mut right = Rel::Filter { input: Box::new(right), predicates: simplify(on) };
-        let outers = self.make_outer(right.free());
-        outers.replace_in(&mut right);
-        let right = self.repeating(true, |p| p.plan(right, Vec::new(), &Hint::default()))?;
+        let is_pure = right.is_pure() && !on.iter().any(Expr::is_volatile);
+        let mut inner = self.before_filter(goal, &above).through(|key| {
+            (is_pure && !key.refers_to(&right_cols)).then(|| key.clone())
+        });
+        inner.top.take_if(|_| kind != JoinKind::Left || !self.applies(Rule::PushLimits));
+        // Sorting first spares the right side the rows beyond a limit.
+        let may_sort = inner.rows.is_some() && inner.order.iter().all(|k| is_leakproof(&k.expr));
+        let left = (if may_sort { Self::sort } else { Self::plan })(self, *left, below, &inner)?;
+        let (right, outers) = self.plan_correlated(right.filtered(on))?;
         let node = self.for_each_row(kind, left, right, &outers)?;
         self.filter(node, above)
     }
@@ -198,7 +205,7 @@ impl Planner<'_, '_> {
         self.for_each_row(kind, left, right, &outers)
     }
 
-    fn for_each_row(
+    pub(crate) fn for_each_row(
         &mut self,
         kind: JoinKind,
         left: Node,
@@ -209,8 +216,8 @@ impl Planner<'_, '_> {
         let (cols, rows, cost) = (right.cols.clone(), right.rows, right.cost);
         let mut node = self.over(left, |left| NodeOp::Lateral { kind, left, right: Box::new(right), binds });
         node.cols.extend(cols);
-        node.cost += node.rows * cost;
-        node.rows *= rows.min(10.0);
+        node.cost = node.cost + cost.plus(cost::OPEN).times(node.rows);
+        node.rows = (node.rows * rows.min(10.0)).min(cost::ESTIMATE_MAX);
         Ok(node)
     }
 
@@ -222,11 +229,15 @@ impl Planner<'_, '_> {
         work: ColId,
         cols: Vec<ColId>,
     ) -> Result<Node, Error> {
-        let left = Box::new(self.plan_columns(*left, left_cols)?);
+        let side = |planner: &mut Self, rel, cols| {
+            let node = planner.plan_whole(rel)?;
+            planner.select(node, cols).map(Box::new)
+        };
+        let left = side(self, *left, left_cols)?;
         let outers = self.make_outer([work].into());
         outers.replace_in(&mut right);
-        let right = Box::new(self.repeating(true, |p| p.plan_columns(*right, right_cols))?);
-        let (rows, cost) = (left.rows + 10.0 * right.rows, left.cost + 10.0 * right.cost);
+        let right = self.repeating(true, |p| side(p, *right, right_cols))?;
+        let (rows, cost) = (left.rows + 10.0 * right.rows, left.cost + right.cost.times(10.0));
         Ok(self.node(NodeOp::Recursive { all, left, right, work: outers.0[&work] }, cols, rows, cost))
     }
 }

@@ -11,7 +11,8 @@ use isochrone_pgwire::face::OutputColumn;
 use isochrone_types::Error;
 
 use crate::bind::{BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
-use crate::build::{Hint, Planner, slot};
+use crate::build::{Planner, slot};
+use crate::goal::Goal;
 use crate::cascade::Changes;
 use crate::expr::{ColId, Expr, Kind};
 use crate::node::{Exprs, Node, NodeOp};
@@ -208,6 +209,15 @@ fn scan_of(node: &Node) -> Option<&crate::node::Scan> {
     }
 }
 
+/// The scan that gives the target's rows one after the other, if joins only decide which of them pass.
+fn driving_scan(node: &Node, target: ColId) -> Option<&crate::node::Scan> {
+    match &node.op {
+        _ if !node.cols.contains(&target) => None,
+        NodeOp::Scan(scan) => Some(scan),
+        _ => driving_scan(node.inputs().first()?, target),
+    }
+}
+
 impl Planner<'_, '_> {
     pub(crate) fn checks(
         &mut self,
@@ -227,7 +237,7 @@ impl Planner<'_, '_> {
         };
         let subqueries_read_table =
             subquery_reads(set.into_iter().chain(i.returning.iter().flatten().map(|(_, e)| e)), &i.table);
-        let source = self.plan(i.source, Vec::new(), &Hint::default())?;
+        let source = self.plan_whole(i.source)?;
         let mut defaults = Vec::new();
         let mut columns = Vec::new();
         for p in 0..i.table.columns.len() {
@@ -306,16 +316,15 @@ impl Planner<'_, '_> {
         let input = self.plan(
             u.rel,
             Vec::new(),
-            &Hint { lock: if table.view.is_some() { Lock::None } else { Lock::Write }, ..Hint::default() },
+            &Goal { lock: if table.view.is_some() { Lock::None } else { Lock::Write }, ..Goal::default() },
         )?;
         let slots = u.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
         let (moves, indexes) = changed_indexes(&writer, &changed);
-        let scan = scan_of(&input);
-        let locked = scan.is_some_and(|s| s.lock != Lock::None);
+        let locked = scan_of(&input).is_some_and(|s| s.lock != Lock::None);
         let streaming = !joined
             && !moves
             && !self_reading
-            && scan.is_some_and(|s| s.index == 0 || !indexes.contains(&s.index));
+            && driving_scan(&input, u.cols[0]).is_some_and(|s| s.index == 0 || !indexes.contains(&s.index));
         let recheck = self.exprs(u.predicates, &input.cols)?;
         let (set, values): (Vec<usize>, Vec<Expr>) = u.set.into_iter().unzip();
         let values = self.exprs(values, &input.cols)?;
@@ -355,7 +364,7 @@ impl Planner<'_, '_> {
         let input = self.plan(
             d.rel,
             Vec::new(),
-            &Hint { lock: if table.view.is_some() { Lock::None } else { Lock::Delete }, ..Hint::default() },
+            &Goal { lock: if table.view.is_some() { Lock::None } else { Lock::Delete }, ..Goal::default() },
         )?;
         let slots = d.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
         let locked = scan_of(&input).is_some_and(|s| s.lock != Lock::None);
@@ -367,6 +376,7 @@ impl Planner<'_, '_> {
         let mut writer = TableWriter::new(&table, self.binder.catalog)?;
         self.link(&mut writer, &Changes { deletes: true, ..Changes::default() })?;
         Ok(DeletePlan {
+            streaming: !joined && !self_reading && driving_scan(&input, d.cols[0]).is_some(),
             writer,
             input,
             slots,
@@ -374,7 +384,6 @@ impl Planner<'_, '_> {
             recheck,
             returning,
             distinct_rows: !joined,
-            streaming: !joined && !self_reading,
         })
     }
 }

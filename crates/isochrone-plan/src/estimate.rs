@@ -1,94 +1,136 @@
-//! How many rows to expect: of a table, after a condition, of a grouping.
+//! What the planner knows of one statement's tables and parameters.
 //!
-//! Statistics count only in a statement with a table that is large or was analyzed. Otherwise each table is taken to have
-//! [`ROWS_UNKNOWN`] rows: any plan is quick on small tables, and this one stays so while they grow. Columns are taken to be
-//! independent. Where nothing is known of a column, [`selectivity`] guesses.
-//!
-//! Nothing here fails, and no function of the statement is called on a sampled value.
+//! Statistics count only in a statement with a table that is large or was analyzed. Otherwise each table is
+//! taken to have [`ROWS_UNKNOWN`] rows: any plan is quick on small tables, and this one stays so while they grow.
 
-use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::statistics::{ColumnStatistics, TableStatistics};
-use isochrone_syntax::compile;
+use isochrone_catalog::statistics::TableStatistics;
 use isochrone_types::Datum;
+use isochrone_types::planner::Rule;
 
+use crate::assumptions::{Assumption, Assumptions, implies_with};
 use crate::bind::Binder;
-use crate::expr::{ColId, Comparison, Expr, Kind};
+use crate::cost::Prices;
+use crate::expr::{ColId, Expr};
+use crate::selectivity::{Distributions, Selectivity};
+use crate::values::{Values, is_determined};
 
 /// Rows of a table whose size is unknown.
 pub(crate) const ROWS_UNKNOWN: f64 = 1000.0;
-/// Part of the rows between two bounds, and beyond one, whose values are not known.
-const RANGE_UNKNOWN: f64 = 0.005;
-const BOUND_UNKNOWN: f64 = 0.33;
-/// Part of the rows in a range where the sample has none: it may be older than they are.
-const RANGE_UNSEEN: f64 = 0.001;
-/// Items of a list that are looked up one by one; a longer one counts as so many average values.
-const LIST_ITEMS_MAX: usize = 100;
+/// Assumptions of one plan. Past it, the plan's shape no longer follows the values of parameters.
+const ASSUMPTIONS_MAX: usize = 64;
 
-/// What is known while one statement is planned.
-#[derive(Default)]
-pub(crate) struct Estimates {
+/// See the file's head.
+pub(crate) struct Estimates<'a> {
     /// Statistics count.
     pub informed: bool,
-    /// Other statistics could give another plan.
+    /// Other statistics or parameters could give another plan.
     pub has_choice: Cell<bool>,
+    pub prices: Prices,
+    /// For estimates alone. What a plan's answer depends on is asked through a method that records it (PV1).
+    pub values: Values<'a>,
     /// With their versions, by table id.
     tables: BTreeMap<u32, (Arc<TableStatistics>, u64)>,
-    columns: BTreeMap<ColId, Arc<ColumnStatistics>>,
+    known: Distributions,
     /// The tables that the plan reads, by their ids.
     read: BTreeMap<u32, Arc<TableDescriptor>>,
+    assumptions: RefCell<Vec<Assumption>>,
 }
 
-/// The column, seen through casts that keep the order of values.
-fn column_of(e: &Expr) -> Option<ColId> {
-    match &e.kind {
-        Kind::Col(c) => Some(*c),
-        Kind::Cast(inner, _) if inner.ty.category() == e.ty.category() => column_of(inner),
-        _ => None,
-    }
-}
-
-fn constant(e: &Expr) -> Option<&Datum> {
-    if let Kind::Const(d) = &e.kind { Some(d) } else { None }
-}
-
-/// LIKE, for a pattern whose only wildcard is `%`.
-fn is_like(text: &str, pattern: &str) -> bool {
-    let mut pieces = pattern.split('%');
-    let Some(rest) = pieces.next().and_then(|first| text.strip_prefix(first)) else { return false };
-    let Some(last) = pieces.next_back() else { return rest.is_empty() };
-    let rest = pieces.try_fold(rest, |rest, piece| Some(rest.split_once(piece)?.1));
-    rest.is_some_and(|rest| rest.ends_with(last))
-}
-
-/// The parts of the rows that pass a column's lower and upper bound. The inner `None`: its value is not known.
-type Bounds = [Option<Option<f64>>; 2];
-
-impl Estimates {
-    pub fn new(binder: &Binder<'_>) -> Estimates {
-        let mut estimates = Estimates::default();
-        let Some(names) = binder.catalog.names() else { return estimates };
+impl<'a> Estimates<'a> {
+    pub fn new(binder: &Binder<'a>, params: &'a [Datum]) -> Estimates<'a> {
+        let all = binder.catalog.names().map(|names| &names.db.statistics);
+        let (mut tables, mut informed, mut known) = (BTreeMap::new(), false, Distributions::default());
         for (table, _) in &binder.instances {
-            if let Some(found) = names.db.statistics.get(table) {
-                estimates.informed |= found.0.rows >= ROWS_UNKNOWN || table.row_estimate > 0;
-                estimates.tables.insert(table.table_id, found);
+            if let Some(found) = all.and_then(|all| all.get(table)) {
+                informed |= found.0.rows >= ROWS_UNKNOWN || table.row_estimate > 0;
+                tables.insert(table.table_id, found);
             }
         }
-        for (table, cols) in binder.instances.iter().filter(|_| estimates.informed) {
-            let Some((statistics, _)) = estimates.tables.get(&table.table_id) else { continue };
-            let known = cols.iter().zip(&table.columns);
-            estimates
-                .columns
-                .extend(known.filter_map(|(c, column)| Some((*c, statistics.column(column)?.clone()))));
+        for (table, cols) in binder.instances.iter().filter(|_| informed) {
+            let Some((statistics, _)) = tables.get(&table.table_id) else { continue };
+            let columns = cols.iter().zip(&table.columns);
+            known.columns.extend(columns.filter_map(|(c, column)| Some((*c, statistics.column(column)?.clone()))));
         }
-        estimates
+        Estimates {
+            informed,
+            has_choice: Cell::new(false),
+            prices: all.filter(|_| informed).map_or(Prices::UNINFORMED, |all| Prices::informed(all.remote_share())),
+            values: Values { params, settings: binder.settings },
+            tables,
+            known,
+            read: BTreeMap::new(),
+            assumptions: RefCell::default(),
+        }
     }
 
-    pub fn note_read(&mut self, table: &Arc<TableDescriptor>) {
+    pub fn applies(&self, rule: Rule) -> bool {
+        self.values.settings.planner.applies(rule)
+    }
+
+    /// False: there is no room for it.
+    fn assume(&self, assumption: Assumption) -> bool {
+        let mut all = self.assumptions.borrow_mut();
+        all.contains(&assumption) || (all.len() < ASSUMPTIONS_MAX).then(|| all.push(assumption)).is_some()
+    }
+
+    pub fn into_assumptions(self) -> Assumptions {
+        let list = self.assumptions.into_inner();
+        // Without a choice, one plan is as good for any values.
+        let is_for_all = list.is_empty() || !self.has_choice.get() && self.values.params.is_empty();
+        if is_for_all { Assumptions::default() } else { Assumptions { list, known: self.known } }
+    }
+
+    /// The value of a condition on parameters alone.
+    pub fn test(&self, e: &Expr) -> Option<Datum> {
+        if !is_determined(e) || !e.has_parameter() {
+            return None;
+        }
+        self.has_choice.set(true);
+        let value = self.values.of(e).map(Cow::into_owned);
+        self.assume(Assumption::Test(e.clone(), value.clone())).then_some(value)?
+    }
+
+    /// Is the predicate of a partial index true wherever the facts are?
+    pub fn implies(&self, facts: &[&Expr], predicate: &Expr) -> bool {
+        let cols = Vec::from_iter(predicate.column_set());
+        let facts = Vec::from_iter(facts.iter().copied().filter(|fact| fact.refers_to(&cols)).cloned());
+        let always = implies_with(Values { params: &[], ..self.values }, &facts, predicate);
+        if always || !facts.iter().any(Expr::has_parameter) {
+            return always;
+        }
+        self.has_choice.set(true);
+        let holds = implies_with(self.values, &facts, predicate);
+        self.assume(Assumption::Implies { facts, predicate: predicate.clone(), holds }) && holds
+    }
+
+    /// The rows that a limit or an array counts.
+    pub fn count(&self, e: &Expr, unknown: f64) -> f64 {
+        let rows = self.values.count(e).unwrap_or(unknown);
+        if e.has_parameter() && is_determined(e) {
+            self.assume(Assumption::Count(e.clone(), rows));
+        }
+        rows
+    }
+
+    /// The plan reads a table, whose columns are `own`, under these conditions.
+    pub fn note_read(&mut self, table: &Arc<TableDescriptor>, own: &[ColId], conditions: &[Expr]) {
         self.read.entry(table.table_id).or_insert_with(|| table.clone());
+        if !self.informed || !conditions.iter().any(Expr::has_parameter) {
+            return;
+        }
+        let mut by_columns: BTreeMap<BTreeSet<ColId>, Vec<Expr>> = BTreeMap::new();
+        conditions.iter().for_each(|e| by_columns.entry(e.column_set()).or_default().push(e.clone()));
+        let total = self.rows(table);
+        for (cols, conditions) in by_columns.into_iter().filter(|(_, all)| all.iter().any(Expr::has_parameter)) {
+            let rows = total * self.all(&conditions, own);
+            self.assume(Assumption::Rows { conditions, cols: Vec::from_iter(cols), total, rows });
+        }
     }
 
     /// See [`crate::Plan::statistics`].
@@ -99,9 +141,16 @@ impl Estimates {
 
     /// A new column has the values of this expression.
     pub fn note_copy(&mut self, col: ColId, of: &Expr) {
-        if let Some(statistics) = column_of(of).and_then(|c| self.columns.get(&c)).cloned() {
-            self.columns.insert(col, statistics);
+        if let Some(statistics) = self.known.of(of).cloned() {
+            self.known.columns.insert(col, statistics);
         }
+    }
+
+    /// This expression is the n-th key of an index.
+    pub fn note_key(&mut self, table: &TableDescriptor, index_id: u32, n: usize, key: &Expr) {
+        let statistics = self.tables.get(&table.table_id).filter(|_| self.informed);
+        let found = statistics.and_then(|(statistics, _)| statistics.expression(index_id, n));
+        self.known.expressions.extend(found.map(|found| (key.clone(), found.clone())));
     }
 
     pub fn rows(&self, table: &TableDescriptor) -> f64 {
@@ -115,122 +164,31 @@ impl Estimates {
 
     /// How many values an expression has.
     pub fn distinct(&self, e: &Expr) -> Option<f64> {
-        Some(self.columns.get(&column_of(e)?)?.distinct.max(1.0))
+        Some(self.known.of(e)?.distinct.max(1.0))
+    }
+
+    /// The part of the rows in which an expression is not NULL.
+    pub fn present(&self, e: &Expr) -> f64 {
+        self.known.of(e).map_or(1.0, |statistics| (1.0 - statistics.null_fraction).max(1e-6))
+    }
+
+    /// The average bytes of a column's values.
+    pub fn width(&self, col: ColId) -> Option<usize> {
+        Some(self.known.columns.get(&col)?.width)
     }
 
     /// How many combinations of values so many rows have.
-    pub fn groups<'e>(&self, keys: impl Iterator<Item = &'e Expr>, rows: f64) -> Option<f64> {
-        keys.map(|key| self.distinct(key)).product::<Option<f64>>().map(|groups| groups.min(rows))
-    }
-
-    pub fn knows(&self, col: ColId) -> bool {
-        self.columns.contains_key(&col)
+    pub fn groups<'e>(&self, keys: impl IntoIterator<Item = &'e Expr>, rows: f64) -> f64 {
+        let values = |key: &Expr| match self.distinct(key) {
+            None if key.is_row_constant() => Some(1.0),
+            known => known,
+        };
+        let guess = (rows / 10.0).max(100.0);
+        keys.into_iter().map(values).product::<Option<f64>>().unwrap_or(guess).min(rows).max(1.0)
     }
 
     /// The part of the rows that pass all conditions. Only the values of the `own` columns are looked at.
     pub fn all<'e>(&self, conditions: impl IntoIterator<Item = &'e Expr>, own: &[ColId]) -> f64 {
-        let mut part = 1.0;
-        let mut ranges: BTreeMap<ColId, Bounds> = BTreeMap::new();
-        for e in conditions {
-            match self.comparison(e, own) {
-                Some((col, op, value)) if !matches!(op, Comparison::Eq | Comparison::Ne) => {
-                    let statistics = &self.columns[&col];
-                    let is_upper = matches!(op, Comparison::Lt | Comparison::Le);
-                    let passing = constant(value).map(|value| {
-                        let below = statistics.below(value, matches!(op, Comparison::Le | Comparison::Gt));
-                        if is_upper { below } else { 1.0 - statistics.null_fraction - below }
-                    });
-                    let bound = &mut ranges.entry(col).or_default()[usize::from(is_upper)];
-                    *bound = Some(bound.flatten().into_iter().chain(passing).reduce(f64::min));
-                }
-                _ => part *= self.one(e, own),
-            }
-        }
-        for (col, bounds) in ranges {
-            let within = match bounds {
-                [Some(Some(low)), Some(Some(high))] => low + high - (1.0 - self.columns[&col].null_fraction),
-                [Some(_), Some(_)] => RANGE_UNKNOWN,
-                [low, high] => low.or(high).flatten().unwrap_or(BOUND_UNKNOWN),
-            };
-            part *= if within > 1e-12 { within } else { RANGE_UNSEEN };
-        }
-        part
-    }
-
-    fn statistics(&self, e: &Expr, own: &[ColId]) -> Option<&ColumnStatistics> {
-        self.columns.get(&column_of(e).filter(|c| own.contains(c))?).map(|s| &**s)
-    }
-
-    /// Of `column op value`, where the column has statistics and the value is not of the same row: the three.
-    fn comparison<'e>(&self, e: &'e Expr, own: &[ColId]) -> Option<(ColId, Comparison, &'e Expr)> {
-        let Kind::Compare(op, two) = &e.kind else { return None };
-        [(&two[0], *op, &two[1]), (&two[1], op.flipped(), &two[0])].into_iter().find_map(
-            |(key, op, value)| {
-                self.statistics(key, own)?;
-                (!value.refers_to(own)).then_some((column_of(key)?, op, value))
-            },
-        )
-    }
-
-    /// For a condition that is no bound of a column with statistics.
-    fn one(&self, e: &Expr, own: &[ColId]) -> f64 {
-        if self.columns.is_empty() {
-            return selectivity(e);
-        }
-        compile::step();
-        self.by_statistics(e, own).map_or_else(|| selectivity(e), |part| part.clamp(0.0, 1.0))
-    }
-
-    fn by_statistics(&self, e: &Expr, own: &[ColId]) -> Option<f64> {
-        let listed = |s: &ColumnStatistics, count: usize, items: &mut dyn Iterator<Item = Option<&Datum>>| {
-            if count > LIST_ITEMS_MAX {
-                count as f64 * s.equal(None)
-            } else {
-                items.map(|d| s.equal(d)).sum()
-            }
-        };
-        Some(match &e.kind {
-            Kind::Compare(..) => {
-                let (col, op, value) = self.comparison(e, own)?;
-                let statistics = &self.columns[&col];
-                let equal = statistics.equal(constant(value));
-                if op == Comparison::Eq { equal } else { 1.0 - statistics.null_fraction - equal }
-            }
-            Kind::And(items) => self.all(items, own),
-            Kind::Or(items) => 1.0 - items.iter().map(|e| 1.0 - self.all([e], own)).product::<f64>(),
-            Kind::Not(inner) => (1.0 - self.all([&**inner], own)).max(RANGE_UNSEEN),
-            Kind::IsNull(x) => self.statistics(x, own)?.null_fraction,
-            Kind::Col(_) => self.statistics(e, own)?.equal(Some(&Datum::Bool(true))),
-            Kind::InList(x, list) => {
-                listed(self.statistics(x, own)?, list.len(), &mut list.iter().map(constant))
-            }
-            Kind::InSet(x, set) => {
-                listed(self.statistics(x, own)?, set.values.len(), &mut set.values.iter().map(Some))
-            }
-            Kind::Call(f, args) if matches!(f.name(), "~~" | "!~~") => {
-                let pattern = constant(args.get(1)?)?.as_str().filter(|p| !p.contains(['_', '\\']))?;
-                let holds = |d: &Datum| d.as_str().is_some_and(|s| is_like(s, pattern) == (f.name() == "~~"));
-                self.statistics(&args[0], own)?.matching(holds)
-            }
-            _ => return None,
-        })
-    }
-}
-
-/// What part of the rows a condition keeps, as far as one can guess.
-pub(crate) fn selectivity(e: &Expr) -> f64 {
-    match &e.kind {
-        Kind::Compare(Comparison::Eq, _) => 0.01,
-        Kind::Compare(Comparison::Ne, _) => 0.99,
-        Kind::Compare(..) => 0.33,
-        Kind::InList(_, list) => (0.01 * list.len() as f64).min(0.5),
-        Kind::InSet(_, list) => (0.01 * list.values.len() as f64).min(0.5),
-        Kind::And(items) => items.iter().map(selectivity).product(),
-        Kind::Or(items) => items.iter().map(selectivity).sum::<f64>().min(0.9),
-        Kind::Not(inner) => (1.0 - selectivity(inner)).max(0.05),
-        Kind::IsNull(_) => 0.05,
-        Kind::Const(Datum::Bool(true)) => 1.0,
-        Kind::Const(_) => 0.0,
-        _ => 0.5,
+        Selectivity { known: &self.known, values: self.values, own }.all(conditions)
     }
 }

@@ -1,425 +1,364 @@
-//! Plans as text, in the manner of PostgreSQL's EXPLAIN.
+//! Plans as PostgreSQL's EXPLAIN shows them: its names of nodes and properties, and ours where it has none.
+//!
+//! Projections and filters are no nodes there. They are shown as part of the node below them.
 
 mod document;
+mod expressions;
 
-use std::collections::BTreeSet;
-use std::fmt::Write;
+use std::collections::{BTreeMap, BTreeSet};
 
-use isochrone_types::{Settings, text};
+use isochrone_syntax::quote_ident;
+use isochrone_types::Settings;
 
-use self::document::{Step, Value};
-use crate::expr::{ColId, Expr, Kind, QuantOp};
-use crate::node::{ApplyItem, Node, NodeOp, Scan};
+use self::document::{Figures, Step, Value};
+use self::expressions::Namer;
+use crate::cost::Cost;
+use crate::expr::{ColId, Expr, Kind};
+use crate::node::{ApplyItem, Exprs, Node, NodeOp, Scan, SortNodeKey};
 use crate::rel::{JoinKind, SetOpKind};
 use crate::{Plan, PlanKind};
 
-pub use self::document::{Explained, Format};
+pub use self::document::{Explained, Format, Shown};
+pub(crate) use self::expressions::Labels;
 
-/// What EXPLAIN ANALYZE counts of a node. Times include the node's inputs.
+/// What EXPLAIN ANALYZE counts of a node, over all its openings. Times include the node's inputs.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NodeStats {
     /// Rows that came out.
     pub rows: u64,
     /// How often it was opened.
     pub loops: u64,
-    /// Entries of an inverted index that it read, and the rows that they led to.
-    pub postings: (u64, u64),
-    /// Rows that shards computed over in its place.
+    /// Rows that a scan read from the store. An entry of an index counts once together with its row.
+    pub read: u64,
+    /// Those of them that reached its filter.
+    pub examined: u64,
+    /// Those of them that shards computed over in its place.
     pub at_shards: u64,
+    /// Entries of an inverted index that it read.
+    pub postings: u64,
     /// Bytes that it wrote to temporary files.
     pub spilled: u64,
-    /// Microseconds spent, by the clock of the evaluation context.
+    /// Microseconds spent before its first rows, by the clock of the evaluation context.
+    pub startup_micros: u64,
+    /// Microseconds spent in all.
     pub micros: u64,
 }
 
 struct Printer<'a> {
     plan: &'a Plan,
     stats: Option<&'a [NodeStats]>,
+    namer: Namer<'a>,
     out: Explained,
-    settings: Settings,
-    /// WITH queries that were printed.
+    /// What the columns that Apply nodes add stand for.
+    computed: BTreeMap<ColId, String>,
+    /// The roots of the WITH queries and subqueries that were printed.
     shown: BTreeSet<usize>,
 }
 
-/// The plan's lines.
-pub fn explain(plan: &Plan) -> Vec<String> {
-    explained(plan, None).lines
-}
-
-/// The plan's lines with what an execution counted.
-pub fn explain_analyze(plan: &Plan, stats: &[NodeStats]) -> Vec<String> {
-    explained(plan, Some(stats)).lines
-}
-
-/// The plan for any format.
-pub fn explained(plan: &Plan, stats: Option<&[NodeStats]>) -> Explained {
-    plan.depth().run(|| lines(plan, stats))
-}
-
-fn lines(plan: &Plan, stats: Option<&[NodeStats]>) -> Explained {
-    let mut p = Printer {
-        plan,
-        stats,
-        out: Explained::default(),
-        settings: Settings::default(),
-        shown: BTreeSet::new(),
-    };
-    for kind in plan.changes.iter().map(|(_, kind)| kind).chain([&plan.kind]) {
-        match kind {
-            PlanKind::Query { node, .. } => p.node(node, 0),
-            PlanKind::Insert(i) => {
-                p.line(0, format!("Insert on {}", i.writer.table.name));
-                p.node(&i.source, 1);
-            }
-            PlanKind::Update(u) => {
-                p.line(0, format!("Update on {}", u.writer.table.name));
-                p.node(&u.input, 1);
-            }
-            PlanKind::Merge(m) => {
-                p.line(0, format!("Merge on {}", m.writer.table.name));
-                p.node(&m.input, 1);
-            }
-            PlanKind::Delete(d) => {
-                p.line(0, format!("Delete on {}", d.writer.table.name));
-                p.node(&d.input, 1);
-            }
+/// The plan for any format, with what an execution has counted.
+pub fn explained(plan: &Plan, stats: Option<&[NodeStats]>, shown: Shown, settings: &Settings) -> Explained {
+    plan.depth().run(|| {
+        let namer = Namer { labels: &plan.labels, settings, bare: plan.labels.only_table() };
+        let (computed, printed) = Default::default();
+        let mut printer = Printer { plan, stats, namer, out: Explained::new(shown), computed, shown: printed };
+        printer.statement(&plan.kind, 0);
+        for (id, _) in &plan.changes {
+            printer.cte(*id, &id.to_string(), 1);
         }
-    }
-    p.out
+        printer.out
+    })
+}
+
+fn join_step(method: &'static str, kind: JoinKind) -> Step {
+    let title = match kind {
+        JoinKind::Inner => method.to_owned(),
+        _ => format!("{} {kind:?} Join", method.trim_end_matches(" Join")),
+    };
+    Step::titled(method, title).with("Join Type", &format!("{kind:?}"))
+}
+
+fn on(name: &str, alias: &str) -> String {
+    let alias = if alias == name { String::new() } else { format!(" {}", quote_ident(alias)) };
+    format!("on {}{alias}", quote_ident(name))
+}
+
+fn scan_step(s: &Scan, is_source: bool) -> Step {
+    let index = &s.index.checked_sub(1).map_or(&s.table.primary, |n| &s.table.indexes[n]).name;
+    let table = on(&s.table.name, &s.alias);
+    let step = if is_source {
+        return Step::of("Bitmap Index Scan", &on(index, index)).with("Index Name", index);
+    } else if !s.sources.is_empty() {
+        Step::of("Bitmap Heap Scan", &table)
+    } else if s.index == 0 && s.spans.is_empty() && !s.reverse && !s.is_ordered {
+        Step::of("Seq Scan", &table)
+    } else {
+        let words = format!("{}using {} {table}", if s.reverse { "Backward " } else { "" }, quote_ident(index));
+        Step::of(if s.covering { "Index Only Scan" } else { "Index Scan" }, &words)
+            .with("Scan Direction", if s.reverse { "Backward" } else { "Forward" })
+            .with("Index Name", index)
+    };
+    step.with("Relation Name", &s.table.name).with("Alias", &s.alias)
+}
+
+fn step_of(op: &NodeOp) -> Step {
+    let grouping = |title: &str, strategy| Step::titled("Aggregate", title.to_owned()).with("Strategy", strategy);
+    let plain = match op {
+        NodeOp::Scan(scan) => return scan_step(scan, false),
+        NodeOp::Virtual { table, alias, .. } => {
+            return Step::of("Virtual Scan", &on(table.0.name(), alias)).with("Alias", alias);
+        }
+        NodeOp::Function { calls, .. } if let Some(f) = calls.iter().find_map(|c| c.function.as_ref()) => {
+            return Step::of("Function Scan", &on(f.name, f.name)).with("Function Name", f.name);
+        }
+        NodeOp::Cte { alias, .. } => {
+            return Step::of("CTE Scan", &on(alias, alias)).with("CTE Name", alias).with("Alias", alias);
+        }
+        NodeOp::HashJoin { kind, .. } => return join_step("Hash Join", *kind),
+        NodeOp::LoopJoin { kind, .. } | NodeOp::LookupJoin { kind, .. } | NodeOp::Lateral { kind, .. } => {
+            return join_step("Nested Loop", *kind);
+        }
+        NodeOp::Aggregate { keys, .. } if keys.is_empty() => return grouping("Aggregate", "Plain"),
+        NodeOp::Aggregate { presorted, .. } if presorted.is_empty() => return grouping("HashAggregate", "Hashed"),
+        NodeOp::Aggregate { .. } => return grouping("GroupAggregate", "Sorted"),
+        NodeOp::SetOp { op: SetOpKind::Union, all: true, merge, .. } if merge.is_empty() => "Append",
+        NodeOp::SetOp { op: SetOpKind::Union, all: true, .. } => "Merge Append",
+        NodeOp::SetOp { op, all, .. } => {
+            let command = format!("{op:?}{}", if *all { " All" } else { "" });
+            return Step::titled("SetOp", format!("HashSetOp {command}")).with("Strategy", "Hashed").with("Command", &command);
+        }
+        NodeOp::Sort { presorted, .. } if presorted.is_empty() => "Sort",
+        NodeOp::Sort { .. } => "Incremental Sort",
+        NodeOp::Values { .. } => "Values Scan",
+        NodeOp::Function { .. } => "Function Scan",
+        NodeOp::HashLookup { .. } => "Hash Lookup",
+        NodeOp::Recursive { .. } => "Recursive Union",
+        NodeOp::WorkTable(_) => "WorkTable Scan",
+        NodeOp::Window { .. } => "WindowAgg",
+        NodeOp::Distinct { .. } => "Unique",
+        NodeOp::Limit { .. } => "Limit",
+        NodeOp::Lock { .. } => "LockRows",
+        NodeOp::One
+        | NodeOp::OneTimeFilter { .. }
+        | NodeOp::Filter { .. }
+        | NodeOp::Project { .. }
+        | NodeOp::Apply { .. } => "Result",
+    };
+    Step::titled(plain, plain.to_owned())
+}
+
+fn conjunction(parts: Vec<String>) -> Value {
+    Value::Text(if parts.len() > 1 { format!("({})", parts.join(" AND ")) } else { parts.concat() })
+}
+
+/// What stands for the value of an item.
+fn item_label(item: &ApplyItem) -> String {
+    let mut parts = Vec::new();
+    item.leaves(&mut |item| match item {
+        ApplyItem::Sub { sub, .. } => parts.push(format!("SubPlan {}", sub + 1)),
+        ApplyItem::Routine(call, ..) => parts.push(format!("{}(...)", call.name)),
+        ApplyItem::Waiting { call, .. } => parts.push(format!("{}(...)", call.name())),
+        ApplyItem::SetVal { .. } | ApplyItem::Branches(..) => parts.push("setval(...)".to_owned()),
+    });
+    format!("({})", if parts.is_empty() { "InitPlan".to_owned() } else { parts.join(", ") })
 }
 
 impl Printer<'_> {
-    fn line(&mut self, depth: usize, text: String) {
-        let kind = [" using ", " on "]
-            .iter()
-            .filter_map(|word| text.find(word))
-            .min()
-            .map_or(&*text, |end| &text[..end]);
-        self.out.steps.push(Step { depth, properties: Vec::new() });
-        self.property("Node Type", Value::Text(kind.to_owned()));
-        let line = if depth == 0 { text } else { format!("{}->  {text}", " ".repeat(6 * depth - 4)) };
-        self.out.lines.push(line);
+    fn counted(&self, id: usize) -> Option<NodeStats> {
+        self.stats?.get(id).copied()
     }
 
-    /// Of the last node.
-    fn property(&mut self, name: &str, value: Value) {
-        self.out.steps.last_mut().expect("a node has begun").properties.push((name.to_owned(), value));
-    }
-
-    fn detail(&mut self, depth: usize, text: String) {
-        if let Some((name, value)) = text.split_once(": ") {
-            self.property(name, Value::Text(value.to_owned()));
-        }
-        self.out.lines.push(format!("{}{text}", " ".repeat(6 * depth + 2)));
-    }
-
-    fn counted(&mut self, depth: usize, title: String, id: usize, rows: f64) {
-        self.line(depth, title);
-        self.property("Plan Rows", Value::Number(rows.round()));
-        let mut s = format!("  (rows={})", rows.round() as u64);
-        if let Some(st) = self.stats.and_then(|s| s.get(id)) {
-            for (name, sum) in
-                [("Actual Total Time", st.micros as f64 / 1e3), ("Actual Rows", st.rows as f64)]
-            {
-                self.property(name, Value::Number(sum / st.loops.max(1) as f64));
-            }
-            self.property("Actual Loops", Value::Number(st.loops as f64));
-            if st.loops == 0 {
-                s.push_str(" (never executed)");
-            } else {
-                let _ = write!(
-                    s,
-                    " (actual time={}.{:03} rows={} loops={})",
-                    st.micros / 1000,
-                    st.micros % 1000,
-                    st.rows,
-                    st.loops
-                );
-            }
-        }
-        self.out.lines.last_mut().expect("a node has begun").push_str(&s);
-    }
-
-    fn scan_title(&self, s: &Scan) -> String {
-        let t = &s.table;
-        let name = if *s.alias == *t.name { t.name.clone() } else { format!("{} {}", t.name, s.alias) };
-        let keyed = !s.parts.is_empty() || !s.spans.is_empty();
-        let back = if s.reverse { " Backward" } else { "" };
-        if s.index == 0 && !keyed && !s.reverse {
-            return format!("Seq Scan on {name}");
-        }
-        let index = match s.index {
-            0 => &t.primary.name,
-            n => &t.indexes[n - 1].name,
-        };
-        let kind = if s.covering { "Index Only Scan" } else { "Index Scan" };
-        format!("{kind}{back} using {index} on {name}")
-    }
-
-    fn scan_details(&mut self, s: &Scan, depth: usize) {
-        self.property("Relation Name", Value::Text(s.table.name.clone()));
-        self.property("Alias", Value::Text(s.alias.to_string()));
-        if !self.scan_title(s).starts_with("Seq") {
-            let index = s.index.checked_sub(1).map_or(&s.table.primary, |n| &s.table.indexes[n]);
-            self.property("Index Name", Value::Text(index.name.clone()));
-        }
-        if !s.condition.is_empty() {
-            let list: Vec<String> = s.condition.iter().map(|e| self.logical(e)).collect();
-            self.detail(depth, format!("Index Cond: ({})", list.join(" AND ")));
-        }
-        if let Some(f) = &s.filter {
-            let names: Vec<String> = s.columns.iter().map(|p| s.table.columns[*p].name.clone()).collect();
-            let text = self.expr(f, &names);
-            self.detail(depth, format!("Filter: {text}"));
-        }
-    }
-
-    fn node(&mut self, n: &Node, depth: usize) {
-        let title = match &n.op {
-            NodeOp::One => "Result".to_owned(),
-            NodeOp::Scan(s) => self.scan_title(s),
-            NodeOp::Virtual { table, alias, .. } => {
-                let name = table.0.name();
-                if **alias == *name {
-                    format!("Virtual Scan on {name}")
-                } else {
-                    format!("Virtual Scan on {name} {alias}")
-                }
-            }
-            NodeOp::Values { .. } => "Values Scan".to_owned(),
-            NodeOp::Function { calls, .. } => match calls.iter().find_map(|c| c.function.as_ref()) {
-                Some(f) => format!("Function Scan on {}", f.name),
-                None => "Function Scan".to_owned(),
-            },
-            NodeOp::OneTimeFilter { .. } => "Result".to_owned(),
-            NodeOp::HashLookup { .. } => "Hash Lookup".to_owned(),
-            NodeOp::Recursive { .. } => "Recursive Union".to_owned(),
-            NodeOp::WorkTable(_) => "WorkTable Scan".to_owned(),
-            NodeOp::Window { .. } => "WindowAgg".to_owned(),
-            NodeOp::Filter { .. } => "Filter".to_owned(),
-            NodeOp::Project { .. } => "Project".to_owned(),
-            NodeOp::HashJoin { kind, .. } => match kind {
-                JoinKind::Inner => "Hash Join".to_owned(),
-                JoinKind::Left => "Hash Left Join".to_owned(),
-                JoinKind::Full => "Hash Full Join".to_owned(),
-            },
-            NodeOp::LoopJoin { kind, .. } => match kind {
-                JoinKind::Inner => "Nested Loop".to_owned(),
-                JoinKind::Left => "Nested Loop Left Join".to_owned(),
-                JoinKind::Full => "Nested Loop Full Join".to_owned(),
-            },
-            NodeOp::LookupJoin { kind, .. } | NodeOp::Lateral { kind, .. } => match kind {
-                JoinKind::Left => "Nested Loop Left Join".to_owned(),
-                _ => "Nested Loop".to_owned(),
-            },
-            NodeOp::Aggregate { keys, .. } if keys.is_empty() => "Aggregate".to_owned(),
-            NodeOp::Aggregate { .. } => "HashAggregate".to_owned(),
-            NodeOp::Distinct { .. } => "Unique".to_owned(),
-            NodeOp::Sort { top: Some(_), .. } => "Sort (top-N)".to_owned(),
-            NodeOp::Sort { .. } => "Sort".to_owned(),
-            NodeOp::Limit { .. } => "Limit".to_owned(),
-            NodeOp::SetOp { op: SetOpKind::Union, all: true, .. } => "Append".to_owned(),
-            NodeOp::SetOp { op, all, .. } => format!(
-                "HashSetOp {}{}",
-                match op {
-                    SetOpKind::Union => "Union",
-                    SetOpKind::Intersect => "Intersect",
-                    SetOpKind::Except => "Except",
-                },
-                if *all { " All" } else { "" }
-            ),
-            NodeOp::Cte { alias, .. } => format!("CTE Scan on {alias}"),
-            NodeOp::Apply { .. } => "SubPlan Apply".to_owned(),
-            NodeOp::Lock { .. } => "LockRows".to_owned(),
-        };
-        self.counted(depth, title, n.id, n.rows);
-        if let Some(stats) = self.stats.and_then(|all| all.get(n.id)).filter(|stats| stats.spilled > 0) {
-            self.detail(depth, format!("Disk Usage: {}kB", stats.spilled.div_ceil(1 << 10)));
-        }
-        match &n.op {
-            NodeOp::Scan(s) => {
-                self.scan_details(s, depth);
-                if let Some(stats) =
-                    self.stats.and_then(|all| all.get(n.id)).filter(|stats| stats.at_shards > 0)
-                {
-                    self.detail(depth, format!("Rows Read at Shards: {}", stats.at_shards));
-                }
-                if let Some(stats) =
-                    self.stats.and_then(|all| all.get(n.id)).filter(|_| !s.searches.is_empty())
-                {
-                    self.detail(
-                        depth,
-                        format!("Read: {} index entries, {} rows", stats.postings.0, stats.postings.1),
-                    );
-                }
-            }
-            NodeOp::Filter { predicate, input, .. } => {
-                let text = self.expr(predicate, &self.names(&input.cols));
-                self.detail(depth, format!("Filter: {text}"));
-            }
-            NodeOp::OneTimeFilter { condition, .. } => {
-                let text =
-                    self.expr(&condition.exprs[0], &vec!["(SubPlan)".to_owned(); condition.items.len()]);
-                self.detail(depth, format!("One-Time Filter: {text}"));
-            }
-            NodeOp::HashLookup { keys, values, .. } => {
-                let names = self.names(&n.cols);
-                let equal = |(k, v)| format!("{} = {}", self.expr(k, &names), self.logical(v));
-                let list: Vec<String> = keys.iter().zip(values).map(equal).collect();
-                self.detail(depth, format!("Hash Cond: ({})", list.join(" AND ")));
-            }
-            NodeOp::Virtual { filter: Some(f), .. } => {
-                let text = self.expr(f, &self.names(&n.cols));
-                self.detail(depth, format!("Filter: {text}"));
-            }
-            NodeOp::HashJoin { left, right, left_keys, right_keys, residual, .. } => {
-                let (l, r) = (self.names(&left.cols), self.names(&right.cols));
-                let list: Vec<String> = left_keys
-                    .iter()
-                    .zip(right_keys)
-                    .map(|(a, b)| format!("{} = {}", self.expr(a, &l), self.expr(b, &r)))
-                    .collect();
-                self.detail(depth, format!("Hash Cond: ({})", list.join(" AND ")));
-                if let Some(e) = residual {
-                    let text = self.expr(e, &self.names(&n.cols));
-                    self.detail(depth, format!("Join Filter: {text}"));
-                }
-            }
-            NodeOp::LoopJoin { residual: Some(e), .. } | NodeOp::LookupJoin { residual: Some(e), .. } => {
-                let text = self.expr(e, &self.names(&n.cols));
-                self.detail(depth, format!("Join Filter: {text}"));
-            }
-            NodeOp::Sort { keys, input, .. } => {
-                let names = self.names(&input.cols);
-                let list: Vec<String> = keys
-                    .iter()
-                    .map(|k| format!("{}{}", self.expr(&k.expr, &names), if k.desc { " DESC" } else { "" }))
-                    .collect();
-                self.detail(depth, format!("Sort Key: {}", list.join(", ")));
-            }
-            NodeOp::Aggregate { keys, input, .. } if !keys.is_empty() => {
-                let names = self.names(&input.cols);
-                let list: Vec<String> = keys.iter().map(|k| self.expr(k, &names)).collect();
-                self.detail(depth, format!("Group Key: {}", list.join(", ")));
-            }
-            _ => {}
-        }
-        for input in n.inputs() {
-            self.node(input, depth + 1);
-        }
-        if let NodeOp::LookupJoin { scan, scan_id, scan_rows, .. } = &n.op {
-            let title = self.scan_title(scan);
-            self.counted(depth + 1, title, *scan_id, *scan_rows);
-            self.scan_details(scan, depth + 1);
-        }
-        for i in n.items() {
-            i.leaves(&mut |i| {
-                if let ApplyItem::Sub { sub, .. } = i {
-                    self.detail(depth, format!("SubPlan {sub}"));
-                    let plan = self.plan;
-                    self.node(&plan.subs[*sub].node, depth + 1);
-                }
-            });
-        }
-        let mut initial = Vec::new();
-        n.exprs(&mut |e| {
-            e.visit_own(&mut |e| {
-                if let Kind::SubValue(s, _, _) = &e.kind {
-                    initial.push(*s);
-                }
-            })
-        });
-        for s in initial {
-            self.detail(depth, format!("InitPlan {s}"));
-            let plan = self.plan;
-            self.node(&plan.subs[s].node, depth + 1);
-        }
-        if let NodeOp::Cte { id, .. } = &n.op
-            && let Some(Some(source)) = self.plan.ctes.get(*id)
-            && self.shown.insert(*id)
-        {
-            self.detail(depth, format!("CTE {id}"));
-            self.node(source, depth + 1);
-        }
+    fn figures(&self, id: usize, cost: Cost, rows: f64, cols: &[ColId]) -> Figures {
+        Figures { cost, rows, width: self.plan.labels.width(cols), actual: self.counted(id) }
     }
 
     fn names(&self, cols: &[ColId]) -> Vec<String> {
-        cols.iter()
-            .map(|c| self.plan.names.get(*c as usize).map_or_else(|| format!("${c}"), |n| n.to_string()))
-            .collect()
+        cols.iter().map(|c| self.computed.get(c).cloned().unwrap_or_else(|| self.namer.column(*c))).collect()
     }
 
-    /// An expression that still refers to columns by id.
-    fn logical(&self, e: &Expr) -> String {
-        self.expr(e, &[])
+    fn texts<'e>(&self, exprs: impl IntoIterator<Item = &'e Expr>, cols: &[ColId]) -> Vec<String> {
+        let names = self.names(cols);
+        exprs.into_iter().map(|e| self.namer.expr(e, &names)).collect()
     }
 
-    fn expr(&self, e: &Expr, names: &[String]) -> String {
-        let list = |items: &[Expr]| items.iter().map(|i| self.expr(i, names)).collect::<Vec<_>>();
-        match &e.kind {
-            Kind::Const(d) if d.is_null() => "NULL".to_owned(),
-            Kind::Const(d) => {
-                let s = text::to_text(d, &e.ty, &self.settings);
-                if e.ty.is_integer() || e.ty == isochrone_types::Type::Bool { s } else { format!("'{s}'") }
+    /// Adds a step, and gives its number.
+    fn push(&mut self, step: Step, depth: usize, figures: Figures) -> usize {
+        self.out.steps.push(Step { depth, figures, ..step });
+        self.out.steps.len() - 1
+    }
+
+    fn statement(&mut self, kind: &PlanKind, depth: usize) -> usize {
+        let (operation, exprs): (_, Vec<&Exprs>) = match kind {
+            PlanKind::Query { node, .. } => return self.node(node, depth),
+            PlanKind::Insert(p) => ("Insert", p.returning.iter().collect()),
+            PlanKind::Update(p) => ("Update", p.returning.iter().chain([&p.values]).collect()),
+            PlanKind::Delete(p) => ("Delete", p.returning.iter().collect()),
+            PlanKind::Merge(_) => ("Merge", Vec::new()),
+        };
+        let (root, name) = (kind.root(), kind.writer().map_or("", |writer| &writer.table.name));
+        let step = Step::titled("ModifyTable", format!("{operation} {}", on(name, name)));
+        let step = step.with("Operation", operation).with("Relation Name", name).with("Alias", name);
+        let at = self.push(step, depth, self.figures(root.id, root.cost, root.rows, &[]));
+        self.node(root, depth + 1);
+        exprs.into_iter().for_each(|exprs| self.subplans(&exprs.items, &|f| exprs.visit(f), depth + 1));
+        at
+    }
+
+    fn node(&mut self, top: &Node, depth: usize) -> usize {
+        let (mut node, mut layers) = (top, vec![top]);
+        while let NodeOp::Project { input, .. } | NodeOp::Filter { input, .. } | NodeOp::Apply { input, .. } = &node.op {
+            let added = &node.cols[node.cols.len() - node.items().len()..];
+            self.computed.extend(added.iter().copied().zip(node.items().iter().map(item_label)));
+            node = input;
+            layers.push(node);
+        }
+        let at = self.push(step_of(&node.op), depth, self.figures(top.id, top.cost, top.rows, &top.cols));
+        self.inputs(node, depth + 1);
+        let mut filters = Vec::new();
+        for layer in layers.into_iter().rev() {
+            if let NodeOp::Filter { predicate, .. } | NodeOp::Virtual { filter: Some(predicate), .. } = &layer.op {
+                filters.extend(self.texts(predicate.conjuncts(), &layer.cols));
             }
-            Kind::Col(c) => {
-                self.plan.names.get(*c as usize).map_or_else(|| format!("${c}"), |n| n.to_string())
+            self.subplans(layer.items(), &|f| layer.exprs(f), depth + 1);
+        }
+        if self.out.shown.verbose {
+            let output = Value::List(self.names(&top.cols));
+            self.out.steps[at].detail("Output", output);
+        }
+        if let NodeOp::Scan(scan) = &node.op {
+            self.scan_details(at, scan, filters);
+            return at;
+        }
+        let (details, own) = (self.details(node), self.counted(node.id).unwrap_or_default());
+        let step = &mut self.out.steps[at];
+        details.into_iter().for_each(|(name, value)| step.detail(name, value));
+        step.filter(conjunction(filters), own.rows);
+        if own.spilled > 0 {
+            step.detail("Disk Usage", Value::Kilobytes(own.spilled.div_ceil(1 << 10)));
+        }
+        at
+    }
+
+    fn inputs(&mut self, node: &Node, depth: usize) {
+        for (n, input) in node.inputs().into_iter().enumerate() {
+            let keeper = match node.op {
+                NodeOp::HashJoin { .. } if n == 1 => Some("Hash"),
+                NodeOp::LoopJoin { .. } if n == 1 => Some("Materialize"),
+                _ => None,
+            };
+            let figures = self.figures(input.id, input.cost.blocking(), input.rows, &input.cols);
+            let keeper = keeper.map(|name| self.push(Step::titled(name, name.to_owned()), depth, figures));
+            let at = keeper.unwrap_or(self.node(input, depth + usize::from(keeper.is_some())));
+            let is_member = matches!(node.op, NodeOp::SetOp { .. });
+            self.out.steps[at].relationship = if is_member { "Member" } else { ["Outer", "Inner"][n] };
+        }
+        match &node.op {
+            NodeOp::LookupJoin { left, scan, .. } => {
+                let figures = self.figures(scan.id, scan.cost, scan.rows, &node.cols[left.cols.len()..]);
+                let at = self.push(Step { relationship: "Inner", ..scan_step(scan, false) }, depth, figures);
+                self.sources(scan, depth + 1);
+                self.scan_details(at, scan, Vec::new());
             }
-            Kind::Slot(s) => names.get(*s).cloned().unwrap_or_else(|| format!("slot {s}")),
-            Kind::Outer(k) => format!("outer {k}"),
-            Kind::Param(n) => format!("${}", n + 1),
-            Kind::Call(f, args) => match list(args).as_slice() {
-                [a, b] if !f.name().chars().any(char::is_alphanumeric) => format!("({a} {} {b})", f.name()),
-                [a] if !f.name().chars().any(char::is_alphanumeric) => format!("({}{a})", f.name()),
-                args => format!("{}({})", f.name(), args.join(", ")),
-            },
-            Kind::Cast(inner, _) => format!("({})::{}", self.expr(inner, names), e.ty),
-            Kind::Compare(op, two) => {
-                format!("({} {} {})", self.expr(&two[0], names), op.symbol(), self.expr(&two[1], names))
+            NodeOp::Scan(scan) => self.sources(scan, depth),
+            NodeOp::Cte { id, alias, .. } => self.cte(*id, &quote_ident(alias), depth),
+            _ => {}
+        }
+    }
+
+    fn sources(&mut self, scan: &Scan, depth: usize) {
+        let is_union = scan.sources.len() > 1;
+        if is_union {
+            let mut figures = self.figures(scan.id, scan.cost.part(0.0), scan.found, &[]);
+            figures.actual = figures.actual.map(|actual| NodeStats { loops: actual.loops, ..NodeStats::default() });
+            self.push(Step::titled("BitmapOr", "BitmapOr".to_owned()), depth, figures);
+        }
+        for source in &scan.sources {
+            let step = Step { relationship: if is_union { "Member" } else { "Outer" }, ..scan_step(source, true) };
+            let at = self.push(step, depth + usize::from(is_union), self.figures(source.id, source.cost, source.rows, &[]));
+            self.scan_details(at, source, Vec::new());
+        }
+    }
+
+    fn cte(&mut self, id: usize, name: &str, depth: usize) {
+        let plan = self.plan;
+        let Some(source) = plan.ctes[id].as_ref().filter(|source| self.shown.insert(source.id)) else { return };
+        let at = match plan.changes.iter().find(|(own, _)| *own == id) {
+            Some((_, change)) => self.statement(change, depth),
+            None => self.node(source, depth),
+        };
+        self.out.steps[at].name("InitPlan", format!("CTE {name}"));
+    }
+
+    fn subplans(&mut self, items: &[ApplyItem], exprs: &dyn Fn(&mut dyn FnMut(&Expr)), depth: usize) {
+        let (plan, mut found) = (self.plan, Vec::new());
+        exprs(&mut |e| e.visit_own(&mut |e| found.extend(if let Kind::SubValue(n, ..) = e.kind { Some(n) } else { None })));
+        for item in items {
+            item.leaves(&mut |item| found.extend(if let ApplyItem::Sub { sub, .. } = item { Some(*sub) } else { None }));
+        }
+        for n in found {
+            if self.shown.insert(plan.subs[n].node.id) {
+                let relationship = if plan.subs[n].is_correlated { "SubPlan" } else { "InitPlan" };
+                let at = self.node(&plan.subs[n].node, depth);
+                self.out.steps[at].name(relationship, format!("{relationship} {}", n + 1));
             }
-            Kind::And(items) => format!("({})", list(items).join(" AND ")),
-            Kind::Or(items) => format!("({})", list(items).join(" OR ")),
-            Kind::Not(inner) => match &inner.kind {
-                Kind::IsNull(x) => format!("({} IS NOT NULL)", self.expr(x, names)),
-                _ => format!("(NOT {})", self.expr(inner, names)),
-            },
-            Kind::IsNull(x) => format!("({} IS NULL)", self.expr(x, names)),
-            Kind::Is(x, t) => format!(
-                "({} IS {})",
-                self.expr(x, names),
-                match t {
-                    Some(true) => "TRUE",
-                    Some(false) => "FALSE",
-                    None => "UNKNOWN",
-                }
-            ),
-            Kind::Distinct(two) => {
-                format!("({} IS DISTINCT FROM {})", self.expr(&two[0], names), self.expr(&two[1], names))
+        }
+    }
+
+    /// `above`: the filters that are shown with its own.
+    fn scan_details(&mut self, at: usize, scan: &Scan, above: Vec<String>) {
+        let (namer, stats) = (Namer { bare: Some(&scan.alias), ..self.namer }, self.counted(scan.id));
+        let names = Vec::from_iter(scan.columns.iter().map(|at| quote_ident(&scan.table.columns[*at].name)));
+        let text = |e| namer.expr(e, &names);
+        let step = &mut self.out.steps[at];
+        step.detail("Index Cond", conjunction(scan.condition.iter().map(text).collect()));
+        if scan.skips {
+            step.detail("Skipped Columns", Value::Count(1));
+        }
+        let filters = scan.filter.iter().flat_map(Expr::conjuncts).map(text).chain(above);
+        step.filter(conjunction(filters.collect()), stats.map_or(0, |stats| stats.examined));
+        let Some(stats) = stats else { return };
+        step.detail("Rows Read", Value::Count(stats.read));
+        if stats.at_shards > 0 {
+            step.detail("Rows Read at Shards", Value::Count(stats.at_shards));
+        }
+        if !scan.searches.is_empty() {
+            step.detail("Read", Value::Text(format!("{} index entries, {} rows", stats.postings, stats.examined)));
+        }
+    }
+
+    fn sort_keys(&self, keys: &[SortNodeKey], cols: &[ColId]) -> Value {
+        let words = keys.iter().map(|k| match (k.desc, k.nulls_first) {
+            (false, false) => "",
+            (false, true) => " NULLS FIRST",
+            (true, true) => " DESC",
+            (true, false) => " DESC NULLS LAST",
+        });
+        Value::List(self.texts(keys.iter().map(|k| &k.expr), cols).into_iter().zip(words).map(|(key, words)| key + words).collect())
+    }
+
+    /// Of any node but a scan.
+    fn details(&self, node: &Node) -> Vec<(&'static str, Value)> {
+        let equal = |a: Vec<String>, b: Vec<String>| {
+            ("Hash Cond", conjunction(a.iter().zip(b).map(|(a, b)| format!("({a} = {b})")).collect()))
+        };
+        let join_filter = |residual: &Option<Expr>| ("Join Filter", conjunction(self.texts(residual, &node.cols)));
+        let list = |name, exprs: &[Expr], input: &Node| (name, Value::List(self.texts(exprs, &input.cols)));
+        match &node.op {
+            NodeOp::OneTimeFilter { condition, .. } => {
+                let names = Vec::from_iter(condition.items.iter().map(item_label));
+                vec![("One-Time Filter", Value::Text(self.namer.expr(&condition.exprs[0], &names)))]
             }
-            Kind::Case(..) => "CASE".to_owned(),
-            Kind::Coalesce(items) => format!("COALESCE({})", list(items).join(", ")),
-            Kind::Extreme(g, items) => {
-                format!("{}({})", if *g { "GREATEST" } else { "LEAST" }, list(items).join(", "))
+            NodeOp::HashLookup { keys, values, .. } => vec![equal(self.texts(keys, &node.cols), self.texts(values, &[]))],
+            NodeOp::HashJoin { left, right, left_keys, right_keys, residual, .. } => {
+                vec![equal(self.texts(left_keys, &left.cols), self.texts(right_keys, &right.cols)), join_filter(residual)]
             }
-            Kind::InList(x, items) => format!("({} IN ({}))", self.expr(x, names), list(items).join(", ")),
-            Kind::InSet(x, set) => format!("({} IN ({} values))", self.expr(x, names), set.values.len()),
-            Kind::Quantified(op, all, two) => {
-                let op = match op {
-                    QuantOp::Compare(c) => c.symbol().to_owned(),
-                    QuantOp::Call(f) => f.name().to_owned(),
-                };
-                let q = if *all { "ALL" } else { "ANY" };
-                format!("({} {op} {q} ({}))", self.expr(&two[0], names), self.expr(&two[1], names))
+            NodeOp::LoopJoin { residual, .. } | NodeOp::LookupJoin { residual, .. } => vec![join_filter(residual)],
+            NodeOp::Sort { keys, input, presorted, .. } => {
+                vec![("Sort Key", self.sort_keys(keys, &input.cols)), list("Presorted Key", presorted, input)]
             }
-            Kind::Array(_, items) => format!("ARRAY[{}]", list(items).join(", ")),
-            Kind::Subscript(two) => format!("{}[{}]", self.expr(&two[0], names), self.expr(&two[1], names)),
-            Kind::Sub(_) => "(SubPlan)".to_owned(),
-            Kind::SubValue(n, _, _) => format!("(InitPlan {n})"),
-            Kind::NextVal(s) => format!("nextval({s})"),
-            Kind::CurrVal(s) => format!("currval({s})"),
-            Kind::LastVal => "lastval()".to_owned(),
-            Kind::SetVal(s, _) => format!("setval({s})"),
-            Kind::Waiting(call, args) => format!("{}({})", call.name(), list(args).join(", ")),
+            NodeOp::SetOp { merge, .. } => vec![("Sort Key", self.sort_keys(merge, &node.cols))],
+            NodeOp::Aggregate { keys, input, .. } => vec![list("Group Key", keys, input)],
+            NodeOp::Distinct { presorted, input, .. } => vec![list("Presorted Key", presorted, input)],
+            _ => Vec::new(),
         }
     }
 }

@@ -3,8 +3,7 @@
 //! Invariants
 //!   PE1  Every expression has its PostgreSQL type; operands of comparisons have one type (but for modifiers, and for
 //!        widths of integers and floats), so that [`isochrone_types::compare`] decides them.
-//!   PE2  [`Kind::Col`] occurs before physical planning only; [`Kind::Slot`], [`Kind::Outer`] and [`Kind::SubValue`]
-//!        after it only.
+//!   PE2  [`Kind::Col`] and [`Kind::Sub`] occur before physical planning only, and [`Kind::Slot`] after it only.
 //!   PE3  AND and OR have any number of operands and do not nest in themselves.
 
 use std::collections::BTreeSet;
@@ -15,6 +14,7 @@ use isochrone_syntax::compile;
 use isochrone_types::{CastContext, Datum, ResolvedFunction, Type, Volatility};
 use rustc_hash::FxHashSet;
 
+use crate::references::alike;
 use crate::rel::Rel;
 
 /// A column anywhere in a statement. Never reused within one.
@@ -139,6 +139,18 @@ impl Comparison {
             Comparison::Gt => Comparison::Lt,
             Comparison::Ge => Comparison::Le,
             same => same,
+        }
+    }
+
+    /// The one that holds where this one does not.
+    pub fn negated(self) -> Comparison {
+        match self {
+            Comparison::Eq => Comparison::Ne,
+            Comparison::Ne => Comparison::Eq,
+            Comparison::Lt => Comparison::Ge,
+            Comparison::Le => Comparison::Gt,
+            Comparison::Gt => Comparison::Le,
+            Comparison::Ge => Comparison::Lt,
         }
     }
 
@@ -309,6 +321,58 @@ impl Expr {
         if negate { Expr::new(Kind::Not(Box::new(self)), Type::Bool) } else { self }
     }
 
+    /// `self = other`, for operands that can be compared as they are (PE1).
+    pub(crate) fn equals(self, other: Expr) -> Expr {
+        Expr::new(Kind::Compare(Comparison::Eq, Box::new([self, other])), Type::Bool)
+    }
+
+    /// IS NULL.
+    pub(crate) fn null_test(self) -> Expr {
+        Expr::new(Kind::IsNull(Box::new(self)), Type::Bool)
+    }
+
+    /// The operands of a conjunction; the expression itself if it is none.
+    pub(crate) fn conjuncts(&self) -> &[Expr] {
+        if let Kind::And(items) = &self.kind { items } else { std::slice::from_ref(self) }
+    }
+
+    /// Without the conversions around it that change neither equality nor order.
+    pub(crate) fn uncast(&self) -> &Expr {
+        match &self.kind {
+            Kind::Cast(inner, _) if alike(inner.ty, self.ty) && self.ty == self.ty.base() => inner.uncast(),
+            _ => self,
+        }
+    }
+
+    /// The column that it is, apart from such conversions.
+    pub(crate) fn as_column(&self) -> Option<ColId> {
+        if let Kind::Col(c) = self.uncast().kind { Some(c) } else { None }
+    }
+
+    /// Is it the same value, apart from such conversions?
+    pub(crate) fn is_same(&self, other: &Expr) -> bool {
+        match (self.uncast(), other.uncast()) {
+            (Expr { kind: Kind::Col(a), .. }, Expr { kind: Kind::Col(b), .. }) => a == b,
+            (a, b) => a == b,
+        }
+    }
+
+    /// Of an equality between something of these columns alone and something of none of them: the two.
+    pub(crate) fn equated(&self, cols: &[ColId]) -> Option<(&Expr, &Expr)> {
+        let Kind::Compare(Comparison::Eq, two) = &self.kind else { return None };
+        [(&two[0], &two[1]), (&two[1], &two[0])].into_iter().find(|(own, other)| {
+            own.refers_to(cols) && own.is_over(cols) && !other.refers_to(cols) && self.is_plain()
+        })
+    }
+
+    /// Calls `f` on its subqueries, but not on those inside them.
+    pub(crate) fn subs_mut(&mut self, f: &mut dyn FnMut(&mut Sub)) {
+        self.children_mut(&mut |operand| operand.subs_mut(f));
+        if let Kind::Sub(sub) = &mut self.kind {
+            f(sub);
+        }
+    }
+
     /// Calls `f` on every direct operand, not on subqueries' relations.
     pub fn children_mut(&mut self, f: &mut dyn FnMut(&mut Expr)) {
         compile::step();
@@ -428,6 +492,39 @@ impl Expr {
         });
     }
 
+    /// [`Expr::columns`] as a new set.
+    pub(crate) fn column_set(&self) -> BTreeSet<ColId> {
+        let mut cols = BTreeSet::new();
+        self.columns(&mut cols);
+        cols
+    }
+
+    /// Does it refer to no columns but these?
+    pub(crate) fn is_over(&self, cols: &[ColId]) -> bool {
+        !self.any(&|e| matches!(e.kind, Kind::Col(c) if !cols.contains(&c)))
+    }
+
+    pub(crate) fn has_parameter(&self) -> bool {
+        self.any(&|e| matches!(e.kind, Kind::Param(_)))
+    }
+
+    /// Can it be evaluated anywhere, and any number of times?
+    pub(crate) fn is_plain(&self) -> bool {
+        !self.any(&|e| e.is_volatile_itself() || e.needs_apply())
+    }
+
+    /// Does it divide, convert or call a routine on a row's values? People write guards before those.
+    pub(crate) fn is_risky(&self) -> bool {
+        self.any(&|e| {
+            let fails = match &e.kind {
+                Kind::Cast(_, context) => *context != CastContext::Implicit && !e.ty.is_string(),
+                Kind::Call(f, _) => matches!(**f, Function::Routine(_)) || matches!(f.name(), "/" | "%"),
+                _ => false,
+            };
+            fails && !e.is_row_constant()
+        })
+    }
+
     /// Does any node satisfy the condition?
     pub fn any(&self, condition: &dyn Fn(&Expr) -> bool) -> bool {
         let mut found = false;
@@ -445,15 +542,16 @@ impl Expr {
         self.any(&|e| matches!(e.kind, Kind::Outer(_)))
     }
 
-    /// Does it contain a subquery (before or after physical planning), or another thing that may need an Apply?
+    /// Does it contain a subquery that is not planned yet, or another thing that may need an Apply?
     pub fn has_subquery(&self) -> bool {
-        self.any(&|e| match &e.kind {
+        self.any(&Expr::needs_apply)
+    }
+
+    fn needs_apply(&self) -> bool {
+        match &self.kind {
             Kind::Call(f, _) => f.needs_session(),
-            kind => matches!(
-                kind,
-                Kind::Sub(_) | Kind::SubValue(..) | Kind::NextVal(_) | Kind::SetVal(..) | Kind::Waiting(..)
-            ),
-        })
+            kind => matches!(kind, Kind::Sub(_) | Kind::NextVal(_) | Kind::SetVal(..) | Kind::Waiting(..)),
+        }
     }
 
     /// Can its value change between two evaluations with the same input?
@@ -475,7 +573,7 @@ impl Expr {
     /// Is its value the same for all rows of an operator (constants, parameters, outer columns, stable functions)?
     pub fn is_row_constant(&self) -> bool {
         !self.any(&|e| match &e.kind {
-            Kind::Col(_) | Kind::Slot(_) | Kind::Sub(_) | Kind::SubValue(..) => true,
+            Kind::Col(_) | Kind::Slot(_) | Kind::Sub(_) => true,
             Kind::Call(f, _) => f.needs_session() || f.volatility() == Volatility::Volatile,
             Kind::NextVal(_) | Kind::CurrVal(_) | Kind::LastVal | Kind::SetVal(..) | Kind::Waiting(..) => {
                 true
@@ -540,7 +638,9 @@ impl PartialEq for Expr {
             (Kind::Call(f, a), Kind::Call(g, b)) => {
                 f.name() == g.name() && f.volatility() != Volatility::Volatile && a == b
             }
-            (Kind::Cast(a, c), Kind::Cast(b, d)) => c == d && a == b,
+            // Only with a modifier does it matter whether a cast was written.
+            (Kind::Cast(a, c), Kind::Cast(b, d)) => (c == d || self.ty == self.ty.base()) && a == b,
+            (Kind::SubValue(m, _, a), Kind::SubValue(n, _, b)) => m == n && a == b,
             (Kind::Compare(c, a), Kind::Compare(d, b)) => c == d && a == b,
             (Kind::And(a), Kind::And(b))
             | (Kind::Or(a), Kind::Or(b))

@@ -1,14 +1,77 @@
-//! `column = f(constants)`, where `f` is a user's stable function: the call is made once, when the execution begins, and its
-//! value is one more parameter. So an index can serve the comparison.
-//!
-//! Not in subqueries, which may never run; nor with the variables of a routine, whose recursion a condition may end.
+//! Values that are computed once, before the rows that they are compared with, so that an index can serve the
+//! comparison.
 
+use isochrone_types::planner::Rule;
 use isochrone_types::{Error, Volatility};
 
 use crate::build::Planner;
-use crate::expr::{Expr, Kind};
+use crate::expr::{ColId, Expr, Kind};
+
+/// Is it one uncorrelated subquery, in an expression that needs no row and always evaluates it?
+fn is_subquery_value(e: &Expr) -> bool {
+    let (mut subqueries, mut suits) = (0, true);
+    e.visit_own(&mut |e| {
+        subqueries += usize::from(matches!(e.kind, Kind::Sub(_)));
+        suits &= match &e.kind {
+            Kind::Sub(sub) => !sub.rel.is_correlated(),
+            Kind::Coalesce(items) => items[0].has_subquery(),
+            Kind::Call(f, _) => !f.needs_session() && !e.is_volatile_itself(),
+            kind => matches!(kind, Kind::Const(_) | Kind::Param(_) | Kind::Cast(..)),
+        }
+    });
+    suits && subqueries == 1
+}
 
 impl Planner<'_, '_> {
+    /// Is it a column of a table that an index has among its keys?
+    pub(crate) fn is_indexed(&self, col: ColId) -> bool {
+        let info = &self.binder.cols[col as usize];
+        info.instance.is_some_and(|instance| {
+            let table = &self.binder.instances[instance].0;
+            let mut keys = table.indexes.iter().chain([&table.primary]).flat_map(|index| &index.columns);
+            keys.any(|(id, _)| *id as i16 == info.attnum)
+        })
+    }
+
+    /// `subquery_keys`: in `column = (SELECT ..)` the subquery is planned now, and its value counts as a constant.
+    pub(crate) fn hoist_subqueries(&mut self, conditions: &mut [Expr]) -> Result<(), Error> {
+        for condition in conditions {
+            match &mut condition.kind {
+                _ if !self.applies(Rule::SubqueryKeys) => break,
+                // Every branch of an OR must give keys, so none is a guard for the others.
+                Kind::And(items) | Kind::Or(items) if items.iter().all(|e| self.compares_keys(e)) => {
+                    self.hoist_subqueries(items)?
+                }
+                Kind::Compare(_, two) | Kind::Quantified(_, _, two) => {
+                    if let Some(at) = (0..2).find(|at| is_subquery_value(&two[*at]) && self.may_be_key(&two[1 - at])) {
+                        two[at] = self.physical(std::mem::replace(&mut two[at], Expr::bool(false)), &[])?;
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn compares_keys(&self, e: &Expr) -> bool {
+        match &e.kind {
+            Kind::And(items) | Kind::Or(items) => items.iter().all(|e| self.compares_keys(e)),
+            Kind::Compare(_, two) => two.iter().any(|side| side.as_column().is_some_and(|c| self.is_indexed(c))),
+            _ => false,
+        }
+    }
+
+    /// An expression may be the key of an index, and a computed column may stand for one.
+    fn may_be_key(&self, e: &Expr) -> bool {
+        match e.as_column() {
+            Some(col) => self.binder.cols[col as usize].instance.is_none() || self.is_indexed(col),
+            None => e.is_plain() && !e.is_row_constant(),
+        }
+    }
+
+    /// In `column = f(constants)`, where `f` is a user's stable function, the call is made when the execution
+    /// begins, and its value is one more parameter. Not so in subqueries, which may never run; nor with the
+    /// variables of a routine, whose recursion a condition may end.
     pub(crate) fn hoist_calls(&mut self, predicates: &mut [Expr]) -> Result<(), Error> {
         if !self.binder.calls.need_session
             || self.subqueries > 0
@@ -25,9 +88,13 @@ impl Planner<'_, '_> {
         for predicate in predicates {
             let (Kind::Compare(_, two) | Kind::Quantified(_, _, two)) = &mut predicate.kind else { continue };
             for e in two.iter_mut().filter(|e| e.has_subquery() && !e.any(&varies)) {
-                let parameter = Expr::new(Kind::Param(self.binder.params.len() + self.hoisted.len()), e.ty);
-                let value = self.exprs(vec![std::mem::replace(e, parameter)], &[])?;
-                self.hoisted.push(value);
+                // A tree that is planned in several ways still makes the call once.
+                let at = self.hoisted.iter().position(|(call, _)| call == e).unwrap_or(self.hoisted.len());
+                let call = std::mem::replace(e, Expr::new(Kind::Param(self.binder.params.len() + at), e.ty));
+                if at == self.hoisted.len() {
+                    let value = self.exprs(vec![call.clone()], &[])?;
+                    self.hoisted.push((call, value));
+                }
             }
         }
         Ok(())

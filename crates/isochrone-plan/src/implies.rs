@@ -3,7 +3,7 @@
 use isochrone_types::{CastContext, Datum};
 
 use crate::expr::{Comparison, Expr, Kind, QuantOp};
-use crate::references::alike;
+use crate::rules::outer_joins::rejects_nulls;
 
 /// One form for the ways to write the same thing: casts, `= true`, lists, constants on the right.
 pub fn normal(mut expr: Expr) -> Expr {
@@ -50,17 +50,6 @@ pub(crate) fn implies(facts: &[Expr], goal: &Expr) -> bool {
         }
 }
 
-/// The same value, whatever casts that change nothing stand around it?
-fn same(a: &Expr, b: &Expr) -> bool {
-    let keeps = |from: &Expr, to: &Expr| alike(from.ty, to.ty) && to.ty == to.ty.base();
-    match (&a.kind, &b.kind) {
-        (Kind::Cast(inner, _), _) if keeps(inner, a) => same(inner, b),
-        (_, Kind::Cast(inner, _)) if keeps(inner, b) => same(a, inner),
-        (Kind::Col(a), Kind::Col(b)) => a == b,
-        _ => a == b,
-    }
-}
-
 /// An operand, and constants with one of which it compares so.
 fn bounds(e: &Expr) -> Option<(&Expr, Comparison, Vec<&Datum>)> {
     let (operand, op, others) = match &e.kind {
@@ -80,13 +69,21 @@ fn follows(fact: &Expr, goal: &Expr) -> bool {
     if fact == goal {
         return true;
     }
+    if let Kind::Or(branches) = &fact.kind {
+        return branches.iter().all(|branch| implies(branch.conjuncts(), goal));
+    }
+    if let Kind::Not(inner) = &goal.kind
+        && let (Some((a, Eq, values)), Some((b, Eq, excluded))) = (bounds(fact), bounds(inner))
+    {
+        return a.is_same(b) && values.iter().all(|value| !excluded.contains(value));
+    }
     if let Kind::Not(inner) = &goal.kind
         && let Kind::IsNull(operand) = &inner.kind
     {
         return match &fact.kind {
-            Kind::Compare(_, two) => two.iter().any(|e| same(e, operand)),
-            Kind::InList(e, _) | Kind::InSet(e, _) => same(e, operand),
-            _ => false,
+            Kind::Compare(_, two) => two.iter().any(|e| e.is_same(operand)),
+            Kind::InList(e, _) | Kind::InSet(e, _) => e.is_same(operand),
+            _ => operand.as_column().is_some_and(|col| rejects_nulls(fact, &[col])),
         };
     }
     let (Some((a, known, values)), Some((b, wanted, limits))) = (bounds(fact), bounds(goal)) else {
@@ -99,5 +96,5 @@ fn follows(fact: &Expr, goal: &Expr) -> bool {
         (Ne, Ne) => value == limit,
         _ => false,
     };
-    same(a, b) && values.iter().all(|value| limits.iter().any(|limit| holds(value, limit)))
+    a.is_same(b) && values.iter().all(|value| limits.iter().any(|limit| holds(value, limit)))
 }

@@ -2,16 +2,27 @@
 //!
 //! * [`bind`] resolves names and types; [`eval`] computes expressions; [`table`] and [`index_codec`] encode rows
 //! * [`expr`], [`rel`] what the binder makes
-//! * `build` relational trees to [`node`]s, predicates pushed down; `access` keys and ranges of indexes from predicates
-//! * `join` methods of joins; `order` their order; `semi` IN as a join; `nulls` outer joins that are inner ones
-//! * `estimate` rows and selectivities, from statistics
-//! * `simplify` conditions; `correlated` what runs once for each row of something else; [`window`] window functions
+//! * `rules` rewrites, each with a name
+//! * `build` relational trees to [`node`]s, for a `goal` and by [`cost`]; `lift` their expressions
+//! * `access` ways to read a table; `join`, `sort`, `group`, `set_operations`, [`window`] the other operators
+//! * `correlated` what runs once for each row of something else; `hoist` what runs once before
+//! * `estimate`, `selectivity` rows, from statistics; `values`, `assumptions` what parameters say
 //! * `dml` INSERT, UPDATE, DELETE; `merge`; `locking` FOR UPDATE and its relatives
 //! * `explain` plans as text
 //!
-//! Missing: statistics of expressions and of several columns, merge joins, joins in parallel or at the shards.
+//! Missing: statistics of several columns together, merge joins, joins in parallel or at the shards.
 
 mod access;
+mod assumptions;
+pub mod cost;
+mod goal;
+mod group;
+mod lift;
+mod rules;
+mod selectivity;
+mod set_operations;
+mod sort;
+mod values;
 mod barrier;
 pub mod batch;
 pub mod bind;
@@ -34,14 +45,10 @@ mod join;
 mod locking;
 mod merge;
 pub mod node;
-mod nulls;
-mod order;
 pub mod references;
 pub mod rel;
-mod semi;
 mod sequence_calls;
 mod set_config;
-mod simplify;
 pub mod table;
 pub mod triggers;
 pub mod window;
@@ -53,18 +60,17 @@ use isochrone_catalog::relation::CatalogView;
 use isochrone_pgwire::face::OutputColumn;
 use isochrone_syntax::compile;
 use isochrone_syntax::stack::{Depth, Tree};
-use isochrone_types::{Error, Settings, Type};
+use isochrone_types::{Datum, Error, Settings, Type};
 use sqlparser::ast;
 
 use crate::bind::routine::Procedure;
 use crate::bind::{Binder, Bound};
 use crate::table::TableWriter;
-use node::{Node, SubPlan};
+use node::{Node, NodeOp, SubPlan};
 
 pub use cascade::Cascade;
 pub use dml::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, UpdatePlan};
-pub use explain::{Explained, Format, NodeStats, explain, explain_analyze, explained};
-pub(crate) use join::relations;
+pub use explain::{Explained, Format, NodeStats, explained};
 pub use locking::{LockPlan, LockTarget};
 pub use merge::{MergeAction, MergeClause, MergePlan};
 
@@ -94,6 +100,17 @@ impl PlanKind {
         self.writer().map(|w| w.table.oid)
     }
 
+    /// The node that gives its rows.
+    pub fn root(&self) -> &Node {
+        match self {
+            PlanKind::Query { node, .. } => node,
+            PlanKind::Insert(p) => &p.source,
+            PlanKind::Update(p) => &p.input,
+            PlanKind::Delete(p) => &p.input,
+            PlanKind::Merge(p) => &p.input,
+        }
+    }
+
     /// How it writes that table.
     pub fn writer(&self) -> Option<&TableWriter> {
         match self {
@@ -106,11 +123,11 @@ impl PlanKind {
     }
 }
 
-/// See [`Plan::is_short`]; reading a row costs 1.
-const SHORT_COST: f64 = 100.0;
+/// See [`Plan::is_short`].
+const SHORT_ROWS: f64 = 100.0;
 
-/// From this cost on, what statistics say of a statement's constants is worth a plan of its own.
-const OWN_PLAN_COST: f64 = 2000.0;
+/// From this cost on, a statement is worth a plan in which its constants are folded.
+const OWN_PLAN_COST: f64 = 20_000.0;
 
 /// The trees of a plan.
 #[derive(Debug)]
@@ -127,6 +144,7 @@ pub struct PlanTree {
     pub triggers: triggers::Triggers,
     /// The values of further parameters, behind the client's.
     pub hoisted: Vec<node::Exprs>,
+    assumptions: assumptions::Assumptions,
 }
 
 /// A prepared statement: immutable, shared by all its executions.
@@ -160,7 +178,7 @@ pub struct Plan {
     /// See [`CatalogView::is_for_cursor`].
     pub is_for_cursor: bool,
     /// As what strings would be read that stood in place of its parameters. `None`: with constants it could be a better
-    /// plan, as a table has a partial or an expression index.
+    /// plan, as the key of an index is an expression that has some.
     pub literal_types: Option<Vec<(usize, Type)>>,
     /// Of a CALL.
     pub procedure: Option<Procedure>,
@@ -173,8 +191,7 @@ pub struct Plan {
     pub locked_first: Vec<u32>,
     /// Oids of the tables that referential actions may change.
     pub cascades: Vec<u32>,
-    /// Names of columns by id, for EXPLAIN.
-    names: Vec<Arc<str>>,
+    labels: explain::Labels,
 }
 
 impl std::ops::Deref for Plan {
@@ -188,6 +205,17 @@ impl Plan {
     /// The stack that walks over it need.
     pub fn depth(&self) -> Depth {
         self.tree.depth()
+    }
+
+    /// Could other values of its parameters want another plan?
+    pub fn depends_on_values(&self) -> bool {
+        !self.assumptions.list.is_empty()
+    }
+
+    /// Is it a plan for these values, which have the types of its parameters? One that was made for other values
+    /// must not run unless it is (PV1).
+    pub fn suits(&self, params: &[Datum], settings: &Settings) -> bool {
+        self.depth().run(|| self.assumptions.hold(values::Values { params, settings }))
     }
 
     /// 42501 if the role that it was made for may not run it.
@@ -251,40 +279,47 @@ impl Plan {
 }
 
 /// Binds and plans a query or INSERT, UPDATE, DELETE. `source` is the text that the tree's locations refer to (the
-/// whole script); `param_types` what the client said of its parameters.
+/// whole script); `param_types` what the client said of its parameters. With `values` for them, the plan is only for
+/// those that it [`Plan::suits`].
 pub fn prepare(
     statement: &Tree<ast::Statement>,
     source: &str,
     catalog: &dyn CatalogView,
     param_types: &[Option<Type>],
+    values: &[Datum],
     settings: &Settings,
 ) -> Result<Arc<Plan>, Error> {
     Binder::run(catalog, settings, source, param_types, statement.depth(), |binder| {
-        let depth = binder.depth;
-        prepare_here(statement, binder, depth)
+        prepare_here(statement, binder, values)
     })
 }
 
-fn prepare_here(
+/// The most rows that an operator may handle, if nothing ends early.
+fn rows_max(node: &Node) -> f64 {
+    let own = match &node.op {
+        NodeOp::Recursive { .. } | NodeOp::Virtual { .. } | NodeOp::Function { .. } => f64::INFINITY,
+        NodeOp::Scan(scan) => scan.found,
+        NodeOp::LookupJoin { left, scan, .. } => left.rows * scan.found,
+        NodeOp::Lateral { left, right, .. } => return rows_max(left).max(left.rows * rows_max(right)),
+        _ => node.rows,
+    };
+    node.inputs().into_iter().map(rows_max).fold(own, f64::max)
+}
+
+fn prepare_here<'a>(
     statement: &ast::Statement,
-    binder: &mut Binder<'_>,
-    depth: Depth,
+    binder: &mut Binder<'a>,
+    values: &'a [Datum],
 ) -> Result<Arc<Plan>, Error> {
     let mut bound = binder.statement(statement)?;
-    let positioned = if let Bound::Query(query) = &mut bound {
-        query.rel.rewrite(&mut simplify::drop_selected_columns);
-        binder.catalog.is_for_cursor() && binder.add_position(query)
-    } else {
-        false
+    let positioned = match &mut bound {
+        Bound::Query(query) => binder.catalog.is_for_cursor() && binder.add_position(query),
+        _ => false,
     };
-    let mut planner = build::Planner::new(binder);
-    planner.collect_used(&bound);
-    let changes = std::mem::take(&mut planner.binder.changes);
-    planner.is_query = matches!(bound, Bound::Query(_)) && changes.is_empty() && !positioned;
-    changes.iter().for_each(|(_, change)| planner.collect_used(change));
-    for id in 0..planner.cte_count() {
-        planner.plan_cte(id)?;
-    }
+    let mut changes = std::mem::take(&mut binder.changes);
+    let used = rules::rewrite(binder, changes.iter_mut().map(|(_, change)| change).chain([&mut bound]))?;
+    let mut planner = build::Planner::new(binder, used, values);
+    planner.plan_ctes()?;
     let changes = changes
         .into_iter()
         .map(|(id, change)| Ok((id, plan_part(&mut planner, change)?.0)))
@@ -297,19 +332,20 @@ fn prepare_here(
     let (calls, procedure) = (planner.binder.calls.need_session, planner.binder.calls.procedure.take());
     let columns = procedure.as_ref().map_or(columns, |p| p.columns.clone());
     let read_only = kind.target().is_none() && changes.is_empty() && !planner.locks && !calls;
-    let locks = planner.locks;
-    let is_short = planner.cost_max < SHORT_COST && !calls && procedure.is_none();
-    let statistics = planner.estimates.versions();
-    let wants_constants =
-        planner.estimates.informed && !statistics.is_empty() && planner.cost_max >= OWN_PLAN_COST;
-    let hoisted = std::mem::take(&mut planner.hoisted);
-    let build::Parts { ctes, subs, outers, nodes } = planner.finish();
+    let labels = explain::Labels::of(&planner);
+    let build::Planner { ctes, subs, outers, nodes, locks, hoisted, estimates, discarded_bytes, .. } = planner;
+    let roots = changes.iter().map(|(_, change)| change).chain([&kind]).map(PlanKind::root);
+    let mut roots = roots.chain(ctes.iter().flatten()).chain(subs.iter().map(|sub| &sub.node));
+    let is_short = !calls && procedure.is_none() && roots.all(|root| rows_max(root) < SHORT_ROWS);
+    let statistics = estimates.versions();
+    let wants_constants = !statistics.is_empty() && kind.root().cost.total >= OWN_PLAN_COST;
+    let (hoisted, assumptions) = (hoisted.into_iter().map(|(_, call)| call).collect(), estimates.into_assumptions());
     let used = binder.instances.iter().map(|(t, _)| &t.oid).chain(&binder.cascades).chain(&binder.sequences);
     let mut tables = std::collections::BTreeSet::new();
     let locked_first = used.copied().filter(|oid| tables.insert(*oid)).collect();
     tables.extend(&binder.linked);
     Ok(Arc::new(Plan {
-        tree: Tree::new(depth, || PlanTree { kind, ctes, subs, changes, triggers, hoisted }),
+        tree: Tree::new(binder.depth, || PlanTree { kind, ctes, subs, changes, triggers, hoisted, assumptions }),
         calls,
         calls_volatile: binder.calls.volatile,
         calls_stable: binder.calls.stable,
@@ -323,21 +359,27 @@ fn prepare_here(
         literal_types: binder
             .instances
             .iter()
-            .all(|(t, _)| t.indexes.iter().all(|i| i.is_plain()))
+            .all(|(table, _)| !has_constants_in_keys(table))
             .then(|| std::mem::take(&mut binder.inferred)),
         refusal: binder.refusal(),
         params: binder.param_types(),
         columns,
-        outers,
+        outers: outers.len(),
         nodes,
-        extra_bytes: compile::bytes(),
+        extra_bytes: compile::bytes().saturating_sub(discarded_bytes),
         read_only,
         settings_dependent: binder.settings_dependent,
         cascades: std::mem::take(&mut binder.cascades),
         tables: tables.into_iter().collect(),
         locked_first,
-        names: binder.cols.iter().map(|c| c.name.clone()).collect(),
+        labels,
     }))
+}
+
+/// Can the key of one of its indexes contain a number or a string?
+fn has_constants_in_keys(table: &TableDescriptor) -> bool {
+    let mut keys = table.indexes.iter().flat_map(|index| index.keys.keys().filter_map(|n| index.expression(*n)));
+    keys.any(|(text, _)| text.contains(|c: char| c == '\'' || c.is_ascii_digit()))
 }
 
 /// The plan of a query or a change, and the columns that it returns.
@@ -360,7 +402,7 @@ fn plan_part(
                     }
                 })
                 .collect();
-            let node = planner.plan(q.rel, Vec::new(), &build::Hint::default())?;
+            let node = planner.plan_whole(q.rel)?;
             let slots = q.out.iter().map(|o| build::slot(&node.cols, o.col)).collect::<Result<_, _>>()?;
             (PlanKind::Query { node: Box::new(node), slots }, Some(columns))
         }

@@ -6,16 +6,18 @@ use isochrone_kv::Lock;
 use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::Error;
 
-use crate::build::{Hint, Planner};
+use crate::build::{Planner};
+use crate::goal::Goal;
 use crate::node::{Exprs, Node, NodeOp};
-use crate::rel::{Derivation, Locking, Rel};
+use crate::expr::Expr;
+use crate::rel::{Derivation, Rel};
 
 /// Which rows to lock, and what they must satisfy if one of them has changed.
 #[derive(Debug)]
 pub struct LockPlan {
     /// In the order of the FROM clause.
     pub targets: Vec<LockTarget>,
-    /// [`Locking::derived`], with the slots of those columns that are in the input.
+    /// [`crate::rel::Locking::derived`], with the slots of those columns that are in the input.
     pub derived: Vec<(Derivation, Exprs, Vec<Option<usize>>)>,
     /// What must hold after that.
     pub recheck: Exprs,
@@ -35,11 +37,14 @@ pub struct LockTarget {
 }
 
 impl Planner<'_, '_> {
-    pub(crate) fn lock(&mut self, input: Rel, locking: Locking, hint: &Hint) -> Result<Node, Error> {
+    pub(crate) fn plan_lock(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
+        let Rel::Lock { input, locking } = rel else { unreachable!("it is called for locking clauses") };
         self.locks = true;
         let skipping = locking.tables.iter().filter(|t| t.wait == RowWait::Skip);
         self.peeked.extend(skipping.filter_map(|t| t.cols.first()));
-        let input = self.plan(input, Vec::new(), hint)?;
+        // Rows may change or go while they are waited for, so neither their order nor their number is certain.
+        let inner = self.before_filter(goal, &predicates).through(|_| None).scaled(1.0);
+        let input = self.plan(*input, Vec::new(), &inner)?;
         let slot = |col| input.cols.iter().position(|c| *c == col);
         let mut targets = Vec::new();
         for t in locking.tables {
@@ -51,9 +56,11 @@ impl Planner<'_, '_> {
             derived.push((how, self.exprs(exprs, &input.cols)?, cols.into_iter().map(slot).collect()));
         }
         let recheck = self.exprs(locking.predicates, &input.cols)?;
-        let cost = input.cost + input.rows * 4.0 * targets.len() as f64;
+        let prices = self.estimates.prices;
+        let cost = input.cost.plus(input.rows * (2.0 * prices.point + prices.round_trip) * targets.len() as f64);
         let plan = Box::new(LockPlan { targets, derived, recheck });
-        let (cols, rows, order) = (input.cols.clone(), input.rows, input.order.clone());
-        Ok(Node { order, ..self.node(NodeOp::Lock { input: Box::new(input), plan }, cols, rows, cost) })
+        let node = Node { cost, ..self.over(input, |input| NodeOp::Lock { input, plan }) };
+        // What comes from above decides about rows as they are under the lock.
+        self.filter(node, predicates)
     }
 }

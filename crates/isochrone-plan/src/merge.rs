@@ -6,7 +6,7 @@ use isochrone_catalog::routines::Event;
 use isochrone_types::Error;
 
 use crate::bind::{BoundMerge, BoundMergeAction, BoundMergeClause};
-use crate::build::{Hint, Planner, slot};
+use crate::build::{Planner, slot};
 use crate::cascade::Changes;
 use crate::dml::changed_indexes;
 use crate::expr::ColId;
@@ -96,7 +96,7 @@ impl Planner<'_, '_> {
         }
         changes.updates = writer.with_generated(set.clone());
         self.link(&mut writer, &changes)?;
-        let input = self.plan(m.rel, Vec::new(), &Hint::default())?;
+        let input = self.plan_whole(m.rel)?;
         let slots = m.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
         let key = m.table.primary.columns.first().and_then(|(id, _)| m.table.position(*id));
         let mut clauses = |clauses: Vec<BoundMergeClause>| -> Result<Vec<MergeClause>, Error> {

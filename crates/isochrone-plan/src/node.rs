@@ -16,7 +16,8 @@ use isochrone_types::inverted::Strategy;
 
 use crate::LockPlan;
 use crate::branches::Branching;
-use crate::expr::{ColId, Expr, SubKind};
+use crate::cost::Cost;
+use crate::expr::{ColId, Comparison, Expr, SubKind};
 use crate::rel::{GroupingSet, JoinKind, SetCall, SetOpKind};
 use crate::table::TableReader;
 use crate::window::Window;
@@ -32,43 +33,67 @@ pub struct Node {
     pub cols: Vec<ColId>,
     /// How many rows are expected.
     pub rows: f64,
-    /// How much work is expected, in rows touched.
-    pub cost: f64,
-    /// How the output is ordered: column, descending, NULLs first.
-    pub order: Vec<(ColId, bool, bool)>,
+    /// How much work is expected.
+    pub cost: Cost,
+    /// How far the output has the order that its consumer asked for.
+    pub order: Order,
     /// It may be opened many times in one execution, and gives the same rows each time.
     pub invariant: bool,
     /// Computing a row, here or in an input, may take a lock or have another side effect.
     pub has_effects: bool,
 }
 
+/// How far rows come in some order.
+#[derive(Clone, Copy, Debug)]
+pub struct Order {
+    /// They are sorted by so many of its keys.
+    pub keys: usize,
+    /// How many values those keys are expected to have together.
+    pub groups: f64,
+}
+
+impl Order {
+    pub(crate) const NONE: Order = Order { keys: 0, groups: 1.0 };
+}
+
+/// A limit and its offset.
+pub type Top = (Expr, Option<Expr>);
+
 /// A key column of a lookup.
 #[derive(Clone, Debug)]
 pub enum KeyPart {
     /// Equal to this.
     One(Expr),
+    /// Equal to this, or NULL if that is.
+    Same(Expr),
     /// Equal to one of these.
     Many(Vec<Expr>),
     /// Equal to an element of this array.
     Array(Expr),
 }
 
-/// Values of one key column between two bounds. A NULL bound: no value.
+/// A limit on the values of a key column. NULL meets none, and a NULL limit leaves no value.
 #[derive(Clone, Debug)]
-pub struct Span {
-    /// `low` is a pattern of LIKE, which gives both bounds.
-    pub pattern: bool,
-    /// Lower bound; inclusive?
-    pub low: Option<(Expr, bool)>,
-    /// Upper bound.
-    pub high: Option<(Expr, bool)>,
+pub enum Bound {
+    /// They compare so with this; never by `<>`.
+    Compare(Comparison, Expr),
+    /// They may compare so with this date or time, when they are cast to its type.
+    Converted(Comparison, Expr),
+    /// They may match this pattern of LIKE.
+    Pattern(Expr),
+    /// Any value will do.
+    NotNull,
 }
 
-impl Span {
-    /// Its bounds.
-    pub fn exprs(&self) -> impl Iterator<Item = &Expr> {
-        self.low.iter().chain(&self.high).map(|(e, _)| e)
-    }
+/// Some keys of an index.
+#[derive(Clone, Debug, Default)]
+pub struct Span {
+    /// Leading key columns with known values.
+    pub parts: Vec<KeyPart>,
+    /// The next column meets all of these.
+    pub bounds: Vec<Bound>,
+    /// That column may hold NULLs.
+    pub is_nullable: bool,
 }
 
 /// A condition that an inverted index narrows down. It stays among the filters.
@@ -93,16 +118,22 @@ pub struct Scan {
     pub index: usize,
     /// The index alone has all columns that are needed.
     pub covering: bool,
-    /// Leading key columns with known values.
-    pub parts: Vec<KeyPart>,
-    /// The parts decide one key each.
-    pub point: bool,
-    /// The next key column lies in one of these; empty: anywhere. They may overlap and need not be in order.
+    /// The keys that are read; empty: all. They may overlap and need not be in order.
     pub spans: Vec<Span>,
-    /// In place of parts and spans, for an inverted index.
+    /// The spans decide whole keys.
+    pub point: bool,
+    /// The spans begin at the second column, and are read for each value of the first.
+    pub skips: bool,
+    /// In place of spans, for an inverted index.
     pub searches: Vec<Search>,
+    /// In place of spans: the rows are those whose primary keys any of these scans finds.
+    pub sources: Vec<Scan>,
     /// From the end.
     pub reverse: bool,
+    /// The plan counts on its order.
+    pub is_ordered: bool,
+    /// In the first column that its only span leaves open, NULLs come at the other end than in the index.
+    pub swaps_nulls: bool,
     /// Positions of the table's columns that come out.
     pub columns: Vec<usize>,
     /// What rows must satisfy, over the output.
@@ -115,8 +146,12 @@ pub struct Scan {
     pub reader: TableReader,
     /// The same in two steps: the columns of the filter, then the others.
     pub stages: Option<[TableReader; 2]>,
-    /// Only its first rows may be wanted.
-    pub first_rows: bool,
+    /// What one opening is expected to cost.
+    pub cost: Cost,
+    /// The rows that one opening is expected to give.
+    pub rows: f64,
+    /// The rows that it is expected to read for them.
+    pub found: f64,
     /// How many rows the table was believed to have.
     pub table_rows: f64,
     /// For EXPLAIN: the conditions that the key parts came from.
@@ -244,7 +279,7 @@ pub enum NodeOp {
     },
     /// Runs the right side for each row of the left side.
     Lateral {
-        /// Inner or Left.
+        /// Any but Full.
         kind: JoinKind,
         /// Outer side.
         left: Box<Node>,
@@ -305,8 +340,8 @@ pub enum NodeOp {
         right_keys: Vec<Expr>,
         /// Further conditions over both.
         residual: Option<Expr>,
-        /// A sort above it was left out, so its rows keep the order of `left` also when it spills. Set while planning.
-        keeps_order: std::sync::atomic::AtomicBool,
+        /// A sort above it was left out, so its rows keep the order of `left` also when it spills.
+        keeps_order: bool,
     },
     /// Nested loop over a materialised right side.
     LoopJoin {
@@ -321,7 +356,7 @@ pub enum NodeOp {
     },
     /// For each row of the left side, a lookup.
     LookupJoin {
-        /// Inner or Left.
+        /// Any but Full.
         kind: JoinKind,
         /// Outer side.
         left: Box<Node>,
@@ -331,8 +366,6 @@ pub enum NodeOp {
         residual: Option<Expr>,
         /// Number of the scan, for EXPLAIN ANALYZE.
         scan_id: usize,
-        /// Rows expected of one lookup.
-        scan_rows: f64,
     },
     /// Groups by hash.
     Aggregate {
@@ -344,6 +377,8 @@ pub enum NodeOp {
         aggregates: Vec<AggregateNode>,
         /// Grouping sets; empty: one, of all keys.
         sets: Vec<GroupingSet>,
+        /// The keys by which the input is sorted. A group is given as soon as they change.
+        presorted: Vec<Expr>,
     },
     /// First row of each kind.
     Distinct {
@@ -351,6 +386,8 @@ pub enum NodeOp {
         input: Box<Node>,
         /// Slots that tell rows apart.
         on: Vec<usize>,
+        /// Those by which the input is sorted. Rows are forgotten as soon as they change.
+        presorted: Vec<Expr>,
     },
     /// Sorts.
     Sort {
@@ -358,8 +395,10 @@ pub enum NodeOp {
         input: Box<Node>,
         /// Keys.
         keys: Vec<SortNodeKey>,
-        /// Only so many first rows are wanted: limit and offset.
-        top: Option<(Expr, Option<Expr>)>,
+        /// Only so many first rows are wanted.
+        top: Option<Top>,
+        /// The first keys, if the input is sorted by them.
+        presorted: Vec<Expr>,
     },
     /// Cuts.
     Limit {
@@ -382,6 +421,8 @@ pub enum NodeOp {
         left: Box<Node>,
         /// Right.
         right: Box<Node>,
+        /// Of a union: both sides are sorted by these columns, and so is the output.
+        merge: Vec<SortNodeKey>,
     },
     /// Rows of a WITH query.
     Cte {
@@ -438,6 +479,8 @@ pub struct SubPlan {
     pub slots: Vec<usize>,
     /// It runs only when the branch that it stands in is taken.
     pub lazy: bool,
+    /// It refers to an enclosing query, and so runs for each row.
+    pub is_correlated: bool,
     /// The outer columns that decide its answer, if that may be remembered.
     pub memo: Option<Vec<usize>>,
 }
@@ -471,13 +514,18 @@ impl ApplyItem {
 impl Scan {
     /// Visits its expressions.
     pub fn visit(&self, f: &mut dyn FnMut(&Expr)) {
-        for p in &self.parts {
-            match p {
-                KeyPart::One(e) | KeyPart::Array(e) => f(e),
+        for part in self.spans.iter().flat_map(|span| &span.parts) {
+            match part {
+                KeyPart::One(e) | KeyPart::Same(e) | KeyPart::Array(e) => f(e),
                 KeyPart::Many(list) => list.iter().for_each(&mut *f),
             }
         }
-        self.spans.iter().flat_map(Span::exprs).for_each(&mut *f);
+        for bound in self.spans.iter().flat_map(|span| &span.bounds) {
+            if let Bound::Compare(_, e) | Bound::Converted(_, e) | Bound::Pattern(e) = bound {
+                f(e);
+            }
+        }
+        self.sources.iter().for_each(|source| source.visit(f));
         self.searches.iter().for_each(|s| f(&s.operand));
         self.filter.iter().for_each(f);
     }

@@ -29,6 +29,22 @@ pub enum JoinKind {
     Left,
     /// And of both sides.
     Full,
+    /// Rows of the left side with their first partner. Only the planner makes this kind and the next.
+    Semi,
+    /// Rows of the left side without a partner.
+    Anti,
+}
+
+impl JoinKind {
+    /// Does it give the rows of the left side that have no partner, with NULLs on the right?
+    pub fn keeps_unmatched(self) -> bool {
+        matches!(self, JoinKind::Left | JoinKind::Full | JoinKind::Anti)
+    }
+
+    /// Does the first partner decide about a row of the left side?
+    pub fn stops_at_match(self) -> bool {
+        matches!(self, JoinKind::Semi | JoinKind::Anti)
+    }
 }
 
 /// UNION, INTERSECT, EXCEPT.
@@ -57,6 +73,12 @@ pub struct Aggregate {
     pub order: Vec<SortKey>,
 }
 
+impl Aggregate {
+    pub(crate) fn exprs(&self) -> impl Iterator<Item = &Expr> {
+        self.args.iter().chain(&self.filter).chain(self.order.iter().map(|k| &k.expr))
+    }
+}
+
 impl PartialEq for Aggregate {
     fn eq(&self, other: &Aggregate) -> bool {
         self.spec.name == other.spec.name
@@ -76,6 +98,12 @@ pub struct SortKey {
     pub desc: bool,
     /// NULLs before everything else.
     pub nulls_first: bool,
+}
+
+impl SortKey {
+    pub(crate) fn ascending(expr: Expr) -> SortKey {
+        SortKey { expr, desc: false, nulls_first: false }
+    }
 }
 
 /// One grouping set: for each group key, the constant that stands in its place, if one does.
@@ -418,15 +446,66 @@ impl Rel {
             Rel::Project { exprs, .. } => exprs.iter().for_each(|(_, e)| f(e)),
             Rel::Aggregate { keys, aggregates, .. } => {
                 keys.iter().for_each(|(_, e)| f(e));
-                for (_, a) in aggregates {
-                    a.args.iter().for_each(&mut *f);
-                    a.filter.iter().for_each(&mut *f);
-                    a.order.iter().for_each(|k| f(&k.expr));
-                }
+                aggregates.iter().flat_map(|(_, a)| a.exprs()).for_each(f);
             }
             Rel::Sort { keys, .. } => keys.iter().for_each(|k| f(&k.expr)),
             Rel::Limit { limit, offset, ties, .. } => limit.iter().chain(offset).chain(ties).for_each(f),
         }
+    }
+
+    /// Moves it out of its place.
+    pub(crate) fn take(&mut self) -> Rel {
+        std::mem::replace(self, Rel::One)
+    }
+
+    pub(crate) fn filtered(self, predicates: Vec<Expr>) -> Rel {
+        Rel::Filter { input: Box::new(self), predicates }
+    }
+
+    pub(crate) fn limited(self, rows: i64) -> Rel {
+        let limit = Some(Expr::constant(Datum::Int8(rows), Type::Int8));
+        Rel::Limit { input: Box::new(self), limit, offset: None, ties: Vec::new() }
+    }
+
+    /// Rewrites every node bottom up, those of subqueries included.
+    pub(crate) fn transform(&mut self, f: &mut dyn FnMut(&mut Rel)) {
+        self.inputs_mut(&mut |input| input.transform(f));
+        self.exprs_mut(&mut |e| e.subs_mut(&mut |sub| sub.rel.transform(f)));
+        f(self);
+    }
+
+    /// How many of its nodes, and of those of subqueries, satisfy the condition.
+    pub(crate) fn count(&self, condition: &dyn Fn(&Rel) -> bool) -> usize {
+        let mut count = 0;
+        self.visit_rels(&mut |rel| count += usize::from(condition(rel)));
+        count
+    }
+
+    /// How many relations it joins.
+    pub(crate) fn relations(&self) -> usize {
+        match self {
+            Rel::Join { left, right, .. } => left.relations() + right.relations(),
+            Rel::Filter { input, .. } | Rel::Project { input, .. } => input.relations(),
+            _ => 1,
+        }
+    }
+
+    pub(crate) fn has_virtual(&self) -> bool {
+        self.count(&|rel| matches!(rel, Rel::Virtual { .. })) > 0
+    }
+
+    /// Can it run any number of times, and for any part of its rows, with no difference but in time?
+    pub(crate) fn is_pure(&self) -> bool {
+        let mut pure = self.count(&|rel| matches!(rel, Rel::Lock { .. } | Rel::Virtual { .. })) == 0;
+        self.visit(&mut |e| pure &= !e.is_volatile_itself());
+        pure
+    }
+
+    /// Does it refer to an enclosing query?
+    pub(crate) fn is_correlated(&self) -> bool {
+        let mut has_outer = false;
+        self.visit(&mut |e| has_outer |= matches!(e.kind, Kind::Outer(_)));
+        has_outer || !self.free().is_empty()
     }
 
     /// Rewrites every expression below.

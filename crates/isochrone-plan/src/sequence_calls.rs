@@ -7,7 +7,8 @@
 use isochrone_catalog::relation::WaitingCall;
 
 use crate::branches::{Branch, Branching};
-use crate::build::{Planner, reserve};
+use crate::build::Planner;
+use crate::lift::reserve;
 use crate::expr::{Expr, Kind};
 use crate::node::{ApplyItem, Exprs};
 

@@ -29,7 +29,7 @@ pub struct TableReader {
     pub primary_prefix: Vec<u8>,
     /// Prefix of the index that is read.
     pub index_prefix: Vec<u8>,
-    /// Types and directions of the read index's columns.
+    /// Types and directions of the read index's columns, and then of the primary key's.
     pub key_types: Vec<(Type, bool)>,
     key: Vec<KeyColumn>,
     /// Primary key columns in the value of a covering index's entry.
@@ -37,6 +37,11 @@ pub struct TableReader {
     wanted: Vec<(u32, usize)>,
     absent: Vec<Datum>,
     covering: bool,
+}
+
+/// Is the column at this position NOT NULL, or part of the primary key?
+pub(crate) fn never_null(table: &TableDescriptor, at: usize) -> bool {
+    table.columns[at].not_null || table.primary.columns.iter().any(|(id, _)| *id == table.columns[at].id)
 }
 
 fn until_last(mut columns: Vec<KeyColumn>) -> Vec<KeyColumn> {
@@ -88,7 +93,7 @@ impl TableReader {
             prefix_len: primary_prefix.len(),
             index_prefix: index_prefix(table.table_id, descriptor.id),
             primary_prefix,
-            key_types: own.iter().map(|(t, d, _)| (*t, *d)).collect(),
+            key_types: own.iter().chain(&primary).map(|(t, d, _)| (*t, *d)).collect(),
             key: until_last(if covering { own } else { primary.clone() }),
             entry: if covering { until_last(primary) } else { Vec::new() },
             wanted,
@@ -205,14 +210,13 @@ impl TableWriter {
                 generated.push((at, Formula::fixed(catalog, table, text, Yields::Column(column))?));
             }
         }
-        let primary: Vec<u32> = table.primary.columns.iter().map(|(id, _)| *id).collect();
         Ok(TableWriter {
             rows: RowCodec::new(table)?,
             indexes: (0..table.indexes.len())
                 .map(|at| IndexCodec::new(table, at, catalog))
                 .collect::<Result<_, _>>()?,
             not_null: (0..table.columns.len())
-                .filter(|p| table.columns[*p].not_null || primary.contains(&table.columns[*p].id))
+                .filter(|at| never_null(table, *at))
                 .collect(),
             table: table.clone(),
             generated,

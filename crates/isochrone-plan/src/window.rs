@@ -1,10 +1,13 @@
 //! Windows, and their plan: a sort by partition and order, then one operator for all functions of the window.
 
 use isochrone_syntax::parse::clauses::Exclusion;
+use isochrone_types::planner::Rule;
 use isochrone_types::{AggregateSpec, Datum, Error, ResolvedFunction};
 
-use crate::build::{Hint, Planner};
-use crate::expr::{ColId, Expr, Kind};
+use crate::build::{Planner};
+use crate::goal::Goal;
+use crate::expr::{ColId, Comparison, Expr, Kind};
+use crate::rules::push::respects_groups;
 use crate::node::{Node, NodeOp};
 use crate::rel::{Rel, SortKey};
 
@@ -117,16 +120,36 @@ impl Window {
     }
 }
 
+fn integer(e: &Expr) -> Option<i64> {
+    if let Kind::Const(value) = &e.kind { value.as_i64().filter(|n| *n >= 0) } else { None }
+}
+
+/// `push_limits`: how many first rows are needed, if the window's functions look at no later ones.
+fn rows_needed(window: &Window, above: &[Expr], goal: &Goal, keys: &[SortKey]) -> Option<i64> {
+    use WindowFunction::{DenseRank, Rank, RowNumber};
+    if !window.calls.iter().all(|call| matches!(call.function, RowNumber | Rank | DenseRank)) {
+        return None;
+    }
+    if let Some((limit, offset)) = goal.top.as_ref().filter(|_| goal.shared_keys(keys) == goal.order.len()) {
+        return integer(limit)?.checked_add(offset.as_ref().map_or(Some(0), integer)?);
+    }
+    let is_number = |col| window.calls.iter().any(|c| c.col == col && matches!(c.function, RowNumber));
+    above.iter().filter(|_| window.partition.is_empty()).find_map(|p| match &p.kind {
+        Kind::Compare(Comparison::Lt | Comparison::Le | Comparison::Eq, two) if is_number(two[0].as_column()?) => {
+            integer(&two[1])
+        }
+        _ => None,
+    })
+}
+
 impl Planner<'_, '_> {
-    pub(crate) fn window(
-        &mut self,
-        mut input: Rel,
-        mut window: Box<Window>,
-        predicates: Vec<Expr>,
-    ) -> Result<Node, Error> {
+    pub(crate) fn plan_window(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
+        let cols = rel.output();
+        let Rel::Window { input, mut window } = rel else { unreachable!("it is called for windows") };
         // A predicate of the partition's columns keeps or drops whole partitions.
-        let within = |e: &Expr| matches!(e.kind, Kind::Col(_)) && !window.partition.contains(e);
-        let (below, above) = predicates.into_iter().partition(|p: &Expr| !p.any(&within) && !p.is_volatile());
+        let partition = Vec::from_iter(window.partition.iter().filter_map(Expr::as_column));
+        let (below, above) = self.push(predicates, |p| respects_groups(p, &partition, &cols).then(|| p.clone()));
+        let mut input = input.filtered(below);
         // Keys and volatile arguments are computed once, however often a row is looked at.
         let keys = window.partition.len() + window.order.len();
         let mut exprs = Vec::new();
@@ -134,25 +157,29 @@ impl Planner<'_, '_> {
             if matches!(e.kind, Kind::Col(_)) || i >= keys && !e.is_volatile() {
                 continue;
             }
-            let col = self.binder.new_col("?column?", e.ty);
-            self.used.insert(col);
+            let col = self.new_col(e);
             exprs.push((col, std::mem::replace(e, self.col(col))));
         }
         if !exprs.is_empty() {
             exprs.extend(input.output().into_iter().map(|c| (c, self.col(c))));
             input = Rel::Project { input: Box::new(input), exprs };
         }
-        let keys =
-            window.partition.iter().map(|e| SortKey { expr: e.clone(), desc: false, nulls_first: false });
-        let keys = keys.chain(window.order.iter().cloned()).collect();
-        let input = self.sort(input, below, keys, &Hint::default(), None)?;
+        let keys = window.partition.iter().cloned().map(SortKey::ascending);
+        let keys = Vec::from_iter(keys.chain(window.order.iter().cloned()));
+        let goal = self.before_filter(goal, &above);
+        let needed = rows_needed(&window, &above, &goal, &keys).filter(|_| self.applies(Rule::PushLimits));
+        let sorted = needed.into_iter().fold(Rel::Sort { input: Box::new(input), keys }, Rel::limited);
+        // A partition is read to its end before its first row is given.
+        let streams = !window.partition.is_empty();
+        let inner = Goal { order: goal.order, rows: goal.rows.filter(|_| streams), ..Goal::default() };
+        let input = self.plan(sorted, Vec::new(), &inner)?;
         let mut list: Vec<Expr> = window.exprs().cloned().collect();
         let input = self.attach(input, &mut list)?;
         window.exprs_mut().zip(list).for_each(|(e, physical)| *e = physical);
         let cols: Vec<ColId> = window.cols().collect();
         let mut node = self.over(input, |input| NodeOp::Window { input, window });
         node.cols.extend(cols);
-        node.cost += node.rows;
+        node.cost = if streams { node.cost.plus(node.rows) } else { node.cost.plus(node.rows).blocking() };
         self.filter(node, above)
     }
 }

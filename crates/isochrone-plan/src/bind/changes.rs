@@ -23,6 +23,9 @@ impl Binder<'_> {
         self.ctes.push(CteDef {
             rel: Rel::Values { cols: out.iter().map(|o| o.col).collect(), rows: Vec::new() },
             out,
+            materialized: Some(true),
+            readers: 0,
+            is_inlined: false,
         });
         self.changes.push((id, change));
         returns.then_some(id)

@@ -60,23 +60,6 @@ pub enum BoundMergeAction {
     Delete,
 }
 
-impl BoundMergeClause {
-    /// All its expressions.
-    pub(crate) fn exprs(&self) -> Vec<&Expr> {
-        let mut all = Vec::from_iter(&self.condition);
-        match &self.action {
-            Some(BoundMergeAction::Insert { values, checks, .. }) => {
-                all.extend(values.iter().chain(checks.iter().map(|(_, e)| e)));
-            }
-            Some(BoundMergeAction::Update { set, checks }) => {
-                all.extend(set.iter().map(|(_, e)| e).chain(checks.iter().map(|(_, e)| e)));
-            }
-            Some(BoundMergeAction::Delete) | None => {}
-        }
-        all
-    }
-}
-
 /// The action that an INSERT of one row of VALUES stands for.
 fn insert_action(insert: BoundInsert) -> Result<BoundMergeAction, Error> {
     // Parts of columns are put together above the values.

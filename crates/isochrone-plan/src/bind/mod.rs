@@ -132,6 +132,12 @@ pub struct CteDef {
     pub rel: Rel,
     /// Its columns.
     pub out: Vec<OutCol>,
+    /// Whether it must be computed by itself, if that was said.
+    pub materialized: Option<bool>,
+    /// How often its name is used.
+    pub readers: usize,
+    /// Each reader has got a copy, so it needs no plan of its own.
+    pub is_inlined: bool,
 }
 
 /// A name that expressions may use.
@@ -228,7 +234,6 @@ pub struct Binder<'a> {
     /// Constants are computed; not so for an expression that is only printed.
     folds: bool,
     pub(crate) calls: routine::Calls,
-    pub(crate) optional: system::Optional,
     /// The view that the statement changes a table through.
     through: Option<view_target::Through>,
     /// Tables by instance: descriptor and column ids.
@@ -310,7 +315,6 @@ impl<'a> Binder<'a> {
             permissions: Default::default(),
             folds: true,
             calls: routine::Calls::default(),
-            optional: Default::default(),
             through: None,
             instances: Vec::new(),
             linked: Vec::new(),

@@ -1,7 +1,6 @@
 //! Relations of the system in queries. The query of a view is bound in place of its name, and sees nothing of the statement
 //! or its search path. `pg_catalog/information_schema.sql` says how its columns are found.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::ColumnDescriptor;
@@ -14,50 +13,6 @@ use isochrone_types::{CastContext, Datum, Error, Type};
 use super::{Binder, BoundQuery};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::Rel;
-
-/// Columns inside the system's views that only select lists use. The views are wide, and a statement reads little of them.
-#[derive(Default)]
-pub(crate) struct Optional {
-    cols: BTreeSet<ColId>,
-    /// What each item of a select list is computed from.
-    inputs: BTreeMap<ColId, BTreeSet<ColId>>,
-}
-
-impl Optional {
-    fn add(&mut self, view: &Rel, inside: std::ops::Range<ColId>) {
-        let mut needed = BTreeSet::new();
-        view.visit_rels(&mut |rel| match rel {
-            Rel::Project { exprs, .. } => {
-                exprs.iter().for_each(|(col, e)| e.columns(self.inputs.entry(*col).or_default()))
-            }
-            Rel::Distinct { on, .. } => needed.extend(on),
-            Rel::SetOp { left_cols, right_cols, cols, .. } => {
-                needed.extend([left_cols, right_cols, cols].into_iter().flatten())
-            }
-            _ => rel.exprs(&mut |e| e.columns(&mut needed)),
-        });
-        view.visit(&mut |e| {
-            if let Kind::Sub(sub) = &e.kind {
-                needed.extend(&sub.cols);
-            }
-        });
-        self.cols.extend(inside.filter(|col| !needed.contains(col)));
-    }
-
-    /// Takes those out of `used` that none of the rest is computed from.
-    pub fn prune(&self, used: &mut BTreeSet<ColId>) {
-        if self.cols.is_empty() {
-            return;
-        }
-        let mut open: Vec<ColId> =
-            std::mem::take(used).into_iter().filter(|col| !self.cols.contains(col)).collect();
-        while let Some(col) = open.pop() {
-            if used.insert(col) {
-                open.extend(self.inputs.get(&col).into_iter().flatten());
-            }
-        }
-    }
-}
 
 impl Binder<'_> {
     /// The rows of a relation of the system, and a column id for each of its columns.
@@ -80,7 +35,6 @@ impl Binder<'_> {
             std::mem::take(&mut self.views),
         );
         self.views.system = true;
-        let first = self.cols.len() as ColId;
         let query = self.query_text(text);
         (self.scopes, self.cte_scope, self.places, self.views) = outside;
         let query = query?;
@@ -99,9 +53,7 @@ impl Binder<'_> {
             None => Expr::constant(Datum::Null, c.ty),
         };
         let exprs = cols.iter().copied().zip(table.columns().iter().map(value)).collect();
-        let rel = Rel::Project { input: Box::new(query.rel), exprs };
-        self.optional.add(&rel, first..self.cols.len() as ColId);
-        Ok((rel, cols))
+        Ok((Rel::Project { input: Box::new(query.rel), exprs }, cols))
     }
 
     /// In a view of the system: the part of views that a name stands for.

@@ -243,7 +243,7 @@ impl Binder<'_> {
                 .extend(cols.iter().zip(&table.columns).map(|(col, c)| (*col, table.oid, c.id)));
         }
         // The planner makes one join of the view's and the statement's.
-        for _ in 1..crate::relations(&rel) {
+        for _ in 1..rel.relations() {
             self.one_more_join()?;
         }
         if let Some(layers) = &mut self.views.layers {

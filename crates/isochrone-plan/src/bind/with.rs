@@ -1,6 +1,6 @@
 //! Binding of WITH, recursive or not.
 //!
-//! A WITH query is computed once and shared by its readers. One that depends on an enclosing query is copied to each
+//! A WITH query is shared by its readers, unless the planner inlines it. One that depends on an enclosing query is copied to each
 //! of them instead. Recursion of a form that has no meaning is 42P19.
 //!
 //! Missing (0A000): queries that read each other, as in PostgreSQL.
@@ -164,7 +164,9 @@ impl Binder<'_> {
         }
         name_columns(&mut query.out, &cte.alias)?;
         let source = if query.rel.free().is_empty() {
-            self.ctes.push(CteDef { rel: query.rel, out: query.out });
+            let materialized = cte.materialized.as_ref().map(|m| *m == ast::CteAsMaterialized::Materialized);
+            let BoundQuery { rel, out } = query;
+            self.ctes.push(CteDef { rel, out, materialized, readers: 0, is_inlined: false });
             Source::Shared(self.ctes.len() - 1)
         } else {
             Source::Copied(Box::new(query), false)
@@ -193,7 +195,10 @@ impl Binder<'_> {
         let cols = self.renumber(&mut out);
         let source = &mut self.cte_scope[place].1;
         let rel = match source {
-            Source::Shared(id) => Rel::Cte { id: *id, cols, alias: alias.clone() },
+            Source::Shared(id) => {
+                self.ctes[*id].readers += 1;
+                Rel::Cte { id: *id, cols, alias: alias.clone() }
+            }
             Source::Work(work, _) => {
                 let work = Box::new(Expr::col(*work, Type::Bool));
                 *source = Source::Misplaced("more than once");

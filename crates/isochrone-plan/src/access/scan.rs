@@ -1,0 +1,121 @@
+//! Makes the scan for a way to read a table.
+
+use isochrone_kv::Lock;
+use isochrone_types::{Datum, Error};
+
+use super::indexes::Key;
+use super::spans::Draft;
+use super::terms::Term;
+use super::{Access, TableRef};
+use crate::build::Planner;
+use crate::expr::{ColId, Expr};
+use crate::goal::Goal;
+use crate::node::{Bound, KeyPart, Node, NodeOp, Scan, Search, Span};
+use crate::table::TableReader;
+
+impl Planner<'_, '_> {
+    /// The predicates are plain, and refer to no other table.
+    pub(crate) fn plan_table(&mut self, t: &TableRef, predicates: &[Expr], goal: &Goal) -> Result<Node, Error> {
+        self.estimates.note_read(&t.table, &t.cols, predicates);
+        let conditions = Vec::from_iter(predicates);
+        if self.repeated && predicates.iter().any(Expr::has_outer) {
+            let access = self.access(t, &conditions, &Goal::default());
+            // Where no index serves the correlation, a hash table may.
+            if !access.is_point()
+                && !access.uses(Expr::has_outer)
+                && let (below, above) = self.split_at_lookup(predicates.to_vec())
+                && !above.is_empty()
+            {
+                let node = self.plan_table(t, &below, &Goal::default())?;
+                return self.filter(node, above);
+            }
+        }
+        let access = self.access(t, &conditions, goal);
+        let (mut scan, cols, _) = self.scan(t, &access, &conditions, &[])?;
+        if scan.point && scan.index == 0 {
+            scan.lock = goal.lock;
+        }
+        Ok(Node { order: access.order, ..self.node(NodeOp::Scan(Box::new(scan)), cols, access.rows, access.cost()) })
+    }
+
+    /// Gives also its columns, and the conditions that it cannot check. `outer` is what its keys see.
+    pub(crate) fn scan(
+        &mut self,
+        t: &TableRef,
+        access: &Access,
+        conditions: &[&Expr],
+        outer: &[ColId],
+    ) -> Result<(Scan, Vec<ColId>, Vec<Expr>), Error> {
+        let columns = Vec::from_iter((0..t.cols.len()).filter(|at| self.used.contains(&t.cols[*at])));
+        let cols = Vec::from_iter(columns.iter().map(|at| t.cols[*at]));
+        self.aliases.extend(cols.iter().map(|c| (*c, t.alias.clone())));
+        let rest = conditions.iter().copied().filter(|e| !access.keys.imply(e)).cloned();
+        let (filters, residual): (Vec<Expr>, _) = rest.partition(|e| e.is_over(&cols));
+        let mut scan = self.unfiltered(t, access, columns, outer)?;
+        scan.filter = self.conjunction(filters, &cols)?;
+        scan.stages = scan.filter.as_ref().filter(|_| !scan.point).map(|f| scan.reader.in_stages(Some(f), None));
+        Ok((scan, cols, residual))
+    }
+
+    fn unfiltered(&mut self, t: &TableRef, access: &Access, columns: Vec<usize>, outer: &[ColId]) -> Result<Scan, Error> {
+        let Access { index, keys, direction, .. } = access;
+        let (mut spans, mut searches, mut sources) = (Vec::new(), Vec::new(), Vec::new());
+        for draft in &keys.spans {
+            spans.push(self.span(draft, &index.keys[usize::from(access.skips)..], outer)?);
+        }
+        for (key, strategy, operand) in access.searches.iter().copied() {
+            searches.push(Search { key, strategy, operand: self.physical(operand.clone(), outer)? });
+        }
+        for source in &access.sources {
+            sources.push(self.unfiltered(t, source, Vec::new(), outer)?);
+        }
+        Ok(Scan {
+            table: t.table.clone(),
+            alias: t.alias.clone(),
+            index: index.number,
+            covering: access.covering,
+            condition: keys.conditions.iter().filter(|_| sources.is_empty()).map(|(e, _)| Expr::clone(e)).collect(),
+            spans,
+            point: keys.point,
+            skips: access.skips,
+            searches,
+            sources,
+            reverse: direction.reverse,
+            is_ordered: access.order.groups >= 2.0,
+            swaps_nulls: direction.swaps_nulls,
+            reader: TableReader::new(&t.table, index.number, access.covering, &columns)?,
+            columns,
+            filter: None,
+            stages: None,
+            lock: Lock::None,
+            peek: self.peeked.contains(&t.cols[0]),
+            cost: access.cost(),
+            rows: access.rows,
+            found: keys.found,
+            table_rows: self.estimates.rows(&t.table),
+        })
+    }
+
+    fn span(&mut self, draft: &Draft, keys: &[Key], outer: &[ColId]) -> Result<Span, Error> {
+        let mut value = |e: &Expr| self.physical(e.clone(), outer);
+        let (mut parts, mut bounds) = (Vec::new(), Vec::new());
+        for term in draft.parts.iter().chain(&draft.bounds) {
+            match *term {
+                Term::Equal(e) => parts.push(KeyPart::One(value(e)?)),
+                Term::Is(truth) => parts.push(KeyPart::One(Expr::bool(truth))),
+                Term::Null => parts.push(KeyPart::Same(Expr::constant(Datum::Null, keys[parts.len()].expr.ty))),
+                Term::Same(e) => parts.push(KeyPart::Same(value(e)?)),
+                Term::List(list) => parts.push(KeyPart::Many(list.iter().map(&mut value).collect::<Result<_, _>>()?)),
+                Term::Set(set, ty) => {
+                    parts.push(KeyPart::Many(set.values.iter().map(|d| Expr::constant(d.clone(), ty)).collect()))
+                }
+                Term::Array(e) => parts.push(KeyPart::Array(value(e)?)),
+                Term::Compare(op, e) => bounds.push(Bound::Compare(op, value(e)?)),
+                Term::Converted(op, e) => bounds.push(Bound::Converted(op, value(e)?)),
+                Term::Pattern(e) => bounds.push(Bound::Pattern(value(e)?)),
+                Term::NotNull => bounds.push(Bound::NotNull),
+            }
+        }
+        Ok(Span { is_nullable: keys.get(parts.len()).is_none_or(|key| key.is_nullable), parts, bounds })
+    }
+}

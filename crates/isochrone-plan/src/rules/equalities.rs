@@ -1,0 +1,111 @@
+//! `derive_equalities`: equality is transitive, so a table can get a key that was written for another.
+
+use isochrone_types::Type;
+
+use crate::expr::{ColId, Comparison, Expr, Kind, Sub, SubKind};
+use crate::references::alike;
+use crate::rel::{JoinKind, Rel};
+
+/// `a = b AND a = 5` gives `b = 5`: a second table gets a key, too.
+pub(crate) fn close_over_constants(conjuncts: &mut Vec<Expr>) {
+    let mut known: Vec<(ColId, Expr)> = Vec::new();
+    let mut pairs: Vec<(Expr, Expr)> = Vec::new();
+    for p in conjuncts.iter() {
+        if let Kind::Compare(Comparison::Eq, two) = &p.kind {
+            let [a, b] = two.as_ref();
+            match (&a.kind, &b.kind) {
+                (Kind::Col(_), Kind::Col(_)) if alike(a.ty, b.ty) => pairs.push((a.clone(), b.clone())),
+                (Kind::Col(c), _) if b.is_row_constant() => known.push((*c, b.clone())),
+                (_, Kind::Col(c)) if a.is_row_constant() => known.push((*c, a.clone())),
+                _ => {}
+            }
+        }
+    }
+    if known.is_empty() || pairs.is_empty() {
+        return;
+    }
+    loop {
+        let before = known.len();
+        for (a, b) in &pairs {
+            let (Kind::Col(x), Kind::Col(y)) = (&a.kind, &b.kind) else { continue };
+            for (from, to, to_expr) in [(*x, *y, b), (*y, *x, a)] {
+                if known.iter().any(|(c, _)| *c == to) {
+                    continue;
+                }
+                if let Some((_, value)) = known.iter().find(|(c, _)| *c == from) {
+                    let value = value.clone();
+                    let two = Box::new([to_expr.clone(), value.clone()]);
+                    conjuncts.push(Expr::new(Kind::Compare(Comparison::Eq, two), Type::Bool));
+                    known.push((to, value));
+                }
+            }
+        }
+        if known.len() == before {
+            return;
+        }
+    }
+}
+
+/// The sides of an equality of two columns.
+pub(crate) fn column_pair(condition: &Expr) -> Option<[&Expr; 2]> {
+    let Kind::Compare(Comparison::Eq, two) = &condition.kind else { return None };
+    let [a, b] = two.each_ref().map(Expr::uncast);
+    (a.as_column()? != b.as_column()? && alike(a.ty, b.ty)).then_some([a, b])
+}
+
+/// The sets of columns that the conditions make equal.
+pub(crate) fn classes<'e>(conditions: impl Iterator<Item = &'e Expr>) -> Vec<Vec<Expr>> {
+    let mut classes: Vec<Vec<Expr>> = Vec::new();
+    for pair in conditions.filter_map(column_pair) {
+        let has = |class: &[Expr], col: &Expr| class.iter().any(|member| member.is_same(col));
+        let touched = classes.extract_if(.., |class| pair.iter().any(|col| has(class, col)));
+        let mut class = Vec::from_iter(touched.flatten());
+        for col in pair {
+            class.extend((!has(&class, col)).then(|| col.clone()));
+        }
+        classes.push(class);
+    }
+    classes
+}
+
+/// `EXISTS (.. WHERE c.x = b.x AND c.x = a.x)` gives `b.x = a.x`, where `b` is of the query around it and `a` of one further out.
+/// So the middle query looks its rows up, and does not try the EXISTS for each.
+pub(super) fn implied_by_exists(sub: &Sub) -> Vec<Expr> {
+    let mut known = Vec::new();
+    if matches!(sub.kind, SubKind::Exists) {
+        equalities(&sub.rel, &mut known);
+    }
+    if !known.iter().any(Expr::has_outer) {
+        return Vec::new();
+    }
+    let (given, free) = (known.len(), Vec::from_iter(sub.rel.free()));
+    close_over_constants(&mut known);
+    known.drain(given..).filter(|p| p.has_outer() && p.refers_to(&free)).collect()
+}
+
+/// Adds equalities that hold for each row of a tree.
+fn equalities(rel: &Rel, out: &mut Vec<Expr>) {
+    let conditions = match rel {
+        Rel::Filter { predicates, .. } | Rel::Join { kind: JoinKind::Inner, on: predicates, .. } => {
+            &predicates[..]
+        }
+        Rel::Project { exprs, .. } => {
+            let copies = exprs.iter().filter(|(_, e)| matches!(e.kind, Kind::Col(_)));
+            let pairs = copies.map(|(c, e)| Box::new([Expr::col(*c, e.ty), e.clone()]));
+            out.extend(pairs.map(|two| Expr::new(Kind::Compare(Comparison::Eq, two), Type::Bool)));
+            &[]
+        }
+        _ => return,
+    };
+    let conjuncts = conditions.iter().flat_map(|p| match &p.kind {
+        Kind::And(items) => &items[..],
+        _ => std::slice::from_ref(p),
+    });
+    out.extend(
+        conjuncts
+            .filter(|p| matches!(p.kind, Kind::Compare(Comparison::Eq, _)) && !p.has_subquery())
+            .cloned(),
+    );
+    rel.inputs(&mut |input| equalities(input, out));
+}
+

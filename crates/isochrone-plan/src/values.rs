@@ -1,0 +1,83 @@
+//! Computes expressions while a statement is planned, with the values of its parameters if those are known.
+//!
+//! Only built-in functions are called. An expression that fails has no value here, and fails when it is run.
+
+use std::borrow::Cow;
+
+use isochrone_types::{Datum, EvalContext, Settings, Type, Volatility};
+
+use crate::bind::formula::NoSequences;
+use crate::eval::{EvalCx, RowRef, eval};
+use crate::expr::{Expr, Function, Kind, QuantOp};
+
+/// See the file's head.
+#[derive(Clone, Copy)]
+pub(crate) struct Values<'a> {
+    /// Empty if they are not known.
+    pub params: &'a [Datum],
+    pub settings: &'a Settings,
+}
+
+/// Does it need nothing but parameters? `stable`: it may also depend on the time and on settings.
+fn is_computable(e: &Expr, stable: bool) -> bool {
+    let is_plain = |ty: Type| {
+        let ty = ty.element().unwrap_or(ty);
+        ty.is_integer() || ty.is_string() || matches!(ty, Type::Bool | Type::Numeric(_) | Type::Uuid)
+    };
+    let mut computable = match &e.kind {
+        Kind::Call(f, _) | Kind::Quantified(QuantOp::Call(f), ..) => match (&**f, f.volatility()) {
+            (Function::Builtin(_), Volatility::Immutable) => true,
+            (Function::Builtin(_), Volatility::Stable) => stable,
+            _ => false,
+        },
+        Kind::Cast(from, _) => stable || is_plain(from.ty) && is_plain(e.ty),
+        Kind::Col(_) | Kind::Slot(_) | Kind::Outer(_) | Kind::Sub(_) | Kind::SubValue(..) => false,
+        _ => !e.is_volatile_itself(),
+    };
+    if computable {
+        e.children(&mut |operand| computable = computable && is_computable(operand, stable));
+    }
+    computable
+}
+
+/// Does its value follow from constants and parameters alone?
+pub(crate) fn is_determined(e: &Expr) -> bool {
+    is_computable(e, false)
+}
+
+impl Values<'_> {
+    /// The value that an expression would have now. It is certain if it [`is_determined`].
+    pub fn of<'e>(self, e: &'e Expr) -> Option<Cow<'e, Datum>> {
+        match &e.kind {
+            Kind::Const(value) => Some(Cow::Borrowed(value)),
+            Kind::Param(n) => self.params.get(*n).cloned().map(Cow::Owned),
+            _ if !is_computable(e, true) => None,
+            _ => EvalContext::with_settings(self.settings, |context| {
+                let (params, sequences) = (self.params, &NoSequences);
+                let cx = EvalCx { params, outers: &[], subs: &[], eval: context, sequences };
+                eval(e, RowRef::NONE, &cx).ok().map(Cow::Owned)
+            }),
+        }
+    }
+
+    /// A number of rows: an integer, or the length of an array.
+    pub fn count(self, e: &Expr) -> Option<f64> {
+        if let Kind::Array(_, items) = &e.kind {
+            return Some(items.len() as f64);
+        }
+        match &*self.of(e)? {
+            Datum::Array(array) => Some(array.items.len() as f64),
+            // LIMIT NULL is no limit.
+            Datum::Null if e.ty.is_integer() => Some(f64::INFINITY),
+            value => value.as_i64().map(|n| n.max(0) as f64),
+        }
+    }
+
+    /// Replaces all that is determined by its value.
+    pub fn substitute(self, e: &mut Expr) {
+        match is_determined(e).then(|| self.of(e)).flatten() {
+            Some(value) => e.kind = Kind::Const(value.into_owned()),
+            None => e.children_mut(&mut |operand| self.substitute(operand)),
+        }
+    }
+}
