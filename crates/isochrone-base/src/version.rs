@@ -50,6 +50,8 @@ pub const GUARDS: u32 = 3;
 /// The stored forms and messages by which transactions at different nodes behave as on one server: observed
 /// snapshots, locks that follow a leader, owners of sequences, locks by object, and one list of sessions.
 pub const CONCURRENCY: u32 = 3;
+/// The statistics of tables are stored, and announced to the other gateways.
+pub const STATISTICS: u32 = 3;
 
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

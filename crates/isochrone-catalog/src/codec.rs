@@ -87,7 +87,7 @@ fn put_i64(out: &mut Vec<u8>, v: i64) {
     out.extend_from_slice(&v.to_be_bytes());
 }
 
-fn put_type(out: &mut Vec<u8>, ty: Type) {
+pub(crate) fn put_type(out: &mut Vec<u8>, ty: Type) {
     put_u64(out, u64::from(ty.oid()));
     out.extend_from_slice(&ty.typmod().to_be_bytes());
 }
@@ -261,7 +261,7 @@ fn get_i64(r: &mut Reader) -> Result<i64, DecodeError> {
     Ok(r.ts()?.0 as i64)
 }
 
-fn get_type(r: &mut Reader) -> Result<Type, DecodeError> {
+pub(crate) fn get_type(r: &mut Reader) -> Result<Type, DecodeError> {
     let oid = r.u32()?;
     let bytes = r.take(4)?;
     let typmod = i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);

@@ -139,6 +139,10 @@ impl Database {
                 self.let_go(id);
                 Ok(Answer::Done)
             }
+            Message::Statistics { table_id, taken } => {
+                self.statistics.announce(table_id, taken);
+                Ok(Answer::Done)
+            }
             Message::Notified { at } => {
                 self.notifier.wake(at);
                 Ok(Answer::Done)

@@ -8,6 +8,7 @@
 //!                                              16 Vacate   oid of a database, force
 //!                                              17 Lock     id, step, until, wait_ms (cluster version 3)
 //!                                              18 Labels   version of the catalog, labels (cluster version 3)
+//!                                              19 Statistics table id, timestamp (cluster version 3)
 //!     answer    version, kind                  1 Frozen   2 Waiting   3 Lost   4 Done   17 Deadlock
 //!     step      number, held, u8 (0 no request, 1 queue, 2 take), then the request:
 //!               database, oid, mode u8, modes held u8, pid, since
@@ -81,6 +82,13 @@ pub enum Message {
         version: u64,
         /// Their places and names.
         labels: Vec<(Place, String)>,
+    },
+    /// A table's stored statistics are to be read again.
+    Statistics {
+        /// The id in the table's keys.
+        table_id: u32,
+        /// When they were last found to be true.
+        taken: Timestamp,
     },
     /// The transaction has changed nothing: let go.
     Release {
@@ -214,6 +222,11 @@ impl Message {
                 put_u64(&mut out, *version);
                 put_labels(&mut out, labels);
             }
+            Message::Statistics { table_id, taken } => {
+                out.push(19);
+                put_u64(&mut out, (*table_id).into());
+                put_ts(&mut out, *taken);
+            }
             Message::Vacate { database, force } => {
                 out.push(16);
                 put_u64(&mut out, (*database).into());
@@ -253,6 +266,7 @@ impl Message {
             16 => Message::Vacate { database: r.u32()?, force: r.u8()? == 1 },
             17 => Message::Lock { id: r.txn()?, step: get_step(&mut r)?, until: r.ts()?, wait_ms: r.u64()? },
             18 => Message::Labels { version: r.u64()?, labels: get_labels(&mut r)? },
+            19 => Message::Statistics { table_id: r.u32()?, taken: r.ts()? },
             3 => Message::Release { id: r.txn()? },
             4 => {
                 let (oid, epoch) = (r.u32()?, r.u64()?);
@@ -331,6 +345,7 @@ mod tests {
                 labels: vec![(Place { database: 5, ty: 6, order: 7 }, "ä".into())],
             },
             Message::Release { id },
+            Message::Statistics { table_id: 100, taken: Timestamp(99) },
             Message::Notified { at: Timestamp(99) },
             Message::Sequence { oid: 16_400, epoch: 3, base: i128::MIN },
         ]

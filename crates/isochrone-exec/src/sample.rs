@@ -4,8 +4,9 @@
 //! open range, and cuts the rest in two between its first and last key. When too many ranges are open, one of each pair is
 //! dropped and the other counts twice. This is Knuth's estimate of the size of a tree. It is exact while nothing is dropped.
 //!
-//! The scans run in a read-only transaction of their own. The choices come from a generator with a fixed seed, so the same rows
-//! give the same sample.
+//! The choices come from a generator with a fixed seed, so the same rows give the same sample. The table's
+//! first and last rows are always part of it, so that the histogram of an ascending column spans all its
+//! values.
 //!
 //! Failure: those of a scan; 53200 without room for the sample.
 
@@ -16,11 +17,15 @@ use isochrone_base::memory::Account;
 use isochrone_base::{Key, KeyRange};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::index_range;
-use isochrone_catalog::statistics::{ColumnStatistics, TableStatistics};
-use isochrone_kv::{BoxFuture, Isolation, KvStore, ScanOptions, TxnOptions};
+use isochrone_catalog::statistics::{
+    ColumnStatistics, TableStatistics, expression_indexes, last_expression_index,
+};
+use isochrone_catalog::{Names, SessionView};
+use isochrone_kv::{BoxFuture, Isolation, KvTxn, Page, ScanOptions, TxnOptions};
+use isochrone_plan::bind::formula::{Formula, Yields, fixed_settings};
 use isochrone_plan::table::TableReader;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, Error};
+use isochrone_types::{Datum, Error, Interrupt, Settings, Type};
 
 /// Rounds of the search. Ranges that are still open then are not counted.
 const ROUNDS_MAX: usize = 48;
@@ -29,9 +34,11 @@ const KEPT_BYTES_MAX: usize = 16 << 20;
 const KEPT_PART: usize = 8;
 /// What a kept row takes beside its key and value, also while one of its columns is summed up.
 const ROW_BYTES: usize = 128;
+/// Other tasks get to run after so many blocks have been decoded.
+const BLOCKS_PER_YIELD: usize = 32;
 
 /// How much is read.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Effort {
     ranges_max: usize,
     block_rows: usize,
@@ -84,83 +91,195 @@ fn block_bytes(block: &Block) -> usize {
     block.iter().map(|(key, value)| key.len() + value.len() + ROW_BYTES).sum()
 }
 
-/// Samples a table. `memory` holds the rows meanwhile.
-pub fn sample<'a>(
-    store: &'a Arc<dyn KvStore>,
-    table: &'a Arc<TableDescriptor>,
+/// The first and the last of the rows that were read.
+#[derive(Default)]
+struct Ends([Option<(Key, Vec<u8>)>; 2]);
+
+impl Ends {
+    fn note(&mut self, page: &Page) {
+        let [first, last] = &mut self.0;
+        for (key, value) in page.rows.iter().take(1).chain(page.rows.iter().last()) {
+            if first.as_ref().is_none_or(|row| key[..] < row.0[..]) {
+                *first = Some((key.to_vec(), value.to_vec()));
+            }
+            if last.as_ref().is_none_or(|row| key[..] > row.0[..]) {
+                *last = Some((key.to_vec(), value.to_vec()));
+            }
+        }
+    }
+}
+
+/// The blocks of a sample in key order, and the estimated number of all rows.
+async fn search(
+    txn: &mut dyn KvTxn,
+    table: &TableDescriptor,
     effort: Effort,
-    mut memory: Account,
-) -> BoxFuture<'a, Result<TableStatistics, Error>> {
-    Box::pin(async move {
-        let options =
-            TxnOptions { isolation: Isolation::ReadCommitted, read_only: true, ..TxnOptions::default() };
-        let mut txn = store.begin(options);
-        let bytes_max = KEPT_BYTES_MAX.min(memory.budget().share() / KEPT_PART);
-        let mut coin = Coin(0x9e37_79b9_7f4a_7c15);
-        let mut ranges = vec![index_range(table.table_id, 0)];
-        let (mut blocks, mut bytes): (Vec<Block>, usize) = (Vec::new(), 0);
-        // Each row that is read stands for `weight` rows. Of the blocks that are read, one in 2^`skips` is kept.
-        let (mut rows, mut weight, mut skips) = (0.0, 1.0, 0);
-        for _ in 0..ROUNDS_MAX {
-            for range in std::mem::take(&mut ranges) {
-                let head = ScanOptions { reverse: false, rows_max: effort.block_rows };
-                let page = txn.scan(&range, head).await.map_err(kv_error)?;
-                rows += weight * page.rows.len() as f64;
-                if !page.rows.is_empty() && (0..skips).all(|_| coin.toss()) {
-                    let block: Block =
-                        page.rows.iter().map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
-                    bytes += block_bytes(&block);
-                    blocks.push(block);
-                    while bytes > bytes_max {
-                        coin.halve(&mut blocks);
-                        (bytes, skips) = (blocks.iter().map(block_bytes).sum(), skips + 1);
-                    }
-                    memory.set(bytes)?;
+    memory: &mut Account,
+) -> Result<(Vec<Block>, f64), Error> {
+    let bytes_max = KEPT_BYTES_MAX.min(memory.budget().share() / KEPT_PART);
+    let mut coin = Coin(0x9e37_79b9_7f4a_7c15);
+    let mut ranges = vec![index_range(table.table_id, 0)];
+    let (mut blocks, mut bytes): (Vec<Block>, usize) = (Vec::new(), 0);
+    // Each row that is read stands for `weight` rows. Of the blocks that are read, one in 2^`skips` is kept.
+    let (mut rows, mut weight, mut skips) = (0.0, 1.0, 0);
+    let mut ends = Ends::default();
+    for _ in 0..ROUNDS_MAX {
+        for range in std::mem::take(&mut ranges) {
+            let head = ScanOptions { reverse: false, rows_max: effort.block_rows };
+            let page = txn.peek_scan(&range, head).await.map_err(kv_error)?;
+            ends.note(&page);
+            rows += weight * page.rows.len() as f64;
+            if !page.rows.is_empty() && (0..skips).all(|_| coin.toss()) {
+                let block: Block =
+                    page.rows.iter().map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
+                bytes += block_bytes(&block);
+                blocks.push(block);
+                while bytes > bytes_max {
+                    coin.halve(&mut blocks);
+                    (bytes, skips) = (blocks.iter().map(block_bytes).sum(), skips + 1);
                 }
-                let Some(rest) = page.rest else { continue };
-                let tail =
-                    txn.scan(&rest, ScanOptions { reverse: true, rows_max: 1 }).await.map_err(kv_error)?;
-                match tail.rows.first() {
-                    Some((last, _)) if rest.start[..] < last[..] => {
-                        let cut = middle(&rest.start, last);
-                        ranges.push(KeyRange { start: rest.start, end: cut.clone() });
-                        ranges.push(KeyRange { start: cut, end: rest.end });
-                    }
-                    Some(_) => ranges.push(rest),
-                    None => ranges.extend(tail.rest),
+                memory.set(bytes)?;
+            }
+            let Some(rest) = page.rest else { continue };
+            let tail =
+                txn.peek_scan(&rest, ScanOptions { reverse: true, rows_max: 1 }).await.map_err(kv_error)?;
+            ends.note(&tail);
+            match tail.rows.first() {
+                Some((last, _)) if rest.start[..] < last[..] => {
+                    let cut = middle(&rest.start, last);
+                    ranges.push(KeyRange { start: rest.start, end: cut.clone() });
+                    ranges.push(KeyRange { start: cut, end: rest.end });
                 }
-                tokio::task::yield_now().await;
+                Some(_) => ranges.push(rest),
+                None => ranges.extend(tail.rest),
             }
-            if ranges.len() > effort.ranges_max {
-                blocks.sort_by(|a, b| a[0].0.cmp(&b[0].0));
-                coin.halve(&mut blocks);
-                coin.halve(&mut ranges);
-                (bytes, weight) = (blocks.iter().map(block_bytes).sum(), 2.0 * weight);
-            }
+            tokio::task::yield_now().await;
         }
-        drop(txn);
-        blocks.sort_by(|a, b| a[0].0.cmp(&b[0].0));
-        let mut columns = BTreeMap::new();
-        for (at, column) in table.columns.iter().enumerate().filter(|_| !blocks.is_empty()) {
-            let reader = TableReader::new(table, 0, false, &[at])?;
-            let (mut values, mut row) = (Vec::<(Datum, usize)>::new(), [Datum::Null]);
-            for (number, block) in blocks.iter().enumerate() {
-                for (key, value) in block {
-                    reader.decode_into(key, value, &mut row)?;
-                    // A run of equal values that crosses into the next block is still seen once.
-                    let run = values.last().filter(|(last, of)| of + 1 >= number && *last == row[0]);
-                    let number = run.map_or(number, |(_, of)| *of);
-                    values.push((std::mem::take(&mut row[0]), number));
+        if ranges.len() > effort.ranges_max {
+            blocks.sort_by(|a, b| a[0].0.cmp(&b[0].0));
+            coin.halve(&mut blocks);
+            coin.halve(&mut ranges);
+            (bytes, weight) = (blocks.iter().map(block_bytes).sum(), 2.0 * weight);
+        }
+    }
+    for end in ends.0.into_iter().flatten() {
+        if !blocks.iter().flatten().any(|(key, _)| *key == end.0) {
+            blocks.push(vec![end]);
+        }
+    }
+    blocks.sort_by(|a, b| a[0].0.cmp(&b[0].0));
+    Ok((blocks, rows))
+}
+
+/// The distribution of a value that is computed from the key and value of each row.
+async fn distribution(
+    ty: Type,
+    blocks: &[Block],
+    rows: f64,
+    mut compute: impl FnMut(&[u8], &[u8]) -> Result<Datum, Error>,
+) -> Result<Arc<ColumnStatistics>, Error> {
+    let mut values = Vec::<(Datum, usize)>::new();
+    for (number, block) in blocks.iter().enumerate() {
+        for (key, value) in block {
+            let value = compute(key, value)?;
+            // A run of equal values that crosses into the next block is still seen once.
+            let run = values.last().filter(|(last, of)| of + 1 >= number && *last == value);
+            values.push((value, run.map_or(number, |(_, of)| *of)));
+        }
+        if number % BLOCKS_PER_YIELD == 1 {
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(Arc::new(ColumnStatistics::of(ty, values, rows)))
+}
+
+/// Takes samples of a table.
+pub struct Sampler<'a> {
+    /// The catalog that has the table.
+    pub names: &'a Names,
+    /// The table.
+    pub table: &'a Arc<TableDescriptor>,
+    /// What stops a routine in the expression of an index. Without it, such expressions are left out.
+    pub interrupt: Option<Interrupt>,
+}
+
+impl Sampler<'_> {
+    /// Samples the committed rows, in a read-only transaction of its own. `memory` holds the rows meanwhile.
+    pub fn committed<'a>(
+        &'a self,
+        effort: Effort,
+        memory: &'a mut Account,
+    ) -> BoxFuture<'a, Result<TableStatistics, Error>> {
+        Box::pin(async move {
+            let options =
+                TxnOptions { isolation: Isolation::ReadCommitted, read_only: true, ..TxnOptions::default() };
+            self.seen_by(&mut *self.names.db.store().begin(options), effort, memory).await
+        })
+    }
+
+    /// Samples the rows that a transaction sees, without adding to its read set.
+    pub fn seen_by<'a>(
+        &'a self,
+        txn: &'a mut dyn KvTxn,
+        effort: Effort,
+        memory: &'a mut Account,
+    ) -> BoxFuture<'a, Result<TableStatistics, Error>> {
+        Box::pin(async move {
+            let (table, taken) = (self.table, self.names.db.store().now());
+            let (blocks, rows) = search(txn, table, effort, memory).await?;
+            let (mut columns, mut expressions) = (BTreeMap::new(), BTreeMap::new());
+            for (at, column) in table.columns.iter().enumerate().filter(|_| !blocks.is_empty()) {
+                let (reader, mut row) = (TableReader::new(table, 0, false, &[at])?, [Datum::Null]);
+                let read = |key: &[u8], value: &[u8]| {
+                    reader.decode_into(key, value, &mut row).map(|()| std::mem::take(&mut row[0]))
+                };
+                columns.insert(column.id, distribution(column.ty, &blocks, rows, read).await?);
+            }
+            for index in Vec::from_iter(expression_indexes(table).filter(|_| !blocks.is_empty())) {
+                for key in 0..index.columns.len() {
+                    if let Some((text, ty)) = index.expression(key)
+                        && let Some(found) = self.expression(text, *ty, &blocks, rows).await
+                    {
+                        expressions.insert((index.id, key), found);
+                    }
                 }
             }
-            let is_long = values.len() > effort.block_rows;
-            columns.insert(column.id, Arc::new(ColumnStatistics::of(column.ty, values, rows)));
-            if is_long {
-                tokio::task::yield_now().await;
-            }
+            self.interrupt.as_ref().map_or(Ok(()), Interrupt::check)?;
+            let (last_index, analyzed) = (last_expression_index(table), effort == Effort::ANALYZE);
+            Ok(TableStatistics { rows, columns, expressions, last_index, analyzed, taken })
+        })
+    }
+
+    /// The distribution of an index's expression, or `None` after any error. As in PostgreSQL, it is computed
+    /// as the table's owner, whoever has caused the sample.
+    async fn expression(
+        &self,
+        text: &str,
+        ty: Type,
+        blocks: &[Block],
+        rows: f64,
+    ) -> Option<Arc<ColumnStatistics>> {
+        let Sampler { names, table, .. } = *self;
+        let catalog =
+            SessionView::detached(&Names { role: names.snapshot.owner(table.oid), ..names.clone() });
+        let formula = Formula::fixed(&catalog, table, text, Yields::Any(ty)).ok()?;
+        if self.interrupt.is_none() && formula.may_call_routines() {
+            return None;
         }
-        Ok(TableStatistics { rows, columns })
-    })
+        let (interrupt, memory) = (self.interrupt.clone().unwrap_or_default(), names.db.env().memory.clone());
+        let settings = Settings { interrupt, memory, ..fixed_settings(&catalog) };
+        let (reads, mut memory) = (Vec::from_iter(formula.reads()), settings.memory.account());
+        let reader = TableReader::new(table, 0, false, &reads).ok()?;
+        let (mut read, mut row) = (vec![Datum::Null; reads.len()], vec![Datum::Null; table.columns.len()]);
+        let compute = |key: &[u8], value: &[u8]| {
+            reader.decode_into(key, value, &mut read)?;
+            reads.iter().zip(&mut read).for_each(|(at, value)| row[*at] = std::mem::take(value));
+            let value = formula.compute(&row, &settings)?;
+            memory.grow(value.memory_bytes())?;
+            Ok(value)
+        };
+        distribution(ty, blocks, rows, compute).await.ok()
+    }
 }
 
 #[cfg(test)]

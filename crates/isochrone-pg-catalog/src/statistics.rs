@@ -1,14 +1,35 @@
-//! `pg_stats`: this gateway's statistics of columns.
+//! `pg_stats`: the statistics of columns.
 //!
 //! They hold values of rows. So a role sees only the columns that it may read, and none of a table whose policies bind it.
 
-use isochrone_types::{Datum, Type, text};
+use isochrone_catalog::statistics::stored;
+use isochrone_types::{Datum, Error, Type, text};
 
 use crate::source::array;
 use crate::{Rows, Source};
 
 /// Distinct values are shown as a negative part of the rows from this part on, as in PostgreSQL.
 const SCALING_PART: f64 = 0.1;
+
+/// How long a query spends on loading statistics. It then shows those that the gateway has.
+const LOAD_TIME_MAX_NS: u64 = 2_000_000_000;
+
+/// Loads the stored statistics of the tables that a query asks about, if it shows any.
+pub(crate) async fn load(s: &Source<'_>) -> Result<(), Error> {
+    if s.table.name != "pg_stats" && s.place("reltuples").or(s.place("n_live_tup")).is_none() {
+        return Ok(());
+    }
+    let (db, clock) = (&s.names.db, &s.names.db.env().clock);
+    let began = clock.monotonic_ns();
+    let due = Vec::from_iter(s.tables().filter(|table| stored::needs_load(db, table, began)));
+    for table in due {
+        s.context.eval.settings.interrupt.check()?;
+        if stored::load(db, table).await.is_none() || clock.monotonic_ns() > began + LOAD_TIME_MAX_NS {
+            break;
+        }
+    }
+    Ok(())
+}
 
 pub(crate) fn pg_stats(s: &Source) -> Rows {
     let (catalog, role) = (&s.names.snapshot, s.names.role);

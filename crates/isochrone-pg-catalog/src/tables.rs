@@ -232,6 +232,7 @@ fn read<'a>(table: &'a SystemTable, context: VirtualContext<'a>) -> BoxFuture<'a
             session.require_historical_reads(&names.snapshot)?;
         }
         let source = Source::new(table, context, names);
+        crate::statistics::load(&source).await?;
         let mut rows = crate::builtin_rows::rows(&source);
         for part in parts(table) {
             rows.append(&mut part(&source).await?);

@@ -7,14 +7,21 @@ use std::cmp::{Ordering, Reverse};
 use isochrone_types::{Datum, Type, compare};
 
 /// Most common values that are kept.
-const COMMON_MAX: usize = 100;
+pub(super) const COMMON_MAX: usize = 100;
 /// Buckets of a histogram.
-const BUCKETS_MAX: usize = 100;
+pub(super) const BUCKETS_MAX: usize = 100;
 /// Longer values are not kept, and each counts as distinct.
 const VALUE_BYTES_MAX: usize = 256;
 /// Where not all values are listed, a common one is so many times as frequent as the average, and was seen in so many blocks.
 const COMMON_FACTOR: f64 = 2.0;
 const COMMON_BLOCKS_MIN: usize = 8;
+/// So many bytes of a text, after those that the bounds of its bucket share, place it in the bucket.
+const TEXT_DIGITS_MAX: usize = 12;
+/// Two samples resemble each other while no part of the rows has moved by more than this.
+const DRIFT_PART_MAX: f64 = 0.15;
+/// Nor may the distinct values, or the part of one value that is not rare, differ by more than this factor.
+const DRIFT_FACTOR_MAX: f64 = 3.0;
+const RARE_PART: f64 = 0.02;
 const DAY_US: f64 = 86_400e6;
 
 /// See the file's head.
@@ -42,6 +49,50 @@ fn position(d: &Datum) -> Option<f64> {
         Datum::Time(us) | Datum::Timestamp(us) | Datum::Timestamptz(us) => Some(*us as f64),
         _ => d.as_i64().map(|n| n as f64).or(d.as_f64()).filter(|n| n.is_finite()),
     }
+}
+
+/// Where three texts in ascending order lie on a line.
+///
+/// As in PostgreSQL, the bytes after their common prefix are the digits of a fraction. Here each place has
+/// its own alphabet, taken from the histogram, so that digits and hexadecimal codes leave no gaps.
+fn text_positions(texts: [&[u8]; 3], histogram: &[Datum]) -> [f64; 3] {
+    let shared = texts[0].iter().zip(texts[2]).take_while(|(a, b)| a == b).count();
+    let (mut positions, mut scales) = ([0.0; 3], [1.0; 3]);
+    for place in shared..shared + TEXT_DIGITS_MAX {
+        let mut alphabet =
+            Vec::from_iter(histogram.iter().filter_map(|d| d.as_str()?.as_bytes().get(place).copied()));
+        let classes = [(b'0', b'0', b'9'), (b'a', b'a', b'f'), (b'a', b'g', b'z'), (b'A', b'A', b'Z')];
+        for (first, telling, last) in classes {
+            if alphabet.iter().any(|byte| (telling..=last).contains(byte)) {
+                alphabet.extend(first..=last);
+            }
+        }
+        alphabet.sort_unstable();
+        alphabet.dedup();
+        for ((text, position), scale) in texts.iter().zip(&mut positions).zip(&mut scales) {
+            let digit = text.get(place).map_or(Err(0), |byte| alphabet.binary_search(byte));
+            *scale /= alphabet.len().max(1) as f64;
+            *position += *scale * digit.unwrap_or_else(|next| next) as f64;
+            // After a byte between two digits, the rest cannot matter.
+            if digit.is_err() {
+                *scale = 0.0;
+            }
+        }
+    }
+    positions
+}
+
+/// The part of a bucket that is below a value in it.
+fn interpolate([low, value, high]: [&Datum; 3], histogram: &[Datum]) -> Option<f64> {
+    let [low, at, high] = match (low, value, high) {
+        (Datum::Uuid(low), Datum::Uuid(at), Datum::Uuid(high)) => [low, at, high]
+            .map(|id| u128::from_be_bytes(*id).saturating_sub(u128::from_be_bytes(*low)) as f64),
+        _ if let Some(at) = position(value) => [position(low)?, at, position(high)?],
+        _ => text_positions([low.as_str()?, value.as_str()?, high.as_str()?].map(str::as_bytes), histogram),
+    };
+    Some((at - low) / (high - low))
+        .filter(|part| low < high && !part.is_nan())
+        .map(|part| part.clamp(0.0, 1.0))
 }
 
 /// The order of two values, also where a comparison casts one of them.
@@ -120,6 +171,23 @@ impl ColumnStatistics {
         size_of::<Self>() + values.map(|d| d.memory_bytes() + size_of::<f64>()).sum::<usize>()
     }
 
+    /// Would both give much the same estimates?
+    pub(super) fn resembles(&self, other: &ColumnStatistics) -> bool {
+        let in_scale = |a: f64, b: f64| a.max(b) <= a.min(b) * DRIFT_FACTOR_MAX;
+        let is_near = |a: f64, b: f64| (a - b).abs() <= DRIFT_PART_MAX;
+        let is_alike = |a: f64, b: f64| a.max(b) < RARE_PART || is_near(a, b) && in_scale(a, b);
+        let mut common = self.common.iter().chain(&other.common).filter(|(_, part)| *part >= RARE_PART);
+        // A stored record may have had no room for the values.
+        let has_values = !self.common.is_empty() || !self.histogram.is_empty();
+        self.ty == other.ty
+            && in_scale(self.distinct, other.distinct)
+            && is_alike(self.null_fraction, other.null_fraction)
+            && is_alike(1.0 - self.null_fraction, 1.0 - other.null_fraction)
+            && (!has_values
+                || common.all(|(d, _)| is_alike(self.equal(Some(d)), other.equal(Some(d))))
+                    && other.histogram.iter().all(|d| is_near(self.below(d, true), other.below(d, true))))
+    }
+
     /// The part that is neither NULL nor a common value.
     fn others(&self) -> f64 {
         (1.0 - self.null_fraction - self.common.iter().map(|(_, part)| part).sum::<f64>()).max(0.0)
@@ -148,12 +216,7 @@ impl ColumnStatistics {
             0 => 0.0,
             n if n == bounds.len() => 1.0,
             n => {
-                let inside = match [&bounds[n - 1], value, &bounds[n]].map(position) {
-                    [Some(low), Some(at), Some(high)] if low < high => {
-                        ((at - low) / (high - low)).clamp(0.0, 1.0)
-                    }
-                    _ => 0.5,
-                };
+                let inside = interpolate([&bounds[n - 1], value, &bounds[n]], bounds).unwrap_or(0.5);
                 ((n - 1) as f64 + inside) / (bounds.len() - 1) as f64
             }
         };
@@ -164,5 +227,35 @@ impl ColumnStatistics {
     pub fn matching(&self, holds: impl Fn(&Datum) -> bool) -> f64 {
         let hits = self.histogram.iter().filter(|d| holds(d)).count() as f64;
         self.common_where(holds) + self.others() * (hits + 0.5) / (self.histogram.len() + 1) as f64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn column(ty: Type, value: impl Fn(usize) -> Datum) -> ColumnStatistics {
+        ColumnStatistics::of(ty, (0..10_000).map(|n| (value(n), n)).collect(), 10_000.0)
+    }
+
+    #[test]
+    fn a_range_inside_a_bucket_is_interpolated() {
+        let check = |c: &ColumnStatistics, from: Datum, to: Datum| {
+            let rows = (c.below(&to, false) - c.below(&from, false)) * 10_000.0;
+            assert!((8.0..12.0).contains(&rows), "{from:?}: {rows}");
+        };
+        let texts = column(Type::Text, |n| Datum::text(format!("user{n:04}@example.com")));
+        check(&texts, Datum::text("user123"), Datum::text("user124"));
+        check(&texts, Datum::text("user129"), Datum::text("user12:"));
+        let id = |n: usize| Datum::Uuid((u128::MAX / 2 + n as u128).to_be_bytes());
+        check(&column(Type::Uuid, id), id(1_230), id(1_240));
+    }
+
+    #[test]
+    fn a_state_that_flips_is_a_change_and_a_drift_is_none() {
+        let pending = |rows| column(Type::Bool, |n| Datum::Bool(n < rows));
+        assert!(pending(5_000).resembles(&pending(5_500)));
+        assert!(!pending(10).resembles(&pending(1_000)));
+        assert!(!pending(9_000).resembles(&pending(1_000)));
     }
 }

@@ -89,6 +89,20 @@ impl Formula {
         self.references.iter().map(|(_, at)| *at).collect()
     }
 
+    /// May it run a user's routine? The check of a domain can, also inside another type.
+    pub fn may_call_routines(&self) -> bool {
+        let calls = |e: &Expr| match &e.kind {
+            Kind::Cast(..) => e.ty.is_user_defined(),
+            Kind::Call(..) => {
+                e.ty.is_row()
+                    || super::routine::called(e).is_some()
+                    || super::domains::conversion(e).is_some()
+            }
+            _ => false,
+        };
+        self.expr.depth().run(|| self.expr.any(&calls))
+    }
+
     /// Its value for a row. Values of [`Formula::draws`] must have been reserved.
     pub fn eval(
         &self,
@@ -131,7 +145,7 @@ pub fn fixed_settings(catalog: &dyn CatalogView) -> Settings {
     settings
 }
 
-fn is_mutable(e: &Expr) -> bool {
+pub(super) fn is_mutable(e: &Expr) -> bool {
     // Their text forms follow settings.
     let styled = |ty: Type| matches!(ty.element().unwrap_or(ty), Type::Interval(_) | Type::Bytea);
     match &e.kind {

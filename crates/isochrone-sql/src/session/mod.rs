@@ -47,6 +47,7 @@ mod reindex;
 mod roles;
 mod routines;
 mod run;
+mod sampling;
 mod savepoints;
 mod select_into;
 mod shapes;

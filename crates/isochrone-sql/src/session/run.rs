@@ -470,7 +470,7 @@ impl Session {
                 }
                 Box::pin(self.lock_for_maintenance(tables)).await?;
                 if *analyze {
-                    self.analyze(tables).await?;
+                    self.analyze(tables, true).await?;
                 }
                 tag("VACUUM")
             }
@@ -480,10 +480,9 @@ impl Session {
                 tag("REINDEX")
             }
             Statement::Analyze(tables) => {
+                let alone = last && self.block.status == TxnStatus::Idle && self.txn.is_none();
                 Box::pin(self.lock_for_maintenance(tables)).await?;
-                if self.block.status == TxnStatus::Idle && last {
-                    self.analyze(tables).await?;
-                }
+                self.analyze(tables, alone).await?;
                 tag("ANALYZE")
             }
             Statement::Copy(copy) if copy.from => self.copy_from(copy, last).await,
@@ -938,13 +937,13 @@ impl Session {
     }
 
     /// ANALYZE of the tables that are named, or of all.
-    async fn analyze(&mut self, names: &[Name]) -> Result<(), Error> {
+    async fn analyze(&mut self, names: &[Name], alone: bool) -> Result<(), Error> {
         let tables: Vec<Arc<TableDescriptor>> = if names.is_empty() {
             self.snapshot().tables().cloned().collect()
         } else {
             self.tables_named(names)?
         };
-        self.analyze_tables(tables).await
+        Box::pin(self.analyze_tables(tables, alone)).await
     }
 }
 

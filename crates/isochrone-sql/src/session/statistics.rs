@@ -1,8 +1,8 @@
 //! When statistics are gathered, and how plans follow them.
 //!
-//! A plan that chose between ways to read or join names its tables and the versions of their statistics. Before it runs, those
-//! that are due are sampled; if a version differs, it is made again. Plans without a choice, such as those of point statements,
-//! name none and pay nothing.
+//! A plan that chose between ways to read or join names its tables and the versions of their statistics.
+//! Before it runs, those that are due are loaded or sampled; if a version differs, it is made again. Plans
+//! without a choice, such as those of point statements, name none and pay nothing.
 //!
 //! Failure: ANALYZE reports the errors of its scans. An automatic sample never fails its statement.
 
@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use isochrone_base::sync::lock;
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_exec::sample::{Effort, sample};
+use isochrone_catalog::statistics::Due;
+use isochrone_catalog::statistics::stored::{self, Cause};
+use isochrone_exec::sample::{Effort, Sampler};
 use isochrone_plan::Plan;
 use isochrone_types::{Error, SqlState, Type};
 
@@ -19,15 +21,20 @@ use super::Session;
 use super::engine::Planned;
 use super::plans::Prepared;
 use super::run::Job;
+use super::sampling::{refresh, refresh_in_background};
 use super::utility::Statement;
 
 /// How long a statement waits for the samples of its tables. Then it runs without those that are missing.
 const SAMPLE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl Session {
-    /// ANALYZE of these tables.
-    pub(super) async fn analyze_tables(&mut self, tables: Vec<Arc<TableDescriptor>>) -> Result<(), Error> {
-        let db = self.db.clone();
+    /// ANALYZE of these tables. `alone`: it is no part of a larger transaction, and so it may commit.
+    pub(super) async fn analyze_tables(
+        &mut self,
+        tables: Vec<Arc<TableDescriptor>>,
+        alone: bool,
+    ) -> Result<(), Error> {
+        stored::count_nodes(&self.db).await;
         for table in tables {
             if ![table.oid, self.database.oid]
                 .iter()
@@ -37,24 +44,40 @@ impl Session {
                 self.warn(SqlState::WARNING, &message);
                 continue;
             }
-            if table.plain_view().is_some() {
-                continue;
+            if table.plain_view().is_none() {
+                Box::pin(self.analyze_table(table, alone)).await?;
             }
-            let began = db.env().clock.monotonic_ns();
-            let statistics = sample(db.store(), &table, Effort::ANALYZE, self.activity.account()).await?;
-            let ended = db.env().clock.monotonic_ns();
-            let (rows, mut row_estimate) = (statistics.rows as u64, table.row_estimate);
-            if rows.abs_diff(row_estimate) * 10 > row_estimate {
-                self.ddl_step(Job::RowEstimate(table.oid, rows)).await?;
-                row_estimate = rows;
-            }
-            let table = TableDescriptor { row_estimate, ..TableDescriptor::clone(&table) };
-            db.statistics.put(&table, Some(statistics), began, ended);
         }
         Ok(())
     }
 
-    /// Samples those of a plan's tables that are due. Are the statistics now others than it was made with?
+    async fn analyze_table(&mut self, table: Arc<TableDescriptor>, alone: bool) -> Result<(), Error> {
+        let (names, mut memory) = (self.names(), self.activity.account());
+        let (db, interrupt) = (&names.db, Some(self.settings.eval().interrupt.clone()));
+        let sampler = Sampler { names: &names, table: &table, interrupt };
+        // All sessions share statistics, so uncommitted rows count only in a table that no other can see.
+        let is_private = stored::committed(db, &table).is_none() && !self.reads_the_past();
+        let (statistics, txn) = match self.txn.as_mut().filter(|_| is_private && !alone) {
+            Some(txn) => {
+                (sampler.seen_by(&mut *txn.kv, Effort::ANALYZE, &mut memory).await?, Some(txn.kv.id()))
+            }
+            None => (sampler.committed(Effort::ANALYZE, &mut memory).await?, None),
+        };
+        drop(memory);
+        if !is_private {
+            stored::save(db, &table, &statistics, Cause::Analyze).await;
+        }
+        let (rows, mut row_estimate) = (statistics.rows as u64, table.row_estimate);
+        if alone && rows.abs_diff(row_estimate) * 10 > row_estimate {
+            self.ddl_step(Job::RowEstimate(table.oid, rows)).await?;
+            row_estimate = rows;
+        }
+        let table = TableDescriptor { row_estimate, ..TableDescriptor::clone(&table) };
+        db.statistics.analyzed(&table, Arc::new(statistics), txn, db.env().clock.monotonic_ns());
+        Ok(())
+    }
+
+    /// Loads or samples those of a plan's tables that are due. Was it made with other statistics?
     pub(crate) async fn has_newer_statistics(&mut self, planned: &Planned) -> bool {
         if planned.statistics.is_empty() {
             return false;
@@ -62,25 +85,22 @@ impl Session {
         // A read of the past may be served by a node that cannot reach the present.
         let samples = planned.as_of.is_none() && !self.reads_the_past();
         let db = self.db.clone();
-        let mut deadline = None;
+        let (mut deadline, txn) = (None, self.txn.as_ref().map(|txn| txn.kv.id()));
         for (table, _) in planned.statistics.iter().filter(|_| samples) {
-            let began = db.env().clock.monotonic_ns();
-            if !db.statistics.claim(table, began, planned.is_short) {
-                continue;
-            }
-            let work = sample(db.store(), table, Effort::AUTOMATIC, self.activity.account());
-            let outcome = tokio::select! {
-                biased;
-                () = deadline.get_or_insert_with(|| db.timer().sleep(SAMPLE_WAIT_MAX)) => None,
-                outcome = work => Some(outcome),
-            };
-            let late = outcome.is_none();
-            let failed =
-                |error: &Error| tracing::info!(table = %table.name, %error, "no statistics were gathered");
-            let statistics = outcome.and_then(|outcome| outcome.inspect_err(failed).ok());
-            db.statistics.put(table, statistics, began, db.env().clock.monotonic_ns());
-            if late {
+            let now = db.env().clock.monotonic_ns();
+            if stored::needs_load(&db, table, now) && stored::load(&db, table).await.is_none() {
                 break;
+            }
+            match db.statistics.claim(table, now, planned.is_short, txn) {
+                None => {}
+                Some(Due::InBackground) => refresh_in_background(self.names(), table.clone()),
+                Some(Due::Now) => {
+                    let (names, memory) = (self.names(), self.activity.account());
+                    let deadline = deadline.get_or_insert_with(|| db.timer().sleep(SAMPLE_WAIT_MAX));
+                    if !Box::pin(refresh(&names, table, Due::Now, memory, deadline)).await {
+                        break;
+                    }
+                }
             }
         }
         let version = |table: &TableDescriptor| db.statistics.get(table).map_or(0, |(_, version)| version);
