@@ -83,6 +83,9 @@ impl Collector<'_, '_> {
                 self.look(input, nullable)?;
                 self.barriers.append(&mut std::mem::replace(&mut self.locking.predicates, own));
             }
+            // The rows of a function are not locked, even if it was inlined.
+            Rel::Project { exprs, .. }
+                if exprs.iter().any(|(col, e)| self.binder.defines_inlined(*col, e)) => {}
             Rel::Project { input, exprs } => {
                 // A row that an outer join may have made up cannot be computed again.
                 let follows_others = is_lateral && (!nullable || matches!(**input, Rel::One));

@@ -47,10 +47,11 @@ pub(super) fn settings_with(names: &Names) -> Settings {
     fixed_settings(&SessionView::detached(names))
 }
 
-impl<'a> Binder<'a> {
+impl Binder<'_> {
     /// The routine whose SQL-standard body is the text at hand.
-    pub(super) fn standard_body(&self) -> Option<&'a Routine> {
-        self.variables()?.routine.as_deref().filter(|r| !self.views.system && r.names != BodyNames::Quoted)
+    pub(super) fn standard_body(&self) -> Option<&Routine> {
+        let routine = self.inlined_routine().or_else(|| self.variables()?.routine.as_deref());
+        routine.filter(|r| !self.views.system && r.names != BodyNames::Quoted)
     }
 
     /// The name and the recorded sources of the view, policy or body that is the text at hand.

@@ -6,6 +6,7 @@
 //! * `window` window functions; `sets` set-returning functions; `ordered_set` WITHIN GROUP
 //! * `dml` INSERT, UPDATE, DELETE
 //! * [`view`] reading views; [`view_target`] writing through them
+//! * `routine` calls of routines; `inline` their bodies in place of the calls
 //! * `types` type names; `lookup` what names mean in stored definitions
 //!
 //! Invariants
@@ -28,6 +29,7 @@ mod from;
 mod function;
 mod grouping;
 mod identity;
+mod inline;
 mod json;
 mod locking;
 pub mod log_functions;
@@ -234,6 +236,7 @@ pub struct Binder<'a> {
     /// Constants are computed; not so for an expression that is only printed.
     folds: bool,
     pub(crate) calls: routine::Calls,
+    inlining: inline::Inlining,
     /// The view that the statement changes a table through.
     through: Option<view_target::Through>,
     /// Tables by instance: descriptor and column ids.
@@ -315,6 +318,7 @@ impl<'a> Binder<'a> {
             permissions: Default::default(),
             folds: true,
             calls: routine::Calls::default(),
+            inlining: Default::default(),
             through: None,
             instances: Vec::new(),
             linked: Vec::new(),
@@ -329,8 +333,8 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// Binds a statement: a query or INSERT, UPDATE, DELETE. Others belong to the session.
-    pub fn statement(&mut self, statement: &ast::Statement) -> Result<Bound, Error> {
+    /// [`Binder::statement`] before its scalar calls are inlined.
+    fn statement_as_written(&mut self, statement: &ast::Statement) -> Result<Bound, Error> {
         self.at_top = matches!(statement, ast::Statement::Query(_));
         match statement {
             ast::Statement::Query(q) => match q.body.as_ref() {

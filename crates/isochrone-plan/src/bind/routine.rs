@@ -60,6 +60,16 @@ pub(crate) struct Calls {
     pub defaults: usize,
 }
 
+impl Calls {
+    /// The statement makes this call.
+    pub(super) fn note(&mut self, call: &Call) {
+        let is_volatile = call.routine.volatility == isochrone_types::Volatility::Volatile;
+        self.need_session |= !call.detached;
+        self.volatile |= !call.detached && is_volatile;
+        self.stable |= !call.detached && !is_volatile;
+    }
+}
+
 /// The call, and a value for each parameter that has one.
 type Resolved = (Call, Vec<(Mode, Expr)>);
 
@@ -182,10 +192,6 @@ impl Binder<'_> {
         call.detached = !procedure
             && (self.catalog.variables().is_some_and(|v| v.detached)
                 || names.snapshot.routines.is_self_contained(routine));
-        self.calls.need_session |= !call.detached;
-        let is_volatile = routine.volatility == isochrone_types::Volatility::Volatile;
-        self.calls.volatile |= !call.detached && is_volatile;
-        self.calls.stable |= !call.detached && !is_volatile;
         let mut given: Vec<Vec<Expr>> = vec![Vec::new(); call.types.len()];
         for (argument, (at, ty)) in arguments.into_iter().zip(&fit.places) {
             given[*at].push(self.cast_to(argument.value, fit.concrete(*ty)?, CastContext::Implicit)?);
@@ -212,6 +218,7 @@ impl Binder<'_> {
             self.settings.catalog.plain(call.result)?
         };
         let call = Arc::new(call);
+        self.note_call(&call);
         let kind =
             Kind::Call(Arc::new(Function::Routine(call.clone())), values.into_iter().map(|v| v.1).collect());
         Ok((call, Expr::new(kind, ty)))
@@ -354,6 +361,7 @@ impl Binder<'_> {
         let shown: Arc<str> = alias.as_ref().map_or(Name::of(written[0].0)?.name, |a| ident(&a.name)).into();
         let (mut calls, mut cols, mut columns, mut is_scalar) =
             (Vec::new(), Vec::new(), Vec::<(Arc<str>, Expr)>::new(), true);
+        let mut inlined = None;
         for ((name, args), resolved) in written.iter().zip(resolved) {
             let unnamed = if written.len() == 1 { shown.clone() } else { Name::of(name)?.name.into() };
             let or_unnamed = |name: &str| if name.is_empty() { unnamed.clone() } else { name.into() };
@@ -370,6 +378,17 @@ impl Binder<'_> {
                 continue;
             };
             self.define_columns(&mut call, alias.as_ref())?;
+            let own = call.routine.outputs().next().map_or("", |at| &call.routine.parameters[at].name);
+            let fields = call.fields.clone().unwrap_or_else(|| [(or_unnamed(own), call.result)].into());
+            is_scalar &= !call.gives_rows();
+            if written.len() == 1
+                && !with_ordinality
+                && let Some((rel, exprs)) = self.inline_set(&call, values.iter().map(|v| &v.1))?
+            {
+                columns.extend(fields.iter().map(|field| field.0.clone()).zip(exprs));
+                inlined = Some(rel);
+                continue;
+            }
             let (call, value) = self.routine_value((call, values))?;
             let (routine, col) =
                 (&call.routine, self.new_col(&shown, if call.routine.set { Type::Record } else { value.ty }));
@@ -379,17 +398,13 @@ impl Binder<'_> {
             } else {
                 SetCall { function: None, args: vec![value] }
             });
-            let own = routine.outputs().next().map_or("", |at| &routine.parameters[at].name);
-            for (at, (name, ty)) in
-                call.fields.as_deref().unwrap_or(&[(or_unnamed(own), call.result)]).iter().enumerate()
-            {
+            for (at, (name, ty)) in fields.iter().enumerate() {
                 let row = self.col_expr(col);
                 columns.push((
                     name.clone(),
                     if routine.set || call.gives_rows() { self.member(row, at, *ty)? } else { row },
                 ));
             }
-            is_scalar &= !call.gives_rows();
             check_list(columns.len())?;
         }
         if *with_ordinality {
@@ -409,7 +424,9 @@ impl Binder<'_> {
         {
             entries.push(Entry { visible: false, ..Entry::derived(None, &shown, only.col) });
         }
-        Ok(Some((Rel::Project { input: Box::new(Rel::Function { calls, cols }), exprs }, entries)))
+        self.inlining.columns.extend(entries.iter().filter(|_| inlined.is_some()).map(|entry| entry.col));
+        let input = Box::new(inlined.unwrap_or(Rel::Function { calls, cols }));
+        Ok(Some((Rel::Project { input, exprs }, entries)))
     }
 
     /// CALL: the query for its arguments.
@@ -437,6 +454,7 @@ impl Binder<'_> {
         };
         let columns =
             call.fields.as_ref().map(|f| f.iter().map(column).collect::<Result<_, Error>>()).transpose()?;
+        self.calls.note(&call);
         self.calls.procedure = Some(Procedure { call, outputs, columns });
         let exprs: Vec<_> =
             values.into_iter().filter(|v| v.0.is_input()).map(|(_, e)| (self.new_col("", e.ty), e)).collect();

@@ -10,7 +10,9 @@ use crate::expr::{Expr, Kind};
 
 impl<'a> Binder<'a> {
     pub(super) fn variables(&self) -> Option<&'a Variables> {
-        self.catalog.variables().filter(|_| self.stored.is_none() && !self.is_in_view())
+        self.catalog
+            .variables()
+            .filter(|_| self.stored.is_none() && !self.is_in_view() && self.inlined_routine().is_none())
     }
 
     fn read_variable(
@@ -46,7 +48,9 @@ impl<'a> Binder<'a> {
         qualifier: Option<&str>,
         name: &str,
     ) -> Result<Option<Expr>, Error> {
-        let Some(all) = self.variables() else { return Ok(None) };
+        let Some(all) = self.variables() else {
+            return Ok(self.inlined_argument(qualifier, name).filter(|_| schema.is_none()));
+        };
         let found = all.visible.iter().find_map(|v| match (schema, qualifier) {
             (_, Some(q)) if v.name == q && v.value.1.is_row() && schema.is_none_or(|s| v.label == s) => {
                 Some((v, Some(name)))
@@ -82,7 +86,9 @@ impl<'a> Binder<'a> {
 
     /// `$n`; `None` outside of routines.
     pub(super) fn numbered_variable(&mut self, name: &str) -> Option<Result<Expr, Error>> {
-        self.variables()?;
+        if self.variables().is_none() && self.inlined_routine().is_none() {
+            return None;
+        }
         let missing =
             || Err(Error::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter {name}")));
         Some(self.variable(None, None, name).transpose().unwrap_or_else(missing))

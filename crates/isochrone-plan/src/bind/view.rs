@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{SourceColumn, TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::relation::CatalogView;
+use isochrone_catalog::routines::Routine;
 use isochrone_catalog::{Found, Names};
 use isochrone_syntax::compile;
 use isochrone_syntax::name::Name;
@@ -189,12 +190,41 @@ impl Binder<'_> {
             let message = format!("infinite recursion detected in rules for relation \"{}\"", table.name);
             return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
-        compile::build(view.query.len());
+        self.apart(&view.query, (table.oid, role), |binder| {
+            binder.views.open.push(table.clone());
+            let bound = bind(binder);
+            binder.views.open.pop();
+            bound
+        })
+    }
+
+    /// Binds the query of an inlined function. It has neither the names nor the rights of a view that calls
+    /// it.
+    pub(super) fn function_body(&mut self, routine: &Routine, role: u32) -> Result<BoundQuery, Error> {
+        let open = std::mem::take(&mut self.views.open);
+        let query = self.apart(&routine.body, (routine.oid, role), |b| b.query_text(&routine.body));
+        self.views.open = open;
+        query.and_then(|query| self.merge_joins(&query.rel).map(|()| query))
+    }
+
+    /// The planner makes one join of a stored query's and the statement's.
+    fn merge_joins(&mut self, rel: &Rel) -> Result<(), Error> {
+        (1..rel.relations()).try_for_each(|_| self.one_more_join())
+    }
+
+    /// Binds a stored text inside the statement. `owner` is its oid, and the role that reads its relations.
+    fn apart<R>(
+        &mut self,
+        text: &str,
+        owner: (u32, u32),
+        bind: impl FnOnce(&mut Self) -> Result<R, Error>,
+    ) -> Result<R, Error> {
+        compile::build(text.len());
         let around = match self.views.stack_bytes {
             0 => parse::stack_bytes(self.places.text),
             known => known,
         };
-        self.views.stack_bytes = around + parse::stack_bytes(&view.query);
+        self.views.stack_bytes = around + parse::stack_bytes(text);
         if self.views.stack_bytes > TEXT_BYTES_MAX || self.views.open.len() == NESTING_MAX {
             return Err(too_many("views are nested too deep".to_owned()));
         }
@@ -207,11 +237,9 @@ impl Binder<'_> {
             std::mem::take(&mut self.cte_scope),
             std::mem::replace(&mut self.places, Places::new("")),
         );
-        self.views.open.push(table.clone());
-        self.permissions.owners.push((table.oid, role));
+        self.permissions.owners.push(owner);
         let bound = bind(self);
         self.permissions.owners.pop();
-        self.views.open.pop();
         (self.scopes, self.cte_scope, self.places) = outside;
         self.views.stack_bytes = around;
         bound.map_err(|mut e| {
@@ -242,10 +270,7 @@ impl Binder<'_> {
                 .of_views
                 .extend(cols.iter().zip(&table.columns).map(|(col, c)| (*col, table.oid, c.id)));
         }
-        // The planner makes one join of the view's and the statement's.
-        for _ in 1..rel.relations() {
-            self.one_more_join()?;
-        }
+        self.merge_joins(&rel)?;
         if let Some(layers) = &mut self.views.layers {
             layers.extend(super::view_target::Layer::of(table, &rel, &cols));
         }
