@@ -383,6 +383,8 @@ pub const BUGS: &[Bug] = &[
         "a snapshot drops its window though a node did not answer",
         &["CH6"],
     ),
+    bug("dead-span-not-cut", "scans still skip a deleted range after a row was written into it", &["DD3"]),
+    bug("dead-span-hides-the-past", "a scan skips rows that were deleted after its snapshot", &["DD3"]),
 ];
 
 thread_local! {

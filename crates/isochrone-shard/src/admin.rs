@@ -182,6 +182,10 @@ impl Shards {
             outcome,
             ..Effect::plain(index, term, g.repl.closed)
         };
+        if absorbed.is_some() {
+            // DD1: spans from before a split have missed the writes of the right half.
+            shard.dead_spans.clear();
+        }
         g.pending.push_back(effect);
         drop(g);
         self.engine.write(batch).map_err(|e| e.to_string())?;

@@ -248,22 +248,22 @@ impl Shard {
 
         // The engine is read outside the mutex (S1); only this thread applies.
         let engine = &*self.engine;
-        match &versions {
-            Versions::No => Ok(()),
-            Versions::Of(piece, c) => write_versions(self, batch, piece, None, *c),
-            Versions::OfPrepared(p, c) => match p.parts() {
-                Some(parts) if p.rows() > 1 => p
-                    .take_body(parts, engine, batch)
-                    .and_then(|piece| write_versions(self, batch, &piece, None, *c)),
-                value => write_versions(self, batch, &p.piece, value, *c),
-            },
-        }
-        .map_err(fail)?;
         effect.changes_from = match versions {
             Versions::Of(_, c) | Versions::OfPrepared(_, c) => c,
             Versions::No if clear.is_some() => Timestamp::MIN,
             Versions::No => Timestamp::MAX,
         };
+        match versions {
+            Versions::No => Ok(()),
+            Versions::Of(piece, c) => write_versions(self, batch, effect.committed.insert(piece), None, c),
+            Versions::OfPrepared(p, c) => match p.parts() {
+                Some(parts) if p.rows() > 1 => p
+                    .take_body(parts, engine, batch)
+                    .and_then(|piece| write_versions(self, batch, effect.committed.insert(piece), None, c)),
+                value => write_versions(self, batch, &p.piece, value, c),
+            },
+        }
+        .map_err(fail)?;
         if let Some(range) = clear {
             let staged = |key: &[u8]| {
                 let begins_here =

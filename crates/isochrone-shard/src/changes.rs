@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use isochrone_base::{Key, KeyRange, ShardId, Timestamp, TxnId, bank};
-use isochrone_storage::Counted;
 use isochrone_storage::mvcc::ChangeScan;
 pub use isochrone_storage::mvcc::{Change, ChangeKind, Position};
 
@@ -175,12 +174,13 @@ impl Shard {
         let indexed = if request.only_deletions { None } else { self.changed_keys(&mut g, interval) };
         drop(g);
 
-        let snapshot = Counted(self.engine.snapshot(), self.config.memory.clone());
-        // The snapshot must be of this replica, with these keys and their old versions.
-        self.followed(ReadAs { ts: before, ..who })?;
-        if self.range() != range {
-            return Err(self.not_here(request.key()));
-        }
+        let snapshot = self.view(before);
+        // What is read must be of this replica, with these keys and their old versions.
+        let check_replica = || {
+            self.followed(ReadAs { ts: before, ..who })?;
+            if self.range() == range { Ok(()) } else { Err(self.not_here(request.key())) }
+        };
+        check_replica()?;
         let mut scan = ChangeScan::new(&snapshot, interval, (request.key(), request.resume));
         scan.only_deletions = request.only_deletions;
         if let Some(indexed) = indexed {
@@ -196,6 +196,8 @@ impl Shard {
             scan.resume = scan.resume.or(last.map(|key| (KeyRange::point(key).end, Timestamp::MIN)));
         } else {
             spans.iter().try_for_each(|span| scan.range(span)).map_err(storage)?;
+            // Dead spans may be newer than the snapshot (DD3).
+            check_replica()?;
         }
         let next_shard = (!range.end.is_empty()).then_some((range.end, Timestamp::MIN));
         Ok(Step::Done(ChangePage {

@@ -31,13 +31,15 @@ impl LocalShards {
         let (shard, mut rows) = (self.shard_of(&range.start)?, CopiedRows::default());
         let mut read = |who: ReadAs, part: &KeyRange| {
             let ts = if bank::has("computed-at-another-snapshot") { Timestamp::MAX } else { who.ts };
-            rows = CopiedRows::read(&*shard.engine.snapshot(), part, ts).map_err(storage)?;
+            let view = shard.view(ts);
+            rows = CopiedRows::read(&view, part, ts).map_err(storage)?;
             shard.certain(who, rows.newest_seen)?;
             if rows.next.as_ref() == Some(&part.start) {
                 return Err(declined());
             }
             let rest = rows.next.take().map(|start| KeyRange { start, end: part.end.clone() });
-            Ok(Page { rows: Vec::new(), rest, newest: rows.newest_seen.min(who.ts) })
+            let newest = rows.newest_seen.max(view.newest_skipped()).min(who.ts);
+            Ok(Page { rows: Vec::new(), rest, newest })
         };
         let page = match shard.scan_by(who, range, false, &mut read) {
             Ok(Step::Done(page)) => page,

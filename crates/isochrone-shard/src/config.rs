@@ -6,6 +6,7 @@ use std::time::Duration;
 use isochrone_base::LogIndex;
 use isochrone_base::ids::INIT_INDEX;
 use isochrone_base::memory::Budget;
+use isochrone_storage::mvcc::DeadSpanLimits;
 
 /// Settings of a node's shards.
 #[derive(Clone, Debug)]
@@ -44,6 +45,8 @@ pub struct Config {
     pub body_rows_min: usize,
     /// Parts of 64 KiB that one log entry carries of a staged piece (R31). Default 16: other commits wait for that much.
     pub entry_parts: usize,
+    /// Bounds of each replica's cache of deleted ranges.
+    pub dead_spans: DeadSpanLimits,
     /// Pays for large values that clients read. Default: no limit.
     pub memory: Arc<Budget>,
     /// What the shards share; [`crate::Shards::open`] makes a new one.
@@ -70,6 +73,7 @@ impl Default for Config {
             born_at: INIT_INDEX,
             body_rows_min: 64,
             entry_parts: 16,
+            dead_spans: DeadSpanLimits::default(),
             memory: Budget::unlimited(),
             activity: Arc::default(),
             change_index_bytes: Arc::default(),

@@ -311,7 +311,7 @@ impl Shard {
         // R11.7: versions. Stable, because the spans are recorded up to `upto`, or latched.
         let mut changed = None;
         for v in &piece.validate {
-            if mvcc::changed_between(&*self.engine, &v.range, v.seen, upto).map_err(storage)? {
+            if self.has_changed(v, upto)? {
                 changed = Some(v);
                 break;
             }

@@ -29,7 +29,10 @@ impl LocalShards {
         // The last span may cut two segments.
         let mut segments = MemoryUsage::counted("shard.reads_of_spans", 0, 2 * (SEGMENTS_MAX + 2), 0);
         let mut told = MemoryUsage::counted("shard.closed_told", 0, PENDING_MAX, 0);
+        let mut dead = MemoryUsage::counted("shard.dead_spans", 0, usize::MAX, 0);
         for shard in self.shards().all() {
+            let (spans, bytes) = shard.dead_spans.memory_usage();
+            most(&mut dead, spans, bytes);
             let g = shard.lock();
             let keys: usize =
                 g.inflight.values().map(|f| f.latch.keys.iter().map(Vec::len).sum::<usize>()).sum();
@@ -44,7 +47,7 @@ impl LocalShards {
             let waiting = g.following.pending();
             most(&mut told, waiting, waiting * size_of::<(u64, Timestamp)>());
         }
-        let mut all = vec![in_flight, prepared, tombstones, points, segments, told];
+        let mut all = vec![in_flight, prepared, tombstones, points, segments, told, dead];
         all.push(self.shards().config().activity.quiet.memory_usage());
         all.extend(self.locks().memory_usage());
         all

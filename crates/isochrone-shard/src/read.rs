@@ -17,7 +17,8 @@
 use std::sync::Arc;
 
 use isochrone_base::{KeyRange, Timestamp, TxnId, bank};
-use isochrone_storage::{Counted, Reader, Snapshot, mvcc};
+use isochrone_storage::mvcc::{self, Skipping};
+use isochrone_storage::{Counted, Reader, Snapshot};
 
 use crate::api::{Conflict, Error, Page, ReadAs, ReadSpan, Seen};
 use crate::pending_writes::PendingWrite;
@@ -86,6 +87,21 @@ impl Shard {
     /// The engine, for reads of clients.
     pub(crate) fn reader(&self) -> impl Reader {
         Counted(&*self.engine, &self.config.memory)
+    }
+
+    /// A snapshot for clients' scans at `ts`, and for the changes above it (DD3).
+    pub(crate) fn view(&self, ts: Timestamp) -> Skipping {
+        Skipping::new(&self.dead_spans, ts, Some(self.config.memory.clone()))
+    }
+
+    /// Has the span a version above what its reader has seen, and at or below `upto`?
+    pub(crate) fn has_changed(&self, span: &ReadSpan, upto: Timestamp) -> Result<bool, Error> {
+        let ReadSpan { range, seen } = span;
+        match range.is_point() || upto <= *seen {
+            true => mvcc::changed_between(&*self.engine, range, *seen, upto),
+            false => mvcc::changed_between(&self.view(*seen), range, *seen, upto),
+        }
+        .map_err(storage)
     }
 
     pub(crate) fn may_read(&self, g: &mut Inner, ts: Timestamp) -> Result<Result<u64, Step<()>>, Error> {
@@ -232,8 +248,8 @@ impl Shard {
     ) -> Result<Page, Error> {
         /// Deleted rows that one page passes: it takes a bounded time, and may be empty.
         const SKIPS_MAX: usize = 4_096;
-        let snapshot: Arc<dyn Snapshot> =
-            Arc::new(Counted(self.engine.snapshot(), self.config.memory.clone()));
+        let view = Arc::new(self.view(who.ts));
+        let snapshot: Arc<dyn Snapshot> = view.clone();
         let mut rows = mvcc::scan_at(&snapshot, here, who.ts, reverse).skipping_at_most(SKIPS_MAX);
         let mut page = Page { rows: Vec::with_capacity(rows_max.min(1_024)), ..Page::default() };
         let mut bytes = 0;
@@ -243,7 +259,7 @@ impl Shard {
                     break;
                 }
                 self.certain(who, rows.newest_seen())?;
-                page.newest = rows.newest_seen().min(who.ts);
+                page.newest = rows.newest_seen().max(view.newest_skipped()).min(who.ts);
                 return Ok(page);
             };
             let row = row.map_err(storage)?;
@@ -251,7 +267,7 @@ impl Shard {
             page.rows.push((row.key, row.value));
         }
         self.certain(who, rows.newest_seen())?;
-        page.newest = rows.newest_seen().min(who.ts);
+        page.newest = rows.newest_seen().max(view.newest_skipped()).min(who.ts);
         let last = rows.stopped_at().or(page.rows.last().map(|row| &row.0)).expect("a key was looked at");
         let rest = if reverse {
             KeyRange { start: here.start.clone(), end: last.to_vec() }
@@ -300,7 +316,7 @@ impl Shard {
             term
         };
         for s in spans {
-            if mvcc::changed_between(&*self.engine, &s.range, s.seen, ts).map_err(storage)? {
+            if self.has_changed(s, ts)? {
                 return Err(Error::Conflict(Conflict::ReadChanged(s.range.start.clone())));
             }
         }

@@ -38,12 +38,13 @@ use isochrone_base::{
 };
 use isochrone_clock::Hlc;
 use isochrone_storage::Engine;
+use isochrone_storage::mvcc::DeadSpans;
 use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 
 use crate::admin::Checkpoint;
 use crate::api::{BoxFuture, Error, Suspect};
-use crate::command::{Command, Entry};
+use crate::command::{Command, Entry, LoggedPiece};
 use crate::config::{Config, us};
 use crate::follower::Following;
 use crate::outcome::Outcome;
@@ -100,6 +101,8 @@ pub(crate) struct Effect {
     pub(crate) closed: Timestamp,
     /// It changes what reads at this timestamp and above see; `MAX`: no read.
     pub(crate) changes_from: Timestamp,
+    /// The piece whose versions it wrote, unless `resolved` has all its keys.
+    pub(crate) committed: Option<LoggedPiece>,
     /// A prepare that is resolved.
     pub(crate) resolved: Option<Arc<PreparedPiece>>,
     /// The right half of a split.
@@ -118,6 +121,7 @@ impl Effect {
             outcome: Outcome::Done,
             closed,
             changes_from: Timestamp::MAX,
+            committed: None,
             resolved: None,
             created: None,
             shrunk: false,
@@ -186,6 +190,7 @@ pub struct Shard {
     pub(crate) clock: Arc<Hlc>,
     pub(crate) node: NodeId,
     pub(crate) config: Arc<Config>,
+    pub(crate) dead_spans: Arc<DeadSpans>,
     inner: Mutex<Inner>,
     /// The term in which reads are served now, 0 for none: looked at again after the engine answered.
     pub(crate) serving_term: AtomicU64,
@@ -372,6 +377,7 @@ impl Shard {
         }
         Shard {
             id: inner.repl.shard,
+            dead_spans: DeadSpans::new(engine.clone(), config.dead_spans),
             engine,
             clock,
             node,
@@ -679,6 +685,10 @@ impl Shard {
         self.touch();
         while g.pending.front().is_some_and(|e| e.index <= index) {
             let effect = g.pending.pop_front().expect("looked at just now");
+            // DD1: the writes are complete before they cease to be pending.
+            if let Some(piece) = effect.committed.as_ref().or(effect.resolved.as_ref().map(|p| &p.piece)) {
+                self.dead_spans.cut(piece.writes.iter().map(|w| w.key.as_slice()));
+            }
             g.visible += 1;
             g.recent.truncate(RECENT_MAX - 1);
             g.recent.push_front(effect.changes_from);

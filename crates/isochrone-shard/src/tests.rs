@@ -3,6 +3,7 @@
 mod backfill;
 mod between;
 mod cluster;
+mod dead_spans;
 mod deferral;
 mod follower;
 mod harness;

@@ -400,6 +400,7 @@ impl Tuning {
                 floor_lag: Duration::from_millis(self.floor_lag_ms),
                 recover_after: Duration::from_millis(self.recover_after_ms),
                 closed_lag: Duration::from_millis(self.closed_lag_ms),
+                dead_spans: isochrone_storage::mvcc::DeadSpanLimits::TINY,
                 ..usual.shard
             },
             txn: isochrone_txn::Config {

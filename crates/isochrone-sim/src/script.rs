@@ -22,6 +22,7 @@ pub mod deadlocks;
 mod filter;
 pub mod lost_writes;
 pub mod placement;
+pub mod queues;
 pub mod races;
 pub mod registers;
 pub mod round_trips;

@@ -1,6 +1,7 @@
 //! Merges, step by step (M1 to M4).
 
 use isochrone_base::{KeyRange, ShardId};
+use isochrone_storage::mvcc::DeadSpanLimits;
 
 use super::harness::*;
 use super::snapshot::open_staged;
@@ -124,4 +125,23 @@ fn a_shard_is_measured_with_its_old_versions() {
     }
     let (bytes, middle) = w.shards.get(LEFT).unwrap().measure().unwrap();
     assert_eq!((bytes / 1_000, middle), (6, Some(b"d".to_vec())));
+}
+
+#[test]
+fn dd1_a_merge_drops_the_dead_spans_from_before_a_split() {
+    let mut w = World::in_cluster(Config { dead_spans: DeadSpanLimits::TINY, ..Config::default() });
+    let rows = |w: &World| {
+        now(w.client.scan(as_of(9, w.now()), &KeyRange::new("a", "m"), false, 9, 99)).unwrap().rows.len()
+    };
+    w.commit1(&one(1, &[("b", ""), ("k", "")], None, w.now()));
+    assert_eq!(rows(&w), 0);
+    now(w.client.split(b"e", ShardId(7))).unwrap();
+    w.lead_new();
+    w.put(2, "g", "1");
+    now(w.client.administer(b"e", Admin::Sticky(false))).unwrap();
+    let [left, right] = [LEFT, ShardId(7)].map(|id| (id, w.shards.get(id).unwrap().meta().epoch));
+    for (key, step) in [(b"a", Begin), (b"e", Freeze), (b"a", Commit), (b"a", End)] {
+        now(w.client.administer(key, Admin::Merge(step, MergeId { left, right }))).unwrap();
+    }
+    assert_eq!(rows(&w), 1);
 }

@@ -2,7 +2,9 @@
 
 use isochrone_base::bank::{self, Bug};
 
-use crate::script::{clock_steps, commits, concurrency, lost_writes, races, sequences, sessions, write_skew};
+use crate::script::{
+    clock_steps, commits, concurrency, lost_writes, queues, races, sequences, sessions, write_skew,
+};
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
 pub type Schedule = fn(u64) -> Result<(), String>;
@@ -58,6 +60,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("observation-never-made-up", sessions::reader_that_began_with_a_write),
     ("new-labels-not-told", sessions::label_ahead_of_its_catalog),
     ("published-ddl-not-read", sessions::catalog_read_after_ddl),
+    ("dead-span-not-cut", queues::job_among_deleted_rows),
+    ("dead-span-hides-the-past", queues::job_among_deleted_rows),
 ];
 
 /// The schedule that shows a bug, if it has one.

@@ -14,6 +14,8 @@
 //!    no time at all: `gc`, which reads the history only, finds deletions by it. When the deletion is superseded, its
 //!    ordinary entry replaces the marker.
 //!
+//! A deletion stays in the data space until it is collected. Scans pass runs of them with [`Skipping`].
+//!
 //! A value longer than [`PART_BYTES`] lies apart from its version (see `overflow`): who asks for timestamps only, or passes a
 //! row on the way to its neighbour, does not read it.
 //!
@@ -24,14 +26,17 @@
 
 mod changes;
 mod copy;
+mod dead_spans;
 mod gc;
 mod keys;
 mod newest;
 mod overflow;
 mod read;
+mod skipping;
 
 pub use changes::{Change, ChangeKind, ChangeScan, Position};
 pub use copy::CopiedRows;
+pub use dead_spans::{DeadSpanLimits, DeadSpans};
 pub use gc::{GcBudget, GcProgress, gc, logical_hash};
 pub use keys::{
     Space, data_key, history_between, history_key, history_prefix, history_range, history_upto, lock_key,
@@ -42,6 +47,7 @@ pub use overflow::{Overflow, PART_BYTES, overflow_range, parse_overflow_key};
 pub use read::{
     MvccScan, Row, approximate_bytes, changed_between, changed_in, get_at, get_newest, newest_ts, scan_at,
 };
+pub use skipping::Skipping;
 
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
 
@@ -112,6 +118,15 @@ fn parts(bytes: &[u8]) -> Result<(Timestamp, u8, u64, &[u8])> {
         [] => return Err(Error::Corruption("a version without flags".into())),
     };
     Ok((Timestamp(u64::from_be_bytes(ts)), flags, writer, rest))
+}
+
+/// When a key was deleted, if this row of the data space is a deletion.
+#[inline]
+fn deleted_at(row: &[u8]) -> Option<Timestamp> {
+    if row.get(HEADER_BYTES - 1)? & !FLAG_WRITER != FLAG_TOMBSTONE {
+        return None;
+    }
+    parts(row).ok().filter(|(.., rest)| rest.is_empty()).map(|(ts, ..)| ts)
 }
 
 #[inline]
