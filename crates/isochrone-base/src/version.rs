@@ -52,6 +52,8 @@ pub const GUARDS: u32 = 3;
 pub const CONCURRENCY: u32 = 3;
 /// The statistics of tables are stored, and announced to the other gateways.
 pub const STATISTICS: u32 = 3;
+/// One request reads many keys and ranges of a shard.
+pub const BATCHED_LOOKUPS: u32 = 3;
 
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

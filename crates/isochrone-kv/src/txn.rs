@@ -152,6 +152,17 @@ pub trait KvTxn: Send {
         Box::pin(std::future::ready(Ok(false)))
     }
 
+    /// Says that these keys and the first pages of these ranges are about to be read without locks, so that
+    /// each shard can be asked once for all of them. A hint: only what is then read enters the read set.
+    fn announce_reads<'a>(
+        &'a mut self,
+        _keys: &'a [Key],
+        _ranges: &'a [KeyRange],
+        _options: ScanOptions,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// Says that [`KvTxn::get`] or [`KvTxn::queue_for`] is about to lock these rows, in this order, so that
     /// they can be locked together. A hint; it replaces the one before.
     fn announce_locks(&mut self, _keys: Vec<Key>, _lock: Lock) {}

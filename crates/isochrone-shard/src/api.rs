@@ -10,6 +10,7 @@ use isochrone_base::{Bytes, Key, KeyRange, NodeId, PieceNo, ShardId, Timestamp, 
 pub use isochrone_kv::{BoxFuture, Computed, Conflict, LockMode, ReadAs};
 
 use crate::changes::{ChangePage, ChangeRequest};
+pub use crate::lookups::{Answers, Lookups};
 
 /// One version as a reader sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -295,6 +296,9 @@ pub trait ShardClient: Send + Sync {
         rows_max: usize,
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<Page, Error>>;
+
+    /// RD3: many reads in one shard, of which any may be left out. From cluster version 3.
+    fn look_up<'a>(&'a self, who: ReadAs, lookups: &'a Lookups) -> BoxFuture<'a, Result<Answers, Error>>;
 
     /// Runs a program of the query layer over the first rows of a range, where they are (PD2). After any error a scan reads them.
     fn compute<'a>(

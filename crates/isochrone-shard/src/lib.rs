@@ -30,6 +30,7 @@ mod handover;
 mod heartbeat;
 mod locking;
 pub mod locks;
+mod lookups;
 mod memory_usage;
 pub mod merge;
 mod outcome;

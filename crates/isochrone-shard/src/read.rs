@@ -17,6 +17,7 @@
 use std::sync::Arc;
 
 use isochrone_base::{KeyRange, Timestamp, TxnId, bank};
+use isochrone_kv::ScanOptions;
 use isochrone_storage::mvcc::{self, Skipping};
 use isochrone_storage::{Counted, Reader, Snapshot};
 
@@ -51,7 +52,7 @@ fn collected(span: &ReadSpan) -> Error {
     Error::Conflict(format!("what was read at {} may have been collected", span.seen).into())
 }
 
-fn stops(who: ReadAs) -> impl Fn(&PendingWrite) -> bool {
+pub(crate) fn stops(who: ReadAs) -> impl Fn(&PendingWrite) -> bool {
     move |s| match s {
         PendingWrite::Prepared(_) if bank::has("reader-ignores-prepares") => false,
         PendingWrite::InFlight(_) if bank::has("reader-ignores-in-flight") => false,
@@ -63,7 +64,7 @@ fn stops(who: ReadAs) -> impl Fn(&PendingWrite) -> bool {
 impl Shard {
     /// R5: the reader's window, without the part in which nothing can have been acknowledged yet. To be called
     /// under the mutex.
-    fn window(&self, g: &Inner, mut who: ReadAs) -> ReadAs {
+    pub(crate) fn window(&self, g: &Inner, mut who: ReadAs) -> ReadAs {
         if who.uncertain_to > who.ts {
             let mut end = self.clock.last();
             if who.observed != Timestamp::MIN {
@@ -144,24 +145,26 @@ impl Shard {
             }
             (who, term)
         };
-        let version = if who.uncertain_to > who.ts {
-            let newest = mvcc::get_newest(&self.reader(), key).map_err(storage)?;
-            match newest {
-                Some(v) if v.ts > who.ts => {
-                    if mvcc::changed_in(&*self.engine, key, who.ts, who.uncertain_to).map_err(storage)? {
-                        return Err(Error::Uncertain(v.ts.min(who.uncertain_to)));
-                    }
-                    mvcc::get_at(&self.reader(), key, who.ts).map_err(storage)?
-                }
-                newest => newest,
-            }
-        } else {
-            mvcc::get_at(&self.reader(), key, who.ts).map_err(storage)?
-        };
+        let version = self.version_for(who, key)?;
         if let Some(blocked) = self.still_serving(term, who.ts)? {
             return Ok(Step::Blocked(blocked));
         }
         Ok(Step::Done(version.and_then(|v| v.value.map(|value| Seen { value, ts: v.ts }))))
+    }
+
+    /// R5: the version of a recorded key that a reader sees.
+    pub(crate) fn version_for(&self, who: ReadAs, key: &[u8]) -> Result<Option<mvcc::Version>, Error> {
+        if who.uncertain_to > who.ts {
+            match mvcc::get_newest(&self.reader(), key).map_err(storage)? {
+                Some(v) if v.ts > who.ts => {
+                    if mvcc::changed_in(&*self.engine, key, who.ts, who.uncertain_to).map_err(storage)? {
+                        return Err(Error::Uncertain(v.ts.min(who.uncertain_to)));
+                    }
+                }
+                newest => return Ok(newest),
+            }
+        }
+        mvcc::get_at(&self.reader(), key, who.ts).map_err(storage)
     }
 
     /// R4, R5 for the part of a range that lies in this shard.
@@ -246,12 +249,24 @@ impl Shard {
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<Page, Error> {
+        self.page_in(&Arc::new(self.view(who.ts)), who, here, ScanOptions { reverse, rows_max }, bytes_max)
+    }
+
+    pub(crate) fn page_in(
+        &self,
+        view: &Arc<Skipping>,
+        who: ReadAs,
+        here: &KeyRange,
+        ScanOptions { reverse, rows_max }: ScanOptions,
+        bytes_max: usize,
+    ) -> Result<Page, Error> {
         /// Deleted rows that one page passes: it takes a bounded time, and may be empty.
         const SKIPS_MAX: usize = 4_096;
-        let view = Arc::new(self.view(who.ts));
+        /// Rows that a page has room for at first: most ranges are short.
+        const FIRST_ROWS: usize = 8;
         let snapshot: Arc<dyn Snapshot> = view.clone();
         let mut rows = mvcc::scan_at(&snapshot, here, who.ts, reverse).skipping_at_most(SKIPS_MAX);
-        let mut page = Page { rows: Vec::with_capacity(rows_max.min(1_024)), ..Page::default() };
+        let mut page = Page { rows: Vec::with_capacity(rows_max.min(FIRST_ROWS)), ..Page::default() };
         let mut bytes = 0;
         while page.rows.len() < rows_max.max(1) && bytes < bytes_max.max(1) {
             let Some(row) = rows.next() else {
@@ -264,6 +279,9 @@ impl Shard {
             };
             let row = row.map_err(storage)?;
             bytes += row.key.len() + row.value.len();
+            if page.rows.len() == FIRST_ROWS {
+                page.rows.reserve(rows_max.min(1_024) - FIRST_ROWS);
+            }
             page.rows.push((row.key, row.value));
         }
         self.certain(who, rows.newest_seen())?;
@@ -348,7 +366,7 @@ pub(crate) fn last_key_side(range: &KeyRange, shard: &KeyRange) -> bool {
     reaches && (range.end.is_empty() || range.end > shard.start)
 }
 
-fn without(range: &KeyRange, rest: Option<&KeyRange>, reverse: bool) -> KeyRange {
+pub(crate) fn without(range: &KeyRange, rest: Option<&KeyRange>, reverse: bool) -> KeyRange {
     match (rest, reverse) {
         (None, _) => range.clone(),
         (Some(rest), false) => KeyRange { start: range.start.clone(), end: rest.start.clone() },

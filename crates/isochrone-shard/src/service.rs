@@ -21,8 +21,8 @@ use isochrone_base::{Key, KeyRange, LogIndex, ShardId, Timestamp, TxnId};
 use isochrone_env::Timer;
 
 use crate::api::{
-    AnchorReply, BoxFuture, Decision, Error, Fix, LockIf, LockMode, Locked, LockedRow, Mode, Page, Piece,
-    PieceId, Prepared, ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
+    AnchorReply, Answers, BoxFuture, Decision, Error, Fix, LockIf, LockMode, Locked, LockedRow, Lookups,
+    Mode, Page, Piece, PieceId, Prepared, ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
 };
 use crate::changes::{ChangePage, ChangeRequest};
 use crate::command::{Command, LoggedPiece, find_key};
@@ -619,6 +619,12 @@ impl ShardClient for LocalShards {
             return Box::pin(self.read(first, route, attempt));
         }
         finished(first)
+    }
+
+    fn look_up<'a>(&'a self, who: ReadAs, lookups: &'a Lookups) -> BoxFuture<'a, Result<Answers, Error>> {
+        let route = || self.shard_of(lookups.key());
+        let attempt = move || self.heard(route()?.look_up(who, lookups));
+        Box::pin(self.read(attempt(), route, attempt))
     }
 
     fn changes<'a>(&'a self, request: &'a ChangeRequest) -> BoxFuture<'a, Result<ChangePage, Error>> {

@@ -8,6 +8,7 @@ mod deferral;
 mod follower;
 mod harness;
 mod locking;
+mod lookups;
 mod merge;
 mod mistakes;
 mod quiet;

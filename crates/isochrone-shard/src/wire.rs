@@ -16,11 +16,12 @@ use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
 use isochrone_base::{Bytes, Key, KeyRange, PieceNo, Timestamp, TxnId, Value};
+use isochrone_kv::ScanOptions;
 
 pub use self::response::Response;
 use crate::api::{
-    BoxFuture, Decision, Error, Fix, LockIf, LockMode, Mode, Piece, PieceId, ReadAs, ReadSpan, ShardClient,
-    Write,
+    BoxFuture, Decision, Error, Fix, LockIf, LockMode, Lookups, Mode, Piece, PieceId, ReadAs, ReadSpan,
+    ShardClient, Write,
 };
 use crate::changes::{Change, ChangeKind, ChangeRequest, Position};
 use crate::command::{mode_byte, mode_of, put_pieces, take_pieces};
@@ -55,6 +56,8 @@ pub enum Request {
         /// Bytes, about.
         bytes_max: u64,
     },
+    /// [`ShardClient::look_up`].
+    LookUp(ReadAs, Lookups),
     /// [`ShardClient::compute`].
     Compute(ReadAs, KeyRange, Bytes),
     /// [`ShardClient::lock`].
@@ -272,6 +275,23 @@ fn take_who(r: &mut Reader, version: u8) -> Result<ReadAs, DecodeError> {
     Ok(ReadAs { txn, ts, uncertain_to, observed })
 }
 
+fn put_lookups(out: &mut Vec<u8>, lookups: &Lookups) {
+    put_list(out, &lookups.keys, |out, key| put_bytes(out, key));
+    put_list(out, &lookups.ranges, put_range);
+    put_bool(out, lookups.options.reverse);
+    put_u64(out, lookups.options.rows_max as u64);
+    put_u64(out, lookups.bytes_max as u64);
+}
+
+fn take_lookups(r: &mut Reader) -> Result<Lookups, DecodeError> {
+    Ok(Lookups {
+        keys: take_list(r, 1, Reader::key)?,
+        ranges: take_list(r, 2, take_range)?,
+        options: ScanOptions { reverse: take_bool(r)?, rows_max: clip(r.u64()?) },
+        bytes_max: clip(r.u64()?),
+    })
+}
+
 fn put_span(out: &mut Vec<u8>, span: &ReadSpan) {
     put_range(out, &span.range);
     put_ts(out, span.seen);
@@ -375,6 +395,7 @@ impl Request {
             }
             Request::LockIf { .. }
             | Request::Changes(ChangeRequest { only_deletions: true, .. })
+            | Request::LookUp(..)
             | Request::Downgrade(..) => VERSION_OBSERVED,
             Request::Fix(_) | Request::Alive(_) | Request::LockMany { .. } => VERSION_STAGED,
             Request::Compute(..) | Request::Changes(_) | Request::Lock { reads: true, .. } => VERSION_STAGED,
@@ -419,6 +440,11 @@ impl Request {
                 out.push(mode.code());
                 out.push(*only_if as u8);
                 put_duration(&mut out, *wait_max);
+            }
+            Request::LookUp(who, lookups) => {
+                out.push(0x62);
+                put_who(&mut out, *who);
+                put_lookups(&mut out, lookups);
             }
             Request::Downgrade(txn, key, mode) => {
                 out.push(0x61);
@@ -532,6 +558,7 @@ impl Request {
                 wait_max: take_duration(r)?,
             },
             0x61 => Request::Downgrade(r.txn()?, r.key()?, take_lock_mode(r)?),
+            0x62 => Request::LookUp(take_who(r, version)?, take_lookups(r)?),
             4 => Request::Unlock { txn: r.txn()?, keys: take_list(r, 1, Reader::key)? },
             5 => Request::Validate { txn: r.txn()?, spans: take_list(r, 10, take_span)?, ts: r.ts()? },
             0x50 | 0x5f => Request::Changes(ChangeRequest {
@@ -578,6 +605,7 @@ impl Request {
             Request::LockIf { key, .. } | Request::Downgrade(_, key, _) => key,
             Request::Compute(_, range, _) | Request::Scan { range, .. } => &range.start,
             Request::Changes(request) => request.key(),
+            Request::LookUp(_, lookups) => lookups.key(),
             Request::Unlock { keys, .. } | Request::LockMany { keys, .. } => {
                 keys.first().map_or(&[], Vec::as_slice)
             }
@@ -602,6 +630,7 @@ impl Request {
             Request::Get { who, .. }
             | Request::Scan { who, .. }
             | Request::Compute(who, ..)
+            | Request::LookUp(who, _)
             | Request::LockIf { who, .. } => Some(who),
             _ => None,
         }
@@ -644,6 +673,9 @@ impl Request {
                 Request::Validate { txn, spans, ts } => answer(client.validate(txn, spans, ts).await, done),
                 Request::Compute(who, range, program) => {
                     answer(client.compute(who, &range, program).await, Response::Computed)
+                }
+                Request::LookUp(who, lookups) => {
+                    answer(client.look_up(who, &lookups).await, Response::Answers)
                 }
                 Request::Changes(request) => answer(client.changes(&request).await, Response::Changes),
                 Request::Prepare(piece) => answer(client.prepare(piece).await, Response::Prepared),

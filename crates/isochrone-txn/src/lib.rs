@@ -23,6 +23,7 @@ mod contention;
 pub mod coordinator;
 mod heartbeat;
 mod lock_ahead;
+mod lookups;
 mod metrics;
 mod prefetch;
 mod read_ahead;

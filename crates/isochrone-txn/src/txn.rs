@@ -73,6 +73,7 @@ use crate::commit::{stage_if_large, unlock};
 use crate::contention::Permits;
 use crate::coordinator::{Coordinator, not_committed};
 use crate::lock_ahead::LockAhead;
+use crate::lookups::Batches;
 use crate::prefetch::Prefetch;
 use crate::read_ahead::{self, ReadAhead};
 use crate::readset::{READ_SET_BYTES_MAX, ReadSet};
@@ -112,6 +113,7 @@ pub(crate) struct Txn {
     pub(crate) spilled: Spilled,
     pub(crate) reads: ReadSet,
     ahead: ReadAhead,
+    batches: Batches,
     prefetch: Option<Box<Prefetch>>,
     /// Asked for (X3), and the strongest mode granted.
     pub(crate) locks: KeyMap<Option<LockMode>>,
@@ -157,6 +159,13 @@ fn present(coordinator: &Coordinator, options: &TxnOptions) -> (Timestamp, Times
     (ts, uncertain_to.plus_micros(behind_us))
 }
 
+fn new_account(coordinator: &Coordinator, options: &TxnOptions) -> Account {
+    match &options.memory {
+        Some(gauge) => coordinator.config.memory.account_in(gauge),
+        None => coordinator.config.memory.account(),
+    }
+}
+
 fn empty_read_set(coordinator: &Coordinator) -> ReadSet {
     ReadSet::with_bound(READ_SET_BYTES_MAX.min(coordinator.config.memory.share() / 4))
 }
@@ -200,10 +209,7 @@ impl Txn {
         Txn {
             id,
             permits: queues.then(|| Permits::new(coordinator.clone(), id)),
-            memory: match &options.memory {
-                Some(gauge) => coordinator.config.memory.account_in(gauge),
-                None => coordinator.config.memory.account(),
-            },
+            memory: new_account(&coordinator, &options),
             reads: empty_read_set(&coordinator),
             staged: None,
             staged_bytes: 0,
@@ -222,6 +228,7 @@ impl Txn {
             spilled: Spilled::default(),
             escalated: None,
             ahead: ReadAhead::default(),
+            batches: Batches::default(),
             prefetch: None,
             locks: KeyMap::default(),
             key_shared: BTreeSet::new(),
@@ -525,6 +532,9 @@ impl Txn {
     }
 
     async fn read_at_snapshot(&mut self, key: &[u8]) -> Result<(Option<Seen>, Timestamp), Error> {
+        if let Some(seen) = self.batches.get(self.at_snapshot(), key) {
+            return Ok((seen, self.read_ts));
+        }
         if let Some(seen) = self.read_ahead(key).await {
             return Ok((seen, self.read_ts));
         }
@@ -664,7 +674,7 @@ impl KvTxn for Txn {
 
     fn restart(&mut self, isolation: Isolation) {
         (self.buffer, self.spilled, self.ahead, self.announced) = Default::default();
-        (self.key_shared, self.undo) = Default::default();
+        (self.key_shared, self.undo, self.batches) = Default::default();
         self.reads = empty_read_set(&self.coordinator);
         self.options.isolation = isolation;
         self.take_snapshot();
@@ -780,6 +790,19 @@ impl KvTxn for Txn {
 
     fn accept<'a>(&'a mut self, offer: &'a Offer) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(self.take_offer(offer))
+    }
+
+    fn announce_reads<'a>(
+        &'a mut self,
+        keys: &'a [Key],
+        ranges: &'a [KeyRange],
+        options: ScanOptions,
+    ) -> BoxFuture<'a, ()> {
+        if self.failed.is_some() || self.not_before.is_some() || !self.has_version(version::BATCHED_LOOKUPS) {
+            return Box::pin(std::future::ready(()));
+        }
+        let (who, memory) = (self.at_snapshot(), new_account(&self.coordinator, &self.options));
+        Box::pin(self.batches.fetch(&*self.coordinator.client, who, keys, ranges, options, memory))
     }
 
     fn announce_locks(&mut self, mut keys: Vec<Key>, lock: Lock) {

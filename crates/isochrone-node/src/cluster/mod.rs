@@ -496,6 +496,7 @@ impl Cluster {
                 | Request::Lock { reads: true, .. }
                 | Request::LockIf { .. }
                 | Request::Scan { .. }
+                | Request::LookUp(..)
                 | Request::Compute(..)
                 | Request::Prepare(_)
                 | Request::Commit1(_)

@@ -28,8 +28,8 @@ use isochrone_net::{CallError, Lane, Network};
 use isochrone_placement::Descriptor;
 use isochrone_shard::LocalShards;
 use isochrone_shard::api::{
-    AnchorReply, BoxFuture, Computed, Decision, Error, Fix, LockIf, LockMode, Locked, LockedRow, Observation,
-    Page, Piece, PieceId, Prepared, ReadAs, ReadSpan, Record, Seen, ShardClient,
+    AnchorReply, Answers, BoxFuture, Computed, Decision, Error, Fix, LockIf, LockMode, Locked, LockedRow,
+    Lookups, Observation, Page, Piece, PieceId, Prepared, ReadAs, ReadSpan, Record, Seen, ShardClient,
 };
 use isochrone_shard::changes::{ChangePage, ChangeRequest};
 use isochrone_shard::wire::{Request, Response};
@@ -92,6 +92,7 @@ fn only_looks(request: &Request) -> bool {
         request,
         Request::Get { .. }
             | Request::Scan { .. }
+            | Request::LookUp(..)
             | Request::Compute(..)
             | Request::Changes(_)
             | Request::Lock { .. }
@@ -471,6 +472,19 @@ impl ShardClient for Router {
         let (rows_max, bytes_max) = (rows_max as u64, bytes_max as u64);
         let request = Request::Scan { who, range: range.clone(), reverse, rows_max, bytes_max };
         Box::pin(async move { self.ask(&at, request, ANSWER_WAIT_MAX, expect!(Response::Page)).await })
+    }
+
+    fn look_up<'a>(&'a self, who: ReadAs, lookups: &'a Lookups) -> BoxFuture<'a, Result<Answers, Error>> {
+        let key = lookups.key();
+        if self.leads(key) {
+            return self.local.look_up(who, lookups);
+        }
+        // R6: single reads of the replica here need no hop, and no leader.
+        if self.here(who, |local| local.get_here(who, key)).is_some() {
+            return Box::pin(std::future::ready(Ok(Answers::default())));
+        }
+        let request = Request::LookUp(who, lookups.clone());
+        Box::pin(self.ask(key, request, ANSWER_WAIT_MAX, expect!(Response::Answers)))
     }
 
     fn compute<'a>(

@@ -9,7 +9,9 @@ use super::{
     put_duration, put_list, put_option, put_range, put_text, put_value, take_bool, take_change,
     take_decision, take_duration, take_list, take_option, take_range, take_text,
 };
-use crate::api::{AnchorReply, Computed, Conflict, Error, Locked, LockedRow, Page, Prepared, Record, Seen};
+use crate::api::{
+    AnchorReply, Answers, Computed, Conflict, Error, Locked, LockedRow, Page, Prepared, Record, Seen,
+};
 use crate::changes::ChangePage;
 
 /// What a [`super::Request`] answers.
@@ -19,6 +21,8 @@ pub enum Response {
     Seen(Option<Seen>),
     /// To `Scan`.
     Page(Page),
+    /// To `LookUp`.
+    Answers(Answers),
     /// To `Compute`.
     Computed(Computed),
     /// To `Changes`.
@@ -49,6 +53,34 @@ impl From<LockedRow> for Response {
             LockedRow::Awaited => Response::Awaited,
         }
     }
+}
+
+fn put_row(out: &mut Vec<u8>, seen: &Option<Seen>) {
+    put_option(out, seen.as_ref(), |out, s| {
+        put_ts(out, s.ts);
+        put_value(out, &s.value);
+    });
+}
+
+fn take_row(r: &mut Reader) -> Result<Option<Seen>, DecodeError> {
+    take_option(r, |r| Ok(Seen { ts: r.ts()?, value: r.bytes()? }))
+}
+
+fn put_page(out: &mut Vec<u8>, page: &Page) {
+    put_list(out, &page.rows, |out, (key, value)| {
+        put_bytes(out, key);
+        put_value(out, value);
+    });
+    put_option(out, page.rest.as_ref(), put_range);
+    put_ts(out, page.newest);
+}
+
+fn take_page(r: &mut Reader) -> Result<Page, DecodeError> {
+    Ok(Page {
+        rows: take_list(r, 2, |r| Ok((r.bytes()?, r.bytes()?)))?,
+        rest: take_option(r, take_range)?,
+        newest: r.ts()?,
+    })
 }
 
 /// A cause without a key has the form of version 1, under the tag `plain`.
@@ -167,7 +199,7 @@ impl Response {
             {
                 VERSION_OBSERVED
             }
-            Response::Awaited => VERSION_OBSERVED,
+            Response::Answers(_) | Response::Awaited => VERSION_OBSERVED,
             Response::Prepared(Prepared::Staged)
             | Response::EachLocked(_)
             | Response::Changes(_)
@@ -191,19 +223,16 @@ impl Response {
         match self {
             Response::Seen(seen) => {
                 out.push(1);
-                put_option(&mut out, seen.as_ref(), |out, s| {
-                    put_ts(out, s.ts);
-                    put_value(out, &s.value);
-                });
+                put_row(&mut out, seen);
             }
             Response::Page(page) => {
                 out.push(2);
-                put_list(&mut out, &page.rows, |out, (key, value)| {
-                    put_bytes(out, key);
-                    put_value(out, value);
-                });
-                put_option(&mut out, page.rest.as_ref(), put_range);
-                put_ts(&mut out, page.newest);
+                put_page(&mut out, page);
+            }
+            Response::Answers(answers) => {
+                out.push(0x62);
+                put_list(&mut out, &answers.rows, |out, row| put_option(out, row.as_ref(), put_row));
+                put_list(&mut out, &answers.pages, |out, page| put_option(out, page.as_ref(), put_page));
             }
             Response::Computed(computed) => {
                 out.push(0x51);
@@ -297,11 +326,11 @@ impl Response {
         let (version, kind, mut r) = begin(bytes)?;
         let r = &mut r;
         let response = match kind {
-            1 => Response::Seen(take_option(r, |r| Ok(Seen { ts: r.ts()?, value: r.bytes()? }))?),
-            2 => Response::Page(Page {
-                rows: take_list(r, 2, |r| Ok((r.bytes()?, r.bytes()?)))?,
-                rest: take_option(r, take_range)?,
-                newest: r.ts()?,
+            1 => Response::Seen(take_row(r)?),
+            2 => Response::Page(take_page(r)?),
+            0x62 => Response::Answers(Answers {
+                rows: take_list(r, 1, |r| take_option(r, take_row))?,
+                pages: take_list(r, 1, |r| take_option(r, take_page))?,
             }),
             3 => Response::Locked(Locked { waited: take_bool(r)? }),
             9 => Response::EachLocked(take_list(r, 1, |r| Ok(Locked { waited: take_bool(r)? }))?),

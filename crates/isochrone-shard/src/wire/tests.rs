@@ -95,6 +95,12 @@ fn request() -> impl Strategy<Value = Request> {
             bytes_max,
         },
     );
+    let lookups = (who(), vec(key(), 0..4), vec(range(), 0..4), any::<(bool, usize, usize)>()).prop_map(
+        |(who, keys, ranges, (reverse, rows_max, bytes_max))| {
+            let options = ScanOptions { reverse, rows_max };
+            Request::LookUp(who, Lookups { keys, ranges, options, bytes_max })
+        },
+    );
     let lock = (txn(), key(), 0..5usize, ts(), any::<u64>()).prop_map(|(txn, key, mode, read_ts, ns)| {
         let (mode, wait_max) = (LockMode::ALL[mode], Duration::from_nanos(ns));
         Request::Lock { txn, key, mode, read_ts, wait_max, reads: ns % 2 == 0 }
@@ -103,6 +109,7 @@ fn request() -> impl Strategy<Value = Request> {
         (who(), range(), value()).prop_map(|(who, range, program)| Request::Compute(who, range, program)),
         (who(), key()).prop_map(|(who, key)| Request::Get { who, key }),
         scan,
+        lookups,
         lock,
         (who(), key(), 0..3usize).prop_map(|(who, key, n)| Request::LockIf {
             who,
@@ -168,17 +175,19 @@ fn error() -> impl Strategy<Value = Error> {
 }
 
 fn response() -> impl Strategy<Value = Response> {
-    let rows = vec((value(), value()), 0..4);
+    let row = || option::of((ts(), value()).prop_map(|(ts, value)| Seen { value, ts }));
+    let page = || {
+        let rows = vec((value(), value()), 0..4);
+        (rows, option::of(range()), ts()).prop_map(|(rows, rest, newest)| Page { rows, rest, newest })
+    };
     prop_oneof![
-        option::of((ts(), value()).prop_map(|(ts, value)| Seen { value, ts })).prop_map(Response::Seen),
+        row().prop_map(Response::Seen),
         (value(), any::<u32>(), vec(key(), 0..3), ts()).prop_map(|(output, rows, cuts, newest)| {
             Response::Computed(Computed { output, rows, cuts, newest })
         }),
-        (rows, option::of(range()), ts()).prop_map(|(rows, rest, newest)| Response::Page(Page {
-            rows,
-            rest,
-            newest
-        })),
+        page().prop_map(Response::Page),
+        (vec(option::of(row()), 0..4), vec(option::of(page()), 0..4))
+            .prop_map(|(rows, pages)| Response::Answers(Answers { rows, pages })),
         vec(any::<bool>().prop_map(|waited| Locked { waited }), 0..4).prop_map(Response::EachLocked),
         any::<bool>().prop_map(|waited| Response::Locked(Locked { waited })),
         Just(Response::Done),

@@ -7,7 +7,7 @@ use std::iter::Peekable;
 
 use isochrone_base::{KeyRange, Timestamp};
 
-use super::{Space, StoredValue, decode, read, user_key};
+use super::{Space, StoredValue, Version, decode, read, user_key};
 use crate::{Reader, Result, ScanIter};
 
 /// Fewer keys do not pay for opening a scan.
@@ -38,6 +38,12 @@ impl<'a, R: Reader + ?Sized> Newest<'a, R> {
     /// When the newest version of the next key was committed. A large value is not read.
     pub fn ts(&mut self, key: &[u8]) -> Result<Option<Timestamp>> {
         Ok(self.row(key)?.map(|(ts, _)| ts))
+    }
+
+    /// The newest version of the next key. The reader must be a snapshot.
+    pub fn version(&mut self, key: &[u8]) -> Result<Option<Version>> {
+        let Some((ts, held)) = self.row(key)? else { return Ok(None) };
+        Ok(Some(Version { ts, value: read::value_of(self.reader, key, held)? }))
     }
 
     pub(super) fn row(&mut self, key: &[u8]) -> Result<Option<(Timestamp, StoredValue)>> {

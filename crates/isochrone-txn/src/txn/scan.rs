@@ -97,6 +97,10 @@ impl Txn {
         reverse: bool,
         rows_max: usize,
     ) -> Result<api::Page, Error> {
+        let options = ScanOptions { reverse, rows_max };
+        if let Some(page) = self.batches.scan(self.at_snapshot(), range, options) {
+            return Ok(page);
+        }
         if !reverse
             && rows_max <= LOOKUP_ROWS_MAX
             && let Some(page) = self.scan_ahead(range, rows_max).await
@@ -106,7 +110,6 @@ impl Txn {
         for _ in 0..MOVES_MAX {
             let who = self.at_snapshot();
             let client = &self.coordinator.client;
-            let options = ScanOptions { reverse, rows_max };
             let scan = || client.scan(who, range, reverse, rows_max, SCAN_BYTES_MAX);
             let page = match Prefetch::take(&mut self.prefetch, who, range, options).await {
                 Some(page) => Ok(page),

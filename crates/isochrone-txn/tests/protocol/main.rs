@@ -8,6 +8,7 @@
 
 mod bank;
 mod contention;
+mod lookups;
 mod model;
 mod net;
 mod reads;

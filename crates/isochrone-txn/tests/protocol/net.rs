@@ -13,8 +13,8 @@ use isochrone_env::fake::TokioClock;
 use isochrone_env::os::TokioTimer;
 use isochrone_env::{Clock, SplitMix64};
 use isochrone_shard::api::{
-    AnchorReply, BoxFuture, Decision, Error, Fix, LockMode, Locked, Page, Piece, PieceId, Prepared, ReadAs,
-    ReadSpan, Record, Recover, Seen, ShardClient,
+    AnchorReply, Answers, BoxFuture, Decision, Error, Fix, LockMode, Locked, Lookups, Page, Piece, PieceId,
+    Prepared, ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
 };
 use isochrone_txn::{Config, Coordinator, RecoverInBackground, Recoverer};
 use tokio::sync::Notify;
@@ -25,6 +25,7 @@ use crate::model::{State, Wait};
 pub enum Kind {
     Get,
     Scan,
+    LookUp,
     Lock,
     Validate,
     Prepare,
@@ -154,7 +155,7 @@ impl World {
     pub fn execute<T>(&self, kind: Kind, op: &Op<T>) -> Result<T, Error> {
         let out = op(&mut self.state());
         // A look that finds nothing must not wake the others, or they would wake each other for ever.
-        if !matches!(kind, Kind::Get | Kind::Scan | Kind::Lock | Kind::Validate | Kind::Ask) {
+        if !matches!(kind, Kind::Get | Kind::Scan | Kind::LookUp | Kind::Lock | Kind::Validate | Kind::Ask) {
             self.changed.notify_waiters();
         }
         out
@@ -376,6 +377,17 @@ impl ShardClient for Net {
             )
             .await
         })
+    }
+
+    fn look_up<'a>(&'a self, who: ReadAs, lookups: &'a Lookups) -> BoxFuture<'a, Result<Answers, Error>> {
+        self.trace(Kind::LookUp, 0, None);
+        let Lookups { keys, ranges, options, .. } = lookups.clone();
+        let op = move |s: &mut State| {
+            let rows = keys.iter().map(|key| s.get(who, key).ok()?.ok()).collect();
+            let page = |range| s.scan(who, range, options.reverse, options.rows_max).ok()?.ok();
+            Ok(Answers { rows, pages: ranges.iter().map(page).collect() })
+        };
+        Box::pin(self.message(Kind::LookUp, 0, Arc::new(op), fail))
     }
 
     fn lock<'a>(

@@ -1,0 +1,223 @@
+//! Many point reads and short scans in one request, which share their rounds under the mutex and a snapshot.
+//!
+//! Invariant
+//!   RD3  Each answer in a batch is one that a single read could have given, and is recorded as that read
+//!        would be (RD1, RD2).
+//!
+//! A batch waits only for the lease. It leaves out each lookup that is not wholly in the shard, meets a
+//! pending write, is uncertain, fails, or does not fit. The caller then reads that one by itself.
+
+use std::sync::Arc;
+
+use isochrone_base::{Bytes, Key, KeyRange};
+use isochrone_kv::ScanOptions;
+use isochrone_storage::mvcc::{Newest, Skipping};
+
+use crate::api::{Error, Page, ReadAs, Seen};
+use crate::read::{Step, join, stops, without};
+use crate::shard::Shard;
+use crate::tscache::key_hash;
+
+/// What a row takes in memory beside its key and value.
+const ROW_BYTES: usize = size_of::<(Bytes, Bytes)>();
+/// A batch opens no more scans after it has stepped over so many deletions.
+const DELETIONS_MAX: usize = 16_384;
+/// Opening a scan costs about as much as reading so many rows.
+const SEEK_ROWS: usize = 32;
+/// A scan that neighbouring ranges share is tried while so many are left, and reads at most so many rows.
+const SHARED_RANGES_MIN: usize = 8;
+const SHARED_ROWS_MAX: usize = 1_024;
+
+/// Reads without locks, for the shard of [`Lookups::key`]. They are fastest in ascending order.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Lookups {
+    /// Keys to get.
+    pub keys: Vec<Key>,
+    /// Ranges whose first pages are wanted.
+    pub ranges: Vec<KeyRange>,
+    /// How each range is scanned.
+    pub options: ScanOptions,
+    /// Bytes of all rows together.
+    pub bytes_max: usize,
+}
+
+impl Lookups {
+    /// Keys that one batch answers at most, and likewise ranges.
+    pub const COUNT_MAX: usize = 1_024;
+
+    /// The key that it is routed by.
+    pub fn key(&self) -> &[u8] {
+        self.keys.first().or(self.ranges.first().map(|range| &range.start)).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// The answers to [`Lookups`], in their order. One that is `None`, or missing at the end, was left out.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Answers {
+    /// For the keys.
+    pub rows: Vec<Option<Option<Seen>>>,
+    /// For the ranges.
+    pub pages: Vec<Option<Page>>,
+}
+
+impl Shard {
+    /// RD3. As in single reads, keys are recorded before they are read, and ranges afterwards.
+    pub(crate) fn look_up(&self, who: ReadAs, lookups: &Lookups) -> Result<Step<Answers>, Error> {
+        let mut guard = self.lock();
+        let g = &mut *guard;
+        let (here, visible, window) = (g.repl.range.clone(), g.visible, self.window(g, who));
+        if !here.contains(lookups.key()) {
+            return Err(self.not_here(lookups.key()));
+        }
+        self.note_old_read(g, who);
+        let term = match self.may_read(g, who.ts)? {
+            Ok(term) => term,
+            Err(step) => return Ok(step.retype()),
+        };
+        g.meter.count(lookups.key(), None);
+        let recorded = Vec::from_iter(lookups.keys.iter().take(Lookups::COUNT_MAX).map(|key| {
+            let is_free = here.contains(key) && g.pending_write_on(key, who.txn, stops(window)).is_none();
+            if is_free {
+                g.cache.record_point(key_hash(key), who.ts, who.txn);
+            }
+            is_free
+        }));
+        drop(guard);
+
+        let view = Arc::new(self.view(who.ts));
+        let mut batch = Batch { shard: self, view, who: window, lookups, bytes_left: lookups.bytes_max };
+        let mut answers = Answers { rows: batch.rows(&recorded), pages: batch.pages(&here) };
+        if !answers.pages.is_empty() {
+            self.record_pages(who, lookups, visible, &mut answers.pages)?;
+        }
+        Ok(self.still_serving(term, who.ts)?.map_or(Step::Done(answers), Step::Blocked))
+    }
+
+    /// RD1 for pages that were read after `visible` entries had been applied.
+    fn record_pages(
+        &self,
+        who: ReadAs,
+        lookups: &Lookups,
+        visible: u64,
+        pages: &mut [Option<Page>],
+    ) -> Result<(), Error> {
+        let reverse = lookups.options.reverse;
+        let mut g = self.lock();
+        let (who, is_served) = (self.window(&g, who), self.may_read(&mut g, who.ts)?.is_ok());
+        for (range, slot) in lookups.ranges.iter().zip(&mut *pages) {
+            let Some(page) = slot else { continue };
+            let part = without(range, page.rest.as_ref(), reverse);
+            let is_here = is_served && g.repl.range.contains_range(&part);
+            match is_here && g.pending_write_in(&part, who.txn, stops(who)).is_none() {
+                true => g.cache.record_span(&part, who.ts, who.txn),
+                false => *slot = None,
+            }
+        }
+        if g.unchanged_since(visible, who.uncertain_to.max(who.ts)) {
+            return Ok(());
+        }
+        drop(g);
+        let view = Arc::new(self.view(who.ts));
+        let mut batch = Batch { shard: self, view, who, lookups, bytes_left: lookups.bytes_max };
+        for (range, slot) in lookups.ranges.iter().zip(pages) {
+            *slot = slot.take().and_then(|Page { rest, .. }| {
+                let page = batch.page(&without(range, rest.as_ref(), reverse), lookups.options)?;
+                batch.keep(Page { rest: join(page.rest, rest, reverse), ..page })
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Reads one snapshot within a bound on bytes.
+struct Batch<'a> {
+    shard: &'a Shard,
+    view: Arc<Skipping>,
+    who: ReadAs,
+    lookups: &'a Lookups,
+    bytes_left: usize,
+}
+
+impl Batch<'_> {
+    fn spend(&mut self, bytes: usize) -> bool {
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+        self.bytes_left > 0
+    }
+
+    fn keep(&mut self, mut page: Page) -> Option<Page> {
+        page.rows.shrink_to_fit();
+        let bytes = page.rows.iter().map(|(key, value)| ROW_BYTES + key.len() + value.len()).sum();
+        self.spend(bytes).then_some(page)
+    }
+
+    fn rows(&mut self, recorded: &[bool]) -> Vec<Option<Option<Seen>>> {
+        let (view, keys) = (self.view.clone(), &self.lookups.keys);
+        let mut newest = Newest::of(&*view, keys.iter().map(Vec::as_slice));
+        let mut rows = Vec::with_capacity(recorded.len());
+        for (key, is_recorded) in keys.iter().zip(recorded) {
+            let version = match is_recorded.then(|| newest.version(key)) {
+                None => None,
+                // A scan that has failed would report the other keys as absent.
+                Some(Err(_)) => break,
+                Some(Ok(Some(v))) if v.ts > self.who.ts => self.shard.version_for(self.who, key).ok(),
+                Some(Ok(version)) => Some(version),
+            };
+            let row = version.map(|v| v.and_then(|v| Some(Seen { value: v.value?, ts: v.ts })));
+            if !self.spend(row.iter().flatten().map(|seen| seen.value.len()).sum()) {
+                break;
+            }
+            rows.push(row);
+        }
+        rows
+    }
+
+    fn page(&self, range: &KeyRange, options: ScanOptions) -> Option<Page> {
+        if self.bytes_left == 0 || self.view.stepped_over() > DELETIONS_MAX {
+            return None;
+        }
+        self.shard.page_in(&self.view, self.who, range, options, self.bytes_left).ok()
+    }
+
+    /// Ranges that lie close together share a scan. Where that does not pay, it is tried ever more rarely.
+    fn pages(&mut self, here: &KeyRange) -> Vec<Option<Page>> {
+        let Lookups { ranges, options, .. } = self.lookups;
+        let ranges = &ranges[..ranges.len().min(Lookups::COUNT_MAX)];
+        let mut pages = Vec::with_capacity(ranges.len());
+        let (mut share_from, mut backoff, mut rows_max) = (0, 1, SEEK_ROWS);
+        while let left @ [range, ..] = &ranges[pages.len()..] {
+            if range.is_empty() || !here.contains_range(range) {
+                pages.push(None);
+            } else if pages.len() < share_from || left.len() < SHARED_RANGES_MIN {
+                pages.push(self.page(range, *options).and_then(|page| self.keep(page)));
+            } else {
+                let shared = self.share_a_scan(left, here, rows_max);
+                if shared.len() * SEEK_ROWS > rows_max {
+                    (backoff, rows_max) = (1, SHARED_ROWS_MAX.min(2 * rows_max));
+                } else {
+                    (backoff, rows_max) = (4 * backoff, SEEK_ROWS);
+                    share_from = pages.len() + shared.len() + backoff;
+                }
+                pages.extend(shared.into_iter().map(Some));
+            }
+        }
+        pages
+    }
+
+    /// The pages of the first ranges, as far as one scan of so many rows covers them whole.
+    fn share_a_scan(&mut self, ranges: &[KeyRange], here: &KeyRange, rows_max: usize) -> Vec<Page> {
+        let [first, .., last] = ranges else { return Vec::new() };
+        let hull = here.intersect(&KeyRange::new(first.start.clone(), last.end.clone()));
+        let Some(all) = self.page(&hull, ScanOptions { reverse: false, rows_max }) else { return Vec::new() };
+        let (covered, options) = (without(&hull, all.rest.as_ref(), false), self.lookups.options);
+        let pages = ranges.iter().take_while(|range| !range.is_empty() && covered.contains_range(range));
+        Vec::from_iter(pages.map_while(|range| {
+            let rows = &all.rows[all.rows.partition_point(|(key, _)| **key < *range.start)..];
+            let count = rows.iter().take_while(|(key, _)| range.contains(key)).count();
+            let mut rows = (count <= options.rows_max).then(|| rows[..count].to_vec())?;
+            if options.reverse {
+                rows.reverse();
+            }
+            self.keep(Page { rows, rest: None, newest: all.newest })
+        }))
+    }
+}
