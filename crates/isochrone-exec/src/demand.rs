@@ -3,6 +3,9 @@
 //! A LIMIT, an EXISTS or a cursor may stop reading at any row. Locks and other side effects must not happen for
 //! the rows after that one (OP6). So a demand goes down the plan with each call, as far as there are effects.
 //! Operators below them work in whole batches, which are handed on in parts.
+//!
+//! Other rows that are computed in vain only cost time. So a LIMIT tells the operators below it how many rows will
+//! probably do, and their batches start at that size ([`Ramp`]).
 
 use isochrone_plan::batch::Batch;
 use isochrone_plan::node::{Node, NodeOp};
@@ -11,6 +14,31 @@ use isochrone_plan::{Plan, PlanKind};
 
 /// The demand of a consumer that reads to the end.
 pub(crate) const ALL: usize = usize::MAX;
+
+/// The least size of a batch after those that should have been enough.
+const LATER_ROWS_MIN: usize = 8;
+/// A first batch is at most so many times larger because rows are expected to be dropped. Estimates can be wrong.
+const SCALE_MAX: f64 = 8.0;
+
+/// The sizes of batches that may not all be read: first what should be enough, then as much again as there was.
+#[derive(Clone, Copy)]
+pub(crate) struct Ramp(usize);
+
+impl Ramp {
+    pub fn new(wanted: usize) -> Ramp {
+        Ramp(wanted.max(1))
+    }
+
+    /// The size of the batch after so many rows.
+    pub fn after(self, given: usize) -> usize {
+        if given < self.0 { self.0 - given } else { given.max(LATER_ROWS_MIN) }
+    }
+}
+
+/// The rows of an input that should be enough for some of the output, if `factor` of them make one.
+pub(crate) fn scaled(rows: usize, factor: f64) -> usize {
+    (rows as f64 * factor.min(SCALE_MAX)).round().max(1.0) as usize
+}
 
 /// What a client still asks for. A limit of 0, or one that no result reaches, stands for all rows.
 pub(crate) fn of_client(rows_max: u64, given: u64) -> usize {

@@ -3,15 +3,17 @@
 //! When the rows that were seen do not fit, further new ones are put off: they are sorted by their hash, and the first of each are sorted
 //! back into their order (OP5). The right side of INTERSECT and EXCEPT must fit.
 
-use isochrone_plan::batch::{Batch, ROW_BYTES};
-use isochrone_plan::node::Node;
+use isochrone_plan::batch::{BATCH_ROWS, Batch, ROW_BYTES};
+use isochrone_plan::expr::Kind;
+use isochrone_plan::node::{Node, NodeOp, SortNodeKey};
 use isochrone_plan::rel::SetOpKind;
 use isochrone_types::{Datum, Error};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::Exec;
 use crate::ops::Op;
-use crate::sorter::{Sorted, Sorter, hash_key};
+use crate::segments::Segments;
+use crate::sorter::{SortKey, Sorted, Sorter, compare_rows, hash_key};
 
 /// The keys of the rows that came.
 #[derive(Default)]
@@ -122,10 +124,42 @@ impl Seen {
     }
 }
 
+/// DISTINCT in progress.
+pub(crate) struct DistinctRun {
+    pub segments: Segments,
+    seen: Seen,
+}
+
+impl DistinctRun {
+    pub fn new(input: &Node) -> DistinctRun {
+        DistinctRun { segments: Segments::new(input), seen: Seen::default() }
+    }
+
+    pub async fn next(&mut self, node: &Node, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+        let NodeOp::Distinct { input, on, presorted } = &node.op else {
+            return Err(Error::internal("the state of DISTINCT does not fit its node"));
+        };
+        loop {
+            while let Some(b) = self.segments.next(input, presorted, x).await? {
+                if let Some(new) = self.seen.sift(b, on, x)? {
+                    return Ok(Some(new));
+                }
+            }
+            let rest = self.seen.rest(input.cols.len(), on, x).await?;
+            if rest.is_some() || !self.segments.advance() {
+                return Ok(rest);
+            }
+            x.state.release(std::mem::take(&mut self.seen).charged);
+        }
+    }
+}
+
 /// A set operation in progress.
 pub(crate) struct SetOpRun {
-    left: Op,
-    right: Op,
+    pub left: Op,
+    pub right: Op,
+    /// Of a merge: the last batch of each side, and its next row. `None` at the side's end.
+    heads: [Option<(Batch, usize)>; 2],
     left_done: bool,
     /// Of INTERSECT and EXCEPT: the rows of the right side, with how often they may still count.
     others: Option<FxHashMap<Vec<Datum>, usize>>,
@@ -134,25 +168,56 @@ pub(crate) struct SetOpRun {
 
 impl SetOpRun {
     pub fn new(left: Op, right: Op) -> SetOpRun {
-        SetOpRun { left, right, left_done: false, others: None, given: Seen::default() }
+        let heads = [Some(Default::default()), Some(Default::default())];
+        SetOpRun { left, right, heads, left_done: false, others: None, given: Seen::default() }
     }
 
-    pub async fn next(
-        &mut self,
-        op: SetOpKind,
-        all: bool,
-        left: &Node,
-        right: &Node,
-        x: &mut Exec<'_>,
-    ) -> Result<Option<Batch>, Error> {
+    pub async fn next(&mut self, node: &Node, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+        let &NodeOp::SetOp { op, all, ref left, ref right, ref merge } = &node.op else {
+            return Err(Error::internal("a set operation's state does not fit its node"));
+        };
         let slots = Vec::from_iter(0..left.cols.len());
-        while let Some(b) = self.candidates(op, all, left, right, x).await? {
+        while let Some(b) = match merge.is_empty() {
+            true => self.candidates(op, all, left, right, x).await?,
+            false => self.merged([left, right], merge, x).await?,
+        } {
             let new = if all { Some(b).filter(|b| !b.is_empty()) } else { self.given.sift(b, &slots, x)? };
             if new.is_some() {
                 return Ok(new);
             }
         }
         self.given.rest(slots.len(), &slots, x).await
+    }
+
+    /// The next rows of two sorted sides, up to the end of the batch of one.
+    async fn merged(
+        &mut self,
+        sides: [&Node; 2],
+        keys: &[SortNodeKey],
+        x: &mut Exec<'_>,
+    ) -> Result<Option<Batch>, Error> {
+        let is_used_up = |(batch, row): &(Batch, usize)| *row == batch.len();
+        for ((head, op), side) in self.heads.iter_mut().zip([&mut self.left, &mut self.right]).zip(sides) {
+            if head.as_ref().is_some_and(is_used_up) {
+                *head = op.next(side, x).await?.map(|batch| (batch, 0));
+            }
+        }
+        let key = |k: &SortNodeKey| match k.expr.kind {
+            Kind::Slot(slot) => Ok(SortKey { slot, desc: k.desc, nulls_first: k.nulls_first }),
+            _ => Err(Error::internal("a merge is not by columns")),
+        };
+        let (keys, mut out) =
+            (keys.iter().map(key).collect::<Result<Vec<_>, _>>()?, Batch::empty(sides[0].cols.len()));
+        while let Some(head) =
+            self.heads.iter_mut().flatten().min_by(|a, b| compare_rows(&keys, (&a.0, a.1), (&b.0, b.1)))
+        {
+            out.push_row(head.0.take_row(head.1));
+            head.1 += 1;
+            if is_used_up(head) || out.len() == BATCH_ROWS {
+                return Ok(Some(out));
+            }
+        }
+        Ok(None)
     }
 
     /// The next rows of the result, perhaps none, with their duplicates.

@@ -17,7 +17,8 @@ use crate::{Exec, ExecContext, RunOutcome, State, cascade, dml, insert, row_lock
 
 /// One key of the primary key, with a value for each column?
 pub(crate) fn point(scan: &Scan) -> bool {
-    scan.index == 0 && scan.point && scan.parts.iter().all(|p| matches!(p, KeyPart::One(_)))
+    let [span] = &scan.spans[..] else { return false };
+    scan.index == 0 && scan.point && span.parts.iter().all(|p| matches!(p, KeyPart::One(_)))
 }
 
 fn scan_of(node: &Node) -> Option<&Scan> {
@@ -55,7 +56,7 @@ pub fn reads_one_key_at_most(plan: &Plan) -> bool {
 fn key_of(scan: &Scan, x: &Exec<'_>) -> Result<Option<Key>, Error> {
     let cx = x.cx();
     let mut key = scan.reader.index_prefix.clone();
-    for (part, (ty, desc)) in scan.parts.iter().zip(&scan.reader.key_types) {
+    for (part, (ty, desc)) in scan.spans[0].parts.iter().zip(&scan.reader.key_types) {
         let KeyPart::One(e) = part else { return Ok(None) };
         let d = eval(e, RowRef::NONE, &cx)?;
         match isochrone_catalog::rows::narrow(d, *ty) {

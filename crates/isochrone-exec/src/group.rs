@@ -8,15 +8,15 @@ use std::collections::VecDeque;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch, ROW_BYTES};
 use isochrone_plan::eval::{EvalCx, RowRef, at_hand, eval, eval_true};
 use isochrone_plan::expr::Expr;
-use isochrone_plan::node::{AggregateNode, Node, SortNodeKey};
+use isochrone_plan::node::{AggregateNode, Node, NodeOp, SortNodeKey};
 use isochrone_plan::rel::GroupingSet;
 use isochrone_types::pushdown::Output;
 use isochrone_types::{AggState, Datum, Error};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::Exec;
-use crate::ops::Op;
 use crate::pushdown::translate;
+use crate::segments::Segments;
 use crate::sorter::{Sorted, Sorter, compare_values, hash_key, sorted};
 
 /// Bytes after which a grouping pays for what it keeps: a row may bring large values.
@@ -231,8 +231,8 @@ impl<'p> Groups<'p> {
 }
 
 /// A grouping in progress.
-#[derive(Default)]
 pub(crate) struct AggregateRun {
+    pub segments: Segments,
     /// Rows that are ready, and the bytes that are charged for them.
     ready: Option<(VecDeque<Batch>, usize)>,
     /// The rows of the other groups: each with its keys and their hash behind it.
@@ -240,28 +240,29 @@ pub(crate) struct AggregateRun {
 }
 
 impl AggregateRun {
-    pub async fn next(
-        &mut self,
-        input: &Node,
-        keys: &[Expr],
-        aggregates: &[AggregateNode],
-        sets: &[GroupingSet],
-        x: &mut Exec<'_>,
-    ) -> Result<Option<Batch>, Error> {
+    pub fn new(input: &Node) -> AggregateRun {
+        AggregateRun { segments: Segments::new(input), ready: None, later: None }
+    }
+
+    pub async fn next(&mut self, node: &Node, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+        let NodeOp::Aggregate { input, keys, aggregates, sets, presorted } = &node.op else {
+            return Err(Error::internal("a grouping's state does not fit its node"));
+        };
         loop {
             if let Some(batch) = self.ready.as_mut().and_then(|(batches, _)| batches.pop_front()) {
                 return Ok(Some(batch));
             }
             let mut groups = Groups::new(aggregates);
-            match &mut self.ready {
-                None => self.later = read_input(&mut groups, input, keys, sets, x).await?,
-                Some((_, charged)) => {
-                    x.state.release(std::mem::take(charged));
-                    let Some(later) = &mut self.later else { return Ok(None) };
-                    if !read_later(&mut groups, later, input.cols.len(), x).await? {
-                        self.later = None;
-                    }
+            self.ready.iter_mut().for_each(|(_, charged)| x.state.release(std::mem::take(charged)));
+            if let Some(later) = &mut self.later {
+                if !read_later(&mut groups, later, input.cols.len(), x).await? {
+                    self.later = None;
                 }
+            } else if self.ready.is_none() || self.segments.advance() {
+                self.later =
+                    read_input(&mut groups, &mut self.segments, input, [keys, presorted], sets, x).await?;
+            } else {
+                return Ok(None);
             }
             groups.pay(x)?;
             let charged = groups.charged;
@@ -270,11 +271,12 @@ impl AggregateRun {
     }
 }
 
-/// Groups all rows, or as many as fit. Answers the others.
+/// Groups the rows of one segment, or as many as fit. Answers the others.
 async fn read_input(
     groups: &mut Groups<'_>,
+    segments: &mut Segments,
     input: &Node,
-    keys: &[Expr],
+    [keys, presorted]: [&[Expr]; 2],
     sets: &[GroupingSet],
     x: &mut Exec<'_>,
 ) -> Result<Option<Sorted>, Error> {
@@ -285,16 +287,16 @@ async fn read_input(
     for key in sets.iter().filter_map(|set| set.iter().cloned().collect::<Option<Vec<Datum>>>()) {
         groups.insert(hash_key(key.iter()), key);
     }
-    let mut may_push = sets.is_empty();
+    let mut may_push = sets.is_empty() && presorted.is_empty();
     let all_keys = [GroupingSet::new()];
     let sets = if sets.is_empty() { &all_keys } else { sets };
     // Values of the keys that are no columns.
     let mut computed = vec![Datum::Null; keys.len()];
-    let (mut op, width) = (Op::new(input), input.cols.len() + keys.len() + 1);
+    let width = input.cols.len() + keys.len() + 1;
     // Once there is no room: rows of other groups, and those that it has yet to get.
     let mut later: Option<(Sorter, Batch)> = None;
-    while let Some(mut b) = op.next(input, x).await? {
-        if op.pushdown().is_some_and(|scan| scan.gave_groups()) {
+    while let Some(mut b) = segments.next(input, presorted, x).await? {
+        if segments.input.pushdown().is_some_and(|scan| scan.gave_groups()) {
             groups.merge(&std::mem::take(&mut b), keys.len())?;
             if !groups.pay(x)? {
                 later.get_or_insert_with(|| (Sorter::by_last(width), Batch::empty(width)));
@@ -304,7 +306,7 @@ async fn read_input(
             if !set.is_empty() {
                 x.eval.settings.interrupt.check()?;
             }
-            if groups.unpaid >= UNPAID_BYTES && !groups.pay(x)? {
+            if groups.unpaid >= UNPAID_BYTES && !groups.pay(x)? && !segments.is_mixed() {
                 later.get_or_insert_with(|| (Sorter::by_last(width), Batch::empty(width)));
             }
             if let Some((sorter, rows)) = later.as_mut().filter(|(_, rows)| rows.len() >= BATCH_ROWS) {
@@ -335,7 +337,7 @@ async fn read_input(
         if let Some((sorter, rows)) = &mut later {
             sorter.push(std::mem::replace(rows, Batch::empty(width)), x)?;
         }
-        match op.pushdown() {
+        match segments.input.pushdown() {
             // Only rows can be put off.
             Some(scan) if later.is_some() => scan.set_output(Output::Rows),
             Some(scan) if std::mem::take(&mut may_push) => {

@@ -1,9 +1,8 @@
-//! Joins by hash, loop and lookup. Output is made a batch at a time, so that no join holds more than its right side.
+//! Joins by hash and by loop. Output is made a batch at a time, so that no join holds more than its right side.
 
 mod parts;
 
 use std::hash::Hasher;
-use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use isochrone_plan::eval::{RowRef, eval_batch, eval_true};
@@ -16,7 +15,6 @@ use rustc_hash::{FxHashMap, FxHasher};
 
 use self::parts::{Parts, Side};
 use crate::ops::Op;
-use crate::scan::ScanRun;
 use crate::sorter::{Sorted, Sorter};
 use crate::{BATCH_WORK, Exec, demand};
 
@@ -87,6 +85,8 @@ impl<'p> Join<'p> {
 /// A hash or loop join in progress.
 pub(crate) struct JoinRun {
     pub(crate) left: Op,
+    /// Only its first rows may be wanted.
+    pub(crate) ends_early: bool,
     right: Option<Batch>,
     index: Option<HashIndex>,
     right_matched: Vec<bool>,
@@ -113,6 +113,7 @@ impl JoinRun {
     pub fn new(left: Op) -> JoinRun {
         JoinRun {
             left,
+            ends_early: false,
             right: None,
             index: None,
             right_matched: Vec::new(),
@@ -265,15 +266,14 @@ impl JoinRun {
             }
             self.build(op, join, x).await?;
             x.state.demand = demand;
-            if kind == JoinKind::Inner && self.parts.is_none() && node.rows * 2.0 < left.rows {
+            if !kind.keeps_unmatched() && self.parts.is_none() && node.rows * 2.0 < left.rows {
                 self.restrict_left(left, left_keys, x)?;
             }
-            if kind == JoinKind::Inner && self.right.as_ref().is_some_and(Batch::is_empty) {
+            if !kind.keeps_unmatched() && self.right.as_ref().is_some_and(Batch::is_empty) {
                 self.tail = Some(0);
             }
         }
-        let keeps_order =
-            matches!(&node.op, NodeOp::HashJoin { keeps_order, .. } if keeps_order.load(Relaxed));
+        let keeps_order = matches!(&node.op, NodeOp::HashJoin { keeps_order: true, .. });
         if self.parts.is_none() || !keeps_order {
             return self.next_of_any_part(join, x).await;
         }
@@ -322,6 +322,9 @@ impl JoinRun {
                 continue;
             }
             if self.batch.is_none() {
+                if self.ends_early && !out.is_empty() {
+                    break;
+                }
                 match self.next_left(left, x).await? {
                     None => {
                         self.tail = Some(0);
@@ -403,7 +406,12 @@ impl JoinRun {
                     if kind == JoinKind::Full {
                         self.right_matched[r] = true;
                     }
-                    pairs.push((row as u32, at));
+                    if kind != JoinKind::Anti {
+                        pairs.push((row as u32, at));
+                    }
+                    if kind.stops_at_match() {
+                        break;
+                    }
                 }
                 at = match &self.index {
                     Some(index) => index.next[r],
@@ -411,7 +419,7 @@ impl JoinRun {
                     None => NONE,
                 };
             }
-            if !self.matched && kind != JoinKind::Inner {
+            if !self.matched && kind.keeps_unmatched() {
                 pairs.push((row as u32, NONE));
             }
             self.row += 1;
@@ -423,4 +431,3 @@ impl JoinRun {
         Ok(pairs)
     }
 }
-

@@ -4,7 +4,8 @@
 //! subqueries, memory accounts) and is handed the rest ([`ExecContext`]) at each call, so that a portal can be
 //! suspended and resumed.
 //!
-//! * `ops` operators; `scan` reading tables; `join`; `group`; `distinct` (and set operations); `sorter`, with its `runs` on disk
+//! * `ops` operators; `scan` reading tables, within `spans`; `join`, `lookup`; `segments` input that is partly sorted
+//! * `group`; `distinct` (and set operations); `sorter`, with its `runs` on disk
 //! * `function` set-returning functions; `window`; `repeat` lateral joins and recursion; `spool` rows that are read again
 //! * `memo` answers of correlated subqueries; `pushdown` long scans, at the shards
 //! * `insert`, with `conflict`; `dml` UPDATE and DELETE; `merge`; `fast` the short way for statements on one
@@ -50,6 +51,7 @@ pub mod sample;
 pub mod unique;
 
 pub mod link_locks;
+mod lookup;
 mod memo;
 mod merge;
 pub mod moves;
@@ -61,8 +63,10 @@ mod row_by_row;
 mod row_locks;
 mod runs;
 mod scan;
+mod segments;
 mod size;
 mod sorter;
+mod spans;
 mod spool;
 mod targets;
 #[cfg(test)]

@@ -29,14 +29,23 @@ impl LookupRun {
     }
 
     /// `wanted`: so many rows may be enough.
-    pub async fn next(&mut self, node: &Node, wanted: Option<usize>, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+    pub async fn next(
+        &mut self,
+        node: &Node,
+        wanted: Option<usize>,
+        x: &mut Exec<'_>,
+    ) -> Result<Option<Batch>, Error> {
         let NodeOp::LookupJoin { kind, left, scan, residual } = &node.op else {
             return Err(Error::internal("a join's state does not fit its node"));
         };
         let rows_max = wanted.unwrap_or(BATCH_ROWS).min(BATCH_ROWS).min(x.state.demand);
         let (mut found, mut pairs, mut bytes) = (Batch::empty(scan.columns.len()), Vec::new(), 0);
         loop {
-            if pairs.len() >= rows_max || self.row == self.batch.len() || found.len() >= BATCH_ROWS || bytes >= BATCH_BYTES {
+            if pairs.len() >= rows_max
+                || self.row == self.batch.len()
+                || found.len() >= BATCH_ROWS
+                || bytes >= BATCH_BYTES
+            {
                 if !pairs.is_empty() {
                     let mut out = Batch::empty(node.cols.len());
                     out.push_pairs(&self.batch, &found, &pairs);
@@ -51,7 +60,11 @@ impl LookupRun {
             }
             if self.scans.len() == 0 {
                 let rows = self.row..self.batch.len().min(self.row + LOOKUP_ROWS);
-                let each = if kind.stops_at_match() { Some(1 + 3 * usize::from(residual.is_some())) } else { wanted };
+                let each = if kind.stops_at_match() {
+                    Some(1 + 3 * usize::from(residual.is_some()))
+                } else {
+                    wanted
+                };
                 let mut scans = Box::pin(open_together(scan, (&self.batch, rows), each, x)).await?;
                 if let Some(stats) = x.state.stats.as_mut().and_then(|stats| stats.get_mut(scan.id)) {
                     stats.loops += scans.len() as u64;
@@ -62,7 +75,9 @@ impl LookupRun {
             let (run, before) = (&mut self.scans.as_mut_slice()[0], found.len());
             let began = x.state.stats.is_some().then(x.eval.clock);
             let added = run.append(scan, RowRef::Batch(&self.batch, self.row), &mut found, x).await?;
-            if let (Some(stats), Some(began)) = (x.state.stats.as_mut().and_then(|all| all.get_mut(scan.id)), began) {
+            if let (Some(stats), Some(began)) =
+                (x.state.stats.as_mut().and_then(|all| all.get_mut(scan.id)), began)
+            {
                 stats.rows += (found.len() - before) as u64;
                 stats.micros += ((x.eval.clock)() - began).max(0) as u64;
                 run.count(stats);

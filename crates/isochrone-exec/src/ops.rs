@@ -5,16 +5,17 @@ use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use isochrone_plan::eval::{RowRef, eval, eval_filter, eval_some, sub_value};
 use isochrone_plan::expr::Expr;
 use isochrone_plan::node::{ApplyItem, Node, NodeOp, Scan};
-use isochrone_plan::rel::JoinKind;
+use isochrone_plan::rel::SetOpKind;
 use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::computed::VirtualRun;
-use crate::demand::{self, Surplus};
-use crate::distinct::{Seen, SetOpRun};
+use crate::demand::{self, Ramp, Surplus};
+use crate::distinct::{DistinctRun, SetOpRun};
 use crate::function::FunctionRun;
 use crate::group::AggregateRun;
-use crate::join::{JoinRun, LookupRun};
+use crate::join::JoinRun;
+use crate::lookup::LookupRun;
 use crate::pushdown::Pushdown;
 use crate::repeat::{LateralRun, RecursiveRun};
 use crate::scan::ScanRun;
@@ -28,11 +29,13 @@ pub(crate) struct Op {
     run: Run,
     loops: bool,
     surplus: Surplus,
+    /// If only its first rows may be wanted: the sizes of its batches, and the rows that it has given.
+    ramp: Option<(Ramp, usize)>,
 }
 
 enum Run {
     One(bool),
-    Scan(ScanRun),
+    Scan(Box<ScanRun>),
     Virtual(VirtualRun),
     Values(usize),
     Function(Option<FunctionRun>),
@@ -42,7 +45,7 @@ enum Run {
     Join(Box<JoinRun>),
     Lookup(Box<LookupRun>),
     Aggregate(Box<AggregateRun>),
-    Distinct(Box<Op>, Box<Seen>),
+    Distinct(Box<DistinctRun>),
     Sort(Box<SortRun>),
     /// Rows still to give and to skip; for WITH TIES the keys of the last row within the limit.
     Limit(Box<Op>, Option<(Option<u64>, u64)>, Option<Vec<Datum>>),
@@ -61,7 +64,7 @@ impl Op {
     pub fn new(node: &Node) -> Op {
         let run = match &node.op {
             NodeOp::One => Run::One(false),
-            NodeOp::Scan(_) => Run::Scan(ScanRun::default()),
+            NodeOp::Scan(_) => Run::Scan(Box::default()),
             NodeOp::Virtual { .. } => Run::Virtual(Default::default()),
             NodeOp::Values { .. } => Run::Values(0),
             NodeOp::Function { .. } => Run::Function(None),
@@ -73,9 +76,9 @@ impl Op {
                 Run::Join(Box::new(JoinRun::new(Op::new(left))))
             }
             NodeOp::LookupJoin { left, .. } => Run::Lookup(Box::new(LookupRun::new(Op::new(left)))),
-            NodeOp::Aggregate { .. } => Run::Aggregate(Box::default()),
-            NodeOp::Distinct { input, .. } => Run::Distinct(Box::new(Op::new(input)), Box::default()),
-            NodeOp::Sort { .. } => Run::Sort(Box::default()),
+            NodeOp::Aggregate { input, .. } => Run::Aggregate(Box::new(AggregateRun::new(input))),
+            NodeOp::Distinct { input, .. } => Run::Distinct(Box::new(DistinctRun::new(input))),
+            NodeOp::Sort { input, .. } => Run::Sort(Box::new(SortRun::new(input))),
             NodeOp::Limit { input, .. } => Run::Limit(Box::new(Op::new(input)), None, None),
             NodeOp::OneTimeFilter { input, .. } => Run::OneTimeFilter(Box::new(Op::new(input)), None),
             NodeOp::HashLookup { .. } => Run::HashLookup(None),
@@ -88,7 +91,7 @@ impl Op {
             }
             NodeOp::Cte { .. } => Run::Cte(0),
         };
-        Op { run, loops: false, surplus: Surplus::default() }
+        Op { run, loops: false, surplus: Surplus::default(), ramp: None }
     }
 
     /// Before the first batch: rows whose `key` is none of `values` may be left out.
@@ -105,20 +108,56 @@ impl Op {
     }
 
     /// Before the first batch: probably only so many rows will be read.
-    fn want(&mut self, node: &Node, rows: u64) {
-        match (&mut self.run, &node.op) {
-            (Run::Scan(run), NodeOp::Scan(scan)) if scan.filter.is_none() => run.wanted = Some(rows),
-            (Run::Compute(op, _), NodeOp::Project { input, .. }) => op.want(input, rows),
-            _ => {}
+    fn want(&mut self, node: &Node, rows: usize) {
+        if !matches!(self.run, Run::Scan(_) | Run::Input(_) | Run::Compute(..)) {
+            self.ramp = Some((Ramp::new(rows), 0));
         }
+        // A group is known to be complete when a row of the next has come.
+        let (op, rows) = match (&mut self.run, &node.op) {
+            (Run::Scan(run), NodeOp::Scan(scan)) => return run.want(scan, rows),
+            (Run::SetOp(run), NodeOp::SetOp { op: SetOpKind::Union, left, right, .. }) => {
+                run.left.want(left, rows);
+                return run.right.want(right, rows);
+            }
+            (Run::Aggregate(run), NodeOp::Aggregate { presorted, .. }) if !presorted.is_empty() => {
+                (&mut run.segments.input, rows.saturating_add(1))
+            }
+            (Run::Sort(run), NodeOp::Sort { presorted, .. }) if !presorted.is_empty() => {
+                (&mut run.segments.input, rows.saturating_add(1))
+            }
+            (Run::Window(run), NodeOp::Window { window, .. }) if !window.partition.is_empty() => {
+                (&mut run.input, rows.saturating_add(1))
+            }
+            (Run::Distinct(run), _) => (&mut run.segments.input, rows),
+            (Run::Input(op) | Run::Compute(op, _) | Run::OneTimeFilter(op, _), _) => (&mut **op, rows),
+            (Run::Lookup(run), _) => (&mut run.left, rows),
+            (Run::Lateral(run), _) => (&mut run.left, rows),
+            (Run::Join(run), _) => {
+                run.ends_early = true;
+                (&mut run.left, rows)
+            }
+            _ => return,
+        };
+        let input = node.inputs()[0];
+        op.want(input, demand::scaled(rows, input.rows / node.rows));
+    }
+
+    /// The rows that may be enough for now.
+    fn wanted(&self) -> Option<usize> {
+        self.ramp.map(|(ramp, given)| ramp.after(given))
+    }
+
+    fn give(&mut self, batch: Batch) -> Batch {
+        self.ramp.iter_mut().for_each(|(_, given)| *given += batch.len());
+        batch
     }
 
     /// The long scan that a slot comes from, through the probe sides of joins.
     pub(crate) fn source_of<'n>(&mut self, node: &'n Node, slot: usize) -> Option<(&mut ScanRun, &'n Scan)> {
         match (&mut self.run, &node.op) {
             (Run::Scan(run), NodeOp::Scan(scan)) if node.rows > BATCH_ROWS as f64 => Some((run, scan)),
-            (Run::Join(run), NodeOp::HashJoin { kind: JoinKind::Inner, left, .. })
-                if slot < left.cols.len() =>
+            (Run::Join(run), NodeOp::HashJoin { kind, left, .. })
+                if !kind.keeps_unmatched() && slot < left.cols.len() =>
             {
                 run.left.source_of(left, slot)
             }
@@ -146,10 +185,11 @@ impl Op {
                 x.end_reading();
                 return batch;
             }
-            x.pause(BATCH_WORK).await?;
+            x.pause(1).await?;
             let demand = x.state.demand;
-            if let Some(batch) = self.surplus.take(demand) {
-                return Ok(Some(batch));
+            let rows_max = self.wanted().map_or(demand, |wanted| wanted.min(demand));
+            if let Some(batch) = self.surplus.take(rows_max) {
+                return Ok(Some(self.give(batch)));
             }
             x.ensure_subs(&|f| node.exprs(f)).await?;
             let began =
@@ -161,7 +201,8 @@ impl Op {
             if let Some(began) = began {
                 self.count(node, began, batch.as_ref().map_or(0, Batch::len), x);
             }
-            Ok(batch.and_then(|batch| self.surplus.cut(batch, demand)))
+            x.state.work += batch.as_ref().map_or(0, |batch| BATCH_WORK.min(batch.len() as u32 / 4));
+            Ok(batch.and_then(|batch| self.surplus.cut(batch, rows_max)).map(|batch| self.give(batch)))
         })
     }
 
@@ -173,13 +214,17 @@ impl Op {
         stats.spilled += spilled;
         stats.micros += elapsed.max(0) as u64;
         stats.rows += rows as u64;
-        stats.loops += u64::from(!std::mem::replace(&mut self.loops, true));
+        if !std::mem::replace(&mut self.loops, true) {
+            stats.loops += 1;
+            stats.startup_micros += elapsed.max(0) as u64;
+        }
         if let Run::Scan(scan) = &mut self.run {
             scan.count(stats);
         }
     }
 
     async fn step(&mut self, node: &Node, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+        let wanted = self.wanted();
         match (&mut self.run, &node.op) {
             (Run::One(done), NodeOp::One) => {
                 if std::mem::replace(done, true) {
@@ -187,7 +232,7 @@ impl Op {
                 }
                 Ok(Some(Batch::from_columns(Vec::new(), 1)))
             }
-            (Run::Scan(run), NodeOp::Scan(scan)) => run.next(scan, RowRef::NONE, x).await,
+            (Run::Scan(run), NodeOp::Scan(scan)) => run.next(scan, x).await,
             (Run::Virtual(run), NodeOp::Virtual { table, columns, filter, .. }) => {
                 run.next(&*table.0, columns, filter.as_ref(), x).await
             }
@@ -353,28 +398,20 @@ impl Op {
                 Ok(Some(out))
             }
             (Run::Join(run), NodeOp::HashJoin { .. } | NodeOp::LoopJoin { .. }) => run.next(node, x).await,
-            (Run::Lookup(run), NodeOp::LookupJoin { .. }) => run.next(node, x).await,
-            (Run::Aggregate(run), NodeOp::Aggregate { input, keys, aggregates, sets }) => {
-                run.next(input, keys, aggregates, sets, x).await
-            }
-            (Run::Distinct(input, seen), NodeOp::Distinct { input: source, on }) => {
-                while let Some(b) = input.next(source, x).await? {
-                    if let Some(new) = seen.sift(b, on, x)? {
-                        return Ok(Some(new));
-                    }
-                }
-                seen.rest(source.cols.len(), on, x).await
-            }
-            (Run::Sort(run), NodeOp::Sort { input, keys, top }) => {
-                run.next(input, keys, top.as_ref(), x).await
-            }
+            (Run::Lookup(run), _) => run.next(node, wanted, x).await,
+            (Run::Aggregate(run), _) => run.next(node, x).await,
+            (Run::Distinct(run), _) => run.next(node, x).await,
+            (Run::Sort(run), _) => run.next(node, x).await,
             (Run::Limit(input, left, last), NodeOp::Limit { input: source, limit, offset, ties }) => {
                 let (rest, skip) = match left {
                     Some(l) => l,
                     None => {
                         let (limit, offset) = limit_values(limit.as_ref(), offset.as_ref(), x)?;
-                        if let Some(limit) = limit {
-                            input.want(source, limit.saturating_add(offset));
+                        if let Some(rows) = limit.into_iter().chain(wanted.map(|rows| rows as u64)).min() {
+                            input.want(
+                                source,
+                                usize::try_from(rows.saturating_add(offset)).unwrap_or(demand::ALL),
+                            );
                         }
                         left.insert((limit, offset))
                     }
@@ -408,9 +445,7 @@ impl Op {
                     }
                 }
             }
-            (Run::SetOp(run), NodeOp::SetOp { op, all, left, right }) => {
-                run.next(*op, *all, left, right, x).await
-            }
+            (Run::SetOp(run), _) => run.next(node, x).await,
             (Run::Cte(at), NodeOp::Cte { id, slots, .. }) => {
                 let source =
                     x.plan.ctes[*id].as_ref().ok_or_else(|| Error::internal("a WITH query has no plan"))?;

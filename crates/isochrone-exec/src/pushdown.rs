@@ -82,6 +82,8 @@ pub(crate) enum Next {
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Pushdown {
+    /// Only the first rows of the scan may be wanted.
+    ends_early: bool,
     /// What the operator above the scan would take.
     output: Output,
     compiled: Option<Arc<Compiled>>,
@@ -108,7 +110,7 @@ fn conjuncts(scan: &Scan) -> &[Expr] {
 
 impl Compiled {
     /// `None`: the shards could spare the gateway nothing.
-    fn of(scan: &Scan, keys: &[(usize, Bloom)], output: &Output, x: &Exec<'_>) -> Option<Compiled> {
+    fn of(scan: &Scan, keys: &[(usize, Bloom)], pushdown: &Pushdown, x: &Exec<'_>) -> Option<Compiled> {
         let keys = keys.iter().filter(|(_, set)| set.bytes() <= BLOOM_BYTES_MAX);
         let mut filters = Vec::from_iter(keys.map(|(slot, set)| pushdown::Expr::Among(*slot, set.clone())));
         let mut residual = Vec::new();
@@ -118,9 +120,9 @@ impl Compiled {
                 None => residual.push(at),
             }
         }
-        let output = if residual.is_empty() { output.clone() } else { Output::Rows };
+        let output = if residual.is_empty() { pushdown.output.clone() } else { Output::Rows };
         let narrows =
-            !scan.first_rows && !scan.covering && 2 * scan.columns.len() <= scan.table.columns.len();
+            !pushdown.ends_early && !scan.covering && 2 * scan.columns.len() <= scan.table.columns.len();
         if filters.is_empty() && output == Output::Rows && !narrows {
             return None;
         }
@@ -171,6 +173,10 @@ impl Compiled {
 }
 
 impl Pushdown {
+    pub fn new(ends_early: bool) -> Box<Pushdown> {
+        Box::new(Pushdown { ends_early, ..Pushdown::default() })
+    }
+
     /// Takes the rest of a range, or gives it back for another page.
     pub fn take(&mut self, range: KeyRange) -> Option<KeyRange> {
         self.wait = self.wait.saturating_sub(1);
@@ -251,11 +257,11 @@ impl Pushdown {
         x: &mut Exec<'_>,
     ) -> Option<Answer> {
         if self.compiled.is_none() {
-            self.compiled = Compiled::of(scan, keys, &self.output, x).map(Arc::new);
+            self.compiled = Compiled::of(scan, keys, self, x).map(Arc::new);
         }
         let (compiled, db) = (self.compiled.clone()?, x.catalog.names()?.db.clone());
         let bytes = x.state.memory.budget().share() / 4;
-        let earned = if scan.first_rows {
+        let earned = if self.ends_early {
             0
         } else {
             self.streak / RAMP / x.eval.settings.pushdown_after_rows.max(1) as usize

@@ -4,7 +4,7 @@
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use isochrone_plan::node::Node;
 use isochrone_plan::rel::JoinKind;
-use isochrone_types::{Datum, Error};
+use isochrone_types::Error;
 
 use crate::Exec;
 use crate::distinct::Seen;
@@ -36,7 +36,7 @@ impl Scoped {
 
 /// A lateral join in progress.
 pub(crate) struct LateralRun {
-    left: Op,
+    pub left: Op,
     batch: Batch,
     row: usize,
     /// The right side for `row`, and whether it has given a row.
@@ -65,19 +65,22 @@ impl LateralRun {
                 let Some(batch) = self.left.next(left, x).await? else { return Ok(None) };
                 (self.batch, self.row) = (batch, 0);
             }
-            let row = self.batch.row(self.row);
             for (outer, slot) in binds {
-                x.state.outers[*outer] = row[*slot].clone();
+                x.state.outers[*outer] = self.batch.get(*slot, self.row).clone();
             }
             let (run, matched) = self.right.get_or_insert_with(|| (Scoped::new(right), false));
             if let Some(found) = run.next(right, x).await? {
                 *matched = true;
-                bytes += found.memory_bytes();
-                (0..found.len()).for_each(|r| out.push_row(row.iter().cloned().chain(found.row(r))));
-                continue;
+                bytes += if kind == JoinKind::Anti { 0 } else { found.memory_bytes() };
+                let partners =
+                    if kind.stops_at_match() { usize::from(kind == JoinKind::Semi) } else { found.len() };
+                (0..partners).for_each(|r| out.push_pair(&self.batch, self.row, Some((&found, r))));
+                if !kind.stops_at_match() {
+                    continue;
+                }
             }
-            if kind == JoinKind::Left && !*matched {
-                out.push_row(row.into_iter().chain(std::iter::repeat(Datum::Null)));
+            if kind.keeps_unmatched() && !*matched {
+                out.push_pair(&self.batch, self.row, None);
             }
             run.close(x);
             self.right = None;

@@ -57,7 +57,7 @@ pub(crate) struct ScanRun {
     read: u64,
     passed: u64,
     /// What [`ScanRun::count`] has told.
-    told: [u64; 4],
+    told: [u64; 3],
     /// The row that is being decoded.
     row: Vec<Datum>,
     /// Of the joins that it feeds, by slot; and readers that take those slots in the first of two steps.
@@ -149,8 +149,8 @@ impl ScanRun {
         stats.postings += self.postings.as_mut().map_or(0, |p| std::mem::take(&mut p.entries));
         stats.rows += self.pushdown.as_mut().map_or(0, |p| std::mem::take(&mut p.reduced));
         let at_shards = self.pushdown.as_ref().map_or(0, |pushdown| pushdown.read);
-        let now = [self.paged as u64 + at_shards, self.read + at_shards, at_shards, self.read];
-        let sums = [&mut stats.read, &mut stats.examined, &mut stats.at_shards, &mut stats.decoded];
+        let now = [self.paged as u64 + at_shards, self.read + at_shards, at_shards];
+        let sums = [&mut stats.read, &mut stats.examined, &mut stats.at_shards];
         for ((sum, now), told) in sums.into_iter().zip(now).zip(&mut self.told) {
             *sum += now - std::mem::replace(told, now);
         }
@@ -191,7 +191,8 @@ impl ScanRun {
             return Box::pin(self.read_sources(scan, row, x)).await;
         } else if !scan.searches.is_empty() {
             self.postings = Postings::open(scan, row, x)?.map(Box::new);
-            self.ranges.extend(self.postings.is_none().then(|| KeyRange::prefix(&scan.reader.primary_prefix)));
+            self.ranges
+                .extend(self.postings.is_none().then(|| KeyRange::prefix(&scan.reader.primary_prefix)));
         } else if scan.skips {
             self.unseen = Some(KeyRange::prefix(prefix));
         } else if scan.point {
@@ -210,7 +211,9 @@ impl ScanRun {
             run.open(source, row, x).await?;
             while run.fill(source, row, x).await? {
                 let (before, has_keys) = (keys.len(), run.reads_table(source));
-                let key = |(key, entry): (Bytes, Value)| if has_keys { key.to_vec() } else { primary_key(scan, &entry) };
+                let key = |(key, entry): (Bytes, Value)| {
+                    if has_keys { key.to_vec() } else { primary_key(scan, &entry) }
+                };
                 keys.extend(run.rows.by_ref().map(key));
                 let bytes: usize = keys[before..].iter().map(|key| key.len() + ROW_BYTES).sum();
                 if memory.held() + bytes > x.work_bytes() || memory.grow(bytes).is_err() {
@@ -295,8 +298,10 @@ impl ScanRun {
     fn offer_to_shards(&mut self, scan: &Scan, x: &Exec<'_>) {
         let ends_early = self.ramp.is_some();
         let after = x.eval.settings.pushdown_after_rows as usize * if ends_early { 16 } else { 1 };
-        let is_for_shards =
-            (1..=self.paged).contains(&after) && !scan.reverse && !scan.peek && !matches!(x.txn, Host::Detached(..));
+        let is_for_shards = (1..=self.paged).contains(&after)
+            && !scan.reverse
+            && !scan.peek
+            && !matches!(x.txn, Host::Detached(..));
         if is_for_shards
             && std::mem::take(&mut self.is_within_range)
             && let Some(long) = self.ranges.pop_front()
@@ -335,7 +340,12 @@ impl ScanRun {
         x.pause(u32::from(goes_on) + BATCH_WORK.min(self.rows.len() as u32 / 4)).await.map(|()| goes_on)
     }
 
-    async fn read_points(&mut self, scan: &Scan, wanted: usize, x: &mut Exec<'_>) -> Result<Vec<(Bytes, Value)>, Error> {
+    async fn read_points(
+        &mut self,
+        scan: &Scan,
+        wanted: usize,
+        x: &mut Exec<'_>,
+    ) -> Result<Vec<(Bytes, Value)>, Error> {
         let locks = scan.lock != Lock::None && x.state.scan_locks;
         if self.announced.0 == 0 {
             self.announced.0 = wanted.min(self.points.len());
@@ -363,10 +373,16 @@ impl ScanRun {
     }
 
     /// The first pages of announced ranges, up to one that is longer; or a further page of that one.
-    async fn read_ranges(&mut self, scan: &Scan, wanted: usize, x: &mut Exec<'_>) -> Result<Vec<(Bytes, Value)>, Error> {
+    async fn read_ranges(
+        &mut self,
+        scan: &Scan,
+        wanted: usize,
+        x: &mut Exec<'_>,
+    ) -> Result<Vec<(Bytes, Value)>, Error> {
         if self.announced.0 == 0 && !self.is_within_range {
             // Under a limit, the first ranges may have enough rows.
-            let most = if self.ramp.is_some() { self.ranges_begun.clamp(1, LOOKUP_ROWS) } else { LOOKUP_ROWS };
+            let most =
+                if self.ramp.is_some() { self.ranges_begun.clamp(1, LOOKUP_ROWS) } else { LOOKUP_ROWS };
             let count = most.min(self.ranges.len());
             self.announced = (count, if count > 1 { wanted.min(FIRST_PAGE_ROWS) } else { wanted });
             announce(scan, &[], &self.ranges.make_contiguous()[..count], self.announced.1, x).await;
@@ -392,7 +408,13 @@ impl ScanRun {
     }
 
     /// Finds the next value of the first column, and the ranges under it.
-    async fn skip(&mut self, scan: &Scan, unseen: KeyRange, row: RowRef<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
+    async fn skip(
+        &mut self,
+        scan: &Scan,
+        unseen: KeyRange,
+        row: RowRef<'_>,
+        x: &mut Exec<'_>,
+    ) -> Result<(), Error> {
         let page = read_page(scan, &unseen, 1, x).await?;
         let Some((key, _)) = page.rows.first() else {
             self.unseen = page.rest;
@@ -466,4 +488,3 @@ impl ScanRun {
         Ok(bytes)
     }
 }
-

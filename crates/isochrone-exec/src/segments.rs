@@ -43,7 +43,12 @@ impl Segments {
     }
 
     /// The next rows of the present segment.
-    pub async fn next(&mut self, input: &Node, keys: &[Expr], x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+    pub async fn next(
+        &mut self,
+        input: &Node,
+        keys: &[Expr],
+        x: &mut Exec<'_>,
+    ) -> Result<Option<Batch>, Error> {
         let batch = match (&self.segment, &self.pending) {
             (Segment::NotBegun, Some(_)) => self.pending.take(),
             (_, Some(_)) => return Ok(None),

@@ -9,14 +9,15 @@ use std::hash::Hasher;
 use isochrone_kv::sort::{Runs, stable_order};
 use isochrone_plan::batch::{BATCH_ROWS, Batch};
 use isochrone_plan::eval::eval_batch;
-use isochrone_plan::expr::{Expr, Kind};
-use isochrone_plan::node::{Node, SortNodeKey};
+use isochrone_plan::expr::Kind;
+use isochrone_plan::node::{Node, NodeOp};
 use isochrone_types::{Datum, Error, Interrupt, compare, hash};
 use rustc_hash::FxHasher;
 
-use crate::ops::{Op, limit_values};
+use crate::ops::limit_values;
 use crate::pushdown::translate;
 use crate::runs::{self, Header, Merge};
+use crate::segments::Segments;
 use crate::{BATCH_WORK, Exec};
 
 /// Twice four bytes for a row's place in the order.
@@ -181,30 +182,39 @@ impl Sorted {
 }
 
 /// ORDER BY in progress.
-#[derive(Default)]
-pub(crate) struct SortRun(Option<Sorted>);
+pub(crate) struct SortRun {
+    pub segments: Segments,
+    /// The present segment.
+    sorted: Option<Sorted>,
+}
 
 impl SortRun {
-    pub async fn next(
-        &mut self,
-        input: &Node,
-        keys: &[SortNodeKey],
-        top: Option<&(Expr, Option<Expr>)>,
-        x: &mut Exec<'_>,
-    ) -> Result<Option<Batch>, Error> {
-        let sorted = match &mut self.0 {
-            Some(sorted) => sorted,
-            None => {
-                let (limit, offset) = limit_values(top.map(|t| &t.0), top.and_then(|t| t.1.as_ref()), x)?;
-                let wanted = limit.and_then(|limit| usize::try_from(limit.saturating_add(offset)).ok());
-                self.0.insert(sort(input, keys, wanted.unwrap_or(usize::MAX), x).await?)
+    pub fn new(input: &Node) -> SortRun {
+        SortRun { segments: Segments::new(input), sorted: None }
+    }
+
+    pub async fn next(&mut self, node: &Node, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+        loop {
+            if let Some(sorted) = &mut self.sorted {
+                let batch = sorted.next(x).await?;
+                if batch.is_some() || !self.segments.advance() {
+                    return Ok(batch.map(|batch| batch.narrowed(node.cols.len())));
+                }
             }
-        };
-        Ok(sorted.next(x).await?.map(|batch| batch.narrowed(input.cols.len())))
+            self.sorted = Some(sort(&mut self.segments, node, x).await?);
+        }
     }
 }
 
-async fn sort(input: &Node, keys: &[SortNodeKey], wanted: usize, x: &mut Exec<'_>) -> Result<Sorted, Error> {
+/// Sorts one segment.
+async fn sort(segments: &mut Segments, node: &Node, x: &mut Exec<'_>) -> Result<Sorted, Error> {
+    let NodeOp::Sort { input, keys, top, presorted } = &node.op else {
+        return Err(Error::internal("a sort's state does not fit its node"));
+    };
+    let (limit, offset) =
+        limit_values(top.as_ref().map(|t| &t.0), top.as_ref().and_then(|t| t.1.as_ref()), x)?;
+    let wanted =
+        limit.and_then(|limit| usize::try_from(limit.saturating_add(offset)).ok()).unwrap_or(usize::MAX);
     // Keys that are no columns become further columns.
     let (mut by, mut computed) = (Vec::new(), Vec::new());
     for key in keys {
@@ -217,12 +227,12 @@ async fn sort(input: &Node, keys: &[SortNodeKey], wanted: usize, x: &mut Exec<'_
         };
         by.push(SortKey { slot, desc: key.desc, nulls_first: key.nulls_first });
     }
-    let (mut op, mut sorter) = (Op::new(input), Sorter::new(input.cols.len() + computed.len(), by, wanted));
-    let mut may_push = wanted <= BATCH_ROWS;
+    let mut sorter = Sorter::new(input.cols.len() + computed.len(), by, wanted);
+    let mut may_push = wanted <= BATCH_ROWS && presorted.is_empty();
     while wanted > 0
-        && let Some(mut batch) = op.next(input, x).await?
+        && let Some(mut batch) = segments.next(input, presorted, x).await?
     {
-        if let Some(scan) = op.pushdown()
+        if let Some(scan) = segments.input.pushdown()
             && std::mem::take(&mut may_push)
         {
             scan.set_output(translate::first(keys, wanted, &x.cx()).unwrap_or_default());

@@ -20,7 +20,7 @@ use crate::ops::{Op, eval_all};
 
 /// A window in progress.
 pub(crate) struct WindowRun {
-    input: Op,
+    pub input: Op,
     /// Input, of which the rows from `unread` on are in no partition yet.
     batch: Batch,
     unread: usize,

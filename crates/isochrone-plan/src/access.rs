@@ -53,7 +53,19 @@ pub(crate) struct Access<'e> {
 impl<'e> Access<'e> {
     fn new(index: &'e Index, keys: Keys<'e>) -> Access<'e> {
         let (skips, covering, searches, sources, direction, rows, work, latency) = Default::default();
-        Access { index, keys, skips, covering, searches, sources, direction, order: Order::NONE, rows, work, latency }
+        Access {
+            index,
+            keys,
+            skips,
+            covering,
+            searches,
+            sources,
+            direction,
+            order: Order::NONE,
+            rows,
+            work,
+            latency,
+        }
     }
 
     pub fn cost(&self) -> Cost {
@@ -100,12 +112,15 @@ impl Planner<'_, '_> {
         let (total, primary) = (self.estimates.rows(&t.table), &t.indexes[0]);
         let mut ways = self.through_indexes(t, conditions);
         let ors = conditions.iter().filter_map(|e| match &e.kind {
-            Kind::Or(branches) if branches.len() <= BRANCHES_MAX && t.indexes.len() > 1 => Some((*e, branches)),
+            Kind::Or(branches) if branches.len() <= BRANCHES_MAX && t.indexes.len() > 1 => {
+                Some((*e, branches))
+            }
             _ => None,
         });
         for (or, branches) in ors.take(ORS_MAX) {
             let around = conditions.iter().copied().filter(|e| !std::ptr::eq(*e, or));
-            let branches = branches.iter().map(|branch| branch.conjuncts().iter().chain(around.clone()).collect());
+            let branches =
+                branches.iter().map(|branch| branch.conjuncts().iter().chain(around.clone()).collect());
             ways.extend(self.bitmap(t, branches));
         }
         if !self.allows(Method::IndexScan) {
@@ -137,7 +152,8 @@ impl Planner<'_, '_> {
                 continue;
             }
             let keys = Finder::new(&self.estimates, t, index, false).keys(conditions);
-            let (is_one_row, may_skip) = (keys.point && keys.seeks == 1.0, keys.spans.is_empty() && index.own_keys > 1);
+            let (is_one_row, may_skip) =
+                (keys.point && keys.seeks == 1.0, keys.spans.is_empty() && index.own_keys > 1);
             ways.push(Access::new(index, keys));
             if is_one_row && index.number == 0 {
                 break;
@@ -147,7 +163,12 @@ impl Planner<'_, '_> {
         ways
     }
 
-    fn skip_scan<'e>(&self, t: &'e TableRef, index: &'e Index, conditions: &[&'e Expr]) -> Option<Access<'e>> {
+    fn skip_scan<'e>(
+        &self,
+        t: &'e TableRef,
+        index: &'e Index,
+        conditions: &[&'e Expr],
+    ) -> Option<Access<'e>> {
         let keys = Finder::new(&self.estimates, t, index, true).keys(conditions);
         if keys.spans.is_empty() {
             return None;
@@ -177,7 +198,11 @@ impl Planner<'_, '_> {
     }
 
     /// Finds the rows of each branch through its best index. `None`: a branch has none.
-    fn bitmap<'e>(&self, t: &'e TableRef, branches: impl Iterator<Item = Vec<&'e Expr>>) -> Option<Access<'e>> {
+    fn bitmap<'e>(
+        &self,
+        t: &'e TableRef,
+        branches: impl Iterator<Item = Vec<&'e Expr>>,
+    ) -> Option<Access<'e>> {
         let mut way = Access::new(&t.indexes[0], Keys::default());
         for conditions in branches {
             let mut sources = self.through_indexes(t, &conditions);
@@ -200,11 +225,14 @@ impl Planner<'_, '_> {
         }
         let open = match &way.keys.spans[..] {
             [] => Some(0),
-            [only] if only.bounds.is_empty() && only.parts.iter().all(|term| term.is_single()) => Some(only.parts.len()),
+            [only] if only.bounds.is_empty() && only.parts.iter().all(|term| term.is_single()) => {
+                Some(only.parts.len())
+            }
             _ => None,
         };
         way.direction = way.index.direction(t, conditions, &goal.order, open.filter(|_| !way.skips));
-        let varying = goal.order[..way.direction.keys].iter().map(|k| &k.expr).filter(|e| !t.is_fixed(e, conditions));
+        let varying =
+            goal.order[..way.direction.keys].iter().map(|k| &k.expr).filter(|e| !t.is_fixed(e, conditions));
         way.order = Order { keys: way.direction.keys, groups: self.estimates.groups(varying, way.rows) };
     }
 

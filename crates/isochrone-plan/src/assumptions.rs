@@ -55,7 +55,9 @@ impl Assumptions {
     pub fn hold(&self, values: Values) -> bool {
         self.list.iter().all(|assumption| match assumption {
             Assumption::Test(e, value) => values.of(e).map(Cow::into_owned) == *value,
-            Assumption::Implies { facts, predicate, holds } => implies_with(values, facts, predicate) == *holds,
+            Assumption::Implies { facts, predicate, holds } => {
+                implies_with(values, facts, predicate) == *holds
+            }
             Assumption::Count(e, rows) => values.count(e).is_none_or(|now| is_near(now, *rows)),
             Assumption::Rows { conditions, cols, total, rows } => {
                 is_near(total * Selectivity { known: &self.known, values, own: cols }.all(conditions), *rows)

@@ -4,8 +4,8 @@
 use isochrone_types::Error;
 
 use crate::build::Planner;
-use crate::lift::reserve;
 use crate::expr::{ColId, Expr, Kind, SubKind};
+use crate::lift::reserve;
 use crate::node::{ApplyItem, Exprs};
 
 /// Which operands are evaluated, and what they come to.

@@ -160,7 +160,8 @@ impl<'p, 'a> Planner<'p, 'a> {
 
     pub fn node(&mut self, op: NodeOp, cols: Vec<ColId>, rows: f64, cost: Cost) -> Node {
         let (id, rows) = (self.new_id(), rows.clamp(1.0, ESTIMATE_MAX));
-        let mut node = Node { id, op, cols, rows, cost, order: Order::NONE, invariant: false, has_effects: false };
+        let mut node =
+            Node { id, op, cols, rows, cost, order: Order::NONE, invariant: false, has_effects: false };
         node.has_effects = self.has_effects(&node);
         node.invariant = self.repeated && is_invariant(&node);
         node
@@ -249,48 +250,45 @@ impl<'p, 'a> Planner<'p, 'a> {
         alias: Arc<str>,
         predicates: Vec<Expr>,
     ) -> Result<Node, Error> {
-                let columns: Vec<usize> = (0..cols.len()).filter(|p| self.used.contains(&cols[*p])).collect();
-                let out: Vec<ColId> = columns.iter().map(|p| cols[*p]).collect();
-                let (below, mut rest) = self.split_at_lookup(predicates);
-                let (plain, subs) = split_subqueries(below);
-                rest.extend(subs);
-                // Joins begin where a key is given.
-                let keys: Vec<ColId> =
-                    columns.iter().filter(|p| table.is_key(**p)).map(|p| cols[*p]).collect();
-                let rows =
-                    100.0 * plain.iter().filter(|p| p.refers_to(&keys)).map(guess).product::<f64>();
-                let filter =
-                    if plain.is_empty() { None } else { Some(self.physical(Expr::and(plain), &out)?) };
-                let op = NodeOp::Virtual { table: VirtualRef(table), alias, columns, filter };
-                let node = self.node(op, out, rows, Cost::of(100.0));
-                self.filter(node, rest)
-            }
+        let columns: Vec<usize> = (0..cols.len()).filter(|p| self.used.contains(&cols[*p])).collect();
+        let out: Vec<ColId> = columns.iter().map(|p| cols[*p]).collect();
+        let (below, mut rest) = self.split_at_lookup(predicates);
+        let (plain, subs) = split_subqueries(below);
+        rest.extend(subs);
+        // Joins begin where a key is given.
+        let keys: Vec<ColId> = columns.iter().filter(|p| table.is_key(**p)).map(|p| cols[*p]).collect();
+        let rows = 100.0 * plain.iter().filter(|p| p.refers_to(&keys)).map(guess).product::<f64>();
+        let filter = if plain.is_empty() { None } else { Some(self.physical(Expr::and(plain), &out)?) };
+        let op = NodeOp::Virtual { table: VirtualRef(table), alias, columns, filter };
+        let node = self.node(op, out, rows, Cost::of(100.0));
+        self.filter(node, rest)
+    }
 
     fn values(&mut self, cols: Vec<ColId>, mut rows: Vec<Vec<Expr>>) -> Result<Node, Error> {
-                self.order_sequence_calls_of_rows(&mut rows);
-                let count = rows.len() as f64;
-                let mut physical = Vec::with_capacity(rows.len());
-                let (mut items, mut ranges) = (Vec::new(), Vec::new());
-                for r in rows {
-                    // Subqueries in VALUES see no row: only enclosing queries.
-                    let row = self.exprs(r, &[])?;
-                    ranges.push(items.len()..items.len() + row.items.len());
-                    items.extend(row.items);
-                    physical.push(row.exprs);
-                }
-                let reserve = reserve(physical.iter().take(1).flatten());
+        self.order_sequence_calls_of_rows(&mut rows);
+        let count = rows.len() as f64;
+        let mut physical = Vec::with_capacity(rows.len());
+        let (mut items, mut ranges) = (Vec::new(), Vec::new());
+        for r in rows {
+            // Subqueries in VALUES see no row: only enclosing queries.
+            let row = self.exprs(r, &[])?;
+            ranges.push(items.len()..items.len() + row.items.len());
+            items.extend(row.items);
+            physical.push(row.exprs);
+        }
+        let reserve = reserve(physical.iter().take(1).flatten());
 
         Ok(self.node(NodeOp::Values { rows: physical, reserve, items, ranges }, cols, count, Cost::of(count)))
     }
 
     fn functions(&mut self, mut calls: Vec<SetCall>, cols: Vec<ColId>) -> Result<Node, Error> {
         let rows = calls.iter().map(|call| self.function_rows(call)).fold(1.0, f64::max);
-                let (mut row, mut items) = (Vec::new(), Vec::new());
-                for e in calls.iter_mut().flat_map(|c| &mut c.args) {
-                    self.order_sequence_calls(std::slice::from_mut(e), true);
-                    self.lift(e, &mut row, &mut items)?;
-                }
-                let reserve = reserve(calls.iter().flat_map(|c| &c.args));
+        let (mut row, mut items) = (Vec::new(), Vec::new());
+        for e in calls.iter_mut().flat_map(|c| &mut c.args) {
+            self.order_sequence_calls(std::slice::from_mut(e), true);
+            self.lift(e, &mut row, &mut items)?;
+        }
+        let reserve = reserve(calls.iter().flat_map(|c| &c.args));
 
         Ok(self.node(NodeOp::Function { calls, reserve, items }, cols, rows, Cost::of(rows)))
     }
@@ -302,7 +300,9 @@ impl<'p, 'a> Planner<'p, 'a> {
             (Some("unnest"), [array]) => self.estimates.count(array, ELEMENTS_UNKNOWN),
             (Some("generate_series"), [from, to, step @ ..]) => {
                 match (integer(from), integer(to), step.first().map_or(Some(1), integer)) {
-                    (Some(from), Some(to), Some(step)) if step != 0 => (to as f64 - from as f64) / step as f64 + 1.0,
+                    (Some(from), Some(to), Some(step)) if step != 0 => {
+                        (to as f64 - from as f64) / step as f64 + 1.0
+                    }
                     _ => ROWS_UNKNOWN,
                 }
             }
@@ -378,13 +378,16 @@ impl<'p, 'a> Planner<'p, 'a> {
                 (node.rows, node.cost) = (1.0, Cost::default());
             }
         }
-        for group in <[_; 2]>::from(split_subqueries(predicates)).into_iter().filter(|group| !group.is_empty()) {
+        for group in
+            <[_; 2]>::from(split_subqueries(predicates)).into_iter().filter(|group| !group.is_empty())
+        {
             let rows = (node.rows * self.estimates.all(&group, &node.cols)).max(1.0);
             let mut list = [Expr::and(group)];
             node = self.attach_reserving(node, &mut list)?;
             let (reserve, cost) = (reserve(list.iter()), node.cost.plus(node.rows * cost::EVALUATE));
             let [predicate] = list;
-            node = Node { rows, cost, ..self.over(node, |input| NodeOp::Filter { input, predicate, reserve }) };
+            node =
+                Node { rows, cost, ..self.over(node, |input| NodeOp::Filter { input, predicate, reserve }) };
         }
         Ok(node)
     }

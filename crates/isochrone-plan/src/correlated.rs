@@ -10,11 +10,11 @@ use isochrone_types::planner::{Method, Rule};
 
 use crate::barrier::is_leakproof;
 use crate::build::{Planner, slot};
-use crate::goal::Goal;
+use crate::cost::{self, Cost};
 use crate::expr::{ColId, Comparison, Expr, Kind, Sub};
+use crate::goal::Goal;
 use crate::node::{Node, NodeOp};
 use crate::rel::{JoinKind, Rel};
-use crate::cost::{self, Cost};
 
 /// Columns that one operator binds, and their numbers as outer columns. No two operators share a number.
 pub(crate) struct Outers(BTreeMap<ColId, usize>);
@@ -112,7 +112,10 @@ impl Planner<'_, '_> {
     /// Predicates for the rows that go into a hash lookup, and the others; all are of the first kind if none is a
     /// correlation. One that may fail stays behind a correlation that was written before it, which may be its guard.
     pub(crate) fn split_at_lookup(&self, predicates: Vec<Expr>) -> (Vec<Expr>, Vec<Expr>) {
-        if !self.repeated || !self.allows(Method::Material) || !predicates.iter().any(|p| correlation(p).is_some()) {
+        if !self.repeated
+            || !self.allows(Method::Material)
+            || !predicates.iter().any(|p| correlation(p).is_some())
+        {
             return (predicates, Vec::new());
         }
         let mut guarded = false;
@@ -162,8 +165,15 @@ impl Planner<'_, '_> {
         Ok((self.repeating(true, |p| p.plan_whole(rel))?, outers))
     }
 
-    pub(crate) fn plan_lateral(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
-        let Rel::Lateral { kind, left, right, mut on } = rel else { unreachable!("it is called for lateral joins") };
+    pub(crate) fn plan_lateral(
+        &mut self,
+        rel: Rel,
+        predicates: Vec<Expr>,
+        goal: &Goal,
+    ) -> Result<Node, Error> {
+        let Rel::Lateral { kind, left, right, mut on } = rel else {
+            unreachable!("it is called for lateral joins")
+        };
         let right_cols = right.output();
         let (mut below, mut above) = (Vec::new(), Vec::new());
         for p in predicates {
@@ -174,9 +184,9 @@ impl Planner<'_, '_> {
             }
         }
         let is_pure = right.is_pure() && !on.iter().any(Expr::is_volatile);
-        let mut inner = self.before_filter(goal, &above).through(|key| {
-            (is_pure && !key.refers_to(&right_cols)).then(|| key.clone())
-        });
+        let mut inner = self
+            .before_filter(goal, &above)
+            .through(|key| (is_pure && !key.refers_to(&right_cols)).then(|| key.clone()));
         inner.top.take_if(|_| kind != JoinKind::Left || !self.applies(Rule::PushLimits));
         // Sorting first spares the right side the rows beyond a limit.
         let may_sort = inner.rows.is_some() && inner.order.iter().all(|k| is_leakproof(&k.expr));

@@ -12,9 +12,9 @@ use isochrone_types::Error;
 
 use crate::bind::{BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
 use crate::build::{Planner, slot};
-use crate::goal::Goal;
 use crate::cascade::Changes;
 use crate::expr::{ColId, Expr, Kind};
+use crate::goal::Goal;
 use crate::node::{Exprs, Node, NodeOp};
 use crate::rel::Rel;
 use crate::table::TableWriter;

@@ -48,19 +48,23 @@ impl<'a> Estimates<'a> {
         let (mut tables, mut informed, mut known) = (BTreeMap::new(), false, Distributions::default());
         for (table, _) in &binder.instances {
             if let Some(found) = all.and_then(|all| all.get(table)) {
-                informed |= found.0.rows >= ROWS_UNKNOWN || table.row_estimate > 0;
+                informed |= found.0.rows >= ROWS_UNKNOWN || found.0.analyzed || table.row_estimate > 0;
                 tables.insert(table.table_id, found);
             }
         }
         for (table, cols) in binder.instances.iter().filter(|_| informed) {
             let Some((statistics, _)) = tables.get(&table.table_id) else { continue };
             let columns = cols.iter().zip(&table.columns);
-            known.columns.extend(columns.filter_map(|(c, column)| Some((*c, statistics.column(column)?.clone()))));
+            known
+                .columns
+                .extend(columns.filter_map(|(c, column)| Some((*c, statistics.column(column)?.clone()))));
         }
         Estimates {
             informed,
             has_choice: Cell::new(false),
-            prices: all.filter(|_| informed).map_or(Prices::UNINFORMED, |all| Prices::informed(all.remote_share())),
+            prices: all
+                .filter(|_| informed)
+                .map_or(Prices::UNINFORMED, |all| Prices::informed(all.remote_share())),
             values: Values { params, settings: binder.settings },
             tables,
             known,
@@ -127,7 +131,9 @@ impl<'a> Estimates<'a> {
         let mut by_columns: BTreeMap<BTreeSet<ColId>, Vec<Expr>> = BTreeMap::new();
         conditions.iter().for_each(|e| by_columns.entry(e.column_set()).or_default().push(e.clone()));
         let total = self.rows(table);
-        for (cols, conditions) in by_columns.into_iter().filter(|(_, all)| all.iter().any(Expr::has_parameter)) {
+        for (cols, conditions) in
+            by_columns.into_iter().filter(|(_, all)| all.iter().any(Expr::has_parameter))
+        {
             let rows = total * self.all(&conditions, own);
             self.assume(Assumption::Rows { conditions, cols: Vec::from_iter(cols), total, rows });
         }

@@ -60,7 +60,8 @@ pub fn explained(plan: &Plan, stats: Option<&[NodeStats]>, shown: Shown, setting
     plan.depth().run(|| {
         let namer = Namer { labels: &plan.labels, settings, bare: plan.labels.only_table() };
         let (computed, printed) = Default::default();
-        let mut printer = Printer { plan, stats, namer, out: Explained::new(shown), computed, shown: printed };
+        let mut printer =
+            Printer { plan, stats, namer, out: Explained::new(shown), computed, shown: printed };
         printer.statement(&plan.kind, 0);
         for (id, _) in &plan.changes {
             printer.cte(*id, &id.to_string(), 1);
@@ -92,7 +93,8 @@ fn scan_step(s: &Scan, is_source: bool) -> Step {
     } else if s.index == 0 && s.spans.is_empty() && !s.reverse && !s.is_ordered {
         Step::of("Seq Scan", &table)
     } else {
-        let words = format!("{}using {} {table}", if s.reverse { "Backward " } else { "" }, quote_ident(index));
+        let words =
+            format!("{}using {} {table}", if s.reverse { "Backward " } else { "" }, quote_ident(index));
         Step::of(if s.covering { "Index Only Scan" } else { "Index Scan" }, &words)
             .with("Scan Direction", if s.reverse { "Backward" } else { "Forward" })
             .with("Index Name", index)
@@ -101,7 +103,8 @@ fn scan_step(s: &Scan, is_source: bool) -> Step {
 }
 
 fn step_of(op: &NodeOp) -> Step {
-    let grouping = |title: &str, strategy| Step::titled("Aggregate", title.to_owned()).with("Strategy", strategy);
+    let grouping =
+        |title: &str, strategy| Step::titled("Aggregate", title.to_owned()).with("Strategy", strategy);
     let plain = match op {
         NodeOp::Scan(scan) => return scan_step(scan, false),
         NodeOp::Virtual { table, alias, .. } => {
@@ -118,13 +121,17 @@ fn step_of(op: &NodeOp) -> Step {
             return join_step("Nested Loop", *kind);
         }
         NodeOp::Aggregate { keys, .. } if keys.is_empty() => return grouping("Aggregate", "Plain"),
-        NodeOp::Aggregate { presorted, .. } if presorted.is_empty() => return grouping("HashAggregate", "Hashed"),
+        NodeOp::Aggregate { presorted, .. } if presorted.is_empty() => {
+            return grouping("HashAggregate", "Hashed");
+        }
         NodeOp::Aggregate { .. } => return grouping("GroupAggregate", "Sorted"),
         NodeOp::SetOp { op: SetOpKind::Union, all: true, merge, .. } if merge.is_empty() => "Append",
         NodeOp::SetOp { op: SetOpKind::Union, all: true, .. } => "Merge Append",
         NodeOp::SetOp { op, all, .. } => {
             let command = format!("{op:?}{}", if *all { " All" } else { "" });
-            return Step::titled("SetOp", format!("HashSetOp {command}")).with("Strategy", "Hashed").with("Command", &command);
+            return Step::titled("SetOp", format!("HashSetOp {command}"))
+                .with("Strategy", "Hashed")
+                .with("Command", &command);
         }
         NodeOp::Sort { presorted, .. } if presorted.is_empty() => "Sort",
         NodeOp::Sort { .. } => "Incremental Sort",
@@ -205,7 +212,9 @@ impl Printer<'_> {
 
     fn node(&mut self, top: &Node, depth: usize) -> usize {
         let (mut node, mut layers) = (top, vec![top]);
-        while let NodeOp::Project { input, .. } | NodeOp::Filter { input, .. } | NodeOp::Apply { input, .. } = &node.op {
+        while let NodeOp::Project { input, .. } | NodeOp::Filter { input, .. } | NodeOp::Apply { input, .. } =
+            &node.op
+        {
             let added = &node.cols[node.cols.len() - node.items().len()..];
             self.computed.extend(added.iter().copied().zip(node.items().iter().map(item_label)));
             node = input;
@@ -215,7 +224,9 @@ impl Printer<'_> {
         self.inputs(node, depth + 1);
         let mut filters = Vec::new();
         for layer in layers.into_iter().rev() {
-            if let NodeOp::Filter { predicate, .. } | NodeOp::Virtual { filter: Some(predicate), .. } = &layer.op {
+            if let NodeOp::Filter { predicate, .. } | NodeOp::Virtual { filter: Some(predicate), .. } =
+                &layer.op
+            {
                 filters.extend(self.texts(predicate.conjuncts(), &layer.cols));
             }
             self.subplans(layer.items(), &|f| layer.exprs(f), depth + 1);
@@ -268,19 +279,27 @@ impl Printer<'_> {
         let is_union = scan.sources.len() > 1;
         if is_union {
             let mut figures = self.figures(scan.id, scan.cost.part(0.0), scan.found, &[]);
-            figures.actual = figures.actual.map(|actual| NodeStats { loops: actual.loops, ..NodeStats::default() });
+            figures.actual =
+                figures.actual.map(|actual| NodeStats { loops: actual.loops, ..NodeStats::default() });
             self.push(Step::titled("BitmapOr", "BitmapOr".to_owned()), depth, figures);
         }
         for source in &scan.sources {
-            let step = Step { relationship: if is_union { "Member" } else { "Outer" }, ..scan_step(source, true) };
-            let at = self.push(step, depth + usize::from(is_union), self.figures(source.id, source.cost, source.rows, &[]));
+            let step =
+                Step { relationship: if is_union { "Member" } else { "Outer" }, ..scan_step(source, true) };
+            let at = self.push(
+                step,
+                depth + usize::from(is_union),
+                self.figures(source.id, source.cost, source.rows, &[]),
+            );
             self.scan_details(at, source, Vec::new());
         }
     }
 
     fn cte(&mut self, id: usize, name: &str, depth: usize) {
         let plan = self.plan;
-        let Some(source) = plan.ctes[id].as_ref().filter(|source| self.shown.insert(source.id)) else { return };
+        let Some(source) = plan.ctes[id].as_ref().filter(|source| self.shown.insert(source.id)) else {
+            return;
+        };
         let at = match plan.changes.iter().find(|(own, _)| *own == id) {
             Some((_, change)) => self.statement(change, depth),
             None => self.node(source, depth),
@@ -288,11 +307,17 @@ impl Printer<'_> {
         self.out.steps[at].name("InitPlan", format!("CTE {name}"));
     }
 
-    fn subplans(&mut self, items: &[ApplyItem], exprs: &dyn Fn(&mut dyn FnMut(&Expr)), depth: usize) {
+    fn subplans(&mut self, items: &[ApplyItem], exprs: &impl Fn(&mut dyn FnMut(&Expr)), depth: usize) {
         let (plan, mut found) = (self.plan, Vec::new());
-        exprs(&mut |e| e.visit_own(&mut |e| found.extend(if let Kind::SubValue(n, ..) = e.kind { Some(n) } else { None })));
+        exprs(&mut |e| {
+            e.visit_own(&mut |e| {
+                found.extend(if let Kind::SubValue(n, ..) = e.kind { Some(n) } else { None })
+            })
+        });
         for item in items {
-            item.leaves(&mut |item| found.extend(if let ApplyItem::Sub { sub, .. } = item { Some(*sub) } else { None }));
+            item.leaves(&mut |item| {
+                found.extend(if let ApplyItem::Sub { sub, .. } = item { Some(*sub) } else { None })
+            });
         }
         for n in found {
             if self.shown.insert(plan.subs[n].node.id) {
@@ -321,7 +346,10 @@ impl Printer<'_> {
             step.detail("Rows Read at Shards", Value::Count(stats.at_shards));
         }
         if !scan.searches.is_empty() {
-            step.detail("Read", Value::Text(format!("{} index entries, {} rows", stats.postings, stats.examined)));
+            step.detail(
+                "Read",
+                Value::Text(format!("{} index entries, {} rows", stats.postings, stats.examined)),
+            );
         }
     }
 
@@ -332,7 +360,13 @@ impl Printer<'_> {
             (true, true) => " DESC",
             (true, false) => " DESC NULLS LAST",
         });
-        Value::List(self.texts(keys.iter().map(|k| &k.expr), cols).into_iter().zip(words).map(|(key, words)| key + words).collect())
+        Value::List(
+            self.texts(keys.iter().map(|k| &k.expr), cols)
+                .into_iter()
+                .zip(words)
+                .map(|(key, words)| key + words)
+                .collect(),
+        )
     }
 
     /// Of any node but a scan.
@@ -340,18 +374,26 @@ impl Printer<'_> {
         let equal = |a: Vec<String>, b: Vec<String>| {
             ("Hash Cond", conjunction(a.iter().zip(b).map(|(a, b)| format!("({a} = {b})")).collect()))
         };
-        let join_filter = |residual: &Option<Expr>| ("Join Filter", conjunction(self.texts(residual, &node.cols)));
+        let join_filter =
+            |residual: &Option<Expr>| ("Join Filter", conjunction(self.texts(residual, &node.cols)));
         let list = |name, exprs: &[Expr], input: &Node| (name, Value::List(self.texts(exprs, &input.cols)));
         match &node.op {
             NodeOp::OneTimeFilter { condition, .. } => {
                 let names = Vec::from_iter(condition.items.iter().map(item_label));
                 vec![("One-Time Filter", Value::Text(self.namer.expr(&condition.exprs[0], &names)))]
             }
-            NodeOp::HashLookup { keys, values, .. } => vec![equal(self.texts(keys, &node.cols), self.texts(values, &[]))],
-            NodeOp::HashJoin { left, right, left_keys, right_keys, residual, .. } => {
-                vec![equal(self.texts(left_keys, &left.cols), self.texts(right_keys, &right.cols)), join_filter(residual)]
+            NodeOp::HashLookup { keys, values, .. } => {
+                vec![equal(self.texts(keys, &node.cols), self.texts(values, &[]))]
             }
-            NodeOp::LoopJoin { residual, .. } | NodeOp::LookupJoin { residual, .. } => vec![join_filter(residual)],
+            NodeOp::HashJoin { left, right, left_keys, right_keys, residual, .. } => {
+                vec![
+                    equal(self.texts(left_keys, &left.cols), self.texts(right_keys, &right.cols)),
+                    join_filter(residual),
+                ]
+            }
+            NodeOp::LoopJoin { residual, .. } | NodeOp::LookupJoin { residual, .. } => {
+                vec![join_filter(residual)]
+            }
             NodeOp::Sort { keys, input, presorted, .. } => {
                 vec![("Sort Key", self.sort_keys(keys, &input.cols)), list("Presorted Key", presorted, input)]
             }

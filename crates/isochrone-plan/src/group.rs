@@ -28,7 +28,12 @@ struct Grouping {
 }
 
 impl Planner<'_, '_> {
-    pub(crate) fn plan_aggregate(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
+    pub(crate) fn plan_aggregate(
+        &mut self,
+        rel: Rel,
+        predicates: Vec<Expr>,
+        goal: &Goal,
+    ) -> Result<Node, Error> {
         let cols = rel.output();
         let Rel::Aggregate { input, keys, aggregates, sets } = rel else {
             unreachable!("it is called for groupings")
@@ -108,7 +113,9 @@ impl Planner<'_, '_> {
             // The Apply runs nothing for a row that FILTER leaves out.
             let guard = a.filter.as_ref().filter(|f| f.is_plain());
             list.extend(a.args.iter().map(|arg| match guard {
-                Some(f) if arg.has_subquery() => Expr::new(Kind::Case(vec![(f.clone(), arg.clone())], None), arg.ty),
+                Some(f) if arg.has_subquery() => {
+                    Expr::new(Kind::Case(vec![(f.clone(), arg.clone())], None), arg.ty)
+                }
                 _ => arg.clone(),
             }));
             list.extend(a.exprs().skip(a.args.len()).cloned());
@@ -129,7 +136,8 @@ impl Planner<'_, '_> {
         let rows = self.estimates.groups(keys.iter().map(|(_, e)| e), input.rows);
         let is_hashed = input.order.keys == 0;
         // Shards can group the rows of a scan, though not in order.
-        let per_row = if is_hashed && matches!(input.op, NodeOp::Scan(_)) { cost::PROBE } else { cost::BUILD };
+        let per_row =
+            if is_hashed && matches!(input.op, NodeOp::Scan(_)) { cost::PROBE } else { cost::BUILD };
         let all = input.cost.plus(input.rows * per_row + rows * GROUP_COST);
         let penalty = if is_hashed && !keys.is_empty() { self.penalty(Method::HashAggregate) } else { 0.0 };
         let cost = Cost { startup: all.part(1.0 / input.order.groups).total, ..all }.penalized(penalty);
@@ -138,7 +146,12 @@ impl Planner<'_, '_> {
         Ok(Node { cols, rows, cost, ..self.over(input, op) })
     }
 
-    pub(crate) fn plan_distinct(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
+    pub(crate) fn plan_distinct(
+        &mut self,
+        rel: Rel,
+        predicates: Vec<Expr>,
+        goal: &Goal,
+    ) -> Result<Node, Error> {
         let Rel::Distinct { input, on } = rel else { unreachable!("it is called for DISTINCT") };
         let cols = input.output();
         let (below, above) = self.push(predicates, |p| respects_groups(p, &on, &cols).then(|| p.clone()));
@@ -151,9 +164,15 @@ impl Planner<'_, '_> {
     }
 
     /// The first row for each value of `on`.
-    pub(crate) fn distinct(&mut self, input: Node, on: &[ColId], sorted_by: &[SortKey]) -> Result<Node, Error> {
+    pub(crate) fn distinct(
+        &mut self,
+        input: Node,
+        on: &[ColId],
+        sorted_by: &[SortKey],
+    ) -> Result<Node, Error> {
         let leading = sorted_by.iter().take_while(|k| matches!(k.expr.kind, Kind::Col(c) if on.contains(&c)));
-        let presorted = leading.map(|k| self.physical(k.expr.clone(), &input.cols)).collect::<Result<_, _>>()?;
+        let presorted =
+            leading.map(|k| self.physical(k.expr.clone(), &input.cols)).collect::<Result<_, _>>()?;
         let rows = self.estimates.groups(&Vec::from_iter(on.iter().map(|c| self.col(*c))), input.rows);
         let on = on.iter().map(|c| slot(&input.cols, *c)).collect::<Result<_, _>>()?;
         let cost = input.cost.plus(input.rows * cost::BUILD);

@@ -43,7 +43,9 @@ impl Planner<'_, '_> {
                     self.hoist_subqueries(items)?
                 }
                 Kind::Compare(_, two) | Kind::Quantified(_, _, two) => {
-                    if let Some(at) = (0..2).find(|at| is_subquery_value(&two[*at]) && self.may_be_key(&two[1 - at])) {
+                    if let Some(at) =
+                        (0..2).find(|at| is_subquery_value(&two[*at]) && self.may_be_key(&two[1 - at]))
+                    {
                         two[at] = self.physical(std::mem::replace(&mut two[at], Expr::bool(false)), &[])?;
                     }
                 }
@@ -56,7 +58,9 @@ impl Planner<'_, '_> {
     fn compares_keys(&self, e: &Expr) -> bool {
         match &e.kind {
             Kind::And(items) | Kind::Or(items) => items.iter().all(|e| self.compares_keys(e)),
-            Kind::Compare(_, two) => two.iter().any(|side| side.as_column().is_some_and(|c| self.is_indexed(c))),
+            Kind::Compare(_, two) => {
+                two.iter().any(|side| side.as_column().is_some_and(|c| self.is_indexed(c)))
+            }
             _ => false,
         }
     }

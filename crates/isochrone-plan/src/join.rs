@@ -32,7 +32,8 @@ impl Planner<'_, '_> {
         if self.applies(Rule::DeriveEqualities) {
             close_over_constants(&mut plain);
         }
-        let goal = if late.iter().all(Expr::is_row_constant) { goal } else { &self.before_filter(goal, &late) };
+        let goal =
+            if late.iter().all(Expr::is_row_constant) { goal } else { &self.before_filter(goal, &late) };
         let node = if let [only] = &mut items[..] {
             plain.splice(..0, only.predicates.drain(..));
             match self.table_ref(&only.rel) {
@@ -49,19 +50,32 @@ impl Planner<'_, '_> {
         self.filter(node, late)
     }
 
-    pub(crate) fn plan_full_join(&mut self, rel: Rel, predicates: Vec<Expr>, _: &Goal) -> Result<Node, Error> {
+    pub(crate) fn plan_full_join(
+        &mut self,
+        rel: Rel,
+        predicates: Vec<Expr>,
+        _: &Goal,
+    ) -> Result<Node, Error> {
         let Rel::Join { kind, left, right, on } = rel else { unreachable!("it is called for joins") };
         let (left, right, on) = (self.plan_whole(*left)?, self.plan_whole(*right)?, self.conditions(on)?);
-        let cost = left.cost.plus(left.rows * cost::PROBE) + right.cost.plus(right.rows * cost::BUILD).blocking();
+        let cost =
+            left.cost.plus(left.rows * cost::PROBE) + right.cost.plus(right.rows * cost::BUILD).blocking();
         let rows = left.rows.max(right.rows);
         let node = self.pair(kind, [left, right], on, true)?;
         self.filter(Node { rows, cost, ..node }, predicates)
     }
 
     /// Joins by hash if it may and can, and else by a loop. The caller gives the node its estimates.
-    fn pair(&mut self, kind: JoinKind, sides: [Node; 2], on: Vec<Expr>, may_hash: bool) -> Result<Node, Error> {
+    fn pair(
+        &mut self,
+        kind: JoinKind,
+        sides: [Node; 2],
+        on: Vec<Expr>,
+        may_hash: bool,
+    ) -> Result<Node, Error> {
         let [left, right] = sides;
-        let hashes = may_hash && on.iter().any(|p| p.equated(&right.cols).is_some());
+        let is_key = |p: &Expr| p.equated(&right.cols).is_some_and(|(_, outer)| outer.refers_to(&left.cols));
+        let hashes = may_hash && on.iter().any(is_key);
         // A side that is the same at each opening is hashed once for all of them.
         if kind == JoinKind::Inner && hashes && left.invariant && !right.invariant && left.order.keys == 0 {
             return self.join_by_row(kind, right, left, on);
@@ -76,7 +90,7 @@ impl Planner<'_, '_> {
         }
         let (mut left_keys, mut right_keys, mut residual) = (Vec::new(), Vec::new(), Vec::new());
         for p in on {
-            match p.equated(&right.cols).filter(|_| hashes) {
+            match p.equated(&right.cols).filter(|_| hashes && is_key(&p)) {
                 Some((inner, outer)) => {
                     left_keys.push(self.physical(outer.clone(), &left.cols)?);
                     right_keys.push(self.physical(inner.clone(), &right.cols)?);
@@ -94,12 +108,18 @@ impl Planner<'_, '_> {
         Ok(self.node(op, cols, 1.0, Cost::default()))
     }
 
-    fn lookup_join(&mut self, kind: JoinKind, left: Node, t: &TableRef, conditions: &[&Expr]) -> Result<Node, Error> {
+    fn lookup_join(
+        &mut self,
+        kind: JoinKind,
+        left: Node,
+        t: &TableRef,
+        conditions: &[&Expr],
+    ) -> Result<Node, Error> {
         let access = self.lookup(t, conditions).expect("the search has found this lookup");
         let (scan, own, residual) = self.scan(t, &access, conditions, &left.cols)?;
         let cols = [&left.cols[..], &own].concat();
-        let (residual, scan, scan_id) = (self.conjunction(residual, &cols)?, Box::new(scan), self.new_id());
-        Ok(Node { cols, ..self.over(left, |left| NodeOp::LookupJoin { kind, left, scan, residual, scan_id }) })
+        let (residual, scan) = (self.conjunction(residual, &cols)?, Box::new(scan));
+        Ok(Node { cols, ..self.over(left, |left| NodeOp::LookupJoin { kind, left, scan, residual }) })
     }
 }
 
@@ -124,14 +144,25 @@ impl Search<'_, '_, '_> {
         }
     }
 
-    fn join(&mut self, outer: Node, right: usize, (kind, how): (JoinKind, How), path: &Path) -> Result<Node, Error> {
+    fn join(
+        &mut self,
+        outer: Node,
+        right: usize,
+        (kind, how): (JoinKind, How),
+        path: &Path,
+    ) -> Result<Node, Error> {
         let (inner_set, n, width) = (self.paths[right].set, self.paths[right].leaf(), outer.cols.len());
         let outer_set = path.set & !inner_set;
         let mut node = match how {
             How::Lookup => {
                 let leaf = &self.graph.leaves[n];
                 let conditions = Vec::from_iter(leaf.predicates.iter().chain(self.graph.on(outer_set, n)));
-                self.planner.lookup_join(kind, outer, leaf.table.as_ref().expect("it is a table"), &conditions)?
+                self.planner.lookup_join(
+                    kind,
+                    outer,
+                    leaf.table.as_ref().expect("it is a table"),
+                    &conditions,
+                )?
             }
             How::Rerun => {
                 let plan = self.reruns.remove(&self.key(outer_set, n)).flatten();
@@ -157,7 +188,8 @@ impl Search<'_, '_, '_> {
             let cols = node.cols[..width].to_vec();
             node = self.planner.select(estimated(node), cols)?;
         } else if kind != JoinKind::Inner {
-            let after = self.graph.conditions.iter().filter(|c| c.set == inner_set || c.joins(outer_set, inner_set));
+            let after =
+                self.graph.conditions.iter().filter(|c| c.set == inner_set || c.joins(outer_set, inner_set));
             node = self.planner.filter(estimated(node), after.map(|c| c.expr.clone()).collect())?;
         }
         Ok(estimated(node))

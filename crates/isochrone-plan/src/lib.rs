@@ -14,15 +14,6 @@
 
 mod access;
 mod assumptions;
-pub mod cost;
-mod goal;
-mod group;
-mod lift;
-mod rules;
-mod selectivity;
-mod set_operations;
-mod sort;
-mod values;
 mod barrier;
 pub mod batch;
 pub mod bind;
@@ -30,6 +21,7 @@ pub mod branches;
 mod build;
 mod cascade;
 mod correlated;
+pub mod cost;
 mod decimal;
 pub mod deparse;
 mod dml;
@@ -38,19 +30,27 @@ mod estimate;
 pub mod eval;
 pub mod explain;
 pub mod expr;
+mod goal;
+mod group;
 mod hoist;
 pub mod implies;
 pub mod index_codec;
 mod join;
+mod lift;
 mod locking;
 mod merge;
 pub mod node;
 pub mod references;
 pub mod rel;
+mod rules;
+mod selectivity;
 mod sequence_calls;
 mod set_config;
+mod set_operations;
+mod sort;
 pub mod table;
 pub mod triggers;
+mod values;
 pub mod window;
 
 use std::sync::Arc;
@@ -70,7 +70,7 @@ use node::{Node, NodeOp, SubPlan};
 
 pub use cascade::Cascade;
 pub use dml::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, UpdatePlan};
-pub use explain::{Explained, Format, NodeStats, explained};
+pub use explain::{Explained, Format, NodeStats, Shown, explained};
 pub use locking::{LockPlan, LockTarget};
 pub use merge::{MergeAction, MergeClause, MergePlan};
 
@@ -333,19 +333,29 @@ fn prepare_here<'a>(
     let columns = procedure.as_ref().map_or(columns, |p| p.columns.clone());
     let read_only = kind.target().is_none() && changes.is_empty() && !planner.locks && !calls;
     let labels = explain::Labels::of(&planner);
-    let build::Planner { ctes, subs, outers, nodes, locks, hoisted, estimates, discarded_bytes, .. } = planner;
+    let build::Planner { ctes, subs, outers, nodes, locks, hoisted, estimates, discarded_bytes, .. } =
+        planner;
     let roots = changes.iter().map(|(_, change)| change).chain([&kind]).map(PlanKind::root);
-    let mut roots = roots.chain(ctes.iter().flatten()).chain(subs.iter().map(|sub| &sub.node));
-    let is_short = !calls && procedure.is_none() && roots.all(|root| rows_max(root) < SHORT_ROWS);
+    let roots = roots.chain(ctes.iter().flatten()).chain(subs.iter().map(|sub| &sub.node));
+    let is_short = roots.map(rows_max).all(|rows| rows < SHORT_ROWS) && !calls && procedure.is_none();
     let statistics = estimates.versions();
     let wants_constants = !statistics.is_empty() && kind.root().cost.total >= OWN_PLAN_COST;
-    let (hoisted, assumptions) = (hoisted.into_iter().map(|(_, call)| call).collect(), estimates.into_assumptions());
+    let (hoisted, assumptions) =
+        (hoisted.into_iter().map(|(_, call)| call).collect(), estimates.into_assumptions());
     let used = binder.instances.iter().map(|(t, _)| &t.oid).chain(&binder.cascades).chain(&binder.sequences);
     let mut tables = std::collections::BTreeSet::new();
     let locked_first = used.copied().filter(|oid| tables.insert(*oid)).collect();
     tables.extend(&binder.linked);
     Ok(Arc::new(Plan {
-        tree: Tree::new(binder.depth, || PlanTree { kind, ctes, subs, changes, triggers, hoisted, assumptions }),
+        tree: Tree::new(binder.depth, || PlanTree {
+            kind,
+            ctes,
+            subs,
+            changes,
+            triggers,
+            hoisted,
+            assumptions,
+        }),
         calls,
         calls_volatile: binder.calls.volatile,
         calls_stable: binder.calls.stable,
@@ -378,7 +388,8 @@ fn prepare_here<'a>(
 
 /// Can the key of one of its indexes contain a number or a string?
 fn has_constants_in_keys(table: &TableDescriptor) -> bool {
-    let mut keys = table.indexes.iter().flat_map(|index| index.keys.keys().filter_map(|n| index.expression(*n)));
+    let mut keys =
+        table.indexes.iter().flat_map(|index| index.keys.keys().filter_map(|n| index.expression(*n)));
     keys.any(|(text, _)| text.contains(|c: char| c == '\'' || c.is_ascii_digit()))
 }
 

@@ -170,8 +170,8 @@ impl Planner<'_, '_> {
                 let memo = if correlated && self.allows(Method::Memoize) { memo_key(&sub) } else { None };
                 let rel = match sub.kind {
                     // One row decides EXISTS; two decide that a scalar has too many.
-                    SubKind::Exists => sub.rel.limited( 1),
-                    SubKind::Scalar => sub.rel.limited( 2),
+                    SubKind::Exists => sub.rel.limited(1),
+                    SubKind::Scalar => sub.rel.limited(2),
                     _ => sub.rel,
                 };
                 self.subqueries += 1;
@@ -208,4 +208,3 @@ impl Planner<'_, '_> {
         cols.len() - 1
     }
 }
-

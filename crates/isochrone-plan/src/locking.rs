@@ -6,10 +6,10 @@ use isochrone_kv::Lock;
 use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::Error;
 
-use crate::build::{Planner};
+use crate::build::Planner;
+use crate::expr::Expr;
 use crate::goal::Goal;
 use crate::node::{Exprs, Node, NodeOp};
-use crate::expr::Expr;
 use crate::rel::{Derivation, Rel};
 
 /// Which rows to lock, and what they must satisfy if one of them has changed.
@@ -57,7 +57,8 @@ impl Planner<'_, '_> {
         }
         let recheck = self.exprs(locking.predicates, &input.cols)?;
         let prices = self.estimates.prices;
-        let cost = input.cost.plus(input.rows * (2.0 * prices.point + prices.round_trip) * targets.len() as f64);
+        let cost =
+            input.cost.plus(input.rows * (2.0 * prices.point + prices.round_trip) * targets.len() as f64);
         let plan = Box::new(LockPlan { targets, derived, recheck });
         let node = Node { cost, ..self.over(input, |input| NodeOp::Lock { input, plan }) };
         // What comes from above decides about rows as they are under the lock.

@@ -110,6 +110,8 @@ pub struct Search {
 /// Reads a table: all of it, some keys, or ranges of keys of an index.
 #[derive(Debug)]
 pub struct Scan {
+    /// Number in the plan, for EXPLAIN ANALYZE. If it is a node, that has the same.
+    pub id: usize,
     /// The table.
     pub table: Arc<TableDescriptor>,
     /// Its name in the query.
@@ -364,8 +366,6 @@ pub enum NodeOp {
         scan: Box<Scan>,
         /// Further conditions over both.
         residual: Option<Expr>,
-        /// Number of the scan, for EXPLAIN ANALYZE.
-        scan_id: usize,
     },
     /// Groups by hash.
     Aggregate {

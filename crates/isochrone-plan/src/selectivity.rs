@@ -133,7 +133,9 @@ impl Selectivity<'_> {
             Kind::Quantified(QuantOp::Compare(Comparison::Eq), false, two) => {
                 let statistics = statistics(&two[0])?;
                 match self.values.of(&two[1]).as_deref() {
-                    Some(Datum::Array(array)) => listed(array.items.iter().map(|d| statistics.equal(Some(d)))),
+                    Some(Datum::Array(array)) => {
+                        listed(array.items.iter().map(|d| statistics.equal(Some(d))))
+                    }
                     _ => ELEMENTS_UNKNOWN * statistics.equal(None),
                 }
             }

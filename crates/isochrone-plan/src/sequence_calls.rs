@@ -8,8 +8,8 @@ use isochrone_catalog::relation::WaitingCall;
 
 use crate::branches::{Branch, Branching};
 use crate::build::Planner;
-use crate::lift::reserve;
 use crate::expr::{Expr, Kind};
+use crate::lift::reserve;
 use crate::node::{ApplyItem, Exprs};
 
 fn is_nextval(e: &Expr) -> bool {

@@ -61,9 +61,11 @@ impl Planner<'_, '_> {
         conditions: &[Expr],
         goal: &Goal,
     ) -> Result<Node, Error> {
-        let values = Vec::from_iter(cols.iter().zip(&own).map(|(c, own)| (*c, Expr::col(*own, self.col(*c).ty))));
+        let values =
+            Vec::from_iter(cols.iter().zip(&own).map(|(c, own)| (*c, Expr::col(*own, self.col(*c).ty))));
         let moved = |e: &Expr| substituted(e, &values).expect("plain expressions can have other columns");
-        let (conditions, goal) = (conditions.iter().map(moved).collect(), goal.through(|key| Some(moved(key))));
+        let (conditions, goal) =
+            (conditions.iter().map(moved).collect(), goal.through(|key| Some(moved(key))));
         let plan = if matches!(side, Rel::SetOp { .. }) { Self::plan } else { Self::sort };
         let node = plan(self, side, conditions, &goal)?;
         let node = self.sorted(node, &goal)?;
@@ -71,7 +73,13 @@ impl Planner<'_, '_> {
     }
 
     /// Both sides have the output's columns in order.
-    pub(crate) fn set_operation(&mut self, op: SetOpKind, all: bool, sides: [Node; 2], cols: Vec<ColId>) -> Node {
+    pub(crate) fn set_operation(
+        &mut self,
+        op: SetOpKind,
+        all: bool,
+        sides: [Node; 2],
+        cols: Vec<ColId>,
+    ) -> Node {
         let [left, right] = sides.map(Box::new);
         let both = left.rows + right.rows;
         let (rows, cost) = match op {

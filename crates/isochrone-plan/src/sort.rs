@@ -73,7 +73,9 @@ impl Planner<'_, '_> {
     }
 
     pub(crate) fn plan_limit(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
-        let Rel::Limit { input, limit, offset, mut ties } = rel else { unreachable!("it is called for limits") };
+        let Rel::Limit { input, limit, offset, mut ties } = rel else {
+            unreachable!("it is called for limits")
+        };
         let given = limit.as_ref().map_or(f64::INFINITY, |e| self.estimates.count(e, LIMIT_UNKNOWN));
         let skipped = offset.as_ref().map(|e| self.estimates.count(e, 0.0));
         let skipped = skipped.filter(|rows| rows.is_finite()).unwrap_or(0.0);

@@ -215,9 +215,7 @@ impl TableWriter {
             indexes: (0..table.indexes.len())
                 .map(|at| IndexCodec::new(table, at, catalog))
                 .collect::<Result<_, _>>()?,
-            not_null: (0..table.columns.len())
-                .filter(|at| never_null(table, *at))
-                .collect(),
+            not_null: (0..table.columns.len()).filter(|at| never_null(table, *at)).collect(),
             table: table.clone(),
             generated,
             parents: Vec::new(),

@@ -4,12 +4,12 @@ use isochrone_syntax::parse::clauses::Exclusion;
 use isochrone_types::planner::Rule;
 use isochrone_types::{AggregateSpec, Datum, Error, ResolvedFunction};
 
-use crate::build::{Planner};
-use crate::goal::Goal;
+use crate::build::Planner;
 use crate::expr::{ColId, Comparison, Expr, Kind};
-use crate::rules::push::respects_groups;
+use crate::goal::Goal;
 use crate::node::{Node, NodeOp};
 use crate::rel::{Rel, SortKey};
+use crate::rules::push::respects_groups;
 
 /// Calls that share PARTITION BY and ORDER BY.
 #[derive(Clone, Debug)]
@@ -135,7 +135,9 @@ fn rows_needed(window: &Window, above: &[Expr], goal: &Goal, keys: &[SortKey]) -
     }
     let is_number = |col| window.calls.iter().any(|c| c.col == col && matches!(c.function, RowNumber));
     above.iter().filter(|_| window.partition.is_empty()).find_map(|p| match &p.kind {
-        Kind::Compare(Comparison::Lt | Comparison::Le | Comparison::Eq, two) if is_number(two[0].as_column()?) => {
+        Kind::Compare(Comparison::Lt | Comparison::Le | Comparison::Eq, two)
+            if is_number(two[0].as_column()?) =>
+        {
             integer(&two[1])
         }
         _ => None,
@@ -143,12 +145,18 @@ fn rows_needed(window: &Window, above: &[Expr], goal: &Goal, keys: &[SortKey]) -
 }
 
 impl Planner<'_, '_> {
-    pub(crate) fn plan_window(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
+    pub(crate) fn plan_window(
+        &mut self,
+        rel: Rel,
+        predicates: Vec<Expr>,
+        goal: &Goal,
+    ) -> Result<Node, Error> {
         let cols = rel.output();
         let Rel::Window { input, mut window } = rel else { unreachable!("it is called for windows") };
         // A predicate of the partition's columns keeps or drops whole partitions.
         let partition = Vec::from_iter(window.partition.iter().filter_map(Expr::as_column));
-        let (below, above) = self.push(predicates, |p| respects_groups(p, &partition, &cols).then(|| p.clone()));
+        let (below, above) =
+            self.push(predicates, |p| respects_groups(p, &partition, &cols).then(|| p.clone()));
         let mut input = input.filtered(below);
         // Keys and volatile arguments are computed once, however often a row is looked at.
         let keys = window.partition.len() + window.order.len();

@@ -3,7 +3,7 @@
 //! What is the same for all rows is computed here, and travels as a constant.
 
 use isochrone_plan::eval::{EvalCx, RowRef, eval};
-use isochrone_plan::expr::{Comparison, Expr, Function, Kind, QuantOp, SubKind};
+use isochrone_plan::expr::{Comparison, Expr, Function, Kind, QuantOp};
 use isochrone_plan::node::{AggregateNode, SortNodeKey};
 use isochrone_types::pushdown::{self as program, CONSTANT_BYTES_MAX, DEPTH_MAX, Op, Output, SortKey};
 use isochrone_types::row::is_storable;
@@ -54,8 +54,7 @@ fn apply(op: Op, operands: impl IntoIterator<Item = Option<program::Expr>>) -> O
 /// Its value, if that is the same for all rows and computing it has no effects.
 fn fixed(e: &Expr, cx: &EvalCx<'_>) -> Option<Datum> {
     let is_routine = |e: &Expr| matches!(&e.kind, Kind::Call(f, _) | Kind::Quantified(QuantOp::Call(f), ..) if matches!(**f, Function::Routine(_)));
-    let is_fixed =
-        matches!(e.kind, Kind::SubValue(_, SubKind::Scalar, _)) || e.is_row_constant() && !e.any(&is_routine);
+    let is_fixed = e.is_row_constant() && !e.any(&is_routine);
     is_fixed.then(|| eval(e, RowRef::NONE, cx).ok())?
 }
 

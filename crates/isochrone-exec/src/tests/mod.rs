@@ -21,7 +21,7 @@ use isochrone_kv::{BoxFuture, Isolation, KvStore, KvTxn, TxnOptions};
 use isochrone_pgwire::face::RowSink;
 use isochrone_plan::bind::ident;
 use isochrone_plan::bind::types::data_type;
-use isochrone_plan::{Plan, explain, explain_analyze, prepare};
+use isochrone_plan::{Plan, Shown, explained, prepare};
 use isochrone_sched::Activity;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type, text};
@@ -328,7 +328,7 @@ impl Db {
 
     fn plan_typed(&self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Plan>, Error> {
         let parsed = isochrone_syntax::parse::parse(sql)?;
-        prepare(&parsed[0].statement, sql, &self.catalog, types, &self.settings)
+        prepare(&parsed[0].statement, sql, &self.catalog, types, &[], &self.settings)
     }
 
     fn plan(&self, sql: &str) -> Result<Arc<Plan>, Error> {
@@ -428,7 +428,7 @@ impl Db {
 
     fn explain(&self, sql: &str) -> String {
         match self.plan(sql) {
-            Ok(p) => explain(&p).join("\n"),
+            Ok(p) => explained(&p, None, Shown::default(), &self.settings).lines().join("\n"),
             Err(e) => e.to_string(),
         }
     }
@@ -460,6 +460,6 @@ impl Db {
         };
         let mut sink = TextSink::default();
         while !cursor.run_to_sink(&mut context, &mut sink, 3).await.unwrap().complete {}
-        explain_analyze(&plan, cursor.stats().unwrap()).join("\n")
+        explained(&plan, cursor.stats(), Shown::default(), &self.settings).lines().join("\n")
     }
 }

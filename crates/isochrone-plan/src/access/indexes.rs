@@ -63,7 +63,13 @@ impl Index {
     }
 
     /// `open`: the column whose NULLs can be read apart from its values, if there is one.
-    pub(super) fn direction(&self, t: &TableRef, conditions: &[&Expr], order: &[SortKey], open: Option<usize>) -> Direction {
+    pub(super) fn direction(
+        &self,
+        t: &TableRef,
+        conditions: &[&Expr],
+        order: &[SortKey],
+        open: Option<usize>,
+    ) -> Direction {
         let has_values = |key: &Key| {
             let rejects = |e: &Expr| match key.expr.as_column() {
                 Some(col) => rejects_nulls(e, &[col]),
@@ -73,7 +79,8 @@ impl Index {
         };
         let (mut direction, mut reverse, mut at) = (Direction::default(), None, 0);
         for (n, wanted) in order.iter().enumerate() {
-            let is_settled = |e: &Expr| t.is_fixed(e, conditions) || order[..n].iter().any(|k| k.expr.is_same(e));
+            let is_settled =
+                |e: &Expr| t.is_fixed(e, conditions) || order[..n].iter().any(|k| k.expr.is_same(e));
             at += self.keys[at..].iter().take_while(|key| is_settled(&key.expr)).count();
             let is_one_row = at == self.keys.len()
                 || self.is_unique && at >= self.own_keys && self.searched().iter().all(has_values);
@@ -82,7 +89,8 @@ impl Index {
                 let backward = key.desc != wanted.desc;
                 // NULLs are stored as the largest values.
                 let swaps = wanted.nulls_first != wanted.desc && !has_values(key);
-                if !key.expr.is_same(&wanted.expr) || reverse == Some(!backward) || swaps && open != Some(at) {
+                if !key.expr.is_same(&wanted.expr) || reverse == Some(!backward) || swaps && open != Some(at)
+                {
                     break;
                 }
                 reverse = Some(backward);
@@ -97,7 +105,8 @@ impl Index {
 impl TableRef {
     /// Has an expression one value in all rows that meet the conditions?
     pub(super) fn is_fixed(&self, e: &Expr, conditions: &[&Expr]) -> bool {
-        e.is_row_constant() || conditions.iter().any(|p| Term::of(p, e, &self.cols).is_some_and(Term::is_single))
+        e.is_row_constant()
+            || conditions.iter().any(|p| Term::of(p, e, &self.cols).is_some_and(Term::is_single))
     }
 }
 
@@ -112,11 +121,22 @@ impl Planner<'_, '_> {
             let indexes = public.filter_map(|(n, index)| self.index(table, cols, n, index)).collect();
             self.indexes.insert(id, indexes);
         }
-        Some(TableRef { table: table.clone(), cols: cols.clone(), alias: alias.clone(), indexes: self.indexes[&id].clone() })
+        Some(TableRef {
+            table: table.clone(),
+            cols: cols.clone(),
+            alias: alias.clone(),
+            indexes: self.indexes[&id].clone(),
+        })
     }
 
     /// `None`: its expressions cannot be matched.
-    fn index(&mut self, table: &Arc<TableDescriptor>, cols: &[ColId], number: usize, index: &IndexDescriptor) -> Option<Index> {
+    fn index(
+        &mut self,
+        table: &Arc<TableDescriptor>,
+        cols: &[ColId],
+        number: usize,
+        index: &IndexDescriptor,
+    ) -> Option<Index> {
         let catalog = self.binder.catalog;
         let bind = |text: &str, yields| Formula::fixed(catalog, table, text, yields).ok()?.over(cols);
         let mut keys = Vec::new();
@@ -130,11 +150,14 @@ impl Planner<'_, '_> {
                 }
                 (None, at) => (Expr::col(cols[at?], table.columns[at?].ty), !never_null(table, at?)),
             };
-            let is_for_patterns = number == 0 || index.class(n).is_some_and(|class| class.ends_with("_pattern_ops"));
+            let is_for_patterns =
+                number == 0 || index.class(n).is_some_and(|class| class.ends_with("_pattern_ops"));
             keys.push(Key { expr, desc: *desc, is_nullable, is_for_patterns });
         }
         let predicate = match &index.predicate {
-            Some(text) => Some(normal(Expr::and(simplify(vec![bind(text, Yields::Condition)?], &self.estimates)))),
+            Some(text) => {
+                Some(normal(Expr::and(simplify(vec![bind(text, Yields::Condition)?], &self.estimates))))
+            }
             None => None,
         };
         let has = |id: u32| index.columns.iter().chain(&table.primary.columns).any(|(own, _)| *own == id);

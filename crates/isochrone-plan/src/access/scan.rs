@@ -15,7 +15,12 @@ use crate::table::TableReader;
 
 impl Planner<'_, '_> {
     /// The predicates are plain, and refer to no other table.
-    pub(crate) fn plan_table(&mut self, t: &TableRef, predicates: &[Expr], goal: &Goal) -> Result<Node, Error> {
+    pub(crate) fn plan_table(
+        &mut self,
+        t: &TableRef,
+        predicates: &[Expr],
+        goal: &Goal,
+    ) -> Result<Node, Error> {
         self.estimates.note_read(&t.table, &t.cols, predicates);
         let conditions = Vec::from_iter(predicates);
         if self.repeated && predicates.iter().any(Expr::has_outer) {
@@ -35,7 +40,11 @@ impl Planner<'_, '_> {
         if scan.point && scan.index == 0 {
             scan.lock = goal.lock;
         }
-        Ok(Node { order: access.order, ..self.node(NodeOp::Scan(Box::new(scan)), cols, access.rows, access.cost()) })
+        Ok(Node {
+            id: scan.id,
+            order: access.order,
+            ..self.node(NodeOp::Scan(Box::new(scan)), cols, access.rows, access.cost())
+        })
     }
 
     /// Gives also its columns, and the conditions that it cannot check. `outer` is what its keys see.
@@ -53,11 +62,18 @@ impl Planner<'_, '_> {
         let (filters, residual): (Vec<Expr>, _) = rest.partition(|e| e.is_over(&cols));
         let mut scan = self.unfiltered(t, access, columns, outer)?;
         scan.filter = self.conjunction(filters, &cols)?;
-        scan.stages = scan.filter.as_ref().filter(|_| !scan.point).map(|f| scan.reader.in_stages(Some(f), None));
+        scan.stages =
+            scan.filter.as_ref().filter(|_| !scan.point).map(|f| scan.reader.in_stages(Some(f), None));
         Ok((scan, cols, residual))
     }
 
-    fn unfiltered(&mut self, t: &TableRef, access: &Access, columns: Vec<usize>, outer: &[ColId]) -> Result<Scan, Error> {
+    fn unfiltered(
+        &mut self,
+        t: &TableRef,
+        access: &Access,
+        columns: Vec<usize>,
+        outer: &[ColId],
+    ) -> Result<Scan, Error> {
         let Access { index, keys, direction, .. } = access;
         let (mut spans, mut searches, mut sources) = (Vec::new(), Vec::new(), Vec::new());
         for draft in &keys.spans {
@@ -70,11 +86,17 @@ impl Planner<'_, '_> {
             sources.push(self.unfiltered(t, source, Vec::new(), outer)?);
         }
         Ok(Scan {
+            id: self.new_id(),
             table: t.table.clone(),
             alias: t.alias.clone(),
             index: index.number,
             covering: access.covering,
-            condition: keys.conditions.iter().filter(|_| sources.is_empty()).map(|(e, _)| Expr::clone(e)).collect(),
+            condition: keys
+                .conditions
+                .iter()
+                .filter(|_| sources.is_empty())
+                .map(|(e, _)| Expr::clone(e))
+                .collect(),
             spans,
             point: keys.point,
             skips: access.skips,
@@ -103,12 +125,15 @@ impl Planner<'_, '_> {
             match *term {
                 Term::Equal(e) => parts.push(KeyPart::One(value(e)?)),
                 Term::Is(truth) => parts.push(KeyPart::One(Expr::bool(truth))),
-                Term::Null => parts.push(KeyPart::Same(Expr::constant(Datum::Null, keys[parts.len()].expr.ty))),
-                Term::Same(e) => parts.push(KeyPart::Same(value(e)?)),
-                Term::List(list) => parts.push(KeyPart::Many(list.iter().map(&mut value).collect::<Result<_, _>>()?)),
-                Term::Set(set, ty) => {
-                    parts.push(KeyPart::Many(set.values.iter().map(|d| Expr::constant(d.clone(), ty)).collect()))
+                Term::Null => {
+                    parts.push(KeyPart::Same(Expr::constant(Datum::Null, keys[parts.len()].expr.ty)))
                 }
+                Term::Same(e) => parts.push(KeyPart::Same(value(e)?)),
+                Term::List(list) => {
+                    parts.push(KeyPart::Many(list.iter().map(&mut value).collect::<Result<_, _>>()?))
+                }
+                Term::Set(set, ty) => parts
+                    .push(KeyPart::Many(set.values.iter().map(|d| Expr::constant(d.clone(), ty)).collect())),
                 Term::Array(e) => parts.push(KeyPart::Array(value(e)?)),
                 Term::Compare(op, e) => bounds.push(Bound::Compare(op, value(e)?)),
                 Term::Converted(op, e) => bounds.push(Bound::Converted(op, value(e)?)),

@@ -61,7 +61,12 @@ pub(super) struct Finder<'f> {
 }
 
 impl<'f> Finder<'f> {
-    pub fn new(estimates: &'f Estimates<'f>, table: &'f TableRef, index: &'f Index, skips: bool) -> Finder<'f> {
+    pub fn new(
+        estimates: &'f Estimates<'f>,
+        table: &'f TableRef,
+        index: &'f Index,
+        skips: bool,
+    ) -> Finder<'f> {
         Finder { estimates, table, index, skipped: skips.into(), work: Cell::new(0) }
     }
 
@@ -78,7 +83,8 @@ impl<'f> Finder<'f> {
         for (n, or) in ors.iter().enumerate() {
             let others = if ors.len() <= PRODUCT_MAX { &ors[n + 1..] } else { &[] };
             let Some(keys) = self.branches(or, conditions, others, depth - 1) else { continue };
-            let says_more = keys.imply(or) && best.conditions.iter().all(|(e, exact)| !exact || keys.imply(e));
+            let says_more =
+                keys.imply(or) && best.conditions.iter().all(|(e, exact)| !exact || keys.imply(e));
             if says_more || keys.found < best.found {
                 best = Keys { found: keys.found.min(best.found), ..keys };
             }
@@ -87,7 +93,13 @@ impl<'f> Finder<'f> {
     }
 
     /// `None`: a branch needs the whole index.
-    fn branches<'e>(&self, or: &'e Expr, around: &[&'e Expr], open: &[&'e Expr], depth: usize) -> Option<Keys<'e>> {
+    fn branches<'e>(
+        &self,
+        or: &'e Expr,
+        around: &[&'e Expr],
+        open: &[&'e Expr],
+        depth: usize,
+    ) -> Option<Keys<'e>> {
         let Kind::Or(branches) = &or.kind else { return None };
         let (mut all, mut is_exact) = (Keys { point: true, ..Keys::default() }, true);
         // Of each condition around it: whether any branch uses it, and whether all imply it.
@@ -95,7 +107,8 @@ impl<'f> Finder<'f> {
         for branch in branches {
             compile::step();
             let own = Vec::from_iter(branch.conjuncts());
-            self.work.set(Some(self.work.get() + own.len() + around.len()).filter(|n| *n <= BRANCH_WORK_MAX)?);
+            self.work
+                .set(Some(self.work.get() + own.len() + around.len()).filter(|n| *n <= BRANCH_WORK_MAX)?);
             let keys = self.with_ors(&[&own, around].concat(), &[&own, open].concat(), depth);
             if keys.spans.is_empty() {
                 return None;
@@ -119,11 +132,14 @@ impl<'f> Finder<'f> {
         let (mut span, mut used, mut seeks) = (Draft::default(), Vec::new(), 1.0);
         let searched = self.index.searched();
         for key in &searched[self.skipped..] {
-            let terms = conditions.iter().filter_map(|e| Some((*e, Term::of(e, &key.expr, &self.table.cols)?)));
+            let terms =
+                conditions.iter().filter_map(|e| Some((*e, Term::of(e, &key.expr, &self.table.cols)?)));
             let terms = Vec::from_iter(terms);
             let single = terms.iter().find(|(_, term)| term.is_single());
             let Some((e, term)) = single.or(terms.iter().find(|(_, term)| term.is_list())) else {
-                for (e, term) in terms.into_iter().filter(|(_, term)| self.narrows(*term, key.is_for_patterns)) {
+                for (e, term) in
+                    terms.into_iter().filter(|(_, term)| self.narrows(*term, key.is_for_patterns))
+                {
                     span.bounds.push(term);
                     used.push((e, term.is_exact()));
                 }
@@ -138,7 +154,8 @@ impl<'f> Finder<'f> {
                 _ => 1.0,
             };
         }
-        let is_whole = span.parts.len() == searched.len() && !span.parts.iter().any(|term| term.admits_null());
+        let is_whole =
+            span.parts.len() == searched.len() && !span.parts.iter().any(|term| term.admits_null());
         let point = self.index.is_unique && is_whole;
         let found = if point { seeks } else { self.entries(used.iter().map(|(e, _)| *e)) };
         let spans = Vec::from_iter((!used.is_empty()).then_some(span));
@@ -160,6 +177,7 @@ impl<'f> Finder<'f> {
             !conditions.clone().any(|e| e.refers_to(&cols))
         };
         let partial = self.index.predicate.iter().flat_map(Expr::conjuncts).filter(is_apart);
-        self.estimates.rows(&self.table.table) * self.estimates.all(conditions.clone().chain(partial), &self.table.cols)
+        self.estimates.rows(&self.table.table)
+            * self.estimates.all(conditions.clone().chain(partial), &self.table.cols)
     }
 }

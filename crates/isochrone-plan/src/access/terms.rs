@@ -54,17 +54,23 @@ impl<'e> Term<'e> {
             Kind::InList(x, list) => (x.is_same(key) && list.iter().all(suits)).then_some(Term::List(list)),
             Kind::InSet(x, set) => (x.is_same(key) && alike(key.ty, x.ty)).then_some(Term::Set(set, x.ty)),
             Kind::Quantified(QuantOp::Compare(Comparison::Eq), false, two) if two[0].is_same(key) => {
-                (alike(key.ty, two[1].ty.element()?) && is_value(&two[1], cols)).then_some(Term::Array(&two[1]))
+                (alike(key.ty, two[1].ty.element()?) && is_value(&two[1], cols))
+                    .then_some(Term::Array(&two[1]))
             }
             Kind::Call(f, args) if let ("~~", [x, pattern]) = (f.name(), &args[..]) => {
-                (x.is_same(key) && alike(key.ty, Type::Text) && suits(pattern)).then_some(Term::Pattern(pattern))
+                (x.is_same(key) && alike(key.ty, Type::Text) && suits(pattern))
+                    .then_some(Term::Pattern(pattern))
             }
             Kind::Not(inner) => match &inner.kind {
                 _ if key.ty == Type::Bool && inner.is_same(key) => Some(Term::Is(false)),
                 Kind::IsNull(x) => x.is_same(key).then_some(Term::NotNull),
                 Kind::Distinct(two) => {
                     let at = (0..2).find(|at| two[1 - at].is_same(key) && suits(&two[*at]))?;
-                    Some(if matches!(two[at].kind, Kind::Const(Datum::Null)) { Term::Null } else { Term::Same(&two[at]) })
+                    Some(if matches!(two[at].kind, Kind::Const(Datum::Null)) {
+                        Term::Null
+                    } else {
+                        Term::Same(&two[at])
+                    })
                 }
                 _ => None,
             },

@@ -1,6 +1,23 @@
-//! Plans as JSON, YAML and XML, with PostgreSQL's names for what both have. There are estimates of rows, and no costs.
+//! Writes an explained plan as text, JSON, YAML or XML.
 
 use std::fmt::Write;
+
+use super::NodeStats;
+use crate::cost::Cost;
+
+/// Reading a row in a scan costs about this much in PostgreSQL's unit, in which costs are shown.
+const COST_UNIT: f64 = 0.02;
+
+/// EXPLAIN's options that say what is shown of a node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Shown {
+    /// Estimates.
+    pub costs: bool,
+    /// With ANALYZE: times.
+    pub timing: bool,
+    /// Its columns.
+    pub verbose: bool,
+}
 
 /// What EXPLAIN's FORMAT can be, beside text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -15,35 +32,180 @@ pub enum Format {
 
 pub(super) enum Value {
     Text(String),
-    Number(f64),
+    List(Vec<String>),
+    Count(u64),
+    Kilobytes(u64),
+    /// With so many decimal places.
+    Number(f64, usize),
+}
+
+impl std::fmt::Display for Value {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Value::Text(text) => f.write_str(text),
+            Value::List(items) => f.write_str(&items.join(", ")),
+            Value::Count(n) => write!(f, "{n}"),
+            Value::Kilobytes(n) => write!(f, "{n}kB"),
+            Value::Number(n, places) => write!(f, "{n:.places$}"),
+        }
+    }
+}
+
+/// What was expected of a node, and what it did.
+#[derive(Default)]
+pub(super) struct Figures {
+    pub cost: Cost,
+    pub rows: f64,
+    pub width: usize,
+    pub actual: Option<NodeStats>,
+}
+
+impl Figures {
+    fn estimates(&self) -> [(&'static str, Value); 4] {
+        let cost = |work: f64| Value::Number((work + self.cost.shared) * COST_UNIT, 2);
+        [
+            ("Startup Cost", cost(self.cost.startup.min(self.cost.total))),
+            ("Total Cost", cost(self.cost.total)),
+            ("Plan Rows", Value::Number(self.rows, 0)),
+            ("Plan Width", Value::Count(self.width as u64)),
+        ]
+    }
+
+    /// As in PostgreSQL, times and rows are those of an average opening.
+    fn measures(&self) -> Option<[(&'static str, Value); 4]> {
+        let actual = self.actual?;
+        let mean = |sum: u64| sum as f64 / actual.loops.max(1) as f64;
+        Some([
+            ("Actual Startup Time", Value::Number(mean(actual.startup_micros) / 1e3, 3)),
+            ("Actual Total Time", Value::Number(mean(actual.micros) / 1e3, 3)),
+            ("Actual Rows", Value::Number(mean(actual.rows), 0)),
+            ("Actual Loops", Value::Count(actual.loops)),
+        ])
+    }
 }
 
 /// A node of a plan. Its inputs follow it, one deeper.
+#[derive(Default)]
 pub(super) struct Step {
     pub depth: usize,
-    pub properties: Vec<(String, Value)>,
+    pub node_type: &'static str,
+    /// What it is to the node above it.
+    pub relationship: &'static str,
+    /// Of a subquery or a WITH query.
+    pub subplan_name: Option<String>,
+    /// For the text format, which says the `properties` in these words.
+    pub title: String,
+    pub properties: Vec<(&'static str, Value)>,
+    pub figures: Figures,
+    pub details: Vec<(&'static str, Value)>,
+}
+
+impl Step {
+    pub fn titled(node_type: &'static str, title: String) -> Step {
+        Step { node_type, title, relationship: "Outer", ..Step::default() }
+    }
+
+    /// Its title is its type and some more words.
+    pub fn of(node_type: &'static str, words: &str) -> Step {
+        Step::titled(node_type, format!("{node_type} {words}"))
+    }
+
+    pub fn with(mut self, name: &'static str, value: &str) -> Step {
+        self.properties.push((name, Value::Text(value.to_owned())));
+        self
+    }
+
+    pub fn name(&mut self, relationship: &'static str, name: String) {
+        (self.relationship, self.subplan_name) = (relationship, Some(name));
+    }
+
+    /// An empty one is left out.
+    pub fn detail(&mut self, name: &'static str, value: Value) {
+        self.details.extend((!value.to_string().is_empty()).then_some((name, value)));
+    }
+
+    /// So many rows have reached the filter.
+    pub fn filter(&mut self, condition: Value, examined: u64) {
+        let before = self.details.len();
+        self.detail("Filter", condition);
+        if let Some(actual) = self.figures.actual.filter(|a| self.details.len() > before && examined > a.rows)
+        {
+            let removed = (examined - actual.rows) as f64 / actual.loops.max(1) as f64;
+            self.detail("Rows Removed by Filter", Value::Number(removed, 0));
+        }
+    }
+
+    fn line(&self, shown: Shown) -> String {
+        let mut line = self.title.clone();
+        if shown.costs {
+            let [startup, total, rows, width] = self.figures.estimates().map(|(_, value)| value);
+            line += &format!("  (cost={startup}..{total} rows={rows} width={width})");
+        }
+        line + &match self.figures.measures().map(|all| all.map(|(_, value)| value)) {
+            None => String::new(),
+            Some([.., Value::Count(0)]) => " (never executed)".to_owned(),
+            Some([_, _, rows, loops]) if !shown.timing => format!(" (actual rows={rows} loops={loops})"),
+            Some([first, all, rows, loops]) => {
+                format!(" (actual time={first}..{all} rows={rows} loops={loops})")
+            }
+        }
+    }
+
+    fn write(&self, shown: Shown, w: &mut Writer) {
+        w.property("Node Type", &Value::Text(self.node_type.to_owned()));
+        if self.depth > 0 {
+            w.property("Parent Relationship", &Value::Text(self.relationship.to_owned()));
+        }
+        if let Some(name) = &self.subplan_name {
+            w.property("Subplan Name", &Value::Text(name.clone()));
+        }
+        let (estimates, measures) = (self.figures.estimates(), self.figures.measures());
+        let measures = measures.iter().flatten().skip(if shown.timing { 0 } else { 2 });
+        let figures = estimates.iter().filter(|_| shown.costs).chain(measures);
+        self.properties
+            .iter()
+            .chain(figures)
+            .chain(&self.details)
+            .for_each(|(name, value)| w.property(name, value));
+    }
 }
 
 /// A plan as EXPLAIN tells it.
-#[derive(Default)]
 pub struct Explained {
-    /// As text.
-    pub lines: Vec<String>,
+    pub(super) shown: Shown,
     pub(super) steps: Vec<Step>,
-    times: Vec<(String, f64)>,
+    times: Vec<(String, Value)>,
 }
 
 impl Explained {
-    /// Adds a time of the whole statement, in milliseconds.
-    pub fn time(&mut self, name: &str, ms: f64) {
-        self.lines.push(format!("{name}: {ms:.3} ms"));
-        self.times.push((name.to_string(), ms));
+    pub(super) fn new(shown: Shown) -> Explained {
+        Explained { shown, steps: Vec::new(), times: Vec::new() }
     }
 
-    /// COSTS OFF.
-    pub fn drop_estimates(&mut self) {
-        self.lines.iter_mut().for_each(|line| line.truncate(line.find("  (rows=").unwrap_or(line.len())));
-        self.steps.iter_mut().for_each(|step| step.properties.retain(|p| p.0 != "Plan Rows"));
+    /// Adds a time of the whole statement, in milliseconds.
+    pub fn time(&mut self, name: &str, ms: f64) {
+        self.times.push((name.to_string(), Value::Number(ms, 3)));
+    }
+
+    /// As text.
+    pub fn lines(&self) -> Vec<String> {
+        // Where the details of the last node of each depth begin.
+        let (mut lines, mut indents) = (Vec::new(), Vec::<usize>::new());
+        for step in &self.steps {
+            indents.truncate(step.depth);
+            let mut start = " ".repeat(indents.last().copied().unwrap_or(0));
+            if let Some(name) = &step.subplan_name {
+                lines.push(format!("{start}{name}"));
+                start += "  ";
+            }
+            start += if step.depth > 0 { "->  " } else { "" };
+            let indent = " ".repeat(start.len() + 2);
+            lines.push(start + &step.line(self.shown));
+            lines.extend(step.details.iter().map(|(name, value)| format!("{indent}{name}: {value}")));
+            indents.push(indent.len());
+        }
+        lines.extend(self.times.iter().map(|(name, ms)| format!("{name}: {ms} ms")));
+        lines
     }
 
     /// The whole document.
@@ -58,10 +220,10 @@ impl Explained {
                 w.open(if step.depth == 0 { "Query" } else { "Plans" }, step.depth > 0);
             }
             w.open("Plan", false);
-            step.properties.iter().for_each(|(name, value)| w.property(name, value));
+            step.write(self.shown, &mut w);
         }
         w.close_to(2);
-        self.times.iter().for_each(|(name, ms)| w.property(name, &Value::Number(*ms)));
+        self.times.iter().for_each(|(name, ms)| w.property(name, ms));
         w.close_to(0);
         w.out.trim_start().to_owned()
     }
@@ -71,7 +233,7 @@ struct Writer {
     format: Format,
     out: String,
     /// Names of the open elements, and whether they are lists.
-    open: Vec<(&'static str, bool)>,
+    open: Vec<(String, bool)>,
     /// The innermost is empty so far.
     first: bool,
 }
@@ -98,10 +260,10 @@ impl Writer {
         self.first = false;
     }
 
-    fn open(&mut self, name: &'static str, list: bool) {
+    fn open(&mut self, name: &str, list: bool) {
         self.begin(name);
         self.out.extend((self.format == Format::Json).then_some(if list { '[' } else { '{' }));
-        self.open.push((name, list));
+        self.open.push((name.to_owned(), list));
         self.first = true;
     }
 
@@ -117,7 +279,7 @@ impl Writer {
                         "}"
                     }
                 }
-                Format::Xml => &format!("</{name}>"),
+                Format::Xml => &format!("</{}>", name.replace(' ', "-")),
                 Format::Yaml => continue,
             };
             self.new_line();
@@ -126,9 +288,15 @@ impl Writer {
     }
 
     fn property(&mut self, name: &str, value: &Value) {
+        if let Value::List(items) = value {
+            self.open(name, true);
+            items.iter().for_each(|item| self.property("Item", &Value::Text(item.clone())));
+            return self.close_to(self.open.len() - 1);
+        }
         self.begin(name);
         match value {
-            Value::Number(n) => self.out += &n.to_string(),
+            Value::Count(n) | Value::Kilobytes(n) => self.out += &n.to_string(),
+            Value::Number(..) | Value::List(_) => self.out += &value.to_string(),
             Value::Text(text) if self.format == Format::Xml => {
                 self.out += &text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
             }

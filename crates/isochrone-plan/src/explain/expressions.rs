@@ -60,7 +60,9 @@ pub(super) struct Namer<'a> {
 impl Namer<'_> {
     pub fn column(&self, col: ColId) -> String {
         match &self.labels.cols[col as usize] {
-            (Some(alias), name, _) if self.bare != Some(alias) => format!("{}.{}", quote_ident(alias), quote_ident(name)),
+            (Some(alias), name, _) if self.bare != Some(alias) => {
+                format!("{}.{}", quote_ident(alias), quote_ident(name))
+            }
             (_, name, _) => quote_ident(name),
         }
     }
@@ -70,14 +72,16 @@ impl Namer<'_> {
         match &e.kind {
             Kind::Const(d) if d.is_null() => "NULL".to_owned(),
             Kind::Const(d) => {
-                let s = text::to_text(d, &e.ty, &self.settings);
-                if e.ty.is_integer() || e.ty == isochrone_types::Type::Bool { s } else { format!("'{s}'") }
+                let s = text::to_text(d, &e.ty, self.settings);
+                match e.ty {
+                    Type::Bool => d.is_true().to_string(),
+                    ty if ty.is_integer() => s,
+                    ty => format!("'{}'::{ty}", s.replace('\'', "''")),
+                }
             }
-            Kind::Col(c) => {
-                self.plan.names.get(*c as usize).map_or_else(|| format!("${c}"), |n| n.to_string())
-            }
+            Kind::Col(c) => self.column(*c),
             Kind::Slot(s) => names.get(*s).cloned().unwrap_or_else(|| format!("slot {s}")),
-            Kind::Outer(k) => format!("outer {k}"),
+            Kind::Outer(k) => Namer { bare: None, ..*self }.column(self.labels.outers[*k]),
             Kind::Param(n) => format!("${}", n + 1),
             Kind::Call(f, args) => match list(args).as_slice() {
                 [a, b] if !f.name().chars().any(char::is_alphanumeric) => format!("({a} {} {b})", f.name()),
@@ -107,7 +111,13 @@ impl Namer<'_> {
             Kind::Distinct(two) => {
                 format!("({} IS DISTINCT FROM {})", self.expr(&two[0], names), self.expr(&two[1], names))
             }
-            Kind::Case(..) => "CASE".to_owned(),
+            Kind::Case(whens, other) => {
+                let when = |(test, then)| {
+                    format!(" WHEN {} THEN {}", self.expr(test, names), self.expr(then, names))
+                };
+                let other = other.iter().map(|e| format!(" ELSE {}", self.expr(e, names)));
+                format!("CASE{} END", String::from_iter(whens.iter().map(|(a, b)| when((a, b))).chain(other)))
+            }
             Kind::Coalesce(items) => format!("COALESCE({})", list(items).join(", ")),
             Kind::Extreme(g, items) => {
                 format!("{}({})", if *g { "GREATEST" } else { "LEAST" }, list(items).join(", "))
@@ -125,7 +135,10 @@ impl Namer<'_> {
             Kind::Array(_, items) => format!("ARRAY[{}]", list(items).join(", ")),
             Kind::Subscript(two) => format!("{}[{}]", self.expr(&two[0], names), self.expr(&two[1], names)),
             Kind::Sub(_) => "(SubPlan)".to_owned(),
-            Kind::SubValue(n, _, _) => format!("(InitPlan {n})"),
+            Kind::SubValue(n, SubKind::In, left) => {
+                format!("({} IN (InitPlan {}))", list(left).join(", "), n + 1)
+            }
+            Kind::SubValue(n, ..) => format!("(InitPlan {})", n + 1),
             Kind::NextVal(s) => format!("nextval({s})"),
             Kind::CurrVal(s) => format!("currval({s})"),
             Kind::LastVal => "lastval()".to_owned(),

@@ -96,7 +96,9 @@ impl Planner<'_, '_> {
                 // The conditions of its sides may guard its own.
                 flat.conditions[before..].rotate_left(count);
             }
-            Rel::Join { kind: JoinKind::Left, left, right, on } if is_top || flat.reorders && room > 1 && moves(&on) => {
+            Rel::Join { kind: JoinKind::Left, left, right, on }
+                if is_top || flat.reorders && room > 1 && moves(&on) =>
+            {
                 let first = flat.items.len();
                 match flat.reorders && !on.iter().any(Expr::is_volatile) {
                     true => self.take_apart(*left, flat, room - 1, false)?,
@@ -132,7 +134,8 @@ impl Planner<'_, '_> {
         // A change of rows by key locks them as it reads them, which a join would not.
         let locks_by_key = match &flat.items[..] {
             [only] if goal.lock != isochrone_kv::Lock::None => self.table_ref(&only.rel).is_some_and(|t| {
-                self.access(&t, &Vec::from_iter(flat.conditions.iter().filter(|p| p.is_plain())), goal).is_point()
+                self.access(&t, &Vec::from_iter(flat.conditions.iter().filter(|p| p.is_plain())), goal)
+                    .is_point()
             }),
             _ => false,
         };
@@ -152,7 +155,12 @@ impl Planner<'_, '_> {
             {
                 *condition = Expr::bool(true);
                 let (predicates, on) = (self.conditions(joined.predicates)?, self.conditions(joined.on)?);
-                flat.items.push(Item { kind: joined.kind, predicates, on, ..Item::inner(joined.rel, Origin::Subquery) });
+                flat.items.push(Item {
+                    kind: joined.kind,
+                    predicates,
+                    on,
+                    ..Item::inner(joined.rel, Origin::Subquery)
+                });
             }
         }
         Ok(())
@@ -162,9 +170,12 @@ impl Planner<'_, '_> {
     fn key_value(&mut self, condition: &mut Expr, items: &[Item]) -> Option<Item> {
         let Kind::Compare(Comparison::Eq, two) = &mut condition.kind else { return None };
         let at = two.iter().position(|side| matches!(side.uncast().kind, Kind::Sub(_)))?;
-        let key = two[1 - at].as_column().filter(|key| self.applies(Rule::SubqueryKeys) && self.is_indexed(*key))?;
+        let key = two[1 - at]
+            .as_column()
+            .filter(|key| self.applies(Rule::SubqueryKeys) && self.is_indexed(*key))?;
         let cols: Vec<ColId> = items.iter().map(|item| item.rel.output()).find(|cols| cols.contains(&key))?;
-        if !matches!(&two[at].uncast().kind, Kind::Sub(sub) if sub.rel.is_pure()) || two[at].refers_to(&cols) {
+        if !matches!(&two[at].uncast().kind, Kind::Sub(sub) if sub.rel.is_pure()) || two[at].refers_to(&cols)
+        {
             return None;
         }
         let col = self.new_col(&two[at]);

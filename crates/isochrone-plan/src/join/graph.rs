@@ -116,7 +116,8 @@ impl Graph {
         let counts = |c: &&Condition| {
             let Some(class) = c.class else { return true };
             let touched = connected.extract_if(.., |(own, leaves)| *own == class && *leaves & c.set != 0);
-            let (all, is_new) = touched.fold((c.set, true), |(all, new), (_, leaves)| (all | leaves, new && c.set & !leaves != 0));
+            let (all, is_new) = touched
+                .fold((c.set, true), |(all, new), (_, leaves)| (all | leaves, new && c.set & !leaves != 0));
             connected.push((class, all));
             is_new
         };
@@ -128,7 +129,9 @@ impl Graph {
     /// The conditions under which one leaf is joined to a set.
     pub fn on(&self, left: Set, leaf: usize) -> Vec<&Expr> {
         match self.leaves[leaf].kind {
-            JoinKind::Inner => self.conditions.iter().filter(|c| c.joins(left, 1 << leaf)).map(|c| &c.expr).collect(),
+            JoinKind::Inner => {
+                self.conditions.iter().filter(|c| c.joins(left, 1 << leaf)).map(|c| &c.expr).collect()
+            }
             _ => self.leaves[leaf].on.iter().collect(),
         }
     }
@@ -180,7 +183,8 @@ impl Planner<'_, '_> {
                 continue;
             }
             // Statistics do not know of the NULLs that outer joins add.
-            let mut part = self.estimates.all([&expr], &cols).max(if set & !inner != 0 { guess(&expr) } else { 0.0 });
+            let mut part =
+                self.estimates.all([&expr], &cols).max(if set & !inner != 0 { guess(&expr) } else { 0.0 });
             for n in members(set & inner) {
                 if let Some(restriction) = implied(&expr, &|e| graph.set_of(e) == 1 << n) {
                     part = (part / self.estimates.all([&restriction], &cols).max(f64::MIN_POSITIVE)).min(1.0);
@@ -228,7 +232,10 @@ impl Planner<'_, '_> {
             }
         };
         let factor = node.as_ref().map_or(1.0, |node| node.rows);
-        let rel = rel.map(|rel| if table.is_some() || node.is_none() { rel.filtered(predicates.clone()) } else { rel });
+        let rel =
+            rel.map(
+                |rel| if table.is_some() || node.is_none() { rel.filtered(predicates.clone()) } else { rel },
+            );
         let (total, distinct) = (total.unwrap_or(factor), Vec::new());
         Ok(Leaf { kind, origin, predicates, on, needs, cols, table, rel, node, distinct, total, factor })
     }
@@ -237,7 +244,8 @@ impl Planner<'_, '_> {
     fn values_of(&self, sides: [(&Expr, f64); 2]) -> f64 {
         let [(_, a), (_, b)] = sides;
         let unknown = if self.estimates.informed { a.min(b) } else { a.max(b) };
-        let [a, b] = sides.map(|(e, rows)| self.estimates.distinct(e).map_or(unknown, |values| values.min(rows)));
+        let [a, b] =
+            sides.map(|(e, rows)| self.estimates.distinct(e).map_or(unknown, |values| values.min(rows)));
         a.max(b) / sides.iter().map(|(e, _)| self.estimates.present(e)).product::<f64>()
     }
 
@@ -252,10 +260,13 @@ impl Planner<'_, '_> {
         let groups = self.estimates.groups(keys.iter().map(|(own, _)| *own), leaf.factor);
         let partners = leaf.factor / values * others;
         let matched = (groups / values).min(partners).min(1.0);
-        let is_on_keys = keys.len() == leaf.on.len() && keys.iter().all(|(_, other)| graph.set_of(other) != 0);
+        let is_on_keys =
+            keys.len() == leaf.on.len() && keys.iter().all(|(_, other)| graph.set_of(other) != 0);
         let factor = match leaf.kind {
             JoinKind::Semi if is_on_keys && !keys.is_empty() => {
-                for (own, other) in Vec::from_iter(keys.into_iter().map(|(own, other)| (own.clone(), other.clone()))) {
+                for (own, other) in
+                    Vec::from_iter(keys.into_iter().map(|(own, other)| (own.clone(), other.clone())))
+                {
                     let col = self.new_col(&own);
                     graph.owners.insert(col, n);
                     graph.leaves[n].distinct.push((col, own));
@@ -278,10 +289,14 @@ impl Planner<'_, '_> {
             let Kind::Compare(_, two) = &expr.kind else { continue };
             let is_constant = |n: usize| {
                 let leaf = &graph.leaves[sides[n].trailing_zeros() as usize];
-                leaf.predicates.iter().filter_map(|p| p.equated(&leaf.cols)).any(|(own, _)| own.is_same(&two[n]))
+                leaf.predicates
+                    .iter()
+                    .filter_map(|p| p.equated(&leaf.cols))
+                    .any(|(own, _)| own.is_same(&two[n]))
             };
             let [a, b] = sides.map(|side| graph.total(side));
-            let values = if (0..2).all(is_constant) { 1.0 } else { self.values_of([(&two[0], a), (&two[1], b)]) };
+            let values =
+                if (0..2).all(is_constant) { 1.0 } else { self.values_of([(&two[0], a), (&two[1], b)]) };
             let count = so_far.entry(*set).or_insert(1.0);
             let before = std::mem::replace(count, together(*count, values, a.min(b)));
             graph.conditions[at].part = before / *count;

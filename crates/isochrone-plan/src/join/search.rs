@@ -56,7 +56,12 @@ pub(super) enum Step {
     Distinct,
     /// The rows of its leaf in the goal's order.
     Drive,
-    Join { left: usize, right: usize, kind: JoinKind, how: How },
+    Join {
+        left: usize,
+        right: usize,
+        kind: JoinKind,
+        how: How,
+    },
 }
 
 /// A way to join a set.
@@ -102,7 +107,8 @@ pub(super) struct Search<'s, 'p, 'a> {
 impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
     pub fn new(planner: &'s mut Planner<'p, 'a>, graph: Graph) -> Self {
         let mut paths = Vec::from_iter(graph.leaves.iter().enumerate().map(|(n, leaf)| {
-            let (rows, cost) = leaf.node.as_ref().map_or((1.0, Cost::default()), |node| (node.rows, node.cost));
+            let (rows, cost) =
+                leaf.node.as_ref().map_or((1.0, Cost::default()), |node| (node.rows, node.cost));
             Path { set: 1 << n, step: Step::Read, rows, cost, order: Order::NONE, fraction: 1.0 }
         }));
         let mut starts = Vec::new();
@@ -173,7 +179,8 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
     fn ordered(&mut self, n: usize, goal: &Goal, factor: f64) -> Result<Option<Node>, Error> {
         let (graph, leaf) = (&self.graph, &self.graph.leaves[n]);
         let mut own = goal.through(|key| {
-            let equal = graph.classes.iter().filter(|class| class.iter().any(|col| col.is_same(key))).flatten();
+            let equal =
+                graph.classes.iter().filter(|class| class.iter().any(|col| col.is_same(key))).flatten();
             std::iter::once(key).chain(equal).find(|e| e.is_over(&leaf.cols)).cloned()
         });
         let keeps_rows = graph.conditions.is_empty()
@@ -190,7 +197,12 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
     }
 
     /// Joins every set, with one of the `starts` leftmost. Right sides come from `rights`, if it is given.
-    fn exhaustively(&mut self, starts: &[usize], rights: Option<&Table>, crosses: bool) -> Result<Table, Error> {
+    fn exhaustively(
+        &mut self,
+        starts: &[usize],
+        rights: Option<&Table>,
+        crosses: bool,
+    ) -> Result<Table, Error> {
         let all = self.graph.all() as usize;
         let mut table: Table = vec![None; all + 1];
         starts.iter().for_each(|start| table[self.paths[*start].set as usize] = Some(*start));
@@ -199,7 +211,9 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
             let (mut best, mut rows) = (None::<Path>, None);
             let subsets = std::iter::successors(Some(set), |right| Some(right.checked_sub(1)? & set));
             for right in subsets.skip(1) {
-                let (Some(left), inner) = (table[set & !right], rights.unwrap_or(&table)[right]) else { continue };
+                let (Some(left), inner) = (table[set & !right], rights.unwrap_or(&table)[right]) else {
+                    continue;
+                };
                 if inner.is_none() && !right.is_power_of_two()
                     || !crosses && self.graph.neighbors(right as Set) & self.paths[left].set == 0
                 {
@@ -238,7 +252,8 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
             let (graph, set) = (&self.graph, self.paths[joined].set);
             let is_ready = |n: &usize| self.starts[*n].is_some() || graph.leaves[*n].needs & !set == 0;
             let ready = members(graph.neighbors(set) & within & !set).filter(is_ready);
-            let Some((n, _)) = cheapest(ready.map(|n| (n, graph.rows(set | 1 << n) as f32)), |next| next.1) else {
+            let Some((n, _)) = cheapest(ready.map(|n| (n, graph.rows(set | 1 << n) as f32)), |next| next.1)
+            else {
                 return Ok(joined);
             };
             joined = self.join_greedily(joined, 1 << n, self.starts[n])?;
@@ -250,7 +265,10 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
         let so_far = self.paths[left];
         let rows = self.graph.rows(so_far.set | right);
         let is_virtual = members(right).flat_map(|n| &self.graph.leaves[n].node).any(Node::is_virtual);
-        let swaps = so_far.order.keys == 0 && so_far.fraction == 1.0 && !is_virtual && self.has_key(so_far.set, right);
+        let swaps = so_far.order.keys == 0
+            && so_far.fraction == 1.0
+            && !is_virtual
+            && self.has_key(so_far.set, right);
         let swapped = inner.filter(|inner| swaps && so_far.rows < self.paths[*inner].rows);
         let swapped = swapped.map(|inner| self.pair(inner, left, JoinKind::Inner, true, rows));
         let best = cheapest(self.extend(left, right, inner, rows)?.into_iter().chain(swapped), Path::weight);
@@ -262,9 +280,16 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
     }
 
     /// The best way to join a set to a path. `inner`: the set's own path, if it can be an inner join's side.
-    fn extend(&mut self, left: usize, right: Set, inner: Option<usize>, rows: f64) -> Result<Option<Path>, Error> {
+    fn extend(
+        &mut self,
+        left: usize,
+        right: Set,
+        inner: Option<usize>,
+        rows: f64,
+    ) -> Result<Option<Path>, Error> {
         let outer = self.paths[left];
-        let paired = inner.map(|inner| self.pair(left, inner, JoinKind::Inner, self.has_key(outer.set, right), rows));
+        let paired =
+            inner.map(|inner| self.pair(left, inner, JoinKind::Inner, self.has_key(outer.set, right), rows));
         let n = right.trailing_zeros() as usize;
         let leaf = &self.graph.leaves[n];
         if !right.is_power_of_two() || leaf.needs & !outer.set != 0 {
@@ -284,15 +309,23 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
     /// `cost`: of all but the left side.
     fn path(&self, left: usize, right: usize, (kind, how): (JoinKind, How), cost: Cost, rows: f64) -> Path {
         let outer = self.paths[left];
-        let penalty = self.planner.penalty(if how == How::Hash { Method::HashJoin } else { Method::NestLoop });
+        let penalty =
+            self.planner.penalty(if how == How::Hash { Method::HashJoin } else { Method::NestLoop });
         let cost = (outer.cost + cost).plus(rows * OUTPUT_COST).penalized(penalty);
-        Path { set: outer.set | self.paths[right].set, step: Step::Join { left, right, kind, how }, rows, cost, ..outer }
+        Path {
+            set: outer.set | self.paths[right].set,
+            step: Step::Join { left, right, kind, how },
+            rows,
+            cost,
+            ..outer
+        }
     }
 
     /// A join that reads its right side once, and keeps it.
     fn pair(&self, left: usize, right: usize, kind: JoinKind, has_key: bool, rows: f64) -> Path {
         let (l, r) = (&self.paths[left], &self.paths[right]);
-        let hashes = has_key && (self.planner.allows(Method::HashJoin) || !self.planner.allows(Method::NestLoop));
+        let hashes =
+            has_key && (self.planner.allows(Method::HashJoin) || !self.planner.allows(Method::NestLoop));
         let (how, matching) = match hashes {
             true => (How::Hash, l.rows * cost::PROBE),
             false => (How::Loop, l.rows.max(LOOP_ROWS_MIN) * r.rows.max(LOOP_ROWS_MIN)),
@@ -314,7 +347,10 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
             let read = if leaf.kind.stops_at_match() { 1.0 / access.rows } else { 1.0 };
             Some((access.work.part(read), access.latency))
         }))?;
-        Some(work.plus(LOOKUP_COST + latency / LOOKUP_ROWS as f64).times(outer.rows) + Cost::of(latency).blocking())
+        Some(
+            work.plus(LOOKUP_COST + latency / LOOKUP_ROWS as f64).times(outer.rows)
+                + Cost::of(latency).blocking(),
+        )
     }
 
     fn rerun(&mut self, outer: &Path, n: usize) -> Result<Option<Cost>, Error> {
@@ -323,7 +359,9 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
         let whole = self.paths[n].cost;
         let may_pay = outer.rows * outer.fraction * cost::OPEN < whole.weight();
         let is_tried = leaf.table.is_some() && !leaf.on.iter().any(Expr::has_subquery);
-        let Some(rel) = leaf.rel.as_ref().filter(|_| is_only_way || may_pay && !is_tried) else { return Ok(None) };
+        let Some(rel) = leaf.rel.as_ref().filter(|_| is_only_way || may_pay && !is_tried) else {
+            return Ok(None);
+        };
         if !self.reruns.contains_key(&key) {
             let on = Vec::from_iter(self.graph.on(outer.set, n).into_iter().cloned());
             let rel = match is_only_way {
@@ -331,9 +369,13 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
                 false if on.is_empty() || on.iter().any(Expr::is_volatile) => None,
                 false => self.planner.copy(rel),
             };
-            let rel = rel.map(|rel| rel.filtered(on)).map(|rel| if leaf.kind.stops_at_match() { rel.limited(1) } else { rel });
-            let plan = rel.map(|rel| self.planner.trial(|planner| planner.plan_correlated(rel))).transpose()?;
-            let gains = |cost: Cost| (cost.weight() + cost.shared - whole.shared) * KEYED_GAIN_MIN < whole.weight();
+            let rel = rel
+                .map(|rel| rel.filtered(on))
+                .map(|rel| if leaf.kind.stops_at_match() { rel.limited(1) } else { rel });
+            let plan =
+                rel.map(|rel| self.planner.trial(|planner| planner.plan_correlated(rel))).transpose()?;
+            let gains =
+                |cost: Cost| (cost.weight() + cost.shared - whole.shared) * KEYED_GAIN_MIN < whole.weight();
             self.reruns.insert(key, plan.filter(|(node, _)| is_only_way || gains(node.cost)));
         }
         Ok(self.reruns[&key].as_ref().map(|(node, _)| node.cost.plus(cost::OPEN).times(outer.rows)))

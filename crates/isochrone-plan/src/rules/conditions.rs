@@ -31,8 +31,10 @@ pub(crate) fn simplify(predicates: Vec<Expr>, estimates: &Estimates) -> Vec<Expr
             false => p.into_conjuncts(&mut out),
         }
     }
-    let subqueries = out.iter().filter_map(|p| if let Kind::Sub(sub) = &p.kind { Some(&**sub) } else { None });
-    let derived = subqueries.filter(|_| estimates.applies(Rule::DeriveEqualities)).flat_map(implied_by_exists);
+    let subqueries =
+        out.iter().filter_map(|p| if let Kind::Sub(sub) = &p.kind { Some(&**sub) } else { None });
+    let derived =
+        subqueries.filter(|_| estimates.applies(Rule::DeriveEqualities)).flat_map(implied_by_exists);
     out.extend(Vec::from_iter(derived));
     out
 }
@@ -156,4 +158,3 @@ fn in_as_exists(sub: Sub) -> Sub {
     let rel = Rel::Filter { input: Box::new(sub.rel), predicates };
     Sub { kind: SubKind::Exists, left: Vec::new(), rel, cols: Vec::new() }
 }
-

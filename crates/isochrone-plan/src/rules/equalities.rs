@@ -108,4 +108,3 @@ fn equalities(rel: &Rel, out: &mut Vec<Expr>) {
     );
     rel.inputs(&mut |input| equalities(input, out));
 }
-

@@ -20,7 +20,8 @@ pub(super) fn fold(e: &mut Expr, estimates: &Estimates) {
         constants += usize::from(matches!(operand.kind, Kind::Const(_)));
     });
     // Calls of other types were folded when they were bound, within the bounds on memory.
-    let is_small = e.ty == Type::Bool || e.ty.is_integer() || !matches!(e.kind, Kind::Call(..) | Kind::Cast(..));
+    let is_small =
+        e.ty == Type::Bool || e.ty.is_integer() || !matches!(e.kind, Kind::Call(..) | Kind::Cast(..));
     if operands > 0
         && constants == operands
         && is_small
@@ -38,7 +39,9 @@ pub(super) fn fold(e: &mut Expr, estimates: &Estimates) {
     let result = match &mut e.kind {
         Kind::And(items) | Kind::Or(items) => {
             let mut is_decided = false;
-            items.retain(|item| known(item).and_then(|v| v.as_bool()).map(|v| is_decided |= v == decisive).is_none());
+            items.retain(|item| {
+                known(item).and_then(|v| v.as_bool()).map(|v| is_decided |= v == decisive).is_none()
+            });
             match items.len() {
                 _ if is_decided => Some(Expr::bool(decisive)),
                 0 => Some(Expr::bool(!decisive)),
@@ -53,7 +56,9 @@ pub(super) fn fold(e: &mut Expr, estimates: &Estimates) {
                 Some((test, _)) => known(test).map(|_| whens.swap_remove(0).1),
             }
         }
-        Kind::Coalesce(items) if items.len() == 2 && is_determined(&items[0]) && !items[1].is_row_constant() => {
+        Kind::Coalesce(items)
+            if items.len() == 2 && is_determined(&items[0]) && !items[1].is_row_constant() =>
+        {
             let is_null = match &items[0].kind {
                 Kind::Const(value) => Some(value.is_null()),
                 _ => known(&items[0].clone().null_test()).map(|value| value.is_true()),

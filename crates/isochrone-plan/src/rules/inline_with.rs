@@ -60,7 +60,8 @@ impl Inliner<'_> {
                 cte.is_inlined = cte.is_inlined && (!repeated || streams(&cte.rel));
                 if cte.is_inlined {
                     self.operators_max = self.operators_max.max(cte.rel.count(&|_| true));
-                    let exprs = cols.iter().zip(&cte.out).map(|(c, o)| (*c, Expr::col(o.col, o.ty))).collect();
+                    let exprs =
+                        cols.iter().zip(&cte.out).map(|(c, o)| (*c, Expr::col(o.col, o.ty))).collect();
                     *rel = Rel::Project { input: Box::new(cte.rel.clone()), exprs };
                 }
             }

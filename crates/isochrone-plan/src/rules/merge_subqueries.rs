@@ -46,7 +46,8 @@ fn lift(rel: &mut Rel, is_right: bool, cols: &[ColInfo]) -> Option<Vec<(ColId, E
     let Rel::Join { kind, left, right, on } = rel else { return None };
     let (side, other) = if is_right { (right, left) } else { (left, right) };
     let Rel::Project { input, exprs } = &mut **side else { return None };
-    if *kind == JoinKind::Full || !has_tables(input) || input.relations() + other.relations() > RELATIONS_MAX {
+    if *kind == JoinKind::Full || !has_tables(input) || input.relations() + other.relations() > RELATIONS_MAX
+    {
         return None;
     }
     // Where the join finds no partner, a computed column must be NULL too.

@@ -42,7 +42,9 @@ impl Pruner {
         rel.exprs_mut(&mut |e| self.expr(e));
         match rel {
             Rel::Distinct { on, .. } => self.used.extend(&*on),
-            Rel::SetOp { left_cols, right_cols, .. } => self.used.extend(left_cols.iter().chain(&*right_cols)),
+            Rel::SetOp { left_cols, right_cols, .. } => {
+                self.used.extend(left_cols.iter().chain(&*right_cols))
+            }
             Rel::Recursive { sides, .. } => self.used.extend(sides.iter().flatten()),
             Rel::Lock { locking, .. } => {
                 for LockedTable { table, cols, .. } in &locking.tables {
@@ -50,7 +52,9 @@ impl Pruner {
                     self.used.extend(key.map(|at| cols[at]));
                 }
             }
-            Rel::Lateral { left, right, .. } => return [right, left].into_iter().for_each(|side| self.rel(side)),
+            Rel::Lateral { left, right, .. } => {
+                return [right, left].into_iter().for_each(|side| self.rel(side));
+            }
             _ => {}
         }
         rel.inputs_mut(&mut |input| self.rel(input));
@@ -114,7 +118,9 @@ fn is_unique(rel: &Rel, mut given: Vec<ColId>) -> bool {
         }
         Rel::Aggregate { keys, sets, .. } => sets.is_empty() && keys.iter().all(|(c, _)| given.contains(c)),
         Rel::Distinct { on, .. } => on.iter().all(|c| given.contains(c)),
-        Rel::Limit { limit: Some(Expr { kind: Kind::Const(Datum::Int8(1)), .. }), ties, .. } => ties.is_empty(),
+        Rel::Limit { limit: Some(Expr { kind: Kind::Const(Datum::Int8(1)), .. }), ties, .. } => {
+            ties.is_empty()
+        }
         Rel::Limit { input, .. } | Rel::Sort { input, .. } => is_unique(input, given),
         _ => false,
     }

@@ -29,7 +29,8 @@ pub(crate) fn substituted(e: &Expr, values: &[(ColId, Expr)]) -> Option<Expr> {
     e.visit(&mut |e| {
         if let Some(value) = value_of(e).filter(|_| moves) {
             value.children(&mut |e| e.visit(&mut |_| copied += 1));
-            moves = copied <= COPIED_MAX && value.is_plain() && !value.refers_to(&made) && !e.refers_to(&made);
+            moves =
+                copied <= COPIED_MAX && value.is_plain() && !value.refers_to(&made) && !e.refers_to(&made);
         }
     });
     let mut moved = moves.then(|| e.clone())?;

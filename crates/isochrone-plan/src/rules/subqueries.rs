@@ -79,7 +79,9 @@ fn unwrap(mut rel: Rel, conditions: &mut Vec<Expr>) -> Rel {
             }
             Rel::Distinct { input, on } if input.output().iter().all(|c| on.contains(c)) => input.take(),
             Rel::Sort { input, .. } => input.take(),
-            Rel::Limit { input, limit: Some(n), offset: None, .. } if conditions.is_empty() && is_positive(n) => {
+            Rel::Limit { input, limit: Some(n), offset: None, .. }
+                if conditions.is_empty() && is_positive(n) =>
+            {
                 input.take()
             }
             _ => break,

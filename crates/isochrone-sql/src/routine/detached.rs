@@ -93,7 +93,7 @@ impl Detached<'_> {
         variables: Arc<Variables>,
     ) -> Result<Arc<Planned>, Error> {
         let view = self.view().within(Some(variables), false);
-        let planned = make_plan(tree, text, &view, &[], self.eval.settings)?;
+        let planned = make_plan(tree, text, &view, &[], &[], self.eval.settings)?;
         planned.permitted()?;
         if view.is_session_bound() || !planned.tables().is_empty() || planned.calls {
             return Err(needs_session());

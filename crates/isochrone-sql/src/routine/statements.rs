@@ -233,7 +233,7 @@ impl Frame<'_> {
         let (planned, session_bound) = match &mut self.runner {
             Runner::Session(session) => {
                 session.nesting.cursor = cursor;
-                session.plan_nested(&tree, &sql.text, variables.clone())?
+                session.plan_nested(&tree, &sql.text, variables.clone(), &[])?
             }
             Runner::Detached(detached) => (detached.plan(&tree, &sql.text, variables.clone())?, false),
         };
@@ -285,6 +285,7 @@ impl Frame<'_> {
                     self.may_write(&sql.text)?;
                 }
                 let parameters = self.parameters(&compiled, using);
+                let variables = compiled.planned.depends_on_values().then(|| self.variables(sql, using));
                 match &mut self.runner {
                     Runner::Detached(detached) => {
                         detached.run(&compiled.planned, parameters, &mut answer).await?
@@ -303,7 +304,17 @@ impl Frame<'_> {
                             *sql.compiled.lock().unwrap_or_else(PoisonError::into_inner) = None;
                             continue;
                         }
-                        let planned = &compiled.planned;
+                        let planned = &session.variant(compiled.planned.clone(), &parameters, |session| {
+                            let (Some(variables), Statement::Query(tree)) =
+                                (variables, session.parse_text(&sql.text)?)
+                            else {
+                                return Ok(None);
+                            };
+                            session.nesting.cursor = wanted == CURSOR_ROWS;
+                            let (plan, _) =
+                                session.plan_nested(&tree, &sql.text, Arc::new(variables), &parameters)?;
+                            Ok((session.plan_version() == compiled.version).then_some(plan))
+                        })?;
                         if matches!(wanted, CURSOR_ROWS | LOOP_ROWS) && planned.has_effects_by_row() {
                             answer.rest =
                                 Some(Box::pin(session.open_plan(planned.clone(), parameters)).await?);

@@ -134,7 +134,7 @@ impl Session {
         };
         let statement = self.parse_text(&sql)?;
         let prepared = self.prepare_statement(sql.as_str().into(), Some(Arc::new(statement)), Vec::new())?;
-        let planned = self.lock_plan(&prepared).await?;
+        let planned = self.lock_plan(&prepared, &[]).await?;
         let dirty = self.transaction().ddl.dirty.contains(&table.oid);
         self.admit(&planned, true).await?;
         let table = self.table_named(name)?;

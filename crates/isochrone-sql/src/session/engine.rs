@@ -40,6 +40,8 @@ pub struct Planned {
     pub as_of: Option<AsOf>,
     /// The plan that has taken its place, under newer statistics.
     pub(super) successor: std::sync::Mutex<Option<Arc<Planned>>>,
+    /// Its plans for other values of its parameters.
+    pub(super) variants: super::variants::Variants,
 }
 
 impl std::ops::Deref for Planned {
@@ -85,14 +87,22 @@ pub fn make_plan(
     text: &str,
     view: &SessionView,
     declared: &[Option<Type>],
+    values: &[Datum],
     settings: &Settings,
 ) -> Result<Arc<Planned>, Error> {
-    let plan = isochrone_plan::prepare(tree, text, view, declared, settings)?;
+    let plan = isochrone_plan::prepare(tree, text, view, declared, values, settings)?;
     let writes = plan.kind.target().or_else(|| plan.changes.first()?.1.target());
     // The parser's tree comes from the text without the clause.
     let as_of = as_of::find(text)?.map(|(as_of, _)| as_of);
     let locks = lock_table::locks_of(&plan, view.snapshot());
-    Ok(Arc::new(Planned { plan, writes, locks, as_of, successor: Default::default() }))
+    Ok(Arc::new(Planned {
+        plan,
+        writes,
+        locks,
+        as_of,
+        successor: Default::default(),
+        variants: Default::default(),
+    }))
 }
 
 impl Session {
@@ -102,6 +112,17 @@ impl Session {
         tree: &Tree<ast::Statement>,
         text: &str,
         declared: &[Option<Type>],
+    ) -> Result<(PlanRef, bool), Error> {
+        self.plan_with(tree, text, declared, &[])
+    }
+
+    /// The same for some values of its parameters (PV1).
+    pub(super) fn plan_with(
+        &mut self,
+        tree: &Tree<ast::Statement>,
+        text: &str,
+        declared: &[Option<Type>],
+        values: &[Datum],
     ) -> Result<(PlanRef, bool), Error> {
         self.follow_roles();
         self.share_names();
@@ -113,7 +134,7 @@ impl Session {
             // Literals such as 'now' are read while binding.
             self.settings.set_transaction_time(self.current.arrived);
         }
-        let planned = make_plan(tree, text, &view, declared, self.settings.eval())
+        let planned = make_plan(tree, text, &view, declared, values, self.settings.eval())
             .inspect_err(|_| self.current.unplanned_tables = view.tables_named())?;
         let bound = view.is_session_bound() || planned.depends_on_settings();
         let reference = PlanRef { plan: planned, stamp, fingerprint: self.settings.fingerprint() };
@@ -169,7 +190,12 @@ impl Session {
     }
 
     /// SE1: the plan, with its tables locked, under the catalog that holds now.
-    pub(super) async fn lock_plan(&mut self, prepared: &Arc<Prepared>) -> Result<Arc<Planned>, Error> {
+    /// It suits these values of its parameters; without them, it is right for any.
+    pub(super) async fn lock_plan(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        params: &[Datum],
+    ) -> Result<Arc<Planned>, Error> {
         for _ in 0..REPLANS_MAX {
             let losses = self.db.catalog().losses();
             self.db.settle().await?;
@@ -180,6 +206,9 @@ impl Session {
             if !reference.plan.statistics.is_empty() {
                 reference.plan =
                     Box::pin(self.follow_statistics(prepared, reference.plan, reference.stamp)).await?;
+                let (shared, stamp) = (reference.plan.clone(), reference.stamp);
+                let again = |session: &mut Session| session.plan_again(prepared, &shared, params, stamp);
+                reference.plan = self.variant(reference.plan, params, again)?;
             }
             self.rebase()?;
             // Stale: the table was released, and the outcome of the DDL that froze it is unknown.
@@ -278,7 +307,7 @@ impl Session {
 
     /// Takes a query's locks and snapshot without running it.
     pub(super) async fn open_query(&mut self, portal: &mut Portal) -> Result<(), Error> {
-        let planned = self.lock_plan(&portal.prepared).await?;
+        let planned = self.lock_plan(&portal.prepared, &portal.params).await?;
         portal.state = PortalState::Running(self.open_plan(planned, portal.params.to_vec()).await?);
         Ok(())
     }
@@ -335,7 +364,7 @@ impl Session {
         let prepared = portal.prepared.clone();
         let mut running = match std::mem::replace(&mut portal.state, PortalState::Done) {
             PortalState::Start => {
-                let planned = self.lock_plan(&prepared).await?;
+                let planned = self.lock_plan(&prepared, &portal.params).await?;
                 self.admit(&planned, false).await?;
                 if rows_max == 0 {
                     let ran = self.run_whole(&planned, portal.params.to_vec(), sink).await?;
@@ -372,7 +401,7 @@ impl Session {
     /// Rows ahead of a long scan keep changing after its snapshot, so every attempt would fail. A dry run at READ COMMITTED
     /// locks each row in its newest version; all else of it is thrown away, like any attempt (SE2).
     pub(super) async fn lock_rows_first(&mut self, portal: &Portal) -> Result<(), Error> {
-        let planned = self.lock_plan(&portal.prepared).await?;
+        let planned = self.lock_plan(&portal.prepared, &portal.params).await?;
         let scans = match &planned.kind {
             PlanKind::Update(p) => !p.locked,
             PlanKind::Delete(p) => !p.locked,
@@ -506,14 +535,20 @@ impl Session {
         params: Vec<Datum>,
         planning_ns: u64,
     ) -> Result<isochrone_plan::Explained, Error> {
-        let planned = self.lock_plan(prepared).await?;
+        let planned = self.lock_plan(prepared, &params).await?;
         if !explain.analyze {
             // It takes its block's snapshot, as in PostgreSQL.
             if self.in_block() && self.block.isolation(&self.settings) == Isolation::RepeatableRead {
                 self.choose_snapshot(&planned)?;
                 self.transaction().kv.observe().await;
             }
-            return Ok(isochrone_plan::explained(&planned.plan, None));
+            let mut text =
+                isochrone_plan::explained(&planned.plan, None, explain.shown, self.settings.eval());
+            if explain.summary == Some(true) {
+                let planning_ns = self.db.env().clock.monotonic_ns().saturating_sub(planning_ns);
+                text.time("Planning Time", planning_ns as f64 / 1e6);
+            }
+            return Ok(text);
         }
         self.admit(&planned, false).await?;
         let (began, waited) = (self.db.env().clock.monotonic_ns(), self.activity.waited_ns());
@@ -523,11 +558,12 @@ impl Session {
         self.resume(&mut running, 0, &mut nothing).await?;
         let elapsed = self.db.env().clock.monotonic_ns().saturating_sub(began);
         let stats = running.cursor.stats().unwrap_or_default();
-        let mut text = isochrone_plan::explained(&planned.plan, Some(stats));
+        let mut text =
+            isochrone_plan::explained(&planned.plan, Some(stats), explain.shown, self.settings.eval());
         if let Some(waits) = self.txn.as_ref().and_then(|t| t.waits.as_ref()) {
             text.time("Read Wait", waits.reads_us() as f64 / 1e3);
         }
-        if explain.timing {
+        if explain.has_summary() {
             for ((wait, before), (_, after)) in waited.into_iter().zip(self.activity.waited_ns()) {
                 if after > before {
                     text.time(&format!("Wait {}", wait.names().1), (after - before) as f64 / 1e6);

@@ -60,13 +60,7 @@ pub(super) fn locks_of(plan: &Plan, catalog: &CatalogSnapshot) -> Vec<(u32, Mode
     let written: BTreeSet<u32> = kinds().filter_map(PlanKind::target).chain(plan.cascades.clone()).collect();
     let mut rows_locked = BTreeSet::new();
     if !plan.is_read_only() {
-        let roots = kinds().map(|kind| match kind {
-            PlanKind::Query { node, .. } => &**node,
-            PlanKind::Insert(insert) => &insert.source,
-            PlanKind::Update(update) => &update.input,
-            PlanKind::Delete(delete) => &delete.input,
-            PlanKind::Merge(merge) => &merge.input,
-        });
+        let roots = kinds().map(PlanKind::root);
         let others = plan.ctes.iter().flatten().chain(plan.subs.iter().map(|sub| &sub.node));
         let mut nodes: Vec<&Node> = roots.chain(others).collect();
         while let Some(node) = nodes.pop() {

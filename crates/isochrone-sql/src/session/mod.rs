@@ -58,6 +58,7 @@ mod tables;
 mod transaction;
 mod type_definitions;
 pub mod utility;
+mod variants;
 mod views;
 
 #[cfg(test)]

@@ -220,9 +220,10 @@ impl Session {
         tree: &Tree<ast::Statement>,
         text: &str,
         variables: Arc<Variables>,
+        values: &[Datum],
     ) -> Result<(Arc<Planned>, bool), Error> {
         let outer = self.nesting.variables.replace(variables);
-        let planned = self.plan(tree, text, &[]);
+        let planned = self.plan_with(tree, text, &[], values);
         self.nesting.variables = outer;
         planned.map(|(reference, bound)| (reference.plan, bound))
     }

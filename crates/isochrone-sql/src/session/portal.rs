@@ -129,7 +129,7 @@ impl Session {
     }
 
     /// Parses one statement within the bounds on time and memory.
-    pub(super) fn parse_text(&self, text: &str) -> Result<Statement, Error> {
+    pub(crate) fn parse_text(&self, text: &str) -> Result<Statement, Error> {
         self.parse_counted(text).map(|(statement, _)| statement)
     }
 
@@ -584,7 +584,7 @@ impl Session {
                 break;
             }
             let cancel = self.cancel.clone();
-            match cancel.guard(self.lock_plan(&prepared)).await {
+            match cancel.guard(self.lock_plan(&prepared, &[])).await {
                 Err(e) if e.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {
                     let statement = self.parse_text(&prepared.text)?;
                     let text = prepared.text.clone();

@@ -871,14 +871,14 @@ impl Session {
         // The commit belongs to what the statement costs, and so does its wait for the clock (R24): they come before the answer.
         let (waits, writes) =
             self.txn.as_ref().map_or((None, false), |t| (t.waits.clone(), t.kv.buffered_bytes() > 0));
-        if (writes && explain.timing || waits.is_some())
+        if (writes && explain.has_summary() || waits.is_some())
             && explain.analyze
             && last
             && self.block.status == TxnStatus::Idle
         {
             let began_ns = self.db.env().clock.monotonic_ns();
             self.commit().await?;
-            if writes && explain.timing {
+            if writes && explain.has_summary() {
                 told.time(
                     "Commit Time",
                     self.db.env().clock.monotonic_ns().saturating_sub(began_ns) as f64 / 1e6,
@@ -888,10 +888,7 @@ impl Session {
                 told.time("Commit Wait", waits.commit_us() as f64 / 1e3);
             }
         }
-        if !explain.costs {
-            told.drop_estimates();
-        }
-        let texts = explain.format.map(|format| vec![told.document(format)]).unwrap_or(told.lines);
+        let texts = explain.format.map_or_else(|| told.lines(), |format| vec![told.document(format)]);
         texts.iter().map(|text| Ok(vec![parse_text(&explain.ty(), text, self.settings.eval())?])).collect()
     }
 

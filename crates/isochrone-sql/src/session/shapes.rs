@@ -1,7 +1,7 @@
 //! Statements that differ only in their constants share one plan: that of their shape, the text with parameters in their place.
 //!
-//! Only constants are taken whose values no plan depends on: numbers and strings in the outermost WHERE, SET and VALUES, outside
-//! of calls, lists, casts and subqueries.
+//! Numbers and strings are taken in the outermost WHERE, SET and VALUES, outside of calls, lists, casts and
+//! subqueries. Values that want another plan get one, as those of any parameters do (`variants`).
 //!
 //! Invariant
 //!   SH1  A client cannot tell. Where the shape cannot be planned, might be planned worse, or a constant is not of its type,
@@ -157,7 +157,7 @@ impl Session {
         self.share_names();
         let Some(params) = shape.arguments(&prepared, self.settings.eval()) else { return Ok(None) };
         let cancel = self.cancel.clone();
-        match cancel.guard(self.lock_plan(&prepared)).await {
+        match cancel.guard(self.lock_plan(&prepared, &params)).await {
             // DDL came in between: the constants may have other types now.
             _ if prepared.plan.as_ref().is_none_or(|p| p.stamp != self.stamp()) && !cancel.is_asked() => {
                 Ok(None)

@@ -15,7 +15,7 @@ use isochrone_catalog::statistics::Due;
 use isochrone_catalog::statistics::stored::{self, Cause};
 use isochrone_exec::sample::{Effort, Sampler};
 use isochrone_plan::Plan;
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::Session;
 use super::engine::Planned;
@@ -118,16 +118,17 @@ impl Session {
         if !self.has_newer_statistics(&latest).await {
             return Ok(latest);
         }
-        let Some(next) = self.plan_again(prepared, &first, stamp)? else { return Ok(latest) };
+        let Some(next) = self.plan_again(prepared, &first, &[], stamp)? else { return Ok(latest) };
         *lock(&first.successor) = Some(next.clone());
         Ok(next)
     }
 
     /// `None`: the catalog has changed meanwhile.
-    fn plan_again(
+    pub(super) fn plan_again(
         &mut self,
         prepared: &Prepared,
         plan: &Plan,
+        values: &[Datum],
         stamp: u64,
     ) -> Result<Option<Arc<Planned>>, Error> {
         let parsed;
@@ -144,7 +145,7 @@ impl Session {
         }
         let declared: Vec<Option<Type>> = plan.params().iter().copied().map(Some).collect();
         self.nesting.cursor = plan.is_for_cursor;
-        let (next, _) = self.plan(tree, &prepared.text, &declared)?;
+        let (next, _) = self.plan_with(tree, &prepared.text, &declared, values)?;
         Ok((next.stamp == stamp).then_some(next.plan))
     }
 }

@@ -80,10 +80,10 @@ pub struct Copy {
 pub struct Explain {
     /// Run it.
     pub analyze: bool,
-    /// Show costs.
-    pub costs: bool,
-    /// Show times.
-    pub timing: bool,
+    /// What to show of each node.
+    pub shown: isochrone_plan::Shown,
+    /// Whether to show the times of the whole statement, if that was said.
+    pub summary: Option<bool>,
     /// `None`: lines of text.
     pub format: Option<isochrone_plan::Format>,
     /// The statement's text.
@@ -91,6 +91,11 @@ pub struct Explain {
 }
 
 impl Explain {
+    /// Are the times of the whole statement shown?
+    pub fn has_summary(&self) -> bool {
+        self.summary.unwrap_or(self.analyze)
+    }
+
     /// The type of its one column.
     pub fn ty(&self) -> isochrone_types::Type {
         use isochrone_types::Type::{Json, Text};

@@ -44,7 +44,9 @@ impl Session {
             return Ok(shared);
         }
         let known = Vec::from_iter(lock(&shared.variants).iter().map(|(plan, _)| plan.clone()));
-        if let Some(found) = known.into_iter().find(|plan| mode == PlanCacheMode::Auto && plan.suits(params, settings)) {
+        if let Some(found) =
+            known.into_iter().find(|plan| mode == PlanCacheMode::Auto && plan.suits(params, settings))
+        {
             return Ok(found);
         }
         // Only the tables of the shared plan are locked.

@@ -254,7 +254,7 @@ impl Session {
                 SessionView::new(Names { snapshot: Arc::new(catalog), ..self.names() }, self.shared.clone());
             let parsed =
                 isochrone_syntax::parse::parse(sql)?.pop().ok_or_else(|| Error::internal("no statement"))?;
-            let planned = make_plan(&parsed.statement, sql, &catalog, &[], self.settings.eval())?;
+            let planned = make_plan(&parsed.statement, sql, &catalog, &[], &[], self.settings.eval())?;
             self.lock_nested(&planned).await?;
             if self.stamp() == stamp {
                 return Ok(planned);

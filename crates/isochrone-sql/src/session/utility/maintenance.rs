@@ -10,7 +10,8 @@ use sqlparser::tokenizer::Token;
 use super::{Explain, Statement, Tokens};
 
 pub(super) fn explain(t: &mut Tokens) -> Result<Statement, Error> {
-    let mut e = Explain { analyze: false, costs: true, timing: true, format: None, body: String::new() };
+    let shown = isochrone_plan::Shown { costs: true, timing: true, verbose: false };
+    let mut e = Explain { analyze: false, shown, summary: None, format: None, body: String::new() };
     let is_options = t.peek() == Some(&Token::LParen)
         && t.word_at(1).is_some_and(|w| {
             ["analyze", "verbose", "costs", "settings", "buffers", "wal", "timing", "summary", "format"]
@@ -26,9 +27,11 @@ pub(super) fn explain(t: &mut Tokens) -> Result<Statement, Error> {
             };
             match name.as_str() {
                 "analyze" => e.analyze = on()?,
-                "costs" => e.costs = on()?,
-                "timing" => e.timing = on()?,
-                "verbose" | "settings" | "buffers" | "wal" | "summary" => {
+                "costs" => e.shown.costs = on()?,
+                "timing" => e.shown.timing = on()?,
+                "verbose" => e.shown.verbose = on()?,
+                "summary" => e.summary = Some(on()?),
+                "settings" | "buffers" | "wal" => {
                     on()?;
                 }
                 "format" => {
@@ -49,7 +52,7 @@ pub(super) fn explain(t: &mut Tokens) -> Result<Statement, Error> {
         }
     } else {
         e.analyze = t.eat(&["analyze"]) || t.eat(&["analyse"]);
-        let _ = t.eat(&["verbose"]);
+        e.shown.verbose = t.eat(&["verbose"]);
     }
     e.body = t.rest()?;
     Ok(Statement::Explain(e))
