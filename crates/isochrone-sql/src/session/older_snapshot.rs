@@ -180,7 +180,9 @@ fn is_emptied_in_postgresql(then: &TableDescriptor, now: &TableDescriptor) -> bo
     if now.view.is_some() {
         return false;
     }
+    let new_indexes = now.indexes.iter().filter(|index| index.id >= then.next_index_id).count() as u32;
     retyped.iter().any(is_converted)
         || retyped.is_empty()
-            && (&then.primary.columns, then.next_index_id) == (&now.primary.columns, now.next_index_id)
+            && (&then.primary.columns, then.next_index_id + new_indexes)
+                == (&now.primary.columns, now.next_index_id)
 }

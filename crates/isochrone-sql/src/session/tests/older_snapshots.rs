@@ -15,6 +15,11 @@ async fn a_changed_table_has_the_rows_of_the_snapshot() {
             ("create index on t (v)", "select k from t where v = 5", &["5"]),
             ("alter table t add unique (v)", "select k from t where v = 5", &["5"]),
             ("truncate t", "select count(*) from t", &["0"]),
+            (
+                "create index on t (v); truncate t; insert into t values (1, 1)",
+                "select count(*) from t",
+                &["0"],
+            ),
             ("alter table t alter v type bigint", "select count(*) from t", &["0"]),
         ] {
             let (_nodes, [mut a, mut b, _]) = cluster(SETUP).await;
