@@ -75,8 +75,9 @@ impl LocalShards {
                         })
                     },
                 )),
-                // The shard has been idle. A read of its own raises the read limit.
-                Ok(Step::Limit(_)) => Some(Box::pin(async move {
+                Ok(Step::Blocked(_)) if shard.lock().pending_write_on(key, txn, |_| true).is_some() => None,
+                // The shard has been idle, or its lease is new. A read of its own waits until it can serve.
+                Ok(Step::Limit(_) | Step::Blocked(_)) => Some(Box::pin(async move {
                     self.get(ReadAs { uncertain_to: who.ts, ..who }, key).await?;
                     self.lock_and_read_for(gateway, who, key, mode, only_if, wait_max).await
                 }) as BoxFuture<'a, _>),
