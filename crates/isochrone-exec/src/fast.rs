@@ -60,7 +60,7 @@ fn key_of(scan: &Scan, x: &Exec<'_>) -> Result<Option<Key>, Error> {
         let KeyPart::One(e) = part else { return Ok(None) };
         let d = eval(e, RowRef::NONE, &cx)?;
         match isochrone_catalog::rows::narrow(d, *ty) {
-            Some(d) if !d.is_null() => encode_key(&d, ty, *desc, &mut key)?,
+            Some(d) if !d.is_null() && encode_key(&d, ty, *desc, &mut key).is_ok() => {}
             _ => return Ok(None),
         }
     }

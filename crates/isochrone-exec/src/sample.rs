@@ -34,8 +34,9 @@ const KEPT_BYTES_MAX: usize = 16 << 20;
 const KEPT_PART: usize = 8;
 /// What a kept row takes beside its key and value, also while one of its columns is summed up.
 const ROW_BYTES: usize = 128;
-/// Other tasks get to run after so many blocks have been decoded.
-const BLOCKS_PER_YIELD: usize = 32;
+/// Other tasks get the thread, and deadlines are noticed, after so many rows. An expression can be costly.
+const COLUMN_ROWS_PER_YIELD: usize = 4_096;
+const EXPRESSION_ROWS_PER_YIELD: usize = 4;
 
 /// How much is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -172,8 +173,9 @@ async fn search(
 }
 
 /// The distribution of a value that is computed from the key and value of each row.
+/// It yields after every so many rows.
 async fn distribution(
-    ty: Type,
+    (ty, rows_per_yield): (Type, usize),
     blocks: &[Block],
     rows: f64,
     mut compute: impl FnMut(&[u8], &[u8]) -> Result<Datum, Error>,
@@ -185,9 +187,9 @@ async fn distribution(
             // A run of equal values that crosses into the next block is still seen once.
             let run = values.last().filter(|(last, of)| of + 1 >= number && *last == value);
             values.push((value, run.map_or(number, |(_, of)| *of)));
-        }
-        if number % BLOCKS_PER_YIELD == 1 {
-            tokio::task::yield_now().await;
+            if values.len().is_multiple_of(rows_per_yield) {
+                tokio::task::yield_now().await;
+            }
         }
     }
     Ok(Arc::new(ColumnStatistics::of(ty, values, rows)))
@@ -233,7 +235,10 @@ impl Sampler<'_> {
                 let read = |key: &[u8], value: &[u8]| {
                     reader.decode_into(key, value, &mut row).map(|()| std::mem::take(&mut row[0]))
                 };
-                columns.insert(column.id, distribution(column.ty, &blocks, rows, read).await?);
+                columns.insert(
+                    column.id,
+                    distribution((column.ty, COLUMN_ROWS_PER_YIELD), &blocks, rows, read).await?,
+                );
             }
             for index in Vec::from_iter(expression_indexes(table).filter(|_| !blocks.is_empty())) {
                 for key in 0..index.columns.len() {
@@ -278,7 +283,7 @@ impl Sampler<'_> {
             memory.grow(value.memory_bytes())?;
             Ok(value)
         };
-        distribution(ty, blocks, rows, compute).await.ok()
+        distribution((ty, EXPRESSION_ROWS_PER_YIELD), blocks, rows, compute).await.ok()
     }
 }
 

@@ -5,7 +5,7 @@ use isochrone_base::{Key, KeyRange};
 use isochrone_catalog::rows::narrow;
 use isochrone_plan::eval::{EvalCx, RowRef, eval};
 use isochrone_plan::expr::Comparison;
-use isochrone_plan::node::{Bound, KeyPart, Scan, Span};
+use isochrone_plan::node::{Bound, COMBINATIONS_MAX, KeyPart, Scan, Span};
 use isochrone_types::function::like_range;
 use isochrone_types::key::encode_key;
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, cast};
@@ -38,6 +38,18 @@ fn check_count(keys: usize) -> Result<(), Error> {
 fn extended(prefix: &[u8], value: &Datum, (ty, desc): Column) -> Result<Key, Error> {
     let mut key = with_room(prefix);
     encode_key(value, &ty, desc, &mut key).map(|()| key)
+}
+
+/// `None` if the value cannot be encoded, such as one that is too long. No stored key equals it.
+fn storable<T>(encoded: Result<T, Error>) -> Result<Option<T>, Error> {
+    match encoded {
+        Err(e)
+            if [SqlState::PROGRAM_LIMIT_EXCEEDED, SqlState::FEATURE_NOT_SUPPORTED].contains(&e.sqlstate) =>
+        {
+            Ok(None)
+        }
+        other => other.map(Some),
+    }
 }
 
 fn with_room(prefix: &[u8]) -> Key {
@@ -104,7 +116,11 @@ impl Spans<'_> {
             let values: Vec<Datum> = match part {
                 KeyPart::One(e) | KeyPart::Same(e) => {
                     let Some(d) = stored(value(e)?) else { return Ok(Vec::new()) };
-                    prefixes.iter_mut().try_for_each(|prefix| encode_key(&d, ty, *desc, prefix))?;
+                    let encoded =
+                        prefixes.iter_mut().try_for_each(|prefix| encode_key(&d, ty, *desc, prefix));
+                    if storable(encoded)?.is_none() {
+                        return Ok(Vec::new());
+                    }
                     continue;
                 }
                 KeyPart::Many(list) => list.iter().map(value).collect::<Result<_, _>>()?,
@@ -114,12 +130,15 @@ impl Spans<'_> {
                 },
             };
             let values = Vec::from_iter(values.into_iter().filter_map(stored));
-            check_count(prefixes.len().saturating_mul(values.len()))?;
+            if prefixes.len() > 1 && prefixes.len().saturating_mul(values.len()) > COMBINATIONS_MAX {
+                break;
+            }
+            check_count(values.len())?;
             let pairs = prefixes.iter().flat_map(|prefix| values.iter().map(move |d| (prefix, d)));
             let key = |(prefix, d): (&Key, _)| {
                 self.cx.eval.settings.interrupt.check().and_then(|()| extended(prefix, d, (*ty, *desc)))
             };
-            prefixes = pairs.map(key).collect::<Result<_, _>>()?;
+            prefixes = pairs.filter_map(|pair| storable(key(pair)).transpose()).collect::<Result<_, _>>()?;
         }
         Ok(prefixes)
     }

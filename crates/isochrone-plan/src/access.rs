@@ -137,6 +137,9 @@ impl Planner<'_, '_> {
             let penalty = self.risk(way, total, conditions, goal) + self.penalty(method(way));
             way.work = way.work.penalized(penalty);
         }
+        // Programs are used to getting a whole table in the order of its primary key.
+        let shows_order = t.cols.iter().any(|c| self.used.contains(c));
+        ways.retain(|way| way.index.number == 0 || way.is_keyed() || way.order.keys > 0 || !shows_order);
         ways
     }
 

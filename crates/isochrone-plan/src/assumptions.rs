@@ -1,9 +1,9 @@
 //! What a plan assumes of the values of its parameters.
 //!
 //! Invariant
-//!   PV1  Whatever the planner learns from a parameter's value is recorded here. A plan that was made with
-//!        values runs only with values that meet all its assumptions. One that was made without is right for
-//!        all values, and its assumptions tell whether it is also good for them.
+//!   PAR1  Whatever the planner learns from a parameter's value is recorded here. A plan that was made with
+//!         values runs only with values that meet all its assumptions. One that was made without is right for
+//!         all values, and its assumptions tell whether it is also good for them.
 
 use std::borrow::Cow;
 
@@ -21,8 +21,8 @@ const ROWS_SLACK: f64 = 10.0;
 /// One thing that a plan counts on.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Assumption {
-    /// A condition has this value. `None`: it could not be computed.
-    Test(Expr, Option<Datum>),
+    /// A condition or a count has this value. `None`: it could not be computed.
+    Value(Expr, Option<Datum>),
     /// Whether conditions imply the predicate of a partial index.
     Implies { facts: Vec<Expr>, predicate: Expr, holds: bool },
     /// A limit or an array counts about so many rows.
@@ -54,7 +54,7 @@ fn is_near(a: f64, b: f64) -> bool {
 impl Assumptions {
     pub fn hold(&self, values: Values) -> bool {
         self.list.iter().all(|assumption| match assumption {
-            Assumption::Test(e, value) => values.of(e).map(Cow::into_owned) == *value,
+            Assumption::Value(e, value) => values.of(e).map(Cow::into_owned) == *value,
             Assumption::Implies { facts, predicate, holds } => {
                 implies_with(values, facts, predicate) == *holds
             }

@@ -36,6 +36,7 @@ pub(crate) fn is_leakproof(e: &Expr) -> bool {
             | InList(..)
             | InSet(..)
             | Quantified(QuantOp::Compare(_), ..) => false,
+            Kind::Array(_, items) => items.iter().any(|item| item.ty.element().is_some()),
             Cast(from, _) => {
                 !(matches!((from.ty, e.ty), (Type::Int2, Type::Int4) | (Type::Int2 | Type::Int4, Type::Int8))
                     || from.ty.is_string() && e.ty == Type::Text)

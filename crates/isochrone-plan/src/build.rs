@@ -26,6 +26,7 @@ use crate::rules::conditions::simplify;
 use crate::rules::push::substituted;
 use crate::rules::{outer_joins, subqueries};
 use crate::selectivity::{ELEMENTS_UNKNOWN, guess};
+use crate::values::Values;
 
 /// Trees that are copied to be planned a second way, and the bytes of a statement's nodes up to which that is
 /// done. Past either, the first way is taken.
@@ -193,12 +194,12 @@ impl<'p, 'a> Planner<'p, 'a> {
             Rel::Project { .. } => Self::plan_projection,
             Rel::Join { kind: crate::rel::JoinKind::Full, .. } => Self::plan_full_join,
             Rel::Table { .. } | Rel::Join { .. } => Self::plan_joins,
+            Rel::Sort { .. } => Self::plan_sort,
             _ if has_semi_join && self.applies(Rule::JoinSubqueries) => Self::plan_joins,
             Rel::Lateral { .. } => Self::plan_lateral,
             Rel::Window { .. } => Self::plan_window,
             Rel::Aggregate { .. } => Self::plan_aggregate,
             Rel::Distinct { .. } => Self::plan_distinct,
-            Rel::Sort { .. } => Self::plan_sort,
             Rel::Limit { limit: None, offset: None, .. } => Self::plan_barrier,
             Rel::Limit { .. } => Self::plan_limit,
             Rel::SetOp { .. } => Self::plan_set_operation,
@@ -294,7 +295,7 @@ impl<'p, 'a> Planner<'p, 'a> {
     }
 
     fn function_rows(&self, call: &SetCall) -> f64 {
-        let integer = |e: &Expr| if let Kind::Const(value) = &e.kind { value.as_i64() } else { None };
+        let integer = |e: &Expr| Values { params: &[], ..self.estimates.values }.of(e)?.as_i64();
         match (call.function.as_ref().map(|f| f.name), &call.args[..]) {
             (None, _) => 1.0,
             (Some("unnest"), [array]) => self.estimates.count(array, ELEMENTS_UNKNOWN),
@@ -330,7 +331,9 @@ impl<'p, 'a> Planner<'p, 'a> {
         exprs.retain(|(c, e)| self.used.contains(c) || e.is_volatile());
         let moves = |p: &Expr| !p.has_subquery() || !p.is_volatile() && subqueries::candidate(p).is_some();
         let (below, above) = self.push(predicates, |p| moves(p).then(|| substituted(p, &exprs))?);
-        let inner = self.before_filter(goal, &above).through(|key| substituted(key, &exprs));
+        let is_stable = goal.order.is_empty() || !exprs.iter().any(|(_, e)| e.is_volatile());
+        let inner =
+            self.before_filter(goal, &above).through(|key| substituted(key, &exprs).filter(|_| is_stable));
         let below = simplify(below, &self.estimates);
         let input = self.plan(*input, below, &inner)?;
         exprs.iter().for_each(|(c, e)| self.estimates.note_copy(*c, e));
@@ -370,6 +373,7 @@ impl<'p, 'a> Planner<'p, 'a> {
         if node.invariant {
             (node, predicates) = self.hash_lookup(node, predicates)?;
         }
+        let once = simplify(once, &self.estimates);
         if !once.is_empty() {
             let is_empty = once.iter().any(|p| matches!(p.kind, Kind::Const(_)));
             let condition = self.exprs(vec![Expr::and(once)], &[])?;
@@ -393,7 +397,11 @@ impl<'p, 'a> Planner<'p, 'a> {
     }
 }
 
-/// Parts predicates that need subqueries from those that do not.
+/// Parts predicates that need subqueries from those that do not. One that may fail stays behind them if it was.
 pub(crate) fn split_subqueries(predicates: Vec<Expr>) -> (Vec<Expr>, Vec<Expr>) {
-    predicates.into_iter().partition(|p| !p.has_subquery())
+    let mut is_guarded = false;
+    predicates.into_iter().partition(|p| {
+        is_guarded |= p.has_subquery();
+        !(is_guarded && (p.has_subquery() || p.is_risky()))
+    })
 }

@@ -151,11 +151,15 @@ impl Planner<'_, '_> {
         if keys.is_empty() {
             return Ok((input, rest));
         }
-        let mut node = self.over(input, |input| NodeOp::HashLookup { input, keys, values });
-        let shared = node.cost.shared + node.cost.total + node.rows * cost::BUILD;
-        node.rows = (node.rows / distinct.unwrap_or(100.0)).max(1.0);
-        node.cost = Cost { startup: 0.0, total: node.rows, shared, ..node.cost };
-        Ok((node, rest))
+        Ok((self.spool(input, keys, values, distinct.unwrap_or(100.0)), rest))
+    }
+
+    /// See [`NodeOp::HashLookup`]. The keys have so many `distinct` values.
+    pub(crate) fn spool(&mut self, input: Node, keys: Vec<Expr>, values: Vec<Expr>, distinct: f64) -> Node {
+        let shared = input.cost.shared + input.cost.total + input.rows * cost::BUILD;
+        let rows = (input.rows / distinct).max(1.0);
+        let cost = Cost { startup: 0.0, total: rows, shared, ..input.cost };
+        Node { rows, cost, ..self.over(input, |input| NodeOp::HashLookup { input, keys, values }) }
     }
 
     /// Plans a tree that runs for each row of the columns that it refers to.

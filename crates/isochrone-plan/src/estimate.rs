@@ -16,7 +16,7 @@ use isochrone_types::planner::Rule;
 use crate::assumptions::{Assumption, Assumptions, implies_with};
 use crate::bind::Binder;
 use crate::cost::Prices;
-use crate::expr::{ColId, Expr};
+use crate::expr::{ColId, Expr, Kind};
 use crate::selectivity::{Distributions, Selectivity};
 use crate::values::{Values, is_determined};
 
@@ -32,7 +32,7 @@ pub(crate) struct Estimates<'a> {
     /// Other statistics or parameters could give another plan.
     pub has_choice: Cell<bool>,
     pub prices: Prices,
-    /// For estimates alone. What a plan's answer depends on is asked through a method that records it (PV1).
+    /// For estimates alone. What a plan's answer depends on is asked through a method that records it (PAR1).
     pub values: Values<'a>,
     /// With their versions, by table id.
     tables: BTreeMap<u32, (Arc<TableStatistics>, u64)>,
@@ -47,6 +47,8 @@ impl<'a> Estimates<'a> {
         let all = binder.catalog.names().map(|names| &names.db.statistics);
         let (mut tables, mut informed, mut known) = (BTreeMap::new(), false, Distributions::default());
         for (table, _) in &binder.instances {
+            known.has_hidden_rows |= table.row_security.enabled
+                || table.plain_view().is_some_and(|view| view.option("security_barrier") == Some("true"));
             if let Some(found) = all.and_then(|all| all.get(table)) {
                 informed |= found.0.rows >= ROWS_UNKNOWN || found.0.analyzed || table.row_estimate > 0;
                 tables.insert(table.table_id, found);
@@ -90,14 +92,17 @@ impl<'a> Estimates<'a> {
         if is_for_all { Assumptions::default() } else { Assumptions { list, known: self.known } }
     }
 
-    /// The value of a condition on parameters alone.
-    pub fn test(&self, e: &Expr) -> Option<Datum> {
+    /// The value of a constant, or of an expression of parameters. The plan may count on it.
+    pub fn value(&self, e: &Expr) -> Option<Datum> {
+        if let Kind::Const(value) = &e.kind {
+            return Some(value.clone());
+        }
         if !is_determined(e) || !e.has_parameter() {
             return None;
         }
         self.has_choice.set(true);
         let value = self.values.of(e).map(Cow::into_owned);
-        self.assume(Assumption::Test(e.clone(), value.clone())).then_some(value)?
+        self.assume(Assumption::Value(e.clone(), value.clone())).then_some(value)?
     }
 
     /// Is the predicate of a partial index true wherever the facts are?
@@ -154,7 +159,8 @@ impl<'a> Estimates<'a> {
 
     /// This expression is the n-th key of an index.
     pub fn note_key(&mut self, table: &TableDescriptor, index_id: u32, n: usize, key: &Expr) {
-        let statistics = self.tables.get(&table.table_id).filter(|_| self.informed);
+        let statistics =
+            self.tables.get(&table.table_id).filter(|_| self.informed && !self.known.has_hidden_rows);
         let found = statistics.and_then(|(statistics, _)| statistics.expression(index_id, n));
         self.known.expressions.extend(found.map(|found| (key.clone(), found.clone())));
     }

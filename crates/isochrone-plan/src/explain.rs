@@ -137,6 +137,7 @@ fn step_of(op: &NodeOp) -> Step {
         NodeOp::Sort { .. } => "Incremental Sort",
         NodeOp::Values { .. } => "Values Scan",
         NodeOp::Function { .. } => "Function Scan",
+        NodeOp::HashLookup { keys, .. } if keys.is_empty() => "Materialize",
         NodeOp::HashLookup { .. } => "Hash Lookup",
         NodeOp::Recursive { .. } => "Recursive Union",
         NodeOp::WorkTable(_) => "WorkTable Scan",

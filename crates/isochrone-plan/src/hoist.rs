@@ -22,6 +22,12 @@ fn is_subquery_value(e: &Expr) -> bool {
     suits && subqueries == 1
 }
 
+fn reads_row(e: &Expr) -> bool {
+    let mut found = false;
+    e.visit_own(&mut |e| found |= matches!(e.kind, Kind::Col(_)));
+    found
+}
+
 impl Planner<'_, '_> {
     /// Is it a column of a table that an index has among its keys?
     pub(crate) fn is_indexed(&self, col: ColId) -> bool {
@@ -35,42 +41,34 @@ impl Planner<'_, '_> {
 
     /// `subquery_keys`: in `column = (SELECT ..)` the subquery is planned now, and its value counts as a constant.
     pub(crate) fn hoist_subqueries(&mut self, conditions: &mut [Expr]) -> Result<(), Error> {
+        // An earlier condition with a subquery may be a guard. Behind one, only a key is worth the risk.
+        let mut is_guarded = false;
         for condition in conditions {
             match &mut condition.kind {
                 _ if !self.applies(Rule::SubqueryKeys) => break,
-                // Every branch of an OR must give keys, so none is a guard for the others.
-                Kind::And(items) | Kind::Or(items) if items.iter().all(|e| self.compares_keys(e)) => {
+                // A branch that needs no row may be a guard for the others.
+                Kind::And(items) | Kind::Or(items)
+                    if self.estimates.informed && items.iter().all(reads_row) =>
+                {
                     self.hoist_subqueries(items)?
                 }
+                Kind::Or(items) if items.iter().any(Expr::has_subquery) => {
+                    self.estimates.has_choice.set(true)
+                }
                 Kind::Compare(_, two) | Kind::Quantified(_, _, two) => {
-                    if let Some(at) =
-                        (0..2).find(|at| is_subquery_value(&two[*at]) && self.may_be_key(&two[1 - at]))
-                    {
+                    if let Some(at) = (0..2).find(|at| {
+                        is_subquery_value(&two[*at])
+                            && reads_row(&two[1 - at])
+                            && (!is_guarded || two[1 - at].as_column().is_some_and(|c| self.is_indexed(c)))
+                    }) {
                         two[at] = self.physical(std::mem::replace(&mut two[at], Expr::bool(false)), &[])?;
                     }
                 }
                 _ => {}
             }
+            is_guarded |= condition.has_subquery();
         }
         Ok(())
-    }
-
-    fn compares_keys(&self, e: &Expr) -> bool {
-        match &e.kind {
-            Kind::And(items) | Kind::Or(items) => items.iter().all(|e| self.compares_keys(e)),
-            Kind::Compare(_, two) => {
-                two.iter().any(|side| side.as_column().is_some_and(|c| self.is_indexed(c)))
-            }
-            _ => false,
-        }
-    }
-
-    /// An expression may be the key of an index, and a computed column may stand for one.
-    fn may_be_key(&self, e: &Expr) -> bool {
-        match e.as_column() {
-            Some(col) => self.binder.cols[col as usize].instance.is_none() || self.is_indexed(col),
-            None => e.is_plain() && !e.is_row_constant(),
-        }
     }
 
     /// In `column = f(constants)`, where `f` is a user's stable function, the call is made when the execution

@@ -19,7 +19,7 @@ use crate::expr::{Expr, Kind};
 use crate::goal::Goal;
 use crate::node::{Node, NodeOp};
 use crate::rel::{JoinKind, Rel};
-use crate::rules::equalities::close_over_constants;
+use crate::rules::equalities::{close_over_constants, compare_constants};
 
 impl Planner<'_, '_> {
     /// Plans a tree of joins, or one relation with the subqueries of its conditions.
@@ -27,10 +27,25 @@ impl Planner<'_, '_> {
         let Flat { mut items, conditions, .. } = self.flatten(rel, predicates, goal)?;
         let mut conjuncts = Vec::new();
         conditions.into_iter().for_each(|c| c.into_conjuncts(&mut conjuncts));
-        let (mut plain, late): (Vec<Expr>, Vec<Expr>) =
-            conjuncts.into_iter().partition(|p| p.is_plain() && !p.is_row_constant());
         if self.applies(Rule::DeriveEqualities) {
-            close_over_constants(&mut plain);
+            close_over_constants(&mut conjuncts);
+            compare_constants(&mut conjuncts);
+        }
+        let mut is_guarded = false;
+        let (mut plain, mut late): (Vec<Expr>, Vec<Expr>) = conjuncts.into_iter().partition(|p| {
+            is_guarded |= items.len() == 1 && p.has_subquery();
+            p.is_plain() && !p.is_row_constant() && !(is_guarded && p.is_risky())
+        });
+        // Left joins drop no rows, so a subquery runs no more often before them than after them.
+        if let [first, rest @ ..] = &mut items[..]
+            && !rest.is_empty()
+            && rest.iter().all(|item| item.kind == JoinKind::Left)
+        {
+            let cols = Vec::from_iter(rest.iter().flat_map(|item| item.rel.output()));
+            let leading =
+                late.iter().take_while(|p| p.has_subquery() && !p.is_volatile() && !p.refers_to(&cols));
+            let count = if plain.iter().any(|p| p.refers_to(&cols)) { 0 } else { leading.count() };
+            first.predicates.extend(late.drain(..count));
         }
         let goal =
             if late.iter().all(Expr::is_row_constant) { goal } else { &self.before_filter(goal, &late) };

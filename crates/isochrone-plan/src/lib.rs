@@ -213,7 +213,7 @@ impl Plan {
     }
 
     /// Is it a plan for these values, which have the types of its parameters? One that was made for other values
-    /// must not run unless it is (PV1).
+    /// must not run unless it is (PAR1).
     pub fn suits(&self, params: &[Datum], settings: &Settings) -> bool {
         self.depth().run(|| self.assumptions.hold(values::Values { params, settings }))
     }

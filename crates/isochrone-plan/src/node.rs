@@ -85,6 +85,10 @@ pub enum Bound {
     NotNull,
 }
 
+/// Combinations of the values of several lists that are looked up. A span that may have more ends with the list
+/// that could pass this. Its condition stays in the filter, so that the scan can leave that list out.
+pub const COMBINATIONS_MAX: usize = 1 << 14;
+
 /// Some keys of an index.
 #[derive(Clone, Debug, Default)]
 pub struct Span {

@@ -30,6 +30,8 @@ pub(crate) const ELEMENTS_UNKNOWN: f64 = 10.0;
 pub(crate) struct Distributions {
     pub columns: BTreeMap<ColId, Arc<ColumnStatistics>>,
     pub expressions: Vec<(Expr, Arc<ColumnStatistics>)>,
+    /// A barrier may hide sampled rows. As in PostgreSQL, only comparisons of columns then look at their values.
+    pub has_hidden_rows: bool,
 }
 
 impl Distributions {
@@ -139,7 +141,7 @@ impl Selectivity<'_> {
                     _ => ELEMENTS_UNKNOWN * statistics.equal(None),
                 }
             }
-            Kind::Call(f, args) if matches!(f.name(), "~~" | "!~~") => {
+            Kind::Call(f, args) if matches!(f.name(), "~~" | "!~~") && !self.known.has_hidden_rows => {
                 let like = like(statistics(args.first()?)?, self.values.of(args.get(1)?)?.as_str()?)?;
                 if f.name() == "~~" { like } else { 1.0 - like }
             }

@@ -3,6 +3,7 @@
 use isochrone_types::Error;
 use isochrone_types::planner::Rule;
 
+use crate::barrier::is_leakproof;
 use crate::build::Planner;
 use crate::cost::{self, Cost};
 use crate::expr::{ColId, Expr, Kind};
@@ -24,7 +25,12 @@ impl Planner<'_, '_> {
             unreachable!("it is called for set operations")
         };
         let is_append = op == SetOpKind::Union && all;
-        let moves = |p: &Expr| if is_append { p.is_plain() } else { respects_groups(p, &cols, &cols) };
+        let moves = |p: &Expr| match op {
+            _ if is_append => p.is_plain(),
+            SetOpKind::Union => respects_groups(p, &cols, &cols),
+            // It will see rows that the operation drops.
+            _ => respects_groups(p, &cols, &cols) && is_leakproof(p),
+        };
         let (below, above) = self.push(predicates, |p| (self.has_room() && moves(p)).then(|| p.clone()));
         let mut inner = match op {
             SetOpKind::Union => self.before_filter(goal, &above),

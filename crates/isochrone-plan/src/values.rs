@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use isochrone_types::{Datum, EvalContext, Settings, Type, Volatility};
+use isochrone_types::{Category, Datum, EvalContext, Settings, Type, Volatility};
 
 use crate::bind::formula::NoSequences;
 use crate::eval::{EvalCx, RowRef, eval};
@@ -27,7 +27,10 @@ fn is_computable(e: &Expr, stable: bool) -> bool {
     let mut computable = match &e.kind {
         Kind::Call(f, _) | Kind::Quantified(QuantOp::Call(f), ..) => match (&**f, f.volatility()) {
             (Function::Builtin(_), Volatility::Immutable) => true,
-            (Function::Builtin(_), Volatility::Stable) => stable,
+            // Others without arguments, such as `current_user`, need the session.
+            (Function::Builtin(f), Volatility::Stable) => {
+                stable && (!f.arg_types.is_empty() || e.ty.category() == Category::DateTime)
+            }
             _ => false,
         },
         Kind::Cast(from, _) => stable || is_plain(from.ty) && is_plain(e.ty),

@@ -5,6 +5,7 @@ use isochrone_types::planner::Rule;
 use isochrone_types::{AggregateSpec, Datum, Error, ResolvedFunction};
 
 use crate::build::Planner;
+use crate::estimate::Estimates;
 use crate::expr::{ColId, Comparison, Expr, Kind};
 use crate::goal::Goal;
 use crate::node::{Node, NodeOp};
@@ -120,12 +121,15 @@ impl Window {
     }
 }
 
-fn integer(e: &Expr) -> Option<i64> {
-    if let Kind::Const(value) = &e.kind { value.as_i64().filter(|n| *n >= 0) } else { None }
-}
-
 /// `push_limits`: how many first rows are needed, if the window's functions look at no later ones.
-fn rows_needed(window: &Window, above: &[Expr], goal: &Goal, keys: &[SortKey]) -> Option<i64> {
+fn rows_needed(
+    window: &Window,
+    above: &[Expr],
+    goal: &Goal,
+    keys: &[SortKey],
+    estimates: &Estimates,
+) -> Option<i64> {
+    let integer = |e: &Expr| estimates.value(e)?.as_i64().filter(|n| *n >= 0);
     use WindowFunction::{DenseRank, Rank, RowNumber};
     if !window.calls.iter().all(|call| matches!(call.function, RowNumber | Rank | DenseRank)) {
         return None;
@@ -175,7 +179,8 @@ impl Planner<'_, '_> {
         let keys = window.partition.iter().cloned().map(SortKey::ascending);
         let keys = Vec::from_iter(keys.chain(window.order.iter().cloned()));
         let goal = self.before_filter(goal, &above);
-        let needed = rows_needed(&window, &above, &goal, &keys).filter(|_| self.applies(Rule::PushLimits));
+        let needed = rows_needed(&window, &above, &goal, &keys, &self.estimates)
+            .filter(|_| self.applies(Rule::PushLimits));
         let sorted = needed.into_iter().fold(Rel::Sort { input: Box::new(input), keys }, Rel::limited);
         // A partition is read to its end before its first row is given.
         let streams = !window.partition.is_empty();

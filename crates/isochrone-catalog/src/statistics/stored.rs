@@ -130,11 +130,15 @@ pub fn save<'a>(
         if committed(db, table).is_none_or(|now| now.columns != table.columns) {
             return Ok(());
         }
-        if is_worth_writing(old.as_ref(), new, cause, store.now()) {
-            txn.put(key(table.table_id), Some(codec::encode(new)))?;
+        // Partitions may keep their rows in a region, and the record has values from all of them.
+        let is_stored = table.primary.partitions == Default::default();
+        let writes =
+            if is_stored { is_worth_writing(old.as_ref(), new, cause, store.now()) } else { old.is_some() };
+        if writes {
+            txn.put(key(table.table_id), is_stored.then(|| codec::encode(new)))?;
             txn.set_max_ts(store.schema_lease());
             txn.commit().await?;
-        } else if cause == Cause::Automatic {
+        } else if cause == Cause::Automatic || !is_stored {
             return Ok(());
         }
         announce(db, &Message::Statistics { table_id: table.table_id, taken: new.taken }).await

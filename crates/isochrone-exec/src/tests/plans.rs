@@ -19,37 +19,30 @@ async fn tables() -> Db {
     db
 }
 
-/// The first words of each line.
+/// Its lines without their indentation.
 fn shape(plan: &str) -> String {
-    let lines: Vec<String> = plan
-        .lines()
-        .map(|l| {
-            let l = l.trim().trim_start_matches("->").trim();
-            l.split("  (rows").next().unwrap_or(l).to_owned()
-        })
-        .collect();
-    lines.join("\n")
+    Vec::from_iter(plan.lines().map(|line| line.trim_start_matches([' ', '-', '>']))).join("\n")
 }
 
 #[tokio::test]
 async fn keys_and_ranges() {
     let db = tables().await;
     let check = |sql: &str, expected: &str| assert_eq!(shape(&db.explain(sql)), expected, "{sql}");
-    check("SELECT * FROM big WHERE id = 5", "Index Scan using big_pkey on big\nIndex Cond: ((id = 5))");
+    check("SELECT * FROM big WHERE id = 5", "Index Scan using big_pkey on big\nIndex Cond: (id = 5)");
     check(
         "SELECT * FROM big WHERE 5 = id AND v = 'x'",
-        "Index Scan using big_pkey on big\nIndex Cond: ((5 = id))\nFilter: (v = 'x')",
+        "Index Scan using big_pkey on big\nIndex Cond: (5 = id)\nFilter: (v = 'x'::text)",
     );
     check(
         "SELECT * FROM big WHERE id IN (1, $1)",
-        "Index Scan using big_pkey on big\nIndex Cond: ((id IN (1, $1)))",
+        "Index Scan using big_pkey on big\nIndex Cond: (id IN (1, $1))",
     );
     check(
         "SELECT * FROM big WHERE id BETWEEN 5 AND 9",
         "Index Scan using big_pkey on big\nIndex Cond: ((id >= 5) AND (id <= 9))",
     );
-    check("SELECT * FROM big WHERE k = 7", "Index Scan using big_k on big\nIndex Cond: ((k = 7))");
-    check("SELECT id FROM big WHERE k = 7", "Index Only Scan using big_k on big\nIndex Cond: ((k = 7))");
+    check("SELECT * FROM big WHERE k = 7", "Index Scan using big_k on big\nIndex Cond: (k = 7)");
+    check("SELECT id FROM big WHERE k = 7", "Index Only Scan using big_k on big\nIndex Cond: (k = 7)");
     check("SELECT * FROM big WHERE w = 7", "Seq Scan on big\nFilter: (w = 7)");
     check(
         "SELECT * FROM pair WHERE a = 1 AND b > 2",
@@ -58,7 +51,7 @@ async fn keys_and_ranges() {
     check("SELECT * FROM pair WHERE b = 1", "Seq Scan on pair\nFilter: (b = 1)");
     check(
         "SELECT * FROM (SELECT id AS x, v FROM big) q WHERE x = 3",
-        "Project\nIndex Scan using big_pkey on big\nIndex Cond: ((id = 3))".trim_start_matches("Project\n"),
+        "Index Scan using big_pkey on big\nIndex Cond: (id = 3)",
     );
     db.check("SELECT count(*) FROM big WHERE id BETWEEN 5 AND 9 AND id <> 7", "4").await;
     db.check("SELECT count(*) FROM big WHERE k = 7", "5").await;
@@ -76,7 +69,7 @@ async fn an_or_of_ranges_reads_ranges() {
     let check = |sql: &str, expected: &str| assert_eq!(shape(&db.explain(sql)), expected, "{sql}");
     check(
         "SELECT id FROM big WHERE k BETWEEN 5 AND 9 OR k BETWEEN $1 AND $2",
-        "Index Only Scan using big_k on big\nIndex Cond: ((((k >= 5) AND (k <= 9)) OR ((k >= $1) AND (k <= $2))))",
+        "Index Only Scan using big_k on big\nIndex Cond: (((k >= 5) AND (k <= 9)) OR ((k >= $1) AND (k <= $2)))",
     );
     check("SELECT id FROM big WHERE k = 5 OR w = 9", "Seq Scan on big\nFilter: ((k = 5) OR (w = 9))");
     check(
@@ -110,17 +103,20 @@ async fn an_or_of_ranges_reads_ranges() {
 async fn order_comes_from_keys() {
     let db = tables().await;
     let check = |sql: &str, expected: &str| assert_eq!(shape(&db.explain(sql)), expected, "{sql}");
-    check("SELECT * FROM big ORDER BY id LIMIT 3", "Limit\nSeq Scan on big");
+    check("SELECT * FROM big ORDER BY id LIMIT 3", "Limit\nIndex Scan using big_pkey on big");
     check("SELECT * FROM big ORDER BY id DESC LIMIT 3", "Limit\nIndex Scan Backward using big_pkey on big");
-    check("SELECT * FROM big ORDER BY v LIMIT 3", "Limit\nSort (top-N)\nSort Key: v\nSeq Scan on big");
+    check("SELECT * FROM big ORDER BY v LIMIT 3", "Limit\nSort\nSort Key: v\nSeq Scan on big");
     check(
         "SELECT * FROM pair WHERE a = 3 ORDER BY b DESC",
-        "Index Scan Backward using pair_pkey on pair\nIndex Cond: ((a = 3))",
+        "Index Scan Backward using pair_pkey on pair\nIndex Cond: (a = 3)",
     );
-    check("SELECT max(id) FROM big", "Aggregate\nLimit\nIndex Scan Backward using big_pkey on big");
+    check(
+        "SELECT max(id) FROM big",
+        "Aggregate\nLimit\nIndex Scan Backward using big_pkey on big\nIndex Cond: (id IS NOT NULL)",
+    );
     check(
         "SELECT min(k) FROM big",
-        "Aggregate\nLimit\nIndex Only Scan using big_k on big\nFilter: (k IS NOT NULL)",
+        "Aggregate\nLimit\nIndex Only Scan using big_k on big\nIndex Cond: (k IS NOT NULL)",
     );
     db.check("SELECT id FROM big ORDER BY id DESC LIMIT 2", "500\n499").await;
     db.check("SELECT max(id), min(k) FROM big", "500|0").await;
@@ -132,16 +128,17 @@ async fn order_comes_from_keys() {
 async fn joins_look_up_or_hash() {
     let db = tables().await;
     let check = |sql: &str, expected: &str| assert_eq!(shape(&db.explain(sql)), expected, "{sql}");
-    check("SELECT v FROM small s JOIN big b ON b.id = s.big_id",
-        "Project\nNested Loop\nSeq Scan on small s\nIndex Scan using big_pkey on big b\nIndex Cond: ((id = big_id))"
-            .trim_start_matches("Project\n"));
+    check(
+        "SELECT v FROM small s JOIN big b ON b.id = s.big_id",
+        "Nested Loop\nSeq Scan on small s\nIndex Scan using big_pkey on big b\nIndex Cond: (id = s.big_id)",
+    );
     check(
         "SELECT v FROM big b JOIN pair p ON b.w = p.a",
-        "Hash Join\nHash Cond: (w = a)\nSeq Scan on big b\nSeq Scan on pair p",
+        "Hash Join\nHash Cond: (b.w = p.a)\nSeq Scan on big b\nHash\nSeq Scan on pair p",
     );
     check(
         "SELECT s.id FROM small s, big b WHERE s.id = b.id AND s.id = 4",
-        "Hash Join\nHash Cond: (id = id)\nIndex Scan using small_pkey on small s\nIndex Cond: ((id = 4))\nIndex Scan using big_pkey on big b\nIndex Cond: ((id = 4))",
+        "Hash Join\nHash Cond: (s.id = b.id)\nIndex Scan using small_pkey on small s\nIndex Cond: (id = 4)\nHash\nIndex Scan using big_pkey on big b\nIndex Cond: (id = 4)",
     );
     db.check("SELECT count(v) FROM small s JOIN big b ON b.id = s.big_id", "10").await;
     db.check("SELECT count(*) FROM small s LEFT JOIN big b ON b.id = s.big_id + 450", "10").await;
@@ -152,10 +149,7 @@ async fn analyze_counts() {
     let db = tables().await;
     let text = db.analyzed("SELECT v FROM small s JOIN big b ON b.id = s.big_id").await;
     assert!(text.contains("rows=10 loops=1"), "{text}");
-    assert!(
-        text.contains("Index Scan using big_pkey on big b  (rows=1) (actual time=0.000 rows=10 loops=10)"),
-        "{text}"
-    );
+    assert!(text.contains("Index Scan using big_pkey on big b (actual rows=1 loops=10)"), "{text}");
 }
 
 #[tokio::test]

@@ -476,12 +476,12 @@ impl ShardClient for Router {
 
     fn look_up<'a>(&'a self, who: ReadAs, lookups: &'a Lookups) -> BoxFuture<'a, Result<Answers, Error>> {
         let key = lookups.key();
-        if self.leads(key) {
-            return self.local.look_up(who, lookups);
-        }
         // R6: single reads of the replica here need no hop, and no leader.
         if self.here(who, |local| local.get_here(who, key)).is_some() {
             return Box::pin(std::future::ready(Ok(Answers::default())));
+        }
+        if self.leads(key) {
+            return self.local.look_up(who, lookups);
         }
         let request = Request::LookUp(who, lookups.clone());
         Box::pin(self.ask(key, request, ANSWER_WAIT_MAX, expect!(Response::Answers)))

@@ -1,6 +1,7 @@
 //! Makes the scan for a way to read a table.
 
 use isochrone_kv::Lock;
+use isochrone_types::planner::Method;
 use isochrone_types::{Datum, Error};
 
 use super::indexes::Key;
@@ -23,17 +24,8 @@ impl Planner<'_, '_> {
     ) -> Result<Node, Error> {
         self.estimates.note_read(&t.table, &t.cols, predicates);
         let conditions = Vec::from_iter(predicates);
-        if self.repeated && predicates.iter().any(Expr::has_outer) {
-            let access = self.access(t, &conditions, &Goal::default());
-            // Where no index serves the correlation, a hash table may.
-            if !access.is_point()
-                && !access.uses(Expr::has_outer)
-                && let (below, above) = self.split_at_lookup(predicates.to_vec())
-                && !above.is_empty()
-            {
-                let node = self.plan_table(t, &below, &Goal::default())?;
-                return self.filter(node, above);
-            }
+        if let Some(node) = self.plan_spooled(t, predicates, goal)? {
+            return Ok(node);
         }
         let access = self.access(t, &conditions, goal);
         let (mut scan, cols, _) = self.scan(t, &access, &conditions, &[])?;
@@ -45,6 +37,35 @@ impl Planner<'_, '_> {
             order: access.order,
             ..self.node(NodeOp::Scan(Box::new(scan)), cols, access.rows, access.cost())
         })
+    }
+
+    /// Where no index serves a correlation, the rows that meet the other conditions are read once and kept.
+    fn plan_spooled(
+        &mut self,
+        t: &TableRef,
+        predicates: &[Expr],
+        goal: &Goal,
+    ) -> Result<Option<Node>, Error> {
+        if !self.repeated || !self.allows(Method::Material) {
+            return Ok(None);
+        }
+        let Some(first) = predicates.iter().position(Expr::has_outer) else { return Ok(None) };
+        let access = self.access(t, &Vec::from_iter(predicates), &Goal::default());
+        if access.is_point() || access.uses(Expr::has_outer) {
+            return Ok(None);
+        }
+        let (mut below, above) = self.split_at_lookup(predicates.to_vec());
+        if !above.is_empty() {
+            let node = self.plan_table(t, &below, &Goal::default())?;
+            return self.filter(node, above).map(Some);
+        }
+        if first == 0 || !goal.order.is_empty() {
+            return Ok(None);
+        }
+        let above = below.split_off(first);
+        let node = self.plan_table(t, &below, &Goal::default())?;
+        let node = self.spool(node, Vec::new(), Vec::new(), 1.0);
+        self.filter(node, above).map(Some)
     }
 
     /// Gives also its columns, and the conditions that it cannot check. `outer` is what its keys see.

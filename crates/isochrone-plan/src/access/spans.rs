@@ -16,6 +16,7 @@ use super::terms::Term;
 use super::{Index, TableRef};
 use crate::estimate::Estimates;
 use crate::expr::{Expr, Kind};
+use crate::node::COMBINATIONS_MAX;
 use crate::selectivity::ELEMENTS_UNKNOWN;
 
 /// Conditions that are looked at for the branches of ORs, for one index. Further ORs only filter.
@@ -146,17 +147,24 @@ impl<'f> Finder<'f> {
                 break;
             };
             span.parts.push(*term);
-            used.push((*e, true));
             seeks *= match term {
                 Term::List(items) => items.len() as f64,
                 Term::Set(set, _) => set.values.len() as f64,
                 Term::Array(array) => self.estimates.values.count(array).unwrap_or(ELEMENTS_UNKNOWN),
                 _ => 1.0,
             };
+            let may_be_left_out = term.is_list()
+                && span.parts.iter().filter(|term| term.is_list()).count() > 1
+                && (seeks > COMBINATIONS_MAX as f64
+                    || span.parts.iter().any(|term| matches!(term, Term::Array(_))));
+            used.push((*e, !may_be_left_out));
+            if may_be_left_out {
+                break;
+            }
         }
         let is_whole =
             span.parts.len() == searched.len() && !span.parts.iter().any(|term| term.admits_null());
-        let point = self.index.is_unique && is_whole;
+        let point = self.index.is_unique && is_whole && used.iter().all(|(_, exact)| *exact);
         let found = if point { seeks } else { self.entries(used.iter().map(|(e, _)| *e)) };
         let spans = Vec::from_iter((!used.is_empty()).then_some(span));
         Keys { spans, conditions: used, point, found: found.max(1.0), seeks: seeks.max(1.0) }

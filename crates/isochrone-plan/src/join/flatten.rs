@@ -54,6 +54,8 @@ pub(super) struct Flat {
     pub conditions: Vec<Expr>,
     /// Left joins below the top are taken apart too.
     reorders: bool,
+    /// It has no computed table.
+    is_stored: bool,
 }
 
 impl Planner<'_, '_> {
@@ -61,7 +63,7 @@ impl Planner<'_, '_> {
         // What a computed table costs depends on the keys that reach it, so the written order counts.
         let is_stored = !rel.has_virtual();
         let reorders = is_stored && self.applies(Rule::ReorderOuterJoins);
-        let mut flat = Flat { items: Vec::new(), conditions, reorders };
+        let mut flat = Flat { items: Vec::new(), conditions, reorders, is_stored };
         self.take_apart(rel, &mut flat, ITEMS_MAX, true)?;
         let own = flat.items.iter().flat_map(|item| item.on.iter().chain(&item.predicates));
         if flat.items.iter().any(|item| matches!(item.rel, Rel::Limit { .. }))
@@ -83,7 +85,10 @@ impl Planner<'_, '_> {
         }
         let moves = |conditions: &[Expr]| is_top || !conditions.iter().any(Expr::is_volatile);
         match rel {
-            Rel::Filter { input, predicates } if moves(&predicates) => {
+            // Among the join's conditions, one with a subquery would come after all joins.
+            Rel::Filter { input, predicates }
+                if moves(&predicates) && (!flat.is_stored || predicates.iter().all(Expr::is_plain)) =>
+            {
                 flat.conditions.extend(self.conditions(predicates)?);
                 self.take_apart(*input, flat, room, false)?;
             }
@@ -151,7 +156,7 @@ impl Planner<'_, '_> {
             };
             if self.applies(Rule::JoinSubqueries)
                 && !(locks_by_key && sub.rel.is_correlated())
-                && let Some(joined) = subqueries::as_join(condition, &cols, self.repeated)
+                && let Some(joined) = subqueries::as_join(condition, &cols, self.repeated, &self.estimates)
             {
                 *condition = Expr::bool(true);
                 let (predicates, on) = (self.conditions(joined.predicates)?, self.conditions(joined.on)?);

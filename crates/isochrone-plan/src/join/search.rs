@@ -188,7 +188,8 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
         let top = own.top.take().filter(|_| keeps_rows && self.planner.applies(Rule::PushLimits));
         let own = Goal { top, ..own.scaled(factor) };
         // A sort would compute its keys for rows that the join drops.
-        let may_sort = own.rows.is_some() && (keeps_rows || own.order.iter().all(|k| is_leakproof(&k.expr)));
+        let may_sort =
+            own.rows.is_some() && (own.top.is_some() || own.order.iter().all(|k| is_leakproof(&k.expr)));
         let rel = leaf.rel.as_ref().filter(|_| !own.order.is_empty() && leaf.origin == Origin::From);
         let Some(rel) = rel.and_then(|rel| self.planner.copy(rel)) else { return Ok(None) };
         let plan = if may_sort { Planner::sort } else { Planner::plan };

@@ -6,6 +6,44 @@ use crate::expr::{ColId, Comparison, Expr, Kind, Sub, SubKind};
 use crate::references::alike;
 use crate::rel::{JoinKind, Rel};
 
+/// Among more conjuncts, no contradictions are looked for.
+const COMPARED_MAX: usize = 64;
+
+/// `a = 5 AND a > $1` gives `5 > $1`, which can tell without a row that there is none.
+pub(crate) fn compare_constants(conjuncts: &mut Vec<Expr>) {
+    let is_given = |e: &Expr| matches!(e.kind, Kind::Const(_) | Kind::Param(_));
+    let mut derived = Vec::new();
+    for (at, p) in conjuncts.iter().enumerate().filter(|_| (2..=COMPARED_MAX).contains(&conjuncts.len())) {
+        let Kind::Compare(Comparison::Eq, two) = &p.kind else { continue };
+        let Some(side) = two.iter().position(is_given) else { continue };
+        let (value, column) = (&two[side], &two[1 - side]);
+        let is_column = |e: &Expr| e.as_column().is_some() && e.is_same(column) && alike(e.ty, value.ty);
+        for (other, q) in conjuncts.iter().enumerate() {
+            let (mut columns, mut is_simple) = (
+                0,
+                match q.kind {
+                    Kind::Compare(op, _) => op != Comparison::Eq || other > at,
+                    _ => matches!(q.kind, Kind::InList(..) | Kind::InSet(..) | Kind::IsNull(_)),
+                },
+            );
+            q.children(&mut |operand| match is_column(operand) {
+                true => columns += 1,
+                false => is_simple &= is_given(operand),
+            });
+            if is_simple && columns == 1 && q != p {
+                let mut test = q.clone();
+                test.children_mut(&mut |operand| {
+                    if is_column(operand) {
+                        *operand = value.clone();
+                    }
+                });
+                derived.push(test);
+            }
+        }
+    }
+    conjuncts.append(&mut derived);
+}
+
 /// `a = b AND a = 5` gives `b = 5`: a second table gets a key, too.
 pub(crate) fn close_over_constants(conjuncts: &mut Vec<Expr>) {
     let mut known: Vec<(ColId, Expr)> = Vec::new();

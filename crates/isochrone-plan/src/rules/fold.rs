@@ -1,7 +1,7 @@
 //! `fold_constants`: computes what is constant in a condition, and drops the branches that this decides.
 //!
 //! A test of parameters counts as a constant where it decides a branch, as in `$1 IS NULL OR a = $1`. The plan
-//! is then only for values that give the same outcome (PV1).
+//! is then only for values that give the same outcome (PAR1).
 
 use std::borrow::Cow;
 
@@ -31,10 +31,7 @@ pub(super) fn fold(e: &mut Expr, estimates: &Estimates) {
         e.kind = Kind::Const(value);
         return;
     }
-    let known = |test: &Expr| match &test.kind {
-        Kind::Const(value) => Some(value.clone()),
-        _ => estimates.test(test),
-    };
+    let known = |test: &Expr| estimates.value(test);
     let (decisive, ty) = (matches!(e.kind, Kind::Or(_)), e.ty);
     let result = match &mut e.kind {
         Kind::And(items) | Kind::Or(items) => {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use super::push::substituted;
 use crate::bind::ColInfo;
+use crate::bind::routine::called;
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{JoinKind, Rel};
 
@@ -23,7 +24,9 @@ pub(super) fn merge(rel: &mut Rel, cols: &[ColInfo]) {
 fn decorrelate(rel: &mut Rel) {
     if let Rel::Lateral { kind, left, right, on } = rel
         && let Rel::Filter { input, predicates } = &mut **right
-        && matches!(**input, Rel::Table { .. })
+        && has_tables(input)
+        && input.is_pure()
+        && input.free().is_empty()
         && predicates.iter().all(|p| p.is_plain() && !p.is_risky())
     {
         let on = predicates.drain(..).chain(on.drain(..)).collect();
@@ -43,7 +46,11 @@ fn has_tables(rel: &Rel) -> bool {
 
 /// Takes the projection off one side of a join, and gives the one that must be put above it.
 fn lift(rel: &mut Rel, is_right: bool, cols: &[ColInfo]) -> Option<Vec<(ColId, Expr)>> {
-    let Rel::Join { kind, left, right, on } = rel else { return None };
+    let (kind, left, right, on) = match rel {
+        Rel::Join { kind, left, right, on } => (kind, left, right, on),
+        Rel::Lateral { kind, left, right, on } if is_right => (kind, left, right, on),
+        _ => return None,
+    };
     let (side, other) = if is_right { (right, left) } else { (left, right) };
     let Rel::Project { input, exprs } = &mut **side else { return None };
     if *kind == JoinKind::Full || !has_tables(input) || input.relations() + other.relations() > RELATIONS_MAX
@@ -55,7 +62,8 @@ fn lift(rel: &mut Rel, is_right: bool, cols: &[ColInfo]) -> Option<Vec<(ColId, E
     let own = input.output();
     let moves = |e: &Expr| match e.kind {
         Kind::Col(c) if own.contains(&c) => true,
-        _ => !is_nullable && e.is_plain(),
+        // A routine may be costly, and the join may have more rows.
+        _ => !is_nullable && e.is_plain() && !e.any(&|e| called(e).is_some()),
     };
     // Copies of a WITH query share their column ids.
     let mut taken = BTreeSet::new();

@@ -4,8 +4,8 @@
 //! tree is planned, since they depend on the conditions that have come down from above.
 //!
 //! Invariant
-//!   RW1  No rule copies or drops a volatile expression whose value is used, or moves one across a join. None
-//!        moves a condition below a security barrier, unless it is leakproof.
+//!   RWR1  No rule copies or drops a volatile expression whose value is used, or moves one across a join. None
+//!         moves a condition below a security barrier, unless it is leakproof.
 
 pub(crate) mod conditions;
 pub(crate) mod equalities;

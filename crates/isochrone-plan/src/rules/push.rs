@@ -43,6 +43,7 @@ pub(crate) fn respects_groups(p: &Expr, keys: &[ColId], cols: &[ColId]) -> bool 
     // Equal values such as 1.0 and 1.00 can be told apart, though not by comparing them.
     let splits = |e: &Expr| match e.kind {
         Kind::Col(c) if keys.contains(&c) => key_loses(e.ty) && !is_leakproof(p),
+        Kind::Cast(ref from, _) => key_loses(from.ty) && from.refers_to(keys),
         Kind::Col(c) => cols.contains(&c),
         _ => false,
     };

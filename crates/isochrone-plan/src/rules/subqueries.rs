@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::push::substituted;
+use crate::estimate::Estimates;
 use crate::expr::{ColId, Expr, Kind, Sub, SubKind};
 use crate::rel::{JoinKind, Rel};
 
@@ -33,7 +34,12 @@ pub(crate) fn candidate(condition: &Expr) -> Option<(JoinKind, &Sub)> {
 }
 
 /// `outer`: the columns of the rows that the condition judges. `repeated`: their query may run many times.
-pub(crate) fn as_join(condition: &Expr, outer: &[ColId], repeated: bool) -> Option<Joined> {
+pub(crate) fn as_join(
+    condition: &Expr,
+    outer: &[ColId],
+    repeated: bool,
+    estimates: &Estimates,
+) -> Option<Joined> {
     let (kind, sub) = candidate(condition)?;
     let mut made = BTreeSet::new();
     sub.rel.made(&mut made);
@@ -51,21 +57,22 @@ pub(crate) fn as_join(condition: &Expr, outer: &[ColId], repeated: bool) -> Opti
         let (_, value) = exprs.iter().find(|(c, _)| c == col)?;
         conditions.push(Expr::col(*col, value.ty).equals(left.clone()));
     }
-    let rel = if is_pure { unwrap(sub.rel.clone(), &mut conditions) } else { sub.rel.clone() };
+    let rel = if is_pure { unwrap(sub.rel.clone(), &mut conditions, estimates) } else { sub.rel.clone() };
     let (cols, mut is_guarded) = (rel.output(), false);
     // A condition that may fail stays behind a correlation that was written before it.
     let (on, predicates): (Vec<Expr>, _) = conditions.into_iter().partition(|p| {
         is_guarded |= p.refers_to(outer);
         p.refers_to(outer) || is_guarded && p.is_risky()
     });
+    let moves = |p: &Expr| p.is_plain() && !(p.is_risky() && p.refers_to(outer) && sub.left.is_empty());
     let is_key = |p: &Expr| p.equated(&cols).is_some_and(|(_, other)| other.refers_to(outer));
-    let is_join = on.iter().any(is_key) && on.iter().all(Expr::is_plain) && rel.free().is_empty();
+    let is_join = on.iter().any(is_key) && on.iter().all(moves) && rel.free().is_empty();
     is_join.then_some(Joined { kind, rel, predicates, on })
 }
 
 /// Takes off a tree what does not decide whether one of its rows meets the conditions. Its filters join those.
-fn unwrap(mut rel: Rel, conditions: &mut Vec<Expr>) -> Rel {
-    let is_positive = |e: &Expr| matches!(&e.kind, Kind::Const(n) if n.as_i64() > Some(0));
+fn unwrap(mut rel: Rel, conditions: &mut Vec<Expr>, estimates: &Estimates) -> Rel {
+    let is_positive = |e: &Expr| estimates.value(e).is_some_and(|n| n.as_i64() > Some(0));
     loop {
         rel = match &mut rel {
             Rel::Filter { input, predicates } => {

@@ -116,7 +116,7 @@ impl Session {
         self.plan_with(tree, text, declared, &[])
     }
 
-    /// The same for some values of its parameters (PV1).
+    /// The same for some values of its parameters (PAR1).
     pub(super) fn plan_with(
         &mut self,
         tree: &Tree<ast::Statement>,

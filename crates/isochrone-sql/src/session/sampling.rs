@@ -21,6 +21,8 @@ pub(super) async fn refresh(
     deadline: impl Future<Output = ()>,
 ) -> bool {
     let db = &names.db;
+    // The caller's transaction may have added or dropped columns, and may yet roll back.
+    let table = &stored::committed(db, table).unwrap_or_else(|| table.clone());
     let began = db.env().clock.monotonic_ns();
     let (new, in_time) = tokio::select! {
         biased;

@@ -54,9 +54,11 @@ impl Session {
     async fn analyze_table(&mut self, table: Arc<TableDescriptor>, alone: bool) -> Result<(), Error> {
         let (names, mut memory) = (self.names(), self.activity.account());
         let (db, interrupt) = (&names.db, Some(self.settings.eval().interrupt.clone()));
+        // All sessions share statistics, so uncommitted rows and columns count only in a table that no other can see.
+        let committed = stored::committed(db, &table);
+        let is_private = committed.is_none() && !self.reads_the_past();
+        let table = committed.unwrap_or(table);
         let sampler = Sampler { names: &names, table: &table, interrupt };
-        // All sessions share statistics, so uncommitted rows count only in a table that no other can see.
-        let is_private = stored::committed(db, &table).is_none() && !self.reads_the_past();
         let (statistics, txn) = match self.txn.as_mut().filter(|_| is_private && !alone) {
             Some(txn) => {
                 (sampler.seen_by(&mut *txn.kv, Effort::ANALYZE, &mut memory).await?, Some(txn.kv.id()))

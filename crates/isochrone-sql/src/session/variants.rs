@@ -1,6 +1,6 @@
 //! Plans for values of parameters that a statement's shared plan does not suit.
 //!
-//! Each is made for the first values that needed it, and serves all that meet its assumptions (PV1). They hang on
+//! Each is made for the first values that needed it, and serves all that meet its assumptions (PAR1). They hang on
 //! the shared plan, and go with it when the catalog or the statistics change.
 
 use std::collections::VecDeque;

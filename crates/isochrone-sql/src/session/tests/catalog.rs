@@ -165,7 +165,7 @@ async fn plans_as_documents() {
     for (format, part) in [
         ("json", r#"[{"Plan":{"NodeType":"Limit","Plans":[{"#),
         ("yaml", r#"-Plan:NodeType:"Limit"Plans:-NodeType"#),
-        ("xml", r#"&lt;'"')</Filter></Plan></Plans></Plan>"#),
+        ("xml", r#"&lt;'"'::text)</Filter></Plan></Plans></Plan>"#),
     ] {
         let plan = c
             .run(&format!("explain (format {format}, costs off) select * from t where s < '\"' limit 1"))

@@ -75,7 +75,7 @@ async fn a_rare_term_beside_a_frequent_one_reads_little() {
     let plan = c.run(r#"explain analyze select * from t where j @> '{"all": 1, "n": 7}'"#).await;
     let read: Vec<u32> = plan
         .lines()
-        .find(|l| l.contains("Read:"))
+        .find(|l| l.contains("index entries"))
         .expect(&plan)
         .split(' ')
         .filter_map(|w| w.parse().ok())

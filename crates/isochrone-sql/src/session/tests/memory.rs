@@ -22,7 +22,7 @@ const TOO_LARGE: &[&str] = &[
     "select string_agg(repeat('x', 1000000), '') from generate_series(1, 60) g",
     "select array_agg(repeat('x', 1000000 + g)) from generate_series(1, 60) g",
     "select string_to_array(repeat('x,', 4000000), ',')",
-    "select count(*) from generate_series(1, 10) a join generate_series(1, 900000) b on a = b + 0",
+    "select count(*) from generate_series(1, 900000) a join generate_series(1, 900000) b on a = b + 0",
     "select count(*) from generate_series(1, 2) a left join generate_series(1, 1900000) b on a > b",
     "with w as materialized (select g, 'some text' || g as t from generate_series(1, 900000) g) select count(*) from w a, w b where a.g = 1 and b.g = 1",
     "select 1 where 1000000 in (select g from generate_series(1, 900000) g)",

@@ -31,6 +31,7 @@ mod migrations;
 mod names;
 mod notify;
 mod older_snapshots;
+mod plans;
 mod privileges;
 mod queries;
 mod races;

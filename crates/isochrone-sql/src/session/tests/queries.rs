@@ -164,7 +164,8 @@ async fn equalities_keep_the_work_linear() {
                 line.rsplit_once(name).unwrap().1.split([' ', ')']).next().unwrap().parse::<u64>().unwrap()
             };
             assert!(
-                count("rows=") <= 10_000 && (count("loops=") <= 2 || !line.contains("Seq Scan")),
+                count("rows=") * count("loops=") <= 10_000
+                    && (count("loops=") <= 2 || !line.contains("Seq Scan")),
                 "{plan}"
             );
         }

@@ -11,6 +11,8 @@ const TABLES: &str = "create type mood as enum ('sad', 'glad');
     insert into t select g, nullif(g * 7919 % 20011, 0) * nullif(sign(g % 5), 0), least(g, 10000), md5(g::text) || repeat('x', 80)
     from generate_series(1, 30000) g";
 
+const SAMPLE_STEPS_MAX: usize = 10_000;
+
 /// Queries whose rows come in a certain order. Each needs the disk in a share.
 const ORDERED: &[&str] = &[
     "select id, s from t order by k desc nulls last",
@@ -70,6 +72,10 @@ async fn rows_are_the_same_as_in_memory() {
         );
         let plan = small.run(&format!("explain analyze {sql}")).await;
         assert!(plan.contains("Disk Usage"), "{plan}");
+        // A sample that the statement has started in the background holds memory until it ends.
+        for _ in (0..SAMPLE_STEPS_MAX).take_while(|_| memory.used() >= at_rest) {
+            tokio::task::yield_now().await;
+        }
         assert!(temp.bytes() == 0 && memory.used() < at_rest, "{sql}: {temp:?} {memory:?}");
     }
 }

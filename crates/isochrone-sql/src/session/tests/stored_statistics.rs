@@ -168,3 +168,21 @@ async fn a_sample_has_the_first_and_last_rows() {
     let bounds = known(&c).0.column(&table(&c).columns[0]).unwrap().histogram.clone();
     assert_eq!((bounds.first(), bounds.last()), (Some(&Datum::Int4(1)), Some(&Datum::Int4(30_000))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn values_of_a_partitioned_table_are_not_stored() {
+    let (store, mut c) = started(2_000).await;
+    c.ok("ANALYZE t").await;
+    c.ok("ALTER TABLE t PARTITION BY LIST (id) (PARTITION one VALUES IN (1))").await;
+    c.ok("ANALYZE t").await;
+    assert_eq!(record(&store, &table(&c)).await, None);
+    assert_eq!(c.rows(DISTINCT).await, ["5"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_column_that_was_rolled_back_leaves_no_statistics() {
+    let (_, mut c) = started(100).await;
+    c.ok("BEGIN; ALTER TABLE t ADD hidden text DEFAULT 'secret'; ANALYZE t; ROLLBACK").await;
+    c.ok("ALTER TABLE t ADD shown text").await;
+    assert_eq!(c.rows("SELECT count(*) FROM pg_stats WHERE attname = 'shown'").await, ["0"]);
+}

@@ -279,7 +279,7 @@ async fn prepared_statements_and_cursors() {
         > explain (costs off) select b from t where a = 1
         columns: QUERY PLAN
         Index Scan using t_pkey on t
-        Index Cond: ((a = 1))
+        Index Cond: (a = 1)
         EXPLAIN
         ",
     )
