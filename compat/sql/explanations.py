@@ -36,17 +36,17 @@ class Case:
         self.before, self.step, self.after = self.steps[:at], self.steps[at], self.steps[at + 1 :]
 
     @contextlib.contextmanager
-    def rerun(self, steps: list[Step]) -> Iterator[Session]:
-        """Yields PostgreSQL's session as it is after the steps."""
+    def rerun(self, steps: list[Step], name: str = "") -> Iterator[Session]:
+        """Yields one of PostgreSQL's sessions as it is after the steps: by default the one that differs."""
         with self.postgres.prepared(self.schedule) as sessions:
             determined = Determined(Recorder(sessions, self.postgres.monitors[0]), self.schedule.clients)
             for step in steps:
                 determined.run(step)
             self.postgres.note_ddl(self.schedule, determined.recorder.trace)
-            yield sessions[self.session]
+            yield sessions[name or self.session]
 
-    def answer(self, steps: list[Step]) -> Answer | None:
-        with self.rerun(steps) as session:
+    def answer(self, steps: list[Step], name: str = "") -> Answer | None:
+        with self.rerun(steps, name) as session:
             return answer_of(session)
 
     def is_alike_with(self, change: str, undo: str) -> bool:
@@ -161,7 +161,7 @@ def wakes_at_savepoint(case: Case) -> bool:
 def loses_a_name(case: Case) -> bool:
     """The second of two creations of one name gets the error that PostgreSQL gives if it comes later."""
     is_race = (ending(case.want), ending(case.got)) == ("23505", "42P07")
-    return is_race and case.answer([*case.before, *case.after, case.step]) == case.got
+    return is_race and case.answer([*case.steps, Step(case.session, "ROLLBACK"), case.step]) == case.got
 
 
 def overtakes_a_release(case: Case) -> bool:
@@ -176,6 +176,20 @@ def overtakes_a_release(case: Case) -> bool:
     )
 
 
+def overtakes_a_request(case: Case) -> bool:
+    """A statement does not queue behind a table lock that the step before has asked for at another node."""
+    if case.want or case.after or not case.before:
+        return False
+    last, clients = case.before[-1], case.schedule.clients
+    if not is_ddl(last.text) and not last.text.startswith("LOCK"):
+        return False
+    is_waiting = case.answer(case.before, last.session) is None
+    is_remote = clients[last.session].node != clients[case.session].node
+    return is_waiting and is_remote and case.answer([*case.before[:-1], case.step]) == case.got
+
+
+# These depend on the timing of messages, so they must not happen again when their schedule is repeated.
+RACES = ("release", "request")
 EXPLANATIONS: dict[str, Callable[[Case], bool]] = {
     "order": visits_in_another_order,
     "twin": sees_twins,
@@ -187,6 +201,7 @@ EXPLANATIONS: dict[str, Callable[[Case], bool]] = {
     "savepoint": wakes_at_savepoint,
     "name": loses_a_name,
     "release": overtakes_a_release,
+    "request": overtakes_a_request,
 }
 
 

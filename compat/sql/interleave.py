@@ -317,7 +317,8 @@ class Follower:
         return found
 
     def await_answers(self, at: int, rest: Rest) -> Difference | None:
-        for name, want in sorted(rest.answers.items(), key=lambda item: item[0] != rest.step.session):
+        # Causes come first: the step itself, and then the errors, which release locks.
+        for name, want in sorted(rest.answers.items(), key=lambda a: (a[0] != rest.step.session, not a[1].state)):
             session, running_at = self.sessions[name], time.monotonic()
             for pause in pauses(0.1):
                 while receive([session], pause):

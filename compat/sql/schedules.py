@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster import cluster
-from explanations import EXPLANATIONS, ending, explain, last_statement
+from explanations import EXPLANATIONS, RACES, ending, explain, last_statement
 from interleave import Difference, Failure, Follower, Recorder, Rest, Session, Step
 from recording import ENDS, FINAL, LEVELS, NODES, Client, Database, Determined, Schedule
 from servers import postgres
@@ -227,7 +227,7 @@ class Campaign:
 
     def check(self, worker: Worker, seed: int) -> None:
         outcome = worker.generate(seed, self.args.family or list(FAMILIES))
-        if outcome.explanation == "release" and worker.run(outcome.schedule).found:
+        if outcome.explanation in RACES and worker.run(outcome.schedule).found:
             outcome = outcome._replace(explanation="")  # A race does not repeat itself.
         verdict, compared = outcome.verdict(), outcome.trace[: outcome.found.at if outcome.found else None]
         with self.lock:
