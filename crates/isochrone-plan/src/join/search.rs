@@ -23,7 +23,7 @@ use crate::correlated::Outers;
 use crate::cost::{self, Cost};
 use crate::expr::Expr;
 use crate::goal::Goal;
-use crate::node::{Node, Order};
+use crate::node::{Node, NodeOp, Order};
 use crate::rel::JoinKind;
 
 /// Leaves of which every order is tried. The work grows as 3 to that power.
@@ -379,6 +379,16 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
                 |cost: Cost| (cost.weight() + cost.shared - whole.shared) * KEYED_GAIN_MIN < whole.weight();
             self.reruns.insert(key, plan.filter(|(node, _)| is_only_way || gains(node.cost)));
         }
-        Ok(self.reruns[&key].as_ref().map(|(node, _)| node.cost.plus(cost::OPEN).times(outer.rows)))
+        Ok(self.reruns[&key].as_ref().map(|(node, _)| {
+            let cost = node.cost.plus(cost::OPEN).times(outer.rows);
+            // No statistics say how many groups pass HAVING, so the runs may not end early.
+            let may_run_for_all = !is_only_way && leaf.kind != JoinKind::Left && filters_groups(node);
+            if may_run_for_all { cost.blocking() } else { cost }
+        }))
     }
+}
+
+fn filters_groups(node: &Node) -> bool {
+    matches!(&node.op, NodeOp::Filter { input, .. } if matches!(input.op, NodeOp::Aggregate { .. }))
+        || node.inputs().into_iter().any(filters_groups)
 }
