@@ -60,8 +60,8 @@ STAGES = {
     "runtime": r"",
 }
 CALLS = {"allocations": r"mi_w?(malloc|zalloc|realloc)(_small|_aligned)?\b", "copies": r"_*mem(cpy|move)", "clock reads": r"_*clock_gettime"}
-# Certificates are read again by time, not by load.
-LEFT_OUT = r"isochrone_net::(certs|security|tls::(Credentials|Connector|Verifier))"
+# Certificates are read again, and aged statistics are checked, by time and not by load.
+LEFT_OUT = r"isochrone_net::(certs|security|tls::(Credentials|Connector|Verifier))|isochrone_sql::session::sampling::refresh_in_background"
 
 
 def run(*command, text=None):
