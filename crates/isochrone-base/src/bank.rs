@@ -383,6 +383,13 @@ pub const BUGS: &[Bug] = &[
         "a snapshot drops its window though a node did not answer",
         &["CH6"],
     ),
+    bug("snapshot-is-not-announced", "a node with a slow clock commits below an earlier snapshot", &["OB6"]),
+    bug("raised-snapshot-is-not-announced", "the nodes hear only of the proposed snapshot", &["OB6"]),
+    bug(
+        "lease-wait-taken-for-a-writer",
+        "under a new leader, an UPDATE waits for a row it cannot see",
+        &["SIM70"],
+    ),
     bug("dead-span-not-cut", "scans still skip a deleted range after a row was written into it", &["DD3"]),
     bug("dead-span-hides-the-past", "a scan skips rows that were deleted after its snapshot", &["DD3"]),
 ];

@@ -45,6 +45,8 @@ pub struct Hlc {
     clock: Arc<dyn Clock>,
     /// The highest timestamp issued or observed.
     last: AtomicU64,
+    /// The highest timestamp of a write that this node has applied or committed.
+    written: AtomicU64,
     /// Unguarded, physical time is never below this plus what the monotonic clock has gone on since
     /// `base_monotonic_ns`.
     base_wall_us: AtomicU64,
@@ -79,6 +81,7 @@ impl Hlc {
         Hlc {
             clock,
             last: AtomicU64::new(floor.0),
+            written: AtomicU64::new(floor.0),
             base_wall_us: AtomicU64::new(base_wall_us),
             base_monotonic_ns,
             leap_max_us: AtomicU64::new(0),
@@ -298,6 +301,17 @@ impl Hlc {
     /// Takes note of a timestamp from elsewhere (H2).
     pub fn update(&self, seen: Timestamp) {
         self.last.fetch_max(seen.0, Ordering::AcqRel);
+    }
+
+    /// As [`Hlc::update`], for the timestamp of a write that this node has applied or committed.
+    pub fn update_written(&self, written: Timestamp) {
+        self.update(written);
+        self.written.fetch_max(written.0, Ordering::AcqRel);
+    }
+
+    /// The highest timestamp given to [`Hlc::update_written`]. It trails the clock by the time of a commit.
+    pub fn written(&self) -> Timestamp {
+        Timestamp(self.written.load(Ordering::Acquire))
     }
 
     /// The highest timestamp issued or observed so far, without issuing one.

@@ -210,6 +210,8 @@ pub enum LockIf {
 /// What a round to the other nodes' clocks has shown. This node's clock has been told of their answers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Observation {
+    /// At or above what the answering nodes had acknowledged (OB1). Their clocks have reached it (OB6).
+    pub snapshot: Timestamp,
     /// At or above this node's clock and those of all answers, or [`Timestamp::MIN`] if there was none.
     pub at: Timestamp,
     /// Every node of the cluster has answered.
@@ -313,7 +315,11 @@ pub trait ShardClient: Send + Sync {
 
     /// OB1: asks the other nodes for their clocks, in a round that begins after this call.
     fn observe(&self) -> BoxFuture<'_, Observation> {
-        Box::pin(std::future::ready(Observation { at: Timestamp::MIN, is_complete: false }))
+        Box::pin(std::future::ready(Observation {
+            snapshot: Timestamp::MIN,
+            at: Timestamp::MIN,
+            is_complete: false,
+        }))
     }
 
     /// GL1: a page of the global log. Waits for prepares as a read does.

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use isochrone_base::{Key, NodeId, Timestamp, TxnId};
+use isochrone_base::{Key, NodeId, Timestamp, TxnId, bank};
 use isochrone_storage::mvcc;
 
 use crate::api::{BoxFuture, Error, LockIf, LockMode, Locked, LockedRow, ReadAs, Seen, ShardClient};
@@ -76,6 +76,7 @@ impl LocalShards {
                     },
                 )),
                 Ok(Step::Blocked(_)) if shard.lock().pending_write_on(key, txn, |_| true).is_some() => None,
+                Ok(Step::Blocked(_)) if bank::has("lease-wait-taken-for-a-writer") => None,
                 // The shard has been idle, or its lease is new. A read of its own waits until it can serve.
                 Ok(Step::Limit(_) | Step::Blocked(_)) => Some(Box::pin(async move {
                     self.get(ReadAs { uncertain_to: who.ts, ..who }, key).await?;

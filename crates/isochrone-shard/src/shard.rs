@@ -680,7 +680,7 @@ impl Shard {
         let mut g = self.lock();
         let g = &mut *g;
         // S6: before anybody hears of it.
-        self.clock.update(g.repl.newest);
+        self.clock.update_written(g.repl.newest);
         self.config.activity.note_bounds(&g.repl);
         self.touch();
         while g.pending.front().is_some_and(|e| e.index <= index) {

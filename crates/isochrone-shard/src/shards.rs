@@ -255,7 +255,8 @@ impl Shards {
             let mut repl = Replicated::decode(id, descriptor, applied).map_err(damaged)?;
             load_records(&*engine, &mut repl)?;
             // Read limits only here: later they would drive the clock, and with it every commit, ahead of time.
-            clock.update(repl.newest.max(repl.read_limit).max(repl.closed));
+            clock.update_written(repl.newest);
+            clock.update(repl.read_limit.max(repl.closed));
             map.insert(Arc::new(Shard::new(repl, engine.clone(), clock.clone(), node, config.clone())));
         }
         let map = RwLock::new(map);

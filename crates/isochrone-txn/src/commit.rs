@@ -566,7 +566,7 @@ async fn commit_one(
     let answer = coordinator.answer(|| client.commit1(piece.clone()), || moved(&coordinator, piece)).await;
     let give_up = match answer {
         Ok(Prepared::Committed(c)) => {
-            coordinator.clock.update(c); // CM5
+            coordinator.clock.update_written(c); // CM5
             locks.release_all();
             coordinator.metrics.commits_one.increment(1);
             coordinator.commits.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
@@ -722,7 +722,7 @@ impl Finish {
     /// or by the anchor's word.
     pub(crate) async fn committed(mut self, c: Timestamp, decided: bool) -> Result<Timestamp, Error> {
         let coordinator = self.coordinator.clone();
-        coordinator.clock.update(c); // CM5
+        coordinator.clock.update_written(c); // CM5
         if !decided {
             // The next holder waits for the prepare instead (R4), which hurries its resolution.
             self.locks.release_all();

@@ -176,7 +176,7 @@ impl Recoverer {
             Outcome::Gone | Outcome::Left => Decision::Abort,
         };
         if let Decision::Commit(c) = decision {
-            coordinator.clock.update(c);
+            coordinator.clock.update_written(c);
         }
         let sends = (0..pieces.len())
             .map(|i| coordinator.answer(move || client.resolve(pieces[i].clone(), decision), || false));

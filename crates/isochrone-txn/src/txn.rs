@@ -256,11 +256,13 @@ impl Txn {
 
     /// OB1.
     async fn observe_clocks(&mut self) {
-        let (window_end, behind_us) = (self.uncertain_to, self.coordinator.clock.behind_max_us());
         let observation = self.coordinator.client.observe().await;
+        let snapshot = observation.snapshot.max(self.read_ts);
         if self.is_unused {
-            self.take_snapshot();
-        } else if self.move_up(self.now().0).await.is_err() {
+            // The window keeps its end: what was acknowledged before the round began lies below that.
+            (self.read_ts, self.statement_ts) = (snapshot, snapshot);
+            self.uncertain_to = self.uncertain_to.max(snapshot);
+        } else if self.move_up(snapshot).await.is_err() {
             // A lock was lost. The snapshot keeps its window.
             return;
         }
@@ -269,9 +271,6 @@ impl Txn {
             self.observed = Timestamp::MIN;
         } else if observation.is_complete {
             self.uncertain_to = self.read_ts;
-        } else if behind_us == 0 {
-            // What was acknowledged before the round began lies in the first window.
-            self.cap_uncertainty(window_end);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_u64};
-use isochrone_base::{Bytes, Key, Members, NodeId, ShardId};
+use isochrone_base::{Bytes, Key, Members, NodeId, ShardId, Timestamp};
 use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, Health, Node, Reason, Settings, Shard, TargetReplicas};
 use isochrone_shard::Admin;
@@ -48,8 +48,8 @@ pub(super) enum Call {
     Undrain,
     /// These shards wait for missing voters, because my log was truncated. Since cluster version 3.
     Stalled(stalls::Report),
-    /// Your clock. Answer: `Reading`. This and the following are of cluster version 3.
-    Observe,
+    /// Raise your clock to this. Answer: `Reading`. This and the following are of cluster version 3.
+    Observe(Timestamp),
     /// You are about to lead the shard that begins with this key: hold these locks.
     AdoptLocks(Key, Vec<MovedLock>),
     /// I hold these locks of your transactions. Answer: those that were given back, a `Vec<HeldLock>`.
@@ -79,7 +79,10 @@ impl Message for Call {
             Call::MayRefill => out.push(9),
             Call::LogEnds => out.push(10),
             Call::Stalled(report) => (14, report.clone()).put(out),
-            Call::Observe => out.push(15),
+            Call::Observe(snapshot) => {
+                out.push(15);
+                put_ts(out, *snapshot);
+            }
             Call::AdoptLocks(key, locks) => {
                 out.push(16);
                 put_bytes(out, key);
@@ -118,7 +121,7 @@ impl Message for Call {
             12 => Call::Undrain,
             13 => Call::Checkpoint(r.key()?),
             14 => Call::Stalled(Message::take(r)?),
-            15 => Call::Observe,
+            15 => Call::Observe(r.ts()?),
             16 => Call::AdoptLocks(r.key()?, Vec::take(r)?),
             17 => Call::LocksMoved(Vec::take(r)?),
             18 => Call::SendLocks(r.key()?),
@@ -276,7 +279,7 @@ impl Cluster {
                 self.router.stalls.hear(from, report, self.clock.monotonic_ns());
                 encode(Ok(()))
             }
-            Call::Observe => encode(self.router.observer.reading(from)),
+            Call::Observe(snapshot) => encode(self.router.observer.reading(from, snapshot)),
             Call::AdoptLocks(key, locks) => {
                 self.adopt_locks(key, locks).await;
                 encode(Ok(()))

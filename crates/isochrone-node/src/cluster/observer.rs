@@ -2,12 +2,16 @@
 //!
 //!     snapshot, snapshot .. ──▶ the next round ──▶ every node of the region: its clock, region and peers
 //!
-//! One round is under way at a time. Whoever comes meanwhile shares the next one.
+//! One round is under way at a time. Whoever comes meanwhile shares the next one. A round proposes this node's
+//! clock as the snapshot. If an answer names a later write, that is the snapshot, and the nodes are told again.
 //!
 //! Invariants
 //!   OB3  A round is complete only if every node that this one or any answer knows of has answered it. A node
 //!        that has given a leadership to another knows of that one.
 //!   OB4  [`Observer::covers`] holds for a node only if it has answered every round since the observation.
+//!   OB6  When a round ends, the clock of every node that has answered is at or above its snapshot. So a
+//!        commit that begins there afterwards is not in the snapshot. No clock is raised further than
+//!        [`UNCERTAINTY`] ahead of its physical time, a bound that only clocks at the limit of their skew reach.
 //!
 //! A round waits neither for another region nor for a node that missed the last one. Such nodes are probed in
 //! the background, and reads at them keep their window. A node that has just started does not answer, because
@@ -68,6 +72,13 @@ enum Peer {
     /// It is in another region.
     Far,
     Removed,
+}
+
+/// What a round keeps of a [`Reading`].
+#[derive(Clone, Copy)]
+struct Heard {
+    is_near: bool,
+    acknowledged: Timestamp,
 }
 
 type Round = BoxFuture<'static, Observation>;
@@ -136,7 +147,7 @@ impl Observer {
     }
 
     /// This node's answer to a round of another.
-    pub(super) fn reading(&self, from: NodeId) -> Result<Reading, Error> {
+    pub(super) fn reading(&self, from: NodeId, snapshot: Timestamp) -> Result<Reading, Error> {
         self.know([from]);
         let uptime = Duration::from_nanos(self.clock.monotonic_ns().saturating_sub(self.started_ns));
         if !self.clock.is_set() || uptime < UNCERTAINTY {
@@ -144,24 +155,27 @@ impl Observer {
         }
         let peers =
             self.peers().iter().filter(|(_, peer)| **peer != Peer::Removed).map(|(n, _)| *n).collect();
-        let clock = self.clock.last();
+        if !bank::has("snapshot-is-not-announced") {
+            self.clock
+                .update(snapshot.min(self.clock.physical().plus_micros(UNCERTAINTY.as_micros() as u64)));
+        }
         Ok(Reading {
-            clock,
-            acknowledged: clock.min(self.clock.latest()),
+            acknowledged: self.clock.written().min(self.clock.latest()),
+            clock: self.clock.last(),
             region: self.region.clone(),
             peers,
         })
     }
 
-    /// Asks one node, and tells the clock of its answer. Gives whether it is in this region.
-    async fn ask(&self, node: NodeId) -> Option<bool> {
-        let call = Kind::Call.wrap(&Call::Observe.encode());
+    /// Tells one node of a snapshot, and this node's clock of the answer.
+    async fn ask(&self, node: NodeId, snapshot: Timestamp) -> Option<Heard> {
+        let call = Kind::Call.wrap(&Call::Observe(snapshot).encode());
         let answer = self.network.call(node, Lane::Main, call, ANSWER_WAIT_MAX).await.ok()?;
         let reading = Answer::<Reading>::decode(answer).ok()?.0.ok()?;
         hear_clock(&self.clock, reading.acknowledged).ok().filter(|()| self.clock.is_set())?;
         self.raise_highest(reading.clock);
         self.know(reading.peers);
-        Some(reading.region == self.region)
+        Some(Heard { is_near: reading.region == self.region, acknowledged: reading.acknowledged })
     }
 
     /// Gives a timestamp at or above this one, and above all that it has given before.
@@ -172,17 +186,21 @@ impl Observer {
     }
 
     /// Asks the nodes that a filter selects, all at once.
-    async fn ask_all(&self, selects: impl Fn(Peer) -> bool) -> Vec<(NodeId, Option<bool>)> {
+    async fn ask_all(
+        &self,
+        selects: impl Fn(Peer) -> bool,
+        snapshot: Timestamp,
+    ) -> Vec<(NodeId, Option<Heard>)> {
         let nodes = Vec::from_iter(self.peers().iter().filter(|(_, peer)| selects(**peer)).map(|(n, _)| *n));
-        join_all(nodes.into_iter().map(|node| async move { (node, self.ask(node).await) })).await
+        join_all(nodes.into_iter().map(|node| async move { (node, self.ask(node, snapshot).await) })).await
     }
 
     /// Asks the silent nodes, so that later rounds can count on them. To be called several times a second.
     pub(super) async fn probe(&self, is_removed: impl Fn(NodeId) -> bool) {
         self.know(self.network.peers().into_iter().map(|peer| peer.node));
         self.peers().iter_mut().filter(|(n, _)| is_removed(**n)).for_each(|(_, peer)| *peer = Peer::Removed);
-        for (node, is_near) in self.ask_all(|peer| peer == Peer::Silent).await {
-            if let Some(is_near) = is_near {
+        for (node, heard) in self.ask_all(|peer| peer == Peer::Silent, Timestamp::MIN).await {
+            if let Some(Heard { is_near, .. }) = heard {
                 self.peers().insert(node, if is_near { Peer::Near(Timestamp::MAX) } else { Peer::Far });
             }
         }
@@ -190,20 +208,32 @@ impl Observer {
 
     async fn round(&self) -> Observation {
         metrics::counter!("isochrone_clock_observations_total").increment(1);
-        let answers = self.ask_all(|peer| matches!(peer, Peer::Near(_))).await;
+        let proposed = self.clock.now();
+        let mut answers = self.ask_all(|peer| matches!(peer, Peer::Near(_)), proposed).await;
+        let snapshot =
+            answers.iter().filter_map(|(_, heard)| *heard).fold(proposed, |ts, h| ts.max(h.acknowledged));
+        if snapshot > proposed && !bank::has("raised-snapshot-is-not-announced") {
+            let behind =
+                answers.iter_mut().filter(|(_, heard)| heard.is_some_and(|h| h.acknowledged < snapshot));
+            join_all(behind.map(|(node, heard)| async { *heard = self.ask(*node, snapshot).await })).await;
+        }
         let at = self.raise_highest(self.clock.now());
         let (mut peers, mut answered) = (self.peers(), 0);
-        for (node, is_near) in answers {
+        for (node, heard) in answers {
             let Some(peer @ &mut Peer::Near(since)) = peers.get_mut(&node) else { continue };
-            answered += usize::from(is_near.is_some());
-            *peer = match is_near {
+            answered += usize::from(heard.is_some());
+            *peer = match heard.map(|heard| heard.is_near) {
                 Some(true) => Peer::Near(since.min(at)),
                 Some(false) => Peer::Far,
                 None => Peer::Silent,
             };
         }
         let members = peers.values().filter(|peer| **peer != Peer::Removed).count();
-        Observation { at, is_complete: answered == members || bank::has("silent-node-counts-as-observed") }
+        Observation {
+            snapshot,
+            at,
+            is_complete: answered == members || bank::has("silent-node-counts-as-observed"),
+        }
     }
 
     /// Joins the next round.

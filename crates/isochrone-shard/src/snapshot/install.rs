@@ -60,7 +60,7 @@ impl Shards {
             crate::OpenError::Storage(e) => SnapshotError::Storage(e),
             e => SnapshotError::Damaged(e.to_string()),
         })?;
-        self.clock.update(repl.newest);
+        self.clock.update_written(repl.newest);
         let (engine, clock, config) = (self.engine.clone(), self.clock.clone(), self.config.clone());
         let new = Arc::new(Shard::new(repl, engine, clock, self.node, config));
         let meta = new.meta();

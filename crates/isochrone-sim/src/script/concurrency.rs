@@ -145,6 +145,31 @@ pub fn locks_of_a_returning_leader(seed: u64) -> Result<(), String> {
     stage.succeeds("a holder", part)
 }
 
+/// An update of a row that is being inserted finds nothing, also while the shard's leader is new.
+pub fn absent_row_without_a_lease(seed: u64) -> Result<(), String> {
+    let (mut stage, key) = (Stage::open(seed, false, [0; 3])?, ledger_key(1));
+    stage.place(&[(key.clone(), NODES[0])])?;
+    let inserter = stage.spawn(NODES[2], |node| async move {
+        let mut txn = begin(&node, Isolation::ReadCommitted);
+        insert(&mut *txn, ledger_key(1)).await.map(|_| txn)
+    });
+    let _open = stage.succeeds("the insert", inserter)?;
+    let shard = stage.shard_of(&key)?;
+    // Some arrive at every stage of the transfer.
+    let updates = Vec::from_iter((0..200).map(|n| {
+        stage.spawn(NODES[1], move |node| async move {
+            sleep(Duration::from_micros(200) * n).await;
+            let (isolation, lock_wait_max) = (Isolation::ReadCommitted, Duration::from_secs(3));
+            let mut txn = node.store.begin(TxnOptions { isolation, lock_wait_max, ..TxnOptions::default() });
+            txn.lock_row(&ledger_key(1), Lock::Write).await
+        })
+    }));
+    let transfer =
+        stage.spawn(NODES[0], move |node| async move { node.store.transfer_leader(shard, NODES[1]).await });
+    stage.succeeds("the transfer", transfer)?;
+    updates.into_iter().try_for_each(|update| stage.succeeds("an update", update).map(drop))
+}
+
 /// Row locks follow a merge into a shard that another node leads.
 pub fn locks_across_a_merge(seed: u64) -> Result<(), String> {
     let options = Options { nodes: 3, faults: [(Fault::Merge, 1)].into(), ..Options::quiet(seed) };
@@ -252,6 +277,41 @@ pub fn reader_that_observes_nobody(seed: u64) -> Result<(), String> {
         Some(row) if row == bytes(2) => Ok(()),
         other => Err(format!("CH6: 2 was acknowledged before the read began, and {other:?} is read")),
     }
+}
+
+/// A reader takes its snapshot. Then the node with the slowest clock commits a row, and the reader reads it.
+/// `is_raised`: the node with the fastest clock has just written, in a shard that the others do not hold.
+fn write_after_a_snapshot(seed: u64, reader: usize, is_raised: bool) -> Result<(), String> {
+    let mut stage = Stage::open(seed, false, SKEWED)?;
+    stage.place(&[(account_key(4), NODES[2])])?;
+    stage.wait(Duration::from_secs(1))?;
+    let [fastest, _, slowest] = NODES.map(|id| stage.node(id).cloned());
+    let (fastest, slowest) = fastest.zip(slowest).ok_or("a node is down")?;
+    let read = stage.spawn(NODES[reader], move |node| async move {
+        let mut write = begin(&slowest, Isolation::ReadCommitted);
+        add(&mut *write, 4, 1).await?;
+        if is_raised {
+            fastest.clock.update_written(fastest.clock.now());
+        }
+        let mut txn = begin(&node, Isolation::RepeatableRead);
+        txn.observe().await;
+        write.commit().await?;
+        txn.get(&account_key(4), Lock::None).await
+    });
+    match stage.succeeds("the reader", read)? {
+        Some(row) if row == bytes(START_BALANCE) => Ok(()),
+        other => Err(format!("OB6: a snapshot shows {other:?}, whose commit began after it was taken")),
+    }
+}
+
+/// The snapshot is the clock of the reader's node, which is ahead (OB6).
+pub fn commit_after_a_snapshot(seed: u64) -> Result<(), String> {
+    write_after_a_snapshot(seed, 0, false)
+}
+
+/// The snapshot is a write of a third node, which is ahead (OB6).
+pub fn commit_after_a_raised_snapshot(seed: u64) -> Result<(), String> {
+    write_after_a_snapshot(seed, 1, true)
 }
 
 /// One client's transaction: a transfer, an insert that others race for, and a sum that must be the total.
