@@ -1,4 +1,4 @@
-//! The system calls for clocks, memory, files and sockets that `std` lacks. All of this crate's `unsafe`.
+//! The system calls for clocks, memory, files and sockets that `std` lacks.
 #![allow(unsafe_code)]
 
 use std::io;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use isochrone_base::memory::Budget;
 
+mod allocator;
 mod chrony;
 pub mod clocks;
 pub mod fake;

@@ -14,7 +14,7 @@ use isochrone_base::memory::Process;
 use crate::kernel;
 
 /// The global allocator that [`ThisProcess`] can ask to give memory back.
-pub use mimalloc::MiMalloc as Allocator;
+pub use crate::allocator::Allocator;
 
 /// Bytes that this process may use at most, as machine and control groups say; `None` where nobody says.
 pub fn available() -> Option<u64> {
