@@ -28,6 +28,18 @@ pub(super) struct Table {
     /// Each block, with the place of its last key in `last_keys`.
     blocks: Box<[(Range<u32>, BlockHandle)]>,
     last_keys: Box<[u8]>,
+    /// The length of the prefix that all its keys share.
+    shared: usize,
+    /// The [`head`] of each block's last key. A search of these touches far less memory than one of the keys.
+    heads: Box<[u128]>,
+}
+
+/// The 16 bytes of a key behind a prefix, as a number. Of two keys with that prefix, the lower has no higher head.
+fn head(key: &[u8], prefix: usize) -> u128 {
+    let (rest, mut head) = (key.get(prefix..).unwrap_or_default(), [0; 16]);
+    let length = rest.len().min(head.len());
+    head[..length].copy_from_slice(&rest[..length]);
+    u128::from_be_bytes(head)
 }
 
 /// Appends a key that a block stores as a shared prefix and a rest.
@@ -53,11 +65,16 @@ impl Table {
             (start..last_keys.len() as u32, BlockHandle::new(block.offset, block.size))
         });
         let files = tree.config.descriptor_table.clone().expect("the tree is opened with one");
+        let (blocks, keys): (Box<[_]>, _) = (blocks.collect(), &file.metadata.key_range);
+        let shared = keys.min().iter().zip(keys.max().iter()).take_while(|(a, b)| a == b).count();
+        let heads = blocks.iter().map(|(at, _)| head(&last_keys[at.start as usize..at.end as usize], shared));
         Ok(Table {
             file: file.clone(),
             id: (tree.id, file.id()).into(),
             files: FileAccessor::DescriptorTable(files),
-            blocks: blocks.collect(),
+            shared,
+            heads: heads.collect(),
+            blocks,
             last_keys: last_keys.into(),
         })
     }
@@ -80,7 +97,16 @@ impl Table {
 
     /// The first block with a key that is not below this one.
     fn block_of(&self, key: &[u8]) -> usize {
-        self.blocks.partition_point(|(last, _)| self.key_at(last) < key)
+        if !key.starts_with(&self.first_key()[..self.shared]) {
+            return if key < self.first_key() { 0 } else { self.blocks.len() };
+        }
+        let wanted = head(key, self.shared);
+        let first = self.heads.partition_point(|head| *head < wanted);
+        if self.heads.get(first) != Some(&wanted) {
+            return first;
+        }
+        let alike = self.heads[first..].partition_point(|head| *head == wanted);
+        first + self.blocks[first..first + alike].partition_point(|(last, _)| self.key_at(last) < key)
     }
 
     /// The blocks that may have keys of a range that is not empty.
