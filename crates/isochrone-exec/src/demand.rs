@@ -40,6 +40,12 @@ pub(crate) fn scaled(rows: usize, factor: f64) -> usize {
     (rows as f64 * factor.min(SCALE_MAX)).round().max(1.0) as usize
 }
 
+/// The rows that make some groups of this size. It comes from a count of distinct values, which is seldom as
+/// wrong as a condition's estimate. A tenth is added, because one row too few costs a second batch.
+pub(crate) fn of_groups(groups: usize, size: f64) -> usize {
+    (groups as f64 * (1.0 + (size.min(4.0 * SCALE_MAX) - 1.0) * 1.1)).round().max(1.0) as usize
+}
+
 /// What a client still asks for. A limit of 0, or one that no result reaches, stands for all rows.
 pub(crate) fn of_client(rows_max: u64, given: u64) -> usize {
     if rows_max == 0 || rows_max > u32::MAX.into() { ALL } else { (rows_max - given) as usize }

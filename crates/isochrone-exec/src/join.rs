@@ -263,6 +263,19 @@ impl JoinRun {
                     .iter()
                     .zip(&self.left_keys)
                     .for_each(|(key, values)| op.narrow(right, key, values.clone()));
+            } else if !may_narrow
+                && kind != JoinKind::Full
+                && left.rows <= BATCH_ROWS as f64
+                && !node.has_effects
+            {
+                // A small side is often empty, and then the other need not be read.
+                let Some(first) = self.left.next(left, x).await? else {
+                    (self.right, self.tail, x.state.demand) = (Some(Batch::default()), Some(0), demand);
+                    return Ok(None);
+                };
+                self.left_keys =
+                    left_keys.iter().map(|k| eval_batch(k, &first, &x.cx())).collect::<Result<_, _>>()?;
+                self.batch = Some(first);
             }
             self.build(op, join, x).await?;
             x.state.demand = demand;

@@ -139,7 +139,12 @@ impl Op {
             _ => return,
         };
         let input = node.inputs()[0];
-        op.want(input, demand::scaled(rows, input.rows / node.rows));
+        let factor = input.rows / node.rows;
+        let has_groups = matches!(node.op, NodeOp::Aggregate { .. } | NodeOp::Distinct { .. });
+        op.want(
+            input,
+            if has_groups { demand::of_groups(rows, factor) } else { demand::scaled(rows, factor) },
+        );
     }
 
     /// The rows that may be enough for now.

@@ -197,6 +197,10 @@ impl Planner<'_, '_> {
                 }
             }
         }
+        let used = || way.keys.conditions.iter().map(|(e, _)| *e);
+        if used().all(|e| matches!(e.kind, Kind::Compare(..))) {
+            way.keys.found += self.estimates.rows(&t.table) * self.estimates.all(used(), &t.cols);
+        }
         (!way.searches.is_empty()).then_some(way)
     }
 

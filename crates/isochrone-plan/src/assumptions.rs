@@ -27,6 +27,8 @@ pub(crate) enum Assumption {
     Implies { facts: Vec<Expr>, predicate: Expr, holds: bool },
     /// A limit or an array counts about so many rows.
     Count(Expr, f64),
+    /// Whether a pattern of LIKE narrows a range of keys.
+    Prefix(Expr, bool),
     /// About so many of a table's rows meet conditions on some of its columns.
     Rows { conditions: Vec<Expr>, cols: Vec<ColId>, total: f64, rows: f64 },
 }
@@ -58,6 +60,7 @@ impl Assumptions {
             Assumption::Implies { facts, predicate, holds } => {
                 implies_with(values, facts, predicate) == *holds
             }
+            Assumption::Prefix(e, has) => values.has_prefix(e).is_none_or(|now| now == *has),
             Assumption::Count(e, rows) => values.count(e).is_none_or(|now| is_near(now, *rows)),
             Assumption::Rows { conditions, cols, total, rows } => {
                 is_near(total * Selectivity { known: &self.known, values, own: cols }.all(conditions), *rows)

@@ -3,13 +3,35 @@
 //! A barrier is a limit without a count, so no predicate moves below it, except a leakproof one: one that can neither fail
 //! nor have an effect, whatever the row holds. Those still reach indexes and joins.
 
-use isochrone_types::Type;
+use isochrone_types::{Category, Datum, Type};
 
 use crate::expr::{Expr, Function, Kind, QuantOp, SubKind};
 use crate::rel::Rel;
 
 pub(crate) fn over(rel: Rel) -> Rel {
     Rel::Limit { input: Box::new(rel), limit: None, offset: None, ties: Vec::new() }
+}
+
+/// A built-in function without arguments.
+fn is_session_value(e: &Expr) -> bool {
+    matches!(&e.kind, Kind::Call(f, args) if args.is_empty() && matches!(**f, Function::Builtin(_)))
+}
+
+/// The present, moved by a constant that is too small to leave the range of dates: `now() - interval '1 day'`.
+fn is_near_now(e: &Expr) -> bool {
+    const DAYS_MAX: u64 = 100_000;
+    let Kind::Call(f, args) = &e.kind else { return false };
+    let (Function::Builtin(_), "+" | "-", [now, by]) = (&**f, f.name(), &args[..]) else { return false };
+    let days = match &by.kind {
+        Kind::Const(Datum::Int4(days)) => u64::from(days.unsigned_abs()),
+        Kind::Const(Datum::Interval(by)) => {
+            31 * u64::from(by.months.unsigned_abs())
+                + u64::from(by.days.unsigned_abs())
+                + by.micros.unsigned_abs() / 86_400_000_000
+        }
+        _ => return false,
+    };
+    is_session_value(now) && now.ty.category() == Category::DateTime && days <= DAYS_MAX
 }
 
 pub(crate) fn is_leakproof(e: &Expr) -> bool {
@@ -41,7 +63,7 @@ pub(crate) fn is_leakproof(e: &Expr) -> bool {
                 !(matches!((from.ty, e.ty), (Type::Int2, Type::Int4) | (Type::Int2 | Type::Int4, Type::Int8))
                     || from.ty.is_string() && e.ty == Type::Text)
             }
-            Call(f, args) => !(args.is_empty() && matches!(**f, Function::Builtin(_))),
+            Call(..) => !is_session_value(e) && !is_near_now(e),
             _ => true,
         })
 }

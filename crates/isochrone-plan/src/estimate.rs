@@ -118,6 +118,16 @@ impl<'a> Estimates<'a> {
         self.assume(Assumption::Implies { facts, predicate: predicate.clone(), holds }) && holds
     }
 
+    /// Does a pattern of LIKE narrow a range of keys?
+    pub fn has_prefix(&self, pattern: &Expr, unknown: bool) -> bool {
+        self.has_choice.set(true);
+        let has = self.values.has_prefix(pattern).unwrap_or(unknown);
+        if pattern.has_parameter() {
+            self.assume(Assumption::Prefix(pattern.clone(), has));
+        }
+        has
+    }
+
     /// The rows that a limit or an array counts.
     pub fn count(&self, e: &Expr, unknown: f64) -> f64 {
         let rows = self.values.count(e).unwrap_or(unknown);

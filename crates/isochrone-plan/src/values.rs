@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 
+use isochrone_types::function::like_range;
 use isochrone_types::{Category, Datum, EvalContext, Settings, Type, Volatility};
 
 use crate::bind::formula::NoSequences;
@@ -74,6 +75,11 @@ impl Values<'_> {
             Datum::Null if e.ty.is_integer() => Some(f64::INFINITY),
             value => value.as_i64().map(|n| n.max(0) as f64),
         }
+    }
+
+    /// Does a pattern of LIKE narrow a range of keys? NULL leaves none.
+    pub fn has_prefix(self, pattern: &Expr) -> Option<bool> {
+        Some(self.of(pattern)?.as_str().is_none_or(|text| like_range(text).1.is_some()))
     }
 
     /// Replaces all that is determined by its value.

@@ -10,7 +10,6 @@
 use std::cell::Cell;
 
 use isochrone_syntax::compile;
-use isochrone_types::function::like_range;
 
 use super::terms::Term;
 use super::{Index, TableRef};
@@ -173,9 +172,7 @@ impl<'f> Finder<'f> {
     /// A pattern may begin with a wildcard, and all of a secondary index costs more than its table.
     fn narrows(&self, term: Term, is_for_patterns: bool) -> bool {
         let Term::Pattern(pattern) = term else { return true };
-        self.estimates.has_choice.set(true);
-        let value = self.estimates.values.of(pattern);
-        value.map_or(is_for_patterns, |value| value.as_str().is_none_or(|text| like_range(text).1.is_some()))
+        self.estimates.has_prefix(pattern, is_for_patterns)
     }
 
     /// How many entries meet these conditions.

@@ -99,6 +99,10 @@ impl<'e> Term<'e> {
 
 /// What an inverted index makes of a condition on its key, and the other operand.
 pub(super) fn search<'e>(condition: &'e Expr, key: &Expr, cols: &[ColId]) -> Option<(Strategy, &'e Expr)> {
+    if let Some(Term::Equal(text)) = Term::of(condition, key, cols).filter(|_| alike(key.ty, Type::Text)) {
+        // An equal text has all the trigrams.
+        return Some((Strategy::Contains, text));
+    }
     let Kind::Call(function, args) = &condition.kind else { return None };
     let [left, right] = &args[..] else { return None };
     let flipped = !left.is_same(key);
