@@ -140,7 +140,11 @@ mod tests {
             }
             block
         };
-        let blocks = std::thread::spawn(move || Vec::from_iter((1..20).map(grow))).join().unwrap();
+        let blocks = std::thread::Builder::new()
+            .spawn(move || Vec::from_iter((1..20).map(grow)))
+            .unwrap()
+            .join()
+            .unwrap();
         for (fill, mut block) in (1..).zip(blocks) {
             while let Some(byte) = block.pop() {
                 assert_eq!(byte, fill);
