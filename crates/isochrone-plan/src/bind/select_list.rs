@@ -115,6 +115,14 @@ fn strong_name(e: &ast::Expr) -> Option<String> {
     }
 }
 
+fn user_type_name(ty: &ast::DataType) -> Option<String> {
+    match ty {
+        ast::DataType::Custom(name, _) => name.0.last()?.as_ident().map(ident),
+        ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => user_type_name(element),
+        _ => None,
+    }
+}
+
 /// The name that PostgreSQL gives an output column without an alias.
 fn output_name(e: &ast::Expr) -> Option<String> {
     match e {
@@ -131,10 +139,13 @@ fn output_name(e: &ast::Expr) -> Option<String> {
         ast::Expr::Tuple(_) => Some("row".to_owned()),
         ast::Expr::Function(f) => super::name_parts(&f.name).ok()?.pop(),
         ast::Expr::Cast { expr, data_type, .. } => strong_name(expr).or_else(|| {
-            super::types::data_type(data_type).ok().map(|t| match t.base() {
-                Type::Array(e) => e.name().to_owned(),
-                t => t.name().to_owned(),
-            })
+            super::types::data_type(data_type)
+                .ok()
+                .map(|t| match t.base() {
+                    Type::Array(e) => e.name().to_owned(),
+                    t => t.name().to_owned(),
+                })
+                .or_else(|| user_type_name(data_type))
         }),
         ast::Expr::TypedString(t) => super::types::data_type(&t.data_type).ok().map(|t| t.name().to_owned()),
         ast::Expr::Interval(_) => Some("interval".to_owned()),
