@@ -33,7 +33,8 @@ impl ObjectShape {
             .map(|members| ObjectShape { members })
     }
 
-    /// The object of a row that has all those places. Fails as `to_jsonb` does.
+    /// The object of a row that has all those places. A value that jsonb cannot hold, such as the json
+    /// `"\u0000"`, becomes a string with its JSON text.
     pub fn object(&self, row: &[Datum], settings: &Settings) -> Result<Datum> {
         let mut out = Text::new(settings);
         out.push("{")?;
@@ -51,7 +52,12 @@ impl ObjectShape {
                 value => {
                     let mut json = Text::new(settings);
                     write::value(value, *ty, ",", &mut json)?;
-                    write::value(&read::jsonb(json.as_str(), settings)?, Type::Jsonb, ",", &mut out)?;
+                    match read::jsonb(json.as_str(), settings) {
+                        Err(e) if matches!(&e.sqlstate.code()[..2], "22" | "54") => {
+                            write::string(json.as_str(), &mut out)?
+                        }
+                        jsonb => write::value(&jsonb?, Type::Jsonb, ",", &mut out)?,
+                    }
                 }
             }
         }
