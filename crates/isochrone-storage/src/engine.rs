@@ -14,7 +14,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use isochrone_base::memory::Budget;
-use isochrone_base::{Bytes, ClusterVersion, KeyRange};
+use isochrone_base::{Bytes, ClusterVersion, KeyRange, Timestamp};
 
 use crate::{Result, WriteBatch};
 
@@ -42,6 +42,12 @@ pub trait Reader: Send + Sync {
     /// All keys of the range with their values, ascending, or descending if `reverse`. An engine scans the state
     /// that is the latest at the time of the call. Opening a scan costs microseconds: for one key use [`Reader::get`].
     fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter;
+
+    /// An ascending scan that includes every key whose value begins with a timestamp at or above `since`. It may
+    /// leave out others, and may give outdated values for them.
+    fn scan_since(&self, range: &KeyRange, _since: Timestamp) -> ScanIter {
+        self.scan(range, false)
+    }
 
     /// An ascending [`Reader::scan`] that only lends its rows, which costs less. It ends when `visit` answers false.
     fn visit(&self, range: &KeyRange, visit: &mut Visitor<'_>) -> Result<()> {

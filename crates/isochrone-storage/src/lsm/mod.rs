@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, RwLock};
 
-use isochrone_base::{Bytes, ClusterVersion, Key, KeyRange, version};
+use isochrone_base::{Bytes, ClusterVersion, Key, KeyRange, Timestamp, version};
 use lsm_tree::config::{
     BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry,
     PinningPolicy,
@@ -218,12 +218,24 @@ impl Reader for LsmSnapshot {
 
     fn visit(&self, range: &KeyRange, visit: &mut Visitor<'_>) -> Result<()> {
         let Pin { shared, seqno, view } = &*self.0;
-        view.scan(range, false, *seqno).visit(visit).map_err(|e| shared.noted(map_error("scan", e)))
+        view.scan(range, false, *seqno, Timestamp::MIN)
+            .visit(visit)
+            .map_err(|e| shared.noted(map_error("scan", e)))
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter {
+        self.rows(range, reverse, Timestamp::MIN)
+    }
+
+    fn scan_since(&self, range: &KeyRange, since: Timestamp) -> ScanIter {
+        self.rows(range, false, since)
+    }
+}
+
+impl LsmSnapshot {
+    fn rows(&self, range: &KeyRange, reverse: bool, since: Timestamp) -> ScanIter {
         let pin = self.0.clone();
-        let rows = pin.view.scan(range, reverse, pin.seqno);
+        let rows = pin.view.scan(range, reverse, pin.seqno, since);
         Box::new(rows.filter_map(move |write| match write {
             Ok(write) => Some(Ok((write.key, write.value?))),
             Err(e) => Some(Err(pin.shared.noted(map_error("scan", e)))),

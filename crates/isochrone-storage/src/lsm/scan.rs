@@ -46,6 +46,15 @@ impl Chunk {
         (self.keys, self.values) = (keys, values);
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Its values, given the bytes that they lie in.
+    pub(super) fn values_in<'a>(&self, bytes: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+        self.rows.iter().filter_map(move |row| bytes.get(row.value.clone()?))
+    }
+
     pub(super) fn reverse(&mut self) {
         self.rows.reverse();
     }

@@ -7,8 +7,9 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use isochrone_base::{Bytes, KeyRange};
+use isochrone_base::{Bytes, KeyRange, Timestamp};
 use lsm_tree::file_accessor::FileAccessor;
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::util::{SliceIndexes, load_block};
@@ -32,6 +33,8 @@ pub(super) struct Table {
     shared: usize,
     /// The [`head`] of each block's last key. A search of these touches far less memory than one of the keys.
     heads: Box<[u128]>,
+    /// The highest timestamp with which a value of each block begins; the maximum until a scan has read the block.
+    newest: Box<[AtomicU64]>,
 }
 
 /// The 16 bytes of a key behind a prefix, as a number. Of two keys with that prefix, the lower has no higher head.
@@ -74,6 +77,7 @@ impl Table {
             files: FileAccessor::DescriptorTable(files),
             shared,
             heads: heads.collect(),
+            newest: blocks.iter().map(|_| AtomicU64::new(u64::MAX)).collect(),
             blocks,
             last_keys: last_keys.into(),
         })
@@ -157,6 +161,11 @@ impl Table {
             }
             chunk.push(start..keys.len(), row.value.map(|at| at.0..at.1), row.seqno);
         }
+        if chunk.len() == block.len() && self.newest[number].load(Relaxed) == u64::MAX {
+            let timestamps = chunk.values_in(block.as_slice()).filter_map(<[u8]>::first_chunk);
+            self.newest[number]
+                .store(timestamps.map(|ts| u64::from_be_bytes(*ts)).max().unwrap_or(0), Relaxed);
+        }
         chunk.set_bytes(keys.into(), block.inner.data.into());
         Ok(())
     }
@@ -206,13 +215,15 @@ pub(super) struct Scan {
     tables: Range<usize>,
     table: usize,
     blocks: Range<usize>,
+    /// Blocks whose values are all older are left out.
+    since: Timestamp,
 }
 
 impl Scan {
     /// `None`: the run has nothing in the range.
-    pub(super) fn new(run: &Run, range: &KeyRange) -> Option<Scan> {
+    pub(super) fn new(run: &Run, range: &KeyRange, since: Timestamp) -> Option<Scan> {
         let tables = overlapping(run, range);
-        (!tables.is_empty()).then(|| Scan { run: run.clone(), tables, table: 0, blocks: 0..0 })
+        (!tables.is_empty()).then(|| Scan { run: run.clone(), tables, table: 0, blocks: 0..0, since })
     }
 }
 
@@ -221,6 +232,9 @@ impl Source for Scan {
         let step = |left: &mut Range<usize>| if reverse { left.next_back() } else { left.next() };
         loop {
             if let Some(block) = step(&mut self.blocks) {
+                if self.run[self.table].newest[block].load(Relaxed) < self.since.0 {
+                    continue;
+                }
                 self.run[self.table].read(block, range, chunk)?;
                 if reverse {
                     chunk.reverse();

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isochrone_base::{Bytes, Key, KeyRange};
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
 use lsm_tree::{AbstractTree, Tree};
 
 use super::map_error;
@@ -77,13 +77,13 @@ impl View {
         Ok(None)
     }
 
-    /// The same for the keys of a range.
-    pub(super) fn scan(&self, range: &KeyRange, reverse: bool, seqno: u64) -> Merge {
+    /// The same for the keys of a range. See [`crate::Reader::scan_since`].
+    pub(super) fn scan(&self, range: &KeyRange, reverse: bool, seqno: u64, since: Timestamp) -> Merge {
         let mut sources: Vec<Box<dyn Source>> = Vec::new();
         if !range.is_empty() {
             sources.extend(self.memtables().map(|memtable| memtable.source(seqno)));
             sources.extend(
-                self.runs.iter().filter_map(|run| Some(Box::new(table::Scan::new(run, range)?) as _)),
+                self.runs.iter().filter_map(|run| Some(Box::new(table::Scan::new(run, range, since)?) as _)),
             );
         }
         Merge::new(sources, range, reverse)

@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 pub use isochrone_base::changes::{Change, ChangeKind, Position};
-use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};
 
 use super::read::{history_at, history_ts, newest_row, value_of};
 use super::{PART_BYTES, Space, StoredValue, decode, history_between, user_key};
@@ -44,13 +44,18 @@ impl<'a> ChangeScan<'a> {
         }
     }
 
-    /// Looks at every key of a range, until the page is full.
+    /// Looks at the keys of a range that may have changed, until the page is full.
     pub fn range(&mut self, range: &KeyRange) -> Result<()> {
-        let mut rows = self.reader.scan(&Space::Data.range(range), false);
+        let since = self.interval.start.ts;
+        let mut rows = self.reader.scan_since(&Space::Data.range(range), since);
         while self.resume.is_none()
             && let Some((physical, bytes)) = rows.next().transpose()?
         {
-            self.versions(user_key(&physical), decode(bytes)?)?;
+            match decode(bytes)? {
+                // What has replaced it may lie in a block that was left out.
+                (ts, _) if ts >= since => self.key(user_key(&physical))?,
+                older => self.versions(user_key(&physical), older)?,
+            }
         }
         Ok(())
     }
@@ -103,6 +108,10 @@ impl<'a> ChangeScan<'a> {
             let old = std::mem::replace(&mut old, new.clone());
             let kind = match (&old, &new) {
                 (StoredValue::Deletion(_), StoredValue::Deletion(_)) if !self.only_deletions => continue,
+                // Readers have had the journal when it was written.
+                (_, StoredValue::Deletion(_)) if keyspace::table_of(key) == Some(keyspace::JOURNALS) => {
+                    continue;
+                }
                 (_, StoredValue::Deletion(_)) => ChangeKind::Delete,
                 _ if self.only_deletions => continue,
                 (StoredValue::Deletion(_), _) => ChangeKind::Insert,

@@ -80,6 +80,10 @@ impl Reader for Skipping {
         }))
     }
 
+    fn scan_since(&self, range: &KeyRange, since: Timestamp) -> ScanIter {
+        self.0.snapshot.scan_since(range, since)
+    }
+
     fn visit(&self, range: &KeyRange, visit: &mut Visitor<'_>) -> Result<()> {
         let Some(mut cursor) = Cursor::open(&self.0, range, false) else {
             return self.0.snapshot.visit(range, visit);

@@ -282,3 +282,19 @@ fn tables_are_compressed_only_where_no_old_release_reads_them() {
     });
     assert!(disk_bytes[0] > 1_000_000 && disk_bytes[1] < 250_000, "{disk_bytes:?}");
 }
+
+#[test]
+fn a_scan_for_recent_values_passes_over_old_blocks() {
+    let dir = tempfile::tempdir().unwrap();
+    let (engine, mut batch) = (LsmEngine::open(dir.path(), LsmConfig::default()).unwrap(), WriteBatch::new());
+    for n in 0..20_000_u64 {
+        batch.put(format!("key{n:06}"), if n % 7_000 == 1 { 50_000 } else { n }.to_be_bytes().repeat(8));
+    }
+    engine.write(batch).and_then(|()| engine.flush()).unwrap();
+    assert_eq!(engine.scan(&KeyRange::all(), false).count(), 20_000);
+    let rows = Vec::from_iter(
+        engine.snapshot().scan_since(&KeyRange::all(), isochrone_base::Timestamp(50_000)).map(Result::unwrap),
+    );
+    assert_eq!(rows.iter().filter(|(_, value)| value.starts_with(&50_000_u64.to_be_bytes())).count(), 3);
+    assert!(rows.len() < 300, "{}", rows.len());
+}
