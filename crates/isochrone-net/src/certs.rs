@@ -150,18 +150,23 @@ pub fn key_id(path: &Path) -> io::Result<String> {
     crate::tls::Subject::of(&read_chain(path)?[0]).map(|subject| subject.key).map_err(|e| about(path, e))
 }
 
-fn sequence(der: &[u8]) -> Option<Vec<Vec<u8>>> {
+pub(crate) fn sequence(der: &[u8]) -> Option<Vec<Vec<u8>>> {
     yasna::parse_der(der, |r| r.collect_sequence_of(|r| r.read_der())).ok()
 }
 
-fn oid(der: &[u8]) -> Option<Vec<u64>> {
+pub(crate) fn oid(der: &[u8]) -> Option<Vec<u64>> {
     yasna::parse_der(der, |r| r.read_oid()).ok().map(|oid| oid.components().clone())
 }
 
 /// The common name of a version 3 certificate's subject, if it has exactly one.
 pub(crate) fn common_name(certificate: &[u8]) -> Option<String> {
+    common_name_in(sequence(sequence(certificate)?.first()?)?.get(5)?)
+}
+
+/// The same, of a subject.
+pub(crate) fn common_name_in(subject: &[u8]) -> Option<String> {
     let mut names = Vec::new();
-    for part in sequence(sequence(sequence(certificate)?.first()?)?.get(5)?)? {
+    for part in sequence(subject)? {
         for attribute in yasna::parse_der(&part, |r| r.collect_set_of(|r| r.read_der())).ok()? {
             if let [kind, value] = &sequence(&attribute)?[..]
                 && oid(kind)? == [2, 5, 4, 3]

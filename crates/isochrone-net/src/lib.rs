@@ -38,6 +38,7 @@ mod enrol;
 mod frame;
 mod handshake;
 pub mod keepalive;
+mod libpq;
 pub mod limits;
 mod link;
 pub mod metrics;

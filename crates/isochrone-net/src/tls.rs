@@ -16,12 +16,15 @@ use tokio_rustls::rustls::client::{
 use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{
-    self, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme, version::TLS13,
+    self, CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig,
+    SignatureScheme, version::TLS13,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use crate::certs::{self, CA, NODE_NAME, about, read_chain, read_key};
+use crate::libpq::Certificate;
 
 /// A connection, encrypted or not. What is written must be flushed.
 pub type Socket = Join<Box<dyn AsyncRead + Send + Sync + Unpin>, Box<dyn AsyncWrite + Send + Sync + Unpin>>;
@@ -107,7 +110,7 @@ fn provider() -> Arc<crypto::CryptoProvider> {
     Arc::new(crypto::ring::default_provider())
 }
 
-fn algorithms() -> WebPkiSupportedAlgorithms {
+pub(crate) fn algorithms() -> WebPkiSupportedAlgorithms {
     provider().signature_verification_algorithms
 }
 
@@ -177,6 +180,84 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
+/// Believes the servers that libpq believes. Without roots, that is anybody.
+#[derive(Debug)]
+struct AsLibpq {
+    roots: Option<(RootCertStore, Vec<CertificateDer<'static>>)>,
+    checks_name: bool,
+}
+
+impl ServerCertVerifier for AsLibpq {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let Some((store, roots)) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
+        let own = Certificate::parse(certificate).ok_or(CertificateError::BadEncoding)?;
+        let strictly = |or: CertificateError| ParsedCertificate::try_from(certificate).map_err(|_| or);
+        if !own.is_trusted(roots, algorithms().all, now) {
+            let parsed = strictly(CertificateError::UnknownIssuer)?;
+            verify_server_cert_signed_by_trust_anchor(&parsed, store, others, now, algorithms().all)?;
+        }
+        if self.checks_name && !own.is_named(name, others.iter().chain(roots).map(|issuer| &**issuer)) {
+            verify_server_name(&strictly(CertificateError::NotValidForName)?, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let own = Certificate::parse(certificate).ok_or(CertificateError::BadEncoding)?;
+        let mut schemes = algorithms().mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        match schemes.any(|(_, algorithms)| own.has_signed(algorithms, message, signed.signature())) {
+            true => Ok(HandshakeSignatureValid::assertion()),
+            false => Err(CertificateError::BadSignature.into()),
+        }
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let own = Certificate::parse(certificate).ok_or(CertificateError::BadEncoding)?;
+        crypto::verify_tls13_signature_with_raw_key(message, &own.key.into(), signed, &algorithms())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        algorithms().supported_schemes()
+    }
+}
+
+/// As [`Connector::new`] and [`Connector::connect`], for a PostgreSQL server and the certificates that libpq takes.
+pub async fn connect_as_libpq(
+    ca: Option<&Path>,
+    checks_name: bool,
+    own: Option<[PathBuf; 2]>,
+    host: &str,
+    stream: TcpStream,
+) -> io::Result<Socket> {
+    let roots = ca.map(|ca| io::Result::Ok((roots(ca)?, read_chain(ca)?))).transpose()?;
+    let Connector(mut config) = Connector::with(AsLibpq { roots, checks_name }, None)?;
+    if let Some([chain, key]) = own {
+        let key = provider().key_provider.load_private_key(read_key(&key)?).map_err(|e| about(&key, e))?;
+        config.client_auth_cert_resolver =
+            Arc::new(SingleCertAndKey::from(CertifiedKey::new(read_chain(&chain)?, key)));
+    }
+    let (reader, writer) =
+        tokio::io::split(TlsConnector::from(Arc::new(config)).connect(name(host)?, stream).await?);
+    Ok(tokio::io::join(Box::new(reader), Box::new(writer)))
+}
+
 /// The dialling side of TLS.
 pub struct Connector(ClientConfig);
 
@@ -194,7 +275,7 @@ impl Connector {
         Ok(Connector::with(Verifier::Pinned(pin.to_owned()), None)?.asking_for(Port::Cluster))
     }
 
-    fn with(verifier: Verifier, own: Option<[PathBuf; 2]>) -> io::Result<Connector> {
+    fn with(verifier: impl ServerCertVerifier + 'static, own: Option<[PathBuf; 2]>) -> io::Result<Connector> {
         let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let builder = builder
             .map_err(io::Error::other)?

@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use isochrone_base::memory::{Account, Budget};
 use isochrone_changes::publisher::{Dial, Wire};
 use isochrone_kv::BoxFuture;
-use isochrone_net::tls::{self, Connector, Socket};
+use isochrone_net::tls::{self, Socket};
 use isochrone_types::{Error, SqlState};
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
@@ -63,9 +63,12 @@ fn parse(text: &str) -> Option<Parameters> {
         let (place, query) = cut(url, '?');
         let (authority, dbname) = cut(place, '/');
         let (login, address) = authority.rsplit_once('@').unwrap_or(("", authority));
-        let (host, port) =
-            address.rsplit_once(':').filter(|_| !address.ends_with(']')).unwrap_or((address, ""));
-        let values = [host.trim_matches(['[', ']']), port, cut(login, ':').0, cut(login, ':').1, dbname];
+        let places = address
+            .split(',')
+            .map(|one| one.rsplit_once(':').filter(|_| !one.ends_with(']')).unwrap_or((one, "")));
+        let (hosts, ports): (Vec<_>, Vec<_>) =
+            places.map(|(host, port)| (host.trim_matches(['[', ']']), port)).unzip();
+        let values = [&hosts.join(","), &ports.join(","), cut(login, ':').0, cut(login, ':').1, dbname];
         return Some(
             KEYWORDS
                 .map(String::from)
@@ -101,10 +104,32 @@ fn invalid(why: &str) -> Error {
     Error::syntax(format!("invalid connection string: {why}"))
 }
 
-async fn open(p: &Parameters) -> Result<Socket, Error> {
-    let host = p.get("host").ok_or_else(|| invalid("it names no host"))?;
-    let port: u16 =
-        p.get("port").map_or(Ok(5432), |port| port.parse()).map_err(|_| invalid("the port is no number"))?;
+/// The servers to try, in order.
+fn servers(p: &Parameters) -> Result<Vec<(&str, u16)>, Error> {
+    let hosts = Vec::from_iter(p.get("host").ok_or_else(|| invalid("it names no host"))?.split(','));
+    let ports = p
+        .get("port")
+        .map_or("", String::as_str)
+        .split(',')
+        .map(|port| if port.is_empty() { Ok(5432) } else { port.parse() });
+    let ports: Vec<u16> = ports.collect::<Result<_, _>>().map_err(|_| invalid("the port is no number"))?;
+    if ports.len() != 1 && ports.len() != hosts.len() {
+        return Err(invalid("it needs one port, or one for each host"));
+    }
+    Ok(hosts.into_iter().zip(ports.into_iter().cycle()).collect())
+}
+
+/// Does a connection string name several servers?
+pub fn has_alternatives(text: &str) -> bool {
+    parse(text).is_some_and(|p| servers(&p).is_ok_and(|servers| servers.len() > 1))
+}
+
+async fn connect(host: &str, port: u16) -> Result<TcpStream, Error> {
+    let stream = TcpStream::connect((host, port)).await.map_err(failed)?;
+    stream.set_nodelay(true).map_err(failed).map(|()| stream)
+}
+
+async fn open(p: &Parameters, (host, port): (&str, u16)) -> Result<Socket, Error> {
     if host.starts_with('/') {
         let (reader, writer) =
             UnixStream::connect(format!("{host}/.s.PGSQL.{port}")).await.map_err(failed)?.into_split();
@@ -116,8 +141,7 @@ async fn open(p: &Parameters) -> Result<Socket, Error> {
             "sslmode is disable, prefer, require, or with sslrootcert verify-ca or verify-full",
         ));
     }
-    let mut stream = TcpStream::connect((host.as_str(), port)).await.map_err(failed)?;
-    stream.set_nodelay(true).map_err(failed)?;
+    let mut stream = connect(host, port).await?;
     if mode == "disable" {
         return Ok(tls::plain(stream));
     }
@@ -130,12 +154,11 @@ async fn open(p: &Parameters) -> Result<Socket, Error> {
                 .get("sslcert")
                 .zip(p.get("sslkey"))
                 .map(|(certificate, key)| [certificate, key].map(PathBuf::from));
-            Ok(Connector::new(ca, mode == "verify-full", own)
-                .map_err(failed)?
-                .connect(host, stream)
-                .await
-                .map_err(failed)?
-                .0)
+            match tls::connect_as_libpq(ca, mode == "verify-full", own, host, stream).await {
+                // As in libpq. With a root certificate, the failure is more likely a server that is not trusted.
+                Err(_) if mode == "prefer" && ca.is_none() => connect(host, port).await.map(tls::plain),
+                socket => socket.map_err(failed),
+            }
         }
         b'N' if mode == "prefer" => Ok(tls::plain(stream)),
         _ => Err(failed("it does not offer TLS")),
@@ -161,12 +184,12 @@ impl Connection {
         }
     }
 
-    async fn log_in(p: &Parameters, memory: Account) -> Result<Box<dyn Wire>, Error> {
+    async fn log_in(p: &Parameters, server: (&str, u16), memory: Account) -> Result<Box<dyn Wire>, Error> {
         let user = p.get("user").ok_or_else(|| invalid("it names no user"))?;
         let password =
             p.get("password").map(String::as_bytes).ok_or_else(|| failed("it asks for a password"));
         let (mut c, mut startup) =
-            (Connection { socket: open(p).await?, buffer: BytesMut::new(), memory }, BytesMut::new());
+            (Connection { socket: open(p, server).await?, buffer: BytesMut::new(), memory }, BytesMut::new());
         let parameters = [
             ("user", user.as_str()),
             ("database", p.get("dbname").unwrap_or(user)),
@@ -242,9 +265,8 @@ impl Wire for Connection {
             // Other codes would say something about this node.
             let state = match field('C') {
                 "72000" => Some(SqlState("72000")),
-                code => {
-                    SqlState::from_code(code).filter(|_| code.starts_with("42") || code.starts_with("22"))
-                }
+                code => SqlState::from_code(code)
+                    .filter(|_| code.starts_with("42") || code.starts_with("22") || code == "55000"),
             };
             Err(Error::new(
                 state.unwrap_or(SqlState::CONNECTION_FAILURE),
@@ -257,7 +279,7 @@ impl Wire for Connection {
 /// Messages are charged to this budget.
 pub fn dial(memory: Arc<Budget>) -> Dial {
     Arc::new(move |text| {
-        let memory = memory.account();
+        let memory = memory.clone();
         Box::pin(async move {
             let mut p = parse(&text).ok_or_else(|| invalid("expected a URL or name=value"))?;
             p.retain(|_, value| !value.is_empty());
@@ -272,9 +294,19 @@ pub fn dial(memory: Arc<Budget>) -> Dial {
                 .and_then(|s| s.parse().ok())
                 .filter(|s| *s > 0)
                 .unwrap_or(CONNECT_TIMEOUT);
-            tokio::time::timeout(Duration::from_secs(seconds), Connection::log_in(&p, memory))
-                .await
-                .map_err(failed)?
+            let mut last = invalid("it names no host");
+            for server in servers(&p)? {
+                let login = Connection::log_in(&p, server, memory.account());
+                match tokio::time::timeout(Duration::from_secs(seconds), login)
+                    .await
+                    .map_err(failed)
+                    .flatten()
+                {
+                    Err(e) if e.sqlstate == SqlState::CONNECTION_FAILURE => last = e,
+                    done => return done,
+                }
+            }
+            Err(last)
         })
     })
 }
