@@ -16,6 +16,9 @@ use crate::terminal;
 /// Changes that are asked for at once; a transaction always comes whole.
 const CHANGES_MAX: usize = 20_000;
 const POLL: Duration = Duration::from_millis(100);
+/// Attempts in a row at following on after a failure, and the pause before each.
+const RECONNECTS_MAX: u32 = 60;
+const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 /// To find the phases, the node reads its whole log. Once that takes longer, they are left out.
 const PHASES_WAIT_MAX: Duration = Duration::from_millis(200);
 
@@ -32,7 +35,7 @@ pub struct LogArgs {
     /// Begin after this: -1h, a time, a commit timestamp, or now.
     #[arg(long, value_name = "WHEN", default_value = "-1m", allow_hyphen_values = true)]
     from: String,
-    /// Wait for more.
+    /// Wait for more. If the URL has several hosts, go on at another when one fails.
     #[arg(short, long)]
     follow: bool,
     /// Only this table; may be repeated.
@@ -96,7 +99,32 @@ pub fn run(args: LogArgs) -> crate::CommandFuture {
     Box::pin(run_command(args))
 }
 
+/// May another node, or this one a little later, do better?
+fn is_passing(e: &anyhow::Error) -> bool {
+    let state = e.downcast_ref::<tokio_postgres::Error>().and_then(tokio_postgres::Error::code);
+    state.is_none_or(|state| ["08", "40", "57P"].iter().any(|class| state.code().starts_with(class)))
+}
+
 async fn run_command(args: LogArgs) -> Result<i32> {
+    let (mut from, mut failures) = (args.from.clone(), 0);
+    loop {
+        let before = from.clone();
+        let e = match read(&args, &mut from).await {
+            Err(e) if args.follow && args.url.contains(',') && from != args.from && is_passing(&e) => e,
+            done => return done,
+        };
+        failures = if from == before { failures + 1 } else { 0 };
+        match failures {
+            0 => eprintln!("{e:#}; connecting again"),
+            RECONNECTS_MAX => return Err(e.context(format!("cannot read on --from {from}"))),
+            _ => {}
+        }
+        tokio::time::sleep(RECONNECT_PAUSE).await;
+    }
+}
+
+/// Reads over one connection. `from` follows what was shown.
+async fn read(args: &LogArgs, from: &mut String) -> Result<i32> {
     let connection = Connection::open(&args.url).await.context("cannot connect")?;
     let text = if args.json {
         "row_to_json(c)::text"
@@ -108,7 +136,7 @@ async fn run_command(args: LogArgs) -> Result<i32> {
         "SELECT commit_ts, txn, shard, op, {text} AS text, to_timestamp(commit_ts::float8 / 1e6)::text AS time \
          FROM isochrone.changes($1, $2, {CHANGES_MAX}{tables}) c"
     );
-    let (client, mut from, mut shows_phases) = (&connection.client, args.from, !args.json);
+    let (client, mut shows_phases) = (&connection.client, !args.json);
     let query = client.prepare(&query).await?;
     let colour = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     loop {
@@ -117,9 +145,9 @@ async fn run_command(args: LogArgs) -> Result<i32> {
                 .to_string();
         // A read that is a little behind pushes no commit.
         tokio::time::sleep(POLL).await;
-        while from != now {
+        while *from != now {
             let parameters: Vec<_> =
-                [&from, &now].into_iter().chain(&args.table).map(|p| p as &(dyn ToSql + Sync)).collect();
+                [&*from, &now].into_iter().chain(&args.table).map(|p| p as &(dyn ToSql + Sync)).collect();
             let rows = client
                 .query(&query, &parameters)
                 .await
@@ -142,7 +170,7 @@ async fn run_command(args: LogArgs) -> Result<i32> {
                 Err(e) if e.kind() == io::ErrorKind::BrokenPipe => return Ok(0),
                 written => written?,
             }
-            from = rows
+            *from = rows
                 .last()
                 .filter(|_| rows.len() >= CHANGES_MAX)
                 .map_or(now.clone(), |row| row.get("commit_ts"));
