@@ -5,6 +5,7 @@ mod table;
 
 use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::DatabaseDescriptor;
+use isochrone_catalog::journal::{Journal, enrol};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{CatalogSnapshot, store};
 use isochrone_ddl::{DdlContext, database};
@@ -62,6 +63,7 @@ async fn whole_database(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result
             database::put(ctx, DatabaseDescriptor { oid, name: name.clone() }).map(|()| oid)?
         }
     };
+    enrol(ctx.db, ctx.locks, target);
     let warnings = access::restore(ctx, restored, target).await?;
     let mut root = ctx.root().edit();
     for (suffix, row) in &restored.descriptors {
@@ -79,13 +81,19 @@ async fn whole_database(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result
         {
             return Err(oid_taken());
         }
+        if let Some(journal) = Journal::of(ctx.db, target) {
+            journal.define(ctx.txn, &key, Some(row))?;
+        }
         ctx.txn.put(key, Some(row.clone())).map_err(kv_error)?;
         if let Some(catalog) = root.part(target) {
             store::add(catalog, descriptor);
         }
     }
     root.share_roles();
-    ctx.state.overlay = Some(root.into());
+    let catalog = ctx.state.overlay.insert(root.into()).of(target);
+    for restored in Vec::from_iter(catalog.tables()) {
+        table::journal_rows(ctx, target, restored).await?;
+    }
     Ok(warnings)
 }
 

@@ -232,7 +232,7 @@ impl Attempt {
     pub(crate) async fn back_up(&self) -> Result<(), Error> {
         let (kv, job) = (&**self.db.store(), &self.job);
         let consumer = (self.backups.open_session)(self.manifest().await?.database).await?.consumer()?;
-        let name = format!("backup_{:016x}", job.archive);
+        let name = isochrone_log::slots::Slot::name_for_backups(job.archive);
         let (mut slot, _claim) = match consumer.acquire_slot(&name, "advance").await {
             Err(e) if e.sqlstate == SqlState::UNDEFINED_OBJECT => {
                 consumer.create_slot(&name, "test_decoding", false).await?;
@@ -250,7 +250,7 @@ impl Attempt {
                     settled_now(&self.db).await?.max(last.unwrap_or_default()),
                 );
                 if after.is_none() && !slot.is_reserved(upto) {
-                    slot.confirm(kv, upto.next()).await?;
+                    slot.advance(kv, upto.next()).await?;
                 }
                 let layer = Layer {
                     job: job.id,
@@ -269,7 +269,7 @@ impl Attempt {
                 self.archive.put_manifest(&manifest).await.map(|()| layer)?
             }
         };
-        slot.confirm(kv, layer.upto.next()).await?;
+        slot.advance(kv, layer.upto.next()).await?;
         let done = layer.files.iter().map(|file| file.bytes).sum();
         Job::change(kv, job.id, |job| Job { sqlstate: SUCCEEDED.into(), as_of: layer.upto, done, ..job })
             .await

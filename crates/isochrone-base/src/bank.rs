@@ -390,6 +390,11 @@ pub const BUGS: &[Bug] = &[
         "under a new leader, an UPDATE waits for a row it cannot see",
         &["SIM70"],
     ),
+    bug("changes-share-a-position", "all changes of a transaction have one LSN", &["SIM44"]),
+    bug("journals-share-positions", "the LSNs of a transaction run into those of the next", &["SIM44"]),
+    bug("journal-survives-a-rollback", "changes that were rolled back reach a slot", &["SIM45"]),
+    bug("slot-ignores-open-writers", "a slot begins before a transaction that has no journal", &["SIM45"]),
+    bug("new-gateway-keeps-no-journal", "a gateway that starts does not look for slots", &["SIM45"]),
     bug("dead-span-not-cut", "scans still skip a deleted range after a row was written into it", &["DD3"]),
     bug("dead-span-hides-the-past", "a scan skips rows that were deleted after its snapshot", &["DD3"]),
 ];

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use isochrone_base::Timestamp;
+use isochrone_base::{Timestamp, bank};
 use isochrone_env::{Env, Timer};
 use isochrone_jobs::Jobs;
 use isochrone_kv::{BoxFuture, KvStore, TxnOptions};
@@ -62,6 +62,10 @@ pub struct Database {
     pub audit: OnceLock<crate::audit::Audit>,
     temporary_schemas: LiveSchemas,
     log: Arc<Log>,
+    pub(crate) journals: crate::journal::Switches,
+    pub(crate) commit_watch: Mutex<std::sync::Weak<crate::commits::CommitWatch>>,
+    /// The content of `--secret-file`, if there is one.
+    pub secret_file: OnceLock<Vec<u8>>,
     /// Delivers notifications to this gateway's listeners.
     pub notifier: Arc<crate::notify::Notifier>,
     sessions: Mutex<BTreeMap<i32, Arc<Activity>>>,
@@ -104,6 +108,9 @@ impl Database {
             processors: Arc::default(),
             log: Log::new(jobs.clone(), version_key()),
             jobs,
+            journals: Default::default(),
+            commit_watch: Mutex::default(),
+            secret_file: OnceLock::new(),
             audit: Default::default(),
             temporary_schemas: LiveSchemas::default(),
             sessions: Mutex::default(),
@@ -142,7 +149,7 @@ impl Database {
         let mut timeout = self.env.timer.sleep(LEASE_WAIT_MAX);
         loop {
             self.in_service()?;
-            if self.lease_holds() && self.catalog.refresh(&self.store).await? {
+            if self.lease_holds() && self.refresh().await? {
                 return Ok(());
             }
             tokio::select! {
@@ -151,6 +158,17 @@ impl Database {
                 () = &mut timeout => return Err(lost_contact(self)),
             }
         }
+    }
+
+    /// See [`CatalogCache::refresh`]. Under a new lease it also looks for slots (JN3).
+    fn refresh(&self) -> BoxFuture<'_, Result<bool, Error>> {
+        let find_slots = async {
+            if !bank::has("new-gateway-keeps-no-journal") {
+                self.journals.refresh(&*self.store, || self.next_owner()).await?;
+            }
+            Ok(())
+        };
+        self.catalog.refresh(&self.store, Box::pin(find_slots))
     }
 
     /// The schema lease that a transaction may commit under which began when the lease had been lost `losses` times:
@@ -211,6 +229,7 @@ impl Database {
             if let Some(db) = this.upgrade() {
                 db.jobs.supervise(&mut tasks);
                 tasks.spawn(db.log.sweeper());
+                tasks.spawn(crate::journal::sweeper(&db));
                 tasks.spawn(keep_sweeping(this, db.timer().clone()));
             }
             // The first task that finds the database gone ends the others.
@@ -303,7 +322,7 @@ impl Database {
 
     /// A name for a transaction in the lock table, never given before.
     pub fn next_owner(&self) -> Owner {
-        self.next_owner.fetch_add(1, Ordering::Relaxed)
+        self.next_owner.fetch_add(1, Ordering::AcqRel)
     }
 
     /// A hash that says nothing about the bytes to those who may not read them. It differs between gateways.

@@ -59,6 +59,11 @@ impl Relation {
         }
     }
 
+    /// Stands for a database's journal. Only [`crate::journal::enrol`] locks it, and no view shows that.
+    pub(crate) fn journal(database: u32) -> Relation {
+        Relation { database, oid: 0 }
+    }
+
     /// Whether two relations of one number may be the same.
     fn overlaps(self, other: Relation) -> bool {
         self.database == other.database || self.database == 0 || other.database == 0
@@ -353,7 +358,24 @@ impl TableLocks {
 
     /// All locks that are held or awaited here.
     pub fn list(&self) -> Vec<LockEntry> {
-        self.queues().values().flat_map(|q| q.list_holders().chain(q.list_waiters())).collect()
+        self.queues()
+            .values()
+            .flat_map(|q| q.list_holders().chain(q.list_waiters()))
+            .filter(|e| e.relation != Relation::journal(e.relation.database))
+            .collect()
+    }
+
+    /// The pids of the transactions before this one that may have written in a database.
+    pub(crate) fn writers_before(&self, first: Owner, database: u32) -> Vec<i32> {
+        let queues = self.queues();
+        let holders =
+            queues.values().flat_map(|queue| &queue.weak).filter(|((owner, relation), (_, modes))| {
+                *owner < first && relation.database == database && modes.contains(Mode::RowExclusive)
+            });
+        let mut pids = Vec::from_iter(holders.map(|(_, (pid, _))| *pid));
+        pids.sort_unstable();
+        pids.dedup();
+        pids
     }
 
     /// The requests that wait here. One without blockers is free here, and may wait at another gateway.

@@ -78,6 +78,8 @@ impl Identity {
 pub struct Replication {
     /// What names a row that was updated or deleted.
     pub identity: Identity,
+    /// UNLOGGED. Such a table is as durable as any other, but no slot sends its rows.
+    pub is_unlogged: bool,
     /// By the oid of the publication.
     pub listings: BTreeMap<u32, Listing>,
 }
@@ -88,7 +90,7 @@ impl Publication {
         static WHOLE: Listing = Listing { oid: 0, columns: Vec::new(), filter: None };
         let whole = self.all_tables
             || catalog.schema_oid(&table.schema).is_some_and(|oid| self.schemas.contains(&oid));
-        if whole && table.is_logged() { Some(&WHOLE) } else { table.replication.listings.get(&self.oid) }
+        if whole && table.is_publishable() { Some(&WHOLE) } else { table.replication.listings.get(&self.oid) }
     }
 }
 
@@ -108,6 +110,11 @@ impl TableDescriptor {
     /// Are its changes in the log?
     pub fn is_logged(&self) -> bool {
         self.view.is_none() && !is_temporary(&self.schema)
+    }
+
+    /// Do slots send its changes?
+    pub fn is_publishable(&self) -> bool {
+        self.is_logged() && !self.replication.is_unlogged
     }
 
     /// Positions of the columns of `*`.

@@ -104,6 +104,14 @@ pub trait CatalogView: Send + Sync {
     fn variables(&self) -> Option<&Variables> {
         None
     }
+    /// Does the statement stand for a row that a subscription has received? Then it may set identity columns,
+    /// and fires no statement trigger.
+    fn is_applying(&self) -> bool {
+        let is_worker = |session: &Arc<SessionShared>| {
+            session.slots.is_applying.load(std::sync::atomic::Ordering::Relaxed)
+        };
+        self.variables().is_none() && self.session().is_some_and(is_worker)
+    }
     /// Is the `session_replication_role` that of a replica? Then ordinary triggers and foreign keys are off.
     fn is_replica(&self) -> bool {
         false

@@ -159,10 +159,15 @@ impl RowCodec {
                 return Err(refused(&self.table, column, what));
             }
         }
+        Ok(self.unchecked_value(row))
+    }
+
+    /// The same for a row that was read, and may be damaged.
+    pub fn unchecked_value(&self, row: &[Datum]) -> Value {
         let columns: Vec<(u32, &Datum)> = self.stored.iter().map(|(id, at)| (*id, &row[*at])).collect();
         let mut out = Vec::with_capacity(SMALL_ROW_BYTES);
         encode_row(&columns, &mut out);
-        Ok(if out.len() <= SMALL_ROW_BYTES { Value::copy_from_slice(&out) } else { out.into() })
+        if out.len() <= SMALL_ROW_BYTES { Value::copy_from_slice(&out) } else { out.into() }
     }
 
     /// 23505 for a row whose primary key another row has. `creating`: the key is being made.

@@ -18,13 +18,16 @@ mod pids;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use isochrone_base::{Bytes, NodeId, version};
+use isochrone_base::{Bytes, NodeId, Timestamp, version};
 use isochrone_sched::{Activity, SessionEntry};
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Error, SqlState};
 
 pub(crate) use self::messages::{Request, is_request};
 use self::messages::{Wire, decode, encode};
 pub(crate) use self::pids::Pids;
 use crate::database::Database;
+use crate::gateways::TELL_WAIT_MAX;
 use crate::waits;
 
 /// Longest wait for another gateway's answer.
@@ -128,7 +131,7 @@ pub async fn forward_cancel(db: &Database, pid: i32, secret: u32) -> bool {
 }
 
 /// The other gateways that can be asked.
-async fn others(db: &Database) -> Result<Vec<NodeId>, NoAnswer> {
+pub(crate) async fn others(db: &Database) -> Result<Vec<NodeId>, NoAnswer> {
     if !db.store().has_version(version::CONCURRENCY) {
         return Ok(Vec::new());
     }
@@ -171,7 +174,18 @@ async fn ask_about<T: Wire>(db: &Database, pid: i32, request: &Request) -> Resul
     }
 }
 
-async fn ask<T: Wire>(db: &Database, node: NodeId, request: &Request) -> Result<Vec<T>, NoAnswer> {
+/// As [`gather`], but a gateway that does not answer loses its schema lease first.
+pub(crate) async fn tell_all<T: Wire>(db: &Database, request: &Request) -> Result<Vec<T>, Error> {
+    let own = (db.store().node(), serve(db, request).await);
+    let (others, mut items) = (db.store().tell_gateways(request.encode(), TELL_WAIT_MAX).await, Vec::new());
+    for (node, answer) in others.map_err(kv_error)?.into_iter().chain([own]) {
+        let refused = |why| Error::new(SqlState::CANNOT_CONNECT_NOW, format!("node {node} says: {why}"));
+        items.extend(decode(answer.map_err(refused)?)?);
+    }
+    Ok(items)
+}
+
+pub(crate) async fn ask<T: Wire>(db: &Database, node: NodeId, request: &Request) -> Result<Vec<T>, NoAnswer> {
     let answer = if node == db.store().node() {
         serve(db, request).await
     } else {
@@ -206,6 +220,15 @@ async fn serve(db: &Database, request: &Request) -> Result<Bytes, String> {
             biased;
             report = waits::report(db, of) => encode(&[report.map_err(|e| e.to_string())?]),
             () = db.timer().sleep(ANSWER_WAIT_MAX) => return Err("its advisory locks cannot be read".into()),
+        },
+        Request::Journal { database } => {
+            let first = db.journals.turn_on(database, || db.next_owner());
+            encode(&db.locks().writers_before(first, database))
+        }
+        Request::Commit { after } => tokio::select! {
+            biased;
+            ts = db.log().commit_after(Timestamp(after)) => encode(&[ts.0]),
+            () = db.timer().sleep(ANSWER_WAIT_MAX / 2) => reached(None),
         },
         Request::Wake { ref sessions } => {
             db.advisory().wake(sessions);

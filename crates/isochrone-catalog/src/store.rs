@@ -134,6 +134,7 @@ pub async fn new_table_ids(store: &Arc<dyn KvStore>, count: u32) -> Result<u32, 
     u32::try_from(n)
         .ok()
         .and_then(|n| n.checked_add(FIRST_USER_TABLE))
+        .filter(|first| first.saturating_add(count) <= isochrone_base::keyspace::JOURNALS)
         .ok_or_else(|| Error::internal("out of table ids"))
 }
 
@@ -353,7 +354,12 @@ impl CatalogCache {
 
     /// CAT4: reads the catalog from the store if it is stale, or waits for who does. False: the schema lease has ended
     /// or was lost meanwhile, or our clock is still behind a version that we were told of; to be tried again.
-    pub fn refresh<'a>(&'a self, store: &'a Arc<dyn KvStore>) -> BoxFuture<'a, Result<bool, Error>> {
+    /// `under_new_lease` runs behind the fence, before anybody may use the catalog.
+    pub fn refresh<'a>(
+        &'a self,
+        store: &'a Arc<dyn KvStore>,
+        under_new_lease: BoxFuture<'a, Result<(), Error>>,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             if !self.is_stale() {
                 return Ok(true);
@@ -372,6 +378,9 @@ impl CatalogCache {
                     return Ok(false);
                 }
                 fence(store).await?;
+            }
+            if self.fenced.load(Ordering::Acquire) != losses {
+                under_new_lease.await?;
             }
             let told = self.version_told.load(Ordering::Acquire);
             let options =

@@ -7,9 +7,11 @@ use isochrone_base::{Bytes, Key, Timestamp};
 use isochrone_jobs::claims;
 use isochrone_jobs::state::{self, Space};
 use isochrone_kv::KvStore;
+use isochrone_log::origins::Origin;
 use isochrone_types::{Error, SqlState};
 
 use crate::database::Database;
+use crate::secret::Secret;
 
 /// In place of a table's LSN: it is still to be copied.
 pub const UNCOPIED: u64 = u64::MAX;
@@ -19,8 +21,12 @@ pub const UNCOPIED: u64 = u64::MAX;
 pub struct Subscription {
     /// Its name, which is unique in its database.
     pub name: String,
-    /// A secret.
-    pub connection: String,
+    /// Its connection string.
+    pub connection: Secret,
+    /// The commit LSN of a transaction that is not to be applied, or 0.
+    pub skip: u64,
+    /// It asks only for changes that have no origin.
+    pub only_local: bool,
     /// On the publisher; empty: none.
     pub slot: String,
     /// Why its last worker ended.
@@ -48,10 +54,32 @@ pub fn key(database: u32, name: &str) -> Key {
     Space::Subscription.key([&database.to_be_bytes(), name.as_bytes()].concat())
 }
 
+/// All replication origins, those of subscriptions included.
+pub async fn origins(store: &dyn KvStore) -> Result<Vec<Origin>, Error> {
+    let mut all = Origin::all(store).await?;
+    all.extend(Subscription::all(store).await?.iter().map(Subscription::origin));
+    Ok(all)
+}
+
 impl Subscription {
     /// The key of its record.
     pub fn key(&self) -> Key {
         key(self.database, &self.name)
+    }
+
+    /// Has it a field that earlier cluster versions lack?
+    pub fn needs_version_3(&self) -> bool {
+        self.skip != 0 || self.only_local
+    }
+
+    /// The origin of what it applies.
+    pub fn origin(&self) -> Origin {
+        Origin {
+            name: format!("pg_{}", self.oid),
+            id: self.oid,
+            remote: Timestamp(self.position),
+            ..Origin::default()
+        }
     }
 
     /// Its stored form.
@@ -73,8 +101,12 @@ impl Subscription {
             .for_each(|n| put_u64(&mut out, n));
         self.publications
             .iter()
-            .chain([&self.name, &self.connection, &self.slot, &self.error])
-            .for_each(|text| put_bytes(&mut out, text.as_bytes()));
+            .map(String::as_bytes)
+            .chain([self.name.as_bytes(), &self.connection.0, self.slot.as_bytes(), self.error.as_bytes()])
+            .for_each(|text| put_bytes(&mut out, text));
+        if self.needs_version_3() {
+            [self.skip, self.only_local.into()].into_iter().for_each(|n| put_u64(&mut out, n));
+        }
         out.into()
     }
 
@@ -90,9 +122,11 @@ impl Subscription {
             tables: (0..r.count(2)?).map(|_| Ok((r.u32()?, r.u64()?))).collect::<Result<_, Error>>()?,
             publications: (0..r.count(1)?).map(|_| state::text(r)).collect::<Result<_, _>>()?,
             name: state::text(r)?,
-            connection: state::text(r)?,
+            connection: Secret(r.key()?),
             slot: state::text(r)?,
             error: state::text(r)?,
+            skip: if r.remaining() > 0 { r.u64()? } else { 0 },
+            only_local: r.remaining() > 0 && r.u64()? == 1,
         })
     }
 

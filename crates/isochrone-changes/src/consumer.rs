@@ -92,7 +92,7 @@ impl Consumer {
             _ => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a permanent table"))),
         };
         let oids: BTreeSet<u32> = tables.iter().map(oid).collect::<Result<_, _>>()?;
-        Reader::open(self, after, Box::new(move |_, table| oids.is_empty() || oids.contains(&table.oid)))
+        Reader::open(self, after, Arc::new(move |_, table| oids.is_empty() || oids.contains(&table.oid)))
             .await
     }
 }

@@ -2,19 +2,25 @@
 
 use std::sync::Arc;
 
-use isochrone_base::Timestamp;
 use isochrone_base::memory::Account;
+use isochrone_base::sync::lock;
+use isochrone_base::{Timestamp, version};
 use isochrone_catalog::Names;
 use isochrone_catalog::database::settled_now;
+use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::session_state::SessionShared;
-use isochrone_kv::BoxFuture;
-use isochrone_log::lsn::{lsn_datum, lsn_text};
+use isochrone_kv::buffer::Head;
+use isochrone_kv::{BoxFuture, KvTxn, TxnOptions};
+use isochrone_log::journal::Checkpoint;
+use isochrone_log::lsn::{Lsn, lsn_datum, lsn_of, lsn_text};
 use isochrone_plan::bind::log_functions::find;
 use isochrone_types::record::{self, Fields};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, EvalContext, Packed, Settings, SqlState, Type};
 
-use crate::plugin::Decoding;
-use crate::{Consumer, Event, Reader};
+use crate::decoding::Decoding;
+use crate::journals::Record;
+use crate::{Consumer, Event, origins};
 
 /// The result of a call, as records.
 struct Rows<'a> {
@@ -37,12 +43,11 @@ impl Rows<'_> {
 }
 
 /// A call with a limit reads about as far ahead as it needs. The rest waits in a backlog for the next call.
-fn fit_window(reader: &mut Reader, limit: Option<&Datum>) {
+fn fit_window(bytes: &mut usize, limit: Option<&Datum>) {
     const CHANGE_BYTES: usize = 512;
     const WINDOW_BYTES_MIN: usize = 4 << 20;
     if let Some(limit @ 1..) = limit.and_then(Datum::as_i64) {
-        reader.window_bytes =
-            reader.window_bytes.min((limit as usize).saturating_mul(CHANGE_BYTES).max(WINDOW_BYTES_MIN));
+        *bytes = (*bytes).min((limit as usize).saturating_mul(CHANGE_BYTES).max(WINDOW_BYTES_MIN));
     }
 }
 
@@ -52,10 +57,7 @@ fn text(arg: &Datum) -> Result<&str, Error> {
 
 /// The LSN in an argument, or the end of the log if that comes first.
 async fn lsn_or_end(names: &Names, arg: &Datum) -> Result<Timestamp, Error> {
-    let given = match arg {
-        Datum::Packed(_, bytes) => Timestamp(bytes.iter().fold(0, |n, byte| n << 8 | u64::from(*byte))),
-        _ => Timestamp::MAX,
-    };
+    let given = lsn_of(arg).unwrap_or(Lsn::MAX);
     Ok(if given <= names.db.store().now() { given } else { given.min(settled_now(&names.db).await?.next()) })
 }
 
@@ -66,6 +68,7 @@ pub fn call<'a>(
     names: &'a Names,
     shared: Arc<SessionShared>,
     eval: &'a EvalContext<'_>,
+    txn: &'a mut dyn KvTxn,
 ) -> BoxFuture<'a, Result<Datum, Error>> {
     Box::pin(async move {
         let fields =
@@ -76,18 +79,23 @@ pub fn call<'a>(
             settings: eval.settings,
             memory: eval.settings.memory.account(),
         };
-        let consumer = Consumer::new(names.clone(), shared, eval.settings);
+        let consumer = Consumer::new(names.clone(), shared.clone(), eval.settings);
         let is_true = |at: usize| args.get(at).is_some_and(Datum::is_true);
         match name {
-            "isochrone.changes" => changes(&consumer?, args, &mut rows).await?,
+            "isochrone.changes" => changes(&consumer?, args, false, &mut rows).await?,
+            "isochrone.change_history" => changes(&consumer?, args, true, &mut rows).await?,
             _ if name.starts_with("pg_logical_slot") => decode(&consumer?, name, args, &mut rows).await?,
             _ if args.iter().any(Datum::is_null) => return Ok(Datum::Null),
+            "pg_logical_emit_message" => return emit(names, &shared, args, txn).await.map(lsn_datum),
+            _ if let Some(verb) = name.strip_prefix("pg_replication_origin_") => {
+                return origins::call(&consumer?, verb, args).await;
+            }
             "pg_create_logical_replication_slot" => {
                 if is_true(3) {
                     return Err(Error::unsupported("decoding of prepared transactions"));
                 }
-                let position = consumer?.create_slot(text(&args[0])?, text(&args[1])?, is_true(2)).await?;
-                rows.push(vec![args[0].clone(), lsn_datum(position)])?;
+                let slot = consumer?.create_slot(text(&args[0])?, text(&args[1])?, is_true(2)).await?;
+                rows.push(vec![args[0].clone(), lsn_datum(slot.confirmed)])?;
             }
             "pg_drop_replication_slot" => {
                 return consumer?.drop_slot(text(&args[0])?, false).await.map(|()| "".into());
@@ -97,12 +105,12 @@ pub fn call<'a>(
                     consumer?.acquire_slot(text(&args[0])?, "advance").await?,
                     lsn_or_end(names, &args[1]).await?,
                 );
-                if to < slot.position {
-                    let [to, least] = [to, slot.position].map(lsn_text);
+                if to < slot.confirmed {
+                    let [to, least] = [to, slot.confirmed].map(lsn_text);
                     let message = format!("cannot advance replication slot to {to}, minimum is {least}");
                     return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
                 }
-                slot.confirm(&**names.db.store(), to).await?;
+                slot.advance(&**names.db.store(), to).await.map_err(|e| slot.explain(e))?;
                 rows.push(vec![args[0].clone(), lsn_datum(to)])?;
             }
             "pg_get_publication_tables" => {
@@ -115,19 +123,58 @@ pub fn call<'a>(
                     }
                 }
             }
-            _ => return Ok(lsn_datum(lsn_or_end(names, &Datum::Null).await?)),
+            _ => {
+                // The caller may wait until a consumer has come so far.
+                let end = lsn_or_end(names, &Datum::Null).await?;
+                names.db.log().note_commit(end);
+                return Ok(lsn_datum(end));
+            }
         }
         Ok(Datum::array(Type::Record, rows.rows))
     })
 }
 
-/// `isochrone.changes(after [, upto [, limit [, table, ..]]])`
-async fn changes(consumer: &Consumer, args: &[Datum], rows: &mut Rows<'_>) -> Result<(), Error> {
+/// `pg_logical_emit_message(transactional, prefix, content)`. The message's LSN will not be below the result.
+async fn emit(
+    names: &Names,
+    shared: &SessionShared,
+    args: &[Datum],
+    txn: &mut dyn KvTxn,
+) -> Result<Lsn, Error> {
+    let (db, is_transactional) = (&names.db, args[0].is_true());
+    if !db.store().has_version(version::JOURNALS) {
+        return Err(Error::unsupported("pg_logical_emit_message before the upgrade is finished"));
+    }
+    let content = if let Datum::Bytes(bytes) = &args[2] { &bytes[..] } else { text(&args[2])?.as_bytes() };
+    let entry = Entry::Message(is_transactional, [text(&args[1])?.as_bytes(), content]);
+    let Some(journal) = Journal::of(db, names.snapshot.database) else { return Ok(db.store().now()) };
+    if is_transactional {
+        return journal.append(txn, &entry).map(|()| db.store().now());
+    }
+    shared.slots.changed.store(true, std::sync::atomic::Ordering::Relaxed);
+    let mut own = db.store().begin(TxnOptions::default());
+    journal.append(&mut *own, &entry)?;
+    lock(&shared.slots.origin).iter().for_each(|session| own.label_journal(session.origin.encode()));
+    let ts = own.commit().await.map_err(kv_error)?;
+    db.log().note_commit(ts);
+    Ok(Checkpoint::default().number(ts, &Head { entries: 1, ..Head::default() }).1.next())
+}
+
+/// `isochrone.changes(after [, upto [, limit [, table, ..]]])`, and `isochrone.change_history`.
+async fn changes(
+    consumer: &Consumer,
+    args: &[Datum],
+    history: bool,
+    rows: &mut Rows<'_>,
+) -> Result<(), Error> {
     let after = consumer.moment(text(&args[0])?).await?;
     let upto = consumer.moment(args.get(1).and_then(Datum::as_str).unwrap_or("now")).await?;
     let tables: Vec<_> = args.iter().skip(3).map(text).collect::<Result<_, _>>()?;
     let mut reader = consumer.read(after, &tables).await?;
-    fit_window(&mut reader, args.get(2));
+    if history {
+        reader = reader.with_history().await?;
+    }
+    fit_window(&mut reader.window_bytes, args.get(2));
     while let Some(event) = reader.next(upto).await? {
         match event {
             Event::Change(c) => {
@@ -164,7 +211,7 @@ async fn decode(consumer: &Consumer, name: &str, args: &[Datum], rows: &mut Rows
         .map(|[name, value]| Ok((text(name)?.to_owned(), text(value)?.to_owned())))
         .collect::<Result<_, Error>>()?;
     let mut decoding = Decoding::open(consumer, text(&args[0])?, Timestamp::MIN, &options).await?;
-    fit_window(&mut decoding.reader, args.get(2));
+    fit_window(&mut decoding.window_bytes, args.get(2));
     let binary = name.contains("binary");
     if !binary && decoding.slot.plugin == "pgoutput" {
         let message = format!(
@@ -173,12 +220,18 @@ async fn decode(consumer: &Consumer, name: &str, args: &[Datum], rows: &mut Rows
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     let (upto, mut messages) = (lsn_or_end(&consumer.names, &args[1]).await?.prev(), Vec::new());
-    while let Some(event) = decoding.reader.next(upto).await.transpose() {
-        let between = matches!(event, Ok(Event::Resolved(_)));
-        decoding.decode(event, &mut messages)?;
+    while let Some(record) = decoding.next(upto).await? {
+        let between = match &record {
+            Record::Begin(next) if lsn_of(&args[1]).is_some_and(|end| next.commit >= end) => break,
+            record => matches!(record, Record::Begin(_) | Record::Checkpoint(_)),
+        };
+        decoding.decode(record, &mut messages)?;
         for m in messages.drain(..) {
-            let data =
-                if binary { Datum::bytes(m.data) } else { Datum::text(String::from_utf8_lossy(&m.data)) };
+            let data = if binary {
+                Datum::bytes(m.data)
+            } else {
+                Datum::text(String::from_utf8_lossy(&m.data).replace('\0', "\u{fffd}"))
+            };
             rows.push(vec![lsn_datum(m.lsn), Packed::Xid.numbered(m.xid.into()), data])?;
         }
         if between && rows.has(args.get(2)) {
@@ -186,7 +239,7 @@ async fn decode(consumer: &Consumer, name: &str, args: &[Datum], rows: &mut Rows
         }
     }
     if name.contains("get") {
-        decoding.slot.confirm(&**consumer.names.db.store(), decoding.position).await?;
+        decoding.slot.confirm(&**consumer.names.db.store(), decoding.position, decoding.checkpoint).await?;
     }
     Ok(())
 }

@@ -1,28 +1,31 @@
 //! The output plugin `pgoutput`: PostgreSQL's logical replication messages, for the publications as of each transaction.
 //!
-//! The log has committed transactions only, so protocol versions 1 to 3 send the same. A table without an identity index is sent
-//! as with REPLICA IDENTITY FULL.
+//! The log has committed transactions only, so protocol versions 1 to 4 send the same. PostgreSQL refuses to update or delete
+//! published rows that have no replica identity. Here, those are sent as with REPLICA IDENTITY FULL.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::BufMut;
-use isochrone_base::Timestamp;
 use isochrone_catalog::CatalogSnapshot;
-use isochrone_catalog::publication::flag;
+use isochrone_catalog::publication::{Identity, flag};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::settings::split_path;
-use isochrone_log::lsn::time_of;
+use isochrone_log::lsn::Lsn;
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_types::{Datum, Error, SqlState, binary, text};
 
+use crate::event::Wanted;
+use crate::journals::{Action, Transaction};
 use crate::plugin::{Options, Plugin};
-use crate::reader::Wanted;
 use crate::{Change, Op, Table};
 
+#[derive(Default)]
 pub(crate) struct Pgoutput {
     publications: Vec<String>,
     binary: bool,
+    messages: bool,
+    only_local: bool,
     /// By oid.
     relations: BTreeMap<u32, Relation>,
 }
@@ -35,24 +38,27 @@ struct Relation {
     key: Option<Vec<usize>>,
     /// The operations and the row filter of each publication.
     filters: Vec<([bool; 4], Option<Formula>)>,
-    described: bool,
+    /// Whether it was last described with the whole row as its identity.
+    described: Option<bool>,
 }
 
 impl Pgoutput {
     pub fn new(options: &Options, catalog: &CatalogSnapshot) -> Result<Pgoutput, Error> {
-        let (mut plugin, mut version) =
-            (Pgoutput { publications: Vec::new(), binary: false, relations: BTreeMap::new() }, "0");
+        let (mut plugin, mut version) = (Pgoutput::default(), "0");
         for (name, value) in options {
             match name.as_str() {
                 "proto_version" => version = value,
                 "publication_names" => plugin.publications = split_path(value),
                 "binary" => plugin.binary = flag(name, value)?,
+                "messages" => plugin.messages = flag(name, value)?,
+                "origin" => plugin.only_local = crate::plugin::is_only_local(value)?,
                 // They allow messages that never occur.
-                "messages" | "streaming" | "two_phase" => _ = flag(name, value)?,
+                "streaming" if value == "parallel" => {}
+                "streaming" | "two_phase" => _ = flag(name, value)?,
                 _ => return Err(Error::invalid_parameter(format!("unrecognized pgoutput option: {name}"))),
             }
         }
-        if !matches!(version, "1" | "2" | "3") {
+        if !matches!(version, "1" | "2" | "3" | "4") {
             return Err(Error::unsupported(format!("proto_version {version}")));
         }
         if plugin.publications.is_empty() {
@@ -64,7 +70,7 @@ impl Pgoutput {
 
     pub fn wanted(&self) -> Wanted {
         let names = self.publications.clone();
-        Box::new(move |catalog, table| {
+        Arc::new(move |catalog, table| {
             catalog
                 .publications
                 .values()
@@ -99,7 +105,7 @@ impl Relation {
             columns: columns.unwrap_or_default(),
             key,
             filters,
-            described: false,
+            described: None,
         })
     }
 
@@ -121,8 +127,14 @@ impl Relation {
         Ok(None)
     }
 
-    /// Appends the messages Type and Relation.
-    fn describe(&self, out: &mut Vec<Vec<u8>>) -> Result<(), Error> {
+    /// Appends the messages Type and Relation, unless the consumer has them. `has_old`: an old row is to be named.
+    fn describe(&mut self, has_old: bool, out: &mut Vec<Vec<u8>>) -> Result<(), Error> {
+        let identity = self.table.descriptor.replication.identity;
+        let is_full =
+            identity == Identity::Full || self.key.is_none() && has_old || self.described == Some(true);
+        if self.described.replace(is_full) == Some(is_full) {
+            return Ok(());
+        }
         let table = &self.table.descriptor;
         let put_name = |out: &mut Vec<u8>, name: &str| {
             let from = out.len();
@@ -135,7 +147,7 @@ impl Relation {
             put_name(&mut out, schema).and(put_name(&mut out, name)).map(|()| out)
         };
         let mut message = head(b'R', table.oid, &table.schema, &table.name)?;
-        message.extend(if self.key.is_some() { table.replication.identity.letter() } else { "f" }.bytes());
+        message.extend(if is_full { Identity::Full } else { identity }.letter().bytes());
         message.put_u16(self.columns.len() as u16);
         for &at in &self.columns {
             let column = &table.columns[at];
@@ -143,7 +155,7 @@ impl Relation {
                 let (schema, name) = names.type_name(column.ty);
                 out.push(head(b'Y', column.ty.oid(), schema, &name)?);
             }
-            message.put_u8(self.is_key(at).into());
+            message.put_u8((is_full || self.key.is_some() && self.is_key(at)).into());
             put_name(&mut message, &column.name)?;
             message.put_u32(column.ty.oid());
             message.put_i32(column.ty.typmod());
@@ -177,27 +189,23 @@ impl Relation {
     }
 }
 
-impl Plugin for Pgoutput {
-    fn begin(&self, ts: Timestamp, xid: u32) -> Vec<u8> {
-        [&b"B"[..], &ts.0.to_be_bytes(), &time_of(ts).to_be_bytes(), &xid.to_be_bytes()].concat()
+impl Pgoutput {
+    fn relation(&mut self, table: &Arc<Table>) -> Result<&mut Relation, Error> {
+        let oid = table.descriptor.oid;
+        if !self.relations.get(&oid).is_some_and(|known| Arc::ptr_eq(&known.table, table)) {
+            self.relations.retain(|_, known| Arc::ptr_eq(&known.table.catalog, &table.catalog));
+            self.relations.insert(oid, Relation::new(table, &self.publications)?);
+        }
+        Ok(self.relations.get_mut(&oid).expect("it was just made"))
     }
 
-    fn change(&mut self, change: &Change, out: &mut Vec<Vec<u8>>) -> Result<bool, Error> {
-        let oid = change.table.descriptor.oid;
-        if !self.relations.get(&oid).is_some_and(|known| Arc::ptr_eq(&known.table, &change.table)) {
-            self.relations.retain(|_, known| Arc::ptr_eq(&known.table.catalog, &change.table.catalog));
-            self.relations.insert(oid, Relation::new(&change.table, &self.publications)?);
-        }
-        let relation = self.relations.get_mut(&oid).expect("it was just made");
+    fn change(&mut self, change: &Change, out: &mut Vec<Vec<u8>>) -> Result<(), Error> {
+        let (oid, binary, relation) =
+            (change.table.descriptor.oid, self.binary, self.relation(&change.table)?);
         // An update that crosses a filter is an insertion or a deletion.
         let (old, new) = (relation.filter(change.op, &change.old)?, relation.filter(change.op, &change.new)?);
-        let truncates = change.op == Op::Truncate
-            && relation.filters.iter().any(|(operations, _)| operations[Op::Truncate as usize]);
-        if (truncates || old.or(new).is_some()) && !std::mem::replace(&mut relation.described, true) {
-            relation.describe(out)?;
-        }
         let (tag, old) = match (old, new) {
-            (None, None) => return Ok(truncates),
+            (None, None) => return Ok(()),
             (None, Some(_)) => (b'I', None),
             (Some(_), None) => (b'D', old),
             (Some(a), Some(b)) => (
@@ -205,32 +213,66 @@ impl Plugin for Pgoutput {
                 old.filter(|_| relation.key.as_ref().is_none_or(|key| key.iter().any(|at| a[*at] != b[*at]))),
             ),
         };
+        relation.describe(old.is_some(), out)?;
         let mut message = vec![tag];
         message.put_u32(oid);
         if let Some(old) = old {
-            relation.tuple(
-                &mut message,
-                if relation.key.is_some() { b'K' } else { b'O' },
-                old,
-                self.binary,
-            )?;
+            relation.tuple(&mut message, if relation.key.is_some() { b'K' } else { b'O' }, old, binary)?;
         }
         if let Some(new) = new {
-            relation.tuple(&mut message, b'N', new, self.binary)?;
+            relation.tuple(&mut message, b'N', new, binary)?;
         }
         out.push(message);
-        Ok(true)
+        Ok(())
     }
 
-    fn truncate(&self, tables: &[Arc<Table>]) -> Vec<u8> {
-        let mut message = vec![b'T'];
-        message.put_u32(tables.len() as u32);
-        message.put_u8(0);
-        tables.iter().for_each(|table| message.put_u32(table.descriptor.oid));
-        message
+    fn truncate(&mut self, tables: &[Arc<Table>], options: u8, out: &mut Vec<Vec<u8>>) -> Result<(), Error> {
+        let mut oids = Vec::new();
+        for table in tables {
+            let relation = self.relation(table)?;
+            if relation.filters.iter().any(|(operations, _)| operations[Op::Truncate as usize]) {
+                relation.describe(false, out)?;
+                oids.push(table.descriptor.oid.to_be_bytes());
+            }
+        }
+        if !oids.is_empty() {
+            out.push(
+                [&b"T"[..], &(oids.len() as u32).to_be_bytes(), &[options], oids.as_flattened()].concat(),
+            );
+        }
+        Ok(())
+    }
+}
+
+impl Plugin for Pgoutput {
+    fn is_only_local(&self) -> bool {
+        self.only_local
     }
 
-    fn commit(&self, ts: Timestamp, _: u32) -> Vec<u8> {
-        [&b"C\0"[..], &ts.0.to_be_bytes(), &ts.next().0.to_be_bytes(), &time_of(ts).to_be_bytes()].concat()
+    fn begin(&self, t: &Transaction) -> Vec<Vec<u8>> {
+        let begin =
+            [&b"B"[..], &t.commit.0.to_be_bytes(), &t.time().to_be_bytes(), &t.xid().to_be_bytes()].concat();
+        let origin =
+            t.origin.iter().map(|o| [&b"O"[..], &o.remote.0.to_be_bytes(), o.name.as_bytes(), &[0]].concat());
+        [begin].into_iter().chain(origin).collect()
+    }
+
+    fn action(&mut self, lsn: Lsn, action: &Action, out: &mut Vec<Vec<u8>>) -> Result<(), Error> {
+        match action {
+            Action::Change(change) => self.change(change, out)?,
+            Action::Truncate(tables, options) => self.truncate(tables, *options, out)?,
+            Action::Message(is_transactional, [prefix, content]) if self.messages => {
+                let (head, length) =
+                    ([b'M', (*is_transactional).into()], (content.len() as u32).to_be_bytes());
+                out.push([&head[..], &lsn.0.to_be_bytes(), prefix, &[0], &length, content].concat());
+            }
+            Action::Message(..) => {}
+        }
+        Ok(())
+    }
+
+    fn commit(&self, t: &Transaction) -> Vec<u8> {
+        [&b"C\0"[..], &t.commit.0.to_be_bytes(), &t.commit.next().0.to_be_bytes(), &t.time().to_be_bytes()]
+            .concat()
     }
 }

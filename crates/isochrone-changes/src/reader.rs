@@ -1,4 +1,4 @@
-//! Windows of changed keys become events on rows. Every way to read the log stands on this.
+//! Windows of changed keys become events on rows: the net effect of each transaction.
 //!
 //! Invariants
 //!   GL4  Changes come by commit timestamp and then by transaction. The last one at a timestamp is followed by a resolved mark, and
@@ -9,106 +9,29 @@
 //! After an error of the store, or a dropped future, the next call goes on at the same place. 72000: history is gone.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::Arc;
 
 use isochrone_base::changes::{self as raw, ChangeKind, Position};
 use isochrone_base::{Bytes, KeyRange, ShardId, Timestamp, keyspace};
-use isochrone_catalog::codec::{self, Descriptor};
-use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::publication::Identity;
-use isochrone_catalog::rows::{RowCodec, index_range};
-use isochrone_catalog::{CatalogSnapshot, Names, SessionView, store};
+use isochrone_catalog::rows::index_range;
+use isochrone_catalog::{CatalogSnapshot, store};
 use isochrone_jobs::state;
 use isochrone_kv::BoxFuture;
 use isochrone_kv::changes::WindowRequest;
 use isochrone_log::retention;
 use isochrone_log::windows::{SharedWindow, SharedWindows};
-use isochrone_plan::bind::session_names::SessionNames;
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, Error, Settings, SqlState};
+use isochrone_types::{Error, Settings, SqlState};
 
-use crate::Consumer;
+pub use crate::event::WINDOW_BYTES_MAX;
+use crate::event::{Scope, Wanted, changed_catalog, gone};
+use crate::history::History;
+use crate::pace::Pace;
+use crate::{Change, Consumer, Event, Op, Table};
 
-/// Followers read up to multiples of this, so that they ask for the same windows. They stay one behind the clock, where their
-/// reads push no commit.
-const TICK_US: u64 = 100_000;
-/// The most that a window holds.
-pub const WINDOW_BYTES_MAX: usize = 32 << 20;
 /// Schema changes in one window: each keeps a catalog.
 const CATALOGS_MAX: usize = 64;
-/// How long a follower waits for shards that do not answer, before its consumer hears of it and can try another node.
-const PATIENCE_US: u64 = 30_000_000;
-
-/// Is a table followed?
-pub(crate) type Wanted = Box<dyn Fn(&CatalogSnapshot, &TableDescriptor) -> bool + Send + Sync>;
-
-/// A table as it was at some time.
-pub struct Table {
-    /// Its definition.
-    pub descriptor: Arc<TableDescriptor>,
-    /// For the text forms of its values.
-    pub settings: Settings,
-    pub(crate) catalog: Arc<SessionView>,
-    codec: RowCodec,
-    /// The positions of the columns that are shown of an old row; `None`: it is not shown.
-    pub(crate) identity: Option<Vec<usize>>,
-    /// Made when a change is first wanted as JSON.
-    pub(crate) json: OnceLock<Result<crate::json::Forms, Error>>,
-    /// When it got its id, if the reader saw that.
-    since: Timestamp,
-}
-
-/// What a [`Change`] does.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Op {
-    /// It has a new row.
-    Insert,
-    /// It has an old and a new row, with the same primary key.
-    Update,
-    /// It has an old row.
-    Delete,
-    /// All rows go.
-    Truncate,
-    /// The table's changes are gone, from here to where it is dropped, truncated or rewritten.
-    Lost,
-}
-
-impl Op {
-    /// In lower case.
-    pub fn name(self) -> &'static str {
-        ["insert", "update", "delete", "truncate", "lost"][self as usize]
-    }
-}
-
-/// What a transaction did to a row, all its statements taken together.
-pub struct Change {
-    /// The commit timestamp.
-    pub ts: Timestamp,
-    /// The first half of the transaction's id; 0 in a snapshot.
-    pub txn: u64,
-    /// Counts within the transaction, from 1.
-    pub seq: u64,
-    /// The shard that holds the row now, if it is known.
-    pub shard: Option<ShardId>,
-    /// The table.
-    pub table: Arc<Table>,
-    /// What was done.
-    pub op: Op,
-    /// The whole row before, hidden columns included. Consumers are shown [`Change::old_identity`].
-    pub old: Option<Vec<Datum>>,
-    /// The row after.
-    pub new: Option<Vec<Datum>>,
-}
-
-/// What the log is made of (GL4).
-pub enum Event {
-    /// A change.
-    Change(Change),
-    /// Everything at or below was handed out. A reader that begins above it misses and repeats nothing.
-    Resolved(Timestamp),
-}
 
 /// What a reader does next.
 pub(crate) enum Step {
@@ -158,57 +81,13 @@ pub struct Reader {
     /// Timestamp, transaction and number of the last change.
     last: (Timestamp, u64, u64),
     resolved: Timestamp,
-}
-
-fn gone(e: Error) -> Error {
-    if e.sqlstate == retention::TOO_OLD {
-        Error::new(e.sqlstate, format!("changes are gone: {}", e.message))
-    } else {
-        e
-    }
-}
-
-/// The catalog after one transaction's changes of descriptors. What rows do not depend on is not removed.
-fn changed_catalog(
-    before: &CatalogSnapshot,
-    changes: &[(ShardId, raw::Change)],
-) -> Result<CatalogSnapshot, Error> {
-    let mut catalog = before.edit();
-    for old in changes.iter().filter_map(|(_, change)| change.old.clone()) {
-        match codec::decode(old)? {
-            Descriptor::Table(table) => catalog.remove_table(table.oid),
-            Descriptor::Sequence(sequence) => catalog.remove_sequence(sequence.oid),
-            Descriptor::Publication(publication) => _ = catalog.publications.remove(&publication.oid),
-            _ => {}
-        }
-    }
-    for new in changes.iter().filter_map(|(_, change)| change.new.clone()) {
-        store::add(&mut catalog, codec::decode(new)?);
-    }
-    Ok(catalog)
+    pace: Pace,
+    /// It takes the place of the windows of rows.
+    history: Option<Box<History>>,
 }
 
 fn all_rows(table: &Table) -> Item {
     Item::Rows(Default::default(), Some(index_range(table.descriptor.table_id, 0)))
-}
-
-impl Change {
-    /// The old row as REPLICA IDENTITY asks for it: the other columns are NULL, and with NOTHING there is no row.
-    pub fn old_identity(&self) -> Option<Vec<Datum>> {
-        let (old, shown) = (self.old.as_ref()?, self.table.identity.as_ref()?);
-        let mut row = vec![Datum::Null; old.len()];
-        shown.iter().for_each(|at| row[*at] = old[*at].clone());
-        Some(row)
-    }
-}
-
-/// See [`Table::identity`]. A table without such an index is named by all its columns.
-fn identity_of(table: &TableDescriptor) -> Option<Vec<usize>> {
-    match table.identity_index() {
-        Some(index) => Some(table.key_positions(index)),
-        None if table.replication.identity == Identity::Nothing => None,
-        None => Some(table.visible_positions().collect()),
-    }
 }
 
 impl Table {
@@ -248,10 +127,9 @@ impl Reader {
     ) -> BoxFuture<'_, Result<Reader, Error>> {
         Box::pin(async move {
             let db = &consumer.names.db;
-            let root = store::load(&mut *state::at(&**db.store(), after)).await.map_err(gone)?;
-            let catalog = Arc::new(root).of(consumer.names.snapshot.database);
+            let catalog = consumer.catalog_at(after).await?;
             let mut reader = Reader {
-                window_bytes: WINDOW_BYTES_MAX.min(db.env().memory.share() / 4),
+                window_bytes: consumer.window_bytes(),
                 consumer: consumer.clone(),
                 wanted,
                 position: Position::at(after.next()),
@@ -263,6 +141,8 @@ impl Reader {
                 lost: BTreeSet::new(),
                 last: Default::default(),
                 resolved: after,
+                pace: Pace::default(),
+                history: None,
             };
             reader.schema = reader.schema_of(catalog, &reader.schema, after)?;
             Ok(reader)
@@ -277,33 +157,30 @@ impl Reader {
         self
     }
 
+    /// Makes a new reader give the changes of each transaction as they happened. 55000 without a slot of that age.
+    pub async fn with_history(mut self) -> Result<Reader, Error> {
+        self.history = Some(History::open(&self.consumer, self.aim, self.wanted.clone()).await?.into());
+        self.schema.tables.retain(|_, table| table.descriptor.is_publishable());
+        Ok(self)
+    }
+
     fn schema_of(
         &self,
         catalog: Arc<CatalogSnapshot>,
         before: &Schema,
         ts: Timestamp,
     ) -> Result<Schema, Error> {
-        let names = Names { snapshot: catalog.clone(), alias: None, ..self.consumer.names.clone() };
-        let settings = Settings { catalog: Default::default(), ..self.consumer.settings.clone() };
-        settings.catalog.set((catalog.stamp, 0), || SessionNames(names.clone()));
-        let view = Arc::new(SessionView::new(names, self.consumer.shared.clone()));
-        let mut tables = BTreeMap::new();
+        let (scope, mut tables) = (Scope::new(&self.consumer, &catalog), BTreeMap::new());
         for descriptor in catalog.tables().filter(|table| table.is_logged() && (self.wanted)(&catalog, table))
         {
             let same_id = before
                 .catalog
                 .table_by_oid(descriptor.oid)
                 .is_some_and(|e| e.table.table_id == descriptor.table_id);
-            let table = Table {
-                descriptor: descriptor.clone(),
-                settings: settings.clone(),
-                catalog: view.clone(),
-                codec: RowCodec::new(descriptor)?,
-                identity: identity_of(descriptor),
-                json: OnceLock::new(),
-                since: if same_id { Timestamp::MIN } else { ts },
-            };
-            tables.insert(descriptor.table_id, Arc::new(table));
+            tables.insert(
+                descriptor.table_id,
+                scope.table(descriptor, if same_id { Timestamp::MIN } else { ts })?,
+            );
         }
         Ok(Schema { catalog, tables })
     }
@@ -469,7 +346,9 @@ impl Reader {
 
     /// Has it more to hand out before it asks for the next window?
     pub fn has_more(&self) -> bool {
-        !self.queue.is_empty() || self.resolved < self.position.ts.prev()
+        !self.queue.is_empty()
+            || self.resolved < self.position.ts.prev()
+            || self.history.as_ref().is_some_and(|history| history.has_more())
     }
 
     /// Has the present window more changes, or the mark behind its last one?
@@ -520,6 +399,8 @@ impl Reader {
             } else if self.resolved < complete && self.last.0 <= complete {
                 self.resolved = complete;
                 return Ok(Some(Step::Event(Event::Resolved(complete))));
+            } else if let Some(history) = &mut self.history {
+                return Ok(history.next(upto, self.window_bytes).await?.map(Step::Event));
             } else if complete >= upto {
                 return Ok(None);
             }
@@ -530,7 +411,7 @@ impl Reader {
         }
     }
 
-    /// The next event, whenever it comes: a resolved mark ten times a second if nothing else.
+    /// The next event, whenever it comes: a resolved mark a few times a second if nothing else.
     pub async fn follow(&mut self) -> Result<Event, Error> {
         loop {
             if let Step::Event(event) = self.follow_in_steps().await? {
@@ -541,17 +422,11 @@ impl Reader {
 
     /// As [`Reader::follow`], and says where plain windows begin.
     pub(crate) async fn follow_in_steps(&mut self) -> Result<Step, Error> {
-        let db = self.consumer.names.db.clone();
-        let began = db.store().now().micros();
-        let mut now = began;
         loop {
-            let upto = Timestamp::from_micros((now - now % TICK_US).saturating_sub(TICK_US));
-            match self.step(upto, true).await {
-                Ok(Some(step)) => return Ok(step),
-                Err(e) if !state::is_transient(&e) || now > began + PATIENCE_US => return Err(e),
-                _ => db.timer().sleep(Duration::from_micros(TICK_US - now % TICK_US)).await,
+            let read = self.step(self.pace.upto, true).await;
+            if let Some(step) = self.pace.after(&self.consumer.names.db, read).await? {
+                return Ok(step);
             }
-            now = db.store().now().micros();
         }
     }
 }

@@ -1,13 +1,14 @@
 //! `READ_CHANGES 'moment'`: the events of a reader over a replication connection, without a slot. Both ends are here; the messages are
 //! in `docs/formats/log.md`. A message that cannot be read is an error, and ends the stream.
 
+use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
 use isochrone_base::codec::{Reader, put_bytes, put_u64};
 use isochrone_jobs::state;
 use isochrone_pgwire::face::OutputColumn;
-use isochrone_types::{Datum, Error, Settings, Type, text};
+use isochrone_types::{Datum, Error, Settings, SqlState, Type, text};
 
 use crate::publisher::{Publisher, Wire, literal, malformed};
 use crate::{Event, Op, Table};
@@ -87,25 +88,67 @@ pub struct RemoteReader {
     pub columns: Arc<[OutputColumn]>,
     server: Publisher,
     settings: Settings,
+    history: bool,
+    /// The last resolved mark, or where the stream began.
+    resolved: Option<Timestamp>,
+    /// The number and the hash of the changes since then: of this connection, and of those that were handed out.
+    heard: (u64, DefaultHasher),
+    given: (u64, u64),
 }
 
 impl RemoteReader {
-    /// Asks for what was committed after a moment.
-    pub async fn open(wire: Box<dyn Wire>, after: &str) -> Result<RemoteReader, Error> {
+    /// Asks for what was committed after a moment. `history`: see [`crate::Reader::with_history`].
+    pub async fn open(wire: Box<dyn Wire>, after: &str, history: bool) -> Result<RemoteReader, Error> {
         let mut server = Publisher(wire);
-        server.query(&format!("READ_CHANGES {}", literal(after))).await?;
-        Ok(RemoteReader {
-            table: String::new(),
-            columns: Arc::default(),
-            server,
-            settings: Settings::default(),
-        })
+        server
+            .query(&format!("READ_CHANGES {}{}", literal(after), if history { " HISTORY" } else { "" }))
+            .await?;
+        let (table, columns, settings, resolved, heard, given) = Default::default();
+        let mut reader = RemoteReader { table, columns, server, settings, history, resolved, heard, given };
+        // A stream begins with a keepalive, which tells where.
+        while reader.resolved.is_none() {
+            matches!(reader.receive().await?, RemoteEvent::Keepalive).then_some(()).ok_or_else(malformed)?;
+        }
+        Ok(reader)
+    }
+
+    /// Goes on over a new connection, just after the last event.
+    pub async fn resume(&mut self, wire: Box<dyn Wire>) -> Result<(), Error> {
+        let after = self.resolved.ok_or_else(malformed)?.to_string();
+        *self = RemoteReader { given: self.given, ..RemoteReader::open(wire, &after, self.history).await? };
+        Ok(())
     }
 
     /// Waits for the next event.
     pub async fn next(&mut self) -> Result<RemoteEvent, Error> {
+        let event = self.receive().await?;
+        let heard = (self.heard.0, self.heard.1.finish());
+        match event {
+            RemoteEvent::Change(..) if heard.0 > self.given.0 => self.given = heard,
+            RemoteEvent::Resolved(ts) if heard.0 == self.given.0 => {
+                (self.resolved, self.heard, self.given) = (Some(ts), Default::default(), (0, 0));
+            }
+            // These were handed out before the connection was lost.
+            RemoteEvent::Change(..) if heard.0 < self.given.0 || heard == self.given => {
+                return Ok(RemoteEvent::Keepalive);
+            }
+            RemoteEvent::Resolved(_) if heard.0 == 0 => return Ok(RemoteEvent::Keepalive),
+            RemoteEvent::Keepalive => {}
+            _ => {
+                let message = "the next node sent the interrupted transaction differently: read again from the last mark";
+                return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            }
+        }
+        Ok(event)
+    }
+
+    async fn receive(&mut self) -> Result<RemoteEvent, Error> {
         let r = &mut match self.server.0.receive().await? {
             (b'd', body) if body.starts_with(b"w") => Reader::new(body),
+            (b'd', ref body) if let Some(sent) = body.strip_prefix(b"k").and_then(<[u8]>::first_chunk) => {
+                self.resolved.get_or_insert(Timestamp(u64::from_be_bytes(*sent)).prev());
+                return Ok(RemoteEvent::Keepalive);
+            }
             (b'd' | b'N' | b'S', _) => return Ok(RemoteEvent::Keepalive),
             _ => return Err(malformed()),
         };
@@ -131,6 +174,10 @@ impl RemoteReader {
             });
             self.columns = columns.collect::<Result<_, Error>>()?;
         }
+        let rows = r.take(r.remaining())?;
+        self.heard.0 += 1;
+        [self.table.as_bytes(), &rows].into_iter().for_each(|bytes| self.heard.1.write(bytes));
+        let r = &mut Reader::new(rows);
         Ok(RemoteEvent::Change(ts, txn, *op.ok_or_else(malformed)?, [self.row(r)?, self.row(r)?]))
     }
 

@@ -6,8 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use isochrone_base::Timestamp;
 use isochrone_base::sync::lock;
 use isochrone_catalog::database::settled_now;
+use isochrone_catalog::journal;
 use isochrone_jobs::claims::Claim;
 use isochrone_kv::BoxFuture;
+use isochrone_log::journal::Checkpoint;
 use isochrone_log::slots::{Slot, missing};
 use isochrone_types::{Error, SqlState};
 
@@ -38,13 +40,14 @@ impl Consumer {
         Ok(slot.filter(|slot| !slot.temporary || lock(&self.shared.slots.temporary).contains_key(name)))
     }
 
-    /// Makes a slot with the session's limits, above all that is committed. Gives its position.
+    /// Makes a slot with the session's limits, above all that is committed. A database's first slot waits for its
+    /// open writers.
     pub fn create_slot<'a>(
         &'a self,
         name: &'a str,
         plugin: &'a str,
         temporary: bool,
-    ) -> BoxFuture<'a, Result<Timestamp, Error>> {
+    ) -> BoxFuture<'a, Result<Slot, Error>> {
         Box::pin(async move {
             let (db, store) = (&self.names.db, &**self.names.db.store());
             let exists = || {
@@ -59,14 +62,35 @@ impl Consumer {
                 return Err(exists());
             }
             let (database, limits) = (self.names.snapshot.database, self.shared.slot_retention());
-            let mut slot = Slot::create(db.log(), name, plugin, database, temporary, limits).await?;
+            let mut slot = Slot::create(db.log(), name, plugin, database, limits).await?;
+            journal::start(db, &mut slot, Some(self.shared.pid)).await?;
             // A collection that did not see the row has a threshold below this.
-            slot.confirm(store, settled_now(db).await?.next()).await?;
-            if temporary {
-                lock(&self.shared.slots.temporary).insert(slot.name, claim);
+            let start = self.present_checkpoint(&slot).await?;
+            slot.confirm(store, start.ts.max(start.end), start).await?;
+            match temporary {
+                true => _ = lock(&self.shared.slots.temporary).insert(slot.name.clone(), claim),
+                false => slot.make_permanent(store).await?,
             }
-            Ok(slot.position)
+            db.log().note_commit(slot.confirmed);
+            Ok(slot)
         })
+    }
+
+    /// A checkpoint above all commits so far, from which a new slot counts LSNs as the older ones do (JN2).
+    async fn present_checkpoint(&self, new: &Slot) -> Result<Checkpoint, Error> {
+        let (store, now) = (&**self.names.db.store(), self.names.db.store().now());
+        let (slots, ts) = (Slot::all(store).await?, settled_now(&self.names.db).await?.next());
+        let is_guide = |slot: &&Slot| {
+            slot.database == new.database
+                && slot.journals_begin() < new.journals_begin()
+                && slot.is_reserved(now)
+        };
+        match slots.iter().filter(is_guide).max_by_key(|slot| slot.position) {
+            Some(older) if new.journals_begin() <= ts => {
+                older.checkpoint_for(ts).advance(store, new.database, ts, Timestamp::MAX).await
+            }
+            _ => Ok(Checkpoint { ts, end: Timestamp::MIN }),
+        }
     }
 
     /// A slot of the session's database, and the claim to it.

@@ -221,7 +221,7 @@ async fn alter_sequence(
 ) -> Result<String, Error> {
     for operation in &alter.operations {
         match operation {
-            AlterTableOperation::SetLogged => {}
+            AlterTableOperation::SetLogged | AlterTableOperation::SetUnlogged => {}
             AlterTableOperation::RenameTable { table_name } => {
                 let (RenameTableNameKind::As(n) | RenameTableNameKind::To(n)) = table_name;
                 relation::rename(ctx, oid, &Name::of(n)?.name).await?;
@@ -307,7 +307,9 @@ async fn apply(
             policies::change(ctx, table.oid, |s| s.forced = false).await
         }
         // These have nothing to change.
-        AlterTableOperation::SetLogged | AlterTableOperation::SetOptionsParens { .. } => Ok(()),
+        AlterTableOperation::SetLogged => crate::publication::set_unlogged(ctx, table.oid, false),
+        AlterTableOperation::SetUnlogged => crate::publication::set_unlogged(ctx, table.oid, true),
+        AlterTableOperation::SetOptionsParens { .. } => Ok(()),
         AlterTableOperation::ValidateConstraint { name } => validate(ctx, table, &fold(name)).await,
         other => {
             let text = other.to_string();

@@ -594,6 +594,9 @@ async fn finish(
         crate::Parameters::set(options)?.apply("heap", &mut parts.parameters)?;
     }
     let table = create_from_parts(ctx, name, parts, create.if_not_exists).await?;
+    if let Some(table) = table.as_ref().filter(|_| create.unlogged) {
+        crate::publication::set_unlogged(ctx, table.oid, true)?;
+    }
     if let (Some(table), Some(action @ (ast::OnCommit::Drop | ast::OnCommit::DeleteRows))) =
         (&table, create.on_commit)
     {

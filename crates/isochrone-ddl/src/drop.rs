@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
+use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::{Object, stored};
 use isochrone_syntax::name::Name;
@@ -266,14 +267,14 @@ pub(crate) fn remove_index(
 
 /// TRUNCATE: the table gets a new id; the old rows go after COMMIT.
 pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> Result<String, Error> {
-    let mut going = BTreeSet::new();
+    let (mut going, mut in_order) = (BTreeSet::new(), Vec::new());
     for target in &truncate.table_names {
         let name = Name::of(&target.name)?;
         ctx.begin_with(&name, Need::Privilege("D")).await?;
         if truncate.if_exists && ctx.find(&name)?.is_none() {
             continue;
         }
-        going.insert(ctx.named(&name)?.oid);
+        in_order.extend(Some(ctx.named(&name)?.oid).filter(|oid| going.insert(*oid)));
     }
     let mut todo = going.clone();
     while let Some(oid) = todo.pop_first() {
@@ -291,6 +292,7 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
             }
             ctx.notice("00000", format!("truncate cascades to table \"{}\"", child.name));
             todo.insert(child.oid);
+            in_order.push(child.oid);
         }
         let mut next = TableDescriptor::clone(&table);
         next.table_id = ctx.fresh_table_id().await?;
@@ -307,6 +309,12 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
                 }
             }
         }
+    }
+    in_order.retain(|oid| ctx.table(*oid).is_ok_and(|table| table.is_publishable()));
+    if let Some(journal) = Journal::of(ctx.db, ctx.database.oid).filter(|_| !in_order.is_empty()) {
+        let options = u8::from(truncate.cascade == Some(CascadeOption::Cascade))
+            | u8::from(truncate.identity == Some(TruncateIdentityOption::Restart)) << 1;
+        journal.append(ctx.txn, &Entry::Truncate(in_order, options))?;
     }
     Ok("TRUNCATE TABLE".to_string())
 }

@@ -20,6 +20,7 @@ use isochrone_base::keyspace::index_prefix;
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::RowCodec;
 use isochrone_exec::claims::{ANNOUNCED_KEYS_MAX, claim_entry, claim_row};
@@ -152,6 +153,12 @@ impl Loader {
             }
         }
         Ok(self.sorter.is_full())
+    }
+
+    /// Notes a row as inserted by a client, unlike those of a rewrite.
+    pub fn journal(&self, row: &[Datum], journal: Journal<'_>, txn: &mut dyn KvTxn) -> Result<(), Error> {
+        let codec = &self.rows_codec;
+        journal.append(txn, &Entry::Insert(codec.table().oid, [&codec.key(row)?, &codec.value(row)?]))
     }
 
     /// Writes what was taken. `last`: nothing more comes.

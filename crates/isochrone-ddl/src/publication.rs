@@ -149,6 +149,10 @@ async fn list(
             (format!("schema \"{name}\""), if add { p.schemas.insert(oid) } else { p.schemas.remove(&oid) })
         }
         Member::Table(name, columns, filter) => {
+            if filter.is_some() {
+                // Open writers have not put the old rows into their journals.
+                ctx.lock_in(ctx.named(name)?.oid, isochrone_catalog::locks::Mode::Share).await?;
+            }
             let table = ctx.named(name)?;
             let mut next = TableDescriptor::clone(&table);
             let was_listed = next.replication.listings.remove(&p.oid).is_some();
@@ -188,7 +192,7 @@ fn listing(
     columns: &[String],
     filter: &Option<String>,
 ) -> Result<Listing, Error> {
-    if !table.is_logged() {
+    if !table.is_publishable() {
         return Err(Error::invalid_parameter(format!(
             "cannot add relation \"{}\" to publication",
             table.name
@@ -282,4 +286,19 @@ pub(crate) fn set_identity(
         }
     };
     ctx.put_table(next)
+}
+
+/// SET UNLOGGED and SET LOGGED. Before cluster version 3 they have no effect.
+pub(crate) fn set_unlogged(ctx: &mut DdlContext<'_>, oid: u32, is_unlogged: bool) -> Result<(), Error> {
+    let mut table = TableDescriptor::clone(&*ctx.table(oid)?);
+    if !table.is_logged() || !ctx.store().has_version(isochrone_base::version::JOURNALS) {
+        return Ok(());
+    }
+    if is_unlogged && !table.replication.listings.is_empty() {
+        let message =
+            format!("cannot change table \"{}\" to unlogged because it is part of a publication", table.name);
+        return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    }
+    table.replication.is_unlogged = is_unlogged;
+    ctx.put_table(table)
 }

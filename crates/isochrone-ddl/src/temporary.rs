@@ -6,6 +6,7 @@ use std::sync::Arc;
 use isochrone_base::{Bytes, Key};
 use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::journal::{Journal, enrol};
 use isochrone_catalog::stored::{self, named_in};
 use isochrone_catalog::temporary::{Stored, TemporarySchema, is_temporary};
 use isochrone_catalog::{CatalogSnapshot, store};
@@ -87,6 +88,10 @@ impl DdlContext<'_> {
                 return Err(Error::unsupported(
                     "changing a permanent object by a statement on a temporary one",
                 ));
+            }
+            enrol(self.db, self.locks, self.database.oid);
+            if let Some(journal) = Journal::of(self.db, self.database.oid) {
+                journal.define(self.txn, &key, row.as_deref())?;
             }
             self.txn.put(key, row.map(Bytes::from)).map_err(kv_error)?;
             self.edit(edit);

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 
 use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::permissions;
 use isochrone_catalog::rows::{check_forms, check_room};
 use isochrone_kv::{Lock, Savepoint};
@@ -186,6 +187,20 @@ pub(crate) fn check_violation(name: &str, row: &[Datum], table: &TableDescriptor
     .with_constraint(name)
 }
 
+impl<'a> Exec<'a> {
+    /// The journal that gets this table's changes.
+    pub(crate) fn journal(&self, writer: &TableWriter) -> Option<Journal<'a>> {
+        let names = self.catalog.names()?;
+        Journal::of_table(&names.db, names.snapshot.database, &writer.table)
+    }
+
+    /// Is an old row needed for more than its index entries? If it was left out and journals have begun since,
+    /// no slot will read this transaction (JN3).
+    pub(crate) fn needs_old_row(&self, writer: &TableWriter) -> bool {
+        writer.is_linked() || self.journal(writer).is_some()
+    }
+}
+
 /// Writes a changed row over the old one.
 pub(crate) async fn replace_row(
     writer: &TableWriter,
@@ -204,7 +219,11 @@ pub(crate) async fn replace_row(
         Box::pin(move_row(writer, old_key, key, new, x)).await?;
     }
     let value = writer.rows.value(new)?;
-    x.txn.put(new_key.unwrap_or_else(|| old_key.to_vec()), Some(value)).map_err(kv_error)?;
+    let key = new_key.unwrap_or_else(|| old_key.to_vec());
+    if let Some(journal) = x.journal(writer).filter(|_| !old.is_empty()) {
+        journal.update(&mut *x.txn, &writer.rows, (old_key, old), [&key, &value])?;
+    }
+    x.txn.put(key, Some(value)).map_err(kv_error)?;
     for n in indexes {
         crate::entries::replace(writer, &writer.indexes[n - 1], Some(old), Some(new), x).await?;
     }
@@ -237,6 +256,12 @@ pub(crate) async fn remove_row(
     for codec in &writer.indexes {
         crate::entries::replace(writer, codec, Some(old), None, x).await?;
     }
+    if let Some(journal) = x.journal(writer).filter(|_| !old.is_empty()) {
+        journal.append(
+            &mut *x.txn,
+            &Entry::Delete(writer.table.oid, [&key, &writer.rows.unchecked_value(old)]),
+        )?;
+    }
     x.txn.put(key, None).map_err(kv_error)
 }
 
@@ -250,10 +275,11 @@ struct Later {
 }
 
 impl Later {
-    fn new(p: &UpdatePlan, key: Key, old: Vec<Datum>, new: &[Datum]) -> Result<Later, Error> {
+    fn new(p: &UpdatePlan, key: Key, old: Vec<Datum>, new: &[Datum], x: &Exec<'_>) -> Result<Later, Error> {
         let codec = &p.writer.rows;
         let new_key = if p.moves { Some(codec.key(new)?).filter(|k| *k != key) } else { None };
-        let old = if p.indexes.is_empty() && !p.moves && !p.writer.is_linked() { Vec::new() } else { old };
+        let old =
+            if p.indexes.is_empty() && !p.moves && !x.needs_old_row(&p.writer) { Vec::new() } else { old };
         Ok(Later { key, old, new: (new_key, codec.value(new)?) })
     }
 
@@ -343,7 +369,7 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
             if p.streaming && moved_to.is_none() {
                 now.push((key, old, new));
             } else {
-                let change = Later::new(p, moved_to.unwrap_or(key), old, &new)?;
+                let change = Later::new(p, moved_to.unwrap_or(key), old, &new, x)?;
                 rounds.charge(change.bytes(), x)?;
                 later.push(change);
             }
@@ -424,7 +450,8 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 now.push((key, old));
             } else {
                 let key = moved_to.unwrap_or(key);
-                let old = if p.writer.indexes.is_empty() && !p.writer.is_linked() { Vec::new() } else { old };
+                let old =
+                    if p.writer.indexes.is_empty() && !x.needs_old_row(&p.writer) { Vec::new() } else { old };
                 rounds.charge(bytes(&key, &old), x)?;
                 later.push((key, old));
             }

@@ -228,7 +228,7 @@ pub(crate) async fn run(
                 }
             }
             dml::check_row(&u.writer, &u.checks, &mut new, &x)?;
-            let old: Vec<Datum> = if u.indexes.is_empty() && !u.writer.is_linked() {
+            let old: Vec<Datum> = if u.indexes.is_empty() && !x.needs_old_row(&u.writer) {
                 Vec::new()
             } else {
                 u.slots.iter().map(|s| input[*s].clone()).collect()

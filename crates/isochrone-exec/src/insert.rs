@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 
 use isochrone_base::Key;
+use isochrone_catalog::journal::Entry;
 use isochrone_catalog::routines::{Event, Timing};
 use isochrone_catalog::rows::check_room;
 use isochrone_kv::{Lock, Savepoint};
@@ -43,7 +44,11 @@ async fn put_row(writer: &TableWriter, key: Key, row: &[Datum], x: &mut Exec<'_>
     for codec in &writer.indexes {
         crate::entries::replace(writer, codec, None, Some(row), x).await?;
     }
-    x.txn.put(key, Some(writer.rows.value(row)?)).map_err(kv_error)
+    let value = writer.rows.value(row)?;
+    if let Some(journal) = x.journal(writer) {
+        journal.append(&mut *x.txn, &Entry::Insert(writer.table.oid, [&key, &value]))?;
+    }
+    x.txn.put(key, Some(value)).map_err(kv_error)
 }
 
 /// Inserts rows that are made and checked.

@@ -24,7 +24,10 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
         }
         WaitingCall::Log(name) => {
             let (names, shared) = x.catalog.names().zip(x.catalog.session()).ok_or_else(no_session)?;
-            return functions::call(name, &args, names, shared.clone(), x.eval).await;
+            if let ("pg_logical_emit_message", (_, Some(own))) = (name, x.txn.with_locks()) {
+                isochrone_catalog::journal::enrol(own.db, own.locks, own.database);
+            }
+            return functions::call(name, &args, names, shared.clone(), x.eval, &mut *x.txn).await;
         }
         WaitingCall::Sequence(name) => return sequence(name, &args, x).await,
         WaitingCall::Size(name) => return Box::pin(crate::size::call(name, &args, x)).await,

@@ -3,7 +3,7 @@
 //! It counts while its node holds the token and keeps the lease under which it was taken. A node that is cut off may still
 //! believe in a claim that another has taken: what must not be done twice is checked in the transaction that does it.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use isochrone_base::codec::{Reader, put_u64};
 use isochrone_base::sync::lock;
@@ -19,7 +19,8 @@ pub struct Claim {
     jobs: Arc<Jobs>,
     key: Key,
     token: u64,
-    row: Bytes,
+    pid: i32,
+    row: Mutex<Bytes>,
 }
 
 /// Node and session of who holds the claim in this row, if it counts.
@@ -34,7 +35,8 @@ async fn holder_in(jobs: &Jobs, row: Option<Bytes>) -> Result<Option<(u32, i32)>
             .await
             .map_err(kv_error)?
             .iter()
-            .any(|n| n.node.0 == node && n.live && n.epoch == epoch)
+            // A node that was alone has lost nothing by taking its first lease.
+            .any(|n| n.node.0 == node && (n.live && n.epoch == epoch.max(1) || (n.epoch, epoch) == (0, 0)))
     };
     Ok(counts.then_some((node, pid as i32)))
 }
@@ -67,24 +69,47 @@ impl Claim {
         if let Some((node, pid)) = holder_in(jobs, seen.clone()).await? {
             return Err(in_use(&format!(" for PID {pid} on node {node}")));
         }
-        let mut row = Vec::new();
-        [store.node().0.into(), store.lease_epoch(), pid as u64, token]
-            .into_iter()
-            .for_each(|n| put_u64(&mut row, n));
         lock(&jobs.claims).insert(token);
-        let claim = Claim { jobs: jobs.clone(), key, token, row: row.into() };
+        let claim = Claim { jobs: jobs.clone(), key, token, pid, row: Mutex::default() };
+        let row = claim.present_row();
+        *lock(&claim.row) = row.clone();
         let take = |now: Option<Bytes>| {
-            if now.is_none() || now == seen { Ok(Some(claim.row.clone())) } else { Err(in_use("")) }
+            if now.is_none() || now == seen { Ok(Some(row.clone())) } else { Err(in_use("")) }
         };
         state::update(store, &claim.key, take).await?;
         Ok(claim)
+    }
+
+    fn present_row(&self) -> Bytes {
+        let (store, mut row) = (self.jobs.store(), Vec::new());
+        [store.node().0.into(), store.lease_epoch(), self.pid as u64, self.token]
+            .into_iter()
+            .for_each(|n| put_u64(&mut row, n));
+        row.into()
+    }
+
+    /// Makes it count again if the node has a new lease. 55006 if another has taken it in between.
+    pub async fn renew(&self) -> Result<(), Error> {
+        let (old, new) = (lock(&self.row).clone(), self.present_row());
+        if old != new {
+            let renew = |now: Option<Bytes>| match now.is_none_or(|now| now == old || now == new) {
+                true => Ok(Some(new.clone())),
+                false => Err(Error::new(
+                    SqlState::OBJECT_IN_USE,
+                    "another session took over while this node was cut off",
+                )),
+            };
+            state::update(self.jobs.store(), &self.key, renew).await?;
+            *lock(&self.row) = new;
+        }
+        Ok(())
     }
 }
 
 impl Drop for Claim {
     fn drop(&mut self) {
         lock(&self.jobs.claims).remove(&self.token);
-        let (jobs, key, row) = (self.jobs.clone(), self.key.clone(), self.row.clone());
+        let (jobs, key, row) = (self.jobs.clone(), self.key.clone(), lock(&self.row).clone());
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
                 if remove(&jobs, &key, &row).await.is_err() {

@@ -25,6 +25,10 @@ pub enum Space {
     SystemId = b'i',
     /// Backups and restores.
     Job = b'j',
+    /// The key of stored secrets.
+    SecretKey = b'k',
+    /// Replication origins.
+    Origin = b'o',
     /// Replication slots.
     Slot = b's',
     /// Subscriptions.

@@ -11,12 +11,15 @@
 //! Failure: a put of an oversized key or value changes nothing and says so. How much a transaction may hold
 //! in all is up to whoever owns the buffer ([`WriteBuffer::memory_bytes`]).
 
+mod journal;
+
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use isochrone_base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use isochrone_base::{Bytes, Key, KeyRange, Value};
 
+pub use self::journal::Head;
 use crate::key_map::KeyMap;
 use crate::{Error, Page, Savepoint, ScanOptions};
 
@@ -47,6 +50,7 @@ pub struct WriteBuffer {
     marked: bool,
     /// Reads do not see writes above this number.
     hidden: Option<usize>,
+    journal: Option<Box<journal::Journal>>,
 }
 
 fn weight(key: &[u8], value: Option<&Value>) -> usize {
@@ -107,7 +111,13 @@ impl WriteBuffer {
 
     /// Forgets the entries. Numbers and marks go on.
     pub fn clear(&mut self) {
-        *self = WriteBuffer { last: self.last, marked: self.marked, ..WriteBuffer::default() };
+        *self = WriteBuffer {
+            last: self.last,
+            marked: self.marked,
+            hidden: self.hidden,
+            journal: self.journal.take(),
+            ..WriteBuffer::default()
+        };
     }
 
     /// Reads do not see what was written since the mark, until [`WriteBuffer::show`].
@@ -142,6 +152,11 @@ impl WriteBuffer {
             )));
         }
         self.show();
+        self.insert(key, value);
+        Ok(())
+    }
+
+    fn insert(&mut self, key: Key, value: Option<Value>) {
         self.last += 1;
         self.bytes += weight(&key, value.as_ref());
         let old = self.writes.insert(&key, Buffered { value, number: self.last });
@@ -150,11 +165,11 @@ impl WriteBuffer {
             self.undo_bytes += weight(&key, old.as_ref().and_then(|old| old.value.as_ref()));
             self.undo.push((key, old));
         }
-        Ok(())
     }
 
     /// Marks the current state. A mark taken before anything was written is free.
     pub fn savepoint(&mut self) -> Savepoint {
+        self.end_chunk();
         self.marked = true;
         Savepoint { writes: self.last, locks: 0 }
     }
@@ -167,6 +182,7 @@ impl WriteBuffer {
     /// Back to a mark (WB2). A mark from a later state than now changes nothing.
     pub fn rollback_to(&mut self, savepoint: Savepoint) {
         self.show();
+        self.drop_pending_entries();
         let undone = self.last.saturating_sub(savepoint.writes);
         self.last -= undone;
         for _ in 0..undone {

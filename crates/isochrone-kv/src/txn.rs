@@ -196,6 +196,13 @@ pub trait KvTxn: Send {
     /// As [`KvTxn::put`], for a key that belongs to a row which this transaction has locked or claimed, such
     /// as an index entry. Below SERIALIZABLE, what was read of the key before does not count.
     fn put_entry(&mut self, key: Key, value: Option<Value>) -> Result<(), Error>;
+    /// Appends an entry, which is not empty, to the transaction's journal. That is a list which commits with the
+    /// writes, under the key that the first call gives. A rollback to a savepoint shortens it.
+    fn journal(&mut self, _key: &dyn Fn() -> Key, _entry: &[u8]) -> Result<(), Error> {
+        Err(Error::Internal("this store has no log".into()))
+    }
+    /// Sets what a reader of the journal learns before its entries. Without entries so far, it does nothing.
+    fn label_journal(&mut self, _label: Bytes) {}
     /// Has it written or deleted the key after the mark? Hidden writes count.
     fn has_written(&mut self, key: &[u8], since: Savepoint) -> Result<bool, Error>;
     /// Bytes buffered so far.

@@ -5,17 +5,20 @@
 //!
 //! This crate knows no table definitions and no roles.
 
+pub mod journal;
 pub mod lsn;
+pub mod origins;
 pub mod retention;
 pub mod slots;
 pub mod windows;
 
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
-use isochrone_base::Key;
+use isochrone_base::{Key, Timestamp};
 use isochrone_jobs::Jobs;
 use isochrone_jobs::schedule::Schedule;
 use isochrone_kv::BoxFuture;
+use tokio::sync::watch;
 
 use crate::windows::SharedWindows;
 
@@ -26,12 +29,37 @@ pub struct Log {
     catalog_key: Key,
     windows: Mutex<Weak<SharedWindows>>,
     disk_bytes: OnceLock<u64>,
+    newest_commit: watch::Sender<Timestamp>,
 }
 
 impl Log {
     /// `catalog_key` lies among the definitions that readers need to decode changes.
     pub fn new(jobs: Arc<Jobs>, catalog_key: Key) -> Arc<Log> {
-        Arc::new(Log { jobs, catalog_key, windows: Mutex::default(), disk_bytes: OnceLock::new() })
+        Arc::new(Log {
+            jobs,
+            catalog_key,
+            windows: Mutex::default(),
+            disk_bytes: OnceLock::new(),
+            newest_commit: watch::Sender::default(),
+        })
+    }
+
+    /// Wakes the followers that have not read up to this timestamp.
+    pub fn note_commit(&self, ts: Timestamp) {
+        self.newest_commit.send_if_modified(|newest| {
+            *newest = ts.max(*newest);
+            *newest == ts && self.newest_commit.receiver_count() > 0
+        });
+    }
+
+    /// The highest timestamp that was noted.
+    pub fn newest_commit(&self) -> Timestamp {
+        *self.newest_commit.borrow()
+    }
+
+    /// Waits until that is above this one.
+    pub async fn commit_after(&self, ts: Timestamp) -> Timestamp {
+        self.newest_commit.subscribe().wait_for(|newest| *newest > ts).await.map_or(ts, |newest| *newest)
     }
 
     /// Sets, once, the size of the data's file system. By default a slot may hold back a tenth of it.

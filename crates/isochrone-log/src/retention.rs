@@ -101,7 +101,7 @@ pub(crate) async fn sweep(log: Arc<Log>) -> Result<bool, Error> {
     let (slots, mut total) = (Slot::all(store).await?, None);
     for slot in &slots {
         if slot.temporary && slot.holder(&log.jobs).await?.is_none() {
-            slot.remove(store).await?;
+            slot.remove_if_temporary(store).await?;
         } else if slot.position.plus_micros(LAGGING_US) < store.now() && slot.is_reserved(store.now()) {
             let bytes = match total {
                 Some(bytes) => bytes,

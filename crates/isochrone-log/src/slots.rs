@@ -18,6 +18,9 @@ use isochrone_jobs::state::{self, Space};
 use isochrone_kv::KvStore;
 use isochrone_types::{Error, SqlState};
 
+use crate::journal::Checkpoint;
+use crate::lsn::{Lsn, NET_EFFECT_ROOM};
+use crate::origins::SessionOrigin;
 use crate::{Log, retention};
 
 /// Slots of a cluster; one more is 53400.
@@ -40,8 +43,14 @@ pub struct Slot {
     pub temporary: bool,
     /// Tells it from an earlier slot of this name.
     created: Timestamp,
-    /// The consumer has all commits below.
+    /// The consumer has all commits below this timestamp.
     pub position: Timestamp,
+    /// Where their LSNs end.
+    end: Lsn,
+    /// The consumer's own position, which may lie a little further.
+    pub confirmed: Lsn,
+    /// It reads journals from here on, and net effects before. [`Timestamp::MAX`]: it has only asked for them.
+    pub journals_since: Option<Timestamp>,
     /// How far it may fall behind, in microseconds.
     pub retention_us: u64,
     /// How far it may fall behind, in bytes.
@@ -63,13 +72,14 @@ impl Slot {
         let head = [self.database.into(), self.temporary.into(), self.created.0, self.position.0];
         head.into_iter()
             .chain([self.retention_us, self.retention_bytes, since.0, then, now])
+            .chain(self.journals_since.into_iter().flat_map(|since| [since.0, self.end.0, self.confirmed.0]))
             .for_each(|n| put_u64(&mut out, n));
         out.into()
     }
 
     fn decode(row: Bytes) -> Result<Slot, Error> {
         let r = &mut Reader::new(row);
-        Ok(Slot {
+        let slot = Slot {
             name: state::text(r)?,
             plugin: state::text(r)?,
             database: r.u32()?,
@@ -79,7 +89,13 @@ impl Slot {
             retention_us: r.u64()?,
             retention_bytes: r.u64()?,
             sample: (Timestamp(r.u64()?), r.u64()?, r.u64()?),
-        })
+            ..Slot::default()
+        };
+        if r.remaining() == 0 {
+            return Ok(Slot { confirmed: slot.position, ..slot });
+        }
+        let [since, end, confirmed] = [r.u64()?, r.u64()?, r.u64()?].map(Timestamp);
+        Ok(Slot { journals_since: Some(since), end, confirmed, ..slot })
     }
 
     /// The slots of all databases.
@@ -106,14 +122,13 @@ impl Slot {
         }
     }
 
-    /// Stores a slot under a name that the caller has claimed. A collection that is under way may miss it, so the
+    /// Stores a temporary slot under a name that the caller has claimed. A collection under way may miss it, so the
     /// caller then confirms a position above all commits so far.
     pub async fn create(
         log: &Log,
         name: &str,
         plugin: &str,
         database: u32,
-        temporary: bool,
         (retention, retention_bytes): (Duration, Option<u64>),
     ) -> Result<Slot, Error> {
         let store = log.jobs.store();
@@ -128,13 +143,14 @@ impl Slot {
             name: name.to_owned(),
             plugin: plugin.to_owned(),
             database,
-            temporary,
+            temporary: true,
             created,
             position: created,
             retention_us: u64::try_from(retention.as_micros()).unwrap_or(u64::MAX),
             retention_bytes: retention_bytes
                 .unwrap_or(log.disk_bytes.get().unwrap_or(&DISK_BYTES_ASSUMED) / 10),
-            sample: Default::default(),
+            confirmed: created,
+            ..Slot::default()
         };
         state::update(store, &Space::Slot.key(name), |_| Ok(Some(slot.encode()))).await?;
         log.jobs.wake();
@@ -188,13 +204,83 @@ impl Slot {
         .await
     }
 
-    /// Raises the stored position. A lower one is ignored.
-    pub async fn confirm(&mut self, store: &dyn KvStore, to: Timestamp) -> Result<(), Error> {
-        if to > self.position {
-            self.change(store, |slot| Some(Slot { position: slot.position.max(to), ..slot })).await?;
-            self.position = to;
+    /// Where a reader begins that wants the transactions from this LSN on. Only net effects can be passed unread.
+    pub fn checkpoint_for(&self, lsn: Lsn) -> Checkpoint {
+        Checkpoint { ts: self.position.max(self.journals_begin().min(lsn)), end: self.end }
+    }
+
+    /// The name of the slot that keeps the history for a backup directory.
+    pub fn name_for_backups(directory: u64) -> String {
+        format!("backup_{directory:016x}")
+    }
+
+    /// Should it read journals, and does not yet? Backups need none.
+    pub fn lacks_journals(&self) -> bool {
+        let directory = self.name.strip_prefix("backup_").and_then(|id| u64::from_str_radix(id, 16).ok());
+        self.journals_begin() == Timestamp::MAX
+            && directory.is_none_or(|id| self.name != Slot::name_for_backups(id))
+    }
+
+    /// The first timestamp of which it reads journals, if that is known.
+    pub fn journals_begin(&self) -> Timestamp {
+        self.journals_since.unwrap_or(Timestamp::MAX)
+    }
+
+    /// No change that it will send has a lower LSN.
+    pub fn restart_lsn(&self) -> Lsn {
+        Timestamp(self.position.0.saturating_sub(if self.position < self.journals_begin() {
+            NET_EFFECT_ROOM
+        } else {
+            0
+        }))
+    }
+
+    /// Sets [`Slot::journals_since`], unless that has been decided, and reads the slot anew.
+    pub async fn read_journals_from(&mut self, store: &dyn KvStore, ts: Timestamp) -> Result<(), Error> {
+        let since = |slot: &Slot| slot.journals_since.filter(|since| *since < Timestamp::MAX).or(Some(ts));
+        self.change(store, |slot| Some(Slot { journals_since: since(&slot), ..slot })).await?;
+        *self = Slot::get(store, &self.name)
+            .await?
+            .filter(|slot| slot.created == self.created)
+            .ok_or_else(|| missing(&self.name))?;
+        Ok(())
+    }
+
+    /// Raises the stored position. A lower one is ignored. All transactions before the checkpoint end by `to`.
+    pub async fn confirm(
+        &mut self,
+        store: &dyn KvStore,
+        to: Lsn,
+        checkpoint: Checkpoint,
+    ) -> Result<(), Error> {
+        let raised = |slot: Slot| {
+            let (position, end) = (checkpoint.ts.min(to), checkpoint.end).max((slot.position, slot.end));
+            Slot { position, end, confirmed: slot.confirmed.max(to), ..slot }
+        };
+        if to > self.confirmed {
+            self.change(store, |slot| Some(raised(slot))).await?;
+            *self = raised(self.clone());
         }
         Ok(())
+    }
+
+    /// As [`Slot::confirm`], for a position that was not reached by reading the slot, and is not in the future.
+    pub async fn advance(&mut self, store: &dyn KvStore, to: Lsn) -> Result<(), Error> {
+        let mut checkpoint = self.checkpoint_for(to);
+        if to > self.journals_begin() {
+            checkpoint = checkpoint.advance(store, self.database, to, to).await?;
+        }
+        self.confirm(store, to, checkpoint).await
+    }
+
+    /// Ends its creation. One that is cancelled before leaves no slot behind.
+    pub async fn make_permanent(&self, store: &dyn KvStore) -> Result<(), Error> {
+        self.change(store, |slot| Some(Slot { temporary: false, ..slot })).await
+    }
+
+    /// Removes a temporary slot that has lost its session.
+    pub(crate) async fn remove_if_temporary(&self, store: &dyn KvStore) -> Result<(), Error> {
+        self.change(store, |slot| (!slot.temporary).then_some(slot)).await
     }
 
     /// Notes that the shards hold so many bytes now.
@@ -226,6 +312,10 @@ impl Slot {
 pub struct SessionSlots {
     /// The running statement has changed a slot. No rollback undoes that, so it must not be run again.
     pub changed: AtomicBool,
+    /// The origin of what it commits.
+    pub origin: Mutex<Option<SessionOrigin>>,
+    /// It is a subscription's worker, and applies single rows.
+    pub is_applying: AtomicBool,
     /// The claims to its temporary slots, by name.
     pub temporary: Mutex<BTreeMap<String, Arc<Claim>>>,
 }

@@ -22,8 +22,8 @@ use tokio::sync::OnceCell;
 
 use crate::retention;
 
-/// A follower reads twenty windows a second, half of them of the catalog.
-const KEPT_MAX: usize = 128;
+/// About a second of a busy follower's windows, half of which are of the catalog.
+const KEPT_MAX: usize = 512;
 
 /// A window that was read, or is being read.
 pub struct SharedWindow {

@@ -54,7 +54,7 @@ pub(crate) async fn pg_stat_activity(s: &Source<'_>) -> Rows {
             client_port: e.client.map(|c| i32::from(c.port())), backend_start: at(e.started),
             xact_start: e.transaction_started.map(at), query_start: e.query_started.map(at),
             state_change: at(e.state_changed), wait_event_type: wait.map(|w| w.0), wait_event: wait.map(|w| w.1),
-            state: e.state.name(), query: &*e.query, backend_type: "client backend")
+            state: e.state.name(), query: &*e.query, backend_type: if e.stream.is_some() { "walsender" } else { "client backend" })
     };
     Ok(s.sessions().await.map(row).collect())
 }

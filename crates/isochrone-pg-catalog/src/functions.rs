@@ -72,6 +72,9 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             let shared = shared.clone();
             found(vec![], Int4, false, true, Arc::new(move |_, _| Ok(Datum::Int4(shared.pid))))
         }
+        ("pg_last_wal_receive_lsn" | "pg_last_wal_replay_lsn", 0) => {
+            constant(vec![], Type::Packed(isochrone_types::Packed::PgLsn), Datum::Null)
+        }
         ("pg_is_in_recovery" | "pg_is_wal_replay_paused", 0) => constant(vec![], Bool, Datum::Bool(false)),
         ("pg_postmaster_start_time" | "pg_conf_load_time", 0) => {
             constant(vec![], Type::Timestamptz(None), Datum::Timestamptz(db.started()))

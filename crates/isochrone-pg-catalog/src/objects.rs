@@ -148,7 +148,7 @@ pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
             })
         }
         ("pg_relation_is_publishable", 1) => simple(&[Regclass], Bool, move |a, _| {
-            names.snapshot.table_by_oid(oid(&a[0])).is_some_and(|e| e.table.is_logged())
+            names.snapshot.table_by_oid(oid(&a[0])).is_some_and(|e| e.table.is_publishable())
         }),
         ("pg_get_replica_identity_index", 1) => simple(&[Regclass], Regclass, move |a, _| {
             let table = &names.snapshot.table_by_oid(oid(&a[0]))?.table;

@@ -51,6 +51,9 @@ fn table_class(s: &Source, table: &TableDescriptor) -> Row {
         relrowsecurity: table.row_security.enabled, relforcerowsecurity: table.row_security.forced,
         relhastriggers: !table.triggers.list.is_empty()
             || !table.foreign_keys.is_empty() || s.names.snapshot.referring(table.oid).next().is_some());
+    if table.replication.is_unlogged {
+        set!(s, row; relpersistence: "u");
+    }
     set!(s, row; relispopulated: table.view.as_ref().is_none_or(|view| !view.unpopulated),
         reloptions: options(table.view.as_ref().map_or(&table.parameters, |view| &view.options)));
     row

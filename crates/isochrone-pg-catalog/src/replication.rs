@@ -2,12 +2,11 @@
 
 use isochrone_base::Timestamp;
 use isochrone_catalog::publication::listed;
-use isochrone_catalog::rows::index_range;
 use isochrone_catalog::subscription::{Subscription, UNCOPIED};
 use isochrone_jobs::JobStatus;
 use isochrone_log::lsn::{lsn_datum, time_of};
 use isochrone_log::slots::Slot;
-use isochrone_types::{Datum, Type};
+use isochrone_types::{Datum, Interval, Type, text};
 
 use crate::source::{Cell, array};
 use crate::{Rows, Source};
@@ -58,8 +57,7 @@ pub(crate) async fn slots(s: &Source<'_>) -> Rows {
     let (store, databases, mut rows) = (&**s.context.store, s.names.databases(), Vec::new());
     for slot in Slot::all(store).await? {
         let catalog = s.names.catalog_of(slot.database);
-        let spans =
-            || Vec::from_iter(catalog.tables().filter(|t| t.is_logged()).map(|t| index_range(t.table_id, 0)));
+        let spans = || isochrone_catalog::journal::spans_of_slots(&catalog);
         let (holder, status) =
             (slot.holder(s.names.db.jobs()).await?, slot.status(s.names.db.log(), spans).await?);
         if slot.temporary && holder.is_none() {
@@ -84,16 +82,47 @@ pub(crate) async fn slots(s: &Source<'_>) -> Rows {
                 bytes_max.datum(),
             ]
         } else {
-            row!(s; slot_name: slot.name, plugin: slot.plugin, slot_type: "logical", datoid: slot.database,
+            row!(s; slot_name: &slot.name, plugin: &slot.plugin, slot_type: "logical", datoid: slot.database,
                 database: database, temporary: slot.temporary, active: holder.is_some(), active_pid: pid,
-                restart_lsn: lsn_datum(slot.position), confirmed_flush_lsn: lsn_datum(slot.position),
+                restart_lsn: lsn_datum(slot.restart_lsn()), confirmed_flush_lsn: lsn_datum(slot.confirmed),
                 wal_status: status, safe_wal_size: bytes_max - lag_bytes, two_phase: false)
         });
     }
     Ok(rows)
 }
 
-/// Connection strings, paths and errors are for superusers' eyes.
+pub(crate) async fn pg_stat_replication(s: &Source<'_>) -> Rows {
+    let lsn = |lsn: u64| (lsn != 0).then(|| lsn_datum(Timestamp(lsn)));
+    let rows = s.sessions().await.filter_map(|e| {
+        let (stream, user) = (e.stream?, s.names.snapshot.roles.name(e.role, Some(&e.user)));
+        let mut row = row!(s; pid: e.pid, usesysid: e.role, usename: user, application_name: &*e.application);
+        // LSNs count time, so their difference is the lag.
+        let micros = |at: u64| Timestamp(stream.sent.saturating_sub(at)).micros() as i64;
+        let lag = |at: u64| (at != 0).then(|| Datum::Interval(Interval { months: 0, days: 0, micros: micros(at) }));
+        let address = e.client.and_then(|c| text::parse_text(&Type::Inet, &c.ip().to_string(), s.context.eval.settings).ok());
+        if s.names.sees_sessions_of(e.role) {
+            set!(s, row; client_addr: address, client_port: e.client.map(|c| i32::from(c.port())),
+                backend_start: Datum::Timestamptz(e.started), sync_priority: 0, sync_state: "async",
+                state: if stream.is_live { "streaming" } else { "catchup" }, sent_lsn: lsn(stream.sent),
+                write_lsn: lsn(stream.written), flush_lsn: lsn(stream.flushed), replay_lsn: lsn(stream.applied),
+                write_lag: lag(stream.written), flush_lag: lag(stream.flushed), replay_lag: lag(stream.applied),
+                reply_time: stream.reply_time.map(Datum::Timestamptz));
+        }
+        Some(row)
+    });
+    Ok(rows.collect())
+}
+
+/// `pg_replication_origin` and `pg_replication_origin_status`.
+pub(crate) async fn origins(s: &Source<'_>) -> Rows {
+    let rows = isochrone_catalog::subscription::origins(&**s.context.store).await?.into_iter().map(|o| {
+        row!(s; roident: o.id, roname: &o.name, local_id: o.id, external_id: &o.name,
+            remote_lsn: lsn_datum(o.remote), local_lsn: lsn_datum(o.local))
+    });
+    Ok(rows.collect())
+}
+
+/// Paths and errors are for superusers' eyes.
 fn secret(s: &Source, text: String) -> String {
     if s.names.snapshot.roles.is_superuser(s.names.role) { text } else { String::new() }
 }
@@ -103,9 +132,11 @@ pub(crate) async fn subscriptions(s: &Source<'_>) -> Rows {
     let mut rows = Vec::new();
     for x in Subscription::all(&**s.context.store).await? {
         let (holder, lsn) = (x.holder(&s.names.db).await?, lsn_datum(Timestamp(x.position)));
+        let is_shown = s.table.name == "pg_subscription" && s.names.snapshot.roles.is_superuser(s.names.role);
+        let connection = if is_shown { x.connection.open(&s.names.db).await? } else { String::new() };
         rows.push(row!(s; oid: x.oid, subid: x.oid, subdbid: x.database, subname: x.name, subowner: crate::ROLE_OID,
-            subenabled: x.enabled, subskiplsn: lsn_datum(Timestamp::MIN), subtwophasestate: "d", subsynccommit: "on",
-            subconninfo: secret(s, x.connection), subslotname: Some(x.slot).filter(|slot| !slot.is_empty()),
+            subenabled: x.enabled, subskiplsn: lsn_datum(Timestamp(x.skip)), subtwophasestate: "d", subsynccommit: "on",
+            subconninfo: connection, subslotname: Some(x.slot).filter(|slot| !slot.is_empty()),
             subpublications: array(Type::Text, x.publications), pid: holder.map(|(_, pid)| pid),
             received_lsn: lsn.clone(), latest_end_lsn: lsn));
     }

@@ -12,7 +12,7 @@ use isochrone_catalog::snapshot::index_oid;
 use isochrone_sched::SessionEntry;
 use isochrone_syntax::parse::tables::CURRENT_OF;
 use isochrone_types::text::parse_text;
-use isochrone_types::{Datum, Encoding, EvalContext, Type};
+use isochrone_types::{Datum, Encoding, EvalContext, Packed, Type};
 
 use crate::functions::found;
 use crate::source::array;
@@ -83,12 +83,13 @@ pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
             Some(f)
         }
         ("txid_current" | "pg_current_xact_id", 0) => {
+            let ty = if name == "txid_current" { Type::Int8 } else { Type::Packed(Packed::Xid8) };
             let call = move |_: &[Datum], _: &EvalContext| {
-                Ok(Datum::Int8(
-                    *shared.objects.transaction_number().get_or_insert_with(|| db.store().now().0 as i64),
-                ))
+                let number =
+                    *shared.objects.transaction_number().get_or_insert_with(|| db.store().now().0 as i64);
+                Ok(if ty == Type::Int8 { Datum::Int8(number) } else { Packed::Xid8.numbered(number as u64) })
             };
-            found(vec![], Type::Int8, true, true, Arc::new(call))
+            found(vec![], ty, true, true, Arc::new(call))
         }
         ("current_query" | "inet_client_addr" | "inet_client_port", 0) => {
             let (ty, part): (_, fn(SessionEntry) -> Option<String>) = match name {

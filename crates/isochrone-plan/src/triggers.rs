@@ -67,7 +67,12 @@ impl Planner<'_, '_> {
                 self.binder.calls.need_session = true;
             }
             for (table, events) in others.chain([own]) {
-                let enabled = || table.triggers.list.iter().filter(|t| t.is_enabled(catalog.is_replica()));
+                let enabled =
+                    || {
+                        table.triggers.list.iter().filter(|t| {
+                            t.is_enabled(catalog.is_replica()) && (t.row || !catalog.is_applying())
+                        })
+                    };
                 if all.contains_key(&table.oid) || enabled().all(|t| t.events & events == 0) {
                     continue;
                 }

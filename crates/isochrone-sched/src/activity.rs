@@ -168,6 +168,8 @@ pub struct SessionEntry {
     pub copy: Option<Arc<CopyProgress>>,
     /// The index that it fills.
     pub index: Option<Arc<IndexProgress>>,
+    /// The stream of a slot that it sends.
+    pub stream: Option<StreamProgress>,
 }
 
 /// How far a COPY is: a row of `pg_stat_progress_copy`.
@@ -183,6 +185,23 @@ pub struct CopyProgress {
     pub rows: AtomicU64,
     /// Rows that WHERE left out.
     pub excluded: AtomicU64,
+}
+
+/// How far the consumer of a slot has come: a row of `pg_stat_replication`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StreamProgress {
+    /// The stream has caught up with the present.
+    pub is_live: bool,
+    /// The LSN up to which all was sent.
+    pub sent: u64,
+    /// What the consumer says that it has received; 0 until it says so.
+    pub written: u64,
+    /// The same for what it has stored.
+    pub flushed: u64,
+    /// The same for what it has applied.
+    pub applied: u64,
+    /// When it said so, in microseconds since 2000.
+    pub reply_time: Option<i64>,
 }
 
 /// How far an index is filled: a row of `pg_stat_progress_create_index`.
@@ -202,6 +221,7 @@ struct Shown {
     role: u32,
     copy: Weak<CopyProgress>,
     index: Weak<IndexProgress>,
+    stream: Option<StreamProgress>,
     application: String,
     client: Option<SocketAddr>,
     state: State,
@@ -261,6 +281,7 @@ impl Activity {
             role: NO_ROLE,
             copy: Weak::new(),
             index: Weak::new(),
+            stream: None,
             application: String::new(),
             client: None,
             state: State::Idle,
@@ -394,6 +415,11 @@ impl Activity {
         let progress = Arc::new(IndexProgress { table, index, online, rows: AtomicU64::new(0) });
         self.shown().index = Arc::downgrade(&progress);
         progress
+    }
+
+    /// Shows how far its stream has come, or that it has none.
+    pub fn set_stream(&self, progress: Option<StreamProgress>) {
+        self.shown().stream = progress;
     }
 
     /// A statement begins.
@@ -534,6 +560,7 @@ impl Activity {
             memory: self.memory.load(Relaxed),
             copy: shown.copy.upgrade(),
             index: shown.index.upgrade(),
+            stream: shown.stream,
         }
     }
 }

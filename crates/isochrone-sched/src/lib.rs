@@ -13,7 +13,8 @@ mod permits;
 mod scheduler;
 
 pub use activity::{
-    Activity, CopyProgress, IndexProgress, NO_ROLE, QUERY_BYTES_MAX, SessionEntry, State, Wait, Waiting,
+    Activity, CopyProgress, IndexProgress, NO_ROLE, QUERY_BYTES_MAX, SessionEntry, State, StreamProgress,
+    Wait, Waiting,
 };
 pub use cancel::{CancelHandle, Shield};
 pub use scheduler::{Admitted, Processors, SchedulerEntry, TICK};

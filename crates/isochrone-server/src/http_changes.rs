@@ -25,7 +25,8 @@ pub(crate) fn routes(access: Arc<HttpAccess>) -> Router {
 async fn open(access: &HttpAccess, uri: &Uri, headers: &HeaderMap) -> Result<Response, Error> {
     let mut query: BTreeMap<_, _> =
         crate::publisher::query_pairs(&uri.query().unwrap_or_default().replace('+', " ")).collect();
-    let [from, tables, name] = ["from", "tables", "database"].map(|name| query.remove(name));
+    let [from, tables, name, history] =
+        ["from", "tables", "database", "history"].map(|name| query.remove(name));
     if let Some(other) = query.keys().next() {
         return Err(Error::invalid_parameter(format!("unknown parameter \"{other}\"")));
     }
@@ -38,6 +39,9 @@ async fn open(access: &HttpAccess, uri: &Uri, headers: &HeaderMap) -> Result<Res
     let from = consumer.moment(resumed.or(from.as_deref()).unwrap_or("now")).await?;
     let tables = Vec::from_iter(tables.iter().flat_map(|list| list.split(',')));
     let mut reader = consumer.read(from, &tables).await?;
+    if history.map_or(Ok(false), |value| isochrone_changes::flag("history", &value))? {
+        reader = reader.with_history().await?;
+    }
     if resumed.is_none() && uri.path().ends_with("snapshot") {
         reader = reader.with_snapshot();
     }

@@ -43,6 +43,8 @@ pub struct SecurityConfig {
     pub token: Option<Token>,
     /// The file of the audit log. Default: none.
     pub audit: Option<PathBuf>,
+    /// A file, the same at all nodes, without which stored connection strings cannot be read. Default: none.
+    pub secret_file: Option<PathBuf>,
     /// The data directory is an [`isochrone_node::encryption::Unlocked::path`].
     pub encrypted: bool,
 }
@@ -310,4 +312,15 @@ impl Service for Certificates {
     fn disconnected(&self, node: NodeId) {
         self.inner.disconnected(node);
     }
+}
+
+/// The content of `--secret-file`.
+pub(crate) fn read_secret(path: &std::path::Path) -> io::Result<Vec<u8>> {
+    use io::Read;
+    let mut secret = Vec::new();
+    std::fs::File::open(path)?.take(4_097).read_to_end(&mut secret)?;
+    (32..=4_096)
+        .contains(&secret.len())
+        .then_some(secret)
+        .ok_or_else(|| io::Error::other("it must have 32 to 4,096 bytes"))
 }

@@ -187,6 +187,8 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     env.clock = clock.clone();
     let audit = config.security.audit.as_ref().map(|path| crate::audit::open(path, clock.clone()));
     let audit = audit.transpose().context("cannot write the file of --audit")?;
+    let secret = config.security.secret_file.as_deref().map(crate::security::read_secret);
+    let secret = secret.transpose().context("cannot use --secret-file")?;
     let security = crate::security::open(&config, audit.clone()).context("cannot use the certificates")?;
     tokio::spawn(crate::reload::on_hangup(hangup, logs, security.clone()));
     let bootstrap =
@@ -308,6 +310,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
             _ = interrupt.recv() => return Ok(1),
         };
     }
+    secret.into_iter().for_each(|secret| _ = database.secret_file.set(secret));
     access.open(&database);
     if let Some((_, total)) = node.env.disk.space(&config.node.data_dir) {
         database.log().set_disk_bytes(total);

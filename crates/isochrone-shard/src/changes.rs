@@ -151,8 +151,12 @@ impl Shard {
             return Err(Error::Invalid("a request for changes is out of order".into()));
         }
         let hull = KeyRange::new(request.key(), last.end.clone());
-        if g.term == 0 {
-            self.may_follow(&mut g, who, &hull)?;
+        // A closed interval needs no lease, and asking for it does not keep the shard from becoming quiet.
+        let served = g.following.served;
+        let closed = self.may_follow(&mut g, who, &hull);
+        g.following.served = served;
+        if g.term == 0 || closed.is_ok() {
+            closed?;
         } else {
             // The read limit is raised on demand only: renewed ahead, it would cost an idle shard three times the entries.
             let read_lately = g.read_lately;

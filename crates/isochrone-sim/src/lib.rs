@@ -48,6 +48,8 @@
 //!   SIM41  Replayed, it finds every old row as it says, and gives the tables as of each resolved mark.
 //!   SIM42  All rows of a transaction have one place in it, the same for every consumer.
 //!   SIM43  Nothing is collected that a slot needs (GL6).
+//!   SIM44  Each message of a slot has an LSN of its own, which is the same at every reading (JN2).
+//!   SIM45  A slot gives every transaction once, with its changes as they happened (JN1, JN3).
 //!   SIM60  No value of a sequence is given out twice (SQ1).
 //!   SIM61  A value is above all that were returned before it was asked for (SQ2, SQ3), while clocks keep their bound.
 //!   SIM71  The catalog of every node shows all DDL that was acknowledged (CAT3), while clocks keep their bound.

@@ -28,6 +28,7 @@ pub mod registers;
 pub mod round_trips;
 pub mod sequences;
 pub mod sessions;
+pub mod slots;
 pub mod steps;
 pub mod write_skew;
 

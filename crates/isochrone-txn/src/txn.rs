@@ -246,6 +246,18 @@ impl Txn {
         present(&self.coordinator, &self.options)
     }
 
+    /// Before a write.
+    fn make_room(&mut self) -> Result<(), Error> {
+        if self.options.read_only {
+            return Err(Error::ReadOnly);
+        }
+        let config = &self.coordinator.config;
+        if self.buffer.memory_bytes() > config.staging.spill_bytes.min(config.memory.share() / 8) {
+            self.spill()?;
+        }
+        Ok(())
+    }
+
     fn take_snapshot(&mut self) {
         let taken_ns = self.coordinator.clock.monotonic_ns();
         (self.read_ts, self.uncertain_to) = self.now();
@@ -838,14 +850,18 @@ impl KvTxn for Txn {
         std::mem::replace(&mut self.options.lock_wait_max, wait_max)
     }
 
+    fn journal(&mut self, key: &dyn Fn() -> Key, entry: &[u8]) -> Result<(), Error> {
+        self.make_room()?;
+        self.buffer.journal(key, entry);
+        self.count()
+    }
+
+    fn label_journal(&mut self, label: Bytes) {
+        self.buffer.label_journal(label);
+    }
+
     fn put(&mut self, key: Key, value: Option<Value>) -> Result<(), Error> {
-        if self.options.read_only {
-            return Err(Error::ReadOnly);
-        }
-        let config = &self.coordinator.config;
-        if self.buffer.memory_bytes() > config.staging.spill_bytes.min(config.memory.share() / 8) {
-            self.spill()?;
-        }
+        self.make_room()?;
         self.buffer.put(key, value)?;
         self.count()
     }
@@ -916,6 +932,7 @@ impl KvTxn for Txn {
     fn stage(&mut self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.start().await?;
+            self.buffer.seal_journal(!self.spilled.is_empty());
             // If this is dropped, some writes are gone.
             self.failed =
                 Some(Error::Unavailable("the transaction was given up while it wrote its rows".into()));
@@ -926,6 +943,7 @@ impl KvTxn for Txn {
     }
 
     fn commit(mut self: Box<Self>) -> BoxFuture<'static, Result<Timestamp, Error>> {
+        self.buffer.seal_journal(!self.spilled.is_empty());
         if let Some(permits) = self.permits.take() {
             return permits.commit(self);
         }

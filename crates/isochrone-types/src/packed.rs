@@ -207,6 +207,10 @@ pub(crate) fn conversion(from: Type, to: Type) -> Option<(CastKind, Convert)> {
             [a, b, c, 0xff, 0xfe, d, e, f] => Ok(Macaddr.value([a, b, c, d, e, f])),
             _ => Err(Error::out_of_range("macaddr8 data")),
         }),
+        // For programs that count on `pg_current_xact_id()` being a bigint, as it was in cluster version 2.
+        (P(Xid8), Type::Int8) => (Implicit, |d, _, _| {
+            i64::try_from(number(bytes(d))).map(Datum::Int8).map_err(|_| Error::out_of_range("bigint"))
+        }),
         (P(Xid8), P(Xid)) => (Explicit, |d, _, _| Ok(Xid.numbered(number(bytes(d))))),
         (Type::Int4 | Type::Int8 | Type::Numeric(_), P(Money)) => {
             (Assignment, |d, _, _| money::from_number(d))

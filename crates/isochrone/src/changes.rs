@@ -8,6 +8,7 @@ use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use isochrone_base::Timestamp;
 use isochrone_base::memory::Budget;
 use isochrone_changes::{self as log, RemoteEvent, RemoteReader};
+use isochrone_server::publisher::{dial, has_alternatives};
 use isochrone_types::{Datum, Settings};
 
 use crate::{Database, Error, Row, RowLayout, SqlState};
@@ -15,12 +16,16 @@ use crate::{Database, Error, Row, RowLayout, SqlState};
 /// A server that is silent for so long is given up.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
+/// Attempts in a row at going on at another server, and the pause before each.
+const RESUMES_MAX: u32 = 120;
+const RESUME_PAUSE: Duration = Duration::from_millis(250);
+
 /// What a [`Change`] does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Op {
     /// It has a new row.
     Insert,
-    /// It has an old and a new row, with the same primary key.
+    /// It has an old and a new row. Only in a history can their primary keys differ.
     Update,
     /// It has an old row.
     Delete,
@@ -85,8 +90,19 @@ impl Database {
     /// Follows the transactions committed after `from`, in their order: `now`, `-5m`, a time, or the text of a resolved mark.
     /// 72000 if that is older than the history that is kept.
     pub async fn changes(&self, from: &str) -> Result<ChangeStream, Error> {
+        self.follow(from, false).await
+    }
+
+    /// As [`Database::changes`], with each transaction's changes as they happened instead of their net effect.
+    /// 55000 unless the database has a replication slot that was made before `from`.
+    pub async fn change_history(&self, from: &str) -> Result<ChangeStream, Error> {
+        self.follow(from, true).await
+    }
+
+    async fn follow(&self, from: &str, history: bool) -> Result<ChangeStream, Error> {
         let consumer = self.session().await?.consumer()?;
         let reader = consumer.read(consumer.moment(from).await?, &[]).await?;
+        let reader = if history { reader.with_history().await? } else { reader };
         let events = stream::try_unfold(reader, |mut reader| async move {
             let event = match reader.follow().await? {
                 log::Event::Resolved(ts) => LogEvent::Resolved(ts),
@@ -109,17 +125,52 @@ impl Database {
     }
 }
 
+/// The next event of a server, or of another one if that fails.
+async fn next_event(reader: &mut RemoteReader, connection: &str) -> Result<RemoteEvent, Error> {
+    let mut failures = 0;
+    loop {
+        let attempt = async {
+            if failures > 0 {
+                tokio::time::sleep(RESUME_PAUSE).await;
+                reader.resume(dial(Budget::unlimited())(connection.to_owned()).await?).await?;
+            }
+            reader.next().await
+        };
+        let silent = |_| Error::new(SqlState::CONNECTION_FAILURE, "the server has stopped sending");
+        match tokio::time::timeout(SILENCE_MAX, attempt).await.map_err(silent).flatten() {
+            Err(e)
+                if e.sqlstate == SqlState::CONNECTION_FAILURE
+                    && failures < RESUMES_MAX
+                    && has_alternatives(connection) =>
+            {
+                failures += 1
+            }
+            event => return event,
+        }
+    }
+}
+
 impl ChangeStream {
     /// As [`Database::changes`], from a server. `connection` is a `postgresql://` URL or `name=value` pairs, with a role that may
     /// replicate. Values of user-defined and `reg` types come as text. The runtime must have I/O enabled.
     ///
+    /// With several hosts, it goes on at another when its server fails, and neither misses nor repeats an event.
     /// After 08006, connect to any node with the last resolved mark, and discard the changes that came after that mark.
     pub async fn connect(connection: &str, from: &str) -> Result<ChangeStream, Error> {
-        let wire = isochrone_server::publisher::dial(Budget::unlimited())(connection.to_owned()).await?;
-        let events = stream::try_unfold(RemoteReader::open(wire, from).await?, |mut reader| async move {
-            let silent = |_| Error::new(SqlState::CONNECTION_FAILURE, "the server has stopped sending");
+        ChangeStream::remote(connection, from, false).await
+    }
+
+    /// As [`Database::change_history`], from a server. See [`ChangeStream::connect`].
+    pub async fn connect_history(connection: &str, from: &str) -> Result<ChangeStream, Error> {
+        ChangeStream::remote(connection, from, true).await
+    }
+
+    async fn remote(connection: &str, from: &str, history: bool) -> Result<ChangeStream, Error> {
+        let wire = dial(Budget::unlimited())(connection.to_owned()).await?;
+        let state = (RemoteReader::open(wire, from, history).await?, connection.to_owned());
+        let events = stream::try_unfold(state, |(mut reader, connection)| async move {
             loop {
-                let event = match tokio::time::timeout(SILENCE_MAX, reader.next()).await.map_err(silent)?? {
+                let event = match next_event(&mut reader, &connection).await? {
                     RemoteEvent::Keepalive => continue,
                     RemoteEvent::Resolved(ts) => LogEvent::Resolved(ts),
                     RemoteEvent::Change(commit_ts, txn, op, rows) => {
@@ -130,7 +181,7 @@ impl ChangeStream {
                         LogEvent::Change(Change { commit_ts, txn, table, op, old: old?, new: new? })
                     }
                 };
-                return Ok(Some((event, reader)));
+                return Ok(Some((event, (reader, connection))));
             }
         });
         Ok(ChangeStream(events.boxed()))

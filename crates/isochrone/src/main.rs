@@ -140,6 +140,9 @@ struct StartArgs {
     /// Append logins, refusals, DDL and changes of privileges to this file.
     #[arg(long, value_name = "FILE")]
     audit: Option<PathBuf>,
+    /// Encrypt the connection strings of subscriptions with this file too. All nodes need the same one.
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
     #[command(flatten)]
     key: key::KeyArgs,
     /// How this node knows how wrong its clock can be: fixed:DURATION (clocks of two nodes differ by at most that), ntp (what
@@ -268,6 +271,7 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
         names: args.tls_name,
         token,
         audit: args.audit,
+        secret_file: args.secret_file,
         encrypted: key.is_some(),
     };
     config.node.trust_cut_log = args.trust_cut_log;

@@ -4,9 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{SequenceDescriptor, TableDescriptor};
+use isochrone_catalog::journal::{Entry, Journal};
+use isochrone_catalog::rows::index_range;
 use isochrone_catalog::{Names, store, stored};
 use isochrone_ddl::{DdlContext, expressions, index_keys};
+use isochrone_jobs::state::PAGE;
 use isochrone_syntax::name::{Name, made_name};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState, Type};
 
 /// Schema and name of a table in the backup, and of the one to make.
@@ -121,6 +125,26 @@ impl TableCopy {
             index.name = name;
         }
         ctx.state.made.insert(table.oid);
-        ctx.write_table(table)
+        ctx.write_table(table.clone())?;
+        journal_rows(ctx, ctx.database.oid, &table).await
     }
+}
+
+/// Lets the slots of a database send the rows of a restored table.
+pub(super) async fn journal_rows(
+    ctx: &mut DdlContext<'_>,
+    database: u32,
+    table: &TableDescriptor,
+) -> Result<(), Error> {
+    let Some(journal) = Journal::of_table(ctx.db, database, table) else { return Ok(()) };
+    let mut rest = Some(index_range(table.table_id, 0));
+    while let Some(range) = rest {
+        let (page, _) = ctx.txn.peek_scan_newest(&range, PAGE).await.map_err(kv_error)?;
+        page.rows
+            .iter()
+            .try_for_each(|(key, value)| journal.append(ctx.txn, &Entry::Insert(table.oid, [key, value])))?;
+        rest = page.rest;
+        tokio::task::yield_now().await;
+    }
+    Ok(())
 }

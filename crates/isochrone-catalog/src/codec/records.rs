@@ -21,6 +21,7 @@ const PARAMETERS: u8 = 7;
 const INDEX_PARAMETERS: u8 = 8;
 const PARTITIONS: u8 = 9;
 const REPLICATION: u8 = super::replication::PUBLICATION;
+const UNLOGGED: u8 = 81;
 const VIEW: u8 = 16;
 const TRIGGERS: u8 = 20;
 const DOMAIN: u8 = 40;
@@ -99,6 +100,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
         });
     }
     record(REPLICATION, 0, &|out| super::replication::put_record(out, &table.replication));
+    record(UNLOGGED, 0, &|out| put_flags(out, [table.replication.is_unlogged]));
     record(TRIGGERS, 0, &|out| super::routines::put_triggers(out, &table.triggers));
     record(ROW_SECURITY, 0, &|out| super::access::put_row_security(out, &table.row_security));
     if let Some(view) = &table.view {
@@ -145,6 +147,7 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
             }
             (FOREIGN_KEY, n) if n == table.foreign_keys.len() => table.foreign_keys.push(get_foreign_key(r)?),
             (REPLICATION, 0) => table.replication = super::replication::get_record(r)?,
+            (UNLOGGED, 0) => [table.replication.is_unlogged] = get_flags(r)?,
             (TRIGGERS, 0) => table.triggers = super::routines::get_triggers(r)?,
             (ROW_SECURITY, 0) => table.row_security = super::access::get_row_security(r)?,
             (VIEW, 0) => table.view = Some(get_view(r)?.into()),

@@ -61,5 +61,5 @@ pub(super) fn get_record(r: &mut Reader) -> Result<Replication, DecodeError> {
     let listings = get_list(r, |r| {
         Ok((r.u32()?, Listing { oid: r.u32()?, columns: get_ids(r)?, filter: get_opt_str(r)? }))
     })?;
-    Ok(Replication { identity, listings: listings.into_iter().collect() })
+    Ok(Replication { identity, is_unlogged: false, listings: listings.into_iter().collect() })
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_txn, put_u64};
 use isochrone_base::{Bytes, TxnId};
-use isochrone_sched::{self as sched, CopyProgress, IndexProgress, SessionEntry, State};
+use isochrone_sched::{self as sched, CopyProgress, IndexProgress, SessionEntry, State, StreamProgress};
 
 use super::Signal;
 use crate::advisory::Tag;
@@ -32,6 +32,10 @@ pub(crate) enum Request {
     Waits { of: Option<i32> },
     /// These waiters for advisory locks are next. The answer is empty.
     Wake { sessions: Vec<u128> },
+    /// Keep journals in this database. Answer: the pids of the writers that began before.
+    Journal { database: u32 },
+    /// Waits a moment for a commit above this timestamp. Answer: its timestamp, if there is one.
+    Commit { after: u64 },
 }
 
 /// Is this message of another gateway a [`Request`]?
@@ -47,6 +51,8 @@ impl Request {
             Request::Signal { pid, started, signal } => (33_u8, (*pid, (*started, *signal))).put(&mut out),
             Request::Cancel { pid, secret } => (34_u8, (*pid, *secret)).put(&mut out),
             Request::Locks => out.push(35),
+            Request::Journal { database } => (38_u8, *database).put(&mut out),
+            Request::Commit { after } => (39_u8, *after).put(&mut out),
             Request::Waits { of } => (36_u8, *of).put(&mut out),
             Request::Wake { sessions } => (37_u8, sessions.clone()).put(&mut out),
         }
@@ -62,6 +68,8 @@ impl Request {
                 35 => Request::Locks,
                 36 => Request::Waits { of: get(r)? },
                 37 => Request::Wake { sessions: get(r)? },
+                38 => Request::Journal { database: get(r)? },
+                39 => Request::Commit { after: get(r)? },
                 _ => return Err(DecodeError::Invalid("kind of message")),
             })
         })
@@ -167,8 +175,10 @@ macro_rules! records {
 records! {
     SessionEntry {
         pid, user, role, database, application, client, encrypted, state, txn, deadlock_timeout, query,
-        started, transaction_started, query_started, state_changed, wait, processor, memory, copy, index
+        started, transaction_started, query_started, state_changed, wait, processor, memory, copy, index,
+        stream
     }
+    StreamProgress { is_live, sent, written, flushed, applied, reply_time }
     CopyProgress { from, table, bytes, rows, excluded }
     IndexProgress { table, index, online, rows }
     Lock { object, pid, mode, waiting_since }

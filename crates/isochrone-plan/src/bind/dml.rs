@@ -484,7 +484,9 @@ impl Binder<'_> {
                     )));
                 }
                 let column = &table.columns[p];
-                if matches!(column.generated, Generated::Always | Generated::Stored) && !is_default(value) {
+                let is_fixed = column.generated == Generated::Stored
+                    || column.generated == Generated::Always && !self.catalog.is_applying();
+                if is_fixed && !is_default(value) {
                     return Err(generated(
                         format!("column \"{}\" can only be updated to DEFAULT", column.name),
                         column,

@@ -35,27 +35,42 @@ const DECODE: Function =
 const DECODE_BINARY: Function =
     Function { columns: &[("lsn", LSN), ("xid", XID), ("data", Bytea)], ..DECODE };
 
+const CHANGES: Function = function(
+    "isochrone.changes",
+    (1, 100),
+    &[Text, Text, Int8],
+    &[
+        ("commit_ts", Text),
+        ("txn", Text),
+        ("seq", Int8),
+        ("table", Text),
+        ("op", Text),
+        ("key", Jsonb),
+        ("old", Jsonb),
+        ("new", Jsonb),
+        ("shard", Int8),
+    ],
+);
+
 const FUNCTIONS: &[Function] = &[
-    function(
-        "isochrone.changes",
-        (1, 100),
-        &[Text, Text, Int8],
-        &[
-            ("commit_ts", Text),
-            ("txn", Text),
-            ("seq", Int8),
-            ("table", Text),
-            ("op", Text),
-            ("key", Jsonb),
-            ("old", Jsonb),
-            ("new", Jsonb),
-            ("shard", Int8),
-        ],
-    ),
+    CHANGES,
+    Function { name: "isochrone.change_history", ..CHANGES },
+    function("pg_logical_emit_message", (3, 3), &[Bool, Text, Text], &[("", LSN)]),
+    function("pg_replication_origin_create", (1, 1), &[Text], &[("", Oid)]),
+    function("pg_replication_origin_drop", (1, 1), &[Text], &[("", Void)]),
+    function("pg_replication_origin_oid", (1, 1), &[Text], &[("", Oid)]),
+    function("pg_replication_origin_advance", (2, 2), &[Text, LSN], &[("", Void)]),
+    function("pg_replication_origin_progress", (2, 2), &[Text, Bool], &[("", LSN)]),
+    function("pg_replication_origin_session_setup", (1, 1), &[Text], &[("", Void)]),
+    function("pg_replication_origin_session_reset", (0, 0), &[], &[("", Void)]),
+    function("pg_replication_origin_session_is_setup", (0, 0), &[], &[("", Bool)]),
+    function("pg_replication_origin_session_progress", (1, 1), &[Bool], &[("", LSN)]),
+    function("pg_replication_origin_xact_setup", (2, 2), &[LSN, Type::Timestamptz(None)], &[("", Void)]),
+    function("pg_replication_origin_xact_reset", (0, 0), &[], &[("", Void)]),
     function(
         "pg_create_logical_replication_slot",
-        (2, 4),
-        &[Name, Name, Bool, Bool],
+        (2, 5),
+        &[Name, Name, Bool, Bool, Bool],
         &[("slot_name", Name), ("lsn", LSN)],
     ),
     function("pg_drop_replication_slot", (1, 1), &[Name], &[("", Void)]),

@@ -91,7 +91,11 @@ impl Binder<'_> {
         let args = exprs.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?;
         // A database or a tablespace is given by its name or its oid.
         let by_oid = types == [Type::Name] && !can_cast(&args[0].ty, &Type::Name, CastContext::Implicit);
-        let types = if by_oid { &[Type::Oid] } else { types };
+        let types = match name {
+            "pg_logical_emit_message" if args[2].ty == Type::Bytea => &[Type::Bool, Type::Text, Type::Bytea],
+            _ if by_oid => &[Type::Oid][..],
+            _ => types,
+        };
         if !args.iter().zip(types).all(|(a, ty)| can_cast(&a.ty, ty, CastContext::Implicit)) {
             return self.call(name, args, span); // there is no such function, in PostgreSQL's words
         }

@@ -3,7 +3,7 @@
 use isochrone_base::bank::{self, Bug};
 
 use crate::script::{
-    clock_steps, commits, concurrency, lost_writes, queues, races, sequences, sessions, write_skew,
+    clock_steps, commits, concurrency, lost_writes, queues, races, sequences, sessions, slots, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -55,6 +55,11 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("snapshot-is-not-announced", concurrency::commit_after_a_snapshot),
     ("raised-snapshot-is-not-announced", concurrency::commit_after_a_raised_snapshot),
     ("lease-wait-taken-for-a-writer", concurrency::absent_row_without_a_lease),
+    ("changes-share-a-position", slots::commits_at_close_timestamps),
+    ("journals-share-positions", slots::commits_at_close_timestamps),
+    ("journal-survives-a-rollback", slots::rollback_to_a_savepoint),
+    ("slot-ignores-open-writers", slots::slot_beside_an_open_writer),
+    ("new-gateway-keeps-no-journal", slots::writer_after_a_restart),
     ("silent-node-counts-as-observed", concurrency::reader_that_observes_nobody),
     ("wait-graph-lacks-rows", sessions::deadlock_of_three_kinds),
     ("locker-counts-as-writer", sessions::insert_beside_a_locker),

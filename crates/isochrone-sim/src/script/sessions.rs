@@ -15,9 +15,9 @@ use crate::workload::sql::Client;
 const TICK: Duration = Duration::from_millis(150);
 
 /// A session's statements. Each has the ticks to rest before it, and its number of rows or its SQLSTATE.
-type Timetable = &'static [(u32, &'static str, &'static str)];
+pub(super) type Timetable = &'static [(u32, &'static str, &'static str)];
 
-const SET_UP: Timetable = &[
+pub(super) const SET_UP: Timetable = &[
     (0, "CREATE TABLE t (id int8 PRIMARY KEY, n int8)", "0"),
     (0, "CREATE TABLE u (id int8 PRIMARY KEY)", "0"),
     (0, "INSERT INTO t VALUES (1, 0), (2, 0)", "0"),
@@ -46,7 +46,7 @@ fn start(stage: &Stage, node: NodeId, timetable: Timetable) -> Result<Part<Resul
 }
 
 /// Runs the first timetable at node 1, the second at node 2, and so on, until all have ended.
-fn run(stage: &mut Stage, invariant: &str, timetables: &[Timetable]) -> Result<(), String> {
+pub(super) fn run(stage: &mut Stage, invariant: &str, timetables: &[Timetable]) -> Result<(), String> {
     let sessions = (1..).zip(timetables).map(|(node, timetable)| start(stage, NodeId(node), timetable));
     let sessions = sessions.collect::<Result<Vec<_>, _>>()?;
     stage.until(SET_UP_MAX, "the sessions end", |_| sessions.iter().all(Part::is_done))?;
@@ -57,7 +57,7 @@ fn run(stage: &mut Stage, invariant: &str, timetables: &[Timetable]) -> Result<(
 }
 
 /// The same on a new cluster that has the tables of [`SET_UP`].
-fn play(seed: u64, invariant: &str, timetables: &[Timetable]) -> Result<(), String> {
+pub(super) fn play(seed: u64, invariant: &str, timetables: &[Timetable]) -> Result<(), String> {
     let mut stage = Stage::open(seed, false, [0; 3])?;
     run(&mut stage, invariant, &[SET_UP])?;
     run(&mut stage, invariant, timetables)

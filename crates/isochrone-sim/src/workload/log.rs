@@ -207,7 +207,7 @@ async fn consume(
 }
 
 /// False: it has to be tried again.
-async fn judge(result: Result<Result<(), Found>, Error>) -> Result<bool, Found> {
+pub(super) async fn judge(result: Result<Result<(), Found>, Error>) -> Result<bool, Found> {
     match result {
         Ok(checked) => checked.map(|()| true),
         Err(e) if e.sqlstate.code() == "72000" && e.message.starts_with("changes are gone") => {

@@ -9,6 +9,7 @@ mod catalog;
 pub mod custom;
 mod guests;
 mod log;
+mod outbox;
 mod register;
 pub(crate) mod sequence;
 mod split;
@@ -46,6 +47,7 @@ pub(crate) struct Books {
     register: register::Book,
     custom: custom::Book,
     log: log::Book,
+    outbox: outbox::Book,
     sequence: sequence::Book,
     catalog: catalog::Book,
     /// How many workloads are set up, in the order of [`Workload::ALL`]; the user's own comes last.
@@ -79,6 +81,7 @@ impl Books {
             register: register::Book::new(options),
             custom: custom::Book::default(),
             log: log::Book::default(),
+            outbox: outbox::Book::default(),
             sequence: sequence::Book::default(),
             catalog: catalog::Book::default(),
             set_up: AtomicUsize::new(0),
@@ -183,6 +186,7 @@ pub(crate) async fn load(world: &Arc<World>, node: &Arc<Gateway>, life: u64) -> 
                 for id in 0..world.options.clients {
                     tasks.push(Box::pin(log::writer(world.clone(), node.clone(), life, id)));
                 }
+                tasks.push(Box::pin(outbox::client(world.clone(), node.clone(), life)));
                 tasks.push(Box::pin(log::consumer(world.clone(), node.clone(), life)));
             }
             Workload::Catalog => tasks.push(Box::pin(catalog::client(world.clone(), node.clone(), life))),
@@ -261,7 +265,10 @@ async fn set_up_all(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found
                     bank::set_up(world, node).await?;
                 }
                 Workload::Append => append::set_up(world, node).await?,
-                Workload::Log => log::set_up(node).await?,
+                Workload::Log => {
+                    log::set_up(node).await?;
+                    outbox::set_up(node).await?;
+                }
                 Workload::Catalog => catalog::set_up(node).await?,
                 Workload::Sequence => sequence::set_up(node).await?,
                 Workload::Register => register::set_up(world, node).await?,
@@ -344,6 +351,7 @@ pub(crate) async fn last_checks(world: &Arc<World>, node: &Arc<Gateway>) -> Resu
     }
     if is_there(world, Workload::Log) {
         log::last_checks(world, node).await?;
+        outbox::last_checks(world, node).await?;
     }
     if let Some(script) = world.options.custom.as_ref().filter(|_| world.books.are_set_up()) {
         custom::last_checks(script, node).await?;

@@ -26,6 +26,13 @@ fn any_replica_of_a_hibernating_shard_answers_and_sleeps_on() {
 }
 
 #[test]
+fn followed_shards_hibernate_and_a_commit_wakes_their_followers() {
+    let (awake, delay) = isochrone_sim::script::slots::idle_followers(1).unwrap();
+    assert_eq!(awake, 3, "only the meta range is busy");
+    assert!(delay.as_millis() < 50, "{delay:?}");
+}
+
+#[test]
 fn a_hibernating_shard_gets_another_leader() {
     let took = idle_leader_dies(1).unwrap();
     assert!(took < Duration::from_secs(5), "{took:?}");

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::memory::Account;
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use isochrone_catalog::journal::Journal;
 use isochrone_catalog::relation::{CatalogView, Sequences};
 use isochrone_catalog::routines::{Event, Timing};
 use isochrone_catalog::rows::check_forms;
@@ -465,6 +466,11 @@ impl Session {
                     return Err(not_null(&copy.table, column, copy.reader.line()));
                 }
                 check_forms(&row, &**self.db.store())?;
+                if let Some((journal, txn)) =
+                    Journal::of_table(&self.db, self.database.oid, &copy.table).zip(self.txn.as_mut())
+                {
+                    loader.journal(&row, journal, &mut *txn.kv)?;
+                }
                 if loader.push(&row)? {
                     self.flush(loader, false).await?;
                 }

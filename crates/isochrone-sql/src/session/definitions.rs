@@ -272,7 +272,6 @@ fn tuning(t: &mut Tokens) -> Result<bool, Error> {
         t.ident()?;
     } else if t.eat(&["set", "without", "cluster"])
         || t.eat(&["set", "without", "oids"])
-        || t.eat(&["set", "unlogged"])
         || t.eat(&["set", "tablespace", "pg_default"])
         || t.eat(&["set", "access", "method", "heap"])
     {

@@ -10,6 +10,7 @@ use isochrone_changes::{Consumer, Sender};
 use isochrone_ddl::publication::PublicationStep;
 use isochrone_kv::{BoxFuture, Isolation, KvTxn};
 use isochrone_log::lsn::{lsn_text, parse_lsn, snapshot_name};
+use isochrone_log::slots::Slot;
 use isochrone_pgwire::face::{OutputColumn, TxnStatus};
 use isochrone_syntax::moment::Moment;
 use isochrone_types::text::parse_text;
@@ -46,7 +47,8 @@ enum Action {
     Subscription(Definition),
     DropSubscription { if_exists: bool, name: String },
     IdentifySystem,
-    ReadChanges(String),
+    ReadChanges { after: String, history: bool },
+    AlterSlot { name: String, options: Options },
     CreateSlot { name: String, plugin: String, temporary: bool, options: Options },
     DropSlot { name: String, wait: bool },
     StartReplication { slot: String, from: Timestamp, options: Options },
@@ -81,7 +83,12 @@ impl LogStatement {
         use Action::*;
         matches!(
             self.action,
-            IdentifySystem | ReadChanges(_) | CreateSlot { .. } | DropSlot { .. } | StartReplication { .. }
+            IdentifySystem
+                | ReadChanges { .. }
+                | AlterSlot { .. }
+                | CreateSlot { .. }
+                | DropSlot { .. }
+                | StartReplication { .. }
         )
     }
 
@@ -138,14 +145,14 @@ impl Session {
             }
             Action::CreateSlot { name, plugin, temporary, options } => {
                 let snapshot = self.snapshot_option(options)?;
-                let position = consumer.create_slot(name, plugin, *temporary).await?;
+                let Slot { position, confirmed, .. } = consumer.create_slot(name, plugin, *temporary).await?;
                 if snapshot == "use" {
                     self.set_modes(reading_at(position.prev()))?;
                 }
                 let exported = (snapshot == "export").then(|| snapshot_name(position.prev()));
                 return Ok(vec![vec![
                     Datum::text(name),
-                    lsn_text(position).into(),
+                    lsn_text(confirmed).into(),
                     exported.into(),
                     Datum::text(plugin),
                 ]]);
@@ -178,9 +185,13 @@ impl Session {
                 subscription::remove(&self.frontend, &consumer.names, name, *if_exists).await?;
             }
             Action::DropSlot { name, wait } => consumer.drop_slot(name, *wait).await?,
-            Action::ReadChanges(after) => {
+            Action::AlterSlot { name, options } => {
+                self.snapshot_option(options)?;
+                consumer.acquire_slot(name, "alter").await?;
+            }
+            Action::ReadChanges { after, history } => {
                 self.refuse_block(&statement.tag)?;
-                let sender = Sender::without_slot(&consumer, after).await?;
+                let sender = Sender::without_slot(&consumer, after, *history).await?;
                 self.replication.sender = Some(Box::new(sender));
             }
             Action::StartReplication { slot, from, options } => {
@@ -253,7 +264,8 @@ impl Session {
                 ("two_phase", _) if flag(name, value)? => {
                     return Err(Error::unsupported("decoding of prepared transactions"));
                 }
-                ("two_phase", _) => continue,
+                // Every slot is replicated.
+                ("two_phase" | "failover", _) => flag(name, value).map(|_| snapshot)?,
                 _ => return Err(Error::syntax(format!("unrecognized option: {name} '{value}'"))),
             };
         }

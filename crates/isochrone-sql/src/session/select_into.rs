@@ -40,6 +40,11 @@ pub(super) fn resolve(tree: Tree<ast::Statement>) -> Result<Tree<ast::Statement>
     Ok(Tree::new(tree.depth(), || {
         let mut query = query.clone();
         remove_target(&mut query.body);
-        CreateTableBuilder::new(name).temporary(into.temporary).query(Some(query)).build().into()
+        CreateTableBuilder::new(name)
+            .temporary(into.temporary)
+            .unlogged(into.unlogged)
+            .query(Some(query))
+            .build()
+            .into()
     }))
 }

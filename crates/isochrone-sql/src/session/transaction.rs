@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use isochrone_base::keyspace::{index_prefix, table_range};
+use isochrone_base::sync::lock;
 use isochrone_base::{KeyRange, Timestamp};
 use isochrone_catalog::database::Database;
 use isochrone_catalog::gateways::{self, Hold};
@@ -19,6 +20,7 @@ use isochrone_catalog::store::version_key;
 use isochrone_catalog::temporary::remove_sequence;
 use isochrone_ddl::{Action, DdlState};
 use isochrone_kv::{self as kv, BoxFuture, ClockWaits, Isolation, KvTxn, Snapshot, TxnOptions};
+use isochrone_log::origins;
 use isochrone_log::retention::defer_clear;
 use isochrone_pgwire::face::TxnStatus;
 use isochrone_sched::{CancelHandle, Wait};
@@ -406,6 +408,13 @@ impl Session {
             cancel.guard_always(Box::pin(self.fill_held_cursors())).await?;
         }
         self.before_commit().await?;
+        let origin =
+            lock(&self.shared.slots.origin).as_ref().map(|own| (own.origin.clone(), own.claim.is_some()));
+        if let Some(((origin, is_claimed), txn)) = origin.zip(self.txn.as_mut()) {
+            // A mark makes the journal's entries count as writes.
+            let stores_progress = is_claimed && txn.kv.mark().writes > 0;
+            cancel.guard_always(Box::pin(origins::attach(origin, stores_progress, &mut *txn.kv))).await?;
+        }
         // After the triggers and cursors, so that no code of the client runs under the lock (CL2).
         if self.txn.as_ref().is_some_and(|txn| txn.ddl.overlay.is_some()) {
             let work: BoxFuture<'_, _> = Box::pin(self.with_ddl(Job::RaiseVersion));
@@ -764,6 +773,9 @@ fn finish(
         match &result {
             Ok(ts) => {
                 let _once = committed.set(writes.then_some(*ts));
+                if writes {
+                    db.log().note_commit(*ts);
+                }
                 if let Some(overlay) = &overlay {
                     publish(&db, overlay, &ddl, *ts);
                 }

@@ -6,17 +6,21 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use isochrone_base::Timestamp;
+use isochrone_base::sync::lock;
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::database::Database;
-use isochrone_catalog::descriptor::{Generated, TableDescriptor};
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::subscription::{Subscription, UNCOPIED};
 use isochrone_changes::publisher::{Dial, Fields, Publisher, literal, malformed};
 use isochrone_kv::Lock;
 use isochrone_log::lsn::{lsn_text, parse_lsn};
+use isochrone_log::origins::{Origin, SessionOrigin};
 use isochrone_syntax::quoted;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState, Type};
@@ -27,6 +31,12 @@ use crate::session::Session;
 const STATUS_EVERY: Duration = Duration::from_secs(1);
 /// So many of them without an answer end the connection.
 const SILENCE_MAX: u32 = 60;
+/// After an error, so many transactions are committed one by one, so that those before the bad one get through.
+const ALONE_MAX: u32 = 1_000;
+
+/// The rows of one statement arrive one by one, and may violate a deferrable key in between.
+const DEFER: &str = "SET CONSTRAINTS ALL DEFERRED";
+const CHECK: &str = "SET CONSTRAINTS ALL IMMEDIATE";
 
 /// A table of the publisher.
 struct Relation {
@@ -107,20 +117,19 @@ impl Relation {
                 parameters.push((column.ty, value.as_deref()));
                 format!("${}", parameters.len())
             };
-            let stays = if *is_key { old == new } else { column.generated == Generated::Always };
+            // For triggers, every column that was sent counts as updated.
+            let stays = *is_key && old == new && table.triggers.list.is_empty();
             if let Some(new) = new.as_ref().filter(|_| tag == b'I' || tag == b'U' && !stays) {
                 set.push((quoted(name), parameter(new)));
             }
             if tag != b'I' && *is_key && (!by_primary || primary.contains(&name)) {
                 let old = old.as_ref().ok_or_else(malformed)?;
-                conditions.push(
-                    quoted(name)
-                        + &if old.is_some() {
-                            format!(" = {}", parameter(old))
-                        } else {
-                            " IS NULL".to_owned()
-                        },
-                );
+                conditions.push(match (old, quoted(name)) {
+                    (Some(_), name) => format!("{name} = {}", parameter(old)),
+                    // IS NULL also holds for a row of NULLs.
+                    (None, name) if column.ty.is_row() => format!("{name}::text IS NULL"),
+                    (None, name) => format!("{name} IS NULL"),
+                });
             }
         }
         let (name, mut condition) = (table.sql_name(), conditions.join(" AND "));
@@ -143,13 +152,15 @@ impl Relation {
             ),
             _ => format!("DELETE FROM {name} WHERE {condition}"),
         };
-        Ok(Some((sql, parameters)))
+        // Plans are shared by their text, and a worker's differ from those of other sessions.
+        Ok(Some((format!("/* replicated */ {sql}"), parameters)))
     }
 }
 
 struct Worker {
     db: Arc<Database>,
     session: Session,
+    shared: Arc<SessionShared>,
     publisher: Publisher,
     /// As it is stored.
     subscription: Subscription,
@@ -158,6 +169,8 @@ struct Worker {
     arriving: Option<u64>,
     /// All below is applied; it is committed too unless `open`.
     applied: u64,
+    /// When the last of those transactions was committed at the publisher.
+    applied_time: i64,
     open: bool,
 }
 
@@ -169,10 +182,12 @@ pub(super) async fn run(
     session.set_initial("session_replication_role", "replica")?;
     let db = session.database().clone();
     let (publisher, applied) =
-        (Publisher::connect(dial, &subscription.connection).await?, subscription.position);
+        (Publisher::connect(dial, &subscription.connection.open(&db).await?).await?, subscription.position);
     let mut worker = Worker {
         db,
+        shared: session.consumer()?.shared,
         session,
+        applied_time: 0,
         publisher,
         subscription,
         relations: BTreeMap::new(),
@@ -183,7 +198,13 @@ pub(super) async fn run(
     if worker.subscription.tables.values().any(|lsn| *lsn == UNCOPIED) {
         worker.copy().await?;
     }
-    worker.follow().await
+    worker.shared.slots.is_applying.store(true, Relaxed);
+    let Err(mut e) = worker.follow().await;
+    if let Some(lsn) = worker.arriving {
+        e.message =
+            format!("{} (in the transaction that finished at {})", e.message, lsn_text(Timestamp(lsn)));
+    }
+    Err(e)
 }
 
 impl Worker {
@@ -194,8 +215,18 @@ impl Worker {
     async fn execute(&mut self, sql: &str, parameters: &[(Type, Option<&str>)]) -> Result<(), Error> {
         if !std::mem::replace(&mut self.open, true) {
             self.session.run_own("BEGIN", &[]).await?;
+            self.session.run_own(DEFER, &[]).await?;
         }
         self.session.run_own(sql, parameters).await
+    }
+
+    /// Makes the checks that were put off.
+    async fn check(&mut self) -> Result<(), Error> {
+        if self.open {
+            self.execute(CHECK, &[]).await?;
+            self.execute(DEFER, &[]).await?;
+        }
+        Ok(())
     }
 
     /// GL9.
@@ -205,6 +236,9 @@ impl Worker {
             return Err(Error::new(SqlState::OBJECT_IN_USE, "the subscription was changed meanwhile"));
         }
         next.error.clear();
+        next.skip = if next.skip < next.position { 0 } else { next.skip };
+        let origin = Origin { time: self.applied_time, ..next.origin() };
+        *lock(&self.shared.slots.origin) = Some(SessionOrigin { origin, claim: None });
         txn.put(key, Some(next.encode())).map_err(kv_error)?;
         self.execute("COMMIT", &[]).await?;
         (self.subscription, self.open) = (next, false);
@@ -258,22 +292,25 @@ impl Worker {
         let names = literal(
             &Vec::from_iter(self.subscription.publications.iter().map(|name| quoted(name))).join(","),
         );
+        let origin = if self.subscription.only_local { ", origin 'none'" } else { "" };
         self.publisher
-            .query(&format!(
-                "START_REPLICATION SLOT {slot} LOGICAL {from} (proto_version '1', publication_names {names})"
+.query(&format!(
+"START_REPLICATION SLOT {slot} LOGICAL {from} (proto_version '1', publication_names {names}{origin})"
             ))
             .await?;
+        let mut alone =
+            if self.subscription.error.is_empty() && self.subscription.skip == 0 { 0 } else { ALONE_MAX };
         let (mut due, mut silence, mut flushed, mut overdue) =
             (self.db.timer().sleep(STATUS_EVERY), 0, self.applied, false);
         loop {
             let arrived = self.publisher.0.receive().now_or_never();
             // An old error goes once a whole interval has passed without one.
             if self.arriving.is_none()
-                && (self.open && arrived.is_none()
+                && (self.open && (arrived.is_none() || alone > 0)
                     || overdue && (self.open || !self.subscription.error.is_empty()))
             {
                 self.commit(Subscription { position: self.applied, ..self.subscription.clone() }).await?;
-                overdue = false;
+                (overdue, alone) = (false, alone.saturating_sub(1));
             }
             if !self.open {
                 flushed = self.applied;
@@ -313,6 +350,9 @@ impl Worker {
     /// The relation that a message names, and its table here if the arriving transaction is for it.
     fn relation(&self, m: &mut Fields) -> Result<Option<(&Relation, Arc<TableDescriptor>)>, Error> {
         let (relation, lsn) = self.relations.get(&m.number(4)?).zip(self.arriving).ok_or_else(malformed)?;
+        if lsn == self.subscription.skip {
+            return Ok(None);
+        }
         let table = self.target(&relation.schema, &relation.name)?;
         Ok(self
             .subscription
@@ -333,7 +373,12 @@ impl Worker {
             b'B' => self.arriving = Some(m.number(8)?),
             b'C' => {
                 let (_flags, _commit, end) = (m.byte()?, m.number(8)?, m.number(8)?);
-                (self.arriving, self.applied) = (None, end);
+                if self.arriving == Some(self.subscription.skip) {
+                    // There must be a transaction to store the new position.
+                    self.execute(DEFER, &[]).await?;
+                }
+                self.check().await?;
+                (self.arriving, self.applied, self.applied_time) = (None, end, m.number(8)?.cast_signed());
             }
             b'R' => _ = self.relations.insert(m.number(4)?, Relation::read(m)?),
             tag @ (b'I' | b'U' | b'D') => {
@@ -351,6 +396,7 @@ impl Worker {
                     names.extend(self.relation(m)?.map(|(_, table)| table.sql_name()));
                 }
                 if !names.is_empty() {
+                    self.check().await?;
                     self.execute(
                         &format!(
                             "TRUNCATE {} {} IDENTITY",

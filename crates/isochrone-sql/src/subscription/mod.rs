@@ -11,16 +11,18 @@ mod apply;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::Key;
+use isochrone_base::{Key, Timestamp, version};
 use isochrone_catalog::Names;
 use isochrone_catalog::publication::flag;
+use isochrone_catalog::secret::Secret;
 use isochrone_catalog::store::new_oid;
 use isochrone_catalog::subscription::{Subscription, UNCOPIED, key};
-use isochrone_changes::plugin::Options;
+use isochrone_changes::plugin::{Options, is_only_local};
 use isochrone_changes::publisher::Publisher;
 use isochrone_jobs::claims::Claim;
 use isochrone_jobs::{JobKind, JobStatus, Ownership, Unfinished, state};
 use isochrone_kv::BoxFuture;
+use isochrone_log::lsn::lsn_text;
 use isochrone_syntax::quoted;
 use isochrone_types::{Error, SqlState};
 
@@ -37,6 +39,8 @@ pub(crate) struct Definition {
     pub connection: Option<String>,
     pub publications: Option<Vec<String>>,
     pub refresh: bool,
+    /// The LSN of SKIP; 0 for NONE.
+    pub skip: Option<u64>,
     pub options: Options,
 }
 
@@ -73,7 +77,17 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
         }
     };
     let mut new = Subscription { altered: store.now(), error: String::new(), ..old.clone() };
-    new.connection = d.connection.clone().unwrap_or(new.connection);
+    if let Some(connection) = &d.connection {
+        new.connection = Secret::seal(db, connection).await?;
+    }
+    new.skip = d.skip.unwrap_or(new.skip);
+    if d.skip.is_some_and(|lsn| (1..old.position).contains(&lsn)) {
+        let [skip, origin] = [new.skip, old.position].map(|lsn| lsn_text(Timestamp(lsn)));
+        return Err(Error::invalid_parameter(format!(
+            "skip WAL location (LSN {skip}) must be greater than origin LSN {origin}"
+        )));
+    }
+    let mut slot_options = "NOEXPORT_SNAPSHOT";
     new.publications = d.publications.clone().unwrap_or(new.publications);
     let (mut refresh, mut create_slot, mut copy, mut connect) = (d.refresh, d.create, true, true);
     for (name, value) in &d.options {
@@ -84,6 +98,9 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
             "refresh" if d.refresh && !d.create => refresh = flag(name, value)?,
             "create_slot" if d.create => create_slot = flag(name, value)?,
             "connect" if d.create => connect = flag(name, value)?,
+            "origin" => new.only_local = is_only_local(value)?,
+            "failover" if d.create && flag(name, value)? => slot_options = "(SNAPSHOT 'nothing', FAILOVER)",
+            "failover" if d.create => {}
             // Every commit is synchronous.
             "synchronous_commit" => {}
             "binary" | "streaming" | "two_phase" | "disable_on_error" if !flag(name, value)? => {}
@@ -91,6 +108,9 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
         }
     }
     new.enabled &= connect;
+    if new.needs_version_3() && !store.has_version(version::JOURNALS) {
+        return Err(Error::unsupported("SKIP or origin before the upgrade is finished"));
+    }
     if new.slot.is_empty() && (new.enabled || create_slot && connect) {
         return Err(Error::new(
             SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -98,7 +118,8 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
         ));
     }
     if refresh && connect {
-        let mut publisher = Publisher::connect(frontend.dial.as_ref(), &new.connection).await?;
+        let mut publisher =
+            Publisher::connect(frontend.dial.as_ref(), &new.connection.open(db).await?).await?;
         let local = |(schema, name): (String, String)| {
             Ok((apply::target(&names.snapshot, &schema, &name)?.oid, if copy { UNCOPIED } else { 0 }))
         };
@@ -111,7 +132,7 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
         if create_slot {
             publisher
                 .query(&format!(
-                    "CREATE_REPLICATION_SLOT {} LOGICAL pgoutput NOEXPORT_SNAPSHOT",
+                    "CREATE_REPLICATION_SLOT {} LOGICAL pgoutput {slot_options}",
                     quoted(&new.slot)
                 ))
                 .await?;
@@ -144,9 +165,10 @@ pub(crate) async fn remove(
     };
     if !old.slot.is_empty() {
         let hint = "To leave the slot behind: ALTER SUBSCRIPTION .. DISABLE, then SET (slot_name = NONE).";
-        let mut publisher = Publisher::connect(frontend.dial.as_ref(), &old.connection)
-            .await
-            .map_err(|e| e.with_hint(hint))?;
+        let mut publisher =
+            Publisher::connect(frontend.dial.as_ref(), &old.connection.open(&names.db).await?)
+                .await
+                .map_err(|e| e.with_hint(hint))?;
         old.change(store, |now| Subscription { enabled: false, altered: store.now(), ..now }).await?;
         match publisher.query(&format!("DROP_REPLICATION_SLOT {} WAIT", quoted(&old.slot))).await {
             Err(e) if e.sqlstate != SqlState::UNDEFINED_OBJECT => return Err(e.with_hint(hint)),
@@ -205,7 +227,19 @@ impl JobKind for Subscriptions {
                 ownership: Ownership::Claim(s.key()),
                 resume: Box::pin(work(frontend.clone(), s.database, s.key())),
             };
-            Ok(Subscription::all(store).await?.iter().filter(|s| s.enabled).map(job).collect())
+            let (db, all) = (frontend.database(), Subscription::all(store).await?);
+            for old in &all {
+                let sealed = old.connection.upgraded(db).await?;
+                if sealed != old.connection {
+                    old.change(store, |now| Subscription {
+                        connection: sealed.clone(),
+                        altered: store.now(),
+                        ..now
+                    })
+                    .await?;
+                }
+            }
+            Ok(all.iter().filter(|s| s.enabled).map(job).collect())
         })
     }
 

@@ -150,6 +150,17 @@ fn subscription(t: &mut Tokens, verb: &str) -> Result<Action, Error> {
         (d.refresh, d.options) = (true, with_options(t)?);
     } else if let Some(word) = ["enable", "disable"].into_iter().find(|word| t.eat(&[word])) {
         d.options = vec![("enabled".to_owned(), (word == "enable").to_string())];
+    } else if t.eat(&["skip"]) {
+        let [(_, lsn)] = options(t)?
+            .try_into()
+            .ok()
+            .filter(|[(name, _)]: &[(String, String); 1]| name == "lsn")
+            .ok_or_else(|| Error::syntax("SKIP takes the option lsn"))?;
+        let given =
+            if lsn == "none" { Some(0) } else { parse_lsn(&lsn).map(|lsn| lsn.0).filter(|lsn| *lsn > 0) };
+        d.skip = Some(
+            given.ok_or_else(|| Error::invalid_parameter(format!("invalid WAL location (LSN): {lsn}")))?,
+        );
     } else if t.eat(&["set"]) {
         d.options = options(t)?;
     } else if d.connection.is_none() {
@@ -213,12 +224,16 @@ pub(in crate::session) fn parse_command(text: &str) -> Result<Option<Statement>,
     let verb = text.split([' ', '\t', '\n', '\r', '(', ';']).next().unwrap_or_default().to_ascii_lowercase();
     let physical = || Err(Error::unsupported("physical replication"));
     match verb.as_str() {
-        "identify_system" | "create_replication_slot" | "drop_replication_slot" | "start_replication" => {}
+        "identify_system"
+        | "alter_replication_slot"
+        | "create_replication_slot"
+        | "drop_replication_slot"
+        | "start_replication" => {}
         "read_changes" => {
             let t = &mut Tokens::new(text)?;
             t.next();
-            let after = string(t)?;
-            return statement(t, &verb, Action::ReadChanges(after));
+            let action = Action::ReadChanges { after: string(t)?, history: t.eat(&["history"]) };
+            return statement(t, &verb, action);
         }
         "base_backup" | "timeline_history" | "read_replication_slot" => return physical(),
         _ => return Ok(None),
@@ -235,6 +250,7 @@ pub(in crate::session) fn parse_command(text: &str) -> Result<Option<Statement>,
     t.next();
     let action = match verb.as_str() {
         "identify_system" => Action::IdentifySystem,
+        "alter_replication_slot" => Action::AlterSlot { name: t.ident()?, options: options(t)? },
         "drop_replication_slot" => Action::DropSlot { name: t.ident()?, wait: t.eat(&["wait"]) },
         "create_replication_slot" => {
             let (name, temporary) = (t.ident()?, t.eat(&["temporary"]));

@@ -262,9 +262,11 @@ async fn the_first_sessions_all_see_the_tables() {
 
     // An invalidation that arrives while the catalog is read outlives that reading.
     db.catalog().mark_stale();
-    let (read, ()) = tokio::join!(db.catalog().refresh(db.store()), async { db.catalog().mark_stale() });
+    let (read, ()) = tokio::join!(db.catalog().refresh(db.store(), Box::pin(async { Ok(()) })), async {
+        db.catalog().mark_stale()
+    });
     read.unwrap();
     assert!(db.catalog().is_stale());
-    db.catalog().refresh(db.store()).await.unwrap();
+    db.catalog().refresh(db.store(), Box::pin(async { Ok(()) })).await.unwrap();
     assert!(!db.catalog().is_stale());
 }

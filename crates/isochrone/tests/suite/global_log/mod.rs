@@ -1,11 +1,13 @@
 //! The global log, through real processes. Tests that need PostgreSQL 15 skip where none is installed.
 
 mod backup;
+mod journals;
 mod reading;
 mod replication;
 mod restore_access;
 mod retention;
 mod s3;
+mod subscriber;
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,0 +1,72 @@
+//! Texts that must be stored and used again, such as the connection string of a subscription.
+//!
+//! They are sealed with AES-256-GCM. The key is made of a random record of the cluster and, if the nodes have
+//! one, the content of `--secret-file`. Only the latter protects a text from somebody who has a node's files.
+
+use isochrone_base::{Bytes, version};
+use isochrone_jobs::state::{self, Space};
+use isochrone_types::{Error, SqlState};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use sha2::{Digest, Sha256};
+
+use crate::database::Database;
+
+/// Begins a sealed text. No UTF-8 text has this byte.
+const SEALED: u8 = 0xff;
+
+/// A text in its stored form. Before cluster version 3 that is the text itself.
+#[derive(Clone, Default, PartialEq)]
+pub struct Secret(pub(crate) Vec<u8>);
+
+async fn key(db: &Database, file: &[u8]) -> Result<LessSafeKey, Error> {
+    let record = state::get(&**db.store(), &Space::SecretKey.key([])).await?;
+    let record = record.ok_or_else(|| Error::corrupted("the key of stored secrets is missing"))?;
+    let key = Sha256::new().chain_update(record).chain_update(file).finalize();
+    Ok(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key).expect("a digest has the length of a key")))
+}
+
+impl Secret {
+    /// Encrypts a text, if the cluster's version allows that.
+    pub async fn seal(db: &Database, text: &str) -> Result<Secret, Error> {
+        Secret::seal_with(db, text, db.secret_file.get()).await
+    }
+
+    async fn seal_with(db: &Database, text: &str, file: Option<&Vec<u8>>) -> Result<Secret, Error> {
+        let (mut content, draw) = (Vec::from(text), || db.env().random.next_u128().to_be_bytes());
+        if !db.store().has_version(version::JOURNALS) {
+            return Ok(Secret(content));
+        }
+        let drawn = Bytes::from([draw(), draw()].concat());
+        state::update(&**db.store(), &Space::SecretKey.key([]), |row| Ok(row.or(Some(drawn.clone()))))
+            .await?;
+        let nonce = *draw().first_chunk().expect("a nonce is shorter");
+        key(db, file.map_or(&[], Vec::as_slice))
+            .await?
+            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut content)
+            .map_err(|_| Error::internal("a secret is too long"))?;
+        Ok(Secret([&[SEALED, file.is_some().into()][..], &nonce, &content].concat()))
+    }
+
+    /// Encrypts a text of an earlier cluster version. It does not use the file, which other nodes may still lack.
+    pub async fn upgraded(&self, db: &Database) -> Result<Secret, Error> {
+        match str::from_utf8(&self.0) {
+            Ok(text) => Secret::seal_with(db, text, None).await,
+            Err(_) => Ok(self.clone()),
+        }
+    }
+
+    /// The text.
+    pub async fn open(&self, db: &Database) -> Result<String, Error> {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let [SEALED, has_file, rest @ ..] = &self.0[..] else { return Ok(text(&self.0)) };
+        let locked = || {
+            let message = "a stored secret cannot be decrypted: all nodes need the --secret-file that it was stored with";
+            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        };
+        let (nonce, content) = rest.split_first_chunk::<NONCE_LEN>().ok_or_else(locked)?;
+        let key = key(db, db.secret_file.get().filter(|_| *has_file == 1).map_or(&[], Vec::as_slice)).await?;
+        key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut content.to_vec())
+            .map(|plain| text(plain))
+            .map_err(|_| locked())
+    }
+}

@@ -1,0 +1,122 @@
+//! The journals of a database's transactions: where they lie, and which LSNs they get (ADR 49).
+//!
+//! A journal is read from the history of its keys, like any row. So it can be deleted as soon as it is committed,
+//! and it lasts as long as old versions do.
+//!
+//! Invariant
+//!   JN2  The LSNs of a database's journals rise strictly in the order of the log. They depend only on the
+//!        journals up to then, so they are the same at every node, in every slot and at every reading.
+
+use isochrone_base::changes::{Change, ChangeKind, Position};
+use isochrone_base::limits::INDEX_PREFIX_BYTES;
+use isochrone_base::{Key, KeyRange, Timestamp, TxnId, bank, keyspace};
+use isochrone_jobs::state;
+use isochrone_kv::buffer::Head;
+use isochrone_kv::changes::WindowRequest;
+use isochrone_kv::{Isolation, KvStore, TxnOptions};
+use isochrone_types::Error;
+use isochrone_types::store_error::kv_error;
+
+use crate::lsn::Lsn;
+
+const HEAD_KEY_BYTES: usize = INDEX_PREFIX_BYTES + 4 + 8 + 8;
+/// No journal's LSNs reach further ahead of its commit, unless four billion changes commit within this time.
+const REACH_US: u64 = 1_000_000;
+const WINDOW_BYTES: usize = 4 << 20;
+
+/// The keys of a database's journals.
+pub fn span(database: u32) -> KeyRange {
+    KeyRange::prefix(&keyspace::index_prefix(keyspace::JOURNALS, database))
+}
+
+/// The key of a new journal. Each gateway writes in a range of its own, so that shards can share the load.
+pub fn key(store: &dyn KvStore, database: u32, txn: TxnId) -> Key {
+    let mut key = keyspace::index_prefix(keyspace::JOURNALS, database);
+    key.extend(store.node().0.to_be_bytes());
+    key.extend([store.now().0, txn.0 as u64].map(u64::to_be_bytes).as_flattened());
+    key
+}
+
+/// Does this change in a [`span`] begin a journal?
+pub fn is_head(change: &Change) -> bool {
+    change.at.kind == ChangeKind::Insert && change.at.key.len() == HEAD_KEY_BYTES
+}
+
+/// A place between two timestamps at which reading can begin.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Checkpoint {
+    /// The first commit timestamp to read.
+    pub ts: Timestamp,
+    /// Where the LSNs of the transactions before it end.
+    pub end: Lsn,
+}
+
+impl Checkpoint {
+    /// Gives the next transaction the LSNs of its BEGIN and its COMMIT. Its entries lie between them (JN2).
+    pub fn number(&mut self, ts: Timestamp, head: &Head) -> (Lsn, Lsn) {
+        let begin = if bank::has("journals-share-positions") { ts } else { ts.max(self.end.next()) };
+        let commit = Timestamp(begin.0.saturating_add(head.entries)).next();
+        self.end = commit.next();
+        (begin, commit)
+    }
+
+    /// The last checkpoint at or before `ts` that passes no transaction which ends after `end`.
+    pub async fn advance(
+        mut self,
+        store: &dyn KvStore,
+        database: u32,
+        ts: Timestamp,
+        end: Lsn,
+    ) -> Result<Checkpoint, Error> {
+        self.ts = self.ts.max(ts.minus_micros(2 * REACH_US));
+        let (mut interval, mut next) = (Position::at(self.ts)..Position::at(ts), self);
+        while !interval.is_empty() {
+            let request = WindowRequest {
+                spans: vec![span(database)],
+                interval: interval.clone(),
+                bytes_max: WINDOW_BYTES,
+            };
+            let window = store.changes(request).await.map_err(kv_error)?;
+            for (_, change) in window.changes.iter().filter(|(_, change)| is_head(change)) {
+                if change.at.ts > self.ts {
+                    self = Checkpoint { ts: change.at.ts, ..next };
+                }
+                next.number(change.at.ts, &Head::decode(change.new.clone().unwrap_or_default())?.0);
+                if next.end > end {
+                    return Ok(self);
+                }
+            }
+            interval.start = window.end;
+        }
+        Ok(Checkpoint { ts: ts.max(self.ts), ..next })
+    }
+}
+
+/// Deletes the committed journals of all databases.
+pub async fn trim(store: &dyn KvStore) -> Result<(), Error> {
+    let mut rest = Some(keyspace::table_range(keyspace::JOURNALS));
+    while let Some(range) = rest {
+        let mut txn =
+            store.begin(TxnOptions { isolation: Isolation::ReadCommitted, ..TxnOptions::default() });
+        let page = txn.peek_scan(&range, state::PAGE).await.map_err(kv_error)?;
+        page.rows.iter().try_for_each(|(key, _)| txn.put(key.to_vec(), None)).map_err(kv_error)?;
+        txn.commit().await.map_err(kv_error)?;
+        rest = page.rest;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn transactions_at_close_timestamps_do_not_share_positions() {
+        let mut checkpoint = Checkpoint::default();
+        let places = [(100, 3), (100, 1), (101, 2), (200, 1)].map(|(ts, entries)| {
+            let (begin, commit) = checkpoint.number(Timestamp(ts), &Head { entries, ..Head::default() });
+            (begin.0, commit.0)
+        });
+        assert_eq!(places, [(100, 104), (106, 108), (110, 113), (200, 202)]);
+    }
+}

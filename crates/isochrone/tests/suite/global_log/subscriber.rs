@@ -1,0 +1,80 @@
+//! How a subscription applies rows. The publisher is another database of the same server.
+
+use super::*;
+
+/// Gives sessions of the publisher and of the subscriber. The passphrase of the former is `hush-hush`.
+async fn subscribe(server: &Server, schema: &str, only_here: &str) -> (Client, Client) {
+    let there = server.connect().await;
+    run(&there, "CREATE DATABASE mirror\nCREATE USER r SUPERUSER PASSWORD 'hush-hush'").await;
+    run(&there, &format!("{schema}\nCREATE PUBLICATION p FOR ALL TABLES")).await;
+    let here = common::connect(server.config().dbname("mirror")).await.unwrap();
+    let create = format!(
+        "CREATE SUBSCRIPTION s CONNECTION '{}' PUBLICATION p",
+        url(server.sql).replace("root", "r:hush-hush")
+    );
+    run(&here, &format!("{schema}\n{only_here}\n{create} WITH (copy_data = false, failover = true)")).await;
+    (there, here)
+}
+
+#[tokio::test]
+async fn rows_are_applied_as_in_postgresql() {
+    let (_dir, server, _) = start().await;
+    let schema = "CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, place int UNIQUE DEFERRABLE)
+        CREATE TYPE pair AS (a int, b int); CREATE TABLE bare (p pair, n int); ALTER TABLE bare REPLICA IDENTITY FULL";
+    let triggers = "CREATE TABLE fired (level text)
+        CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.fired VALUES (TG_LEVEL); RETURN NULL; END'
+        CREATE TRIGGER a AFTER INSERT ON t EXECUTE FUNCTION f(); ALTER TABLE t ENABLE ALWAYS TRIGGER a
+        CREATE TRIGGER b AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION f(); ALTER TABLE t ENABLE REPLICA TRIGGER b
+        SELECT pg_create_logical_replication_slot('onward', 'test_decoding')";
+    let (there, here) = subscribe(&server, schema, triggers).await;
+    run(&there, "INSERT INTO t (place) VALUES (1), (2)\nUPDATE t SET place = 3 - place, id = DEFAULT").await;
+    run(&there, "INSERT INTO bare VALUES ('(,)', 1), (NULL, 1)\nUPDATE bare SET n = 2 WHERE p::text IS NULL")
+        .await;
+    for table in ["t", "bare"] {
+        until(&here, &digest(table), &answer(&there, &digest(table)).await).await;
+    }
+    assert_eq!(answer(&here, "TABLE fired").await, "ROW\nROW");
+    let onward = |only_local| {
+        format!(
+            "SELECT count(*) > 0 FROM pg_logical_slot_peek_changes('onward', NULL, NULL, 'only-local', '{only_local}')"
+        )
+    };
+    assert_eq!([answer(&here, &onward(0)).await, answer(&here, &onward(1)).await], ["t", "f"]);
+    let end = answer(&there, "SELECT pg_current_wal_lsn()").await;
+    until(
+        &there,
+        &format!("SELECT usename, state, flush_lsn >= '{end}' FROM pg_stat_replication"),
+        "r|streaming|t",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_transaction_that_fails_can_be_skipped() {
+    let (_dir, server, _) = start().await;
+    let (there, here) =
+        subscribe(&server, "CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (3)").await;
+    run(&there, "INSERT INTO t VALUES (1)\nINSERT INTO t VALUES (2), (3)\nINSERT INTO t VALUES (4)").await;
+    let error = "SELECT substring(error FROM 'finished at ([0-9A-F/]+)') FROM isochrone.jobs";
+    until(&here, &format!("SELECT ({error}) IS NOT NULL, count(*) FROM t"), "t|2").await;
+    run(&here, &format!("ALTER SUBSCRIPTION s SKIP (lsn = '{}')", answer(&here, error).await)).await;
+    until(&here, "SELECT id FROM t ORDER BY id", "1\n3\n4").await;
+    assert_eq!(answer(&here, "SELECT subskiplsn FROM pg_subscription").await, "0/0");
+    assert_eq!(answer(&here, "ALTER SUBSCRIPTION s SKIP (lsn = '0/1')").await, "22023");
+}
+
+#[tokio::test]
+async fn the_password_is_in_no_file_and_needs_the_secret() {
+    let dir = tempfile::tempdir().unwrap();
+    let (data, secret) = (dir.path().join("data"), dir.path().join("secret"));
+    std::fs::write(&secret, [7; 32]).unwrap();
+    let server = Server::start_with(&data, &["--secret-file", secret.to_str().unwrap()]);
+    let (_there, here) = subscribe(&server, "CREATE TABLE plain_to_see ()", "").await;
+    assert!(answer(&here, "SELECT subconninfo FROM pg_subscription").await.contains("hush-hush"));
+    server.kill();
+    let is_stored =
+        |text| std::process::Command::new("grep").args(["-rq", text]).arg(&data).status().unwrap().success();
+    assert_eq!(["plain_to_see", "hush-hush"].map(is_stored), [true, false]);
+    let server = Server::start(&data);
+    assert!(refusal(&server.connect().await, "TABLE pg_subscription").await.contains("--secret-file"));
+}
