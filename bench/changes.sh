@@ -1,12 +1,26 @@
 #!/usr/bin/env bash
 # The global log: what followers cost pgbench, how late they are, how fast a slot catches up beside PostgreSQL's, and what the disk
 # holds while a consumer is away.
-#   bench/changes.sh [SECONDS [PART..]]      parts: cost, followers, catch_up, retention
-# ROUNDS: how often `cost` runs pgbench without and with a follower, in turns.
+#   bench/changes.sh [--control] [SECONDS [PART..]]
+# Parts: cost, followers, retention, delay, slot_cost, catch_up. The part `quick` is a short run of the last three.
+# Only those take NODES=3, and --control, which puts PostgreSQL in Isochrone's place. `delay` needs psycopg 3.
+# ROUNDS: how often `cost` and `slot_cost` run pgbench without and with a follower or a slot, in turns.
 set -euo pipefail
-seconds=${1:-10} parts=${*:2}
+subject=iso reader=iso http=8542
+if [ "${1:-}" = --control ]; then subject=pg && shift; fi
+seconds=${1:-10} parts=${*:2} here=$(realpath "$(dirname "$0")")
+if [ "$subject ${NODES:-1}" != "iso 1" ]; then
+  parts=${parts:-quick}
+  [[ ! " $parts " =~ \ (cost|followers|retention)\  ]] || { echo "this part needs one node of Isochrone" >&2; exit 2; }
+fi
 PG_SETTINGS='wal_level = logical'
-. "$(dirname "$0")/lib.sh"
+if [ "${NODES:-1}" = 3 ]; then
+  . "$here/lib_cluster.sh"
+  lead_at_node_1
+  reader=via http=8642 # Delays are those at a node that leads no shard.
+else
+  . "$here/lib.sh"
+fi
 q() { psql -qXAt -v ON_ERROR_STOP=1 -c "$1"; }
 load() { pgbench -n -N -M prepared --max-tries 10 "$@" | awk '/actually processed/ { print $NF + 0 }'; }
 follow() { # so many times at once
@@ -58,10 +72,49 @@ cost() {
       with=$(load -T "$seconds" -c "$clients")
       kill "$follower"
       echo "$with $without"
-    done | awk '{ print $1 / $2, $0 }' | sort -n | awk -v clients="$clients" -v s="$seconds" '{ r[NR] = $1; with += $2; without += $3 } END {
-      printf "%d clients with a follower: %.2f as many transactions (quartiles %.2f and %.2f); %d and %d a second\n",
-        clients, r[int((NR + 1) / 2)], r[int((NR + 3) / 4)], r[int((3 * NR + 1) / 4)], with / NR / s, without / NR / s }'
+    done | ratios "$clients clients with a follower"
   done
+}
+
+ratios() { # title; reads the transactions with and without, a line for each turn
+  awk '{ print $1 / $2, $0 }' | sort -n | awk -v title="$1" -v s="$seconds" '{ r[NR] = $1; with += $2; without += $3 } END {
+    printf "%s: %.2f as many transactions (quartiles %.2f and %.2f); %d and %d a second\n",
+      title, r[int((NR + 1) / 2)], r[int((NR + 3) / 4)], r[int((3 * NR + 1) / 4)], with / NR / s, without / NR / s }'
+}
+
+create_slot() { q "SELECT pg_create_logical_replication_slot('s', 'test_decoding')" >/dev/null; }
+drop_slot() { # once the server has seen its reader leave
+  for _ in $(seq 100); do [ "$(q 'SELECT bool_or(active) FROM pg_replication_slots')" = f ] && break; sleep 0.1; done
+  q "SELECT pg_drop_replication_slot('s')" >/dev/null
+}
+
+slot_cost() {
+  local without with
+  use "$subject"
+  pgbench -i -q -s 1 -I dtpg 2>/dev/null
+  for _ in $(seq "${ROUNDS:-15}"); do
+    without=$(load -T "$seconds" -c 8)
+    create_slot
+    with=$(load -T "$seconds" -c 8)
+    drop_slot
+    echo "$with $without"
+  done | ratios "$subject, 8 clients with an unread slot"
+}
+
+delay() {
+  local port
+  use "$subject"
+  port=$([ "$subject" = pg ] || use "$reader"; echo "$PGPORT")
+  q 'CREATE TABLE ticks (tick text)'
+  if [ "$subject" = iso ]; then
+    echo -n "iso, delay over HTTP: "
+    python3 "$here/changes_delay.py" "$seconds" curl -sSN "http://127.0.0.1:$http/changes"
+  fi
+  create_slot
+  echo -n "$subject, delay of a slot: "
+  python3 "$here/changes_delay.py" "$seconds" "$PG/pg_recvlogical" -p "$port" -d "$PGDATABASE" -S s --start -n -F 0 -f -
+  drop_slot
+  q 'DROP TABLE ticks'
 }
 
 # 5 MB of rows are rewritten every second, and nobody reads the slot.
@@ -80,26 +133,38 @@ retention() {
   ! q "SELECT count(*) FROM pg_logical_slot_peek_changes('away', NULL, NULL)"
 }
 
-drain() { # what is in the slot
-  local began lines
+drain() { # what is in the slot, and how many changes that is
+  local began lines end rate
+  end=$(q 'SELECT pg_current_wal_lsn()')
   began=$(date +%s%N)
-  lines=$("$PG/pg_recvlogical" -d "$PGDATABASE" -S s --start -n -E "$(q 'SELECT pg_current_wal_lsn()')" -f - | grep -c ^table)
-  echo "$server catches up on $1: $lines changes, $((lines * 1000000000 / ($(date +%s%N) - began))) a second"
+  lines=$("$PG/pg_recvlogical" -d "$PGDATABASE" -S s --start -n -E "$end" -f - | grep -c ^table)
+  rate=$((lines * 1000000000 / ($(date +%s%N) - began)))
+  [ "$lines" = "$2" ] || { echo "$server has sent $lines of $2 changes" >&2; exit 1; }
+  echo -n "$server catches up on $1: $lines changes, $rate a second"
+  [ -z "${rates[$1]:-}" ] || awk "BEGIN { printf \", %.2f of PostgreSQL's rate\", $rate / ${rates[$1]} }"
+  echo
+  rates[$1]=$rate
 }
 
-catch_up() {
-  for server in pg iso; do
+catch_up() { # transactions of each of 8 clients, numbers of large transactions
+  local -A rates
+  for server in pg "$subject"; do
     use "$server"
-    pgbench -i -q -s 1 2>/dev/null
-    q "SELECT pg_create_logical_replication_slot('s', 'test_decoding')" >/dev/null
-    load -c 8 -t 5000 >/dev/null
-    drain pgbench
-    for rounds in 3 12; do
+    pgbench -i -q -s 1 -I dtpg 2>/dev/null
+    create_slot
+    drain pgbench $((2 * $(load -c 8 -t "${1:-5000}")))
+    for rounds in ${2:-3 12}; do
       for _ in $(seq "$rounds"); do q 'UPDATE pgbench_accounts SET abalance = abalance + 1'; done
-      drain "$rounds updates of all rows"
+      drain "$rounds updates of all rows" $((rounds * 100000))
     done
-    q "SELECT pg_drop_replication_slot('s')" >/dev/null
+    drop_slot
   done
 }
 
-for part in ${parts:-cost followers catch_up retention}; do "$part"; done
+quick() {
+  delay
+  seconds=2 ROUNDS=${ROUNDS:-5} slot_cost
+  catch_up 1000 1
+}
+
+for part in ${parts:-cost followers delay slot_cost catch_up retention}; do "$part"; done

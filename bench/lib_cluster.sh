@@ -25,6 +25,7 @@ unix_socket_directories = '$work'
 port = 5541
 shared_buffers = 1GB
 max_wal_size = 4GB
+${PG_SETTINGS:-}
 CONF
 as "$PG/pg_ctl" -D "$work/p" -l "$work/p.log" -w start >/dev/null
 for i in 1 2; do

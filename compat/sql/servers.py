@@ -20,7 +20,7 @@ def free_ports(n):
 
 
 @contextlib.contextmanager
-def postgres(fsync=False):
+def postgres(fsync=False, options=""):
     with tempfile.TemporaryDirectory() as work:
         (port,), user = free_ports(1), "postgres" if os.getuid() == 0 else None
         if user:
@@ -30,7 +30,7 @@ def postgres(fsync=False):
             subprocess.run([f"{POSTGRES}/{tool}", "-D", "data", *args], check=True, stdout=subprocess.DEVNULL, cwd=work, user=user)
 
         run("initdb", "-N", "-U", "root", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8")
-        run("pg_ctl", "-o", f"-p {port} -h 127.0.0.1 -k '' -c fsync={fsync} -c jit=off -c autovacuum=off -N 500", "-l", "log", "-w", "start")
+        run("pg_ctl", "-o", f"-p {port} -h 127.0.0.1 -k '' -c fsync={fsync} -c jit=off -c autovacuum=off -N 500 {options}", "-l", "log", "-w", "start")
         try:
             Client(port, "postgres").ask("CREATE DATABASE isochrone")
             yield port
