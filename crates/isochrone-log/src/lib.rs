@@ -12,13 +12,14 @@ pub mod retention;
 pub mod slots;
 pub mod windows;
 
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use isochrone_base::{Key, Timestamp};
 use isochrone_jobs::Jobs;
 use isochrone_jobs::schedule::Schedule;
 use isochrone_kv::BoxFuture;
-use tokio::sync::watch;
+use tokio::sync::Notify;
 
 use crate::windows::SharedWindows;
 
@@ -29,7 +30,9 @@ pub struct Log {
     catalog_key: Key,
     windows: Mutex<Weak<SharedWindows>>,
     disk_bytes: OnceLock<u64>,
-    newest_commit: watch::Sender<Timestamp>,
+    newest_commit: AtomicU64,
+    /// A watch channel would wake its waiters in a random order, which the simulator cannot repeat.
+    committed: Notify,
 }
 
 impl Log {
@@ -40,26 +43,32 @@ impl Log {
             catalog_key,
             windows: Mutex::default(),
             disk_bytes: OnceLock::new(),
-            newest_commit: watch::Sender::default(),
+            newest_commit: AtomicU64::new(0),
+            committed: Notify::new(),
         })
     }
 
     /// Wakes the followers that have not read up to this timestamp.
     pub fn note_commit(&self, ts: Timestamp) {
-        self.newest_commit.send_if_modified(|newest| {
-            *newest = ts.max(*newest);
-            *newest == ts && self.newest_commit.receiver_count() > 0
-        });
+        if self.newest_commit.fetch_max(ts.0, SeqCst) < ts.0 {
+            self.committed.notify_waiters();
+        }
     }
 
     /// The highest timestamp that was noted.
     pub fn newest_commit(&self) -> Timestamp {
-        *self.newest_commit.borrow()
+        Timestamp(self.newest_commit.load(SeqCst))
     }
 
     /// Waits until that is above this one.
     pub async fn commit_after(&self, ts: Timestamp) -> Timestamp {
-        self.newest_commit.subscribe().wait_for(|newest| *newest > ts).await.map_or(ts, |newest| *newest)
+        loop {
+            let (next, newest) = (self.committed.notified(), self.newest_commit());
+            if newest > ts {
+                return newest;
+            }
+            next.await;
+        }
     }
 
     /// Sets, once, the size of the data's file system. By default a slot may hold back a tenth of it.
