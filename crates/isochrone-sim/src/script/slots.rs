@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use isochrone_base::NodeId;
 use isochrone_changes::Event;
+use isochrone_kv::{KvStore, TxnOptions};
+use isochrone_log::journal;
 use isochrone_types::Error;
 
 use super::Stage;
@@ -19,18 +21,25 @@ fn with_slot(seed: u64) -> Result<Stage, String> {
     run(&mut stage, "SIM45", &[&[(0, CREATE, "1")]]).map(|()| stage)
 }
 
-/// While clocks are ahead of physical time, commits lie closer together than they have changes (JN2).
+/// Commits of one microsecond lie closer together than they have changes (JN2).
 pub fn commits_at_close_timestamps(seed: u64) -> Result<(), String> {
     let mut stage = with_slot(seed)?;
-    for node in stage.up().into_iter().filter_map(|node| stage.node(node)) {
+    let gateway = stage.fleet.life(NodeId(1)).ok_or("a node is down")?.gateway()?;
+    let committed = stage.play(NodeId(1), "two commits", |node| async move {
+        const EMPTY_MESSAGE: &[u8] = b"M\x01\0\0";
+        let database = gateway.database.catalog().current().database;
+        let [first, second] = [(); 2].map(|()| {
+            let mut txn = node.store.begin(TxnOptions::default());
+            let key = journal::key(&*node.store, database, txn.id());
+            (0..500).try_for_each(|_| txn.journal(&|| key.clone(), EMPTY_MESSAGE)).expect("they are small");
+            txn.commit()
+        });
+        // Ahead of all reads, so that neither is pushed.
         node.clock.update(node.clock.physical().plus_micros(300_000));
-    }
-    let writers: [Timetable; 3] = [
-        &[(0, "INSERT INTO u SELECT generate_series(1, 200)", "0")],
-        &[(0, "INSERT INTO u SELECT generate_series(201, 400)", "0")],
-        &[(0, "INSERT INTO u SELECT generate_series(401, 600)", "0"), (10, POSITIONS, "606")],
-    ];
-    run(&mut stage, "SIM44", &writers)
+        tokio::try_join!(first, second)
+    })?;
+    committed.map_err(|e| e.to_string())?;
+    run(&mut stage, "SIM44", &[&[(0, POSITIONS, "1004")]])
 }
 
 /// A change is rolled back to a savepoint (JN1).
