@@ -20,6 +20,9 @@ struct Mine {
     reserved: VecDeque<(u32, Drawn)>,
     current: BTreeMap<u32, i64>,
     last: Option<u32>,
+    /// The last `setval` of each counter: in this attempt at the statement, and in earlier ones.
+    set: BTreeMap<u32, (i64, bool)>,
+    set_earlier: BTreeMap<u32, (i64, bool)>,
     catalog: Option<Arc<CatalogSnapshot>>,
 }
 
@@ -58,6 +61,17 @@ impl SessionSequences {
         self.with(|m| {
             while let Some((counter, unused)) = m.reserved.pop_back() {
                 self.node.put_back(counter, &unused);
+            }
+        });
+    }
+
+    /// An attempt at a statement begins. A retry must not repeat a `setval`: that would set the sequence back
+    /// below the values that others have drawn since.
+    pub fn begin_attempt(&self, is_retry: bool) {
+        self.with(|m| {
+            m.set_earlier.append(&mut m.set);
+            if !is_retry && !m.set_earlier.is_empty() {
+                m.set_earlier.clear();
             }
         });
     }
@@ -180,8 +194,11 @@ impl Sequences for SessionSequences {
         Box::pin(async move {
             let descriptor = self.descriptor(sequence)?;
             self.check_writable(&descriptor, "setval")?;
-            self.node.set(&descriptor, value, called).await?;
+            if self.with(|m| m.set_earlier.remove(&descriptor.counter)) != Some((value, called)) {
+                self.node.set(&descriptor, value, called).await?;
+            }
             self.with(|m| {
+                m.set.insert(descriptor.counter, (value, called));
                 if called {
                     m.current.insert(sequence, value);
                 }

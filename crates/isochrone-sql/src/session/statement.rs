@@ -56,6 +56,7 @@ impl Session {
         self.current.arrived = self.db.now();
         self.current.unplanned_tables.clear();
         self.shared.slots.changed.store(false, Ordering::Relaxed);
+        self.sequences.begin_attempt(false);
         let number = self.cancel.begin();
         // In a task of its own, so that it reaches work that never waits.
         self.current.deadline = self.settings.statement_timeout().map(|limit| {

@@ -630,6 +630,7 @@ impl Session {
     /// Throws the attempt away and waits a little.
     pub(super) async fn before_retry(&mut self, attempt: u32) {
         self.rollback_channels();
+        self.sequences.begin_attempt(true);
         self.claims.undo_statement().await;
         self.discard_transaction();
         let most = BACKOFF_MIN.saturating_mul(1 << attempt.min(16)).min(BACKOFF_MAX).as_micros() as u64;
