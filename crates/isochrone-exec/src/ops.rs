@@ -6,7 +6,7 @@ use isochrone_plan::eval::{RowRef, eval, eval_filter, eval_some, sub_value};
 use isochrone_plan::expr::Expr;
 use isochrone_plan::node::{ApplyItem, Node, NodeOp, Scan};
 use isochrone_plan::rel::SetOpKind;
-use isochrone_syntax::parse::locks::RowWait;
+use isochrone_syntax::ast::LockWait;
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::computed::VirtualRun;
@@ -386,7 +386,7 @@ impl Op {
                 Ok(Some(b))
             }
             (Run::Input(input), NodeOp::Lock { input: source, plan }) => {
-                if plan.targets.iter().any(|target| target.wait != RowWait::Wait) {
+                if plan.targets.iter().any(|target| target.wait != LockWait::Wait) {
                     // Nor does its scan wait in a queue for hot rows.
                     x.txn.hold_snapshot();
                 }

@@ -17,7 +17,7 @@ use isochrone_plan::node::{Exprs, Scan};
 use isochrone_plan::rel::Derivation;
 use isochrone_plan::{LockPlan, LockTarget};
 use isochrone_sched::Wait;
-use isochrone_syntax::parse::locks::RowWait;
+use isochrone_syntax::ast::LockWait;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
@@ -45,7 +45,7 @@ impl Locked {
 struct Request<'a> {
     table: &'a TableDescriptor,
     lock: Lock,
-    wait: RowWait,
+    wait: LockWait,
 }
 
 /// 40001, for a row that another transaction has changed since the snapshot.
@@ -97,20 +97,20 @@ pub(crate) async fn lock_found(
     is_as_found: impl Fn(&[Datum]) -> bool + Send + Sync,
     x: &mut Exec<'_>,
 ) -> Result<Option<Locked>, Error> {
-    Request { table: codec.table(), lock, wait: RowWait::Wait }.lock(codec, key, is_as_found, x).await
+    Request { table: codec.table(), lock, wait: LockWait::Wait }.lock(codec, key, is_as_found, x).await
 }
 
 impl Request<'_> {
     /// The outer `None`: another transaction holds the row, which is to be skipped.
     async fn acquire(self, key: &[u8], x: &mut Exec<'_>) -> Result<Option<Option<Value>>, Error> {
-        let _wait = (self.wait == RowWait::Wait).then(|| x.activity.waits_for(Wait::Row));
+        let _wait = (self.wait == LockWait::Wait).then(|| x.activity.waits_for(Wait::Row));
         let found = match self.wait {
-            RowWait::Wait => x.txn.lock_row(key, self.lock).await,
-            RowWait::Skip | RowWait::Fail => x.txn.try_get(key, self.lock).await,
+            LockWait::Wait => x.txn.lock_row(key, self.lock).await,
+            LockWait::SkipLocked | LockWait::NoWait => x.txn.try_get(key, self.lock).await,
         };
         match (found, self.wait) {
-            (Err(kv::Error::LockTimeout(_)), RowWait::Skip) => Ok(None),
-            (Err(kv::Error::LockTimeout(_)), RowWait::Fail) => Err(Error::new(
+            (Err(kv::Error::LockTimeout(_)), LockWait::SkipLocked) => Ok(None),
+            (Err(kv::Error::LockTimeout(_)), LockWait::NoWait) => Err(Error::new(
                 SqlState::LOCK_NOT_AVAILABLE,
                 format!("could not obtain lock on row in relation \"{}\"", self.table.name),
             )),
@@ -215,7 +215,7 @@ pub(crate) async fn lock_by_key(key: &[u8], scan: &Scan, x: &mut Exec<'_>) -> Re
         return Ok(value);
     }
     if x.txn.awaited_deleter() {
-        let request = Request { table: &scan.table, lock, wait: RowWait::Wait };
+        let request = Request { table: &scan.table, lock, wait: LockWait::Wait };
         return match Box::pin(request.follow(key, value, false, x)).await? {
             (Some(moved_to), _) => leave_unwritten(&moved_to, x).map(|()| None),
             (None, value) => Ok(value),
@@ -279,7 +279,7 @@ pub(crate) async fn lock_rows(
         }
     }
     // For SKIP LOCKED an index's entry and the row may have been read at different moments.
-    if !is_changed && plan.targets.iter().all(|target| target.wait != RowWait::Skip) {
+    if !is_changed && plan.targets.iter().all(|target| target.wait != LockWait::SkipLocked) {
         return Ok(Some(row));
     }
     for (how, exprs, slots) in &plan.derived {

@@ -10,7 +10,7 @@ use isochrone_plan::eval::{RowRef, eval, eval_true};
 use isochrone_plan::expr::Expr;
 use isochrone_plan::node::Node;
 use isochrone_plan::window::{Window, WindowCall, WindowFunction};
-use isochrone_syntax::parse::clauses::Exclusion;
+use isochrone_syntax::ast::Exclusion;
 use isochrone_types::{
     AggState, AggregateSpec, CastContext, Datum, Error, ResolvedFunction, SqlState, Type, cast, compare,
 };

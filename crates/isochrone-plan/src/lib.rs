@@ -58,10 +58,10 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_pgwire::face::OutputColumn;
+use isochrone_syntax::ast;
 use isochrone_syntax::compile;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::{Datum, Error, Settings, Type};
-use sqlparser::ast;
 
 use crate::bind::routine::Procedure;
 use crate::bind::{Binder, Bound};
@@ -278,11 +278,11 @@ impl Plan {
     }
 }
 
-/// Binds and plans a query or INSERT, UPDATE, DELETE. `source` is the text that the tree's locations refer to (the
-/// whole script); `param_types` what the client said of its parameters. With `values` for them, the plan is only for
+/// Binds and plans a query or INSERT, UPDATE, DELETE. `source` is the text that the tree's spans refer to;
+/// `param_types` what the client said of its parameters. With `values` for them, the plan is only for
 /// those that it [`Plan::suits`].
 pub fn prepare(
-    statement: &Tree<ast::Statement>,
+    statement: &Tree<ast::Dml>,
     source: &str,
     catalog: &dyn CatalogView,
     param_types: &[Option<Type>],
@@ -290,6 +290,7 @@ pub fn prepare(
     settings: &Settings,
 ) -> Result<Arc<Plan>, Error> {
     Binder::run(catalog, settings, source, param_types, statement.depth(), |binder| {
+        binder.enter(statement)?;
         prepare_here(statement, binder, values)
     })
 }
@@ -307,7 +308,7 @@ fn rows_max(node: &Node) -> f64 {
 }
 
 fn prepare_here<'a>(
-    statement: &ast::Statement,
+    statement: &ast::Dml,
     binder: &mut Binder<'a>,
     values: &'a [Datum],
 ) -> Result<Arc<Plan>, Error> {

@@ -3,7 +3,7 @@
 
 use isochrone_catalog::rows::RowCodec;
 use isochrone_kv::Lock;
-use isochrone_syntax::parse::locks::RowWait;
+use isochrone_syntax::ast::LockWait;
 use isochrone_types::Error;
 
 use crate::build::Planner;
@@ -33,14 +33,14 @@ pub struct LockTarget {
     /// How strongly.
     pub lock: Lock,
     /// What to do about rows that others hold.
-    pub wait: RowWait,
+    pub wait: LockWait,
 }
 
 impl Planner<'_, '_> {
     pub(crate) fn plan_lock(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
         let Rel::Lock { input, locking } = rel else { unreachable!("it is called for locking clauses") };
         self.locks = true;
-        let skipping = locking.tables.iter().filter(|t| t.wait == RowWait::Skip);
+        let skipping = locking.tables.iter().filter(|t| t.wait == LockWait::SkipLocked);
         self.peeked.extend(skipping.filter_map(|t| t.cols.first()));
         // Rows may change or go while they are waited for, so neither their order nor their number is certain.
         let inner = self.before_filter(goal, &predicates).through(|_| None).scaled(1.0);

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::VirtualTable;
 use isochrone_kv::Lock;
+use isochrone_syntax::ast::LockWait;
 use isochrone_syntax::compile;
-use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::function::sets::SetFunction;
 use isochrone_types::{AggregateSpec, Datum, Type};
 
@@ -330,7 +330,7 @@ pub struct LockedTable {
     /// How strongly.
     pub lock: Lock,
     /// What to do about rows that others hold.
-    pub wait: RowWait,
+    pub wait: LockWait,
 }
 
 impl std::fmt::Debug for Rel {

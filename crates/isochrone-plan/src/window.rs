@@ -1,6 +1,6 @@
 //! Windows, and their plan: a sort by partition and order, then one operator for all functions of the window.
 
-use isochrone_syntax::parse::clauses::Exclusion;
+use isochrone_syntax::ast::Exclusion;
 use isochrone_types::planner::Rule;
 use isochrone_types::{AggregateSpec, Datum, Error, ResolvedFunction};
 

@@ -1,6 +1,6 @@
 //! Bounds: memory, cancel, long and deep expressions.
 
-use isochrone_syntax::parse::STACK_BYTES_MIN;
+use isochrone_syntax::stack::STACK_BYTES_MIN;
 
 use super::Db;
 

@@ -19,13 +19,13 @@ use isochrone_env::fake::TokioClock;
 use isochrone_kv::fake::FakeStore;
 use isochrone_kv::{BoxFuture, Isolation, KvStore, KvTxn, TxnOptions};
 use isochrone_pgwire::face::RowSink;
-use isochrone_plan::bind::ident;
 use isochrone_plan::bind::types::data_type;
 use isochrone_plan::{Plan, Shown, explained, prepare};
 use isochrone_sched::Activity;
+use isochrone_syntax::ast::{self, ConstraintKind, TableElement};
 use isochrone_syntax::name::Name;
+use isochrone_syntax::parser::{parse_dml, parse_statement};
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type, text};
-use sqlparser::ast::{self, ColumnOption, TableConstraint};
 
 use crate::{Cursor, ExecContext, run_to_sink};
 
@@ -150,12 +150,11 @@ impl Db {
     /// CREATE TABLE and CREATE INDEX, as far as tests need them. Other statements run.
     async fn script(sql: &str) -> Db {
         let mut db = Db::new();
-        for p in isochrone_syntax::parse::parse(sql).unwrap() {
-            match &*p.statement {
-                ast::Statement::CreateTable(t) => db.create_table(t),
-                ast::Statement::CreateIndex(i) => db.create_index(i),
+        for sql in isochrone_syntax::script::statements(sql).map(|range| &sql[range]) {
+            match &*parse_statement(sql).unwrap() {
+                ast::Statement::Ddl(ddl) if let ast::Ddl::CreateTable(t) = &**ddl => db.create_table(t),
+                ast::Statement::Ddl(ddl) if let ast::Ddl::CreateIndex(i) = &**ddl => db.create_index(i),
                 _ => {
-                    let sql = &sql[p.range.clone()];
                     db.run(sql).await.unwrap_or_else(|e| panic!("{sql}: {e:?}"));
                 }
             }
@@ -164,21 +163,22 @@ impl Db {
     }
 
     fn create_table(&mut self, t: &ast::CreateTable) {
-        let name = ident(t.name.0[0].as_ident().unwrap());
+        let name = t.relation.name.name.clone();
         let oid = self.next;
         self.next += 1;
         let mut columns = Vec::new();
         let mut primary: Vec<u32> = Vec::new();
         let mut unique: Vec<Vec<u32>> = Vec::new();
         let mut checks = Vec::new();
-        for (i, c) in t.columns.iter().enumerate() {
-            let id = i as u32 + 1;
+        for element in &t.elements {
+            let TableElement::Column(c) = element else { continue };
+            let id = columns.len() as u32 + 1;
             let mut column = ColumnDescriptor {
                 collation: None,
                 domain: None,
                 id,
-                name: ident(&c.name),
-                ty: data_type(&c.data_type).unwrap(),
+                name: c.name.clone(),
+                ty: data_type(c.ty.as_ref().unwrap()).unwrap(),
                 not_null: false,
                 default: None,
                 missing: None,
@@ -186,15 +186,15 @@ impl Db {
                 generated: isochrone_catalog::descriptor::Generated::Never,
                 comment: None,
             };
-            for o in &c.options {
-                match &o.option {
-                    ColumnOption::NotNull => column.not_null = true,
-                    ColumnOption::Default(e) => column.default = Some(e.to_string()),
-                    ColumnOption::PrimaryKey(_) => primary.push(id),
-                    ColumnOption::Unique(_) => unique.push(vec![id]),
-                    ColumnOption::Check(e) => checks.push(CheckDescriptor {
+            for o in &c.constraints {
+                match &o.kind {
+                    ConstraintKind::NotNull => column.not_null = true,
+                    ConstraintKind::Default(e) => column.default = Some(e.to_string()),
+                    ConstraintKind::Key { primary: true, .. } => primary.push(id),
+                    ConstraintKind::Key { .. } => unique.push(vec![id]),
+                    ConstraintKind::Check(e) => checks.push(CheckDescriptor {
                         name: format!("{name}_{}_check", column.name),
-                        expr: e.expr.to_string(),
+                        expr: e.to_string(),
                         ..Default::default()
                     }),
                     _ => {}
@@ -202,19 +202,12 @@ impl Db {
             }
             columns.push(column);
         }
-        let find = |columns: &[ColumnDescriptor], c: &ast::IndexColumn| {
-            let n = c.column.expr.to_string();
-            columns.iter().find(|c| c.name == n).unwrap().id
-        };
-        for c in &t.constraints {
-            match c {
-                TableConstraint::PrimaryKey(k) => {
-                    primary = k.columns.iter().map(|c| find(&columns, c)).collect();
-                }
-                TableConstraint::Unique(k) => {
-                    unique.push(k.columns.iter().map(|c| find(&columns, c)).collect());
-                }
-                _ => {}
+        for element in &t.elements {
+            if let TableElement::Constraint(c) = element
+                && let ConstraintKind::Key { primary: is_primary, columns: names, .. } = &c.kind
+            {
+                let ids = names.iter().map(|n| columns.iter().find(|c| c.name == *n).unwrap().id).collect();
+                if *is_primary { primary = ids } else { unique.push(ids) }
             }
         }
         if primary.is_empty() {
@@ -276,15 +269,15 @@ impl Db {
     }
 
     fn create_index(&mut self, i: &ast::CreateIndex) {
-        let name = ident(i.table_name.0[0].as_ident().unwrap());
+        let name = i.table.name.name.clone();
         let mut table = (*self.catalog.tables[&name]).clone();
         let columns = i
-            .columns
+            .keys
             .iter()
             .map(|c| {
-                let n = c.column.expr.to_string();
+                let n = c.expr.as_ident().unwrap().value.as_str();
                 let id = table.columns.iter().find(|c| c.name == n).unwrap().id;
-                (id, c.column.options.sort == Some(ast::OrderBySort::Desc))
+                (id, c.descending == Some(true))
             })
             .collect();
         table.indexes.push(IndexDescriptor {
@@ -327,8 +320,7 @@ impl Db {
     }
 
     fn plan_typed(&self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Plan>, Error> {
-        let parsed = isochrone_syntax::parse::parse(sql)?;
-        prepare(&parsed[0].statement, sql, &self.catalog, types, &[], &self.settings)
+        prepare(&parse_dml(sql)?, sql, &self.catalog, types, &[], &self.settings)
     }
 
     fn plan(&self, sql: &str) -> Result<Arc<Plan>, Error> {

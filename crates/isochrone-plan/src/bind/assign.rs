@@ -6,15 +6,13 @@
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use isochrone_syntax::ast;
 use isochrone_syntax::compile::check_list;
-use isochrone_syntax::parse::parse_expression;
-use isochrone_syntax::parse::targets::PART;
 use isochrone_types::assign::{STEPS_MAX, Step, assign};
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type};
-use sqlparser::ast::{self, AccessExpr};
 
 use super::rows::computed;
-use super::{Binder, ident, too_many};
+use super::{Binder, too_many};
 use crate::expr::{ColId, Expr};
 use crate::rel::Rel;
 
@@ -45,23 +43,14 @@ impl Binder<'_> {
     pub(super) fn target_position(
         &mut self,
         parts: &mut Parts,
-        name: &ast::ObjectName,
+        ast::TargetColumn { name, steps }: &ast::TargetColumn,
     ) -> Result<usize, Error> {
-        let names: Vec<_> = name.0.iter().filter_map(|part| part.as_ident()).collect();
-        let (at, text) = match names[..] {
-            [column] => return self.position(&parts.table, column),
-            [column, part] if let Some(text) = part.value.strip_prefix(PART) => {
-                (self.position(&parts.table, column)?, text)
-            }
-            _ => return Err(Error::syntax(format!("invalid target {name}"))),
-        };
+        let at = self.position(&parts.table, name)?;
+        if steps.is_empty() {
+            return Ok(at);
+        }
         check_list(parts.paths.len())?;
-        let tree = parse_expression(&format!("(a){text}"))?;
-        self.needs(tree.depth())?;
-        let ast::Expr::CompoundFieldAccess { access_chain, .. } = &*tree else {
-            return Err(Error::syntax(format!("invalid target {text}")));
-        };
-        let path = tree.depth().run(|| self.part_path(parts.table.columns[at].ty, access_chain))?;
+        let path = self.part_path(parts.table.columns[at].ty, steps).map_err(|e| self.at(e, name.span))?;
         let columns = &mut Arc::make_mut(&mut parts.table).columns;
         columns.push(ColumnDescriptor { id: 0, ty: path.ty, domain: None, ..columns[at].clone() });
         parts.paths.push((at, path));
@@ -69,23 +58,28 @@ impl Binder<'_> {
     }
 
     /// Binds fields and subscripts behind a target of this type.
-    pub(crate) fn part_path(&mut self, ty: Type, chain: &[AccessExpr]) -> Result<Path, Error> {
+    pub(crate) fn part_path(&mut self, ty: Type, chain: &[ast::Step]) -> Result<Path, Error> {
         if chain.len() > STEPS_MAX {
             return Err(too_many(format!("a target can have at most {STEPS_MAX} fields and subscripts")));
         }
         let mut path = Path { steps: Vec::new(), subscripts: Vec::new(), ty: self.plain(ty)? };
-        for run in
-            chain.chunk_by(|a, b| matches!((a, b), (AccessExpr::Subscript(_), AccessExpr::Subscript(_))))
-        {
+        for run in super::containers::runs(chain) {
             let (step, ty) = match (&run[0], path.ty) {
-                (AccessExpr::Dot(ast::Expr::Identifier(name)), Type::Composite(_)) => {
-                    let (fields, name) = (self.settings.catalog.fields(path.ty)?, ident(name));
-                    let at = fields.iter().position(|f| *f.0 == name).ok_or_else(|| {
-                        Error::new(SqlState::UNDEFINED_COLUMN, format!("cannot assign to field \"{name}\" because there is no such column in data type {}", self.type_name(path.ty)))
+                (ast::Step::AllFields, _) => {
+                    return Err(Error::unsupported("row expansion via \"*\" in a target"));
+                }
+                (ast::Step::Field(ast::Ident { value: name, .. }), Type::Composite(_)) => {
+                    let fields = self.settings.catalog.fields(path.ty)?;
+                    let at = fields.iter().position(|f| *f.0 == **name).ok_or_else(|| {
+                        let why = format!("there is no such column in data type {}", self.type_name(path.ty));
+                        Error::new(
+                            SqlState::UNDEFINED_COLUMN,
+                            format!("cannot assign to field \"{name}\" because {why}"),
+                        )
                     })?;
                     (Step::Field(at), self.plain(fields[at].1)?)
                 }
-                (AccessExpr::Dot(name), ty) => {
+                (ast::Step::Field(ast::Ident { value: name, .. }), ty) => {
                     return Err(Error::new(
                         SqlState::DATATYPE_MISMATCH,
                         format!(

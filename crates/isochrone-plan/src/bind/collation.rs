@@ -29,6 +29,15 @@ impl Binder<'_> {
         Ok(computed(&format!("{COLLATE}{name}"), vec![e], ty, |a, _| Ok(a[0].clone())))
     }
 
+    /// A computed column is declared with this collation.
+    pub(super) fn declare_collation(&self, name: &str, ty: Type) -> Result<(), Error> {
+        declared(name, self.plain(ty)?)?;
+        if is_linguistic(name) {
+            self.language.get_or_init(|| name.to_owned());
+        }
+        Ok(())
+    }
+
     /// `None` for a computed column; else its collation, if that is a language's.
     fn column_language(&self, col: ColId) -> Option<Option<&str>> {
         let info = &self.cols[col as usize];

@@ -5,20 +5,41 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::stored;
+use isochrone_syntax::ast;
 use isochrone_syntax::compile::check_list;
-use isochrone_syntax::parse::marks::{KEY, PREDICATE};
 use isochrone_types::{Error, SqlState};
-use sqlparser::ast;
 
-use super::{Binder, Stored};
-use crate::expr::ColId;
+use super::{Binder, Scope, Stored};
+use crate::expr::{ColId, Expr};
 use crate::implies::{implies, normal};
 
 impl Binder<'_> {
+    /// A key or the predicate of the clause.
+    fn index_expr(
+        &mut self,
+        e: &ast::Expr,
+        table: &TableDescriptor,
+        cols: &[ColId],
+        alias: &Arc<str>,
+    ) -> Result<Expr, Error> {
+        let entries = Self::table_entries(table, cols, alias);
+        // A stored body has no search path. It can only mean what some index uses.
+        if self.standard_body().is_some() {
+            let texts = table.indexes.iter().flat_map(|index| index.texts());
+            let oids = texts.flat_map(|text| stored::split(text).0).collect();
+            return self.stored_tree(e, Stored { oids, ..Stored::of(table, false) }, entries).map(normal);
+        }
+        let no_aggregates = Some("index expressions");
+        self.scopes.push(Scope { entries, no_aggregates, hides_variables: true, ..Scope::default() });
+        let bound = self.expr(e);
+        self.scopes.pop();
+        bound.map(normal)
+    }
+
     /// The index: 0 the primary key, n the n-th secondary one.
     pub(super) fn arbiter(
         &mut self,
-        target: &[ast::Ident],
+        (target, predicate): (&[ast::IndexKey], Option<&ast::Expr>),
         table: &TableDescriptor,
         cols: &[ColId],
         alias: &Arc<str>,
@@ -29,29 +50,16 @@ impl Binder<'_> {
                 .stored_expr(text, Stored::of(table, false), Self::table_entries(table, cols, alias))
                 .map(normal)
         };
-        let written = |binder: &mut Self, text: &str| {
-            // A stored body has no search path. It can only mean what some index uses.
-            if binder.standard_body().is_some() {
-                let texts = table.indexes.iter().flat_map(|index| index.texts());
-                let oids = texts.flat_map(|text| stored::split(text).0).collect();
-                return bind(binder, &stored::join(&oids, text), alias);
-            }
-            let stored = binder
-                .catalog
-                .names()
-                .map(|names| stored::to_stored(text, &table.schema, names))
-                .transpose()?;
-            bind(binder, stored.as_deref().unwrap_or(text), alias)
-        };
         let (mut wanted, mut facts) = (Vec::new(), Vec::new());
-        for item in target {
-            if let Some(text) = item.value.strip_prefix(PREDICATE) {
-                written(self, text)?.into_conjuncts(&mut facts);
-            } else if let Some(text) = item.value.strip_prefix(KEY) {
-                wanted.push(written(self, text)?);
-            } else {
-                wanted.push(self.col_expr(cols[self.position(table, item)?]));
-            }
+        for key in target {
+            let value = match key.expr.as_ident() {
+                Some(column) => self.col_expr(cols[self.position(table, column)?]),
+                None => self.index_expr(&key.expr, table, cols, alias)?,
+            };
+            wanted.push(value);
+        }
+        if let Some(predicate) = predicate {
+            self.index_expr(predicate, table, cols, alias)?.into_conjuncts(&mut facts);
         }
         let name = table.name.as_str().into();
         let mut indexes: Vec<_> = std::iter::once(&table.primary)
@@ -66,9 +74,9 @@ impl Binder<'_> {
             for (n, (id, _)) in index.columns.iter().enumerate() {
                 match index.expression(n) {
                     Some((text, _)) => keys.push(bind(self, text, &name)?),
-                    None => keys.extend(
-                        table.position(*id).map(|at| crate::expr::Expr::col(cols[at], table.columns[at].ty)),
-                    ),
+                    None => {
+                        keys.extend(table.position(*id).map(|at| Expr::col(cols[at], table.columns[at].ty)))
+                    }
                 }
             }
             let predicate = index.predicate.as_ref().map(|text| bind(self, text, &name)).transpose()?;

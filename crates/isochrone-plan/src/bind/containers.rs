@@ -1,8 +1,7 @@
 //! Binding of values that hold others: constructors of arrays, subscripts and slices.
 
-use isochrone_syntax::parse::targets::ALL_FIELDS;
+use isochrone_syntax::ast::{self, Step};
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type, array, common_type, function};
-use sqlparser::ast::{self, AccessExpr, Subscript};
 
 use super::Binder;
 use crate::expr::{Expr, Function, Kind};
@@ -10,9 +9,9 @@ use crate::expr::{Expr, Function, Kind};
 impl Binder<'_> {
     /// `ARRAY[..]`. Inside a cast, `element` is the type that its elements are cast to.
     pub(super) fn array(&mut self, items: &[ast::Expr], element: Option<Type>) -> Result<Expr, Error> {
-        let bind = |e: &ast::Expr| match e {
-            ast::Expr::Array(inner) => self.array(&inner.elem, element),
-            e => self.expr(e),
+        let bind = |e: &ast::Expr| match &e.kind {
+            ast::ExprKind::Array(inner) => self.array(inner, element),
+            _ => self.expr(e),
         };
         let items = items.iter().map(bind).collect::<Result<Vec<_>, _>>()?;
         let types: Vec<Type> = items.iter().map(|i| i.ty).collect();
@@ -38,44 +37,28 @@ impl Binder<'_> {
     }
 
     /// `t.a[1][2]`, `(e)[1:2]`.
-    pub(super) fn access(&mut self, root: &ast::Expr, mut chain: &[AccessExpr]) -> Result<Expr, Error> {
-        let mut e = match root {
-            // The names in front are those of a column.
-            ast::Expr::Identifier(first) => {
-                let mut names = vec![first.clone()];
-                while let [AccessExpr::Dot(ast::Expr::Identifier(name)), rest @ ..] = chain {
-                    names.push(name.clone());
-                    chain = rest;
-                }
-                self.expr(&ast::Expr::CompoundIdentifier(names))?
-            }
-            root => self.expr(root)?,
-        };
-        for run in
-            chain.chunk_by(|a, b| matches!((a, b), (AccessExpr::Subscript(_), AccessExpr::Subscript(_))))
-        {
+    pub(super) fn access(&mut self, root: &ast::Expr, steps: &[Step]) -> Result<Expr, Error> {
+        let mut e = self.expr(root)?;
+        for run in runs(steps) {
             e = match &run[0] {
-                AccessExpr::Dot(ast::Expr::Identifier(name)) if name.value == ALL_FIELDS => e,
-                AccessExpr::Dot(ast::Expr::Identifier(name)) => self.field(e, &super::ident(name))?,
-                AccessExpr::Dot(other) => {
-                    return Err(Error::unsupported(format!("field {other} of a row value")));
-                }
-                AccessExpr::Subscript(_) if e.ty == Type::Packed(isochrone_types::Packed::Hstore) => {
+                Step::AllFields => e,
+                Step::Field(name) => self.field(e, name)?,
+                _ if e.ty == Type::Packed(isochrone_types::Packed::Hstore) => {
                     let key = self.hstore_key(run)?;
-                    self.operator("->", e, key, None)?
+                    self.operator("->", e, key)?
                 }
-                AccessExpr::Subscript(_) if e.ty == Type::Jsonb => self.jsonb_subscripts(e, run)?,
-                AccessExpr::Subscript(_) => self.subscripts(e, run)?,
+                _ if e.ty == Type::Jsonb => self.jsonb_subscripts(e, run)?,
+                _ => self.subscripts(e, run)?,
             };
         }
         Ok(e)
     }
 
-    fn subscripts(&mut self, e: Expr, run: &[AccessExpr]) -> Result<Expr, Error> {
+    fn subscripts(&mut self, e: Expr, run: &[Step]) -> Result<Expr, Error> {
         // A name is also a row of characters, counted from 0.
-        if let (Type::Name, [AccessExpr::Subscript(Subscript::Index { index })]) = (e.ty, run) {
+        if let (Type::Name, [Step::Index(index)]) = (e.ty, run) {
             let (one, index) = (Expr::constant(Datum::Int4(1), Type::Int4), self.subscript(Some(index), 0)?);
-            let args = vec![self.coerce(e, Type::Text)?, self.operator("+", index, one.clone(), None)?, one];
+            let args = vec![self.coerce(e, Type::Text)?, self.operator("+", index, one.clone())?, one];
             let substr = function::resolve_function("substr", &[Type::Text, Type::Int4, Type::Int4])?;
             let character = self.make_call(Function::Builtin(substr), args, Type::Text);
             return self.cast_to(character, Type::InternalChar, CastContext::Explicit);
@@ -114,17 +97,17 @@ impl Binder<'_> {
     }
 
     /// Whether they are a slice, and one integer for each, or two of a slice.
-    pub(super) fn array_subscripts(&mut self, run: &[AccessExpr]) -> Result<(bool, Vec<Expr>), Error> {
-        let sliced = run.iter().any(|a| matches!(a, AccessExpr::Subscript(Subscript::Slice { .. })));
+    pub(super) fn array_subscripts(&mut self, run: &[Step]) -> Result<(bool, Vec<Expr>), Error> {
+        let sliced = run.iter().any(|a| matches!(a, Step::Slice(..)));
         array::check_dimensions(run.len())?;
         let mut args = Vec::new();
         for access in run {
             let (lower, first, upper) = match access {
-                AccessExpr::Subscript(Subscript::Index { index }) => (None, 1, Some(index)),
-                AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, stride: None }) => {
+                Step::Index(index) => (None, 1, Some(index)),
+                Step::Slice(lower_bound, upper_bound) => {
                     (lower_bound.as_ref(), i32::MIN, upper_bound.as_ref())
                 }
-                _ => return Err(Error::syntax("syntax error at or near \":\"")),
+                _ => return Err(Error::internal("a field among subscripts")),
             };
             if sliced {
                 args.push(self.subscript(lower, first)?);
@@ -134,8 +117,8 @@ impl Binder<'_> {
         Ok((sliced, args))
     }
 
-    pub(super) fn hstore_key(&mut self, run: &[AccessExpr]) -> Result<Expr, Error> {
-        let [AccessExpr::Subscript(Subscript::Index { index })] = run else {
+    pub(super) fn hstore_key(&mut self, run: &[Step]) -> Result<Expr, Error> {
+        let [Step::Index(index)] = run else {
             return Err(Error::unsupported("more than one subscript of hstore"));
         };
         let key = self.expr(index)?;
@@ -143,20 +126,20 @@ impl Binder<'_> {
     }
 
     /// They are a path.
-    fn jsonb_subscripts(&mut self, e: Expr, run: &[AccessExpr]) -> Result<Expr, Error> {
+    fn jsonb_subscripts(&mut self, e: Expr, run: &[Step]) -> Result<Expr, Error> {
         let mut args = vec![e];
         for step in self.jsonb_path(run)? {
             args.push(self.cast_to(step, Type::Text, CastContext::Explicit)?);
         }
-        self.call("jsonb_extract_path", args, sqlparser::tokenizer::Span::empty())
+        self.call("jsonb_extract_path", args)
     }
 
     /// Each as an integer or a text.
-    pub(super) fn jsonb_path(&mut self, run: &[AccessExpr]) -> Result<Vec<Expr>, Error> {
+    pub(super) fn jsonb_path(&mut self, run: &[Step]) -> Result<Vec<Expr>, Error> {
         let mut args = Vec::new();
         for access in run {
             let step = match access {
-                AccessExpr::Subscript(Subscript::Index { index }) => Some(self.expr(index)?),
+                Step::Index(index) => Some(self.expr(index)?),
                 _ => None,
             };
             let Some(step) =
@@ -188,4 +171,9 @@ pub(super) fn array_over(ty: Type) -> Result<Type, Error> {
     ty.element().unwrap_or(ty).array_of().ok_or_else(|| {
         Error::new(SqlState::UNDEFINED_OBJECT, format!("could not find array type for data type {ty}"))
     })
+}
+
+/// Each field by itself, and the subscripts that follow each other together.
+pub(super) fn runs(steps: &[Step]) -> impl Iterator<Item = &[Step]> {
+    steps.chunk_by(|a, b| [a, b].iter().all(|step| matches!(step, Step::Index(_) | Step::Slice(..))))
 }

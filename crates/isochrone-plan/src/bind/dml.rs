@@ -5,14 +5,12 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use isochrone_catalog::relation::Relation;
 use isochrone_catalog::routines::Event;
-use isochrone_syntax::name::Name;
-use isochrone_syntax::parse::marks::OVERRIDING;
+use isochrone_syntax::ast::{self, ExprKind, Overriding, QueryBody};
 use isochrone_types::{Error, SqlState, Type};
-use sqlparser::ast::{self, AssignmentTarget, FromTable, OnConflictAction, OnInsert, SetExpr, TableObject};
 
 use super::assign::Parts;
 use super::from::check_aliases;
-use super::{Binder, Entry, Scope, Stored, ident, name_parts};
+use super::{Binder, Entry, Scope, Stored};
 use crate::expr::{ColId, Expr};
 use crate::rel::{JoinKind, Rel};
 
@@ -107,7 +105,7 @@ impl Binder<'_> {
         aliased: bool,
         event: Option<Event>,
     ) -> Result<Arc<TableDescriptor>, Error> {
-        let (table, source) = self.present_name(Name::of(name)?)?;
+        let (table, source) = self.present_name(name.parts.clone())?;
         self.note_place(name, aliased)?;
         self.note_target(name);
         self.views.targets.extend(source);
@@ -120,7 +118,7 @@ impl Binder<'_> {
             None => {
                 let error =
                     Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{table}\" does not exist"));
-                Err(self.at(error, sqlparser::ast::Spanned::span(name)))
+                Err(self.at(error, name.span))
             }
         }
     }
@@ -129,8 +127,8 @@ impl Binder<'_> {
         if let Some(view) = self.through(table) {
             return view.position(name);
         }
-        let n = ident(name);
-        table.position_of(&n).filter(|&p| !table.columns[p].hidden).ok_or_else(|| {
+        let n = &name.value;
+        table.position_of(n).filter(|&p| !table.columns[p].hidden).ok_or_else(|| {
             let error = Error::new(
                 SqlState::UNDEFINED_COLUMN,
                 format!("column \"{n}\" of relation \"{}\" does not exist", table.name),
@@ -156,10 +154,12 @@ impl Binder<'_> {
 
     fn returning(
         &mut self,
-        items: Option<&Vec<ast::SelectItem>>,
+        items: &[ast::SelectItem],
         entries: Vec<Entry>,
     ) -> Result<Option<Vec<(String, Expr)>>, Error> {
-        let Some(items) = items else { return Ok(None) };
+        if items.is_empty() {
+            return Ok(None);
+        }
         self.scopes.push(Scope { entries, no_aggregates: Some("RETURNING"), ..Scope::default() });
         let bound = self.select_items(items, false);
         self.scopes.pop();
@@ -167,36 +167,17 @@ impl Binder<'_> {
     }
 
     pub(super) fn insert(&mut self, i: &ast::Insert) -> Result<BoundInsert, Error> {
-        if i.or.is_some() || i.ignore || i.overwrite || i.replace_into || i.partitioned.is_some() {
-            return Err(Error::unsupported("this form of INSERT"));
-        }
-        if i.output.is_some() || i.insert_alias.is_some() || !i.assignments.is_empty() {
-            return Err(Error::unsupported("this form of INSERT"));
-        }
-        let TableObject::TableName(name) = &i.table else {
-            return Err(Error::unsupported("INSERT into this"));
-        };
-        let table = self.target(name, i.table_alias.is_some(), Some(Event::Insert))?;
-        if table.view.is_some() && i.on.is_some() {
+        let (table, cols, alias) = self.changed(&i.target, Some(Event::Insert))?;
+        if table.view.is_some() && i.on_conflict.is_some() {
             return Err(Error::unsupported("ON CONFLICT on a view with INSTEAD OF triggers"));
         }
-        let cols = self.table_cols(&table);
         let mut targets: Vec<usize> = Vec::new();
-        let mut overriding = None;
         let mut parts = Parts::of(&table);
         for c in &i.columns {
-            if let [ast::ObjectNamePart::Identifier(id)] = c.0.as_slice()
-                && let Some(whose) = id.value.strip_prefix(OVERRIDING)
-            {
-                overriding = Some(whose);
-                continue;
-            }
             let p = self.target_position(&mut parts, c)?;
             if targets.contains(&p) {
-                return Err(Error::new(
-                    SqlState::DUPLICATE_COLUMN,
-                    format!("column \"{}\" specified more than once", table.columns[p].name),
-                ));
+                let message = format!("column \"{}\" specified more than once", table.columns[p].name);
+                return Err(self.at(Error::new(SqlState::DUPLICATE_COLUMN, message), c.name.span));
             }
             targets.push(p);
         }
@@ -214,15 +195,18 @@ impl Binder<'_> {
         };
         for n in (0..targets.len()).rev() {
             let column = &parts.table.columns[targets[n]];
-            let defaulted = || matches!(i.source.as_ref().map(|q| &*q.body), Some(SetExpr::Values(v)) if v.rows.iter().all(|r| r.content.get(n).is_some_and(is_default)));
-            match (column.generated, overriding) {
+            let defaulted = || match i.source.as_ref().map(|q| &q.body) {
+                Some(QueryBody::Values(rows)) => rows.iter().all(|row| row.get(n).is_some_and(is_default)),
+                _ => false,
+            };
+            match (column.generated, i.overriding) {
                 (Generated::Always, None) | (Generated::Stored, _) if !defaulted() => {
                     return Err(generated(
                         format!("cannot insert a non-DEFAULT value into column \"{}\"", column.name),
                         column,
                     ));
                 }
-                (Generated::Always | Generated::ByDefault, Some("user")) if !defaulted() => {
+                (Generated::Always | Generated::ByDefault, Some(Overriding::User)) if !defaulted() => {
                     targets.remove(n);
                     source_cols.remove(n);
                 }
@@ -236,16 +220,9 @@ impl Binder<'_> {
                 defaults.push((p, self.default_of(&table, p)?));
             }
         }
-        let alias: Arc<str> = match &i.table_alias {
-            Some(a) => ident(&a.alias).into(),
-            None => self.target_name(&table),
-        };
         let checks = self.checks(&table, &cols)?;
-        let conflict = match &i.on {
-            None => None,
-            Some(OnInsert::OnConflict(c)) => Some(self.on_conflict(c, &table, &cols, &alias)?),
-            Some(_) => return Err(Error::unsupported("ON DUPLICATE KEY UPDATE")),
-        };
+        let conflict =
+            i.on_conflict.as_ref().map(|c| self.on_conflict(c, &table, &cols, &alias)).transpose()?;
         let mut entries = self.target_entries(&table, &cols, &alias);
         let xmax = self.new_col("xmax", Type::Int8);
         entries.extend(entries.first().cloned().map(|e| Entry {
@@ -254,7 +231,7 @@ impl Binder<'_> {
             visible: false,
             ..e
         }));
-        let returning = self.returning(i.returning.as_ref(), entries)?;
+        let returning = self.returning(&i.returning, entries)?;
         Ok(BoundInsert {
             xmax,
             table,
@@ -283,21 +260,25 @@ impl Binder<'_> {
                 "INSERT has more target columns than expressions"
             })
         };
-        let plain = q.with.is_none() && q.order_by.is_none() && q.limit_clause.is_none() && q.fetch.is_none();
-        if let (SetExpr::Values(v), true) = (q.body.as_ref(), plain)
-            && !self.spreads(v)
+        if let QueryBody::Values(v) = &q.body
+            && q.is_bare()
+            && !v.iter().flatten().any(super::rows::is_expanded)
         {
-            let width = v.rows.first().map_or(0, |r| r.content.len());
-            if v.rows.iter().any(|r| r.content.len() != width) {
-                return Err(Error::syntax("VALUES lists must all be the same length"));
+            let width = v.first().map_or(0, Vec::len);
+            if let Some(row) = v.iter().find(|row| row.len() != width) {
+                let span = row.first().map_or(q.span, |e| e.span);
+                return Err(self.at(Error::syntax("VALUES lists must all be the same length"), span));
             }
-            if width > targets.len() || (explicit && width < targets.len()) {
+            if let Some(extra) = v.first().and_then(|row| row.get(targets.len())) {
+                return Err(self.at(too_many(width, targets.len()), extra.span));
+            }
+            if explicit && width < targets.len() {
                 return Err(too_many(width, targets.len()));
             }
             targets.truncate(width);
             self.scopes.push(Scope {
                 no_aggregates: Some("VALUES"),
-                set_functions_allowed: v.rows.len() == 1 && self.scopes.is_empty(),
+                set_functions_allowed: v.len() == 1 && self.scopes.is_empty(),
                 ..Scope::default()
             });
             let rows = self.insert_rows(v, table, targets);
@@ -341,14 +322,14 @@ impl Binder<'_> {
 
     fn insert_rows(
         &mut self,
-        v: &ast::Values,
+        v: &[Vec<ast::Expr>],
         table: &Arc<TableDescriptor>,
         targets: &[usize],
     ) -> Result<Vec<Vec<Expr>>, Error> {
-        let mut rows = Vec::with_capacity(v.rows.len());
-        for r in &v.rows {
+        let mut rows = Vec::with_capacity(v.len());
+        for r in v {
             let mut row = Vec::with_capacity(targets.len());
-            for (e, &p) in r.content.iter().zip(targets) {
+            for (e, &p) in r.iter().zip(targets) {
                 row.push(self.value_or_default(e, table, p)?);
             }
             rows.push(row);
@@ -371,8 +352,7 @@ impl Binder<'_> {
         }
         let column = &table.columns[p];
         let bound = self.expr(e)?;
-        self.assign(bound, column.declared(), &column.name)
-            .map_err(|err| self.at(err, sqlparser::ast::Spanned::span(e)))
+        self.assign(bound, column.declared(), &column.name).map_err(|err| self.at(err, e.span))
     }
 
     fn on_conflict(
@@ -382,11 +362,13 @@ impl Binder<'_> {
         cols: &[ColId],
         alias: &Arc<str>,
     ) -> Result<BoundConflict, Error> {
-        let index = match &c.conflict_target {
+        let index = match &c.target {
             None => None,
-            Some(ast::ConflictTarget::Columns(names)) => Some(self.arbiter(names, table, cols, alias)?),
-            Some(ast::ConflictTarget::OnConstraint(name)) => {
-                let name = name_parts(name)?.pop().unwrap_or_default();
+            Some(ast::ConflictTarget::Index { keys, predicate }) => {
+                Some(self.arbiter((keys, predicate.as_ref()), table, cols, alias)?)
+            }
+            Some(ast::ConflictTarget::Constraint(name)) => {
+                let name = name.value.as_str();
                 let found = if table.primary.name == name && !table.has_row_id() {
                     Some(0)
                 } else {
@@ -410,12 +392,11 @@ impl Binder<'_> {
                 .for_each(|at| self.note_use(cols[at]));
         }
         let action = match &c.action {
-            OnConflictAction::DoNothing => BoundConflictAction::Nothing,
-            OnConflictAction::DoUpdate(u) => {
+            ast::ConflictAction::Nothing => BoundConflictAction::Nothing,
+            ast::ConflictAction::Update { assignments, filter } => {
                 if index.is_none() {
-                    return Err(Error::syntax(
-                        "ON CONFLICT DO UPDATE requires inference specification or constraint name",
-                    ));
+                    let message = "ON CONFLICT DO UPDATE requires inference specification or constraint name";
+                    return Err(self.at(Error::syntax(message), c.span));
                 }
                 let excluded = self.table_cols(table);
                 let mut entries = self.target_entries(table, cols, alias);
@@ -426,11 +407,8 @@ impl Binder<'_> {
                     },
                 ));
                 self.scopes.push(Scope { entries, no_aggregates: Some("UPDATE"), ..Scope::default() });
-                let set = self.assignments(&u.assignments, table, cols);
-                let filter = match &u.selection {
-                    Some(f) => self.condition(f, "WHERE").map(Some),
-                    None => Ok(None),
-                };
+                let set = self.assignments(assignments, table, cols);
+                let filter = filter.as_ref().map(|f| self.condition(f, "WHERE")).transpose();
                 self.scopes.pop();
                 BoundConflictAction::Update { excluded, set: set?, filter: filter? }
             }
@@ -447,34 +425,13 @@ impl Binder<'_> {
         let mut set: Vec<(usize, Expr)> = Vec::new();
         let mut parts = Parts::of(table);
         for a in list {
-            let mut selected = Vec::new().into_iter();
-            let pairs: Vec<(&ast::ObjectName, &ast::Expr)> = match &a.target {
-                AssignmentTarget::ColumnName(name) => vec![(name, &a.value)],
-                AssignmentTarget::Tuple(names) => {
-                    let values: Vec<&ast::Expr> = match &a.value {
-                        ast::Expr::Tuple(values) => values.iter().collect(),
-                        ast::Expr::Nested(v) if names.len() == 1 => vec![v],
-                        ast::Expr::Function(f) if f.name.to_string().eq_ignore_ascii_case("row") => {
-                            match &f.args {
-                                ast::FunctionArguments::List(l) => {
-                                    l.args.iter().map(super::function::argument).collect::<Result<_, _>>()?
-                                }
-                                _ => Vec::new(),
-                            }
-                        }
-                        ast::Expr::Subquery(query) => {
-                            selected = self.subquery_values(query)?.into_iter();
-                            vec![&a.value; selected.len()]
-                        }
-                        _ => return Err(Error::unsupported("this source of several columns")),
-                    };
-                    if values.len() != names.len() {
-                        return Err(Error::syntax("number of columns does not match number of values"));
-                    }
-                    names.iter().zip(values).collect()
+            let (names, values) = match a {
+                ast::Assignment::Column(name, value) => (std::slice::from_ref(name), vec![(value, None)]),
+                ast::Assignment::Row(names, row) => {
+                    (&names[..], self.assigned_row(row, names.len()).map_err(|e| self.at(e, row.span))?)
                 }
             };
-            for (name, value) in pairs {
+            for (name, (value, bound)) in names.iter().zip(values) {
                 let p = self.target_position(&mut parts, name)?;
                 let table = &parts.table;
                 if set.iter().any(|(q, _)| *q == p) {
@@ -492,7 +449,7 @@ impl Binder<'_> {
                         column,
                     ));
                 }
-                let e = match selected.next() {
+                let e = match bound {
                     Some(e) => self.assign(e, column.declared(), &column.name)?,
                     None => self.value_or_default(value, table, p)?,
                 };
@@ -502,25 +459,47 @@ impl Binder<'_> {
         self.join_parts(parts, set, Some(cols))
     }
 
-    /// The table to change, its alias, and the relation of it alone.
-    pub(super) fn changed(&mut self, t: &ast::TableWithJoins, event: Option<Event>) -> Result<Target, Error> {
-        let ast::TableFactor::Table { name, alias, args: None, .. } = &t.relation else {
-            return Err(Error::unsupported("changing this"));
-        };
-        if !t.joins.is_empty() {
-            return Err(Error::syntax("a join is not allowed here"));
+    /// The values of `SET (a, b) = row` as they were written. Those of a subquery or of `*` are bound already.
+    fn assigned_row<'e>(
+        &mut self,
+        row: &'e ast::Expr,
+        width: usize,
+    ) -> Result<Vec<(&'e ast::Expr, Option<Expr>)>, Error> {
+        let mut values = Vec::new();
+        match &row.kind {
+            ExprKind::Row { items, .. } => {
+                for item in items {
+                    match self.expanded(item)? {
+                        Some(fields) => values.extend(fields.into_iter().map(|(_, e)| (item, Some(e)))),
+                        None => values.push((item, None)),
+                    }
+                    isochrone_syntax::compile::check_list(values.len())?;
+                }
+            }
+            ExprKind::Subquery(query) => {
+                values.extend(self.subquery_values(query)?.into_iter().map(|e| (row, Some(e))))
+            }
+            _ if width == 1 => values.push((row, None)),
+            _ => return Err(Error::unsupported("this source of several columns")),
         }
-        let table = self.target(name, alias.is_some(), event)?;
+        if values.len() != width {
+            return Err(Error::syntax("number of columns does not match number of values"));
+        }
+        Ok(values)
+    }
+
+    /// The table to change, its columns and its alias.
+    pub(super) fn changed(&mut self, t: &ast::Target, event: Option<Event>) -> Result<Target, Error> {
+        let table = self.target(&t.relation.name, t.alias.is_some(), event)?;
         let cols = self.table_cols(&table);
-        let alias: Arc<str> =
-            alias.as_ref().map_or_else(|| self.target_name(&table), |a| ident(&a.name).into());
+        let alias = t.alias.as_deref().map_or_else(|| self.target_name(&table), Arc::from);
         Ok((table, cols, alias))
     }
 
     fn changed_rows(
         &mut self,
         target: (&Arc<TableDescriptor>, &[ColId], &Arc<str>),
-        others: Option<&[ast::TableWithJoins]>,
+        others: &[ast::FromItem],
         selection: Option<&ast::Expr>,
     ) -> Result<(Rel, Vec<Expr>), Error> {
         let (table, cols, alias) = target;
@@ -533,7 +512,7 @@ impl Binder<'_> {
             };
         }
         let mut entries = self.target_entries(table, cols, alias);
-        if let Some(others) = others {
+        if !others.is_empty() {
             let (right, more) = self.bind_from(others)?;
             check_aliases(&entries, &more)?;
             entries.extend(more);
@@ -556,23 +535,13 @@ impl Binder<'_> {
     }
 
     pub(super) fn update(&mut self, u: &ast::Update) -> Result<BoundUpdate, Error> {
-        if u.or.is_some() || u.limit.is_some() || u.output.is_some() || !u.order_by.is_empty() {
-            return Err(Error::unsupported("this form of UPDATE"));
-        }
-        let (table, cols, alias) = self.changed(&u.table, Some(Event::Update))?;
-        let others = match &u.from {
-            None => None,
-            Some(ast::UpdateTableFromKind::AfterSet(t)) => Some(t.as_slice()),
-            Some(ast::UpdateTableFromKind::BeforeSet(_)) => {
-                return Err(Error::unsupported("FROM before SET"));
-            }
-        };
+        let (table, cols, alias) = self.changed(&u.target, Some(Event::Update))?;
         self.scopes.push(Scope { no_aggregates: Some("UPDATE"), ..Scope::default() });
-        let result = self.changed_rows((&table, &cols, &alias), others, u.selection.as_ref()).and_then(
+        let result = self.changed_rows((&table, &cols, &alias), &u.from, u.filter.as_ref()).and_then(
             |(rel, predicates)| {
                 let set = self.assignments(&u.assignments, &table, &cols)?;
                 let entries = self.scope().entries.clone();
-                let returning = self.returning(u.returning.as_ref(), entries)?;
+                let returning = self.returning(&u.returning, entries)?;
                 Ok((rel, predicates, set, returning))
             },
         );
@@ -583,22 +552,15 @@ impl Binder<'_> {
     }
 
     pub(super) fn delete(&mut self, d: &ast::Delete) -> Result<BoundDelete, Error> {
-        if !d.tables.is_empty() || d.limit.is_some() || d.output.is_some() || !d.order_by.is_empty() {
-            return Err(Error::unsupported("this form of DELETE"));
-        }
-        let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = &d.from;
-        let [target] = from.as_slice() else {
-            return Err(Error::syntax("DELETE changes exactly one table"));
-        };
-        let (table, cols, alias) = self.changed(target, Some(Event::Delete))?;
+        let (table, cols, alias) = self.changed(&d.target, Some(Event::Delete))?;
         self.scopes.push(Scope { no_aggregates: Some("DELETE"), ..Scope::default() });
-        let result = self
-            .changed_rows((&table, &cols, &alias), d.using.as_deref(), d.selection.as_ref())
-            .and_then(|(rel, predicates)| {
+        let result = self.changed_rows((&table, &cols, &alias), &d.using, d.filter.as_ref()).and_then(
+            |(rel, predicates)| {
                 let entries = self.scope().entries.clone();
-                let returning = self.returning(d.returning.as_ref(), entries)?;
+                let returning = self.returning(&d.returning, entries)?;
                 Ok((rel, predicates, returning))
-            });
+            },
+        );
         self.scopes.pop();
         let (rel, predicates, returning) = result?;
         Ok(BoundDelete { table, cols, rel, predicates, returning })
@@ -606,7 +568,7 @@ impl Binder<'_> {
 }
 
 fn is_default(e: &ast::Expr) -> bool {
-    matches!(e, ast::Expr::Identifier(i) if i.quote_style.is_none() && i.value.eq_ignore_ascii_case("default"))
+    matches!(e.kind, ExprKind::Default)
 }
 
 /// 428C9.

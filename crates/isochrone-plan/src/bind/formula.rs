@@ -10,9 +10,9 @@ use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::relation::{CatalogView, Sequences};
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::stack::{Depth, Tree};
+use isochrone_syntax::{Span, ast};
 use isochrone_types::cast::is_immutable;
 use isochrone_types::{Datum, Error, EvalContext, Settings, Type, Volatility};
-use sqlparser::tokenizer::Location;
 
 use super::{Binder, Stored};
 use crate::bind::session_names::SessionNames;
@@ -36,7 +36,7 @@ pub struct Formula {
     /// The expression.
     pub expr: Tree<Expr>,
     /// Where its text names a column, and that column's position.
-    pub references: Vec<(Location, usize)>,
+    pub references: Vec<(Span, usize)>,
     /// The sequence of every `nextval` in it.
     pub draws: Vec<u32>,
     /// Its value depends on the row alone.
@@ -188,7 +188,7 @@ impl Binder<'_> {
             _ => {}
         });
         Ok(Formula {
-            references: self.references.iter().map(|(span, col)| (span.start, *col as usize)).collect(),
+            references: self.references.iter().map(|(span, col)| (*span, *col as usize)).collect(),
             draws,
             immutable: !expr.is_volatile() && !expr.any(&is_mutable),
             settings_dependent: self.settings_dependent,
@@ -198,7 +198,7 @@ impl Binder<'_> {
     }
 
     /// The sequence that a call of a catalog function with constant arguments names, such as `pg_get_serial_sequence`.
-    pub(super) fn computed_sequence(&mut self, e: &sqlparser::ast::Expr) -> Result<u32, Error> {
+    pub(super) fn computed_sequence(&mut self, e: &ast::Expr) -> Result<u32, Error> {
         let e = self.expr(e)?;
         let name = match &e.kind {
             Kind::Const(name) => name.clone(),

@@ -4,13 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::relation::Relation;
-use isochrone_syntax::name::Name;
-use isochrone_syntax::parse::tables::JOIN_ALIAS;
+use isochrone_syntax::ast::{self, JoinCondition, Source};
 use isochrone_types::{Error, SqlState, common_type};
-use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 
-use super::function::argument;
-use super::{Binder, Entry, ident, qualified_name, too_many};
+use super::{Binder, Entry, too_many};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{JoinKind, Rel};
 
@@ -22,7 +19,7 @@ pub(crate) type Item = (Rel, Vec<Entry>);
 
 impl Binder<'_> {
     /// Binds a list of FROM items, cross joined.
-    pub(crate) fn bind_from(&mut self, from: &[ast::TableWithJoins]) -> Result<Item, Error> {
+    pub(crate) fn bind_from(&mut self, from: &[ast::FromItem]) -> Result<Item, Error> {
         let Some((first, others)) = from.split_first() else { return Ok((Rel::One, Vec::new())) };
         let (mut rel, mut entries) = self.table_with_joins(first)?;
         for t in others {
@@ -66,23 +63,43 @@ impl Binder<'_> {
         self.stands_on(self.joins)
     }
 
-    pub(crate) fn table_with_joins(&mut self, t: &ast::TableWithJoins) -> Result<Item, Error> {
-        let mut item = self.table_factor(&t.relation)?;
-        for j in &t.joins {
-            let right = self.right_of(&mut item.1, |b| b.table_factor(&j.relation))?;
-            item = self.join(item, right, &j.join_operator)?;
+    /// Walks down the left side of a chain of joins without recursion.
+    pub(crate) fn table_with_joins(&mut self, mut t: &ast::FromItem) -> Result<Item, Error> {
+        let mut joins = Vec::new();
+        let mut item = loop {
+            match &t.source {
+                Source::Join(join) => {
+                    joins.push((t, join));
+                    t = &join.left;
+                }
+                Source::Table(relation, sample) => {
+                    break self.table_item(t, &relation.name, sample.as_deref());
+                }
+                Source::Query(query) => break self.derived_table(t, query),
+                Source::Functions { functions, ordinality } => {
+                    break self.function_item(t, functions, *ordinality);
+                }
+                Source::Unsupported(feature) => break Err(self.at(feature.error(), t.span)),
+            }
+        }?;
+        while let Some((t, join)) = joins.pop() {
+            let right = self.right_of(&mut item.1, |b| b.table_with_joins(&join.right))?;
+            item = self.join(item, right, join)?;
+            if let Some(alias) = t.alias.as_deref().map(Arc::<str>::from) {
+                item.1.retain(|e| e.bare && e.visible);
+                item.1.iter_mut().for_each(|e| e.qualifier = Some(alias.clone()));
+                rename(&mut item.1, t)?;
+            }
         }
         Ok(item)
     }
 
-    fn join(&mut self, left: Item, right: Item, op: &JoinOperator) -> Result<Item, Error> {
-        let (kind, swap, constraint) = match op {
-            JoinOperator::Join(c) | JoinOperator::Inner(c) => (JoinKind::Inner, false, c),
-            JoinOperator::CrossJoin(c) => (JoinKind::Inner, false, c),
-            JoinOperator::Left(c) | JoinOperator::LeftOuter(c) => (JoinKind::Left, false, c),
-            JoinOperator::Right(c) | JoinOperator::RightOuter(c) => (JoinKind::Left, true, c),
-            JoinOperator::FullOuter(c) => (JoinKind::Full, false, c),
-            _ => return Err(Error::unsupported("this kind of join")),
+    fn join(&mut self, left: Item, right: Item, join: &ast::Join) -> Result<Item, Error> {
+        let (kind, swap) = match join.kind {
+            ast::JoinKind::Inner => (JoinKind::Inner, false),
+            ast::JoinKind::Left => (JoinKind::Left, false),
+            ast::JoinKind::Right => (JoinKind::Left, true),
+            ast::JoinKind::Full => (JoinKind::Full, false),
         };
         let (left_rel, left_entries) = left;
         let (right_rel, right_entries) = right;
@@ -104,55 +121,27 @@ impl Binder<'_> {
         let mut on = Vec::new();
         let mut projected = Vec::new();
         let mut hidden: BTreeSet<Arc<str>> = BTreeSet::new();
-        match constraint {
-            JoinConstraint::None if matches!(op, JoinOperator::CrossJoin(_)) => {}
-            JoinConstraint::None => return Err(Error::syntax("a JOIN needs ON or USING")),
-            JoinConstraint::On(e) => {
+        match &join.condition {
+            JoinCondition::Cross => {}
+            JoinCondition::On(e) => {
                 let mut entries = left_entries.clone();
                 entries.extend(right_entries.iter().cloned());
                 let pred = self.with_entries(entries, "JOIN conditions", |b| b.condition(e, "JOIN/ON"))?;
                 pred.into_conjuncts(&mut on);
             }
-            JoinConstraint::Using(_) | JoinConstraint::Natural => {
-                let mut alias = None;
-                let names: Vec<String> = match constraint {
-                    JoinConstraint::Using(names) => {
-                        let mut names = names.iter().map(qualified_name).collect::<Result<Vec<_>, _>>()?;
-                        alias = names
-                            .pop_if(|(mark, _)| mark.as_deref() == Some(JOIN_ALIAS))
-                            .map(|(_, name)| Arc::from(name));
-                        names.into_iter().map(|(_, name)| name).collect()
+            JoinCondition::Using { .. } | JoinCondition::Natural => {
+                let (names, alias): (Vec<&str>, _) = match &join.condition {
+                    JoinCondition::Using { columns, alias } => {
+                        (columns.iter().map(|name| &**name).collect(), alias.as_deref().map(Arc::from))
                     }
-                    _ => left_entries
-                        .iter()
-                        .filter(|l| l.bare && l.visible)
-                        .filter(|l| right_entries.iter().any(|r| r.bare && r.visible && r.name == l.name))
-                        .map(|l| l.name.to_string())
-                        .collect(),
+                    _ => (common_names(&left_entries, &right_entries), None),
                 };
                 for name in names {
-                    let find = |entries: &[Entry], side: &str| {
-                        let mut found = entries.iter().filter(|e| e.bare && e.visible && *e.name == *name);
-                        match (found.next(), found.next()) {
-                            (Some(e), None) => Ok(e.col),
-                            (Some(_), Some(_)) => Err(Error::new(
-                                SqlState::AMBIGUOUS_COLUMN,
-                                format!(
-                                    "common column name \"{name}\" appears more than once in {side} table"
-                                ),
-                            )),
-                            (None, _) => Err(Error::new(
-                                SqlState::UNDEFINED_COLUMN,
-                                format!(
-                                    "column \"{name}\" specified in USING clause does not exist in {side} table"
-                                ),
-                            )),
-                        }
-                    };
-                    let (l, r) = (find(&left_entries, "left")?, find(&right_entries, "right")?);
+                    let l = join_column(&left_entries, name, "left")?;
+                    let r = join_column(&right_entries, name, "right")?;
                     let (le, re) = (self.col_expr(l), self.col_expr(r));
                     let (lt, rt) = (le.ty, re.ty);
-                    on.push(self.operator("=", le.clone(), re.clone(), None)?);
+                    on.push(self.operator("=", le.clone(), re.clone())?);
                     let col = if kind != JoinKind::Full && lt == rt {
                         if swap { r } else { l }
                     } else {
@@ -163,17 +152,17 @@ impl Binder<'_> {
                             _ if swap => re,
                             _ => le,
                         };
-                        let col = self.new_col(&name, ty);
+                        let col = self.new_col(name, ty);
                         projected.push((col, value));
                         col
                     };
-                    if !hidden.insert(name.as_str().into()) {
+                    if !hidden.insert(name.into()) {
                         return Err(Error::new(
                             SqlState::DUPLICATE_COLUMN,
                             format!("column name \"{name}\" appears more than once in USING clause"),
                         ));
                     }
-                    merged.push(Entry::derived(alias.as_ref(), &name, col));
+                    merged.push(Entry::derived(alias.as_ref(), name, col));
                 }
                 check_aliases(&merged, &left_entries).and(check_aliases(&merged, &right_entries))?;
             }
@@ -218,59 +207,37 @@ impl Binder<'_> {
         result
     }
 
-    fn table_factor(&mut self, t: &TableFactor) -> Result<Item, Error> {
-        if let Some(item) = self.routine_item(t)? {
-            return Ok(item);
+    fn table_item(
+        &mut self,
+        item: &ast::FromItem,
+        name: &ast::ObjectName,
+        sample: Option<&ast::TableSample>,
+    ) -> Result<Item, Error> {
+        let is_keyword = name.name == "user" && name.span.range().len() == "user".len();
+        match (self.named_table(name, item), sample) {
+            // The keyword is a function, unless there is a table of that name.
+            (Err(error), None) if is_keyword && error.sqlstate == SqlState::UNDEFINED_TABLE => {
+                let call = ast::Call { special: true, ..ast::Call::new(name.clone(), Vec::new()) };
+                let call = ast::ExprKind::Call(Box::new(call)).into();
+                self.function_item(item, &[ast::TableFunction { call, columns: Vec::new() }], false)
+            }
+            (Ok((rel, entries)), Some(sample)) => Ok((self.sampled(rel, sample)?, entries)),
+            (table, _) => table,
         }
-        match t {
-            TableFactor::Table { name, alias, args, with_ordinality, sample, version, .. } => {
-                if version.is_some() {
-                    return Err(Error::unsupported("a table version"));
-                }
-                let (rel, entries) = match args {
-                    Some(args) => {
-                        let name = self.function_name(name)?;
-                        let args = args.args.iter().map(argument).collect::<Result<Vec<_>, _>>()?;
-                        self.function_item(&name, &args, *with_ordinality, alias.as_ref())
-                    }
-                    None => self.named_table(name, alias.as_ref()),
-                }?;
-                Ok((if let Some(sample) = sample { self.sampled(rel, sample)? } else { rel }, entries))
-            }
-            TableFactor::Function { lateral: _, name, args, with_ordinality, alias } => {
-                let name = self.function_name(name)?;
-                let args = args.iter().map(argument).collect::<Result<Vec<_>, _>>()?;
-                self.function_item(&name, &args, *with_ordinality, alias.as_ref())
-            }
-            TableFactor::UNNEST { alias, array_exprs, with_ordinality, .. } => {
-                let args: Vec<&ast::Expr> = array_exprs.iter().collect();
-                self.function_item("unnest", &args, *with_ordinality, alias.as_ref())
-            }
-            TableFactor::Derived { lateral, subquery, alias, sample: None } => {
-                let first = self.cols.len();
-                let query = match lateral {
-                    true => self.laterally(|b| b.query(subquery, false))?,
-                    false => self.query(subquery, false)?,
-                };
-                let qualifier = alias.as_ref().map(|a| Arc::from(ident(&a.name)));
-                qualifier.iter().for_each(|name| self.note_from_item(name, first));
-                let mut entries: Vec<Entry> =
-                    query.out.iter().map(|o| Entry::derived(qualifier.as_ref(), &o.name, o.col)).collect();
-                rename(&mut entries, alias.as_ref())?;
-                Ok((query.rel, entries))
-            }
-            TableFactor::NestedJoin { table_with_joins, alias } => {
-                let (rel, mut entries) = self.table_with_joins(table_with_joins)?;
-                if let Some(a) = alias {
-                    let q: Arc<str> = ident(&a.name).into();
-                    entries.retain(|e| e.bare && e.visible);
-                    entries.iter_mut().for_each(|e| e.qualifier = Some(q.clone()));
-                    rename(&mut entries, Some(a))?;
-                }
-                Ok((rel, entries))
-            }
-            _ => Err(Error::unsupported("this form of FROM item")),
-        }
+    }
+
+    fn derived_table(&mut self, item: &ast::FromItem, query: &ast::Query) -> Result<Item, Error> {
+        let first = self.cols.len();
+        let query = match item.lateral {
+            true => self.laterally(|b| b.query(query, false))?,
+            false => self.query(query, false)?,
+        };
+        let qualifier = item.alias.as_deref().map(Arc::from);
+        qualifier.iter().for_each(|name| self.note_from_item(name, first));
+        let mut entries: Vec<Entry> =
+            query.out.iter().map(|o| Entry::derived(qualifier.as_ref(), &o.name, o.col)).collect();
+        rename(&mut entries, item)?;
+        Ok((query.rel, entries))
     }
 
     /// The columns from `first` on were made for the item of this name.
@@ -279,20 +246,17 @@ impl Binder<'_> {
         self.scope().from_items.push((name.clone(), cols));
     }
 
-    fn named_table(
-        &mut self,
-        name: &ast::ObjectName,
-        alias: Option<&ast::TableAlias>,
-    ) -> Result<Item, Error> {
-        let table = Name::of(name)?;
-        let shown: Arc<str> = alias.map_or_else(|| table.name.as_str().into(), |a| ident(&a.name).into());
+    fn named_table(&mut self, name: &ast::ObjectName, item: &ast::FromItem) -> Result<Item, Error> {
+        let (table, alias) = (name.parts.clone(), item.alias.as_deref());
+        let shown: Arc<str> = alias.unwrap_or(&table.name).into();
+        let carried = self.carried_columns(&table.name);
         if table.schema.is_none()
             && let Some(query) = self.with_query(&table.name, &shown)?.or(self.system_part(&table.name)?)
         {
             let mut entries: Vec<Entry> =
                 query.out.iter().map(|o| Entry::derived(Some(&shown), &o.name, o.col)).collect();
-            super::search::hide(&mut entries);
-            rename(&mut entries, alias)?;
+            entries.iter_mut().rev().take(carried).for_each(|e| e.visible = false);
+            rename(&mut entries, item)?;
             return Ok((query.rel, entries));
         }
         let (table, source) = self.present_name(table)?;
@@ -307,7 +271,7 @@ impl Binder<'_> {
                     Some(source) => self.source_entries(&source, &t, &cols, &shown),
                     None => Self::table_entries(&t, &cols, &shown),
                 };
-                rename(&mut entries, alias)?;
+                rename(&mut entries, item)?;
                 Ok((rel, entries))
             }
             Some(Relation::Virtual(t)) => {
@@ -327,15 +291,37 @@ impl Binder<'_> {
                         stored: false,
                     })
                     .collect();
-                rename(&mut entries, alias)?;
+                rename(&mut entries, item)?;
                 Ok((rel, entries))
             }
             None => {
                 let error =
                     Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{table}\" does not exist"));
-                Err(self.at(error, sqlparser::ast::Spanned::span(name)))
+                Err(self.at(error, name.span))
             }
         }
+    }
+}
+
+/// The columns that NATURAL joins by.
+fn common_names<'e>(left: &'e [Entry], right: &[Entry]) -> Vec<&'e str> {
+    let is_common = |l: &Entry| right.iter().any(|r| r.bare && r.visible && r.name == l.name);
+    left.iter().filter(|l| l.bare && l.visible && is_common(l)).map(|l| &*l.name).collect()
+}
+
+/// The column of USING on one side of a join.
+fn join_column(entries: &[Entry], name: &str, side: &str) -> Result<ColId, Error> {
+    let mut found = entries.iter().filter(|e| e.bare && e.visible && *e.name == *name);
+    match (found.next(), found.next()) {
+        (Some(e), None) => Ok(e.col),
+        (Some(_), Some(_)) => Err(Error::new(
+            SqlState::AMBIGUOUS_COLUMN,
+            format!("common column name \"{name}\" appears more than once in {side} table"),
+        )),
+        (None, _) => Err(Error::new(
+            SqlState::UNDEFINED_COLUMN,
+            format!("column \"{name}\" specified in USING clause does not exist in {side} table"),
+        )),
     }
 }
 
@@ -353,21 +339,21 @@ pub(super) fn joined(kind: JoinKind, lateral: bool, left: Rel, right: Rel, on: V
 }
 
 /// `AS t (a, b)`.
-pub(super) fn rename(entries: &mut [Entry], alias: Option<&ast::TableAlias>) -> Result<(), Error> {
-    let Some(alias) = alias else { return Ok(()) };
+pub(super) fn rename(entries: &mut [Entry], item: &ast::FromItem) -> Result<(), Error> {
+    let Some(alias) = item.alias.as_deref() else { return Ok(()) };
     let count = entries.iter().filter(|e| e.visible).count();
-    if alias.columns.len() > count {
+    if item.columns.len() > count {
         return Err(Error::new(
             SqlState::INVALID_COLUMN_REFERENCE,
             format!(
                 "table \"{}\" has {count} columns available but {} columns specified",
-                ident(&alias.name),
-                alias.columns.len()
+                alias,
+                item.columns.len()
             ),
         ));
     }
-    for (e, c) in entries.iter_mut().filter(|e| e.visible).zip(&alias.columns) {
-        e.name = ident(&c.name).into();
+    for (e, c) in entries.iter_mut().filter(|e| e.visible).zip(&item.columns) {
+        e.name = c.value.as_str().into();
     }
     Ok(())
 }

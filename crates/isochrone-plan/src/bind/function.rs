@@ -1,172 +1,230 @@
 //! Binding of function calls: special forms, aggregates, sequences, set-returning functions, the registries.
 
+use isochrone_catalog::names::{SYSTEM, no_schema};
+use isochrone_syntax::ast::{self, ExprKind};
 use isochrone_syntax::compile::check_list;
+use isochrone_syntax::name::Name;
 use isochrone_types::{
     CastContext, Datum, Error, SqlState, Type, aggregate, common_type, function, resolve_function,
 };
-use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
-use sqlparser::tokenizer::Span;
 
 use super::Binder;
-use crate::bind::log_functions::gives_rows;
-use crate::expr::{Expr, Function, Kind, Sub, SubKind};
+use super::overloads::Argument;
+use super::routine::Resolved;
+use super::{json, log_functions, sets};
+use crate::expr::{Expr, Function, Kind};
 use crate::rel::{Aggregate, SortKey};
 
+/// What a call means.
+pub(super) enum Callee {
+    Routine(Box<Resolved>),
+    /// A built-in function of this name, with its arguments by position.
+    BuiltIn(String, Vec<Expr>),
+    /// Anything else gives one value, and is bound already.
+    Value(Expr),
+}
+
 impl Binder<'_> {
-    pub(crate) fn function(&mut self, f: &ast::Function) -> Result<Expr, Error> {
-        let name = self.function_name(&f.name)?;
-        let span = sqlparser::ast::Spanned::span(&f.name);
-        if f.null_treatment.is_some() {
-            return Err(Error::unsupported("IGNORE NULLS"));
-        }
-        let empty = Vec::new();
-        let (args, distinct, order): (&[FunctionArg], bool, Vec<&ast::OrderByExpr>) = match &f.args {
-            FunctionArguments::None => (&empty, false, Vec::new()),
-            FunctionArguments::Subquery(q) => {
-                if name == "array" {
-                    return self.array_subquery(q);
-                }
-                let q = ast::Expr::Subquery(q.clone());
-                let arg = self.expr(&q)?;
-                return self.call(&name, vec![arg], span);
+    /// A call in an expression.
+    pub(super) fn function(&mut self, call: &ast::Call) -> Result<Expr, Error> {
+        match self.callee(call)? {
+            Callee::Routine(resolved) => self.routine_call(*resolved),
+            Callee::BuiltIn(name, args) if let Some(f) = json::record_function(&name) => {
+                self.json_record(f, args)
             }
-            FunctionArguments::List(l) => {
-                let mut order = Vec::new();
-                for c in &l.clauses {
-                    match c {
-                        ast::FunctionArgumentClause::OrderBy(keys) => order.extend(keys),
-                        other => return Err(Error::unsupported(format!("{other} in a function call"))),
-                    }
-                }
-                (&l.args, matches!(l.duplicate_treatment, Some(ast::DuplicateTreatment::Distinct)), order)
-            }
-        };
-        if !f.within_group.is_empty() {
-            if distinct || !order.is_empty() {
-                return Err(Error::syntax("cannot use DISTINCT or ORDER BY with WITHIN GROUP"));
-            }
-            return self.ordered_set_call(&name, f, args, span);
+            Callee::BuiltIn(name, args) if sets::gives_set(&name) => self.set_function_value(&name, args),
+            Callee::BuiltIn(name, args) => self.scalar_call(&name, args),
+            Callee::Value(value) => Ok(value),
         }
-        if let Some(over) = &f.over {
-            if distinct || !order.is_empty() {
-                return Err(Error::unsupported("DISTINCT or ORDER BY in the arguments of a window function"));
-            }
-            return self
-                .window_call(&name, args, f.filter.as_deref(), over)
-                .map_err(|e| if e.position.is_some() { e } else { self.at(e, span) });
-        }
-        if super::window::is_window_function(&name) {
-            let message = format!("window function {name} requires an OVER clause");
-            return Err(self.at(Error::new(SqlState::WRONG_OBJECT_TYPE, message), span));
-        }
-        if aggregate::is_aggregate(&name) {
-            return self.aggregate_call(span, |b| {
-                b.aggregate_parts(&name, args, distinct, order, f.filter.as_deref())
-            });
-        }
-        if distinct || !order.is_empty() || f.filter.is_some() {
-            let what = if distinct {
-                "DISTINCT"
-            } else if f.filter.is_some() {
-                "FILTER"
-            } else {
-                "ORDER BY"
-            };
-            return Err(Error::new(
-                SqlState::WRONG_OBJECT_TYPE,
-                format!("{what} specified, but {name} is not an aggregate function"),
-            ));
-        }
-        let exprs = args.iter().map(argument).collect::<Result<Vec<_>, _>>()?;
-        self.plain_call(name, exprs, span)
     }
 
-    /// A call that has nothing but arguments.
-    pub(super) fn plain_call(
-        &mut self,
-        name: String,
-        exprs: Vec<&ast::Expr>,
-        span: Span,
-    ) -> Result<Expr, Error> {
-        match (name.as_str(), exprs.as_slice()) {
-            ("coalesce", [_, ..]) => {
-                let items = self.same_type(&exprs, "COALESCE")?;
-                let ty = items[0].ty;
-                return Ok(Expr::new(Kind::Coalesce(items), ty));
+    /// Binds the arguments of a call, and finds what its name means.
+    pub(super) fn callee(&mut self, call: &ast::Call) -> Result<Callee, Error> {
+        let (routines, mut bound) = (self.routines_for(call), None);
+        if !routines.is_empty() {
+            let arguments = self.arguments(call)?;
+            match self.choose_routine(&call.name, routines, &arguments)? {
+                Some(fit) => return self.resolved(call, &fit, arguments, false).map(Callee::Routine),
+                None => bound = Some(arguments),
             }
-            ("greatest" | "least", [_, ..]) => {
-                let items = self.same_type(&exprs, if name == "greatest" { "GREATEST" } else { "LEAST" })?;
-                let ty = items[0].ty;
-                self.check_order(&items)?;
-                return Ok(Expr::new(Kind::Extreme(name == "greatest", items), ty));
+        }
+        let range = self.constructed_range(call);
+        let name = if range.is_some() { None } else { self.built_in_name(&call.name)? };
+        if let Some(name) = &name
+            && let Some(value) = self.form_call(name, call)?
+        {
+            return Ok(Callee::Value(value));
+        }
+        let arguments = match bound {
+            Some(arguments) => arguments,
+            None => self.arguments(call)?,
+        };
+        check_plain(call)?;
+        match (name, range) {
+            (Some(name), _) if call.variadic => self.spread_call(&name, arguments),
+            (Some(name), _) => self.by_position(&name, arguments).map(|args| Callee::BuiltIn(name, args)),
+            (_, Some(ty)) if arguments.iter().all(|a| a.name.is_none() && !a.spread) => {
+                let args = arguments.into_iter().map(|a| a.value).collect();
+                self.range_value(&call.name.name, ty, args).map(Callee::Value)
             }
-            ("nullif", [a, b]) => {
-                let (a, b) = (self.expr(a)?, self.expr(b)?);
-                if a.is_volatile() {
-                    let (a, b) = self.equal_operands(a, b)?;
-                    let ty = a.ty;
-                    return Ok(super::rows::computed("nullif", vec![a, b], ty, |v, _| {
-                        Ok(if v[0] == v[1] { Datum::Null } else { v[0].clone() })
-                    }));
+            _ => Err(no_function(&call.name.parts.to_string(), arguments.iter().map(|a| &a.value))),
+        }
+    }
+
+    pub(super) fn arguments(&mut self, call: &ast::Call) -> Result<Vec<Argument>, Error> {
+        let mut bound: Vec<Argument> = Vec::with_capacity(call.args.len());
+        for ast::Argument { name, value } in &call.args {
+            if let Some(name) = name {
+                check_list(bound.len())?;
+                if bound.iter().any(|other| other.name.as_deref() == Some(name)) {
+                    let message = format!("argument name \"{}\" used more than once", name.value);
+                    return Err(self.at(Error::syntax(message), name.span));
                 }
-                let compared = isochrone_types::resolve_operator("=", Some(&a.ty), &b.ty)?.arg_types[0];
-                // PostgreSQL compares dates with timestamps as they are.
-                let a = if matches!(a.ty, Type::Date | Type::Timestamp(_)) {
-                    a
-                } else {
-                    self.coerce(a, compared)?
-                };
-                let equal = self.operator("=", a.clone(), b, None)?;
-                let ty = a.ty;
-                let null = Expr::constant(Datum::Null, ty);
-                return Ok(Expr::new(Kind::Case(vec![(equal, null)], Some(Box::new(a))), ty));
+            } else if bound.last().is_some_and(|last| last.name.is_some()) {
+                let message = "positional argument cannot follow named argument";
+                return Err(self.at(Error::syntax(message), value.span));
             }
-            ("nextval" | "currval", [a]) if let Some(oid) = self.known_sequence(a)? => {
-                self.sequences.push(oid);
-                self.require(|names| names.require_sequence(oid, &name));
-                let kind = if name == "nextval" { Kind::NextVal(oid) } else { Kind::CurrVal(oid) };
-                return Ok(Expr::new(kind, Type::Int8));
-            }
-            ("grouping", [_, ..]) => return self.grouping_call(&exprs),
-            ("normalize", [text, ast::Expr::Identifier(form)]) => {
-                let args = vec![self.expr(text)?, Expr::constant(Datum::text(&form.value), Type::Text)];
-                return self.call(&name, args, span);
-            }
-            ("lastval", []) => return Ok(Expr::new(Kind::LastVal, Type::Int8)),
-            ("setval", [a, v] | [a, v, _]) if let Some(oid) = self.known_sequence(a)? => {
-                self.sequences.push(oid);
-                self.require(|names| names.require_sequence(oid, &name));
-                let v = self.expr(v)?;
-                let v = self.coerce(v, Type::Int8)?;
-                let called = match exprs.get(2) {
-                    Some(c) => self.condition(c, "setval")?,
-                    None => Expr::bool(true),
-                };
-                return Ok(Expr::new(Kind::SetVal(oid, Box::new([v, called])), Type::Int8));
-            }
-            _ if let Some(signature) = super::waiting::signature(&name, exprs.len()) => {
-                return self.waiting_call(signature, &name, &exprs, span);
-            }
-            ("pg_typeof", [a]) => {
-                let e = self.expr(a)?;
-                let ty = self.declared(&e);
-                return Ok(Expr::constant(Datum::Oid(ty.oid()), Type::Regtype));
-            }
-            ("row", _) => return Err(Error::unsupported("a row value here")),
-            _ => {}
+            let spread = call.variadic && bound.len() + 1 == call.args.len();
+            let name = name.as_ref().map(|name| name.value.clone());
+            bound.push(Argument { name, spread, value: self.expr(value)? });
         }
-        let mut bound = Vec::with_capacity(exprs.len());
-        for e in exprs {
-            bound.push(self.expr(e)?);
+        Ok(bound)
+    }
+
+    /// The arguments of a function whose parameters have no names.
+    pub(super) fn unnamed_arguments(&mut self, call: &ast::Call) -> Result<Vec<Expr>, Error> {
+        let args = self.exprs(call.args.iter().map(|a| &a.value))?;
+        if call.variadic || call.args.iter().any(|a| a.name.is_some()) {
+            return Err(no_function(&call.name.name, &args));
         }
-        if function::sets::is_set_function(&name) || gives_rows(&name) {
-            return self.set_function_value(&name, bound);
+        Ok(args)
+    }
+
+    /// What a built-in function of this name would be registered as; `None` if its schema has none. Those of
+    /// extensions may be called by any schema.
+    pub(super) fn built_in_name(&self, Name { schema, name, .. }: &Name) -> Result<Option<String>, Error> {
+        match schema.as_deref() {
+            None | Some(SYSTEM) => Ok(Some(name.clone())),
+            Some("information_schema") if name.starts_with("_pg_") => Ok(Some(name.clone())),
+            _ if function::is_of_extension(name) => Ok(Some(name.clone())),
+            Some(schema) if let Some(f) = log_functions::find(&format!("{schema}.{name}")) => {
+                Ok(Some(f.name.to_owned()))
+            }
+            Some(schema) if !self.catalog.has_schema(schema) => Err(no_schema(schema)),
+            Some(_) => Ok(None),
         }
-        self.call(&name, bound, span)
+    }
+
+    /// Aggregates, window functions and the functions of sequences bind their arguments in their own way.
+    /// `None` for any other call.
+    fn form_call(&mut self, name: &str, call: &ast::Call) -> Result<Option<Expr>, Error> {
+        if !call.within_group.is_empty() {
+            self.ordered_set_call(name, call).map(Some)
+        } else if let Some(over) = &call.over {
+            self.window_call(name, call, over).map(Some)
+        } else if super::window::is_window_function(name) {
+            let message = format!("window function {name} requires an OVER clause");
+            Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message))
+        } else if aggregate::is_aggregate(name) {
+            self.aggregate_call(|b| b.aggregate_parts(name, call)).map(Some)
+        } else {
+            self.sequence_call(name, call)
+        }
+    }
+
+    /// `None` unless the call works on a sequence that is known now.
+    fn sequence_call(&mut self, name: &str, call: &ast::Call) -> Result<Option<Expr>, Error> {
+        let is_meant = matches!((name, call.args.len()), ("nextval" | "currval", 1) | ("setval", 2 | 3));
+        if !is_meant || call.variadic || call.args.iter().any(|a| a.name.is_some()) {
+            return Ok(None);
+        }
+        check_plain(call)?;
+        let sequence = &call.args[0].value;
+        let Some(oid) = self.known_sequence(sequence).map_err(|error| self.at(error, sequence.span))? else {
+            return Ok(None);
+        };
+        self.sequences.push(oid);
+        self.require(|names| names.require_sequence(oid, name));
+        let kind = match name {
+            "nextval" => Kind::NextVal(oid),
+            "currval" => Kind::CurrVal(oid),
+            _ => {
+                let value = self.expr(&call.args[1].value)?;
+                let value = self.coerce(value, Type::Int8)?;
+                let called = call.args.get(2).map(|a| self.condition(&a.value, "setval")).transpose()?;
+                Kind::SetVal(oid, Box::new([value, called.unwrap_or(Expr::bool(true))]))
+            }
+        };
+        Ok(Some(Expr::new(kind, Type::Int8)))
+    }
+
+    /// A call of any built-in function that gives one value for each row.
+    pub(super) fn scalar_call(&mut self, name: &str, mut args: Vec<Expr>) -> Result<Expr, Error> {
+        match (name, args.len()) {
+            ("coalesce" | "greatest" | "least", 1..) => {
+                let ty = common_type(&Vec::from_iter(args.iter().map(|a| a.ty)), &name.to_uppercase())?;
+                let items = args.into_iter().map(|a| self.coerce(a, ty)).collect::<Result<Vec<_>, _>>()?;
+                if name == "coalesce" {
+                    return Ok(Expr::new(Kind::Coalesce(items), ty));
+                }
+                self.check_order(&items)?;
+                Ok(Expr::new(Kind::Extreme(name == "greatest", items), ty))
+            }
+            ("nullif", 2) => self.null_if(args.remove(0), args.remove(0)),
+            ("grouping", 1..) => self.grouping_call(args),
+            ("lastval", 0) => Ok(Expr::new(Kind::LastVal, Type::Int8)),
+            ("pg_typeof", 1) => Ok(Expr::constant(Datum::Oid(self.declared(&args[0]).oid()), Type::Regtype)),
+            ("enum_range", 1 | 2) | ("enum_first" | "enum_last", 1)
+                if let Some(ty) = args.iter().map(|a| a.ty).find(|ty| matches!(ty, Type::Enum(_))) =>
+            {
+                self.enum_function(name, args, ty)
+            }
+            (_, count) if let Some(signature) = super::waiting::signature(name, count) => {
+                self.waiting_call(signature, name, args)
+            }
+            _ => self.call(name, args),
+        }
+    }
+
+    fn null_if(&mut self, a: Expr, b: Expr) -> Result<Expr, Error> {
+        if a.is_volatile() {
+            let (a, b) = self.equal_operands(a, b)?;
+            let ty = a.ty;
+            return Ok(super::rows::computed("nullif", vec![a, b], ty, |v, _| {
+                Ok(if v[0] == v[1] { Datum::Null } else { v[0].clone() })
+            }));
+        }
+        let compared = isochrone_types::resolve_operator("=", Some(&a.ty), &b.ty)?.arg_types[0];
+        // PostgreSQL compares dates with timestamps as they are.
+        let a = if matches!(a.ty, Type::Date | Type::Timestamp(_)) { a } else { self.coerce(a, compared)? };
+        let (ty, equal) = (a.ty, self.operator("=", a.clone(), b)?);
+        Ok(Expr::new(Kind::Case(vec![(equal, Expr::constant(Datum::Null, ty))], Some(Box::new(a))), ty))
+    }
+
+    /// A built-in function whose last argument has VARIADIC before it.
+    fn spread_call(&mut self, name: &str, arguments: Vec<Argument>) -> Result<Callee, Error> {
+        let mut args = self.by_position(name, arguments)?;
+        let missing = no_function(name, &args);
+        let Some((element, array)) = args.pop().and_then(|array| Some((array.ty.element()?, array))) else {
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, "VARIADIC argument must be an array"));
+        };
+        // Only a variadic function takes so many.
+        let types: Vec<Type> = args.iter().map(|a| a.ty).chain([element; 16]).collect();
+        let function = resolve_function(name, &types).map_err(|_| missing)?;
+        let rest = super::containers::array_over(function.arg_types[args.len()])?;
+        let fixed = args.into_iter().zip(&function.arg_types).map(|(a, ty)| self.coerce(a, *ty));
+        let mut args = fixed.collect::<Result<Vec<_>, _>>()?;
+        args.push(self.cast_to(array, rest, CastContext::Assignment)?);
+        let (name, result) = (format!("variadic {name}"), function.result);
+        Ok(Callee::Value(super::rows::computed(&name, args, result, move |a, c| match a {
+            [fixed @ .., Datum::Array(rest)] => function.call(&[fixed, &rest.items].concat(), c),
+            [fixed @ .., _] if function.name == "format" => function.call(fixed, c),
+            _ => Ok(Datum::Null),
+        })))
     }
 
     /// A call of a scalar function by name.
-    pub(crate) fn call(&mut self, name: &str, args: Vec<Expr>, span: Span) -> Result<Expr, Error> {
+    pub(crate) fn call(&mut self, name: &str, args: Vec<Expr>) -> Result<Expr, Error> {
         let types: Vec<Type> = args.iter().map(|a| a.ty).collect();
         self.note_session_call(name)?;
         let builtin = function::function_exists(name);
@@ -182,7 +240,7 @@ impl Binder<'_> {
                 }
                 Err(e) => {
                     if self.catalog.function(name, &types).is_none() && !(args.len() == 1 && is_type(name)) {
-                        return Err(self.at(e, span));
+                        return Err(e);
                     }
                 }
             }
@@ -213,31 +271,7 @@ impl Binder<'_> {
             let arg = args.into_iter().next().expect("there is one");
             return self.cast_to(arg, ty, CastContext::Explicit);
         }
-        self.support_call(name, &args)?.ok_or_else(|| self.at(no_function(name, &args), span))
-    }
-
-    fn same_type(&mut self, args: &[&ast::Expr], what: &str) -> Result<Vec<Expr>, Error> {
-        let mut items = Vec::new();
-        for a in args {
-            items.push(self.expr(a)?);
-        }
-        let ty = common_type(&items.iter().map(|i| i.ty).collect::<Vec<_>>(), what)?;
-        items.into_iter().map(|i| self.coerce(i, ty)).collect()
-    }
-
-    fn array_subquery(&mut self, q: &ast::Query) -> Result<Expr, Error> {
-        let query = self.query(q, false)?;
-        let [out] = query.out.as_slice() else {
-            return Err(Error::syntax("subquery must return only one column"));
-        };
-        let array = super::containers::array_over(out.ty)?;
-        let sub = Sub {
-            kind: SubKind::Array(out.ty.base()),
-            left: Vec::new(),
-            cols: vec![out.col],
-            rel: query.rel,
-        };
-        Ok(Expr::new(Kind::Sub(Box::new(sub)), array))
+        self.support_call(name, &args)?.ok_or_else(|| no_function(name, &args))
     }
 
     /// `None`: it is known only when the statement runs.
@@ -254,43 +288,29 @@ impl Binder<'_> {
 
     /// The sequence that a literal names, `::regclass` or not.
     fn sequence_argument(&mut self, e: &ast::Expr) -> Result<u32, Error> {
-        let mut at = e;
-        loop {
-            match at {
-                // PostgreSQL looks a text up when it runs, so a definition does not depend on that sequence.
-                ast::Expr::Cast { expr, data_type: ast::DataType::Text, .. }
-                    if self.views.trial.is_some() =>
-                {
-                    let objects = self.views.trial.replace(Default::default());
-                    let found = self.sequence_argument(expr);
-                    self.views.trial = objects;
-                    return found;
-                }
-                ast::Expr::Nested(e) | ast::Expr::Cast { expr: e, .. } => at = e,
-                ast::Expr::Value(v) => {
-                    let Some(name) = v.value.clone().into_string() else { break };
-                    if let Ok(oid) = name.parse() {
-                        return Ok(oid);
-                    }
-                    let oid = self.relation_oid(&name)?;
-                    return match self.catalog.sequence(oid) {
-                        Some(_) => Ok(oid),
-                        None => Err(Error::new(
-                            SqlState::WRONG_OBJECT_TYPE,
-                            format!("\"{name}\" is not a sequence"),
-                        )),
-                    };
-                }
-                _ => break,
+        match (&e.kind, e.as_string()) {
+            // PostgreSQL looks a text up when it runs, so a definition does not depend on that sequence.
+            (ExprKind::Cast(operand, ty), _) if ty.name.name == "text" && self.views.trial.is_some() => {
+                let objects = self.views.trial.replace(Default::default());
+                let found = self.sequence_argument(operand);
+                self.views.trial = objects;
+                found
             }
+            (ExprKind::Cast(operand, _), _) => self.sequence_argument(operand),
+            (_, Some(name)) if let Ok(oid) = name.parse() => Ok(oid),
+            (_, Some(name)) => {
+                let oid = self.relation_oid(name)?;
+                let other =
+                    || Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence"));
+                self.catalog.sequence(oid).map(|_| oid).ok_or_else(other)
+            }
+            _ => self.computed_sequence(e),
         }
-        self.computed_sequence(at)
     }
 
     /// The value of the aggregate that `bind` makes.
     pub(super) fn aggregate_call(
         &mut self,
-        span: Span,
         bind: impl FnOnce(&mut Self) -> Result<Aggregate, Error>,
     ) -> Result<Expr, Error> {
         if self.scopes.is_empty() {
@@ -302,7 +322,7 @@ impl Binder<'_> {
         let aggregate = bound?;
         let inputs =
             aggregate.args.iter().chain(&aggregate.filter).chain(aggregate.order.iter().map(|k| &k.expr));
-        let level = self.aggregate_level(inputs).map_err(|e| self.at(e, span))?;
+        let level = self.aggregate_level(inputs)?;
         if let Some((col, _)) = self.scopes[level].aggregates.iter().find(|(_, a)| *a == aggregate) {
             return Ok(self.col_expr(*col));
         }
@@ -334,42 +354,26 @@ impl Binder<'_> {
     }
 
     /// The keys of an ORDER BY in a call or a window.
-    pub(super) fn sort_keys<'e>(
-        &mut self,
-        order: impl IntoIterator<Item = &'e ast::OrderByExpr>,
-    ) -> Result<Vec<SortKey>, Error> {
+    pub(super) fn sort_keys(&mut self, order: &[ast::SortKey]) -> Result<Vec<SortKey>, Error> {
         let mut keys = Vec::new();
         for o in order {
             let e = self.expr(&o.expr)?;
             let e = self.known(e)?;
             super::query::check_comparable(e.ty)?;
             self.check_order([&e])?;
-            let (desc, nulls_first) = super::query::direction(&o.options)?;
+            let (desc, nulls_first) = super::query::direction(o)?;
             keys.push(SortKey { expr: e, desc, nulls_first });
         }
         check_list(keys.len())?;
         Ok(keys)
     }
 
-    pub(super) fn aggregate_parts(
-        &mut self,
-        name: &str,
-        args: &[FunctionArg],
-        distinct: bool,
-        order: Vec<&ast::OrderByExpr>,
-        filter: Option<&ast::Expr>,
-    ) -> Result<Aggregate, Error> {
-        let mut bound = Vec::new();
-        for a in args {
-            match a {
-                FunctionArg::Unnamed(FunctionArgExpr::Wildcard) if name == "count" && args.len() == 1 => {}
-                a => bound.push(self.argument(a)?),
-            }
-        }
+    pub(super) fn aggregate_parts(&mut self, name: &str, call: &ast::Call) -> Result<Aggregate, Error> {
+        let (bound, distinct) = (self.unnamed_arguments(call)?, call.distinct);
         if matches!(name, "min" | "max") {
             self.check_order(&bound)?;
         }
-        if name == "count" && args.is_empty() {
+        if name == "count" && bound.is_empty() && !call.star {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
                 "count(*) must be used to call a parameterless aggregate function",
@@ -382,8 +386,8 @@ impl Binder<'_> {
         for (a, t) in bound.into_iter().zip(&spec.arg_types) {
             coerced.push(self.coerce(a, *t)?);
         }
-        let filter = filter.map(|f| self.condition(f, "FILTER")).transpose()?;
-        let keys = self.sort_keys(order)?;
+        let filter = call.filter.as_ref().map(|f| self.condition(f, "FILTER")).transpose()?;
+        let keys = self.sort_keys(&call.order_by)?;
         let is_argument = |k: &SortKey| {
             coerced.iter().any(|a| *a == k.expr || matches!(&a.kind, Kind::Cast(a, _) if **a == k.expr))
         };
@@ -408,10 +412,17 @@ fn is_type(name: &str) -> bool {
     Type::from_sql_name(name).is_some()
 }
 
-pub(crate) fn argument(a: &FunctionArg) -> Result<&ast::Expr, Error> {
-    match a {
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(e)) => Ok(e),
-        FunctionArg::Unnamed(_) => Err(Error::unsupported("* as an argument of this function")),
-        _ => Err(Error::unsupported("named arguments")),
-    }
+/// 42809 if the call has a clause that only aggregates and window functions take.
+pub(super) fn check_plain(call: &ast::Call) -> Result<(), Error> {
+    let (name, aggregate) = (&call.name.parts, "an aggregate function");
+    let (clause, kind) = match call {
+        ast::Call { star: true, .. } => (&*format!("{name}(*)"), aggregate),
+        ast::Call { distinct: true, .. } => ("DISTINCT", aggregate),
+        _ if !call.within_group.is_empty() => ("WITHIN GROUP", aggregate),
+        _ if !call.order_by.is_empty() => ("ORDER BY", aggregate),
+        ast::Call { filter: Some(_), .. } => ("FILTER", aggregate),
+        ast::Call { over: Some(_), .. } => ("OVER", "a window function nor an aggregate function"),
+        _ => return Ok(()),
+    };
+    Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{clause} specified, but {name} is not {kind}")))
 }

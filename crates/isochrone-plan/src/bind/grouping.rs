@@ -2,14 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use isochrone_syntax::ast::{self, ExprKind, Grouping};
 use isochrone_syntax::compile::{self, check_list};
-use isochrone_syntax::parse::clauses;
 use isochrone_types::{Datum, Error, SqlState, Type};
-use sqlparser::ast::{self, GroupByExpr};
 
-use super::expr::strip;
-use super::sets::plain_arguments;
-use super::{Binder, ident, name_parts, too_many};
+use super::{Binder, too_many};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{GroupingSet, Rel};
 
@@ -37,18 +34,16 @@ impl Binder<'_> {
     /// `None` without the clause. `items` is the select list.
     pub(super) fn group_by(
         &mut self,
-        clause: &GroupByExpr,
+        select: &ast::Select,
         items: &[(String, Expr)],
     ) -> Result<Option<GroupBy>, Error> {
-        let list = match clause {
-            GroupByExpr::Expressions(list, modifiers) if modifiers.is_empty() => list,
-            _ => return Err(Error::syntax("syntax error in GROUP BY")),
-        };
-        let Some(first) = list.first() else { return Ok(None) };
+        let (list, distinct) = (&select.group_by, select.group_distinct);
+        if list.is_empty() {
+            return Ok(None);
+        }
         check_list(list.len())?;
-        let distinct = matches!(first, ast::Expr::Identifier(i) if i.value == clauses::DISTINCT);
         let (mut keys, mut sets) = (Vec::new(), vec![BTreeSet::new()]);
-        for e in &list[usize::from(distinct)..] {
+        for e in list {
             let more = self.grouping_sets(e, items, &mut keys)?;
             sets = self.product(sets, &more)?;
         }
@@ -101,37 +96,30 @@ impl Binder<'_> {
 
     fn grouping_sets(
         &mut self,
-        e: &ast::Expr,
+        item: &Grouping,
         items: &[(String, Expr)],
         keys: &mut Vec<Expr>,
     ) -> Result<Sets, Error> {
-        let name = match e {
-            ast::Expr::Function(f) => name_parts(&f.name)?.join("."),
-            _ => String::new(),
-        };
-        let (cube, elements): (bool, Vec<&[ast::Expr]>) = match e {
-            ast::Expr::Cube(list) | ast::Expr::Rollup(list) => {
-                (matches!(e, ast::Expr::Cube(_)), list.iter().map(Vec::as_slice).collect())
-            }
-            ast::Expr::Function(f) if name == "cube" || name == "rollup" => {
-                (name == "cube", plain_arguments(f)?.into_iter().map(std::slice::from_ref).collect())
-            }
-            ast::Expr::Function(f) if name == clauses::GROUPING_SETS => {
+        let (cube, elements) = match item {
+            Grouping::Empty => return Ok(vec![BTreeSet::new()]),
+            Grouping::Cube(list) => (true, list),
+            Grouping::Rollup(list) => (false, list),
+            Grouping::Sets(list) => {
                 let mut sets = Vec::new();
-                for e in plain_arguments(f)? {
+                for e in list {
                     sets.extend(self.grouping_sets(e, items, keys)?);
                     check_sets(sets.len())?;
                 }
                 return Ok(if sets.is_empty() { vec![BTreeSet::new()] } else { sets });
             }
-            _ => return Ok(vec![self.key_numbers(std::slice::from_ref(e), items, keys)?]),
+            Grouping::Expr(e) => return Ok(vec![self.key_numbers(std::slice::from_ref(e), items, keys)?]),
         };
         if cube && elements.len() > SETS_MAX.ilog2() as usize {
             return Err(Error::new(SqlState::TOO_MANY_COLUMNS, "CUBE is limited to 12 elements"));
         }
         let mut sets = vec![BTreeSet::new()];
         for element in elements {
-            let more = self.key_numbers(element, items, keys)?;
+            let more = self.key_numbers(std::slice::from_ref(element), items, keys)?;
             if cube {
                 sets = self.product(sets, &[more, BTreeSet::new()])?;
             } else {
@@ -152,11 +140,11 @@ impl Binder<'_> {
     ) -> Result<BTreeSet<usize>, Error> {
         let mut numbers = BTreeSet::new();
         for e in list {
-            if let ast::Expr::Tuple(list) = strip(e) {
+            if let ExprKind::Row { items: list, explicit: false } = &e.kind {
                 numbers.extend(self.key_numbers(list, items, keys)?);
                 continue;
             }
-            let key = self.group_key(e, items)?;
+            let key = self.group_key(e, items).map_err(|error| self.at(error, e.span))?;
             numbers.insert(keys.iter().position(|k| k.is_written_like(&key)).unwrap_or_else(|| {
                 keys.push(key);
                 keys.len() - 1
@@ -167,14 +155,13 @@ impl Binder<'_> {
     }
 
     /// `GROUPING(a, b)`: a bit for each argument that the row's grouping set lacks.
-    pub(super) fn grouping_call(&mut self, args: &[&ast::Expr]) -> Result<Expr, Error> {
+    pub(super) fn grouping_call(&mut self, args: Vec<Expr>) -> Result<Expr, Error> {
         if args.len() > 31 {
             return Err(Error::new(
                 SqlState::TOO_MANY_ARGUMENTS,
                 "GROUPING must have fewer than 32 arguments",
             ));
         }
-        let args = args.iter().map(|a| self.expr(a)).collect::<Result<Vec<_>, _>>()?;
         let level = self.aggregate_level(args.iter())?;
         if let Some((col, _)) = self.scopes[level].groupings.iter().find(|(_, other)| *other == args) {
             return Ok(self.col_expr(*col));
@@ -248,8 +235,7 @@ impl Binder<'_> {
         if let Some(at) = super::query::position(e, items.len(), "GROUP BY")? {
             return Ok(items[at].1.clone());
         }
-        if let ast::Expr::Identifier(i) = strip(e) {
-            let name = ident(i);
+        if let Some(name) = e.as_ident().map(|name| &**name) {
             let local = self.scope().entries.iter().any(|e| e.bare && *e.name == *name);
             if !local && let Some((_, e)) = items.iter().find(|(n, _)| *n == name) {
                 return Ok(e.clone());

@@ -6,15 +6,17 @@
 //! Failure: 0A000 for other keys and for the system columns of transactions; 24000 for a cursor that is on no row of the table.
 
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_syntax::parse::tables::CURRENT_OF;
+use isochrone_syntax::ast;
 use isochrone_types::row::{decode_row, encode_row};
 use isochrone_types::{Datum, Error, Packed, SqlState, Type};
-use sqlparser::ast;
 
 use super::rows::computed;
-use super::{Binder, BoundQuery, Entry, ident};
+use super::{Binder, BoundQuery, Entry};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::Rel;
+
+/// The function of the session that takes the name of a cursor, and gives the keys of its row.
+pub const CURSOR_POSITION: &str = "cursor position";
 
 /// A `tid` has 48 bits.
 const TID_KEYS: std::ops::Range<i64> = -(1 << 47)..1 << 47;
@@ -138,29 +140,20 @@ impl Binder<'_> {
         table: &TableDescriptor,
         cols: &[ColId],
     ) -> Result<Expr, Error> {
-        let cursor = match e {
-            ast::Expr::CompoundIdentifier(parts)
-                if let [mark, cursor] = &parts[..]
-                    && mark.value == CURRENT_OF =>
-            {
-                cursor
-            }
-            _ => return self.condition(e, "WHERE"),
-        };
+        let ast::ExprKind::CurrentOf(cursor) = &e.kind else { return self.condition(e, "WHERE") };
         if table.view.is_some() || self.through(table).is_some() {
             return Err(Error::unsupported("WHERE CURRENT OF on a view"));
         }
         let name = self
-            .variable(None, None, &ident(cursor))?
-            .unwrap_or_else(|| Expr::constant(ident(cursor).into(), Type::Text));
-        let position = self.call(CURRENT_OF, vec![name], cursor.span)?;
+            .variable(None, None, cursor)?
+            .unwrap_or_else(|| Expr::constant(Datum::text(&cursor.value), Type::Text));
+        let position = self.call(CURSOR_POSITION, vec![name])?;
         let mut equal = Vec::new();
         for (id, column) in (1..).zip(key_of(table, cols)) {
             let table_id = table.table_id;
             let other = format!(
                 "cursor \"{}\" is not a simply updatable scan of table \"{}\"",
-                ident(cursor),
-                table.name
+                cursor.value, table.name
             );
             let value =
                 computed(&format!("key {id}"), vec![position.clone()], column.ty, move |a, _| match decoded(
@@ -169,7 +162,7 @@ impl Binder<'_> {
                     Datum::Null => Err(Error::new(SqlState::INVALID_CURSOR_STATE, other.clone())),
                     key => decoded(&key, id),
                 });
-            equal.push(self.operator("=", column, value, None)?);
+            equal.push(self.operator("=", column, value)?);
         }
         Ok(Expr::and(equal))
     }

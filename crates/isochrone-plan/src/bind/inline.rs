@@ -19,11 +19,10 @@ use std::sync::{Arc, Weak};
 use isochrone_base::sync::lock;
 use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::{Names, SessionView};
-use isochrone_syntax::parse::stack_bytes;
+use isochrone_syntax::ast;
 use isochrone_syntax::stack::{Depth, SHALLOW_BYTES};
 use isochrone_types::planner::Rule;
 use isochrone_types::{Error, Type};
-use sqlparser::ast;
 
 use super::routine::called;
 use super::{Binder, Bound, BoundQuery};
@@ -71,12 +70,11 @@ fn is_simple(call: &Call) -> bool {
         && call.result != Type::Void
         && !call.result.has_domain()
         && call.types.iter().all(|ty| !ty.has_domain() && !ty.is_row())
-        && stack_bytes(&routine.body) <= SHALLOW_BYTES
 }
 
 impl Binder<'_> {
     /// Binds a statement: a query or INSERT, UPDATE, DELETE. Others belong to the session.
-    pub fn statement(&mut self, statement: &ast::Statement) -> Result<Bound, Error> {
+    pub fn statement(&mut self, statement: &ast::Dml) -> Result<Bound, Error> {
         if self.inlining.is_active
             || !self.settings.planner.applies(Rule::InlineFunctions)
             || self.is_defining()
@@ -130,7 +128,10 @@ impl Binder<'_> {
                 .collect();
             // A collation would spread to the statement (CO1).
             let is_plain = trial.refusal().is_none() && trial.language.get().is_none();
-            let Some(arguments) = arguments.filter(|_| is_plain) else { return Ok(None) };
+            let Some(arguments) = arguments.filter(|_| is_plain && trial.views.stack_bytes <= SHALLOW_BYTES)
+            else {
+                return Ok(None);
+            };
             query.rel.rewrite(&mut |e| {
                 if let Kind::Param(n) = &mut e.kind {
                     *n = arguments[*n];

@@ -5,19 +5,27 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use isochrone_kv::Lock;
-use isochrone_syntax::parse::locks::{LockClause, RowWait, lock_clause, words};
+use isochrone_syntax::ast::{self, LockStrength, LockWait};
 use isochrone_types::{Error, SqlState};
-use sqlparser::ast;
 
 use super::Binder;
 use crate::expr::{ColId, Expr};
 use crate::rel::{Derivation, JoinKind, LockedTable, Locking, Rel};
 
-pub(super) fn not_lockable(lock: Lock, text: &str) -> Error {
+fn words(lock: LockStrength) -> &'static str {
+    match lock {
+        LockStrength::KeyShare => "FOR KEY SHARE",
+        LockStrength::Share => "FOR SHARE",
+        LockStrength::NoKeyUpdate => "FOR NO KEY UPDATE",
+        LockStrength::Update => "FOR UPDATE",
+    }
+}
+
+pub(super) fn not_lockable(lock: LockStrength, text: &str) -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{} {text}", words(lock)))
 }
 
-fn opaque(lock: Lock) -> Error {
+fn opaque(lock: LockStrength) -> Error {
     Error::unsupported(format!("{} of this view or subquery in FROM", words(lock)))
 }
 
@@ -25,7 +33,7 @@ fn opaque(lock: Lock) -> Error {
 struct Collector<'b, 'c> {
     binder: &'b Binder<'c>,
     /// Each clause with the columns of the items that it names.
-    clauses: Vec<(Range<ColId>, Lock, RowWait)>,
+    clauses: Vec<(Range<ColId>, LockStrength, LockWait)>,
     locking: Locking,
     /// Predicates from behind the barriers of policies.
     barriers: Vec<Expr>,
@@ -33,7 +41,7 @@ struct Collector<'b, 'c> {
 
 impl Collector<'_, '_> {
     /// As in PostgreSQL, the strongest lock counts. NOWAIT goes before SKIP LOCKED, and that before waiting.
-    fn clause_for(&self, cols: &[ColId]) -> Option<(Lock, RowWait)> {
+    fn clause_for(&self, cols: &[ColId]) -> Option<(LockStrength, LockWait)> {
         let naming = self.clauses.iter().filter(|(named, ..)| cols.iter().any(|col| named.contains(col)));
         naming.map(|(_, lock, wait)| (*lock, *wait)).reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)))
     }
@@ -50,6 +58,12 @@ impl Collector<'_, '_> {
                         "cannot be applied to the nullable side of an outer join",
                     ));
                 }
+                let lock = match lock {
+                    LockStrength::KeyShare => Lock::KeyShare,
+                    LockStrength::Share => Lock::Share,
+                    LockStrength::NoKeyUpdate => Lock::NoKeyUpdate,
+                    LockStrength::Update => Lock::Exclusive,
+                };
                 self.locking.tables.push(LockedTable {
                     table: table.clone(),
                     cols: cols.clone(),
@@ -139,19 +153,25 @@ impl Collector<'_, '_> {
 
 impl Binder<'_> {
     /// Locks the rows that the clauses of the present query name. Each table is locked once.
-    pub(super) fn lock_rows(&mut self, mut rel: Rel, written: &[ast::LockClause]) -> Result<Rel, Error> {
+    pub(super) fn lock_rows(&mut self, mut rel: Rel, written: &[ast::LockingClause]) -> Result<Rel, Error> {
         let mut clauses = Vec::new();
         for clause in written {
-            let LockClause { lock, of, wait } = lock_clause(clause)?;
-            let Some(of) = of else {
+            let (lock, wait) = (clause.strength, clause.wait);
+            if clause.of.is_empty() {
                 clauses.push((0..ColId::MAX, lock, wait));
-                continue;
-            };
-            let (before, items) = (clauses.len(), self.scope().from_items.iter());
-            clauses
-                .extend(items.filter(|(name, _)| **name == *of).map(|(_, cols)| (cols.clone(), lock, wait)));
-            if clauses.len() == before {
-                return Err(not_in_from(&rel, &of, lock));
+            }
+            for of in &clause.of {
+                isochrone_syntax::compile::step();
+                if of.schema.is_some() {
+                    let message = format!("{} must specify unqualified relation names", words(lock));
+                    return Err(self.at(Error::syntax(message), of.span));
+                }
+                let before = clauses.len();
+                let named = self.scope().from_items.iter().filter(|(name, _)| **name == *of.name);
+                clauses.extend(named.map(|(_, cols)| (cols.clone(), lock, wait)));
+                if clauses.len() == before {
+                    return Err(self.at(not_in_from(&rel, &of.name, lock), of.span));
+                }
             }
         }
         let locking = Locking { tables: Vec::new(), derived: Vec::new(), predicates: Vec::new() };
@@ -166,7 +186,7 @@ impl Binder<'_> {
     }
 }
 
-fn not_in_from(rel: &Rel, name: &str, lock: Lock) -> Error {
+fn not_in_from(rel: &Rel, name: &str, lock: LockStrength) -> Error {
     let mut is_with_query = false;
     rel.visit_rels(&mut |rel| is_with_query |= matches!(rel, Rel::Cte { alias, .. } if **alias == *name));
     if is_with_query {

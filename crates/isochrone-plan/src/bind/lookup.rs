@@ -20,14 +20,14 @@ use isochrone_catalog::origin::Origin;
 use isochrone_catalog::routines::{BodyNames, Routine};
 use isochrone_catalog::stored::listed_type;
 use isochrone_catalog::{Names, SessionView, builtin};
+use isochrone_syntax::ast;
 use isochrone_syntax::name::Name;
 use isochrone_types::function::is_of_extension;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, text};
-use sqlparser::ast::{self, ArrayElemTypeDef, DataType};
 
 use super::Binder;
 use super::formula::fixed_settings;
-use super::types::{array_of, data_type, resolve_declared};
+use super::types::{built_in_element, declared_element, with_bounds};
 
 /// Does the search path decide what a literal of this type means?
 pub(super) fn follows_path(ty: Type) -> bool {
@@ -190,39 +190,31 @@ impl Binder<'_> {
     }
 
     /// The type that the text names. A domain stays one.
-    pub(crate) fn declared_type(&self, t: &DataType) -> Result<Type, Error> {
-        use ArrayElemTypeDef::{Qualified, SquareBracket};
-        if let DataType::Array(SquareBracket(element, _) | Qualified(element, _)) = t {
-            return array_of(self.declared_type(element)?);
-        }
-        let (error, names) = match (data_type(t), self.catalog.names()) {
-            (Err(error), Some(names)) => (error, names),
+    pub(crate) fn declared_type(&self, t: &ast::TypeName) -> Result<Type, Error> {
+        self.element_type(t).and_then(|ty| with_bounds(ty, t)).map_err(|error| self.at(error, t.name.span))
+    }
+
+    fn element_type(&self, t: &ast::TypeName) -> Result<Type, Error> {
+        let (name, names) = match (built_in_element(t), self.catalog.names()) {
+            (Err(_), Some(names)) => (&t.name, names),
             (builtin, _) => return builtin,
         };
-        // The parser takes some names, such as `datetime`, for the built-in types of other dialects.
-        let written: Option<&ast::ObjectName> =
-            if let DataType::Custom(name, _) = t { Some(name) } else { None };
-        let Ok(name) = written.map_or_else(|| Name::parse(&t.to_string()), Name::of) else {
-            return Err(error);
-        };
         if let Some(stored) = &self.stored {
-            let is_bare = name.schema.is_none() && !matches!(t, DataType::Custom(_, m) if !m.is_empty());
+            let is_bare = name.schema.is_none() && t.modifiers.is_empty();
             if let Some(ty) = listed_type(&stored.oids, &name.name, names).filter(|_| is_bare) {
                 self.note_object(ty.oid());
                 return Ok(ty);
             }
-        } else if let Some((_, sources)) = self.recorded_sources() {
-            match sources.iter().find(|s| s.is_written(name.schema.as_deref(), &name.name)) {
-                Some(source) => return Ok(Type::from_oid(source.oid).unwrap_or(Type::row_of(source.oid))),
-                None if written.is_some() => return Err(error),
-                // Earlier releases did not record the names that the parser takes for built-in types.
-                None => {}
-            }
+        } else if let Some((_, sources)) = self.recorded_sources()
+            && let Some(source) = sources.iter().find(|s| s.is_written(name.schema.as_deref(), &name.name))
+        {
+            return Ok(Type::from_oid(source.oid).unwrap_or(Type::row_of(source.oid)));
         }
+        // Earlier releases did not record names that other dialects have built in, such as `datetime`.
         self.look_up(names, |names| {
-            let ty = resolve_declared(t, names)?;
+            let ty = declared_element(t, names)?;
             self.note_object(ty.oid());
-            self.note_type(&name, written, ty, names).map(|()| ty)
+            self.note_type(name, ty, names).map(|()| ty)
         })
     }
 

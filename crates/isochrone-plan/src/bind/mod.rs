@@ -1,7 +1,7 @@
 //! The binder: from the parser's tree to typed expressions and relational trees. Every name, type and meaning is
 //! settled here, once; nothing later looks at names or infers types.
 //!
-//! * [`expr`](self) operands and operators, coercion, functions, subqueries
+//! * `expr` operands and subqueries; `operators`; `coercion`; `function` calls; `table_functions` calls in FROM
 //! * `query` SELECT and ordering; `select_list`; `set_operations`; `locking`; `from` the FROM clause; `with`; `grouping`
 //! * `window` window functions; `sets` set-returning functions; `ordered_set` WITHIN GROUP
 //! * `dml` INSERT, UPDATE, DELETE
@@ -18,6 +18,7 @@
 pub(crate) mod assign;
 pub mod body;
 mod changes;
+mod coercion;
 mod collation;
 mod conflict;
 mod containers;
@@ -36,6 +37,7 @@ pub mod log_functions;
 mod lookup;
 mod merge;
 mod moments;
+mod operators;
 mod ordered_set;
 mod overloads;
 mod permissions;
@@ -53,6 +55,7 @@ mod sets;
 pub mod signature;
 mod support;
 mod system;
+mod table_functions;
 pub mod types;
 pub(crate) mod users;
 mod variables;
@@ -65,28 +68,24 @@ mod with;
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{Generated, TableDescriptor};
-use isochrone_catalog::names::{SYSTEM, no_schema};
 use isochrone_catalog::relation::CatalogView;
+use isochrone_syntax::Span;
+use isochrone_syntax::ast;
 use isochrone_syntax::compile;
-use isochrone_syntax::parse::{Places, parse_expression};
+use isochrone_syntax::parser::parse_expression;
 use isochrone_syntax::stack::Depth;
-use isochrone_types::function::is_of_extension;
 use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
-use sqlparser::ast;
-use sqlparser::tokenizer::Span;
 
 use crate::bind::session_names::SessionNames;
 use crate::expr::{ColId, Expr};
 use crate::rel::{Aggregate, OutCol, Rel, SetCall};
 
 pub use dml::{BoundConflict, BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
+pub use identity::CURSOR_POSITION;
 pub use merge::{BoundMerge, BoundMergeAction, BoundMergeClause};
 pub use moments::fix_literals;
 pub(crate) use rows::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
-
-/// An identifier as PostgreSQL folds it.
-pub use isochrone_syntax::fold as ident;
 
 /// Joins or WITH queries in a row that [`Depth::Shallow`] holds.
 const SHALLOW_ROW_MAX: usize = 12;
@@ -186,6 +185,8 @@ pub(crate) struct Scope {
     /// Why aggregates are not allowed here.
     pub no_aggregates: Option<&'static str>,
     pub in_aggregate: bool,
+    /// No name here means a variable of a routine.
+    pub hides_variables: bool,
     /// It has a FROM clause, if only of tables without columns.
     pub has_from: bool,
     /// The tables, views and subqueries in FROM, each with the column ids that were made for it.
@@ -204,7 +205,10 @@ pub(crate) struct Scope {
 pub struct Binder<'a> {
     pub(crate) catalog: &'a dyn CatalogView,
     pub(crate) settings: &'a Settings,
-    pub(crate) places: Places<'a>,
+    /// The text that errors point into. It is empty while a stored definition is bound.
+    source: &'a str,
+    /// The strings of that text, by the address of their value, which copies of a literal share.
+    strings: Vec<(usize, Span)>,
     pub(crate) params: Vec<Option<Type>>,
     /// Each time that a parameter without a type got one: its number, and that type with its modifier.
     pub(crate) inferred: Vec<(usize, Type)>,
@@ -255,7 +259,6 @@ pub struct Binder<'a> {
     pub(crate) joins: usize,
     /// The stored expression that is being bound, if one is.
     pub(crate) stored: Option<Stored>,
-    /// The stack that this runs on.
     /// The stack that it runs on.
     pub(crate) depth: Depth,
     /// It is not enough: nothing was bound.
@@ -299,7 +302,8 @@ impl<'a> Binder<'a> {
         Binder {
             catalog,
             settings,
-            places: Places::new(source),
+            source,
+            strings: Vec::new(),
             params: param_types.iter().map(|t| t.filter(|t| *t != Type::Unknown)).collect(),
             inferred: Vec::new(),
             cols: Vec::new(),
@@ -334,25 +338,32 @@ impl<'a> Binder<'a> {
     }
 
     /// [`Binder::statement`] before its scalar calls are inlined.
-    fn statement_as_written(&mut self, statement: &ast::Statement) -> Result<Bound, Error> {
-        self.at_top = matches!(statement, ast::Statement::Query(_));
+    fn statement_as_written(&mut self, statement: &ast::Dml) -> Result<Bound, Error> {
+        self.at_top = true;
+        self.dml(statement)
+    }
+
+    /// A statement, or one of its WITH clause.
+    fn dml(&mut self, statement: &ast::Dml) -> Result<Bound, Error> {
         match statement {
-            ast::Statement::Query(q) => match q.body.as_ref() {
-                ast::SetExpr::Insert(s)
-                | ast::SetExpr::Update(s)
-                | ast::SetExpr::Delete(s)
-                | ast::SetExpr::Merge(s) => {
-                    self.with_clause(q.with.as_ref())?;
-                    self.statement(s)
-                }
-                _ => Ok(Bound::Query(self.query(q, false)?)),
-            },
-            ast::Statement::Insert(i) => self.change(|b| Ok(Bound::Insert(Box::new(b.insert(i)?)))),
-            ast::Statement::Update(u) => self.change(|b| Ok(Bound::Update(Box::new(b.update(u)?)))),
-            ast::Statement::Delete(d) => self.change(|b| Ok(Bound::Delete(Box::new(b.delete(d)?)))),
-            ast::Statement::Merge(m) => self.merge(m),
-            ast::Statement::Call(f) => self.call_statement(f).map(Bound::Query),
-            _ => Err(Error::unsupported("this statement")),
+            ast::Dml::Query(q) => self.query(q, false).map(Bound::Query),
+            ast::Dml::Insert(i) => {
+                self.with_clause(i.with.as_ref())?;
+                self.change(|b| Ok(Bound::Insert(Box::new(b.insert(i)?))))
+            }
+            ast::Dml::Update(u) => {
+                self.with_clause(u.with.as_ref())?;
+                self.change(|b| Ok(Bound::Update(Box::new(b.update(u)?))))
+            }
+            ast::Dml::Delete(d) => {
+                self.with_clause(d.with.as_ref())?;
+                self.change(|b| Ok(Bound::Delete(Box::new(b.delete(d)?))))
+            }
+            ast::Dml::Merge(m) => self.with_clause(m.with.as_ref()).and_then(|()| self.merge(m)),
+            ast::Dml::Call(call) => {
+                self.at_top = false;
+                self.call_statement(call).map(Bound::Query).map_err(|error| self.at(error, call.name.span))
+            }
         }
     }
 
@@ -416,11 +427,9 @@ impl<'a> Binder<'a> {
             .collect()
     }
 
+    /// Gives an error this position, unless it has one.
     pub(crate) fn at(&self, error: Error, span: Span) -> Error {
-        match self.places.position(span.start) {
-            Some(p) => error.with_position(p),
-            None => error,
-        }
+        span.locate(error, self.source)
     }
 
     pub(crate) fn scope(&mut self) -> &mut Scope {
@@ -433,7 +442,6 @@ impl<'a> Binder<'a> {
         schema: Option<&str>,
         qualifier: Option<&str>,
         name: &str,
-        span: Span,
     ) -> Result<ColId, Error> {
         compile::step();
         let mut qualifier_seen = false;
@@ -455,7 +463,7 @@ impl<'a> Binder<'a> {
                             SqlState::AMBIGUOUS_COLUMN,
                             format!("column reference \"{name}\" is ambiguous"),
                         );
-                        return Err(self.at(error, span));
+                        return Err(error);
                     }
                     found = Some(e.col);
                 }
@@ -477,7 +485,7 @@ impl<'a> Binder<'a> {
             Some(q) => Error::new(SqlState::UNDEFINED_COLUMN, format!("column {q}.{name} does not exist")),
             None => Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")),
         };
-        Err(self.at(error, span))
+        Err(error)
     }
 
     /// Runs `f` with a context for folding.
@@ -499,32 +507,6 @@ impl<'a> Binder<'a> {
         if others > SHALLOW_ROW_MAX { self.needs(Depth::Deep) } else { Ok(()) }
     }
 
-    /// The name of a function. All of them are built in; those of extensions may be called by the schema of the extension.
-    pub(crate) fn function_name(&self, name: &ast::ObjectName) -> Result<String, Error> {
-        let mut parts = name_parts(name)?;
-        let function = parts.pop().unwrap_or_default();
-        let error = match parts.last() {
-            None => return Ok(function),
-            Some(schema) if schema == "information_schema" && function.starts_with("_pg_") => {
-                return Ok(function);
-            }
-            Some(schema) if schema == SYSTEM || is_of_extension(&function) => {
-                return Ok(function);
-            }
-            Some(schema)
-                if let Some(f) = crate::bind::log_functions::find(&format!("{schema}.{function}")) =>
-            {
-                return Ok(f.name.to_owned());
-            }
-            Some(schema) if !self.catalog.has_schema(schema) => no_schema(schema),
-            Some(schema) => {
-                let message = format!("function {schema}.{function} does not exist");
-                Error::new(SqlState::UNDEFINED_FUNCTION, message)
-            }
-        };
-        Err(self.at(error, sqlparser::ast::Spanned::span(name)))
-    }
-
     /// Binds the text of a stored expression over a table's columns.
     pub(crate) fn stored_expr(
         &mut self,
@@ -534,18 +516,22 @@ impl<'a> Binder<'a> {
     ) -> Result<Expr, Error> {
         let ast = parse_expression(text)?;
         self.needs(ast.depth())?;
+        self.stored_tree(&ast, Stored { oids: isochrone_catalog::stored::split(text).0, ..stored }, entries)
+    }
+
+    fn stored_tree(&mut self, tree: &ast::Expr, stored: Stored, entries: Vec<Entry>) -> Result<Expr, Error> {
         let scopes = std::mem::take(&mut self.scopes);
-        let places = std::mem::replace(&mut self.places, Places::new(""));
+        let source = std::mem::take(&mut self.source);
         self.scopes.push(Scope { entries, no_aggregates: Some(stored.plural()), ..Scope::default() });
         let wanted = self.plain(stored.yields).ok().filter(|ty| lookup::follows_path(*ty));
-        let outer = self.stored.replace(Stored { oids: isochrone_catalog::stored::split(text).0, ..stored });
+        let outer = self.stored.replace(stored);
         // A bare literal that names an object is read here, where the session's search path does not count.
-        let bound = self.expr(&ast).and_then(|e| match wanted {
+        let bound = self.expr(tree).and_then(|e| match wanted {
             Some(ty) if e.ty == Type::Unknown => self.coerce(e, ty),
             _ => Ok(e),
         });
         self.scopes = scopes;
-        self.places = places;
+        self.source = source;
         self.stored = outer;
         bound
     }
@@ -645,25 +631,4 @@ pub fn check_stored(
 /// 54001.
 pub fn too_many(message: String) -> Error {
     Error::new(SqlState::STATEMENT_TOO_COMPLEX, message)
-}
-
-/// A name's parts, folded. 0A000 for what is no plain name.
-pub fn name_parts(name: &ast::ObjectName) -> Result<Vec<String>, Error> {
-    name.0
-        .iter()
-        .map(|p| match p {
-            ast::ObjectNamePart::Identifier(i) => Ok(ident(i)),
-            ast::ObjectNamePart::Function(_) => Err(Error::unsupported("a function as a name")),
-        })
-        .collect()
-}
-
-/// Schema and name; a database name in front is dropped.
-pub fn qualified_name(name: &ast::ObjectName) -> Result<(Option<String>, String), Error> {
-    let mut parts = name_parts(name)?;
-    let last = parts.pop().ok_or_else(|| Error::syntax("empty name"))?;
-    if parts.len() > 2 {
-        return Err(Error::syntax(format!("improper qualified name (too many dotted names): {name}")));
-    }
-    Ok((parts.pop(), last))
 }

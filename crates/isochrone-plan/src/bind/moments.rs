@@ -9,10 +9,9 @@ use std::sync::Arc;
 use isochrone_catalog::Names;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
-use isochrone_syntax::parse::OffsetCursor;
+use isochrone_syntax::Span;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::{Category, Datum, Error, Settings, Type, text};
-use sqlparser::tokenizer::Span;
 
 use super::lookup::{follows_path, settings_with};
 use super::{Binder, Stored};
@@ -24,7 +23,7 @@ pub(super) struct Moments {
     /// By the address of the value, which copies of a literal share.
     strings: BTreeMap<usize, (Arc<str>, Span)>,
     /// Those that were read as dates, times or names, as they are to be kept.
-    read: BTreeMap<Span, String>,
+    read: BTreeMap<(u32, u32), String>,
     /// The text is a stored expression, and no query.
     stored: bool,
 }
@@ -32,10 +31,10 @@ pub(super) struct Moments {
 impl Moments {
     /// The text with these literals in ISO form.
     pub fn fix(&self, text: &str) -> String {
-        let (mut offsets, mut out, mut copied) = (OffsetCursor::new(text), String::new(), 0);
-        for (span, iso) in &self.read {
-            out.extend([&text[copied..offsets.byte(span.start)], "'", iso, "'"]);
-            copied = offsets.byte(span.end);
+        let (mut out, mut copied) = (String::new(), 0);
+        for ((start, end), iso) in &self.read {
+            out.extend([&text[copied..*start as usize], "'", iso, "'"]);
+            copied = *end as usize;
         }
         out + &text[copied..]
     }
@@ -66,12 +65,11 @@ pub fn fix_literals(
 
 impl Binder<'_> {
     /// A string without a type.
-    pub(super) fn string_literal(&mut self, value: String, span: Span) -> Expr {
-        let value: Arc<str> = value.into();
+    pub(super) fn string_literal(&mut self, value: Arc<str>, span: Span) -> Expr {
         // The texts of other definitions have no places.
         if self.is_new_text()
             && let Some(moments) = &mut self.moments
-            && span != Span::empty()
+            && span.is_known()
         {
             moments.strings.insert(value.as_ptr().addr(), (value.clone(), span));
         }
@@ -81,7 +79,7 @@ impl Binder<'_> {
     /// Is the text at hand that of a definition which the session is creating?
     pub(super) fn is_new_text(&self) -> bool {
         let is_own = |moments: &Moments| moments.stored && self.calls.defaults == 0;
-        self.moments.as_ref().is_some_and(|moments| is_own(moments) || !self.places.text.is_empty())
+        self.moments.as_ref().is_some_and(|moments| is_own(moments) || !self.source.is_empty())
     }
 
     /// The string was read as this value.
@@ -90,13 +88,13 @@ impl Binder<'_> {
         let Some((_, span)) = moments.strings.get(&string.as_ptr().addr()) else { return };
         let element = ty.element().unwrap_or(ty);
         if element.subtype().unwrap_or(element).category() == Category::DateTime {
-            moments.read.insert(*span, text::to_text(value, &ty, &Settings::default()));
+            moments.read.insert((span.start, span.end), text::to_text(value, &ty, &Settings::default()));
         } else if let Some(names) = self.catalog.names().filter(|_| follows_path(ty)) {
             let qualified =
                 text::to_text(value, &ty, &settings_with(&Names { path: [].into(), ..names.clone() }));
             // What is built in stays as it was written.
             if qualified.contains('.') {
-                moments.read.insert(*span, qualified.replace('\'', "''"));
+                moments.read.insert((span.start, span.end), qualified.replace('\'', "''"));
             }
         }
     }

@@ -5,15 +5,14 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use isochrone_catalog::relation::SessionFunction;
+use isochrone_syntax::ast;
 use isochrone_types::{
     CastContext, Datum, Error, EvalContext, SqlState, Type, aggregate, can_cast, common_type, compare,
     resolve_operator,
 };
-use sqlparser::ast::{self, FunctionArg};
-use sqlparser::tokenizer::Span;
 
 use super::Binder;
-use super::function::{argument, no_function};
+use super::function::no_function;
 use crate::expr::{Expr, Function, Kind};
 use crate::rel::{Aggregate, SortKey};
 
@@ -47,13 +46,7 @@ fn plain(name: &str, types: &[Type], filter: Vec<Expr>) -> Result<Aggregate, Err
 }
 
 impl Binder<'_> {
-    pub(super) fn ordered_set_call(
-        &mut self,
-        name: &str,
-        f: &ast::Function,
-        direct: &[FunctionArg],
-        span: Span,
-    ) -> Result<Expr, Error> {
+    pub(super) fn ordered_set_call(&mut self, name: &str, f: &ast::Call) -> Result<Expr, Error> {
         if aggregate::is_aggregate(name) {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
@@ -64,21 +57,21 @@ impl Binder<'_> {
             return Err(Error::unsupported(format!("OVER for ordered-set aggregate {name}")));
         }
         let nested = std::mem::replace(&mut self.scope().in_aggregate, true);
-        let direct = direct.iter().map(|a| self.expr(argument(a)?)).collect::<Result<Vec<_>, _>>()?;
+        let direct = self.unnamed_arguments(f)?;
         let keys = self.sort_keys(&f.within_group)?;
         let filter = f.filter.iter().map(|e| self.condition(e, "FILTER")).collect::<Result<Vec<_>, _>>()?;
         self.scope().in_aggregate = nested;
         let missing = no_function(name, direct.iter().chain(keys.iter().map(|k| &k.expr)));
         let value = match (name, direct.len(), keys.len()) {
             ("mode", 0, 1) | ("percentile_disc" | "percentile_cont", 1, 1) => {
-                self.of_sorted_values(name, direct, keys, filter, span)?
+                self.of_sorted_values(name, direct, keys, filter)?
             }
             ("rank" | "dense_rank" | "percent_rank" | "cume_dist", n, m) if n == m => {
-                Some(self.hypothetical(name, direct, keys, filter, span)?)
+                Some(self.hypothetical(name, direct, keys, filter)?)
             }
             _ => None,
         };
-        value.ok_or_else(|| self.at(missing, span))
+        value.ok_or(missing)
     }
 
     /// `None` if the types do not fit.
@@ -88,7 +81,6 @@ impl Binder<'_> {
         mut direct: Vec<Expr>,
         mut order: Vec<SortKey>,
         mut filter: Vec<Expr>,
-        span: Span,
     ) -> Result<Option<Expr>, Error> {
         let fitting = |e: &Expr, types: [Type; 2]| {
             types.into_iter().find(|ty| can_cast(&e.ty, ty, CastContext::Implicit))
@@ -105,7 +97,7 @@ impl Binder<'_> {
             return Err(Error::unsupported(format!("{name} of arrays")));
         }
         filter.push(Expr::new(Kind::IsNull(Box::new(value.clone())), Type::Bool).negated(true));
-        let values = self.aggregate_call(span, |_| {
+        let values = self.aggregate_call(|_| {
             Ok(Aggregate { args: vec![value], order, ..plain("array_agg", &[ty], filter)? })
         })?;
         let Some(fraction) = direct.pop() else {
@@ -139,7 +131,6 @@ impl Binder<'_> {
         direct: Vec<Expr>,
         keys: Vec<SortKey>,
         filter: Vec<Expr>,
-        span: Span,
     ) -> Result<Expr, Error> {
         let (mut values, mut given, mut directions) = (Vec::new(), Vec::new(), Vec::new());
         for (e, key) in direct.into_iter().zip(keys) {
@@ -172,11 +163,8 @@ impl Binder<'_> {
         };
         let all = Aggregate { args: values, ..plain("count", &[], filter)? };
         // The direct arguments go along, to be checked against GROUP BY.
-        let args = [
-            vec![self.aggregate_call(span, |_| Ok(before))?, self.aggregate_call(span, |_| Ok(all))?],
-            given,
-        ]
-        .concat();
+        let args =
+            [vec![self.aggregate_call(|_| Ok(before))?, self.aggregate_call(|_| Ok(all))?], given].concat();
         let n = |d: &Datum| d.as_i64().unwrap_or(0);
         Ok(match name {
             "percent_rank" => call(name, args, Type::Float8, move |a, _| {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::{TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::permissions::denied;
 use isochrone_catalog::roles::PUBLIC;
-use isochrone_syntax::parse::parse_expression;
+use isochrone_syntax::parser::parse_expression;
 use isochrone_types::{Error, Type};
 
 use super::{Binder, Bound, BoundConflictAction, Scope};
@@ -56,7 +56,7 @@ impl Binder<'_> {
         cols: &[ColId],
     ) -> Result<Expr, Error> {
         let tree = parse_expression(text)?;
-        self.needs(tree.depth())?;
+        self.enter(&tree)?;
         let entries = self.source_entries(source, table, cols, &source.name.as_str().into());
         self.scopes.push(Scope { entries, no_aggregates: Some("policy expressions"), ..Scope::default() });
         self.condition(&tree, "POLICY")

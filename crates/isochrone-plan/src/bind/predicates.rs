@@ -1,16 +1,12 @@
-//! Binding of BETWEEN, OVERLAPS, pg_trgm's operators, and subqueries that stand for a row of several values.
+//! Binding of BETWEEN, pg_trgm's operators, and subqueries that stand for a row of several values.
 //!
 //! Missing (0A000): volatile functions where these would evaluate them more than once.
 
+use isochrone_syntax::ast::{self, LockWait};
 use isochrone_syntax::compile;
-use isochrone_syntax::parse::forms::SYMMETRIC_BOUND;
-use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::{CastContext, Category, Datum, Error, Type};
-use sqlparser::ast::{self, BinaryOperator};
-use sqlparser::tokenizer::Span;
 
-use super::expr::strip;
-use super::rows::{construct, constructed};
+use super::rows::construct;
 use super::{Binder, BoundQuery};
 use crate::expr::{Comparison, Expr, Kind, QuantOp, Sub, SubKind};
 use crate::rel::Rel;
@@ -21,17 +17,11 @@ impl Binder<'_> {
         x: &ast::Expr,
         low: &ast::Expr,
         high: &ast::Expr,
+        symmetric: bool,
     ) -> Result<Expr, Error> {
-        let (low, symmetric) = match low {
-            ast::Expr::Prefixed { prefix, value } if prefix.value == SYMMETRIC_BOUND => (&**value, true),
-            _ => (low, false),
-        };
         let (x, low, high) = (self.expr(x)?, self.expr(low)?, self.expr(high)?);
         let mut within = |x: Expr, low, high| {
-            Ok(Expr::and(vec![
-                self.operator(">=", x.clone(), low, None)?,
-                self.operator("<=", x, high, None)?,
-            ]))
+            Ok(Expr::and(vec![self.operator(">=", x.clone(), low)?, self.operator("<=", x, high)?]))
         };
         if !symmetric {
             return within(x, low, high);
@@ -51,44 +41,32 @@ impl Binder<'_> {
     /// The distance of two texts, or whether they are as similar as the session's threshold.
     pub(super) fn trigram_operation(&mut self, op: &str, texts: Vec<Expr>) -> Result<Expr, Error> {
         if op == "<->" {
-            return self.call("similarity_dist", texts, Span::empty());
+            return self.call("similarity_dist", texts);
         }
         let name = Expr::constant("pg_trgm.similarity_threshold".into(), Type::Text);
-        let setting = self.call("current_setting", vec![name, Expr::bool(true)], Span::empty())?;
+        let setting = self.call("current_setting", vec![name, Expr::bool(true)])?;
         let threshold = super::rows::computed("threshold", vec![setting], Type::Text, |a, _| {
             Ok(Datum::text(a[0].as_str().filter(|s| !s.is_empty()).unwrap_or("0.3")))
         });
         let threshold = self.cast_to(threshold, Type::Float8, CastContext::Explicit)?;
-        let similarity = self.call("similarity", texts, Span::empty())?;
-        self.operator(">=", similarity, threshold, None)
+        let similarity = self.call("similarity", texts)?;
+        self.operator(">=", similarity, threshold)
     }
 
-    /// Is it an operation for [`Binder::row_operation`]?
-    pub(super) fn is_row_operation(left: &Expr, op: &BinaryOperator, right: &ast::Expr) -> bool {
-        *op == BinaryOperator::Overlaps
-            || constructed(left).is_some() && matches!(strip(right), ast::Expr::Subquery(_))
-    }
-
-    /// OVERLAPS, or a row compared with the rows of a subquery: with its only one, or with `all` or any of them.
-    pub(super) fn row_operation(
+    /// A row compared with the rows of a subquery: with its only one, or with `all` or any of them.
+    pub(super) fn row_with_query(
         &mut self,
         left: Expr,
-        op: &BinaryOperator,
-        right: &ast::Expr,
+        op: &ast::Operator,
+        query: &ast::Query,
         all: Option<bool>,
     ) -> Result<Expr, Error> {
-        let (ast::Expr::Subquery(query), false) = (strip(right), *op == BinaryOperator::Overlaps) else {
-            return match (constructed(&left), constructed(&self.expr(right)?)) {
-                (Some(a @ [_, _]), Some(b @ [_, _])) => self.call("overlaps", [a, b].concat(), Span::empty()),
-                _ => Err(Error::syntax("OVERLAPS takes two pairs of values")),
-            };
-        };
         if left.is_volatile() {
             return Err(Error::unsupported("comparing a volatile row with a subquery"));
         }
         let BoundQuery { rel, out } = self.query(query, false)?;
         let row = construct(out.iter().map(|o| Expr::col(o.col, o.ty)).collect())?;
-        let holds = self.operator(&super::expr::operator_symbol(op)?, left, row, None)?;
+        let holds = self.operator(&op.symbol, left, row)?;
         let col = self.new_col("?column?", Type::Bool);
         let rel = Rel::Project { input: Box::new(rel), exprs: vec![(col, holds)] };
         let kind =
@@ -103,7 +81,7 @@ impl Binder<'_> {
         let (mut nodes, mut varies) = (0, false);
         rel.visit_rels(&mut |r| {
             nodes += 1;
-            varies |= matches!(r, Rel::Lock { locking, .. } if locking.tables.iter().any(|t| t.wait == RowWait::Skip));
+            varies |= matches!(r, Rel::Lock { locking, .. } if locking.tables.iter().any(|t| t.wait == LockWait::SkipLocked));
             r.exprs(&mut |e| varies |= e.is_volatile());
         });
         if varies && out.len() > 1 {

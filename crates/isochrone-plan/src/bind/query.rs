@@ -2,43 +2,22 @@
 
 use std::collections::BTreeSet;
 
+use isochrone_syntax::ast::{self, Direction, ExprKind, Literal, LockWait, QueryBody};
 use isochrone_syntax::compile::check_list;
-use isochrone_syntax::parse::locks::lock_clause;
 use isochrone_types::cast::can_cast;
 use isochrone_types::{Error, SqlState, Type, common_type};
-use sqlparser::ast::{self, Distinct, LimitClause, OrderByKind, SetExpr};
 
-use super::expr::strip;
 use super::locking::not_lockable;
-use super::{Binder, BoundQuery, Entry, Scope, ident};
+use super::{Binder, BoundQuery, Entry, Scope};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{OutCol, Rel, SortKey};
 
-/// The parts of a query around its body.
-#[derive(Default)]
-pub(super) struct Around<'q> {
-    order: Vec<&'q ast::OrderByExpr>,
-    limit: Option<&'q ast::Expr>,
-    offset: Option<&'q ast::Expr>,
-    locks: &'q [ast::LockClause],
-    ties: bool,
-}
-
-impl Around<'_> {
-    /// Has the query in brackets one of these clauses too?
-    fn repeats(&self, q: &ast::Query) -> bool {
-        !self.order.is_empty() && q.order_by.is_some()
-            || !self.locks.is_empty() && !q.locks.is_empty()
-            || self.limit.or(self.offset).is_some() && (q.limit_clause.is_some() || q.fetch.is_some())
-    }
-}
-
 /// Descending? NULLs first?
-pub(crate) fn direction(o: &ast::OrderByOptions) -> Result<(bool, bool), Error> {
-    let desc = match &o.sort {
-        None | Some(ast::OrderBySort::Asc) => false,
-        Some(ast::OrderBySort::Desc) => true,
-        Some(ast::OrderBySort::Using(op)) => match op.to_string().trim_start_matches("pg_catalog.") {
+pub(crate) fn direction(o: &ast::SortKey) -> Result<(bool, bool), Error> {
+    let desc = match &o.direction {
+        Direction::Ascending => false,
+        Direction::Descending => true,
+        Direction::Using(op) => match &*op.symbol {
             "<" | "~<~" => false,
             ">" | "~>~" => true,
             other => return Err(Error::unsupported(format!("ORDER BY USING {other}"))),
@@ -64,14 +43,9 @@ pub(super) fn check_comparable(ty: Type) -> Result<(), Error> {
 
 /// The place among so many output columns that a constant in ORDER BY or GROUP BY stands for.
 pub(super) fn position(e: &ast::Expr, columns: usize, clause: &str) -> Result<Option<usize>, Error> {
-    let number = match strip(e) {
-        ast::Expr::Value(v) if !matches!(v.value, ast::Value::Placeholder(_)) => v.to_string(),
-        ast::Expr::UnaryOp { op: ast::UnaryOperator::Minus, expr }
-            if let ast::Expr::Value(v) = &**expr
-                && let ast::Value::Number(n, _) = &v.value =>
-        {
-            format!("-{n}")
-        }
+    let number = match &e.kind {
+        ExprKind::Literal(Literal::Number(n)) => n.as_str(),
+        ExprKind::Literal(_) => "",
         _ => return Ok(None),
     };
     match number.parse::<i32>() {
@@ -87,129 +61,50 @@ pub(super) fn position(e: &ast::Expr, columns: usize, clause: &str) -> Result<Op
 impl Binder<'_> {
     /// Binds a query. With `keep_unknown`, columns of untyped literals stay `unknown`: the caller gives them a type.
     pub fn query(&mut self, q: &ast::Query, keep_unknown: bool) -> Result<BoundQuery, Error> {
-        self.query_of(q, keep_unknown, None, None)
+        self.query_of(q, keep_unknown, None)
     }
 
     /// As [`Binder::query`]; `recursive` is its own place among the WITH queries in sight, if it is a UNION that may read itself.
-    /// `outer`: the clauses behind its brackets, which count as its own.
     pub(super) fn query_of(
         &mut self,
         q: &ast::Query,
         keep_unknown: bool,
-        recursive: Option<(usize, &[ast::Cte])>,
-        outer: Option<&Around>,
+        recursive: Option<(usize, &ast::Cte)>,
     ) -> Result<BoundQuery, Error> {
         if let Some(stored) = &self.stored {
             let message = format!("cannot use subquery in {}", stored.singular());
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        if q.for_clause.is_some()
-            || q.settings.is_some()
-            || q.format_clause.is_some()
-            || !q.pipe_operators.is_empty()
-        {
-            return Err(Error::unsupported("this clause of a query"));
-        }
         let visible = self.cte_scope.len();
         self.with_clause(q.with.as_ref())?;
-        let mut around = Around { locks: &q.locks, ..Around::default() };
-        if let Some(o) = &q.order_by {
-            match &o.kind {
-                OrderByKind::Expressions(keys) => around.order.extend(keys),
-                OrderByKind::All(_) => return Err(Error::unsupported("ORDER BY ALL")),
-            }
-        }
-        match &q.limit_clause {
-            None => {}
-            Some(LimitClause::LimitOffset { limit, offset, limit_by }) => {
-                if !limit_by.is_empty() {
-                    return Err(Error::unsupported("LIMIT BY"));
-                }
-                around.limit = limit.as_ref();
-                around.offset = offset.as_ref().map(|o| &o.value);
-            }
-            Some(LimitClause::OffsetCommaLimit { .. }) => {
-                return Err(Error::syntax("LIMIT #,# syntax is not supported")
-                    .with_hint("Use separate LIMIT and OFFSET clauses."));
-            }
-        }
-        let one = ast::Expr::value(ast::Value::Number("1".to_owned(), false));
-        if let Some(f) = &q.fetch {
-            if f.percent {
-                return Err(Error::unsupported("FETCH FIRST PERCENT"));
-            }
-            if f.with_ties && around.order.is_empty() {
-                return Err(Error::syntax("WITH TIES cannot be specified without ORDER BY clause"));
-            }
-            if f.with_ties && q.locks.iter().any(|l| l.nonblock == Some(ast::NonBlock::SkipLocked)) {
-                return Err(Error::syntax("SKIP LOCKED and WITH TIES options cannot be used together"));
-            }
-            if f.with_ties && matches!(&f.quantity, Some(ast::Expr::Value(v)) if v.value == ast::Value::Null)
-            {
-                return Err(Error::new(
-                    SqlState::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE,
-                    "row count cannot be null in FETCH FIRST ... WITH TIES clause",
-                ));
-            }
-            around.ties = f.with_ties;
-            around.limit = Some(f.quantity.as_ref().or(around.limit).unwrap_or(&one));
-        }
-        if let Some(outer) = outer {
-            around.order.extend(&outer.order);
-            around.limit = around.limit.or(outer.limit);
-            around.offset = around.offset.or(outer.offset);
-            around.ties |= outer.ties;
-            if around.locks.is_empty() {
-                around.locks = outer.locks;
-            }
-        }
-        let result = match recursive {
-            Some((place, cte)) => {
-                self.recursive_union(q, place, cte).and_then(|union| self.ordered(union, &q.body, &around))
-            }
-            None => self.body(&q.body, Some(&around), keep_unknown),
+        let mut result = match (&q.body, recursive) {
+            (QueryBody::Select(select), _) => self.select(select, q, keep_unknown),
+            (QueryBody::Values(rows), _) => self.values(rows, keep_unknown),
+            (QueryBody::Nested(inner), _) => self.query(inner, keep_unknown),
+            (QueryBody::SetOperation { .. }, Some((place, cte))) => self.recursive_union(q, place, cte),
+            (QueryBody::SetOperation { .. }, None) => self.set_operations(q),
         };
+        if !matches!(q.body, QueryBody::Select(_)) {
+            result = result.and_then(|query| self.ordered(query, q));
+        }
         self.cte_scope.truncate(visible);
         result
     }
 
-    pub(super) fn body(
-        &mut self,
-        body: &SetExpr,
-        around: Option<&Around>,
-        keep_unknown: bool,
-    ) -> Result<BoundQuery, Error> {
-        let query = match body {
-            SetExpr::Select(s) => return self.select(s, around, keep_unknown),
-            SetExpr::Query(q) if around.is_some_and(|a| a.repeats(q)) => self.query(q, keep_unknown)?,
-            SetExpr::Query(q) => return self.query_of(q, keep_unknown, None, around),
-            SetExpr::Values(v) => self.values(v, keep_unknown)?,
-            SetExpr::SetOperation { .. } => self.set_operations(body)?,
-            SetExpr::Table(_) => return Err(Error::unsupported("TABLE in this place")),
-            SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) => {
-                return Err(Error::unsupported("a data-modifying statement here"));
-            }
-        };
-        match around {
-            Some(around) => self.ordered(query, body, around),
-            None => Ok(query),
-        }
-    }
-
     /// ORDER BY and LIMIT of what is no SELECT.
-    fn ordered(&mut self, query: BoundQuery, body: &SetExpr, around: &Around) -> Result<BoundQuery, Error> {
+    fn ordered(&mut self, query: BoundQuery, around: &ast::Query) -> Result<BoundQuery, Error> {
         if let Some(lock) = around.locks.first() {
-            let text = match body {
-                SetExpr::Values(_) => "cannot be applied to VALUES",
+            let text = match around.body {
+                QueryBody::Values(_) => "cannot be applied to VALUES",
                 _ => "is not allowed with UNION/INTERSECT/EXCEPT",
             };
-            return Err(not_lockable(lock_clause(lock)?.lock, text));
+            return Err(not_lockable(lock.strength, text));
         }
         // ORDER BY sees the output columns only.
         let BoundQuery { mut rel, out } = query;
         let mut keys = Vec::new();
-        for o in &around.order {
-            let (desc, nulls_first) = direction(&o.options)?;
+        for o in &around.order_by {
+            let (desc, nulls_first) = direction(o)?;
             let expr = match self.order_target(&o.expr, &out)? {
                 Some(i) => Expr::col(out[i].col, out[i].ty),
                 None => {
@@ -217,7 +112,7 @@ impl Binder<'_> {
                     self.scopes.push(Scope { entries, no_aggregates: Some("ORDER BY"), ..Scope::default() });
                     let key = self.expr(&o.expr).and_then(|e| self.known(e));
                     self.scopes.pop();
-                    if key.is_ok() && !matches!(body, SetExpr::Values(_)) {
+                    if key.is_ok() && !matches!(around.body, QueryBody::Values(_)) {
                         return Err(Error::new(
                             SqlState::FEATURE_NOT_SUPPORTED,
                             "invalid UNION/INTERSECT/EXCEPT ORDER BY clause",
@@ -240,9 +135,8 @@ impl Binder<'_> {
 
     /// The output column that an ORDER BY item names, by number or name.
     fn order_target(&self, e: &ast::Expr, out: &[OutCol]) -> Result<Option<usize>, Error> {
-        match strip(e) {
-            ast::Expr::Identifier(i) => {
-                let name = ident(i);
+        match e.as_ident().map(|name| &**name) {
+            Some(name) => {
                 let mut found: Option<usize> = None;
                 for (i, o) in out.iter().enumerate() {
                     if o.name == name {
@@ -262,21 +156,24 @@ impl Binder<'_> {
     }
 
     /// LIMIT and OFFSET, which must not use the query's `own` columns.
-    fn limits(&mut self, rel: Rel, around: &Around, own: &[ColId]) -> Result<Rel, Error> {
+    fn limits(&mut self, rel: Rel, around: &ast::Query, own: &[ColId]) -> Result<Rel, Error> {
+        let is_null = |e: &ast::Expr| matches!(e.kind, ExprKind::Literal(Literal::Null));
+        if around.with_ties && around.locks.iter().any(|lock| lock.wait == LockWait::SkipLocked) {
+            return Err(Error::syntax("SKIP LOCKED and WITH TIES options cannot be used together"));
+        }
+        if around.with_ties && around.limit.as_ref().is_some_and(is_null) {
+            let message = "row count cannot be null in FETCH FIRST ... WITH TIES clause";
+            return Err(Error::new(SqlState::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, message));
+        }
         let mut bind = |e: Option<&ast::Expr>, clause: &'static str| -> Result<Option<Expr>, Error> {
             let Some(e) = e else { return Ok(None) };
-            if let ast::Expr::Identifier(i) = e
-                && ident(i) == "all"
-            {
-                return Ok(None);
-            }
             self.scopes.push(Scope { no_aggregates: Some(clause), ..Scope::default() });
             let bound = self.expr(e).and_then(|e| self.coerce_limit(e, clause, own));
             self.scopes.pop();
-            bound.map(Some)
+            bound.map(Some).map_err(|error| self.at(error, e.span))
         };
-        let limit = bind(around.limit, "LIMIT")?;
-        let offset = bind(around.offset, "OFFSET")?;
+        let limit = bind(around.limit.as_ref().filter(|e| !is_null(e)), "LIMIT")?;
+        let offset = bind(around.offset.as_ref(), "OFFSET")?;
         if limit.is_none() && offset.is_none() {
             return Ok(rel);
         }
@@ -285,7 +182,7 @@ impl Binder<'_> {
             sort = input;
         }
         let ties = match sort {
-            Rel::Sort { keys, .. } if around.ties => keys.iter().map(|k| k.expr.clone()).collect(),
+            Rel::Sort { keys, .. } if around.with_ties => keys.iter().map(|k| k.expr.clone()).collect(),
             _ => Vec::new(),
         };
         Ok(Rel::Limit { input: Box::new(rel), limit, offset, ties })
@@ -307,26 +204,15 @@ impl Binder<'_> {
         self.cast_to(e, Type::Int8, isochrone_types::CastContext::Assignment)
     }
 
-    fn values(&mut self, v: &ast::Values, keep_unknown: bool) -> Result<BoundQuery, Error> {
+    fn values(&mut self, v: &[Vec<ast::Expr>], keep_unknown: bool) -> Result<BoundQuery, Error> {
         self.scopes.push(Scope { no_aggregates: Some("VALUES"), ..Scope::default() });
         let result = self.values_rows(v, keep_unknown);
         self.scopes.pop();
         result
     }
 
-    fn values_rows(&mut self, v: &ast::Values, keep_unknown: bool) -> Result<BoundQuery, Error> {
-        let mut rows = Vec::with_capacity(v.rows.len());
-        for r in &v.rows {
-            let mut row = Vec::new();
-            for e in &r.content {
-                match self.expanded(e)? {
-                    Some(fields) => row.extend(fields.into_iter().map(|f| f.1)),
-                    None => row.push(self.expr(e)?),
-                }
-                check_list(row.len())?;
-            }
-            rows.push(row);
-        }
+    fn values_rows(&mut self, v: &[Vec<ast::Expr>], keep_unknown: bool) -> Result<BoundQuery, Error> {
+        let mut rows = v.iter().map(|row| self.row_items(row)).collect::<Result<Vec<_>, _>>()?;
         let width = rows.first().map_or(0, Vec::len);
         check_list(width)?;
         if rows.iter().any(|r| r.len() != width) {
@@ -357,22 +243,17 @@ impl Binder<'_> {
     fn select(
         &mut self,
         s: &ast::Select,
-        around: Option<&Around>,
+        around: &ast::Query,
         keep_unknown: bool,
     ) -> Result<BoundQuery, Error> {
-        for (present, what) in [
-            (s.top.is_some(), "TOP"),
-            (s.into.is_some(), "SELECT INTO"),
-            (!s.lateral_views.is_empty(), "LATERAL VIEW"),
-            (s.prewhere.is_some(), "PREWHERE"),
-            (!s.connect_by.is_empty(), "CONNECT BY"),
-            (!s.cluster_by.is_empty() || !s.distribute_by.is_empty() || !s.sort_by.is_empty(), "CLUSTER BY"),
-            (s.qualify.is_some(), "QUALIFY"),
-            (s.value_table_mode.is_some() || s.exclude.is_some(), "this form of SELECT"),
-        ] {
-            if present {
-                return Err(Error::unsupported(what));
-            }
+        if let Some(into) = &s.into {
+            return Err(self.at(Error::syntax("SELECT ... INTO is not allowed here"), into.name.span));
+        }
+        // The session sets the time for a client's statement.
+        if s.as_of.is_some()
+            && (self.is_defining() || self.is_in_view() || self.catalog.variables().is_some())
+        {
+            return Err(Error::unsupported("AS OF SYSTEM TIME in a stored definition"));
         }
         let joins = self.joins;
         self.scopes.push(Scope::default());
@@ -385,11 +266,11 @@ impl Binder<'_> {
     fn select_in_scope(
         &mut self,
         s: &ast::Select,
-        around: Option<&Around>,
+        around: &ast::Query,
         keep_unknown: bool,
     ) -> Result<BoundQuery, Error> {
         let (mut rel, mut entries) = self.bind_from(&s.from)?;
-        if matches!(&s.group_by, ast::GroupByExpr::Expressions(keys, _) if !keys.is_empty()) {
+        if !s.group_by.is_empty() {
             rel = self.separate_twins(rel, &mut entries);
         }
         let own: Vec<ColId> = entries.iter().map(|e| e.col).collect();
@@ -397,7 +278,7 @@ impl Binder<'_> {
         self.scope().has_from = !s.from.is_empty();
 
         let mut predicates = Vec::new();
-        if let Some(w) = &s.selection {
+        if let Some(w) = &s.filter {
             self.scope().no_aggregates = Some("WHERE");
             let e = self.condition(w, "WHERE")?;
             self.scope().no_aggregates = None;
@@ -409,16 +290,16 @@ impl Binder<'_> {
             self.condition(h, "HAVING")?.into_conjuncts(&mut having);
         }
         self.scope().set_functions_allowed = true;
-        self.window_clause(&s.named_window)?;
-        let mut items = self.select_items(&s.projection, keep_unknown)?;
-        let group = self.group_by(&s.group_by, &items)?;
+        self.window_clause(&s.windows)?;
+        let mut items = self.select_items(&s.items, keep_unknown)?;
+        let group = self.group_by(s, &items)?;
         let grouped = group.is_some() || s.having.is_some();
 
         // ORDER BY
         let mut order = Vec::new();
-        check_list(around.map_or(0, |a| a.order.len()))?;
-        for o in around.map_or(&[][..], |a| &a.order) {
-            let (desc, nulls_first) = direction(&o.options)?;
+        check_list(around.order_by.len())?;
+        for o in &around.order_by {
+            let (desc, nulls_first) = direction(o)?;
             let names: Vec<OutCol> = items
                 .iter()
                 .enumerate()
@@ -428,11 +309,8 @@ impl Binder<'_> {
             let target = match self.order_target(&o.expr, &names) {
                 Ok(t) => t,
                 Err(e) if e.sqlstate == SqlState::AMBIGUOUS_COLUMN => {
-                    let same: Vec<&Expr> = match strip(&o.expr) {
-                        ast::Expr::Identifier(i) => {
-                            let n = ident(i);
-                            items.iter().filter(|(name, _)| *name == n).map(|(_, e)| e).collect()
-                        }
+                    let same: Vec<&Expr> = match o.expr.as_ident().map(|name| &**name) {
+                        Some(n) => items.iter().filter(|(name, _)| *name == n).map(|(_, e)| e).collect(),
                         _ => Vec::new(),
                     };
                     if same.windows(2).all(|w| w[0] == w[1]) {
@@ -457,9 +335,9 @@ impl Binder<'_> {
         // DISTINCT
         let mut distinct_on = Vec::new();
         let distinct = match &s.distinct {
-            None | Some(Distinct::All) => false,
-            Some(Distinct::Distinct) => true,
-            Some(Distinct::On(exprs)) => {
+            None => false,
+            Some(exprs) if exprs.is_empty() => true,
+            Some(exprs) => {
                 let names: Vec<OutCol> = items
                     .iter()
                     .enumerate()
@@ -486,9 +364,9 @@ impl Binder<'_> {
         super::sets::refuse_conditional(&set_functions, items.iter().map(|(_, e)| e))?;
         let mut windows = self.scope().windows.take();
         let grouping = grouped || !self.scope().aggregates.is_empty() || !self.scope().groupings.is_empty();
-        let locks = around.map_or(&[][..], |a| a.locks);
+        let locks = &around.locks;
         if let Some(lock) = locks.first() {
-            let lock = lock_clause(lock)?.lock;
+            let lock = lock.strength;
             if distinct || !distinct_on.is_empty() {
                 return Err(not_lockable(lock, "is not allowed with DISTINCT clause"));
             }
@@ -606,9 +484,7 @@ impl Binder<'_> {
             if !on.is_empty() {
                 rel = Rel::Distinct { input: Box::new(rel), on };
             }
-            if let Some(a) = around {
-                rel = self.limits(rel, a, &own)?;
-            }
+            rel = self.limits(rel, around, &own)?;
             return Ok(BoundQuery { rel, out });
         }
         if !order.is_empty() {
@@ -618,9 +494,7 @@ impl Binder<'_> {
             rel = self.lock_rows(rel, locks)?;
             self.restrict_locks(&mut rel)?;
         }
-        if let Some(a) = around {
-            rel = self.limits(rel, a, &own)?;
-        }
+        rel = self.limits(rel, around, &own)?;
         if computed {
             rel = Rel::Project { input: Box::new(rel), exprs };
         }

@@ -6,20 +6,17 @@ use std::sync::Arc;
 
 use isochrone_catalog::builtin;
 use isochrone_catalog::relation::SessionFunction;
+use isochrone_syntax::ast;
 use isochrone_syntax::compile::check_list;
 use isochrone_syntax::name::Name;
-use isochrone_syntax::parse::targets::ALL_FIELDS;
 use isochrone_types::record::{self, Fields};
 use isochrone_types::{
-    CastContext, Datum, Error, EvalContext, ResolvedFunction, ScalarFn, SqlState, Type, Volatility, aggregate,
+    CastContext, Datum, Error, EvalContext, ResolvedFunction, ScalarFn, SqlState, Type, Volatility,
 };
-use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
-use sqlparser::tokenizer::Span;
 
-use super::from::Item;
-use super::{Binder, Entry, ident, name_parts};
+use super::overloads::Argument;
+use super::{Binder, Entry};
 use crate::expr::{ColId, Expr, Function, Kind};
-use crate::rel::Rel;
 
 /// Names of the calls that make rows.
 const ROW: &str = "ROW";
@@ -74,8 +71,12 @@ fn type_argument(args: &[Datum]) -> Type {
     args[0].as_i64().and_then(|oid| Type::from_oid(oid as u32)).unwrap_or(Type::Unknown)
 }
 
-fn is_wildcard(a: &FunctionArg) -> bool {
-    matches!(a, FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(_)))
+/// Does it stand for several values in a list?
+pub(super) fn is_expanded(e: &ast::Expr) -> bool {
+    match &e.kind {
+        ast::ExprKind::Indirection(_, steps) => matches!(steps.last(), Some(ast::Step::AllFields)),
+        kind => matches!(kind, ast::ExprKind::Star(_)),
+    }
 }
 
 impl Binder<'_> {
@@ -136,24 +137,16 @@ impl Binder<'_> {
     }
 
     /// `t.*` as one value.
-    pub(super) fn wildcard_row(&mut self, name: &ast::ObjectName) -> Result<Expr, Error> {
-        let name = name_parts(name)?.pop().unwrap_or_default();
-        self.whole_row(&name)
-            .map_or_else(|| self.variable(None, None, &name), |row| Ok(Some(row)))?
-            .ok_or_else(|| {
+    pub(super) fn wildcard_row(&mut self, parts: &[ast::Ident]) -> Result<Expr, Error> {
+        let name = super::expr::qualifiers(parts)?.1.unwrap_or_default();
+        self.whole_row(name).map_or_else(|| self.variable(None, None, name), |row| Ok(Some(row)))?.ok_or_else(
+            || {
                 Error::new(
                     SqlState::UNDEFINED_TABLE,
                     format!("missing FROM-clause entry for table \"{name}\""),
                 )
-            })
-    }
-
-    /// An argument of a call, which may be `t.*`.
-    pub(super) fn argument(&mut self, a: &FunctionArg) -> Result<Expr, Error> {
-        match a {
-            FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) => self.wildcard_row(name),
-            a => self.expr(super::function::argument(a)?),
-        }
+            },
+        )
     }
 
     /// The fields of a row, where they are known.
@@ -274,81 +267,64 @@ impl Binder<'_> {
             .collect()
     }
 
-    /// The same of `(row).*`; `None` for any other expression.
+    /// The same of `*`, `t.*` and `(row).*`; `None` for any other expression.
     pub(super) fn expanded(&mut self, e: &ast::Expr) -> Result<Option<Vec<(String, Expr)>>, Error> {
-        match e {
-            ast::Expr::QualifiedWildcard(name, _) => self.variable_fields(name),
-            ast::Expr::CompoundFieldAccess { root, access_chain }
-                if let [chain @ .., ast::AccessExpr::Dot(ast::Expr::Identifier(last))] =
-                    &access_chain[..]
-                    && last.value == ALL_FIELDS =>
-            {
-                let row = self.access(root, chain)?;
-                self.all_fields(&row).map(Some)
+        let fields = match &e.kind {
+            ast::ExprKind::Star(parts) => self.star(parts),
+            ast::ExprKind::Indirection(..) if is_expanded(e) => {
+                self.expr(e).and_then(|row| self.all_fields(&row))
             }
-            _ => Ok(None),
-        }
-    }
-
-    /// Where a function in FROM gives values of a composite type, their fields are the columns.
-    pub(super) fn spread_rows(&mut self, (rel, entries): Item) -> Result<Item, Error> {
-        if !entries.iter().any(|e| self.fields(&self.col_expr(e.col)).is_some()) {
-            return Ok((rel, entries));
-        }
-        let (mut exprs, mut spread) = (Vec::new(), Vec::new());
-        for entry in entries {
-            let value = self.col_expr(entry.col);
-            for (name, e) in if self.fields(&value).is_some() {
-                self.all_fields(&value)?
-            } else {
-                vec![(entry.name.to_string(), value)]
-            } {
-                let col = self.new_col(&name, e.ty);
-                exprs.push((col, e));
-                spread.push(Entry::derived(entry.qualifier.as_ref(), &name, col));
-            }
-            check_list(spread.len())?;
-        }
-        Ok((Rel::Project { input: Box::new(rel), exprs }, spread))
-    }
-
-    /// The constructor of a user-defined range or multirange. It does not hide a built-in function.
-    fn type_call(&mut self, f: &ast::Function) -> Result<Option<Expr>, Error> {
-        if self.catalog.names().is_none_or(|names| names.snapshot.types.is_empty()) {
-            return Ok(None);
-        }
-        let Name { schema, name, .. } = Name::of(&f.name)?;
-        let is_named = |names: &isochrone_catalog::Names| {
-            names.snapshot.types.values().any(|t| t.name == name && t.ty.subtype().is_some())
+            _ => return Ok(None),
         };
-        if !self.catalog.names().is_some_and(is_named)
-            || schema.is_none() && builtin::is_function_name(&name)
-            || self.stored.is_some() && super::lookup::is_built_in(&Name::of(&f.name)?)
-        {
-            return Ok(None);
+        fields.map(Some).map_err(|error| self.at(error, e.span))
+    }
+
+    /// The values of a row or of a list of VALUES, in which `*` is expanded.
+    pub(super) fn row_items(&mut self, items: &[ast::Expr]) -> Result<Vec<Expr>, Error> {
+        let mut row = Vec::with_capacity(items.len());
+        for e in items {
+            match self.expanded(e)? {
+                Some(fields) => row.extend(fields.into_iter().map(|f| f.1)),
+                None => row.push(self.expr(e)?),
+            }
+            check_list(row.len())?;
         }
-        let ty =
-            self.declared_type(&ast::DataType::Custom(f.name.clone(), Vec::new())).unwrap_or(Type::Unknown);
-        let Some((range, _, subtype)) = ty.range_family() else { return Ok(None) };
-        let given = super::sets::plain_arguments(f)?
-            .into_iter()
-            .map(|a| self.expr(a))
-            .collect::<Result<Vec<_>, _>>()?;
+        Ok(row)
+    }
+
+    /// The user-defined range or multirange that a call constructs. It does not hide a built-in function.
+    pub(super) fn constructed_range(&self, call: &ast::Call) -> Option<Type> {
+        let (Name { schema, name, .. }, types) = (&call.name.parts, &self.catalog.names()?.snapshot.types);
+        if call.special
+            || !types.values().any(|t| t.name == *name && t.ty.subtype().is_some())
+            || schema.is_none() && builtin::is_function_name(name)
+            || (self.stored.is_some() || self.recorded_sources().is_some())
+                && super::lookup::is_built_in(&call.name)
+        {
+            return None;
+        }
+        self.declared_type(&ast::TypeName::new(call.name.clone()))
+            .ok()
+            .filter(|ty| ty.range_family().is_some())
+    }
+
+    pub(super) fn range_value(&mut self, name: &str, ty: Type, given: Vec<Expr>) -> Result<Expr, Error> {
+        let (range, _, subtype) = ty.range_family().ok_or_else(|| Error::internal("a range was expected"))?;
         let wanted = if ty == range { vec![subtype, subtype, Type::Text] } else { vec![range; given.len()] };
         let fit = given
             .iter()
             .zip(&wanted)
             .all(|(e, ty)| isochrone_types::can_cast(&e.ty, ty, CastContext::Implicit));
         if !fit || ty == range && !matches!(given.len(), 2 | 3) {
-            return Err(super::function::no_function(&name, &given));
+            return Err(super::function::no_function(name, &given));
         }
         let mut args = vec![Expr::constant(Datum::Oid(ty.oid()), Type::Regtype)];
         for (e, ty) in given.into_iter().zip(wanted) {
             args.push(self.coerce(e, ty)?);
         }
-        Ok(Some(self.immutable(RANGE_VALUE, args, ty, |a, c| {
+        Ok(self.immutable(RANGE_VALUE, args, ty, |a, c| {
             isochrone_types::range::construct(type_argument(a), &a[1..], c.settings)
-        })))
+        }))
     }
 
     /// IS [NOT] NULL: of a row, that all its fields are so.
@@ -368,64 +344,7 @@ impl Binder<'_> {
         }))
     }
 
-    /// `ROW(..)`, the functions of enums, and calls with `t.*` or named arguments; `None` for any other call.
-    pub(super) fn special_call(&mut self, f: &ast::Function) -> Result<Option<Expr>, Error> {
-        if let Some(call) = self.type_call(f)? {
-            return Ok(Some(call));
-        }
-        let (FunctionArguments::List(list), None, None, Ok(name)) =
-            (&f.args, &f.over, &f.filter, self.function_name(&f.name))
-        else {
-            return Ok(None);
-        };
-        if let Some(function) = super::json::record_function(&name) {
-            return self.json_record(function, &super::sets::plain_arguments(f)?).map(Some);
-        }
-        let special = matches!(&*name, "row" | "enum_range" | "enum_first" | "enum_last" | "make_interval")
-            || (list.args.iter().any(is_wildcard) && !aggregate::is_aggregate(&name));
-        if !special || list.duplicate_treatment.is_some() || !list.clauses.is_empty() {
-            return Ok(None);
-        }
-        if name == "make_interval" {
-            return self.make_interval(&list.args).map(Some);
-        }
-        let mut args = Vec::new();
-        for a in &list.args {
-            check_list(args.len())?;
-            if name == "row"
-                && let FunctionArg::Unnamed(FunctionArgExpr::Expr(e)) = a
-                && let Some(fields) = self.expanded(e)?
-            {
-                args.extend(fields.into_iter().map(|f| f.1));
-                continue;
-            }
-            if let ("row", FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(of))) = (&*name, a)
-                && let Some(fields) = self.variable_fields(of)?
-            {
-                args.extend(fields.into_iter().map(|f| f.1));
-                continue;
-            }
-            let e = self.argument(a)?;
-            if name == "row"
-                && is_wildcard(a)
-                && let (Some(fields), Kind::Call(_, items)) = (self.fields(&e), &e.kind)
-            {
-                args.extend_from_slice(&items[..fields.len()]);
-            } else {
-                args.push(e);
-            }
-        }
-        match (&*name, args.len(), args.iter().map(|a| a.ty).find(|t| matches!(t, Type::Enum(_)))) {
-            ("row", ..) => construct(args),
-            ("enum_range", 1 | 2, Some(ty)) | ("enum_first" | "enum_last", 1, Some(ty)) => {
-                self.enum_function(&name, args, ty)
-            }
-            _ => self.call(&name, args, Span::empty()),
-        }
-        .map(Some)
-    }
-
-    fn enum_function(&mut self, name: &str, args: Vec<Expr>, ty: Type) -> Result<Expr, Error> {
+    pub(super) fn enum_function(&mut self, name: &str, args: Vec<Expr>, ty: Type) -> Result<Expr, Error> {
         let all: Vec<_> =
             self.settings.catalog.labels(ty.oid())?.iter().map(|l| Datum::Enum(ty.oid(), l.order)).collect();
         if name != "enum_range" {
@@ -442,34 +361,24 @@ impl Binder<'_> {
         }))
     }
 
-    /// Its arguments come by position or by name, and are 0 where they are left out.
-    fn make_interval(&mut self, given: &[FunctionArg]) -> Result<Expr, Error> {
-        use ast::Expr::{BinaryOp, Identifier};
+    /// The arguments of a built-in function in the order of its parameters.
+    pub(super) fn by_position(&mut self, name: &str, given: Vec<Argument>) -> Result<Vec<Expr>, Error> {
         const NAMES: [&str; 7] = ["years", "months", "weeks", "days", "hours", "mins", "secs"];
-        let mut args = vec![None; NAMES.len()];
-        for (at, a) in given.iter().enumerate() {
-            let (name, value) = match a {
-                FunctionArg::ExprNamed { name, arg: FunctionArgExpr::Expr(value), .. } => (Some(name), value),
-                a => match super::function::argument(a)? {
-                    BinaryOp { left, op: ast::BinaryOperator::Assignment, right } => {
-                        (Some(&**left), &**right)
-                    }
-                    value => (None, value),
-                },
-            };
-            let at = name.map_or(Some(at), |name| {
-                NAMES.iter().position(|n| matches!(name, Identifier(i) if ident(i) == *n))
-            });
-            let Some(place @ None) = at.and_then(|at| args.get_mut(at)) else {
-                return Err(Error::new(
-                    SqlState::UNDEFINED_FUNCTION,
-                    "function make_interval does not exist with these arguments",
-                ));
-            };
-            *place = Some(self.expr(value)?);
+        if name != "make_interval" {
+            let unnamed = |a: Argument| a.name.is_none().then_some(a.value);
+            return given
+                .into_iter()
+                .map(unnamed)
+                .collect::<Option<_>>()
+                .ok_or_else(|| Error::unsupported("named arguments"));
         }
-        let args =
-            args.into_iter().map(|a| a.unwrap_or(Expr::constant(Datum::Int4(0), Type::Int4))).collect();
-        self.call("make_interval", args, Span::empty())
+        let (mut args, missing) =
+            (vec![None; NAMES.len()], super::function::no_function(name, given.iter().map(|a| &a.value)));
+        for (at, a) in given.into_iter().enumerate() {
+            let at = a.name.map_or(Some(at), |name| NAMES.iter().position(|n| name == *n));
+            let Some(place @ None) = at.and_then(|at| args.get_mut(at)) else { return Err(missing) };
+            *place = Some(a.value);
+        }
+        Ok(args.into_iter().map(|a| a.unwrap_or(Expr::constant(Datum::Int4(0), Type::Int4))).collect())
     }
 }

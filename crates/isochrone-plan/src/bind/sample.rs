@@ -4,33 +4,32 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use isochrone_syntax::ast;
 use isochrone_types::{Datum, Error, SqlState, Type};
-use sqlparser::ast::{self, TableSampleMethod};
 
 use super::Binder;
 use crate::rel::Rel;
 
 impl Binder<'_> {
-    pub(super) fn sampled(&mut self, rel: Rel, sample: &ast::TableSampleKind) -> Result<Rel, Error> {
-        let (ast::TableSampleKind::AfterTableAlias(sample) | ast::TableSampleKind::BeforeTableAlias(sample)) =
-            sample;
-        let (
-            Some(TableSampleMethod::Bernoulli | TableSampleMethod::System),
-            Some(percent @ ast::TableSampleQuantity { unit: None, .. }),
-            None,
-        ) = (&sample.name, &sample.quantity, &sample.offset)
-        else {
-            return Err(Error::new(
-                SqlState::UNDEFINED_OBJECT,
-                "the methods of TABLESAMPLE are BERNOULLI and SYSTEM",
-            ));
-        };
+    pub(super) fn sampled(&mut self, rel: Rel, sample: &ast::TableSample) -> Result<Rel, Error> {
+        let ast::TableSample { method, args: given, seed } = sample;
+        let name = &method.parts;
+        if !matches!(
+            (name.schema.as_deref(), &*name.name),
+            (None | Some(ast::PG_CATALOG), "bernoulli" | "system")
+        ) {
+            let message = format!("tablesample method {name} does not exist");
+            return Err(self.at(Error::new(SqlState::UNDEFINED_OBJECT, message), method.span));
+        }
+        if given.len() != 1 {
+            let message = format!("tablesample method {name} requires 1 argument, not {}", given.len());
+            return Err(self.at(Error::new(SqlState::INVALID_TABLESAMPLE_ARGUMENT, message), method.span));
+        }
         let Rel::Table { table, cols, .. } = &rel else {
             return Err(Error::unsupported("TABLESAMPLE of anything but a table"));
         };
-        let seed = sample.seed.as_ref().map(|s| ast::Expr::Value(s.value.clone()));
         let (mut args, repeatable) = (Vec::new(), seed.is_some());
-        for e in [&percent.value].into_iter().chain(&seed) {
+        for e in given.iter().chain(seed) {
             let e = self.laterally(|b| b.expr(e))?;
             args.push(self.coerce(e, Type::Float8)?);
         }

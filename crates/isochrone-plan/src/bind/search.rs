@@ -3,55 +3,60 @@
 
 use std::collections::BTreeSet;
 
+use isochrone_syntax::ast::{self, ExprKind, Ident, QueryBody, Source};
 use isochrone_syntax::compile::check_list;
-use isochrone_syntax::parse::tables::{BREADTH, CYCLE, DEPTH};
 use isochrone_types::{Datum, Error, SqlState, Type, common_type};
-use sqlparser::ast::{self, SelectItem, SetExpr};
-use sqlparser::tokenizer::Span;
 
 use super::rows::{computed, construct};
-use super::{Binder, BoundQuery, Entry, ident};
+use super::{Binder, BoundQuery};
 use crate::expr::{Comparison, Expr, Kind, QuantOp};
 use crate::rel::{OutCol, Rel};
 
-/// In front of the names of these columns in the work table.
-pub(super) const CARRIED: &str = "\u{1}";
-
-/// Does this item of a WITH list stand for a clause of the query before it?
-pub(super) fn is_clause(cte: &ast::Cte) -> bool {
-    [BREADTH, CYCLE, DEPTH].contains(&&*cte.alias.name.value)
-}
-
-/// The recursive term may name these columns, but its `*` leaves them out.
-pub(super) fn hide(entries: &mut Vec<Entry>) {
-    let mut plain = Vec::new();
-    for e in entries.iter_mut() {
-        if let Some(name) = e.name.strip_prefix(CARRIED) {
-            e.visible = false;
-            plain.push(Entry { name: name.into(), ..e.clone() });
+/// What an item of FROM calls the WITH query of this name, if it reads that directly.
+fn alias_in<'q>(item: &'q ast::FromItem, query: &'q str) -> Option<&'q str> {
+    match &item.source {
+        Source::Table(ast::Relation { name, .. }, _) if name.schema.is_none() && name.name == query => {
+            item.alias.as_deref().or(Some(query))
         }
+        Source::Join(join) if item.alias.is_none() => {
+            alias_in(&join.left, query).or_else(|| alias_in(&join.right, query))
+        }
+        _ => None,
     }
-    entries.extend(plain);
 }
 
-/// The recursive term, passing on these columns of the work table behind its own.
-pub(super) fn carrying(term: &SetExpr, columns: &[OutCol]) -> Result<SetExpr, Error> {
+/// The recursive term of a WITH query, passing on these columns of the work table behind its own.
+pub(super) fn carrying(term: &ast::Query, query: &str, columns: &[OutCol]) -> Result<ast::Query, Error> {
     let mut term = term.clone();
-    let mut at = &mut term;
-    while let SetExpr::Query(q) = at {
-        at = &mut q.body;
-    }
-    let SetExpr::Select(select) = at else {
+    let QueryBody::Select(select) = &mut term.body else {
         return Err(Error::syntax(
             "with a SEARCH or CYCLE clause, the right side of the UNION must be a SELECT",
         ));
     };
-    select.projection.extend(
-        columns
-            .iter()
-            .map(|c| SelectItem::UnnamedExpr(ast::Expr::Identifier(ast::Ident::with_quote('"', &c.name)))),
-    );
+    let alias = select.from.iter().find_map(|item| alias_in(item, query)).ok_or_else(|| {
+        Error::unsupported(
+            "SEARCH or CYCLE without a recursive reference at the top level of the right SELECT",
+        )
+    })?;
+    for column in columns {
+        let expr = ExprKind::Column(vec![Ident::new(alias), Ident::new(&column.name)]).into();
+        select.items.push(ast::SelectItem { expr, alias: None });
+    }
     Ok(term)
+}
+
+/// The values of the columns that a clause lists.
+fn keys(names: &[Ident], own: &[OutCol]) -> Result<Vec<Expr>, Error> {
+    check_list(own.len() + names.len())?;
+    if BTreeSet::from_iter(names.iter().map(|name| &name.value)).len() < names.len() {
+        let message = "a column of SEARCH or CYCLE is specified more than once";
+        return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
+    }
+    let key = |Ident { value: name, .. }: &Ident| {
+        let found = own.iter().find(|o| o.name == *name).map(|o| Expr::col(o.col, o.ty));
+        found.ok_or_else(|| Error::syntax(format!("column \"{name}\" not in WITH query column list")))
+    };
+    names.iter().map(key).collect()
 }
 
 impl Binder<'_> {
@@ -61,67 +66,51 @@ impl Binder<'_> {
         mut rel: Rel,
         own: &[OutCol],
         carried: &[OutCol],
-        clauses: &[ast::Cte],
+        cte: &ast::Cte,
     ) -> Result<BoundQuery, Error> {
         let value = |o: &OutCol| Expr::col(o.col, o.ty);
         let (mut carried, mut added) = (carried.iter().map(value), Vec::new());
-        for clause in clauses {
-            check_list(own.len() + clause.alias.columns.len() + added.len())?;
-            let kind = &*clause.alias.name.value;
-            let mut keys: Vec<String> = clause.alias.columns.iter().map(|c| ident(&c.name)).collect();
-            let names = keys.split_off(keys.len().saturating_sub(1 + usize::from(kind == CYCLE)));
-            if BTreeSet::from_iter(&keys).len() < keys.len() {
-                return Err(Error::new(
-                    SqlState::DUPLICATE_COLUMN,
-                    "a column of SEARCH or CYCLE is specified more than once",
-                ));
-            }
-            let key = |name: &String| {
-                own.iter()
-                    .find(|o| o.name == *name)
-                    .map(value)
-                    .ok_or_else(|| Error::syntax(format!("column \"{name}\" not in WITH query column list")))
-            };
-            let mut row = keys.iter().map(key).collect::<Result<Vec<_>, _>>()?;
-            let values = match kind {
-                DEPTH => vec![self.path(carried.next(), construct(row)?)?],
-                BREADTH => {
-                    row.insert(
-                        0,
-                        computed("depth", carried.next().into_iter().collect(), Type::Int8, |a, _| {
-                            let last = if let [Datum::Record(r)] = a {
-                                r.values().first().and_then(Datum::as_i64)
-                            } else {
-                                None
-                            };
-                            Ok(Datum::Int8(last.map_or(0, |depth| depth.saturating_add(1))))
-                        }),
-                    );
-                    vec![construct(row)?]
-                }
-                _ => {
-                    let ([cycle, mut mark], row) = (self.cycle_marks(&clause.query)?, construct(row)?);
-                    let (last_mark, path) = (carried.next(), carried.next());
-                    if let (Some(last_mark), Some(path)) = (last_mark, path.clone()) {
-                        rel = Rel::Filter {
-                            input: Box::new(rel),
-                            predicates: vec![self.operator("<>", last_mark, cycle.clone(), None)?],
+        if let Some(search) = &cte.search {
+            let mut row = keys(&search.by, own)?;
+            let order = if search.breadth_first {
+                row.insert(
+                    0,
+                    computed("depth", carried.next().into_iter().collect(), Type::Int8, |a, _| {
+                        let last = if let [Datum::Record(r)] = a {
+                            r.values().first().and_then(Datum::as_i64)
+                        } else {
+                            None
                         };
-                        let seen = Kind::Quantified(
-                            QuantOp::Compare(Comparison::Eq),
-                            false,
-                            Box::new([row.clone(), path]),
-                        );
-                        let ty = mark.ty;
-                        mark = Expr::new(
-                            Kind::Case(vec![(Expr::new(seen, Type::Bool), cycle)], Some(Box::new(mark))),
-                            ty,
-                        );
-                    }
-                    vec![mark, self.path(path, row)?]
-                }
+                        Ok(Datum::Int8(last.map_or(0, |depth| depth.saturating_add(1))))
+                    }),
+                );
+                construct(row)?
+            } else {
+                self.path(carried.next(), construct(row)?)?
             };
-            added.extend(names.into_iter().zip(values));
+            added.push((search.set.value.clone(), order));
+        }
+        if let Some(clause) = &cte.cycle {
+            let ([cycle, mut mark], row) =
+                (self.cycle_marks(clause)?, construct(keys(&clause.columns, own)?)?);
+            let (last_mark, path) = (carried.next(), carried.next());
+            if let (Some(last_mark), Some(path)) = (last_mark, path.clone()) {
+                rel = Rel::Filter {
+                    input: Box::new(rel),
+                    predicates: vec![self.operator("<>", last_mark, cycle.clone())?],
+                };
+                let seen =
+                    Kind::Quantified(QuantOp::Compare(Comparison::Eq), false, Box::new([row.clone(), path]));
+                let ty = mark.ty;
+                mark = Expr::new(
+                    Kind::Case(vec![(Expr::new(seen, Type::Bool), cycle)], Some(Box::new(mark))),
+                    ty,
+                );
+            }
+            added.extend([
+                (clause.set.value.clone(), mark),
+                (clause.using.value.clone(), self.path(path, row)?),
+            ]);
         }
         let (mut out, mut exprs) = (Vec::<OutCol>::new(), Vec::new());
         for (name, e) in own.iter().map(|o| (o.name.clone(), value(o))).chain(added) {
@@ -138,21 +127,16 @@ impl Binder<'_> {
     }
 
     fn path(&mut self, so_far: Option<Expr>, row: Expr) -> Result<Expr, Error> {
-        self.call(
-            "array_append",
-            vec![so_far.unwrap_or(Expr::constant(Datum::Null, Type::Unknown)), row],
-            Span::empty(),
-        )
+        self.call("array_append", vec![so_far.unwrap_or(Expr::constant(Datum::Null, Type::Unknown)), row])
     }
 
     /// The values of TO and DEFAULT.
-    fn cycle_marks(&mut self, values: &ast::Query) -> Result<[Expr; 2], Error> {
-        if let Rel::Values { rows, .. } = self.query(values, true)?.rel
-            && let Some([a, b]) = rows.first().map(Vec::as_slice)
-        {
-            let ty = common_type(&[a.ty, b.ty], "CYCLE")?;
-            return Ok([self.coerce(a.clone(), ty)?, self.coerce(b.clone(), ty)?]);
-        }
-        Err(Error::syntax("TO and DEFAULT of CYCLE take constants"))
+    fn cycle_marks(&mut self, clause: &ast::Cycle) -> Result<[Expr; 2], Error> {
+        let Some((to, default)) = &clause.marks else { return Ok([Expr::bool(true), Expr::bool(false)]) };
+        self.scopes.push(super::Scope { no_aggregates: Some("CYCLE"), ..Default::default() });
+        let (to, default) = (self.expr(to)?, self.expr(default)?);
+        self.scopes.pop();
+        let ty = common_type(&[to.ty, default.ty], "CYCLE")?;
+        Ok([self.coerce(to, ty)?, self.coerce(default, ty)?])
     }
 }

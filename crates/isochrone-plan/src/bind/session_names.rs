@@ -13,7 +13,7 @@ use isochrone_types::record::Fields;
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::bind::signature::find_written;
-use crate::bind::types::type_from_text;
+use crate::bind::types::type_oid;
 
 /// The oid of `name(type, ..)`; for `regoper`, of a name alone.
 fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
@@ -24,13 +24,7 @@ fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
             .and_then(|t| t.split_once('('))
             .ok_or_else(|| Error::invalid_input(ty.name(), text))?,
     };
-    let argument = |text: &str| match builtin::entries("pg_type")
-        .find(|t| t.text("typtype") == "p" && t.text("typname") == text.trim_matches('"'))
-    {
-        Some(pseudo) => Ok(pseudo.oid("oid")),
-        None if text.eq_ignore_ascii_case("none") => Ok(0),
-        None => type_from_text(text, names).map(Type::oid),
-    };
+    let argument = |text: &str| if text.eq_ignore_ascii_case("none") { Ok(0) } else { type_oid(text, names) };
     let (name, args) = (
         Name::parse(name)?.name,
         list.trim()
@@ -69,7 +63,7 @@ impl Catalog for SessionNames {
     fn oid(&self, ty: Type, text: &str) -> Result<u32, Error> {
         let SessionNames(names) = self;
         if ty == Type::Regtype {
-            return type_from_text(text, names).map(Type::oid);
+            return type_oid(text, names);
         }
         if ty == Type::Regprocedure
             && text.contains('(')

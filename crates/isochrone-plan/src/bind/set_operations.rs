@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use isochrone_syntax::ast;
 use isochrone_types::{Error, Type, common_type};
-use sqlparser::ast::{self, SetExpr};
 
 use super::{Binder, BoundQuery};
 use crate::expr::{ColId, Expr, Kind};
@@ -11,30 +11,26 @@ use crate::rel::{OutCol, Rel, SetOpKind};
 
 impl Binder<'_> {
     /// Set operations in a row, from the left. Those of one kind become a tree as shallow as can be.
-    pub(super) fn set_operations(&mut self, top: &SetExpr) -> Result<BoundQuery, Error> {
-        let mut steps = Vec::new();
-        let mut at = top;
-        while let SetExpr::SetOperation { op, set_quantifier, left, right } = at {
+    pub(super) fn set_operations(&mut self, top: &ast::Query) -> Result<BoundQuery, Error> {
+        let (mut steps, mut at) = (Vec::new(), top);
+        while let ast::QueryBody::SetOperation { op, all, left, right } = &at.body
+            && (steps.is_empty() || at.is_bare())
+        {
             let op = match op {
                 ast::SetOperator::Union => SetOpKind::Union,
                 ast::SetOperator::Intersect => SetOpKind::Intersect,
-                ast::SetOperator::Except | ast::SetOperator::Minus => SetOpKind::Except,
+                ast::SetOperator::Except => SetOpKind::Except,
             };
-            let all = match set_quantifier {
-                ast::SetQuantifier::All => true,
-                ast::SetQuantifier::None | ast::SetQuantifier::Distinct => false,
-                _ => return Err(Error::unsupported("set operations BY NAME")),
-            };
-            steps.push((op, all, right.as_ref()));
+            steps.push((op, *all, right.as_ref()));
             at = left;
         }
-        let mut bound = self.body(at, None, true)?;
+        let mut bound = self.query(at, true)?;
         while let Some((op, all, right)) = steps.pop() {
-            let mut arms = vec![bound, self.body(right, None, true)?];
+            let mut arms = vec![bound, self.query(right, true)?];
             while op != SetOpKind::Except
                 && let Some((_, _, next)) = steps.pop_if(|(o, a, _)| *o == op && *a == all)
             {
-                arms.push(self.body(next, None, true)?);
+                arms.push(self.query(next, true)?);
             }
             bound = self.set_operation(op, all, arms)?;
         }

@@ -1,31 +1,20 @@
-//! Binding of set-returning functions: in FROM, where they see the items to their left, and in select lists, where all
-//! those of one nesting level advance together.
+//! Binding of set-returning functions. In a select list, all those of one nesting level advance together.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use isochrone_syntax::compile::check_list;
-use isochrone_syntax::parse::clauses::ROWS_FROM;
 use isochrone_types::function::sets::{SetFunction, is_set_function, resolve_set_function};
 use isochrone_types::{Error, SqlState, Type};
-use sqlparser::ast::{self, FunctionArguments};
 
-use super::from::{Item, joined, rename};
-use super::function::argument;
-use super::{Binder, Entry, ident};
+use super::Binder;
+use super::from::joined;
 use crate::bind::log_functions::{self, gives_rows};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{JoinKind, Rel, SetCall};
 
-/// The arguments of a call that has nothing else.
-pub(super) fn plain_arguments(f: &ast::Function) -> Result<Vec<&ast::Expr>, Error> {
-    let bare = f.over.is_none() && f.filter.is_none() && f.within_group.is_empty();
-    match &f.args {
-        FunctionArguments::List(l) if bare && l.clauses.is_empty() && l.duplicate_treatment.is_none() => {
-            l.args.iter().map(argument).collect()
-        }
-        _ => Err(Error::syntax("a plain function call was expected")),
-    }
+/// Does the built-in function of this name return a set?
+pub(super) fn gives_set(name: &str) -> bool {
+    is_set_function(name) || gives_rows(name)
 }
 
 /// Takes out the calls whose values the expressions need, directly or not.
@@ -78,7 +67,7 @@ pub(super) fn columns(call: &SetCall) -> Vec<(&'static str, Type)> {
 impl Binder<'_> {
     pub(super) fn set_call(&mut self, name: &str, args: Vec<Expr>) -> Result<SetCall, Error> {
         if name == "pg_listening_channels" {
-            let channels = self.call(name, args, sqlparser::tokenizer::Span::empty())?;
+            let channels = self.call(name, args)?;
             return self.set_call("unnest", vec![channels]);
         }
         if let Some(f) = log_functions::find(name) {
@@ -139,81 +128,5 @@ impl Binder<'_> {
             };
         }
         Ok(rel)
-    }
-
-    /// A function, or ROWS FROM, as an item of FROM.
-    pub(super) fn function_item(
-        &mut self,
-        name: &str,
-        args: &[&ast::Expr],
-        ordinality: bool,
-        alias: Option<&ast::TableAlias>,
-    ) -> Result<Item, Error> {
-        if let Some(function) = super::json::record_function(name) {
-            return self.json_records(name, function, args, ordinality, alias);
-        }
-        let calls = self.laterally(|b| b.item_calls(name, args))?;
-        let Some((first, _)) = calls.first() else { return Err(Error::syntax("ROWS FROM needs a function")) };
-        if alias.is_some_and(|a| a.columns.iter().any(|c| c.data_type.is_some())) {
-            return Err(Error::syntax(
-                "a column definition list is only allowed for functions returning \"record\"",
-            ));
-        }
-        let shown: Arc<str> =
-            alias.map_or_else(|| first.trim_start_matches("isochrone.").into(), |a| ident(&a.name).into());
-        let mut entries = Vec::new();
-        for (function, call) in &calls {
-            for (name, ty) in columns(call) {
-                let name = match name {
-                    "" if calls.len() == 1 => &*shown,
-                    "" => function,
-                    name => name,
-                };
-                entries.push(Entry::derived(Some(&shown), name, self.new_col(name, ty)));
-            }
-        }
-        if ordinality {
-            entries.push(Entry::derived(Some(&shown), "ordinality", self.new_col("ordinality", Type::Int8)));
-        }
-        check_list(entries.len())?;
-        let cols = entries.iter().map(|e| e.col).collect();
-        let calls = calls.into_iter().map(|(_, call)| call).collect();
-        let (rel, mut entries) = self.spread_rows((Rel::Function { calls, cols }, entries))?;
-        rename(&mut entries, alias)?;
-        // The alias of a function of one column stands for its value, whatever the column is called.
-        if let [only] = &entries[..]
-            && only.name != shown
-        {
-            entries.push(Entry { visible: false, ..Entry::derived(None, &shown, only.col) });
-        }
-        Ok((rel, entries))
-    }
-
-    pub(super) fn item_calls(
-        &mut self,
-        name: &str,
-        args: &[&ast::Expr],
-    ) -> Result<Vec<(String, SetCall)>, Error> {
-        let mut calls = Vec::new();
-        if name == ROWS_FROM {
-            for e in args {
-                let ast::Expr::Function(f) = e else {
-                    return Err(Error::syntax("ROWS FROM takes function calls"));
-                };
-                calls.extend(self.item_calls(&self.function_name(&f.name)?, &plain_arguments(f)?)?);
-            }
-        } else if name == "unnest" && args.len() > 1 {
-            for array in args {
-                calls.extend(self.item_calls(name, &[array])?);
-            }
-        } else if is_set_function(name) || gives_rows(name) {
-            let args = args.iter().map(|a| self.expr(a)).collect::<Result<_, _>>()?;
-            calls.push((name.to_owned(), self.set_call(name, args)?));
-        } else {
-            let value =
-                self.plain_call(name.to_owned(), args.to_vec(), sqlparser::tokenizer::Span::empty())?;
-            calls.push((name.to_owned(), SetCall { function: None, args: vec![self.known(value)?] }));
-        }
-        Ok(calls)
     }
 }

@@ -50,7 +50,7 @@ impl Binder<'_> {
             .collect::<Result<Vec<_>, _>>()?;
         let operator = entries("pg_operator").find(|o| o.oid("oprcode") == oid).map(|o| o.text("oprname"));
         Ok(Some(match (operator, &args[..]) {
-            (Some(op), [l, r]) => self.operator(op, l.clone(), r.clone(), None).map_err(|_| missing())?,
+            (Some(op), [l, r]) => self.operator(op, l.clone(), r.clone()).map_err(|_| missing())?,
             (Some(op), [x]) if let Ok(f) = resolve_operator(op, None, &x.ty) => {
                 let (x, ty) = (self.coerce(x.clone(), f.arg_types[0])?, f.result);
                 self.make_call(Function::Builtin(f), vec![x], ty)

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::ColumnDescriptor;
 use isochrone_catalog::relation::VirtualTable;
 use isochrone_syntax::compile;
-use isochrone_syntax::parse::Places;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::{CastContext, Datum, Error, Type};
 
@@ -31,12 +30,12 @@ impl Binder<'_> {
         let outside = (
             std::mem::take(&mut self.scopes),
             std::mem::take(&mut self.cte_scope),
-            std::mem::replace(&mut self.places, Places::new("")),
+            std::mem::take(&mut self.source),
             std::mem::take(&mut self.views),
         );
         self.views.system = true;
         let query = self.query_text(text);
-        (self.scopes, self.cte_scope, self.places, self.views) = outside;
+        (self.scopes, self.cte_scope, self.source, self.views) = outside;
         let query = query?;
         let output = |name: &str| query.out.iter().find(|o| *o.name == *name);
         let database = Datum::from(self.catalog.names().map(|names| &*names.database));

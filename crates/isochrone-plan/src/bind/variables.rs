@@ -2,10 +2,8 @@
 
 use isochrone_catalog::variables::{Conflict, Use, Variable, Variables, fields_of, position, unassigned};
 use isochrone_types::{Error, SqlState};
-use sqlparser::ast;
-use sqlparser::tokenizer::Span;
 
-use super::{Binder, name_parts};
+use super::Binder;
 use crate::expr::{Expr, Kind};
 
 impl<'a> Binder<'a> {
@@ -48,6 +46,9 @@ impl<'a> Binder<'a> {
         qualifier: Option<&str>,
         name: &str,
     ) -> Result<Option<Expr>, Error> {
+        if self.scopes.last().is_some_and(|scope| scope.hides_variables) {
+            return Ok(None);
+        }
         let Some(all) = self.variables() else {
             return Ok(self.inlined_argument(qualifier, name).filter(|_| schema.is_none()));
         };
@@ -59,7 +60,7 @@ impl<'a> Binder<'a> {
             _ => None,
         });
         let Some((variable, field)) = found else { return Ok(None) };
-        let is_column = self.resolve(schema, qualifier, name, Span::empty()).is_ok();
+        let is_column = self.resolve(schema, qualifier, name).is_ok();
         if is_column && all.conflict == Conflict::Column {
             return Ok(None);
         }
@@ -74,41 +75,17 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// Does a list of VALUES have a `variable.*`?
-    pub(super) fn spreads(&self, values: &ast::Values) -> bool {
-        self.variables().is_some()
-            && values
-                .rows
-                .iter()
-                .flat_map(|r| &r.content)
-                .any(|e| matches!(e, ast::Expr::QualifiedWildcard(..)))
-    }
-
-    /// `$n`; `None` outside of routines.
-    pub(super) fn numbered_variable(&mut self, name: &str) -> Option<Result<Expr, Error>> {
-        if self.variables().is_none() && self.inlined_routine().is_none() {
-            return None;
-        }
-        let missing =
-            || Err(Error::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter {name}")));
-        Some(self.variable(None, None, name).transpose().unwrap_or_else(missing))
-    }
-
     /// Names and values of `variable.*`; `None` where the name is none of a row variable, or is that of a table.
-    pub(super) fn variable_fields(
-        &mut self,
-        name: &ast::ObjectName,
-    ) -> Result<Option<Vec<(String, Expr)>>, Error> {
+    pub(super) fn variable_fields(&mut self, name: &str) -> Result<Option<Vec<(String, Expr)>>, Error> {
         let Some(all) = self.variables() else { return Ok(None) };
-        let name = name_parts(name)?.pop().unwrap_or_default();
         let Some(variable) = all
             .visible
             .iter()
-            .find(|v| v.name == name && v.value.1.is_row() && self.whole_row(&name).is_none())
+            .find(|v| v.name == name && v.value.1.is_row() && self.whole_row(name).is_none())
         else {
             return Ok(None);
         };
-        let fields = fields_of(&variable.value, self.settings)?.ok_or_else(|| unassigned(&name))?;
+        let fields = fields_of(&variable.value, self.settings)?.ok_or_else(|| unassigned(name))?;
         fields
             .iter()
             .map(|f| Ok((f.0.to_string(), self.read_variable(all, variable, Some(&f.0))?)))

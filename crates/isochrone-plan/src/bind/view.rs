@@ -12,12 +12,11 @@ use isochrone_catalog::descriptor::{SourceColumn, TableDescriptor, ViewDescripto
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::routines::Routine;
 use isochrone_catalog::{Found, Names};
-use isochrone_syntax::compile;
 use isochrone_syntax::name::Name;
-use isochrone_syntax::parse::{self, Places};
-use isochrone_syntax::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX};
+use isochrone_syntax::parser::{LEVEL_BYTES, parse_dml};
+use isochrone_syntax::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX, Tree};
+use isochrone_syntax::{ast, compile, script};
 use isochrone_types::{Error, Settings, SqlState, Type};
-use sqlparser::ast::{self, Spanned};
 
 use super::{Binder, BoundQuery, Entry, too_many};
 use crate::expr::ColId;
@@ -33,8 +32,8 @@ pub(super) struct Views {
     open: Vec<Arc<TableDescriptor>>,
     /// A view of the system is being bound.
     pub system: bool,
-    /// Stack that their texts and the statement's need, in bytes; 0 before the first view.
-    stack_bytes: usize,
+    /// Stack that their texts and the statement's need, in bytes.
+    pub stack_bytes: usize,
     /// The columns of those that were bound.
     pub columns: BTreeSet<ColId>,
     /// While the query of a new view is bound.
@@ -140,20 +139,35 @@ impl Binder<'_> {
 
     /// Binds a statement of a SQL-standard body.
     pub fn statement_text(&mut self, text: &str) -> Result<(), Error> {
-        parse::parse(text)?.iter().try_for_each(|parsed| {
-            self.needs(parsed.statement.depth())?;
-            self.statement(&parsed.statement).map(drop)
-        })
+        let around = self.views.stack_bytes;
+        for (n, range) in script::statements(text).enumerate() {
+            // The spans of a single statement index the whole text.
+            let tree = parse_dml(&text[if n == 0 { 0..range.end } else { range }])?;
+            self.enter(&tree)?;
+            self.statement(&tree)?;
+            self.views.stack_bytes = around;
+        }
+        Ok(())
     }
 
     pub(super) fn query_text(&mut self, text: &str) -> Result<BoundQuery, Error> {
-        if let [parsed] = &parse::parse(text)?[..]
-            && let ast::Statement::Query(query) = &*parsed.statement
+        if let [range] = &script::split(text)[..]
+            && let tree = parse_dml(&text[..range.end])?
+            && let ast::Dml::Query(query) = &*tree
         {
-            self.needs(parsed.statement.depth())?;
+            self.enter(&tree)?;
             return self.query(query, false);
         }
         Err(Error::syntax("a view is defined by a query"))
+    }
+
+    /// Counts the stack of a tree that is about to be bound, on top of those around it.
+    pub(crate) fn enter<T>(&mut self, tree: &Tree<T>) -> Result<(), Error> {
+        self.views.stack_bytes += tree.stack_bytes();
+        if self.views.stack_bytes > TEXT_BYTES_MAX || self.views.open.len() > NESTING_MAX {
+            return Err(too_many("views are nested too deep".to_owned()));
+        }
+        self.needs(if self.views.stack_bytes > SHALLOW_BYTES { Depth::Deep } else { tree.depth() })
     }
 
     /// The rows of a table or view, and a column id for each of its columns.
@@ -220,27 +234,18 @@ impl Binder<'_> {
         bind: impl FnOnce(&mut Self) -> Result<R, Error>,
     ) -> Result<R, Error> {
         compile::build(text.len());
-        let around = match self.views.stack_bytes {
-            0 => parse::stack_bytes(self.places.text),
-            known => known,
-        };
-        self.views.stack_bytes = around + parse::stack_bytes(text);
-        if self.views.stack_bytes > TEXT_BYTES_MAX || self.views.open.len() == NESTING_MAX {
-            return Err(too_many("views are nested too deep".to_owned()));
-        }
-        if self.views.stack_bytes > SHALLOW_BYTES {
-            self.needs(Depth::Deep)?;
-        }
+        let around = self.views.stack_bytes;
+        self.views.stack_bytes += LEVEL_BYTES;
         // It sees nothing of the statement.
         let outside = (
             std::mem::take(&mut self.scopes),
             std::mem::take(&mut self.cte_scope),
-            std::mem::replace(&mut self.places, Places::new("")),
+            std::mem::take(&mut self.source),
         );
         self.permissions.owners.push(owner);
         let bound = bind(self);
         self.permissions.owners.pop();
-        (self.scopes, self.cte_scope, self.places) = outside;
+        (self.scopes, self.cte_scope, self.source) = outside;
         self.views.stack_bytes = around;
         bound.map_err(|mut e| {
             e.position = None;
@@ -309,13 +314,7 @@ impl Binder<'_> {
     }
 
     /// Records a type that a new definition names, as a source without columns.
-    pub(super) fn note_type(
-        &self,
-        name: &Name,
-        written: Option<&ast::ObjectName>,
-        ty: Type,
-        names: &Names,
-    ) -> Result<(), Error> {
+    pub(super) fn note_type(&self, name: &ast::ObjectName, ty: Type, names: &Names) -> Result<(), Error> {
         let is_meant = |s: &ViewSource| s.is_written(name.schema.as_deref(), &name.name);
         // The type of a table's rows is known as that table.
         let of_table = ty.relation().filter(|oid| names.snapshot.table_by_oid(*oid).is_some());
@@ -338,7 +337,7 @@ impl Binder<'_> {
                 }),
             }
         }
-        written.map_or(Ok(()), |written| self.note_place(written, true))
+        self.note_place(name, true)
     }
 
     /// Is a definition bound only to learn or to check its names?
@@ -361,10 +360,8 @@ impl Binder<'_> {
     }
 
     /// Records that a new body changes the relation of this name.
-    pub(super) fn note_target(&self, written: &ast::ObjectName) {
-        if let Some(mut recording) = self.recording()
-            && let Ok(name) = Name::of(written)
-        {
+    pub(super) fn note_target(&self, name: &ast::ObjectName) {
+        if let Some(mut recording) = self.recording() {
             for source in &mut recording.sources {
                 source.is_target |= source.is_written(name.schema.as_deref(), &name.name);
             }
@@ -378,7 +375,8 @@ impl Binder<'_> {
         }
     }
 
-    pub(super) fn note_routine(&self, name: &Name, written: &ast::ObjectName, oid: u32) {
+    pub(super) fn note_routine(&self, name: &ast::ObjectName, oid: u32) {
+        let span = name.span;
         let Some(mut recording) = self.recording() else { return };
         let (sources, schema, name) =
             (&mut recording.sources, name.schema.as_deref(), format!("{}()", name.name));
@@ -393,8 +391,7 @@ impl Binder<'_> {
                 ..ViewSource::default()
             });
         }
-        let place = self.places.byte(written.span().start).zip(self.places.byte(written.span().end));
-        sources[at].places.extend(place.map(|(start, end)| (start as u32, end as u32, true)));
+        sources[at].places.extend(span.is_known().then_some((span.start, span.end, true)));
     }
 
     /// The columns that a view knows of a table. One that is gone was not used, and only keeps its place.
@@ -426,15 +423,11 @@ impl Binder<'_> {
             .map(RefCell::borrow_mut)
     }
 
-    pub(super) fn note_place(&self, written: &ast::ObjectName, aliased: bool) -> Result<(), Error> {
+    pub(super) fn note_place(&self, name: &ast::ObjectName, aliased: bool) -> Result<(), Error> {
         let Some(mut recording) = self.recording() else { return Ok(()) };
-        let name = Name::of(written)?;
         let source = recording.sources.iter_mut().find(|s| s.is_written(name.schema.as_deref(), &name.name));
-        let span = written.span();
-        if let (Some(source), Some(start), Some(end)) =
-            (source, self.places.byte(span.start), self.places.byte(span.end))
-        {
-            source.places.push((start as u32, end as u32, aliased));
+        if let Some(source) = source.filter(|_| name.span.is_known()) {
+            source.places.push((name.span.start, name.span.end, aliased));
         }
         self.settings.interrupt.check()
     }

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::routines::{Event, Timing};
+use isochrone_syntax::ast;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::{Error, Settings, SqlState, Type};
-use sqlparser::ast;
 
-use super::{Binder, Bound, BoundConflictAction, Entry, ident};
+use super::{Binder, Bound, BoundConflictAction, Entry};
 use crate::barrier;
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::Rel;
@@ -89,14 +89,14 @@ impl Through {
 
     /// The position in the table of a column of the view that is written.
     pub fn position(&self, name: &ast::Ident) -> Result<usize, Error> {
-        let (name, view) = (ident(name), &self.layers[0].view);
+        let (name, view) = (&name.value, &self.layers[0].view);
         let missing = || {
             Error::new(
                 SqlState::UNDEFINED_COLUMN,
                 format!("column \"{name}\" of relation \"{}\" does not exist", view.name),
             )
         };
-        self.layers[0].position(view.position_of(&name).ok_or_else(missing)?).ok_or_else(|| {
+        self.layers[0].position(view.position_of(name).ok_or_else(missing)?).ok_or_else(|| {
             Error::new(
                 SqlState::FEATURE_NOT_SUPPORTED,
                 format!("cannot write computed column \"{name}\" of view \"{}\"", view.name),

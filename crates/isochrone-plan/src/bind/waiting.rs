@@ -4,8 +4,6 @@ use isochrone_catalog::advisory::Mode;
 use isochrone_catalog::relation::{AdvisoryCall, WaitingCall};
 use isochrone_catalog::sessions::BackendCall;
 use isochrone_types::{CastContext, Error, Type, can_cast};
-use sqlparser::ast;
-use sqlparser::tokenizer::Span;
 
 use super::Binder;
 use crate::bind::log_functions::{self, Function};
@@ -85,10 +83,8 @@ impl Binder<'_> {
         &mut self,
         (call, types, result): Signature,
         name: &str,
-        exprs: &[&ast::Expr],
-        span: Span,
+        args: Vec<Expr>,
     ) -> Result<Expr, Error> {
-        let args = exprs.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?;
         // A database or a tablespace is given by its name or its oid.
         let by_oid = types == [Type::Name] && !can_cast(&args[0].ty, &Type::Name, CastContext::Implicit);
         let types = match name {
@@ -97,7 +93,7 @@ impl Binder<'_> {
             _ => types,
         };
         if !args.iter().zip(types).all(|(a, ty)| can_cast(&a.ty, ty, CastContext::Implicit)) {
-            return self.call(name, args, span); // there is no such function, in PostgreSQL's words
+            return self.call(name, args); // there is no such function, in PostgreSQL's words
         }
         let args =
             args.into_iter().zip(types).map(|(a, ty)| self.coerce(a, *ty)).collect::<Result<_, _>>()?;

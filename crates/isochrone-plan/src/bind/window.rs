@@ -1,15 +1,14 @@
 //! Binding of window functions, their windows and frames. What is misplaced or contradicts itself is 42P20.
 
+use isochrone_syntax::ast::{self, Exclusion, FrameUnits};
 use isochrone_syntax::compile::check_list;
-use isochrone_syntax::parse::clauses::{Exclusion, window_name};
 use isochrone_types::{
     CastContext, Datum, Error, SqlState, Type, aggregate, can_cast, common_type, function, resolve_operator,
     text,
 };
-use sqlparser::ast::{self, FunctionArg, WindowFrameBound, WindowFrameUnits};
 
-use super::function::{argument, no_function};
-use super::{Binder, ident};
+use super::Binder;
+use super::function::no_function;
 use crate::expr::{ColId, Expr};
 use crate::rel::SortKey;
 use crate::window::{Frame, FrameBound, Window, WindowCall, WindowFunction};
@@ -80,17 +79,14 @@ fn current_row() -> FrameBound {
 
 impl Binder<'_> {
     /// Binds the WINDOW clause; window functions may be called from here on.
-    pub(super) fn window_clause(&mut self, definitions: &[ast::NamedWindowDefinition]) -> Result<(), Error> {
+    pub(super) fn window_clause(&mut self, definitions: &[(ast::Ident, ast::Window)]) -> Result<(), Error> {
         check_list(definitions.len())?;
-        for ast::NamedWindowDefinition(name, definition) in definitions {
-            let name = ident(name);
+        for (name, definition) in definitions {
+            let name = name.value.clone();
             if self.scope().windows.named.iter().any(|(other, _)| *other == name) {
                 return Err(windowing(format!("window \"{name}\" is already defined")));
             }
-            let window = match definition {
-                ast::NamedWindowExpr::WindowSpec(s) => self.specification(s)?,
-                ast::NamedWindowExpr::NamedWindow(other) => self.named_window(&ident(other))?,
-            };
+            let window = self.specification(definition).map_err(|e| self.at(e, definition.span))?;
             self.scope().windows.named.push((name, window));
         }
         self.scope().windows.allowed = true;
@@ -100,10 +96,12 @@ impl Binder<'_> {
     pub(super) fn window_call(
         &mut self,
         name: &str,
-        args: &[FunctionArg],
-        filter: Option<&ast::Expr>,
-        over: &ast::WindowType,
+        call: &ast::Call,
+        over: &ast::Over,
     ) -> Result<Expr, Error> {
+        if call.distinct || !call.order_by.is_empty() {
+            return Err(Error::unsupported("DISTINCT or ORDER BY in the arguments of a window function"));
+        }
         let scope = self.scope();
         if scope.in_aggregate {
             return Err(Error::new(
@@ -117,19 +115,19 @@ impl Binder<'_> {
         }
         (scope.windows.allowed, scope.set_functions_allowed) = (false, false);
         let (function, args, filter, ty) = if aggregate::is_aggregate(name) {
-            let a = self.aggregate_parts(name, args, false, Vec::new(), filter)?;
+            let a = self.aggregate_parts(name, call)?;
             let ty = a.spec.result;
             (WindowFunction::Aggregate(a.spec), a.args, a.filter, ty)
-        } else if filter.is_some() {
+        } else if call.filter.is_some() {
             return Err(Error::unsupported("FILTER of a window function that is no aggregate"));
         } else {
-            let (function, args, ty) = self.window_function(name, args)?;
+            let (function, args, ty) = self.window_function(name, call)?;
             (function, args, None, ty)
         };
         self.scope().set_functions_allowed = true;
         let Specification { partition, order, frame } = match over {
-            ast::WindowType::WindowSpec(s) => self.specification(s)?,
-            ast::WindowType::NamedWindow(name) => self.named_window(&ident(name))?,
+            ast::Over::Window(s) => self.specification(s).map_err(|e| self.at(e, s.span))?,
+            ast::Over::Named(name) => self.named_window(name).map_err(|e| self.at(e, name.span))?,
         };
         self.scope().windows.allowed = true;
         let frame = frame.unwrap_or(Frame {
@@ -164,10 +162,10 @@ impl Binder<'_> {
     fn window_function(
         &mut self,
         name: &str,
-        args: &[FunctionArg],
+        call: &ast::Call,
     ) -> Result<(WindowFunction, Vec<Expr>, Type), Error> {
         use WindowFunction::{CumeDist, DenseRank, Ntile, PercentRank, Rank, RowNumber, Shift};
-        let mut args = args.iter().map(|a| self.expr(argument(a)?)).collect::<Result<Vec<_>, _>>()?;
+        let mut args = self.unnamed_arguments(call)?;
         if function::function_exists(name) || function::sets::is_set_function(name) {
             let message =
                 format!("OVER specified, but {name} is not a window function nor an aggregate function");
@@ -204,11 +202,10 @@ impl Binder<'_> {
         Ok(window)
     }
 
-    fn specification(&mut self, s: &ast::WindowSpec) -> Result<Specification, Error> {
-        let (base, exclusion) = window_name(s.window_name.as_ref());
+    fn specification(&mut self, s: &ast::Window) -> Result<Specification, Error> {
         let mut window = Specification::default();
-        if let Some(name) = base {
-            window = self.named_window(&name)?;
+        if let Some(name) = s.base.as_deref() {
+            window = self.named_window(name)?;
             let ordered_twice = !s.order_by.is_empty() && !window.order.is_empty();
             for (overridden, clause) in [
                 (!s.partition_by.is_empty(), "PARTITION BY"),
@@ -226,17 +223,16 @@ impl Binder<'_> {
             window.partition.push(self.known(e)?);
         }
         window.order.extend(self.sort_keys(&s.order_by)?);
-        let Some(frame) = &s.window_frame else { return Ok(window) };
-        let (start, end) =
-            (&frame.start_bound, frame.end_bound.as_ref().unwrap_or(&WindowFrameBound::CurrentRow));
-        use WindowFrameBound::{CurrentRow, Following, Preceding};
+        let Some(frame) = &s.frame else { return Ok(window) };
+        let (start, end, exclusion) = (&frame.start, &frame.end, frame.exclusion);
+        use ast::FrameBound::{CurrentRow, Following, Preceding};
         match (start, end) {
             (Following(None), _) => return Err(windowing("frame start cannot be UNBOUNDED FOLLOWING")),
             (_, Preceding(None)) => return Err(windowing("frame end cannot be UNBOUNDED PRECEDING")),
             (CurrentRow, Preceding(_)) | (Following(_), Preceding(_) | CurrentRow) => {
                 return Err(windowing("frame cannot end before its start"));
             }
-            _ if frame.units == WindowFrameUnits::Groups && window.order.is_empty() => {
+            _ if frame.units == FrameUnits::Groups && window.order.is_empty() => {
                 return Err(windowing("GROUPS mode requires an ORDER BY clause"));
             }
             _ => {}
@@ -245,20 +241,20 @@ impl Binder<'_> {
             self.frame_bound(start, frame.units, &window.order)?,
             self.frame_bound(end, frame.units, &window.order)?,
         ];
-        window.frame = Some(Frame { rows: frame.units == WindowFrameUnits::Rows, bounds, exclusion });
+        window.frame = Some(Frame { rows: frame.units == FrameUnits::Rows, bounds, exclusion });
         Ok(window)
     }
 
     fn frame_bound(
         &mut self,
-        bound: &WindowFrameBound,
-        units: WindowFrameUnits,
+        bound: &ast::FrameBound,
+        units: FrameUnits,
         order: &[SortKey],
     ) -> Result<Option<FrameBound>, Error> {
         let (offset, following) = match bound {
-            WindowFrameBound::CurrentRow => return Ok(Some(current_row())),
-            WindowFrameBound::Preceding(offset) => (offset, false),
-            WindowFrameBound::Following(offset) => (offset, true),
+            ast::FrameBound::CurrentRow => return Ok(Some(current_row())),
+            ast::FrameBound::Preceding(offset) => (offset, false),
+            ast::FrameBound::Following(offset) => (offset, true),
         };
         let Some(offset) = offset else { return Ok(None) };
         self.scopes.push(super::Scope { no_aggregates: Some("a window frame"), ..Default::default() });
@@ -267,8 +263,13 @@ impl Binder<'_> {
         let (offset, scope) = (offset?, self.scope());
         let own: Vec<ColId> =
             scope.entries.iter().map(|e| e.col).chain(scope.aggregates.iter().map(|a| a.0)).collect();
-        if units != WindowFrameUnits::Range || offset.refers_to(&own) {
-            let offset = self.coerce_limit(offset, &units.to_string(), &own)?;
+        if units != FrameUnits::Range || offset.refers_to(&own) {
+            let clause = match units {
+                FrameUnits::Rows => "ROWS",
+                FrameUnits::Range => "RANGE",
+                FrameUnits::Groups => "GROUPS",
+            };
+            let offset = self.coerce_limit(offset, clause, &own)?;
             return Ok(Some(FrameBound { offset, following, ..current_row() }));
         }
         let [key] = order else {

@@ -8,11 +8,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_syntax::ast::{self, QueryBody, SetOperator};
 use isochrone_syntax::compile;
 use isochrone_types::{Error, SqlState, Type, common_type};
-use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
-use super::{Binder, BoundQuery, CteDef, ident, search, too_many};
+use super::{Binder, BoundQuery, CteDef, search, too_many};
 use crate::expr::{ColId, Expr};
 use crate::rel::{JoinKind, OutCol, Rel, SetOpKind};
 
@@ -26,7 +26,8 @@ pub(super) enum Source {
     /// A correlated query, and whether it was read.
     Copied(Box<BoundQuery>, bool),
     /// Inside its own recursive term: the column that stands for the work table, and that table's columns.
-    Work(ColId, Vec<OutCol>),
+    /// So many of the last ones are those of SEARCH and CYCLE.
+    Work(ColId, Vec<OutCol>, usize),
     /// Inside itself, where it must not appear.
     Misplaced(&'static str),
     /// It comes later in a WITH RECURSIVE; and whether an earlier one has asked for it.
@@ -42,14 +43,14 @@ fn misplaced(name: &str, place: &str) -> Error {
     )
 }
 
-fn name_columns(out: &mut [OutCol], alias: &ast::TableAlias) -> Result<(), Error> {
-    let (name, available, given) = (ident(&alias.name), out.len(), alias.columns.len());
+fn name_columns(out: &mut [OutCol], cte: &ast::Cte) -> Result<(), Error> {
+    let (name, available, given) = (&cte.name.value, out.len(), cte.columns.len());
     if given > available {
         let message =
             format!("WITH query \"{name}\" has {available} columns available but {given} columns specified");
         return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
     }
-    out.iter_mut().zip(&alias.columns).for_each(|(o, c)| o.name = ident(&c.name));
+    out.iter_mut().zip(&cte.columns).for_each(|(o, c)| o.name.clone_from(&c.value));
     Ok(())
 }
 
@@ -81,29 +82,26 @@ impl Binder<'_> {
     pub(crate) fn with_clause(&mut self, with: Option<&ast::With>) -> Result<(), Error> {
         let at_top = std::mem::take(&mut self.at_top);
         let Some(with) = with else { return Ok(()) };
-        self.cte_count += with.cte_tables.len();
+        self.cte_count += with.queries.len();
         if self.cte_count > CTES_MAX {
             return Err(too_many(format!("more than {CTES_MAX} WITH queries")));
         }
         self.stands_on(self.cte_count)?;
         let (first, mut names) = (self.cte_scope.len(), BTreeSet::new());
-        // Each query with its SEARCH and CYCLE.
-        let queries: Vec<_> = with.cte_tables.chunk_by(|_, next| search::is_clause(next)).collect();
-        for name in queries.iter().map(|q| ident(&q[0].alias.name)) {
-            if !names.insert(name.clone()) {
-                return Err(Error::new(
-                    SqlState::DUPLICATE_ALIAS,
-                    format!("WITH query name \"{name}\" specified more than once"),
-                ));
+        let queries = &with.queries;
+        for ast::Ident { value: name, span, .. } in queries.iter().map(|q| &q.name) {
+            if !names.insert(name) {
+                let message = format!("WITH query name \"{name}\" specified more than once");
+                return Err(self.at(Error::new(SqlState::DUPLICATE_ALIAS, message), *span));
             }
             if with.recursive {
-                self.cte_scope.push((name, Source::Later(false)));
+                self.cte_scope.push((name.clone(), Source::Later(false)));
             }
         }
         // A query that reads a later one is bound again after it.
         let (mut waiting, mut begun) = (Vec::from_iter((0..queries.len()).rev()), BTreeSet::new());
         while let Some(n) = waiting.pop() {
-            let (cte, place) = (&queries[n][0], first + n);
+            let (cte, place) = (&queries[n], first + n);
             if with.recursive {
                 if !matches!(self.cte_scope[place].1, Source::Later(_)) {
                     continue;
@@ -112,16 +110,21 @@ impl Binder<'_> {
             }
             begun.insert(n);
             let scopes = self.scopes.len();
-            let source = match &*cte.query.body {
-                SetExpr::Insert(s) | SetExpr::Update(s) | SetExpr::Delete(s)
-                    if at_top && queries[n].len() == 1 =>
-                {
-                    self.with_change(cte, s)
+            let source = match &cte.statement {
+                ast::Dml::Query(query) => self.with_select(cte, query, with.recursive.then_some(place)),
+                ast::Dml::Merge(_) | ast::Dml::Call(_) => {
+                    Err(Error::unsupported("MERGE or CALL in a WITH query"))
                 }
-                _ => self.with_select(queries[n], with.recursive.then_some(place)),
+                _ if is_searched(cte) => Err(Error::syntax("WITH query is not recursive")),
+                _ if at_top => self.with_change(cte),
+                _ => {
+                    let message =
+                        "WITH clause containing a data-modifying statement must be at the top level";
+                    Err(self.at(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message), cte.name.span))
+                }
             };
             if !with.recursive {
-                self.cte_scope.push((ident(&cte.alias.name), source?));
+                self.cte_scope.push((cte.name.value.clone(), source?));
                 continue;
             }
             self.scopes.truncate(scopes);
@@ -138,33 +141,29 @@ impl Binder<'_> {
         Ok(())
     }
 
-    fn with_change(&mut self, cte: &ast::Cte, statement: &ast::Statement) -> Result<Source, Error> {
+    fn with_change(&mut self, cte: &ast::Cte) -> Result<Source, Error> {
         let visible = self.cte_scope.len();
-        self.with_clause(cte.query.with.as_ref())?;
-        let change = self.statement(statement)?;
+        let change = self.dml(&cte.statement)?;
         self.cte_scope.truncate(visible);
         let Some(id) = self.add_change(change) else { return Ok(Source::Silent) };
-        name_columns(&mut self.ctes[id].out, &cte.alias).map(|()| Source::Shared(id))
+        name_columns(&mut self.ctes[id].out, cte).map(|()| Source::Shared(id))
     }
 
     /// `recursive`: its place among those in sight, if it may read itself.
-    fn with_select(&mut self, parts: &[ast::Cte], recursive: Option<usize>) -> Result<Source, Error> {
-        let cte = &parts[0];
-        let mut q = &*cte.query;
-        while let SetExpr::Query(inner) = &*q.body
-            && q.with.is_none()
-            && is_bare(q)
-        {
-            q = inner;
-        }
-        let union = matches!(*q.body, SetExpr::SetOperation { op: SetOperator::Union, .. });
-        let mut query = self.query_of(q, false, recursive.zip(union.then_some(parts)), None)?;
-        if parts.len() > 1 && !matches!(query.rel, Rel::Recursive { .. }) {
+    fn with_select(
+        &mut self,
+        cte: &ast::Cte,
+        q: &ast::Query,
+        recursive: Option<usize>,
+    ) -> Result<Source, Error> {
+        let union = matches!(q.body, QueryBody::SetOperation { op: SetOperator::Union, .. });
+        let mut query = self.query_of(q, false, recursive.zip(union.then_some(cte)))?;
+        if is_searched(cte) && !matches!(query.rel, Rel::Recursive { .. }) {
             return Err(Error::syntax("WITH query is not recursive"));
         }
-        name_columns(&mut query.out, &cte.alias)?;
+        name_columns(&mut query.out, cte)?;
         let source = if query.rel.free().is_empty() {
-            let materialized = cte.materialized.as_ref().map(|m| *m == ast::CteAsMaterialized::Materialized);
+            let materialized = cte.materialized;
             let BoundQuery { rel, out } = query;
             self.ctes.push(CteDef { rel, out, materialized, readers: 0, is_inlined: false });
             Source::Shared(self.ctes.len() - 1)
@@ -174,13 +173,21 @@ impl Binder<'_> {
         Ok(source)
     }
 
+    /// How many last columns of this WITH query its recursive term may name, although `*` leaves them out.
+    pub(super) fn carried_columns(&self, name: &str) -> usize {
+        match self.cte_scope.iter().rfind(|(n, _)| n == name) {
+            Some((_, Source::Work(.., carried))) => *carried,
+            _ => 0,
+        }
+    }
+
     /// The rows of the WITH query of this name, if one is in sight.
     pub(super) fn with_query(&mut self, name: &str, alias: &Arc<str>) -> Result<Option<BoundQuery>, Error> {
         let Some(place) = self.cte_scope.iter().rposition(|(n, _)| n == name) else { return Ok(None) };
         let mut out = match &self.cte_scope[place].1 {
             Source::Shared(id) => self.ctes[*id].out.clone(),
             Source::Copied(query, _) => query.out.clone(),
-            Source::Work(_, out) => out.clone(),
+            Source::Work(_, out, _) => out.clone(),
             Source::Silent => {
                 return Err(Error::unsupported(format!(
                     "reading WITH query \"{name}\", which has no RETURNING,"
@@ -199,7 +206,7 @@ impl Binder<'_> {
                 self.ctes[*id].readers += 1;
                 Rel::Cte { id: *id, cols, alias: alias.clone() }
             }
-            Source::Work(work, _) => {
+            Source::Work(work, ..) => {
                 let work = Box::new(Expr::col(*work, Type::Bool));
                 *source = Source::Misplaced("more than once");
                 Rel::WorkTable { work, cols }
@@ -236,40 +243,31 @@ impl Binder<'_> {
         &mut self,
         q: &ast::Query,
         place: usize,
-        parts: &[ast::Cte],
+        cte: &ast::Cte,
     ) -> Result<BoundQuery, Error> {
-        let (alias, clauses) = (&parts[0].alias, &parts[1..]);
-        let SetExpr::SetOperation { left, right, set_quantifier, .. } = &*q.body else {
+        let QueryBody::SetOperation { left, right, all, .. } = &q.body else {
             return Err(Error::internal("a recursive query is a UNION"));
         };
-        let (name, all) = (ident(&alias.name), *set_quantifier == SetQuantifier::All);
-        let mut left = self.body(left, None, clauses.is_empty())?;
+        let (name, all) = (&*cte.name, *all);
+        let mut left = self.query(left, !is_searched(cte))?;
         let mut out = left.out.clone();
-        name_columns(&mut out, alias)?;
+        name_columns(&mut out, cte)?;
         out.iter_mut().filter(|o| o.ty == Type::Unknown).for_each(|o| o.ty = Type::Text);
-        let work = self.new_col(&name, Type::Bool);
+        let work = self.new_col(name, Type::Bool);
         let own = out.len();
-        if !clauses.is_empty() {
-            left = self.searched(left.rel, &out, &[], clauses)?;
+        if is_searched(cte) {
+            left = self.searched(left.rel, &out, &[], cte)?;
             out = left.out.clone();
         }
-        let mut work_table = out.clone();
-        work_table[own..].iter_mut().for_each(|o| o.name.insert_str(0, search::CARRIED));
-        let carrying = clauses.first().map(|_| search::carrying(right, &work_table[own..])).transpose()?;
-        let outside = std::mem::replace(&mut self.cte_scope[place].1, Source::Work(work, work_table));
-        let right = self.body(carrying.as_ref().unwrap_or(right), None, true).map_err(|e| {
-            match e.message.contains(search::CARRIED) && carrying.is_some() {
-                true => Error::unsupported(
-                    "SEARCH or CYCLE without a recursive reference at the top level of the right SELECT",
-                ),
-                false => e,
-            }
-        })?;
+        let carrying = is_searched(cte).then(|| search::carrying(right, name, &out[own..])).transpose()?;
+        let work_table = Source::Work(work, out.clone(), out.len() - own);
+        let outside = std::mem::replace(&mut self.cte_scope[place].1, work_table);
+        let right = self.query(carrying.as_ref().unwrap_or(right), true)?;
         self.cte_scope[place].1 = outside;
-        if !reads_work(&right.rel, work).map_err(|place| misplaced(&name, place))? {
+        if !reads_work(&right.rel, work).map_err(|place| misplaced(name, place))? {
             return self.set_operation(SetOpKind::Union, all, vec![left, right]);
         }
-        if !is_bare(q) {
+        if !q.order_by.is_empty() || q.limit.is_some() || q.offset.is_some() || !q.locks.is_empty() {
             return Err(Error::unsupported("ORDER BY, LIMIT, OFFSET or FOR UPDATE in a recursive query"));
         }
         if right.out.len() != out.len() {
@@ -287,10 +285,10 @@ impl Binder<'_> {
         let types: Vec<Type> = out.iter().map(|o| o.ty).collect();
         let (left, left_cols) = self.cast_columns(left, &types)?;
         let (mut right, mut right_cols) = self.cast_columns(right, &types)?;
-        if !clauses.is_empty() {
+        if is_searched(cte) {
             let term: Vec<_> =
                 out.iter().zip(right_cols).map(|(o, col)| OutCol { col, ..o.clone() }).collect();
-            let term = self.searched(right, &term[..own], &term[own..], clauses)?;
+            let term = self.searched(right, &term[..own], &term[own..], cte)?;
             (right, right_cols) = self.cast_columns(term, &types)?;
         }
         let (left, right, cols) = (Box::new(left), Box::new(right), self.renumber(&mut out));
@@ -301,7 +299,7 @@ impl Binder<'_> {
     }
 }
 
-/// Has it no clauses behind its body?
-fn is_bare(q: &ast::Query) -> bool {
-    q.order_by.is_none() && q.limit_clause.is_none() && q.fetch.is_none() && q.locks.is_empty()
+/// Has it a SEARCH or a CYCLE clause?
+fn is_searched(cte: &ast::Cte) -> bool {
+    cte.search.is_some() || cte.cycle.is_some()
 }

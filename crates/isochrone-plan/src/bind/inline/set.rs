@@ -10,7 +10,6 @@ use isochrone_base::limits::PARAMETERS_MAX;
 use isochrone_catalog::routines::Routine;
 use isochrone_catalog::routines::call::Call;
 use isochrone_types::{CastContext, Error, Type, Volatility};
-use sqlparser::tokenizer::Span;
 
 use super::scalar::Inliner;
 use super::{NESTING_MAX, is_cheap};
@@ -63,9 +62,8 @@ impl Binder<'_> {
         let Frame { routine, placeholders } = self.frame()?;
         let mut inputs = routine.parameters.iter().filter(|p| p.mode.is_input()).zip(1..);
         let at = inputs.position(|(p, number)| p.name == name || name == format!("${number}"))?;
-        (qualifier.is_none_or(|q| q == routine.name)
-            && self.resolve(None, qualifier, name, Span::empty()).is_err())
-        .then(|| placeholders[at].clone())
+        (qualifier.is_none_or(|q| q == routine.name) && self.resolve(None, qualifier, name).is_err())
+            .then(|| placeholders[at].clone())
     }
 
     /// Does this item of a projection make a column of an inlined function, rather than pass one on?

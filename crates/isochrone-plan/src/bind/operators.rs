@@ -1,0 +1,352 @@
+//! Binding of operators: between values, between rows, and with IN, ANY or ALL.
+
+use std::sync::Arc;
+
+use isochrone_syntax::ast::{self, ExprKind, LikeKind};
+use isochrone_types::{Datum, Error, SqlState, Type, common_type, resolve_operator};
+use rustc_hash::FxHashSet;
+
+use super::Binder;
+use super::rows::{constructed, opaque};
+use crate::expr::{Comparison, Expr, Function, HashedList, Kind, QuantOp, Sub, SubKind};
+use crate::rel::Rel;
+
+/// Constant IN lists longer than this are hashed.
+const LIST_HASHED_FROM: usize = 8;
+/// Wider rows are compared without an expression that nests as deep as they are wide.
+const ROW_NESTED_MAX: usize = 8;
+
+/// Do these two types share their variant of `Datum` and its order?
+fn comparable(a: Type, b: Type) -> bool {
+    let text = |t: Type| {
+        matches!(t, Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar | Type::Unknown)
+    };
+    let oid = |t: Type| t == Type::Oid || t.is_reg();
+    let float = |t: Type| matches!(t, Type::Float4 | Type::Float8);
+    a.same_base(b)
+        || (a.is_integer() && b.is_integer())
+        || (a.is_row() && b.is_row())
+        || (text(a) && text(b))
+        || (oid(a) && oid(b))
+        || (float(a) && float(b))
+}
+
+impl Binder<'_> {
+    pub(super) fn prefix(&mut self, op: &ast::Operator, operand: &ast::Expr) -> Result<Expr, Error> {
+        let e = self.expr(operand)?;
+        let f = resolve_operator(&op.symbol, None, &e.ty)?;
+        let (arg, ty) = (self.coerce(e, f.arg_types[0])?, f.result);
+        Ok(self.make_call(Function::Builtin(f), vec![arg], ty))
+    }
+
+    /// Walks down the left side of a chain of operators without recursion.
+    pub(super) fn binary_chain(&mut self, mut e: &ast::Expr) -> Result<Expr, Error> {
+        let mut spine = Vec::new();
+        while let ExprKind::Binary(left, op, right) = &e.kind {
+            spine.push((op, right));
+            e = left;
+        }
+        let mut left = self.expr(e)?;
+        while let Some((op, right)) = spine.pop() {
+            left = self.binary(left, op, right).map_err(|error| self.at(error, op.span))?;
+        }
+        Ok(left)
+    }
+
+    fn binary(&mut self, left: Expr, op: &ast::Operator, right: &ast::Expr) -> Result<Expr, Error> {
+        if let (Some(_), ExprKind::Subquery(query)) = (constructed(&left), &right.kind) {
+            return self.row_with_query(left, op, query, None);
+        }
+        let right = self.expr(right)?;
+        self.operator(&op.symbol, left, right)
+    }
+
+    /// Makes `l op r`.
+    pub(crate) fn operator(&mut self, op: &str, l: Expr, r: Expr) -> Result<Expr, Error> {
+        if let (Some(l), Some(r)) = (constructed(&l), constructed(&r)) {
+            return self.row_comparison(l, op, r);
+        }
+        if let (Some(l), Some(r)) = (self.fields(&l), self.fields(&r))
+            && (l.len() != r.len() || l.iter().zip(&*r).any(|(l, r)| !matches!((self.plain(l.1), self.plain(r.1)), (Ok(l), Ok(r)) if comparable(l, r))))
+        {
+            return Err(Error::new(
+                SqlState::DATATYPE_MISMATCH,
+                "cannot compare rows with dissimilar columns",
+            ));
+        }
+        self.check_operands(op, [&l, &r])?;
+        if Self::is_trigram_operation(op, [l.ty, r.ty]) {
+            return self.trigram_operation(op, vec![l, r]);
+        }
+        let f = resolve_operator(op, Some(&l.ty), &r.ty)?;
+        let l = self.coerce(l, f.arg_types[0])?;
+        let r = self.coerce(r, f.arg_types[1])?;
+        if let Some(c) = Comparison::from_symbol(op)
+            && f.result == Type::Bool
+            && comparable(l.ty, r.ty)
+        {
+            if let (Kind::Const(a), Kind::Const(b), true) = (&l.kind, &r.kind, self.folds) {
+                let value = if a.is_null() || b.is_null() {
+                    Datum::Null
+                } else {
+                    Datum::Bool(c.holds(isochrone_types::compare(a, b)))
+                };
+                return Ok(Expr::constant(value, Type::Bool));
+            }
+            return Ok(Expr::new(Kind::Compare(c, Box::new([l, r])), Type::Bool));
+        }
+        let ty = f.result;
+        Ok(self.make_call(Function::Builtin(f), vec![l, r], ty))
+    }
+
+    fn row_comparison(&mut self, l: &[Expr], symbol: &str, r: &[Expr]) -> Result<Expr, Error> {
+        if l.len() != r.len() {
+            return Err(Error::syntax("unequal number of entries in row expressions"));
+        }
+        let pairs: Vec<_> = l.iter().cloned().zip(r.iter().cloned()).collect();
+        // Rows inside rows compare as values.
+        let pairs: Vec<_> = pairs.into_iter().map(|(a, b)| (opaque(a), b)).collect();
+        match symbol {
+            "=" | "<>" => {
+                let mut items = Vec::new();
+                for (a, b) in pairs {
+                    items.push(self.operator("=", a, b)?);
+                }
+                Ok(Expr::and(items).negated(symbol == "<>"))
+            }
+            "<" | "<=" | ">" | ">=" => {
+                if pairs.len() > ROW_NESTED_MAX {
+                    return self.wide_row_comparison(pairs, symbol);
+                }
+                // (a, b) < (c, d): a < c OR (a = c AND b < d)
+                let strict = &symbol[..1];
+                let mut result: Option<Expr> = None;
+                for (i, (a, b)) in pairs.iter().cloned().enumerate().rev() {
+                    let last = i + 1 == pairs.len();
+                    let op = if last { symbol } else { strict };
+                    let less = self.operator(op, a.clone(), b.clone())?;
+                    result = Some(match result {
+                        None => less,
+                        Some(rest) => {
+                            let equal = self.operator("=", a, b)?;
+                            Expr::new(Kind::Or(vec![less, Expr::and(vec![equal, rest])]), Type::Bool)
+                        }
+                    });
+                }
+                result.ok_or_else(|| Error::syntax("empty row expression"))
+            }
+            _ => Err(Error::unsupported(format!("operator {symbol} between rows"))),
+        }
+    }
+
+    /// (a, b, ..) < (c, d, ..): the first pair that is not equal decides.
+    fn wide_row_comparison(&mut self, pairs: Vec<(Expr, Expr)>, symbol: &str) -> Result<Expr, Error> {
+        let last = pairs.len() - 1;
+        let mut whens = Vec::with_capacity(last);
+        for (i, (a, b)) in pairs.into_iter().enumerate() {
+            if i == last {
+                let decides = self.operator(symbol, a, b)?;
+                return Ok(Expr::new(Kind::Case(whens, Some(Box::new(decides))), Type::Bool));
+            }
+            let equal = self.operator("=", a.clone(), b.clone())?;
+            let differ = Expr::new(Kind::Is(Box::new(equal), Some(true)), Type::Bool).negated(true);
+            whens.push((differ, self.operator(&symbol[..1], a, b)?));
+        }
+        Err(Error::syntax("empty row expression"))
+    }
+
+    /// Brings the two sides of an equality to one type.
+    pub(crate) fn equal_operands(&mut self, l: Expr, r: Expr) -> Result<(Expr, Expr), Error> {
+        let f = resolve_operator("=", Some(&l.ty), &r.ty)?;
+        let l = self.coerce(l, f.arg_types[0])?;
+        let r = self.coerce(r, f.arg_types[1])?;
+        if comparable(l.ty, r.ty) {
+            return Ok((l, r));
+        }
+        let ty = common_type(&[l.ty, r.ty], "=")?;
+        Ok((self.coerce(l, ty)?, self.coerce(r, ty)?))
+    }
+
+    pub(super) fn like(
+        &mut self,
+        (kind, negated): (LikeKind, bool),
+        expr: &ast::Expr,
+        pattern: &ast::Expr,
+        escape: Option<&ast::Expr>,
+    ) -> Result<Expr, Error> {
+        let x = self.expr(expr)?;
+        let mut args = self.exprs([pattern].into_iter().chain(escape))?;
+        let symbol = match (kind, negated) {
+            (LikeKind::Like, false) => "~~",
+            (LikeKind::Like, true) => "!~~",
+            (LikeKind::ILike, false) => "~~*",
+            (LikeKind::ILike, true) => "!~~*",
+            (LikeKind::Similar, _) => {
+                let pattern = self.call("similar_to_escape", args)?;
+                return Ok(self.operator("~", x, pattern)?.negated(negated));
+            }
+        };
+        let pattern = if escape.is_some() { self.call("like_escape", args)? } else { args.remove(0) };
+        self.operator(symbol, x, pattern)
+    }
+
+    pub(super) fn distinct_from(
+        &mut self,
+        a: &ast::Expr,
+        b: &ast::Expr,
+        negated: bool,
+    ) -> Result<Expr, Error> {
+        let (a, b) = (self.expr(a)?, self.expr(b)?);
+        let mut distinct = |a, b| {
+            Ok::<_, Error>(Expr::new(Kind::Distinct(Box::new(self.equal_operands(a, b)?.into())), Type::Bool))
+        };
+        let e = match (constructed(&a), constructed(&b)) {
+            (Some(a), Some(b)) if a.len() != b.len() => {
+                return Err(Error::syntax("unequal number of entries in row expressions"));
+            }
+            (Some(a), Some(b)) => Expr::new(
+                Kind::Or(
+                    a.iter().zip(b).map(|(a, b)| distinct(a.clone(), b.clone())).collect::<Result<_, _>>()?,
+                ),
+                Type::Bool,
+            ),
+            _ => distinct(a, b)?,
+        };
+        Ok(e.negated(negated))
+    }
+
+    pub(super) fn in_list(
+        &mut self,
+        expr: &ast::Expr,
+        list: &[ast::Expr],
+        negated: bool,
+    ) -> Result<Expr, Error> {
+        let x = self.expr(expr)?;
+        let items = list.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?;
+        if x.ty.is_row() || items.iter().any(|i| i.ty != x.ty && common_type(&[x.ty, i.ty], "IN").is_err()) {
+            // Here, unlike in `=`, rows that are cast to a composite type still compare field by field.
+            let each = items.into_iter().map(|item| match (&x.kind, &item.kind) {
+                (Kind::Call(f, l), Kind::Call(g, r))
+                    if [f.name(), g.name()] == [super::COMPOSITE_VALUE; 2] =>
+                {
+                    self.row_comparison(&l[1..], "=", &r[1..])
+                }
+                _ => self.operator("=", x.clone(), item),
+            });
+            return Ok(Expr::new(Kind::Or(each.collect::<Result<_, _>>()?), Type::Bool).negated(negated));
+        }
+        if items.len() == 1 && items[0].ty != Type::Unknown {
+            let item = items.into_iter().next().expect("there is one");
+            return Ok(self.operator("=", x, item)?.negated(negated));
+        }
+        let mut types = vec![x.ty];
+        types.extend(items.iter().map(|i| i.ty));
+        let ty = common_type(&types, "IN")?;
+        let same = |e: &Expr| comparable(e.ty, ty) && ty.is_integer();
+        let x = if same(&x) { x } else { self.coerce(x, ty)? };
+        let mut coerced = Vec::with_capacity(items.len());
+        for i in items {
+            let i = if same(&i) { i } else { self.coerce(i, ty)? };
+            coerced.push(i);
+        }
+        if self.folds
+            && coerced.len() > LIST_HASHED_FROM
+            && coerced.iter().all(|i| matches!(i.kind, Kind::Const(_)))
+        {
+            let mut hashed = HashedList { values: FxHashSet::default(), has_null: false };
+            for i in coerced {
+                match i.kind {
+                    Kind::Const(Datum::Null) => hashed.has_null = true,
+                    Kind::Const(d) => {
+                        hashed.values.insert(d);
+                    }
+                    _ => {}
+                }
+            }
+            return Ok(Expr::new(Kind::InSet(Box::new(x), Arc::new(hashed)), Type::Bool).negated(negated));
+        }
+        Ok(Expr::new(Kind::InList(Box::new(x), coerced), Type::Bool).negated(negated))
+    }
+
+    pub(super) fn in_query(&mut self, expr: &ast::Expr, query: &ast::Query) -> Result<Expr, Error> {
+        let values = self.expr(expr)?;
+        let values = constructed(&values).map(<[_]>::to_vec).unwrap_or_else(|| vec![values]);
+        let query = self.query(query, false)?;
+        if query.out.len() != values.len() {
+            let how = if query.out.len() > values.len() { "many" } else { "few" };
+            return Err(Error::syntax(format!("subquery has too {how} columns")));
+        }
+        let (mut left, mut exprs) = (Vec::new(), Vec::new());
+        for (l, out) in values.into_iter().zip(&query.out) {
+            let (l, r) = self.equal_operands(l, Expr::col(out.col, out.ty))?;
+            exprs.push((self.new_col(&out.name, r.ty), r));
+            left.push(l);
+        }
+        let cols = exprs.iter().map(|(col, _)| *col).collect();
+        let rel = Rel::Project { input: Box::new(query.rel), exprs };
+        Ok(Expr::new(Kind::Sub(Box::new(Sub { kind: SubKind::In, left, rel, cols })), Type::Bool))
+    }
+
+    fn quant_op(&mut self, symbol: &str, l: Expr, element: Type) -> Result<(QuantOp, Expr, Type), Error> {
+        let f = resolve_operator(symbol, Some(&l.ty), &element)?;
+        if f.result != Type::Bool {
+            return Err(Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                "op ANY/ALL (array) requires operator to yield boolean",
+            ));
+        }
+        let (lt, rt) = (f.arg_types[0], f.arg_types[1]);
+        let l = self.coerce(l, lt)?;
+        let op = match Comparison::from_symbol(symbol) {
+            Some(c) if comparable(l.ty, rt) => QuantOp::Compare(c),
+            _ => QuantOp::Call(Arc::new(Function::Builtin(f))),
+        };
+        Ok((op, l, rt))
+    }
+
+    pub(super) fn quantified(
+        &mut self,
+        left: &ast::Expr,
+        op: &ast::Operator,
+        right: &ast::Expr,
+        all: bool,
+    ) -> Result<Expr, Error> {
+        let (symbol, l) = (&op.symbol, self.expr(left)?);
+        if let ExprKind::Subquery(q) = &right.kind {
+            if constructed(&l).is_some() {
+                return self.row_with_query(l, op, q, Some(all));
+            }
+            let query = self.query(q, false)?;
+            let [out] = query.out.as_slice() else {
+                return Err(Error::syntax("subquery has too many columns"));
+            };
+            let value = Expr::col(out.col, out.ty);
+            self.check_operands(symbol, [&l, &value])?;
+            let (op, l, rt) = self.quant_op(symbol, l, out.ty)?;
+            let value = self.coerce(value, rt)?;
+            let col = self.new_col(&out.name, value.ty);
+            let rel = Rel::Project { input: Box::new(query.rel), exprs: vec![(col, value)] };
+            let sub = Sub { kind: SubKind::Quantified(op, all), left: vec![l], rel, cols: vec![col] };
+            return Ok(Expr::new(Kind::Sub(Box::new(sub)), Type::Bool));
+        }
+        let mut r = self.expr(right)?;
+        self.check_operands(symbol, [&l, &r])?;
+        if r.ty == Type::Unknown {
+            let element = if l.ty == Type::Unknown { Type::Text } else { l.ty };
+            let array = element.base().array_of().ok_or_else(|| Error::unsupported("arrays of arrays"))?;
+            r = self.coerce(r, array)?;
+        }
+        let Some(element) = r.ty.element() else {
+            return Err(Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                "op ANY/ALL (array) requires array on right side",
+            ));
+        };
+        let (op, l, rt) = self.quant_op(symbol, l, element)?;
+        if !comparable(rt, element) {
+            let array = rt.base().array_of().ok_or_else(|| Error::unsupported("arrays of arrays"))?;
+            r = self.coerce(r, array)?;
+        }
+        Ok(Expr::new(Kind::Quantified(op, all, Box::new([l, r])), Type::Bool))
+    }
+}

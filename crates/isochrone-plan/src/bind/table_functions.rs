@@ -1,0 +1,270 @@
+//! Functions as an item of FROM. They see the items to their left, and those of one ROWS FROM advance together.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_syntax::ast::{self, ExprKind};
+use isochrone_syntax::compile::check_list;
+use isochrone_types::record::Fields;
+use isochrone_types::{Datum, Error, SqlState, Type};
+
+use super::from::{Item, rename};
+use super::function::Callee;
+use super::json::{self, RecordFunction};
+use super::routine::Resolved;
+use super::rows::computed;
+use super::select_list::output_name;
+use super::{Binder, Entry, sets};
+use crate::expr::{ColId, Expr, Kind};
+use crate::rel::{Rel, SetCall};
+
+/// The functions of one item, as far as they are bound.
+#[derive(Default)]
+struct Functions {
+    calls: Vec<SetCall>,
+    /// What the calls give.
+    cols: Vec<ColId>,
+    /// Rows that are computed from those, once for all their fields.
+    rows: Vec<(ColId, Expr)>,
+    /// The columns of the item.
+    columns: Vec<(Arc<str>, Expr)>,
+    /// A function gives rows rather than single values.
+    gives_rows: bool,
+    /// The item is one function, without WITH ORDINALITY.
+    is_alone: bool,
+    /// The body that stands in place of that function.
+    inlined: Option<Rel>,
+}
+
+/// A column definition list must be there just if the function leaves its columns open.
+fn check_definitions(is_open: bool, defined: &Fields) -> Result<(), Error> {
+    if is_open != defined.is_empty() {
+        return Ok(());
+    }
+    let rule = if is_open { "required" } else { "only allowed" };
+    Err(Error::syntax(format!("a column definition list is {rule} for functions returning \"record\"")))
+}
+
+impl Binder<'_> {
+    pub(super) fn function_item(
+        &mut self,
+        item: &ast::FromItem,
+        functions: &[ast::TableFunction],
+        ordinality: bool,
+    ) -> Result<Item, Error> {
+        let name_of = |f: &ast::TableFunction| Arc::<str>::from(output_name(&f.call).unwrap_or("?column?"));
+        let shown =
+            item.alias.as_deref().map(Arc::from).or(functions.first().map(name_of)).unwrap_or_default();
+        let mut all = Functions { is_alone: functions.len() == 1 && !ordinality, ..Functions::default() };
+        for function in functions {
+            let unnamed = if functions.len() == 1 { shown.clone() } else { name_of(function) };
+            self.table_function(&mut all, function, &unnamed).map_err(|e| self.at(e, function.call.span))?;
+            check_list(all.columns.len())?;
+        }
+        if ordinality {
+            let number = self.result_column(&mut all, "ordinality", Type::Int8);
+            all.columns.push(("ordinality".into(), number));
+        }
+        let Functions { calls, cols, mut rows, columns, gives_rows, inlined, .. } = all;
+        let is_inlined = inlined.is_some();
+        let is_computed =
+            is_inlined || gives_rows || columns.iter().any(|c| !matches!(c.1.kind, Kind::Col(_)));
+        let mut rel = inlined.unwrap_or(Rel::Function { calls, cols });
+        if !rows.is_empty() {
+            rows.extend(rel.output().into_iter().map(|col| (col, self.col_expr(col))));
+            rel = Rel::Project { input: Box::new(rel), exprs: rows };
+        }
+        let (mut entries, mut exprs) = (Vec::new(), Vec::new());
+        for (name, e) in columns {
+            let col = match e.kind {
+                Kind::Col(col) if !is_computed => col,
+                _ => self.new_col(&name, e.ty),
+            };
+            entries.push(Entry::derived(Some(&shown), &name, col));
+            exprs.push((col, e));
+        }
+        rename(&mut entries, item)?;
+        // The alias of a function of one column stands for its value, whatever the column is called.
+        if let [only] = &entries[..]
+            && only.name != shown
+            && !gives_rows
+        {
+            entries.push(Entry { visible: false, ..Entry::derived(None, &shown, only.col) });
+        }
+        self.inlining.columns.extend(entries.iter().filter(|_| is_inlined).map(|entry| entry.col));
+        Ok((if is_computed { Rel::Project { input: Box::new(rel), exprs } } else { rel }, entries))
+    }
+
+    /// `unnamed` is the name of a column that the function gives none.
+    fn table_function(
+        &mut self,
+        all: &mut Functions,
+        function: &ast::TableFunction,
+        unnamed: &str,
+    ) -> Result<(), Error> {
+        let callee = self.laterally(|b| match &function.call.kind {
+            ExprKind::Call(call) => b.callee(call),
+            _ => b.expr(&function.call).map(Callee::Value),
+        })?;
+        let defined = self.column_definitions(&function.columns)?;
+        let value = match callee {
+            Callee::Routine(resolved) => return self.add_routine(all, *resolved, defined, unnamed),
+            Callee::BuiltIn(name, args) if let Some(f) = json::record_function(&name) => {
+                return self.add_json_records(all, f, args, defined);
+            }
+            Callee::BuiltIn(name, args) if name == "unnest" && args.len() > 1 => {
+                check_list(args.len()).and(check_definitions(false, &defined))?;
+                return args.into_iter().try_for_each(|array| {
+                    let call = self.set_call(&name, vec![array])?;
+                    self.add_built_in(all, call, &defined, &name)
+                });
+            }
+            Callee::BuiltIn(name, args) if sets::gives_set(&name) => {
+                let call = self.set_call(&name, args)?;
+                return self.add_built_in(all, call, &defined, unnamed);
+            }
+            Callee::BuiltIn(name, args) => self.laterally(|b| b.scalar_call(&name, args))?,
+            Callee::Value(value) => value,
+        };
+        let call = SetCall { function: None, args: vec![self.known(value)?] };
+        self.add_built_in(all, call, &defined, unnamed)
+    }
+
+    fn column_definitions(&self, columns: &[ast::TypedColumn]) -> Result<Fields, Error> {
+        check_list(columns.len())?;
+        let mut seen = BTreeSet::new();
+        let field = |ast::TypedColumn { name, ty, collation }: &ast::TypedColumn| {
+            let (name, ty) = (Arc::<str>::from(&**name), self.declared_type(ty)?);
+            if !seen.insert(name.clone()) && !self.is_in_view() {
+                let message = format!("column name \"{name}\" specified more than once");
+                return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
+            }
+            collation.iter().try_for_each(|collation| self.declare_collation(&collation.name, ty))?;
+            Ok((name, ty))
+        };
+        columns.iter().map(field).collect()
+    }
+
+    /// The next column that the calls give.
+    fn result_column(&mut self, all: &mut Functions, name: &str, ty: Type) -> Expr {
+        let col = self.new_col(name, ty);
+        all.cols.push(col);
+        Expr::col(col, ty)
+    }
+
+    fn add_fields(&self, all: &mut Functions, row: &Expr, fields: &Fields) -> Result<(), Error> {
+        for (at, (name, ty)) in fields.iter().enumerate() {
+            all.columns.push((name.clone(), self.member(row.clone(), at, *ty)?));
+        }
+        check_list(all.columns.len())
+    }
+
+    /// Adds the fields of a row that is computed from the result of a call.
+    fn add_row(&mut self, all: &mut Functions, row: Expr, fields: &Fields) -> Result<(), Error> {
+        let col = self.new_col("row", row.ty);
+        all.rows.push((col, row));
+        all.gives_rows = true;
+        self.add_fields(all, &self.col_expr(col), fields)
+    }
+
+    fn add_built_in(
+        &mut self,
+        all: &mut Functions,
+        call: SetCall,
+        defined: &Fields,
+        unnamed: &str,
+    ) -> Result<(), Error> {
+        let columns = sets::columns(&call);
+        all.calls.push(call);
+        if !defined.is_empty() {
+            check_definitions(matches!(columns[..], [(_, Type::Record)]), defined)?;
+            let row = self.result_column(all, unnamed, Type::Record);
+            return self.add_row(all, checked(row, defined.clone()), defined);
+        }
+        for (name, ty) in columns {
+            let name = if name.is_empty() { unnamed } else { name };
+            let value = self.result_column(all, name, ty);
+            match self.fields(&value) {
+                Some(fields) => self.add_fields(all, &value, &fields)?,
+                None => all.columns.push((name.into(), value)),
+            }
+        }
+        Ok(())
+    }
+
+    fn add_json_records(
+        &mut self,
+        all: &mut Functions,
+        f: RecordFunction,
+        args: Vec<Expr>,
+        defined: Fields,
+    ) -> Result<(), Error> {
+        let (base, document) = self.record_arguments(f, args)?;
+        let ty = base.ty;
+        check_definitions(ty == Type::Record, &defined)?;
+        let fields = if ty == Type::Record { defined } else { self.settings.catalog.fields(ty)? };
+        if !f.many {
+            all.calls.push(SetCall {
+                function: None,
+                args: vec![self.populated(base, document, fields.clone())?],
+            });
+            all.gives_rows = true;
+            let row = self.result_column(all, "row", ty);
+            return self.add_fields(all, &row, &fields);
+        }
+        all.calls.push(self.set_call(&format!("{}_array_elements", f.document), vec![document])?);
+        let object = self.result_column(all, "value", f.document);
+        // It is NULL only where another function of the item has more rows.
+        let is_there = Expr::new(Kind::IsNull(Box::new(object.clone())), Type::Bool).negated(true);
+        let row = self.populated(base, object, fields.clone())?;
+        self.add_row(all, Expr::new(Kind::Case(vec![(is_there, row)], None), ty), &fields)
+    }
+
+    fn add_routine(
+        &mut self,
+        all: &mut Functions,
+        (mut call, values): Resolved,
+        defined: Fields,
+        unnamed: &str,
+    ) -> Result<(), Error> {
+        check_definitions(call.gives_rows() && call.fields.is_none(), &defined)?;
+        if !defined.is_empty() {
+            call.fields = Some(defined);
+        }
+        let own = call.routine.outputs().next().map(|at| &*call.routine.parameters[at].name);
+        let name: Arc<str> = own.filter(|name| !name.is_empty()).unwrap_or(unnamed).into();
+        let fields = call.fields.clone().unwrap_or_else(|| [(name.clone(), call.result)].into());
+        all.gives_rows |= call.gives_rows();
+        if all.is_alone
+            && let Some((rel, exprs)) = self.inline_set(&call, values.iter().map(|v| &v.1))?
+        {
+            all.columns.extend(fields.iter().map(|field| field.0.clone()).zip(exprs));
+            all.inlined = Some(rel);
+            return Ok(());
+        }
+        let (call, value) = self.routine_value((call, values))?;
+        let is_set = call.routine.set;
+        let result = self.result_column(all, &name, if is_set { Type::Record } else { value.ty });
+        let args = vec![value];
+        all.calls.push(if is_set {
+            self.set_call("unnest", args)?
+        } else {
+            SetCall { function: None, args }
+        });
+        if is_set || call.gives_rows() {
+            return self.add_fields(all, &result, &fields);
+        }
+        all.columns.push((name, result));
+        Ok(())
+    }
+}
+
+/// The same row. It fails with 42804 unless its fields have these types.
+fn checked(row: Expr, fields: Fields) -> Expr {
+    computed("checked row", vec![row], Type::Record, move |a, c| {
+        if let Datum::Record(row) = &a[0] {
+            json::check_fields(&row.fields(c.settings)?, &fields)?;
+        }
+        Ok(a[0].clone())
+    })
+}
