@@ -26,7 +26,7 @@ use isochrone_types::Error;
 use crate::attempt::take_up;
 use crate::job::{Job, key};
 
-pub use request::{Request, Task};
+pub use request::Request;
 pub use restore::Restored;
 pub use storage::{OpenBucket, Storage};
 

@@ -8,8 +8,8 @@ use isochrone_changes::Consumer;
 use isochrone_jobs::state;
 use isochrone_kv::BoxFuture;
 use isochrone_log::retention;
+use isochrone_syntax::ast::BackupTask;
 use isochrone_syntax::moment::Moment;
-use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
 use crate::Backups;
@@ -23,25 +23,11 @@ const POLL: Duration = Duration::from_millis(50);
 /// `max_rate` if none is given, in MiB a second.
 const RATE_DEFAULT: u64 = 64;
 
-/// What a statement asks for.
-#[derive(Clone, Debug)]
-pub enum Task {
-    /// BACKUP.
-    Backup {
-        /// Whether to write only the changes since the last backup.
-        incremental: bool,
-    },
-    /// RESTORE DATABASE.
-    Database(String),
-    /// RESTORE TABLE: old and new names.
-    Tables(Vec<(Name, Name)>),
-}
-
 /// A parsed BACKUP or RESTORE statement.
 #[derive(Clone)]
 pub struct Request {
     /// What to do.
-    pub task: Task,
+    pub task: BackupTask,
     /// A URL's query has secrets.
     pub location: String,
     /// AS OF SYSTEM TIME.
@@ -83,7 +69,7 @@ impl Request {
                     "unencrypted and encryption_passphrase exclude each other",
                 ));
             }
-            Task::Backup { .. }
+            BackupTask::Backup { .. }
                 if !self.unencrypted && self.passphrase.is_none() && backups.options.encrypted_at_rest =>
             {
                 return Err(Error::invalid_parameter(
@@ -91,17 +77,14 @@ impl Request {
                 )
                 .with_hint("Add WITH encryption_passphrase = '..', or WITH unencrypted."));
             }
-            Task::Backup { incremental } => job.incremental = *incremental,
-            Task::Database(name) if name.is_empty() => {
-                return Err(Error::syntax("zero-length delimited identifier"));
-            }
-            Task::Database(name) => {
+            BackupTask::Backup { incremental } => job.incremental = *incremental,
+            BackupTask::Database(name) => {
                 names
                     .database_oid(name)
                     .map_or(Ok(()), |oid| check_empty(&names.db.catalog().current().of(oid), name))?;
-                job.target.clone_from(name);
+                job.target.clone_from(&name.value);
             }
-            Task::Tables(tables) => {
+            BackupTask::Tables(tables) => {
                 job.tables = tables
                     .iter()
                     .map(|(from, to)| TableCopy::new(names, from, to))
@@ -132,7 +115,7 @@ impl Request {
         }
         let (cluster, database) = (consumer.system_id().await?, job.database);
         let manifest = match (archive.manifest().await, &self.task) {
-            (Err(e), Task::Backup { incremental: false }) if e.sqlstate == SqlState::UNDEFINED_FILE => {
+            (Err(e), BackupTask::Backup { incremental: false }) if e.sqlstate == SqlState::UNDEFINED_FILE => {
                 let new = Manifest { id: db.env().random.next_u64(), cluster, database, layers: Vec::new() };
                 archive.put_manifest(&new).await.map(|()| new)?
             }
@@ -155,7 +138,7 @@ impl Request {
             }
         }
         match job.sqlstate.as_str() {
-            SUCCEEDED if matches!(self.task, Task::Database(_)) && job.warnings.is_none() => {
+            SUCCEEDED if matches!(self.task, BackupTask::Database(_)) && job.warnings.is_none() => {
                 let warning = "a node of an older release finished this restore: check the owner, the \
                                privileges and the settings of the database";
                 Ok(Job { warnings: Some(vec![warning.into()]), ..job })

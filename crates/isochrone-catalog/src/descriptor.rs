@@ -100,12 +100,6 @@ impl ColumnDescriptor {
     pub fn is_identity(&self) -> bool {
         matches!(self.generated, Generated::ByDefault | Generated::Always)
     }
-
-    /// The query for the value of a DEFAULT, but for the type's modifier: that is for the assignment to apply, which
-    /// refuses what is too long and cuts nothing.
-    pub fn default_query(&self, default: &str) -> String {
-        format!("SELECT CAST(({default}) AS {})", self.ty.base().sql_name())
-    }
 }
 
 /// How far an index is.

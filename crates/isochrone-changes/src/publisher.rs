@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Buf;
 use isochrone_base::Bytes;
 use isochrone_kv::BoxFuture;
-use isochrone_syntax::quoted;
 use isochrone_types::{Error, SqlState};
 
 /// A replication connection that is ready for a query.
@@ -67,7 +66,7 @@ pub fn literal(text: &str) -> String {
 /// What the publications send of a table.
 #[derive(Default)]
 pub struct Published {
-    /// Quoted.
+    /// The names of the columns that are sent.
     pub columns: BTreeSet<String>,
     /// A row is sent if one of them holds.
     pub filters: BTreeSet<String>,
@@ -131,7 +130,7 @@ impl Publisher {
             let [schema, name, kind, column, filter] =
                 <[String; 5]>::try_from(row).map_err(|_| malformed())?;
             let table = tables.entry((schema, name)).or_default();
-            table.columns.insert(quoted(&column));
+            table.columns.insert(column);
             table.filters.insert(filter);
             table.partitioned = kind == "p";
         }

@@ -101,7 +101,7 @@ impl SessionThreads {
             // Each session may be in a function call that goes on for long, on a thread that was replaced.
             .max_blocking_threads(pgwire::Config::default().connections_max + SPARE_THREADS)
             .thread_name("session")
-            .thread_stack_size(isochrone_syntax::parse::STACK_BYTES_MIN)
+            .thread_stack_size(isochrone_syntax::stack::STACK_BYTES_MIN)
             .build()?;
         Ok(SessionThreads(Some(runtime)))
     }

@@ -1,8 +1,8 @@
 //! Bounds on parsing, binding and planning: they can be cancelled, take turns, and build trees of a bounded size.
 //!
-//! A short text can cost exponential work: the parser backtracks, and BETWEEN, NULLIF or a pushed-down predicate copy their
-//! operands. That work happens in a library and in walks that cannot fail, such as `Clone`. So these call [`step`] or
-//! [`build`], which find their statement in a thread-local and leave by unwinding to [`bounded`]. Compiling changes no shared
+//! A short text can cost exponential work: BETWEEN, NULLIF or a pushed-down predicate copy their operands.
+//! That work happens in walks that cannot fail, such as `Clone`. So these call [`step`] or [`build`], which
+//! find their statement in a thread-local and leave by unwinding to [`bounded`]. Compiling changes no shared
 //! state and holds no lock across such a call, so nothing is left half done.
 //!
 //! Failure: 57014 when interrupted, 54001 past the bound on nodes, 53200 when folded constants pass a statement's share of

@@ -1,38 +1,35 @@
-//! Identifiers: how they are folded when read, and quoted when written.
+//! How identifiers are folded when read, and how they and strings are quoted when written.
 
-use sqlparser::ast::Ident;
+use crate::keywords::{self, Category};
 
 /// Longest identifier, in bytes, as in PostgreSQL.
 pub const IDENTIFIER_BYTES_MAX: usize = 63;
 
-/// An identifier as the catalog has it: folded unless quoted, cut to 63 bytes.
-pub fn fold(ident: &Ident) -> String {
-    let mut name = match ident.quote_style {
-        Some(_) => ident.value.clone(),
-        None => ident.value.to_lowercase(),
-    };
-    if name.len() > IDENTIFIER_BYTES_MAX {
-        let mut end = IDENTIFIER_BYTES_MAX;
-        while !name.is_char_boundary(end) {
-            end -= 1;
-        }
-        name.truncate(end);
-    }
+/// An identifier without quotes, as the catalog has it.
+pub fn fold(word: &str) -> String {
+    truncated(if word.is_ascii() { word.to_ascii_lowercase() } else { word.to_lowercase() })
+}
+
+/// A name cut to [`IDENTIFIER_BYTES_MAX`].
+pub fn truncated(mut name: String) -> String {
+    name.truncate(name.floor_char_boundary(IDENTIFIER_BYTES_MAX));
     name
 }
 
 /// A name, quoted where SQL needs it.
 pub fn quote_ident(name: &str) -> String {
-    let plain = name.starts_with(|c: char| c.is_ascii_lowercase() || c == '_')
-        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
-    if plain && isochrone_types::function::RESERVED.binary_search(&name).is_err() {
-        name.to_string()
-    } else {
-        quoted(name)
-    }
+    let is_plain = name.starts_with(|c: char| c.is_ascii_lowercase() || c == '_')
+        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
+        && keywords::find(name).is_none_or(|keyword| keyword.category == Category::Unreserved);
+    if is_plain { name.to_string() } else { quoted(name) }
 }
 
 /// An identifier in quotes.
 pub fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// A string constant.
+pub fn quote_literal(value: &str) -> String {
+    format!("'{}'", value.replace('\'', "''"))
 }

@@ -1,230 +1,343 @@
-//! Words, strings and single signs of a text, with their places. SQL inside a routine is only delimited here, and goes to the
-//! parser as text. Failure: 42601.
+//! Cuts a text into tokens by PostgreSQL's lexical rules. Blanks and comments are left out.
+//!
+//! The lexer neither allocates nor fails, so it also serves those who only look over a text. What cannot be
+//! read becomes a token of the kind [`Kind::Invalid`], which the parser reports when it gets there.
+//!
+//! Beyond PostgreSQL 15, digits may be grouped by underscores, and `2^-1` needs no blank.
 
-use std::ops::Range;
+mod quoted;
 
-use isochrone_types::Error;
-use sqlparser::ast::Ident;
-use sqlparser::tokenizer::Token;
+pub use quoted::unquote;
 
-use crate::name::Name;
+use crate::Span;
 
-/// A position in the tokens of a text. Patterns are tokens parted by blanks, in any case: `end if`, `: =`.
+/// What a token is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// A keyword, or a name without quotes.
+    Word,
+    /// `"name"` or `U&"name"`.
+    QuotedName,
+    /// `'text'`, with any prefix and its continuation lines, or `$tag$text$tag$`.
+    String,
+    /// `B'01'` or `X'ff'`.
+    BitString,
+    /// An unsigned number.
+    Number,
+    /// `$1`.
+    Parameter,
+    /// An operator, such as `*`, `<=` or `->>`.
+    Operator,
+    /// `::`, `:=`, `=>`, `..`, or any other single character.
+    Punctuation,
+    /// Something that is no token.
+    Invalid(Fault),
+    /// The end of the text. Only the parser's cursor gives it.
+    End,
+}
+
+/// Why some text is no token.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "`message` says what each means")]
+pub enum Fault {
+    OpenComment,
+    OpenString,
+    OpenDollarString,
+    OpenName,
+    EmptyName,
+    JunkAfterNumber,
+    JunkAfterParameter,
+}
+
+impl Fault {
+    /// The message of its error.
+    pub fn message(self) -> &'static str {
+        match self {
+            Fault::OpenComment => "unterminated /* comment",
+            Fault::OpenString => "unterminated quoted string",
+            Fault::OpenDollarString => "unterminated dollar-quoted string",
+            Fault::OpenName => "unterminated quoted identifier",
+            Fault::EmptyName => "zero-length delimited identifier",
+            Fault::JunkAfterNumber => "trailing junk after numeric literal",
+            Fault::JunkAfterParameter => "trailing junk after parameter",
+        }
+    }
+}
+
+/// A piece of a text.
+#[derive(Clone, Copy, Debug)]
+pub struct Token<'a> {
+    /// What it is.
+    pub kind: Kind,
+    /// The token as it is written, with its quotes.
+    pub text: &'a str,
+    /// Its first byte in the whole text.
+    pub start: u32,
+}
+
+impl Token<'_> {
+    /// Where it stands.
+    pub fn span(&self) -> Span {
+        Span { start: self.start, end: self.start + self.text.len() as u32 }
+    }
+
+    /// Whether it is this word, in any case and without quotes, or this sign.
+    pub fn is(&self, word: &str) -> bool {
+        self.text.eq_ignore_ascii_case(word)
+    }
+}
+
+/// An iterator over the tokens of a text.
+#[derive(Clone)]
 pub struct Lexer<'a> {
     text: &'a str,
-    tokens: Vec<Range<usize>>,
-    /// The next token.
-    pub at: usize,
+    at: usize,
+    /// The end of a run of `+` and `-` that was cut off an operator. It keeps such a run linear.
+    signs_end: usize,
+}
+
+/// The lexer polls for a cancel once in so many bytes.
+const POLL_BYTES: usize = 64;
+
+impl<'a> Iterator for Lexer<'a> {
+    type Item = Token<'a>;
+
+    fn next(&mut self) -> Option<Token<'a>> {
+        let before = self.at;
+        self.skip_blanks();
+        let start = self.at;
+        if start == self.text.len() {
+            return None;
+        }
+        let kind = self.token();
+        if before / POLL_BYTES != self.at / POLL_BYTES {
+            crate::compile::step();
+        }
+        Some(Token { kind, text: &self.text[start..self.at], start: start as u32 })
+    }
+}
+
+fn is_letter(b: u8) -> bool {
+    b.is_ascii_alphabetic() || b == b'_' || !b.is_ascii()
+}
+
+fn is_in_word(b: u8) -> bool {
+    is_letter(b) || b.is_ascii_digit() || b == b'$'
+}
+
+/// Whether the SQL standard has operators with this character.
+fn is_standard_operator(b: u8) -> bool {
+    matches!(b, b'+' | b'-' | b'*' | b'/' | b'<' | b'>' | b'=')
+}
+
+fn is_operator(b: u8) -> bool {
+    is_standard_operator(b)
+        || matches!(b, b'~' | b'!' | b'@' | b'#' | b'%' | b'^' | b'&' | b'|' | b'`' | b'?')
 }
 
 impl<'a> Lexer<'a> {
-    /// Splits a text into tokens, without blanks and comments.
+    /// Starts at the beginning of the text.
     pub fn new(text: &'a str) -> Lexer<'a> {
-        let (mut tokens, mut at): (Vec<Range<usize>>, _) = (Vec::new(), 0);
-        let in_word = |c: u8| c.is_ascii_alphanumeric() || c == b'_' || c >= 0x80;
-        for token in crate::script::tokens(text) {
-            match tokens.last_mut() {
-                _ if token[0].is_ascii_whitespace()
-                    || token.starts_with(b"--")
-                    || token.starts_with(b"/*") => {}
-                // A name may have dollar signs.
-                Some(last)
-                    if last.end == at
-                        && in_word(text.as_bytes()[last.start])
-                        && (token == b"$" || text[..at].ends_with('$') && in_word(token[0])) =>
-                {
-                    last.end += token.len()
-                }
-                _ => tokens.push(at..at + token.len()),
+        Lexer { text, at: 0, signs_end: 0 }
+    }
+
+    /// The byte so far ahead, or 0 past the end.
+    fn peek(&self, ahead: usize) -> u8 {
+        self.text.as_bytes().get(self.at + ahead).copied().unwrap_or(0)
+    }
+
+    fn pair(&self) -> [u8; 2] {
+        [self.peek(0), self.peek(1)]
+    }
+
+    fn skip_while(&mut self, test: impl Fn(u8) -> bool) {
+        self.at += self.text.as_bytes()[self.at..].iter().take_while(|b| test(**b)).count();
+    }
+
+    fn take(&mut self, bytes: usize, kind: Kind) -> Kind {
+        self.at += bytes;
+        kind
+    }
+
+    fn unterminated(&mut self, fault: Fault) -> Kind {
+        self.at = self.text.len();
+        Kind::Invalid(fault)
+    }
+
+    /// Skips white space and line comments.
+    #[inline]
+    fn skip_lines(&mut self) {
+        loop {
+            self.skip_while(|b| b.is_ascii_whitespace());
+            if self.peek(0) != b'-' || self.peek(1) != b'-' {
+                return;
             }
-            at += token.len();
+            self.skip_while(|b| b != b'\n' && b != b'\r');
         }
-        Lexer { text, tokens, at: 0 }
     }
 
-    /// Empty behind the last.
-    pub fn token(&self, at: usize) -> &'a str {
-        self.source(at..at + 1)
-    }
-
-    /// Where a token begins, in bytes.
-    pub fn byte(&self, at: usize) -> usize {
-        self.tokens.get(at).map_or(self.text.len(), |t| t.start)
-    }
-
-    /// Moves to the first token that begins at this byte or later.
-    pub fn seek(&mut self, byte: usize) {
-        self.at = self.tokens.partition_point(|token| token.start < byte);
-    }
-
-    /// The text from the first of these tokens to the last.
-    pub fn source(&self, tokens: Range<usize>) -> &'a str {
-        let tokens = self.tokens.get(tokens).unwrap_or_default();
-        tokens.first().zip(tokens.last()).map_or("", |(first, last)| &self.text[first.start..last.end])
-    }
-
-    /// Whether all tokens are consumed.
-    pub fn is_done(&self) -> bool {
-        self.at >= self.tokens.len()
-    }
-
-    /// Whether the tokens from `at` on match the pattern.
-    pub fn is_at(&self, at: usize, pattern: &str) -> bool {
-        crate::compile::step();
-        pattern.split(' ').enumerate().all(|(n, word)| self.token(at + n).eq_ignore_ascii_case(word))
-    }
-
-    /// Whether the pattern comes next.
-    pub fn is(&self, pattern: &str) -> bool {
-        self.is_at(self.at, pattern)
-    }
-
-    /// Whether one of the patterns comes next.
-    pub fn is_any(&self, patterns: &[&str]) -> bool {
-        patterns.iter().any(|p| self.is(p))
-    }
-
-    /// Consumes the pattern if it comes next.
-    pub fn eat(&mut self, pattern: &str) -> bool {
-        let is = self.is(pattern);
-        self.at += if is { pattern.split(' ').count() } else { 0 };
-        is
-    }
-
-    /// Consumes and returns the first pattern that comes next.
-    pub fn eat_any(&mut self, patterns: &[&'static str]) -> Option<&'static str> {
-        patterns.iter().copied().find(|p| self.eat(p))
-    }
-
-    /// Consumes the pattern, or fails.
-    pub fn expect(&mut self, pattern: &str) -> Result<(), Error> {
-        if self.eat(pattern) { Ok(()) } else { Err(self.unexpected()) }
-    }
-
-    /// Consumes and returns one of the patterns, or fails.
-    pub fn expect_any(&mut self, patterns: &[&'static str]) -> Result<&'static str, Error> {
-        self.eat_any(patterns).ok_or_else(|| self.unexpected())
-    }
-
-    /// Fails unless all tokens are consumed.
-    pub fn end(&self) -> Result<(), Error> {
-        if self.is_done() { Ok(()) } else { Err(self.unexpected()) }
-    }
-
-    /// A syntax error at the next token.
-    pub fn unexpected(&self) -> Error {
-        let error = match self.token(self.at) {
-            "" => Error::syntax("syntax error at end of input"),
-            token => Error::syntax(format!("syntax error at or near \"{token}\"")),
-        };
-        error.with_position(self.text[..self.byte(self.at)].chars().count() as u32 + 1)
-    }
-
-    /// The token as a folded name. `$1` counts as one.
-    pub fn ident_at(&self, at: usize) -> Option<String> {
-        let token = self.token(at);
-        let ident = match token.as_bytes() {
-            [b'"', _, .., b'"'] => Ident::with_quote('"', token[1..token.len() - 1].replace("\"\"", "\"")),
-            [_, b'\'', ..] => return None,
-            [b'$', b'0'..=b'9', ..] | [b'a'..=b'z' | b'A'..=b'Z' | b'_' | 0x80.., ..] => Ident::new(token),
-            _ => return None,
-        };
-        Some(crate::fold(&ident))
-    }
-
-    /// Reads an identifier, folded unless it is quoted.
-    pub fn ident(&mut self) -> Result<String, Error> {
-        self.ident_at(self.at).ok_or_else(|| self.unexpected()).inspect(|_| self.at += 1)
-    }
-
-    /// One item or more, with this between them.
-    pub fn list<T>(
-        &mut self,
-        separator: &str,
-        mut item: impl FnMut(&mut Self) -> Result<T, Error>,
-    ) -> Result<Vec<T>, Error> {
-        let mut items = vec![item(self)?];
-        while self.eat(separator) {
-            items.push(item(self)?);
-            crate::compile::check_list(items.len())?;
+    /// Skips white space and all comments but one that does not end.
+    #[inline]
+    fn skip_blanks(&mut self) {
+        self.skip_lines();
+        while self.peek(0) == b'/' && self.peek(1) == b'*' && self.skip_block_comment() {
+            self.skip_lines();
         }
-        Ok(items)
     }
 
-    /// `(item, ..)`, possibly empty.
-    pub fn bracketed<T>(&mut self, item: impl FnMut(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
-        self.expect("(")?;
-        let items = if self.is(")") { Vec::new() } else { self.list(",", item)? };
-        self.expect(")").map(|()| items)
+    fn skip_block_comment(&mut self) -> bool {
+        let (start, mut open) = (self.at, 0usize);
+        while self.at < self.text.len() {
+            match &self.pair() {
+                b"/*" => (open, self.at) = (open + 1, self.at + 2),
+                b"*/" => (open, self.at) = (open - 1, self.at + 2),
+                _ => self.at += 1,
+            }
+            if open == 0 {
+                return true;
+            }
+        }
+        self.at = start;
+        false
     }
 
-    /// Reads a possibly qualified name.
-    pub fn name(&mut self) -> Result<Name, Error> {
-        Name::from_parts(self.list(".", Self::ident)?)
+    fn token(&mut self) -> Kind {
+        match self.pair() {
+            [b'\'' | b'"', _] => self.quoted(0, false),
+            [b'e' | b'E', b'\''] => self.quoted(1, true),
+            [b'n' | b'N', b'\''] => self.quoted(1, false),
+            [b'b' | b'B' | b'x' | b'X', b'\''] => match self.quoted(1, false) {
+                Kind::String => Kind::BitString,
+                invalid => invalid,
+            },
+            [b'u' | b'U', b'&'] if matches!(self.peek(2), b'\'' | b'"') => self.unicode(),
+            [first, _] if is_letter(first) => {
+                self.skip_while(is_in_word);
+                Kind::Word
+            }
+            [b'0'..=b'9', _] | [b'.', b'0'..=b'9'] => self.number(),
+            [b'$', b'0'..=b'9'] => {
+                self.at += 1;
+                self.skip_while(|b| b.is_ascii_digit());
+                self.without_junk(Kind::Parameter, Fault::JunkAfterParameter)
+            }
+            [b'$', _] => self.dollar_quoted(),
+            [b'/', b'*'] => self.unterminated(Fault::OpenComment),
+            [b':', b':' | b'='] | [b'.', b'.'] => self.take(2, Kind::Punctuation),
+            [first, _] if is_operator(first) => self.operator(),
+            _ => self.take(1, Kind::Punctuation),
+        }
     }
 
-    /// Takes a string, if one is next. It may be continued on further lines.
-    pub fn string(&mut self) -> Option<String> {
-        let mut whole: Option<String> = None;
-        while whole.is_none() || self.text[self.tokens[self.at - 1].end..self.byte(self.at)].contains('\n') {
-            let part = match crate::parse::tokenize(self.token(self.at))
-                .ok()
-                .and_then(|mut t| t.pop())
-                .map(|t| t.token)
-            {
-                Some(Token::SingleQuotedString(s) | Token::EscapedStringLiteral(s)) => s,
-                Some(Token::DollarQuotedString(s)) => s.value,
-                _ => break,
-            };
-            whole.get_or_insert_default().push_str(&part);
+    /// Signs at the end of an operator belong to the operand, as in `a>=-1`, unless the operator has a
+    /// character that the standard's operators lack.
+    fn operator(&mut self) -> Kind {
+        let start = self.at;
+        self.at += 1;
+        while start >= self.signs_end && is_operator(self.peek(0)) && !matches!(&self.pair(), b"--" | b"/*") {
             self.at += 1;
         }
-        whole
+        if self.at == start + 1 {
+            return Kind::Operator;
+        }
+        let head = self.text[start..self.at].trim_end_matches(['+', '-']);
+        if head == "^" || head.bytes().all(is_standard_operator) {
+            (self.signs_end, self.at) = (self.at, start + head.len().max(1));
+        }
+        if head == "=>" { Kind::Punctuation } else { Kind::Operator }
     }
 
-    /// Reads a string constant.
-    pub fn expect_string(&mut self) -> Result<String, Error> {
-        self.string().ok_or_else(|| self.unexpected())
+    fn digits(&mut self) {
+        while self.peek(0).is_ascii_digit() {
+            self.at += if self.peek(1) == b'_' && self.peek(2).is_ascii_digit() { 2 } else { 1 };
+        }
     }
 
-    /// Takes the text up to one of the patterns outside of brackets and CASE, a closing bracket, a semicolon, or the end.
-    pub fn skip(&mut self, ends: &[&str]) -> &'a str {
-        let (from, mut brackets, mut cases) = (self.at, 0usize, 0usize);
-        while !self.is_done() && !self.is(";") {
-            let field = self.at > from && self.token(self.at - 1) == ".";
-            match self.token(self.at) {
-                _ if brackets + cases == 0 && !field && self.is_any(ends) => break,
-                ")" | "]" if brackets == 0 => break,
-                ")" | "]" => brackets -= 1,
-                "(" | "[" => brackets += 1,
-                _ if field => {}
-                _ if self.is("case") => cases += 1,
-                _ if self.is("end") => cases = cases.saturating_sub(1),
-                _ => {}
-            }
+    fn number(&mut self) -> Kind {
+        self.digits();
+        if self.peek(0) == b'.' && self.peek(1) != b'.' {
             self.at += 1;
+            self.digits();
         }
-        self.source(from..self.at)
-    }
-
-    /// As [`Lexer::skip`]; there must be something.
-    pub fn until(&mut self, ends: &[&str]) -> Result<&'a str, Error> {
-        Some(self.skip(ends)).filter(|text| !text.is_empty()).ok_or_else(|| self.unexpected())
-    }
-
-    /// The text with some runs of tokens replaced. `f` is asked at each token, and takes those that it replaces.
-    pub fn replace(text: &str, mut f: impl FnMut(&mut Lexer) -> Option<String>) -> String {
-        let (mut t, mut out, mut copied) = (Lexer::new(text), String::new(), 0);
-        while !t.is_done() {
-            let from = t.at;
-            match f(&mut t) {
-                Some(new) => {
-                    out = out + &text[copied..t.byte(from)] + &new;
-                    copied = t.tokens[t.at - 1].end;
-                }
-                None => t.at = from + 1,
+        if matches!(self.peek(0), b'e' | b'E') {
+            let exponent = 1 + usize::from(matches!(self.peek(1), b'+' | b'-'));
+            if self.peek(exponent).is_ascii_digit() {
+                self.at += exponent;
+                self.digits();
             }
         }
-        out + &text[copied..]
+        self.without_junk(Kind::Number, Fault::JunkAfterNumber)
+    }
+
+    fn without_junk(&mut self, kind: Kind, fault: Fault) -> Kind {
+        if !is_letter(self.peek(0)) {
+            return kind;
+        }
+        self.skip_while(is_in_word);
+        Kind::Invalid(fault)
+    }
+
+    fn dollar_quoted(&mut self) -> Kind {
+        let rest = &self.text[self.at..];
+        let tag_end = 1 + rest.bytes().skip(1).take_while(|b| is_letter(*b) || b.is_ascii_digit()).count();
+        if self.peek(tag_end) != b'$' {
+            return self.take(1, Kind::Punctuation);
+        }
+        let (delimiter, body) = rest.split_at(tag_end + 1);
+        match body.find(delimiter) {
+            Some(length) => self.take(length + 2 * delimiter.len(), Kind::String),
+            None => self.unterminated(Fault::OpenDollarString),
+        }
+    }
+
+    /// A string or a name in quotes, after a prefix of so many bytes.
+    fn quoted(&mut self, prefix: usize, has_escapes: bool) -> Kind {
+        let quote = self.peek(prefix);
+        self.at += prefix + 1;
+        let start = self.at;
+        loop {
+            self.skip_while(|b| b != quote && !(has_escapes && b == b'\\'));
+            match self.pair() {
+                [b'\\', 1..=u8::MAX] => self.at += 2,
+                [first, _] if first != quote => {
+                    return self.unterminated(if quote == b'"' {
+                        Fault::OpenName
+                    } else {
+                        Fault::OpenString
+                    });
+                }
+                [_, second] if second == quote => self.at += 2,
+                [b'"', _] if self.at == start => return self.take(1, Kind::Invalid(Fault::EmptyName)),
+                [b'"', _] => return self.take(1, Kind::QuotedName),
+                _ if self.continues() => {}
+                _ => return Kind::String,
+            }
+        }
+    }
+
+    /// Takes a closing quote, and the opening one if the string goes on in a later line.
+    fn continues(&mut self) -> bool {
+        self.at += 1;
+        let end = self.at;
+        self.skip_lines();
+        let continues = self.peek(0) == b'\'' && self.text[end..self.at].contains(['\n', '\r']);
+        self.at = if continues { self.at + 1 } else { end };
+        continues
+    }
+
+    /// `U&'..'` or `U&".."`, with its UESCAPE.
+    fn unicode(&mut self) -> Kind {
+        let (kind, end) = (self.quoted(2, false), self.at);
+        self.skip_blanks();
+        let word = self.at;
+        self.skip_while(is_in_word);
+        if self.text[word..self.at].eq_ignore_ascii_case("uescape") {
+            self.skip_blanks();
+            if self.peek(0) == b'\'' && self.quoted(0, false) == Kind::String {
+                return kind;
+            }
+        }
+        self.at = end;
+        kind
     }
 }

@@ -1,18 +1,29 @@
-//! SQL text to a syntax tree, within bounds on stack, memory and time.
+//! SQL text to a syntax tree and back, within bounds on stack, memory and time.
 //!
-//! [`parse`] has the lexer and adapts the grammar of `sqlparser` to PostgreSQL's. [`stack`] gives deep
-//! statements a stack that holds them, and [`compile`] lets parsing, binding and planning be cancelled.
+//!     text --[lexer]--> tokens --[parser]--> tree ([`ast`]) --[print]--> text
+//!
+//! The grammar is that of PostgreSQL 15, and of our own statements. [`stack`] gives deep statements a stack
+//! that holds them, and [`compile`] lets parsing, binding and planning be cancelled.
 //!
 //! This crate knows no catalog and starts no task.
+
 #![forbid(unsafe_code)]
 
+pub mod ast;
+pub mod builder;
 pub mod compile;
 mod identifier;
+pub mod keywords;
 pub mod lexer;
 pub mod moment;
 pub mod name;
-pub mod parse;
+pub mod parser;
+pub mod print;
 pub mod script;
+mod span;
+mod spellings;
 pub mod stack;
+pub mod visit;
 
-pub use identifier::{IDENTIFIER_BYTES_MAX, fold, quote_ident, quoted};
+pub use identifier::{IDENTIFIER_BYTES_MAX, fold, quote_ident, quote_literal, quoted, truncated};
+pub use span::Span;

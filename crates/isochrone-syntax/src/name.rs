@@ -3,9 +3,8 @@
 use std::fmt;
 
 use isochrone_types::{Error, SqlState};
-use sqlparser::ast::{ObjectName, ObjectNamePart};
 
-use crate::{IDENTIFIER_BYTES_MAX, fold};
+use crate::IDENTIFIER_BYTES_MAX;
 
 /// A possibly qualified name, folded.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -29,13 +28,14 @@ impl Name {
         Ok(Name { schema: parts.pop(), database: parts.pop(), name })
     }
 
-    /// The name in a parser's tree.
-    pub fn of(name: &ObjectName) -> Result<Name, Error> {
-        let part = |p: &ObjectNamePart| match p {
-            ObjectNamePart::Identifier(i) => Ok(fold(i)),
-            other => Err(Error::unsupported(format!("the name {other}"))),
-        };
-        Name::from_parts(name.0.iter().map(part).collect::<Result<_, _>>()?)
+    /// A name without a schema.
+    pub fn bare(name: impl Into<String>) -> Name {
+        Name { database: None, schema: None, name: name.into() }
+    }
+
+    /// A name in a schema.
+    pub fn qualified(schema: impl Into<String>, name: impl Into<String>) -> Name {
+        Name { schema: Some(schema.into()), ..Name::bare(name) }
     }
 
     /// The name in a text, as `regclass` reads it: dotted, folded where it is not quoted. 42602 for what is none.

@@ -40,9 +40,9 @@ use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face;
 use isochrone_pgwire::face::{Outcome, RowSink};
 use isochrone_server::Running;
-use isochrone_sql::session::utility::Statement;
 use isochrone_sql::session::{self, Portal, Session};
-pub use isochrone_syntax::parse::STACK_BYTES_MIN;
+use isochrone_syntax::ast::{TransactionControl, Utility};
+pub use isochrone_syntax::stack::STACK_BYTES_MIN;
 use isochrone_types as engine;
 pub use isochrone_types::{Error, Interval, Numeric, SqlState};
 
@@ -331,15 +331,17 @@ async fn bind(session: &mut Session, sql: &str, params: &[Datum]) -> Result<Port
     let params = Vec::from_iter(params.iter().map(Datum::to_engine));
     let types: Vec<_> = params.iter().map(convert::type_of).collect();
     let prepared = session.parse(sql, &types).await?;
-    match prepared.statement.as_deref() {
-        Some(Statement::Begin(..) | Statement::Commit { .. } | Statement::Rollback { .. }) => {
-            Err(Error::new(
-                SqlState::FEATURE_NOT_SUPPORTED,
-                "BEGIN, COMMIT and ROLLBACK cannot be executed here: use Database::transaction or Database::begin",
-            ))
-        }
-        Some(Statement::Listen(_)) => Err(Error::unsupported("LISTEN in the embedded library")),
-        Some(Statement::Copy(_)) => Err(Error::unsupported("COPY in the embedded library")),
+    match prepared.utility() {
+        Some(Utility::Transaction(
+            TransactionControl::Begin { .. }
+            | TransactionControl::Commit { .. }
+            | TransactionControl::Rollback { .. },
+        )) => Err(Error::new(
+            SqlState::FEATURE_NOT_SUPPORTED,
+            "BEGIN, COMMIT and ROLLBACK cannot be executed here: use Database::transaction or Database::begin",
+        )),
+        Some(Utility::Listen(_)) => Err(Error::unsupported("LISTEN in the embedded library")),
+        Some(Utility::Copy(_)) => Err(Error::unsupported("COPY in the embedded library")),
         _ => session.bind(&prepared, params),
     }
 }

@@ -290,7 +290,7 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("gateway")
-        .thread_stack_size(isochrone_syntax::parse::STACK_BYTES_MIN)
+        .thread_stack_size(isochrone_syntax::stack::STACK_BYTES_MIN)
         .build()?;
     // A key command may take long, and SIGHUP must not end the node meanwhile.
     let _hangup = runtime.block_on(async { signal(SignalKind::hangup()) })?;

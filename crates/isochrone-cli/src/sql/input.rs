@@ -2,6 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use isochrone_syntax::lexer::{Fault, Kind, Lexer};
+use isochrone_syntax::script;
+
 /// How a text ends. The characters are those of the prompt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Ending {
@@ -19,72 +22,30 @@ fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-fn after_escape_string(text: &str) -> Option<&str> {
-    let mut chars = text.chars();
-    loop {
-        match chars.next()? {
-            '\'' if !chars.as_str().starts_with('\'') => return Some(chars.as_str()),
-            '\\' | '\'' => _ = chars.next(),
-            _ => {}
-        }
-    }
-}
-
-fn after_comment(mut text: &str) -> Option<&str> {
-    let mut depth = 1;
-    while depth > 0 {
-        let (inside, rest) = text.split_once("*/")?;
-        (depth, text) = (depth + inside.matches("/*").count() - 1, rest);
-    }
-    Some(text)
-}
-
 pub(super) fn ending(text: &str) -> Ending {
-    scan(text, |_| {})
+    let Some(last) = Lexer::new(text).last() else { return Ending::Empty };
+    let brackets: i64 =
+        Lexer::new(text).map(|token| i64::from(token.is("(")) - i64::from(token.is(")"))).sum();
+    // The semicolons after BEGIN ATOMIC are part of their statement.
+    let is_outside = || script::statements(text).all(|statement| statement.end <= last.start as usize);
+    match last.kind {
+        Kind::Invalid(Fault::OpenComment) => Ending::Quoted('*'),
+        Kind::Invalid(Fault::OpenString) => Ending::Quoted('\''),
+        Kind::Invalid(Fault::OpenDollarString) => Ending::Quoted('$'),
+        Kind::Invalid(Fault::OpenName) => Ending::Quoted('"'),
+        _ if brackets > 0 => Ending::Open('('),
+        _ if last.is(";") && is_outside() => Ending::Complete,
+        _ => Ending::Open('-'),
+    }
 }
 
 /// Has it a COPY from or to the client?
 pub(super) fn copies(text: &str) -> bool {
-    let (mut first, mut found) = (";".to_string(), false);
-    scan(text, |token| {
-        let token = token.to_lowercase();
-        found |= first == "copy" && (token == "stdin" || token == "stdout");
-        if first == ";" || token == ";" {
-            first = token;
-        }
-    });
-    found
-}
-
-fn scan(mut text: &str, mut token: impl FnMut(&str)) -> Ending {
-    let (mut last, mut brackets) = (None, 0);
-    while let Some(c) = text.chars().next() {
-        let rest = &text[c.len_utf8()..];
-        let (after, sign) = match c {
-            '-' if rest.starts_with('-') => (Some(rest.trim_start_matches(|c| c != '\n')), '*'),
-            '/' if rest.starts_with('*') => (after_comment(&rest[1..]), '*'),
-            'e' | 'E' if rest.starts_with('\'') => (after_escape_string(&rest[1..]), '\''),
-            '\'' | '"' => (rest.split_once(c).map(|(_, after)| after), c),
-            '$' if let Some(body) = rest.trim_start_matches(is_word).strip_prefix('$') => {
-                (body.split_once(&text[..text.len() - body.len()]).map(|(_, after)| after), c)
-            }
-            c if is_word(c) => (Some(rest.trim_start_matches(|c| is_word(c) || c == '$')), '-'),
-            _ => (Some(rest), '-'),
-        };
-        let Some(after) = after else { return Ending::Quoted(sign) };
-        if sign != '*' && !c.is_whitespace() {
-            last = Some(c);
-            token(&text[..text.len() - after.len()]);
-        }
-        brackets += i64::from(c == '(') - i64::from(c == ')');
-        text = after;
-    }
-    match last {
-        None => Ending::Empty,
-        _ if brackets > 0 => Ending::Open('('),
-        Some(';') => Ending::Complete,
-        _ => Ending::Open('-'),
-    }
+    script::statements(text).any(|statement| {
+        let mut tokens = Lexer::new(&text[statement]);
+        tokens.next().is_some_and(|first| first.is("copy"))
+            && tokens.any(|token| token.is("stdin") || token.is("stdout"))
+    })
 }
 
 /// The line that has this character, counted from 1, and a caret below it. A long line is cut.
@@ -161,6 +122,8 @@ mod tests {
             ("select 'a''\\', $1, a$b$; -- c", Ending::Complete),
             ("select e'\\';", Ending::Quoted('\'')),
             ("do $a$ begin $$;", Ending::Quoted('$')),
+            ("create function f() returns int begin atomic select 1;", Ending::Open('-')),
+            ("create function f() returns int begin atomic select 1; end;", Ending::Complete),
             ("select (1;", Ending::Open('(')),
             ("select 1; é -- ;", Ending::Open('-')),
         ] {

@@ -16,6 +16,7 @@ use isochrone_plan::bind::formula::NoSequences;
 use isochrone_plan::eval::{EvalCx, RowRef, eval};
 use isochrone_plan::expr::Expr;
 use isochrone_sched::Activity;
+use isochrone_syntax::ast::Dml;
 use isochrone_syntax::stack::{Depth, Tree, with_room};
 use isochrone_types::{Datum, Error, EvalContext};
 
@@ -88,7 +89,7 @@ impl Detached<'_> {
 
     pub fn plan(
         &self,
-        tree: &Tree<sqlparser::ast::Statement>,
+        tree: &Tree<Dml>,
         text: &str,
         variables: Arc<Variables>,
     ) -> Result<Arc<Planned>, Error> {

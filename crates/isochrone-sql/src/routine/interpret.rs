@@ -9,8 +9,9 @@ use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::variables::Transition;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::batch::ROW_BYTES;
-use isochrone_syntax::quoted;
-use isochrone_syntax::stack::Roomy;
+use isochrone_syntax::ast::{Ident, Utility};
+use isochrone_syntax::script;
+use isochrone_syntax::stack::{Depth, Roomy, Tree};
 use isochrone_types::array::Array;
 use isochrone_types::record::{self, Fields};
 use isochrone_types::store_error::survives_savepoint;
@@ -22,6 +23,7 @@ use super::query_loop::QueryLoop;
 use super::statements::{Answer, CURSOR_ROWS, Runner};
 use super::{plpgsql, raise};
 use crate::session::Session;
+use crate::session::utility::Statement;
 
 /// Runs a routine in a session's transaction.
 pub(crate) fn invoke<'a>(
@@ -43,8 +45,10 @@ pub(crate) fn invoke<'a>(
 }
 
 /// `check_function_bodies`: the syntax, and of an SQL routine that is not polymorphic its queries and its result.
-pub(crate) fn validate(session: &mut Session, call: &Call) -> Result<(), Error> {
-    let program = plpgsql::compile(call, &session.routine_names(), session.settings())?;
+/// `text` is the statement that creates the routine.
+pub(crate) fn validate(session: &mut Session, call: &Call, text: &str) -> Result<(), Error> {
+    let program = plpgsql::compile(call, true, &session.routine_names(), session.settings())
+        .map_err(|e| raise::locate(e, &call.routine.body, text))?;
     if call.routine.plpgsql || call.routine.types().any(|ty| matches!(ty, Declared::Any(..))) {
         return Ok(());
     }
@@ -52,6 +56,11 @@ pub(crate) fn validate(session: &mut Session, call: &Call) -> Result<(), Error> 
     for (at, step) in program.steps.iter().enumerate() {
         if let Op::Perform(Query::Static(sql)) | Op::ReturnQuery(Query::Static(sql)) = &step.op {
             frame.at = at;
+            if sql.statement.is_err() && !script::is_query(&sql.text) {
+                // It is not built, and says so when it is reached.
+                columns = None;
+                continue;
+            }
             columns = frame
                 .compile(sql, None)
                 .map_err(|e| raise::within(e, &frame.place()))?
@@ -243,20 +252,15 @@ impl<'a> Frame<'a> {
                 let name = self.runner.session()?.open_cursor(self.values[*slot].0.as_str(), answer)?;
                 self.assign(&Target::from(*slot), (name.into(), Type::Text)).await?;
             }
-            Op::Cursor { slot, words, count, into } => {
-                let count = if let Some(sql) = count {
-                    self.integer(sql, "cursor position").await?.to_string()
-                } else {
-                    String::new()
-                };
-                let name = self.values[*slot].0.as_str().ok_or_else(|| null("cursor variable"))?;
-                let (text, mut answer) =
-                    (format!("{words} {count} {}", quoted(name)), Answer::new(1, self.runner.account()));
-                self.runner.session()?.run_nested_utility(&text, None, &mut answer).await?;
+            Op::Close(slot) => _ = self.on_cursor(*slot, |name| Utility::Close(Some(name))).await?,
+            Op::Fetch { slot, direction, count, into } => {
+                let count =
+                    if let Some(sql) = count { self.integer(sql, "cursor position").await? } else { 1 };
+                let (fetch, skip) = (direction(count), into.is_empty());
+                let mut answer =
+                    self.on_cursor(*slot, |cursor| Utility::Fetch { cursor, fetch, skip }).await?;
                 self.assign_row(into, &answer.columns.unwrap_or_default(), answer.rows.pop()).await?;
-                if !words.starts_with("CLOSE") {
-                    self.counted(answer.count);
-                }
+                self.counted(answer.count);
             }
         }
         Ok(())
@@ -281,6 +285,19 @@ impl<'a> Frame<'a> {
         self.memory.grow(value.memory_bytes() + ROW_BYTES)?;
         c.results.push(value);
         Ok(())
+    }
+
+    /// Runs a statement on the cursor that a variable names.
+    async fn on_cursor(
+        &mut self,
+        slot: usize,
+        statement: impl FnOnce(Ident) -> Utility,
+    ) -> Result<Answer, Error> {
+        let name = Ident::new(self.values[slot].0.as_str().ok_or_else(|| null("cursor variable"))?);
+        let statement = Statement::Utility(Tree::new(Depth::Shallow, || statement(name)).into());
+        let mut answer = Answer::new(1, self.runner.account());
+        self.runner.session()?.run_nested_utility(statement, "", None, &mut answer).await?;
+        Ok(answer)
     }
 
     async fn run_into(&mut self, query: &Query, into: &[Target], strict: bool) -> Result<(), Error> {

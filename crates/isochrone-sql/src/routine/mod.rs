@@ -29,6 +29,7 @@ use isochrone_types::{Datum, Error, Settings, SqlState};
 
 pub(crate) use interpret::{invoke, validate};
 pub(crate) use program::Programs;
+pub(crate) use raise::locate;
 pub(crate) use statements::Answer;
 
 /// Most routines that run inside each other.
@@ -51,7 +52,7 @@ impl Interpreter for Languages {
     }
 
     fn variables(&self, call: &Call, settings: &Settings) -> Result<Variables, Error> {
-        let program = plpgsql::compile(call, &call.names, settings)?;
+        let program = plpgsql::compile(call, false, &call.names, settings)?;
         let mut visible = Vec::new();
         for binding in program.bindings.iter().rev() {
             let value = (Datum::Null, settings.catalog.plain(program.slots[binding.slot].ty)?);

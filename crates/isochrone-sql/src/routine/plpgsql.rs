@@ -1,23 +1,25 @@
 //! From the text of a routine to its [`Program`]: blocks, declarations and control flow; `simple` has the other statements.
 //!
-//! The SQL in it is checked for its syntax now, and bound when it first runs. Failure: 42601; 54001 past [`NESTING_MAX`].
+//! The SQL in it is parsed now (`sql`), and bound when it first runs. Failure: 42601; 54001 past [`NESTING_MAX`].
 
 mod simple;
+mod sql;
 
-use isochrone_catalog::Names;
 use isochrone_catalog::routines::Declared;
 use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::variables::Conflict;
-use isochrone_plan::bind::signature::declared_type;
+use isochrone_catalog::{Names, collations};
+use isochrone_plan::bind::signature::{declared_type, row_type};
 use isochrone_plan::bind::too_many;
-use isochrone_syntax::lexer::Lexer;
-use isochrone_syntax::script;
+use isochrone_syntax::lexer::{Kind, unquote};
+use isochrone_syntax::parser::{Parser, parse_with};
 use isochrone_syntax::stack::with_room;
+use isochrone_syntax::{compile, fold, script, truncated};
 use isochrone_types::{Error, Settings, SqlState, Type};
 
-use super::program::{Binding, Handler, Op, Program, Query, Slot, Source, Sql, Step};
+use super::program::{Binding, Handler, Op, Program, Query, Slot, Source, Step};
 use super::raise;
-use crate::session::{statement_bytes, utility};
+use crate::session::statement_bytes;
 
 /// Most statements inside each other.
 const NESTING_MAX: usize = 500;
@@ -46,7 +48,9 @@ struct Open {
 }
 
 struct Compiler<'a> {
-    t: Lexer<'a>,
+    t: Parser<'a>,
+    /// The routine is being created, or is a DO block.
+    is_new: bool,
     call: &'a Call,
     names: &'a Names,
     settings: &'a Settings,
@@ -62,9 +66,15 @@ struct Compiler<'a> {
     what: &'static str,
 }
 
-pub(crate) fn compile(call: &Call, names: &Names, settings: &Settings) -> Result<Program, Error> {
+/// The errors of a routine that `is_new` have their position in its body.
+pub(crate) fn compile(
+    call: &Call,
+    is_new: bool,
+    names: &Names,
+    settings: &Settings,
+) -> Result<Program, Error> {
     let body = &call.routine.body;
-    isochrone_syntax::compile::bounded(body, settings, || {
+    compile::bounded(body, settings, || {
         let mut memory = settings.memory.account();
         memory.grow(statement_bytes(body))?;
         let program = Program {
@@ -76,7 +86,8 @@ pub(crate) fn compile(call: &Call, names: &Names, settings: &Settings) -> Result
             memory,
         };
         let mut c = Compiler {
-            t: Lexer::new(body),
+            t: Parser::new(body),
+            is_new,
             call,
             names,
             settings,
@@ -90,10 +101,13 @@ pub(crate) fn compile(call: &Call, names: &Names, settings: &Settings) -> Result
             what: "",
         };
         c.routine().map_err(|e| {
-            raise::within(
+            let position = e.position.filter(|_| is_new);
+            let mut e = raise::within(
                 e,
                 &format!("compilation of function \"{}\" near line {}", call.routine.name, c.line),
-            )
+            );
+            e.position = position;
+            e
         })?;
         Ok(c.program)
     })
@@ -127,7 +141,8 @@ impl Compiler<'_> {
         if !routine.plpgsql {
             let statements = script::split(&routine.body);
             for (n, range) in statements.iter().enumerate() {
-                let query = Query::Static(self.sql(routine.body[range.clone()].to_owned())?);
+                let query =
+                    Query::Static(self.sql(&routine.body[range.clone()], range.start, sql::statement)?);
                 self.line = n + 1;
                 self.emit(if self.line == statements.len() && call.result != Type::Void {
                     Op::ReturnQuery(query)
@@ -140,7 +155,7 @@ impl Compiler<'_> {
         self.program.conflict = Conflict::Error;
         while self.t.eat("#") {
             if !self.t.eat("variable_conflict") {
-                return Err(Error::unsupported(format!("the option #{}", self.t.ident()?)));
+                return Err(Error::unsupported(format!("the option #{}", self.name()?)));
             }
             self.program.conflict = match self.t.expect_any(&["error", "use_variable", "use_column"])? {
                 "use_variable" => Conflict::Variable,
@@ -182,11 +197,26 @@ impl Compiler<'_> {
         self.program.slots.len() - 1
     }
 
+    /// The token so far ahead as a name. Any word is one, and so is `$1`.
+    fn name_at(&self, ahead: usize) -> Option<String> {
+        let token = self.t.peek_at(ahead);
+        match token.kind {
+            Kind::Word | Kind::Parameter => Some(fold(token.text)),
+            Kind::QuotedName => unquote(token).ok().map(truncated),
+            _ => None,
+        }
+    }
+
+    fn name(&mut self) -> Result<String, Error> {
+        compile::step();
+        self.name_at(0).ok_or_else(|| self.t.unexpected()).inspect(|_| _ = self.t.advance())
+    }
+
     /// The variable that the next tokens name, and how many they are.
     fn peek_variable(&self) -> Option<(usize, usize)> {
-        let first = self.t.ident_at(self.t.at)?;
-        let second = self.t.ident_at(self.t.at + 2).filter(|_| self.t.is_at(self.t.at + 1, "."));
-        self.program.visible(self.scope).find_map(|b| match &second {
+        let first = self.name_at(0)?;
+        let second = self.name_at(2).filter(|_| self.t.is_at(1, "."));
+        self.program.visible(self.scope).inspect(|_| compile::step()).find_map(|b| match &second {
             Some(second) if b.label == first && b.name == *second => Some((b.slot, 3)),
             _ => (b.name == first).then_some((b.slot, 1)),
         })
@@ -194,9 +224,10 @@ impl Compiler<'_> {
 
     fn variable(&mut self) -> Result<usize, Error> {
         let (slot, tokens) = self.peek_variable().ok_or_else(|| {
-            Error::syntax(format!("\"{}\" is not a known variable", self.t.token(self.t.at)))
+            let token = self.t.peek();
+            self.t.error_at(format!("\"{}\" is not a known variable", token.text), token.span())
         })?;
-        self.t.at += tokens;
+        self.t.seek(self.t.index() + tokens);
         Ok(slot)
     }
 
@@ -205,6 +236,7 @@ impl Compiler<'_> {
     }
 
     fn emit(&mut self, op: Op) -> usize {
+        compile::step();
         self.program.steps.push(Step { op, line: self.line, what: self.what });
         self.here() - 1
     }
@@ -220,39 +252,18 @@ impl Compiler<'_> {
     }
 
     fn begin_statement(&mut self, what: &'static str) {
-        let from = std::mem::replace(&mut self.byte, self.t.byte(self.t.at));
+        compile::step();
+        let from = std::mem::replace(&mut self.byte, self.t.peek().start as usize);
         self.line += self.call.routine.body[from..self.byte].matches('\n').count();
         self.what = what;
     }
 
-    fn sql(&mut self, text: String) -> Result<Sql, Error> {
-        // DDL may have a form that the parser does not know, in a branch that is never taken.
-        if !["create", "alter", "drop", "grant", "revoke"].contains(&script::first_word(&text).as_str())
-            && let Err(e) = utility::parse_statement(&text)
-            && e.sqlstate != SqlState::FEATURE_NOT_SUPPORTED
-        {
-            return Err(e);
-        }
-        self.program.memory.grow(statement_bytes(""))?;
-        Ok(Sql { text, scope: self.scope, compiled: Default::default() })
-    }
-
-    fn expression(&mut self, ends: &[&str]) -> Result<Sql, Error> {
-        let text = self.t.until(ends)?;
-        self.sql(format!("SELECT {text}"))
-    }
-
-    /// The expression after this word, if that is next.
-    fn expression_after(&mut self, word: &str, ends: &[&str]) -> Result<Option<Sql>, Error> {
-        self.t.eat(word).then(|| self.expression(ends)).transpose()
-    }
-
     fn label(&mut self) -> Result<String, Error> {
-        if !self.t.eat("< <") {
+        if !self.t.eat("<<") {
             return Ok(String::new());
         }
-        let label = self.t.ident()?;
-        self.t.expect("> >").map(|()| label)
+        let label = self.name()?;
+        self.t.expect(">>").map(|()| label)
     }
 
     /// After the END of the innermost block or loop.
@@ -260,7 +271,7 @@ impl Compiler<'_> {
         let open = self.open.pop().expect("it was opened");
         self.land(open.exits);
         self.scope = scope;
-        if self.t.ident_at(self.t.at).is_some() && self.t.ident()? != open.label {
+        if self.name_at(0).is_some() && self.name()? != open.label {
             return Err(Error::syntax(format!("end label differs from block's label \"{}\"", open.label)));
         }
         Ok(())
@@ -272,7 +283,7 @@ impl Compiler<'_> {
         while declares && !self.t.is("begin") {
             if !self.t.eat("declare") {
                 self.begin_statement("variable initialization");
-                let name = self.t.ident()?;
+                let name = self.name()?;
                 if !declared.insert(name.clone()) {
                     return Err(Error::syntax(format!("duplicate declaration at or near \"{name}\"")));
                 }
@@ -291,8 +302,12 @@ impl Compiler<'_> {
             while handlers.is_empty() || self.t.is("when") {
                 self.t.expect("when")?;
                 exits.push(self.emit(Op::Jump(0)));
-                let conditions =
-                    self.t.list("or", |t| (!t.eat("others")).then(|| raise::condition(t)).transpose())?;
+                let mut conditions = Vec::new();
+                while conditions.is_empty() || self.t.eat("or") {
+                    conditions
+                        .push((!self.t.eat("others")).then(|| raise::condition(&mut self.t)).transpose()?);
+                    compile::check_list(conditions.len())?;
+                }
                 self.t.expect("then")?;
                 handlers.push(Handler { conditions, start: self.here() });
                 self.statements(&["when"])?;
@@ -307,13 +322,20 @@ impl Compiler<'_> {
 
     fn data_type(&mut self) -> Result<Type, Error> {
         if let Some((slot, tokens)) = self.peek_variable()
-            && self.t.is_at(self.t.at + tokens, "% type")
+            && self.t.is_at(tokens, "% type")
         {
-            self.t.at += tokens + 2;
+            self.t.seek(self.t.index() + tokens + 2);
             return Ok(self.program.slots[slot].ty);
         }
-        let text = self.t.until(&[",", "not", "default", ":", "=", "collate"])?;
-        match declared_type(text, self.names, self.settings)?.or(Type::Void) {
+        let bytes = self.until(&[",", "not", "default", ":=", "=", "collate"])?;
+        let (text, shifted) = (&self.t.text()[bytes.clone()], |e| self.shifted(e, bytes.start));
+        if let Ok(table) =
+            parse_with(text, |p| p.object_name().and_then(|name| p.expect("% rowtype").map(|()| name)))
+        {
+            return row_type(&table, self.names);
+        }
+        let written = parse_with(text, Parser::declared_type).map_err(shifted)?;
+        match declared_type(&written, self.names, self.settings)?.or(Type::Void) {
             Type::Void => Err(Error::unsupported(format!("a variable of pseudo-type {text}"))),
             ty => Ok(ty),
         }
@@ -326,7 +348,7 @@ impl Compiler<'_> {
         if self.t.eat_any(&["cursor", "scroll cursor", "no scroll cursor"]).is_some() {
             let (scope, mut arguments) = (self.scope, Vec::new());
             while self.t.eat(if arguments.is_empty() { "(" } else { "," }) {
-                let (argument, ty) = (self.t.ident()?, self.data_type()?);
+                let (argument, ty) = (self.name()?, self.data_type()?);
                 arguments.push(self.declare(name, &argument, ty));
             }
             self.t.expect_any(if arguments.is_empty() { &["for", "is"] } else { &[") for", ") is"] })?;
@@ -338,11 +360,17 @@ impl Compiler<'_> {
             return Ok(());
         }
         let (constant, ty) = (self.t.eat("constant"), self.data_type()?);
-        if self.t.is("collate") {
-            return Err(Error::unsupported("COLLATE in the declaration of a variable"));
+        if let Some(collation) = self.t.after("collate", Parser::collation)? {
+            let name = &collation.name;
+            collations::declared(name, self.settings.catalog.plain(ty)?)
+                .map_err(|e| self.t.locate(e, collation.span))?;
+            // All other collations order by code points, as a variable without one does.
+            if collations::is_linguistic(name) {
+                return Err(Error::unsupported(format!("collation \"{name}\" for a variable")));
+            }
         }
         let not_null = self.t.eat("not null");
-        let value = self.t.eat_any(&["default", ": =", "="]).map(|_| self.expression(&[])).transpose()?;
+        let value = self.t.eat_any(&["default", ":=", "="]).map(|_| self.expression(&[])).transpose()?;
         if not_null && value.is_none() {
             return Err(Error::new(
                 SqlState::NULL_VALUE_NOT_ALLOWED,
@@ -382,12 +410,11 @@ impl Compiler<'_> {
         if !label.is_empty() {
             return Err(self.t.unexpected());
         }
-        if self.t.is_at(self.t.at + 1, ": =")
-            || [".", "[", "="].iter().any(|sign| self.t.is_at(self.t.at + 1, sign))
-                && self.peek_variable().is_some()
+        if self.t.is_at(1, ":=")
+            || [".", "[", "="].iter().any(|sign| self.t.is_at(1, sign)) && self.peek_variable().is_some()
         {
             let target = self.target()?;
-            self.t.expect_any(&[": =", "="])?;
+            self.t.expect_any(&[":=", "="])?;
             let value = self.expression(&[])?;
             self.emit(Op::Assign(target, Some(value)));
             return Ok(());
@@ -404,11 +431,11 @@ impl Compiler<'_> {
     }
 
     fn choice(&mut self, word: &'static str) -> Result<(), Error> {
-        const OPERAND: &str = "\u{1}case";
         let (scope, is_case, mut exits) = (self.scope, word == "CASE", Vec::new());
         let has_operand = is_case && !self.t.eat("when");
         if has_operand {
-            let (value, slot) = (self.expression(&["when"])?, self.declare("", OPERAND, Type::Unknown));
+            let (value, slot) =
+                (self.expression(&["when"])?, self.declare("", sql::CASE_OPERAND, Type::Unknown));
             self.emit(Op::Assign(slot.into(), Some(value)));
             self.t.expect("when")?;
         }
@@ -416,12 +443,8 @@ impl Compiler<'_> {
             || self.t.eat_any(if is_case { &["when"] } else { &["elsif", "elseif"] }).is_some()
         {
             self.begin_statement(word);
-            let test = self.t.until(&["then"])?;
-            let test = self.sql(if has_operand {
-                format!("SELECT \"{OPERAND}\" IN ({test})")
-            } else {
-                format!("SELECT {test}")
-            })?;
+            let test =
+                self.sql_until(&["then"], if has_operand { sql::case_values } else { sql::expression })?;
             let skip = self.emit(Op::Unless(test, 0));
             self.t.expect("then")?;
             self.statements(&["when", "elsif", "elseif", "else"])?;
@@ -449,13 +472,14 @@ impl Compiler<'_> {
             let test = self.expression(&["loop"])?;
             open.exits.push(self.emit(Op::Unless(test, 0)));
         } else if word != "LOOP" {
-            let first = self.t.at;
-            self.t.until(&["in", "slice"])?;
-            let (last, source) = (self.t.at, self.source(word)?);
-            let end = std::mem::replace(&mut self.t.at, first);
+            let first = self.t.index();
+            self.until(&["in", "slice"])?;
+            let (last, source) = (self.t.index(), self.source(word)?);
+            let end = self.t.index();
+            self.t.seek(first);
             let targets = match &source {
                 Source::Range { .. } | Source::Rows(Query::Bound(_)) => {
-                    let name = self.t.ident()?;
+                    let name = self.name()?;
                     vec![
                         self.declare(
                             &open.label,
@@ -467,10 +491,10 @@ impl Compiler<'_> {
                 }
                 _ => self.targets()?,
             };
-            if self.t.at != last {
+            if self.t.index() != last {
                 return Err(self.t.unexpected());
             }
-            self.t.at = end;
+            self.t.seek(end);
             begin = Some(self.emit(Op::Begin(source)));
             open.again = Some(self.emit(Op::Next(targets, 0)));
             open.exits.extend(open.again);
@@ -492,11 +516,7 @@ impl Compiler<'_> {
 
     fn source(&mut self, word: &str) -> Result<Source, Error> {
         if word == "FOREACH" {
-            let slice = if self.t.eat("slice") {
-                self.t.until(&["in"])?.parse().map_err(|_| self.t.unexpected())?
-            } else {
-                0
-            };
+            let slice = self.t.after("slice", Parser::integer)?.unwrap_or(0);
             self.t.expect("in array")?;
             return Ok(Source::Array(self.expression(&["loop"])?, slice));
         }
@@ -505,15 +525,15 @@ impl Compiler<'_> {
             let slot = self.variable()?;
             return self.bound_cursor(slot).map(Source::Rows);
         }
-        let start = self.t.at;
-        self.t.until(&[". .", "loop"])?;
-        let is_range = self.t.is(". .");
-        self.t.at = start;
+        let start = self.t.index();
+        self.until(&["..", "loop"])?;
+        let is_range = self.t.is("..");
+        self.t.seek(start);
         if !is_range {
             return self.query(&["loop"]).map(Source::Rows);
         }
-        let (reverse, from) = (self.t.eat("reverse"), self.expression(&[". ."])?);
-        self.t.expect(". .")?;
+        let (reverse, from) = (self.t.eat("reverse"), self.expression(&[".."])?);
+        self.t.expect("..")?;
         Ok(Source::Range {
             reverse,
             from,
@@ -524,7 +544,7 @@ impl Compiler<'_> {
 
     /// EXIT and CONTINUE.
     fn leave(&mut self, word: &str) -> Result<(), Error> {
-        let label = (!self.t.is_any(&["when", ";"])).then(|| self.t.ident()).transpose()?;
+        let label = (!self.t.is_any(&["when", ";"])).then(|| self.name()).transpose()?;
         let found =
             self.open.iter().rposition(|o| label.as_ref().map_or(o.again.is_some(), |l| o.label == *l));
         let at =

@@ -7,16 +7,20 @@ use isochrone_base::memory::Account;
 use isochrone_catalog::Names;
 use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::variables::Conflict;
+use isochrone_syntax::ast::Fetch;
 use isochrone_types::{Error, Settings, SqlState, Type};
 
 use super::statements::Compiled;
+use crate::session::utility::Statement;
 
 /// What a cache keeps, in bytes; past it, it begins anew.
 const CACHE_BYTES_MAX: usize = 4 << 20;
 
-/// A statement, or an expression with SELECT in front.
+/// A statement, or the query for an expression.
 pub(crate) struct Sql {
     pub text: String,
+    /// Its tree, or the error that it gives when it is reached.
+    pub statement: Result<Statement, Error>,
     /// The innermost name in sight.
     pub scope: Option<usize>,
     pub compiled: Mutex<Option<Arc<Compiled>>>,
@@ -133,10 +137,12 @@ pub(crate) enum Op {
     /// COMMIT, or else ROLLBACK.
     Finish(bool),
     Open(usize, Query),
-    /// FETCH, MOVE or CLOSE: the words before the cursor's name, and a count among them.
-    Cursor {
+    Close(usize),
+    /// FETCH, or without targets MOVE.
+    Fetch {
         slot: usize,
-        words: String,
+        /// Where it goes for a count, which is 1 if none is given.
+        direction: fn(i64) -> Fetch,
         count: Option<Sql>,
         into: Vec<Target>,
     },
@@ -187,7 +193,7 @@ impl Programs {
         {
             return Ok(program);
         }
-        let program = Arc::new(super::plpgsql::compile(call, names, settings)?);
+        let program = Arc::new(super::plpgsql::compile(call, call.routine.oid == 0, names, settings)?);
         if call.routine.oid != 0 {
             let mut cache = lock();
             if cache.stamp != stamp || cache.bytes > CACHE_BYTES_MAX {

@@ -5,13 +5,14 @@
 //! of a loop which may end its transaction, is read at once.
 
 use isochrone_catalog::session_objects::Position;
-use isochrone_syntax::script;
+use isochrone_syntax::ast::{Dml, Utility};
 use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error};
 
 use super::frame::Frame;
 use super::program::{Op, Query, Step};
 use super::statements::{Answer, CURSOR_ROWS, LOOP_ROWS, Runner};
+use crate::session::utility::Statement;
 
 /// Rows of the first portion, and of each further one.
 const PREFETCH_ROWS: [usize; 2] = [10, 50];
@@ -78,9 +79,11 @@ fn body(steps: &[Step], begin: usize) -> &[Step] {
 fn may_end_transaction(step: &Step) -> bool {
     match &step.op {
         Op::Finish(_) | Op::Run { query: Query::Dynamic(..), .. } => true,
-        Op::Run { query: Query::Static(sql), .. } => {
-            matches!(script::first_word(&sql.text).as_str(), "call" | "do")
-        }
+        Op::Run { query: Query::Static(sql), .. } => match &sql.statement {
+            Ok(Statement::Query(tree)) => matches!(***tree, Dml::Call(_)),
+            Ok(statement) => matches!(statement.utility(), Some(Utility::Do { .. })),
+            Err(_) => false,
+        },
         _ => false,
     }
 }

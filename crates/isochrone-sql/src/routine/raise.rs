@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-use isochrone_syntax::lexer::Lexer;
+use isochrone_syntax::lexer::{Kind, Lexer, unquote};
+use isochrone_syntax::parser::Parser;
 use isochrone_types::{Error, SqlState};
 
 use super::frame::Frame;
@@ -76,12 +77,12 @@ fn code(text: &str) -> Result<SqlState, Error> {
 }
 
 /// `name` or `SQLSTATE 'code'`.
-pub(super) fn condition(t: &mut Lexer) -> Result<SqlState, Error> {
+pub(super) fn condition(t: &mut Parser) -> Result<SqlState, Error> {
     match t.eat("sqlstate") {
-        true => {
-            code(&t.string().filter(|s| is_code(s)).ok_or_else(|| Error::syntax("invalid SQLSTATE code"))?)
-        }
-        false => code(&t.ident()?),
+        true => code(
+            &t.string().ok().filter(|s| is_code(s)).ok_or_else(|| Error::syntax("invalid SQLSTATE code"))?,
+        ),
+        false => code(&t.label()?),
     }
 }
 
@@ -97,6 +98,25 @@ pub(super) fn matches(condition: Option<SqlState>, e: &Error) -> bool {
 pub(super) fn within(mut e: Error, place: &str) -> Error {
     e.position = None;
     e.context = Some(e.context.take().map_or_else(|| place.to_owned(), |inner| inner + "\n" + place));
+    e
+}
+
+/// Makes an error's position in a body one in the statement that has the body as a string constant. If the
+/// constant has other escapes than doubled quotes, the error gets no position.
+pub(crate) fn locate(mut e: Error, body: &str, statement: &str) -> Error {
+    e.position = e.position.and_then(|position| {
+        let token = Lexer::new(statement)
+            .find(|t| t.kind == Kind::String && unquote(*t).is_ok_and(|value| value == body))?;
+        let quotes = |chars: usize| body.chars().take(chars).filter(|c| *c == '\'').count();
+        let (opening, doubled) = match token.text.strip_prefix('$') {
+            Some(rest) => (rest.find('$')? + 2, 0),
+            None if token.text.len() == body.len() + quotes(usize::MAX) + 2 => {
+                (1, quotes(position as usize - 1))
+            }
+            None => return None,
+        };
+        Some(position + (statement[..token.start as usize + opening].chars().count() + doubled) as u32)
+    });
     e
 }
 

@@ -13,8 +13,8 @@ use isochrone_plan::PlanKind;
 use isochrone_plan::batch::ROW_BYTES;
 use isochrone_plan::expr::Expr;
 use isochrone_plan::node::NodeOp;
-use isochrone_syntax::script;
 use isochrone_syntax::stack::Depth;
+use isochrone_syntax::{compile, script};
 use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, Volatility, text};
 
@@ -222,14 +222,7 @@ impl Frame<'_> {
             return Ok(Some(kept));
         }
         let (mut memory, variables) = (settings.memory.account(), Arc::new(self.variables(sql, using)));
-        if !script::is_query(&sql.text) {
-            return Ok(None);
-        }
-        let Statement::Query(tree) =
-            isochrone_syntax::compile::bounded(&sql.text, settings, || parse_statement(&sql.text))?
-        else {
-            return Ok(None);
-        };
+        let Statement::Query(tree) = sql.statement.clone()? else { return Ok(None) };
         let (planned, session_bound) = match &mut self.runner {
             Runner::Session(session) => {
                 session.nesting.cursor = cursor;
@@ -306,7 +299,7 @@ impl Frame<'_> {
                         }
                         let planned = &session.variant(compiled.planned.clone(), &parameters, |session| {
                             let (Some(variables), Statement::Query(tree)) =
-                                (variables, session.parse_text(&sql.text)?)
+                                (variables, sql.statement.clone()?)
                             else {
                                 return Ok(None);
                             };
@@ -328,7 +321,10 @@ impl Frame<'_> {
             self.may_write(&sql.text)?;
             let variables = Arc::new(Variables { constant: true, ..self.variables(sql, using) });
             let rows = self.named_rows();
-            self.runner.session()?.run_nested_utility(&sql.text, Some(variables), &mut answer).await?;
+            self.runner
+                .session()?
+                .run_nested_utility(sql.statement.clone()?, &sql.text, Some(variables), &mut answer)
+                .await?;
             self.follow_types(rows).map(|()| answer)
         })
     }
@@ -345,14 +341,16 @@ impl Frame<'_> {
         let using = self.all(using).await?;
         let (mut answer, mut memory) = (Answer::new(0, self.runner.account()), self.runner.account());
         let (bytes, held) = (
-            isochrone_syntax::compile::bounded(&text, self.runner.settings(), || Ok(statement_bytes(&text)))?,
+            compile::bounded(&text, self.runner.settings(), || Ok(statement_bytes(&text)))?,
             using.iter().map(|v| v.0.memory_bytes()).sum::<usize>(),
         );
         memory.grow(bytes + held)?;
         let mut ranges = script::split(&text).into_iter().peekable();
         while let Some(range) = ranges.next() {
             self.runner.settings().interrupt.check()?;
-            let sql = Sql { text: text[range].to_owned(), scope: None, compiled: Default::default() };
+            let text = text[range].to_owned();
+            let statement = compile::bounded(&text, self.runner.settings(), || parse_statement(&text));
+            let sql = Sql { text, statement, scope: None, compiled: Default::default() };
             // Only the last one may stay open.
             let wanted = if ranges.peek().is_some() { wanted.min(1) } else { wanted };
             answer = self.statement(&sql, Some(&using), wanted).await?;

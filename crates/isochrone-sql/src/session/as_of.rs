@@ -3,8 +3,7 @@
 //!     SELECT .. FROM t AS OF SYSTEM TIME '-10s' WHERE ..         behind FROM, of the statement or of a subquery
 //!     BEGIN AS OF SYSTEM TIME ..    SET TRANSACTION AS OF SYSTEM TIME ..
 //!
-//! The parser does not know the clause: it is found among the tokens, read here, and blanked out, so that every position
-//! in the rest of the text stays. A statement has one time: several clauses must say the same.
+//! A statement has one time: several clauses must say the same.
 //!
 //!     '2026-01-31 12:00:00+01'                 a moment; without a zone it is UTC
 //!     '-10s', INTERVAL '-10s'                  so long ago (a month is 30 days)
@@ -16,13 +15,12 @@
 //!
 //! How it fails: 22023 for what is no moment in the past, 0A000 for placeholders and other expressions.
 
+use isochrone_syntax::ast::{Dml, Expr, ExprKind, Literal, Query, QueryBody};
+use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::moment::{FOLLOWER_READ_LAG_US, Moment, invalid, length, number, parse_moment};
+use isochrone_syntax::stack::Tree;
+use isochrone_syntax::visit::{Visitor, Walk};
 use isochrone_types::Error;
-use sqlparser::tokenizer::Token;
-
-use super::utility::Tokens;
-
-const CLAUSE: [&str; 4] = ["as", "of", "system", "time"];
 
 /// What was asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,116 +31,99 @@ pub enum AsOf {
     Since(Moment),
 }
 
-/// `'..'`, `'..'::type`.
-fn string(t: &mut Tokens) -> Option<String> {
-    let s = t.string()?;
-    while t.eat_token(&Token::DoubleColon) {
-        t.ident().ok()?;
+impl AsOf {
+    /// What the expression after AS OF SYSTEM TIME asks for.
+    pub(super) fn new(expr: &Expr) -> Result<AsOf, Error> {
+        let Some((name @ ("with_max_staleness" | "with_min_timestamp"), args)) = call(expr) else {
+            return moment(expr).map(AsOf::Exact);
+        };
+        let bound = match args[..] {
+            [bound] | [bound, Expr { kind: ExprKind::Literal(Literal::Boolean(false)), .. }] => bound,
+            [_, _] => return Err(Error::unsupported("nearest_only")),
+            _ => return Err(unsupported(expr)),
+        };
+        if name == "with_max_staleness" { ago(bound, 0) } else { moment(bound) }.map(AsOf::Since)
     }
-    Some(s)
 }
 
-fn moment(t: &mut Tokens) -> Result<Moment, Error> {
-    if t.eat_token(&Token::LParen) {
-        let inner = moment(t)?;
-        t.expect_token(&Token::RParen)?;
-        return Ok(inner);
-    }
-    match t.peek() {
-        Some(Token::Number(n, _)) => {
-            let ts = number(n).ok_or_else(|| invalid(format!("{n} is not a timestamp")))?;
-            t.next();
-            return Ok(Moment::At(ts));
-        }
-        Some(Token::Placeholder(_)) => {
-            return Err(Error::unsupported("a parameter in AS OF SYSTEM TIME"));
-        }
-        _ => {}
-    }
-    if t.eat(&["follower_read_timestamp"]) {
-        t.expect_token(&Token::LParen)?;
-        t.expect_token(&Token::RParen)?;
-        return Ok(Moment::Ago(FOLLOWER_READ_LAG_US));
-    }
-    if (t.word_at(0).as_deref() == Some("now") && t.word_at(1).is_none())
-        || t.word_at(0).as_deref() == Some("current_timestamp")
+fn unsupported(expr: &Expr) -> Error {
+    let what = if let ExprKind::Parameter(_) = expr.kind { "a parameter" } else { "this expression" };
+    Error::unsupported(format!("{what} in AS OF SYSTEM TIME"))
+}
+
+/// The name and the arguments of a plain call.
+fn call(expr: &Expr) -> Option<(&str, Vec<&Expr>)> {
+    let ExprKind::Call(call) = &expr.kind else { return None };
+    let is_plain = call.name.schema.is_none() && call.filter.is_none() && call.over.is_none();
+    is_plain.then(|| (call.name.name.as_str(), call.args.iter().map(|arg| &arg.value).collect()))
+}
+
+/// A string constant, under any casts that have no modifiers.
+fn string(mut expr: &Expr) -> Result<&str, Error> {
+    while let ExprKind::Cast(inner, ty) = &expr.kind
+        && ty.fields.is_none()
+        && ty.modifiers.is_empty()
     {
-        if t.eat(&["now"]) {
-            t.expect_token(&Token::LParen)?;
-            t.expect_token(&Token::RParen)?;
-        } else {
-            t.next();
-        }
-        t.expect_token(&Token::Minus)?;
-        let _ = t.eat(&["interval"]);
-        let s = string(t).ok_or_else(|| t.unexpected())?;
-        let us = length(&s).and_then(|us| u64::try_from(us).ok()).filter(|us| *us > 0);
-        return us.map(Moment::Ago).ok_or_else(|| invalid(format!("\"{s}\" is not a length of time")));
+        expr = inner;
     }
-    let _ = t.eat(&["interval"]) || t.eat(&["timestamptz"]) || t.eat(&["timestamp"]);
-    match string(t) {
-        Some(s) => parse_moment(&s),
-        None if t.peek().is_none() => Err(t.unexpected()),
-        None => Err(Error::unsupported("this expression in AS OF SYSTEM TIME")),
-    }
+    expr.as_string().ok_or_else(|| unsupported(expr))
 }
 
-/// The expression behind AS OF SYSTEM TIME.
-pub(super) fn expression(t: &mut Tokens) -> Result<AsOf, Error> {
-    let staleness = t.eat(&["with_max_staleness"]);
-    if !staleness && !t.eat(&["with_min_timestamp"]) {
-        return moment(t).map(AsOf::Exact);
-    }
-    t.expect_token(&Token::LParen)?;
-    let since = if staleness {
-        let _ = t.eat(&["interval"]);
-        let s = string(t).ok_or_else(|| t.unexpected())?;
-        let us = length(&s).and_then(|us| u64::try_from(us).ok());
-        Moment::Ago(us.ok_or_else(|| invalid(format!("\"{s}\" is not a length of time")))?)
-    } else {
-        moment(t)?
+fn ago(expr: &Expr, min_us: u64) -> Result<Moment, Error> {
+    let text = string(expr)?;
+    let us = length(text).and_then(|us| u64::try_from(us).ok()).filter(|us| *us >= min_us);
+    us.map(Moment::Ago).ok_or_else(|| invalid(format!("\"{text}\" is not a length of time")))
+}
+
+fn moment(expr: &Expr) -> Result<Moment, Error> {
+    let is = |expr, names: &[&str]| {
+        call(expr).is_some_and(|(name, args)| names.contains(&name) && args.is_empty())
     };
-    if t.eat_token(&Token::Comma) && !t.eat(&["false"]) {
-        return Err(Error::unsupported("nearest_only"));
+    match &expr.kind {
+        ExprKind::Literal(Literal::Number(n)) => {
+            number(n).map(Moment::At).ok_or_else(|| invalid(format!("{n} is not a timestamp")))
+        }
+        _ if is(expr, &["follower_read_timestamp"]) => Ok(Moment::Ago(FOLLOWER_READ_LAG_US)),
+        ExprKind::Binary(now, op, length) if op.symbol == "-" && is(now, &["now", "current_timestamp"]) => {
+            ago(length, 1)
+        }
+        _ => parse_moment(string(expr)?),
     }
-    t.expect_token(&Token::RParen)?;
-    Ok(AsOf::Since(since))
 }
 
-/// The clause, if it comes next.
-pub(super) fn clause(t: &mut Tokens) -> Result<Option<AsOf>, Error> {
-    if t.eat(&CLAUSE) { expression(t).map(Some) } else { Ok(None) }
+/// Whether a text has the words of the clause.
+pub(super) fn is_mentioned(text: &str) -> bool {
+    const WORD: &str = "system";
+    let mut previous = "";
+    text.as_bytes().windows(WORD.len()).any(|word| word.eq_ignore_ascii_case(WORD.as_bytes()))
+        && Lexer::new(text).any(|token| {
+            std::mem::replace(&mut previous, token.text).eq_ignore_ascii_case("of") && token.is(WORD)
+        })
 }
 
-fn may_have_it(text: &str) -> bool {
-    let word = b"system";
-    text.len() > word.len() && text.as_bytes().windows(word.len()).any(|w| w.eq_ignore_ascii_case(word))
+/// Collects what the clauses of a statement ask for.
+struct Times(Vec<Result<AsOf, Error>>);
+
+impl Visitor for Times {
+    fn query(&mut self, query: &mut Query) {
+        if let QueryBody::Select(select) = &query.body {
+            self.0.extend(select.as_of.as_deref().map(AsOf::new));
+        }
+    }
 }
 
-/// What a statement's text asks for, and the text without it.
-pub(super) fn find(text: &str) -> Result<Option<(AsOf, String)>, Error> {
-    if !may_have_it(text) {
+/// What a statement asks for. `text` is what it was parsed from.
+pub(super) fn find(tree: &Tree<Dml>, text: &str) -> Result<Option<AsOf>, Error> {
+    if !is_mentioned(text) {
         return Ok(None);
     }
-    let mut t = Tokens::new(text)?;
-    let mut found: Option<(AsOf, String)> = None;
-    while t.peek().is_some() {
-        let from = t.byte(t.position_now());
-        let Some(as_of) = clause(&mut t)? else {
-            t.next();
-            continue;
-        };
-        let to = t.end_before(t.position_now());
-        let (before, rest) = found.get_or_insert_with(|| (as_of, text.to_string()));
-        if *before != as_of {
-            return Err(Error::unsupported("more than one time in a statement AS OF SYSTEM TIME"));
-        }
-        // Blanks, so that positions stay: one for each character but line breaks.
-        let blank: String = text[from..to].chars().map(|c| if c == '\n' { c } else { ' ' }).collect();
-        let (head, tail) = (rest.chars().take(text[..from].chars().count()).collect::<String>(), &text[to..]);
-        *rest = head + &blank + tail;
+    let mut times = Times(Vec::new());
+    tree.depth().run(|| Dml::clone(tree).walk(&mut times));
+    let times = times.0.into_iter().collect::<Result<Vec<_>, _>>()?;
+    if times.iter().any(|time| *time != times[0]) {
+        return Err(Error::unsupported("more than one time in a statement AS OF SYSTEM TIME"));
     }
-    Ok(found)
+    Ok(times.first().copied())
 }
 
 #[cfg(test)]
@@ -151,9 +132,13 @@ mod tests {
 
     use super::*;
 
+    fn find(text: &str) -> Result<Option<AsOf>, Error> {
+        super::find(&isochrone_syntax::parser::parse_dml(text)?, text)
+    }
+
     fn asked(expression: &str) -> Result<AsOf, String> {
         match find(&format!("select 1 from t as OF system TIME {expression} where é = 1")) {
-            Ok(found) => Ok(found.expect("there is a clause").0),
+            Ok(found) => Ok(found.expect("there is a clause")),
             Err(e) => Err(e.sqlstate.code().to_string()),
         }
     }
@@ -203,20 +188,18 @@ mod tests {
         ] {
             assert_eq!(asked(what), Err(code.to_string()), "{what}");
         }
-        assert_eq!(asked(""), Err("0A000".into()));
+        assert_eq!(asked(""), Err("42601".into()));
         assert!(Moment::At(Timestamp(10)).resolve(Timestamp(9)).is_err());
         assert!(Moment::Ago(u64::MAX).resolve(Timestamp::from_micros(5)).is_err());
     }
 
     #[test]
-    fn positions_stay() {
+    fn a_statement_has_one_time() {
         let text = "select 'as of system time é' é\nfrom t as of system time\n'-1s' where x";
-        let (as_of, rest) = find(text).unwrap().unwrap();
-        assert_eq!(as_of, AsOf::Exact(Moment::Ago(1_000_000)));
-        assert_eq!(rest, "select 'as of system time é' é\nfrom t                  \n      where x");
+        let second_ago = Some(AsOf::Exact(Moment::Ago(1_000_000)));
+        assert_eq!(find(text).unwrap(), second_ago);
         let twice = "select (select 1 from t as of system time '-1s') from t as of system time '-1s'";
-        assert_eq!(find(twice).unwrap().unwrap().1.len(), twice.len());
-        assert!(!find(twice).unwrap().unwrap().1.contains("system"));
+        assert_eq!(find(twice).unwrap(), second_ago);
         let different = "select (select 1 from t as of system time '-1s') from t as of system time '-2s'";
         assert_eq!(find(different).unwrap_err().sqlstate.code(), "0A000");
         assert_eq!(find("select system from t").unwrap(), None);

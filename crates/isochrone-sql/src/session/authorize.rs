@@ -12,52 +12,40 @@ use isochrone_ddl::access::Access;
 use isochrone_ddl::routine_statement::Action;
 use isochrone_ddl::types::TypeAction;
 use isochrone_ddl::{RelationChange, TableChange};
+use isochrone_syntax::ast::{SettingChange, SettingStatement, Utility};
 use isochrone_syntax::script::first_word;
 use isochrone_types::Error;
 use sqlparser::ast;
 
 use super::Session;
-use super::run::Job;
+use super::definitions::Job;
+use super::placement::owners_table;
 use super::utility::Statement;
 
 /// It concerns the session alone, or runs queries.
-fn is_ordinary(statement: &Statement) -> bool {
-    use Statement::*;
-    matches!(
-        statement,
-        Query(_)
-            | Begin(..)
-            | Commit { .. }
-            | Rollback { .. }
-            | Savepoint(_)
-            | Release(_)
-            | RollbackTo(_)
-            | SetTransaction(_)
-            | SetCharacteristics(_)
-            | Set { .. }
-            | Reset(_)
-            | SetConstraints(..)
-            | Lock(_)
-            | Show(_)
-            | ShowAll
-            | Prepare { .. }
-            | Execute { .. }
-            | Deallocate(_)
-            | Discard(_)
-            | Explain(_)
-            | Vacuum { .. }
-            | Analyze(_)
-            | Copy(_)
-            | Declare { .. }
-            | Fetch { .. }
-            | Listen(_)
-            | Unlisten(_)
-            | Notify(..)
-            | Close(_)
-            | Accepted(_)
-            // Its parts are authorized one by one.
-            | Compound(_)
-    )
+fn is_ordinary(statement: &Utility) -> bool {
+    use Utility::*;
+    match statement {
+        Transaction(_)
+        | Setting(_)
+        | SetConstraints { .. }
+        | Prepare(_)
+        | Execute(_)
+        | Deallocate(_)
+        | Declare(_)
+        | Fetch { .. }
+        | Close(_)
+        | Listen(_)
+        | Unlisten(_)
+        | Notify { .. }
+        | Discard(_)
+        | Explain(_)
+        | Copy(_)
+        | Maintenance(_)
+        | Lock(_)
+        | Checkpoint => true,
+        Do { .. } | Placement(_) | Backup(_) | CancelJob(_) | Subscription(..) | Replication(_) => false,
+    }
 }
 
 /// DDL that checks the privileges on its objects.
@@ -121,7 +109,13 @@ impl Session {
     /// AU1, for what is not a query.
     pub(super) async fn authorize(&mut self, statement: &Statement, text: &str) -> Result<(), Error> {
         // It may have been prepared before a REVOKE through another gateway.
-        let sets = matches!(statement, Statement::Set { .. }) && self.db.catalog().is_stale();
+        let sets = matches!(
+            statement.utility(),
+            Some(Utility::Setting(SettingStatement::Change {
+                change: SettingChange::Set(..) | SettingChange::Default(_) | SettingChange::FromCurrent(_),
+                ..
+            }))
+        ) && self.db.catalog().is_stale();
         if self.login != SUPERUSER && (sets || statement.needs_catalog()) {
             Box::pin(self.db.settle()).await?;
         }
@@ -129,21 +123,17 @@ impl Session {
             self.rebase()?;
             self.follow_roles();
         }
-        if is_ordinary(statement) {
+        if statement.utility().is_some_and(is_ordinary) {
             return Ok(());
         }
         self.audit_statement("ddl", text);
-        match statement {
-            Statement::SplitAt(name, _) | Statement::ShowShards(name) => {
+        match statement.utility() {
+            Some(Utility::Placement(placement)) if let Some(name) = owners_table(placement) => {
                 self.names().require_owner(self.table_named(name)?.oid, Kind::Table)
             }
-            Statement::Placement(placement) if let Some(name) = placement.owners_table() => {
-                self.names().require_owner(self.table_named(name)?.oid, Kind::Table)
-            }
-            Statement::Log(log) if log.is_command() => {
-                self.names().require_attribute("replication", "read the log")
-            }
-            _ if checks_itself(statement) => Ok(()),
+            Some(Utility::Replication(_)) => self.names().require_attribute("replication", "read the log"),
+            Some(Utility::Do { .. }) => Ok(()),
+            None if matches!(statement, Statement::Ddl(tree) if checks_itself(tree)) => Ok(()),
             _ => self.names().require_attribute("superuser", "run this statement"),
         }
     }

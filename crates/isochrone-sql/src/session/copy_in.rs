@@ -25,14 +25,18 @@ use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::expr::Kind;
 use isochrone_sched::CopyProgress;
-use isochrone_syntax::quoted;
+use isochrone_syntax::ast::{CopySource, CopyStatement, Dml, ExprKind, Ident, Literal};
+use isochrone_syntax::builder;
+use isochrone_syntax::compile::check_list;
+use isochrone_syntax::parser::parse_expression;
+use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::binary::parse_binary;
 use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 
+use super::copy_options::copy_options;
 use super::engine::Planned;
 use super::snapshots::StatementView;
-use super::utility::{Copy, CopySource};
 use super::{Session, cursor};
 
 /// Lines from here on are counted against the session's memory.
@@ -100,11 +104,16 @@ fn not_null(table: &TableDescriptor, column: &ColumnDescriptor, line: u64) -> Er
 }
 
 impl Session {
-    pub(super) async fn copy_from(&mut self, copy: &Copy, last: bool) -> Result<Outcome, Error> {
+    pub(super) async fn copy_from(
+        &mut self,
+        copy: &CopyStatement,
+        text: &Arc<str>,
+        last: bool,
+    ) -> Result<Outcome, Error> {
         let CopySource::Table(name, names) = &copy.source else {
             return Err(Error::syntax("a query cannot be copied into"));
         };
-        let table = self.table_named(name)?;
+        let (table, given) = (self.table_named(name)?, copy_options(copy)?);
         if table.view.is_some() && !table.triggers.has(Timing::Instead, Event::Insert) {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
@@ -121,20 +130,12 @@ impl Session {
             }
         }
         // The INSERT that this COPY means: names are checked, tables locked, the transaction begun as for one.
-        let list: Vec<String> = names.iter().map(|n| quoted(n)).collect();
-        let marks: Vec<String> = (1..=names.len()).map(|i| format!("${i}")).collect();
-        let sql = if names.is_empty() {
-            format!("INSERT INTO {} DEFAULT VALUES", table.sql_name())
-        } else {
-            format!(
-                "INSERT INTO {} ({}) OVERRIDING SYSTEM VALUE VALUES ({})",
-                table.sql_name(),
-                list.join(", "),
-                marks.join(", ")
-            )
-        };
-        let statement = self.parse_text(&sql)?;
-        let prepared = self.prepare_statement(sql.as_str().into(), Some(Arc::new(statement)), Vec::new())?;
+        let row = names
+            .iter()
+            .zip(1..)
+            .map(|(name, n)| (builder::target_column(name), ExprKind::Parameter(n).into()));
+        let insert = builder::insert_row(builder::qualified(&table.schema, &table.name), row.collect());
+        let prepared = self.prepare_inner(Tree::new(Depth::Shallow, || insert), text, Vec::new())?;
         let planned = self.lock_plan(&prepared, &[]).await?;
         let dirty = self.transaction().ddl.dirty.contains(&table.oid);
         self.admit(&planned, true).await?;
@@ -146,11 +147,11 @@ impl Session {
         let fill = if planned.calls { None } else { self.fill(&table, &columns).await? };
         let settings = self.settings.eval().clone();
         let view = self.view();
-        let options = copy.options.resolve(&names, &settings)?;
+        let options = given.resolve(&names, &settings)?;
         let filter = copy
             .filter
             .as_ref()
-            .map(|text| to_stored(text, &table.schema, &self.names()))
+            .map(|filter| to_stored(&text[filter.span.range()], &table.schema, &self.names()))
             .map(|text| Formula::new(&*view, &settings, &table, &text?, Yields::Condition))
             .transpose()?;
         let is_known = |at: &usize| columns.contains(at) || table.columns[*at].default.is_none();
@@ -190,7 +191,7 @@ impl Session {
             columns,
             reader: CopyReader::new(options),
             fields: Fields::default(),
-            header: copy.options.header.then_some(copy.options.header_match),
+            header: given.header.then_some(given.header_match),
             way,
             pending: Default::default(),
             rows: 0,
@@ -200,7 +201,7 @@ impl Session {
             last,
             memory: self.activity.account(),
         }));
-        Ok(Outcome::CopyIn { columns: n, binary: copy.options.binary })
+        Ok(Outcome::CopyIn { columns: n, binary: given.binary })
     }
 
     /// What to put into the columns that the data lacks; `None`: only an INSERT can say.
@@ -238,8 +239,9 @@ impl Session {
                     fill.push((at, Fill::Constant(value.clone())));
                 }
                 _ => {
-                    let value = self.query_rows(&column.default_query(default)).await?.pop();
-                    let value = value.and_then(|mut row| row.pop()).unwrap_or_default();
+                    let exprs = parse_expression(default)?.map(|expr| vec![expr]);
+                    let value =
+                        self.values_as(exprs, &[column.ty], &"".into()).await?.pop().unwrap_or_default();
                     let value = fit::to_type(value, &column.ty, self.settings.eval())?;
                     fill.push((at, Fill::Constant(value)));
                 }
@@ -337,8 +339,10 @@ impl Session {
             self.fire_with_view(view, |session| Box::pin(after.fire(session))).await?;
         } else if copy.rows == 0 && !copy.table.triggers.list.is_empty() {
             // Statement triggers fire without rows too.
-            Box::pin(self.query_rows(&format!("INSERT INTO {} SELECT WHERE false", copy.table.sql_name())))
-                .await?;
+            let no_rows = builder::select([], None, Some(ExprKind::Literal(Literal::Boolean(false)).into()));
+            let insert =
+                builder::insert(builder::qualified(&copy.table.schema, &copy.table.name), Some(no_rows));
+            Box::pin(self.query_rows(Tree::new(Depth::Shallow, || Dml::Insert(insert)), &"".into())).await?;
         }
         copy.rows -= copy.skipped;
         if let Some(txn) = &mut self.txn {
@@ -518,7 +522,9 @@ fn at_line(e: Error, copy: &CopyIn, ahead: u64) -> Error {
 }
 
 /// The columns that a COPY means, in either direction: those named, or all that are not generated.
-pub(super) fn copied_columns(table: &TableDescriptor, named: &[String]) -> Result<Vec<String>, Error> {
+pub(super) fn copied_columns(table: &TableDescriptor, named: &[Ident]) -> Result<Vec<String>, Error> {
+    check_list(named.len())?;
+    let named = Vec::from_iter(named.iter().map(|name| name.value.clone()));
     let generated = |c: &ColumnDescriptor| c.generated == Generated::Stored;
     if let Some(column) = table.columns.iter().find(|c| generated(c) && named.contains(&c.name)) {
         return Err(Error::new(
@@ -527,5 +533,5 @@ pub(super) fn copied_columns(table: &TableDescriptor, named: &[String]) -> Resul
         ));
     }
     let all = table.columns.iter().filter(|c| !c.hidden && !generated(c)).map(|c| c.name.clone());
-    Ok(if named.is_empty() { all.collect() } else { named.to_vec() })
+    Ok(if named.is_empty() { all.collect() } else { named })
 }

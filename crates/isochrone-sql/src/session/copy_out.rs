@@ -6,50 +6,48 @@ use std::sync::atomic::Ordering::Relaxed;
 use isochrone_exec::copy::CopyWriter;
 use isochrone_pgwire::face::{Outcome, RowSink};
 use isochrone_sched::CopyProgress;
-use isochrone_syntax::quoted;
-use isochrone_types::{Datum, Error, SqlState, Type};
+use isochrone_syntax::ast::{CopySource, CopyStatement, Dml, Utility};
+use isochrone_syntax::builder;
+use isochrone_syntax::stack::Tree;
+use isochrone_types::{Datum, Error, Type};
 
 use super::Session;
-use super::portal::{Portal, PortalState};
-use super::utility::{Copy, CopySource, Statement};
+use super::copy_in::copied_columns;
+use super::copy_options::copy_options;
+use super::utility::inner_query;
 
 impl Session {
     /// COPY TO STDOUT.
-    pub(super) async fn copy_to(&mut self, copy: &Copy, sink: &mut dyn RowSink) -> Result<Outcome, Error> {
-        let mut oid = 0;
-        let sql = match &copy.source {
-            CopySource::Query(text) => text.clone(),
+    pub(super) async fn copy_to(
+        &mut self,
+        tree: &Tree<Utility>,
+        copy: &CopyStatement,
+        text: &Arc<str>,
+        sink: &mut dyn RowSink,
+    ) -> Result<Outcome, Error> {
+        let options = copy_options(copy)?;
+        let (query, oid) = match &copy.source {
+            CopySource::Query(query) => (inner_query(tree, query, "COPY")?, 0),
             CopySource::Table(name, columns) => {
                 let table = self.table_named(name)?;
-                oid = table.oid;
-                let list: Vec<String> =
-                    super::copy_in::copied_columns(&table, columns)?.iter().map(|c| quoted(c)).collect();
-                format!("SELECT {} FROM {}", list.join(", "), table.sql_name())
+                let items = copied_columns(&table, columns)?.into_iter().map(|name| builder::column(&name));
+                let from = builder::qualified(&table.schema, &table.name);
+                (tree.derive(|_| Dml::Query(builder::select(items, Some(from), None))).into(), table.oid)
             }
         };
-        let statement = self.parse_text(&sql)?;
-        if !matches!(statement, Statement::Query(_)) {
-            return Err(Error::syntax("COPY needs a query"));
-        }
-        let prepared = self.prepare_statement(sql.as_str().into(), Some(Arc::new(statement)), Vec::new())?;
-        if !prepared.params.is_empty() {
-            return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
-        }
-        let columns =
-            prepared.columns.as_ref().ok_or_else(|| Error::unsupported("COPY of a query without rows"))?;
+        let mut portal = self.bind_inner(query, text)?;
+        let columns = portal.columns().ok_or_else(|| Error::unsupported("COPY of a query without rows"))?;
         let types: Vec<Type> = columns.iter().map(|c| c.ty).collect();
         let names: Vec<String> = columns.iter().map(|c| c.name.clone()).collect();
-        let mut writer = CopyWriter::new(copy.options.resolve(&names, self.settings.eval())?, types);
-        if copy.options.binary { sink.copy_out_binary(names.len()) } else { sink.copy_out(names.len()) }?;
+        let mut writer = CopyWriter::new(options.resolve(&names, self.settings.eval())?, types);
+        if options.binary { sink.copy_out_binary(names.len()) } else { sink.copy_out(names.len()) }?;
         let mut out = Vec::new();
         writer.header(&names, &mut out)?;
         // Drivers expect the binary header in the message of the first row.
-        if copy.options.header {
+        if options.header {
             sink.copy_data(&out)?;
             out.clear();
         }
-        let mut portal =
-            Portal { prepared: prepared.clone(), params: Arc::from([]), state: PortalState::Start };
         let settings = self.settings.eval().clone();
         let progress = self.activity.begins_copy(false, oid);
         let mut lines = Lines { writer, settings, out, progress, sink };

@@ -22,10 +22,11 @@ use isochrone_catalog::session_state::{NAMED_MAX, SessionShared};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Formats, Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_plan::batch::ROW_BYTES;
+use isochrone_syntax::ast::{Declare, Dml, Fetch, Utility};
+use isochrone_syntax::stack::Tree;
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::portal::{Portal, PortalState};
-use super::utility::Fetch;
 use super::{Prepared, Session};
 
 /// Bind fails with 54000 in a session that has so many cursors.
@@ -176,16 +177,18 @@ impl Cursors {
 impl Session {
     pub(super) async fn declare(
         &mut self,
-        name: &str,
-        options: CursorOptions,
-        body: &str,
+        tree: &Tree<Utility>,
+        declare: &Declare,
         outer: &Portal,
     ) -> Result<(), Error> {
+        let name = &*declare.name;
+        let options = CursorOptions { binary: declare.binary, scroll: declare.scroll, hold: declare.hold };
         if self.cursors.open.len() >= NAMED_MAX {
             return Err(Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many cursors"));
         }
         self.nesting.cursor = true;
-        let prepared = self.prepare_inner(body, "DECLARE", outer.parameter_types());
+        let query = tree.derive(|_| Dml::Query(declare.query.clone()));
+        let prepared = self.prepare_inner(query, &outer.prepared.text, outer.parameter_types());
         self.nesting.cursor = false;
         let prepared = prepared?;
         if prepared.plan.as_ref().is_none_or(|p| p.plan.writes.is_some()) {
@@ -225,6 +228,7 @@ impl Session {
         let prepared = Prepared {
             text: "".into(),
             statement: None,
+            is_inner: true,
             declared: Vec::new(),
             params: Vec::new(),
             columns,

@@ -11,16 +11,17 @@ use isochrone_exec::{Cursor, ExecContext, run_to_sink};
 use isochrone_kv::{Isolation, StatementSnapshot};
 use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_plan::{Plan, PlanKind};
+use isochrone_syntax::ast;
 use isochrone_syntax::stack::Tree;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
-use sqlparser::ast;
 
 use super::as_of::{self, AsOf};
+use super::explain::ExplainOptions;
 use super::host::link_locks;
 use super::older_snapshot::changed_after_snapshot;
 use super::plans::{self, PlanRef, Prepared};
 use super::portal::{Portal, PortalState};
-use super::utility::{Explain, Statement};
+use super::utility::Statement;
 use super::{Session, lock_table, run};
 
 /// How often a statement is planned again because the catalog changed while it waited for its tables.
@@ -83,17 +84,16 @@ impl Ran {
 
 /// Binds and plans.
 pub fn make_plan(
-    tree: &Tree<ast::Statement>,
+    tree: &Tree<ast::Dml>,
     text: &str,
     view: &SessionView,
     declared: &[Option<Type>],
     values: &[Datum],
     settings: &Settings,
 ) -> Result<Arc<Planned>, Error> {
+    let as_of = as_of::find(tree, text)?;
     let plan = isochrone_plan::prepare(tree, text, view, declared, values, settings)?;
     let writes = plan.kind.target().or_else(|| plan.changes.first()?.1.target());
-    // The parser's tree comes from the text without the clause.
-    let as_of = as_of::find(text)?.map(|(as_of, _)| as_of);
     let locks = lock_table::locks_of(&plan, view.snapshot());
     Ok(Arc::new(Planned {
         plan,
@@ -109,7 +109,7 @@ impl Session {
     /// Plans a statement under the session's catalog. The second: it is for this session alone.
     pub(super) fn plan(
         &mut self,
-        tree: &Tree<ast::Statement>,
+        tree: &Tree<ast::Dml>,
         text: &str,
         declared: &[Option<Type>],
     ) -> Result<(PlanRef, bool), Error> {
@@ -119,7 +119,7 @@ impl Session {
     /// The same for some values of its parameters (PAR1).
     pub(super) fn plan_with(
         &mut self,
-        tree: &Tree<ast::Statement>,
+        tree: &Tree<ast::Dml>,
         text: &str,
         declared: &[Option<Type>],
         values: &[Datum],
@@ -152,6 +152,7 @@ impl Session {
         }
         let found = self.frontend.plans().get(&prepared.text, &prepared.declared, stamp, fingerprint);
         if let Some(found) = found
+            && !prepared.is_inner
             && let Some(p) = &found.plan
         {
             check_same(prepared, &p.plan)?;
@@ -173,12 +174,14 @@ impl Session {
         let (p, bound) = self.plan(tree, &prepared.text, &declared)?;
         check_same(prepared, &p.plan)?;
         if !bound
+            && !prepared.is_inner
             && declared == prepared.declared
             && self.txn.as_ref().is_none_or(|t| t.ddl.overlay.is_none())
         {
             self.frontend.plans().put(&Arc::new(Prepared {
                 text: prepared.text.clone(),
                 statement: prepared.statement.clone(),
+                is_inner: false,
                 declared,
                 params: p.plan.params().to_vec(),
                 columns: p.plan.columns().map(<[_]>::to_vec),
@@ -531,7 +534,7 @@ impl Session {
     pub(super) async fn explain_plan(
         &mut self,
         prepared: &Arc<Prepared>,
-        explain: &Explain,
+        explain: &ExplainOptions,
         params: Vec<Datum>,
         planning_ns: u64,
     ) -> Result<isochrone_plan::Explained, Error> {

@@ -14,44 +14,33 @@ use isochrone_pgwire::face::TxnStatus;
 use isochrone_plan::node::{Node, NodeOp};
 use isochrone_plan::{Plan, PlanKind};
 use isochrone_sched::Wait;
+use isochrone_syntax::ast::{LockTables, TableLockMode};
 use isochrone_syntax::name::Name;
 use isochrone_syntax::script;
 use isochrone_types::{Error, SqlState};
 
+use super::definitions::Job;
 use super::engine::{Planned, REPLANS_MAX, too_many_replans};
 use super::older_snapshot::OlderSnapshot;
-use super::run::Job;
-use super::tables::names;
-use super::utility::{Statement, Tokens};
 use super::{Session, as_of};
 
-/// LOCK TABLE.
-#[derive(Clone, Debug)]
-pub struct LockTables {
-    tables: Vec<Name>,
+/// How a table is to be locked.
+struct Request {
     mode: Mode,
     nowait: bool,
 }
 
-/// `LOCK [TABLE] name, .. [IN mode MODE] [NOWAIT]`
-pub(super) fn parse(t: &mut Tokens) -> Result<Statement, Error> {
-    const MODES: [(&[&str], Mode); 8] = [
-        (&["access", "share"], Mode::AccessShare),
-        (&["row", "share"], Mode::RowShare),
-        (&["row", "exclusive"], Mode::RowExclusive),
-        (&["share", "update", "exclusive"], Mode::ShareUpdateExclusive),
-        (&["share", "row", "exclusive"], Mode::ShareRowExclusive),
-        (&["share"], Mode::Share),
-        (&["exclusive"], Mode::Exclusive),
-        (&["access", "exclusive"], Mode::AccessExclusive),
-    ];
-    let _ = t.eat(&["table"]);
-    let (tables, mut mode) = (names(t)?, Mode::AccessExclusive);
-    if t.eat(&["in"]) {
-        mode = MODES.iter().find(|(words, _)| t.eat(words)).ok_or_else(|| t.unexpected())?.1;
-        t.expect(&["mode"])?;
+fn lock_mode(written: TableLockMode) -> Mode {
+    match written {
+        TableLockMode::AccessShare => Mode::AccessShare,
+        TableLockMode::RowShare => Mode::RowShare,
+        TableLockMode::RowExclusive => Mode::RowExclusive,
+        TableLockMode::ShareUpdateExclusive => Mode::ShareUpdateExclusive,
+        TableLockMode::Share => Mode::Share,
+        TableLockMode::ShareRowExclusive => Mode::ShareRowExclusive,
+        TableLockMode::Exclusive => Mode::Exclusive,
+        TableLockMode::AccessExclusive => Mode::AccessExclusive,
     }
-    Ok(Statement::Lock(LockTables { tables, mode, nowait: t.eat(&["nowait"]) }))
 }
 
 /// The relations that a plan uses, each with the mode in which PostgreSQL would lock it.
@@ -172,7 +161,7 @@ impl Session {
     pub(super) async fn await_ddl_after(&mut self, error: Error, text: &str) -> Result<(), Error> {
         let (tables, before) = (std::mem::take(&mut self.current.unplanned_tables), self.locks.mark());
         let tables = Vec::from_iter(tables.into_iter().map(|oid| (oid, Mode::AccessShare)));
-        let reads_present = matches!(as_of::find(text), Ok(None));
+        let reads_present = !as_of::is_mentioned(text);
         if !self.await_tables(&tables, reads_present).await? {
             // The block may go on from a savepoint.
             let may_go_on = self.block.status == TxnStatus::InBlock && !self.saves.is_empty();
@@ -226,14 +215,16 @@ impl Session {
     }
 
     /// LOCK TABLE.
-    pub(super) async fn lock_tables(&mut self, lock: &LockTables, last: bool) -> Result<(), Error> {
+    pub(super) async fn lock_tables(&mut self, statement: &LockTables, last: bool) -> Result<(), Error> {
         if self.is_alone(last) {
             return Err(Error::new(
                 SqlState::NO_ACTIVE_SQL_TRANSACTION,
                 "LOCK TABLE can only be used in transaction blocks",
             ));
         }
-        for name in &lock.tables {
+        let lock = &Request { mode: lock_mode(statement.mode), nowait: statement.nowait };
+        for table in &statement.tables {
+            let name = &table.name;
             if !lock.mode.is_weak() && !self.db.store().has_version(CONCURRENCY) {
                 if lock.nowait {
                     return Err(Error::unsupported("NOWAIT in this mode before the upgrade is finished"));
@@ -252,7 +243,7 @@ impl Session {
 
     /// VACUUM and ANALYZE lock those of the named tables that the role owns. Outside a block they only wait.
     pub(super) async fn lock_for_maintenance(&mut self, names: &[Name]) -> Result<(), Error> {
-        let lock = LockTables { tables: Vec::new(), mode: Mode::ShareUpdateExclusive, nowait: false };
+        let lock = Request { mode: Mode::ShareUpdateExclusive, nowait: false };
         let (tables, known, mark) = (self.tables_named(names)?, self.names(), self.locks.mark());
         let is_owned =
             |oid| [oid, known.snapshot.database].iter().any(|oid| known.snapshot.owns(known.role, *oid));
@@ -268,7 +259,7 @@ impl Session {
         Ok(())
     }
 
-    async fn lock_named(&mut self, name: &Name, lock: &LockTables) -> Result<(), Error> {
+    async fn lock_named(&mut self, name: &Name, lock: &Request) -> Result<(), Error> {
         let (mark, mut locked) = (self.locks.mark(), Vec::new());
         for _ in 0..REPLANS_MAX {
             self.settings.eval().interrupt.check()?;
@@ -294,7 +285,7 @@ impl Session {
         Err(too_many_replans())
     }
 
-    async fn lock_one(&mut self, names: &Names, oid: u32, lock: &LockTables) -> Result<(), Error> {
+    async fn lock_one(&mut self, names: &Names, oid: u32, lock: &Request) -> Result<(), Error> {
         let (schema, name) = names.name_of(oid).unwrap_or_default();
         let is_private =
             is_temporary(&schema) || self.txn.as_ref().is_some_and(|t| t.ddl.made.contains(&oid));

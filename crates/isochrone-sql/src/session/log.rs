@@ -1,27 +1,28 @@
 //! The statements of the global log, and the commands of a replication connection.
 
-mod syntax;
-
-use isochrone_backup::JobSession;
+use isochrone_backup::{JobSession, Request};
 use isochrone_base::Timestamp;
 use isochrone_catalog::publication::flag;
 use isochrone_changes::plugin::Options;
 use isochrone_changes::{Consumer, Sender};
-use isochrone_ddl::publication::PublicationStep;
 use isochrone_kv::{BoxFuture, Isolation, KvTxn};
 use isochrone_log::lsn::{lsn_text, parse_lsn, snapshot_name};
 use isochrone_log::slots::Slot;
-use isochrone_pgwire::face::{OutputColumn, TxnStatus};
+use isochrone_pgwire::face::TxnStatus;
+use isochrone_syntax::ast::{
+    self, Backup, BackupOption, BackupTask, Ident, ReplicationCommand, SubscriptionAction, Utility,
+    UtilityOption,
+};
 use isochrone_syntax::moment::Moment;
+use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
-use super::run::Job;
-use super::utility::Modes;
+use super::definitions::Job;
+use super::run::Reply;
+use super::utility::{Modes, lower};
 use super::{AsOf, Session};
 use crate::subscription::{self, Definition};
-
-pub(super) use syntax::{parse, parse_command};
 
 /// The state of a replication connection.
 #[derive(Default)]
@@ -32,69 +33,59 @@ pub(super) struct Replication {
     sender: Option<Box<Sender>>,
 }
 
-/// A statement of this module.
-#[derive(Clone, Debug)]
-pub struct LogStatement {
-    pub(super) tag: String,
-    action: Action,
+/// The columns of a backup's or a replication command's result. Other statements have none.
+pub(super) fn columns(statement: &Utility) -> &'static [(&'static str, Type)] {
+    use Type::{Int4, Int8, Text};
+    match statement {
+        Utility::Replication(ReplicationCommand::IdentifySystem) => {
+            &[("systemid", Text), ("timeline", Int4), ("xlogpos", Text), ("dbname", Text)]
+        }
+        Utility::Replication(ReplicationCommand::CreateSlot { .. }) => &[
+            ("slot_name", Text),
+            ("consistent_point", Text),
+            ("snapshot_name", Text),
+            ("output_plugin", Text),
+        ],
+        Utility::Backup(_) => &[("job", Text), ("as_of", Text), ("bytes", Int8)],
+        _ => &[],
+    }
 }
 
-#[derive(Clone, Debug)]
-enum Action {
-    Publication(Vec<(String, PublicationStep)>),
-    Backup(Box<isochrone_backup::Request>),
-    CancelJob(u64),
-    Subscription(Definition),
-    DropSubscription { if_exists: bool, name: String },
-    IdentifySystem,
-    ReadChanges { after: String, history: bool },
-    AlterSlot { name: String, options: Options },
-    CreateSlot { name: String, plugin: String, temporary: bool, options: Options },
-    DropSlot { name: String, wait: bool },
-    StartReplication { slot: String, from: Timestamp, options: Options },
+/// An option without a value is true.
+fn pairs(options: &[UtilityOption]) -> Options {
+    options.iter().map(|o| (o.name.value.clone(), o.value.as_deref().unwrap_or("true").to_owned())).collect()
 }
 
-impl LogStatement {
-    pub(super) fn columns(&self) -> Option<Vec<OutputColumn>> {
-        use Type::{Int4, Text};
-        let columns: &[_] = match self.action {
-            Action::IdentifySystem => {
-                &[("systemid", Text), ("timeline", Int4), ("xlogpos", Text), ("dbname", Text)]
+fn request(backup: &Backup) -> Result<Request, Error> {
+    let moment = match backup.as_of.as_ref().map(AsOf::new).transpose()? {
+        None => None,
+        Some(AsOf::Exact(moment)) if !matches!(backup.task, BackupTask::Backup { .. }) => Some(moment),
+        Some(_) => return Err(Error::unsupported("this AS OF SYSTEM TIME in BACKUP or RESTORE")),
+    };
+    let (task, location) = (backup.task.clone(), backup.location.0.clone());
+    let mut request = Request { task, location, moment, rate: None, passphrase: None, unencrypted: false };
+    for option in &backup.options {
+        match option {
+            BackupOption::Unencrypted if request.unencrypted => {
+                return Err(Error::invalid_parameter("the option unencrypted is given twice"));
             }
-            Action::CreateSlot { .. } => &[
-                ("slot_name", Text),
-                ("consistent_point", Text),
-                ("snapshot_name", Text),
-                ("output_plugin", Text),
-            ],
-            Action::Backup(..) => &[("job", Text), ("as_of", Text), ("bytes", Type::Int8)],
-            _ => return None,
-        };
-        Some(
-            columns
-                .iter()
-                .map(|&(name, ty)| OutputColumn { name: name.to_owned(), ty, table_oid: 0, attnum: 0 })
-                .collect(),
-        )
+            BackupOption::Unencrypted => request.unencrypted = true,
+            BackupOption::MaxRate(rate) => request.rate = Some(*rate),
+            BackupOption::Passphrase(text) => request.passphrase = Some(text.0.clone()),
+        }
     }
+    Ok(request)
+}
 
-    /// Is it one of the replication protocol, for which REPLICATION is enough?
-    pub(super) fn is_command(&self) -> bool {
-        use Action::*;
-        matches!(
-            self.action,
-            IdentifySystem
-                | ReadChanges { .. }
-                | AlterSlot { .. }
-                | CreateSlot { .. }
-                | DropSlot { .. }
-                | StartReplication { .. }
-        )
-    }
-
-    /// Does a rollback undo all of it?
-    pub(super) fn is_transactional(&self) -> bool {
-        matches!(self.action, Action::Publication(_))
+/// The LSN of ALTER SUBSCRIPTION .. SKIP, or 0 for NONE.
+fn skipped_lsn(options: &[UtilityOption]) -> Result<u64, Error> {
+    match &pairs(options)[..] {
+        [(name, lsn)] if name == "lsn" => {
+            let given =
+                if lsn == "none" { Some(0) } else { parse_lsn(lsn).map(|lsn| lsn.0).filter(|lsn| *lsn > 0) };
+            given.ok_or_else(|| Error::invalid_parameter(format!("invalid WAL location (LSN): {lsn}")))
+        }
+        _ => Err(Error::syntax("SKIP takes the option lsn")),
     }
 }
 
@@ -129,85 +120,109 @@ impl Session {
         self.replication.sender.take().map(|sender| *sender)
     }
 
-    /// Gives the statement's rows.
-    pub(super) async fn run_log(&mut self, statement: &LogStatement) -> Result<Vec<Vec<Datum>>, Error> {
-        let consumer = self.consumer()?;
-        match &statement.action {
-            Action::Publication(steps) => _ = self.with_ddl(Job::Publication(&statement.tag, steps)).await?,
-            Action::IdentifySystem => {
-                let (id, now) = (consumer.system_id().await?, lsn_text(self.db.store().now()));
-                return Ok(vec![vec![
-                    id.to_string().into(),
-                    Datum::Int4(1),
-                    now.into(),
-                    Datum::text(&self.database.name),
-                ]]);
+    /// BACKUP and RESTORE.
+    pub(super) async fn run_backup(&mut self, backup: &Backup) -> Result<Reply, Error> {
+        let tag = if let BackupTask::Backup { .. } = backup.task { "BACKUP" } else { "RESTORE" };
+        let (request, consumer) = (request(backup)?, self.consumer()?);
+        self.check_administration(tag)?;
+        let job = request.run(&self.frontend.backups, &consumer).await?;
+        job.warnings.iter().flatten().for_each(|text| self.warn(SqlState::WARNING, text));
+        let row = vec![job.id.to_string().into(), job.as_of.to_string().into(), Datum::Int8(job.done as i64)];
+        Ok((tag, Some(vec![row])))
+    }
+
+    /// Gives the command tag.
+    pub(super) async fn cancel_job(&mut self, id: u64) -> Result<&'static str, Error> {
+        let tag = "CANCEL JOB";
+        self.consumer()?;
+        self.check_administration(tag)?;
+        let error = Error::new(SqlState::QUERY_CANCELED, "the job was canceled");
+        isochrone_backup::job::Job::fail(&**self.db.store(), id, &error).await.map(|_| tag)
+    }
+
+    /// Gives the command tag.
+    pub(super) async fn run_subscription(
+        &mut self,
+        name: &str,
+        action: &SubscriptionAction,
+    ) -> Result<&'static str, Error> {
+        let (consumer, mut d) =
+            (self.consumer()?, Definition { name: name.to_owned(), ..Definition::default() });
+        let texts = |names: &[Ident]| Some(names.iter().map(|name| name.value.clone()).collect());
+        match action {
+            SubscriptionAction::Create { connection, publications, options } => {
+                (d.create, d.connection) = (true, Some(connection.0.clone()));
+                (d.refresh, d.publications, d.options) = (true, texts(publications), pairs(options));
             }
-            Action::CreateSlot { name, plugin, temporary, options } => {
-                let snapshot = self.snapshot_option(options)?;
+            SubscriptionAction::Connection(connection) => d.connection = Some(connection.0.clone()),
+            SubscriptionAction::SetPublications(names, options) => {
+                (d.refresh, d.publications, d.options) = (true, texts(names), pairs(options))
+            }
+            SubscriptionAction::Refresh(options) => (d.refresh, d.options) = (true, pairs(options)),
+            SubscriptionAction::Enable(on) => d.options = vec![("enabled".to_owned(), on.to_string())],
+            SubscriptionAction::Set(options) => d.options = pairs(options),
+            SubscriptionAction::Skip(options) => d.skip = Some(skipped_lsn(options)?),
+            SubscriptionAction::Drop { if_exists } => {
+                let tag = "DROP SUBSCRIPTION";
+                self.check_administration(tag)?;
+                return subscription::remove(&self.frontend, &consumer.names, name, *if_exists)
+                    .await
+                    .map(|()| tag);
+            }
+        }
+        let tag = if d.create { "CREATE SUBSCRIPTION" } else { "ALTER SUBSCRIPTION" };
+        self.check_administration(tag)?;
+        subscription::define(&self.frontend, &consumer.names, &d).await.map(|()| tag)
+    }
+
+    pub(super) async fn run_replication(&mut self, command: &ReplicationCommand) -> Result<Reply, Error> {
+        let consumer = self.consumer()?;
+        let (tag, sender) = match command {
+            ReplicationCommand::IdentifySystem => {
+                let (id, now) = (consumer.system_id().await?, lsn_text(self.db.store().now()));
+                let row =
+                    vec![id.to_string().into(), Datum::Int4(1), now.into(), Datum::text(&self.database.name)];
+                return Ok(("IDENTIFY_SYSTEM", Some(vec![row])));
+            }
+            ReplicationCommand::CreateSlot { name, plugin, temporary, options } => {
+                let options = pairs(options);
+                let snapshot = self.snapshot_option(&options)?;
                 let Slot { position, confirmed, .. } = consumer.create_slot(name, plugin, *temporary).await?;
                 if snapshot == "use" {
                     self.set_modes(reading_at(position.prev()))?;
                 }
                 let exported = (snapshot == "export").then(|| snapshot_name(position.prev()));
-                return Ok(vec![vec![
-                    Datum::text(name),
+                let row = vec![
+                    Datum::text(&name.value),
                     lsn_text(confirmed).into(),
                     exported.into(),
-                    Datum::text(plugin),
-                ]]);
+                    Datum::text(&plugin.value),
+                ];
+                return Ok(("CREATE_REPLICATION_SLOT", Some(vec![row])));
             }
-            Action::Backup(request) => {
-                self.check_administration(&statement.tag)?;
-                let job = request.run(&self.frontend.backups, &consumer).await?;
-                job.warnings.iter().flatten().for_each(|text| self.warn(SqlState::WARNING, text));
-                return Ok(vec![vec![
-                    job.id.to_string().into(),
-                    job.as_of.to_string().into(),
-                    Datum::Int8(job.done as i64),
-                ]]);
+            ReplicationCommand::DropSlot { name, wait } => {
+                consumer.drop_slot(name, *wait).await?;
+                return Ok(("DROP_REPLICATION_SLOT", None));
             }
-            Action::CancelJob(id) => {
-                self.check_administration(&statement.tag)?;
-                isochrone_backup::job::Job::fail(
-                    &**self.db.store(),
-                    *id,
-                    &Error::new(SqlState::QUERY_CANCELED, "the job was canceled"),
-                )
-                .await?;
-            }
-            Action::Subscription(definition) => {
-                self.check_administration(&statement.tag)?;
-                subscription::define(&self.frontend, &consumer.names, definition).await?;
-            }
-            Action::DropSubscription { if_exists, name } => {
-                self.check_administration(&statement.tag)?;
-                subscription::remove(&self.frontend, &consumer.names, name, *if_exists).await?;
-            }
-            Action::DropSlot { name, wait } => consumer.drop_slot(name, *wait).await?,
-            Action::AlterSlot { name, options } => {
-                self.snapshot_option(options)?;
+            ReplicationCommand::AlterSlot { name, options } => {
+                self.snapshot_option(&pairs(options))?;
                 consumer.acquire_slot(name, "alter").await?;
+                return Ok(("ALTER_REPLICATION_SLOT", None));
             }
-            Action::ReadChanges { after, history } => {
-                self.refuse_block(&statement.tag)?;
-                let sender = Sender::without_slot(&consumer, after, *history).await?;
-                self.replication.sender = Some(Box::new(sender));
+            ReplicationCommand::ReadChanges { after, history } => {
+                let tag = "READ_CHANGES";
+                self.refuse_block(tag)?;
+                (tag, Sender::without_slot(&consumer, after, *history).await?)
             }
-            Action::StartReplication { slot, from, options } => {
-                self.refuse_block(&statement.tag)?;
-                let sender = Sender::start(
-                    &consumer,
-                    slot,
-                    *from,
-                    options,
-                    self.settings.duration_or_default("wal_sender_timeout"),
-                )
-                .await?;
-                self.replication.sender = Some(Box::new(sender));
+            ReplicationCommand::Start { slot, lsn, options } => {
+                let (tag, timeout) =
+                    ("START_REPLICATION", self.settings.duration_or_default("wal_sender_timeout"));
+                self.refuse_block(tag)?;
+                (tag, Sender::start(&consumer, slot, Timestamp(*lsn), &pairs(options), timeout).await?)
             }
-        }
-        Ok(Vec::new())
+        };
+        self.replication.sender = Some(Box::new(sender));
+        Ok((tag, None))
     }
 
     /// What reaches files and other servers is for superusers, and outside of transactions.
@@ -216,10 +231,10 @@ impl Session {
         self.refuse_block(what)
     }
 
-    /// Runs a statement without rows, whose parameters are in text form.
+    /// Runs a statement of a subscription's worker. It has no rows, and its parameters are in text form.
     pub(crate) fn run_own<'a>(
         &'a mut self,
-        sql: &'a str,
+        statement: ast::Statement,
         parameters: &'a [(Type, Option<&'a str>)],
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
@@ -231,7 +246,10 @@ impl Session {
                     None => Datum::Null,
                 });
             }
-            let prepared = self.parse(sql, &types).await?;
+            // Plans are shared by their text, and a worker's differ from those of other sessions.
+            let text = format!("/* replicated */ {statement}");
+            let statement = lower(Tree::new(Depth::Shallow, || statement))?;
+            let prepared = self.prepare_alone(&text, Some(&statement), &types).await?;
             let mut portal = self.bind(&prepared, values)?;
             self.execute(&mut portal, 0, false, &mut super::cursor::Rows::default()).await.map(drop)
         })

@@ -18,10 +18,10 @@ use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, RowSink, TxnStatus};
 use isochrone_plan::eval::{EvalCx, RowRef, eval};
 use isochrone_plan::expr::Expr;
+use isochrone_syntax::ast::{self, SettingStatement, Utility};
 use isochrone_syntax::script;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState};
-use sqlparser::ast;
 
 use super::Session;
 use super::engine::Planned;
@@ -217,7 +217,7 @@ impl Session {
     /// The plan, and whether it is for this session alone.
     pub(crate) fn plan_nested(
         &mut self,
-        tree: &Tree<ast::Statement>,
+        tree: &Tree<ast::Dml>,
         text: &str,
         variables: Arc<Variables>,
         values: &[Datum],
@@ -352,27 +352,20 @@ impl Session {
     /// A statement that is not for the planner.
     pub(crate) fn run_nested_utility<'a>(
         &'a mut self,
+        statement: Statement,
         text: &'a str,
         variables: Option<Arc<Variables>>,
         answer: &'a mut Answer,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        use Statement::{
-            Begin, Commit, Copy, Discard, Release, Rollback, RollbackTo, Savepoint, SetTransaction,
-        };
         Box::pin(async move {
-            let statement = Arc::new(self.parse_text(text)?);
-            if matches!(
-                *statement,
-                Begin(..)
-                    | Commit { .. }
-                    | Rollback { .. }
-                    | Savepoint(_)
-                    | Release(_)
-                    | RollbackTo(_)
-                    | SetTransaction(_)
-                    | Copy(_)
-                    | Discard(_)
-            ) {
+            let statement = Arc::new(statement);
+            if let Some(
+                Utility::Transaction(_)
+                | Utility::Setting(SettingStatement::Transaction(_) | SettingStatement::Snapshot(_))
+                | Utility::Copy(_)
+                | Utility::Discard(_),
+            ) = statement.utility()
+            {
                 return Err(Error::unsupported(format!(
                     "{} in a routine",
                     script::first_word(text).to_uppercase()
@@ -380,7 +373,7 @@ impl Session {
             }
             // What is prepared outlives the variables.
             let variables = variables
-                .filter(|_| !matches!(*statement, Statement::Prepare { .. } | Statement::Execute { .. }));
+                .filter(|_| !matches!(statement.utility(), Some(Utility::Prepare(_) | Utility::Execute(_))));
             let (outer, before) =
                 (std::mem::replace(&mut self.nesting.variables, variables), self.snapshot());
             let work = async {

@@ -1,10 +1,11 @@
-//! Statements about where shards are, in CockroachDB's words: zones, survival goals, cluster settings, partitions, UNSPLIT.
+//! Statements about where shards are, in CockroachDB's words: zones, survival goals, cluster settings, partitions, splits.
 //!
-//! Like SPLIT AT they are not part of the transaction. They return when what is wanted is stored; the shards follow.
+//! They are not part of the transaction. They return when what is wanted is stored; the shards follow.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use isochrone_base::{Key, KeyRange, keyspace, version};
+use isochrone_base::{Key, KeyRange, NodeId, ShardId, keyspace, version};
 use isochrone_catalog::defaults::isolation;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::settings::isolation_name;
@@ -12,158 +13,46 @@ use isochrone_catalog::{Found, Object};
 use isochrone_kv::placement::Placement;
 use isochrone_kv::{Isolation, KvStore};
 use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, TableRef, Target, ZONE_SETTINGS};
+use isochrone_syntax::ast::{Expr, PlacementStatement, Utility, Zone};
 use isochrone_syntax::name::Name;
+use isochrone_syntax::stack::Tree;
 use isochrone_types::key::encode_key;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, Error, SqlState};
-use sqlparser::tokenizer::Token;
+use isochrone_types::{CastContext, Datum, Error, SqlState, Type, cast};
 
 use super::Session;
-use super::utility::{Tokens, has_word};
+use super::run::Reply;
 
-/// What has a zone.
-#[derive(Clone, PartialEq, Debug)]
-pub enum Of {
-    /// `RANGE default`.
-    Cluster,
-    /// A database.
-    Database(String),
-    /// A table or an index.
-    Relation(Name),
-    /// A partition of one.
-    Partition(String, Name),
+/// The table whose owner may run the statement. The others need a superuser.
+pub(super) fn owners_table(statement: &PlacementStatement) -> Option<&Name> {
+    use PlacementStatement::{ShowPartitions, ShowShards, Split, Unsplit};
+    match statement {
+        ShowPartitions(name) | ShowShards(name) | Split(name, _) | Unsplit(name, _) => Some(name),
+        _ => None,
+    }
 }
 
-/// See the module.
-#[derive(Clone, PartialEq, Debug)]
-pub enum Statement {
-    /// Values by name; `None` inherits.
-    Configure(Of, Vec<(String, Option<String>)>),
-    /// The cluster's default isolation level; `None` resets it.
-    DefaultIsolation(Option<String>),
-    /// A database is to survive the loss of a `zone` or a `region`.
-    Survive(String, &'static str),
-    /// All settings of a zone, or with a name one.
-    Show(Of, Option<String>),
-    /// The partitions of a table and its indexes.
-    ShowPartitions(Name),
-    /// The shards of a table that begin at these values may be merged; `None`: all.
-    Unsplit(Name, Option<Vec<Vec<String>>>),
-}
-
-impl Statement {
-    /// The table whose owner may run it. The others need a superuser.
-    pub(super) fn owners_table(&self) -> Option<&Name> {
-        match self {
-            Statement::ShowPartitions(name) | Statement::Unsplit(name, _) => Some(name),
-            _ => None,
+/// The columns that the statement returns, if any.
+pub(super) fn columns(statement: &PlacementStatement) -> Vec<(&str, Type)> {
+    use Type::{Int4, Int8, Text};
+    match statement {
+        PlacementStatement::ShowClusterSetting(name) => vec![(name, Text)],
+        PlacementStatement::ShowZone(_) => vec![("name", Text), ("setting", Text), ("source", Text)],
+        PlacementStatement::ShowPartitions(_) => {
+            vec![("index", Text), ("partition", Text), ("columns", Text), ("values", Text)]
         }
+        PlacementStatement::ShowShards(_) => vec![
+            ("shard", Int8),
+            ("start_key", Text),
+            ("end_key", Text),
+            ("leader", Int4),
+            ("replicas", Text),
+            ("first_index", Int8),
+            ("last_index", Int8),
+            ("bytes", Int8),
+        ],
+        _ => Vec::new(),
     }
-
-    /// The names of the columns that it returns, all of text.
-    pub(super) fn columns(&self) -> Option<Vec<&str>> {
-        match self {
-            Statement::Show(_, Some(name)) => Some(vec![name]),
-            Statement::Show(_, None) => Some(vec!["name", "setting", "source"]),
-            Statement::ShowPartitions(_) => Some(vec!["index", "partition", "columns", "values"]),
-            _ => None,
-        }
-    }
-}
-
-/// `None`: it is another statement. `word` is the first of the text.
-pub(super) fn parse(text: &str, word: &str) -> Result<Option<Statement>, Error> {
-    let marks: &[&str] = match word {
-        "alter" => &["configure", "survive", "unsplit"],
-        "set" | "reset" | "show" => &["cluster", "configuration", "partitions"],
-        _ => &[],
-    };
-    if !marks.iter().any(|mark| has_word(text, mark)) {
-        return Ok(None);
-    }
-    let t = &mut Tokens::new(text)?;
-    let statement = if t.eat(&["set", "cluster", "setting"]) {
-        cluster_setting(assignment(t)?)
-    } else if t.eat(&["reset", "cluster", "setting"]) {
-        cluster_setting((setting(t)?, None))
-    } else if t.eat(&["show", "cluster", "setting"]) {
-        Statement::Show(Of::Cluster, Some(setting(t)?))
-    } else if t.eat(&["show", "cluster", "settings"]) || t.eat(&["show", "all", "cluster", "settings"]) {
-        Statement::Show(Of::Cluster, None)
-    } else if t.eat(&["show", "partitions", "from", "table"]) {
-        Statement::ShowPartitions(t.name()?)
-    } else if ["from", "for"].iter().any(|word| t.eat(&["show", "zone", "configuration", word])) {
-        Statement::Show(of(t)?, None)
-    } else {
-        let Some(Ok(of)) = t.eat(&["alter"]).then(|| of(t)) else { return Ok(None) };
-        match of {
-            _ if t.eat(&["configure", "zone", "discard"]) => {
-                Statement::Configure(of, ZONE_SETTINGS.map(|(name, _)| (name.to_string(), None)).to_vec())
-            }
-            _ if t.eat(&["configure", "zone"]) => {
-                t.expect(&["using"])?;
-                let mut values = vec![assignment(t)?];
-                while t.eat_token(&Token::Comma) {
-                    values.push(assignment(t)?);
-                }
-                Statement::Configure(of, values)
-            }
-            Of::Database(name) if t.eat(&["survive"]) => {
-                let domain = ["zone", "region"].into_iter().find(|domain| t.eat(&[domain, "failure"]));
-                Statement::Survive(name, domain.ok_or_else(|| t.unexpected())?)
-            }
-            Of::Relation(name) if t.eat(&["unsplit", "all"]) => Statement::Unsplit(name, None),
-            Of::Relation(name) if t.eat(&["unsplit", "at", "values"]) => {
-                Statement::Unsplit(name, Some(t.rows()?))
-            }
-            _ => return Ok(None),
-        }
-    };
-    t.end()?;
-    Ok(Some(statement))
-}
-
-fn cluster_setting((name, value): (String, Option<String>)) -> Statement {
-    match name == isolation::NAME {
-        true => Statement::DefaultIsolation(value),
-        false => Statement::Configure(Of::Cluster, vec![(name, value)]),
-    }
-}
-
-fn of(t: &mut Tokens) -> Result<Of, Error> {
-    if t.eat(&["database"]) {
-        return t.ident().map(Of::Database);
-    }
-    if t.eat(&["table"]) || t.eat(&["index"]) {
-        return t.name().map(Of::Relation);
-    }
-    if t.eat(&["partition"]) {
-        let partition = t.ident()?;
-        if !t.eat(&["of", "index"]) {
-            t.expect(&["of", "table"])?;
-        }
-        return Ok(Of::Partition(partition, t.name()?));
-    }
-    t.expect(&["range", "default"]).map(|()| Of::Cluster)
-}
-
-fn setting(t: &mut Tokens) -> Result<String, Error> {
-    let mut parts = vec![t.ident()?];
-    while t.eat_token(&Token::Period) {
-        parts.push(t.ident()?);
-    }
-    Ok(parts.join("."))
-}
-
-fn assignment(t: &mut Tokens) -> Result<(String, Option<String>), Error> {
-    let name = setting(t)?;
-    if !t.eat(&["to"]) {
-        t.expect_token(&Token::Eq)?;
-    }
-    if t.eat(&["default"]) {
-        return Ok((name, None));
-    }
-    Ok((name, Some(t.string().map_or_else(|| t.number().map(|n| n.to_string()), Ok)?)))
 }
 
 /// 0A000 for a store without nodes.
@@ -173,26 +62,28 @@ fn placement(store: &dyn KvStore) -> Result<&dyn Placement, Error> {
 
 impl Session {
     /// The target, then those that it inherits from.
-    fn targets(&self, of: &Of) -> Result<Vec<(Target, &'static str)>, Error> {
+    fn targets(&self, zone: &Zone) -> Result<Vec<(Target, &'static str)>, Error> {
         let names = self.names();
         let database = (Target::Database(names.snapshot.database), "database");
         let here = |oid| TableRef { database: names.snapshot.database, oid };
-        let mut targets = match of {
-            Of::Cluster => Vec::new(),
-            Of::Database(name) => {
+        let mut targets = match zone {
+            Zone::Cluster => Vec::new(),
+            Zone::Database(name) => {
+                let name = &name.value;
                 let missing = || {
                     Error::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
                 };
                 vec![(Target::Database(names.database_oid(name).ok_or_else(missing)?), "database")]
             }
-            Of::Relation(name) => match names.get(name)? {
+            Zone::Relation(name) => match names.get(name)? {
                 Found::Stored(Object::Index(table, id)) => {
                     let table = here(table);
                     vec![(Target::Index(table, id), "index"), (Target::Table(table), "table"), database]
                 }
                 _ => vec![(Target::Table(here(self.table_named(name)?.oid)), "table"), database],
             },
-            Of::Partition(partition, name) => {
+            Zone::Partition(partition, name) => {
+                let partition = &partition.value;
                 let (table, id) = match names.get(name)? {
                     Found::Stored(Object::Index(table, id)) => (table, id),
                     _ => (self.table_named(name)?.oid, 0),
@@ -214,7 +105,13 @@ impl Session {
     }
 
     /// The keys that SPLIT AT and UNSPLIT AT name.
-    pub(super) async fn split_keys(&mut self, name: &Name, rows: &[Vec<String>]) -> Result<Vec<Key>, Error> {
+    async fn split_keys(
+        &mut self,
+        name: &Name,
+        tree: &Tree<Utility>,
+        rows: &[Vec<Expr>],
+        text: &Arc<str>,
+    ) -> Result<Vec<Key>, Error> {
         let table = self.table_named(name)?;
         let mut keys = Vec::with_capacity(rows.len());
         for row in rows {
@@ -232,79 +129,71 @@ impl Session {
                     columns.len()
                 )));
             }
-            let list: Vec<String> = row
-                .iter()
-                .zip(&columns)
-                .map(|(v, (c, _))| format!("CAST(({v}) AS {})", self.settings.eval().catalog.type_name(c.ty)))
-                .collect();
-            let values = self.query_rows(&format!("SELECT {}", list.join(", "))).await?;
-            let values = values.into_iter().next().ok_or_else(|| Error::internal("no row"))?;
+            let types = Vec::from_iter(columns.iter().map(|(column, _)| column.ty));
+            // Each row is planned by itself, and must not pay for a long text again.
+            let text = if rows.len() == 1 { text.clone() } else { "".into() };
+            let values = self.values_as(tree.derive(|_| row.clone()), &types, &text).await?;
             let mut key = keyspace::index_prefix(table.table_id, 0);
-            for (value, (column, descending)) in values.iter().zip(&columns) {
+            for (value, (column, descending)) in values.into_iter().zip(&columns) {
                 if value.is_null() {
                     return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SPLIT AT takes no NULL"));
                 }
-                encode_key(value, &column.ty, *descending, &mut key)?;
+                let value =
+                    cast(value, &column.ty.base(), &column.ty, CastContext::Explicit, self.settings.eval())?;
+                encode_key(&value, &column.ty, *descending, &mut key)?;
             }
             keys.push(key);
         }
         Ok(keys)
     }
 
-    /// Answers the command tag, and the rows if it has columns.
+    /// Runs a statement that is part of `tree`, which was parsed from `text`.
     pub(super) async fn place(
         &mut self,
-        statement: &Statement,
-    ) -> Result<(&'static str, Vec<Vec<Datum>>), Error> {
+        tree: &Tree<Utility>,
+        statement: &PlacementStatement,
+        text: &Arc<str>,
+    ) -> Result<Reply, Error> {
+        use PlacementStatement::*;
         let store = self.db.store().clone();
-        if statement.columns().is_none() && !store.has_version(version::PLACEMENT) {
-            let error =
-                Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "placement needs cluster version 2");
-            return Err(error.with_hint("Run \"isochrone upgrade finish\"."));
-        }
         let tag = match statement {
-            Statement::ShowPartitions(name) => return Ok(("SHOW", partitions(&*self.table_named(name)?))),
-            Statement::Show(of, name) => {
-                let targets = self.targets(of)?;
-                let settings = placement(&*store)?.settings().await.map_err(kv_error)?;
-                let level = self.db.default_isolation().await?;
-                return Ok(("SHOW", show(&settings, level.as_deref(), &targets, name.as_deref())?));
+            ShowShards(name) => return Ok(("SHOW SHARDS", Some(self.shards_of(name).await?))),
+            ShowPartitions(name) => return Ok(("SHOW", Some(partitions(&*self.table_named(name)?)))),
+            ShowZone(zone) => return self.show_zone(zone, None).await,
+            ShowClusterSetting(name) => return self.show_zone(&Zone::Cluster, Some(name)).await,
+            Split(name, rows) => {
+                store.split_at(self.split_keys(name, tree, rows, text).await?).await.map_err(kv_error)?;
+                "ALTER TABLE"
             }
-            Statement::DefaultIsolation(level) => {
+            TransferLeader { shard, node } => {
+                self.transfer_leader(ShardId(*shard), NodeId(*node)).await.map(|()| "ALTER SHARD")?
+            }
+            _ if !store.has_version(version::PLACEMENT) => {
+                let error = Error::new(
+                    SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    "placement needs cluster version 2",
+                );
+                return Err(error.with_hint("Run \"isochrone upgrade finish\"."));
+            }
+            SetClusterSetting(name, level) if name == isolation::NAME => {
                 self.db.set_default_isolation(level.as_deref()).await?;
                 "SET CLUSTER SETTING"
             }
-            Statement::Configure(of, values) => {
-                let target = self.targets(of)?[0].0;
-                configure(placement(&*store)?, target, values).await?;
-                if target == Target::Cluster { "SET CLUSTER SETTING" } else { "CONFIGURE ZONE" }
+            SetClusterSetting(name, value) => {
+                self.configure_zone(&Zone::Cluster, &[(name.clone(), value.clone())]).await?
             }
-            Statement::Survive(database, domain) => {
-                let target = self.targets(&Of::Database(database.clone()))?[0].0;
-                let placement = placement(&*store)?;
-                let nodes = placement.survey().await.map_err(kv_error)?.nodes;
-                let found = BTreeSet::from_iter(
-                    nodes.values().filter(|n| n.intent.is_none()).filter_map(|n| n.locality.domain(domain)),
-                )
-                .len();
-                if found < 3 {
-                    let error = Error::invalid_parameter(format!(
-                        "surviving the loss of a {domain} needs nodes in 3 {domain}s; there are {found}"
-                    ));
-                    return Err(error.with_hint(format!("Start nodes with --locality {domain}=NAME.")));
-                }
-                let replicas = if *domain == "region" { "5" } else { "3" };
-                let values = [("num_replicas", replicas), ("constraints", "[]")]
-                    .map(|(name, value)| (name.to_string(), Some(value.to_string())));
-                configure(placement, target, &values).await?;
-                "ALTER DATABASE"
+            Configure(zone, values) => self.configure_zone(zone, values).await?,
+            Discard(zone) => {
+                self.configure_zone(zone, &ZONE_SETTINGS.map(|(name, _)| (name.to_string(), None))).await?
             }
-            Statement::Unsplit(name, at) => {
-                let ranges = match at {
-                    Some(rows) => {
-                        self.split_keys(name, rows).await?.iter().map(|key| KeyRange::point(key)).collect()
-                    }
-                    None => vec![keyspace::table_range(self.table_named(name)?.table_id)],
+            Survive(database, domain) => {
+                let target = self.targets(&Zone::Database(database.clone()))?[0].0;
+                survive(placement(&*store)?, target, domain).await.map(|()| "ALTER DATABASE")?
+            }
+            Unsplit(name, rows) => {
+                let ranges = match &self.split_keys(name, tree, rows, text).await?[..] {
+                    [] => vec![keyspace::table_range(self.table_named(name)?.table_id)],
+                    keys => keys.iter().map(|key| KeyRange::point(key)).collect(),
                 };
                 for range in ranges {
                     placement(&*store)?.unsplit(range).await.map_err(kv_error)?;
@@ -312,8 +201,85 @@ impl Session {
                 "ALTER TABLE"
             }
         };
-        Ok((tag, Vec::new()))
+        Ok((tag, None))
     }
+
+    async fn show_zone(&mut self, zone: &Zone, only: Option<&str>) -> Result<Reply, Error> {
+        let targets = self.targets(zone)?;
+        let settings = placement(&**self.db.store())?.settings().await.map_err(kv_error)?;
+        let level = self.db.default_isolation().await?;
+        Ok(("SHOW", Some(show(&settings, level.as_deref(), &targets, only)?)))
+    }
+
+    /// Gives the command tag.
+    async fn configure_zone(
+        &mut self,
+        zone: &Zone,
+        values: &[(String, Option<String>)],
+    ) -> Result<&'static str, Error> {
+        let target = self.targets(zone)?[0].0;
+        configure(placement(&**self.db.store())?, target, values).await?;
+        Ok(if target == Target::Cluster { "SET CLUSTER SETTING" } else { "CONFIGURE ZONE" })
+    }
+
+    async fn shards_of(&mut self, name: &Name) -> Result<Vec<Vec<Datum>>, Error> {
+        let table = self.table_named(name)?;
+        let range = keyspace::table_range(table.table_id);
+        let shards = self.db.store().shards(range).await.map_err(kv_error)?;
+        let snapshot = self.snapshot();
+        let show = |key: &[u8]| isochrone_pg_catalog::keys::show(key, &snapshot, self.settings.eval());
+        Ok(shards
+            .iter()
+            .map(|s| {
+                let replicas: Vec<String> = s.replicas.iter().map(|r| r.to_string()).collect();
+                vec![
+                    Datum::Int8(s.shard.0 as i64),
+                    show(&s.range.start).into(),
+                    if s.range.end.is_empty() { Datum::text("/max") } else { show(&s.range.end).into() },
+                    s.leader.map_or(Datum::Null, |n| Datum::Int4(n.0 as i32)),
+                    format!("{{{}}}", replicas.join(",")).into(),
+                    Datum::Int8(s.first_index as i64),
+                    Datum::Int8(s.last_index as i64),
+                    Datum::Int8(s.bytes as i64),
+                ]
+            })
+            .collect())
+    }
+
+    /// Returns when the other node leads.
+    async fn transfer_leader(&mut self, shard: ShardId, to: NodeId) -> Result<(), Error> {
+        let store = self.db.store().clone();
+        let shards = store.shards(KeyRange::all()).await.map_err(kv_error)?;
+        let Some(found) = shards.iter().find(|s| s.shard == shard) else {
+            return Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("shard {shard} does not exist")));
+        };
+        if !found.replicas.contains(&to) {
+            let missing = format!("node {to} has no replica of shard {shard}");
+            return Err(Error::new(SqlState::UNDEFINED_OBJECT, missing));
+        }
+        if found.leader == Some(to) {
+            return Ok(());
+        }
+        store.transfer_leader(shard, to).await.map_err(kv_error)
+    }
+}
+
+async fn survive(placement: &dyn Placement, target: Target, domain: &str) -> Result<(), Error> {
+    let nodes = placement.survey().await.map_err(kv_error)?.nodes;
+    let found = BTreeSet::from_iter(
+        nodes.values().filter(|n| n.intent.is_none()).filter_map(|n| n.locality.domain(domain)),
+    )
+    .len();
+    if found < 3 {
+        let error = Error::invalid_parameter(format!(
+            "surviving the loss of a {domain} needs nodes in 3 {domain}s; there are {found}"
+        ));
+        return Err(error.with_hint(format!("Start nodes with --locality {domain}=NAME.")));
+    }
+    let replicas = if domain == "region" { "5" } else { "3" };
+    let values = [("num_replicas", replicas), ("constraints", "[]")]
+        .map(|(name, value)| (name.to_string(), Some(value.to_string())));
+    configure(placement, target, &values).await
 }
 
 async fn configure(

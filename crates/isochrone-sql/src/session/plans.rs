@@ -13,7 +13,8 @@ use std::sync::{Arc, Mutex};
 
 use isochrone_base::memory::{Account, Budget, OutOfMemory};
 use isochrone_pgwire::face::OutputColumn;
-use isochrone_syntax::script;
+use isochrone_syntax::ast::Utility;
+use isochrone_syntax::lexer::{Lexer, Token};
 use isochrone_types::Type;
 use rustc_hash::{FxHashMap, FxHasher};
 
@@ -30,19 +31,17 @@ pub const CACHED_TEXT_BYTES_MAX: usize = 16 << 10;
 const CACHED_EXTRA_BYTES_MAX: usize = 512 << 10;
 /// The cache has one part in so many of the memory that clients' work may take.
 const CACHE_PART: usize = 16;
-/// What a token takes in the parser's tree and in the plan, a blank in the list of tokens, and a query block, about.
-const TOKEN_BYTES: usize = 320;
-const BLANK_BYTES: usize = 96;
-const BLOCK_BYTES: usize = 6 << 10;
+/// About what a token takes in the parser's list, in the tree and in the plan.
+const TOKEN_BYTES: usize = 256;
+/// The same for the word that begins a query block or a join.
+const BLOCK_BYTES: usize = 4 << 10;
+/// What any statement takes.
+const STATEMENT_BYTES_MIN: usize = 2 << 10;
 
 /// About how much memory a statement of this text takes while it is parsed, kept or run, in bytes.
 pub fn statement_bytes(text: &str) -> usize {
-    let token = |token: &[u8]| match token {
-        [c] if c.is_ascii_whitespace() => BLANK_BYTES,
-        word if word.eq_ignore_ascii_case(b"select") || word.eq_ignore_ascii_case(b"join") => BLOCK_BYTES,
-        _ => TOKEN_BYTES,
-    };
-    size_of::<sqlparser::ast::Statement>() + 3 * text.len() + script::tokens(text).map(token).sum::<usize>()
+    let token = |token: Token| if token.is("select") || token.is("join") { BLOCK_BYTES } else { TOKEN_BYTES };
+    STATEMENT_BYTES_MIN + 3 * text.len() + Lexer::new(text).map(token).sum::<usize>()
 }
 
 /// An account that holds what a statement of this text takes, with its plan. It is no session's: others may use the statement.
@@ -69,6 +68,8 @@ pub struct Prepared {
     pub text: Arc<str>,
     /// What it is; `None`: nothing at all.
     pub statement: Option<Arc<Statement>>,
+    /// The text is that of a statement around it, and so cannot find its plan in the cache.
+    pub is_inner: bool,
     /// Types the client gave its parameters.
     pub declared: Vec<Option<Type>>,
     /// Types of its parameters.
@@ -82,6 +83,11 @@ pub struct Prepared {
 }
 
 impl Prepared {
+    /// Its tree, if the session runs it by itself.
+    pub fn utility(&self) -> Option<&Utility> {
+        self.statement.as_deref()?.utility()
+    }
+
     /// The types of its parameters.
     pub fn params(&self) -> &[Type] {
         &self.params

@@ -12,14 +12,16 @@ use isochrone_exec::HostSession;
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
 use isochrone_sched::Wait;
+use isochrone_syntax::ast::{TransactionControl, Utility};
+use isochrone_syntax::parser::{Parser, parse_with};
 use isochrone_syntax::{compile, script};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
-use super::Session;
 use super::engine::Running;
 use super::plans::{self, Prepared};
 use super::shapes::Shape;
 use super::utility::{self, Statement};
+use super::{Session, definitions, explain};
 
 /// How often a query of a script is prepared again because its columns changed while it waited for its tables; then the
 /// client hears that they did (0A000).
@@ -100,12 +102,24 @@ impl Session {
                     .fail_with(Error::syntax("cannot insert multiple commands into a prepared statement")));
             }
         };
+        self.prepare_alone(text, None, param_types)
+            .await
+            .map_err(|e| shifted(e, before.chars().count() as u32))
+    }
+
+    /// Prepares the text of one statement, or the tree that the server has `built` and printed as this text.
+    pub(super) async fn prepare_alone(
+        &mut self,
+        text: &str,
+        built: Option<&Statement>,
+        param_types: &[Option<Type>],
+    ) -> Result<Arc<Prepared>, Error> {
         self.begin_statement();
         let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
         let result =
-            activity.watch(pin!(scheduler.run(pin!(self.prepare_after_ddl(text, param_types))))).await;
+            activity.watch(pin!(scheduler.run(pin!(self.prepare_after_ddl(text, built, param_types))))).await;
         self.end_statement();
-        result.map_err(|e| self.fail_with(shifted(e, before.chars().count() as u32)))
+        result.map_err(|e| self.fail_with(e))
     }
 
     /// An error of the client's loop, or of ours outside of a statement: an open block fails.
@@ -130,14 +144,15 @@ impl Session {
 
     /// Parses one statement within the bounds on time and memory.
     pub(crate) fn parse_text(&self, text: &str) -> Result<Statement, Error> {
-        self.parse_counted(text).map(|(statement, _)| statement)
+        self.parse_counted(text, false).map(|(statement, _)| statement)
     }
 
     /// The account holds what the tree takes, from before it is made.
-    fn parse_counted(&self, text: &str) -> Result<(Statement, Account), Error> {
+    fn parse_counted(&self, text: &str, may_be_command: bool) -> Result<(Statement, Account), Error> {
         compile::bounded(text, self.settings.eval(), || {
             let memory = plans::account(text, None, &self.db.env().memory)?;
-            Ok((utility::parse_statement(text)?, memory))
+            let rule = if may_be_command { Parser::replication_command } else { Parser::statement };
+            Ok((utility::lower(parse_with(text, rule)?)?, memory))
         })
     }
 
@@ -145,15 +160,16 @@ impl Session {
     async fn prepare_after_ddl(
         &mut self,
         text: &str,
+        built: Option<&Statement>,
         declared: &[Option<Type>],
     ) -> Result<Arc<Prepared>, Error> {
-        let prepared = match self.prepare_text(text, declared).await {
+        let prepared = match self.prepare_text(text, built, declared).await {
             Ok(prepared) => prepared,
-            Err(e) => Box::pin(self.prepare_again(e, text, declared)).await?,
+            Err(e) => Box::pin(self.prepare_again(e, text, built, declared)).await?,
         };
         match prepared.plan.as_ref().filter(|_| prepared.columns.is_some()) {
             Some(reference) if self.await_ddl(&reference.plan).await? => {
-                Box::pin(self.prepare_text(text, declared)).await
+                Box::pin(self.prepare_text(text, built, declared)).await
             }
             _ => Ok(prepared),
         }
@@ -164,13 +180,19 @@ impl Session {
         &mut self,
         error: Error,
         text: &str,
+        built: Option<&Statement>,
         declared: &[Option<Type>],
     ) -> Result<Arc<Prepared>, Error> {
         self.await_ddl_after(error, text).await?;
-        self.prepare_text(text, declared).await
+        self.prepare_text(text, built, declared).await
     }
 
-    async fn prepare_text(&mut self, text: &str, declared: &[Option<Type>]) -> Result<Arc<Prepared>, Error> {
+    async fn prepare_text(
+        &mut self,
+        text: &str,
+        built: Option<&Statement>,
+        declared: &[Option<Type>],
+    ) -> Result<Arc<Prepared>, Error> {
         let is_query = script::is_query(text);
         if is_query {
             self.settle().await?;
@@ -182,7 +204,11 @@ impl Session {
                 return Ok(found);
             }
         }
-        let statement = if text.is_empty() { None } else { Some(Arc::new(self.parse_text(text)?)) };
+        let statement = match built {
+            Some(statement) => Some(Arc::new(statement.clone())),
+            None if text.is_empty() => None,
+            None => Some(Arc::new(self.parse_text(text)?)),
+        };
         self.check_failed(statement.as_deref())?;
         if statement.as_ref().is_some_and(|s| s.needs_catalog()) {
             self.settle().await?;
@@ -192,11 +218,12 @@ impl Session {
 
     /// Only statements that end the block may run in a failed one.
     pub(super) fn check_failed(&self, statement: Option<&Statement>) -> Result<(), Error> {
+        use TransactionControl::{Commit, Rollback, RollbackTo};
         if self.block.status != TxnStatus::Failed {
             return Ok(());
         }
-        match statement {
-            None | Some(Statement::Commit { .. } | Statement::Rollback { .. } | Statement::RollbackTo(_)) => {
+        match statement.map(Statement::utility) {
+            None | Some(Some(Utility::Transaction(Commit { .. } | Rollback { .. } | RollbackTo(_)))) => {
                 Ok(())
             }
             _ => Err(Session::in_failed_block()),
@@ -211,6 +238,7 @@ impl Session {
         declared: Vec<Option<Type>>,
     ) -> Result<Arc<Prepared>, Error> {
         let (prepared, shareable) = self.prepare_uncached(text, statement, declared)?;
+        let prepared = Arc::new(prepared);
         if shareable {
             self.frontend.plans().put(&prepared);
         }
@@ -223,10 +251,18 @@ impl Session {
         text: Arc<str>,
         statement: Option<Arc<Statement>>,
         declared: Vec<Option<Type>>,
-    ) -> Result<(Arc<Prepared>, bool), Error> {
+    ) -> Result<(Prepared, bool), Error> {
         let memory = plans::account(&text, None, &self.db.env().memory)?;
-        let mut prepared =
-            Prepared { text, statement, declared, params: Vec::new(), columns: None, plan: None, memory };
+        let mut prepared = Prepared {
+            text,
+            statement,
+            is_inner: false,
+            declared,
+            params: Vec::new(),
+            columns: None,
+            plan: None,
+            memory,
+        };
         let mut shareable = false;
         match prepared.statement.as_deref() {
             Some(Statement::Query(tree)) => {
@@ -239,46 +275,23 @@ impl Session {
                 shareable = !bound && !overlay;
             }
             Some(other) => {
-                prepared.columns = self.describe(other)?;
-                let source;
+                prepared.columns = other.utility().map_or(Ok(None), |utility| self.describe(utility))?;
+                // The parameters of the query inside it are its own.
                 let inner = match other {
-                    Statement::Ddl(tree)
-                        if let sqlparser::ast::Statement::CreateTable(create) = &***tree
-                            && let Some(query) = &create.query
-                            && prepared.text.contains('$') =>
-                    {
-                        source = tree.depth().run(|| query.to_string());
-                        Some((&source, "CREATE TABLE AS"))
+                    Statement::Ddl(tree) if prepared.text.contains('$') => {
+                        definitions::inner_query(tree).map(Into::into)
                     }
-                    Statement::Declare { body, .. } => Some((body, "DECLARE")),
-                    Statement::Explain(explain) if script::first_word(&explain.body) != "execute" => {
-                        Some((&explain.body, "EXPLAIN"))
-                    }
+                    Statement::Utility(tree) if prepared.text.contains('$') => explain::query_of(tree, tree)?,
                     _ => None,
                 };
-                if let Some((body, of)) = inner.filter(|(body, _)| body.contains('$')) {
-                    prepared.params = self.prepare_inner(body, of, prepared.declared.clone())?.params.clone();
+                if let Some(query) = inner {
+                    prepared.params =
+                        self.prepare_inner(query, &prepared.text, prepared.declared.clone())?.params.clone();
                 }
             }
             None => {}
         }
-        Ok((Arc::new(prepared), shareable))
-    }
-
-    /// Plans the query inside a DECLARE or EXPLAIN, whose parameters are those of the whole statement.
-    pub(super) fn prepare_inner(
-        &mut self,
-        body: &str,
-        of: &str,
-        declared: Vec<Option<Type>>,
-    ) -> Result<Arc<Prepared>, Error> {
-        let statement @ Statement::Query(_) = self.parse_text(body)? else {
-            return Err(match of {
-                "DECLARE" => Error::syntax("DECLARE CURSOR needs a query"),
-                _ => Error::unsupported(format!("{of} of this statement")),
-            });
-        };
-        self.prepare_statement(body.into(), Some(Arc::new(statement)), declared)
+        Ok((prepared, shareable))
     }
 
     /// Gives a statement its parameters (Bind).
@@ -297,7 +310,7 @@ impl Session {
         self.check_failed(prepared.statement.as_deref())?;
         let mut prepared = prepared.clone();
         // Their columns are those of what the name stands for now.
-        if let Some(Statement::Fetch { .. } | Statement::Execute { .. }) = prepared.statement.as_deref() {
+        if let Some(Utility::Fetch { .. } | Utility::Execute(_)) = prepared.utility() {
             let again = self.prepare_statement(prepared.text.clone(), prepared.statement.clone(), Vec::new());
             prepared = again.map_err(|e| self.fail_with(e))?;
         }
@@ -467,13 +480,9 @@ impl Session {
                 script: None,
             };
             if !cached {
-                let command =
-                    || compile::bounded(text, self.settings.eval(), || super::log::parse_command(text));
+                let may_be_command = step.first && self.is_replication();
                 let (statement, account) =
-                    match (step.first && self.is_replication()).then(command).transpose()?.flatten() {
-                        Some(command) => (command, self.activity.account()),
-                        None => self.parse_counted(text).map_err(|e| shifted(e, offset))?,
-                    };
+                    self.parse_counted(text, may_be_command).map_err(|e| shifted(e, offset))?;
                 tree_bytes += account.held();
                 step.parsed = (step.first || tree_bytes <= SCRIPT_TREE_BYTES_MAX)
                     .then(|| (Arc::new(statement), account));
@@ -540,7 +549,11 @@ impl Session {
                 self.settle().await?;
                 let found =
                     self.frontend.plans().get(&step.text, &[], self.stamp(), self.settings.fingerprint());
-                if let (Some(prepared), true) = (found, self.block.status != TxnStatus::Failed) {
+                // The text of a PREPARE finds the statement inside it.
+                if let Some(prepared) = found
+                    && self.block.status != TxnStatus::Failed
+                    && script::is_query(&step.text)
+                {
                     return self.run_prepared(prepared, last, sink).await;
                 }
                 let s = Arc::new(self.parse_text(&step.text)?);
@@ -550,7 +563,7 @@ impl Session {
         };
         let prepared = match self.prepare_statement(step.text.clone(), Some(statement), Vec::new()) {
             Ok(prepared) => prepared,
-            Err(e) => Box::pin(self.prepare_again(e, &step.text, &[])).await?,
+            Err(e) => Box::pin(self.prepare_again(e, &step.text, None, &[])).await?,
         };
         self.run_prepared(prepared, last, sink).await
     }
@@ -565,9 +578,9 @@ impl Session {
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
         }
         let prepared = self.settle_columns(prepared).await?;
-        match (prepared.columns(), prepared.statement.as_deref()) {
+        match (prepared.columns(), prepared.utility()) {
             (None, _) => {}
-            (Some(columns), Some(Statement::Fetch { name, .. })) if self.is_binary_cursor(name) => {
+            (Some(columns), Some(Utility::Fetch { cursor, .. })) if self.is_binary_cursor(cursor) => {
                 sink.binary_columns(columns)?
             }
             (Some(columns), _) => sink.columns(columns)?,

@@ -9,10 +9,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use isochrone_base::limits::STATEMENT_BYTES_MAX;
 use isochrone_catalog::session_objects::StatementEntry;
 use isochrone_catalog::session_state::NAMED_MAX;
-use isochrone_plan::bind::types::type_from_text;
+use isochrone_plan::bind::types::resolve_declared;
+use isochrone_syntax::ast::{Prepare, TypeName, Utility};
+use isochrone_syntax::stack::Tree;
 use isochrone_types::{Error, SqlState};
 
-use super::utility::Statement;
+use super::utility::{Statement, inner_query};
 use super::{Prepared, Session};
 
 /// Parse fails in a session that has so many statements.
@@ -49,7 +51,7 @@ impl Session {
 
     /// Keeps the result of [`Session::parse`] under a name.
     pub fn name_statement(&mut self, name: &str, prepared: Arc<Prepared>) -> Result<(), Error> {
-        self.keep_statement(name, prepared, None)
+        self.keep_statement(name, prepared, false)
     }
 
     /// Forgets a statement, if there is one of this name.
@@ -66,43 +68,34 @@ impl Session {
         self.shared.objects.statements().clear();
     }
 
-    /// PREPARE, whose whole text is `source`.
+    /// PREPARE. Its whole text stays with the statement, and is the key of its later plans in the cache.
     pub(super) fn prepare_named(
         &mut self,
-        name: &str,
-        types: &[String],
-        body: &str,
-        source: &Arc<str>,
+        tree: &Tree<Utility>,
+        prepare: &Prepare,
+        text: &Arc<str>,
     ) -> Result<(), Error> {
-        let statement = self.parse_text(body)?;
-        if !matches!(statement, Statement::Query(_)) {
-            return Err(Error::syntax("PREPARE needs a query, INSERT, UPDATE or DELETE"));
-        }
+        let statement = Arc::new(Statement::Query(inner_query(tree, &prepare.statement, "PREPARE")?));
         let names = self.names();
-        let resolve = |ty: &String| match ty.eq_ignore_ascii_case("unknown") {
+        let resolve = |ty: &TypeName| match ty.name.name == "unknown" && !ty.is_array {
             true => Ok(None),
-            false => type_from_text(ty, &names).map(|ty| Some(ty.base())),
+            false => resolve_declared(ty, &names)
+                .map(|ty| Some(ty.base()))
+                .map_err(|e| ty.name.span.locate(e, text)),
         };
-        let declared = types.iter().map(resolve).collect::<Result<_, Error>>()?;
-        let prepared = self.prepare_statement(body.into(), Some(Arc::new(statement)), declared)?;
-        // The statement's account pays for the body; what stands in front of it may be a comment of any length.
-        let source = if source.len() <= body.len() + 1_024 { source } else { &prepared.text }.clone();
-        self.keep_statement(name, prepared, Some(source))
+        let declared = prepare.types.iter().map(resolve).collect::<Result<_, Error>>()?;
+        let (prepared, _) = self.prepare_uncached(text.clone(), Some(statement), declared)?;
+        self.keep_statement(&prepare.name, Arc::new(prepared), true)
     }
 
-    fn keep_statement(
-        &mut self,
-        name: &str,
-        prepared: Arc<Prepared>,
-        source: Option<Arc<str>>,
-    ) -> Result<(), Error> {
+    fn keep_statement(&mut self, name: &str, prepared: Arc<Prepared>, from_sql: bool) -> Result<(), Error> {
         let statements = &mut self.statements;
         let (count, bytes) = (statements.by_name.len(), statements.bytes + prepared.text.len());
         if statements.by_name.contains_key(name) {
             let text = format!("prepared statement \"{name}\" already exists");
             return Err(Error::new(SqlState::DUPLICATE_PREPARED_STATEMENT, text));
         }
-        if source.is_none() && (count >= STATEMENTS_MAX || bytes > STATEMENTS_BYTES_MAX) {
+        if !from_sql && (count >= STATEMENTS_MAX || bytes > STATEMENTS_BYTES_MAX) {
             let text = format!(
                 "too many prepared statements: at most {STATEMENTS_MAX} of {STATEMENTS_BYTES_MAX} bytes are possible"
             );
@@ -114,8 +107,8 @@ impl Session {
         self.db.env().memory.admit_another(count)?;
         statements.bytes = bytes;
         let entry = Arc::new(StatementEntry {
-            from_sql: source.is_some(),
-            text: source.unwrap_or_else(|| prepared.text.clone()),
+            from_sql,
+            text: prepared.text.clone(),
             params: prepared.params.to_vec(),
             created: self.db.now(),
             runs: 0.into(),

@@ -7,6 +7,7 @@
 
 use std::borrow::Cow;
 
+use isochrone_syntax::lexer::{Fault, Kind, Lexer, Token, unquote};
 use isochrone_syntax::script;
 
 const HIDDEN: &str = "***";
@@ -34,67 +35,58 @@ fn names_secret(word: &str) -> bool {
     contains(word, "password") || contains(word, "passphrase") || is_one_of(word, &["connection"])
 }
 
-fn tokens(text: &str) -> impl Iterator<Item = &str> {
-    script::tokens(text).map(|token| str::from_utf8(token).unwrap_or(HIDDEN))
-}
-
-/// Whether a token can stand between a keyword and its literal, as in `PASSWORD U&'..'`.
+/// Whether a token can stand between a word and its literal, as in `password text := '..'`.
 fn is_filler(token: &str) -> bool {
-    token.trim().is_empty()
-        || token.starts_with("--")
-        || token.starts_with("/*")
-        || is_one_of(token, &["=", ":", ">", "to", "u", "&", "n", "constant", "text", "varchar"])
+    is_one_of(token, &["=", ":", ":=", "::", "=>", "to", "constant", "text", "varchar"])
 }
 
-/// The delimiter and the value of a string literal.
-fn literal(token: &str) -> Option<(&str, Cow<'_, str>)> {
-    if let Some(rest) = token.strip_prefix('$') {
-        let (tag, rest) = token.split_at(rest.find('$')? + 2);
+/// The delimiter and the value of a string literal, also of one that does not end or has a bad escape.
+fn literal(token: Token<'_>) -> Option<(&str, Cow<'_, str>)> {
+    if !matches!(
+        token.kind,
+        Kind::String | Kind::BitString | Kind::Invalid(Fault::OpenString | Fault::OpenDollarString)
+    ) {
+        return None;
+    }
+    if let Some(rest) = token.text.strip_prefix('$') {
+        let (tag, rest) = token.text.split_at(rest.find('$')? + 2);
         return Some((tag, rest.strip_suffix(tag).unwrap_or(rest).into()));
     }
-    let escaped = token.strip_prefix(['e', 'E']);
-    let (mut chars, mut value) = (escaped.unwrap_or(token).strip_prefix('\'')?.chars(), String::new());
-    while let Some(c) = chars.next() {
-        match c {
-            '\'' => value.extend(chars.next()),
-            '\\' if escaped.is_some() => match chars.next() {
-                Some('n' | 'r') => value.push('\n'),
-                Some('t') => value.push('\t'),
-                Some(c @ ('\'' | '\\')) => value.push(c),
-                other => value.extend(['\\'].into_iter().chain(other)),
-            },
-            c => value.push(c),
-        }
-    }
+    let value = match (token.kind == Kind::String).then(|| unquote(token)) {
+        Some(Ok(value)) => value,
+        _ => token.text.split_once('\'')?.1.replace("''", "'").replace("\\'", "'"),
+    };
     Some(("'", value.into()))
 }
 
 /// Whether a secret is to be put into this text, by `format` or by concatenation.
 fn is_template(text: &str) -> bool {
     let (mut expects_secret, mut has_gap) = (false, false);
-    for token in tokens(text) {
-        if expects_secret && (token == "%" || token == "'" || token.starts_with("'%")) {
+    for token in Lexer::new(text) {
+        let is_placeholder = token.kind == Kind::Operator && token.text.contains('%');
+        if expects_secret && (is_placeholder || token.text == "'" || token.text.starts_with("'%")) {
             return true;
         }
-        has_gap = is_filler(token);
-        if !has_gap {
-            expects_secret = literal(token).is_none() && names_secret(token);
+        if !is_filler(token.text) {
+            expects_secret = literal(token).is_none() && names_secret(token.text);
+            has_gap = token.span().range().end < text.len();
         }
     }
     expects_secret && (has_gap || is_one_of(&script::first_word(text), &["alter", "create"]))
 }
 
 fn code(text: &str, depth: usize) -> String {
-    let builds_secret = tokens(text).filter_map(literal).any(|(_, value)| is_template(&value));
-    let (mut shown, mut previous) = (String::new(), "");
-    for token in tokens(text) {
+    let builds_secret = Lexer::new(text).filter_map(literal).any(|(_, value)| is_template(&value));
+    let (mut shown, mut previous, mut copied) = (String::new(), "", 0);
+    for token in Lexer::new(text) {
         let Some((delimiter, value)) = literal(token) else {
-            shown.push_str(token);
-            if !is_filler(token) {
-                previous = token;
+            if !is_filler(token.text) {
+                previous = token.text;
             }
             continue;
         };
+        let place = token.span().range();
+        shown.push_str(&text[std::mem::replace(&mut copied, place.end)..place.start]);
         let is_code = || {
             is_one_of(previous, &["do", "as", "execute"])
                 || is_template(&value)
@@ -105,12 +97,12 @@ fn code(text: &str, depth: usize) -> String {
             continue;
         }
         match within_literal(&value, depth) {
-            same if same == value => shown.push_str(token),
+            same if same == value => shown.push_str(token.text),
             changed if delimiter == "'" => shown.extend(["'", &changed.replace('\'', "''"), "'"]),
             changed => shown.extend([delimiter, &changed, delimiter]),
         }
     }
-    shown
+    shown + &text[copied..]
 }
 
 fn within_literal(value: &str, depth: usize) -> Cow<'_, str> {
@@ -138,7 +130,6 @@ mod tests {
     fn only_secrets_are_hidden() {
         for text in [
             "create user a password /* b */ 'SECRET' valid until '2030-01-01'",
-            "alter role a PASSWORD U&'SECRET'\n'SECRET'",
             "set app.db_password to 'SECRET'",
             "create subscription s connection 'SECRET' publication p with (slot_name = 'x')",
             "backup into 's3://bucket/path?SECRET' with encryption_passphrase = 'SECRET'",
@@ -152,6 +143,7 @@ mod tests {
             assert_eq!(redacted(text), text.replace("SECRET", HIDDEN));
         }
         for text in [
+            "alter role a PASSWORD U&'SECRET'\n'SECRET'",
             "alter role a password $x$SECRET$x$",
             r"do e'begin alter role a\npassword\t\'SECRET\'; end'",
             "do $$ declare password constant text := 'SECRET'; begin end $$",

@@ -15,7 +15,7 @@ use isochrone_types::{Error, SqlState};
 use sqlparser::tokenizer::Token;
 
 use super::Session;
-use super::run::Job;
+use super::definitions::Job;
 use super::utility::{Statement, Tokens};
 
 /// A REINDEX that cannot run in a transaction block.

@@ -10,7 +10,7 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use isochrone_syntax::script;
+use isochrone_syntax::lexer::{Kind, Lexer, Token};
 use isochrone_types::{Category, Datum, Error, Settings, Type, text};
 
 use super::portal::{Portal, PortalState};
@@ -45,41 +45,40 @@ pub(super) struct Shape {
 }
 
 #[inline]
-fn is(token: &[u8], words: &[&str]) -> bool {
-    words.iter().any(|word| token.eq_ignore_ascii_case(word.as_bytes()))
+fn is(token: Token, words: &[&str]) -> bool {
+    words.iter().any(|word| token.is(word))
 }
 
-/// The constant with which `rest` begins, and its length. `token` is the first of `rest`.
-fn constant(token: &[u8], rest: &str) -> Option<(Datum, usize)> {
-    if let [b'\'', inside @ .., b'\''] = token {
+/// The value of a number or a string, if it is written plainly.
+fn constant(text: &str) -> Option<Datum> {
+    if let [b'\'', inside @ .., b'\''] = text.as_bytes() {
         let plain = !inside.contains(&b'\\') && !inside.contains(&b'\'');
-        return plain.then(|| (Datum::text(&rest[1..=inside.len()]), token.len()));
+        return plain.then(|| Datum::text(&text[1..=inside.len()]));
     }
-    let digits = &rest[..rest.bytes().take_while(|c| c.is_ascii_digit() || *c == b'.').count()];
-    let value = match digits.parse::<i64>() {
+    match text.parse::<i64>() {
         // Behind a minus this one is an int4.
-        Ok(0x8000_0000) => return None,
-        Ok(n) => i32::try_from(n).map_or(Datum::Int8(n), Datum::Int4),
-        Err(_) if digits.contains('.') => Datum::Numeric(digits.parse().ok()?),
-        Err(_) => return None,
-    };
-    Some((value, digits.len()))
+        Ok(0x8000_0000) => None,
+        Ok(n) => Some(i32::try_from(n).map_or(Datum::Int8(n), Datum::Int4)),
+        Err(_) if text.contains('.') && text.bytes().all(|c| c.is_ascii_digit() || c == b'.') => {
+            text.parse().ok().map(Datum::Numeric)
+        }
+        Err(_) => None,
+    }
 }
 
 impl Shape {
     /// `None` if no constant can be taken.
     pub fn of(sql: &str) -> Option<Shape> {
-        let first = script::short_tokens(sql).next().filter(|_| sql.len() <= TEXT_BYTES_MAX)?;
+        let mut tokens = Lexer::new(sql);
+        let first = tokens.next().filter(|_| sql.len() <= TEXT_BYTES_MAX)?;
         let clauses = [("select", "where"), ("delete", "where"), ("update", "set"), ("insert", "values")];
         let (_, clause) = clauses.into_iter().find(|(verb, _)| is(first, &[verb]))?;
-        let (mut shape, mut previous, mut end, mut copied) = (Shape::default(), first, 0, 0);
+        let (mut shape, mut previous, mut copied) = (Shape::default(), first, 0);
         // `closed`: brackets around this place that keep their constants.
         let (mut begun, mut ended, mut closed) = (false, false, 0usize);
-        for token in script::short_tokens(sql) {
-            let start = end;
-            end += token.len();
-            match token[0] {
-                c if c.is_ascii_whitespace() || start < copied => continue,
+        for token in tokens {
+            match token.text.as_bytes()[0] {
+                _ if matches!(token.kind, Kind::Invalid(_)) => return None,
                 b'$' => return None,
                 b'(' if begun && closed == 0 && is(previous, &["(", ",", "where", "and", clause]) => {}
                 b'(' | b'[' => closed += 1,
@@ -87,20 +86,22 @@ impl Shape {
                 _ if closed > 0 || ended => {}
                 _ if !begun => begun = is(token, &[clause]) && !is(previous, &[".", "as"]),
                 b'\'' | b'0'..=b'9' => {
-                    let is_operand = is(previous, &["=", "<", ">", "+", "-", "between", "and"])
+                    let place = token.span().range();
+                    let is_operand = previous.text.ends_with(['=', '<', '>', '+', '-'])
+                        || is(previous, &["between", "and"])
                         || clause == "values" && is(previous, &["(", ","]);
                     if is_operand
-                        && let Some((value, length)) = constant(token, &sql[start..])
-                        && let rest = &sql[start + length..]
+                        && let Some(value) = constant(token.text)
+                        && let rest = &sql[place.end..]
                         && rest.bytes().next().is_none_or(|c| c.is_ascii_whitespace() || b",)+".contains(&c))
                         && !rest.trim_ascii_start().starts_with(':')
                     {
-                        shape.types.push((token[0] != b'\'').then(|| value.natural_type()));
+                        shape.types.push((token.kind == Kind::Number).then(|| value.natural_type()));
                         shape.values.push(value);
                         shape.text.reserve(sql.len() - copied + 8);
-                        shape.text.push_str(&sql[copied..start]);
+                        shape.text.push_str(&sql[copied..place.start]);
                         write!(shape.text, " ${}", shape.values.len()).ok()?;
-                        copied = start + length;
+                        copied = place.end;
                     }
                 }
                 // The planner looks for what the branches have in common.

@@ -18,9 +18,9 @@ use isochrone_plan::Plan;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::Session;
+use super::definitions::Job;
 use super::engine::Planned;
 use super::plans::Prepared;
-use super::run::Job;
 use super::sampling::{refresh, refresh_in_background};
 use super::utility::Statement;
 

@@ -5,34 +5,12 @@ use isochrone_catalog::snapshot::index_oid;
 use isochrone_ddl::temporary;
 use isochrone_exec::checks::Checker;
 use isochrone_kv::BoxFuture;
+use isochrone_syntax::ast::ObjectName;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
-use sqlparser::tokenizer::Token;
 
 use super::Session;
-use super::run::Job;
-use super::utility::{Statement, Tokens};
-
-pub(super) fn names(t: &mut Tokens) -> Result<Vec<Name>, Error> {
-    let mut names = Vec::new();
-    loop {
-        let _ = t.eat(&["only"]);
-        names.push(t.name()?);
-        if !t.eat_token(&Token::Comma) {
-            return Ok(names);
-        }
-    }
-}
-
-/// `SET CONSTRAINTS {ALL | name, ..} {DEFERRED | IMMEDIATE}`
-pub(super) fn set_constraints(t: &mut Tokens) -> Result<Statement, Error> {
-    let names = if t.eat(&["all"]) { Vec::new() } else { names(t)? };
-    let deferred = t.eat(&["deferred"]);
-    if !deferred {
-        t.expect(&["immediate"])?;
-    }
-    Ok(Statement::SetConstraints(names, deferred))
-}
+use super::definitions::Job;
 
 /// Oids of the foreign keys and unique indexes of that name, in the first schema that has such a constraint.
 fn constraints(names: &Names, name: &Name, deferred: bool) -> Result<Vec<u32>, Error> {
@@ -74,7 +52,7 @@ impl Session {
 
     pub(super) async fn set_constraints(
         &mut self,
-        names: &[Name],
+        names: &[ObjectName],
         deferred: bool,
         last: bool,
     ) -> Result<(), Error> {

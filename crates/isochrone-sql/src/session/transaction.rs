@@ -27,9 +27,9 @@ use isochrone_sched::{CancelHandle, Wait};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
+use super::definitions::Job;
 use super::engine::Planned;
 use super::older_snapshot::OlderSnapshot;
-use super::run::Job;
 use super::statement::COMMIT_PATIENCE;
 use super::{AsOf, Session};
 use crate::session::utility::Modes;

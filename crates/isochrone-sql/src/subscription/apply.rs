@@ -21,7 +21,11 @@ use isochrone_changes::publisher::{Dial, Fields, Publisher, literal, malformed};
 use isochrone_kv::Lock;
 use isochrone_log::lsn::{lsn_text, parse_lsn};
 use isochrone_log::origins::{Origin, SessionOrigin};
-use isochrone_syntax::quoted;
+use isochrone_syntax::ast::{
+    self, Assignment, CopySource, CopyStatement, Delete, Dml, Expr, ExprKind, Ident, IsTest, Literal,
+    Statement, TransactionControl, TypeName, Update, Utility,
+};
+use isochrone_syntax::{builder, quoted};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState, Type};
 
@@ -35,8 +39,8 @@ const SILENCE_MAX: u32 = 60;
 const ALONE_MAX: u32 = 1_000;
 
 /// The rows of one statement arrive one by one, and may violate a deferrable key in between.
-const DEFER: &str = "SET CONSTRAINTS ALL DEFERRED";
-const CHECK: &str = "SET CONSTRAINTS ALL IMMEDIATE";
+const DEFER: Utility = Utility::SetConstraints { names: Vec::new(), deferred: true };
+const CHECK: Utility = Utility::SetConstraints { names: Vec::new(), deferred: false };
 
 /// A table of the publisher.
 struct Relation {
@@ -99,7 +103,7 @@ impl Relation {
         table: &TableDescriptor,
         old: &'a Tuple,
         new: &'a Tuple,
-    ) -> Result<Option<(String, Parameters<'a>)>, Error> {
+    ) -> Result<Option<(Dml, Parameters<'a>)>, Error> {
         let primary =
             Vec::from_iter(table.key_positions(&table.primary).into_iter().map(|at| &table.columns[at].name));
         let by_primary =
@@ -115,45 +119,64 @@ impl Relation {
             let column = &table.columns[table.position_of(name).ok_or_else(lacks)?];
             let mut parameter = |value: &'a Option<String>| {
                 parameters.push((column.ty, value.as_deref()));
-                format!("${}", parameters.len())
+                Expr::from(ExprKind::Parameter(parameters.len() as u32))
             };
             // For triggers, every column that was sent counts as updated.
             let stays = *is_key && old == new && table.triggers.list.is_empty();
             if let Some(new) = new.as_ref().filter(|_| tag == b'I' || tag == b'U' && !stays) {
-                set.push((quoted(name), parameter(new)));
+                set.push((builder::target_column(name), parameter(new)));
             }
             if tag != b'I' && *is_key && (!by_primary || primary.contains(&name)) {
                 let old = old.as_ref().ok_or_else(malformed)?;
-                conditions.push(match (old, quoted(name)) {
-                    (Some(_), name) => format!("{name} = {}", parameter(old)),
+                let is_null =
+                    |expr| ExprKind::Is { expr: Box::new(expr), negated: false, test: IsTest::Null }.into();
+                conditions.push(match (old, builder::column(name)) {
+                    (Some(_), value) => builder::equals(value, parameter(old)),
                     // IS NULL also holds for a row of NULLs.
-                    (None, name) if column.ty.is_row() => format!("{name}::text IS NULL"),
-                    (None, name) => format!("{name} IS NULL"),
+                    (None, value) if column.ty.is_row() => {
+                        is_null(builder::cast(value, TypeName::built_in("text")))
+                    }
+                    (None, value) => is_null(value),
                 });
             }
         }
-        let (name, mut condition) = (table.sql_name(), conditions.join(" AND "));
+        let name = builder::qualified(&table.schema, &table.name);
+        let mut condition = match conditions.len() {
+            _ if tag == b'I' => return Ok(Some((builder::insert_row(name, set), parameters))),
+            0 => return Err(malformed()),
+            1 => conditions.remove(0),
+            _ => ExprKind::And(conditions).into(),
+        };
         if self.full && !by_primary {
             // One of several equal rows.
-            let primary = Vec::from_iter(primary.iter().map(|name| quoted(name))).join(", ");
-            condition = format!("({primary}) = (SELECT {primary} FROM {name} WHERE {condition} LIMIT 1)");
+            let mut items = Vec::from_iter(primary.iter().map(|name| builder::column(name)));
+            let mut first = builder::select(items.clone(), Some(name.clone()), Some(condition));
+            first.limit = Some(ExprKind::Literal(Literal::Number("1".to_owned())).into());
+            let key = if items.len() == 1 {
+                items.remove(0)
+            } else {
+                ExprKind::Row { items, explicit: false }.into()
+            };
+            condition = builder::equals(key, ExprKind::Subquery(first).into());
         }
-        let list = |part: fn(&(String, String)) -> String| Vec::from_iter(set.iter().map(part)).join(", ");
-        let sql = match tag {
-            b'I' => format!(
-                "INSERT INTO {name} ({}) OVERRIDING SYSTEM VALUE VALUES ({})",
-                list(|s| s.0.clone()),
-                list(|s| s.1.clone())
-            ),
+        let (target, filter, returning) = (builder::target(name), Some(condition), Vec::new());
+        let statement = match tag {
             b'U' if set.is_empty() => return Ok(None),
-            b'U' => format!(
-                "UPDATE {name} SET {} WHERE {condition}",
-                list(|(column, value)| format!("{column} = {value}"))
-            ),
-            _ => format!("DELETE FROM {name} WHERE {condition}"),
+            b'U' => {
+                let assignments =
+                    set.into_iter().map(|(column, value)| Assignment::Column(column, value)).collect();
+                Dml::Update(Box::new(Update {
+                    with: None,
+                    target,
+                    assignments,
+                    from: Vec::new(),
+                    filter,
+                    returning,
+                }))
+            }
+            _ => Dml::Delete(Box::new(Delete { with: None, target, using: Vec::new(), filter, returning })),
         };
-        // Plans are shared by their text, and a worker's differ from those of other sessions.
-        Ok(Some((format!("/* replicated */ {sql}"), parameters)))
+        Ok(Some((statement, parameters)))
     }
 }
 
@@ -212,19 +235,24 @@ impl Worker {
         target(&self.db.catalog().current().of(self.subscription.database), schema, name)
     }
 
-    async fn execute(&mut self, sql: &str, parameters: &[(Type, Option<&str>)]) -> Result<(), Error> {
+    async fn execute(
+        &mut self,
+        statement: Statement,
+        parameters: &[(Type, Option<&str>)],
+    ) -> Result<(), Error> {
         if !std::mem::replace(&mut self.open, true) {
-            self.session.run_own("BEGIN", &[]).await?;
-            self.session.run_own(DEFER, &[]).await?;
+            let begin = TransactionControl::Begin { modes: Default::default(), start: false };
+            self.session.run_own(Utility::Transaction(begin).into(), &[]).await?;
+            self.session.run_own(DEFER.into(), &[]).await?;
         }
-        self.session.run_own(sql, parameters).await
+        self.session.run_own(statement, parameters).await
     }
 
     /// Makes the checks that were put off.
     async fn check(&mut self) -> Result<(), Error> {
         if self.open {
-            self.execute(CHECK, &[]).await?;
-            self.execute(DEFER, &[]).await?;
+            self.execute(CHECK.into(), &[]).await?;
+            self.execute(DEFER.into(), &[]).await?;
         }
         Ok(())
     }
@@ -240,7 +268,7 @@ impl Worker {
         let origin = Origin { time: self.applied_time, ..next.origin() };
         *lock(&self.shared.slots.origin) = Some(SessionOrigin { origin, claim: None });
         txn.put(key, Some(next.encode())).map_err(kv_error)?;
-        self.execute("COMMIT", &[]).await?;
+        self.execute(Utility::Transaction(TransactionControl::Commit { chain: false }).into(), &[]).await?;
         (self.subscription, self.open) = (next, false);
         Ok(())
     }
@@ -263,11 +291,16 @@ impl Worker {
                 continue;
             };
             let (columns, filter) = (
-                Vec::from_iter(published.columns).join(", "),
+                Vec::from_iter(published.columns.iter().map(|name| quoted(name))).join(", "),
                 Vec::from_iter(published.filters).join(") OR ("),
             );
             let (name, only) = (table.sql_name(), if published.partitioned { "" } else { "ONLY" });
-            self.execute(&format!("COPY {name} ({columns}) FROM STDIN"), &[]).await?;
+            let source = CopySource::Table(
+                builder::qualified(&table.schema, &table.name),
+                published.columns.into_iter().map(Ident::new).collect(),
+            );
+            let copy = CopyStatement { source, from: true, options: Vec::new(), filter: None };
+            self.execute(Utility::Copy(Box::new(copy)).into(), &[]).await?;
             self.publisher
                 .query(&format!("COPY (SELECT {columns} FROM {only} {name} WHERE ({filter})) TO STDOUT"))
                 .await?;
@@ -375,7 +408,7 @@ impl Worker {
                 let (_flags, _commit, end) = (m.byte()?, m.number(8)?, m.number(8)?);
                 if self.arriving == Some(self.subscription.skip) {
                     // There must be a transaction to store the new position.
-                    self.execute(DEFER, &[]).await?;
+                    self.execute(DEFER.into(), &[]).await?;
                 }
                 self.check().await?;
                 (self.arriving, self.applied, self.applied_time) = (None, end, m.number(8)?.cast_signed());
@@ -386,26 +419,27 @@ impl Worker {
                 let (old, new) = (relation.tuple(m, b"KO")?, relation.tuple(m, b"N")?);
                 let (old, new) =
                     old.as_ref().or(new.as_ref()).zip(new.as_ref().or(old.as_ref())).ok_or_else(malformed)?;
-                if let Some((sql, parameters)) = relation.statement(tag, &table, old, new)? {
-                    self.execute(&sql, &parameters).await?;
+                if let Some((statement, parameters)) = relation.statement(tag, &table, old, new)? {
+                    self.execute(Statement::Dml(statement), &parameters).await?;
                 }
             }
             b'T' => {
                 let (count, restarts, mut names) = (m.number(4)?, m.byte()? & 2 != 0, Vec::new());
                 for _ in 0..count {
-                    names.extend(self.relation(m)?.map(|(_, table)| table.sql_name()));
+                    names.extend(
+                        self.relation(m)?.map(|(_, table)| builder::qualified(&table.schema, &table.name)),
+                    );
                 }
                 if !names.is_empty() {
                     self.check().await?;
-                    self.execute(
-                        &format!(
-                            "TRUNCATE {} {} IDENTITY",
-                            names.join(", "),
-                            if restarts { "RESTART" } else { "CONTINUE" }
-                        ),
-                        &[],
-                    )
-                    .await?;
+                    let tables = names.into_iter().map(|name| ast::Relation { name, only: false }).collect();
+                    let truncate = ast::Ddl::Truncate(ast::Truncate {
+                        if_exists: false,
+                        tables,
+                        restart_identity: restarts,
+                        cascade: false,
+                    });
+                    self.execute(Statement::Ddl(Box::new(truncate)), &[]).await?;
                 }
             }
             // The names of origins and types.

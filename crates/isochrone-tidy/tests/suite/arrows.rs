@@ -44,7 +44,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("server",
      "node api base env clock net wal storage consensus placement shard kv txn types sql pgwire syntax \
       log changes backup"),
-    ("cli", "api base env net wal shard"),
+    ("cli", "api base env net wal shard syntax"),
     ("sim", "base env check clock net wal storage consensus placement shard kv txn types sql node pgwire \
              log changes"),
     ("isochrone", "base env kv types sql node server cli sim syntax pgwire changes"),
@@ -54,12 +54,6 @@ const ARROWS: &[(&str, &str)] = &[
 const FOREIGN: &[(&str, &str)] = &[
     ("raft", "isochrone-consensus"),
     ("lsm-tree", "isochrone-storage"),
-    ("sqlparser", "isochrone-syntax"),
-    ("sqlparser", "isochrone-catalog"),
-    ("sqlparser", "isochrone-plan"),
-    ("sqlparser", "isochrone-pg-catalog"),
-    ("sqlparser", "isochrone-ddl"),
-    ("sqlparser", "isochrone-sql"),
     ("pgwire", "isochrone-pgwire"),
     ("axum", "isochrone-server"),
     ("hyper", "isochrone-server"),

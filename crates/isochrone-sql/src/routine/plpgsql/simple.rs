@@ -1,9 +1,10 @@
 //! The statements of PL/pgSQL that hold no others.
 
 use isochrone_plan::bind::too_many;
+use isochrone_syntax::ast::Fetch;
 use isochrone_types::{Error, SqlState};
 
-use super::Compiler;
+use super::{Compiler, sql};
 use crate::routine::program::{Op, Part, Query, Raise, Sql, Target};
 use crate::routine::raise;
 
@@ -73,7 +74,8 @@ impl Compiler<'_> {
                 let unbound = self.t.eat_any(&["for", "scroll for", "no scroll for"]).is_some();
                 Op::Open(slot, if unbound { self.query(&[])? } else { self.bound_cursor(slot)? })
             }
-            "FETCH" | "MOVE" | "CLOSE" => self.cursor(word)?,
+            "CLOSE" => Op::Close(self.variable()?),
+            "FETCH" | "MOVE" => self.cursor(word)?,
             _ => self.embedded()?,
         };
         self.emit(op);
@@ -101,7 +103,7 @@ impl Compiler<'_> {
             if !self.t.eat(".") {
                 return Ok(target);
             }
-            target.path.push(Part::Field(self.t.ident()?));
+            target.path.push(Part::Field(self.name()?));
         }
         Err(too_many("the target of an assignment is nested too deep".to_owned()))
     }
@@ -115,7 +117,7 @@ impl Compiler<'_> {
     }
 
     /// `[INTO [STRICT] target, ..]`
-    fn destination(&mut self) -> Result<(bool, Vec<Target>), Error> {
+    pub(super) fn destination(&mut self) -> Result<(bool, Vec<Target>), Error> {
         Ok(if self.t.eat("into") { (self.t.eat("strict"), self.targets()?) } else { (false, Vec::new()) })
     }
 
@@ -133,22 +135,7 @@ impl Compiler<'_> {
         if let Some(text) = self.expression_after("execute", &["using", "loop"])? {
             return Ok(Query::Dynamic(text, self.using()?));
         }
-        let text = self.t.until(ends)?;
-        self.sql(text.to_owned()).map(Query::Static)
-    }
-
-    /// A statement of SQL. INTO is not part of it, wherever it stands.
-    fn embedded(&mut self) -> Result<Op, Error> {
-        let from = self.t.at;
-        self.t.until(&["into"])?;
-        while ["insert into", "merge into"].iter().any(|words| self.t.is_at(self.t.at - 1, words)) {
-            self.t.at += 1;
-            self.t.skip(&["into"]);
-        }
-        let head = self.t.source(from..self.t.at);
-        let (strict, into) = self.destination()?;
-        let text = format!("{head} {}", self.t.skip(&[])).trim_end().to_owned();
-        Ok(Op::Run { query: Query::Static(self.sql(text)?), into, strict })
+        self.sql_until(ends, sql::statement).map(Query::Static)
     }
 
     fn raise(&mut self) -> Result<Raise, Error> {
@@ -158,9 +145,9 @@ impl Compiler<'_> {
             .unwrap_or("EXCEPTION");
         let mut raise =
             Raise { severity, code: None, format: Vec::new(), arguments: Vec::new(), options: Vec::new() };
-        if let Some(format) = self.t.string() {
+        if self.t.is_string() {
             // No text has the character zero.
-            let format = format.replace("%%", "\0");
+            let format = self.t.string()?.replace("%%", "\0");
             while let Some(argument) = self.expression_after(",", &[",", "using"])? {
                 raise.arguments.push(argument);
             }
@@ -180,7 +167,7 @@ impl Compiler<'_> {
         }
         while self.t.eat(if raise.options.is_empty() { "using" } else { "," }) {
             let option = self.t.expect_any(&raise::FIELDS.map(|f| f.0))?;
-            self.t.expect_any(&["=", ": ="])?;
+            self.t.expect_any(&["=", ":="])?;
             raise.options.push((option, self.expression(&[","])?));
         }
         Ok(raise)
@@ -199,7 +186,7 @@ impl Compiler<'_> {
         };
         loop {
             let target = self.target()?;
-            self.t.expect_any(&["=", ": ="])?;
+            self.t.expect_any(&["=", ":="])?;
             let item = self.t.expect_any(&items)?;
             self.emit(Op::Diagnostics(target, item, self.caught.filter(|_| stacked)));
             if !self.t.eat(",") {
@@ -215,13 +202,13 @@ impl Compiler<'_> {
         while !left.is_empty() {
             self.t.expect(std::mem::replace(&mut before, ","))?;
             let mut at = 0;
-            if self.t.is_at(self.t.at + 1, ": =") {
-                let name = self.t.ident()?;
+            if self.t.is_at(1, ":=") {
+                let name = self.name()?;
                 at = left
                     .iter()
                     .position(|s| self.program.slots[*s].name == name)
                     .ok_or_else(|| self.t.unexpected())?;
-                self.t.at += 2;
+                self.t.advance();
             }
             let value = self.expression(&[","])?;
             self.emit(Op::Assign(left.remove(at).into(), Some(value)));
@@ -246,13 +233,15 @@ impl Compiler<'_> {
             "forward",
             "backward",
         ];
-        let is_last = |c: &Self| {
-            c.peek_variable().is_some_and(|(_, n)| ["into", ";"].iter().any(|w| c.t.is_at(c.t.at + n, w)))
-        };
+        let is_last =
+            |c: &Self| c.peek_variable().is_some_and(|(_, n)| ["into", ";"].iter().any(|w| c.t.is_at(n, w)));
         let (mut direction, mut count) = ("", None);
-        if word != "CLOSE" && !is_last(self) {
+        if !is_last(self) {
             direction = self.t.eat_any(DIRECTIONS).unwrap_or_default();
-            if !self.t.is_any(&["from", "in"]) && !is_last(self) {
+            let may_count = matches!(direction, "" | "forward" | "backward");
+            if matches!(direction, "absolute" | "relative")
+                || may_count && !self.t.is_any(&["from", "in"]) && !is_last(self)
+            {
                 count = Some(self.expression(&["from", "in"])?);
             }
             self.t.eat_any(&["from", "in"]);
@@ -269,6 +258,15 @@ impl Compiler<'_> {
             self.t.expect("into")?;
             into = self.targets()?;
         }
-        Ok(Op::Cursor { slot, words: format!("{word} {direction}"), count, into })
+        let direction: fn(i64) -> Fetch = match direction {
+            "first" | "absolute" => Fetch::Absolute,
+            "last" => |_| Fetch::Absolute(-1),
+            "relative" => Fetch::Relative,
+            "prior" | "backward" => |count| Fetch::Rows(-count),
+            "all" | "forward all" => |_| Fetch::Rows(i64::MAX),
+            "backward all" => |_| Fetch::Rows(-i64::MAX),
+            _ => Fetch::Rows,
+        };
+        Ok(Op::Fetch { slot, direction, count, into })
     }
 }

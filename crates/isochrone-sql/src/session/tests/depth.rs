@@ -1,7 +1,7 @@
 //! Statements that are long or deep: every kind of expression, query, join, list and DDL element, inside each other and in
 //! a row, is answered or refused. Nothing leaves its stack, which would end the process and this test.
 
-use isochrone_syntax::parse::STACK_BYTES_MIN;
+use isochrone_syntax::stack::STACK_BYTES_MIN;
 
 use super::*;
 

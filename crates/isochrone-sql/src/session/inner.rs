@@ -1,0 +1,97 @@
+//! Plans and runs the trees that stand inside another statement, or that the server has built.
+//!
+//! The text that goes with such a tree is the one that its spans refer to. It is no key for the plan cache.
+
+use std::sync::Arc;
+
+use isochrone_catalog::opaque::Opaque;
+use isochrone_syntax::ast::{Dml, Expr, TypeName};
+use isochrone_syntax::builder;
+use isochrone_syntax::name::Name;
+use isochrone_syntax::stack::Tree;
+use isochrone_types::{Datum, Error, SqlState, Type};
+
+use super::cursor::Rows;
+use super::portal::{Portal, PortalState};
+use super::utility::Statement;
+use super::{Prepared, Session};
+
+/// Rows that [`Session::query_rows`] keeps.
+const ROWS_MAX: usize = 100_000;
+
+impl Session {
+    /// Plans a tree whose parameters are those of the statement around it.
+    pub(super) fn prepare_inner(
+        &mut self,
+        tree: impl Into<Opaque<Tree<Dml>>>,
+        text: &Arc<str>,
+        declared: Vec<Option<Type>>,
+    ) -> Result<Arc<Prepared>, Error> {
+        let statement = Arc::new(Statement::Query(tree.into()));
+        let (prepared, _) = self.prepare_uncached(text.clone(), Some(statement), declared)?;
+        Ok(Arc::new(Prepared { is_inner: true, ..prepared }))
+    }
+
+    /// Plans a tree that may have no parameters.
+    pub(super) fn bind_inner(&mut self, tree: Opaque<Tree<Dml>>, text: &Arc<str>) -> Result<Portal, Error> {
+        let prepared = self.prepare_inner(tree, text, Vec::new())?;
+        if !prepared.params.is_empty() {
+            return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
+        }
+        Ok(Portal { prepared, params: Arc::from([]), state: PortalState::Start })
+    }
+
+    /// Runs a tree in the session's transaction, and keeps its rows.
+    pub(super) async fn query_rows(
+        &mut self,
+        tree: Tree<Dml>,
+        text: &Arc<str>,
+    ) -> Result<Vec<Vec<Datum>>, Error> {
+        let (mut portal, mut rows) =
+            (self.bind_inner(tree.into(), text)?, Rows { max: ROWS_MAX, ..Rows::default() });
+        Box::pin(self.run_query(&mut portal, 0, &mut rows)).await?;
+        Ok(rows.rows)
+    }
+
+    /// The values of expressions, each cast to its type without the type's modifiers.
+    pub(super) async fn values_as(
+        &mut self,
+        exprs: Tree<Vec<Expr>>,
+        types: &[Type],
+        text: &Arc<str>,
+    ) -> Result<Vec<Datum>, Error> {
+        let types = types.iter().map(|ty| self.type_name(*ty)).collect::<Result<Vec<_>, _>>()?;
+        let query = exprs.map(|exprs| {
+            let items = exprs.into_iter().zip(types).map(|(expr, ty)| builder::cast(expr, ty));
+            Dml::Query(builder::select(items, None, None))
+        });
+        match <[_; 1]>::try_from(self.query_rows(query, text).await?) {
+            Ok([row]) => Ok(row),
+            Err(_) => Err(Error::unsupported("a set-returning function in place of one value")),
+        }
+    }
+
+    fn type_name(&self, ty: Type) -> Result<TypeName, Error> {
+        if !ty.is_user_defined() {
+            return Ok(TypeName::built_in(ty.name()));
+        }
+        let name = Name::parse(&self.settings.eval().catalog.type_name(ty.element().unwrap_or(ty)))?;
+        Ok(TypeName { is_array: ty.element().is_some(), ..TypeName::new(name.into()) })
+    }
+
+    /// The values of EXECUTE's arguments.
+    pub(super) async fn arguments(
+        &mut self,
+        prepared: &Prepared,
+        args: Tree<Vec<Expr>>,
+        text: &Arc<str>,
+    ) -> Result<Vec<Datum>, Error> {
+        if args.len() != prepared.params.len() {
+            let detail = format!("Expected {} parameters but got {}.", prepared.params.len(), args.len());
+            return Err(
+                Error::syntax("wrong number of parameters for prepared statement").with_detail(detail)
+            );
+        }
+        if args.is_empty() { Ok(Vec::new()) } else { self.values_as(args, &prepared.params, text).await }
+    }
+}

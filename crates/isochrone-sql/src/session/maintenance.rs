@@ -1,0 +1,72 @@
+//! VACUUM and ANALYZE. Old row versions are removed in the background, so VACUUM only takes its locks.
+
+use isochrone_pgwire::face::TxnStatus;
+use isochrone_syntax::ast::{Ident, Maintenance};
+use isochrone_syntax::name::Name;
+use isochrone_types::{Error, SqlState};
+
+use super::Session;
+use super::utility::is_on;
+
+/// Checks the options, and tells whether statistics are wanted. No other option has an effect.
+fn analyzes(statement: &Maintenance, tag: &str) -> Result<bool, Error> {
+    let mut analyzes = !statement.vacuum;
+    for option in &statement.options {
+        match (&*option.name, statement.vacuum) {
+            ("analyze", true) => analyzes = is_on(option)?,
+            ("index_cleanup" | "parallel", true) | ("buffer_usage_limit", _) => {}
+            ("verbose" | "skip_locked", _)
+            | ("full" | "freeze" | "disable_page_skipping" | "truncate" | "process_toast", true)
+            | ("process_main" | "skip_database_stats" | "only_database_stats", true) => _ = is_on(option)?,
+            (name, _) => return Err(Error::syntax(format!("unrecognized {tag} option \"{name}\""))),
+        }
+    }
+    Ok(analyzes)
+}
+
+impl Session {
+    /// Gives the command tag.
+    pub(super) async fn maintain(
+        &mut self,
+        statement: &Maintenance,
+        last: bool,
+    ) -> Result<&'static str, Error> {
+        let tag = if statement.vacuum { "VACUUM" } else { "ANALYZE" };
+        let (analyzes, ends_here) = (analyzes(statement, tag)?, last && self.block.status == TxnStatus::Idle);
+        if statement.vacuum && !ends_here {
+            return Err(Error::new(
+                SqlState::ACTIVE_SQL_TRANSACTION,
+                "VACUUM cannot run inside a transaction block",
+            ));
+        }
+        let is_alone = statement.vacuum || ends_here && self.txn.is_none();
+        let names = Vec::from_iter(statement.tables.iter().map(|(name, _)| name.parts.clone()));
+        self.lock_for_maintenance(&names).await?;
+        for (name, columns) in statement.tables.iter().filter(|(_, columns)| !columns.is_empty()) {
+            self.check_analyzed_columns(name, columns)?;
+        }
+        if analyzes {
+            let tables = if names.is_empty() {
+                self.snapshot().tables().cloned().collect()
+            } else {
+                self.tables_named(&names)?
+            };
+            self.analyze_tables(tables, is_alone).await?;
+        }
+        Ok(tag)
+    }
+
+    /// The columns must exist, although all columns of the table are sampled.
+    fn check_analyzed_columns(&self, name: &Name, columns: &[Ident]) -> Result<(), Error> {
+        let Some(table) = self.tables_named(std::slice::from_ref(name))?.pop() else { return Ok(()) };
+        for column in columns {
+            self.settings.eval().interrupt.check()?;
+            if table.position_of(column).is_none() {
+                let message =
+                    format!("column \"{}\" of relation \"{}\" does not exist", column.value, table.name);
+                return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
+            }
+        }
+        Ok(())
+    }
+}

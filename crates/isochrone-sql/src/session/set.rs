@@ -1,0 +1,116 @@
+//! SET, RESET and SHOW.
+
+use isochrone_catalog::defaults::Change;
+use isochrone_catalog::settings::{UNCOMMITTED, isolation_name};
+use isochrone_plan::bind::types::data_type;
+use isochrone_syntax::ast::{SettingChange, SettingStatement, SettingValue};
+use isochrone_syntax::quote_ident;
+use isochrone_types::text::{parse_text, to_text};
+use isochrone_types::{Error, Settings, SqlState};
+
+use super::Session;
+use super::log::import_snapshot;
+use super::run::Reply;
+use super::utility::Modes;
+
+/// Settings that are lists of identifiers. Each value of a SET is one of them, whatever it contains.
+const NAME_LISTS: [&str; 4] =
+    ["search_path", "temp_tablespaces", "local_preload_libraries", "session_preload_libraries"];
+
+/// The values of a SET as the one text that its setting takes.
+pub(crate) fn setting_text(name: &str, values: &[SettingValue]) -> Result<String, Error> {
+    let has_names = NAME_LISTS.iter().any(|list| list.eq_ignore_ascii_case(name));
+    let text = |value: &SettingValue| match value {
+        SettingValue::Text(text) if has_names => Ok(quote_ident(text)),
+        SettingValue::Text(text) | SettingValue::Number(text) => Ok(text.clone()),
+        SettingValue::Interval(text, ty) => {
+            let (ty, settings) = (data_type(ty)?, Settings::default());
+            Ok(format!("INTERVAL '{}'", to_text(&parse_text(&ty, text, &settings)?, &ty, &settings)))
+        }
+    };
+    Ok(values.iter().map(text).collect::<Result<Vec<_>, Error>>()?.join(", "))
+}
+
+/// The SET or RESET of ALTER DATABASE and ALTER ROLE.
+pub(crate) fn default_change(change: &SettingChange) -> Result<Change, Error> {
+    match change {
+        SettingChange::Set(name, values) => Ok(Change::Set(name.clone(), setting_text(name, values)?)),
+        SettingChange::Default(name) | SettingChange::Reset(name) => Ok(Change::Reset(name.clone())),
+        SettingChange::ResetAll => Ok(Change::ResetAll),
+        SettingChange::FromCurrent(_) => Err(Error::unsupported("SET FROM CURRENT as a default")),
+    }
+}
+
+impl Session {
+    pub(super) fn run_setting(&mut self, statement: &SettingStatement) -> Result<Reply, Error> {
+        match statement {
+            SettingStatement::Change { change, local } => {
+                return Ok((self.change_setting(change, *local)?, None));
+            }
+            SettingStatement::Transaction(modes) => self.set_transaction(Modes::new(modes)?)?,
+            SettingStatement::Snapshot(name) => self.set_transaction(import_snapshot(name)?)?,
+            SettingStatement::Characteristics { modes, local } => {
+                self.set_characteristics(Modes::new(modes)?, *local)?
+            }
+            SettingStatement::Show(Some(name)) => {
+                return Ok(("SHOW", Some(vec![vec![self.show(name)?.into()]])));
+            }
+            SettingStatement::Show(None) => {
+                let transaction = self.block.characteristics(&self.settings);
+                let row = |(name, value): (String, String)| {
+                    let value = transaction.get(&name).map_or(value, str::to_string);
+                    vec![name.into(), value.into(), "".into()]
+                };
+                return Ok(("SHOW", Some(self.settings.all().into_iter().map(row).collect())));
+            }
+        }
+        Ok(("SET", None))
+    }
+
+    fn change_setting(&mut self, change: &SettingChange, local: bool) -> Result<&'static str, Error> {
+        let (name, value) = match change {
+            SettingChange::Set(name, values) => (name, Some(setting_text(name, values)?)),
+            SettingChange::Default(name) => (name, None),
+            SettingChange::FromCurrent(name) => (name, Some(self.show(name)?)),
+            SettingChange::Reset(name) => {
+                self.settings.set_checked(&self.snapshot().roles, name, None, false)?;
+                self.settings_changed();
+                return Ok("RESET");
+            }
+            SettingChange::ResetAll => {
+                self.settings.reset_all();
+                self.settings_changed();
+                return Ok("RESET");
+            }
+        };
+        self.set(name, value.as_deref(), local).map(|()| "SET")
+    }
+
+    fn set_transaction(&mut self, modes: Modes) -> Result<(), Error> {
+        if self.in_block() {
+            return self.set_modes(modes);
+        }
+        self.warn(
+            SqlState::NO_ACTIVE_SQL_TRANSACTION,
+            "SET TRANSACTION can only be used in transaction blocks",
+        );
+        Ok(())
+    }
+
+    fn set_characteristics(&mut self, modes: Modes, local: bool) -> Result<(), Error> {
+        if modes.as_of.is_some() {
+            return Err(Error::unsupported("AS OF SYSTEM TIME for a whole session"));
+        }
+        let level = |level| if modes.uncommitted { UNCOMMITTED } else { isolation_name(level) };
+        let switch = |is_on| if is_on { "on" } else { "off" };
+        let values = [
+            ("default_transaction_isolation", modes.isolation.map(level)),
+            ("default_transaction_deferrable", modes.deferrable.map(switch)),
+            ("default_transaction_read_only", modes.read_only.map(switch)),
+        ];
+        values
+            .into_iter()
+            .filter(|(_, value)| value.is_some())
+            .try_for_each(|(name, value)| self.set(name, value, local))
+    }
+}

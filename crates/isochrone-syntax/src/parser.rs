@@ -1,0 +1,92 @@
+//! A recursive-descent parser. It looks ahead, but never parses a subtree twice, so its time is linear.
+//!
+//! Earlier releases accepted more than PostgreSQL does, above all reserved words as names, and stored such
+//! texts. So a text with a syntax error is parsed once more in a lenient mode. If that fails too, the first
+//! error is reported. A text that PostgreSQL accepts therefore always gets PostgreSQL's tree.
+//!
+//! Invariants
+//!   PS1  No text makes anything that reads, binds, plans, runs or drops it leave its stack (`depth`).
+//!   PS2  A tree prints as a text that parses to an equal tree.
+//!
+//! Failure: 42601 with the position for what is not SQL, 54001 for what is too deep, and 54000 for a text
+//! that is too long.
+
+mod calls;
+mod cursor;
+mod ddl;
+mod depth;
+mod dml;
+mod expr;
+mod from;
+mod names;
+mod operands;
+mod query;
+mod types;
+mod utility;
+
+use isochrone_base::limits::STATEMENT_BYTES_MAX;
+use isochrone_types::{Error, SqlState};
+
+pub use self::cursor::Parser;
+pub use self::depth::LEVEL_BYTES;
+use crate::ast::{Dml, Expr, Statement, TypeName};
+use crate::stack::{Depth, Tree};
+
+type Result<T> = std::result::Result<T, Error>;
+
+/// Parses one statement. [`crate::script`] splits a text of several.
+pub fn parse_statement(text: &str) -> Result<Tree<Statement>> {
+    parse_with(text, Parser::statement)
+}
+
+/// Parses one statement for the planner.
+pub fn parse_dml(text: &str) -> Result<Tree<Dml>> {
+    parse_with(text, Parser::dml)
+}
+
+/// Parses one expression.
+pub fn parse_expression(text: &str) -> Result<Tree<Expr>> {
+    parse_with(text, Parser::expr)
+}
+
+/// Parses the name of a type.
+pub fn parse_type(text: &str) -> Result<TypeName> {
+    parse_with(text, Parser::type_name).map(|ty| TypeName::clone(&ty))
+}
+
+/// Parses a whole text by one rule of the grammar, on a stack that holds it. The rule may run several times.
+pub fn parse_with<'a, T>(text: &'a str, rule: impl Fn(&mut Parser<'a>) -> Result<T>) -> Result<Tree<T>> {
+    if text.len() > STATEMENT_BYTES_MAX {
+        let message = format!("statement of {} bytes is longer than {STATEMENT_BYTES_MAX}", text.len());
+        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    let mut parser = Parser::new(text);
+    let mut attempt = |depth: Depth, is_lenient| {
+        parser.restart(depth, is_lenient);
+        depth.run(|| {
+            let tree = rule(&mut parser)?;
+            parser.end().map(|()| Tree::measured(tree, parser.stack.peak))
+        })
+    };
+    let mut parse = |is_lenient| match attempt(Depth::Shallow, is_lenient) {
+        Err(e) if e.sqlstate == SqlState::STATEMENT_TOO_COMPLEX => attempt(Depth::Deep, is_lenient),
+        result => result,
+    };
+    match parse(false) {
+        Err(e) if e.sqlstate == SqlState::SYNTAX_ERROR => parse(true).map_err(|_| e),
+        result => result,
+    }
+}
+
+impl Parser<'_> {
+    /// Any statement.
+    pub fn statement(&mut self) -> Result<Statement> {
+        if self.is_dml() {
+            return self.dml().map(Statement::Dml);
+        }
+        match self.utility()? {
+            Some(statement) => Ok(statement),
+            None => self.ddl(),
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Tells the statements of DDL apart by their first words.
+
+mod access;
+mod alter;
+mod clauses;
+mod constraints;
+mod objects;
+mod relations;
+mod routines;
+mod types;
+
+use super::{LEVEL_BYTES, Parser, Result};
+use crate::ast::{CreateSchema, Ddl, ObjectKind, ObjectRef, Persistence, Reindex, Statement};
+
+/// The kinds of objects that are not built. A spelling stands before those that it begins with.
+const UNBUILT_KINDS: [&str; 23] = [
+    "access method",
+    "aggregate",
+    "cast",
+    "collation",
+    "conversion",
+    "event trigger",
+    "foreign data wrapper",
+    "foreign table",
+    "language",
+    "large object",
+    "operator class",
+    "operator family",
+    "operator",
+    "procedural language",
+    "rule",
+    "server",
+    "statistics",
+    "tablespace",
+    "text search configuration",
+    "text search dictionary",
+    "text search parser",
+    "text search template",
+    "transform",
+];
+
+impl From<Ddl> for Statement {
+    fn from(ddl: Ddl) -> Statement {
+        Statement::Ddl(Box::new(ddl))
+    }
+}
+
+impl Parser<'_> {
+    pub(super) fn ddl(&mut self) -> Result<Statement> {
+        let start = self.index();
+        if let Some(feature) = self.eat_any(&["security label", "import foreign schema", "create assertion"])
+        {
+            return self.unbuilt(start, feature);
+        }
+        if let Some(access) = self.access()? {
+            return Ok(Ddl::Access(access).into());
+        }
+        let verb =
+            self.expect_any(&["create", "alter", "drop", "comment on", "truncate", "refresh", "reindex"])?;
+        let replace = verb == "create" && self.eat("or replace");
+        Ok(Statement::from(match verb {
+            "truncate" => Ddl::Truncate(self.truncate()?),
+            "refresh" => Ddl::Refresh(self.refresh()?),
+            "reindex" => return self.reindex(start),
+            _ if let Some(kind) = self.unbuilt_kind(verb) => {
+                return self.unbuilt(start, &format!("{verb} {kind}"));
+            }
+            "create" => return self.create(start, replace),
+            "alter" => return self.alter(start),
+            "drop" if self.eat("database") => self.drop_database()?,
+            "drop" => Ddl::Drop(self.drop_objects()?),
+            _ => self.comment()?,
+        }))
+    }
+
+    fn unbuilt(&mut self, start: usize, feature: &str) -> Result<Statement> {
+        self.unsupported_rest(start, feature.to_ascii_uppercase()).map(Statement::Unsupported)
+    }
+
+    fn unbuilt_kind(&mut self, verb: &str) -> Option<&'static str> {
+        let others: &[_] = match verb {
+            "create" => {
+                &["user mapping", "default conversion", "trusted language", "trusted procedural language"]
+            }
+            "alter" => &[
+                "user mapping",
+                "extension",
+                "table all in tablespace",
+                "index all in tablespace",
+                "materialized view all in tablespace",
+            ],
+            "drop" => &["user mapping"],
+            _ => &["role", "subscription"],
+        };
+        self.eat_any(&UNBUILT_KINDS).or_else(|| self.eat_any(others))
+    }
+
+    fn create(&mut self, start: usize, replace: bool) -> Result<Statement> {
+        let persistence = self.persistence();
+        let is_plain = persistence == Persistence::Permanent;
+        Ok(Statement::from(match self.key() {
+            "view" | "recursive" => self.create_view(replace, persistence)?,
+            "function" | "procedure" if is_plain => self.create_routine(replace)?,
+            "trigger" | "constraint" if is_plain => self.create_trigger(replace)?,
+            _ if replace => return Err(self.unexpected()),
+            "table" => self.create_table(persistence)?,
+            "sequence" => {
+                Ddl::CreateSequence(self.new_relation("sequence", persistence)?, self.sequence_options()?)
+            }
+            "materialized" if persistence != Persistence::Temporary => {
+                self.create_view(false, persistence)?
+            }
+            _ if !is_plain => return Err(self.unexpected()),
+            "unique" | "index" => self.create_index()?,
+            _ if self.eat("type") => match (self.qualified()?, self.after("as", Self::type_definition)?) {
+                (name, Some(definition)) => Ddl::CreateType(name, definition),
+                _ if !self.is_statement_end() && self.key() != "(" => return Err(self.unexpected()),
+                _ => {
+                    let feature = "CREATE TYPE of a base or shell type";
+                    return self.unsupported_rest(start, feature).map(Statement::Unsupported);
+                }
+            },
+            _ => match self.expect_any(&[
+                "schema",
+                "extension",
+                "database",
+                "publication",
+                "domain",
+                "policy",
+            ])? {
+                "schema" => self.create_schema()?,
+                "extension" => self.create_extension()?,
+                "database" => self.create_database()?,
+                "publication" => self.create_publication()?,
+                "domain" => self.create_domain()?,
+                _ => {
+                    let (name, table) = (self.word()?, self.qualified_after("on")?);
+                    self.policy(true, name, table)?
+                }
+            },
+        }))
+    }
+
+    fn create_schema(&mut self) -> Result<Ddl> {
+        let if_not_exists = self.eat("if not exists");
+        let name = if self.key() == "authorization" { None } else { Some(self.word()?) };
+        let (owner, mut elements) = (self.after("authorization", Self::role)?, Vec::new());
+        while matches!(self.key(), "create" | "grant") {
+            let second = self.index() + 1;
+            let is_element = self.key() == "grant"
+                || matches!(
+                    self.key_at(1),
+                    "or" | "global"
+                        | "local"
+                        | "temp"
+                        | "temporary"
+                        | "unlogged"
+                        | "table"
+                        | "sequence"
+                        | "recursive"
+                        | "view"
+                        | "unique"
+                        | "index"
+                        | "constraint"
+                        | "trigger"
+                );
+            match is_element.then(|| self.nested(LEVEL_BYTES, Self::ddl)).transpose()? {
+                Some(Statement::Ddl(element)) if !matches!(*element, Ddl::CreateRoutine(_)) => {
+                    elements.push(*element)
+                }
+                _ => {
+                    self.seek(second);
+                    return Err(self.unexpected());
+                }
+            }
+            crate::compile::step();
+        }
+        Ok(Ddl::CreateSchema(CreateSchema { if_not_exists, name, owner, elements }))
+    }
+
+    fn alter(&mut self, start: usize) -> Result<Statement> {
+        let kind = self.object_kind()?;
+        if kind.is_relation() {
+            return Ok(Ddl::AlterRelation(self.alter_relation(kind)?).into());
+        }
+        let object = self.object(kind)?;
+        if let Some(change) = self.object_change(kind)? {
+            return Ok(Ddl::AlterObject(object, change).into());
+        }
+        Ok(Statement::from(match object {
+            ObjectRef::Routine(_, routine) => self.alter_routine(kind, routine)?,
+            ObjectRef::Part(ObjectKind::Policy, table, name) => self.policy(false, name, table)?,
+            ObjectRef::Named(ObjectKind::Type, _) if self.is("set (") => {
+                return self.unbuilt(start, "alter type .. set");
+            }
+            ObjectRef::Named(ObjectKind::Type, name) => Ddl::AlterType(name, self.type_change()?),
+            ObjectRef::Named(ObjectKind::Domain, name) => Ddl::AlterDomain(name, self.domain_change()?),
+            ObjectRef::Named(ObjectKind::Database, name) => Ddl::Database(name.name, self.database_change()?),
+            ObjectRef::Named(ObjectKind::Publication, name) => {
+                Ddl::Publication(name.name, self.publication_change()?)
+            }
+            _ => return Err(self.unexpected()),
+        }))
+    }
+
+    fn reindex(&mut self, start: usize) -> Result<Statement> {
+        use ObjectKind::{Database, Index, Schema, Table};
+        let options = self.utility_options()?;
+        if self.eat("system") {
+            return self.unbuilt(start, "reindex system");
+        }
+        let kind = self.kind_among(&[Index, Table, Schema, Database]).ok_or_else(|| self.unexpected())?;
+        let concurrently = self.eat("concurrently");
+        Ok(Ddl::Reindex(Reindex { options, kind, concurrently, name: self.object(kind)?.name().clone() })
+            .into())
+    }
+}

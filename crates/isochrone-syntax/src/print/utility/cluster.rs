@@ -1,0 +1,151 @@
+//! Placement, backups, subscriptions and replication commands as SQL.
+
+use std::fmt::{self, Display, Formatter};
+
+use super::session::setting;
+use crate::ast::{
+    Backup, BackupOption, BackupTask, Expr, Ident, PlacementStatement, ReplicationCommand, Secret,
+    SubscriptionAction, UtilityOption, Zone,
+};
+use crate::print::{clause, commas, enclosed, when};
+use crate::quote_literal;
+
+fn assignment(name: &str, value: &Option<String>) -> String {
+    format!("{} = {}", setting(name), value.as_deref().map_or_else(|| "DEFAULT".to_owned(), quote_literal))
+}
+
+fn split_points(rows: &[Vec<Expr>]) -> impl Display {
+    clause("AT VALUES ", rows.iter().map(|row| enclosed("(", row, ")")))
+}
+
+impl Display for PlacementStatement {
+    fn fmt(&self, f: &mut Formatter) -> fmt::Result {
+        match self {
+            Self::Configure(zone, values) => {
+                let values = values.iter().map(|(name, value)| assignment(name, value));
+                write!(f, "ALTER {zone} CONFIGURE ZONE USING {}", commas(values))
+            }
+            Self::Discard(zone) => write!(f, "ALTER {zone} CONFIGURE ZONE DISCARD"),
+            Self::SetClusterSetting(name, value) => {
+                write!(f, "SET CLUSTER SETTING {}", assignment(name, value))
+            }
+            Self::Survive(name, domain) => {
+                write!(f, "ALTER DATABASE {name} SURVIVE {} FAILURE", domain.to_uppercase())
+            }
+            Self::ShowZone(zone) => write!(f, "SHOW ZONE CONFIGURATION FROM {zone}"),
+            Self::ShowClusterSetting(name) => write!(f, "SHOW CLUSTER SETTING {}", setting(name)),
+            Self::ShowPartitions(table) => write!(f, "SHOW PARTITIONS FROM TABLE {table}"),
+            Self::ShowShards(table) => write!(f, "SHOW SHARDS FROM TABLE {table}"),
+            Self::Split(table, rows) => write!(f, "ALTER TABLE {table} SPLIT {}", split_points(rows)),
+            Self::Unsplit(table, rows) => write!(
+                f,
+                "ALTER TABLE {table} UNSPLIT {}{}",
+                when(rows.is_empty(), "ALL"),
+                split_points(rows)
+            ),
+            Self::TransferLeader { shard, node } => {
+                write!(f, "ALTER SHARD {shard} TRANSFER LEADER TO {node}")
+            }
+        }
+    }
+}
+
+impl Display for Zone {
+    fn fmt(&self, f: &mut Formatter) -> fmt::Result {
+        match self {
+            Zone::Cluster => f.write_str("RANGE default"),
+            Zone::Database(name) => write!(f, "DATABASE {name}"),
+            Zone::Relation(name) => write!(f, "TABLE {name}"),
+            Zone::Partition(partition, name) => write!(f, "PARTITION {partition} OF TABLE {name}"),
+        }
+    }
+}
+
+impl Display for Secret {
+    fn fmt(&self, f: &mut Formatter) -> fmt::Result {
+        f.write_str(&quote_literal(&self.0))
+    }
+}
+
+impl Display for Backup {
+    fn fmt(&self, f: &mut Formatter) -> fmt::Result {
+        match &self.task {
+            BackupTask::Backup { incremental } => {
+                write!(f, "BACKUP INTO{}", when(*incremental, " LATEST IN"))?
+            }
+            BackupTask::Database(name) => write!(f, "RESTORE DATABASE {name} FROM")?,
+            BackupTask::Tables(tables) => {
+                let tables = tables.iter().map(|(from, to)| format!("{from} AS {to}"));
+                write!(f, "RESTORE TABLE {} FROM", commas(tables))?;
+            }
+        }
+        let as_of = enclosed(" AS OF SYSTEM TIME (", &self.as_of, ")");
+        write!(f, " {}{as_of}{}", self.location, clause(" WITH ", &self.options))
+    }
+}
+
+impl Display for BackupOption {
+    fn fmt(&self, f: &mut Formatter) -> fmt::Result {
+        match self {
+            Self::Unencrypted => f.write_str("unencrypted"),
+            Self::MaxRate(rate) => write!(f, "max_rate = {rate}"),
+            Self::Passphrase(text) => write!(f, "encryption_passphrase = {text}"),
+        }
+    }
+}
+
+fn parameters(before: &str, options: &[UtilityOption]) -> impl Display {
+    let parameter =
+        |o: &UtilityOption| format!("{}{}", o.name, clause(" = ", o.value.as_deref().map(quote_literal)));
+    enclosed(before, options.iter().map(parameter), ")")
+}
+
+pub(super) fn subscription(f: &mut Formatter, name: &Ident, action: &SubscriptionAction) -> fmt::Result {
+    let (alter, with) = (format!("ALTER SUBSCRIPTION {name}"), |options| parameters(" WITH (", options));
+    match action {
+        SubscriptionAction::Create { connection, publications, options } => {
+            write!(f, "CREATE SUBSCRIPTION {name} CONNECTION {connection}")?;
+            write!(f, " PUBLICATION {}{}", commas(publications), with(options))
+        }
+        SubscriptionAction::Connection(connection) => write!(f, "{alter} CONNECTION {connection}"),
+        SubscriptionAction::SetPublications(names, options) => {
+            write!(f, "{alter} SET PUBLICATION {}{}", commas(names), with(options))
+        }
+        SubscriptionAction::Refresh(options) => write!(f, "{alter} REFRESH PUBLICATION{}", with(options)),
+        SubscriptionAction::Enable(on) => write!(f, "{alter} {}", if *on { "ENABLE" } else { "DISABLE" }),
+        SubscriptionAction::Set(options) => write!(f, "{alter}{}", parameters(" SET (", options)),
+        SubscriptionAction::Skip(options) => write!(f, "{alter}{}", parameters(" SKIP (", options)),
+        SubscriptionAction::Drop { if_exists } => {
+            write!(f, "DROP SUBSCRIPTION {}{name}", when(*if_exists, "IF EXISTS "))
+        }
+    }
+}
+
+impl Display for ReplicationCommand {
+    fn fmt(&self, f: &mut Formatter) -> fmt::Result {
+        let list = |options| enclosed(" (", options, ")");
+        match self {
+            Self::IdentifySystem => f.write_str("IDENTIFY_SYSTEM"),
+            Self::ReadChanges { after, history } => {
+                write!(f, "READ_CHANGES {}{}", quote_literal(after), when(*history, " HISTORY"))
+            }
+            Self::CreateSlot { name, temporary, plugin, options } => {
+                let temporary = when(*temporary, " TEMPORARY");
+                write!(f, "CREATE_REPLICATION_SLOT {name}{temporary} LOGICAL {plugin}{}", list(options))
+            }
+            Self::AlterSlot { name, options } => write!(f, "ALTER_REPLICATION_SLOT {name}{}", list(options)),
+            Self::DropSlot { name, wait } => {
+                write!(f, "DROP_REPLICATION_SLOT {name}{}", when(*wait, " WAIT"))
+            }
+            Self::Start { slot, lsn, options } => {
+                write!(
+                    f,
+                    "START_REPLICATION SLOT {slot} LOGICAL {:X}/{:X}{}",
+                    lsn >> 32,
+                    *lsn as u32,
+                    list(options)
+                )
+            }
+        }
+    }
+}
