@@ -2,7 +2,7 @@
 //!
 //! A dump is bound anew when it is restored. By then there may be an overload that fits the arguments better.
 
-use isochrone_syntax::lexer::Lexer;
+use crate::stored_tokens::Lexer;
 use isochrone_types::Type;
 
 use crate::Names;

@@ -52,6 +52,7 @@ pub mod snapshot;
 pub mod statistics;
 pub mod store;
 pub mod stored;
+pub mod stored_tokens;
 pub mod subscription;
 pub mod temporary;
 pub mod type_names;

@@ -11,13 +11,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use isochrone_syntax::lexer::Lexer;
+use crate::stored_tokens::Lexer;
 use isochrone_syntax::name::Name;
-use isochrone_syntax::parse::Places;
 use isochrone_syntax::quote_ident;
 use isochrone_types::function::function_exists;
 use isochrone_types::{Datum, Error, Type};
-use sqlparser::tokenizer::Token;
 
 use crate::Names;
 use crate::calls::Casts;
@@ -143,33 +141,21 @@ pub fn map_relations(
     if !lower.contains("regclass") && !TAKE_RELATION.iter().any(|f| lower.contains(f)) {
         return Ok(text.to_string());
     }
-    let tokens = isochrone_syntax::parse::tokenize(text)?;
-    let tokens: Vec<_> = tokens.into_iter().filter(|t| !matches!(t.token, Token::Whitespace(_))).collect();
-    let word = |at: Option<usize>| match at.and_then(|at| tokens.get(at)).map(|t| &t.token) {
-        Some(Token::Word(w)) => w.value.to_ascii_lowercase(),
-        _ => String::new(),
-    };
-    let is =
-        |at: Option<usize>, token: Token| at.and_then(|at| tokens.get(at)).is_some_and(|t| t.token == token);
-    let places = Places::new(text);
-    let (mut out, mut copied) = (String::new(), 0);
-    for (at, token) in tokens.iter().enumerate() {
-        let literal = match &token.token {
-            Token::SingleQuotedString(literal) | Token::EscapedStringLiteral(literal) => literal,
-            Token::DollarQuotedString(literal) => &literal.value,
-            _ => continue,
-        };
-        // 'x'::regclass, CAST('x' AS regclass), with or without pg_catalog
-        let cast = is(Some(at + 1), Token::DoubleColon) || word(Some(at + 1)) == "as";
+    let tokens = Vec::from_iter(isochrone_syntax::lexer::Lexer::new(text));
+let word = |at: Option<usize>| at.and_then(|at| tokens.get(at)).map_or(String::new(), |t| t.text.trim_matches('"').to_ascii_lowercase());
+let is = |at: Option<usize>, sign: &str| word(at) == sign;
+let (mut out, mut copied) = (String::new(), 0);
+for (at, token) in tokens.iter().enumerate().filter(|(_, t)| t.kind == isochrone_syntax::lexer::Kind::String) {
+let literal = &isochrone_syntax::lexer::unquote(*token)?;
+// 'x'::regclass, CAST('x' AS regclass), with or without pg_catalog
+        let cast = is(Some(at + 1), "::") || word(Some(at + 1)) == "as";
         let ty = if word(Some(at + 2)) == "pg_catalog" { at + 4 } else { at + 2 };
         let argument =
-            is(at.checked_sub(1), Token::LParen) && TAKE_RELATION.contains(&word(at.checked_sub(2)).as_str());
+            is(at.checked_sub(1), "(") && TAKE_RELATION.contains(&word(at.checked_sub(2)).as_str());
         if !(argument && !cast || cast && word(Some(ty)) == "regclass") {
             continue;
         }
-        let (Some(from), Some(to)) = (places.byte(token.span.start), places.byte(token.span.end)) else {
-            continue;
-        };
+        let std::ops::Range { start: from, end: to } = token.span().range();
         if let Some(new) = f(literal)? {
             out.push_str(&text[copied..from]);
             let cast = if cast { "" } else { "::regclass" };

@@ -8,7 +8,7 @@ use isochrone_catalog::snapshot::index_oid;
 use isochrone_catalog::stored::node;
 use isochrone_catalog::temporary::is_temporary;
 use isochrone_syntax::name::Name;
-use isochrone_syntax::parse::parse_expression;
+use isochrone_syntax::parser::parse_expression;
 use isochrone_types::Type;
 
 use crate::source::array;
@@ -133,8 +133,8 @@ pub(crate) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> R
 
 /// The name of an index's column that is an expression: that of the function, if it is a call.
 fn expression_name(text: &str) -> String {
-    let call = parse_expression(text).ok().and_then(|e| match &*e {
-        sqlparser::ast::Expr::Function(f) => Name::of(&f.name).ok(),
+    let call = parse_expression(text).ok().and_then(|e| match &e.kind {
+isochrone_syntax::ast::ExprKind::Call(call) => Some(Name::clone(&call.name)),
         _ => None,
     });
     call.map_or("expr".to_owned(), |f| f.name)

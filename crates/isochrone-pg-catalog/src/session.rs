@@ -10,7 +10,7 @@ use isochrone_catalog::session_objects::Position;
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::snapshot::index_oid;
 use isochrone_sched::SessionEntry;
-use isochrone_syntax::parse::tables::CURRENT_OF;
+use isochrone_plan::bind::CURSOR_POSITION;
 use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Encoding, EvalContext, Packed, Type};
 
@@ -103,7 +103,7 @@ pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
             };
             found(vec![], ty, true, true, Arc::new(call))
         }
-        (CURRENT_OF, 1) => {
+        (CURSOR_POSITION, 1) => {
             let call =
                 move |a: &[Datum], _: &EvalContext| Position::of(&shared, a[0].as_str().unwrap_or_default());
             found(vec![Type::Text], Type::Bytea, false, true, Arc::new(call))

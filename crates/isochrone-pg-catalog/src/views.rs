@@ -11,7 +11,7 @@ use isochrone_catalog::registry::Found;
 use isochrone_catalog::stored::map_relations;
 use isochrone_catalog::{Names, SessionView};
 use isochrone_plan::bind::view_target::is_updatable;
-use isochrone_syntax::lexer::Lexer;
+use isochrone_catalog::stored_tokens::Lexer;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Error, EvalContext, Type};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_syntax::lexer::Lexer;
+use crate::stored_tokens::Lexer;
 use isochrone_syntax::{compile, script};
 use isochrone_types::Volatility;
 
