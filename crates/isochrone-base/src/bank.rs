@@ -397,6 +397,7 @@ pub const BUGS: &[Bug] = &[
     bug("new-gateway-keeps-no-journal", "a gateway that starts does not look for slots", &["SIM45"]),
     bug("dead-span-not-cut", "scans still skip a deleted range after a row was written into it", &["DD3"]),
     bug("dead-span-hides-the-past", "a scan skips rows that were deleted after its snapshot", &["DD3"]),
+    bug("setval-repeated", "a statement that is retried sets its sequence again", &["SIM60"]),
 ];
 
 thread_local! {

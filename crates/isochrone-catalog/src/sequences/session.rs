@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
+use isochrone_base::bank;
 use isochrone_kv::BoxFuture;
 use isochrone_types::{Error, SqlState};
 
@@ -194,7 +195,8 @@ impl Sequences for SessionSequences {
         Box::pin(async move {
             let descriptor = self.descriptor(sequence)?;
             self.check_writable(&descriptor, "setval")?;
-            if self.with(|m| m.set_earlier.remove(&descriptor.counter)) != Some((value, called)) {
+            let earlier = self.with(|m| m.set_earlier.remove(&descriptor.counter));
+            if earlier != Some((value, called)) || bank::has("setval-repeated") {
                 self.node.set(&descriptor, value, called).await?;
             }
             self.with(|m| {

@@ -21,6 +21,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("recovery-commits-pushed", races::pushed_after_coordinator_died),
     ("sequence-lease-does-not-end", sequences::deposed_owner),
     ("deposed-owner-keeps-its-block", sequences::deposed_owner),
+    ("setval-repeated", sequences::retry_after_setval),
     ("later-decision-wins", commits::late_commit_answer),
     ("one-step-commit-leaves-no-record", commits::late_commit_answer),
     ("unknown-retried-under-a-new-id", commits::late_commit_answer),

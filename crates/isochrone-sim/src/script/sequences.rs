@@ -1,4 +1,4 @@
-//! A sequence changes its owner against the owner's will.
+//! A sequence keeps its guarantees when it loses its owner, and when a statement that set it is retried.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use isochrone_base::{NodeId, keyspace};
 
 use super::{Part, SET_UP_MAX, Stage};
 use crate::workload::sequence;
+use crate::workload::sql::Client;
 use crate::world::Found;
 
 type Drawing = Part<Result<(), Found>>;
@@ -26,15 +27,21 @@ fn draw(stage: &mut Stage, node: NodeId) -> Result<(), String> {
     finish(stage, drawing)
 }
 
+/// A cluster in which `creator` has created the sequence, and renews its schema lease at `leader`.
+fn open(seed: u64, creator: NodeId, leader: NodeId) -> Result<Stage, String> {
+    let mut stage = Stage::open(seed, false, [0; 3])?;
+    let gateway = stage.fleet.life(creator).ok_or("a node is down")?.gateway()?;
+    let created = stage.spawn(creator, |_| async move { sequence::set_up(&gateway).await });
+    finish(&mut stage, created)?;
+    stage.place(&[(keyspace::node_key(creator), leader)])?;
+    Ok(stage)
+}
+
 /// The owner has most of its block left when a node that cannot reach it takes over. The first keeps its schema lease,
 /// and must not go on in that block: neither at once, nor when it takes the sequence back (SIM61).
 pub fn deposed_owner(seed: u64) -> Result<(), String> {
     let [old, new, leader] = [1, 2, 3].map(NodeId);
-    let mut stage = Stage::open(seed, false, [0; 3])?;
-    let gateway = stage.fleet.life(old).ok_or("a node is down")?.gateway()?;
-    let created = stage.spawn(old, |_| async move { sequence::set_up(&gateway).await });
-    finish(&mut stage, created)?;
-    stage.place(&[(keyspace::node_key(old), leader)])?;
+    let mut stage = open(seed, old, leader)?;
 
     // A session that is open before the cut draws again when it is told to.
     let (go_on, told) = tokio::sync::oneshot::channel::<()>();
@@ -57,4 +64,30 @@ pub fn deposed_owner(seed: u64) -> Result<(), String> {
     stage.world.net.heal();
     stage.wait(Duration::from_secs(1))?;
     [new, leader, old].into_iter().try_for_each(|node| draw(&mut stage, node))
+}
+
+/// A statement loses its schema lease after `setval`, and another node draws meanwhile. The retry of the
+/// statement must not set the sequence back (SIM60).
+pub fn retry_after_setval(seed: u64) -> Result<(), String> {
+    /// Time enough to lose a schema lease and to get another.
+    const ATTEMPT: Duration = Duration::from_secs(25);
+    let [setter, other, leader] = [1, 2, 3].map(NodeId);
+    let mut stage = open(seed, setter, leader)?;
+
+    let (began, gateway) = (stage.now(), stage.fleet.life(setter).ok_or("a node is down")?.gateway()?);
+    let setting = stage.spawn(setter, |_| async move {
+        let sql = format!("SELECT setval('tickets', 1000), pg_sleep({})", ATTEMPT.as_secs());
+        Client::connect(&gateway.database).await?.run(&sql, &[]).await
+    });
+    stage.wait(Duration::from_secs(3))?;
+    draw(&mut stage, other)?;
+    stage.cut_off(setter, true);
+    stage.wait(ATTEMPT / 2)?;
+    stage.cut_off(setter, false);
+    stage.until(SET_UP_MAX, "the statement ends", |_| setting.is_done())?;
+    setting.take().expect("it is done").map_err(|error| format!("setval fails: {error}"))?;
+    if stage.now() - began < ATTEMPT * 3 / 2 {
+        return Err("the statement was not retried".to_owned());
+    }
+    [other, setter].into_iter().try_for_each(|node| draw(&mut stage, node))
 }
