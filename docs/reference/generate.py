@@ -26,6 +26,13 @@ HERE = Path(__file__).resolve().parent
 NOTICE = "<!-- Do not edit. Run `docs/reference/generate.py BINARY` to update this page. -->"
 # The caller's terminal width, time zone and PG* variables must not reach the pages.
 ENVIRONMENT = {"PATH": os.environ["PATH"], "ISOCHRONE_LOG": "error", "COLUMNS": "100"}
+# The contexts of pg_settings in which a client can change a setting, each with its restriction.
+SETTABLE = {
+    "user": "",
+    "superuser": "; superusers only",
+    "backend": "; at login only",
+    "superuser-backend": "; superusers only, at login",
+}
 
 
 def descriptions(section: str) -> dict[str, str]:
@@ -104,8 +111,40 @@ def commands(binary: Path) -> Iterator[str]:
     yield from command_help(binary, "isochrone")
 
 
+def shared_settings(rows: Iterable[Sequence[str]]) -> Iterator[str]:
+    applied, limited, ignored, fixed = (list[str]() for _ in range(4))
+    for name, value, context, meaning, limitation, values in rows:
+        shown = f"`{value}`" if value else "empty"
+        if context not in SETTABLE:
+            fixed.append(f"`{name}` ({shown}): {meaning}")
+            continue
+        item = f"`{name}` (default {shown}; {values}{SETTABLE[context]}): {meaning}"
+        if "no effect" in limitation:
+            ignored.append(item)
+        elif limitation:
+            limited.append(f"{item} {limitation}")
+        else:
+            applied.append(item)
+    for title, items in [
+        ("Settings that take effect", applied),
+        ("Settings with unsupported values", limited),
+        ("Settings without effect", ignored),
+        ("Read-only settings", fixed),
+    ]:
+        yield f"### {title}"
+        yield wrap(describe("introductions", title.lower()))
+        yield bullets(items)
+
+
 def settings(url: str) -> Iterator[str]:
-    rows = query(url, "SELECT name, current_setting(name), vartype, context FROM pg_settings ORDER BY 1")
+    rows = query(
+        url,
+        "SELECT name, current_setting(name), context, short_desc, extra_desc, CASE"
+        " WHEN vartype = 'enum' THEN array_to_string(enumvals, ', ')"
+        " WHEN min_val IS NULL THEN vartype"
+        " ELSE concat(vartype, ', ', min_val, ' to ', max_val, ' (' || unit || ')') END"
+        " FROM pg_settings ORDER BY lower(name)",
+    )
     reject_stale("session", (row[0] for row in rows))
     own = descriptions("session")
     yield "## Session settings specific to Isochrone"
@@ -119,14 +158,7 @@ def settings(url: str) -> Iterator[str]:
 
     yield "## Session settings shared with PostgreSQL"
     yield wrap(describe("introductions", "shared settings"))
-    yield table(
-        ["Setting", "Default", "Type", "Read-only"],
-        (
-            [f"`{name}`", f"`{value}`" if value else "empty", kind, "yes" if context == "internal" else "no"]
-            for name, value, kind, context in rows
-            if name not in own
-        ),
-    )
+    yield from shared_settings(row for row in rows if row[0] not in own)
 
 
 def system_tables(url: str) -> Iterator[str]:

@@ -19,7 +19,7 @@ use isochrone_kv::{KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
-use crate::settings::Settings;
+use crate::settings::{SEED, Settings};
 
 /// Settings with a default of their own; one more is refused with 54000.
 pub const DEFAULTS_MAX: usize = 1_000;
@@ -76,7 +76,9 @@ impl Change {
             Change::Set(name, value) => {
                 let mut settings = Settings::default();
                 settings.set(name, Some(value), false)?;
-                Change::Set(stored(name), settings.get(name)?)
+                let name = stored(name);
+                let value = if name == SEED { value.clone() } else { settings.get(&name)? };
+                Change::Set(name, value)
             }
             Change::Reset(name) => Change::Reset(stored(name)),
             Change::ResetAll => Change::ResetAll,

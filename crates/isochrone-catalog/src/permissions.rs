@@ -10,14 +10,11 @@ use isochrone_types::{Error, SqlState, Type};
 use crate::descriptor::TableDescriptor;
 use crate::grants::{Kind, bits};
 use crate::roles::{DATABASE_OWNER, MONITOR, READ_ALL_STATS, Roles, SIGNAL_BACKEND, SUPERUSER};
-use crate::settings::HISTORICAL_READS;
+use crate::settings::Settings;
 use crate::snapshot::PUBLIC_OID;
 use crate::store::FIRST_USER_OID;
 use crate::temporary::is_temporary;
 use crate::{CatalogSnapshot, Names};
-
-/// The settings that only a superuser may change.
-const SUPERUSER_SETTINGS: &[&str] = &["session_replication_role", "log_statement", HISTORICAL_READS];
 
 /// 42501.
 pub fn denied(message: impl Into<String>) -> Error {
@@ -194,9 +191,7 @@ impl Names {
 impl Roles {
     /// The role may change this setting.
     pub fn require_setting(&self, role: u32, name: &str) -> Result<(), Error> {
-        if SUPERUSER_SETTINGS.iter().any(|guarded| name.eq_ignore_ascii_case(guarded))
-            && !self.is_superuser(role)
-        {
+        if Settings::needs_superuser(name) && !self.is_superuser(role) {
             return Err(denied(format!("permission denied to set parameter \"{name}\""))
                 .with_detail("It needs SUPERUSER."));
         }

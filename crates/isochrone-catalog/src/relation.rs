@@ -120,7 +120,7 @@ pub trait CatalogView: Send + Sync {
     fn is_for_cursor(&self) -> bool {
         false
     }
-    /// The settings of the session: name, value.
+    /// The names and values of the settings that the session has changed.
     fn settings(&self) -> Vec<(String, String)> {
         Vec::new()
     }

@@ -10,7 +10,7 @@ use isochrone_log::slots::SessionSlots;
 use isochrone_types::Error;
 
 use crate::session_objects::Objects;
-use crate::settings::{Settings, UNCOMMITTED, isolation_name};
+use crate::settings::{Listed, SEED, Settings, UNCOMMITTED, isolation_name};
 use crate::{CatalogSnapshot, Names};
 
 /// What a transaction is like: the settings `transaction_isolation`, `transaction_read_only`, `transaction_deferrable`.
@@ -97,13 +97,18 @@ impl SessionShared {
         lock(&self.transaction).read_only
     }
 
-    /// All settings of the session: name, value.
-    pub fn settings(&self) -> Vec<(String, String)> {
-        let transaction = *self.transaction.lock().expect("no panic while the lock is held");
-        let mut all = self.settings.lock().expect("no panic while the lock is held").all();
-        for (name, value) in &mut all {
-            if let Some(now) = transaction.get(name) {
-                *value = now.to_string();
+    /// See [`Settings::changed`].
+    pub fn changed_settings(&self) -> Vec<(String, String)> {
+        lock(&self.settings).changed()
+    }
+
+    /// The rows of `pg_settings`, with the modes of the running transaction.
+    pub fn listed_settings(&self) -> Vec<Listed> {
+        let transaction = *lock(&self.transaction);
+        let mut all = lock(&self.settings).listed();
+        for listed in &mut all {
+            if let Some(now) = transaction.get(listed.name) {
+                (listed.value, listed.source) = (now.to_owned(), "override");
             }
         }
         all
@@ -165,6 +170,10 @@ impl SessionShared {
         // If the statement fails, the session must overwrite this copy.
         self.generation.store(u64::MAX, Ordering::Relaxed);
         let shown = settings.get(name)?;
+        // The seed has taken effect, and must not do so again when the statement ends.
+        if name.eq_ignore_ascii_case(SEED) {
+            return Ok(shown);
+        }
         self.changes.lock().expect("no panic while the lock is held").push((
             name.to_string(),
             value.map(str::to_owned),

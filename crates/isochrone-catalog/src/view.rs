@@ -146,6 +146,6 @@ impl CatalogView for SessionView {
     }
 
     fn settings(&self) -> Vec<(String, String)> {
-        self.shared.settings()
+        self.shared.changed_settings()
     }
 }

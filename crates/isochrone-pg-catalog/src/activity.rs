@@ -2,7 +2,7 @@
 
 use isochrone_base::NodeId;
 use isochrone_catalog::sessions::{self, Gathered};
-use isochrone_catalog::settings::Settings;
+use isochrone_catalog::settings::Listed;
 use isochrone_catalog::snapshot::index_oid;
 use isochrone_sched::SessionEntry;
 use isochrone_types::{Datum, Type, text};
@@ -25,16 +25,15 @@ impl Source<'_> {
 }
 
 pub(crate) fn pg_settings(s: &Source) -> Rows {
-    let row = |(name, value): (String, String)| {
-        let (kind, default) = (Settings::listed(&name)?, Settings::default_of(&name)?);
-        Some(row!(s; name: name, setting: kind.in_unit(&value), unit: kind.unit, vartype: kind.ty,
-            category: "Isochrone", short_desc: "", context: if kind.fixed { "internal" } else { "user" },
-            source: if kind.fixed || value == default { "default" } else { "session" },
-            min_val: kind.range.map(|r| r.0.to_string()), max_val: kind.range.map(|r| r.1.to_string()),
-            enumvals: kind.choices.map(|all| crate::source::array(Type::Text, all.iter().copied())),
-            boot_val: kind.in_unit(default), reset_val: kind.in_unit(default), pending_restart: false))
+    let row = |setting: Listed| {
+        let (min, max) = setting.range.unzip();
+        row!(s; name: setting.name, setting: setting.value, unit: setting.unit, vartype: setting.ty,
+            category: setting.category, short_desc: setting.description, extra_desc: setting.limitation,
+            context: setting.context, source: setting.source, min_val: min, max_val: max,
+            enumvals: setting.choices.map(|all| crate::source::array(Type::Text, all.iter().copied())),
+            boot_val: setting.default, reset_val: setting.reset_value, pending_restart: false)
     };
-    Ok(s.context.catalog.settings().into_iter().filter_map(row).collect())
+    Ok(s.context.catalog.session().into_iter().flat_map(|shared| shared.listed_settings()).map(row).collect())
 }
 
 pub(crate) async fn pg_stat_activity(s: &Source<'_>) -> Rows {

@@ -176,6 +176,13 @@ pub struct Settings {
     pub seed: Arc<std::sync::atomic::AtomicU64>,
 }
 
+impl Settings {
+    /// Makes `random()` repeatable, for `setseed` and SET SEED.
+    pub fn set_seed(&self, seed: f64) {
+        self.seed.store(!seed.to_bits(), std::sync::atomic::Ordering::Relaxed);
+    }
+}
+
 impl Default for Settings {
     fn default() -> Settings {
         Settings {

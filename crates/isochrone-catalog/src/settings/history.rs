@@ -5,13 +5,10 @@
 
 use isochrone_types::Error;
 
-use super::Settings;
+use super::{HISTORICAL_READS, Settings};
 use crate::CatalogSnapshot;
 use crate::permissions::denied;
 use crate::roles::PUBLIC;
-
-/// The setting that lets a role read the past.
-pub const HISTORICAL_READS: &str = "allow_historical_reads";
 
 /// Whether the most specific default for this role says `off`.
 fn is_off_for(catalog: &CatalogSnapshot, role: u32) -> bool {

@@ -1,52 +1,94 @@
 //! A setting as `pg_settings` describes it.
 
-use super::{Kind, SETTINGS, Settings, parse_ms};
+use super::definition::{Context, Effect, Kind, Setting};
+use super::units::{parse_integer, parse_real, show_real};
+use super::{Settings, table};
 
-/// What kind of value a setting has.
+/// A row of `pg_settings`. Numbers are bare, and count the setting's unit.
 pub struct Listed {
+    /// The name.
+    pub name: &'static str,
+    /// The value that holds now.
+    pub value: String,
+    /// The value that RESET goes back to.
+    pub reset_value: String,
+    /// The built-in default.
+    pub default: String,
+    /// `default`, or `session` if anything has set another value.
+    pub source: &'static str,
+    /// The heading that it is listed under.
+    pub category: &'static str,
+    /// What it means.
+    pub description: &'static str,
+    /// Says so if the setting has no effect, or if only some values are supported.
+    pub limitation: Option<String>,
+    /// Who may change it and when.
+    pub context: &'static str,
     /// `bool`, `integer`, `real`, `enum` or `string`.
     pub ty: &'static str,
-    /// Of a duration.
+    /// The unit of memory or time.
     pub unit: Option<&'static str>,
-    /// The least and the greatest integer.
-    pub range: Option<(i64, i64)>,
+    /// The least and the greatest number.
+    pub range: Option<(String, String)>,
     /// The values of an enum.
     pub choices: Option<&'static [&'static str]>,
-    /// It cannot be set.
-    pub fixed: bool,
-}
-
-impl Listed {
-    /// A value as a number of the unit, if there is one.
-    pub fn in_unit(&self, value: &str) -> String {
-        self.unit.and(parse_ms(value)).map_or_else(|| value.to_owned(), |ms| ms.to_string())
-    }
 }
 
 impl Settings {
-    /// `None` for a name that a session made up.
-    pub fn listed(name: &str) -> Option<Listed> {
-        let setting = SETTINGS.iter().find(|s| s.name == name)?;
-        let plain = Listed {
-            ty: "string",
-            unit: None,
-            range: None,
-            choices: None,
-            fixed: setting.kind == Kind::Fixed,
-        };
-        Some(match setting.kind {
-            Kind::Int { min, max } => Listed { ty: "integer", range: Some((min, max)), ..plain },
-            Kind::Duration => {
-                Listed { ty: "integer", unit: Some("ms"), range: Some((0, i32::MAX.into())), ..plain }
-            }
-            Kind::Tcp(unit) => {
-                Listed { ty: "integer", unit: unit.name(), range: Some((0, i32::MAX.into())), ..plain }
-            }
-            Kind::Float => Listed { ty: "real", ..plain },
-            Kind::Enum(choices) => Listed { ty: "enum", choices: Some(choices), ..plain },
-            _ if matches!(setting.default, "on" | "off") => Listed { ty: "bool", ..plain },
-            _ if setting.default.parse::<i64>().is_ok() => Listed { ty: "integer", ..plain },
-            _ => plain,
-        })
+    /// The rows of `pg_settings`, sorted by name.
+    pub fn listed(&self) -> Vec<Listed> {
+        let shown = table::ALL.iter().filter(|(setting, _)| !setting.is_hidden);
+        shown.map(|(setting, category)| self.describe(setting, category)).collect()
     }
+
+    fn describe(&self, setting: &Setting, category: &'static str) -> Listed {
+        let (ty, range, choices) = match setting.kind {
+            Kind::Bool => ("bool", None, None),
+            Kind::Integer { min, max } => ("integer", Some((min.to_string(), max.to_string())), None),
+            Kind::Real { min, max } => ("real", Some((show_real(min, None), show_real(max, None))), None),
+            Kind::Enum(words) => ("enum", None, Some(words)),
+            Kind::String => ("string", None, None),
+        };
+        let value = self.value(setting);
+        let is_default = value == setting.default || setting.require_changeable(true).is_err();
+        Listed {
+            name: setting.name,
+            value: in_unit(setting, value),
+            reset_value: in_unit(
+                setting,
+                self.initial.get(setting.name).map_or(setting.default, String::as_str),
+            ),
+            default: in_unit(setting, setting.default),
+            source: if is_default { "default" } else { "session" },
+            category,
+            description: setting.description,
+            limitation: match setting.effect {
+                Effect::Applied => None,
+                Effect::Ignored => Some("It has no effect in Isochrone.".to_owned()),
+                Effect::Only(values) => Some(format!("Isochrone supports only '{}'.", values.join("', '"))),
+            },
+            context: match setting.context {
+                Context::User => "user",
+                Context::Superuser => "superuser",
+                Context::Backend => "backend",
+                Context::SuperuserBackend => "superuser-backend",
+                Context::Sighup => "sighup",
+                Context::Postmaster => "postmaster",
+                Context::Internal => "internal",
+            },
+            ty,
+            unit: setting.unit.map(|unit| unit.name),
+            range,
+            choices,
+        }
+    }
+}
+
+fn in_unit(setting: &Setting, shown: &str) -> String {
+    let number = match (setting.kind, setting.unit) {
+        (_, None) => None,
+        (Kind::Real { .. }, unit) => parse_real(shown, unit).ok().map(|number| show_real(number, None)),
+        (_, unit) => parse_integer(shown, unit).ok().map(|number| number.to_string()),
+    };
+    number.unwrap_or_else(|| shown.to_owned())
 }

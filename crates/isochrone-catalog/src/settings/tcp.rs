@@ -1,38 +1,10 @@
-//! The settings of a client's socket. As in PostgreSQL, 0 selects the default, and SHOW gives the value in
-//! effect as a bare number.
+//! The settings of a client's socket.
 
 use std::time::Duration;
 
 use isochrone_env::tcp::Timeouts;
 
-use super::{Settings, parse_ms};
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Unit {
-    Probes,
-    Seconds,
-    Milliseconds,
-}
-
-impl Unit {
-    pub fn name(self) -> Option<&'static str> {
-        match self {
-            Unit::Probes => None,
-            Unit::Seconds => Some("s"),
-            Unit::Milliseconds => Some("ms"),
-        }
-    }
-
-    /// The value in this unit, lowered to the most that Linux takes.
-    pub fn parse(self, value: &str) -> Option<i64> {
-        let (number, is_bare) = (parse_ms(value)?, value.trim().parse::<f64>().is_ok());
-        match self {
-            Unit::Probes => is_bare.then_some(number.min(127)),
-            Unit::Seconds => Some(if is_bare { number } else { (number + 500) / 1_000 }.min(32_767)),
-            Unit::Milliseconds => Some(number),
-        }
-    }
-}
+use super::Settings;
 
 impl Settings {
     /// When the session's client counts as gone.

@@ -116,6 +116,7 @@ impl Settings {
         roles.require_setting(self.role(), name)?;
         self.admit_role(roles, name, value)?;
         self.set(name, value, local)?;
+        self.apply_seed(name, value);
         if oid_key(name) == Some(SESSION_OID) {
             self.set("role", Some("none"), local)?;
         }

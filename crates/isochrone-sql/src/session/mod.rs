@@ -255,7 +255,13 @@ impl Session {
     pub fn set_at_login(&mut self, name: &str, value: &str) -> Result<(), Error> {
         self.names().require_setting(name)?;
         let Err(error) = self.set_initial(name, value) else { return Ok(()) };
-        if ![SqlState::FEATURE_NOT_SUPPORTED, SqlState::UNDEFINED_OBJECT].contains(&error.sqlstate) {
+        let changes_meaning = matches!(
+            Settings::canonical_name(name),
+            Some("array_nulls" | "standard_conforming_strings" | "transform_null_equals")
+        );
+        if changes_meaning
+            || ![SqlState::FEATURE_NOT_SUPPORTED, SqlState::UNDEFINED_OBJECT].contains(&error.sqlstate)
+        {
             return Err(error);
         }
         let used = self.settings.get_opt(name).map(|v| format!("; it stays \"{v}\"")).unwrap_or_default();

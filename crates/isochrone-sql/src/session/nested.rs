@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::Names;
 use isochrone_catalog::routines::call::Call;
-use isochrone_catalog::settings::{Definer, parse_bool};
+use isochrone_catalog::settings::{self, Definer, parse_bool};
 use isochrone_catalog::variables::Variables;
 use isochrone_exec::host::Running;
 use isochrone_exec::{Cursor, ExecContext, Host, HostSession, RunOutcome};
@@ -130,7 +130,7 @@ impl Session {
         }
         for (name, value) in &routine.config {
             let old = self.settings.get_opt(name);
-            if old.as_ref() != Some(value) {
+            if old.as_ref() != Some(value) && !settings::Settings::is_obsolete(name, value) {
                 self.set_to(name, Some(value), true)?;
             }
             settings.push((name.clone(), old));

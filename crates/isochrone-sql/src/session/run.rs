@@ -547,9 +547,12 @@ impl Session {
                 "COMMIT AND CHAIN can only be used in transaction blocks",
             ));
         }
+        let modes = self.block.characteristics(&self.settings);
         Ok(Some(Modes {
-            isolation: Some(self.block.isolation(&self.settings)),
-            read_only: Some(self.block.read_only(&self.settings)),
+            isolation: Some(modes.isolation),
+            uncommitted: modes.uncommitted,
+            read_only: Some(modes.read_only),
+            deferrable: Some(modes.deferrable),
             ..Modes::default()
         }))
     }

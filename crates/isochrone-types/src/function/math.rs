@@ -400,7 +400,7 @@ fn set_seed(a: &[Datum], c: &crate::EvalContext<'_>) -> Result<Datum> {
             "setseed parameter {seed} is out of allowed range [-1,1]"
         )));
     }
-    c.settings.seed.store(!seed.to_bits(), Relaxed);
+    c.settings.set_seed(seed);
     Ok(Datum::text(""))
 }
 

@@ -60,6 +60,11 @@ async fn partitions() {
 }
 
 #[tokio::test]
+async fn settings() {
+    replay("definitions/settings", "serializable").await;
+}
+
+#[tokio::test]
 async fn columns() {
     replay("definitions/columns", "serializable").await;
 }

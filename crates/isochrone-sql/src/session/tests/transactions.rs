@@ -162,7 +162,7 @@ async fn settings_roll_back() {
         SET
         SET
         columns: work_mem
-        8192
+        8MB
         SHOW
         ROLLBACK
         > show timezone

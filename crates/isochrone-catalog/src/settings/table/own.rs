@@ -1,0 +1,32 @@
+//! The settings that PostgreSQL does not have.
+
+use crate::settings::checks;
+use crate::settings::definition::Context::Superuser;
+use crate::settings::definition::{Category, MAX, Setting, boolean, choice, integer, string};
+use crate::settings::units::Unit;
+
+/// The setting that lets a role read the past.
+pub const HISTORICAL_READS: &str = "allow_historical_reads";
+
+pub(super) const CATEGORIES: &[Category] = &[("Isochrone", ISOCHRONE)];
+
+const ISOCHRONE: &[Setting] = &[
+    integer("admission_timeout", "10s", 0..=MAX, "How long a transaction may queue during overload.")
+        .unit(Unit::MILLISECONDS),
+    boolean(HISTORICAL_READS, "on", "Whether the role may read old row versions.").context(Superuser),
+    string("disabled_planner_rules", "", "The rewrite rules that are turned off.")
+        .check(checks::planner_rules),
+    integer("max_slot_retention", "3d", 0..=MAX, "How far a new slot may lag and still retain history.")
+        .unit(Unit::MILLISECONDS),
+    integer("max_slot_retention_size", "-1", -1..=MAX, "How much data growth a new slot may cause.")
+        .unit(Unit::KILOBYTES)
+        .bare(),
+    integer("pushdown_after_rows", "128", 0..=MAX, "How many rows a scan reads before pushdown starts."),
+    string("read_freshness", "strong", "How stale reads may be.").check(checks::freshness),
+    choice(
+        "transaction_consistency",
+        "causal",
+        &["causal", "external"],
+        "The order that holds between sessions.",
+    ),
+];
