@@ -236,7 +236,13 @@ pub fn aggregate(name: &str, args: &[Type]) -> Result<Option<AggregateSpec>> {
             let (object, binary) = (name.contains("object"), name.starts_with("jsonb"));
             let types = args
                 .iter()
-                .map(|t| if *t == Type::Unknown || t.is_reg() { Type::Text } else { *t })
+                .map(|t| {
+                    if matches!(t, Type::Unknown | Type::InternalChar) || t.is_reg() {
+                        Type::Text
+                    } else {
+                        *t
+                    }
+                })
                 .collect();
             (args.len() == 1 + usize::from(object)).then_some((
                 types,
@@ -512,7 +518,7 @@ impl AggState {
                 }
             },
             (Kind::Spread { .. }, Datum::Numeric(v)) => {
-                let square = v.mul(v)?;
+                let square = v.mul_exact(v)?;
                 match &mut self.acc {
                     Acc::Squares(s) => **s = (s.0.add(v)?, s.1.add(&square)?),
                     acc => *acc = Acc::Squares(Box::new((v.clone(), square))),
@@ -661,7 +667,7 @@ fn numeric_spread(n: i64, sum: &Numeric, squares: &Numeric, sample: bool, root: 
         return Ok(Datum::Numeric(Numeric::NAN));
     }
     let count = Numeric::from(n);
-    let top = count.mul(squares)?.sub(&sum.mul(sum)?)?;
+    let top = count.mul_exact(squares)?.sub(&sum.mul_exact(sum)?)?;
     if top.signum() <= 0 {
         return Ok(Datum::Numeric(Numeric::ZERO));
     }

@@ -44,7 +44,7 @@ pub fn parse_binary(ty: &Type, bytes: &[u8], settings: &Settings) -> Result<Datu
         Type::Name => Datum::text(cast::truncate_name(&decode(bytes)?)),
         Type::InternalChar => {
             let [b] = fixed::<1>(ty, bytes)?;
-            Datum::text(if b == 0 { String::new() } else { (b as char).to_string() })
+            crate::internal_char::from_byte(b)
         }
         Type::Bytea => Datum::Bytes(bytes.into()),
         Type::Numeric(m) => {
@@ -276,9 +276,7 @@ pub fn write_binary(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec
         Datum::Float4(v) => out.extend_from_slice(&v.to_be_bytes()),
         Datum::Float8(v) => out.extend_from_slice(&v.to_be_bytes()),
         Datum::Numeric(n) => write_numeric(n, out),
-        Datum::Text(s) if *ty == Type::InternalChar => {
-            out.push(s.chars().next().map_or(0, |c| c as u32 as u8))
-        }
+        Datum::Text(s) if *ty == Type::InternalChar => out.push(crate::internal_char::to_byte(s)),
         Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) => {
             out.extend_from_slice(s.as_bytes());
             settings.client_encoding.encode_tail(out, from)?;

@@ -7,8 +7,9 @@ use crate::array::Items;
 use crate::datetime::{self, DAY_MICROS, parse_interval::cut_interval, round_micros, round_stamp};
 use crate::datum::{DATE_INFINITY, DATE_NEG_INFINITY};
 use crate::error::{Error, Result, SqlState};
+use crate::internal_char;
 use crate::json::Kind;
-use crate::text::{NAME_BYTES_MAX, first_char, parse_text, try_to_text};
+use crate::text::{NAME_BYTES_MAX, parse_text, try_to_text};
 use crate::work::admit;
 use crate::{Category, Datum, Interval, Numeric, Settings, Type};
 
@@ -304,6 +305,12 @@ pub fn cast(
     admit(datum.extent() + 2 * padding, settings)?;
     let zone = &settings.time_zone;
     Ok(match (&datum, *to) {
+        (Datum::Text(s), Type::Int4) if *from == Type::InternalChar => {
+            Datum::Int4(internal_char::to_byte(s).cast_signed().into())
+        }
+        (Datum::Text(s), _) if *from == Type::InternalChar => {
+            return cast(Datum::text(internal_char::shown(s)), &Type::Text, to, context, settings);
+        }
         (Datum::Citext(s), _) => return cast(Datum::Text(s.clone()), &Type::Text, to, context, settings),
         (Datum::Bits(s), Type::Bit(_) | Type::Varbit(_)) => crate::bits::fit(s, *to, context)?,
         (Datum::Text(s) | Datum::Bpchar(s), Type::Bit(Some(_)) | Type::Varbit(Some(_))) => {
@@ -360,10 +367,6 @@ pub fn cast(
                 Datum::text(truncate_name(s))
             }
         }
-        (Datum::Text(s), Type::InternalChar) => Datum::text(first_char(s)),
-        (Datum::Text(s), Type::Int4) if *from == Type::InternalChar => {
-            Datum::Int4(s.chars().next().map_or(0, |c| c as i32))
-        }
         (Datum::Text(s), _) => return parse_text(to, s, settings),
         (Datum::Bpchar(s), Type::Char(_)) => {
             if *to == Type::Char(None) {
@@ -386,7 +389,7 @@ pub fn cast(
         (Datum::Int4(v), Type::Bool) => Datum::Bool(*v != 0),
         (Datum::Int4(v), Type::InternalChar) => {
             let b = i8::try_from(*v).map_err(|_| Error::out_of_range("\"char\""))? as u8;
-            Datum::text(if b == 0 { String::new() } else { (b as char).to_string() })
+            internal_char::from_byte(b)
         }
         (Datum::Oid(_), Type::Oid | reg_types!()) => datum,
         (Datum::Oid(v), Type::Int4) => Datum::Int4(*v as i32),

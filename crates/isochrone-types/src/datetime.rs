@@ -8,7 +8,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::types::SECOND_DIGITS_MAX;
 pub use zone::TimeZone;
 
-mod abbreviations;
+pub(crate) mod abbreviations;
 pub(crate) mod fields;
 pub(crate) mod format;
 pub(crate) mod interval;

@@ -376,6 +376,32 @@ fn compare_other(a: &Datum, b: &Datum) -> Ordering {
     }
 }
 
+/// Are these values equal in pairs, and also written alike? `2.5` and `2.50` are only equal.
+pub fn are_identical(a: &[Datum], b: &[Datum]) -> bool {
+    a == b && a.iter().zip(b).all(is_written_alike)
+}
+
+/// The two values are equal.
+fn is_written_alike(pair: (&Datum, &Datum)) -> bool {
+    match pair {
+        (Datum::Float4(x), Datum::Float4(y)) => x.is_nan() || x.to_bits() == y.to_bits(),
+        (Datum::Float8(x), Datum::Float8(y)) => x.is_nan() || x.to_bits() == y.to_bits(),
+        (Datum::Numeric(x), Datum::Numeric(y)) => x.scale() == y.scale(),
+        (Datum::Interval(x), Datum::Interval(y)) => (x.months, x.days) == (y.months, y.days),
+        (Datum::Bpchar(x), Datum::Bpchar(y))
+        | (Datum::Citext(x), Datum::Citext(y))
+        | (Datum::Jsonb(x), Datum::Jsonb(y)) => x == y,
+        (Datum::Array(x), Datum::Array(y)) => x.items.iter().zip(&y.items).all(is_written_alike),
+        (Datum::Record(x), Datum::Record(y)) => x.values().iter().zip(y.values()).all(is_written_alike),
+        (Datum::Ranges(x), Datum::Ranges(y)) => {
+            let [x, y] =
+                [x, y].map(|r| r.spans.iter().flat_map(|span| [span.lower.value(), span.upper.value()]));
+            x.zip(y).all(is_written_alike)
+        }
+        _ => true,
+    }
+}
+
 /// Adds a value to a hash so that values which [`compare`] equal, of one type, hash alike: also across integer widths
 /// and across float widths.
 pub fn hash(d: &Datum, h: &mut impl Hasher) {

@@ -319,6 +319,13 @@ impl Error {
         }))
     }
 
+    /// Adds an outer line to the context.
+    pub fn within(mut self, place: &str) -> Error {
+        self.context =
+            Some(self.context.take().map_or_else(|| place.to_owned(), |inner| inner + "\n" + place));
+        self
+    }
+
     /// Adds a detail.
     pub fn with_detail(mut self, detail: impl Into<String>) -> Error {
         self.0.detail = Some(detail.into());

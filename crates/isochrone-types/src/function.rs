@@ -43,6 +43,7 @@ pub use regexp::regexp_matches;
 use registry::{P, Sig};
 pub use strings::RESERVED;
 pub(crate) use strings::lower;
+pub(crate) use to_char::read_standard;
 pub use unicode::unescape_unicode;
 
 /// Longest string that a function makes, in bytes. More is 54000.
@@ -216,8 +217,12 @@ fn finish(sig: &Sig, args: &[Type]) -> Option<ResolvedFunction> {
             P::T(t) if t == given.base() => given,
             P::T(t) => t,
             P::Any | P::NonArray => {
-                // The value of a `regclass` does not tell that it is shown as a name.
-                if given == Type::Unknown || given.is_reg() { Type::Text } else { given }
+                // The value of a `regclass` or `"char"` does not tell how it is shown.
+                if matches!(given, Type::Unknown | Type::InternalChar) || given.is_reg() {
+                    Type::Text
+                } else {
+                    given
+                }
             }
             P::Element | P::Enum => element?,
             P::Array => element?.array_of()?,

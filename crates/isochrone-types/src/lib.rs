@@ -47,6 +47,7 @@ pub mod error;
 pub mod fit;
 pub mod function;
 pub mod inet;
+mod internal_char;
 pub mod inverted;
 pub mod json;
 pub mod key;
@@ -56,6 +57,7 @@ pub mod planner;
 #[cfg(test)]
 mod proptests;
 pub mod pushdown;
+pub mod random;
 pub mod range;
 pub mod record;
 mod regex;

@@ -465,13 +465,13 @@ impl Numeric {
     /// The largest integer not above.
     pub fn floor(&self) -> Numeric {
         let t = self.trunc(0);
-        if self.signum() < 0 && t != *self { t.sub(&Numeric::ONE).unwrap_or(t) } else { t }
+        if self.signum() < 0 && t != *self { t.step(-1) } else { t }
     }
 
     /// The smallest integer not below.
     pub fn ceil(&self) -> Numeric {
         let t = self.trunc(0);
-        if self.signum() > 0 && t != *self { t.add(&Numeric::ONE).unwrap_or(t) } else { t }
+        if self.signum() > 0 && t != *self { t.step(1) } else { t }
     }
 
     /// The value without zeros at the end of its fraction.

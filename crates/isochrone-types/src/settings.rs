@@ -172,14 +172,14 @@ pub struct Settings {
     pub memory: Arc<Budget>,
     /// Where names of objects and labels of enums are looked up.
     pub catalog: crate::catalog::CurrentCatalog,
-    /// After `setseed`, the state of `random()`; 0 before. Keys and UUIDs never come from it.
-    pub seed: Arc<std::sync::atomic::AtomicU64>,
+    /// After `setseed`, the state of `random()`. Keys and UUIDs never come from it.
+    pub seed: Arc<crate::random::Seeded>,
 }
 
 impl Settings {
     /// Makes `random()` repeatable, for `setseed` and SET SEED.
     pub fn set_seed(&self, seed: f64) {
-        self.seed.store(!seed.to_bits(), std::sync::atomic::Ordering::Relaxed);
+        self.seed.start(seed);
     }
 }
 

@@ -10,7 +10,7 @@ use crate::datetime::{format, parse, parse_interval, round_micros, round_stamp};
 use crate::error::{Error, Result, SqlState};
 use crate::settings::{ByteaOutput, Settings};
 use crate::work::{STEP_BYTES, Text, admit, reserve};
-use crate::{CastContext, Datum, Numeric, Type, array};
+use crate::{CastContext, Datum, Numeric, Type, array, internal_char};
 
 /// Longest `name`, in bytes.
 pub const NAME_BYTES_MAX: usize = 63;
@@ -39,13 +39,7 @@ pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
             cast::fit_string(checked_text(text)?, ty, CastContext::Assignment)?
         }
         Type::Name => Datum::text(cast::truncate_name(checked_text(text)?)),
-        Type::InternalChar => match *text.as_bytes() {
-            [b'\\', a @ b'0'..=b'1', b @ b'0'..=b'7', c @ b'0'..=b'7'] => {
-                let code = (a - b'0') << 6 | (b - b'0') << 3 | (c - b'0');
-                Datum::text(if code == 0 { String::new() } else { char::from(code).to_string() })
-            }
-            _ => Datum::text(first_char(checked_text(text)?)),
-        },
+        Type::InternalChar => internal_char::parse(checked_text(text)?),
         Type::Bytea => Datum::Bytes(parse_bytea(text, settings)?.into()),
         Type::Date => Datum::Date(parse::parse_date(text, settings)?),
         Type::Time(p) => Datum::Time(round_micros(parse::parse_time(text, settings)?, p)),
@@ -120,14 +114,6 @@ pub(crate) fn check_input_length(ty: &Type, bytes: usize) -> Result<()> {
         format!("input for type {ty} has at most {BYTES_MAX} bytes"),
     ))
 }
-/// The first character, or nothing.
-pub(crate) fn first_char(s: &str) -> &str {
-    match s.char_indices().nth(1) {
-        Some((i, _)) => &s[..i],
-        None => s,
-    }
-}
-
 pub(crate) fn parse_regtype(text: &str) -> Result<u32> {
     let lower = text.trim().to_ascii_lowercase();
     let name = match lower.split_once('(') {
@@ -333,6 +319,9 @@ pub fn write_text(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u
         Datum::Float4(v) => write_f32(*v, settings.extra_float_digits, out),
         Datum::Float8(v) => write_f64(*v, settings.extra_float_digits, out),
         Datum::Numeric(n) => n.write(out),
+        Datum::Text(s) if matches!(ty, Type::InternalChar) => {
+            out.extend_from_slice(internal_char::shown(s).as_bytes())
+        }
         Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) | Datum::Jsonb(s) => {
             out.extend_from_slice(s.as_bytes())
         }

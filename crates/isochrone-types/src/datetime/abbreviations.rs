@@ -14,7 +14,7 @@ pub(crate) enum Abbreviation {
 use Abbreviation::{Offset, Zone};
 
 /// Sorted by name, in lower case.
-const TABLE: &[(&str, Abbreviation)] = &[
+pub(crate) const TABLE: &[(&str, Abbreviation)] = &[
     ("acdt", Offset(37800, true)),
     ("acsst", Offset(37800, true)),
     ("acst", Offset(34200, false)),

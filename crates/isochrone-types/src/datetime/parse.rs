@@ -684,8 +684,9 @@ impl<'a> Reader<'a> {
         let dst = has(part::DST) && !matches!(zone, Some(Zone::Offset(_)));
         // A place whose clocks change needs a day to have an offset.
         let undated = matches!(&zone, Some(Zone::Named(z)) if z.fixed_offset().is_none()) && !has(part::DATE);
-        // Part of a date says too little about the session's zone.
-        let some_date = self.known & part::DATE != 0 && !has(part::DATE) && zone.is_none();
+        // Part of a date says too little about the session's zone, or an abbreviation that has moved.
+        let some_date =
+            self.known & part::DATE != 0 && !has(part::DATE) && matches!(zone, None | Some(Zone::Moving(_)));
         if !has(needed) || dst || undated || some_date {
             return Err(Fail::Format);
         }

@@ -202,19 +202,24 @@ const _: () = assert!(FAR_DAYS / 366 + 2000 + 400 < 9999);
 impl Abbreviation {
     /// Seconds east of Greenwich at a time, on the clocks of the place or of Greenwich.
     pub(crate) fn offset(self, ts: i64, local: bool) -> i32 {
+        self.meaning(ts, local).0
+    }
+
+    /// That offset, and whether it is summer time.
+    pub(crate) fn meaning(self, ts: i64, local: bool) -> (i32, bool) {
         let name = match self {
-            Abbreviation::Offset(s, _) => return s,
+            Abbreviation::Offset(s, is_dst) => return (s, is_dst),
             Abbreviation::Zone(name) => name,
         };
-        let Some(zone) = TimeZone::named(name) else { return 0 };
+        let Some(zone) = TimeZone::named(name) else { return (0, false) };
         let here = if local { zone.offset_at_local(ts) } else { zone.offset_at(ts) };
         let at = if local { ts.saturating_sub(here as i64 * SECOND_MICROS) } else { ts };
-        let Rule::Zone(rules) = &zone.rule else { return here };
+        let Rule::Zone(rules) = &zone.rule else { return (here, false) };
         let wanted = |a: &str| abbreviation(&a.to_ascii_lowercase()) == Some(self);
         let at = moment(at);
         let now = rules.to_offset_info(at);
         if wanted(now.abbreviation()) {
-            return now.offset().seconds();
+            return (now.offset().seconds(), now.dst().is_dst());
         }
         // What the name meant last, or first.
         rules
@@ -222,7 +227,7 @@ impl Abbreviation {
             .chain(rules.following(at))
             .take(CHANGES_MAX)
             .find(|t| wanted(t.abbreviation()))
-            .map_or(here, |t| t.offset().seconds())
+            .map_or((here, now.dst().is_dst()), |t| (t.offset().seconds(), t.dst().is_dst()))
     }
 }
 

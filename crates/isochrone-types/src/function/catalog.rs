@@ -47,6 +47,12 @@ pub(super) const SETS: &[SetSig] = &[
         &[("name", TEXT), ("abbrev", TEXT), ("utc_offset", INTERVAL), ("is_dst", BOOL)],
         zones,
     ),
+    SetSig(
+        "pg_timezone_abbrevs",
+        &[],
+        &[("abbrev", TEXT), ("utc_offset", INTERVAL), ("is_dst", BOOL)],
+        abbreviations,
+    ),
 ];
 
 fn keywords(_: &[Datum], _: &EvalContext<'_>) -> Result<SetRows> {
@@ -81,6 +87,15 @@ fn zones(_: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
             Datum::Interval(offset),
             info.dst().is_dst().into(),
         ])
+    })))
+}
+
+fn abbreviations(_: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
+    let now = c.statement_time;
+    Ok(rows(crate::datetime::abbreviations::TABLE.iter().map(move |(name, abbreviation)| {
+        let (east, is_dst) = abbreviation.meaning(now, false);
+        let offset = Interval { months: 0, days: 0, micros: i64::from(east) * 1_000_000 };
+        [name.to_ascii_uppercase().into(), Datum::Interval(offset), is_dst.into()]
     })))
 }
 

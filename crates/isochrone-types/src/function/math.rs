@@ -1,7 +1,6 @@
 //! Mathematical functions, and random values.
 
 use std::f64::consts::FRAC_PI_4;
-use std::sync::atomic::Ordering::Relaxed;
 
 use super::args::*;
 use super::numbers::*;
@@ -279,14 +278,14 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("abs", &[NUM], NUM, abs_numeric),
     sig("abs", &[F4], F4, abs_float4),
     sig("abs", &[F8], F8, abs_float8),
-    sig("ceil", &[NUM], NUM, num_fn!(|x| x.ceil())),
+    sig("ceil", &[NUM], NUM, num_fn!(|x| x.ceil().checked()?)),
     sig("ceil", &[F8], F8, float_fn!(|x| x.ceil())),
-    sig("ceiling", &[NUM], NUM, num_fn!(|x| x.ceil())),
+    sig("ceiling", &[NUM], NUM, num_fn!(|x| x.ceil().checked()?)),
     sig("ceiling", &[F8], F8, float_fn!(|x| x.ceil())),
-    sig("floor", &[NUM], NUM, num_fn!(|x| x.floor())),
+    sig("floor", &[NUM], NUM, num_fn!(|x| x.floor().checked()?)),
     sig("floor", &[F8], F8, float_fn!(|x| x.floor())),
-    sig("round", &[NUM], NUM, num_fn!(|x| x.round(0))),
-    sig("round", &[NUM, I4], NUM, |a, _| Ok(Datum::Numeric(numeric(&a[0])?.round(int4(&a[1])?)))),
+    sig("round", &[NUM], NUM, num_fn!(|x| x.round(0).checked()?)),
+    sig("round", &[NUM, I4], NUM, |a, _| Ok(numeric(&a[0])?.round(int4(&a[1])?).checked()?.into())),
     sig("round", &[F8], F8, float_fn!(|x| x.round_ties_even())),
     sig("trunc", &[NUM], NUM, num_fn!(|x| x.trunc(0))),
     sig("trunc", &[NUM, I4], NUM, |a, _| Ok(Datum::Numeric(numeric(&a[0])?.trunc(int4(&a[1])?)))),
@@ -405,13 +404,6 @@ fn set_seed(a: &[Datum], c: &crate::EvalContext<'_>) -> Result<Datum> {
 }
 
 fn random(_: &[Datum], c: &crate::EvalContext<'_>) -> Result<Datum> {
-    let bits = if c.settings.seed.load(Relaxed) == 0 {
-        (c.random)()
-    } else {
-        // SplitMix64.
-        let state = c.settings.seed.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed);
-        let rounds = [(30, 0xbf58_476d_1ce4_e5b9), (27, 0x94d0_49bb_1331_11eb), (31, 1)];
-        rounds.into_iter().fold(state, |x, (shift, factor)| (x ^ x >> shift).wrapping_mul(factor))
-    };
-    Ok(Datum::Float8((bits >> 11) as f64 / (1u64 << 53) as f64))
+    let unseeded = || ((c.random)() >> 11) as f64 / (1u64 << 53) as f64;
+    Ok(Datum::Float8(c.settings.seed.draw().unwrap_or_else(unseeded)))
 }

@@ -3,7 +3,7 @@
 use super::args::*;
 use super::registry::*;
 use crate::datetime::{self, is_infinite};
-use crate::{Datum, EvalContext, Result};
+use crate::{Datum, EvalContext, Result, Type};
 
 mod number;
 mod read_stamp;
@@ -43,14 +43,28 @@ fn number_to_char(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
     Ok(number::format(value, short_text(&a[1])?)?.into())
 }
 
-fn read_date(a: &[Datum]) -> Result<(i32, i64, Option<i64>)> {
-    let (days, micros, east) = read_stamp::read(short_text(&a[0])?, short_text(&a[1])?)?;
+fn read_date(a: &[Datum], standard: bool) -> Result<(i32, i64, Option<i64>)> {
+    let (days, micros, east) = read_stamp::read(short_text(&a[0])?, short_text(&a[1])?, standard)?;
     let date = i32::try_from(days).ok().filter(|d| (datetime::DATE_MIN..=datetime::DATE_MAX).contains(d));
     Ok((date.ok_or_else(datetime::date_out_of_range)?, micros, east))
 }
 
+/// Reads for `.datetime(template)`: a date, time or timestamp, and its seconds east of Greenwich, if any.
+pub(crate) fn read_standard(text: &str, template: &str) -> Result<(Datum, Option<i64>)> {
+    let (date, micros, east) = read_date(&[text.into(), template.into()], true)?;
+    let local = match read_stamp::local_type(template)? {
+        Type::Date => Datum::Date(date),
+        Type::Time(_) => Datum::Time(micros),
+        _ => Datum::Timestamp(
+            datetime::check_timestamp(datetime::date_to_timestamp(date)? + micros)
+                .ok_or_else(datetime::timestamp_out_of_range)?,
+        ),
+    };
+    Ok((local, east))
+}
+
 fn to_timestamp(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
-    let (date, micros, east) = read_date(a)?;
+    let (date, micros, east) = read_date(a, false)?;
     let local = datetime::date_to_timestamp(date)? + micros;
     match east {
         Some(east) => datetime::check_timestamp(local - east * datetime::SECOND_MICROS)
@@ -61,7 +75,7 @@ fn to_timestamp(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 }
 
 pub(super) const FUNCTIONS: &[Sig] = &[
-    sig("to_date", &[TEXT, TEXT], DATE, |a, _| Ok(Datum::Date(read_date(a)?.0))).stable(),
+    sig("to_date", &[TEXT, TEXT], DATE, |a, _| Ok(Datum::Date(read_date(a, false)?.0))).stable(),
     sig("to_timestamp", &[TEXT, TEXT], TZ, to_timestamp).stable(),
     sig("to_number", &[TEXT, TEXT], NUM, |a, _| match short_text(&a[1])? {
         "" => Ok(Datum::Null),

@@ -62,7 +62,7 @@ pub(crate) fn value(d: &Datum, ty: Type, comma: &str, out: &mut Text) -> Result<
                 }
             })
         }
-        Datum::Text(s) => string(s, out),
+        Datum::Text(s) if ty != Type::InternalChar => string(s, out),
         Datum::Array(a) => array(&a.items, a.dimensions(), a.element, comma, out),
         Datum::Record(r) => {
             let settings = out.room.settings;

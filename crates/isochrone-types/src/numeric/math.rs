@@ -82,6 +82,30 @@ fn ln_near_one(f: &BigInt, one: &BigInt, interrupt: &Interrupt) -> Result<BigInt
 }
 
 impl Numeric {
+    /// The product with all its decimals, which may be more than a value can have. It is for sums of squares.
+    pub(crate) fn mul_exact(&self, other: &Numeric) -> Result<Numeric> {
+        if self.scale() + other.scale() > super::SCALE_MAX
+            && let Some(((a, s), (b, t))) = self.big_parts().zip(other.big_parts())
+        {
+            return Numeric::new_big(a * b, s + t);
+        }
+        self.mul(other)
+    }
+
+    /// An integer plus or minus one, which is not yet [`Numeric::checked`].
+    pub(super) fn step(&self, by: i64) -> Numeric {
+        // Only a number of all nines overflows, and rounding that to tens gives the same sum.
+        self.add(&Numeric::from(by)).unwrap_or_else(|_| self.round(-1))
+    }
+
+    /// 22003 if rounding has carried it beyond the largest value.
+    pub(crate) fn checked(self) -> Result<Numeric> {
+        match &self.0 {
+            super::Repr::Big(big) => Numeric::new_big(big.m.clone(), big.scale),
+            _ => Ok(self),
+        }
+    }
+
     /// The weight of the first digit in base 10,000, in digits.
     fn weight_digits(&self) -> i64 {
         self.base_10000().0 * 4

@@ -2,12 +2,14 @@
 //!
 //! Without FX, blanks around fields do not count and any separator stands for any other. Failure: 22007 for text that does
 //! not fit the template, 22008 for a field out of range.
+//!
+//! SQL/JSON paths read by the standard's rules instead: text and template must match to their ends.
 
 use std::collections::BTreeMap;
 
 use super::stamp::{DAYS, MONTHS, ROMAN, pattern};
 use crate::datetime::{SECOND_MICROS, day_of_week, days_from_civil, days_in_month, round_micros};
-use crate::{Error, Result, SqlState};
+use crate::{Error, Result, SqlState, Type};
 
 #[derive(Clone, Copy)]
 enum Node {
@@ -17,7 +19,7 @@ enum Node {
         loose: bool,
         ordinal: bool,
     },
-    Separator,
+    Separator(char),
     Char(char),
 }
 
@@ -25,7 +27,7 @@ fn is_separator(c: char) -> bool {
     c.is_ascii_punctuation() || c.is_ascii_whitespace()
 }
 
-fn nodes(mut rest: &str) -> Vec<Node> {
+fn nodes(mut rest: &str, standard: bool) -> Result<Vec<Node>> {
     let (mut out, mut quoted) = (Vec::new(), false);
     loop {
         let after = ["FM", "fm", "TM", "tm"].into_iter().find_map(|p| rest.strip_prefix(p)).unwrap_or(rest);
@@ -41,10 +43,13 @@ fn nodes(mut rest: &str) -> Vec<Node> {
         }
         let mut chars = rest.chars();
         match chars.next() {
-            None => return out,
+            None => return Ok(out),
             Some('"') => quoted = !quoted,
+            Some(c) if standard && !quoted && !" ',-./:;".contains(c) => {
+                return Err(invalid(format!("invalid datetime format separator: \"{c}\"")));
+            }
             Some('\\') if quoted || rest.starts_with("\\\"") => out.extend(chars.next().map(Node::Char)),
-            Some(c) => out.push(if !quoted && is_separator(c) { Node::Separator } else { Node::Char(c) }),
+            Some(c) => out.push(if !quoted && is_separator(c) { Node::Separator(c) } else { Node::Char(c) }),
         }
         rest = chars.as_str();
     }
@@ -246,12 +251,14 @@ impl Reader<'_> {
 }
 
 /// Days since 2000, microseconds of the day, and seconds east of Greenwich if the text tells them.
-pub(super) fn read(text: &str, template: &str) -> Result<(i64, i64, Option<i64>)> {
-    let (nodes, mut r) = (nodes(template), Reader { rest: text, ..Reader::default() });
+pub(super) fn read(text: &str, template: &str, standard: bool) -> Result<(i64, i64, Option<i64>)> {
+    let (nodes, mut r) = (nodes(template, standard)?, Reader { rest: text, ..Reader::default() });
     // `spare`: how many more characters were skipped since the last field than the template has.
-    let (mut exact, mut spare) = (false, 0);
+    let (mut exact, mut spare) = (standard, 0);
     for (i, node) in nodes.iter().enumerate() {
-        if r.rest.is_empty() {
+        if r.rest.is_empty() && standard {
+            return Err(invalid("input string is too short for datetime format"));
+        } else if r.rest.is_empty() {
             break;
         }
         exact |= matches!(node, Node::Field { name: "FX", .. });
@@ -260,9 +267,14 @@ pub(super) fn read(text: &str, template: &str) -> Result<(i64, i64, Option<i64>)
         }
         match *node {
             Node::Field { name: "FX", .. } => {}
-            Node::Separator if !exact => spare -= i64::from(!r.skip(is_separator)),
+            Node::Separator(c) | Node::Char(c) if standard => {
+                if !r.skip(|found| found == c) {
+                    return Err(invalid(format!("unmatched format character \"{c}\"")));
+                }
+            }
+            Node::Separator(_) if !exact => spare -= i64::from(!r.skip(is_separator)),
             Node::Char(_) if !exact && spare > 0 => spare -= 1,
-            Node::Separator | Node::Char(_) => _ = r.skip(|_| true),
+            Node::Separator(_) | Node::Char(_) => _ = r.skip(|_| true),
             Node::Field { name, loose, ordinal } => {
                 if name == "TZH" {
                     // The minus may have been taken for a separator.
@@ -289,6 +301,31 @@ pub(super) fn read(text: &str, template: &str) -> Result<(i64, i64, Option<i64>)
             }
         }
     }
+    if standard && !r.rest.trim_ascii().is_empty() {
+        return Err(invalid("trailing characters remain in input string after datetime format"));
+    }
     let micros = r.micros()?;
     Ok((r.days()?, micros, r.east()?))
+}
+
+/// The type, without a time zone, that the fields of a standard template make.
+pub(super) fn local_type(template: &str) -> Result<Type> {
+    let (mut dated, mut timed, mut zoned) = (false, false, false);
+    for node in nodes(template, true)? {
+        let Node::Field { name, .. } = node else { continue };
+        match name {
+            "FX" => {}
+            "TZH" | "TZM" => zoned = true,
+            "AM" | "PM" | "A.M." | "P.M." | "MI" | "MS" | "US" => timed = true,
+            _ if name.starts_with(['H', 'S', 'F']) => timed = true,
+            _ => dated = true,
+        }
+    }
+    match (dated, timed) {
+        (true, true) => Ok(Type::Timestamp(None)),
+        (false, true) => Ok(Type::Time(None)),
+        (true, false) if zoned => Err(invalid("datetime format is zoned but not timed")),
+        (true, false) => Ok(Type::Date),
+        (false, false) => Err(invalid("datetime format is not dated and not timed")),
+    }
 }

@@ -2,7 +2,6 @@
 //! items before it go on: that is what a silent call returns.
 //!
 //! Failure: errors of the data (class 22) make a predicate unknown, and can be silenced; others always end the call.
-//! Missing: time zones in a template of `datetime` (0A000).
 
 use std::cell::Cell;
 use std::cmp::Ordering;
@@ -13,8 +12,7 @@ use crate::json::{Kind, compare_tokens, members, read, write};
 use crate::text::parse_text;
 use crate::work::{Room, Text};
 use crate::{
-    CastContext, Datum, Error, EvalContext, Numeric, Result, Settings, SqlState, TimeZone, Type, cast,
-    resolve_function,
+    CastContext, Datum, Error, EvalContext, Numeric, Result, Settings, SqlState, Type, cast, datetime,
 };
 
 #[derive(Clone)]
@@ -93,8 +91,7 @@ impl Path {
         let (root, lax, objects) = (&Item::of(document.clone()), !self.strict, &Cell::new(0));
         let scope =
             Scope { context, root, current: root, variables, last: 0, lax, forgiving: lax, zoned, objects };
-        let (found, end) = scope.collect(&self.root)?;
-        let end = if any && lax && !found.items.is_empty() { Ok(()) } else { end };
+        let (found, end) = if any { scope.probe(&self.root)? } else { scope.collect(&self.root)? };
         Ok((found.items, end))
     }
 }
@@ -121,6 +118,22 @@ impl<'a> Scope<'a> {
     fn collect(&self, node: &Node) -> Result<(Sequence<'a>, Result<()>)> {
         let mut found = self.sequence();
         caught(self.eval(node, &mut found)).map(|end| (found, end))
+    }
+
+    /// Collects for a test of existence. In lax mode the first item decides, and an outermost sign passes
+    /// over items that are not numbers.
+    fn probe(&self, node: &Node) -> Result<(Sequence<'a>, Result<()>)> {
+        if let (true, Node::Sign(_, operand)) = (self.lax, node) {
+            let mut found = match caught(self.operand(operand, true))? {
+                Ok(found) => found,
+                Err(e) => return Ok((self.sequence(), Err(e))),
+            };
+            found.items.retain(|item| item.kind() == Kind::Number);
+            return Ok((found, Ok(())));
+        }
+        let (found, end) = self.collect(node)?;
+        let is_decided = self.lax && !found.items.is_empty();
+        Ok((found, if is_decided { Ok(()) } else { end }))
     }
 
     fn each_member(&self, of: &Item, mut f: impl FnMut(Item) -> Result<()>) -> Result<()> {
@@ -312,8 +325,8 @@ impl<'a> Scope<'a> {
             ),
             "size" => self.elements(item)?.items.len().to_string(),
             "abs" => item.number().ok_or_else(no_number)?.abs().to_string(),
-            "floor" => item.number().ok_or_else(no_number)?.floor().to_string(),
-            "ceiling" => item.number().ok_or_else(no_number)?.ceil().to_string(),
+            "floor" => item.number().ok_or_else(no_number)?.floor().checked()?.to_string(),
+            "ceiling" => item.number().ok_or_else(no_number)?.ceil().checked()?.to_string(),
             "double" => {
                 let double = parse_text(
                     &Type::Float8,
@@ -361,8 +374,8 @@ impl<'a> Scope<'a> {
             Node::Not(node) => self.test(node)?.map(|truth| !truth),
             Node::IsUnknown(node) => Some(self.test(node)?.is_none()),
             Node::Exists(node) => {
-                let (found, end) = self.collect(node)?;
-                Some(!found.items.is_empty()).filter(|any| end.is_ok() || *any && self.lax)
+                let (found, end) = self.probe(node)?;
+                end.is_ok().then_some(!found.items.is_empty())
             }
             Node::Like(node, pattern, flags) => {
                 let Ok(all) = caught(self.operand(node, true))? else { return Ok(None) };
@@ -471,21 +484,15 @@ fn iso_moment(text: &str, settings: &Settings) -> Option<Item> {
 }
 
 fn by_template(text: &str, template: &str, settings: &Settings) -> Result<Item> {
-    let fields = template.split('"').step_by(2).collect::<String>().to_ascii_uppercase();
-    let has = |any: &[&str]| any.iter().any(|field| fields.contains(field));
-    let ty = match (has(&["Y", "MM", "MON", "D", "J"]), has(&["HH", "MI", "SS"])) {
-        _ if has(&["TZ", "OF"]) => {
-            return Err(Error::unsupported("a time zone in the template of .datetime()"));
+    let (local, east) = crate::function::read_standard(text, template)?;
+    let (value, east) = match (&local, east) {
+        (Datum::Time(t), Some(east)) => (Datum::Timetz(*t, east as i32), east),
+        (Datum::Timestamp(t), Some(east)) => {
+            let utc = datetime::check_timestamp(t - east * datetime::SECOND_MICROS);
+            (Datum::Timestamptz(utc.ok_or_else(datetime::timestamp_out_of_range)?), east)
         }
-        (true, true) => Type::Timestamp(None),
-        (true, false) => Type::Date,
-        (false, _) => Type::Time(None),
+        _ => return moment(local.clone(), &local, "", settings),
     };
-    let (utc, read) = (
-        Settings { time_zone: TimeZone::utc(), ..settings.clone() },
-        resolve_function("to_timestamp", &[Type::Text; 2])?,
-    );
-    let value = EvalContext::with_settings(&utc, |c| read.call(&[text.into(), template.into()], c))?;
-    let value = cast(value, &read.result, &ty, CastContext::Explicit, &utc)?;
-    moment(value.clone(), &value, "", settings)
+    let (sign, minutes) = (if east < 0 { '-' } else { '+' }, east.abs() / 60);
+    moment(value, &local, &format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60), settings)
 }
