@@ -19,6 +19,7 @@ use isochrone_plan::batch::ROW_BYTES;
 use isochrone_plan::references::{Link, Side, Values, guard, weight};
 use isochrone_plan::table::TableWriter;
 use isochrone_sched::Wait;
+use isochrone_types::datum::are_identical;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, fit};
 
@@ -115,7 +116,10 @@ pub(crate) async fn note_parent(
 ) -> Result<(), Error> {
     for link in &writer.children {
         let (old, new) = (link.of_parent(old), new.map(|row| link.of_parent(row)));
-        if new.as_ref() == Some(&old) {
+        let has_action = link.key.action(new.is_none()) != ReferentialAction::NoAction;
+        // A key that is only written differently is not lost, but its action runs.
+        let kept = new.as_ref().filter(|new| **new == old);
+        if kept.is_some_and(|new| !has_action || are_identical(new, &old)) {
             continue;
         }
         let Some(key) = link.parent_key(&old)? else { continue };
@@ -123,8 +127,10 @@ pub(crate) async fn note_parent(
             let _wait = x.activity.waits_for(Wait::Row);
             x.txn.queue_for(row, Lock::Delete).await.map_err(kv_error)?;
         }
-        x.txn.put_entry(guard(&key), None).map_err(kv_error)?; // FK2
-        if link.key.action(new.is_none()) == ReferentialAction::NoAction {
+        if kept.is_none() {
+            x.txn.put_entry(guard(&key), None).map_err(kv_error)?; // FK2
+        }
+        if !has_action {
             note_check(link, Side::Parent, old, x)?;
             continue;
         }
@@ -181,10 +187,17 @@ async fn settle(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
                 .cascades
                 .get(&link.child.oid)
                 .ok_or_else(|| Error::internal("an action was not planned"))?;
-            // The child's routines are its owner's code, whoever changes the parent.
-            let outer = if x.plan.calls { Some(x.txn.session()?.act_as_owner(link.child.oid)) } else { None };
+            // The child's routines are its owner's code, whoever changes the parent. The action itself
+            // counts as a trigger for `pg_trigger_depth`.
+            let outer = if x.plan.calls {
+                x.txn.session()?.running().triggers += 1;
+                Some(x.txn.session()?.act_as_owner(link.child.oid))
+            } else {
+                None
+            };
             let done = act(&link, child, &keys, losses, x).await;
             if let Some(outer) = outer {
+                x.txn.session()?.running().triggers -= 1;
                 x.txn.session()?.set_definer(outer);
             }
             done?;

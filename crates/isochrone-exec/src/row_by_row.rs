@@ -11,6 +11,7 @@ use isochrone_kv::{BoxFuture, Isolation, Lock};
 use isochrone_plan::PlanKind;
 use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::node::{Exprs, Node};
+use isochrone_types::datum::are_identical;
 use isochrone_types::{Datum, Error};
 use rustc_hash::FxHashSet;
 
@@ -65,7 +66,7 @@ pub(crate) fn write<'a>(
                 .await?
                 .map(|value| writer.rows.decode(key, &value))
                 .transpose()?;
-            if now.as_deref() != Some(old) {
+            if !now.is_some_and(|now| are_identical(&now, old)) {
                 return Err(already_modified());
             }
         }
