@@ -99,10 +99,11 @@ async fn plain_row(insert: &InsertPlan, x: &mut Exec<'_>) -> Result<Vec<Datum>, 
 }
 
 /// Runs an INSERT that calls no routine once for each list of parameters, as COPY does. Their keys are
-/// claimed together.
+/// claimed together. `locate` completes the error of the n-th row.
 pub fn insert_each<'a>(
     plan: &'a Arc<Plan>,
     params: Vec<Vec<Datum>>,
+    locate: &'a (dyn Fn(Error, usize) -> Error + Sync),
     context: &'a mut ExecContext<'_>,
     sink: &'a mut dyn RowSink,
 ) -> BoxFuture<'a, Result<(), Error>> {
@@ -111,8 +112,8 @@ pub fn insert_each<'a>(
         let insert = match &plan.kind {
             PlanKind::Insert(insert) if is_short && is_one_plain_row(insert) => insert,
             _ => {
-                for params in params {
-                    crate::run_to_sink(plan, params, context, sink).await?;
+                for (n, params) in params.into_iter().enumerate() {
+                    crate::run_to_sink(plan, params, context, sink).await.map_err(|e| locate(e, n))?;
                 }
                 return Ok(());
             }
@@ -134,8 +135,8 @@ pub fn insert_each<'a>(
             Ok::<(), Error>(())
         };
         let made = made.await;
-        insert::insert_rows(&insert.writer, &rows, &mut x).await?;
-        made?;
+        insert::insert_rows(&insert.writer, &rows, locate, &mut x).await?;
+        made.map_err(|e| locate(e, rows.len()))?;
         cascade::finish(&insert.writer, &mut x).await
     })
 }

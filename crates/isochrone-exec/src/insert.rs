@@ -51,16 +51,17 @@ async fn put_row(writer: &TableWriter, key: Key, row: &[Datum], x: &mut Exec<'_>
     x.txn.put(key, Some(value)).map_err(kv_error)
 }
 
-/// Inserts rows that are made and checked.
+/// Inserts rows that are made and checked. `locate` completes the error of the n-th.
 pub(crate) async fn insert_rows(
     writer: &TableWriter,
     rows: &[Vec<Datum>],
+    locate: &(dyn Fn(Error, usize) -> Error + Sync),
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
     claims::claim_ahead(writer, &Vec::from_iter(rows.iter().map(|row| (None, &row[..]))), x).await?;
-    for row in rows {
+    for (n, row) in rows.iter().enumerate() {
         x.pause(1).await?;
-        insert_row(writer, row, x).await?;
+        insert_row(writer, row, x).await.map_err(|e| locate(e, n))?;
     }
     Ok(())
 }

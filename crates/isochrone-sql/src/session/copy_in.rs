@@ -23,7 +23,7 @@ use isochrone_exec::{ExecContext, insert_each};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_plan::bind::formula::{Formula, Yields};
-use isochrone_plan::expr::Kind;
+use isochrone_plan::expr::{Expr, Kind};
 use isochrone_sched::CopyProgress;
 use isochrone_syntax::quoted;
 use isochrone_types::binary::parse_binary;
@@ -49,6 +49,15 @@ enum Way {
     Insert(Arc<Planned>),
 }
 
+/// Rows that wait to be inserted together.
+#[derive(Default)]
+struct Pending {
+    rows: Vec<Vec<Datum>>,
+    /// The line of each.
+    lines: Vec<u64>,
+    bytes: usize,
+}
+
 /// A COPY FROM STDIN that takes data.
 pub struct CopyIn {
     table: Arc<TableDescriptor>,
@@ -58,13 +67,12 @@ pub struct CopyIn {
     fields: Fields,
     header: Option<bool>,
     way: Way,
-    /// Rows that wait to be inserted together, and their bytes.
-    pending: (Vec<Vec<Datum>>, usize),
+    pending: Pending,
     /// Of its rows so far.
     after: Option<Box<isochrone_exec::AfterTriggers>>,
     /// What its routines start from, once a row has called them.
     view: Option<StatementView>,
-    /// Rows that triggers have left out.
+    /// Rows that BEFORE triggers have left out.
     skipped: u64,
     /// WHERE.
     filter: Option<Formula>,
@@ -86,7 +94,7 @@ impl CopyIn {
     }
 }
 
-fn not_null(table: &TableDescriptor, column: &ColumnDescriptor, line: u64) -> Error {
+fn not_null(table: &TableDescriptor, column: &ColumnDescriptor) -> Error {
     Error::new(
         SqlState::NOT_NULL_VIOLATION,
         format!(
@@ -94,7 +102,6 @@ fn not_null(table: &TableDescriptor, column: &ColumnDescriptor, line: u64) -> Er
             column.name, table.name
         ),
     )
-    .with_detail(format!("COPY {}, line {line}", table.name))
     .with_table(table.schema.clone(), table.name.clone())
     .with_column(column.name.clone())
 }
@@ -153,8 +160,10 @@ impl Session {
             .map(|text| to_stored(text, &table.schema, &self.names()))
             .map(|text| Formula::new(&*view, &settings, &table, &text?, Yields::Condition))
             .transpose()?;
-        let is_known = |at: &usize| columns.contains(at) || table.columns[*at].default.is_none();
-        if filter.as_ref().is_some_and(|f| !f.draws.is_empty() || !f.reads().iter().all(is_known)) {
+        let is_unread = |at: usize| !columns.contains(&at) && table.columns[at].default.is_some();
+        let needs_more = |e: &Expr| e.any(&|e| matches!(e.kind, Kind::Slot(at) if is_unread(at)));
+        if filter.as_ref().is_some_and(|f| !f.draws.is_empty() || f.expr.depth().run(|| needs_more(&f.expr)))
+        {
             return Err(Error::unsupported(
                 "COPY FROM .. WHERE over defaults, generated columns or sequences",
             ));
@@ -317,13 +326,8 @@ impl Session {
 
     async fn finish_copy(&mut self, copy: &mut CopyIn) -> Result<u64, Error> {
         self.take_rows(copy, true).await?;
-        if let Way::Insert(planned) = &copy.way
-            && !copy.pending.0.is_empty()
-        {
-            self.insert_rows(planned, std::mem::take(&mut copy.pending).0).await?;
-        }
-        if let Way::Load { loader, .. } = &mut copy.way {
-            self.flush(loader, true).await?;
+        self.write_taken(copy, true).await?;
+        if let Way::Load { loader, .. } = &copy.way {
             let bulk = loader.is_bulk();
             let ddl = &mut self.transaction().ddl;
             if bulk {
@@ -347,9 +351,17 @@ impl Session {
         Ok(copy.rows)
     }
 
-    async fn flush(&mut self, loader: &mut Loader, last: bool) -> Result<(), Error> {
-        let txn = self.txn.as_mut().ok_or_else(|| Error::internal("COPY has a transaction"))?;
-        loader.flush(&mut *txn.kv, last).await
+    /// Writes the rows that wait. A loader has sorted them, so its errors have no line.
+    async fn write_taken(&mut self, copy: &mut CopyIn, last: bool) -> Result<(), Error> {
+        let table = &copy.table.name;
+        match &mut copy.way {
+            Way::Insert(_) if copy.pending.rows.is_empty() => Ok(()),
+            Way::Insert(planned) => self.insert_rows(planned, table, std::mem::take(&mut copy.pending)).await,
+            Way::Load { loader, .. } => {
+                let txn = self.txn.as_mut().ok_or_else(|| Error::internal("COPY has a transaction"))?;
+                loader.flush(&mut *txn.kv, last).await.map_err(|e| e.within(&format!("COPY {table}")))
+            }
+        }
     }
 
     async fn take_rows(&mut self, copy: &mut CopyIn, finished: bool) -> Result<(), Error> {
@@ -373,30 +385,29 @@ impl Session {
             let mut values = Vec::with_capacity(copy.columns.len());
             for (i, at) in copy.columns.iter().enumerate() {
                 let column = &copy.table.columns[*at];
+                let place =
+                    || format!("{}, column {}", line_of(&copy.table.name, copy.reader.line()), column.name);
                 if copy.reader.is_binary() {
                     let value = fields.bytes(i).map(|b| parse_binary(&column.ty, b, &settings));
-                    values.push(value.transpose().map_err(|e| at_line(e, copy, 0))?.unwrap_or_default());
+                    values.push(value.transpose().map_err(|e| e.within(&place()))?.unwrap_or_default());
                     continue;
                 }
                 let value = match fields.get(i).map_err(|e| at_line(e, copy, 0))? {
                     None => Datum::Null,
                     Some(text) => parse_text(&column.ty, text, &settings).map_err(|e| {
                         let short: String = text.chars().take(100).collect();
-                        let line = copy.reader.line();
-                        let place = format!(
-                            "COPY {}, line {line}, column {}: \"{short}\"",
-                            copy.table.name, column.name
-                        );
-                        if e.detail.is_none() { e.with_detail(place) } else { e }
+                        e.within(&format!("{}: \"{short}\"", place()))
                     })?,
                 };
                 values.push(value);
             }
-            if !self.passes_filter(copy, &values)? {
+            if !self.passes_filter(copy, &values).map_err(|e| at_line(e, copy, 0))? {
                 copy.progress.excluded.fetch_add(1, Relaxed);
                 continue;
             }
-            self.take_row(copy, values).await?;
+            if self.take_row(copy, values).await.map_err(|e| at_line(e, copy, 0))? {
+                self.write_taken(copy, false).await?;
+            }
             copy.rows += 1;
             copy.progress.rows.store(copy.rows, Relaxed);
         }
@@ -419,7 +430,8 @@ impl Session {
         Ok(filter.eval(&row, &context, &*self.sequences)?.is_true())
     }
 
-    async fn take_row(&mut self, copy: &mut CopyIn, values: Vec<Datum>) -> Result<(), Error> {
+    /// True: enough rows wait for [`Session::write_taken`].
+    async fn take_row(&mut self, copy: &mut CopyIn, values: Vec<Datum>) -> Result<bool, Error> {
         match &mut copy.way {
             Way::Insert(planned) if planned.calls => {
                 let mut row = Box::new(isochrone_exec::Cursor::new(
@@ -432,18 +444,18 @@ impl Session {
                 txn.resume_statement(view.snapshot);
                 row.keep_view(view.writes);
                 row.swap_triggers(&mut copy.after);
-                copy.skipped += 1 - self.run_lent(&mut row, &mut cursor::Rows::default(), 0).await?.rows;
+                let inserted = self.run_lent(&mut row, &mut cursor::Rows::default(), 0).await?.rows;
+                // Unlike INSERT, COPY counts a row whatever its INSTEAD OF trigger returns.
+                copy.skipped += u64::from(inserted == 0 && copy.table.view.is_none());
                 row.swap_triggers(&mut copy.after);
-                Ok(())
+                Ok(false)
             }
-            Way::Insert(planned) => {
-                let (rows, bytes) = &mut copy.pending;
+            Way::Insert(_) => {
+                let Pending { rows, lines, bytes } = &mut copy.pending;
                 *bytes += values.iter().map(Datum::memory_bytes).sum::<usize>();
                 rows.push(values);
-                if rows.len() < ANNOUNCED_KEYS_MAX && *bytes < AHEAD_BYTES {
-                    return Ok(());
-                }
-                self.insert_rows(planned, std::mem::take(&mut copy.pending).0).await
+                lines.push(copy.reader.line());
+                Ok(rows.len() >= ANNOUNCED_KEYS_MAX || *bytes >= AHEAD_BYTES)
             }
             Way::Load { loader, fill } => {
                 let mut row = vec![Datum::Null; copy.table.columns.len()];
@@ -463,7 +475,7 @@ impl Session {
                 }
                 let wrong = copy.table.columns.iter().zip(&row).find(|(c, d)| c.not_null && d.is_null());
                 if let Some((column, _)) = wrong {
-                    return Err(not_null(&copy.table, column, copy.reader.line()));
+                    return Err(not_null(&copy.table, column));
                 }
                 check_forms(&row, &**self.db.store())?;
                 if let Some((journal, txn)) =
@@ -471,15 +483,12 @@ impl Session {
                 {
                     loader.journal(&row, journal, &mut *txn.kv)?;
                 }
-                if loader.push(&row)? {
-                    self.flush(loader, false).await?;
-                }
-                Ok(())
+                loader.push(&row)
             }
         }
     }
 
-    async fn insert_rows(&mut self, planned: &Planned, rows: Vec<Vec<Datum>>) -> Result<(), Error> {
+    async fn insert_rows(&mut self, planned: &Planned, table: &str, pending: Pending) -> Result<(), Error> {
         let view = self.view();
         let db = self.db.clone();
         let cancel = self.cancel.clone();
@@ -504,7 +513,8 @@ impl Session {
             activity: &self.activity,
         };
         let mut sink = cursor::Rows::default();
-        insert_each(&planned.plan, rows, &mut context, &mut sink).await?;
+        let locate = |e: Error, n: usize| e.within(&line_of(table, pending.lines[n]));
+        insert_each(&planned.plan, pending.rows, &locate, &mut context, &mut sink).await?;
         let links = planned.kind.writer().map_or(&[][..], |writer| &writer.parents);
         let mut checker = Checker::new(&mut *txn.kv, Some(locks), self.settings.eval(), &self.activity);
         txn.ddl.deferred.check_early(&mut checker, links).await
@@ -513,8 +523,11 @@ impl Session {
 
 /// Says which line an error is about.
 fn at_line(e: Error, copy: &CopyIn, ahead: u64) -> Error {
-    let place = format!("COPY {}, line {}", copy.table.name, copy.reader.line() + ahead);
-    if e.detail.is_none() { e.with_detail(place) } else { e }
+    e.within(&line_of(&copy.table.name, copy.reader.line() + ahead))
+}
+
+fn line_of(table: &str, line: u64) -> String {
+    format!("COPY {table}, line {line}")
 }
 
 /// The columns that a COPY means, in either direction: those named, or all that are not generated.

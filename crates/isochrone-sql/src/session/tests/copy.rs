@@ -47,6 +47,40 @@ async fn errors_say_where() {
     assert!(c.run("copy t (nope) from stdin").await.contains("42703"));
 }
 
+#[tokio::test]
+async fn errors_of_values_constraints_and_triggers_name_their_line() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create function f() returns trigger language plpgsql as 'begin assert new.n < 9; return new; end'")
+        .await;
+    for (definition, data, place) in [
+        ("(n numeric(4, 2))", "1\n1234\n3\n", "line 2, column n"),
+        ("(n int check (n < 9))", "1\n9\n3\n", "line 2"),
+        ("(n int unique check (n < 9))", "1\n2\n1\n3\n", "line 3"),
+        ("(n int); create index on t ((1 / n))", "1\n0\n3\n", "line 2"),
+        (
+            "(n int); create trigger g before insert on t for each row execute function f()",
+            "1\n9\n",
+            "line 2",
+        ),
+    ] {
+        c.ok(&format!("drop table if exists t; create table t {definition}")).await;
+        let out = c.copy("copy t from stdin", data.as_bytes(), 100).await;
+        assert!(out.contains(&format!("COPY t, {place}")), "{definition}\n{out}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_before_trigger_takes_a_row_from_the_count() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create table t (n int); create view v as select 0 as n;
+        create function f() returns trigger language plpgsql as 'begin return null; end';
+        create trigger g before insert on t for each row execute function f();
+        create trigger g instead of insert on v for each row execute function f()")
+        .await;
+    assert_eq!(c.copy("copy t from stdin", b"1\n2\n", 100).await, "COPY 0");
+    assert_eq!(c.copy("copy v from stdin", b"1\n2\n", 100).await, "COPY 2");
+}
+
 /// What `pgbench -i` does, at a size that goes in bulk.
 #[tokio::test]
 async fn a_load_as_pgbench_does_it() {
@@ -101,4 +135,7 @@ async fn defaults_and_checks() {
     c.ok("create table s (id serial primary key, v int)").await;
     assert_eq!(c.copy("copy s (v) from stdin", b"7\n8\n", 2).await, "COPY 2");
     assert_eq!(c.rows("select * from s order by id").await, ["1|7", "2|8"]);
+    for condition in ["id > 0", "s is not null"] {
+        assert!(c.run(&format!("copy s (v) from stdin where {condition}")).await.contains("0A000"));
+    }
 }

@@ -229,15 +229,24 @@ impl Client {
         if !started.contains("CopyIn") {
             return started;
         }
+        let failure = |e: Error| {
+            format!(
+                "ERROR {} {}\nDETAIL {:?}\nCONTEXT {:?}\n",
+                e.sqlstate.code(),
+                e.message,
+                e.detail,
+                e.context
+            )
+        };
         for chunk in data.chunks(piece) {
             if let Err(e) = assert_send(self.session.copy_data(chunk)).await {
-                return format!("ERROR {} {}\nDETAIL {:?}\n", e.sqlstate.code(), e.message, e.detail);
+                return failure(e);
             }
         }
         match assert_send(self.session.copy_done()).await {
             Ok(Outcome::Complete(tag)) => tag,
             Ok(other) => format!("{other:?}"),
-            Err(e) => format!("ERROR {} {}\nDETAIL {:?}\n", e.sqlstate.code(), e.message, e.detail),
+            Err(e) => failure(e),
         }
     }
 }
