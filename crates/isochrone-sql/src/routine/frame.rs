@@ -168,15 +168,7 @@ impl<'a> Frame<'a> {
 
     /// A line of an error's context.
     pub fn place(&self) -> String {
-        let routine = &self.call.routine;
-        let (line, what) = self.program.steps.get(self.at).map_or((0, ""), |step| (step.line, step.what));
-        match (routine.plpgsql, routine.oid) {
-            (false, _) => format!("SQL function \"{}\" statement {line}", routine.name),
-            (true, 0) => format!("PL/pgSQL function {} line {line} at {what}", routine.name),
-            (true, _) => {
-                format!("PL/pgSQL function {} line {line} at {what}", self.call.names.signature(routine))
-            }
-        }
+        super::call_stack::place(&self.call.routine, self.program, self.at, &self.call.names)
     }
 
     pub fn set_found(&mut self, found: bool) {

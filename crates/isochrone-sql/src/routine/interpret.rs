@@ -34,7 +34,13 @@ pub(crate) fn invoke<'a>(
         let entered = session.enter_routine(call)?;
         let work = async {
             let program = session.nesting.programs.get(call, &session.routine_names(), session.settings())?;
-            Frame { tables, ..Frame::new(Runner::Session(session), call, &program, arguments)? }.run().await
+            session.nesting.calls.enter(&call.routine, &program);
+            let result = match Frame::new(Runner::Session(session), call, &program, arguments) {
+                Ok(frame) => Frame { tables, ..frame }.run().await,
+                Err(e) => Err(e),
+            };
+            session.nesting.calls.leave();
+            result
         };
         let result = work.await;
         let left = session.leave_routine(entered);
@@ -104,10 +110,11 @@ impl<'a> Frame<'a> {
             }
             let Some(step) = self.program.steps.get(c.next) else { break };
             (self.at, c.next) = (c.next, c.next + 1);
-            if let Runner::Session(session) = &mut self.runner
-                && session.should_yield()
-            {
-                tokio::task::yield_now().await;
+            if let Runner::Session(session) = &mut self.runner {
+                session.nesting.calls.advance(self.at);
+                if session.should_yield() {
+                    tokio::task::yield_now().await;
+                }
             }
             if let Err(e) = self.step(&step.op, &mut c).await {
                 self.catch(
@@ -233,16 +240,15 @@ impl<'a> Frame<'a> {
                 let value = match caught.and_then(|slot| c.caught.get_mut(&slot)) {
                     Some((e, _)) => (raise::item(e, item).into(), Type::Text),
                     None if *item == "row_count" => (Datum::Int8(self.row_count as i64), Type::Int8),
+                    None if let Runner::Session(s) = &self.runner => {
+                        (s.nesting.calls.describe(&self.call.names).into(), Type::Text)
+                    }
                     None => (self.place().into(), Type::Text),
                 };
                 self.assign(target, value).await?;
             }
             Op::Finish(commit) => self.runner.session()?.finish_in_routine(*commit).await?,
-            Op::Open(slot, query) => {
-                let (answer, _) = self.rows(query, CURSOR_ROWS).await?;
-                let name = self.runner.session()?.open_cursor(self.values[*slot].0.as_str(), answer)?;
-                self.assign(&Target::from(*slot), (name.into(), Type::Text)).await?;
-            }
+            Op::Open(slot, query) => self.open(*slot, query).await?,
             Op::Cursor { slot, words, count, into } => {
                 let count = if let Some(sql) = count {
                     self.integer(sql, "cursor position").await?.to_string()
@@ -260,6 +266,18 @@ impl<'a> Frame<'a> {
             }
         }
         Ok(())
+    }
+
+    /// OPEN. A variable that is NULL gets the name of the new cursor.
+    async fn open(&mut self, slot: usize, query: &Query) -> Result<(), Error> {
+        let declared = &self.program.slots[slot];
+        if declared.constant && self.values[slot].0.is_null() {
+            let message = format!("variable \"{}\" is declared CONSTANT", declared.name);
+            return Err(Error::new(SqlState::ERROR_IN_ASSIGNMENT, message));
+        }
+        let (answer, _) = self.rows(query, CURSOR_ROWS).await?;
+        let name = self.runner.session()?.open_cursor(self.values[slot].0.as_str(), answer)?;
+        self.assign(&Target::from(slot), (name.into(), Type::Text)).await
     }
 
     fn counted(&mut self, rows: u64) {

@@ -11,6 +11,7 @@
 //!        Programs, plans, variables and kept rows are charged (53200).
 //!   RT4  No handler catches a cancel, or an error after which the transaction cannot go on. So conflicts are still retried.
 
+mod call_stack;
 pub(crate) mod detached;
 mod frame;
 mod interpret;
@@ -27,6 +28,7 @@ use isochrone_catalog::routines::call::{Call, Compute, Interpreter};
 use isochrone_catalog::variables::{Variable, Variables};
 use isochrone_types::{Datum, Error, Settings, SqlState};
 
+pub(crate) use call_stack::CallStack;
 pub(crate) use interpret::{invoke, validate};
 pub(crate) use program::Programs;
 pub(crate) use statements::Answer;

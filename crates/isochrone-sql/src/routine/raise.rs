@@ -96,8 +96,7 @@ pub(super) fn matches(condition: Option<SqlState>, e: &Error) -> bool {
 /// Adds a line to the context. The position was one in a text that the client has not sent.
 pub(super) fn within(mut e: Error, place: &str) -> Error {
     e.position = None;
-    e.context = Some(e.context.take().map_or_else(|| place.to_owned(), |inner| inner + "\n" + place));
-    e
+    e.within(place)
 }
 
 fn cut(mut text: String) -> String {

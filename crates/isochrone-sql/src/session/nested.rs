@@ -28,7 +28,7 @@ use super::engine::Planned;
 use super::portal::{Portal, PortalState};
 use super::snapshots::{Outer, Snapshots, StatementView};
 use super::utility::Statement;
-use crate::routine::{Answer, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_deep};
+use crate::routine::{Answer, CallStack, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_deep};
 
 /// The savepoint of a block with handlers. No user's has this name.
 pub(super) const BLOCK: &str = "\0";
@@ -40,6 +40,7 @@ const PAUSE_STEPS: u32 = 1_024;
 pub(crate) struct Nesting {
     pub programs: Programs,
     pub running: Running,
+    pub calls: CallStack,
     pub(super) snapshots: Snapshots,
     /// Of the statement that is being planned.
     pub(super) variables: Option<Arc<Variables>>,
