@@ -34,15 +34,21 @@ pub(crate) fn oid(d: &Datum) -> u32 {
     d.as_i64().and_then(|v| u32::try_from(v).ok()).unwrap_or(0)
 }
 
-fn size_pretty(bytes: f64) -> String {
-    let mut v = bytes;
-    for unit in ["bytes", "kB", "MB", "GB", "TB"] {
-        if v.abs() < 10_240.0 || unit == "TB" {
-            return format!("{} {unit}", v.round() as i64);
+/// Bytes are shown exactly. Otherwise it takes the first unit in which the rounded size is below 10,240.
+fn size_pretty(a: &[Datum], _: &EvalContext) -> Result<Datum, Error> {
+    let bytes = match &a[0] {
+        Datum::Numeric(bytes) => bytes.clone(),
+        other => Numeric::from_f64(other.as_f64().unwrap_or_default()),
+    };
+    let (mut size, mut unit) = (bytes.clone(), "bytes");
+    for (larger, bits) in [("kB", 10), ("MB", 20), ("GB", 30), ("TB", 40), ("PB", 50)] {
+        if size.abs() < Numeric::from(10_240_i64) {
+            break;
         }
-        v /= 1_024.0;
+        let half = Numeric::from(i64::from(bytes.signum()) << (bits - 1));
+        (size, unit) = (bytes.add(&half)?.div_trunc(&Numeric::from(1_i64 << bits))?, larger);
     }
-    format!("{bytes} bytes")
+    Ok(format!("{size} {unit}").into())
 }
 
 /// The function of that name, if it is one of these.
@@ -179,7 +185,9 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 }),
             )
         }
-        ("pg_function_is_visible", 1) => constant(vec![Oid], Bool, Datum::Bool(true)),
+        ("pg_function_is_visible", 1) => {
+            crate::standard::simple(&[Oid], Bool, |a, _| builtin::entry("pg_proc", oid(&a[0])).map(|_| true))
+        }
         ("pg_get_userbyid", 1) => found(
             vec![Oid],
             Name,
@@ -265,7 +273,9 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             found(vec![ty], Int4, true, false, Arc::new(call))
         }
         ("pg_size_pretty", 1) => {
-            crate::standard::simple(&[Type::Float8], Text, |a, _| a[0].as_f64().map(size_pretty))
+            let is_float = matches!(args[0], Type::Float4 | Type::Float8);
+            let ty = if is_float { Type::Float8 } else { Type::Numeric(None) };
+            found(vec![ty], Text, true, false, Arc::new(size_pretty))
         }
         ("to_regclass", 1) => {
             let names = names.clone();
@@ -286,8 +296,20 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             1,
         ) => {
             let ty = Type::from_sql_name(&name["to_".len()..])?;
-            let call = move |a: &[Datum], c: &EvalContext| {
-                Ok(parse_text(&ty, a[0].as_str().unwrap_or_default(), c.settings).unwrap_or_default())
+            let call = move |a: &[Datum], c: &EvalContext| match parse_text(
+                &ty,
+                a[0].as_str().unwrap_or_default(),
+                c.settings,
+            ) {
+                Err(e)
+                    if matches!(
+                        e.sqlstate,
+                        SqlState::INVALID_NAME | SqlState::QUERY_CANCELED | SqlState::OUT_OF_MEMORY
+                    ) =>
+                {
+                    Err(e)
+                }
+                found => Ok(found.unwrap_or_default()),
             };
             found(vec![Text], ty, true, false, Arc::new(call))
         }

@@ -4,6 +4,7 @@
 -- A column X_catalog that the query lacks is the database's name wherever X_schema is not NULL.
 -- A view whose name begins with "_" is a part of others, and clients cannot name it.
 -- Joins begin at the relation, so that a condition on its name narrows all that follows.
+-- A role sees what it owns or has a privilege on. The views of usage show only the uses of what it owns.
 
 -- Relations and columns
 
@@ -15,7 +16,7 @@ SELECT *, attname AS column_name FROM _relations JOIN pg_attribute ON attrelid =
 
 CREATE VIEW _columns AS
 SELECT a.*, _pg_schema(typnamespace) AS udt_schema, typname AS udt_name, _pg_data_type(base) AS data_type,
-    attnum AS ordinal_position, attnum AS dtd_identifier,
+    typowner, attnum AS ordinal_position, attnum AS dtd_identifier,
     _pg_char_max_length(base, modifier) AS character_maximum_length, _pg_char_octet_length(base, modifier) AS character_octet_length,
     _pg_numeric_precision(base, modifier) AS numeric_precision, _pg_numeric_precision_radix(base, modifier) AS numeric_precision_radix,
     _pg_numeric_scale(base, modifier) AS numeric_scale, _pg_datetime_precision(base, modifier) AS datetime_precision,
@@ -30,7 +31,8 @@ CREATE VIEW information_schema_catalog_name AS
 SELECT current_database() AS catalog_name;
 
 CREATE VIEW schemata AS
-SELECT current_database() AS catalog_name, nspname AS schema_name, pg_get_userbyid(nspowner) AS schema_owner FROM pg_namespace;
+SELECT current_database() AS catalog_name, nspname AS schema_name, pg_get_userbyid(nspowner) AS schema_owner FROM pg_namespace
+WHERE _pg_owned(oid) OR has_schema_privilege(oid, 'CREATE, USAGE');
 
 CREATE VIEW tables AS
 SELECT *, CASE WHEN relpersistence = 't' THEN 'LOCAL TEMPORARY' WHEN relkind = 'v' THEN 'VIEW' ELSE 'BASE TABLE' END AS table_type,
@@ -48,38 +50,39 @@ FROM _columns LEFT JOIN pg_attrdef ON adrelid = rel AND adnum = attnum LEFT JOIN
 WHERE relkind IN ('r', 'v') AND NOT pg_is_other_temp_schema(relnamespace) AND _pg_accessible(rel, attnum);
 
 CREATE VIEW column_udt_usage AS
-SELECT * FROM _columns WHERE relkind IN ('r', 'v');
+SELECT * FROM _columns WHERE relkind IN ('r', 'v') AND _pg_enabled(typowner);
 
 CREATE VIEW column_domain_usage AS
-SELECT * FROM _columns WHERE relkind IN ('r', 'v') AND domain_name IS NOT NULL;
+SELECT * FROM _columns WHERE relkind IN ('r', 'v') AND domain_name IS NOT NULL AND _pg_owned(atttypid);
 
 CREATE VIEW column_column_usage AS
 SELECT used.attname AS column_name, a.*, a.attname AS dependent_column
 FROM _attributes a JOIN pg_attrdef d ON adrelid = rel AND adnum = attnum
     JOIN pg_depend ON classid = d.tableoid AND objid = d.oid AND deptype = 'n'
-    JOIN pg_attribute used ON used.attrelid = refobjid AND used.attnum = refobjsubid;
+    JOIN pg_attribute used ON used.attrelid = refobjid AND used.attnum = refobjsubid WHERE _pg_owned(rel);
 
 CREATE VIEW sequences AS
 SELECT table_schema AS sequence_schema, relname AS sequence_name, _pg_data_type(seqtypid) AS data_type,
     _pg_numeric_precision(seqtypid, -1) AS numeric_precision, 2 AS numeric_precision_radix, 0 AS numeric_scale,
     seqstart AS start_value, seqmin AS minimum_value, seqmax AS maximum_value, seqincrement AS increment, _pg_yes(seqcycle) AS cycle_option
-FROM _relations JOIN pg_sequence ON seqrelid = rel LEFT JOIN pg_depend ON objid = rel AND deptype = 'i' WHERE objid IS NULL;
+FROM _relations JOIN pg_sequence ON seqrelid = rel LEFT JOIN pg_depend ON objid = rel AND deptype = 'i' WHERE objid IS NULL
+    AND (_pg_owned(seqrelid) OR has_sequence_privilege(seqrelid, 'SELECT, UPDATE, USAGE'));
 
 -- Views. The bits of tgtype: 1 row, 2 before, 4 insert, 8 delete, 16 update, 64 instead.
 
 CREATE VIEW views AS
-SELECT *, pg_get_viewdef(rel) AS view_definition,
+SELECT *, CASE WHEN _pg_owned(rel) THEN pg_get_viewdef(rel) END AS view_definition,
     coalesce(upper(substring(reloptions::text, 'check_option=(\w+)')), 'NONE') AS check_option,
     _pg_yes(pg_relation_is_updatable(rel, false) > 0) AS is_updatable, _pg_yes(pg_relation_is_updatable(rel, false) > 0) AS is_insertable_into,
     _pg_yes(rel IN (SELECT tgrelid FROM pg_trigger WHERE tgtype & 80 = 80)) AS is_trigger_updatable,
     _pg_yes(rel IN (SELECT tgrelid FROM pg_trigger WHERE tgtype & 72 = 72)) AS is_trigger_deletable,
     _pg_yes(rel IN (SELECT tgrelid FROM pg_trigger WHERE tgtype & 68 = 68)) AS is_trigger_insertable_into
-FROM _relations WHERE relkind = 'v';
+FROM _relations WHERE relkind = 'v' AND _pg_accessible(rel, 0);
 
 CREATE VIEW _view_uses AS
 SELECT table_schema AS view_schema, relname AS view_name, refobjid, refobjsubid
 FROM _relations JOIN pg_rewrite r ON ev_class = rel JOIN pg_depend ON classid = r.tableoid AND objid = r.oid
-WHERE relkind = 'v' AND deptype = 'n';
+WHERE relkind = 'v' AND deptype = 'n' AND _pg_owned(refobjid);
 
 CREATE VIEW view_table_usage AS
 SELECT DISTINCT view_schema, view_name, table_schema, table_name FROM _view_uses JOIN _relations ON rel = refobjid
@@ -106,20 +109,24 @@ SELECT constraint_schema, constraint_name, table_schema, table_name, is_deferrab
     CASE contype WHEN 'p' THEN 'PRIMARY KEY' WHEN 'u' THEN 'UNIQUE' WHEN 'f' THEN 'FOREIGN KEY' ELSE 'CHECK' END AS constraint_type,
     CASE contype WHEN 'u' THEN _pg_yes(NOT indnullsnotdistinct) END AS nulls_distinct
 FROM _relations JOIN _constraints ON conrelid = rel LEFT JOIN pg_index ON indexrelid = conindid WHERE contype IN ('p', 'u', 'f', 'c')
-UNION ALL SELECT table_schema, conname, table_schema, table_name, 'NO', 'NO', 'YES', 'CHECK', NULL FROM _not_nulls;
+    AND _pg_changeable(rel, 0)
+UNION ALL SELECT table_schema, conname, table_schema, table_name, 'NO', 'NO', 'YES', 'CHECK', NULL FROM _not_nulls
+WHERE _pg_changeable(rel, 0);
 
 CREATE VIEW check_constraints AS
 SELECT DISTINCT constraint_schema, constraint_name, substr(pg_get_constraintdef(oid), 7) AS check_clause FROM _constraints WHERE contype = 'c'
-UNION ALL SELECT table_schema, conname, attname || ' IS NOT NULL' FROM _not_nulls;
+    AND _pg_owned(greatest(conrelid, contypid))
+UNION ALL SELECT table_schema, conname, attname || ' IS NOT NULL' FROM _not_nulls WHERE _pg_owned(rel);
 
 CREATE VIEW check_constraint_routine_usage AS
-SELECT * FROM _constraints c JOIN pg_depend ON objid = c.oid JOIN _routines r ON r.oid = refobjid WHERE contype = 'c';
+SELECT * FROM _constraints c JOIN pg_depend ON objid = c.oid JOIN _routines r ON r.oid = refobjid WHERE contype = 'c'
+    AND _pg_owned(r.oid);
 
 CREATE VIEW key_column_usage AS
 SELECT *, attname AS column_name, array_position(conkey, attnum) AS ordinal_position,
     _pg_index_position(conindid, confkey[array_position(conkey, attnum)]) AS position_in_unique_constraint
 FROM _relations JOIN _constraints ON conrelid = rel JOIN pg_attribute ON attrelid = rel AND attnum = ANY (conkey)
-WHERE contype IN ('p', 'u', 'f');
+WHERE contype IN ('p', 'u', 'f') AND _pg_accessible(rel, attnum);
 
 CREATE VIEW referential_constraints AS
 SELECT f.*, u.constraint_schema AS unique_constraint_schema, u.conname AS unique_constraint_name,
@@ -127,14 +134,15 @@ SELECT f.*, u.constraint_schema AS unique_constraint_schema, u.conname AS unique
     rules[strpos('arcnd', f.confupdtype::text)] AS update_rule, rules[strpos('arcnd', f.confdeltype::text)] AS delete_rule
 FROM _constraints f LEFT JOIN _constraints u ON u.conrelid = f.confrelid AND u.conindid = f.conindid AND u.contype IN ('p', 'u'),
     (SELECT ARRAY['NO ACTION', 'RESTRICT', 'CASCADE', 'SET NULL', 'SET DEFAULT'] AS rules) r
-WHERE f.contype = 'f';
+WHERE f.contype = 'f' AND _pg_changeable(f.conrelid, 0);
 
 CREATE VIEW constraint_table_usage AS
-SELECT * FROM _constraints JOIN _relations ON rel = coalesce(nullif(confrelid, 0), conrelid) WHERE contype IN ('p', 'u', 'f');
+SELECT * FROM _constraints JOIN _relations ON rel = coalesce(nullif(confrelid, 0), conrelid) WHERE contype IN ('p', 'u', 'f')
+    AND _pg_owned(rel);
 
 CREATE VIEW constraint_column_usage AS
 SELECT *, attname AS column_name FROM _constraints JOIN _relations ON rel = coalesce(nullif(confrelid, 0), conrelid)
-    JOIN pg_attribute ON attrelid = rel AND attnum = ANY (coalesce(confkey, conkey));
+    JOIN pg_attribute ON attrelid = rel AND attnum = ANY (coalesce(confkey, conkey)) WHERE _pg_owned(rel);
 
 -- Types
 
@@ -143,7 +151,7 @@ SELECT *, _pg_schema(typnamespace) AS udt_schema, typname AS udt_name, _pg_data_
 
 CREATE VIEW _domains AS
 SELECT oid AS domain_oid, udt_schema AS domain_schema, typname AS domain_name, typbasetype AS base, typtypmod AS modifier,
-    typdefault AS domain_default
+    typdefault AS domain_default, _pg_owned(oid) OR has_type_privilege(oid, 'USAGE') AS is_usable
 FROM _types WHERE typtype = 'd';
 
 CREATE VIEW domains AS
@@ -152,32 +160,34 @@ SELECT *, 1 AS dtd_identifier,
     _pg_numeric_precision(base, modifier) AS numeric_precision, _pg_numeric_precision_radix(base, modifier) AS numeric_precision_radix,
     _pg_numeric_scale(base, modifier) AS numeric_scale, _pg_datetime_precision(base, modifier) AS datetime_precision,
     _pg_interval_type(base, modifier) AS interval_type
-FROM _domains JOIN _types ON oid = base;
+FROM _domains JOIN _types ON oid = base WHERE is_usable;
 
 CREATE VIEW domain_udt_usage AS
-SELECT * FROM _domains JOIN _types ON oid = base;
+SELECT * FROM _domains JOIN _types ON oid = base WHERE _pg_enabled(typowner);
 
 CREATE VIEW domain_constraints AS
-SELECT * FROM _domains JOIN _constraints ON contypid = domain_oid;
+SELECT * FROM _domains JOIN _constraints ON contypid = domain_oid WHERE is_usable;
 
 CREATE VIEW user_defined_types AS
 SELECT table_schema AS user_defined_type_schema, relname AS user_defined_type_name, 'STRUCTURED' AS user_defined_type_category,
     'YES' AS is_instantiable
-FROM _relations WHERE relkind = 'c';
+FROM _relations WHERE relkind = 'c' AND (_pg_owned(reltype) OR has_type_privilege(reltype, 'USAGE'));
 
 CREATE VIEW attributes AS
 SELECT table_schema AS udt_schema, relname AS udt_name, attname AS attribute_name, _pg_data_type(atttypid) AS data_type, *,
     coalesce(domain_schema, udt_schema) AS attribute_udt_schema, coalesce(domain_name, udt_name) AS attribute_udt_name,
     'NO' AS is_derived_reference_attribute
-FROM _columns WHERE relkind = 'c';
+FROM _columns WHERE relkind = 'c' AND (_pg_owned(reltype) OR has_type_privilege(reltype, 'USAGE'));
 
 CREATE VIEW _typed AS
 SELECT table_schema AS object_schema, relname AS object_name, CASE relkind WHEN 'c' THEN 'USER-DEFINED TYPE' ELSE 'TABLE' END AS object_type,
     attnum::int AS dtd_identifier, atttypid AS type_oid
-FROM _attributes WHERE relkind IN ('r', 'v', 'c')
-UNION ALL SELECT domain_schema, domain_name, 'DOMAIN', 1, base FROM _domains
+FROM _attributes WHERE relkind IN ('r', 'v') AND _pg_accessible(rel, attnum)
+    OR relkind = 'c' AND (_pg_owned(reltype) OR has_type_privilege(reltype, 'USAGE'))
+UNION ALL SELECT domain_schema, domain_name, 'DOMAIN', 1, base FROM _domains WHERE is_usable
 UNION ALL SELECT specific_schema, specific_name, 'ROUTINE', n, x FROM _parameters
-UNION ALL SELECT specific_schema, specific_name, 'ROUTINE', nullif(0, (prokind <> 'p')::int), prorettype FROM _routines;
+UNION ALL SELECT specific_schema, specific_name, 'ROUTINE', nullif(0, (prokind <> 'p')::int), prorettype FROM _routines
+WHERE is_usable;
 
 CREATE VIEW data_type_privileges AS
 SELECT * FROM _typed;
@@ -200,35 +210,60 @@ SELECT getdatabaseencoding() AS character_set_name, 'UCS' AS character_repertoir
 
 CREATE VIEW _routines AS
 SELECT *, _pg_schema(pronamespace) AS specific_schema, concat(proname, '_', oid)::name AS specific_name,
-    _pg_schema(pronamespace) AS routine_schema, proname AS routine_name
+    _pg_schema(pronamespace) AS routine_schema, proname AS routine_name,
+    _pg_owned(oid) OR has_function_privilege(oid, 'EXECUTE') AS is_usable
 FROM pg_proc;
 
 CREATE VIEW _parameters AS
-SELECT * FROM _routines, _pg_expandarray(coalesce(proallargtypes, proargtypes::oid[]));
+SELECT * FROM _routines, _pg_expandarray(coalesce(proallargtypes, proargtypes::oid[])) WHERE is_usable;
 
 CREATE VIEW routines AS
 SELECT r.*, CASE prokind WHEN 'p' THEN 'PROCEDURE' WHEN 'f' THEN 'FUNCTION' END AS routine_type, data_type,
     udt_schema AS type_udt_schema, udt_name AS type_udt_name, CASE WHEN prokind <> 'p' THEN 0 END AS dtd_identifier,
-    CASE lanname WHEN 'sql' THEN 'SQL' ELSE 'EXTERNAL' END AS routine_body, prosrc AS routine_definition,
+    CASE lanname WHEN 'sql' THEN 'SQL' ELSE 'EXTERNAL' END AS routine_body,
+    CASE WHEN _pg_owned(r.oid) THEN prosrc END AS routine_definition,
     upper(lanname) AS external_language, 'GENERAL' AS parameter_style, _pg_yes(provolatile = 'i') AS is_deterministic,
     'MODIFIES' AS sql_data_access, CASE WHEN prokind <> 'p' THEN _pg_yes(proisstrict) END AS is_null_call,
     'YES' AS schema_level_routine, 0 AS max_dynamic_result_sets, 'NO' AS as_locator, 'NO' AS is_udt_dependent,
     CASE WHEN prosecdef THEN 'DEFINER' ELSE 'INVOKER' END AS security_type
-FROM _routines r JOIN pg_language l ON l.oid = prolang LEFT JOIN _types t ON t.oid = prorettype AND prokind <> 'p';
+FROM _routines r JOIN pg_language l ON l.oid = prolang LEFT JOIN _types t ON t.oid = prorettype AND prokind <> 'p'
+WHERE is_usable;
 
 CREATE VIEW parameters AS
 SELECT *, n AS ordinal_position, n AS dtd_identifier, nullif(proargnames[n], '') AS parameter_name, 'NO' AS is_result, 'NO' AS as_locator,
     CASE WHEN proargmodes[n] IN ('o', 't') THEN 'OUT' WHEN proargmodes[n] = 'b' THEN 'INOUT' ELSE 'IN' END AS parameter_mode,
-    pg_get_function_arg_default(p.oid, n) AS parameter_default
+    CASE WHEN _pg_owned(p.oid) THEN pg_get_function_arg_default(p.oid, n) END AS parameter_default
 FROM _parameters p JOIN _types t ON t.oid = x;
+
+CREATE VIEW _routine_uses AS
+SELECT DISTINCT specific_schema, specific_name, routine_schema, routine_name, refobjid, refobjsubid
+FROM _routines JOIN pg_depend ON objid = oid WHERE _pg_owned(refobjid);
+
+CREATE VIEW routine_table_usage AS
+SELECT DISTINCT specific_schema, specific_name, routine_schema, routine_name, table_schema, table_name
+FROM _routine_uses JOIN _relations ON rel = refobjid WHERE relkind IN ('r', 'v');
+
+CREATE VIEW routine_column_usage AS
+SELECT * FROM _routine_uses JOIN _attributes ON rel = refobjid AND attnum = refobjsubid
+WHERE relkind IN ('r', 'v');
+
+CREATE VIEW routine_sequence_usage AS
+SELECT *, table_schema AS sequence_schema, relname AS sequence_name
+FROM _routine_uses JOIN _relations ON rel = refobjid WHERE relkind = 'S';
+
+CREATE VIEW routine_routine_usage AS
+SELECT u.specific_schema, u.specific_name, r.routine_schema, r.specific_name AS routine_name
+FROM _routine_uses u JOIN _routines r ON r.oid = refobjid;
 
 CREATE VIEW _triggers AS
 SELECT t.*, table_schema AS trigger_schema, tgname AS trigger_name, table_schema AS event_object_schema, relname AS event_object_table
-FROM _relations JOIN pg_trigger t ON tgrelid = rel WHERE NOT tgisinternal;
+FROM _relations JOIN pg_trigger t ON tgrelid = rel WHERE NOT tgisinternal AND _pg_changeable(rel, 0);
 
 CREATE VIEW triggers AS
 SELECT *, row_number() OVER (PARTITION BY tgrelid, mask, tgtype & 67 ORDER BY tgname) AS action_order,
-    substring(pg_get_triggerdef(oid), ' FOR EACH \w+ WHEN \((.*)\) EXECUTE FUNCTION ') AS action_condition,
+    CASE WHEN _pg_owned(tgrelid)
+        THEN substring(pg_get_triggerdef(oid), ' FOR EACH \w+ WHEN \((.*)\) EXECUTE FUNCTION ')
+    END AS action_condition,
     substring(pg_get_triggerdef(oid), 'EXECUTE FUNCTION .*') AS action_statement,
     CASE WHEN tgtype & 1 > 0 THEN 'ROW' ELSE 'STATEMENT' END AS action_orientation,
     CASE WHEN tgtype & 2 > 0 THEN 'BEFORE' WHEN tgtype & 64 > 0 THEN 'INSTEAD OF' ELSE 'AFTER' END AS action_timing,
@@ -236,7 +271,8 @@ SELECT *, row_number() OVER (PARTITION BY tgrelid, mask, tgtype & 67 ORDER BY tg
 FROM _triggers JOIN (VALUES ('INSERT', 4), ('DELETE', 8), ('UPDATE', 16)) e (event_manipulation, mask) ON tgtype & mask > 0;
 
 CREATE VIEW triggered_update_columns AS
-SELECT *, attname AS event_object_column FROM _triggers JOIN pg_attribute ON attrelid = tgrelid AND attnum = ANY (tgattr);
+SELECT *, attname AS event_object_column FROM _triggers JOIN pg_attribute ON attrelid = tgrelid AND attnum = ANY (tgattr)
+WHERE _pg_changeable(tgrelid, attnum);
 
 -- Roles and privileges. A role sees the grants that it has given or got.
 
@@ -245,7 +281,9 @@ SELECT rolname AS role_name FROM pg_authid WHERE _pg_enabled(oid);
 
 CREATE VIEW applicable_roles AS
 SELECT pg_get_userbyid(member) AS grantee, pg_get_userbyid(roleid) AS role_name, _pg_yes(admin_option) AS is_grantable FROM pg_auth_members
-WHERE _pg_enabled(member);
+WHERE _pg_enabled(member)
+UNION ALL SELECT pg_get_userbyid(datdba), 'pg_database_owner', 'NO' FROM pg_database
+WHERE datname = current_database() AND _pg_enabled(datdba);
 
 CREATE VIEW administrable_role_authorizations AS
 SELECT * FROM information_schema.applicable_roles WHERE is_grantable = 'YES';

@@ -34,6 +34,7 @@ mod roles;
 mod routines;
 mod sequence;
 mod session;
+mod shared_depend;
 mod standard;
 mod statistics;
 mod tables;

@@ -1,27 +1,30 @@
 //! Functions that tell about an object given by its oid. An unknown oid gives NULL.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
+use isochrone_catalog::grants::Kind;
 use isochrone_catalog::registry::Found;
 use isochrone_catalog::snapshot::index_oid;
 use isochrone_catalog::type_names::format_type;
 use isochrone_catalog::{Names, builtin};
-use isochrone_types::{Datum, Settings, Type};
+use isochrone_types::{Datum, Error, EvalContext, Settings, Type};
 
 use crate::builtin_rows;
 use crate::constraints::{constraints, descriptions};
-use crate::functions::oid;
-use crate::relations::{BTREE_AM, access_method, default_oid};
+use crate::functions::{found, oid};
+use crate::relations::{BTREE_AM, access_method, default_oid, filenode};
 use crate::standard::simple;
 
-/// The tables of constraints and defaults, with a constraint's name or a default's column.
+/// The tables of constraints, triggers, policies and defaults, with their names or a default's column.
 type Parts = BTreeMap<u32, (u32, String)>;
 
 fn parts(names: &Names) -> Parts {
     let of_table = |t| {
         let named = constraints(t).map(|c| (c.oid, c.name));
         named
+            .chain(t.triggers.list.iter().map(|trigger| (trigger.oid, &trigger.name)))
+            .chain(t.row_security.policies.iter().map(|policy| (policy.oid, &policy.name)))
             .chain(
                 t.columns
                     .iter()
@@ -30,7 +33,7 @@ fn parts(names: &Names) -> Parts {
             )
             .map(move |(oid, name)| (oid, (t.oid, name.clone())))
     };
-    names.snapshot.tables().flat_map(of_table).collect()
+    names.snapshot.tables_and_parts().flat_map(of_table).collect()
 }
 
 fn relation(names: &Names, oid: u32) -> Option<String> {
@@ -44,22 +47,53 @@ fn relation(names: &Names, oid: u32) -> Option<String> {
     Some(format!("{kind} {}", names.shown(oid)?))
 }
 
-/// `pg_describe_object`.
-fn describe(names: &Names, settings: &Settings, known: &OnceLock<Parts>, a: &[Datum]) -> Option<String> {
-    let (catalog, object, column) = (&names.snapshot, oid(&a[1]), oid(&a[2]));
-    let part = || {
-        known
-            .get_or_init(|| parts(names))
-            .get(&object)
-            .and_then(|(table, name)| Some(name).zip(relation(names, *table)))
+fn default_privileges(names: &Names, oid: u32) -> Option<String> {
+    let grants = names.snapshot.grants.get(&oid)?;
+    let objects = match grants.kind {
+        Kind::Table => "relations",
+        Kind::Sequence => "sequences",
+        Kind::Routine => "functions",
+        Kind::Type => "types",
+        Kind::Schema => "schemas",
+        Kind::Database => return None,
     };
-    Some(match &*names.name_of(oid(&a[0]))?.1 {
+    let role = names.role_name(grants.owner)?;
+    let schema =
+        names.schema_name(grants.defaults_in?).map_or(String::new(), |name| format!(" in schema {name}"));
+    Some(format!("default privileges on new {objects} belonging to role {role}{schema}"))
+}
+
+/// `pg_describe_object`.
+fn describe(
+    names: &Names,
+    settings: &Settings,
+    known: &OnceLock<Parts>,
+    a: &[Datum],
+) -> Option<Result<String, Error>> {
+    let (catalog, object, column) = (&names.snapshot, oid(&a[1]), oid(&a[2]));
+    let listed = || known.get_or_init(|| parts(names)).get(&object);
+    let built_in = |catalog, ty| builtin::entry(catalog, object).map(|_| settings.catalog.name(ty, object));
+    let part = || listed().and_then(|(table, name)| Some(name).zip(relation(names, *table)));
+    Some(Ok(match &*names.name_of(oid(&a[0]))?.1 {
         "pg_class" if column == 0 => relation(names, object)?,
         "pg_class" => format!(
             "column {} of {}",
             catalog.table_by_oid(object)?.table.column(column)?.name,
             relation(names, object)?
         ),
+        "pg_proc" if let Some(r) = catalog.routines.get(object) => format!("function {}", names.signature(r)),
+        "pg_proc" => format!("function {}", built_in("pg_proc", Type::Regprocedure)?),
+        "pg_operator" => format!("operator {}", built_in("pg_operator", Type::Regoperator)?),
+        "pg_collation" => format!("collation {}", built_in("pg_collation", Type::Regcollation)?),
+        "pg_authid" => format!("role {}", names.role_name(object)?),
+        "pg_database" => format!("database {}", names.databases().iter().find(|d| d.1 == object)?.0),
+        "pg_trigger" => part().map(|(name, table)| format!("trigger {name} on {table}"))?,
+        "pg_policy" => part().map(|(name, table)| format!("policy {name} on {table}"))?,
+        "pg_default_acl" => default_privileges(names, object)?,
+        // That of a domain.
+        "pg_constraint" if catalog.table_by_oid(listed()?.0).is_none() => {
+            format!("constraint {}", listed()?.1)
+        }
         "pg_constraint" => part().map(|(name, table)| format!("constraint {name} on {table}"))?,
         "pg_attrdef" => part().map(|(name, table)| format!("default value for column {name} of {table}"))?,
         "pg_rewrite" => format!("rule _RETURN on {}", relation(names, object)?),
@@ -69,8 +103,8 @@ fn describe(names: &Names, settings: &Settings, known: &OnceLock<Parts>, a: &[Da
         "pg_namespace" => format!("schema {}", catalog.schemas().find(|s| s.1 == object)?.0),
         "pg_extension" => format!("extension {}", catalog.extensions().find(|e| e.oid == object)?.name),
         "pg_language" => format!("language {}", builtin_rows::LANGUAGES.iter().find(|l| l.0 == object)?.1),
-        _ => return None,
-    })
+        other => return Some(Err(Error::unsupported(format!("describing an object of {other}")))),
+    }))
 }
 
 /// `pg_index_column_has_property`.
@@ -111,7 +145,10 @@ pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
     match (name, n) {
         ("pg_describe_object", 3) => {
             let parts = OnceLock::new();
-            simple(&[Oid, Oid, Int4], Text, move |a, cx| describe(&names, cx.settings, &parts, a))
+            let call = move |a: &[Datum], cx: &EvalContext| {
+                describe(&names, cx.settings, &parts, a).transpose().map(Datum::from)
+            };
+            found(vec![Oid, Oid, Int4], Text, true, false, Arc::new(call))
         }
         ("obj_description", 1 | 2) => {
             let all = OnceLock::<BTreeMap<u32, (u32, Datum)>>::new();
@@ -154,11 +191,12 @@ pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
             let table = &names.snapshot.table_by_oid(oid(&a[0]))?.table;
             Some(index_oid(table.oid, table.identity_index()?.id))
         }),
-        ("pg_relation_filenode", 1) => simple(&[Regclass], Oid, move |a, _| {
-            let is_view =
-                names.snapshot.table_by_oid(oid(&a[0])).is_some_and(|e| e.table.plain_view().is_some());
-            names.name_of(oid(&a[0])).filter(|_| !is_view).map(|_| oid(&a[0]))
-        }),
+        ("pg_relation_filenode", 1) => {
+            simple(&[Regclass], Oid, move |a, _| match names.snapshot.table_by_oid(oid(&a[0])) {
+                Some(entry) => filenode(&entry.table),
+                None => names.name_of(oid(&a[0])).map(|_| oid(&a[0])),
+            })
+        }
         (_, 1) => {
             let catalog = name
                 .strip_suffix("_is_visible")

@@ -49,5 +49,8 @@ FROM pg_policy JOIN _relations ON rel = polrelid;
 CREATE VIEW pg_stat_gssapi AS
 SELECT pid, false AS gss_authenticated, false AS encrypted FROM pg_stat_activity;
 
+CREATE VIEW pg_timezone_abbrevs AS
+SELECT * FROM pg_timezone_abbrevs();
+
 CREATE VIEW pg_timezone_names AS
 SELECT * FROM pg_timezone_names();

@@ -2,11 +2,15 @@
 
 use isochrone_catalog::Names;
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::oids::PG_CLASS;
 use isochrone_types::Type;
 
+use crate::depend::{dependency, of_sources};
 use crate::source::array;
 use crate::views::present_text;
 use crate::{Rows, Source};
+
+pub(crate) const PG_POLICY: u32 = 3256;
 
 /// How `pg_get_expr` is told of USING and of WITH CHECK.
 const CLAUSES: [&str; 2] = ["USING", "WITH"];
@@ -18,6 +22,19 @@ pub(crate) fn pg_policy(s: &Source) -> Rows {
             polroles: array(Type::Oid, p.roles.iter().copied()), polqual: node(0), polwithcheck: node(1))
     });
     Ok(rows.collect())
+}
+
+pub(crate) fn pg_depend(s: &Source) -> Rows {
+    let mut out = Vec::new();
+    for table in s.tables() {
+        for policy in &table.row_security.policies {
+            let (this, whole) = ((PG_POLICY, policy.oid, 0), (PG_CLASS, table.oid, 0));
+            let named = policy.conditions.iter().flatten().flat_map(|c| of_sources(s, &c.sources));
+            out.push(dependency(s, this, whole, "a"));
+            out.extend(named.filter(|on| *on != whole).map(|on| dependency(s, this, on, "n")));
+        }
+    }
+    Ok(out)
 }
 
 pub(crate) fn condition(table: &TableDescriptor, policy: u32, clause: &str, names: &Names) -> Option<String> {

@@ -8,7 +8,7 @@ use isochrone_catalog::registry::Found;
 use isochrone_catalog::relation::SessionFunction;
 use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC};
 use isochrone_catalog::session_state::SessionShared;
-use isochrone_catalog::{Names, grants};
+use isochrone_catalog::{Names, builtin, grants};
 use isochrone_plan::bind::signature::find_written;
 use isochrone_plan::bind::types::type_from_text;
 use isochrone_syntax::name::Name;
@@ -211,7 +211,9 @@ fn target(
             Some((0, 0))
         }
         (Kind::Type, Some(name)) => Some((type_from_text(name, names)?.oid(), 0)),
-        (Kind::Type, None) => known(Type::from_oid_typmod(oid, -1).is_some()),
+        (Kind::Type, None) => {
+            known(Type::from_oid_typmod(oid, -1).is_some() || builtin::entry("pg_type", oid).is_some())
+        }
         (Kind::Language, Some("sql" | "plpgsql" | "c" | "internal")) => Some((0, 0)),
         (Kind::Language, Some(name)) => return Err(undefined("language", name)),
         (Kind::Tablespace, Some("pg_default" | "pg_global")) => Some((0, 0)),
@@ -221,7 +223,11 @@ fn target(
         (Kind::Server, Some(name)) => return Err(undefined("server", name)),
         (Kind::Parameter, _) => Some((0, 0)),
         (Kind::Role, _) => Some((role(&args[0], names, false)?, 0)),
-        (Kind::Function | Kind::Language | Kind::Wrapper | Kind::Server, None) => None,
+        (Kind::Function, None) => known(builtin::entry("pg_proc", oid).is_some()),
+        (Kind::Language, None) => {
+            known(crate::builtin_rows::LANGUAGES.iter().any(|language| language.0 == oid))
+        }
+        (Kind::Wrapper | Kind::Server, None) => None,
     })
 }
 

@@ -10,6 +10,7 @@ use isochrone_catalog::temporary::is_temporary;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::parse::parse_expression;
 use isochrone_types::Type;
+use isochrone_types::text::to_text;
 
 use crate::source::array;
 use crate::types::{collation, layout, row_type_oid};
@@ -36,8 +37,22 @@ pub(crate) fn class(s: &Source, oid: u32, schema: &str, name: &str, kind: &str, 
     row!(s; oid: oid, relname: name, relnamespace: s.schema_oid(schema), relkind: kind, relnatts: columns as i16,
         relpersistence: if is_temporary(schema) { "t" } else { "p" },
         relowner: s.owner(oid), relacl: s.acl(oid, 0), relispopulated: true, reltuples: -1.0,
-        relam: if heap { HEAP_AM } else { 0 }, relreplident: if heap { "d" } else { "n" },
+        relam: if heap { HEAP_AM } else { 0 }, relreplident: "n",
         relfilenode: if matches!(kind, "v" | "c") { 0 } else { oid }, relhasrules: matches!(kind, "v" | "m"))
+}
+
+/// That of a table, and of its indexes and sequences.
+fn persistence(table: &TableDescriptor) -> &'static str {
+    match table.replication.is_unlogged {
+        _ if is_temporary(&table.schema) => "t",
+        true => "u",
+        false => "p",
+    }
+}
+
+/// A number that changes when the table is rewritten or truncated. It lies above the oids of relations.
+pub(crate) fn filenode(table: &TableDescriptor) -> Option<u32> {
+    table.plain_view().is_none().then_some(1 << 31 | table.table_id)
 }
 
 fn table_class(s: &Source, table: &TableDescriptor) -> Row {
@@ -51,9 +66,7 @@ fn table_class(s: &Source, table: &TableDescriptor) -> Row {
         relrowsecurity: table.row_security.enabled, relforcerowsecurity: table.row_security.forced,
         relhastriggers: !table.triggers.list.is_empty()
             || !table.foreign_keys.is_empty() || s.names.snapshot.referring(table.oid).next().is_some());
-    if table.replication.is_unlogged {
-        set!(s, row; relpersistence: "u");
-    }
+    set!(s, row; relpersistence: persistence(table), relfilenode: filenode(table).unwrap_or(0));
     set!(s, row; relispopulated: table.view.as_ref().is_none_or(|view| !view.unpopulated),
         reloptions: options(table.view.as_ref().map_or(&table.parameters, |view| &view.options)));
     row
@@ -77,13 +90,18 @@ pub(crate) fn pg_class(s: &Source) -> Rows {
         for i in table.named_indexes() {
             let mut row =
                 class(s, index_oid(table.oid, i.id), &table.schema, &i.name, "i", i.column_ids().count());
-            set!(s, row; relam: access_method(i), reloptions: options(&i.parameters), reltuples: s.names.db.statistics.rows(table).unwrap_or(0.0) as f32);
+            set!(s, row; relam: access_method(i), reloptions: options(&i.parameters),
+                relpersistence: persistence(table),
+                reltuples: s.names.db.statistics.rows(table).unwrap_or(0.0) as f32);
             out.push(row);
         }
     }
     for q in s.sequences() {
         let mut row = class(s, q.oid, &q.schema, &q.name, "S", COLUMNS.len());
         set!(s, row; reltuples: 1.0);
+        if let Some(owner) = q.owned_by.and_then(|(table, _)| s.names.snapshot.table_by_oid(table)) {
+            set!(s, row; relpersistence: persistence(&owner.table));
+        }
         out.push(row);
     }
     out.extend(s.system().map(|v| {
@@ -123,6 +141,11 @@ pub(crate) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> R
     let mut row = attribute(s, table.oid, id, &c.name, c.ty, c.not_null);
     if let Some(name) = &c.collation {
         set!(s, row; attcollation: collations::oid(name));
+    }
+    if let Some(value) = c.missing.as_ref().filter(|value| !value.is_null()) {
+        let list = array(c.ty, [value.clone()]);
+        set!(s, row; atthasmissing: true,
+            attmissingval: to_text(&list, &Type::Unknown, s.context.eval.settings));
     }
     if let Some(domain) = c.domain {
         set!(s, row; atttypid: domain.oid(), atttypmod: -1, attndims: i32::from(domain.element().is_some()));

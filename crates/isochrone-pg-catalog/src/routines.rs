@@ -125,6 +125,8 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
     for (table, t) in triggers(s) {
         out.push(dependency(s, (PG_TRIGGER, t.oid, 0), (PG_CLASS, table.oid, 0), "a"));
         out.push(dependency(s, (PG_TRIGGER, t.oid, 0), (PG_PROC, t.function, 0), "n"));
+        let columns = t.columns.iter().map(|id| (PG_CLASS, table.oid, *id));
+        out.extend(columns.map(|on| dependency(s, (PG_TRIGGER, t.oid, 0), on, "n")));
     }
     Ok(out)
 }

@@ -5,8 +5,9 @@ use isochrone_types::Type;
 
 use crate::{Rows, Source};
 
+/// The declared type is not stored. It is taken to be the one that holds both bounds and ends at one of them.
 fn sequence_type(q: &SequenceDescriptor) -> Type {
-    match q.max {
+    match q.max.max(-1 - q.min) {
         m if m == i64::from(i16::MAX) => Type::Int2,
         m if m == i64::from(i32::MAX) => Type::Int4,
         _ => Type::Int8,

@@ -132,15 +132,22 @@ pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
             role => Some(Name::parse(&cx.settings.catalog.name(Type::Regrole, role)).ok()?.name),
         }),
         ("enabled", 1) => {
-            simple(&[Oid], Bool, move |a, _| names.snapshot.roles.has_privileges_of(names.role, oid(&a[0])))
+            let (is_superuser, roles) =
+                (names.snapshot.roles.is_superuser(names.role), names.snapshot.effective_roles(names.role));
+            simple(&[Oid], Bool, move |a, _| is_superuser || roles.contains(&oid(&a[0])))
         }
-        // A relation and one of its columns, or 0 for any.
-        ("accessible", 2) => simple(&[Oid, Type::Int4], Bool, move |a, _| {
-            let (relation, column) = (oid(&a[0]), Some(oid(&a[1])).filter(|id| *id != 0));
-            let letters = if column.is_some() { "arwx" } else { "arwdDxt" };
-            names.snapshot.owns(names.role, relation)
-                || names.snapshot.allows_columns(names.role, relation, letters, column.as_slice())
-        }),
+        ("owned", 1) => simple(&[Oid], Bool, move |a, _| names.snapshot.owns(names.role, oid(&a[0]))),
+        // A relation and one of its columns, or 0 for any. For "changeable", SELECT is not enough.
+        ("accessible" | "changeable", 2) => {
+            let [of_column, of_table] =
+                if name == "accessible" { ["arwx", "arwdDxt"] } else { ["awx", "awdDxt"] };
+            simple(&[Oid, Type::Int4], Bool, move |a, _| {
+                let (relation, column) = (oid(&a[0]), Some(oid(&a[1])).filter(|id| *id != 0));
+                let letters = if column.is_some() { of_column } else { of_table };
+                names.snapshot.owns(names.role, relation)
+                    || names.snapshot.allows_columns(names.role, relation, letters, column.as_slice())
+            })
+        }
         ("yes", 1) => simple(&[Bool], Text, |a, _| if a[0].is_true() { "YES" } else { "NO" }),
         _ => None,
     }

@@ -75,6 +75,8 @@ const PARTS: &[(&str, MakeRows)] = &[
     ("pg_stat_subscription", later!(crate::replication::subscriptions)),
     ("pg_subscription_rel", later!(crate::replication::pg_subscription_rel)),
     ("pg_policy", now!(crate::policies::pg_policy)),
+    ("pg_depend", now!(crate::policies::pg_depend)),
+    ("pg_shdepend", now!(crate::shared_depend::pg_shdepend)),
     ("pg_stats", now!(crate::statistics::pg_stats)),
     ("pg_stat_ssl", later!(activity::pg_stat_ssl)),
     ("pg_rewrite", now!(views::pg_rewrite)),
