@@ -66,6 +66,21 @@ async fn what_definitions_keep() {
 }
 
 #[tokio::test]
+async fn referential_actions_and_the_routines_they_call() {
+    as_recorded("actions").await;
+}
+
+#[tokio::test]
+async fn values_at_the_edges_of_their_types() {
+    as_recorded("edge_values").await;
+}
+
+#[tokio::test]
+async fn what_the_catalog_tells_each_role() {
+    as_recorded("introspection").await;
+}
+
+#[tokio::test]
 async fn texts_that_differ_in_constants_share_a_plan() {
     as_recorded("constants").await;
     let db = database();
