@@ -97,8 +97,7 @@ pub(super) fn matches(condition: Option<SqlState>, e: &Error) -> bool {
 /// Adds a line to the context. The position was one in a text that the client has not sent.
 pub(super) fn within(mut e: Error, place: &str) -> Error {
     e.position = None;
-    e.context = Some(e.context.take().map_or_else(|| place.to_owned(), |inner| inner + "\n" + place));
-    e
+    e.within(place)
 }
 
 /// Makes an error's position in a body one in the statement that has the body as a string constant. If the

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::Names;
 use isochrone_catalog::routines::call::Call;
-use isochrone_catalog::settings::{Definer, parse_bool};
+use isochrone_catalog::settings::{self, Definer, parse_bool};
 use isochrone_catalog::variables::Variables;
 use isochrone_exec::host::Running;
 use isochrone_exec::{Cursor, ExecContext, Host, HostSession, RunOutcome};
@@ -28,7 +28,7 @@ use super::engine::Planned;
 use super::portal::{Portal, PortalState};
 use super::snapshots::{Outer, Snapshots, StatementView};
 use super::utility::Statement;
-use crate::routine::{Answer, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_deep};
+use crate::routine::{Answer, CallStack, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_deep};
 
 /// The savepoint of a block with handlers. No user's has this name.
 pub(super) const BLOCK: &str = "\0";
@@ -40,6 +40,7 @@ const PAUSE_STEPS: u32 = 1_024;
 pub(crate) struct Nesting {
     pub programs: Programs,
     pub running: Running,
+    pub calls: CallStack,
     pub(super) snapshots: Snapshots,
     /// Of the statement that is being planned.
     pub(super) variables: Option<Arc<Variables>>,
@@ -130,7 +131,7 @@ impl Session {
         }
         for (name, value) in &routine.config {
             let old = self.settings.get_opt(name);
-            if old.as_ref() != Some(value) {
+            if old.as_ref() != Some(value) && !settings::Settings::is_obsolete(name, value) {
                 self.set_to(name, Some(value), true)?;
             }
             settings.push((name.clone(), old));
