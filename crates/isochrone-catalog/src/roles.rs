@@ -48,7 +48,7 @@ const PREDEFINED: [(u32, &str); 12] = [
 const MONITOR_GROUPS: [u32; 3] = [3374, READ_ALL_STATS, 3377];
 /// The words of [`RoleDescriptor::attributes`], in their stored order.
 pub const ATTRIBUTES: [&str; 7] =
-    ["superuser", "inherit", "createrole", "createdb", "login", "replication", "bypassrls"];
+    isochrone_syntax::ast::ROLE_ATTRIBUTES;
 
 /// A role.
 #[derive(Clone, PartialEq, Debug, Default)]

@@ -1,56 +1,41 @@
-//! ALTER TABLE and ALTER INDEX. Several operations of one statement are applied one after the other, by their [`Pass`].
+//! ALTER of a table or a view. The actions of one statement are applied in the order of their [`Pass`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_catalog::Object;
 use isochrone_catalog::descriptor::{
     CheckDescriptor, IndexState, ROW_ID, SequenceDescriptor, TableDescriptor,
 };
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::locks::Mode;
-use isochrone_catalog::stored::to_stored;
 use isochrone_plan::bind::formula::Yields;
-use isochrone_syntax::name::Name;
-use isochrone_syntax::stack::Deep;
-use isochrone_syntax::{compile, fold};
-use isochrone_types::{Datum, Error, SqlState};
-use sqlparser::ast::{
-    self, AlterTable, AlterTableOperation, ConstraintUsingIndex, DropBehavior, RenameTableNameKind,
-    TableConstraint,
+use isochrone_syntax::ast::{
+    ColumnAction, Constraint, ConstraintAttributes, ConstraintKind, ObjectChange, ObjectKind, RelationAction,
 };
+use isochrone_syntax::name::Name;
+use isochrone_types::{Datum, Error, SqlState};
 
 use crate::access::policies;
 use crate::create_table::{
-    Parts, WantedKey, add_checks, add_row_id, check_expressions, constraint_name, make_index,
+    Parts, WantedKey, add_checks, add_row_id, check_attributes, check_expressions, constraint_name,
+    make_index,
 };
 use crate::partition::in_the_way;
-use crate::publication::set_identity;
+use crate::publication::{set_identity, set_unlogged};
 use crate::rewrite::{Reader, check_not_null, contains_null, fill_index, rewrite_table};
 use crate::view::before_alter;
-use crate::{Action, ColumnChange, DdlContext, bare_name, column, drop, foreign_key, index, relation};
-
-/// An action of an ALTER TABLE in which the parser does not know all.
-#[derive(Clone, PartialEq, Debug)]
-pub enum TableChange {
-    /// The text of one that it knows.
-    ForParser(String),
-    /// SET or RESET of storage parameters.
-    Parameters(crate::Parameters),
-    /// CLUSTER ON and its like, which have nothing to tune here.
-    Tuning,
-    /// ALTER CONSTRAINT: its name, DEFERRABLE if that was said, INITIALLY DEFERRED.
-    Deferral(String, Option<bool>, bool),
-    /// OWNER TO.
-    Owner(crate::access::Role),
-    /// ALTER COLUMN.
-    Column(String, Box<ColumnChange>),
-}
+use crate::{
+    Action, DdlContext, bare_name, column, drop, foreign_key, index, parameters, partition, relation,
+    trigger, tuning, view, wrong_kind,
+};
 
 /// When an action runs: what goes makes room for what comes, and that is there before it is used.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Pass {
     Drop,
+    Type,
+    /// Drops the columns whose values a USING has read. What depended on them went in the first pass.
+    LateDrop,
     Column,
     ColumnOption,
     Key,
@@ -58,266 +43,176 @@ enum Pass {
     Other,
 }
 
-fn pass(table: &TableDescriptor, operation: &AlterTableOperation) -> Pass {
-    use AlterTableOperation::{AddColumn, AddConstraint, AlterColumn, DropColumn, DropConstraint};
-    use ast::AlterColumnOperation::{DropDefault, DropNotNull, SetDataType};
-    match operation {
-        DropColumn { .. } | DropConstraint { .. } => Pass::Drop,
-        AlterColumn { column_name, op: DropDefault | DropNotNull }
-            if table.position_of(&fold(column_name)).is_some() =>
-        {
-            Pass::Drop
-        }
-        AddColumn { .. } | AlterColumn { op: SetDataType { .. }, .. } => Pass::Column,
-        AlterColumn { .. } => Pass::ColumnOption,
-        AddConstraint { constraint: TableConstraint::Check(_) | TableConstraint::ForeignKey(_), .. } => {
-            Pass::Constraint
-        }
-        AddConstraint { .. } => Pass::Key,
+fn pass(table: &TableDescriptor, action: &RelationAction) -> Pass {
+    use ColumnAction::{AddIdentity, Default, DropExpression, DropIdentity, NotNull, SetIdentity};
+    match action {
+        RelationAction::DropColumn { .. }
+        | RelationAction::DropConstraint { .. }
+        | RelationAction::DropPrimaryKey => Pass::Drop,
+        RelationAction::AddColumn { .. } => Pass::Column,
+        RelationAction::AlterColumn(name, action) => match **action {
+            Default(None) | NotNull(false) | DropIdentity { .. } | DropExpression { .. }
+                if table.position_of(name).is_some() =>
+            {
+                Pass::Drop
+            }
+            ColumnAction::Type(_) => Pass::Column,
+            AddIdentity(_) | SetIdentity { .. } => Pass::Other,
+            _ => Pass::ColumnOption,
+        },
+        RelationAction::AddConstraint(constraint) => match constraint.kind {
+            ConstraintKind::Check(_) | ConstraintKind::ForeignKey(_) => Pass::Constraint,
+            _ => Pass::Key,
+        },
         _ => Pass::Other,
     }
 }
 
-/// Runs them. Those for the parser run together, behind those that drop something.
-pub(crate) async fn change(
-    ctx: &mut DdlContext<'_>,
-    name: &Name,
-    changes: &[TableChange],
-) -> Result<(), Error> {
-    let modes = changes.iter().map(|change| match change {
-        TableChange::Parameters(_) | TableChange::Tuning => Mode::ShareUpdateExclusive,
+/// The actions in the order in which they run, and the columns that some USING reads besides its own.
+fn schedule<'a>(
+    ctx: &DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    actions: &'a [RelationAction],
+) -> Result<(Vec<(Pass, &'a RelationAction)>, BTreeSet<String>), Error> {
+    let (mut steps, mut read, mut retyped) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    for action in actions {
+        let mut when = pass(table, action);
+        if let RelationAction::AlterColumn(name, change) = action
+            && let ColumnAction::Type(new) = &**change
+            && let Some(at) = table.position_of(name)
+        {
+            // A USING that does not bind yet may name a column that the statement adds.
+            if let Ok(reads) = column::read_by(ctx, table, new.using.as_ref()) {
+                // PostgreSQL would give it the old value.
+                if !reads.is_disjoint(&retyped) {
+                    return Err(Error::unsupported(
+                        "USING a column whose type the same statement has changed",
+                    ));
+                }
+                read.extend(reads.iter().filter(|n| **n != at).map(|n| table.columns[*n].name.clone()));
+                when = Pass::Type;
+            }
+            retyped.insert(at);
+        }
+        steps.push((when, action));
+    }
+    let is_late =
+        |action: &&_| matches!(action, RelationAction::DropColumn { name, .. } if read.contains(name));
+    steps.extend(actions.iter().filter(is_late).map(|action| (Pass::LateDrop, action)));
+    steps.sort_by_key(|(when, _)| *when);
+    Ok((steps, read))
+}
+
+/// The lock that PostgreSQL takes for an action. A new owner needs none here.
+fn lock_mode(action: &RelationAction) -> Option<Mode> {
+    Some(match action {
+        RelationAction::Object(ObjectChange::Owner(_)) => return None,
+        RelationAction::ValidateConstraint(_)
+        | RelationAction::Parameters(_)
+        | RelationAction::Cluster(_) => Mode::ShareUpdateExclusive,
+        RelationAction::AlterColumn(_, change)
+            if matches!(**change, ColumnAction::Statistics(_) | ColumnAction::Parameters(_)) =>
+        {
+            Mode::ShareUpdateExclusive
+        }
+        RelationAction::AddConstraint(new) if matches!(new.kind, ConstraintKind::ForeignKey(_)) => {
+            Mode::ShareRowExclusive
+        }
+        RelationAction::Triggers(..) => Mode::ShareRowExclusive,
         _ => Mode::AccessExclusive,
-    });
-    let oid = lock(ctx, name, modes).await?;
-    let texts: Vec<&str> = changes
-        .iter()
-        .filter_map(|c| if let TableChange::ForParser(text) = c { Some(text.as_str()) } else { None })
-        .collect();
-    let together = (!texts.is_empty()).then(|| TableChange::ForParser(texts.join(", ")));
-    let drops = |c: &&TableChange| matches!(c, TableChange::Column(_, c) if matches!(**c, ColumnChange::DropIdentity(_) | ColumnChange::DropExpression(_)));
-    let (first, last): (Vec<_>, Vec<_>) =
-        changes.iter().filter(|c| !matches!(c, TableChange::ForParser(_))).partition(drops);
-    for change in first.into_iter().chain(&together).chain(last) {
+    })
+}
+
+/// Runs the actions on a table or a view that the current role owns.
+pub(crate) async fn run(ctx: &mut DdlContext<'_>, oid: u32, actions: &[RelationAction]) -> Result<(), Error> {
+    if let Some(mode) = actions.iter().filter_map(lock_mode).max() {
+        let table = ctx.lock_table_in(oid, mode).await?;
+        if !actions
+            .iter()
+            .all(|action| matches!(action, RelationAction::Object(_) | RelationAction::Triggers(..)))
+        {
+            ctx.state.deferred.refuse("ALTER TABLE", &table, false)?;
+        }
+    }
+    let (steps, read) = schedule(ctx, &ctx.table(oid)?, actions)?;
+    for (when, action) in steps {
+        ctx.check_hold()?;
         let table = ctx.table(oid)?;
-        match change {
-            TableChange::Tuning => {}
-            TableChange::Parameters(_) if table.plain_view().is_some() => {
-                return Err(
-                    Error::unsupported("ALTER TABLE of the options of a view").with_hint("Use ALTER VIEW.")
-                );
+        before_alter(ctx, &table, action).await?;
+        match action {
+            RelationAction::DropColumn { name, cascade, .. } if when == Pass::Drop && read.contains(name) => {
+                column::detach(ctx, &table, name, *cascade).await?
             }
-            TableChange::Parameters(change) => {
-                let mut next = TableDescriptor::clone(&table);
-                change.apply("heap", &mut next.parameters)?;
-                ctx.put_table(next)?;
-            }
-            TableChange::Owner(role) => crate::access::owner_to(ctx, oid, Kind::Table, role)?,
-            TableChange::Column(name, change) => column::change(ctx, &table, name, change).await?,
-            TableChange::Deferral(name, deferrable, deferred) => {
-                ctx.state.deferred.refuse("ALTER TABLE", &table, true)?;
-                let mut next = TableDescriptor::clone(&table);
-                let key = next
-                    .foreign_keys
-                    .iter_mut()
-                    .find(|k| k.name == *name)
-                    .ok_or_else(|| other_constraint(&table, name, "foreign key"))?;
-                (key.deferrable, key.deferred) =
-                    (foreign_key::deferrable(*deferrable, *deferred)?, *deferred);
-                ctx.put_table(next)?;
-            }
-            TableChange::ForParser(text) => {
-                let sql = format!("ALTER TABLE {} {text}", table.sql_name());
-                let parsed = compile::bounded(&sql, ctx.settings, || isochrone_syntax::parse::parse(&sql))
-                    .map_err(|mut e| {
-                        e.position = None;
-                        e
-                    })?;
-                let Some(ast::Statement::AlterTable(alter)) = parsed.first().map(|p| &*p.statement) else {
-                    return Err(Error::syntax("an action of ALTER TABLE was expected"));
-                };
-                Deep::new(run(ctx, alter)).await?;
-            }
+            _ => apply(ctx, &table, action).await?,
         }
     }
     Ok(())
 }
 
-/// The lock that PostgreSQL takes for an operation.
-fn lock_mode(operation: &AlterTableOperation) -> Mode {
-    match operation {
-        AlterTableOperation::ValidateConstraint { .. } | AlterTableOperation::SetOptionsParens { .. } => {
-            Mode::ShareUpdateExclusive
-        }
-        AlterTableOperation::AddConstraint { constraint: TableConstraint::ForeignKey(_), .. } => {
-            Mode::ShareRowExclusive
-        }
-        _ => Mode::AccessExclusive,
-    }
-}
-
-/// Locks the table in the strongest of these modes.
-async fn lock(
-    ctx: &mut DdlContext<'_>,
-    name: &Name,
-    modes: impl Iterator<Item = Mode>,
-) -> Result<u32, Error> {
-    let table = ctx.lock_named(name, modes.max().unwrap_or(Mode::AccessExclusive)).await?;
-    ctx.state.deferred.refuse("ALTER TABLE", &table, false)?;
-    Ok(table.oid)
-}
-
-/// ALTER TABLE.
-pub(crate) async fn run(ctx: &mut DdlContext<'_>, alter: &AlterTable) -> Result<String, Error> {
-    let tag = "ALTER TABLE".to_string();
-    let name = Name::of(&alter.name)?;
-    ctx.begin_on(&name).await?;
-    if alter.if_exists && ctx.find(&name)?.is_none() {
-        ctx.notice("42P01", format!("relation \"{}\" does not exist, skipping", name.name));
-        return Ok(tag);
-    }
-    if let Some(Object::Sequence(oid)) = ctx.find(&name)? {
-        return alter_sequence(ctx, oid, &name, alter).await;
-    }
-    if let (
-        Some(Object::Index(table, id)),
-        [AlterTableOperation::RenameTable { table_name: RenameTableNameKind::To(new) }],
-    ) = (ctx.find(&name)?, &alter.operations[..])
-    {
-        return rename_index(ctx, table, id, &Name::of(new)?.name).await.map(|()| tag);
-    }
-    let oid = lock(ctx, &name, alter.operations.iter().map(lock_mode)).await?;
-    let (table, mut operations, mut retyped) =
-        (ctx.table(oid)?, Vec::from_iter(&alter.operations), BTreeSet::new());
-    operations.sort_by_cached_key(|operation| pass(&table, operation));
-    for operation in operations {
-        if let AlterTableOperation::AlterColumn {
-            column_name,
-            op: ast::AlterColumnOperation::SetDataType { using, .. },
-        } = operation
-        {
-            // PostgreSQL would give it the old value.
-            let formula = using.as_ref().and_then(|e| {
-                let text = to_stored(&e.to_string(), &table.schema, &ctx.names()).ok()?;
-                ctx.formula(&table, &text, Yields::Any(isochrone_types::Type::Text)).ok()
-            });
-            if formula.is_some_and(|f| !f.reads().is_disjoint(&retyped)) {
-                return Err(Error::unsupported("USING a column whose type the same statement has changed"));
-            }
-            retyped.extend(table.position_of(&fold(column_name)));
-        }
-        let table = ctx.table(oid)?;
-        before_alter(ctx, &table, operation).await?;
-        apply(ctx, &table, operation).await?;
-    }
-    Ok(tag)
-}
-
-/// ALTER TABLE of a sequence: its name.
-async fn alter_sequence(
-    ctx: &mut DdlContext<'_>,
-    oid: u32,
-    name: &Name,
-    alter: &AlterTable,
-) -> Result<String, Error> {
-    for operation in &alter.operations {
-        match operation {
-            AlterTableOperation::SetLogged | AlterTableOperation::SetUnlogged => {}
-            AlterTableOperation::RenameTable { table_name } => {
-                let (RenameTableNameKind::As(n) | RenameTableNameKind::To(n)) = table_name;
-                relation::rename(ctx, oid, &Name::of(n)?.name).await?;
-            }
-            _ => {
-                let message = format!("\"{}\" is not a table", name.name);
-                return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
-            }
-        }
-    }
-    Ok("ALTER TABLE".to_string())
-}
-
 async fn apply(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
-    operation: &AlterTableOperation,
+    action: &RelationAction,
 ) -> Result<(), Error> {
-    match operation {
-        AlterTableOperation::AddConstraint { constraint, not_valid } => {
-            add_constraint(ctx, table, constraint, *not_valid).await
+    use RelationAction::*;
+    match action {
+        Rename(name) => relation::rename(ctx, table.oid, &bare_name(name, &table.schema)?).await,
+        Object(change) => relation::change(ctx, table.oid, Kind::Table, change).await,
+        RenameColumn(old, new) => column::rename(ctx, table, old, new.clone()),
+        RenameConstraint(old, new) => rename_constraint(ctx, table, old, new.clone()),
+        AddColumn { if_not_exists, column } => column::add(ctx, table, *if_not_exists, column).await,
+        DropColumn { if_exists, name, cascade } => {
+            column::remove(ctx, table, name, *if_exists, *cascade).await
         }
-        AlterTableOperation::AddColumn { if_not_exists, column_def, column_position, .. } => {
-            if column_position.is_some() {
-                return Err(Error::unsupported("a position for ADD COLUMN"));
-            }
-            column::add(ctx, table, *if_not_exists, column_def).await
+        AlterColumn(name, action) => column::alter(ctx, table, name, action).await,
+        AddConstraint(constraint) => add_constraint(ctx, table, constraint).await,
+        AlterConstraint(name, attributes) => alter_constraint(ctx, table, name, *attributes),
+        ValidateConstraint(name) => validate(ctx, table, name).await,
+        DropConstraint { if_exists, name, cascade } => {
+            drop_constraint(ctx, table, name, *if_exists, *cascade).await
         }
-        AlterTableOperation::DropColumn { column_names, if_exists, drop_behavior, .. } => {
-            for name in column_names {
-                let table = ctx.table(table.oid)?;
-                column::remove(
-                    ctx,
-                    &table,
-                    &fold(name),
-                    *if_exists,
-                    *drop_behavior == Some(DropBehavior::Cascade),
-                )
-                .await?;
-            }
-            Ok(())
+        DropPrimaryKey => drop_constraint(ctx, table, &table.primary.name, false, false).await,
+        Triggers(firing, which) => trigger::enable(ctx, table, which, *firing),
+        RowSecurity(on) => policies::change(ctx, table.oid, |s| s.enabled = *on).await,
+        ForceRowSecurity(on) => policies::change(ctx, table.oid, |s| s.forced = *on).await,
+        ReplicaIdentity(identity) => set_identity(ctx, table, identity),
+        Logged(on) => set_unlogged(ctx, table.oid, !on),
+        Parameters(change) if table.plain_view().is_some() => view::set_options(ctx, table, change).await,
+        Parameters(change) => {
+            let mut next = TableDescriptor::clone(table);
+            parameters::change("heap", change, &mut next.parameters)?;
+            ctx.put_table(next)
         }
-        AlterTableOperation::DropConstraint { if_exists, name, drop_behavior } => {
-            drop_constraint(
-                ctx,
-                table,
-                &fold(name),
-                *if_exists,
-                *drop_behavior == Some(DropBehavior::Cascade),
-            )
-            .await
-        }
-        AlterTableOperation::DropPrimaryKey { .. } => {
-            let name = table.primary.name.clone();
-            drop_constraint(ctx, table, &name, false, false).await
-        }
-        AlterTableOperation::RenameTable { table_name } => {
-            let (RenameTableNameKind::As(n) | RenameTableNameKind::To(n)) = table_name;
-            let name = bare_name(n, &table.schema)?;
-            relation::rename(ctx, table.oid, &name).await
-        }
-        AlterTableOperation::RenameColumn { old_column_name, new_column_name } => {
-            column::rename(ctx, table, &fold(old_column_name), fold(new_column_name))
-        }
-        AlterTableOperation::RenameConstraint { old_name, new_name } => {
-            let (old, new) = (fold(old_name), fold(new_name));
-            rename_constraint(ctx, table, &old, new)
-        }
-        AlterTableOperation::AlterColumn { column_name, op } => {
-            column::alter(ctx, table, &fold(column_name), op).await
-        }
-        AlterTableOperation::ReplicaIdentity { identity } => set_identity(ctx, table, identity),
-        AlterTableOperation::EnableRowLevelSecurity => {
-            policies::change(ctx, table.oid, |s| s.enabled = true).await
-        }
-        AlterTableOperation::DisableRowLevelSecurity => {
-            policies::change(ctx, table.oid, |s| s.enabled = false).await
-        }
-        AlterTableOperation::ForceRowLevelSecurity => {
-            policies::change(ctx, table.oid, |s| s.forced = true).await
-        }
-        AlterTableOperation::NoForceRowLevelSecurity => {
-            policies::change(ctx, table.oid, |s| s.forced = false).await
-        }
-        // These have nothing to change.
-        AlterTableOperation::SetLogged => crate::publication::set_unlogged(ctx, table.oid, false),
-        AlterTableOperation::SetUnlogged => crate::publication::set_unlogged(ctx, table.oid, true),
-        AlterTableOperation::SetOptionsParens { .. } => Ok(()),
-        AlterTableOperation::ValidateConstraint { name } => validate(ctx, table, &fold(name)).await,
-        other => {
-            let text = other.to_string();
-            let words: Vec<&str> =
-                text.split_whitespace().take_while(|w| w.chars().all(|c| c.is_ascii_uppercase())).collect();
-            Err(Error::unsupported(format!("ALTER TABLE .. {}", words.join(" "))))
-        }
+        PartitionBy(partitions) => partition::set(ctx, table.oid, 0, partitions).await,
+        Cluster(index) => tuning::cluster(ctx, table, index.as_deref()),
+        WithoutOids => Ok(()),
+        AccessMethod(name) => tuning::check_method(Some(name)),
+        Tablespace(name) => tuning::check_tablespace(Some(name)),
+        KeyStatistics { .. } => Err(Error::unsupported("naming the column of a table by its number")),
+        Rule(..) => Err(Error::unsupported("a rule")),
+        Inherit(..) => Err(Error::unsupported("table inheritance")),
+        OfType(_) => Err(Error::unsupported("a typed table")),
+        Attach(..) | Detach(..) => Err(Error::unsupported("a partitioned table")),
+        Sequence(_) => Err(wrong_kind(&Name::bare(&table.name), ObjectKind::Sequence)),
+        Unsupported(action) => Err(action.error()),
     }
+}
+
+fn alter_constraint(
+    ctx: &mut DdlContext<'_>,
+    table: &TableDescriptor,
+    name: &str,
+    attributes: ConstraintAttributes,
+) -> Result<(), Error> {
+    if attributes.not_valid || attributes.no_inherit {
+        return Err(Error::unsupported("NOT VALID or NO INHERIT in ALTER CONSTRAINT"));
+    }
+    ctx.state.deferred.refuse("ALTER TABLE", table, true)?;
+    let mut next = table.clone();
+    let key = next.foreign_keys.iter_mut().find(|k| k.name == name);
+    let key = key.ok_or_else(|| other_constraint(table, name, "foreign key"))?;
+    (key.deferrable, key.deferred) = (attributes.is_deferrable(), attributes.is_deferred());
+    ctx.put_table(next)
 }
 
 /// 42809 for a constraint that is not of this kind, 42704 if there is none.
@@ -352,20 +247,16 @@ pub(crate) async fn fresh_copy(
 async fn add_constraint(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
-    constraint: &TableConstraint,
-    not_valid: bool,
+    constraint: &Constraint,
 ) -> Result<(), Error> {
-    match constraint {
-        TableConstraint::Check(_) | TableConstraint::ForeignKey(_) => {}
-        _ if not_valid => return Err(Error::unsupported("NOT VALID for this kind of constraint")),
-        TableConstraint::PrimaryKeyUsingIndex(using) => return adopt_index(ctx, table, using, true).await,
-        TableConstraint::UniqueUsingIndex(using) => return adopt_index(ctx, table, using, false).await,
-        _ => {}
+    if let ConstraintKind::UsingIndex { primary, index } = &constraint.kind {
+        check_attributes(constraint)?;
+        return adopt_index(ctx, table, constraint, index, *primary).await;
     }
     let mut parts = Parts::default();
-    parts.constraint(constraint)?;
+    parts.constraint(constraint, None)?;
     parts.store_names(&table.schema, &ctx.names())?;
-    add_constraints(ctx, table.oid, parts, not_valid).await
+    add_constraints(ctx, table.oid, parts, constraint.attributes.not_valid).await
 }
 
 /// Adds constraints to a locked table, and checks its rows against them.
@@ -460,10 +351,10 @@ async fn validate(ctx: &mut DdlContext<'_>, table: &Arc<TableDescriptor>, name: 
 async fn adopt_index(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
-    using: &ConstraintUsingIndex,
+    using: &Constraint,
+    old: &str,
     primary: bool,
 ) -> Result<(), Error> {
-    let old = fold(&using.index_name);
     let mut next = TableDescriptor::clone(table);
     let index = next
         .named_indexes_mut()
@@ -485,12 +376,12 @@ async fn adopt_index(
             format!("\"{old}\" is not a unique index on plain columns"),
         ));
     }
-    let name = constraint_name(table, Some(using.name.as_ref().map_or(old.clone(), fold)), "")?;
+    let name = constraint_name(table, Some(using.name.as_deref().unwrap_or(old).to_owned()), "")?;
     if name != old {
         ctx.catalog().check_free(&table.schema, &name)?;
     }
     let key = WantedKey { name: Some(name.clone()), primary, ..WantedKey::of(table, index) }
-        .timed(&using.characteristics)?;
+        .timed(using.attributes);
     if key.deferrable {
         foreign_key::drop_referring(ctx, table.oid, &format!("index {old}"), false, |_, k| {
             k.parent_index == index.id

@@ -7,39 +7,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use isochrone_catalog::publication::Identity;
 use isochrone_catalog::{collations, stored};
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::bind::types::resolve_declared;
-use isochrone_syntax::name::Name;
-use isochrone_syntax::{fold, quoted};
+use isochrone_syntax::ast::{ColumnAction, ColumnDefinition, Expr, ExprKind, NewType};
+use isochrone_syntax::quoted;
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type, can_cast};
-use sqlparser::ast::{AlterColumnOperation, ColumnDef, Expr};
 
 use crate::alter::{add_constraints, drop_primary_key, fresh_copy, verify_check};
 use crate::create_table::{
     Parts, add_owned_sequence, check_column_name, check_columns, check_expressions, check_identity_type,
+    identity_kind,
 };
 use crate::expressions::{follow_names, settle_generated};
 use crate::rewrite::{check_not_null, contains_null, find_row, rewrite_table};
+use crate::sequence::SequenceChange;
 use crate::trigger::drop_using;
-use crate::{Action, DdlContext, SequenceChange, drop, foreign_key, index_keys, sequence};
-
-/// ALTER COLUMN, in the forms that the parser does not know.
-#[derive(Clone, PartialEq, Debug)]
-pub enum ColumnChange {
-    /// SET STATISTICS, SET STORAGE and their like, which have nothing to tune here.
-    Tuning,
-    /// The COLLATE of a new type.
-    Collation(String),
-    /// ADD GENERATED .. AS IDENTITY, with the name and options of its sequence.
-    AddIdentity(Generated, Option<Name>, SequenceChange),
-    /// SET GENERATED, RESTART, and SET of the sequence's options.
-    SetIdentity(Option<Generated>, SequenceChange),
-    /// DROP IDENTITY; true: IF EXISTS.
-    DropIdentity(bool),
-    /// DROP EXPRESSION; true: IF EXISTS.
-    DropExpression(bool),
-}
+use crate::{Action, DdlContext, drop, foreign_key, index_keys, parameters, sequence, tuning};
 
 fn about(state: SqlState, table: &TableDescriptor, column: &str, what: &str) -> Error {
     Error::new(state, format!("column \"{column}\" of relation \"{}\" {what}", table.name))
@@ -85,11 +70,11 @@ pub(crate) async fn add(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
     if_not_exists: bool,
-    def: &ColumnDef,
+    def: &ColumnDefinition,
 ) -> Result<(), Error> {
-    let name = fold(&def.name);
-    if table.position_of(&name).is_some() {
-        return ctx.skip_if(if_not_exists, about(SqlState::DUPLICATE_COLUMN, table, &name, "already exists"));
+    if table.position_of(&def.name).is_some() {
+        return ctx
+            .skip_if(if_not_exists, about(SqlState::DUPLICATE_COLUMN, table, &def.name, "already exists"));
     }
     let mut parts = Parts::default();
     parts.column(def, &ctx.names())?;
@@ -102,7 +87,7 @@ pub(crate) async fn add(
     next.columns.insert(at, ColumnDescriptor { id: next.next_column_id, ..column });
     next.next_column_id += 1;
     for (column, options) in &parts.sequences {
-        add_owned_sequence(ctx, &mut next, column, parts.sequence_names.get(column), options).await?;
+        add_owned_sequence(ctx, &mut next, column, options).await?;
     }
     settle_generated(ctx, &mut next, at..at + 1)?;
     check_expressions(ctx, &mut next)?;
@@ -151,10 +136,21 @@ pub(crate) async fn remove(
     if_exists: bool,
     cascade: bool,
 ) -> Result<(), Error> {
-    let at = match column_at(table, name) {
-        Ok(at) => at,
-        Err(e) => return ctx.skip_if(if_exists, e),
-    };
+    if let Err(e) = column_at(table, name) {
+        return ctx.skip_if(if_exists, e);
+    }
+    detach(ctx, table, name, cascade).await?;
+    erase(ctx, table.oid, name)
+}
+
+/// Drops all that depends on a column, but leaves its values.
+pub(crate) async fn detach(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    name: &str,
+    cascade: bool,
+) -> Result<(), Error> {
+    let at = column_at(table, name)?;
     let of = drop::described(ctx, table.oid);
     for other in generated_from(ctx, table, at)? {
         drop::depended_on(
@@ -163,12 +159,13 @@ pub(crate) async fn remove(
             &format!("column {other} of {of}"),
             cascade,
         )?;
-        remove_one(ctx, table.oid, &other, cascade).await?;
+        detach_one(ctx, table.oid, &other, cascade).await?;
+        erase(ctx, table.oid, &other)?;
     }
-    remove_one(ctx, table.oid, name, cascade).await
+    detach_one(ctx, table.oid, name, cascade).await
 }
 
-async fn remove_one(ctx: &mut DdlContext<'_>, oid: u32, name: &str, cascade: bool) -> Result<(), Error> {
+async fn detach_one(ctx: &mut DdlContext<'_>, oid: u32, name: &str, cascade: bool) -> Result<(), Error> {
     let table = ctx.table(oid)?;
     let at = column_at(&table, name)?;
     let id = table.columns[at].id;
@@ -200,9 +197,13 @@ async fn remove_one(ctx: &mut DdlContext<'_>, oid: u32, name: &str, cascade: boo
     if indexes.contains(&0) {
         drop_primary_key(ctx, oid).await?;
     }
-    // What rows still store under the id is never read: ids are not used again.
+    Ok(())
+}
+
+/// What rows still store under the column's id is never read: ids are not used again.
+fn erase(ctx: &mut DdlContext<'_>, oid: u32, name: &str) -> Result<(), Error> {
     let mut next = TableDescriptor::clone(&*ctx.table(oid)?);
-    next.columns.remove(at);
+    next.columns.remove(column_at(&next, name)?);
     ctx.put_table(next)
 }
 
@@ -229,46 +230,101 @@ pub(crate) async fn alter(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
     name: &str,
-    op: &AlterColumnOperation,
+    action: &ColumnAction,
 ) -> Result<(), Error> {
-    use AlterColumnOperation::{AddGenerated, DropDefault, DropNotNull, SetDataType, SetDefault, SetNotNull};
     let at = column_at(table, name)?;
     let mut next = TableDescriptor::clone(table);
     let column = &mut next.columns[at];
-    match op {
-        SetDefault { .. } | DropDefault | DropNotNull if column.is_identity() => {
+    let unfit = |what| about(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, table, name, what);
+    match action {
+        ColumnAction::Default(_) | ColumnAction::NotNull(false) if column.is_identity() => {
             return Err(about(SqlState::SYNTAX_ERROR, table, name, "is an identity column"));
         }
-        SetDefault { .. } | DropDefault if column.generated == Generated::Stored => {
+        ColumnAction::Default(_) if column.generated == Generated::Stored => {
             return Err(about(SqlState::SYNTAX_ERROR, table, name, "is a generated column"));
         }
-        SetDefault { value } => {
+        ColumnAction::Default(Some(value)) => {
             column.default = Some(stored::to_stored(&value.to_string(), &table.schema, &ctx.names())?)
                 .filter(|text| text != "NULL" || column.domain.is_some());
             check_expressions(ctx, &mut next)?;
         }
-        DropDefault => column.default = None,
-        SetNotNull => {
+        ColumnAction::Default(None) => column.default = None,
+        ColumnAction::NotNull(true) => {
             check_not_null(ctx, table, &BTreeSet::from([at])).await?;
             column.not_null = true;
         }
-        DropNotNull
-            if table
-                .named_indexes()
-                .any(|i| i.is_primary() && i.columns.iter().any(|c| c.0 == column.id)) =>
-        {
-            return Err(Error::new(
-                SqlState::INVALID_TABLE_DEFINITION,
-                format!("column \"{name}\" is in a primary key"),
-            ));
+        ColumnAction::NotNull(false) => {
+            check_nullable(table, column)?;
+            column.not_null = false;
         }
-        DropNotNull => column.not_null = false,
-        SetDataType { data_type: ty, using, .. } => {
-            return set_type(ctx, table, at, resolve_declared(ty, &ctx.names())?, using.as_ref()).await;
+        ColumnAction::Type(new) => return set_type(ctx, table, at, new).await,
+        ColumnAction::AddIdentity(identity) => {
+            check_identity_type(column.ty)?;
+            if !column.not_null {
+                return Err(unfit("must be declared NOT NULL before identity can be added"));
+            }
+            if column.default.is_some() {
+                return Err(unfit(if column.is_identity() {
+                    "is already an identity column"
+                } else {
+                    "already has a default value"
+                }));
+            }
+            column.generated = identity_kind(identity.always);
+            add_owned_sequence(ctx, &mut next, name, &SequenceChange::new(&identity.options)?).await?;
         }
-        AddGenerated { .. } => return Err(Error::unsupported("this form of ADD GENERATED")),
+        ColumnAction::SetIdentity { .. } | ColumnAction::DropIdentity { .. } if !column.is_identity() => {
+            let if_exists = matches!(action, ColumnAction::DropIdentity { if_exists: true });
+            return ctx.skip_if(if_exists, unfit("is not an identity column"));
+        }
+        ColumnAction::DropExpression { if_exists } if column.generated != Generated::Stored => {
+            return ctx.skip_if(*if_exists, unfit("is not a stored generated column"));
+        }
+        ColumnAction::SetIdentity { always, options } => {
+            column.generated = always.map_or(column.generated, identity_kind);
+            alter_identity(ctx, table, column.id, &SequenceChange::plain(options)?).await?;
+        }
+        ColumnAction::DropExpression { .. } => (column.generated, column.default) = (Generated::Never, None),
+        ColumnAction::DropIdentity { .. } => {
+            (column.generated, column.default) = (Generated::Never, None);
+            let owned = drop::owned_sequences(ctx, table, Some(column.id));
+            ctx.put_table(next)?;
+            return drop::drop_relations(ctx, &owned, false).await;
+        }
+        ColumnAction::Statistics(target) => return tuning::statistics(*target).map(|_| ()),
+        ColumnAction::Storage(name) => return tuning::storage(name).map(|_| ()),
+        ColumnAction::Compression(name) => return tuning::compression(name).map(|_| ()),
+        ColumnAction::Parameters(change) => return parameters::change("column", change, &mut Vec::new()),
+        ColumnAction::Unsupported(action) => return Err(action.error()),
     }
     ctx.put_table(next)
+}
+
+/// 42P16 if an index that identifies the rows has the column.
+fn check_nullable(table: &TableDescriptor, column: &ColumnDescriptor) -> Result<(), Error> {
+    for index in table.named_indexes().filter(|i| i.columns.iter().any(|c| c.0 == column.id)) {
+        let place = match table.replication.identity {
+            _ if index.is_primary() => "a primary key",
+            Identity::Index(id) if id == index.id => "index used as replica identity",
+            _ => continue,
+        };
+        return Err(Error::new(
+            SqlState::INVALID_TABLE_DEFINITION,
+            format!("column \"{}\" is in {place}", column.name),
+        ));
+    }
+    Ok(())
+}
+
+/// The positions of the columns that the USING of a new type reads.
+pub(crate) fn read_by(
+    ctx: &DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    using: Option<&Expr>,
+) -> Result<BTreeSet<usize>, Error> {
+    let Some(using) = using else { return Ok(BTreeSet::new()) };
+    let text = stored::to_stored(&using.to_string(), &table.schema, &ctx.names())?;
+    Ok(ctx.formula(table, &text, Yields::Any(Type::Text))?.reads())
 }
 
 /// ALTER COLUMN TYPE: a rewrite that assigns the old value, or what USING makes of the row.
@@ -276,9 +332,9 @@ async fn set_type(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
     at: usize,
-    declared: Type,
-    using: Option<&Expr>,
+    new: &NewType,
 ) -> Result<(), Error> {
+    let (declared, using) = (resolve_declared(&new.ty, &ctx.names())?, new.using.as_ref());
     let to = ctx.names().plain(declared)?;
     let column = &table.columns[at];
     if using.is_none() && !can_cast(&column.ty, &to, CastContext::Assignment) {
@@ -301,7 +357,8 @@ async fn set_type(
     }
     let mut next = TableDescriptor::clone(table);
     next.columns[at].declare(declared, &ctx.names())?;
-    next.columns[at].collation = None;
+    next.columns[at].collation =
+        new.collation.as_ref().map_or(Ok(None), |name| collations::declared(&name.name, to))?;
     index_keys::retype(ctx, &mut next)?;
     settle_generated(ctx, &mut next, at..at + 1)?;
     check_expressions(ctx, &mut next)?;
@@ -323,9 +380,9 @@ async fn set_type(
         (_, Some(using)) => stored::to_stored(&using.to_string(), &table.schema, &ctx.names())?,
         (_, None) => quoted(&column.name),
     };
-    let plain = match using {
-        Some(Expr::Cast { expr, data_type: ty, .. }) => {
-            matches!(&**expr, Expr::Identifier(i) if fold(i) == column.name)
+    let plain = match using.map(|using| &using.kind) {
+        Some(ExprKind::Cast(expr, ty)) => {
+            expr.as_ident().is_some_and(|name| name.value == column.name)
                 && resolve_declared(ty, &ctx.names())? == to
         }
         other => other.is_none(),
@@ -370,60 +427,4 @@ async fn alter_identity(
         sequence::alter(ctx, oid, options).await?;
     }
     Ok(())
-}
-
-/// Runs a [`ColumnChange`].
-pub(crate) async fn change(
-    ctx: &mut DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    name: &str,
-    change: &ColumnChange,
-) -> Result<(), Error> {
-    let at = column_at(table, name)?;
-    let mut next = TableDescriptor::clone(table);
-    let column = &mut next.columns[at];
-    let unfit = |what| about(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, table, name, what);
-    match change {
-        ColumnChange::Tuning => return Ok(()),
-        ColumnChange::Collation(name) => {
-            column.collation = collations::declared(name, column.ty)?;
-            index_keys::retype(ctx, &mut next)?;
-            settle_generated(ctx, &mut next, 0..table.columns.len())?;
-            check_expressions(ctx, &mut next)?;
-        }
-        ColumnChange::AddIdentity(kind, sequence, options) => {
-            check_identity_type(column.ty)?;
-            if !column.not_null {
-                return Err(unfit("must be declared NOT NULL before identity can be added"));
-            }
-            if column.default.is_some() {
-                return Err(unfit(if column.is_identity() {
-                    "is already an identity column"
-                } else {
-                    "already has a default value"
-                }));
-            }
-            column.generated = *kind;
-            add_owned_sequence(ctx, &mut next, name, sequence.as_ref(), options).await?;
-        }
-        ColumnChange::SetIdentity(..) | ColumnChange::DropIdentity(_) if !column.is_identity() => {
-            return ctx
-                .skip_if(*change == ColumnChange::DropIdentity(true), unfit("is not an identity column"));
-        }
-        ColumnChange::DropExpression(if_exists) if column.generated != Generated::Stored => {
-            return ctx.skip_if(*if_exists, unfit("is not a stored generated column"));
-        }
-        ColumnChange::SetIdentity(kind, options) => {
-            column.generated = kind.unwrap_or(column.generated);
-            alter_identity(ctx, table, column.id, options).await?;
-        }
-        ColumnChange::DropExpression(_) => (column.generated, column.default) = (Generated::Never, None),
-        ColumnChange::DropIdentity(_) => {
-            (column.generated, column.default) = (Generated::Never, None);
-            let owned = drop::owned_sequences(ctx, table, Some(column.id));
-            ctx.put_table(next)?;
-            return drop::drop_relations(ctx, &owned, false).await;
-        }
-    }
-    ctx.put_table(next)
 }

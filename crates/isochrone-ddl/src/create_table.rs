@@ -16,16 +16,18 @@ use isochrone_pgwire::face::Notice;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::bind::types::resolve_declared;
 use isochrone_plan::bind::{check_stored, fix_literals};
-use isochrone_syntax::fold;
-use isochrone_syntax::name::{Name, made_name, numbered};
-use isochrone_syntax::parse::marks::{LIKE, NULLS_EQUAL, SEQUENCE};
-use isochrone_types::{Error, SqlState, Type};
-use sqlparser::ast::{
-    self, ColumnDef, ColumnOption, CreateTable, CreateTableOptions, DataType, Expr, ForeignKeyConstraint,
-    GeneratedAs, Ident, IndexColumn, ObjectNamePart, TableConstraint,
+use isochrone_syntax::ast::{
+    ColumnDefinition, Constraint, ConstraintAttributes, ConstraintKind, CreateTable, CreateTableAs, ExprKind,
+    ForeignKey, Literal, NewRelation, OnCommit, PartitionBy, Persistence, TableElement, TableStorage,
+    TypeName,
 };
+use isochrone_syntax::name::{made_name, numbered};
+use isochrone_types::{Error, SqlState, Type};
 
-use crate::{DdlContext, SequenceChange, expressions, foreign_key, index_keys, sequence};
+use crate::foreign_key::WantedForeignKey;
+use crate::like::Like;
+use crate::sequence::SequenceChange;
+use crate::{DdlContext, expressions, foreign_key, index_keys, parameters, partition, sequence, tuning};
 
 /// Row ids a node takes at once: every insert needs one, and a block costs a commit.
 const ROW_ID_BLOCK: u32 = 1_024;
@@ -37,10 +39,9 @@ const CHECKS_MAX: usize = 2_000;
 const INDEX_COLUMNS_MAX: usize = 32;
 
 /// The integer type of SERIAL and its kin.
-pub(crate) fn serial_type(ty: &DataType) -> Option<Type> {
-    let DataType::Custom(name, _) = ty else { return None };
-    let [ObjectNamePart::Identifier(ident)] = name.0.as_slice() else { return None };
-    match ident.value.to_lowercase().as_str() {
+fn serial_type(ty: &TypeName) -> Option<Type> {
+    match ty.name.name.to_ascii_lowercase().as_str() {
+        _ if ty.name.schema.is_some() => None,
         "serial" | "serial4" => Some(Type::Int4),
         "bigserial" | "serial8" => Some(Type::Int8),
         "smallserial" | "serial2" => Some(Type::Int2),
@@ -58,6 +59,7 @@ pub(crate) struct WantedKey {
     pub nulls_equal: bool,
     pub deferrable: bool,
     pub deferred: bool,
+    pub parameters: Vec<(String, String)>,
 }
 
 impl WantedKey {
@@ -71,6 +73,7 @@ impl WantedKey {
             include: columns.split_off(index.columns.len()),
             columns,
             primary: index.is_primary(),
+            parameters: index.parameters.clone(),
             nulls_equal,
             deferrable,
             deferred,
@@ -78,10 +81,8 @@ impl WantedKey {
     }
 
     /// With what DEFERRABLE and INITIALLY say.
-    pub fn timed(self, timing: &Option<ast::ConstraintCharacteristics>) -> Result<WantedKey, Error> {
-        let timing = timing.unwrap_or_default();
-        let deferred = timing.initially == Some(ast::DeferrableInitial::Deferred);
-        Ok(WantedKey { deferrable: foreign_key::deferrable(timing.deferrable, deferred)?, deferred, ..self })
+    pub fn timed(self, attributes: ConstraintAttributes) -> WantedKey {
+        WantedKey { deferrable: attributes.is_deferrable(), deferred: attributes.is_deferred(), ..self }
     }
 }
 
@@ -95,9 +96,7 @@ pub(crate) struct Parts {
     pub checks: Vec<(Option<String>, String)>,
     /// Column name, options of its sequence.
     pub sequences: Vec<(String, SequenceChange)>,
-    /// SEQUENCE NAME, by column.
-    pub sequence_names: std::collections::BTreeMap<String, Name>,
-    pub foreign_keys: Vec<ForeignKeyConstraint>,
+    pub foreign_keys: Vec<WantedForeignKey>,
 }
 
 pub(crate) fn check_key_count(columns: usize) -> Result<(), Error> {
@@ -110,16 +109,24 @@ pub(crate) fn check_key_count(columns: usize) -> Result<(), Error> {
     Ok(())
 }
 
-fn key_names(columns: &[IndexColumn]) -> Result<Vec<String>, Error> {
-    let name = |c: &IndexColumn| match &c.column.expr {
-        Expr::Identifier(name)
-            if c.column.options.sort != Some(ast::OrderBySort::Desc) && c.operator_class.is_none() =>
-        {
-            Ok(fold(name))
-        }
-        _ => Err(Error::syntax("a constraint takes the names of columns only")),
-    };
-    columns.iter().map(name).collect()
+/// 0A000 for an attribute that this kind of constraint cannot have. NO INHERIT holds for every check.
+pub(crate) fn check_attributes(constraint: &Constraint) -> Result<(), Error> {
+    let (is_check, given) = (matches!(constraint.kind, ConstraintKind::Check(_)), constraint.attributes);
+    let attribute =
+        if given.not_valid && !is_check && !matches!(constraint.kind, ConstraintKind::ForeignKey(_)) {
+            "NOT VALID"
+        } else if given.no_inherit && !is_check {
+            "NO INHERIT"
+        } else if given.is_deferrable() && is_check {
+            "DEFERRABLE"
+        } else {
+            return Ok(());
+        };
+    Err(Error::unsupported(format!("{attribute} for this kind of constraint")))
+}
+
+pub(crate) fn identity_kind(always: bool) -> Generated {
+    if always { Generated::Always } else { Generated::ByDefault }
 }
 
 pub(crate) fn check_ordered(ty: Type) -> Result<(), Error> {
@@ -161,20 +168,23 @@ impl Parts {
     }
 
     /// Takes a column definition. The column's id is set later.
-    pub fn column(&mut self, def: &ColumnDef, names: &Names) -> Result<(), Error> {
-        let name = fold(&def.name);
+    pub fn column(&mut self, def: &ColumnDefinition, names: &Names) -> Result<(), Error> {
+        let name = def.name.clone();
+        def.options.iter().try_for_each(|options| Err(options.error()))?;
+        let written = def.ty.as_ref().ok_or_else(|| Error::internal("a column has no type"))?;
         if self.columns.iter().any(|c| c.name == name) {
             return Err(duplicate_column(&name));
         }
         check_column_name(&name)?;
         let mut column = ColumnDescriptor::new(0, name.clone(), Type::Unknown);
-        match serial_type(&def.data_type) {
+        match serial_type(written) {
+            Some(_) if written.is_array => return Err(Error::unsupported("an array of serial")),
             Some(ty) => {
                 column.ty = ty;
                 column.not_null = true;
                 self.sequences.push((name.clone(), SequenceChange::default()));
             }
-            None => column.declare(resolve_declared(&def.data_type, names)?, names)?,
+            None => column.declare(resolve_declared(written, names)?, names)?,
         }
         if matches!(column.ty, Type::Unknown | Type::Void) {
             return Err(Error::new(
@@ -182,73 +192,14 @@ impl Parts {
                 format!("column \"{name}\" has pseudo-type {}", column.ty),
             ));
         }
-        let mut null = false;
-        for option in &def.options {
-            let constraint_name = option.name.as_ref().map(fold);
-            match &option.option {
-                ColumnOption::Null => null = true,
-                ColumnOption::NotNull => column.not_null = true,
-                ColumnOption::Default(_) | ColumnOption::Generated { .. }
-                    if column.default.is_some() || self.sequences.iter().any(|(n, _)| *n == name) =>
-                {
-                    return Err(Error::syntax(format!("multiple default values for column \"{name}\"")));
-                }
-                ColumnOption::Default(expr) => {
-                    let null_default = matches!(expr, Expr::Value(v) if v.value == ast::Value::Null);
-                    column.default = (!null_default || column.domain.is_some()).then(|| expr.to_string());
-                }
-                ColumnOption::PrimaryKey(c) => {
-                    column.not_null = true;
-                    let columns = vec![name.clone()];
-                    self.keys.push(
-                        WantedKey { name: constraint_name, columns, primary: true, ..WantedKey::default() }
-                            .timed(&c.characteristics)?,
-                    );
-                }
-                ColumnOption::Unique(c) => {
-                    let columns = vec![name.clone()];
-                    self.keys.push(
-                        WantedKey { name: constraint_name, columns, ..WantedKey::default() }
-                            .timed(&c.characteristics)?,
-                    );
-                }
-                ColumnOption::Check(c) => {
-                    self.checks.push((constraint_name, c.expr.to_string()));
-                }
-                ColumnOption::ForeignKey(key) => self.foreign_keys.push(ForeignKeyConstraint {
-                    name: option.name.clone(),
-                    columns: vec![def.name.clone()],
-                    ..key.clone()
-                }),
-                ColumnOption::Generated { generation_expr: Some(expr), .. } => {
-                    (column.generated, column.default) = (Generated::Stored, Some(expr.to_string()));
-                }
-                ColumnOption::Generated { generated_as, sequence_options, .. } => {
-                    check_identity_type(column.ty)?;
-                    column.not_null = true;
-                    column.generated = if *generated_as == GeneratedAs::Always {
-                        Generated::Always
-                    } else {
-                        Generated::ByDefault
-                    };
-                    self.sequences.push((
-                        name.clone(),
-                        sequence::options(sequence_options.as_deref().unwrap_or_default())?,
-                    ));
-                }
-                ColumnOption::Collation(c)
-                    if let Some(given) = c.0[0].as_ident().and_then(|i| i.value.strip_prefix(SEQUENCE)) =>
-                {
-                    self.sequence_names.insert(name.clone(), Name::parse(given)?);
-                }
-                ColumnOption::Collation(c) => match self.keys.last_mut() {
-                    Some(key) if Name::of(c)?.name == NULLS_EQUAL => key.nulls_equal = true,
-                    _ => column.collation = collations::declared(&Name::of(c)?.name, column.ty)?,
-                },
-                other => return Err(Error::unsupported(format!("the column option {other}"))),
-            }
+        if let Some(collation) = &def.collation {
+            column.collation = collations::declared(&collation.name, column.ty)?;
         }
-        if null && column.not_null {
+        def.compression.as_deref().map(tuning::compression).transpose()?;
+        for constraint in &def.constraints {
+            self.column_constraint(&mut column, constraint)?;
+        }
+        if def.constraints.iter().any(|c| c.kind == ConstraintKind::Null) && column.not_null {
             return Err(Error::syntax(format!(
                 "conflicting NULL/NOT NULL declarations for column \"{name}\""
             )));
@@ -257,46 +208,72 @@ impl Parts {
         Ok(())
     }
 
-    /// Takes a table constraint.
-    pub fn constraint(&mut self, constraint: &TableConstraint) -> Result<(), Error> {
-        match constraint {
-            TableConstraint::PrimaryKey(c) => {
-                let name = c.name.as_ref().map(fold);
-                self.keys.push(
-                    WantedKey {
-                        name,
-                        columns: key_names(&c.columns)?,
-                        primary: true,
-                        include: c.include.iter().map(fold).collect(),
-                        ..WantedKey::default()
-                    }
-                    .timed(&c.characteristics)?,
-                );
+    fn column_constraint(
+        &mut self,
+        column: &mut ColumnDescriptor,
+        constraint: &Constraint,
+    ) -> Result<(), Error> {
+        let (name, ConstraintAttributes { deferrable, deferred, .. }) = (&column.name, constraint.attributes);
+        match &constraint.kind {
+            ConstraintKind::Key { primary, .. } => column.not_null |= primary,
+            ConstraintKind::ForeignKey(_) => {}
+            _ if deferrable.or(deferred).is_some() => {
+                return Err(Error::syntax("misplaced DEFERRABLE or INITIALLY clause"));
             }
-            TableConstraint::Unique(c) => {
-                let nulls_equal = c.nulls_distinct == ast::NullsDistinctOption::NotDistinct;
-                let name = c.name.as_ref().map(fold);
-                self.keys.push(
-                    WantedKey {
-                        name,
-                        columns: key_names(&c.columns)?,
-                        primary: false,
-                        include: c.include.iter().map(fold).collect(),
-                        nulls_equal,
-                        ..WantedKey::default()
-                    }
-                    .timed(&c.characteristics)?,
-                );
+            ConstraintKind::NotNull => column.not_null = true,
+            ConstraintKind::Default(_) | ConstraintKind::Generated(_) | ConstraintKind::Identity(_)
+                if column.default.is_some() || self.sequences.iter().any(|(n, _)| n == name) =>
+            {
+                return Err(Error::syntax(format!("multiple default values for column \"{name}\"")));
             }
-            TableConstraint::Check(c) => {
-                self.checks.push((c.name.as_ref().map(fold), c.expr.to_string()));
+            ConstraintKind::Default(expr) => {
+                let is_null = expr.kind == ExprKind::Literal(Literal::Null);
+                column.default = (!is_null || column.domain.is_some()).then(|| expr.to_string());
             }
-            TableConstraint::ForeignKey(key) => self.foreign_keys.push(key.clone()),
-            TableConstraint::Exclude(_) => return Err(Error::unsupported("an exclusion constraint")),
-            TableConstraint::PrimaryKeyUsingIndex(_) | TableConstraint::UniqueUsingIndex(_) => {
-                return Err(Error::unsupported("a constraint USING INDEX"));
+            ConstraintKind::Generated(expr) => {
+                (column.generated, column.default) = (Generated::Stored, Some(expr.to_string()))
             }
-            other => return Err(Error::unsupported(format!("the constraint {other}"))),
+            ConstraintKind::Identity(identity) => {
+                check_identity_type(column.ty)?;
+                (column.not_null, column.generated) = (true, identity_kind(identity.always));
+                self.sequences.push((name.clone(), SequenceChange::new(&identity.options)?));
+            }
+            _ => {}
+        }
+        self.constraint(constraint, Some(name))
+    }
+
+    /// Takes a constraint of the table, or what the constraint of this column means for the table.
+    pub fn constraint(&mut self, constraint: &Constraint, column: Option<&String>) -> Result<(), Error> {
+        check_attributes(constraint)?;
+        let (name, attributes) = (constraint.name.clone(), constraint.attributes);
+        let own = |listed: &[String]| Vec::from_iter(listed.iter().chain(column).cloned());
+        match &constraint.kind {
+            &ConstraintKind::Key { primary, nulls_equal, ref columns, ref index } => {
+                tuning::check_tablespace(index.tablespace.as_deref())?;
+                let key = WantedKey {
+                    name,
+                    columns: own(columns),
+                    primary,
+                    include: index.include.clone(),
+                    nulls_equal,
+                    parameters: parameters::new("btree", &index.parameters)?,
+                    ..WantedKey::default()
+                };
+                self.keys.push(key.timed(attributes));
+            }
+            ConstraintKind::Check(condition) => self.checks.push((name, condition.to_string())),
+            ConstraintKind::ForeignKey(key) => {
+                let key = ForeignKey { columns: own(&key.columns), ..key.clone() };
+                self.foreign_keys.push(WantedForeignKey { name, key, attributes });
+            }
+            ConstraintKind::Exclude { .. } => return Err(Error::unsupported("an exclusion constraint")),
+            ConstraintKind::UsingIndex { .. } => return Err(Error::unsupported("a constraint USING INDEX")),
+            ConstraintKind::Null
+            | ConstraintKind::NotNull
+            | ConstraintKind::Default(_)
+            | ConstraintKind::Generated(_)
+            | ConstraintKind::Identity(_) => {}
         }
         Ok(())
     }
@@ -367,6 +344,7 @@ pub(crate) fn make_index(
         nulls_equal: key.nulls_equal,
         deferrable: key.deferrable,
         deferred: key.deferred,
+        parameters: key.parameters,
         primary: key.primary && key.deferrable,
         ..IndexDescriptor::default()
     })
@@ -438,10 +416,9 @@ pub(crate) async fn add_owned_sequence(
     ctx: &mut DdlContext<'_>,
     table: &mut TableDescriptor,
     column: &str,
-    name: Option<&Name>,
     options: &SequenceChange,
 ) -> Result<(), Error> {
-    let name = match name {
+    let name = match &options.name {
         Some(name) if name.schema.as_ref().is_some_and(|s| *s != table.schema) => {
             return Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -522,11 +499,10 @@ pub(crate) fn check_expressions(ctx: &DdlContext<'_>, table: &mut TableDescripto
 
 fn refuse(create: &CreateTable) -> Result<(), Error> {
     let checks = [
-        (create.external, "CREATE EXTERNAL TABLE"),
-        (create.or_replace, "CREATE OR REPLACE TABLE"),
-        (create.inherits.is_some(), "INHERITS"),
-        (create.partition_by.is_some() || create.partition_of.is_some(), "a partitioned table"),
-        (create.like.is_some(), "LIKE outside of the list of columns"),
+        (!create.inherits.is_empty(), "INHERITS"),
+        (matches!(create.partition_by, Some(PartitionBy::Key { .. })), "a partitioned table"),
+        (create.partition_of.is_some(), "a partitioned table"),
+        (create.of_type.is_some(), "a typed table"),
     ];
     if let Some((_, what)) = checks.iter().find(|(is, _)| *is) {
         return Err(Error::unsupported(what));
@@ -545,68 +521,74 @@ pub(crate) fn check_columns(columns: usize) -> Result<(), Error> {
 }
 
 /// CREATE TABLE.
-pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Result<String, Error> {
-    let name = begin(ctx, create).await?;
-    let mut parts = Parts::default();
-    check_columns(create.columns.len())?;
-    let mut likes = Vec::new();
-    for def in &create.columns {
-        let Some(text) = def.name.value.strip_prefix(LIKE) else {
-            parts.column(def, &ctx.names())?;
-            continue;
-        };
-        let like = crate::like::Like::new(ctx, text)?;
-        like.add_parts(ctx, &mut parts)?;
-        likes.push(like);
-    }
-    for constraint in &create.constraints {
-        parts.constraint(constraint)?;
-    }
-    if let Some(table) = finish(ctx, create, name, parts).await? {
-        for like in likes {
-            like.finish(ctx, table.oid).await?;
+pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Result<(), Error> {
+    refuse(create)?;
+    let name = begin(ctx, &create.relation, &create.storage).await?;
+    let (mut parts, mut likes) = (Parts::default(), Vec::new());
+    for element in &create.elements {
+        match element {
+            TableElement::Column(column) => parts.column(column, &ctx.names())?,
+            TableElement::Constraint(constraint) => parts.constraint(constraint, None)?,
+            TableElement::Like(source, options) => {
+                let like = Like::new(ctx, source, options)?;
+                like.add_parts(ctx, &mut parts)?;
+                likes.push(like);
+            }
         }
+        check_columns(parts.columns.len())?;
     }
-    Ok("CREATE TABLE".to_string())
+    let Some(table) = finish(ctx, &create.relation, &create.storage, name, parts).await? else {
+        return Ok(());
+    };
+    for like in likes {
+        like.finish(ctx, table.oid).await?;
+    }
+    match &create.partition_by {
+        Some(PartitionBy::List(partitions)) => partition::set(ctx, table.oid, 0, partitions).await,
+        _ => Ok(()),
+    }
 }
 
 /// Gives schema and name of the new table.
-async fn begin(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Result<(String, String), Error> {
-    refuse(create)?;
-    let name = Name::of(&create.name)?;
-    let schema = ctx.begin_create(&name, create.temporary).await?;
-    if create.on_commit.is_some() && !is_temporary(&schema) {
+async fn begin(
+    ctx: &mut DdlContext<'_>,
+    new: &NewRelation,
+    storage: &TableStorage,
+) -> Result<(String, String), Error> {
+    let schema = ctx.begin_create(&new.name, new.persistence == Persistence::Temporary).await?;
+    if storage.on_commit.is_some() && !is_temporary(&schema) {
         return Err(Error::new(
             SqlState::INVALID_TABLE_DEFINITION,
             "ON COMMIT can only be used on temporary tables",
         ));
     }
-    Ok((schema, name.name))
+    Ok((schema, new.name.name.clone()))
 }
 
-async fn finish(
+/// Makes a table or a materialized view with its clauses on storage.
+pub(crate) async fn finish(
     ctx: &mut DdlContext<'_>,
-    create: &CreateTable,
+    new: &NewRelation,
+    storage: &TableStorage,
     name: (String, String),
     mut parts: Parts,
 ) -> Result<Option<TableDescriptor>, Error> {
-    if let CreateTableOptions::With(options) = &create.table_options {
-        crate::Parameters::set(options)?.apply("heap", &mut parts.parameters)?;
-    }
-    let table = create_from_parts(ctx, name, parts, create.if_not_exists).await?;
-    if let Some(table) = table.as_ref().filter(|_| create.unlogged) {
+    tuning::check_method(storage.method.as_deref())?;
+    tuning::check_tablespace(storage.tablespace.as_deref())?;
+    parts.parameters = parameters::new("heap", &storage.parameters)?;
+    let table = create_from_parts(ctx, name, parts, new.if_not_exists).await?;
+    if let Some(table) = table.as_ref().filter(|_| new.persistence == Persistence::Unlogged) {
         crate::publication::set_unlogged(ctx, table.oid, true)?;
     }
-    if let (Some(table), Some(action @ (ast::OnCommit::Drop | ast::OnCommit::DeleteRows))) =
-        (&table, create.on_commit)
+    if let (Some(table), Some(action @ (OnCommit::Drop | OnCommit::DeleteRows))) = (&table, storage.on_commit)
     {
-        ctx.edit_temporary(|schema| _ = schema.on_commit.insert(table.oid, action == ast::OnCommit::Drop));
+        ctx.edit_temporary(|schema| _ = schema.on_commit.insert(table.oid, action == OnCommit::Drop));
     }
     Ok(table)
 }
 
 /// Makes the table. `None`: it exists already, and that is fine.
-pub(crate) async fn create_from_parts(
+async fn create_from_parts(
     ctx: &mut DdlContext<'_>,
     (schema, name): (String, String),
     mut parts: Parts,
@@ -650,7 +632,7 @@ pub(crate) async fn create_from_parts(
         c.id = i as u32 + 1;
     }
     for (column, options) in &parts.sequences {
-        add_owned_sequence(ctx, &mut table, column, parts.sequence_names.get(column), options).await?;
+        add_owned_sequence(ctx, &mut table, column, options).await?;
     }
     if parts.keys.len() > KEYS_MAX {
         return Err(Error::new(
@@ -700,24 +682,23 @@ fn add_key(ctx: &DdlContext<'_>, table: &mut TableDescriptor, key: WantedKey) ->
 /// The CREATE TABLE that CREATE TABLE AS means: columns with names and types. `None`: it exists already, and that is fine.
 pub fn create_as<'a>(
     ctx: &'a mut DdlContext<'_>,
-    create: &'a CreateTable,
+    create: &'a CreateTableAs,
     columns: Vec<(String, Type)>,
 ) -> BoxFuture<'a, Result<Option<TableDescriptor>, Error>> {
     Box::pin(async move {
-        let name = begin(ctx, create).await?;
-        let given: Vec<&Ident> = create.columns.iter().map(|c| &c.name).collect();
+        let (name, given) = (begin(ctx, &create.relation, &create.storage).await?, &create.columns);
         if given.len() > columns.len() {
             return Err(Error::syntax("too many column names were specified"));
         }
         let mut parts = Parts::default();
         for (i, (name, ty)) in columns.into_iter().enumerate() {
-            let name = given.get(i).map_or(name, |g| fold(g));
+            let name = given.get(i).map_or(name, String::clone);
             if parts.columns.iter().any(|c| c.name == name) {
                 return Err(duplicate_column(&name));
             }
             let ty = if ty == Type::Unknown { Type::Text } else { ty };
             parts.columns.push(ColumnDescriptor::new(0, name, ty));
         }
-        finish(ctx, create, name, parts).await
+        finish(ctx, &create.relation, &create.storage, name, parts).await
     })
 }

@@ -12,68 +12,25 @@ use isochrone_catalog::descriptor::{DatabaseDescriptor, IndexState};
 use isochrone_catalog::gateways::tell;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::messages::{Answer, Message};
+use isochrone_catalog::roles::PUBLIC;
 use isochrone_catalog::rows::BATCH_ROWS;
 use isochrone_catalog::sessions;
+use isochrone_catalog::settings::parse_bool;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::store;
 use isochrone_catalog::subscription::Subscription;
-use isochrone_kv::{BoxFuture, ScanOptions};
+use isochrone_kv::ScanOptions;
+use isochrone_syntax::ast::{DatabaseAction, DatabaseOption, Role};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
-use crate::access::{self, Role};
+use crate::access;
 use crate::schema::check_version;
 use crate::{Action, DdlContext};
 
 /// A client that has just left may still have its session: so often, and so far apart, sessions are looked for.
 const LEAVING: (usize, Duration) = (50, Duration::from_millis(20));
 const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: BATCH_ROWS };
-
-/// CREATE, ALTER and DROP DATABASE.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum DatabaseStatement {
-    /// CREATE DATABASE.
-    Create {
-        /// Name.
-        name: String,
-        /// TEMPLATE.
-        template: Option<String>,
-        /// OWNER.
-        owner: Role,
-    },
-    /// ALTER DATABASE .. RENAME TO.
-    Rename {
-        /// Old name.
-        name: String,
-        /// New name.
-        to: String,
-    },
-    /// ALTER DATABASE in forms that change nothing here (REFRESH COLLATION VERSION).
-    Keep {
-        /// Name.
-        name: String,
-    },
-    /// DROP DATABASE.
-    Drop {
-        /// Name.
-        name: String,
-        /// IF EXISTS.
-        if_exists: bool,
-        /// WITH (FORCE).
-        force: bool,
-    },
-}
-
-impl DatabaseStatement {
-    /// Its command tag.
-    pub fn tag(&self) -> &'static str {
-        match self {
-            DatabaseStatement::Create { .. } => "CREATE DATABASE",
-            DatabaseStatement::Rename { .. } | DatabaseStatement::Keep { .. } => "ALTER DATABASE",
-            DatabaseStatement::Drop { .. } => "DROP DATABASE",
-        }
-    }
-}
 
 pub(crate) fn missing(name: &str) -> Error {
     Error::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
@@ -83,72 +40,86 @@ fn in_use(message: String) -> Error {
     Error::new(SqlState::OBJECT_IN_USE, message)
 }
 
-/// Runs one of them.
-pub fn run<'a>(
-    ctx: &'a mut DdlContext<'_>,
-    statement: &'a DatabaseStatement,
-) -> BoxFuture<'a, Result<String, Error>> {
-    Box::pin(async move {
-        let tag = statement.tag();
-        ctx.begin().await?;
-        match statement {
-            DatabaseStatement::Create { name, template, owner } => {
-                ctx.names().require_attribute("createdb", "create database")?;
-                check_free(ctx, name)?;
-                check_version(ctx, tag)?;
-                let template = template.as_deref().unwrap_or("template1");
-                let source = find(ctx, template);
-                if let Some(source) = source.filter(|_| template != "template1") {
-                    ctx.names().require_owner(source, Kind::Database)?;
-                }
-                if source.is_none() && template != "template0" {
-                    return Err(Error::new(
-                        SqlState::INVALID_CATALOG_NAME,
-                        format!("template database \"{template}\" does not exist"),
-                    ));
-                }
-                let oid = store::new_oid(ctx.store()).await?;
-                put(ctx, DatabaseDescriptor { oid, name: name.clone() })?;
-                access::first_owner(ctx, oid, Kind::Database, owner)?;
-                if let Some(source) = source {
-                    let own = std::mem::replace(&mut ctx.database.oid, source);
-                    let copied = copy_content(ctx, oid).await;
-                    ctx.database.oid = own;
-                    copied?;
-                }
+/// CREATE, ALTER and DROP DATABASE.
+pub(crate) async fn run(ctx: &mut DdlContext<'_>, name: &str, action: &DatabaseAction) -> Result<(), Error> {
+    ctx.begin().await?;
+    match action {
+        DatabaseAction::Create(options) => create(ctx, name, options).await,
+        DatabaseAction::Options(_) => Err(Error::unsupported("changing the options of a database")),
+        DatabaseAction::Setting(change) => access::set_default(ctx, PUBLIC, named(ctx, name)?, change).await,
+        DatabaseAction::RefreshCollation => ctx.names().require_owner(named(ctx, name)?, Kind::Database),
+        DatabaseAction::Drop { if_exists, force } => {
+            let Some(oid) = find(ctx, name) else { return ctx.skip_if(*if_exists, missing(name)) };
+            check_made(ctx, oid, name, "drop")?;
+            if Subscription::all(&**ctx.db.store()).await?.iter().any(|s| s.database == oid) {
+                return Err(in_use(format!("database \"{name}\" is being used by a subscription")));
             }
-            DatabaseStatement::Keep { name } => {
-                ctx.names().require_owner(named(ctx, name)?, Kind::Database)?
+            if *force {
+                require_signals(ctx, name).await?;
             }
-            DatabaseStatement::Rename { name, to } => {
-                let oid = named(ctx, name)?;
-                ctx.names().require_attribute("createdb", "rename database")?;
-                check_free(ctx, to)?;
-                check_made(ctx, oid, name, "rename")?;
-                vacate(ctx, oid, name, false).await?;
-                put(ctx, DatabaseDescriptor { oid, name: to.clone() })?;
-            }
-            DatabaseStatement::Drop { name, if_exists, force } => {
-                let Some(oid) = find(ctx, name) else {
-                    if !*if_exists {
-                        return Err(missing(name));
-                    }
-                    ctx.notice("00000", format!("database \"{name}\" does not exist, skipping"));
-                    return Ok(tag.to_string());
-                };
-                check_made(ctx, oid, name, "drop")?;
-                if Subscription::all(&**ctx.db.store()).await?.iter().any(|s| s.database == oid) {
-                    return Err(in_use(format!("database \"{name}\" is being used by a subscription")));
-                }
-                if *force {
-                    require_signals(ctx, name).await?;
-                }
-                vacate(ctx, oid, name, *force).await?;
-                drop_database(ctx, oid).await?;
-            }
+            vacate(ctx, oid, name, *force).await?;
+            drop_database(ctx, oid).await
         }
-        Ok(tag.to_string())
-    })
+    }
+}
+
+fn check_option(option: &DatabaseOption) -> Result<(), Error> {
+    let value = option.value.as_deref().map(str::to_lowercase);
+    match (option.name.as_str(), value.as_deref()) {
+        ("encoding", Some(value)) if !["utf8", "utf-8", "unicode", "6"].contains(&value) => {
+            Err(Error::unsupported(format!("database encoding {}", value.to_uppercase())))
+        }
+        ("connection_limit", Some(limit)) if !limit.starts_with('-') => {
+            Err(Error::unsupported("CONNECTION LIMIT"))
+        }
+        ("allow_connections", Some(value)) if parse_bool(value) != Some(true) => {
+            Err(Error::unsupported("ALLOW_CONNECTIONS false"))
+        }
+        ("owner" | "template" | "encoding" | "connection_limit" | "allow_connections", _)
+        | (
+            "lc_collate" | "lc_ctype" | "locale" | "icu_locale" | "locale_provider" | "collation_version",
+            _,
+        )
+        | ("strategy" | "tablespace" | "is_template" | "oid", _) => Ok(()),
+        (name, _) => Err(Error::syntax(format!("option \"{name}\" not recognized"))),
+    }
+}
+
+async fn create(ctx: &mut DdlContext<'_>, name: &str, options: &[DatabaseOption]) -> Result<(), Error> {
+    options.iter().try_for_each(check_option)?;
+    let given = |name| options.iter().rfind(|option| option.name == name)?.value.as_deref();
+    ctx.names().require_attribute("createdb", "create database")?;
+    check_free(ctx, name)?;
+    check_version(ctx, "CREATE DATABASE")?;
+    let template = given("template").unwrap_or("template1");
+    let source = find(ctx, template);
+    if let Some(source) = source.filter(|_| template != "template1") {
+        ctx.names().require_owner(source, Kind::Database)?;
+    }
+    if source.is_none() && template != "template0" {
+        return Err(Error::new(
+            SqlState::INVALID_CATALOG_NAME,
+            format!("template database \"{template}\" does not exist"),
+        ));
+    }
+    let oid = store::new_oid(ctx.store()).await?;
+    put(ctx, DatabaseDescriptor { oid, name: name.to_owned() })?;
+    let owner = given("owner").map_or(Role::Current, |name| Role::Named(name.to_owned()));
+    access::first_owner(ctx, oid, Kind::Database, &owner)?;
+    let Some(source) = source else { return Ok(()) };
+    let own = std::mem::replace(&mut ctx.database.oid, source);
+    let copied = copy_content(ctx, oid).await;
+    ctx.database.oid = own;
+    copied
+}
+
+pub(crate) async fn rename(ctx: &mut DdlContext<'_>, name: &str, to: &str) -> Result<(), Error> {
+    let oid = named(ctx, name)?;
+    ctx.names().require_attribute("createdb", "rename database")?;
+    check_free(ctx, to)?;
+    check_made(ctx, oid, name, "rename")?;
+    vacate(ctx, oid, name, false).await?;
+    put(ctx, DatabaseDescriptor { oid, name: to.to_owned() })
 }
 
 /// In the transaction's catalog: the gateway's may not have heard of the last change yet.

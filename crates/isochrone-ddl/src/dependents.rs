@@ -20,9 +20,9 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::permissions::denied;
 use isochrone_catalog::routines::BodyNames;
+use isochrone_catalog::stored_tokens::Lexer;
 use isochrone_catalog::{CatalogSnapshot, Names, stored};
 use isochrone_kv::BoxFuture;
-use isochrone_syntax::lexer::Lexer;
 use isochrone_types::Error;
 
 use self::definitions::{Definition, definitions};

@@ -12,16 +12,17 @@ use isochrone_catalog::grants::Kind;
 use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::{Object, stored};
+use isochrone_syntax::ast::{DropObjects, ObjectKind, Truncate};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
-use sqlparser::ast::{CascadeOption, ObjectName, ObjectType, Truncate, TruncateIdentityOption};
 
 use crate::access::Need;
 use crate::routine::before_drop_type;
+use crate::sequence::SequenceChange;
 use crate::trigger::refuse_pending;
 use crate::types::before_drop_tables;
 use crate::view::with_dependents;
-use crate::{Action, DdlContext, foreign_key, schema};
+use crate::{Action, DdlContext, foreign_key, wrong_kind};
 
 fn missing(ctx: &DdlContext<'_>, kind: &str, name: &Name) -> Error {
     if let Some(schema) = name.schema.as_ref().filter(|s| !ctx.names().has_schema(s)) {
@@ -35,34 +36,19 @@ fn missing(ctx: &DdlContext<'_>, kind: &str, name: &Name) -> Error {
     Error::new(code, what)
 }
 
-/// DROP TABLE, INDEX, SEQUENCE, SCHEMA.
-pub(crate) async fn run(
-    ctx: &mut DdlContext<'_>,
-    kind: ObjectType,
-    if_exists: bool,
-    names: &[ObjectName],
-    cascade: bool,
-) -> Result<String, Error> {
-    let word = match kind {
-        ObjectType::Table => "table",
-        ObjectType::View => "view",
-        ObjectType::MaterializedView => "materialized view",
-        ObjectType::Index => "index",
-        ObjectType::Sequence => "sequence",
-        ObjectType::Schema => return schema::drop(ctx, if_exists, names, cascade).await,
-
-        other => return Err(Error::unsupported(format!("DROP {other}"))),
-    };
-    let mut relations = Vec::new();
-    for name in names {
-        let name = Name::of(name)?;
+/// DROP of relations.
+pub(crate) async fn run(ctx: &mut DdlContext<'_>, statement: &DropObjects) -> Result<(), Error> {
+    let &DropObjects { kind, if_exists, cascade, .. } = statement;
+    let (word, mut relations) = (kind.word(), Vec::new());
+    for object in &statement.objects {
+        let name = object.name();
         // What is not there needs no lock: scripts say this before they make a temporary table.
-        let absent = if_exists && ctx.find(&name)?.is_none();
+        let absent = if_exists && ctx.find(name)?.is_none();
         if !absent {
-            ctx.begin_with(&name, Need::Drop).await?;
+            ctx.begin_with(name, Need::Drop).await?;
         }
-        let Some(object) = ctx.find(&name)?.filter(|_| !absent) else {
-            let error = missing(ctx, word, &name);
+        let Some(object) = ctx.find(name)?.filter(|_| !absent) else {
+            let error = missing(ctx, word, name);
             if if_exists {
                 ctx.notice("00000", format!("{}, skipping", error.message));
                 continue;
@@ -71,18 +57,12 @@ pub(crate) async fn run(
         };
         match (kind, object) {
             (_, Object::Table(oid)) if ctx.table(oid)?.kind() == word => relations.push(oid),
-            (ObjectType::Index, Object::Index(oid, id)) => drop_index(ctx, oid, id, cascade).await?,
-            (ObjectType::Sequence, Object::Sequence(oid)) => relations.push(oid),
-            _ => {
-                return Err(Error::new(
-                    SqlState::WRONG_OBJECT_TYPE,
-                    format!("\"{}\" is not {} {word}", name.name, if word == "index" { "an" } else { "a" }),
-                ));
-            }
+            (ObjectKind::Index, Object::Index(oid, id)) => drop_index(ctx, oid, id, cascade).await?,
+            (ObjectKind::Sequence, Object::Sequence(oid)) => relations.push(oid),
+            _ => return Err(wrong_kind(name, kind)),
         }
     }
-    drop_relations(ctx, &relations, cascade).await?;
-    Ok(format!("DROP {}", word.to_uppercase()))
+    drop_relations(ctx, &relations, cascade).await
 }
 
 /// Which defaults draw from which sequences: by the sequence, table and column.
@@ -266,15 +246,15 @@ pub(crate) fn remove_index(
 }
 
 /// TRUNCATE: the table gets a new id; the old rows go after COMMIT.
-pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> Result<String, Error> {
+pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> Result<(), Error> {
     let (mut going, mut in_order) = (BTreeSet::new(), Vec::new());
-    for target in &truncate.table_names {
-        let name = Name::of(&target.name)?;
-        ctx.begin_with(&name, Need::Privilege("D")).await?;
-        if truncate.if_exists && ctx.find(&name)?.is_none() {
+    for target in &truncate.tables {
+        let name = &target.name;
+        ctx.begin_with(name, Need::Privilege("D")).await?;
+        if truncate.if_exists && ctx.find(name)?.is_none() {
             continue;
         }
-        in_order.extend(Some(ctx.named(&name)?.oid).filter(|oid| going.insert(*oid)));
+        in_order.extend(Some(ctx.named(name)?.oid).filter(|oid| going.insert(*oid)));
     }
     let mut todo = going.clone();
     while let Some(oid) = todo.pop_first() {
@@ -282,7 +262,7 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
         let table = ctx.lock_table(oid).await?;
         ctx.state.deferred.refuse("TRUNCATE", &table, false)?;
         for (child, _) in ctx.catalog().referring(oid).filter(|(child, _)| going.insert(child.oid)) {
-            if truncate.cascade != Some(CascadeOption::Cascade) {
+            if !truncate.cascade {
                 return Err(Error::new(
                     SqlState::FEATURE_NOT_SUPPORTED,
                     "cannot truncate a table referenced in a foreign key constraint",
@@ -300,11 +280,11 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
         // Nothing is left that a building index would have to be filled with, but its builder decides that.
         ctx.put_table(next)?;
         ctx.state.on_commit.push(Action::ClearTable(table.table_id));
-        if truncate.identity == Some(TruncateIdentityOption::Restart) {
+        if truncate.restart_identity {
             for oid in owned_sequences(ctx, &table, None) {
                 if !ctx.catalog().is_row_id(oid) {
                     ctx.names().require_owner(oid, Kind::Sequence)?;
-                    let restart = crate::SequenceChange { restart: Some(None), ..Default::default() };
+                    let restart = SequenceChange { restart: Some(None), ..Default::default() };
                     crate::sequence::alter(ctx, oid, &restart).await?;
                 }
             }
@@ -312,9 +292,8 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
     }
     in_order.retain(|oid| ctx.table(*oid).is_ok_and(|table| table.is_publishable()));
     if let Some(journal) = Journal::of(ctx.db, ctx.database.oid).filter(|_| !in_order.is_empty()) {
-        let options = u8::from(truncate.cascade == Some(CascadeOption::Cascade))
-            | u8::from(truncate.identity == Some(TruncateIdentityOption::Restart)) << 1;
+        let options = u8::from(truncate.cascade) | u8::from(truncate.restart_identity) << 1;
         journal.append(ctx.txn, &Entry::Truncate(in_order, options))?;
     }
-    Ok("TRUNCATE TABLE".to_string())
+    Ok(())
 }

@@ -14,20 +14,17 @@ use isochrone_catalog::new_labels::{NEW_LABELS_MAX, Place};
 use isochrone_catalog::snapshot::delta::{Delta, Item};
 use isochrone_catalog::types::EnumDescriptor;
 use isochrone_catalog::{codec, gateways, store};
+use isochrone_syntax::IDENTIFIER_BYTES_MAX;
+use isochrone_syntax::ast::{LabelChange, LabelPosition};
 use isochrone_syntax::name::Name;
-use isochrone_syntax::{IDENTIFIER_BYTES_MAX, fold};
 use isochrone_types::catalog::Label;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::types::ENUM_OIDS;
 use isochrone_types::{Error, SqlState, Type};
-use sqlparser::ast::{
-    self, AlterTypeAddValuePosition as Position, AlterTypeOperation, Ident, ObjectName,
-    UserDefinedTypeRepresentation,
-};
 
+use crate::DdlContext;
 use crate::schema::check_version;
-use crate::types::{check_free, lock_users, relocate, schema_for};
-use crate::{DdlContext, RelationChange};
+use crate::types::{check_free, lock_users, schema_for};
 
 /// Most labels of an enum; more are 54000.
 const LABELS_MAX: usize = 10_000;
@@ -48,33 +45,24 @@ fn named(ctx: &DdlContext<'_>, name: &Name) -> Result<EnumDescriptor, Error> {
     found.ok_or_else(|| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{name} is not an enum")))
 }
 
-fn new_name(labels: &[Label], label: &Ident) -> Result<String, Error> {
-    let name = &label.value;
-    if label.quote_style != Some('\'') {
-        return Err(Error::syntax(format!("syntax error at or near \"{name}\"")));
-    }
+fn new_name(labels: &[Label], name: &str) -> Result<String, Error> {
     if name.len() > IDENTIFIER_BYTES_MAX {
         return Err(Error::new(SqlState::INVALID_NAME, format!("invalid enum label \"{name}\"")));
     }
     if labels.iter().any(|l| l.name == *name) {
         return Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("enum label \"{name}\" already exists")));
     }
-    Ok(name.clone())
+    Ok(name.to_owned())
 }
 
-fn position(labels: &[Label], label: &Ident) -> Result<usize, Error> {
+fn position(labels: &[Label], label: &str) -> Result<usize, Error> {
     labels
         .iter()
-        .position(|l| l.name == label.value)
-        .ok_or_else(|| Error::invalid_parameter(format!("\"{}\" is not an existing enum label", label.value)))
+        .position(|l| l.name == label)
+        .ok_or_else(|| Error::invalid_parameter(format!("\"{label}\" is not an existing enum label")))
 }
 
-async fn add(
-    ctx: &mut DdlContext<'_>,
-    labels: &mut Vec<Label>,
-    at: usize,
-    label: &Ident,
-) -> Result<(), Error> {
+async fn add(ctx: &mut DdlContext<'_>, labels: &mut Vec<Label>, at: usize, label: &str) -> Result<(), Error> {
     ctx.settings.interrupt.check()?;
     let name = new_name(labels, label)?;
     let order = match (labels[..at].last(), labels.get(at)) {
@@ -93,57 +81,43 @@ async fn add(
 }
 
 /// CREATE TYPE.
-pub(crate) async fn create(
-    ctx: &mut DdlContext<'_>,
-    name: &ObjectName,
-    form: &Option<UserDefinedTypeRepresentation>,
-) -> Result<String, Error> {
-    let Some(UserDefinedTypeRepresentation::Enum { labels: given }) = form else {
-        return Err(Error::unsupported("CREATE TYPE other than AS ENUM"));
-    };
-    let (tag, name) = ("CREATE TYPE".to_owned(), Name::of(name)?);
-    ctx.begin_create(&name, false).await?;
-    check_version(ctx, &tag)?;
-    let (schema, mut labels) = (schema_for(ctx, &name)?, Vec::new());
+pub(crate) async fn create(ctx: &mut DdlContext<'_>, name: &Name, given: &[String]) -> Result<(), Error> {
+    check_version(ctx, "CREATE TYPE")?;
+    let (schema, mut labels) = (schema_for(ctx, name)?, Vec::new());
     let oid = ENUM_OIDS.step_by(2).nth(store::new_oid(ctx.store()).await? as usize);
     let oid = oid.ok_or_else(|| Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "no oid is left for a type"))?;
     for (at, label) in given.iter().enumerate() {
         add(ctx, &mut labels, at, label).await?;
     }
-    put(ctx, EnumDescriptor { oid, schema, name: name.name, labels: labels.into() }).map(|()| tag)
+    put(ctx, EnumDescriptor { oid, schema, name: name.name.clone(), labels: labels.into() })
 }
 
-/// ALTER TYPE .. ADD VALUE, RENAME VALUE, RENAME TO.
-pub(crate) async fn alter(ctx: &mut DdlContext<'_>, alter: &ast::AlterType) -> Result<String, Error> {
-    let (tag, name) = ("ALTER TYPE".to_owned(), Name::of(&alter.name)?);
-    ctx.begin().await?;
-    let e = named(ctx, &name)?;
+/// ALTER TYPE .. ADD VALUE and RENAME VALUE.
+pub(crate) async fn alter(ctx: &mut DdlContext<'_>, name: &Name, change: &LabelChange) -> Result<(), Error> {
+    let e = named(ctx, name)?;
     let mut labels = e.labels.to_vec();
-    match &alter.operation {
-        AlterTypeOperation::Rename(to) => {
-            return relocate(ctx, Type::Enum(e.oid), &RelationChange::Name(fold(&to.new_name))).map(|()| tag);
+    match change {
+        LabelChange::Add { if_not_exists: true, label, .. } if position(&labels, label).is_ok() => {
+            ctx.notice("42710", format!("enum label \"{label}\" already exists, skipping"));
+            return Ok(());
         }
-        AlterTypeOperation::AddValue(new) if new.if_not_exists && position(&labels, &new.value).is_ok() => {
-            ctx.notice("42710", format!("enum label \"{}\" already exists, skipping", new.value.value));
-            return Ok(tag);
-        }
-        AlterTypeOperation::AddValue(new) => {
-            let at = match &new.position {
+        LabelChange::Add { label, position: place, .. } => {
+            let at = match place {
                 None => labels.len(),
-                Some(Position::Before(l)) => position(&labels, l)?,
-                Some(Position::After(l)) => position(&labels, l)? + 1,
+                Some(LabelPosition::Before(l)) => position(&labels, l)?,
+                Some(LabelPosition::After(l)) => position(&labels, l)? + 1,
             };
-            add(ctx, &mut labels, at, &new.value).await?;
+            add(ctx, &mut labels, at, label).await?;
         }
-        AlterTypeOperation::RenameValue(rename) => {
-            let at = position(&labels, &rename.from)?;
-            labels[at].name = new_name(&labels, &rename.to)?;
+        LabelChange::Rename(old, new) => {
+            let at = position(&labels, old)?;
+            labels[at].name = new_name(&labels, new)?;
         }
     }
     if !ctx.store().has_version(CONCURRENCY) {
         lock_users(ctx, Type::Enum(e.oid), Mode::AccessExclusive).await?;
     }
-    put(ctx, EnumDescriptor { labels: labels.into(), ..e }).map(|()| tag)
+    put(ctx, EnumDescriptor { labels: labels.into(), ..e })
 }
 
 /// Before COMMIT: tells all gateways of the labels that the transaction has added to existing enums (NL1).

@@ -11,10 +11,8 @@ use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::stored;
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::deparse::deparse;
-use isochrone_syntax::parse::OffsetCursor;
 use isochrone_syntax::quoted;
 use isochrone_types::{Error, SqlState, Type};
-use sqlparser::tokenizer::Token;
 
 use crate::DdlContext;
 
@@ -105,20 +103,15 @@ pub fn follow_names(
 ) -> Result<(), Error> {
     let names: Vec<String> = new.columns.iter().map(|c| c.name.clone()).collect();
     for text in new.texts_mut() {
-        let references: BTreeMap<_, _> =
-            ctx.formula(old, text, Yields::Any(Type::Text))?.references.into_iter().collect();
-        let tokens = isochrone_syntax::parse::tokenize(text)?;
-        let (mut offsets, mut out, mut copied) = (OffsetCursor::new(text), String::new(), 0);
-        for (n, token) in tokens.iter().enumerate() {
-            let Some(at) = references.get(&token.span.start) else { continue };
-            let mut first = n;
-            while first >= 2 && tokens[first - 1].token == Token::Period {
-                first -= 2;
-            }
-            if first < n || names[*at] != old.columns[*at].name {
-                out.push_str(&text[copied..offsets.byte(tokens[first].span.start)]);
-                out.push_str(&quoted(&names[*at]));
-                copied = offsets.byte(token.span.end);
+        let references = ctx.formula(old, text, Yields::Any(Type::Text))?.references;
+        let references =
+            BTreeMap::from_iter(references.iter().map(|(span, at)| (span.start, (span.range(), *at))));
+        let (mut out, mut copied) = (String::new(), 0);
+        for (range, at) in references.into_values() {
+            if text[range.clone()].contains('.') || names[at] != old.columns[at].name {
+                out.push_str(&text[copied..range.start]);
+                out.push_str(&quoted(&names[at]));
+                copied = range.end;
             }
         }
         *text = out + &text[copied..];

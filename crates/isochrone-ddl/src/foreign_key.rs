@@ -12,11 +12,9 @@ use isochrone_catalog::grants::Kind;
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::store;
 use isochrone_plan::references::{Link, Side, alike};
-use isochrone_syntax::fold;
-use isochrone_syntax::name::{Name, made_name};
-use isochrone_syntax::parse::marks::SETS;
+use isochrone_syntax::ast;
+use isochrone_syntax::name::made_name;
 use isochrone_types::{CastContext, Error, SqlState, cast};
-use sqlparser::ast::{self, ConstraintReferenceMatchKind, DeferrableInitial, ForeignKeyConstraint};
 
 use crate::DdlContext;
 use crate::create_table::{KEYS_MAX, constraint_name};
@@ -33,28 +31,27 @@ fn action(action: Option<ast::ReferentialAction>) -> ReferentialAction {
     }
 }
 
-/// Is a constraint deferrable, given what it says of that and whether it is INITIALLY DEFERRED?
-pub(crate) fn deferrable(said: Option<bool>, deferred: bool) -> Result<bool, Error> {
-    if deferred && said == Some(false) {
-        return Err(Error::syntax("constraint declared INITIALLY DEFERRED must be DEFERRABLE"));
-    }
-    Ok(said.unwrap_or(deferred))
+/// A foreign key that a constraint asks for. It lists its columns, also if it was written on one.
+pub(crate) struct WantedForeignKey {
+    pub name: Option<String>,
+    pub key: ast::ForeignKey,
+    pub attributes: ast::ConstraintAttributes,
 }
 
-fn column_ids(table: &TableDescriptor, names: impl Iterator<Item = String>) -> Result<Vec<u32>, Error> {
-    let id = |name: String| {
-        table.columns.iter().find(|c| c.name == name && !c.hidden).map(|c| c.id).ok_or_else(|| {
+fn column_ids(table: &TableDescriptor, names: &[String]) -> Result<Vec<u32>, Error> {
+    let id = |name: &String| {
+        table.columns.iter().find(|c| c.name == *name && !c.hidden).map(|c| c.id).ok_or_else(|| {
             Error::new(
                 SqlState::UNDEFINED_COLUMN,
                 format!("column \"{name}\" referenced in foreign key constraint does not exist"),
             )
         })
     };
-    names.map(id).collect()
+    names.iter().map(id).collect()
 }
 
 /// The unique index on these columns (none: the primary key), and their ids.
-fn referenced(parent: &TableDescriptor, columns: &[ast::Ident]) -> Result<(u32, Vec<u32>), Error> {
+fn referenced(parent: &TableDescriptor, columns: &[String]) -> Result<(u32, Vec<u32>), Error> {
     let put_off = || {
         Error::new(
             SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -73,7 +70,7 @@ fn referenced(parent: &TableDescriptor, columns: &[ast::Ident]) -> Result<(u32, 
         }
         return Ok((0, parent.primary.columns.iter().map(|(id, _)| *id).collect()));
     }
-    let ids = column_ids(parent, columns.iter().map(fold))?;
+    let ids = column_ids(parent, columns)?;
     let wanted: BTreeSet<u32> = ids.iter().copied().collect();
     let fitting = parent.named_indexes().filter(|i| {
         i.unique
@@ -102,16 +99,10 @@ fn referenced(parent: &TableDescriptor, columns: &[ast::Ident]) -> Result<(u32, 
 pub(crate) async fn add(
     ctx: &mut DdlContext<'_>,
     table: u32,
-    wanted: &ForeignKeyConstraint,
+    wanted: &WantedForeignKey,
     not_valid: bool,
 ) -> Result<(), Error> {
-    if wanted.match_kind == Some(ConstraintReferenceMatchKind::Partial) {
-        return Err(Error::unsupported("MATCH PARTIAL"));
-    }
-    let timing = wanted.characteristics.unwrap_or_default();
-    if timing.enforced.is_some() {
-        return Err(Error::syntax("syntax error at or near \"ENFORCED\""));
-    }
+    let WantedForeignKey { name, key: wanted, attributes } = wanted;
     let mut child = TableDescriptor::clone(&*ctx.table(table)?);
     if child.foreign_keys.len() >= KEYS_MAX {
         return Err(Error::new(
@@ -119,9 +110,7 @@ pub(crate) async fn add(
             format!("tables can have at most {KEYS_MAX} foreign keys"),
         ));
     }
-    let (sets, name): (Vec<_>, Vec<_>) =
-        wanted.foreign_table.0.iter().filter_map(|p| p.as_ident()).partition(|i| i.value.starts_with(SETS));
-    let parent = ctx.named(&Name::from_parts(name.into_iter().map(fold).collect())?)?;
+    let parent = ctx.named(&wanted.parent)?;
     if ctx.is_temporary(table) != ctx.is_temporary(parent.oid) {
         let kind = if ctx.is_temporary(table) { "temporary" } else { "permanent" };
         return Err(Error::new(
@@ -129,8 +118,8 @@ pub(crate) async fn add(
             format!("constraints on {kind} tables may reference only {kind} tables"),
         ));
     }
-    let ids = column_ids(&child, wanted.columns.iter().map(fold))?;
-    let (parent_index, parent_ids) = referenced(&parent, &wanted.referred_columns)?;
+    let ids = column_ids(&child, &wanted.columns)?;
+    let (parent_index, parent_ids) = referenced(&parent, &wanted.parent_columns)?;
     if parent.oid != table && !ctx.catalog().allows_columns(ctx.names().role, parent.oid, "x", &parent_ids) {
         return Err(ctx.names().no_privilege(parent.oid, Kind::Table));
     }
@@ -140,27 +129,27 @@ pub(crate) async fn add(
             "number of referencing and referenced columns for foreign key disagree",
         ));
     }
-    let delete_sets = column_ids(&child, sets.iter().map(|i| i.value[SETS.len()..].to_string()))?;
+    let (mut delete_sets, mut seen) = (column_ids(&child, &wanted.delete_sets)?, BTreeSet::new());
+    delete_sets.retain(|id| seen.insert(*id));
     if !delete_sets.iter().all(|id| ids.contains(id)) {
         return Err(Error::new(
             SqlState::INVALID_COLUMN_REFERENCE,
             "the columns of ON DELETE SET must be part of the foreign key",
         ));
     }
-    let made = made_name(&child.name, &wanted.columns.iter().map(fold).collect::<Vec<_>>().join("_"), "fkey");
-    let deferred = timing.initially == Some(DeferrableInitial::Deferred);
+    let made = made_name(&child.name, &wanted.columns.join("_"), "fkey");
     let key = ForeignKeyDescriptor {
         oid: store::new_oid(ctx.store()).await?,
-        name: constraint_name(&child, wanted.name.as_ref().map(fold), &made)?,
+        name: constraint_name(&child, name.clone(), &made)?,
         parent: parent.oid,
         parent_index,
         columns: ids.into_iter().zip(parent_ids).collect(),
         on_delete: action(wanted.on_delete),
         delete_sets,
         on_update: action(wanted.on_update),
-        match_full: wanted.match_kind == Some(ConstraintReferenceMatchKind::Full),
-        deferrable: deferrable(timing.deferrable, deferred)?,
-        deferred,
+        match_full: wanted.match_full,
+        deferrable: attributes.is_deferrable(),
+        deferred: attributes.is_deferred(),
         not_valid,
         comment: None,
     };

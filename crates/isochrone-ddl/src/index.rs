@@ -27,9 +27,8 @@ use isochrone_catalog::store;
 use isochrone_jobs::assignment::Assignment;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::references::Lookup;
-use isochrone_syntax::name::Name;
+use isochrone_syntax::ast::CreateIndex;
 use isochrone_types::{Error, SqlState};
-use sqlparser::ast::CreateIndex;
 
 use crate::drop::remove_index;
 use crate::rewrite::fill_index;
@@ -50,9 +49,8 @@ async fn prepare(
     create: &CreateIndex,
     state: IndexState,
 ) -> Result<Option<(Arc<TableDescriptor>, u32)>, Error> {
-    let name = Name::of(&create.table_name)?;
-    ctx.begin_on(&name).await?;
-    let table = ctx.named(&name)?;
+    ctx.begin_on(&create.table.name).await?;
+    let table = ctx.named(&create.table.name)?;
     let schema = &table.schema;
     ctx.names().require_on_schema(schema, "C")?;
     let index = index_keys::describe(ctx, &table, create)?;
@@ -107,7 +105,7 @@ pub(crate) async fn add(
 }
 
 /// CREATE INDEX inside of a transaction block.
-pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Result<String, Error> {
+pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Result<(), Error> {
     if create.concurrently {
         return Err(Error::new(
             SqlState::ACTIVE_SQL_TRANSACTION,
@@ -117,11 +115,11 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Resul
     build_at_once(ctx, create).await
 }
 
-async fn build_at_once(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Result<String, Error> {
+async fn build_at_once(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Result<(), Error> {
     if let Some((table, id)) = prepare(ctx, create, IndexState::Public).await? {
         fill_index(ctx, &table, id).await?;
     }
-    Ok("CREATE INDEX".to_string())
+    Ok(())
 }
 
 /// Step 1.
@@ -130,7 +128,7 @@ pub fn start_index<'a>(
     create: &'a CreateIndex,
 ) -> BoxFuture<'a, Result<Option<(OnlineIndex, Assignment)>, Error>> {
     Box::pin(async move {
-        if ctx.named(&Name::of(&create.table_name)?).is_ok_and(|t| ctx.is_temporary(t.oid)) {
+        if ctx.named(&create.table.name).is_ok_and(|t| ctx.is_temporary(t.oid)) {
             return build_at_once(ctx, create).await.map(|_| None);
         }
         if create.concurrently {

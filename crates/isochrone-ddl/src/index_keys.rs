@@ -7,14 +7,13 @@ use isochrone_catalog::descriptor::{IndexDescriptor, KeyOptions, TableDescriptor
 use isochrone_catalog::opclass::{self, TRIGRAMS, default_of};
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::references::alike;
-use isochrone_syntax::fold;
-use isochrone_syntax::name::{Name, made_name};
-use isochrone_syntax::parse::parse_expression;
+use isochrone_syntax::ast::{CreateIndex, ExprKind, IndexKey};
+use isochrone_syntax::name::made_name;
+use isochrone_syntax::parser::parse_expression;
 use isochrone_types::{Error, SqlState, Type};
-use sqlparser::ast::{CreateIndex, Expr, IndexColumn, IndexType, OrderBySort};
 
-use crate::DdlContext;
 use crate::create_table::{check_key_count, check_ordered};
+use crate::{DdlContext, parameters, tuning};
 
 /// The index, with the name that it gets if the statement gives none. Its id is not set.
 pub(crate) fn describe(
@@ -22,26 +21,33 @@ pub(crate) fn describe(
     table: &Arc<TableDescriptor>,
     create: &CreateIndex,
 ) -> Result<IndexDescriptor, Error> {
-    check_key_count(create.columns.len() + create.include.len())?;
-    let hash = match &create.using {
-        None | Some(IndexType::BTree) => false,
-        Some(IndexType::GIN) if !create.unique && create.include.is_empty() => false,
-        Some(IndexType::Hash) if !create.unique && create.columns.len() + create.include.len() == 1 => true,
-        Some(other) => return Err(Error::unsupported(format!("this index with access method {other}"))),
-    };
+    check_key_count(create.keys.len() + create.include.len())?;
+    tuning::check_tablespace(create.tablespace.as_deref())?;
+    let method = create.method.as_deref().unwrap_or("btree");
+    match method {
+        "btree" => {}
+        "gin" if !create.unique && create.include.is_empty() => {}
+        "hash" if !create.unique && create.keys.len() + create.include.len() == 1 => {}
+        other => return Err(Error::unsupported(format!("this index with access method {other}"))),
+    }
     let mut index = IndexDescriptor {
         unique: create.unique,
-        nulls_equal: create.nulls_distinct == Some(false),
-        hash,
-        inverted: create.using == Some(IndexType::GIN),
+        nulls_equal: create.nulls_equal,
+        hash: method == "hash",
+        inverted: method == "gin",
+        parameters: parameters::new(method, &create.parameters)?,
         ..IndexDescriptor::default()
     };
-    crate::Parameters::set(&create.with)?.apply(index.method(), &mut index.parameters)?;
-    for key in &create.columns {
+    for key in &create.keys {
         add_key(ctx, table, key, &mut index)?;
     }
-    for name in create.include.iter().map(fold) {
-        index.include.push(column(table, &name)?.0);
+    for key in &create.include {
+        let name = key.expr.as_ident().ok_or_else(|| Error::unsupported("an expression in INCLUDE"))?;
+        if key.collation.is_some() || key.opclass.is_some() || key.descending.or(key.nulls_first).is_some() {
+            let message = "an included column takes no collation, operator class or order";
+            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+        }
+        index.include.push(column(table, name)?.0);
     }
     if let Some(predicate) = &create.predicate {
         index.predicate =
@@ -55,12 +61,12 @@ pub(crate) fn describe(
 fn word(text: &str) -> Result<String, Error> {
     let tree = parse_expression(text)?;
     let mut expr = &*tree;
-    while let Expr::Cast { expr: inner, .. } | Expr::Nested(inner) = expr {
+    while let ExprKind::Cast(inner, _) = &expr.kind {
         expr = inner;
     }
-    Ok(match expr {
-        Expr::Identifier(name) => fold(name),
-        Expr::Function(f) => Name::of(&f.name)?.name,
+    Ok(match &expr.kind {
+        ExprKind::Column(parts) if let Some(name) = parts.last() => name.value.clone(),
+        ExprKind::Call(call) => call.name.name.clone(),
         _ => "expr".to_string(),
     })
 }
@@ -97,51 +103,32 @@ pub(crate) fn column(table: &TableDescriptor, name: &str) -> Result<(u32, Type),
 fn add_key(
     ctx: &DdlContext<'_>,
     table: &Arc<TableDescriptor>,
-    key: &IndexColumn,
+    key: &IndexKey,
     index: &mut IndexDescriptor,
 ) -> Result<(), Error> {
-    let order = &key.column.options;
-    if index.inverted && (order.sort.is_some() || order.nulls_first.is_some()) {
+    if index.inverted && key.descending.or(key.nulls_first).is_some() {
         return Err(Error::unsupported("an order in a GIN index"));
     }
-    if let Some(OrderBySort::Using(_)) = order.sort {
-        return Err(Error::syntax("an index has no USING in its columns"));
+    if !key.parameters.is_empty() {
+        return Err(Error::invalid_parameter("this operator class has no options"));
     }
-    let descending = order.sort == Some(OrderBySort::Desc);
+    let descending = key.descending == Some(true);
     let mut options = KeyOptions {
-        nulls_flipped: order.nulls_first.is_some_and(|first| first != descending),
+        nulls_flipped: key.nulls_first.is_some_and(|first| first != descending),
         ..KeyOptions::default()
     };
-    let (mut expr, mut named) = (&key.column.expr, None);
-    loop {
-        expr = match expr {
-            Expr::Nested(inner) => inner,
-            Expr::Collate { expr, collation } => {
-                named.get_or_insert(collation);
-                expr
-            }
-            _ => break,
-        };
-    }
-    let (id, ty) = match expr {
-        Expr::Identifier(name) => column(table, &fold(name))?,
-        _ => (
-            0,
-            options
-                .expression
-                .insert(ctx.immutable(
-                    table,
-                    &expr.to_string(),
-                    Yields::Any(Type::Text),
-                    "index expression",
-                )?)
-                .1,
-        ),
+    let (id, ty) = match key.expr.as_ident() {
+        Some(name) => column(table, name)?,
+        None => {
+            let bound =
+                ctx.immutable(table, &key.expr.to_string(), Yields::Any(Type::Text), "index expression")?;
+            (0, options.expression.insert(bound).1)
+        }
     };
-    if let Some(name) = named {
-        options.collation = collations::declared(&Name::of(name)?.name, ty)?;
+    if let Some(collation) = &key.collation {
+        options.collation = collations::declared(&collation.name, ty)?;
     }
-    let class = key.operator_class.as_ref().map(Name::of).transpose()?.map(|class| class.name);
+    let class = key.opclass.as_ref().map(|class| class.name.clone());
     let default = check_key(index, class.as_deref(), ty)?;
     options.class = class.filter(|class| *class != default);
     if options != KeyOptions::default() {

@@ -25,10 +25,11 @@ mod backfill;
 mod builds;
 mod catalog_lock;
 mod column;
-pub mod comment;
+mod comment;
 mod create_table;
 pub mod database;
 pub mod dependents;
+mod dispatch;
 mod drop;
 mod enums;
 pub mod evaluator;
@@ -42,16 +43,17 @@ mod loader;
 mod overlay;
 mod parameters;
 mod partition;
-pub mod publication;
+mod publication;
 mod relation;
 mod rewrite;
 pub mod routine;
-pub mod routine_statement;
 mod schema;
 mod sequence;
+mod settings;
 pub mod temporary;
 mod trigger;
-pub mod types;
+mod tuning;
+mod types;
 pub mod view;
 
 use std::collections::BTreeSet;
@@ -75,27 +77,24 @@ use isochrone_exec::checks::{Deferred, DeferredMark};
 use isochrone_exec::firing::DeferredTriggers;
 use isochrone_kv::{BoxFuture, Isolation, KvStore, KvTxn};
 use isochrone_pgwire::face::Notice;
+use isochrone_syntax::Span;
+use isochrone_syntax::ast::ObjectKind;
 use isochrone_syntax::name::Name;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState, Type};
-use sqlparser::ast::{self, ObjectName};
 
 use crate::evaluator::Internal;
 
-pub use alter::TableChange;
 pub use backfill::build_index_online;
 pub use builds::building;
-pub use column::ColumnChange;
-pub use comment::{Comment, CommentOn, run as comment};
 pub use create_table::create_as;
-pub use database::{DatabaseStatement, run as run_database};
+pub use dispatch::{cascades, run};
 pub use index::{OnlineIndex, abandon_index, finish_index, start_index};
 pub use loader::{Loader, Target};
 pub use overlay::Statement;
-pub use parameters::Parameters;
-pub use partition::PartitionBy;
-pub use relation::{AlterRelation, RelationChange, alter as alter_relation};
-pub use sequence::SequenceChange;
+pub use schema::schema_name;
+pub use settings::setting_text;
+pub use tuning::check_tablespace;
 
 /// Something to do when a transaction has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -230,11 +229,20 @@ pub struct DdlContext<'a> {
     pub database: InDatabase,
     /// The settings of the session.
     pub settings: &'a isochrone_types::Settings,
+    /// All settings of the session, by name.
+    pub session_settings: &'a isochrone_catalog::settings::Settings,
+    /// The text that the statement's spans refer to.
+    pub text: &'a str,
     /// Runs queries of our own.
     pub query: &'a Internal,
 }
 
 impl DdlContext<'_> {
+    /// A part of the statement as it was written.
+    pub(crate) fn source(&self, span: Span) -> &str {
+        self.text.get(span.range()).unwrap_or_default()
+    }
+
     /// The store, for work outside the transaction.
     pub fn store(&self) -> &Arc<dyn KvStore> {
         self.db.store()
@@ -513,63 +521,29 @@ impl DdlContext<'_> {
 }
 
 /// The name for something that lives in the schema of its table: PostgreSQL takes it without a schema.
-pub(crate) fn bare_name(name: &ObjectName, schema: &str) -> Result<String, Error> {
-    let name = Name::of(name)?;
+pub(crate) fn bare_name(name: &Name, schema: &str) -> Result<String, Error> {
     match &name.schema {
         Some(given) if given != schema => Err(Error::syntax("syntax error at or near \".\"")),
-        _ => Ok(name.name),
+        _ => Ok(name.name.clone()),
     }
 }
 
-/// Runs one DDL statement in the session's transaction; gives its command tag.
-pub fn run<'a>(
-    ctx: &'a mut DdlContext<'_>,
-    statement: &'a ast::Statement,
-) -> BoxFuture<'a, Result<String, Error>> {
-    Box::pin(async move {
-        match statement {
-            ast::Statement::CreateTable(create) => create_table::run(ctx, create).await,
-            ast::Statement::CreateIndex(create) => index::run(ctx, create).await,
-            ast::Statement::AlterTable(alter) => alter::run(ctx, alter).await,
+/// 42809 for a relation that is not of this kind.
+pub(crate) fn wrong_kind(name: &Name, kind: ObjectKind) -> Error {
+    let article = if kind == ObjectKind::Index { "an" } else { "a" };
+    Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {article} {}", name.name, kind.word()))
+}
 
-            ast::Statement::Drop { object_type, if_exists, names, cascade, .. } => {
-                drop::run(ctx, *object_type, *if_exists, names, *cascade).await
-            }
-            ast::Statement::CreateSchema { schema_name, if_not_exists, .. } => {
-                schema::create(ctx, schema_name, *if_not_exists).await
-            }
-            ast::Statement::AlterSchema(alter) => schema::alter(ctx, alter).await,
-            ast::Statement::CreateType { name, representation } => {
-                enums::create(ctx, name, representation).await
-            }
-            ast::Statement::AlterType(alter) => enums::alter(ctx, alter).await,
-            ast::Statement::CreateExtension(create) => schema::create_extension(ctx, create).await,
-            ast::Statement::DropExtension(drop) => schema::drop_extension(ctx, drop).await,
-            ast::Statement::Truncate(truncate) => drop::truncate(ctx, truncate).await,
-            ast::Statement::CreateSequence {
-                temporary,
-                if_not_exists,
-                name,
-                data_type,
-                sequence_options,
-                owned_by,
-                ..
-            } => {
-                let name = Name::of(name)?;
-                let schema = ctx.begin_create(&name, *temporary).await?;
-                sequence::create(
-                    ctx,
-                    *if_not_exists,
-                    (schema, name.name),
-                    data_type,
-                    sequence_options,
-                    owned_by,
-                )
-                .await
-            }
-            other => Err(unsupported(other)),
+/// 42601 if two options of a statement have the same key.
+pub(crate) fn check_distinct<K: PartialEq>(keys: impl Iterator<Item = K>) -> Result<(), Error> {
+    let mut seen = Vec::new();
+    for key in keys {
+        if seen.contains(&key) {
+            return Err(Error::syntax("conflicting or redundant options"));
         }
-    })
+        seen.push(key);
+    }
+    Ok(())
 }
 
 /// ANALYZE: keeps what was counted.
@@ -586,20 +560,4 @@ pub fn set_row_estimate<'a>(
         let Some(entry) = catalog.table_by_oid(oid) else { return Ok(()) };
         ctx.annotate(TableDescriptor { row_estimate: rows, ..TableDescriptor::clone(&entry.table) })
     })
-}
-
-/// 0A000 with the statement's first words.
-pub fn unsupported(statement: &ast::Statement) -> Error {
-    Error::unsupported(first_words(statement))
-}
-
-/// What kind of statement it is.
-pub fn first_words(statement: &ast::Statement) -> String {
-    let text = statement.to_string();
-    let words: Vec<&str> = text
-        .split_whitespace()
-        .take_while(|w| w.chars().all(|c| c.is_ascii_uppercase() || c == '_'))
-        .take(3)
-        .collect();
-    if words.is_empty() { "this statement".to_string() } else { words.join(" ") }
 }

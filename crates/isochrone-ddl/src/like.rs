@@ -8,47 +8,25 @@ use isochrone_catalog::descriptor::{
 };
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::stored;
+use isochrone_syntax::ast::LikeOption;
 use isochrone_syntax::name::Name;
 use isochrone_types::Error;
 
 use crate::create_table::{Parts, WantedKey, check_columns, duplicate_column};
-use crate::{DdlContext, SequenceChange, drop, expressions, index, index_keys};
-
-const OPTIONS: [&str; 10] = [
-    "all",
-    "comments",
-    "compression",
-    "constraints",
-    "defaults",
-    "generated",
-    "identity",
-    "indexes",
-    "statistics",
-    "storage",
-];
+use crate::sequence::SequenceChange;
+use crate::{DdlContext, drop, expressions, index, index_keys};
 
 /// One such clause.
 pub(crate) struct Like {
     /// With its expressions as the session would write them.
     source: TableDescriptor,
-    /// Each option, and whether it is included; the last one first.
-    options: Vec<(&'static str, bool)>,
+    /// Each option, and whether it is included.
+    options: Vec<(LikeOption, bool)>,
 }
 
 impl Like {
-    /// From the words behind LIKE, with one blank between each two of its options.
-    pub fn new(ctx: &DdlContext<'_>, mut text: &str) -> Result<Like, Error> {
-        let mut options = Vec::new();
-        while let [option, verb, rest] = text.rsplitn(3, ' ').collect::<Vec<_>>()[..]
-            && let Some(option) = OPTIONS.into_iter().find(|o| o.eq_ignore_ascii_case(option))
-            && let Some(included) =
-                ["excluding", "including"].iter().position(|v| v.eq_ignore_ascii_case(verb))
-        {
-            options.push((option, included == 1));
-            text = rest;
-        }
-        let name = Name::parse(text).map_err(|_| Error::syntax("syntax error in the LIKE clause"))?;
-        let table = ctx.named(&name)?;
+    pub fn new(ctx: &DdlContext<'_>, name: &Name, options: &[(LikeOption, bool)]) -> Result<Like, Error> {
+        let table = ctx.named(name)?;
         ctx.names().require(table.oid, Kind::Table, "r")?;
         let mut source = TableDescriptor::clone(&table);
         expressions::follow_names(ctx, &table, &mut source)?;
@@ -56,19 +34,24 @@ impl Like {
             *text =
                 stored::join(&stored::split(text).0, &stored::to_shown(text, &table.schema, &ctx.names()));
         }
-        Ok(Like { source, options })
+        Ok(Like { source, options: options.to_vec() })
     }
 
-    fn includes(&self, option: &str) -> bool {
-        self.options.iter().find(|(o, _)| *o == option || *o == "all").is_some_and(|(_, included)| *included)
+    fn includes(&self, option: LikeOption) -> bool {
+        self.options
+            .iter()
+            .rfind(|(o, _)| *o == option || *o == LikeOption::All)
+            .is_some_and(|(_, included)| *included)
     }
 
     fn comment(&self, comment: &Option<String>) -> Option<String> {
-        comment.clone().filter(|_| self.includes("comments"))
+        comment.clone().filter(|_| self.includes(LikeOption::Comments))
     }
 
     fn indexes(&self) -> impl Iterator<Item = &IndexDescriptor> {
-        self.source.named_indexes().filter(|i| i.state == IndexState::Public && self.includes("indexes"))
+        self.source
+            .named_indexes()
+            .filter(|i| i.state == IndexState::Public && self.includes(LikeOption::Indexes))
     }
 
     /// Adds columns and constraints.
@@ -80,9 +63,9 @@ impl Like {
             let mut new =
                 ColumnDescriptor { missing: None, comment: self.comment(&old.comment), ..old.clone() };
             let option = match old.generated {
-                Generated::Never => "defaults",
-                Generated::Stored => "generated",
-                Generated::ByDefault | Generated::Always => "identity",
+                Generated::Never => LikeOption::Defaults,
+                Generated::Stored => LikeOption::Generated,
+                Generated::ByDefault | Generated::Always => LikeOption::Identity,
             };
             if !self.includes(option) {
                 (new.default, new.generated) = (None, Generated::Never);
@@ -103,7 +86,7 @@ impl Like {
             }
             parts.columns.push(new);
         }
-        let checks = self.source.checks.iter().filter(|_| self.includes("constraints"));
+        let checks = self.source.checks.iter().filter(|_| self.includes(LikeOption::Constraints));
         parts.checks.extend(checks.map(|c| (Some(c.name.clone()), c.expr.clone())));
         parts.keys.extend(self.indexes().filter(|i| i.constraint).map(|i| WantedKey::of(&self.source, i)));
         check_columns(parts.columns.len())
@@ -127,7 +110,7 @@ impl Like {
             index::add(ctx, &table, new).await?;
         }
         let mut table = Arc::unwrap_or_clone(ctx.table(oid)?);
-        for check in self.source.checks.iter().filter(|_| self.includes("constraints")) {
+        for check in self.source.checks.iter().filter(|_| self.includes(LikeOption::Constraints)) {
             table
                 .constraint_mut(&check.name)
                 .into_iter()

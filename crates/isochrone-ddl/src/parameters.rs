@@ -6,10 +6,12 @@
 use isochrone_catalog::collations::is_linguistic;
 use isochrone_catalog::descriptor::{KeyOptions, TableDescriptor};
 use isochrone_catalog::settings::parse_bool;
+use isochrone_syntax::ast::{Parameter, ParameterChange};
 use isochrone_types::Error;
 
-/// An access method, its parameters that are numbers, and its switches.
-const KNOWN: [(&str, &str, &str); 4] = [
+/// An access method or `column`, its parameters that are numbers, and its switches.
+const KNOWN: [(&str, &str, &str); 5] = [
+    ("column", "n_distinct n_distinct_inherited", ""),
     (
         "heap",
         "fillfactor toast_tuple_target parallel_workers log_autovacuum_min_duration autovacuum_vacuum_threshold \
@@ -24,63 +26,73 @@ const KNOWN: [(&str, &str, &str); 4] = [
     ("gin", "gin_pending_list_limit", "fastupdate"),
 ];
 
-/// A change of parameters: names and values; `None` resets.
-#[derive(Clone, PartialEq, Debug)]
-pub struct Parameters(Vec<(String, Option<String>)>);
+/// Names and values, in the order in which they were set.
+type Parameters = Vec<(String, String)>;
 
-impl Parameters {
-    /// From the items of WITH or SET: `name [= value]`.
-    pub fn set(items: &[impl ToString]) -> Result<Parameters, Error> {
-        Parameters::read(items, true)
-    }
+/// Each name with its namespace, and its value unless it is reset.
+pub(crate) fn read(written: &[Parameter], reset: bool) -> Result<Vec<(String, Option<String>)>, Error> {
+    let item = |Parameter { namespace, name, value }: &Parameter| {
+        let name = namespace.as_ref().map_or_else(|| name.clone(), |namespace| format!("{namespace}.{name}"));
+        match value {
+            Some(_) if reset => Err(Error::syntax("RESET must not include values for parameters")),
+            _ => Ok((name, (!reset).then(|| value.as_deref().unwrap_or("true").to_lowercase()))),
+        }
+    };
+    written.iter().map(item).collect()
+}
 
-    /// The same; `set` is false for those of RESET.
-    pub fn read(items: &[impl ToString], set: bool) -> Result<Parameters, Error> {
-        let item = |text: String| {
-            let words: String = isochrone_syntax::parse::tokenize(&text)?
-                .iter()
-                .filter(|t| !matches!(t.token, sqlparser::tokenizer::Token::Whitespace(_)))
-                .map(|t| t.to_string().trim_matches(['\'', '"']).to_lowercase())
-                .collect();
-            match words.split_once('=') {
-                Some(_) if !set => Err(Error::syntax("RESET must not include values for parameters")),
-                Some((name, value)) => Ok((name.to_owned(), Some(value.to_owned()))),
-                None => Ok((words, set.then(|| "true".to_owned()))),
+/// Those of a new relation with this access method.
+pub(crate) fn new(method: &str, written: &[Parameter]) -> Result<Parameters, Error> {
+    let mut kept = Vec::new();
+    change(method, &ParameterChange { reset: false, parameters: written.to_vec() }, &mut kept).map(|()| kept)
+}
+
+/// SET or RESET.
+pub(crate) fn change(method: &str, change: &ParameterChange, kept: &mut Parameters) -> Result<(), Error> {
+    let (_, numbers, switches) = KNOWN.into_iter().find(|known| known.0 == method).unwrap_or_default();
+    for (name, value) in &read(&change.parameters, change.reset)? {
+        kept.retain(|(other, _)| other != name);
+        let Some(value) = value else { continue };
+        let bare = name.strip_prefix("toast.").unwrap_or(name);
+        let among = |names: &str| names.split_whitespace().any(|known| known == bare);
+        let valid = match bare {
+            "oids" if parse_bool(value) == Some(false) => continue,
+            "fillfactor" if among(numbers) => value.parse().is_ok_and(|n: f64| (10.0..=100.0).contains(&n)),
+            _ if among(numbers) => value.parse().is_ok_and(|n: f64| (-1.0..=i32::MAX.into()).contains(&n)),
+            _ if among(switches) => {
+                parse_bool(value).is_some() || (bare, &**value) == ("vacuum_index_cleanup", "auto")
             }
+            _ => return Err(Error::invalid_parameter(format!("unrecognized parameter \"{name}\""))),
         };
-        items.iter().map(|text| item(text.to_string())).collect::<Result<_, _>>().map(Parameters)
+        if !valid || value.len() > isochrone_syntax::IDENTIFIER_BYTES_MAX {
+            return Err(Error::invalid_parameter(format!("invalid value for option \"{name}\": {value}")));
+        }
+        kept.extend((bare == name).then(|| (name.clone(), value.clone())));
     }
+    Ok(())
+}
 
-    /// Changes those of a relation with this access method.
-    pub(crate) fn apply(&self, method: &str, kept: &mut Vec<(String, String)>) -> Result<(), Error> {
-        let (_, numbers, switches) = KNOWN.into_iter().find(|known| known.0 == method).unwrap_or_default();
-        for (name, value) in &self.0 {
-            kept.retain(|(other, _)| other != name);
-            let Some(value) = value else { continue };
-            let bare = name.strip_prefix("toast.").unwrap_or(name);
-            let among = |names: &str| names.split_whitespace().any(|known| known == bare);
-            let valid = match bare {
-                "oids" if parse_bool(value) == Some(false) => continue,
-                "fillfactor" if among(numbers) => {
-                    value.parse().is_ok_and(|n: f64| (10.0..=100.0).contains(&n))
-                }
-                _ if among(numbers) => {
-                    value.parse().is_ok_and(|n: f64| (-1.0..=i32::MAX.into()).contains(&n))
-                }
-                _ if among(switches) => {
-                    parse_bool(value).is_some() || (bare, &**value) == ("vacuum_index_cleanup", "auto")
-                }
-                _ => return Err(Error::invalid_parameter(format!("unrecognized parameter \"{name}\""))),
-            };
-            if !valid || value.len() > isochrone_syntax::IDENTIFIER_BYTES_MAX {
+/// The options of a plain view as they are stored.
+pub(crate) fn of_view(written: &[Parameter]) -> Result<Parameters, Error> {
+    let mut kept = Parameters::new();
+    for (name, value) in read(written, false)? {
+        let value = match name.as_str() {
+            _ if kept.iter().any(|(n, _)| *n == name) => {
                 return Err(Error::invalid_parameter(format!(
-                    "invalid value for option \"{name}\": {value}"
+                    "parameter \"{name}\" specified more than once"
                 )));
             }
-            kept.extend((bare == name).then(|| (name.clone(), value.clone())));
-        }
-        Ok(())
+            "check_option" => value.filter(|v| v == "local" || v == "cascaded"),
+            "security_barrier" | "security_invoker" => {
+                value.as_deref().and_then(parse_bool).map(|on| on.to_string())
+            }
+            _ => return Err(Error::invalid_parameter(format!("unrecognized parameter \"{name}\""))),
+        };
+        let value =
+            value.ok_or_else(|| Error::invalid_parameter(format!("invalid value for option \"{name}\"")))?;
+        kept.push((name, value));
     }
+    Ok(kept)
 }
 
 /// Before an upgrade is finished: drops what changes no answer, and what the older release accepted and cannot read.

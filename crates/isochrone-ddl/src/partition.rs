@@ -13,6 +13,7 @@ use isochrone_catalog::descriptor::{
 };
 use isochrone_catalog::store;
 use isochrone_plan::bind::formula::Yields;
+use isochrone_syntax::ast::ListPartitions;
 use isochrone_types::key::encode_key;
 use isochrone_types::{Error, SqlState};
 
@@ -20,15 +21,6 @@ use crate::DdlContext;
 
 /// Values in the partitions of one index. Each may need two shards.
 const VALUES_MAX: usize = 1_000;
-
-/// What PARTITION BY says; NOTHING is the default.
-#[derive(Clone, PartialEq, Debug, Default)]
-pub struct PartitionBy {
-    /// Names of columns.
-    pub columns: Vec<String>,
-    /// Names, and values: an expression for each column, or none for DEFAULT.
-    pub partitions: Vec<(String, Vec<Vec<String>>)>,
-}
 
 fn invalid(message: String) -> Error {
     Error::new(SqlState("42P17"), message)
@@ -54,7 +46,12 @@ fn leading<'a>(
 }
 
 /// Replaces the partitions of an index; 0 is the table itself.
-pub(crate) async fn set(ctx: &mut DdlContext<'_>, oid: u32, id: u32, by: &PartitionBy) -> Result<(), Error> {
+pub(crate) async fn set(
+    ctx: &mut DdlContext<'_>,
+    oid: u32,
+    id: u32,
+    by: &ListPartitions,
+) -> Result<(), Error> {
     let table = ctx.lock_table(oid).await?;
     if table.view.is_some() || ctx.is_temporary(oid) {
         return Err(Error::new(
@@ -83,6 +80,7 @@ pub(crate) async fn set(ctx: &mut DdlContext<'_>, oid: u32, id: u32, by: &Partit
         }
         let mut values = Vec::new();
         for row in written {
+            let row = &Vec::from_iter(row.iter().map(|value| ctx.source(value.span).to_owned()));
             let text = if row.is_empty() { "DEFAULT".to_owned() } else { format!("({})", row.join(", ")) };
             if !row.is_empty() && row.len() != columns.len() {
                 return Err(invalid(format!("{text} does not have a value for each partition column")));

@@ -8,110 +8,97 @@ use isochrone_catalog::publication::{Identity, Listing, OPERATIONS, Publication,
 use isochrone_catalog::settings::split_path;
 use isochrone_catalog::stored::with_oids;
 use isochrone_catalog::{codec, store};
-use isochrone_kv::BoxFuture;
 use isochrone_plan::bind::formula::{Formula, Yields};
-use isochrone_syntax::fold;
-use isochrone_syntax::name::Name;
+use isochrone_syntax::ast::{ObjectChange, PublicationAction, PublicationMember, ReplicaIdentity, Role};
 use isochrone_types::{Error, SqlState};
-use sqlparser::ast::ReplicaIdentity;
 
 use crate::DdlContext;
-use crate::access::Role;
 
-/// What a publication lists.
-#[derive(Clone, Debug)]
-pub enum Member {
-    /// A table, with its column list and row filter.
-    Table(Name, Vec<String>, Option<String>),
-    /// TABLES IN SCHEMA; `None`: CURRENT_SCHEMA.
-    Schema(Option<String>),
+fn named(ctx: &DdlContext<'_>, name: &str) -> Result<Publication, Error> {
+    Ok(Publication::clone(ctx.catalog().publication(name)?))
 }
 
-/// A statement is some of these, done to one publication.
-#[derive(Clone, Debug)]
-pub enum PublicationStep {
-    /// Makes it; true: FOR ALL TABLES.
-    Create(bool),
-    /// Lists one more.
-    Add(Member),
-    /// Lists one less.
-    Remove(Member),
-    /// Lists nothing.
-    Clear,
-    /// Sets a parameter.
-    Set(String, String),
-    /// RENAME TO.
-    Rename(String),
-    /// OWNER TO.
-    Owner(Role),
-    /// Drops it; true: IF EXISTS.
-    Drop(bool),
-}
-
-/// Does each step to the publication that it names.
-pub fn run<'a>(
-    ctx: &'a mut DdlContext<'_>,
-    steps: &'a [(String, PublicationStep)],
-) -> BoxFuture<'a, Result<(), Error>> {
-    Box::pin(async move {
-        ctx.begin().await?;
-        for (name, step) in steps {
-            ctx.settings.interrupt.check()?;
-            let catalog = ctx.catalog();
-            let free = |name: &String| match catalog.publication(name) {
-                Ok(_) => Err(Error::new(
-                    SqlState::DUPLICATE_OBJECT,
-                    format!("publication \"{name}\" already exists"),
-                )),
-                Err(_) => Ok(name.clone()),
-            };
-            let mut p = match (step, catalog.publication(name)) {
-                (&PublicationStep::Create(all_tables), _) => {
-                    let (name, oid, owner) =
-                        (free(name)?, store::new_oid(ctx.store()).await?, ctx.role(&Role::Current)?);
-                    Publication {
-                        oid,
-                        name,
-                        owner,
-                        all_tables,
-                        operations: [true; 4],
-                        ..Publication::default()
-                    }
-                }
-                (PublicationStep::Drop(if_exists), Err(missing)) => {
-                    ctx.skip_if(*if_exists, missing)?;
-                    continue;
-                }
-                (_, found) => Publication::clone(found?),
-            };
-            match step {
-                PublicationStep::Create(_) => {}
-                PublicationStep::Add(member) => list(ctx, &mut p, member, true).await?,
-                PublicationStep::Remove(member) => list(ctx, &mut p, member, false).await?,
-                PublicationStep::Clear | PublicationStep::Drop(_) => {
-                    p.schemas.clear();
-                    for table in
-                        catalog.tables().filter(|table| table.replication.listings.contains_key(&p.oid))
-                    {
-                        let mut table = TableDescriptor::clone(table);
-                        table.replication.listings.remove(&p.oid);
-                        ctx.annotate(table)?;
-                    }
-                }
-                PublicationStep::Set(name, value) => set(&mut p, name, value)?,
-                PublicationStep::Rename(to) => p.name = free(to)?,
-                PublicationStep::Owner(role) => p.owner = ctx.role(role)?,
-            }
-            if let PublicationStep::Drop(_) = step {
-                ctx.remove_row(p.oid, |c| _ = c.publications.remove(&p.oid))?;
-            } else {
-                ctx.put_row(ctx.key(p.oid), Some(codec::encode_publication(&p)), false, |c| {
-                    _ = c.publications.insert(p.oid, p.into())
-                })?;
-            }
+fn free_name(ctx: &DdlContext<'_>, name: &str) -> Result<String, Error> {
+    match ctx.catalog().publication(name) {
+        Ok(_) => {
+            Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("publication \"{name}\" already exists")))
         }
-        Ok(())
+        Err(_) => Ok(name.to_owned()),
+    }
+}
+
+fn put(ctx: &mut DdlContext<'_>, p: Publication) -> Result<(), Error> {
+    ctx.put_row(ctx.key(p.oid), Some(codec::encode_publication(&p)), false, |c| {
+        _ = c.publications.insert(p.oid, p.into())
     })
+}
+
+/// CREATE PUBLICATION, and the forms of ALTER that change what is published.
+pub(crate) async fn run(
+    ctx: &mut DdlContext<'_>,
+    name: &str,
+    action: &PublicationAction,
+) -> Result<(), Error> {
+    use PublicationAction::{Add, Create, Drop, Parameters, Set};
+    ctx.begin().await?;
+    let mut p = match action {
+        &Create { all_tables, .. } => Publication {
+            name: free_name(ctx, name)?,
+            oid: store::new_oid(ctx.store()).await?,
+            owner: ctx.role(&Role::Current)?,
+            all_tables,
+            operations: [true; 4],
+            ..Publication::default()
+        },
+        _ => named(ctx, name)?,
+    };
+    if let Set(_) = action {
+        clear(ctx, &mut p)?;
+    }
+    if let Create { members, .. } | Add(members) | Set(members) | Drop(members) = action {
+        for member in members {
+            ctx.settings.interrupt.check()?;
+            list(ctx, &mut p, member, !matches!(action, Drop(_))).await?;
+        }
+    }
+    if let Create { parameters, .. } | Parameters(parameters) = action {
+        for (name, value) in crate::parameters::read(parameters, false)? {
+            set(&mut p, &name, &value.unwrap_or_default())?;
+        }
+    }
+    put(ctx, p)
+}
+
+/// RENAME TO and OWNER TO.
+pub(crate) fn alter(ctx: &mut DdlContext<'_>, name: &str, change: &ObjectChange) -> Result<(), Error> {
+    let mut p = named(ctx, name)?;
+    match change {
+        ObjectChange::Rename(new) => p.name = free_name(ctx, new)?,
+        ObjectChange::Owner(role) => p.owner = ctx.role(role)?,
+        other => return Err(Error::unsupported(format!("ALTER PUBLICATION .. {other}"))),
+    }
+    put(ctx, p)
+}
+
+/// DROP PUBLICATION.
+pub(crate) fn remove(ctx: &mut DdlContext<'_>, name: &str, if_exists: bool) -> Result<(), Error> {
+    let mut p = match named(ctx, name) {
+        Ok(p) => p,
+        Err(missing) => return ctx.skip_if(if_exists, missing),
+    };
+    clear(ctx, &mut p)?;
+    ctx.remove_row(p.oid, |c| _ = c.publications.remove(&p.oid))
+}
+
+/// Removes all members.
+fn clear(ctx: &mut DdlContext<'_>, p: &mut Publication) -> Result<(), Error> {
+    p.schemas.clear();
+    for table in ctx.catalog().tables().filter(|table| table.replication.listings.contains_key(&p.oid)) {
+        let mut table = TableDescriptor::clone(table);
+        table.replication.listings.remove(&p.oid);
+        ctx.annotate(table)?;
+    }
+    Ok(())
 }
 
 fn set(p: &mut Publication, name: &str, value: &str) -> Result<(), Error> {
@@ -135,7 +122,7 @@ fn set(p: &mut Publication, name: &str, value: &str) -> Result<(), Error> {
 async fn list(
     ctx: &mut DdlContext<'_>,
     p: &mut Publication,
-    member: &Member,
+    member: &PublicationMember,
     add: bool,
 ) -> Result<(), Error> {
     if p.all_tables {
@@ -143,12 +130,13 @@ async fn list(
         return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
     }
     let (what, changed) = match member {
-        Member::Schema(name) => {
+        PublicationMember::Schema(name) => {
             let name = name.as_ref().unwrap_or(&ctx.query.session().current_schema);
             let oid = ctx.catalog().schema_oid(name).ok_or_else(|| no_schema(name))?;
             (format!("schema \"{name}\""), if add { p.schemas.insert(oid) } else { p.schemas.remove(&oid) })
         }
-        Member::Table(name, columns, filter) => {
+        PublicationMember::Table(relation, columns, filter) => {
+            let (name, filter) = (&relation.name, &filter.as_ref().map(|f| ctx.source(f.span).to_owned()));
             if filter.is_some() {
                 // Open writers have not put the old rows into their journals.
                 ctx.lock_in(ctx.named(name)?.oid, isochrone_catalog::locks::Mode::Share).await?;
@@ -266,11 +254,10 @@ pub(crate) fn set_identity(
         ReplicaIdentity::Nothing => Identity::Nothing,
         ReplicaIdentity::Full => Identity::Full,
         ReplicaIdentity::Index(name) => {
-            let name = fold(name);
             let missing = format!("index \"{name}\" for table \"{}\" does not exist", table.name);
             let index = table
                 .named_indexes()
-                .find(|i| i.name == name)
+                .find(|i| i.name == *name)
                 .ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, missing))?;
             let nullable = table.key_positions(index).iter().any(|at| !table.columns[*at].not_null);
             if !index.is_always_unique() || !index.is_plain() || nullable {

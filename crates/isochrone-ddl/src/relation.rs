@@ -3,127 +3,131 @@
 use std::collections::BTreeMap;
 
 use isochrone_catalog::descriptor::{SequenceDescriptor, TableDescriptor};
+use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::{Object, stored};
-use isochrone_kv::BoxFuture;
+use isochrone_syntax::ast::{AlterRelation, ObjectChange, ObjectKind, Reindex, RelationAction};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::alter::{fresh_copy, rename_index};
 use crate::rewrite::rewrite_table;
 use crate::sequence::{self, SequenceChange};
-use crate::{DdlContext, TableChange, expressions};
+use crate::{DdlContext, access, bare_name, expressions, parameters, partition, tuning, wrong_kind};
 
-/// ALTER of a relation, in the forms that the parser does not know.
-#[derive(Clone, PartialEq, Debug)]
-pub struct AlterRelation {
-    /// `TABLE`, `SEQUENCE`, `INDEX`.
-    pub kind: &'static str,
-    /// IF EXISTS.
-    pub if_exists: bool,
-    /// Which.
-    pub name: Name,
-    /// How.
-    pub change: RelationChange,
-}
-
-/// See [`AlterRelation`].
-#[derive(Clone, PartialEq, Debug)]
-pub enum RelationChange {
-    /// SET SCHEMA.
-    Schema(String),
-    /// RENAME TO.
-    Name(String),
-    /// SET LOGGED, and OWNER TO of an index, which follows its table.
-    Nothing,
-    /// Storage parameters of an index.
-    Parameters(crate::Parameters),
-    /// PARTITION BY, of a table or an index.
-    Partition(crate::PartitionBy),
-    /// REINDEX.
-    Reindex,
-    /// Actions on a table.
-    Table(Vec<TableChange>),
-    /// The options of a sequence.
-    Sequence(SequenceChange),
-}
-
-/// Runs it.
-pub fn alter<'a>(
-    ctx: &'a mut DdlContext<'_>,
-    alter: &'a AlterRelation,
-) -> BoxFuture<'a, Result<String, Error>> {
-    Box::pin(async move {
-        let tag = format!("ALTER {}", alter.kind);
-        let name = &alter.name;
-        if matches!(alter.kind, "TYPE" | "DOMAIN") {
-            ctx.begin().await?;
-            return crate::types::relocate(
-                ctx,
-                crate::types::named(ctx, name, alter.kind == "DOMAIN")?,
-                &alter.change,
-            )
-            .map(|()| tag);
-        }
-        ctx.begin_on(name).await?;
-        let Some(object) = ctx.find(name)? else {
-            if alter.if_exists {
-                ctx.notice("00000", format!("relation \"{}\" does not exist, skipping", name.name));
-                return Ok(tag);
-            }
+/// ALTER of a relation. ALTER TABLE takes one of any kind.
+pub(crate) async fn alter(ctx: &mut DdlContext<'_>, statement: &AlterRelation) -> Result<(), Error> {
+    let (name, kind, actions) = (&statement.relation.name, statement.kind, &statement.actions);
+    ctx.begin_on(name).await?;
+    let Some(object) = ctx.find(name)? else {
+        if !statement.if_exists {
             return Err(ctx.names().missing(name));
-        };
-        let oid = match object {
-            Object::Index(table, id) if alter.kind == "INDEX" => {
-                return match &alter.change {
-                    RelationChange::Name(new) => rename_index(ctx, table, id, new).await.map(|()| tag),
-                    RelationChange::Nothing => Ok(tag),
-                    RelationChange::Parameters(change) => {
-                        let mut next = TableDescriptor::clone(&*ctx.lock_table(table).await?);
-                        for index in next.named_indexes_mut().filter(|i| i.id == id) {
-                            change.apply(index.method(), &mut index.parameters)?;
-                        }
-                        ctx.put_table(next).map(|()| tag)
-                    }
-                    RelationChange::Partition(by) => {
-                        crate::partition::set(ctx, table, id, by).await.map(|()| tag)
-                    }
-                    RelationChange::Reindex => reindex(ctx, table).await,
-                    _ => Err(Error::syntax("an index is in the schema of its table")),
-                };
-            }
-            Object::Sequence(oid) if !alter.kind.ends_with("VIEW") => oid,
-            Object::Table(oid)
-                if alter.kind == "TABLE" || alter.kind.eq_ignore_ascii_case(ctx.table(oid)?.kind()) =>
-            {
-                oid
-            }
-            _ => {
-                let message = format!("\"{}\" is not a {}", name.name, alter.kind.to_lowercase());
-                return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
-            }
-        };
-        match &alter.change {
-            RelationChange::Nothing => {}
-            RelationChange::Parameters(_) => {
-                return Err(Error::new(
-                    SqlState::WRONG_OBJECT_TYPE,
-                    format!("\"{}\" is not an index", name.name),
-                ));
-            }
-            RelationChange::Reindex => return reindex(ctx, ctx.named(name)?.oid).await,
-            RelationChange::Partition(by) => crate::partition::set(ctx, ctx.named(name)?.oid, 0, by).await?,
-            RelationChange::Table(changes) => crate::alter::change(ctx, name, changes).await?,
-            RelationChange::Schema(schema) => set_schema(ctx, oid, schema).await?,
-            RelationChange::Name(new) => rename(ctx, oid, new).await?,
-            RelationChange::Sequence(change) => sequence::alter(ctx, oid, change).await?,
         }
-        Ok(tag)
-    })
+        ctx.notice("00000", format!("relation \"{}\" does not exist, skipping", name.name));
+        return Ok(());
+    };
+    let takes_any = kind == ObjectKind::Table
+        || kind == ObjectKind::Index && matches!(actions[..], [RelationAction::Rename(_)]);
+    match object {
+        Object::Table(oid) if takes_any || kind.word() == ctx.table(oid)?.kind() => {
+            crate::alter::run(ctx, oid, actions).await?
+        }
+        Object::Index(table, id) if takes_any || kind == ObjectKind::Index => {
+            for action in actions {
+                alter_index(ctx, name, table, id, action).await?;
+            }
+        }
+        Object::Sequence(oid) if takes_any || kind == ObjectKind::Sequence => {
+            for action in actions {
+                alter_sequence(ctx, name, oid, action).await?;
+            }
+        }
+        _ => return Err(wrong_kind(name, kind)),
+    }
+    Ok(())
 }
 
-/// REINDEX: the table is written anew, with all its indexes.
-async fn reindex(ctx: &mut DdlContext<'_>, oid: u32) -> Result<String, Error> {
+async fn alter_index(
+    ctx: &mut DdlContext<'_>,
+    name: &Name,
+    oid: u32,
+    id: u32,
+    action: &RelationAction,
+) -> Result<(), Error> {
+    match action {
+        RelationAction::Rename(new) => {
+            rename_index(ctx, oid, id, &bare_name(new, &ctx.table(oid)?.schema)?).await
+        }
+        // An index follows its table in these.
+        RelationAction::Object(ObjectChange::Owner(_)) | RelationAction::Logged(_) => Ok(()),
+        RelationAction::Object(ObjectChange::Depends(..)) => Err(Error::unsupported("DEPENDS ON EXTENSION")),
+        RelationAction::Parameters(change) => {
+            let mut next = TableDescriptor::clone(&*ctx.lock_table(oid).await?);
+            for index in next.named_indexes_mut().filter(|i| i.id == id) {
+                parameters::change(index.method(), change, &mut index.parameters)?;
+            }
+            ctx.put_table(next)
+        }
+        RelationAction::KeyStatistics { column, target } => {
+            tuning::key_statistics(ctx, oid, id, *column, *target)
+        }
+        RelationAction::AlterColumn(..) | RelationAction::RenameColumn(..) => {
+            Err(Error::unsupported("changing the column of an index by its name"))
+        }
+        RelationAction::Tablespace(name) => tuning::check_tablespace(Some(name)),
+        RelationAction::PartitionBy(partitions) => partition::set(ctx, oid, id, partitions).await,
+        RelationAction::Attach(..) => Err(Error::unsupported("a partitioned table")),
+        RelationAction::Unsupported(action) => Err(action.error()),
+        _ => Err(wrong_kind(name, ObjectKind::Table)),
+    }
+}
+
+async fn alter_sequence(
+    ctx: &mut DdlContext<'_>,
+    name: &Name,
+    oid: u32,
+    action: &RelationAction,
+) -> Result<(), Error> {
+    match action {
+        RelationAction::Rename(new) => {
+            let new = bare_name(new, ctx.catalog().name_of(oid).unwrap_or_default().0)?;
+            rename(ctx, oid, &new).await
+        }
+        RelationAction::Object(wanted) => change(ctx, oid, Kind::Sequence, wanted).await,
+        RelationAction::Logged(on) => {
+            sequence::alter(ctx, oid, &SequenceChange { logged: Some(*on), ..SequenceChange::default() })
+                .await
+        }
+        RelationAction::Sequence(options) => {
+            sequence::alter(ctx, oid, &SequenceChange::plain(options)?).await
+        }
+        _ => Err(wrong_kind(name, ObjectKind::Table)),
+    }
+}
+
+/// Changes the name, the schema or the owner of a table, a view or a sequence.
+pub(crate) async fn change(
+    ctx: &mut DdlContext<'_>,
+    oid: u32,
+    kind: Kind,
+    change: &ObjectChange,
+) -> Result<(), Error> {
+    match change {
+        ObjectChange::Rename(new) => rename(ctx, oid, new).await,
+        ObjectChange::SetSchema(schema) => set_schema(ctx, oid, schema).await,
+        ObjectChange::Owner(role) => access::owner_to(ctx, oid, kind, role),
+        ObjectChange::Depends(..) => Err(Error::unsupported("DEPENDS ON EXTENSION")),
+    }
+}
+
+/// REINDEX of a table or an index: the table is written anew, with all its indexes.
+pub(crate) async fn reindex(ctx: &mut DdlContext<'_>, statement: &Reindex) -> Result<(), Error> {
+    let name = &statement.name;
+    ctx.begin_on(name).await?;
+    let oid = match (ctx.find(name)?.ok_or_else(|| ctx.names().missing(name))?, statement.kind) {
+        (Object::Table(oid), ObjectKind::Table) | (Object::Index(oid, _), ObjectKind::Index) => oid,
+        (_, kind) => return Err(wrong_kind(name, kind)),
+    };
     let table = ctx.lock_table(oid).await?;
     if table.plain_view().is_some() {
         return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", table.name)));
@@ -132,7 +136,7 @@ async fn reindex(ctx: &mut DdlContext<'_>, oid: u32) -> Result<String, Error> {
     // By this an older snapshot tells it from TRUNCATE (OS2).
     next.next_index_id += 1;
     rewrite_table(ctx, &table, &next.clone().into(), None, &Ok).await?;
-    ctx.write_table(next).map(|()| "REINDEX".to_owned())
+    ctx.write_table(next)
 }
 
 /// Gives a table or sequence another name in its schema.
@@ -164,8 +168,12 @@ async fn set_schema(ctx: &mut DdlContext<'_>, oid: u32, schema: &str) -> Result<
         if from == schema {
             return Ok(());
         }
-        catalog.check_free(schema, name)?;
-        moved.insert(oid, (schema.to_string(), name.to_string()));
+        // The sequence of the row ids is hidden, so its name gives way.
+        let name = match catalog.is_row_id(oid) {
+            true => catalog.free_name(schema, name, &[]),
+            false => catalog.check_free(schema, name).map(|()| name.to_owned())?,
+        };
+        moved.insert(oid, (schema.to_string(), name));
     }
     if let Some(table) = table {
         let primary = (!table.has_row_id()).then_some(&table.primary);

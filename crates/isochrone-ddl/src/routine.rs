@@ -8,10 +8,11 @@
 use std::sync::Arc;
 
 use isochrone_base::version;
-use isochrone_catalog::descriptor::{CommentDescriptor, Generated, TableDescriptor};
+use isochrone_catalog::defaults::Change;
+use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
-use isochrone_catalog::oids::PG_PROC;
+use isochrone_catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
 use isochrone_catalog::routines::{BodyNames, Declared, Mode, Parameter, Routine};
 use isochrone_catalog::settings::Settings;
 use isochrone_catalog::stored::{self, map_calls, named_in};
@@ -20,15 +21,19 @@ use isochrone_catalog::{Names, codec, store};
 use isochrone_kv::BoxFuture;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::bind::routine::{called, check_default};
-use isochrone_plan::bind::signature::{Reference, bare_type, find};
+use isochrone_plan::bind::signature::{self, bare_type, find};
 use isochrone_plan::bind::{Binder, body};
+use isochrone_syntax::ast::{
+    BodyStatement, CreateRoutine, DropObjects, ObjectChange, ObjectKind, Returns, RoutineName, RoutineOption,
+    RoutineParameter, StandardBody,
+};
+use isochrone_syntax::compile::check_list;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::{Depth, Roomy};
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::drop::{depended_on, described, drop_relations};
-use crate::routine_statement::{Action, Clause, RoutineStatement, is_plpgsql};
-use crate::{DdlContext, schema, trigger};
+use crate::{DdlContext, check_distinct, schema};
 
 /// Every gateway keeps all routines and triggers in memory; a larger definition is 54000.
 const DEFINITION_BYTES_MAX: usize = 1 << 20;
@@ -47,84 +52,111 @@ fn invalid<T>(message: impl Into<String>) -> Result<T, Error> {
     Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message))
 }
 
-/// Runs it. Gives the routine that CREATE has made.
-pub fn run<'a>(
+/// Whether it is PL/pgSQL, or else SQL. Any other language is an error.
+pub fn is_plpgsql(language: &str) -> Result<bool, Error> {
+    match language {
+        "plpgsql" | "sql" => Ok(language == "plpgsql"),
+        "c" | "internal" => Err(Error::unsupported(format!("language {language}"))),
+        _ => Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("language \"{language}\" does not exist"))),
+    }
+}
+
+/// CREATE FUNCTION or PROCEDURE. Gives the new routine.
+pub fn create<'a>(
     ctx: &'a mut DdlContext<'_>,
-    statement: &'a RoutineStatement,
-    settings: &'a Settings,
+    statement: &'a CreateRoutine,
 ) -> BoxFuture<'a, Result<Option<Arc<Routine>>, Error>> {
     Box::pin(async move {
-        match &statement.action {
-            Action::Create { head, .. } => drop(ctx.begin_create(&head.name, false).await?),
-            _ => ctx.begin().await?,
+        ctx.begin_create(&statement.head.name, false).await?;
+        schema::check_version(ctx, &format!("CREATE {}", statement.kind))?;
+        let mut routine = define(ctx, statement)?;
+        apply(ctx, &mut routine, &statement.options)?;
+        check(&routine, statement)?;
+        routine.types().try_for_each(|ty| ctx.names().require_type(ty.or(Type::Void)))?;
+        let oid = match twin(ctx, &routine).filter(|_| statement.replace) {
+            Some(old) => check_replacement(&*owned(ctx, old.clone())?, &routine).map(|()| old.oid)?,
+            None => store::new_oid(ctx.store()).await?,
+        };
+        match &statement.body {
+            Some(body) => put_standard(
+                ctx,
+                Routine { oid, body: body_text(ctx, body), ..routine },
+                ctx.session_settings,
+            )?,
+            None => put(ctx, Routine { oid, ..routine })?,
         }
-        schema::check_version(ctx, &statement.tag)?;
-        match &statement.action {
-            Action::Do(_) => return Err(Error::internal("DO is no DDL")),
-            Action::Create { replace, head, result, set, options } => {
-                let mut routine = define(ctx, head, result.as_deref(), *set)?;
-                apply(ctx, &mut routine, options, settings)?;
-                check(&routine, options)?;
-                routine.types().try_for_each(|ty| ctx.names().require_type(ty.or(Type::Void)))?;
-                let oid = match twin(ctx, &routine).filter(|_| *replace) {
-                    Some(old) => check_replacement(&*owned(ctx, old.clone())?, &routine).map(|()| old.oid)?,
-                    None => store::new_oid(ctx.store()).await?,
-                };
-                let routine = Routine { oid, ..routine };
-                if options.iter().any(|clause| matches!(clause, Clause::Body(_, true))) {
-                    put_standard(ctx, routine, settings)?;
-                } else {
-                    put(ctx, routine)?;
-                }
-                return Ok(ctx.catalog().routines.get(oid).cloned());
-            }
-            Action::Alter(reference, clauses) => {
-                let old = owned(ctx, find(reference, &ctx.names(), ctx.settings)?)?;
-                let mut new = Routine::clone(&old);
-                apply(ctx, &mut new, clauses, settings)?;
-                let (from, to) = (ctx.names().qualified_routine(&old), ctx.names().qualified_routine(&new));
-                if from != to {
-                    follow(ctx, &old, &to).await?;
-                }
-                put(ctx, new)?;
-            }
-            Action::Drop { routines, if_exists, cascade } => {
-                for reference in routines {
-                    match find(reference, &ctx.names(), ctx.settings) {
-                        Ok(routine) if ctx.owns_schema_of(routine.oid) => {
-                            remove(ctx, routine, *cascade).await?
-                        }
-                        Ok(routine) => remove(ctx, owned(ctx, routine)?, *cascade).await?,
-                        Err(e) => ctx.skip_if(
-                            *if_exists
-                                && [
-                                    SqlState::UNDEFINED_FUNCTION,
-                                    SqlState::UNDEFINED_OBJECT,
-                                    SqlState::INVALID_SCHEMA_NAME,
-                                ]
-                                .contains(&e.sqlstate),
-                            e,
-                        )?,
-                    }
-                }
-            }
-            Action::Comment(reference, text) => {
-                check_size(text.as_ref().map_or(0, String::len))?;
-                let oid = owned(ctx, find(reference, &ctx.names(), ctx.settings)?)?.oid;
-                ctx.put_comment(
-                    oid,
-                    text.clone().map(|text| CommentDescriptor { oid, class: PG_PROC, text }),
-                )?;
-            }
-            Action::CreateTrigger { replace, table, trigger, columns, function } => {
-                trigger::create(ctx, table, (**trigger).clone(), columns, function, *replace).await?
-            }
-            Action::ChangeTriggers { table, if_exists, changes } => {
-                trigger::change(ctx, table, changes, *if_exists).await?
-            }
-        }
-        Ok(None)
+        Ok(ctx.catalog().routines.get(oid).cloned())
     })
+}
+
+/// A SQL-standard body as it is stored.
+fn body_text(ctx: &DdlContext<'_>, body: &StandardBody) -> String {
+    let text = |statement: &BodyStatement| match statement {
+        BodyStatement::Return(value) => [RETURN_PREFIX, ctx.source(value.span), STATEMENT_END].concat(),
+        BodyStatement::Statement(_, span) => [ctx.source(*span), STATEMENT_END].concat(),
+    };
+    match body {
+        StandardBody::Return(value) => [RETURN_PREFIX, ctx.source(value.span)].concat(),
+        StandardBody::Atomic(statements) => statements.iter().map(text).collect(),
+    }
+}
+
+/// The routine of this name, for a statement that needs to own it.
+pub(crate) fn named(
+    ctx: &DdlContext<'_>,
+    kind: ObjectKind,
+    name: &RoutineName,
+) -> Result<Arc<Routine>, Error> {
+    owned(ctx, find(kind.word(), name, &ctx.names(), ctx.settings)?)
+}
+
+/// Changes the attributes of a routine.
+pub(crate) async fn alter(
+    ctx: &mut DdlContext<'_>,
+    kind: ObjectKind,
+    name: &RoutineName,
+    options: &[RoutineOption],
+) -> Result<(), Error> {
+    ctx.begin().await?;
+    let mut routine = Routine::clone(&*named(ctx, kind, name)?);
+    apply(ctx, &mut routine, options)?;
+    put(ctx, routine)
+}
+
+/// RENAME TO and SET SCHEMA.
+pub(crate) async fn relocate(
+    ctx: &mut DdlContext<'_>,
+    kind: ObjectKind,
+    name: &RoutineName,
+    change: &ObjectChange,
+) -> Result<(), Error> {
+    let (old, names) = (named(ctx, kind, name)?, ctx.names());
+    let mut new = Routine::clone(&old);
+    if let ObjectChange::Rename(name) = change {
+        names.require_on_schema(names.routine_schema(&old), "C")?;
+        new.name.clone_from(name);
+    } else if let ObjectChange::SetSchema(schema) = change {
+        new.schema = schema_for(ctx, &Name::qualified(schema, &new.name), false)?;
+    }
+    let (from, to) = (names.qualified_routine(&old), names.qualified_routine(&new));
+    if from != to {
+        follow(ctx, &old, &to).await?;
+    }
+    put(ctx, new)
+}
+
+/// Drops one of the routines that the statement names.
+pub(crate) async fn drop_named(
+    ctx: &mut DdlContext<'_>,
+    name: &RoutineName,
+    statement: &DropObjects,
+) -> Result<(), Error> {
+    let missing = [SqlState::UNDEFINED_FUNCTION, SqlState::UNDEFINED_OBJECT, SqlState::INVALID_SCHEMA_NAME];
+    match find(statement.kind.word(), name, &ctx.names(), ctx.settings) {
+        Ok(routine) if ctx.owns_schema_of(routine.oid) => remove(ctx, routine, statement.cascade).await,
+        Ok(routine) => remove(ctx, owned(ctx, routine)?, statement.cascade).await,
+        Err(e) => ctx.skip_if(statement.if_exists && missing.contains(&e.sqlstate), e),
+    }
 }
 
 fn owned(ctx: &DdlContext<'_>, routine: Arc<Routine>) -> Result<Arc<Routine>, Error> {
@@ -141,34 +173,51 @@ fn schema_for(ctx: &DdlContext<'_>, name: &Name, creating: bool) -> Result<u32, 
 }
 
 /// A routine with its parameters and its result.
-fn define(ctx: &DdlContext<'_>, head: &Reference, result: Option<&str>, set: bool) -> Result<Routine, Error> {
-    let names = ctx.names();
+fn define(ctx: &DdlContext<'_>, statement: &CreateRoutine) -> Result<Routine, Error> {
+    let (names, head) = (ctx.names(), &statement.head);
+    let (result, columns, set) = match &statement.returns {
+        None => (None, &[][..], false),
+        Some(Returns::Value(ty)) => (Some(ty), &[][..], false),
+        Some(Returns::SetOf(ty)) => (Some(ty), &[][..], true),
+        Some(Returns::Table(columns)) => (None, &columns[..], true),
+    };
+    let parameters = head.parameters.as_deref().unwrap_or_default();
+    signature::check_count(parameters)?;
+    check_list(parameters.len())?;
     let mut routine = Routine {
         schema: schema_for(ctx, &head.name, true)?,
         name: head.name.name.clone(),
-        procedure: head.kind == "procedure",
+        procedure: statement.kind == ObjectKind::Procedure,
         plpgsql: false,
         set,
         rows: if set { 1000.0 } else { 0.0 },
         ..Routine::block(String::new())
     };
-    for Parameter { name, mode, ty, default } in head.parameters.iter().flatten() {
+    for RoutineParameter { name, mode, ty, default } in parameters {
         let ty = bare_type(ty, &names, ctx.settings)?;
         let default = default
             .as_ref()
-            .map(|text| stored::to_stored(text, names.routine_schema(&routine), &names))
+            .map(|value| stored::to_stored(ctx.source(value.span), names.routine_schema(&routine), &names))
             .transpose()?;
         if let Some(text) = &default {
             Binder::run(&ctx.query.view(ctx.names()), ctx.settings, "", &[], Depth::Shallow, |b| {
                 check_default(b, &routine, &names, text, ty.or(Type::Unknown))
             })?;
         }
-        routine.parameters.push(Parameter { name: name.clone(), mode: *mode, ty, default });
+        let name = name.as_deref().unwrap_or_default().to_owned();
+        routine.parameters.push(Parameter { name, mode: signature::mode(*mode), ty, default });
+    }
+    if !columns.is_empty() && routine.outputs().next().is_some() {
+        return Err(Error::syntax("OUT and INOUT arguments aren't allowed in TABLE functions"));
+    }
+    for (name, ty) in columns {
+        let ty = bare_type(ty, &names, ctx.settings)?;
+        routine.parameters.push(Parameter { name: name.value.clone(), mode: Mode::Table, ty, default: None });
     }
     let implied = routine.outputs().next().map(|at| {
         if routine.returns_outputs() { Declared::Type(Type::Record) } else { routine.parameters[at].ty }
     });
-    routine.result = match (result.map(|text| bare_type(text, &names, ctx.settings)).transpose()?, implied) {
+    routine.result = match (result.map(|ty| bare_type(ty, &names, ctx.settings)).transpose()?, implied) {
         (Some(given), Some(implied)) if given != implied => {
             return invalid(format!(
                 "function result type must be {} because of OUT parameters",
@@ -181,52 +230,57 @@ fn define(ctx: &DdlContext<'_>, head: &Reference, result: Option<&str>, set: boo
     Ok(routine)
 }
 
-fn apply(
-    ctx: &DdlContext<'_>,
-    routine: &mut Routine,
-    clauses: &[Clause],
-    settings: &Settings,
-) -> Result<(), Error> {
+fn configure(ctx: &DdlContext<'_>, routine: &mut Routine, change: Change) -> Result<(), Error> {
     let canonical =
         |name: &str| Settings::canonical_name(name).map_or_else(|| name.to_lowercase(), str::to_owned);
-    for clause in clauses {
-        match clause {
-            Clause::Language(language) => routine.plpgsql = is_plpgsql(language)?,
-            Clause::Body(body, _) => routine.body.clone_from(body),
-            Clause::Definer(on) => routine.definer = *on,
-            Clause::Set(name, value) => {
-                let value = value.clone().map_or_else(|| settings.get(name), Ok)?;
-                ctx.names().require_setting(name)?;
-                settings.clone().set(name, Some(&value), true)?;
-                routine.config.retain(|c| c.0 != canonical(name));
-                routine.config.push((canonical(name), value));
+    match change {
+        Change::Set(name, value) => {
+            ctx.names().require_setting(&name)?;
+            ctx.session_settings.clone().set(&name, Some(&value), true)?;
+            routine.config.retain(|c| c.0 != canonical(&name));
+            routine.config.push((canonical(&name), value));
+        }
+        Change::Reset(name) => routine.config.retain(|c| c.0 != canonical(&name)),
+        Change::ResetAll => routine.config.clear(),
+    }
+    Ok(())
+}
+
+fn apply(ctx: &DdlContext<'_>, routine: &mut Routine, options: &[RoutineOption]) -> Result<(), Error> {
+    let may_repeat = |option: &_| matches!(option, RoutineOption::Setting(_) | RoutineOption::Unsupported(_));
+    check_distinct(options.iter().filter(|option| !may_repeat(option)).map(std::mem::discriminant))?;
+    let positive = |number: &str, what| match number.parse() {
+        Ok(n) if n > 0.0 => Ok(n),
+        _ => Err(Error::invalid_parameter(format!("{what} must be positive"))),
+    };
+    for option in options {
+        match option {
+            RoutineOption::Language(language) => routine.plpgsql = is_plpgsql(language)?,
+            RoutineOption::As(body, None) => routine.body.clone_from(body),
+            RoutineOption::As(..) => return Err(Error::unsupported("a function in a shared library")),
+            RoutineOption::Definer(on) => routine.definer = *on,
+            RoutineOption::Setting(change) => {
+                configure(ctx, routine, crate::settings::resolve(ctx, change)?)?
             }
-            Clause::Reset(name) => {
-                routine.config.retain(|c| name.as_ref().is_some_and(|name| c.0 != canonical(name)))
-            }
-            Clause::Rename(name) => {
-                ctx.names().require_on_schema(ctx.names().routine_schema(routine), "C")?;
-                routine.name.clone_from(name)
-            }
-            Clause::Schema(name) => {
-                routine.schema =
-                    schema_for(ctx, &Name { schema: Some(name.clone()), ..Name::default() }, false)?
-            }
+            RoutineOption::Unsupported(option) => return Err(option.error()),
             _ if routine.procedure => return invalid("invalid attribute in procedure definition"),
-            Clause::Volatility(volatility) => routine.volatility = *volatility,
-            Clause::Strict(on) => routine.strict = *on,
-            Clause::Leakproof(true) if !ctx.names().is_superuser() => {
+            RoutineOption::Volatility(volatility) => routine.volatility = *volatility,
+            RoutineOption::Strict(on) => routine.strict = *on,
+            RoutineOption::Leakproof(true) if !ctx.names().is_superuser() => {
                 return ctx.names().require_attribute("superuser", "define a leakproof function");
             }
-            Clause::Leakproof(on) => routine.leakproof = *on,
-            Clause::Parallel(letter) => routine.parallel = *letter,
-            Clause::Cost(cost) => routine.cost = *cost,
-            Clause::Rows(_) if !routine.set => {
+            RoutineOption::Leakproof(on) => routine.leakproof = *on,
+            RoutineOption::Parallel(safety) => match safety.as_str() {
+                "safe" | "restricted" | "unsafe" => routine.parallel = safety.as_bytes()[0],
+                _ => return Err(Error::syntax("PARALLEL must be SAFE, RESTRICTED, or UNSAFE")),
+            },
+            RoutineOption::Cost(cost) => routine.cost = positive(cost, "COST")?,
+            RoutineOption::Rows(_) if !routine.set => {
                 return Err(Error::invalid_parameter(
                     "ROWS is not applicable when function does not return a set",
                 ));
             }
-            Clause::Rows(rows) => routine.rows = *rows,
+            RoutineOption::Rows(rows) => routine.rows = positive(rows, "ROWS")?,
         }
     }
     Ok(())
@@ -237,7 +291,7 @@ fn first_broken<const N: usize>(rules: [(bool, &str); N]) -> Result<(), Error> {
     rules.into_iter().find(|rule| rule.0).map_or(Ok(()), |rule| invalid(rule.1))
 }
 
-fn check(routine: &Routine, options: &[Clause]) -> Result<(), Error> {
+fn check(routine: &Routine, statement: &CreateRoutine) -> Result<(), Error> {
     for (n, p) in routine.parameters.iter().enumerate() {
         let (earlier, is_given) = (&routine.parameters[..n], p.mode.is_input() || routine.procedure);
         let clashes = |q: &Parameter| {
@@ -264,17 +318,18 @@ fn check(routine: &Routine, options: &[Clause]) -> Result<(), Error> {
             ),
         ])?;
     }
-    let standard =
-        options.iter().find_map(|c| if let Clause::Body(_, standard) = c { Some(*standard) } else { None });
+    let (options, is_standard) = (&statement.options, statement.body.is_some());
+    let is_quoted = options.iter().any(|option| matches!(option, RoutineOption::As(..)));
     let family = |ty| if let Declared::Any(_, common) = ty { Some(common) } else { None };
     let is_trigger = routine.result == Declared::Trigger;
     first_broken([
-        (standard.is_none(), "no function body specified"),
+        (is_standard && is_quoted, "duplicate function body specified"),
+        (!is_standard && !is_quoted, "no function body specified"),
         (
-            standard == Some(false) && !options.iter().any(|c| matches!(c, Clause::Language(_))),
+            is_quoted && !options.iter().any(|c| matches!(c, RoutineOption::Language(_))),
             "no language specified",
         ),
-        (standard == Some(true) && routine.plpgsql, "inline SQL function body only valid for language SQL"),
+        (is_standard && routine.plpgsql, "inline SQL function body only valid for language SQL"),
         (
             routine.types().filter_map(family).any(|f| !routine.inputs().any(|ty| family(ty) == Some(f)))
                 || routine.result == Declared::Type(Type::Unknown),

@@ -12,14 +12,11 @@ use isochrone_catalog::routines::Routine;
 use isochrone_catalog::snapshot::VIRTUAL_SCHEMAS;
 use isochrone_catalog::store;
 use isochrone_catalog::stored::with_schema_renamed;
-use isochrone_syntax::fold;
+use isochrone_syntax::ast::{CreateExtension, CreateSchema, DropObjects, Role};
 use isochrone_syntax::name::Name;
-use isochrone_types::{Error, SqlState};
-use sqlparser::ast::{
-    AlterSchema, AlterSchemaOperation, CreateExtension, DropExtension, Ident, ObjectName, SchemaName,
-};
+use isochrone_types::{Error, SessionInfo, SqlState, Type};
 
-use crate::access::{self, Role};
+use crate::access;
 use crate::relation::relocate;
 use crate::routine::drop_dependents;
 use crate::types::{drop_in_schema, put_table_or_parts};
@@ -37,11 +34,12 @@ pub(crate) fn awaits_upgrade(what: &str) -> Error {
         .with_hint("Once all nodes run the new release: isochrone upgrade finish.")
 }
 
-fn schema_name(name: &ObjectName) -> Result<String, Error> {
-    let name = Name::of(name)?;
-    match name.schema {
-        None => Ok(name.name),
-        Some(_) => Err(Error::syntax("syntax error at or near \".\"")),
+/// The name of the schema that a statement creates in this session.
+pub fn schema_name<'a>(create: &'a CreateSchema, session: &'a SessionInfo) -> &'a str {
+    match (&create.name, &create.owner) {
+        (Some(name), _) | (None, Some(Role::Named(name))) => name,
+        (None, Some(Role::Session)) => &session.session_user,
+        (None, _) => &session.current_user,
     }
 }
 
@@ -57,56 +55,34 @@ fn check_new(ctx: &DdlContext<'_>, name: &str) -> Result<(), Error> {
 }
 
 /// CREATE SCHEMA.
-pub(crate) async fn create(
-    ctx: &mut DdlContext<'_>,
-    name: &SchemaName,
-    if_not_exists: bool,
-) -> Result<String, Error> {
-    let tag = "CREATE SCHEMA".to_string();
-    let owner = match name {
-        SchemaName::NamedAuthorization(_, role) | SchemaName::UnnamedAuthorization(role) => {
-            Some(Role::of(role))
-        }
-        SchemaName::Simple(_) => None,
-    };
-    let name = match name {
-        SchemaName::Simple(name) | SchemaName::NamedAuthorization(name, _) => schema_name(name)?,
-        SchemaName::UnnamedAuthorization(role) => match Role::of(role) {
-            Role::Named(name) => name,
-            Role::Current => ctx.query.session().current_user.clone(),
-            Role::Session => ctx.query.session().session_user.clone(),
-        },
-    };
+pub(crate) async fn create(ctx: &mut DdlContext<'_>, create: &CreateSchema) -> Result<(), Error> {
+    let name = schema_name(create, ctx.query.session()).to_owned();
     ctx.begin().await?;
     ctx.require_on_database("C")?;
     match check_new(ctx, &name) {
-        Err(e) if if_not_exists && e.sqlstate == SqlState::DUPLICATE_SCHEMA => {
+        Err(e) if create.if_not_exists && e.sqlstate == SqlState::DUPLICATE_SCHEMA => {
             ctx.notice("42P06", format!("{}, skipping", e.message));
-            return Ok(tag);
+            return Ok(());
         }
         other => other?,
     }
-    check_version(ctx, &tag)?;
+    check_version(ctx, "CREATE SCHEMA")?;
     let oid = store::new_oid(ctx.store()).await?;
     ctx.put_schema(SchemaDescriptor { oid, name: Some(name) })?;
-    owner.iter().try_for_each(|role| access::first_owner(ctx, oid, Kind::Schema, role))?;
-    Ok(tag)
+    create.owner.iter().try_for_each(|role| access::first_owner(ctx, oid, Kind::Schema, role))
 }
 
 /// DROP SCHEMA.
 pub(crate) async fn drop(
     ctx: &mut DdlContext<'_>,
     if_exists: bool,
-    names: &[ObjectName],
+    names: &[&str],
     cascade: bool,
-) -> Result<String, Error> {
-    let tag = "DROP SCHEMA".to_string();
-    ctx.begin().await?;
+) -> Result<(), Error> {
     let (mut schemas, mut relations) = (Vec::new(), Vec::new());
     for name in names {
-        let name = schema_name(name)?;
-        let Some(oid) = ctx.catalog().schema_oid(&name) else {
-            let error = no_schema(&name);
+        let Some(oid) = ctx.catalog().schema_oid(name) else {
+            let error = no_schema(name);
             if if_exists {
                 ctx.notice("00000", format!("{}, skipping", error.message));
                 continue;
@@ -114,13 +90,13 @@ pub(crate) async fn drop(
             return Err(error);
         };
         ctx.names().require_owner(oid, Kind::Schema)?;
-        if VIRTUAL_SCHEMAS.contains(&name.as_str()) {
+        if VIRTUAL_SCHEMAS.contains(name) {
             return Err(Error::new(
                 SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
                 format!("cannot drop schema {name} because it is required by the database system"),
             ));
         }
-        let within = ctx.catalog().relations_in(&name);
+        let within = ctx.catalog().relations_in(name);
         if let (false, Some(first)) = (cascade, within.first()) {
             return Err(drop::restricted(&format!("schema {name}"), &drop::described(ctx, *first)));
         }
@@ -128,9 +104,9 @@ pub(crate) async fn drop(
         schemas.push(oid);
     }
     if schemas.is_empty() {
-        return Ok(tag);
+        return Ok(());
     }
-    check_version(ctx, &tag)?;
+    check_version(ctx, "DROP SCHEMA")?;
     match relations.as_slice() {
         [] => {}
         [one] => ctx.notice("00000", format!("drop cascades to {}", drop::described(ctx, *one))),
@@ -142,43 +118,29 @@ pub(crate) async fn drop(
         drop_in_schema(ctx, oid, cascade).await?;
         ctx.put_schema(SchemaDescriptor { oid, name: None })?;
     }
-    Ok(tag)
+    Ok(())
 }
 
-/// ALTER SCHEMA.
-pub(crate) async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterSchema) -> Result<String, Error> {
-    let tag = "ALTER SCHEMA".to_string();
-    let old = schema_name(&alter.name)?;
-    ctx.begin().await?;
-    let oid = ctx.catalog().schema_oid(&old).ok_or_else(|| no_schema(&old))?;
+/// ALTER SCHEMA .. RENAME TO.
+pub(crate) async fn alter(ctx: &mut DdlContext<'_>, old: &str, new: &str) -> Result<(), Error> {
+    let oid = ctx.catalog().schema_oid(old).ok_or_else(|| no_schema(old))?;
     ctx.names().require_owner(oid, Kind::Schema)?;
     ctx.require_on_database("C")?;
-    for operation in &alter.operations {
-        match operation {
-            AlterSchemaOperation::Rename { name } => {
-                let new = schema_name(name)?;
-                check_new(ctx, &new)?;
-                if VIRTUAL_SCHEMAS.contains(&old.as_str()) {
-                    let message = format!("permission denied for schema {old}");
-                    return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
-                }
-                check_version(ctx, &tag)?;
-                for routine in
-                    ctx.catalog().routines.all().filter(|r| r.schema == oid).cloned().collect::<Vec<_>>()
-                {
-                    crate::routine::follow(
-                        ctx,
-                        &routine,
-                        &[&new, &routine.name].map(|n| isochrone_syntax::quote_ident(n)).join("."),
-                    )
-                    .await?;
-                }
-                rename(ctx, oid, &old, new).await?;
-            }
-            other => return Err(Error::unsupported(format!("ALTER SCHEMA .. {other}"))),
-        }
+    check_new(ctx, new)?;
+    if VIRTUAL_SCHEMAS.contains(&old) {
+        let message = format!("permission denied for schema {old}");
+        return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
     }
-    Ok(tag)
+    check_version(ctx, "ALTER SCHEMA")?;
+    for routine in ctx.catalog().routines.all().filter(|r| r.schema == oid).cloned().collect::<Vec<_>>() {
+        crate::routine::follow(
+            ctx,
+            &routine,
+            &[new, &routine.name].map(isochrone_syntax::quote_ident).join("."),
+        )
+        .await?;
+    }
+    rename(ctx, oid, old, new.to_owned()).await
 }
 
 /// Everything in the schema says so, and so do the names in defaults.
@@ -213,14 +175,14 @@ async fn rename(ctx: &mut DdlContext<'_>, oid: u32, old: &str, new: String) -> R
 pub(crate) async fn create_extension(
     ctx: &mut DdlContext<'_>,
     create: &CreateExtension,
-) -> Result<String, Error> {
-    let (tag, name) = ("CREATE EXTENSION".to_string(), fold(&create.name));
+) -> Result<(), Error> {
+    let name = create.name.clone();
     ctx.begin().await?;
     if ctx.catalog().extensions().any(|e| e.name == name) {
         let message = format!("extension \"{name}\" already exists");
         if create.if_not_exists {
             ctx.notice("42710", format!("{message}, skipping"));
-            return Ok(tag);
+            return Ok(());
         }
         return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
     }
@@ -232,49 +194,41 @@ pub(crate) async fn create_extension(
         .with_hint("The extensions that there are: citext, hstore, pg_trgm, pgcrypto, plpgsql, uuid-ossp."));
     };
     ctx.require_on_database("C")?;
-    let wanted = create.schema.as_ref().map(fold);
-    let schema = match wanted {
+    let schema = match create.schema.clone() {
         Some(schema) if ctx.names().has_schema(&schema) => schema,
         Some(schema) => return Err(no_schema(&schema)),
         None => ctx.names().schema_for(&Name { name: name.clone(), ..Name::default() })?,
     };
-    check_version(ctx, &tag)?;
-    let version = create.version.as_ref().map_or_else(|| known.to_string(), |v| v.value.clone());
+    check_version(ctx, "CREATE EXTENSION")?;
+    let version = create.version.as_deref().unwrap_or(known).to_owned();
     let oid = store::new_oid(ctx.store()).await?;
     ctx.put_extension(ExtensionDescriptor { oid, name, schema, version })?;
-    Ok(tag)
+    Ok(())
 }
 
-/// DROP EXTENSION.
-pub(crate) async fn drop_extension(ctx: &mut DdlContext<'_>, drop: &DropExtension) -> Result<String, Error> {
-    ctx.begin().await?;
-    for name in drop.names.iter().map(|n: &Ident| fold(n)) {
-        let found = ctx.catalog().extensions().find(|e| e.name == name).map(|e| e.oid);
-        match found {
-            Some(oid) if oid < store::FIRST_USER_OID => {
-                return Err(Error::new(
-                    SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
-                    format!("cannot drop extension {name} because it is required by the database system"),
-                ));
-            }
-            Some(oid) => {
-                let cascade = drop.cascade_or_restrict == Some(sqlparser::ast::ReferentialAction::Cascade);
-                crate::types::remove(
-                    ctx,
-                    isochrone_types::Type::from_sql_name(&name).into_iter().collect(),
-                    cascade,
-                )
+/// 42704 if the extension was not created.
+pub(crate) fn extension_oid(ctx: &DdlContext<'_>, name: &str) -> Result<u32, Error> {
+    let found = ctx.catalog().extensions().find(|e| e.name == name).map(|e| e.oid);
+    found
+        .ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist")))
+}
+
+/// Drops one of the extensions that the statement names.
+pub(crate) async fn drop_extension(
+    ctx: &mut DdlContext<'_>,
+    name: &str,
+    statement: &DropObjects,
+) -> Result<(), Error> {
+    match extension_oid(ctx, name) {
+        Ok(oid) if oid < store::FIRST_USER_OID => Err(Error::new(
+            SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
+            format!("cannot drop extension {name} because it is required by the database system"),
+        )),
+        Ok(oid) => {
+            crate::types::remove(ctx, Type::from_sql_name(name).into_iter().collect(), statement.cascade)
                 .await?;
-                ctx.remove_extension_row(oid)?
-            }
-            None => {
-                let message = format!("extension \"{name}\" does not exist");
-                if !drop.if_exists {
-                    return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
-                }
-                ctx.notice("00000", format!("{message}, skipping"));
-            }
+            ctx.remove_extension_row(oid)
         }
+        Err(missing) => ctx.skip_if(statement.if_exists, missing),
     }
-    Ok("DROP EXTENSION".to_string())
 }

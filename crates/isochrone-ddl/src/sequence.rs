@@ -1,17 +1,18 @@
 //! CREATE SEQUENCE, and the sequences of SERIAL and identity columns.
 
+use std::num::{IntErrorKind, ParseIntError};
+
 use isochrone_base::version::CATALOG;
 use isochrone_catalog::descriptor::SequenceDescriptor;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::store;
 use isochrone_plan::bind::types::data_type;
-use isochrone_syntax::fold;
+use isochrone_syntax::ast::{NewRelation, Persistence, SequenceOption};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
-use sqlparser::ast::{DataType, Expr, ObjectName, SequenceOptions, UnaryOperator, Value};
 
 use crate::relation::limits;
-use crate::{Action, DdlContext};
+use crate::{Action, DdlContext, check_distinct};
 
 /// The DEFAULT that draws from a sequence.
 pub(crate) fn nextval_of(name: &str) -> String {
@@ -22,44 +23,17 @@ pub(crate) fn nextval_of(name: &str) -> String {
     format!("nextval('{}'::regclass)", shown.replace('\'', "''"))
 }
 
-fn number(expr: &Expr) -> Result<i64, Error> {
-    let text = match expr {
-        Expr::Value(v) => match &v.value {
-            Value::Number(n, _) => n.to_string(),
-            _ => return Err(Error::syntax(format!("{expr} is not a number"))),
-        },
-        Expr::UnaryOp { op: UnaryOperator::Minus, expr } => match expr.as_ref() {
-            Expr::Value(v) => match &v.value {
-                Value::Number(n, _) => format!("-{n}"),
-                _ => return Err(Error::syntax(format!("{expr} is not a number"))),
-            },
-            _ => return Err(Error::syntax(format!("{expr} is not a number"))),
-        },
-        _ => return Err(Error::syntax(format!("{expr} is not a number"))),
-    };
-    text.parse().map_err(|_| {
-        Error::new(
+fn number(text: &str) -> Result<i64, Error> {
+    text.parse().map_err(|e: ParseIntError| match e.kind() {
+        IntErrorKind::InvalidDigit => Error::new(
+            SqlState::INVALID_TEXT_REPRESENTATION,
+            format!("invalid input syntax for type bigint: \"{text}\""),
+        ),
+        _ => Error::new(
             SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
             format!("value \"{text}\" is out of range for type bigint"),
-        )
+        ),
     })
-}
-
-/// What the parser has read.
-pub(crate) fn options(parsed: &[SequenceOptions]) -> Result<SequenceChange, Error> {
-    let mut options = SequenceChange::default();
-    for option in parsed {
-        match option {
-            SequenceOptions::IncrementBy(e, _) => options.increment = Some(number(e)?),
-            SequenceOptions::MinValue(e) => options.min = Some(e.as_ref().map(number).transpose()?),
-            SequenceOptions::MaxValue(e) => options.max = Some(e.as_ref().map(number).transpose()?),
-            SequenceOptions::StartWith(e, _) => options.start = Some(number(e)?),
-            SequenceOptions::Cache(e) => options.cache = Some(number(e)?),
-            // The parser says whether there is a NO.
-            SequenceOptions::Cycle(no) => options.cycle = Some(!no),
-        }
-    }
-    Ok(options)
 }
 
 fn cache_size(n: i64) -> Result<u32, Error> {
@@ -117,29 +91,32 @@ pub(crate) fn descriptor(
 /// CREATE SEQUENCE.
 pub(crate) async fn create(
     ctx: &mut DdlContext<'_>,
-    if_not_exists: bool,
-    (schema, name): (String, String),
-    ty: &Option<DataType>,
-    options: &[SequenceOptions],
-    owned_by: &Option<ObjectName>,
-) -> Result<String, Error> {
-    let tag = "CREATE SEQUENCE".to_string();
-    if let Err(e) = ctx.catalog().check_free(&schema, &name) {
-        if if_not_exists {
+    new: &NewRelation,
+    options: &[SequenceOption],
+) -> Result<(), Error> {
+    let schema = ctx.begin_create(&new.name, new.persistence == Persistence::Temporary).await?;
+    let name = &new.name.name;
+    if let Err(e) = ctx.catalog().check_free(&schema, name) {
+        if new.if_not_exists {
             ctx.notice("42P07", format!("relation \"{name}\" already exists, skipping"));
-            return Ok(tag);
+            return Ok(());
         }
         return Err(e);
     }
-    let ty = ty.as_ref().map(data_type).transpose()?.unwrap_or(Type::Int8);
-    let mut sequence =
-        descriptor(store::new_oid(ctx.store()).await?, &schema, &name, ty, &self::options(options)?)?;
-    if let Some(owner) = owned_by {
-        let parts = owner.0.iter().filter_map(|p| p.as_ident()).map(fold).collect();
+    let mut options = SequenceChange {
+        logged: Some(new.persistence != Persistence::Unlogged),
+        ..SequenceChange::plain(options)?
+    };
+    let (oid, restart) = (store::new_oid(ctx.store()).await?, options.restart.take());
+    let mut sequence = descriptor(oid, &schema, name, options.ty.unwrap_or(Type::Int8), &options)?;
+    if let Some(parts) = options.owned_by {
         sequence.owned_by = owner_of(ctx, parts)?;
     }
     ctx.put_sequence(sequence)?;
-    Ok(tag)
+    if restart.is_some() {
+        alter(ctx, oid, &SequenceChange { restart, ..SequenceChange::default() }).await?;
+    }
+    Ok(())
 }
 
 /// The column that OWNED BY names; `None`: NONE.
@@ -180,6 +157,43 @@ pub struct SequenceChange {
     pub cycle: Option<bool>,
     /// OWNED BY: the parts of the column's name.
     pub owned_by: Option<Vec<String>>,
+    /// SEQUENCE NAME.
+    pub name: Option<Name>,
+    /// LOGGED or UNLOGGED.
+    pub logged: Option<bool>,
+}
+
+impl SequenceChange {
+    /// From the options of a new identity column.
+    pub fn new(options: &[SequenceOption]) -> Result<SequenceChange, Error> {
+        check_distinct(options.iter().map(std::mem::discriminant))?;
+        let mut change = SequenceChange::default();
+        let optional = |text: &Option<String>| text.as_deref().map(number).transpose();
+        for option in options {
+            match option {
+                SequenceOption::Type(ty) => change.ty = Some(data_type(ty)?),
+                SequenceOption::Increment(n) => change.increment = Some(number(n)?),
+                SequenceOption::Min(n) => change.min = Some(optional(n)?),
+                SequenceOption::Max(n) => change.max = Some(optional(n)?),
+                SequenceOption::Start(n) => change.start = Some(number(n)?),
+                SequenceOption::Restart(n) => change.restart = Some(optional(n)?),
+                SequenceOption::Cache(n) => change.cache = Some(number(n)?),
+                SequenceOption::Cycle(on) => change.cycle = Some(*on),
+                SequenceOption::OwnedBy(parts) => change.owned_by = Some(parts.clone()),
+                SequenceOption::Name(name) => change.name = Some(name.clone()),
+                SequenceOption::Logged(on) => change.logged = Some(*on),
+            }
+        }
+        Ok(change)
+    }
+
+    /// From the options of any other statement.
+    pub fn plain(options: &[SequenceOption]) -> Result<SequenceChange, Error> {
+        match options.iter().find(|o| matches!(o, SequenceOption::Name(_) | SequenceOption::Logged(_))) {
+            Some(option) => Err(Error::syntax(format!("invalid sequence option {option}"))),
+            None => SequenceChange::new(options),
+        }
+    }
 }
 
 /// ALTER SEQUENCE.

@@ -6,11 +6,14 @@ use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::routines::{Declared, Event, Timing, Trigger};
+use isochrone_catalog::stored_tokens::Lexer;
 use isochrone_catalog::{codec, store, stored};
 use isochrone_plan::bind::Binder;
-use isochrone_plan::bind::signature::{self, Reference};
+use isochrone_plan::bind::signature;
 use isochrone_plan::triggers::bind_when;
-use isochrone_syntax::lexer::Lexer;
+use isochrone_syntax::ast::{
+    CreateTrigger, Firing, RoutineName, Transition, TriggerEvent, TriggerTiming, WhichTriggers,
+};
 use isochrone_syntax::name::Name;
 use isochrone_syntax::quote_ident;
 use isochrone_syntax::stack::Depth;
@@ -18,17 +21,62 @@ use isochrone_types::{Error, SqlState};
 
 use crate::column::column_at;
 use crate::drop::{depended_on, described};
-use crate::routine_statement::{TriggerChange, Which};
-use crate::{DdlContext, routine};
+use crate::{DdlContext, routine, schema};
 
-pub(crate) async fn create(
-    ctx: &mut DdlContext<'_>,
-    table: &Name,
-    mut trigger: Trigger,
-    columns: &[String],
-    function: &Name,
-    replace: bool,
-) -> Result<(), Error> {
+/// A change of one trigger.
+pub(crate) enum TriggerChange<'a> {
+    Drop { if_exists: bool },
+    Rename(&'a str),
+    Comment(Option<String>),
+}
+
+/// The trigger as far as it names no other object.
+fn describe(create: &CreateTrigger) -> Result<Trigger, Error> {
+    if create.from.is_some() || create.attributes.not_valid || create.attributes.no_inherit {
+        return Err(Error::unsupported("FROM, NOT VALID or NO INHERIT in a constraint trigger"));
+    }
+    let mut transitions = [None, None];
+    for Transition { is_new, is_table, name } in &create.transitions {
+        if !is_table {
+            return Err(Error::unsupported("ROW in the REFERENCING clause"));
+        }
+        if transitions[usize::from(*is_new)].replace(name.clone()).is_some()
+            || transitions[0] == transitions[1]
+        {
+            let message = "OLD TABLE and NEW TABLE can each stand once, with different names";
+            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+        }
+    }
+    let event = |event: &TriggerEvent| match event {
+        TriggerEvent::Insert => Event::Insert,
+        TriggerEvent::Update => Event::Update,
+        TriggerEvent::Delete => Event::Delete,
+        TriggerEvent::Truncate => Event::Truncate,
+    };
+    Ok(Trigger {
+        name: create.name.clone(),
+        enabled: b'O',
+        constraint: create.constraint,
+        timing: match create.timing {
+            TriggerTiming::Before => Timing::Before,
+            TriggerTiming::After => Timing::After,
+            TriggerTiming::InsteadOf => Timing::Instead,
+        },
+        events: create.events.iter().fold(0, |all, one| all | event(one) as u8),
+        deferrable: create.attributes.is_deferrable(),
+        deferred: create.attributes.is_deferred(),
+        transitions,
+        row: create.for_each_row,
+        arguments: create.arguments.clone(),
+        ..Trigger::default()
+    })
+}
+
+pub(crate) async fn create(ctx: &mut DdlContext<'_>, create: &CreateTrigger) -> Result<(), Error> {
+    let &CreateTrigger { ref table, ref columns, ref function, ref when, replace, .. } = create;
+    let mut trigger = describe(create)?;
+    ctx.begin().await?;
+    schema::check_version(ctx, "CREATE TRIGGER")?;
     ctx.require_on(table, crate::access::Need::Privilege("t"))?;
     let (table, names) = (ctx.lock_named(table, Mode::ShareRowExclusive).await?, ctx.names());
     if let Some(n) = (0..columns.len()).find(|n| columns[..*n].contains(&columns[*n])) {
@@ -41,10 +89,14 @@ pub(crate) async fn create(
         .iter()
         .map(|name| Ok(table.columns[column_at(&table, name)?].id))
         .collect::<Result<_, Error>>()?;
-    trigger.when = trigger.when.map(|text| stored::to_stored(&text, &table.schema, &names)).transpose()?;
+    trigger.when = when
+        .as_ref()
+        .map(|when| stored::to_stored(ctx.source(when.span), &table.schema, &names))
+        .transpose()?;
     check(ctx, &table, &trigger)?;
     let function = signature::find(
-        &Reference { kind: "function", name: function.clone(), parameters: Some(Vec::new()) },
+        "function",
+        &RoutineName { name: function.clone(), parameters: Some(Vec::new()) },
         &names,
         ctx.settings,
     )?;
@@ -122,54 +174,63 @@ fn put(ctx: &mut DdlContext<'_>, mut table: TableDescriptor) -> Result<(), Error
     ctx.put_table(table)
 }
 
+fn position(table: &TableDescriptor, name: &str) -> Result<usize, Error> {
+    table.triggers.list.iter().position(|t| t.name == name).ok_or_else(|| {
+        let message = format!("trigger \"{name}\" for table \"{}\" does not exist", table.name);
+        Error::new(SqlState::UNDEFINED_OBJECT, message)
+    })
+}
+
 pub(crate) async fn change(
     ctx: &mut DdlContext<'_>,
     table: &Name,
-    changes: &[(Which, TriggerChange)],
-    if_exists: bool,
+    name: &str,
+    change: TriggerChange<'_>,
 ) -> Result<(), Error> {
+    let if_exists = matches!(change, TriggerChange::Drop { if_exists: true });
     if ctx.require_on(table, crate::access::Need::Owner)?.is_none() {
         return ctx.skip_if(if_exists, ctx.names().missing(table));
     }
-    let mode = changes.iter().map(|(_, change)| match change {
+    let mode = match change {
         TriggerChange::Comment(_) => Mode::ShareUpdateExclusive,
-        TriggerChange::Enable(_) => Mode::ShareRowExclusive,
-        TriggerChange::Drop | TriggerChange::Rename(_) => Mode::AccessExclusive,
-    });
-    let mut next =
-        TableDescriptor::clone(&*ctx.lock_named(table, mode.max().unwrap_or(Mode::AccessShare)).await?);
-    for (which, change) in changes {
-        let triggers = &mut next.triggers;
-        let range = match which {
-            Which::Named(name) if let Some(at) = triggers.list.iter().position(|t| t.name == *name) => {
-                at..at + 1
-            }
-            Which::Named(name) => {
-                return ctx.skip_if(
-                    if_exists && matches!(change, TriggerChange::Drop),
-                    Error::new(
-                        SqlState::UNDEFINED_OBJECT,
-                        format!("trigger \"{name}\" for table \"{}\" does not exist", table.name),
-                    ),
-                );
-            }
-            Which::User | Which::All => 0..triggers.list.len(),
-        };
-        match change {
-            TriggerChange::Drop => drop(triggers.list.drain(range)),
-            TriggerChange::Rename(name) => triggers.list[range.start].name.clone_from(name),
-            TriggerChange::Comment(text) => triggers.list[range.start].comment.clone_from(text),
-            TriggerChange::Enable(state) => {
-                triggers.list[range].iter_mut().for_each(|t| t.enabled = *state);
-                if let Which::All = which {
-                    if !next.foreign_keys.is_empty() || ctx.catalog().referring(next.oid).next().is_some() {
-                        ctx.names().require_attribute("superuser", "switch the triggers of foreign keys")?;
-                    } else if *state == b'D' && !ctx.names().is_superuser() {
-                        continue;
-                    }
-                    triggers.foreign_keys_disabled = *state == b'D';
-                }
-            }
+        _ => Mode::AccessExclusive,
+    };
+    let mut next = TableDescriptor::clone(&*ctx.lock_named(table, mode).await?);
+    match (position(&next, name), change) {
+        (Err(missing), _) => return ctx.skip_if(if_exists, missing),
+        (Ok(at), TriggerChange::Drop { .. }) => drop(next.triggers.list.remove(at)),
+        (Ok(at), TriggerChange::Rename(new)) => new.clone_into(&mut next.triggers.list[at].name),
+        (Ok(at), TriggerChange::Comment(text)) => next.triggers.list[at].comment = text,
+    }
+    put(ctx, next)
+}
+
+/// ENABLE or DISABLE TRIGGER of a locked table.
+pub(crate) fn enable(
+    ctx: &mut DdlContext<'_>,
+    table: &TableDescriptor,
+    which: &WhichTriggers,
+    firing: Firing,
+) -> Result<(), Error> {
+    let state = match firing {
+        Firing::Origin => b'O',
+        Firing::Replica => b'R',
+        Firing::Always => b'A',
+        Firing::Never => b'D',
+    };
+    let mut next = table.clone();
+    match which {
+        WhichTriggers::Named(name) => next.triggers.list[position(table, name)?].enabled = state,
+        WhichTriggers::User | WhichTriggers::All => {
+            next.triggers.list.iter_mut().for_each(|t| t.enabled = state)
+        }
+    }
+    if *which == WhichTriggers::All {
+        if !next.foreign_keys.is_empty() || ctx.catalog().referring(next.oid).next().is_some() {
+            ctx.names().require_attribute("superuser", "switch the triggers of foreign keys")?;
+        }
+        if firing != Firing::Never || ctx.names().is_superuser() {
+            next.triggers.foreign_keys_disabled = firing == Firing::Never;
         }
     }
     put(ctx, next)

@@ -16,151 +16,88 @@ use isochrone_catalog::names::no_schema;
 use isochrone_catalog::opclass::default_of;
 use isochrone_catalog::types::{EnumDescriptor, TypeDescriptor, no_type};
 use isochrone_catalog::{codec, store, stored};
-use isochrone_kv::BoxFuture;
 use isochrone_plan::bind::fix_literals;
 use isochrone_plan::bind::formula::Yields;
-use isochrone_plan::bind::types::type_from_text;
+use isochrone_plan::bind::types::{resolve_declared, type_from_text};
+use isochrone_syntax::ast::{
+    AttributeChange, Constraint, ConstraintKind, CreateDomain, DefinitionValue, DomainChange, DropObjects,
+    Ident, ObjectChange, ObjectKind, ObjectName, TypeChange, TypeDefinition, TypeName, TypedColumn,
+};
 use isochrone_syntax::name::{Name, made_name};
 use isochrone_types::{Error, SqlState, Type};
 
-use crate::create_table::{check_columns, check_expressions};
+use crate::DdlContext;
+use crate::create_table::{check_attributes, check_columns, check_expressions};
 use crate::schema::check_version;
 use crate::temporary::check_uses;
-use crate::{DdlContext, RelationChange};
 
 pub(crate) use users::{
     before_drop_tables, check_table, drop_in_schema, lock_users, put_table_or_parts, remove,
 };
 
-/// A statement on types.
-#[derive(Clone, Debug)]
-pub struct TypeStatement {
-    /// Its command tag.
-    pub tag: String,
-    /// It says DOMAIN, not TYPE.
-    pub is_domain: bool,
-    /// What it does.
-    pub action: TypeAction,
-}
-
-/// See [`TypeStatement`]. Type names and expressions are SQL text.
-#[derive(Clone, Debug)]
-pub enum TypeAction {
-    /// With its base type and clauses.
-    CreateDomain(Name, String, Vec<DomainChange>),
-    /// With its attributes.
-    CreateComposite(Name, Vec<AttributeChange>),
-    /// With names and values of its options.
-    CreateRange(Name, Vec<(String, String)>),
-    /// ALTER DOMAIN.
-    AlterDomain(Name, DomainChange),
-    /// ALTER TYPE .. ATTRIBUTE.
-    AlterComposite(Name, Vec<AttributeChange>),
-    /// DROP.
-    Drop {
-        /// IF EXISTS.
-        if_exists: bool,
-        /// Which.
-        names: Vec<Name>,
-        /// CASCADE.
-        cascade: bool,
-    },
-}
-
-/// A clause of CREATE DOMAIN, or what ALTER DOMAIN does.
-#[derive(Clone, PartialEq, Debug)]
-pub enum DomainChange {
-    /// Sets or drops the default.
-    Default(Option<String>),
-    /// Sets or drops NOT NULL.
-    NotNull(bool),
-    /// Adds a constraint.
-    Check {
-        /// Its name, if one is given.
-        name: Option<String>,
-        /// Over `VALUE`.
-        condition: String,
-        /// Stored values are not tested.
-        not_valid: bool,
-    },
-    /// Drops a constraint; true: IF EXISTS.
-    Drop(String, bool),
-    /// Renames one.
-    Rename(String, String),
-    /// Tests stored values against one.
-    Validate(String),
-}
-
-/// What happens to the attribute of this name.
-#[derive(Clone, Debug)]
-pub enum AttributeChange {
-    /// It is added, with this type.
-    Add(String, String),
-    /// It is dropped; true: IF EXISTS.
-    Drop(String, bool),
-    /// It gets this name.
-    Rename(String, String),
-    /// It gets this type.
-    Retype(String, String),
-}
-
-/// Runs it; gives the command tag.
-pub fn run<'a>(
-    ctx: &'a mut DdlContext<'_>,
-    statement: &'a TypeStatement,
-) -> BoxFuture<'a, Result<String, Error>> {
-    Box::pin(async move {
-        match &statement.action {
-            TypeAction::CreateDomain(name, ..)
-            | TypeAction::CreateComposite(name, _)
-            | TypeAction::CreateRange(name, _) => drop(ctx.begin_create(name, false).await?),
-            _ => ctx.begin().await?,
+/// CREATE TYPE.
+pub(crate) async fn create(
+    ctx: &mut DdlContext<'_>,
+    name: &Name,
+    definition: &TypeDefinition,
+) -> Result<(), Error> {
+    ctx.begin_create(name, false).await?;
+    match definition {
+        TypeDefinition::Enum(labels) => crate::enums::create(ctx, name, labels).await,
+        TypeDefinition::Range(options) => create_range(ctx, name, options).await,
+        TypeDefinition::Composite(attributes) => {
+            check_columns(attributes.len())?;
+            let new = new_type(ctx, name, |n| Ok(Type::row_of(n))).await?;
+            change_attributes(ctx, new, &Vec::from_iter(attributes.iter().cloned().map(AttributeChange::Add)))
         }
-        match &statement.action {
-            TypeAction::CreateDomain(name, base, clauses) => create_domain(ctx, name, base, clauses).await?,
-            TypeAction::CreateRange(name, options) => create_range(ctx, name, options).await?,
-            TypeAction::CreateComposite(name, attributes) => {
-                let new = new_type(ctx, name, |n| Ok(Type::row_of(n))).await?;
-                change_attributes(ctx, new, attributes)?;
-            }
-            TypeAction::AlterDomain(name, change) => {
-                let mut domain = descriptor(ctx, named(ctx, name, true)?)?;
-                lock_users(ctx, domain.ty, Mode::Share).await?;
-                change_domain(ctx, &mut domain, change).await?;
-                put(ctx, domain)?;
-            }
-            TypeAction::AlterComposite(name, changes) => {
-                let old = composite(ctx, name)?;
-                lock_users(ctx, old.ty, Mode::AccessExclusive).await?;
-                change_attributes(ctx, old, changes)?;
-            }
-            TypeAction::Drop { if_exists, names, cascade } => {
-                let mut going = Vec::new();
-                for name in names {
-                    match find(ctx, name, statement.is_domain) {
-                        Ok(ty) if ctx.owns_schema_of(ty.oid()) => going.push(ty),
-                        Ok(ty) => going.push(ctx.require_type_owner(ty)?),
-                        Err(e) => ctx.skip_if(
-                            *if_exists
-                                && ![SqlState::WRONG_OBJECT_TYPE, SqlState::INSUFFICIENT_PRIVILEGE]
-                                    .contains(&e.sqlstate),
-                            e,
-                        )?,
-                    }
-                }
-                users::drop_named(ctx, going, *cascade).await?;
-            }
+    }
+}
+
+/// ALTER TYPE of labels or attributes.
+pub(crate) async fn alter(ctx: &mut DdlContext<'_>, name: &Name, change: &TypeChange) -> Result<(), Error> {
+    ctx.begin().await?;
+    match change {
+        TypeChange::Label(change) => crate::enums::alter(ctx, name, change).await,
+        TypeChange::Attributes(changes) => {
+            let old = composite(ctx, name)?;
+            lock_users(ctx, old.ty, Mode::AccessExclusive).await?;
+            change_attributes(ctx, old, changes)
         }
-        Ok(statement.tag.clone())
-    })
+    }
+}
+
+/// ALTER DOMAIN.
+pub(crate) async fn alter_domain(
+    ctx: &mut DdlContext<'_>,
+    name: &Name,
+    change: &DomainChange,
+) -> Result<(), Error> {
+    ctx.begin().await?;
+    let mut domain = descriptor(ctx, named(ctx, name, true)?)?;
+    lock_users(ctx, domain.ty, Mode::Share).await?;
+    change_domain(ctx, &mut domain, change).await?;
+    put(ctx, domain)
+}
+
+/// DROP TYPE and DROP DOMAIN.
+pub(crate) async fn drop_types(ctx: &mut DdlContext<'_>, statement: &DropObjects) -> Result<(), Error> {
+    let mut going = Vec::new();
+    for object in &statement.objects {
+        match find(ctx, object.name(), statement.kind == ObjectKind::Domain) {
+            Ok(ty) if ctx.owns_schema_of(ty.oid()) => going.push(ty),
+            Ok(ty) => going.push(ctx.require_type_owner(ty)?),
+            Err(e) => ctx.skip_if(statement.if_exists && e.sqlstate != SqlState::WRONG_OBJECT_TYPE, e)?,
+        }
+    }
+    users::drop_named(ctx, going, statement.cascade).await
 }
 
 /// Takes the collations that sort by code points; others are 0A000.
-pub fn check_collation(name: &Name) -> Result<(), Error> {
+fn check_collation(name: &Name, ty: Type) -> Result<(), Error> {
     if is_linguistic(&name.name) {
         return Err(Error::unsupported(format!("collation \"{}\" in a type", name.name)));
     }
-    collations::check(&name.name)
+    collations::declared(&name.name, ty).map(drop)
 }
 
 /// [`find`], for a statement that needs to own the type.
@@ -246,12 +183,12 @@ async fn new_type(
     }
 }
 
-/// ALTER .. RENAME TO, SET SCHEMA, OWNER TO.
-pub(crate) fn relocate(ctx: &mut DdlContext<'_>, ty: Type, change: &RelationChange) -> Result<(), Error> {
+/// ALTER .. RENAME TO, SET SCHEMA.
+pub(crate) fn relocate(ctx: &mut DdlContext<'_>, ty: Type, change: &ObjectChange) -> Result<(), Error> {
     let names = ctx.names();
     let (schema, name) = match (change, names.type_name(ty)) {
-        (RelationChange::Name(new), (schema, _)) => (schema, new.clone()),
-        (RelationChange::Schema(new), (_, name)) => (&**new, name),
+        (ObjectChange::Rename(new), (schema, _)) => (schema, new.clone()),
+        (ObjectChange::SetSchema(new), (_, name)) => (&**new, name),
         _ => return Ok(()),
     };
     let schema = schema_for(ctx, &Name { schema: Some(schema.to_owned()), ..Name::default() })?;
@@ -265,18 +202,32 @@ pub(crate) fn relocate(ctx: &mut DdlContext<'_>, ty: Type, change: &RelationChan
     }
 }
 
-fn column(ctx: &DdlContext<'_>, id: u32, name: &str, ty: &str) -> Result<ColumnDescriptor, Error> {
-    let (names, mut column) = (ctx.names(), ColumnDescriptor::new(id, name.to_owned(), Type::Unknown));
-    column.declare(type_from_text(ty, &names)?, &names)?;
-    names.require_type(column.declared()).map(|()| column)
+/// Gives an attribute, or the value of a domain, its type.
+fn declare(
+    ctx: &DdlContext<'_>,
+    column: &mut ColumnDescriptor,
+    ty: &TypeName,
+    collation: &Option<ObjectName>,
+) -> Result<(), Error> {
+    let names = ctx.names();
+    column.declare(resolve_declared(ty, &names)?, &names)?;
+    collation.iter().try_for_each(|name| check_collation(name, column.ty))?;
+    names.require_type(column.declared())
 }
 
-async fn create_domain(
-    ctx: &mut DdlContext<'_>,
-    name: &Name,
-    base: &str,
-    clauses: &[DomainChange],
-) -> Result<(), Error> {
+/// CREATE DOMAIN.
+pub(crate) async fn create_domain(ctx: &mut DdlContext<'_>, create: &CreateDomain) -> Result<(), Error> {
+    let CreateDomain { name, base, collation, constraints } = create;
+    ctx.begin_create(name, false).await?;
+    let clauses = &Vec::from_iter(constraints.iter().map(|constraint| match &constraint.kind {
+        _ if constraint.attributes.is_deferrable() => {
+            DomainChange::AddConstraint(Box::new(constraint.clone()))
+        }
+        ConstraintKind::Null => DomainChange::NotNull(false),
+        ConstraintKind::NotNull => DomainChange::NotNull(true),
+        ConstraintKind::Default(value) => DomainChange::Default(Some(value.clone())),
+        _ => DomainChange::AddConstraint(Box::new(constraint.clone())),
+    }));
     if clauses.iter().filter(|c| matches!(c, DomainChange::Default(_))).count() > 1 {
         return Err(Error::syntax("multiple default expressions"));
     }
@@ -284,7 +235,8 @@ async fn create_domain(
         return Err(Error::syntax("conflicting NULL/NOT NULL constraints"));
     }
 
-    let mut value = column(ctx, 1, "value", base)?;
+    let mut value = ColumnDescriptor::new(1, "value".to_owned(), Type::Unknown);
+    declare(ctx, &mut value, base, collation)?;
     if users::is_pseudo(value.ty) {
         return Err(Error::new(
             SqlState::DATATYPE_MISMATCH,
@@ -323,8 +275,11 @@ async fn change_domain(
         Err(_) => Ok(name.clone()),
     };
     match change {
-        DomainChange::Default(text) => {
-            let text = text.as_ref().filter(|text| !text.eq_ignore_ascii_case("null"));
+        DomainChange::Default(value) => {
+            let text = value
+                .as_ref()
+                .map(|value| ctx.source(value.span))
+                .filter(|text| !text.eq_ignore_ascii_case("null"));
             parts.columns[0].default = text.map(|text| stored::to_stored(text, "", &names)).transpose()?;
             check_expressions(ctx, &mut parts)?;
         }
@@ -333,7 +288,13 @@ async fn change_domain(
                 users::verify(ctx, domain.ty, None).await?;
             }
         }
-        DomainChange::Check { name, condition, not_valid } => {
+        DomainChange::AddConstraint(constraint) => {
+            let Constraint { name, kind: ConstraintKind::Check(condition), attributes } = &**constraint
+            else {
+                return Err(Error::syntax("this constraint is not possible for domains"));
+            };
+            check_attributes(constraint)?;
+            let (condition, not_valid) = (ctx.source(condition.span), attributes.not_valid);
             let made = made_name(&domain.name, "", "check");
             let mut candidates =
                 [made.clone()].into_iter().chain((1..).map(|n| isochrone_syntax::name::numbered(&made, n)));
@@ -349,14 +310,16 @@ async fn change_domain(
             if !not_valid {
                 users::verify(ctx, domain.ty, Some(&formula)).await?;
             }
-            parts.checks.push(CheckDescriptor { name, expr, not_valid: *not_valid, ..Default::default() });
+            parts.checks.push(CheckDescriptor { name, expr, not_valid, ..Default::default() });
         }
-        DomainChange::Drop(name, if_exists) => match constraint_at(domain, name) {
+        DomainChange::DropConstraint { name, if_exists } => match constraint_at(domain, name) {
             Ok(at) => drop(parts.checks.remove(at)),
             Err(e) => ctx.skip_if(*if_exists, e)?,
         },
-        DomainChange::Rename(old, new) => parts.checks[constraint_at(domain, old)?].name = unused(new)?,
-        DomainChange::Validate(name) => {
+        DomainChange::RenameConstraint(old, new) => {
+            parts.checks[constraint_at(domain, old)?].name = unused(new)?
+        }
+        DomainChange::ValidateConstraint(name) => {
             let check = &mut parts.checks[constraint_at(domain, name)?];
             let formula = ctx.formula(&domain.parts, &check.expr, Yields::Condition)?;
             users::verify(ctx, domain.ty, Some(&formula)).await?;
@@ -409,7 +372,8 @@ fn change_attributes(
     for change in changes {
         ctx.check_hold()?;
         match change {
-            AttributeChange::Add(new, _) | AttributeChange::Rename(_, new)
+            AttributeChange::Add(TypedColumn { name: Ident { value: new, .. }, .. })
+            | AttributeChange::Rename(_, new)
                 if parts.position_of(new).is_some() =>
             {
                 return Err(Error::new(
@@ -417,12 +381,15 @@ fn change_attributes(
                     format!("column \"{new}\" of relation \"{}\" already exists", t.name),
                 ));
             }
-            AttributeChange::Add(name, ty) => {
+            AttributeChange::Add(TypedColumn { name, ty, collation }) => {
                 check_columns(parts.next_column_id as usize)?;
-                parts.columns.push(column(ctx, parts.next_column_id, name, ty)?);
+                let mut column =
+                    ColumnDescriptor::new(parts.next_column_id, name.value.clone(), Type::Unknown);
+                declare(ctx, &mut column, ty, collation)?;
+                parts.columns.push(column);
                 parts.next_column_id += 1;
             }
-            AttributeChange::Drop(name, if_exists) => match attribute_at(parts, &t.name, name) {
+            AttributeChange::Drop { name, if_exists } => match attribute_at(parts, &t.name, name) {
                 Ok(at) => drop(parts.columns.remove(at)),
                 Err(e) => ctx.skip_if(*if_exists, e)?,
             },
@@ -430,9 +397,9 @@ fn change_attributes(
                 let at = attribute_at(parts, &t.name, old)?;
                 parts.columns[at].name.clone_from(new);
             }
-            AttributeChange::Retype(name, ty) => {
+            AttributeChange::Retype(TypedColumn { name, ty, collation }) => {
                 let at = attribute_at(parts, &t.name, name)?;
-                parts.columns[at].declare(type_from_text(ty, &ctx.names())?, &ctx.names())?;
+                declare(ctx, &mut parts.columns[at], ty, collation)?;
             }
         }
     }
@@ -445,12 +412,16 @@ fn change_attributes(
 async fn create_range(
     ctx: &mut DdlContext<'_>,
     name: &Name,
-    options: &[(String, String)],
+    options: &[(String, DefinitionValue)],
 ) -> Result<(), Error> {
-    let option = |wanted| options.iter().find(|o| o.0 == wanted).map(|o| o.1.trim_matches('\''));
-    let written = option("subtype").ok_or_else(|| Error::syntax("type attribute \"subtype\" is required"))?;
-
-    let subtype = type_from_text(written, &ctx.names())?;
+    let (_, written) = options
+        .iter()
+        .find(|o| o.0 == "subtype")
+        .ok_or_else(|| Error::syntax("type attribute \"subtype\" is required"))?;
+    let subtype = match written {
+        DefinitionValue::Type(ty) => resolve_declared(ty, &ctx.names())?,
+        DefinitionValue::Text(text) => type_from_text(text, &ctx.names())?,
+    };
     let nth = |n| {
         Type::nth_range(n, subtype).ok_or_else(|| Error::unsupported(format!("a range over type {written}")))
     };
@@ -466,9 +437,12 @@ async fn create_range(
         ..range.clone()
     };
     for (option, value) in options.iter().filter(|o| o.0 != "subtype") {
-        let value = Name::parse(value.trim_matches('\''))?;
+        let value = match value {
+            DefinitionValue::Type(ty) => ty.name.parts.clone(),
+            DefinitionValue::Text(text) => Name::parse(text)?,
+        };
         match option.as_str() {
-            "collation" if subtype.is_string() => check_collation(&value)?,
+            "collation" if subtype.is_string() => check_collation(&value, subtype)?,
             "collation" => {
                 return Err(Error::new(
                     SqlState::WRONG_OBJECT_TYPE,

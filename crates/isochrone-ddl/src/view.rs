@@ -17,125 +17,142 @@ use isochrone_catalog::locks::Mode;
 use isochrone_catalog::store;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::bind;
-use isochrone_syntax::fold;
+use isochrone_syntax::ast::{
+    ColumnAction, CreateView, Cte, Dml, Ident, ParameterChange, Persistence, Query, Refresh, RelationAction,
+    With,
+};
+use isochrone_syntax::builder;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
-use sqlparser::ast::{AlterColumnOperation, AlterTableOperation, DropBehavior};
 
-use crate::create_table::{Parts, create_from_parts};
+use crate::create_table::Parts;
 use crate::drop::{described, drop_relations};
-use crate::{Action, DdlContext, schema};
+use crate::{Action, DdlContext, create_table, parameters, schema};
 
 /// Every gateway keeps the queries of all views in memory; a longer one is 54000.
 const QUERY_BYTES_MAX: usize = 256 << 10;
 
-/// A statement on a view that other relations have no form of.
-#[derive(Clone, Debug)]
-pub struct ViewStatement {
-    /// Its first words.
-    pub tag: &'static str,
-    /// The view.
-    pub name: Name,
-    /// IF EXISTS, or IF NOT EXISTS.
-    pub conditional: bool,
-    /// What it does.
-    pub action: ViewAction,
-}
+/// A materialized view that is to be filled next, if there is one.
+type Unfilled = Option<TableDescriptor>;
 
-/// See [`ViewStatement`].
-#[derive(Clone, Debug)]
-pub enum ViewAction {
-    /// CREATE.
-    Create {
-        /// OR REPLACE.
-        replace: bool,
-        /// TEMPORARY.
-        temporary: bool,
-        /// Names of the first columns.
-        columns: Vec<String>,
-        /// Without sources and outputs.
-        view: ViewDescriptor,
-    },
-    /// SET (..), or RESET (..) if true.
-    Options(Vec<(String, String)>, bool),
-    /// REFRESH.
-    Refresh {
-        /// The old rows are deleted, so that readers need not wait.
-        concurrently: bool,
-        /// WITH NO DATA.
-        unpopulated: bool,
-    },
-}
-
-/// Runs it. Gives the materialized view that is to be filled next, if there is one.
-pub fn run<'a>(
+/// CREATE VIEW and CREATE MATERIALIZED VIEW.
+pub fn create_view<'a>(
     ctx: &'a mut DdlContext<'_>,
-    statement: &'a ViewStatement,
-) -> BoxFuture<'a, Result<Option<TableDescriptor>, Error>> {
+    statement: &'a CreateView,
+) -> BoxFuture<'a, Result<Unfilled, Error>> {
     Box::pin(async move {
-        schema::check_version(ctx, statement.tag)?;
-        let name = &statement.name;
-        if !matches!(statement.action, ViewAction::Create { .. }) {
-            ctx.begin_on(name).await?;
+        let CreateView { relation, columns, storage, materialized, .. } = statement;
+        let (name, temporary) = (&relation.name, relation.persistence == Persistence::Temporary);
+        match relation.persistence {
+            Persistence::Unlogged if *materialized => {
+                return Err(Error::unsupported("an unlogged materialized view"));
+            }
+            Persistence::Unlogged => {
+                return Err(Error::syntax("a view has no storage that could be unlogged"));
+            }
+            _ => schema::check_version(
+                ctx,
+                if *materialized { "CREATE MATERIALIZED VIEW" } else { "CREATE VIEW" },
+            )?,
         }
-        let (mut table, view) = match &statement.action {
-            ViewAction::Create { replace, temporary, columns, view } => {
-                let implied = !temporary
-                    && ctx.state.temporary.is_some()
-                    && !view.materialized
-                    && define(ctx, columns, view)?.1.sources.iter().any(|s| ctx.is_temporary(s.oid));
-                if implied {
-                    ctx.notice("00000", format!("view \"{}\" will be a temporary view", name.name));
-                }
-                let schema = ctx.begin_create(name, *temporary || implied).await?;
-                let (columns, view) = define(ctx, columns, view)?;
-                let table = match view.materialized {
-                    true => {
-                        let mut parts = Parts::default();
-                        parts.columns.extend(columns);
-                        create_from_parts(ctx, (schema, name.name.clone()), parts, statement.conditional)
-                            .await?
-                    }
-                    false => Some(create(ctx, schema, name, columns, *replace).await?),
-                };
-                let Some(table) = table else { return Ok(None) };
-                (table, view)
-            }
-            ViewAction::Options(..) if ctx.find(name)?.is_none() => {
-                return ctx.skip_if(statement.conditional, ctx.names().missing(name)).map(|()| None);
-            }
-            ViewAction::Options(options, reset) => {
-                let (table, mut view) = named(ctx, name, "view")?;
-                view.options.retain(|(name, _)| !options.iter().any(|(n, _)| n == name));
-                view.options.extend(options.iter().filter(|_| !reset).cloned());
-                (table, view)
-            }
-            ViewAction::Refresh { concurrently, unpopulated } => {
-                let (mut table, view) = named(ctx, name, "materialized view")?;
-                if *concurrently {
-                    ctx.lock_in(table.oid, Mode::Exclusive).await?;
-                    return check_concurrent(&table, &view).map(|()| Some(table));
-                }
-                ctx.state.on_commit.push(Action::ClearTable(table.table_id));
-                table.table_id = ctx.fresh_table_id().await?;
-                (table, ViewDescriptor { unpopulated: *unpopulated, ..view })
-            }
+        let view = &ViewDescriptor {
+            query: match statement.recursive {
+                true => recursive_query(statement).to_string(),
+                false => ctx.source(statement.query.span).to_owned(),
+            },
+            materialized: *materialized,
+            unpopulated: statement.no_data,
+            options: if *materialized { Vec::new() } else { parameters::of_view(&storage.parameters)? },
+            ..ViewDescriptor::default()
         };
-        let (oid, checked, filled) =
-            (table.oid, view.option("check_option").is_some(), view.materialized && !view.unpopulated);
-        table.view = Some(Arc::new(view));
-        ctx.lock(oid).await?;
-        ctx.write_table(table)?;
-        let table = ctx.table(oid)?;
-        if checked
-            && !bind::view_target::is_updatable(&ctx.query.view(ctx.names()), ctx.settings, &table, None)
-        {
-            return Err(Error::unsupported(
-                "WITH CHECK OPTION on a view that is not automatically updatable",
-            ));
+        let implied = !temporary
+            && ctx.state.temporary.is_some()
+            && !view.materialized
+            && define(ctx, columns, view)?.1.sources.iter().any(|s| ctx.is_temporary(s.oid));
+        if implied {
+            ctx.notice("00000", format!("view \"{}\" will be a temporary view", name.name));
         }
-        Ok(filled.then(|| TableDescriptor::clone(&table)))
+        let schema = ctx.begin_create(name, temporary || implied).await?;
+        let (columns, view) = define(ctx, columns, view)?;
+        let table = match view.materialized {
+            true => {
+                let parts = Parts { columns, ..Parts::default() };
+                create_table::finish(ctx, relation, storage, (schema, name.name.clone()), parts).await?
+            }
+            false => Some(create(ctx, schema, name, columns, statement.replace).await?),
+        };
+        let Some(table) = table else { return Ok(None) };
+        put(ctx, table, view).await
     })
+}
+
+/// The query by which the standard defines CREATE RECURSIVE VIEW.
+fn recursive_query(view: &CreateView) -> Query {
+    let (name, columns) = (&view.relation.name.name, Vec::from_iter(view.columns.iter().map(Ident::new)));
+    let items = view.columns.iter().map(|column| builder::column(column));
+    let select = builder::select(items, Some(Name::bare(name).into()), None);
+    let cte = Cte {
+        name: Ident::new(name),
+        columns,
+        materialized: None,
+        statement: Dml::Query(view.query.clone()),
+        search: None,
+        cycle: None,
+    };
+    Query { with: Some(With { recursive: true, queries: vec![cte] }), ..*select }
+}
+
+/// REFRESH MATERIALIZED VIEW. With CONCURRENTLY the old rows are deleted, so that readers need not wait.
+pub fn refresh<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    statement: &'a Refresh,
+) -> BoxFuture<'a, Result<Unfilled, Error>> {
+    Box::pin(async move {
+        ctx.begin_on(&statement.name).await?;
+        let (mut table, view) = named(ctx, &statement.name, "materialized view")?;
+        if statement.concurrently && statement.no_data {
+            return Err(Error::syntax("CONCURRENTLY cannot be used with WITH NO DATA"));
+        }
+        if statement.concurrently {
+            ctx.lock_in(table.oid, Mode::Exclusive).await?;
+            return check_concurrent(&table, &view).map(|()| Some(table));
+        }
+        ctx.state.on_commit.push(Action::ClearTable(table.table_id));
+        table.table_id = ctx.fresh_table_id().await?;
+        put(ctx, table, ViewDescriptor { unpopulated: statement.no_data, ..view }).await
+    })
+}
+
+/// SET or RESET of the options of a plain view.
+pub(crate) async fn set_options(
+    ctx: &mut DdlContext<'_>,
+    table: &TableDescriptor,
+    change: &ParameterChange,
+) -> Result<(), Error> {
+    let mut view = table.view.as_deref().cloned().ok_or_else(|| Error::internal("a view has no query"))?;
+    let named = parameters::read(&change.parameters, change.reset)?;
+    view.options.retain(|(name, _)| !named.iter().any(|(n, _)| n == name));
+    if !change.reset {
+        view.options.extend(parameters::of_view(&change.parameters)?);
+    }
+    put(ctx, table.clone(), view).await.map(drop)
+}
+
+async fn put(
+    ctx: &mut DdlContext<'_>,
+    mut table: TableDescriptor,
+    view: ViewDescriptor,
+) -> Result<Unfilled, Error> {
+    let (oid, checked, filled) =
+        (table.oid, view.option("check_option").is_some(), view.materialized && !view.unpopulated);
+    table.view = Some(Arc::new(view));
+    ctx.lock(oid).await?;
+    ctx.write_table(table)?;
+    let table = ctx.table(oid)?;
+    if checked && !bind::view_target::is_updatable(&ctx.query.view(ctx.names()), ctx.settings, &table, None) {
+        return Err(Error::unsupported("WITH CHECK OPTION on a view that is not automatically updatable"));
+    }
+    Ok(filled.then(|| TableDescriptor::clone(&table)))
 }
 
 fn named(ctx: &DdlContext<'_>, name: &Name, kind: &str) -> Result<(TableDescriptor, ViewDescriptor), Error> {
@@ -295,29 +312,25 @@ pub(crate) fn with_dependents(
 pub(crate) async fn before_alter(
     ctx: &mut DdlContext<'_>,
     table: &TableDescriptor,
-    operation: &AlterTableOperation,
+    action: &RelationAction,
 ) -> Result<(), Error> {
-    use AlterTableOperation::{AddColumn, AddConstraint, AlterColumn, DropColumn, DropConstraint};
-    let views = match operation {
-        AddColumn { .. }
-        | AddConstraint { .. }
-        | DropColumn { .. }
-        | AlterColumn { op: AlterColumnOperation::SetDataType { .. }, .. }
-            if table.view.is_some() =>
-        {
+    use RelationAction::{AddColumn, AddConstraint, AlterColumn, DropColumn, DropConstraint, Logged};
+    let views = match action {
+        AddColumn { .. } | AddConstraint(_) | DropColumn { .. } | Logged(_) if table.view.is_some() => {
             return Err(not_a_table(table));
         }
-        DropColumn { column_names, drop_behavior: Some(DropBehavior::Cascade), .. } => {
-            let ids: Vec<u32> = column_names
-                .iter()
-                .filter_map(|n| table.position_of(&fold(n)))
-                .map(|at| table.columns[at].id)
-                .collect();
-            dependents(ctx, |s| s.oid == table.oid && ids.iter().any(|id| s.uses(*id)))
+        AlterColumn(_, change) if let Some(view) = &table.view => {
+            return match **change {
+                ColumnAction::Default(_) => Ok(()),
+                ColumnAction::Type(_) | ColumnAction::NotNull(_) => Err(not_a_table(table)),
+                _ if view.materialized => Ok(()),
+                _ => Err(not_a_table(table)),
+            };
         }
-        DropConstraint { name, drop_behavior: Some(DropBehavior::Cascade), .. }
-            if fold(name) == table.primary.name =>
-        {
+        DropColumn { name, cascade: true, .. } if let Some(at) = table.position_of(name) => {
+            dependents(ctx, |s| s.oid == table.oid && s.uses(table.columns[at].id))
+        }
+        DropConstraint { name, cascade: true, .. } if *name == table.primary.name => {
             dependents(ctx, |s| s.oid == table.oid && s.needs_key)
         }
         _ => return Ok(()),

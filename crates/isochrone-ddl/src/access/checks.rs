@@ -7,10 +7,10 @@ use isochrone_catalog::grants::Kind;
 use isochrone_catalog::permissions::denied;
 use isochrone_catalog::roles::{ATTRIBUTES, SUPERUSER};
 use isochrone_catalog::{Names, Object};
+use isochrone_syntax::ast::{Role, RoleOption};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, Type};
 
-use super::{Role, RoleOption};
 use crate::DdlContext;
 
 /// What a statement needs on its relation.

@@ -9,12 +9,13 @@ use isochrone_catalog::roles::{PUBLIC, SUPERUSER};
 use isochrone_catalog::snapshot::VIRTUAL_SCHEMAS;
 use isochrone_catalog::{Found, Object, builtin, codec, store};
 use isochrone_pgwire::face::Notice;
-use isochrone_plan::bind::signature::find_written;
+use isochrone_plan::bind::signature;
+use isochrone_syntax::ast::{Grant, GrantObjects, ObjectKind, ObjectRef, Role};
 use isochrone_types::{Error, SqlState};
 
-use super::{Grant, Objects, Role, Target, check_version};
+use super::check_version;
 use crate::types::users::drop_named;
-use crate::{DdlContext, column, database, drop, schema};
+use crate::{DdlContext, column, database, drop, schema, wrong_kind};
 
 fn get(ctx: &DdlContext<'_>, oid: u32, kind: Kind) -> Grants {
     if kind == Kind::Database { ctx.root().of(oid) } else { ctx.catalog() }.grants_on(oid, kind)
@@ -47,35 +48,35 @@ fn schema_oid(ctx: &DdlContext<'_>, name: &str) -> Result<u32, Error> {
     ctx.catalog().schema_oid(name).ok_or_else(|| no_schema(name))
 }
 
-pub(super) fn resolve(ctx: &DdlContext<'_>, Target(word, name, text): &Target) -> Result<(u32, Kind), Error> {
+pub(crate) fn resolve(ctx: &DdlContext<'_>, object: &ObjectRef) -> Result<(u32, Kind), Error> {
+    let (kind, name) = (object.kind(), object.name());
     ctx.names().require_usage(name)?;
-    Ok(match *word {
-        "schema" => (schema_oid(ctx, &name.name)?, Kind::Schema),
-        "database" => (database::named(ctx, &name.name)?, Kind::Database),
-        "type" | "domain" => match crate::types::find(ctx, name, *word == "domain")?.oid() {
-            oid if ctx.catalog().owned_objects().contains_key(&oid) => (oid, Kind::Type),
-            _ => return Err(Error::unsupported("an owner or privileges for this type")),
-        },
-        "function" | "procedure" | "routine" => {
-            if ctx.names().routines(name).is_empty() && !builtin::functions_named(&name.name).is_empty() {
-                return Err(Error::unsupported(format!("privileges on {word} {text}")));
-            }
-            (find_written(word, text, &ctx.names(), ctx.settings)?.oid, Kind::Routine)
+    if let ObjectRef::Routine(_, routine) = object {
+        if ctx.names().routines(name).is_empty() && !builtin::functions_named(&name.name).is_empty() {
+            return Err(Error::unsupported(format!("privileges on {} {routine}", kind.word())));
         }
-        _ => match ctx.names().get(name)? {
-            Found::Computed(table) if *word == "table" => (table.oid, Kind::Table),
-            Found::Stored(Object::Table(oid)) if ["table", ctx.table(oid)?.kind()].contains(word) => {
+        return Ok((signature::find(kind.word(), routine, &ctx.names(), ctx.settings)?.oid, Kind::Routine));
+    }
+    Ok(match kind {
+        ObjectKind::Schema => (schema_oid(ctx, &name.name)?, Kind::Schema),
+        ObjectKind::Database => (database::named(ctx, &name.name)?, Kind::Database),
+        ObjectKind::Type | ObjectKind::Domain => {
+            match crate::types::find(ctx, name, kind == ObjectKind::Domain)?.oid() {
+                oid if ctx.catalog().owned_objects().contains_key(&oid) => (oid, Kind::Type),
+                _ => return Err(Error::unsupported("an owner or privileges for this type")),
+            }
+        }
+        _ => match (ctx.names().get(name)?, kind) {
+            (Found::Computed(table), ObjectKind::Table) => (table.oid, Kind::Table),
+            (Found::Stored(Object::Table(oid)), _)
+                if ["table", ctx.table(oid)?.kind()].contains(&kind.word()) =>
+            {
                 (oid, Kind::Table)
             }
-            Found::Stored(Object::Sequence(oid)) if ["table", "sequence"].contains(word) => {
+            (Found::Stored(Object::Sequence(oid)), ObjectKind::Table | ObjectKind::Sequence) => {
                 (oid, Kind::Sequence)
             }
-            _ => {
-                return Err(Error::new(
-                    SqlState::WRONG_OBJECT_TYPE,
-                    format!("\"{}\" is not a {word}", name.name),
-                ));
-            }
+            _ => return Err(wrong_kind(name, kind)),
         },
     })
 }
@@ -92,7 +93,11 @@ fn invalid(message: String) -> Error {
     Error::new(SqlState::INVALID_GRANT_OPERATION, message)
 }
 
-pub(super) async fn grant(ctx: &mut DdlContext<'_>, grant: &Grant, objects: &Objects) -> Result<(), Error> {
+pub(super) async fn grant(
+    ctx: &mut DdlContext<'_>,
+    grant: &Grant,
+    objects: &GrantObjects,
+) -> Result<(), Error> {
     let roles = ctx.grantees(&grant.grantees)?;
     if ctx.role(grant.by.as_ref().unwrap_or(&Role::Current))? != ctx.role(&Role::Current)? {
         return Err(Error::unsupported("a grantor other than the current user"));
@@ -104,10 +109,12 @@ pub(super) async fn grant(ctx: &mut DdlContext<'_>, grant: &Grant, objects: &Obj
         names.iter().map(|name| schema_oid(ctx, name)).collect::<Result<Vec<_>, _>>()
     };
     let found: Vec<(u32, Kind)> = match objects {
-        Objects::Named(targets) => {
+        GrantObjects::Named(targets) => {
             targets.iter().map(|target| resolve(ctx, target)).collect::<Result<_, _>>()?
         }
-        Objects::InSchemas(word, schemas) => {
+        GrantObjects::Unsupported(objects) => return Err(objects.error()),
+        GrantObjects::InSchemas(kind, schemas) => {
+            let word = &kind.word();
             schemas.iter().try_for_each(|schema| ctx.names().require_on_schema(schema, "U"))?;
             // Everybody may call the built-in functions, so only a REVOKE from PUBLIC would change anything.
             if ["function", "routine"].contains(word)
@@ -136,10 +143,17 @@ pub(super) async fn grant(ctx: &mut DdlContext<'_>, grant: &Grant, objects: &Obj
                 .filter(is_meant)
                 .collect()
         }
-        Objects::Future(Kind::Schema, _, schemas) if !schemas.is_empty() => {
+        GrantObjects::Future(ObjectKind::Schema, _, schemas) if !schemas.is_empty() => {
             return Err(invalid("default privileges on schemas take no IN SCHEMA".to_owned()));
         }
-        &Objects::Future(kind, ref owners, ref schemas) => {
+        GrantObjects::Future(kind, owners, schemas) => {
+            let kind = match kind {
+                ObjectKind::Table => Kind::Table,
+                ObjectKind::Sequence => Kind::Sequence,
+                ObjectKind::Schema => Kind::Schema,
+                ObjectKind::Type => Kind::Type,
+                _ => Kind::Routine,
+            };
             for schema in if schemas.is_empty() { vec![0] } else { oids(ctx, schemas)? } {
                 for owner in owners {
                     let owner = ctx.require_member(ctx.role(owner)?)?;
@@ -391,9 +405,8 @@ pub(super) async fn drop_owned(ctx: &mut DdlContext<'_>, roles: &[u32], cascade:
         .collect();
     drop_named(ctx, types, cascade).await?;
     let schemas = catalog.schemas().filter(|(_, oid)| owned.contains_key(oid));
-    let schemas: Vec<_> =
-        schemas.map(|(name, _)| vec![sqlparser::ast::Ident::with_quote('"', name)].into()).collect();
-    schema::drop(ctx, false, &schemas, cascade).await.map(|_| ())
+    let schemas: Vec<_> = schemas.map(|(name, _)| name).collect();
+    schema::drop(ctx, false, &schemas, cascade).await
 }
 
 /// AC1, for what has changed since the catalog was [`crate::DdlState::settled`]: new objects get their owner and

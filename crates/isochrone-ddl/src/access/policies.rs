@@ -12,47 +12,11 @@ use isochrone_catalog::grants::Kind;
 use isochrone_catalog::roles::PUBLIC;
 use isochrone_catalog::{codec, store};
 use isochrone_plan::bind::view::define_policy;
+use isochrone_syntax::ast::{PolicyCommand, PolicyDefinition};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
-use super::Role;
 use crate::{DdlContext, drop, routine};
-
-/// A statement on a policy.
-#[derive(Clone, Debug)]
-pub struct PolicyStatement {
-    /// The policy's table.
-    pub table: Name,
-    /// The policy's name.
-    pub name: String,
-    /// What to do with it.
-    pub action: PolicyAction,
-    /// The roles after TO, if given.
-    pub roles: Option<Vec<Role>>,
-    /// USING and WITH CHECK.
-    pub conditions: [Option<String>; 2],
-}
-
-/// What a statement does with a policy.
-#[derive(Clone, Debug)]
-pub enum PolicyAction {
-    /// CREATE POLICY.
-    Create {
-        /// AS RESTRICTIVE.
-        restrictive: bool,
-        /// The command after FOR, as `polcmd` writes it.
-        command: char,
-    },
-    /// ALTER POLICY.
-    Alter,
-    /// ALTER POLICY .. RENAME TO.
-    Rename(String),
-    /// DROP POLICY.
-    Drop {
-        /// IF EXISTS.
-        if_exists: bool,
-    },
-}
 
 /// Changes the row-level security of a table.
 pub(crate) async fn change(
@@ -74,31 +38,68 @@ pub(crate) async fn change(
     ctx.put_table(table)
 }
 
-pub(super) async fn run(ctx: &mut DdlContext<'_>, statement: &PolicyStatement) -> Result<(), Error> {
-    let PolicyStatement { table, name, action, roles, conditions } = statement;
-    let if_exists = matches!(action, PolicyAction::Drop { if_exists: true });
-    if ctx.require_on(table, super::Need::Owner)?.is_none() {
-        return ctx.skip_if(if_exists, ctx.names().missing(table));
+fn owned_table(ctx: &DdlContext<'_>, name: &Name) -> Result<Arc<TableDescriptor>, Error> {
+    ctx.require_on(name, super::Need::Owner)?;
+    ctx.named(name)
+}
+
+fn named(table: &TableDescriptor, name: &str) -> Result<Policy, Error> {
+    table.row_security.policies.iter().find(|p| p.name == name).cloned().ok_or_else(|| {
+        let message = format!("policy \"{name}\" for table \"{}\" does not exist", table.name);
+        Error::new(SqlState::UNDEFINED_OBJECT, message)
+    })
+}
+
+/// ALTER POLICY .. RENAME TO.
+pub(crate) async fn rename(
+    ctx: &mut DdlContext<'_>,
+    table: &Name,
+    old: &str,
+    new: &str,
+) -> Result<(), Error> {
+    let table = owned_table(ctx, table)?;
+    let renamed = Policy { name: new.to_owned(), ..named(&table, old)? };
+    change(ctx, table.oid, |security| {
+        // Its own name counts as taken.
+        security.policies.retain(|p| p.name != old || old == new);
+        security.policies.push(renamed);
+    })
+    .await
+}
+
+/// DROP POLICY.
+pub(crate) async fn remove(
+    ctx: &mut DdlContext<'_>,
+    table: &Name,
+    name: &str,
+    if_exists: bool,
+) -> Result<(), Error> {
+    match owned_table(ctx, table).and_then(|table| named(&table, name).map(|_| table.oid)) {
+        Ok(oid) => change(ctx, oid, |security| security.policies.retain(|p| p.name != name)).await,
+        Err(e) => ctx.skip_if(if_exists && e.sqlstate != SqlState::WRONG_OBJECT_TYPE, e),
     }
-    let table = ctx.named(table)?;
-    let mut policy = match (action, table.row_security.policies.iter().find(|p| p.name == *name)) {
-        (&PolicyAction::Create { restrictive, command }, _) => {
-            let oid = store::new_oid(ctx.store()).await?;
-            Policy {
-                oid,
-                name: name.clone(),
-                command,
-                restrictive,
-                roles: vec![PUBLIC],
-                conditions: [None, None],
-            }
-        }
-        (PolicyAction::Rename(name), Some(old)) => Policy { name: name.clone(), ..old.clone() },
-        (_, Some(old)) => old.clone(),
-        (_, None) => {
-            let message = format!("policy \"{name}\" for table \"{}\" does not exist", table.name);
-            return ctx.skip_if(if_exists, Error::new(SqlState::UNDEFINED_OBJECT, message));
-        }
+}
+
+/// CREATE POLICY and ALTER POLICY.
+pub(crate) async fn define(ctx: &mut DdlContext<'_>, statement: &PolicyDefinition) -> Result<(), Error> {
+    ctx.begin().await?;
+    let (table, conditions) = (owned_table(ctx, &statement.table)?, [&statement.using, &statement.check]);
+    let mut policy = match statement.is_new {
+        true => Policy {
+            oid: store::new_oid(ctx.store()).await?,
+            name: statement.name.clone(),
+            command: match statement.command {
+                PolicyCommand::All => '*',
+                PolicyCommand::Select => 'r',
+                PolicyCommand::Insert => 'a',
+                PolicyCommand::Update => 'w',
+                PolicyCommand::Delete => 'd',
+            },
+            restrictive: statement.restrictive,
+            roles: vec![PUBLIC],
+            conditions: [None, None],
+        },
+        false => named(&table, &statement.name)?,
     };
     match (policy.command, conditions) {
         ('a', [Some(_), _]) => return Err(Error::syntax("only WITH CHECK expression allowed for INSERT")),
@@ -107,12 +108,13 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, statement: &PolicyStatement) -
         }
         _ => {}
     }
-    if let Some(roles) = roles {
-        let roles = ctx.grantees(roles)?;
+    if !statement.roles.is_empty() {
+        let roles = ctx.grantees(&statement.roles)?;
         policy.roles = if roles.contains(&PUBLIC) { vec![PUBLIC] } else { roles };
     }
-    for (stored, text) in policy.conditions.iter_mut().zip(conditions) {
-        let Some(text) = text else { continue };
+    for (stored, condition) in policy.conditions.iter_mut().zip(conditions) {
+        let Some(condition) = condition else { continue };
+        let text = &format!("({})", ctx.source(condition.span));
         let defined = define_policy(&ctx.query.view(ctx.names()), ctx.settings, &table, text);
         // A position would be one in the condition, not in the statement.
         *stored = Some(Arc::new(defined.map_err(|mut e| {
@@ -125,7 +127,7 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, statement: &PolicyStatement) -
     }
     change(ctx, table.oid, |security| {
         security.policies.retain(|p| p.oid != policy.oid);
-        security.policies.extend((!matches!(action, PolicyAction::Drop { .. })).then_some(policy));
+        security.policies.push(policy);
     })
     .await
 }

@@ -1,5 +1,6 @@
 //! CREATE, ALTER and DROP ROLE, memberships, and defaults of settings for roles and databases.
 
+use std::mem::discriminant;
 use std::sync::Arc;
 
 use isochrone_base::version::GUARDS;
@@ -12,12 +13,13 @@ use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::store::{self, FIRST_USER_OID};
 use isochrone_kv::{Isolation, Lock};
 use isochrone_pgwire::password;
+use isochrone_syntax::ast::{Grant, Role, RoleOption, SettingChange};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState, Type, text};
 
-use super::{Grant, Role, RoleOption, check_version};
-use crate::DdlContext;
+use super::check_version;
 use crate::footprint::{Class, Target};
+use crate::{DdlContext, check_distinct};
 
 /// Every gateway keeps all roles in memory. More of them, or more bytes in one, are 54000.
 const ROLES_MAX: usize = 10_000;
@@ -102,11 +104,20 @@ pub(super) async fn create(
 pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) -> Result<(), Error> {
     let (mut role, mut memberships) = (get(ctx, oid)?, Vec::new());
     check_unreserved(&role.name)?;
+    check_distinct(options.iter().map(|option| match option {
+        RoleOption::Attribute(at, _) => (discriminant(option), *at),
+        RoleOption::Members(_, admin) => (discriminant(option), usize::from(*admin)),
+        _ => (discriminant(option), 0),
+    }))?;
     ctx.require_role_options(oid, options)?;
     for option in options {
         match option {
             RoleOption::Attribute(at, on) => role.attributes[*at] = *on,
-            RoleOption::Connections(limit) => role.connections = *limit,
+            RoleOption::Connections(limit @ -1..) => role.connections = *limit,
+            RoleOption::Connections(limit) => {
+                return Err(Error::invalid_parameter(format!("invalid connection limit: {limit}")));
+            }
+            RoleOption::SysId(_) => ctx.notice("00000", "SYSID has no effect".to_owned()),
             RoleOption::Password(password) => {
                 let salt = [(); 2].map(|()| ctx.db.env().random.next_u64().to_be_bytes());
                 role.verifier = password
@@ -169,17 +180,32 @@ pub(super) fn grant(ctx: &mut DdlContext<'_>, grant: &Grant) -> Result<(), Error
     {
         ctx.names().require_attribute("superuser", "name another grantor")?;
     }
-    for (group, _) in &grant.what {
+    for (group, columns) in &grant.what {
+        if !columns.is_empty() {
+            return Err(Error::new(SqlState::INVALID_GRANT_OPERATION, "a role takes no list of columns"));
+        }
         let group = ctx.role(&Role::Named(group.clone()))?;
-        ctx.require_group_admin(group)?;
-        for member in &grant.grantees {
-            let mut role = get(ctx, ctx.role(member)?)?;
-            if !grant.revoke {
-                join(ctx, group, role.oid, grant.option)?;
-            } else if role.member_of.remove(&group).is_some() {
-                role.member_of.extend(grant.option.then_some((group, false)));
-                put(ctx, role.oid, Some(role))?;
-            }
+        change_members(ctx, group, &grant.grantees, !grant.revoke, grant.option)?;
+    }
+    Ok(())
+}
+
+/// Adds or removes members. With `admin` they get the ADMIN OPTION too, or lose only that.
+pub(super) fn change_members(
+    ctx: &mut DdlContext<'_>,
+    group: u32,
+    members: &[Role],
+    add: bool,
+    admin: bool,
+) -> Result<(), Error> {
+    ctx.require_group_admin(group)?;
+    for member in members {
+        let mut role = get(ctx, ctx.role(member)?)?;
+        if add {
+            join(ctx, group, role.oid, admin)?;
+        } else if role.member_of.remove(&group).is_some() {
+            role.member_of.extend(admin.then_some((group, false)));
+            put(ctx, role.oid, Some(role))?;
         }
     }
     Ok(())
@@ -208,13 +234,13 @@ pub(super) fn remove(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
     change_all(ctx, |role| _ = role.member_of.remove(&oid))
 }
 
-pub(super) async fn set(
+pub(crate) async fn set(
     ctx: &mut DdlContext<'_>,
     oid: u32,
     database: u32,
-    change: &Change,
+    change: &SettingChange,
 ) -> Result<(), Error> {
-    let names = ctx.names();
+    let (names, change) = (ctx.names(), &crate::settings::resolve(ctx, change)?);
     match (oid, database) {
         (PUBLIC, 0) => names.require_attribute("superuser", "alter settings globally")?,
         (PUBLIC, _) => names.require_owner(database, Kind::Database)?,

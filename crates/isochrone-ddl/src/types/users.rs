@@ -12,12 +12,12 @@ use isochrone_catalog::locks::Mode;
 use isochrone_catalog::types::is_of;
 use isochrone_catalog::{CatalogSnapshot, Names, stored};
 use isochrone_plan::bind::formula::{Formula, Yields, fixed_settings};
-use isochrone_syntax::fold;
+use isochrone_syntax::ast::AttributeChange;
+use isochrone_syntax::lexer::Lexer;
+use isochrone_syntax::parser::Parser;
 use isochrone_types::{Error, SqlState, Type};
-use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::Token;
 
-use super::{AttributeChange, change_attributes, descriptor, put};
+use super::{change_attributes, descriptor, put};
 use crate::drop::{depended_on, described};
 use crate::rewrite::Reader;
 use crate::routine::before_drop_type;
@@ -112,6 +112,7 @@ pub(super) async fn verify(
 
 pub(super) fn is_pseudo(ty: Type) -> bool {
     matches!(ty.element().unwrap_or(ty), Type::Record | Type::Void | Type::Unknown)
+        || ty.element().is_some_and(Type::is_vector)
 }
 
 /// May a table have this name and these columns, given that its rows are a type?
@@ -184,22 +185,20 @@ fn names_type(names: &Names, of: &TableDescriptor, text: &str, ty: Type) -> bool
     else {
         return false;
     };
-    let mut tokens = isochrone_syntax::parse::tokenize(text).unwrap_or_default();
-    tokens.retain(|t| !matches!(t.token, Token::Whitespace(_)));
-    let token = |at: usize| tokens.get(at).map_or(&Token::EOF, |t| &t.token);
-    let is = |at: usize, name: &str| matches!(token(at), Token::Word(w) if fold(&w.to_ident(tokens[at].span)) == name);
+    let tokens = Vec::from_iter(Lexer::new(text));
+    let token = |at: usize| tokens.get(at).map_or("", |t| t.text);
+    let is = |at: usize, name: &str| Parser::new(token(at)).label().is_ok_and(|word| word.value == name);
     (0..tokens.len()).filter(|at| is(*at, name)).any(|at| {
         let (before, is_meant) = match token(at.wrapping_sub(1)) {
-            Token::Period => (token(at.wrapping_sub(3)), is(at.wrapping_sub(2), schema)),
+            "." => (token(at.wrapping_sub(3)), is(at.wrapping_sub(2), schema)),
             before => (
                 before,
                 Type::from_sql_name(name).is_none()
                     && names.type_in(&of.schema, name).is_none_or(|nearer| nearer == ty),
             ),
         };
-        let is_cast =
-            *before == Token::DoubleColon || matches!(before, Token::Word(w) if w.keyword == Keyword::AS);
-        is_meant && (is_cast || ty.subtype().is_some() && *token(at + 1) == Token::LParen)
+        let is_cast = before == "::" || before.eq_ignore_ascii_case("as");
+        is_meant && (is_cast || ty.subtype().is_some() && token(at + 1) == "(")
     })
 }
 
@@ -330,7 +329,7 @@ pub(crate) async fn remove(
                     change_attributes(
                         ctx,
                         descriptor(ctx, holder)?,
-                        &[AttributeChange::Drop(c.name.clone(), true)],
+                        &[AttributeChange::Drop { name: c.name.clone(), if_exists: true }],
                     )?;
                 } else {
                     let table = ctx.lock_table(parts.oid).await?;

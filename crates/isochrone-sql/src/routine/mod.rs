@@ -20,7 +20,6 @@ pub(crate) mod program;
 mod query_loop;
 mod raise;
 mod statements;
-pub(crate) mod syntax;
 
 use std::sync::Arc;
 

@@ -8,17 +8,10 @@
 
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::roles::SUPERUSER;
-use isochrone_ddl::access::Access;
-use isochrone_ddl::routine_statement::Action;
-use isochrone_ddl::types::TypeAction;
-use isochrone_ddl::{RelationChange, TableChange};
-use isochrone_syntax::ast::{SettingChange, SettingStatement, Utility};
-use isochrone_syntax::script::first_word;
+use isochrone_syntax::ast::{Ddl, ObjectKind, SettingChange, SettingStatement, Utility};
 use isochrone_types::Error;
-use sqlparser::ast;
 
 use super::Session;
-use super::definitions::Job;
 use super::placement::owners_table;
 use super::utility::Statement;
 
@@ -49,59 +42,18 @@ fn is_ordinary(statement: &Utility) -> bool {
 }
 
 /// DDL that checks the privileges on its objects.
-fn checks_itself(statement: &Statement) -> bool {
-    use Statement::{Access, AlterRelation, Comment, Database, Ddl, Routine, Type, View};
-    use ast::Statement::{
-        AlterSchema, AlterTable, AlterType, CreateExtension, CreateIndex, CreateSchema, CreateSequence,
-        CreateTable, CreateType, Drop, Truncate,
-    };
+fn checks_itself(statement: &Ddl) -> bool {
+    use Ddl::*;
     match statement {
-        Ddl(tree) => matches!(
-            ***tree,
-            CreateTable(_)
-                | CreateIndex(_)
-                | AlterTable(_)
-                | Drop { .. }
-                | CreateSchema { .. }
-                | AlterSchema(_)
-                | CreateType { .. }
-                | AlterType(_)
-                | CreateExtension(_)
-                | Truncate(_)
-                | CreateSequence { .. }
-        ),
-        _ => matches!(
-            statement,
-            Database(_)
-                | AlterRelation(_)
-                | Type(_)
-                | Comment(_)
-                | Routine(_)
-                | View(_)
-                | Access(_)
-                | Statement::Reindex(_)
-        ),
-    }
-}
-
-impl Job<'_> {
-    /// Does it drop something with CASCADE?
-    pub(super) fn cascades(&self) -> bool {
-        match self {
-            Job::Statement(ast::Statement::Drop { cascade, .. }) => *cascade,
-            Job::Statement(ast::Statement::AlterTable(alter)) => alter.operations.iter().any(|operation| {
-                matches!(operation, ast::AlterTableOperation::DropColumn { drop_behavior: Some(ast::DropBehavior::Cascade), .. })
-            }),
-            Job::AlterRelation(alter) if let RelationChange::Table(changes) = &alter.change => changes.iter().any(|change| {
-                matches!(change, TableChange::ForParser(text) if text.to_lowercase().ends_with(" cascade") && first_word(text) == "drop")
-            }),
-            Job::Type(s) => matches!(s.action, TypeAction::Drop { cascade: true, .. }),
-            Job::Routine(s, _) => matches!(s.action, Action::Drop { cascade: true, .. }),
-            Job::Access(s) => matches!(s.access, Access::DropOwned(_, true)),
-            // ON COMMIT DROP.
-            Job::BeforeCommit => true,
-            _ => false,
+        CreateTable(_) | CreateTableAs(_) | CreateIndex(_) | CreateSequence(..) | CreateView(_)
+        | AlterRelation(_) | Refresh(_) | Truncate(_) | Reindex(_) | CreateSchema(_) | CreateExtension(_)
+        | Database(..) | CreateType(..) | AlterType(..) | CreateDomain(_) | AlterDomain(..)
+        | CreateRoutine(_) | AlterRoutine(..) | CreateTrigger(_) | Policy(_) | Access(_) | Comment(..) => {
+            true
         }
+        AlterObject(object, _) => !matches!(object.kind(), ObjectKind::Extension | ObjectKind::Publication),
+        Drop(drop) => !matches!(drop.kind, ObjectKind::Extension | ObjectKind::Publication),
+        Publication(..) => false,
     }
 }
 

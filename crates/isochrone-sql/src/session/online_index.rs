@@ -9,11 +9,11 @@ use std::time::Duration;
 use isochrone_jobs::schedule::Schedule;
 use isochrone_jobs::{JobKind, Ownership, Unfinished};
 use isochrone_kv::BoxFuture;
+use isochrone_syntax::ast::CreateIndex;
 use isochrone_types::Error;
-use sqlparser::ast;
 
 use super::Session;
-use super::run::{Job, Made};
+use super::definitions::{Job, Made};
 use crate::session::frontend::{Frontend, WeakFrontend};
 
 /// How long the answer to a statement that failed waits until what it left behind is gone.
@@ -22,10 +22,9 @@ const CLEANING_MAX: Duration = Duration::from_secs(5);
 const CLEANING_MAX_LATE: Duration = Duration::from_millis(300);
 
 impl Session {
-    pub(super) async fn create_index_online(&mut self, create: &ast::CreateIndex) -> Result<String, Error> {
-        let tag = "CREATE INDEX".to_string();
+    pub(super) async fn create_index_online(&mut self, create: &CreateIndex) -> Result<(), Error> {
         let made = self.ddl_step(Job::StartIndex(create)).await?;
-        let Made::Index(Some((online, build))) = made else { return Ok(tag) };
+        let Made::Index(Some((online, build))) = made else { return Ok(()) };
         let eval = self.settings.eval().clone();
         let built = match isochrone_ddl::build_index_online(
             &self.db.clone(),
@@ -40,7 +39,7 @@ impl Session {
             Err(e) => Err(e),
         };
         drop(build);
-        built.map(|_| tag)
+        built.map(drop)
     }
 
     /// After DDL has failed: what it left behind goes.

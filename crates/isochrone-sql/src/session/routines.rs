@@ -5,16 +5,14 @@ use std::sync::Arc;
 
 use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::routines::{Event, Routine, Timing};
-use isochrone_ddl::routine_statement::{Action, RoutineStatement};
 use isochrone_exec::firing::Firing;
 use isochrone_kv::{BoxFuture, Savepoint, StatementSnapshot};
 use isochrone_plan::triggers::BoundTrigger;
-use isochrone_syntax::name::Name;
+use isochrone_syntax::ast::Truncate;
 use isochrone_types::{Error, Type, Volatility};
-use sqlparser::ast;
 
 use super::Session;
-use super::run::{Job, Made};
+use super::definitions::{Job, Made};
 use super::snapshots::StatementView;
 use crate::routine;
 
@@ -46,25 +44,28 @@ impl Start {
 }
 
 impl Session {
-    pub(super) fn run_routine_statement<'a>(
-        &'a mut self,
-        statement: &'a RoutineStatement,
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        let call = |s: &Session, routine: &Arc<Routine>| {
-            Call::new(routine, &s.names(), s.settings(), |ty| Ok(ty.or(Type::Record)))
-        };
+    fn call_of(&self, routine: &Arc<Routine>) -> Result<Call, Error> {
+        Call::new(routine, &self.names(), self.settings(), |ty| Ok(ty.or(Type::Record)))
+    }
+
+    /// DO.
+    pub(super) fn run_block<'a>(&'a mut self, body: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            if let Action::Do(body) = &statement.action {
-                let call = call(self, &Arc::new(Routine::block(body.clone())))?;
-                return routine::invoke(self, &call, Vec::new(), Vec::new()).await.map(drop);
-            }
-            let settings = self.settings.clone();
-            if let Made::Routine(Some(made)) = self.with_ddl(Job::Routine(statement, &settings)).await?
+            let call = self.call_of(&Arc::new(Routine::block(body.to_owned())))?;
+            routine::invoke(self, &call, Vec::new(), Vec::new()).await.map(drop)
+        })
+    }
+
+    /// Creates a routine, and checks its body.
+    pub(super) fn create_routine<'a>(&'a mut self, job: Job<'a>) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let text = job.text();
+            if let Made::Routine(Some(made)) = self.with_ddl(job).await?
                 && !self.is_off("check_function_bodies")
             {
-                let call = call(self, &made)?;
+                let call = self.call_of(&made)?;
                 let entered = self.enter_routine(&call)?;
-                return routine::validate(self, &call).and(self.leave_routine(entered));
+                return routine::validate(self, &call, text).and(self.leave_routine(entered));
             }
             Ok(())
         })
@@ -73,26 +74,22 @@ impl Session {
     /// TRUNCATE, between its triggers.
     pub(super) fn truncate<'a>(
         &'a mut self,
-        tree: &'a ast::Statement,
-        truncate: &'a ast::Truncate,
-    ) -> BoxFuture<'a, Result<Made, Error>> {
+        job: Job<'a>,
+        truncate: &'a Truncate,
+    ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             // From here on no other DDL can add a trigger.
-            for table in &truncate.table_names {
-                self.with_ddl(Job::BeforeTruncate(&Name::of(&table.name)?)).await?;
+            for table in &truncate.tables {
+                self.with_ddl(Job::BeforeTruncate(&table.name)).await?;
             }
             let (names, mut seen, mut firings) = (self.names(), BTreeSet::new(), Vec::new());
-            let mut todo: Vec<_> = truncate
-                .table_names
-                .iter()
-                .rev()
-                .filter_map(|t| self.table_named(&Name::of(&t.name).ok()?).ok())
-                .collect();
+            let mut todo: Vec<_> =
+                truncate.tables.iter().rev().filter_map(|t| self.table_named(&t.name).ok()).collect();
             while let Some(table) = todo.pop() {
                 if !seen.insert(table.oid) {
                     continue;
                 }
-                if truncate.cascade == Some(ast::CascadeOption::Cascade) {
+                if truncate.cascade {
                     todo.splice(..0, names.snapshot.referring(table.oid).map(|(child, _)| child.clone()));
                 }
                 for trigger in table
@@ -115,11 +112,11 @@ impl Session {
             for firing in before {
                 start.fire(firing, self).await?;
             }
-            let made = self.with_ddl(Job::Statement(tree)).await?;
+            self.with_ddl(job).await?;
             for firing in after {
                 start.fire(firing, self).await?;
             }
-            Ok(made)
+            Ok(())
         })
     }
 

@@ -1,45 +1,14 @@
 //! SET, RESET and SHOW.
 
-use isochrone_catalog::defaults::Change;
 use isochrone_catalog::settings::{UNCOMMITTED, isolation_name};
-use isochrone_plan::bind::types::data_type;
-use isochrone_syntax::ast::{SettingChange, SettingStatement, SettingValue};
-use isochrone_syntax::quote_ident;
-use isochrone_types::text::{parse_text, to_text};
-use isochrone_types::{Error, Settings, SqlState};
+use isochrone_ddl::setting_text;
+use isochrone_syntax::ast::{SettingChange, SettingStatement};
+use isochrone_types::{Datum, Error, SqlState};
 
 use super::Session;
 use super::log::import_snapshot;
 use super::run::Reply;
 use super::utility::Modes;
-
-/// Settings that are lists of identifiers. Each value of a SET is one of them, whatever it contains.
-const NAME_LISTS: [&str; 4] =
-    ["search_path", "temp_tablespaces", "local_preload_libraries", "session_preload_libraries"];
-
-/// The values of a SET as the one text that its setting takes.
-pub(crate) fn setting_text(name: &str, values: &[SettingValue]) -> Result<String, Error> {
-    let has_names = NAME_LISTS.iter().any(|list| list.eq_ignore_ascii_case(name));
-    let text = |value: &SettingValue| match value {
-        SettingValue::Text(text) if has_names => Ok(quote_ident(text)),
-        SettingValue::Text(text) | SettingValue::Number(text) => Ok(text.clone()),
-        SettingValue::Interval(text, ty) => {
-            let (ty, settings) = (data_type(ty)?, Settings::default());
-            Ok(format!("INTERVAL '{}'", to_text(&parse_text(&ty, text, &settings)?, &ty, &settings)))
-        }
-    };
-    Ok(values.iter().map(text).collect::<Result<Vec<_>, Error>>()?.join(", "))
-}
-
-/// The SET or RESET of ALTER DATABASE and ALTER ROLE.
-pub(crate) fn default_change(change: &SettingChange) -> Result<Change, Error> {
-    match change {
-        SettingChange::Set(name, values) => Ok(Change::Set(name.clone(), setting_text(name, values)?)),
-        SettingChange::Default(name) | SettingChange::Reset(name) => Ok(Change::Reset(name.clone())),
-        SettingChange::ResetAll => Ok(Change::ResetAll),
-        SettingChange::FromCurrent(_) => Err(Error::unsupported("SET FROM CURRENT as a default")),
-    }
-}
 
 impl Session {
     pub(super) fn run_setting(&mut self, statement: &SettingStatement) -> Result<Reply, Error> {
@@ -57,11 +26,10 @@ impl Session {
             }
             SettingStatement::Show(None) => {
                 let transaction = self.block.characteristics(&self.settings);
-                let row = |(name, value): (String, String)| {
-                    let value = transaction.get(&name).map_or(value, str::to_string);
-                    vec![name.into(), value.into(), "".into()]
+                let row = |[name, value, description]: [&str; 3]| {
+                    [name, transaction.get(name).unwrap_or(value), description].map(Datum::text).to_vec()
                 };
-                return Ok(("SHOW", Some(self.settings.all().into_iter().map(row).collect())));
+                return Ok(("SHOW", Some(self.settings.all().map(row).collect())));
             }
         }
         Ok(("SET", None))

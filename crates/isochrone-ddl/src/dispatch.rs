@@ -1,0 +1,122 @@
+//! Hands each statement to the module of its object.
+
+use isochrone_kv::BoxFuture;
+use isochrone_syntax::ast::{Access, Ddl, DropObjects, ObjectChange, ObjectKind, ObjectRef, RelationAction};
+use isochrone_types::Error;
+
+use crate::access::policies;
+use crate::trigger::TriggerChange;
+use crate::{
+    DdlContext, access, comment, create_table, database, drop, index, publication, relation, routine, schema,
+    sequence, trigger, types,
+};
+
+/// Runs one statement in the session's transaction. Those that also run or check a query have functions of
+/// their own, and the elements of CREATE SCHEMA are the caller's to run.
+pub fn run<'a>(ctx: &'a mut DdlContext<'_>, statement: &'a Ddl) -> BoxFuture<'a, Result<(), Error>> {
+    match statement {
+        Ddl::CreateTable(create) => Box::pin(create_table::run(ctx, create)),
+        Ddl::CreateIndex(create) => Box::pin(index::run(ctx, create)),
+        Ddl::CreateSequence(new, options) => Box::pin(sequence::create(ctx, new, options)),
+        Ddl::AlterRelation(alter) => Box::pin(relation::alter(ctx, alter)),
+        Ddl::Truncate(truncate) => Box::pin(drop::truncate(ctx, truncate)),
+        Ddl::Reindex(reindex) => Box::pin(relation::reindex(ctx, reindex)),
+        Ddl::CreateSchema(create) => Box::pin(schema::create(ctx, create)),
+        Ddl::CreateExtension(create) => Box::pin(schema::create_extension(ctx, create)),
+        Ddl::Database(name, action) => Box::pin(database::run(ctx, name, action)),
+        Ddl::Publication(name, action) => Box::pin(publication::run(ctx, name, action)),
+        Ddl::CreateType(name, definition) => Box::pin(types::create(ctx, name, definition)),
+        Ddl::AlterType(name, change) => Box::pin(types::alter(ctx, name, change)),
+        Ddl::CreateDomain(create) => Box::pin(types::create_domain(ctx, create)),
+        Ddl::AlterDomain(name, change) => Box::pin(types::alter_domain(ctx, name, change)),
+        Ddl::AlterRoutine(kind, name, options) => Box::pin(routine::alter(ctx, *kind, name, options)),
+        Ddl::CreateTrigger(create) => Box::pin(trigger::create(ctx, create)),
+        Ddl::Policy(policy) => Box::pin(policies::define(ctx, policy)),
+        Ddl::Access(statement) => Box::pin(access::run(ctx, statement)),
+        Ddl::AlterObject(object, change) => Box::pin(alter_object(ctx, object, change)),
+        Ddl::Drop(statement) => Box::pin(drop_objects(ctx, statement)),
+        Ddl::Comment(object, text) => Box::pin(comment::run(ctx, object, text.as_deref())),
+        Ddl::CreateTableAs(_) | Ddl::CreateView(_) | Ddl::Refresh(_) | Ddl::CreateRoutine(_) => {
+            Box::pin(async { Err(Error::internal("this statement needs its session")) })
+        }
+    }
+}
+
+/// Whether a statement drops what depends on the objects that it drops.
+pub fn cascades(statement: &Ddl) -> bool {
+    match statement {
+        Ddl::Drop(DropObjects { cascade, .. }) | Ddl::Access(Access::DropOwned { cascade, .. }) => *cascade,
+        Ddl::AlterRelation(alter) => alter.actions.iter().any(|action| {
+            matches!(
+                action,
+                RelationAction::DropColumn { cascade: true, .. }
+                    | RelationAction::DropConstraint { cascade: true, .. }
+            )
+        }),
+        _ => false,
+    }
+}
+
+async fn alter_object(
+    ctx: &mut DdlContext<'_>,
+    object: &ObjectRef,
+    change: &ObjectChange,
+) -> Result<(), Error> {
+    use ObjectChange::{Depends, Owner, Rename};
+    use ObjectKind::{Database, Domain, Policy, Publication, Schema, Trigger, Type};
+    use ObjectRef::{Named, Part, Routine};
+    ctx.begin().await?;
+    match (object, change) {
+        (_, Depends(..)) => Err(Error::unsupported("DEPENDS ON EXTENSION")),
+        (Named(Publication, name), _) => publication::alter(ctx, &name.name, change),
+        (_, Owner(role)) => {
+            let (oid, kind) = access::resolve(ctx, object)?;
+            access::owner_to(ctx, oid, kind, role)
+        }
+        (Routine(kind, name), _) => routine::relocate(ctx, *kind, name, change).await,
+        (Named(kind @ (Type | Domain), name), _) => {
+            types::relocate(ctx, types::named(ctx, name, *kind == Domain)?, change)
+        }
+        (Named(Schema, name), Rename(new)) => schema::alter(ctx, &name.name, new).await,
+        (Named(Database, name), Rename(new)) => database::rename(ctx, &name.name, new).await,
+        (Part(Trigger, table, name), Rename(new)) => {
+            trigger::change(ctx, table, name, TriggerChange::Rename(new)).await
+        }
+        (Part(Policy, table, name), Rename(new)) => policies::rename(ctx, table, name, new).await,
+        _ => Err(Error::unsupported(format!("ALTER {} .. {change}", object.kind()))),
+    }
+}
+
+async fn drop_objects(ctx: &mut DdlContext<'_>, statement: &DropObjects) -> Result<(), Error> {
+    let &DropObjects { kind, if_exists, ref objects, cascade, .. } = statement;
+    if kind.is_relation() {
+        return drop::run(ctx, statement).await;
+    }
+    ctx.begin().await?;
+    let names = Vec::from_iter(objects.iter().map(|object| object.name().name.as_str()));
+    match kind {
+        ObjectKind::Schema => return schema::drop(ctx, if_exists, &names, cascade).await,
+        ObjectKind::Type | ObjectKind::Domain => return types::drop_types(ctx, statement).await,
+        _ => {}
+    }
+    for object in objects {
+        ctx.settings.interrupt.check()?;
+        match object {
+            ObjectRef::Routine(_, name) => routine::drop_named(ctx, name, statement).await?,
+            ObjectRef::Part(ObjectKind::Trigger, table, name) => {
+                trigger::change(ctx, table, name, TriggerChange::Drop { if_exists }).await?
+            }
+            ObjectRef::Part(ObjectKind::Policy, table, name) => {
+                policies::remove(ctx, table, name, if_exists).await?
+            }
+            ObjectRef::Named(ObjectKind::Extension, name) => {
+                schema::drop_extension(ctx, &name.name, statement).await?
+            }
+            ObjectRef::Named(ObjectKind::Publication, name) => {
+                publication::remove(ctx, &name.name, if_exists)?
+            }
+            _ => return Err(Error::unsupported(format!("DROP {kind}"))),
+        }
+    }
+    Ok(())
+}
