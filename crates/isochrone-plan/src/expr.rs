@@ -63,6 +63,11 @@ impl Function {
         }
     }
 
+    /// What tells it from others with the same arguments. A routine may have the name of a built-in function.
+    fn identity(&self) -> (&str, u32) {
+        if let Function::Routine(call) = self { ("", call.routine.oid) } else { (self.name(), 0) }
+    }
+
     /// May it be folded?
     pub fn volatility(&self) -> Volatility {
         match self {
@@ -591,7 +596,7 @@ impl Expr {
         fn spell_out(e: &mut Expr) {
             e.children_mut(&mut spell_out);
             let name = match &e.kind {
-                Kind::Call(f, _) if f.volatility() == Volatility::Volatile => f.name().to_string(),
+                Kind::Call(f, _) if f.volatility() == Volatility::Volatile => format!("{:?}", f.identity()),
                 Kind::NextVal(oid) => format!("nextval {oid}"),
                 Kind::CurrVal(oid) => format!("currval {oid}"),
                 Kind::SetVal(oid, _) => format!("setval {oid}"),
@@ -636,7 +641,7 @@ impl PartialEq for Expr {
             | (Kind::Outer(a), Kind::Outer(b))
             | (Kind::Param(a), Kind::Param(b)) => a == b,
             (Kind::Call(f, a), Kind::Call(g, b)) => {
-                f.name() == g.name() && f.volatility() != Volatility::Volatile && a == b
+                f.identity() == g.identity() && f.volatility() != Volatility::Volatile && a == b
             }
             // Only with a modifier does it matter whether a cast was written.
             (Kind::Cast(a, c), Kind::Cast(b, d)) => (c == d || self.ty == self.ty.base()) && a == b,

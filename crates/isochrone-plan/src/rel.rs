@@ -467,6 +467,24 @@ impl Rel {
         Rel::Limit { input: Box::new(self), limit, offset: None, ties: Vec::new() }
     }
 
+    /// Moves the volatile items of a select list below its query's OFFSET, since their effects also happen for
+    /// the rows that are skipped.
+    pub(crate) fn compute_for_skipped_rows(
+        &mut self,
+        list: &mut [(ColId, Expr)],
+        ty: impl Fn(ColId) -> Type,
+    ) {
+        if let Rel::Limit { input, .. } = self
+            && list.iter().any(|(_, e)| e.is_volatile())
+        {
+            let mut exprs = Vec::from_iter(input.output().into_iter().map(|c| (c, Expr::col(c, ty(c)))));
+            for (col, e) in list.iter_mut().filter(|(_, e)| e.is_volatile()) {
+                exprs.push((*col, std::mem::replace(e, Expr::col(*col, e.ty))));
+            }
+            **input = Rel::Project { input: Box::new(input.take()), exprs };
+        }
+    }
+
     /// Rewrites every node bottom up, those of subqueries included.
     pub(crate) fn transform(&mut self, f: &mut dyn FnMut(&mut Rel)) {
         self.inputs_mut(&mut |input| input.transform(f));

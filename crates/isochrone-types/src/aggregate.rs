@@ -214,7 +214,7 @@ fn one_argument(name: &str, t: Type) -> Option<(Type, Kind, Type)> {
         ("bit_and", Type::Int2 | Type::Int4 | Type::Int8) => (base, BitAnd, base),
         ("bit_or", Type::Int2 | Type::Int4 | Type::Int8) => (base, BitOr, base),
         ("bit_xor", Type::Int2 | Type::Int4 | Type::Int8) => (base, BitXor, base),
-        ("array_agg", _) => {
+        ("array_agg", _) if !base.is_vector() => {
             let t = if base == Type::Unknown { Type::Text } else { t };
             (t, ArrayAgg(t.base()), t.element().unwrap_or(t).array_of()?)
         }

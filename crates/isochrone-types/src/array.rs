@@ -192,10 +192,9 @@ pub fn construct(
     values: impl IntoIterator<Item = Result<Datum>>,
     settings: &Settings,
 ) -> Result<Datum> {
-    if matches!(of, Type::Int2Vector | Type::OidVector) {
-        return Err(Error::unsupported(format!("an array of {of}")));
-    }
-    let Some(element) = of.element() else { return Items::of(values, settings)?.finish(of) };
+    let Some(element) = of.element().filter(|_| !of.is_vector()) else {
+        return Items::of(values, settings)?.finish(of);
+    };
     let (mut out, mut inner, mut n) = (Items::new(settings), None, 0);
     for value in values {
         let value = value?;

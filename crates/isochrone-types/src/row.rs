@@ -186,7 +186,7 @@ pub fn is_storable(d: &Datum) -> bool {
     let is_known = |ty: Type| Type::from_oid(ty.oid()).is_some();
     match d {
         Datum::Record(_) => false,
-        Datum::Array(a) => is_known(a.element) && a.items.iter().all(is_storable),
+        Datum::Array(a) => is_known(a.element) && !a.element.is_vector() && a.items.iter().all(is_storable),
         Datum::Packed(..) | Datum::Ranges(_) | Datum::Enum(..) => is_known(d.natural_type()),
         _ => true,
     }

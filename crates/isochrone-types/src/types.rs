@@ -225,8 +225,8 @@ const TABLE: &[Row] = &[
     (Type::Regcollation, 4191, 4192, 4, "regcollation", "regcollation"),
     (Type::Regconfig, 3734, 3735, 4, "regconfig", "regconfig"),
     (Type::Regdictionary, 3769, 3770, 4, "regdictionary", "regdictionary"),
-    (Type::Int2Vector, 22, 0, -1, "int2vector", "int2vector"),
-    (Type::OidVector, 30, 0, -1, "oidvector", "oidvector"),
+    (Type::Int2Vector, 22, 1006, -1, "int2vector", "int2vector"),
+    (Type::OidVector, 30, 1013, -1, "oidvector", "oidvector"),
     (Type::Json, 114, 199, -1, "json", "json"),
     (Type::Jsonb, 3802, 3807, -1, "jsonb", "jsonb"),
     (Type::Timetz(None), 1266, 1270, 12, "timetz", "time with time zone"),
@@ -405,6 +405,11 @@ impl Type {
                 (row.2 != 0).then_some(Type::Array(&row.0))
             }
         }
+    }
+
+    /// Is it `int2vector` or `oidvector`? These are the only arrays that can be elements of another.
+    pub fn is_vector(self) -> bool {
+        matches!(self, Type::Int2Vector | Type::OidVector)
     }
 
     /// The element type of an array.

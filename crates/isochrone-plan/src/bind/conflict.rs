@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use isochrone_catalog::stored;
 use isochrone_syntax::ast;
 use isochrone_syntax::compile::check_list;
@@ -52,6 +52,10 @@ impl Binder<'_> {
         };
         let (mut wanted, mut facts) = (Vec::new(), Vec::new());
         for key in target {
+            if (key.descending.is_some() || key.nulls_first.is_some()) && !self.is_earlier_text() {
+                let message = "ASC, DESC and NULLS are not allowed in ON CONFLICT clause";
+                return Err(self.at(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message), key.expr.span));
+            }
             let value = match key.expr.as_ident() {
                 Some(column) => self.col_expr(cols[self.position(table, column)?]),
                 None => self.index_expr(&key.expr, table, cols, alias)?,
@@ -80,8 +84,13 @@ impl Binder<'_> {
                 }
             }
             let predicate = index.predicate.as_ref().map(|text| bind(self, text, &name)).transpose()?;
+            let is_key = |(value, written): (&Expr, &ast::IndexKey)| {
+                (0..keys.len()).any(|n| {
+                    keys[n] == *value && (self.is_earlier_text() || has_options(table, index, n, written))
+                })
+            };
             if keys.iter().all(|k| wanted.contains(k))
-                && wanted.iter().all(|k| keys.contains(k))
+                && wanted.iter().zip(target).all(is_key)
                 && predicate.is_none_or(|p| implies(&facts, &p))
             {
                 return Ok(number);
@@ -92,4 +101,17 @@ impl Binder<'_> {
             "there is no unique or exclusion constraint matching the ON CONFLICT specification",
         ))
     }
+}
+
+/// Has the n-th key of the index the collation and the operator class that the clause names?
+fn has_options(table: &TableDescriptor, index: &IndexDescriptor, n: usize, key: &ast::IndexKey) -> bool {
+    let of_column = || table.column(index.columns[n].0)?.collation.as_deref();
+    let collation = index.keys.get(&n).and_then(|key| key.collation.as_deref()).or_else(of_column);
+    let is_default = |class: &str| {
+        let mut classes = isochrone_catalog::builtin::entries("pg_opclass");
+        !class.ends_with("_pattern_ops") && classes.any(|c| c.text("opcname") == class)
+    };
+    let has_class = |class: &str| index.class(n).map_or_else(|| is_default(class), |own| own == class);
+    key.collation.iter().all(|c| c.name == collation.unwrap_or("default"))
+        && key.opclass.iter().all(|class| has_class(&class.name))
 }

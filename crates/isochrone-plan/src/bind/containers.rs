@@ -16,7 +16,9 @@ impl Binder<'_> {
         let items = items.iter().map(bind).collect::<Result<Vec<_>, _>>()?;
         let types: Vec<Type> = items.iter().map(|i| i.ty).collect();
         let (ty, context) = match element {
-            Some(e) if types.iter().any(|t| t.element().is_some()) => (array_over(e)?, CastContext::Explicit),
+            Some(e) if types.iter().any(|t| t.element().is_some() && !t.is_vector()) => {
+                (array_over(e)?, CastContext::Explicit)
+            }
             Some(e) => (e, CastContext::Explicit),
             None if items.is_empty() => {
                 return Err(Error::new(
@@ -168,7 +170,7 @@ impl Binder<'_> {
 
 /// The type of an array of such values; of arrays, their own.
 pub(super) fn array_over(ty: Type) -> Result<Type, Error> {
-    ty.element().unwrap_or(ty).array_of().ok_or_else(|| {
+    ty.element().filter(|_| !ty.is_vector()).unwrap_or(ty).array_of().ok_or_else(|| {
         Error::new(SqlState::UNDEFINED_OBJECT, format!("could not find array type for data type {ty}"))
     })
 }

@@ -6,7 +6,7 @@ use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor
 use isochrone_catalog::relation::Relation;
 use isochrone_catalog::routines::Event;
 use isochrone_syntax::ast::{self, ExprKind, Overriding, QueryBody};
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::assign::Parts;
 use super::from::check_aliases;
@@ -186,7 +186,7 @@ impl Binder<'_> {
             let all = || (0..table.columns.len()).filter(|&p| !table.columns[p].hidden).collect();
             targets = self.through(&table).map_or_else(all, |view| view.targets());
         }
-        let (source, mut source_cols) = match &i.source {
+        let (mut source, mut source_cols) = match &i.source {
             None => {
                 targets.clear();
                 (Rel::One, Vec::new())
@@ -201,12 +201,13 @@ impl Binder<'_> {
             };
             match (column.generated, i.overriding) {
                 (Generated::Always, None) | (Generated::Stored, _) if !defaulted() => {
-                    return Err(generated(
-                        format!("cannot insert a non-DEFAULT value into column \"{}\"", column.name),
-                        column,
-                    ));
+                    return Err(not_insertable(column));
                 }
                 (Generated::Always | Generated::ByDefault, Some(Overriding::User)) if !defaulted() => {
+                    // A DEFAULT among the discarded values must not draw from the sequence.
+                    if let Rel::Values { rows, .. } = &mut source {
+                        rows.iter_mut().for_each(|row| row[n] = Expr::constant(Datum::Null, column.ty));
+                    }
                     targets.remove(n);
                     source_cols.remove(n);
                 }
@@ -580,4 +581,8 @@ fn generated(message: String, column: &ColumnDescriptor) -> Error {
     };
     Error::new(SqlState::GENERATED_ALWAYS, message)
         .with_detail(format!("Column \"{}\" is {kind}.", column.name))
+}
+
+pub(super) fn not_insertable(column: &ColumnDescriptor) -> Error {
+    generated(format!("cannot insert a non-DEFAULT value into column \"{}\"", column.name), column)
 }

@@ -10,7 +10,7 @@ use isochrone_types::{CastContext, Datum, Error, ResolvedFunction, SqlState, Typ
 
 use super::Binder;
 use super::formula::{Formula, Yields};
-use crate::expr::{ColId, Expr, Function, Kind};
+use crate::expr::{ColId, Expr, Function, Kind, SubKind};
 
 /// The name of that call. Its arguments are the value and the domain's oid.
 const CHECK: &str = "domain check";
@@ -102,15 +102,39 @@ impl Binder<'_> {
         Ok(Expr::new(Kind::Call(Arc::new(Function::Builtin(check)), args), result))
     }
 
-    /// The type of an expression with its domain, where it is a column, a parameter or a cast.
+    /// The type of an expression with its domain.
     pub(crate) fn declared(&self, e: &Expr) -> Type {
         let domain = match &e.kind {
             Kind::Col(col) => self.domains.get(col).copied(),
             Kind::Param(n) => self.params.get(*n).copied().flatten().filter(|ty| ty.has_domain()),
             Kind::Subscript(two) => self.declared(&two[0]).element(),
+            Kind::Coalesce(items) | Kind::Extreme(_, items) => self.common_domain(items.iter()),
+            Kind::Case(whens, Some(other)) => {
+                self.common_domain(whens.iter().map(|w| &w.1).chain([&**other]))
+            }
+            Kind::Array(_, items) => self
+                .common_domain(items.iter())
+                .and_then(Type::array_of)
+                .filter(|ty| self.plain(*ty).is_ok_and(|ty| ty.same_base(e.ty))),
+            Kind::Sub(sub) if matches!(sub.kind, SubKind::Scalar) => self.domains.get(&sub.cols[0]).copied(),
+            _ if let Some(call) = super::routine::called(e) => {
+                Some(call.result).filter(|ty| ty.has_domain() && !call.routine.set)
+            }
+            Kind::Call(f, args)
+                if f.name() == super::FIELD_OF
+                    && let [row, Expr { kind: Kind::Const(Datum::Int4(at)), .. }] = &args[..] =>
+            {
+                self.fields(row).and_then(|fields| Some(fields.get(*at as usize)?.1))
+            }
             _ => conversion(e).map(|(_, domain)| domain),
         };
         domain.unwrap_or(e.ty)
+    }
+
+    /// The domain that all of these have.
+    pub(super) fn common_domain<'e>(&self, mut items: impl Iterator<Item = &'e Expr>) -> Option<Type> {
+        let first = self.declared(items.next()?);
+        (first.has_domain() && items.all(|e| self.declared(e) == first)).then_some(first)
     }
 
     pub(super) fn note_domains(&mut self, table: &TableDescriptor, cols: &[ColId]) {

@@ -101,8 +101,8 @@ impl Binder<'_> {
             ast::JoinKind::Right => (JoinKind::Left, true),
             ast::JoinKind::Full => (JoinKind::Full, false),
         };
-        let (left_rel, left_entries) = left;
-        let (right_rel, right_entries) = right;
+        let (mut left_rel, mut left_entries) = left;
+        let (mut right_rel, mut right_entries) = right;
         self.one_more_join()?;
         check_aliases(&left_entries, &right_entries)?;
         let lateral = refers_to(&right_rel, &left_entries);
@@ -112,10 +112,11 @@ impl Binder<'_> {
                 "a LATERAL reference needs an INNER or LEFT join",
             ));
         }
-        for (entries, inner) in [(&left_entries, swap), (&right_entries, !swap)] {
-            if kind == JoinKind::Full || (kind == JoinKind::Left && inner) {
-                self.outer_joined.extend(entries.iter().map(|e| e.col));
-            }
+        if kind == JoinKind::Full || swap {
+            self.make_nullable(&mut left_rel, &mut left_entries);
+        }
+        if kind != JoinKind::Inner && !swap {
+            self.make_nullable(&mut right_rel, &mut right_entries);
         }
         let mut merged = Vec::new();
         let mut on = Vec::new();
@@ -140,22 +141,11 @@ impl Binder<'_> {
                     let l = join_column(&left_entries, name, "left")?;
                     let r = join_column(&right_entries, name, "right")?;
                     let (le, re) = (self.col_expr(l), self.col_expr(r));
-                    let (lt, rt) = (le.ty, re.ty);
                     on.push(self.operator("=", le.clone(), re.clone())?);
-                    let col = if kind != JoinKind::Full && lt == rt {
-                        if swap { r } else { l }
-                    } else {
-                        let ty = common_type(&[lt, rt], "JOIN/USING")?;
-                        let (le, re) = (self.coerce(le, ty)?, self.coerce(re, ty)?);
-                        let value = match kind {
-                            JoinKind::Full => Expr::new(Kind::Coalesce(vec![le, re]), ty),
-                            _ if swap => re,
-                            _ => le,
-                        };
-                        let col = self.new_col(name, ty);
-                        projected.push((col, value));
-                        col
-                    };
+                    let value = self.merged_value(join.kind, le, re)?;
+                    let same = value.as_column().filter(|col| self.cols[*col as usize].ty == value.ty);
+                    let col = same.unwrap_or_else(|| self.new_col(name, value.ty));
+                    projected.extend(same.is_none().then_some((col, value)));
                     if !hidden.insert(name.into()) {
                         return Err(Error::new(
                             SqlState::DUPLICATE_COLUMN,
@@ -184,10 +174,24 @@ impl Binder<'_> {
                 .filter(|c| seen.insert(*c))
                 .map(|c| (c, Expr::col(c, self.cols[c as usize].ty)))
                 .collect();
+            self.scope().merged.extend(projected.iter().cloned());
             exprs.extend(projected);
             rel = Rel::Project { input: Box::new(rel), exprs };
         }
         Ok((rel, entries))
+    }
+
+    /// The value of a column of USING.
+    fn merged_value(&mut self, kind: ast::JoinKind, left: Expr, right: Expr) -> Result<Expr, Error> {
+        let ty = common_type(&[left.ty, right.ty], "JOIN/USING")?;
+        match kind {
+            ast::JoinKind::Full => {
+                Ok(Expr::new(Kind::Coalesce(vec![self.coerce(left, ty)?, self.coerce(right, ty)?]), ty))
+            }
+            ast::JoinKind::Right => self.coerce(right, ty),
+            ast::JoinKind::Inner if left.ty != ty && right.ty == ty => Ok(right),
+            ast::JoinKind::Inner | ast::JoinKind::Left => self.coerce(left, ty),
+        }
     }
 
     /// Binds something with these names in sight, besides those of enclosing queries.

@@ -1,17 +1,16 @@
 //! Binding of function calls: special forms, aggregates, sequences, set-returning functions, the registries.
 
-use isochrone_catalog::names::{SYSTEM, no_schema};
 use isochrone_syntax::ast::{self, ExprKind};
 use isochrone_syntax::compile::check_list;
-use isochrone_syntax::name::Name;
 use isochrone_types::{
     CastContext, Datum, Error, SqlState, Type, aggregate, common_type, function, resolve_function,
 };
 
 use super::Binder;
-use super::overloads::Argument;
+use super::overloads::{Argument, no_match};
+use super::parameters::by_position;
 use super::routine::Resolved;
-use super::{json, log_functions, sets};
+use super::{json, sets};
 use crate::expr::{Expr, Function, Kind};
 use crate::rel::{Aggregate, SortKey};
 
@@ -43,7 +42,7 @@ impl Binder<'_> {
         let (routines, mut bound) = (self.routines_for(call), None);
         if !routines.is_empty() {
             let arguments = self.arguments(call)?;
-            match self.choose_routine(&call.name, routines, &arguments)? {
+            match self.choose_routine(&call.name, routines, &arguments, false)? {
                 Some(fit) => return self.resolved(call, &fit, arguments, false).map(Callee::Routine),
                 None => bound = Some(arguments),
             }
@@ -62,12 +61,12 @@ impl Binder<'_> {
         check_plain(call)?;
         match (name, range) {
             (Some(name), _) if call.variadic => self.spread_call(&name, arguments),
-            (Some(name), _) => self.by_position(&name, arguments).map(|args| Callee::BuiltIn(name, args)),
+            (Some(name), _) => by_position(&name, arguments).map(|args| Callee::BuiltIn(name, args)),
             (_, Some(ty)) if arguments.iter().all(|a| a.name.is_none() && !a.spread) => {
                 let args = arguments.into_iter().map(|a| a.value).collect();
                 self.range_value(&call.name.name, ty, args).map(Callee::Value)
             }
-            _ => Err(no_function(&call.name.parts.to_string(), arguments.iter().map(|a| &a.value))),
+            _ => Err(no_match(&call.name.parts.to_string(), &arguments)),
         }
     }
 
@@ -86,7 +85,8 @@ impl Binder<'_> {
             }
             let spread = call.variadic && bound.len() + 1 == call.args.len();
             let name = name.as_ref().map(|name| name.value.clone());
-            bound.push(Argument { name, spread, value: self.expr(value)? });
+            let value = self.expr(value)?;
+            bound.push(Argument { name, spread, declared: self.declared(&value), value });
         }
         Ok(bound)
     }
@@ -98,21 +98,6 @@ impl Binder<'_> {
             return Err(no_function(&call.name.name, &args));
         }
         Ok(args)
-    }
-
-    /// What a built-in function of this name would be registered as; `None` if its schema has none. Those of
-    /// extensions may be called by any schema.
-    pub(super) fn built_in_name(&self, Name { schema, name, .. }: &Name) -> Result<Option<String>, Error> {
-        match schema.as_deref() {
-            None | Some(SYSTEM) => Ok(Some(name.clone())),
-            Some("information_schema") if name.starts_with("_pg_") => Ok(Some(name.clone())),
-            _ if function::is_of_extension(name) => Ok(Some(name.clone())),
-            Some(schema) if let Some(f) = log_functions::find(&format!("{schema}.{name}")) => {
-                Ok(Some(f.name.to_owned()))
-            }
-            Some(schema) if !self.catalog.has_schema(schema) => Err(no_schema(schema)),
-            Some(_) => Ok(None),
-        }
     }
 
     /// Aggregates, window functions and the functions of sequences bind their arguments in their own way.
@@ -172,6 +157,13 @@ impl Binder<'_> {
             }
             ("nullif", 2) => self.null_if(args.remove(0), args.remove(0)),
             ("grouping", 1..) => self.grouping_call(args),
+            ("concat" | "concat_ws" | "format" | "quote_literal" | "quote_nullable", _) => {
+                // The value of a vector does not tell that it is shown otherwise than an array.
+                for a in args.iter_mut().filter(|a| matches!(a.ty, Type::Int2Vector | Type::OidVector)) {
+                    *a = self.cast_to(a.clone(), Type::Text, CastContext::Explicit)?;
+                }
+                self.call(name, args)
+            }
             ("lastval", 0) => Ok(Expr::new(Kind::LastVal, Type::Int8)),
             ("pg_typeof", 1) => Ok(Expr::constant(Datum::Oid(self.declared(&args[0]).oid()), Type::Regtype)),
             ("enum_range", 1 | 2) | ("enum_first" | "enum_last", 1)
@@ -203,7 +195,7 @@ impl Binder<'_> {
 
     /// A built-in function whose last argument has VARIADIC before it.
     fn spread_call(&mut self, name: &str, arguments: Vec<Argument>) -> Result<Callee, Error> {
-        let mut args = self.by_position(name, arguments)?;
+        let mut args = by_position(name, arguments)?;
         let missing = no_function(name, &args);
         let Some((element, array)) = args.pop().and_then(|array| Some((array.ty.element()?, array))) else {
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, "VARIADIC argument must be an array"));
@@ -404,8 +396,14 @@ impl Binder<'_> {
 /// 42883.
 pub(super) fn no_function<'e>(name: &str, args: impl IntoIterator<Item = &'e Expr>) -> Error {
     let list: Vec<String> = args.into_iter().map(|a| a.ty.base_sql_name()).collect();
-    Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {name}({}) does not exist", list.join(", ")))
-.with_hint("No function matches the given name and argument types. You might need to add explicit type casts.")
+    missing_function(&format!("{name}({})", list.join(", ")))
+}
+
+/// The same, for a call as messages show it.
+pub(super) fn missing_function(call: &str) -> Error {
+    let hint =
+        "No function matches the given name and argument types. You might need to add explicit type casts.";
+    Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {call} does not exist")).with_hint(hint)
 }
 
 fn is_type(name: &str) -> bool {

@@ -6,6 +6,7 @@ use isochrone_syntax::ast::{self, ExprKind, Grouping};
 use isochrone_syntax::compile::{self, check_list};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
+use super::rows::computed;
 use super::{Binder, too_many};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{GroupingSet, Rel};
@@ -23,6 +24,22 @@ pub(super) struct GroupBy {
     sets: Sets,
 }
 
+/// A key. With grouping sets, also the item of the select list that it stands for.
+type Key = (Expr, Option<usize>);
+
+/// Equal items that are both keys are made to differ, since a grouping set may have one without the other.
+fn separate_items(keys: Vec<Key>, items: &mut [(String, Expr)]) -> Vec<Expr> {
+    let separate = |(key, item): &Key| match item {
+        Some(at) if keys.iter().any(|(other, earlier)| earlier < item && other.is_written_like(key)) => {
+            items[*at].1 =
+                computed(&format!("item_{at}"), vec![key.clone()], key.ty, |a, _| Ok(a[0].clone()));
+            items[*at].1.clone()
+        }
+        _ => key.clone(),
+    };
+    keys.iter().map(separate).collect()
+}
+
 fn check_sets(count: usize) -> Result<(), Error> {
     if count > SETS_MAX {
         return Err(too_many(format!("too many grouping sets present (maximum {SETS_MAX})")));
@@ -35,7 +52,7 @@ impl Binder<'_> {
     pub(super) fn group_by(
         &mut self,
         select: &ast::Select,
-        items: &[(String, Expr)],
+        items: &mut [(String, Expr)],
     ) -> Result<Option<GroupBy>, Error> {
         let (list, distinct) = (&select.group_by, select.group_distinct);
         if list.is_empty() {
@@ -47,6 +64,7 @@ impl Binder<'_> {
             let more = self.grouping_sets(e, items, &mut keys)?;
             sets = self.product(sets, &more)?;
         }
+        let keys = separate_items(keys, items);
         let mut seen = BTreeSet::new();
         sets.retain(|set| !distinct || seen.insert(set.clone()));
         // A number or a name may stand for any item of the select list.
@@ -98,7 +116,7 @@ impl Binder<'_> {
         &mut self,
         item: &Grouping,
         items: &[(String, Expr)],
-        keys: &mut Vec<Expr>,
+        keys: &mut Vec<Key>,
     ) -> Result<Sets, Error> {
         let (cube, elements) = match item {
             Grouping::Empty => return Ok(vec![BTreeSet::new()]),
@@ -136,7 +154,7 @@ impl Binder<'_> {
         &mut self,
         list: &[ast::Expr],
         items: &[(String, Expr)],
-        keys: &mut Vec<Expr>,
+        keys: &mut Vec<Key>,
     ) -> Result<BTreeSet<usize>, Error> {
         let mut numbers = BTreeSet::new();
         for e in list {
@@ -144,9 +162,12 @@ impl Binder<'_> {
                 numbers.extend(self.key_numbers(list, items, keys)?);
                 continue;
             }
-            let key = self.group_key(e, items).map_err(|error| self.at(error, e.span))?;
-            numbers.insert(keys.iter().position(|k| k.is_written_like(&key)).unwrap_or_else(|| {
-                keys.push(key);
+            let (key, item) = self.group_key(e, items).map_err(|error| self.at(error, e.span))?;
+            let first = || items.iter().position(|(_, item)| item.is_written_like(&key));
+            let item = if self.scope().has_grouping_sets { item.or_else(first) } else { None };
+            let known = keys.iter().position(|(k, of)| *of == item && k.is_written_like(&key));
+            numbers.insert(known.unwrap_or_else(|| {
+                keys.push((key, item));
                 keys.len() - 1
             }));
             check_list(keys.len())?;
@@ -231,20 +252,20 @@ impl Binder<'_> {
     }
 
     /// GROUP BY: a number, a column of FROM, a name of the select list, an expression; in this order.
-    fn group_key(&mut self, e: &ast::Expr, items: &[(String, Expr)]) -> Result<Expr, Error> {
+    fn group_key(&mut self, e: &ast::Expr, items: &[(String, Expr)]) -> Result<Key, Error> {
         if let Some(at) = super::query::position(e, items.len(), "GROUP BY")? {
-            return Ok(items[at].1.clone());
+            return Ok((items[at].1.clone(), Some(at)));
         }
         if let Some(name) = e.as_ident().map(|name| &**name) {
             let local = self.scope().entries.iter().any(|e| e.bare && *e.name == *name);
-            if !local && let Some((_, e)) = items.iter().find(|(n, _)| *n == name) {
-                return Ok(e.clone());
+            if !local && let Some(at) = items.iter().position(|(n, _)| *n == name) {
+                return Ok((items[at].1.clone(), Some(at)));
             }
         }
         self.scope().no_aggregates = Some("GROUP BY");
         let bound = self.expr(e).and_then(|e| self.known(e));
         self.scope().no_aggregates = None;
-        bound
+        Ok((bound?, None))
     }
 
     /// Replaces group keys in an expression above the grouping; columns that are none are an error, unless the
@@ -261,6 +282,14 @@ impl Binder<'_> {
         }
         let mut error = None;
         if let Kind::Col(c) = e.kind {
+            let is_foreign = |e: &Expr| e.as_column().is_some_and(|col| !local.contains(&col));
+            if !keys.iter().any(|(key, _)| *key == c)
+                && let Some((_, value)) = self.scope().merged.iter().find(|(col, _)| *col == c)
+                && !value.any(&is_foreign)
+            {
+                *e = value.clone();
+                return self.regroup(e, keys, local);
+            }
             if local.contains(&c) {
                 return self.dependent_key(c, keys);
             }
@@ -283,6 +312,10 @@ impl Binder<'_> {
 
     fn dependent_key(&mut self, col: ColId, keys: &mut Vec<(ColId, Expr)>) -> Result<(), Error> {
         if keys.iter().any(|(c, _)| *c == col) {
+            return Ok(());
+        }
+        if self.markers.cols.contains(&col) {
+            keys.push((col, self.col_expr(col)));
             return Ok(());
         }
         let info = &self.cols[col as usize];

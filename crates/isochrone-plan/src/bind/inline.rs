@@ -10,6 +10,7 @@
 //!   INL2  Only statements that are to run are changed. Stored definitions record and print their calls.
 //!   INL3  A function that an index of the statement's tables names stays a call, so that the index matches.
 
+mod immutable;
 mod scalar;
 mod set;
 
@@ -18,7 +19,7 @@ use std::sync::{Arc, Weak};
 
 use isochrone_base::sync::lock;
 use isochrone_catalog::routines::call::Call;
-use isochrone_catalog::{Names, SessionView};
+use isochrone_catalog::{Names, SessionView, stored};
 use isochrone_syntax::ast;
 use isochrone_syntax::stack::{Depth, SHALLOW_BYTES};
 use isochrone_types::planner::Rule;
@@ -44,6 +45,8 @@ pub(super) struct Inlining {
     /// Its calls. Only those that an expression still holds in the end count for its plan.
     calls: Vec<Weak<Call>>,
     trials: usize,
+    /// The text is a body whose volatility is being inferred.
+    is_inferring: bool,
     /// The set-returning functions whose bodies are being bound, innermost last.
     frames: Vec<set::Frame>,
     /// The columns of those that were inlined.
@@ -92,6 +95,12 @@ impl Binder<'_> {
             self.calls.note(&call);
         }
         bound
+    }
+
+    /// The routines that the indexes of the statement's tables name (INL3).
+    fn indexed_routines(&self) -> BTreeSet<u32> {
+        let texts = self.instances.iter().flat_map(|(table, _)| &table.indexes).flat_map(|i| i.texts());
+        texts.flat_map(|text| stored::split(text).0).collect()
     }
 
     /// An expression makes this call, unless it is inlined later.

@@ -27,7 +27,7 @@ use isochrone_types::{Datum, Error, Settings, SqlState, Type, text};
 
 use super::Binder;
 use super::formula::fixed_settings;
-use super::types::{built_in_element, declared_element, with_bounds};
+use super::types::{built_in_element, declared_element, hides_built_in, with_bounds};
 
 /// Does the search path decide what a literal of this type means?
 pub(super) fn follows_path(ty: Type) -> bool {
@@ -197,6 +197,11 @@ impl Binder<'_> {
     fn element_type(&self, t: &ast::TypeName) -> Result<Type, Error> {
         let (name, names) = match (built_in_element(t), self.catalog.names()) {
             (Err(_), Some(names)) => (&t.name, names),
+            (_, Some(names))
+                if !self.is_earlier_text() && !self.views.system && hides_built_in(&t.name, names) =>
+            {
+                (&t.name, names)
+            }
             (builtin, _) => return builtin,
         };
         if let Some(stored) = &self.stored {

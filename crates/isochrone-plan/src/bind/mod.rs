@@ -2,7 +2,8 @@
 //! settled here, once; nothing later looks at names or infers types.
 //!
 //! * `expr` operands and subqueries; `operators`; `coercion`; `function` calls; `table_functions` calls in FROM
-//! * `query` SELECT and ordering; `select_list`; `set_operations`; `locking`; `from` the FROM clause; `with`; `grouping`
+//! * `resolution` which function a name means; `overloads` which fits best; `parameters` named notation
+//! * `query`, `select`; `select_list`; `set_operations`; `locking`; `from` the FROM clause; `with`; `grouping`
 //! * `window` window functions; `sets` set-returning functions; `ordered_set` WITHIN GROUP
 //! * `dml` INSERT, UPDATE, DELETE
 //! * [`view`] reading views; [`view_target`] writing through them
@@ -40,14 +41,17 @@ mod moments;
 mod operators;
 mod ordered_set;
 mod overloads;
+mod parameters;
 mod permissions;
 pub mod policies;
 mod predicates;
 mod query;
+mod resolution;
 pub mod routine;
 mod rows;
 mod sample;
 mod search;
+mod select;
 mod select_list;
 pub mod session_names;
 mod set_operations;
@@ -185,6 +189,10 @@ pub(crate) struct Scope {
     /// Why aggregates are not allowed here.
     pub no_aggregates: Option<&'static str>,
     pub in_aggregate: bool,
+    /// Its GROUP BY has ROLLUP, CUBE or GROUPING SETS.
+    pub has_grouping_sets: bool,
+    /// The columns of USING that are computed from those of the two sides.
+    pub merged: Vec<(ColId, Expr)>,
     /// No name here means a variable of a routine.
     pub hides_variables: bool,
     /// It has a FROM clause, if only of tables without columns.
@@ -217,6 +225,7 @@ pub struct Binder<'a> {
     pub(crate) scopes: Vec<Scope>,
     /// Columns that an outer join fills with NULL where it finds no row.
     outer_joined: std::collections::BTreeSet<ColId>,
+    markers: rows::Markers,
     /// The declared types of columns that have a domain.
     domains: std::collections::BTreeMap<ColId, Type>,
     /// The fields of columns that hold row values.
@@ -229,6 +238,8 @@ pub struct Binder<'a> {
     at_top: bool,
     /// Those in sight, innermost last.
     cte_scope: Vec<(String, with::Source)>,
+    /// Work tables that a WITH query inside the recursive term reads.
+    work_readers: with::WorkReaders,
     /// WITH queries so far, shared or not.
     cte_count: usize,
     /// The first collation of a language that a value has had.
@@ -279,7 +290,12 @@ impl<'a> Binder<'a> {
         let on = |depth: Depth| {
             depth.run(|| {
                 let mut binder = Binder::new(catalog, settings, source, param_types, depth);
-                (compile::bounded(source, settings, || bind(&mut binder)), binder.needs_depth)
+                let mut result = compile::bounded(source, settings, || bind(&mut binder));
+                if let Some(markers) = binder.markers.for_next_pass().filter(|_| result.is_ok()) {
+                    binder = Binder { markers, ..Binder::new(catalog, settings, source, param_types, depth) };
+                    result = compile::bounded(source, settings, || bind(&mut binder));
+                }
+                (result, binder.needs_depth)
             })
         };
         match on(depth) {
@@ -309,12 +325,14 @@ impl<'a> Binder<'a> {
             cols: Vec::new(),
             scopes: Vec::new(),
             outer_joined: Default::default(),
+            markers: Default::default(),
             domains: Default::default(),
             row_fields: Default::default(),
             ctes: Vec::new(),
             changes: Vec::new(),
             at_top: false,
             cte_scope: Vec::new(),
+            work_readers: Default::default(),
             cte_count: 0,
             moments: None,
             language: Default::default(),
@@ -552,10 +570,13 @@ impl<'a> Binder<'a> {
 
     /// The default of a column, as an expression of its type; NULL without one.
     pub(crate) fn default_of(&mut self, table: &TableDescriptor, position: usize) -> Result<Expr, Error> {
+        let column = &table.columns[position];
         if let Some((view, position)) = self.through(table).and_then(|t| t.default_of(position)) {
+            if column.generated == Generated::Stored {
+                return Err(dml::not_insertable(column));
+            }
             return self.default_of(&view, position);
         }
-        let column = &table.columns[position];
         // A generated column is computed when its row is whole.
         let default = self.catalog.names().map_or(column.default.as_ref(), |names| names.default_of(column));
         match default.filter(|_| column.generated != Generated::Stored) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_syntax::ast::{self, ExprKind, LikeKind};
-use isochrone_types::{Datum, Error, SqlState, Type, common_type, resolve_operator};
+use isochrone_types::{Datum, Error, SqlState, Type, Volatility, common_type, resolve_operator};
 use rustc_hash::FxHashSet;
 
 use super::Binder;
@@ -31,9 +31,16 @@ fn comparable(a: Type, b: Type) -> bool {
         || (float(a) && float(b))
 }
 
+/// Is the text of such a value the same under all settings?
+fn has_fixed_text(ty: Type) -> bool {
+    isochrone_types::cast::is_immutable(&ty, &Type::Text)
+        && !matches!(ty, Type::Interval(_) | Type::Bytea | Type::Record)
+}
+
 impl Binder<'_> {
     pub(super) fn prefix(&mut self, op: &ast::Operator, operand: &ast::Expr) -> Result<Expr, Error> {
-        let e = self.expr(operand)?;
+        let mut e = self.expr(operand)?;
+        self.qualify_operands(op, &mut [&mut e])?;
         let f = resolve_operator(&op.symbol, None, &e.ty)?;
         let (arg, ty) = (self.coerce(e, f.arg_types[0])?, f.result);
         Ok(self.make_call(Function::Builtin(f), vec![arg], ty))
@@ -53,11 +60,12 @@ impl Binder<'_> {
         Ok(left)
     }
 
-    fn binary(&mut self, left: Expr, op: &ast::Operator, right: &ast::Expr) -> Result<Expr, Error> {
+    fn binary(&mut self, mut left: Expr, op: &ast::Operator, right: &ast::Expr) -> Result<Expr, Error> {
         if let (Some(_), ExprKind::Subquery(query)) = (constructed(&left), &right.kind) {
             return self.row_with_query(left, op, query, None);
         }
-        let right = self.expr(right)?;
+        let mut right = self.expr(right)?;
+        self.qualify_operands(op, &mut [&mut left, &mut right])?;
         self.operator(&op.symbol, left, right)
     }
 
@@ -66,8 +74,9 @@ impl Binder<'_> {
         if let (Some(l), Some(r)) = (constructed(&l), constructed(&r)) {
             return self.row_comparison(l, op, r);
         }
+        let is_alike = |l, r| matches!((self.plain(l), self.plain(r)), (Ok(l), Ok(r)) if comparable(l, r));
         if let (Some(l), Some(r)) = (self.fields(&l), self.fields(&r))
-            && (l.len() != r.len() || l.iter().zip(&*r).any(|(l, r)| !matches!((self.plain(l.1), self.plain(r.1)), (Ok(l), Ok(r)) if comparable(l, r))))
+            && (l.len() != r.len() || !l.iter().zip(&*r).all(|(l, r)| is_alike(l.1, r.1)))
         {
             return Err(Error::new(
                 SqlState::DATATYPE_MISMATCH,
@@ -78,7 +87,10 @@ impl Binder<'_> {
         if Self::is_trigram_operation(op, [l.ty, r.ty]) {
             return self.trigram_operation(op, vec![l, r]);
         }
-        let f = resolve_operator(op, Some(&l.ty), &r.ty)?;
+        let mut f = resolve_operator(op, Some(&l.ty), &r.ty)?;
+        if op == "||" && f.result == Type::Text && has_fixed_text(l.ty) && has_fixed_text(r.ty) {
+            f.volatility = Volatility::Immutable;
+        }
         let l = self.coerce(l, f.arg_types[0])?;
         let r = self.coerce(r, f.arg_types[1])?;
         if let Some(c) = Comparison::from_symbol(op)
@@ -222,7 +234,31 @@ impl Binder<'_> {
         negated: bool,
     ) -> Result<Expr, Error> {
         let x = self.expr(expr)?;
-        let items = list.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?;
+        let mut items = self.exprs(list)?;
+        // Only items without columns are brought to a common type. That shows where the types differ.
+        let is_alike = |item: &Expr| item.ty == Type::Unknown || comparable(item.ty, x.ty);
+        let has_column = |item: &Expr| item.any(&|e| matches!(e.kind, Kind::Col(_)));
+        if x.ty.is_row()
+            || x.ty == Type::Unknown
+            || list.len() == 1
+            || items.iter().all(is_alike)
+            || !items.iter().any(has_column)
+        {
+            return self.among(x, items, negated);
+        }
+        let each =
+            items.extract_if(.., |item| has_column(item)).map(|item| self.operator("=", x.clone(), item));
+        let mut any = each.collect::<Result<Vec<_>, _>>()?;
+        if !items.is_empty() {
+            match self.among(x, items, false)? {
+                Expr { kind: Kind::Or(more), .. } => any.extend(more),
+                one => any.insert(0, one),
+            }
+        }
+        Ok(Expr::new(Kind::Or(any), Type::Bool).negated(negated))
+    }
+
+    fn among(&mut self, x: Expr, mut items: Vec<Expr>, negated: bool) -> Result<Expr, Error> {
         if x.ty.is_row() || items.iter().any(|i| i.ty != x.ty && common_type(&[x.ty, i.ty], "IN").is_err()) {
             // Here, unlike in `=`, rows that are cast to a composite type still compare field by field.
             let each = items.into_iter().map(|item| match (&x.kind, &item.kind) {
@@ -241,7 +277,12 @@ impl Binder<'_> {
         }
         let mut types = vec![x.ty];
         types.extend(items.iter().map(|i| i.ty));
-        let ty = common_type(&types, "IN")?;
+        let mut ty = common_type(&types, "IN")?;
+        // As in `=`, another number is compared with a `real` in double precision.
+        if ty == Type::Float4 && !matches!(x.ty, Type::Float4 | Type::Unknown) {
+            items = items.into_iter().map(|item| self.coerce(item, ty)).collect::<Result<_, _>>()?;
+            ty = Type::Float8;
+        }
         let same = |e: &Expr| comparable(e.ty, ty) && ty.is_integer();
         let x = if same(&x) { x } else { self.coerce(x, ty)? };
         let mut coerced = Vec::with_capacity(items.len());
@@ -311,7 +352,7 @@ impl Binder<'_> {
         right: &ast::Expr,
         all: bool,
     ) -> Result<Expr, Error> {
-        let (symbol, l) = (&op.symbol, self.expr(left)?);
+        let (symbol, mut l) = (&op.symbol, self.expr(left)?);
         if let ExprKind::Subquery(q) = &right.kind {
             if constructed(&l).is_some() {
                 return self.row_with_query(l, op, q, Some(all));
@@ -320,9 +361,10 @@ impl Binder<'_> {
             let [out] = query.out.as_slice() else {
                 return Err(Error::syntax("subquery has too many columns"));
             };
-            let value = Expr::col(out.col, out.ty);
+            let mut value = Expr::col(out.col, out.ty);
+            self.qualify_operands(op, &mut [&mut l, &mut value])?;
             self.check_operands(symbol, [&l, &value])?;
-            let (op, l, rt) = self.quant_op(symbol, l, out.ty)?;
+            let (op, l, rt) = self.quant_op(symbol, l, value.ty)?;
             let value = self.coerce(value, rt)?;
             let col = self.new_col(&out.name, value.ty);
             let rel = Rel::Project { input: Box::new(query.rel), exprs: vec![(col, value)] };
@@ -330,6 +372,7 @@ impl Binder<'_> {
             return Ok(Expr::new(Kind::Sub(Box::new(sub)), Type::Bool));
         }
         let mut r = self.expr(right)?;
+        self.qualify_operands(op, &mut [&mut l, &mut r])?;
         self.check_operands(symbol, [&l, &r])?;
         if r.ty == Type::Unknown {
             let element = if l.ty == Type::Unknown { Type::Text } else { l.ty };

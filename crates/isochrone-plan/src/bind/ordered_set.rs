@@ -139,32 +139,39 @@ impl Binder<'_> {
             given.push(self.coerce(e, ty)?);
             directions.push((key.desc, key.nulls_first));
         }
-        let with_peers = name == "cume_dist";
-        let precedes = call(
-            &format!("{name} {directions:?}"),
-            [&values[..], &given].concat(),
-            Type::Bool,
-            move |a, _| {
-                let differing =
-                    a.iter().zip(&a[directions.len()..]).zip(&directions).find(|((a, b), _)| a != b);
-                Ok(Datum::Bool(match differing {
-                    None => with_peers,
-                    Some(((a, b), (_, nulls_first))) if a.is_null() || b.is_null() => {
-                        a.is_null() == *nulls_first
-                    }
-                    Some(((a, b), (desc, _))) => (compare(a, b) == Ordering::Less) != *desc,
-                }))
-            },
-        );
-        let before = Aggregate {
-            args: values.clone(),
-            distinct: name == "dense_rank",
-            ..plain("count", &[], [filter.clone(), vec![precedes]].concat())?
+        let (label, with_peers, distinct) =
+            (format!("{name} {directions:?}"), name == "cume_dist", name == "dense_rank");
+        let precedes = move |row: &[Datum], given: &[Datum]| match row
+            .iter()
+            .zip(given)
+            .zip(&directions)
+            .find(|((a, b), _)| a != b)
+        {
+            None => with_peers,
+            Some(((a, b), (_, nulls_first))) if a.is_null() || b.is_null() => a.is_null() == *nulls_first,
+            Some(((a, b), (desc, _))) => (compare(a, b) == Ordering::Less) != *desc,
         };
-        let all = Aggregate { args: values, ..plain("count", &[], filter)? };
+        let all = Aggregate { args: values.clone(), ..plain("count", &[], filter.clone())? };
+        let before = if self.scopes.iter().any(|s| s.has_grouping_sets)
+            && !given.iter().all(Expr::is_row_constant)
+        {
+            // A direct argument may be NULL in a grouping set, so rows are compared with it only afterwards.
+            let args = vec![super::rows::construct(values)?];
+            let rows = Aggregate { args, distinct, ..plain("array_agg", &[Type::Record], filter)? };
+            let args = [vec![self.aggregate_call(|_| Ok(rows))?], given.clone()].concat();
+            call(&label, args, Type::Int8, move |a, _| {
+                let counts = |row: &&Datum| matches!(row, Datum::Record(r) if precedes(r.values(), &a[1..]));
+                Ok(Datum::Int8(items(&a[0]).iter().filter(counts).count() as i64))
+            })
+        } else {
+            let counts = call(&label, [&values[..], &given].concat(), Type::Bool, move |a, _| {
+                Ok(Datum::Bool(precedes(a, &a[a.len() / 2..])))
+            });
+            let count = plain("count", &[], [filter, vec![counts]].concat())?;
+            self.aggregate_call(|_| Ok(Aggregate { args: values, distinct, ..count }))?
+        };
         // The direct arguments go along, to be checked against GROUP BY.
-        let args =
-            [vec![self.aggregate_call(|_| Ok(before))?, self.aggregate_call(|_| Ok(all))?], given].concat();
+        let args = [vec![before, self.aggregate_call(|_| Ok(all))?], given].concat();
         let n = |d: &Datum| d.as_i64().unwrap_or(0);
         Ok(match name {
             "percent_rank" => call(name, args, Type::Float8, move |a, _| {

@@ -1,10 +1,9 @@
-//! Which of the routines of one name a call means: by names and defaults first, then by types as built-in functions are
-//! chosen. Failure: 42725 when several are left.
+//! Which of the functions of one name fits a call best: by names and defaults first, then by types, and last by
+//! the search path. These are the rules of "Type Conversion" in PostgreSQL's manual.
 
 use std::sync::Arc;
 
 use isochrone_catalog::routines::{Declared, Mode, Routine, Shape};
-use isochrone_syntax::compile;
 use isochrone_types::{CastContext, Category, Error, Settings, SqlState, Type, can_cast, common_type};
 
 use crate::expr::Expr;
@@ -15,6 +14,34 @@ pub(super) struct Argument {
     /// VARIADIC stands before it.
     pub spread: bool,
     pub value: Expr,
+    /// The type of the value, with its domain.
+    pub declared: Type,
+}
+
+/// 42883.
+pub(super) fn no_match(function: &str, arguments: &[Argument]) -> Error {
+    super::function::missing_function(&shown_call(function, arguments))
+}
+
+/// A call as messages show it.
+pub(super) fn shown_call(function: &str, arguments: &[Argument]) -> String {
+    let shown = |a: &Argument| match &a.name {
+        Some(name) => format!("{name} => {}", a.value.ty.base_sql_name()),
+        None => a.value.ty.base_sql_name(),
+    };
+    format!("{function}({})", Vec::from_iter(arguments.iter().map(shown)).join(", "))
+}
+
+/// A function that can take the arguments.
+pub(super) struct Candidate {
+    /// The types that the arguments must have; `void` for polymorphic ones.
+    pub wanted: Vec<Type>,
+    /// The last arguments are the elements of a VARIADIC parameter.
+    pub gathers: bool,
+    /// The place of its schema in the search path.
+    pub rank: usize,
+    /// `None` for a built-in function.
+    pub fit: Option<Fit>,
 }
 
 /// A routine that can take the arguments.
@@ -29,7 +56,7 @@ pub(super) struct Fit {
 }
 
 impl Fit {
-    fn new(routine: Arc<Routine>, arguments: &[Argument], settings: &Settings) -> Option<Fit> {
+    pub fn new(routine: Arc<Routine>, arguments: &[Argument], settings: &Settings) -> Option<Fit> {
         // CALL has an argument for every parameter.
         let given: Vec<_> = routine
             .parameters
@@ -110,53 +137,34 @@ pub(super) fn exact(arguments: &[Argument], wanted: impl Iterator<Item = Type>) 
     arguments.iter().zip(wanted).filter(|(a, ty)| a.value.ty.same_base(*ty)).count()
 }
 
-pub(super) fn choose(
-    routines: Vec<Arc<Routine>>,
-    arguments: &[Argument],
-    settings: &Settings,
-) -> Result<Option<Fit>, Error> {
-    let mut left: Vec<Fit> = routines
-        .into_iter()
-        .inspect(|_| compile::step())
-        .filter_map(|r| Fit::new(r, arguments, settings))
-        .collect();
-    let narrow = |left: &mut Vec<Fit>, score: &dyn Fn(&Fit) -> usize| {
+/// The candidates that no other is preferred to.
+pub(super) fn best(mut left: Vec<Candidate>, arguments: &[Argument]) -> Vec<Candidate> {
+    let narrow = |left: &mut Vec<Candidate>, score: &dyn Fn(&Candidate) -> usize| {
         let best = left.iter().map(score).max();
-        left.retain(|fit| Some(score(fit)) == best);
+        left.retain(|c| Some(score(c)) == best);
     };
-    narrow(&mut left, &|fit| exact(arguments, fit.wanted()));
-    narrow(&mut left, &|fit| {
-        arguments
-            .iter()
-            .zip(fit.wanted())
-            .filter(|(a, ty)| {
-                a.value.ty.same_base(*ty) || ty.is_preferred() && ty.category() == a.value.ty.category()
-            })
-            .count()
+    narrow(&mut left, &|c| exact(arguments, c.wanted.iter().copied()));
+    narrow(&mut left, &|c| {
+        let is_preferred = |(given, ty): &(Type, &Type)| {
+            given.same_base(**ty) || ty.is_preferred() && ty.category() == given.category()
+        };
+        arguments.iter().map(|a| a.value.ty).zip(&c.wanted).filter(is_preferred).count()
     });
     for n in (0..arguments.len()).filter(|n| arguments[*n].value.ty == Type::Unknown) {
-        let ty = |fit: &Fit| fit.places[n].1.or(Type::Void);
-        narrow(&mut left, &|fit| usize::from(ty(fit).category() == Category::String));
-        if left.windows(2).all(|two| ty(&two[0]).category() == ty(&two[1]).category()) {
-            narrow(&mut left, &|fit| usize::from(ty(fit).is_preferred()));
+        narrow(&mut left, &|c| usize::from(c.wanted[n].category() == Category::String));
+        if left.windows(2).all(|two| two[0].wanted[n].category() == two[1].wanted[n].category()) {
+            narrow(&mut left, &|c| usize::from(c.wanted[n].is_preferred()));
         }
     }
     // Literals may be of the one type that all others have.
     let mut known = arguments.iter().map(|a| a.value.ty.base()).filter(|ty| *ty != Type::Unknown);
     if let Some(only) = known.next().filter(|first| known.all(|ty| ty == *first)) {
-        narrow(&mut left, &|fit| {
-            usize::from(
-                fit.wanted().all(|ty| ty == Type::Void || can_cast(&only, &ty, CastContext::Implicit)),
-            )
-        });
+        let takes = |ty: &Type| *ty == Type::Void || can_cast(&only, ty, CastContext::Implicit);
+        narrow(&mut left, &|c| usize::from(c.wanted.iter().all(takes)));
     }
-    narrow(&mut left, &|fit| usize::from(!fit.gathers));
-    if let [first, _, ..] = &left[..] {
-        return Err(Error::new(
-            SqlState::AMBIGUOUS_FUNCTION,
-            format!("{} {} is not unique", first.routine.kind(), first.routine.name),
-        )
-        .with_hint("You might need to add explicit type casts."));
+    if left.windows(2).all(|two| two[0].wanted == two[1].wanted) {
+        narrow(&mut left, &|c| usize::MAX - c.rank);
     }
-    Ok(left.pop())
+    narrow(&mut left, &|c| usize::from(!c.gathers));
+    left
 }

@@ -81,7 +81,9 @@ impl Binder<'_> {
         let (mut nodes, mut varies) = (0, false);
         rel.visit_rels(&mut |r| {
             nodes += 1;
-            varies |= matches!(r, Rel::Lock { locking, .. } if locking.tables.iter().any(|t| t.wait == LockWait::SkipLocked));
+            if let Rel::Lock { locking, .. } = r {
+                varies |= locking.tables.iter().any(|t| t.wait == LockWait::SkipLocked);
+            }
             r.exprs(&mut |e| varies |= e.is_volatile());
         });
         if varies && out.len() > 1 {

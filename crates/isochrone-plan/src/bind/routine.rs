@@ -1,7 +1,4 @@
 //! Calls of users' routines: in expressions, in FROM, and by CALL.
-//!
-//! A built-in function of the same name goes first, unless more arguments have exactly the types of the user's. In a stored
-//! expression it always does.
 
 use std::sync::Arc;
 
@@ -10,15 +7,12 @@ use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::routines::{Mode, Routine};
 use isochrone_pgwire::face::OutputColumn;
 use isochrone_syntax::ast;
-use isochrone_syntax::compile::check_list;
-use isochrone_syntax::name::Name;
 use isochrone_syntax::parser::parse_expression;
 use isochrone_syntax::stack::Depth;
-use isochrone_types::function::sets::resolve_set_function;
-use isochrone_types::{CastContext, Datum, Error, SqlState, Type, aggregate, resolve_function};
+use isochrone_types::{CastContext, Datum, Error, SqlState, Type};
 
 use super::function::check_plain;
-use super::overloads::{self, Argument, Fit, exact};
+use super::overloads::{Argument, Fit};
 use super::rows::computed;
 use super::{Binder, BoundQuery, Scope, Stored, too_many};
 use crate::expr::{Expr, Function, Kind};
@@ -89,39 +83,6 @@ pub fn check_default(
 }
 
 impl Binder<'_> {
-    /// The routines of users that a call may mean.
-    pub(super) fn routines_for(&self, call: &ast::Call) -> Vec<Arc<Routine>> {
-        let names =
-            self.catalog.names().filter(|n| !call.special && n.snapshot.routines.all().next().is_some());
-        names.map(|names| self.present_routines(&call.name, names)).unwrap_or_default()
-    }
-
-    /// `None`: no routine of a user is meant.
-    pub(super) fn choose_routine(
-        &self,
-        name: &Name,
-        routines: Vec<Arc<Routine>>,
-        arguments: &[Argument],
-    ) -> Result<Option<Fit>, Error> {
-        check_list(arguments.len())?;
-        let may_be_builtin = name.schema.is_none() && arguments.iter().all(|a| a.name.is_none());
-        let fit = overloads::choose(routines, arguments, self.settings)?;
-        Ok(fit.filter(|fit| !(may_be_builtin && self.prefers_builtin(&name.name, arguments, fit))))
-    }
-
-    fn prefers_builtin(&self, name: &str, arguments: &[Argument], fit: &Fit) -> bool {
-        let types: Vec<Type> = arguments.iter().map(|a| a.value.ty).collect();
-        let builtin = resolve_function(name, &types)
-            .map(|f| f.arg_types)
-            .or_else(|_| resolve_set_function(name, &types).map(|f| f.arg_types))
-            .ok()
-            .or_else(|| aggregate::aggregate(name, &types).ok().flatten().map(|a| a.arg_types))
-            .or_else(|| self.catalog.function(name, &types).map(|f| f.args.clone()));
-        builtin.is_some_and(|types| {
-            self.stored.is_some() || exact(arguments, types.into_iter()) >= exact(arguments, fit.wanted())
-        })
-    }
-
     fn parameter_default(
         &mut self,
         routine: &Routine,
@@ -170,6 +131,7 @@ impl Binder<'_> {
         call.detached = !procedure
             && (self.catalog.variables().is_some_and(|v| v.detached)
                 || names.snapshot.routines.is_self_contained(routine));
+        self.infer_immutable(&mut call);
         let mut given: Vec<Vec<Expr>> = vec![Vec::new(); call.types.len()];
         for (argument, (at, ty)) in arguments.into_iter().zip(&fit.places) {
             given[*at].push(self.cast_to(argument.value, fit.concrete(*ty)?, CastContext::Implicit)?);
@@ -234,7 +196,8 @@ impl Binder<'_> {
         let missing =
             || Error::new(SqlState::UNDEFINED_FUNCTION, format!("procedure {} does not exist", f.name));
         let arguments = self.arguments(f)?;
-        let fit = overloads::choose(self.routines_for(f), &arguments, self.settings)?.ok_or_else(missing)?;
+        let fit =
+            self.choose_routine(&f.name, self.routines_for(f), &arguments, true)?.ok_or_else(missing)?;
         let (call, values) = *self.resolved(f, &fit, arguments, true)?;
         let parameter = |e: &Expr| match &e.kind {
             Kind::Cast(inner, _) if let Kind::Param(n) = inner.kind => Some(n),

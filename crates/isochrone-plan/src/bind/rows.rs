@@ -2,6 +2,8 @@
 //!
 //! The fields of a `record` are known where it is made, and in the columns that pass it on. Elsewhere a field is 0A000.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::builtin;
@@ -14,9 +16,9 @@ use isochrone_types::{
     CastContext, Datum, Error, EvalContext, ResolvedFunction, ScalarFn, SqlState, Type, Volatility,
 };
 
-use super::overloads::Argument;
 use super::{Binder, Entry};
 use crate::expr::{ColId, Expr, Function, Kind};
+use crate::rel::Rel;
 
 /// Names of the calls that make rows.
 const ROW: &str = "ROW";
@@ -26,6 +28,25 @@ pub(crate) const COMPOSITE_VALUE: &str = "composite value";
 pub(crate) const RANGE_VALUE: &str = "range value";
 /// Of the call that takes a composite value and the position of a field.
 pub(crate) const FIELD_OF: &str = "field of";
+
+/// Where an outer join finds no row of a subquery, the whole row is NULL. A hidden column, the marker, tells that
+/// from a row of NULLs. Its need shows only after the join is bound, so the statement is then bound again.
+#[derive(Default)]
+pub(super) struct Markers {
+    /// The aliases of the items that get one.
+    given: BTreeSet<Arc<str>>,
+    /// Of those that were found to need one.
+    missed: RefCell<BTreeSet<Arc<str>>>,
+    pub cols: BTreeSet<ColId>,
+}
+
+impl Markers {
+    /// `None` if no marker was missed.
+    pub fn for_next_pass(&self) -> Option<Markers> {
+        let given = self.missed.take();
+        (!given.is_empty()).then(|| Markers { given, ..Markers::default() })
+    }
+}
 
 /// A call of code that sees NULLs too.
 pub(super) fn computed(
@@ -93,18 +114,48 @@ impl Binder<'_> {
         Some(entries)
     }
 
+    /// Notes that an outer join may fill this side with NULLs, and adds its [`Markers`].
+    pub(super) fn make_nullable(&mut self, rel: &mut Rel, entries: &mut Vec<Entry>) {
+        self.outer_joined.extend(entries.iter().map(|e| e.col));
+        let aliases = entries.iter().filter(|e| !e.stored).filter_map(|e| e.qualifier.as_ref());
+        let mut aliases = BTreeSet::from_iter(aliases.filter(|a| self.markers.given.contains(*a)).cloned());
+        for marked in entries.iter().filter(|e| self.markers.cols.contains(&e.col)) {
+            aliases.retain(|alias| Some(alias) != marked.qualifier.as_ref());
+        }
+        if aliases.is_empty() {
+            return;
+        }
+        let (col, mut exprs) = (self.new_col("found", Type::Bool), self.passed_on(rel));
+        exprs.push((col, Expr::bool(true)));
+        *rel = Rel::Project { input: Box::new(rel.take()), exprs };
+        self.markers.cols.insert(col);
+        let marker = |alias| Entry { bare: false, visible: false, ..Entry::derived(Some(alias), "", col) };
+        entries.extend(aliases.iter().map(marker));
+    }
+
+    /// The items of a projection that keeps all columns of its input.
+    pub(super) fn passed_on(&self, input: &Rel) -> Vec<(ColId, Expr)> {
+        let cols = BTreeSet::from_iter(input.output());
+        cols.into_iter().map(|col| (col, Expr::col(col, self.cols[col as usize].ty))).collect()
+    }
+
     /// The row of a FROM item. Where an outer join found none, which leaves even a table's key NULL, it is NULL.
     pub(super) fn whole_row(&self, name: &str) -> Option<Expr> {
         let entries = self.entries_of(name)?;
         let present = self.present_columns(&entries, name);
         let entries = present.as_ref().map_or(entries, |present| present.iter().collect());
-        let optional = self.outer_joined.contains(&entries[0].col);
+        let mut optional = self.outer_joined.contains(&entries[0].col);
+        if optional && !entries[0].stored {
+            self.markers.missed.borrow_mut().insert(name.into());
+            optional = entries.iter().any(|e| self.markers.cols.contains(&e.col));
+        }
         let fields: Fields =
             entries.iter().filter(|e| e.visible).map(|e| (e.name.clone(), self.col_expr(e.col).ty)).collect();
         let columns =
             entries.iter().filter(|e| e.visible || optional).map(|e| self.col_expr(e.col)).collect();
-        // A table's own columns, under their own names, make a value of its type.
-        let own = |(e, c): (&&Entry, &ColId)| e.col == *c && e.name == self.cols[*c as usize].name;
+        // A table's own columns make a value of its type, unless a subquery has renamed them.
+        let own =
+            |(e, c): (&&Entry, &ColId)| e.col == *c && (e.stored || e.name == self.cols[*c as usize].name);
         let ty = match self.cols[entries[0].col as usize].instance.map(|i| &self.instances[i]) {
             Some((table, cols)) => {
                 let whole = table.columns.iter().filter(|c| !c.hidden).count() == fields.len()
@@ -218,7 +269,19 @@ impl Binder<'_> {
                 format!("type {} is not a composite type", self.type_name(row.ty)),
             ));
         }
-        self.fields(row).ok_or_else(|| Error::unsupported("a field of a computed row value"))
+        let fields = self.fields(row).ok_or_else(|| Error::unsupported("a field of a computed row value"))?;
+        let items = match &row.kind {
+            Kind::Call(f, items) if f.name() == WHOLE_ROW && self.recorded_sources().is_none() => items,
+            _ => return Ok(fields),
+        };
+        // The fields of a table's row go by the aliases of its columns.
+        let aliased = |((name, ty), item): (&(Arc<str>, Type), &Expr)| {
+            isochrone_syntax::compile::step();
+            let mut entries = self.scopes.iter().flat_map(|scope| &scope.entries);
+            let entry = entries.find(|e| e.stored && Some(e.col) == item.as_column());
+            (entry.filter(|_| row.ty != Type::Record).map_or(name, |e| &e.name).clone(), *ty)
+        };
+        Ok(fields.iter().zip(items).map(aliased).collect())
     }
 
     /// `(row).name`
@@ -359,26 +422,5 @@ impl Binder<'_> {
             let within = |v: &&Datum| a.len() == 1 || ((a[0].is_null() || a[0] <= **v) && **v <= a[1]);
             Ok(Datum::array(ty, all.iter().filter(within).cloned().collect()))
         }))
-    }
-
-    /// The arguments of a built-in function in the order of its parameters.
-    pub(super) fn by_position(&mut self, name: &str, given: Vec<Argument>) -> Result<Vec<Expr>, Error> {
-        const NAMES: [&str; 7] = ["years", "months", "weeks", "days", "hours", "mins", "secs"];
-        if name != "make_interval" {
-            let unnamed = |a: Argument| a.name.is_none().then_some(a.value);
-            return given
-                .into_iter()
-                .map(unnamed)
-                .collect::<Option<_>>()
-                .ok_or_else(|| Error::unsupported("named arguments"));
-        }
-        let (mut args, missing) =
-            (vec![None; NAMES.len()], super::function::no_function(name, given.iter().map(|a| &a.value)));
-        for (at, a) in given.into_iter().enumerate() {
-            let at = a.name.map_or(Some(at), |name| NAMES.iter().position(|n| name == *n));
-            let Some(place @ None) = at.and_then(|at| args.get_mut(at)) else { return Err(missing) };
-            *place = Some(a.value);
-        }
-        Ok(args.into_iter().map(|a| a.unwrap_or(Expr::constant(Datum::Int4(0), Type::Int4))).collect())
     }
 }

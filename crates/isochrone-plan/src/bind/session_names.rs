@@ -15,6 +15,14 @@ use isochrone_types::{Error, SqlState, Type};
 use crate::bind::signature::find_written;
 use crate::bind::types::type_oid;
 
+/// Can a name with this qualifier mean a built-in object? 3F000 if there is no such schema.
+fn may_be_built_in(schema: Option<&str>, names: &Names) -> Result<bool, Error> {
+    match schema {
+        None | Some(SYSTEM) => Ok(true),
+        Some(other) => names.snapshot.schema_oid(other).map(|_| false).ok_or_else(|| no_schema(other)),
+    }
+}
+
 /// The oid of `name(type, ..)`; for `regoper`, of a name alone.
 fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
     let (name, list) = match ty {
@@ -25,8 +33,8 @@ fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
             .ok_or_else(|| Error::invalid_input(ty.name(), text))?,
     };
     let argument = |text: &str| if text.eq_ignore_ascii_case("none") { Ok(0) } else { type_oid(text, names) };
-    let (name, args) = (
-        Name::parse(name)?.name,
+    let (Name { schema, name, .. }, args) = (
+        Name::parse(name)?,
         list.trim()
             .split_terminator(',')
             .map(|text| argument(text.trim()))
@@ -36,6 +44,9 @@ fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
         Type::Regprocedure => ("function", builtin::functions_named(&name).to_vec()),
         _ => ("operator", builtin::entries("pg_operator").map(|o| o.oid("oid")).collect()),
     };
+    if !may_be_built_in(schema.as_deref(), names)? {
+        found.clear();
+    }
     found.retain(|oid| {
         signature(ty, *oid).is_some_and(|s| s.0 == name && (ty == Type::Regoper || s.1 == args))
     });
@@ -77,6 +88,12 @@ impl Catalog for SessionNames {
         let name = Name::parse(text)?;
         let missing = |state, what| Error::new(state, format!("{what} \"{}\" does not exist", name.name));
         match ty {
+            Type::Regnamespace | Type::Regrole if name.schema.is_some() => {
+                Err(Error::new(SqlState::INVALID_NAME, "invalid name syntax"))
+            }
+            Type::Regcollation if !may_be_built_in(name.schema.as_deref(), names)? => {
+                Err(missing(SqlState::UNDEFINED_OBJECT, "collation"))
+            }
             Type::Regcollation => collations::check(&name.name).map(|()| collations::oid(&name.name)),
             Type::Regconfig | Type::Regdictionary => Err(Error::unsupported("text search")),
             Type::Regclass => names.get(&name).map(|found| found.oid()),

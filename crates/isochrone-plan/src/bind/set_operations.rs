@@ -65,6 +65,10 @@ impl Binder<'_> {
         if !all || op != SetOpKind::Union {
             types.iter().copied().try_for_each(super::query::check_comparable)?;
         }
+        let domains = Vec::from_iter((0..types.len()).map(|n| {
+            let of = |arm: &BoundQuery| self.domains.get(&arm.out[n].col).copied();
+            of(&arms[0]).filter(|first| arms.iter().all(|arm| of(arm) == Some(*first)))
+        }));
         let mut sides = Vec::with_capacity(arms.len());
         for (i, arm) in arms.into_iter().enumerate() {
             let first = &settled[i.saturating_sub(1)];
@@ -92,6 +96,7 @@ impl Binder<'_> {
             sides = pairs;
         }
         let (rel, cols) = sides.pop().ok_or_else(|| Error::internal("a set operation has arms"))?;
+        self.domains.extend(cols.iter().zip(domains).filter_map(|(col, domain)| Some((*col, domain?))));
         let out = names.into_iter().zip(cols).zip(types);
         Ok(BoundQuery { rel, out: out.map(|((name, col), ty)| OutCol { name, col, ty }).collect() })
     }

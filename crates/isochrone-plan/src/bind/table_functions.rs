@@ -28,6 +28,8 @@ struct Functions {
     rows: Vec<(ColId, Expr)>,
     /// The columns of the item.
     columns: Vec<(Arc<str>, Expr)>,
+    /// The positions of those that have a domain, and that domain.
+    domains: Vec<(usize, Type)>,
     /// A function gives rows rather than single values.
     gives_rows: bool,
     /// The item is one function, without WITH ORDINALITY.
@@ -65,7 +67,7 @@ impl Binder<'_> {
             let number = self.result_column(&mut all, "ordinality", Type::Int8);
             all.columns.push(("ordinality".into(), number));
         }
-        let Functions { calls, cols, mut rows, columns, gives_rows, inlined, .. } = all;
+        let Functions { calls, cols, mut rows, columns, domains, gives_rows, inlined, .. } = all;
         let is_inlined = inlined.is_some();
         let is_computed =
             is_inlined || gives_rows || columns.iter().any(|c| !matches!(c.1.kind, Kind::Col(_)));
@@ -78,11 +80,12 @@ impl Binder<'_> {
         for (name, e) in columns {
             let col = match e.kind {
                 Kind::Col(col) if !is_computed => col,
-                _ => self.new_col(&name, e.ty),
+                _ => self.col_for(&name, &e),
             };
             entries.push(Entry::derived(Some(&shown), &name, col));
             exprs.push((col, e));
         }
+        self.domains.extend(domains.into_iter().map(|(at, domain)| (entries[at].col, domain)));
         rename(&mut entries, item)?;
         // The alias of a function of one column stands for its value, whatever the column is called.
         if let [only] = &entries[..]
@@ -154,6 +157,7 @@ impl Binder<'_> {
 
     fn add_fields(&self, all: &mut Functions, row: &Expr, fields: &Fields) -> Result<(), Error> {
         for (at, (name, ty)) in fields.iter().enumerate() {
+            all.domains.extend(ty.has_domain().then_some((all.columns.len(), *ty)));
             all.columns.push((name.clone(), self.member(row.clone(), at, *ty)?));
         }
         check_list(all.columns.len())
@@ -254,6 +258,7 @@ impl Binder<'_> {
         if is_set || call.gives_rows() {
             return self.add_fields(all, &result, &fields);
         }
+        all.domains.extend(call.result.has_domain().then_some((all.columns.len(), call.result)));
         all.columns.push((name, result));
         Ok(())
     }

@@ -71,11 +71,30 @@ pub(super) fn with_bounds(element: Type, t: &TypeName) -> Result<Type, Error> {
 
 /// [`resolve_declared`] without regard to square brackets.
 pub(super) fn declared_element(t: &TypeName, names: &Names) -> Result<Type, Error> {
-    built_in_element(t).or_else(|error| {
-        let ty = names.find_type(&t.name).ok_or(error)?;
-        names.require_usage(&t.name)?;
-        modified(ty, t)
-    })
+    let ty = match built_in_element(t) {
+        Ok(ty) if !hides_built_in(&t.name, names) => return Ok(ty),
+        built_in => match names.find_type(&t.name) {
+            Some(ty) => ty,
+            None => return built_in,
+        },
+    };
+    names.require_usage(&t.name)?;
+    modified(ty, t)
+}
+
+/// Does a user's type go before a built-in one of this name? Those of extensions stand last on the path.
+pub(super) fn hides_built_in(name: &Name, names: &Names) -> bool {
+    if names.origin.is_some() {
+        return false;
+    }
+    if matches!(&*name.name, "citext" | "hstore") {
+        return names.find_type(name).is_some();
+    }
+    let may_be_later = names.snapshot.temporary.is_some() || names.path.iter().any(|s| s == SYSTEM);
+    let has_type = |schema| names.type_in(schema, &name.name).is_some();
+    may_be_later
+        && name.schema.is_none()
+        && names.schemas(true).into_iter().take_while(|s| *s != SYSTEM).any(has_type)
 }
 
 /// [`data_type`] without regard to square brackets.

@@ -5,7 +5,7 @@
 //!
 //! Missing (0A000): queries that read each other, as in PostgreSQL.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_syntax::ast::{self, QueryBody, SetOperator};
@@ -18,6 +18,10 @@ use crate::rel::{JoinKind, OutCol, Rel, SetOpKind};
 
 /// WITH queries of a statement, each of which may read the one before it; more are 54001.
 const CTES_MAX: usize = 2_000;
+
+/// For a work table that a WITH query reads: the query level of that one, and what [`reads_work`] says of it.
+/// That query may itself be read anywhere in the recursive term.
+pub(super) type WorkReaders = BTreeMap<ColId, (usize, Result<bool, &'static str>)>;
 
 /// What the name of a WITH query stands for.
 pub(super) enum Source {
@@ -168,6 +172,15 @@ impl Binder<'_> {
             self.ctes.push(CteDef { rel, out, materialized, readers: 0, is_inlined: false });
             Source::Shared(self.ctes.len() - 1)
         } else {
+            query.rel.visit_rels(&mut |rel| {
+                if let Rel::WorkTable { work, .. } = rel
+                    && let Some(work) = work.as_column()
+                {
+                    self.work_readers
+                        .entry(work)
+                        .or_insert_with(|| (self.scopes.len(), reads_work(&query.rel, work)));
+                }
+            });
             Source::Copied(Box::new(query), false)
         };
         Ok(source)
@@ -264,7 +277,13 @@ impl Binder<'_> {
         let outside = std::mem::replace(&mut self.cte_scope[place].1, work_table);
         let right = self.query(carrying.as_ref().unwrap_or(right), true)?;
         self.cte_scope[place].1 = outside;
-        if !reads_work(&right.rel, work).map_err(|place| misplaced(name, place))? {
+        let reads = match self.work_readers.get(&work) {
+            Some((level, verdict)) if *level == self.scopes.len() => {
+                verdict.map(|_| right.rel.free().contains(&work))
+            }
+            _ => reads_work(&right.rel, work),
+        };
+        if !reads.map_err(|place| misplaced(name, place))? {
             return self.set_operation(SetOpKind::Union, all, vec![left, right]);
         }
         if !q.order_by.is_empty() || q.limit.is_some() || q.offset.is_some() || !q.locks.is_empty() {

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use isochrone_catalog::routines::call::Call;
-use isochrone_catalog::stored;
 use isochrone_types::{CastContext, Type, Volatility};
 
 use super::{BODY_BYTES_MAX, NESTING_MAX, is_cheap, nodes};
@@ -135,8 +134,7 @@ pub(super) struct Inliner<'b, 'a> {
 
 impl<'b, 'a> Inliner<'b, 'a> {
     pub fn new(binder: &'b mut Binder<'a>) -> Self {
-        let texts = binder.instances.iter().flat_map(|(table, _)| &table.indexes).flat_map(|i| i.texts());
-        let indexed = texts.flat_map(|text| stored::split(text).0).collect();
+        let indexed = binder.indexed_routines();
         Inliner {
             binder,
             templates: BTreeMap::new(),

@@ -36,6 +36,22 @@ async fn subqueries_lateral_and_recursion() {
 }
 
 #[tokio::test]
+async fn statements_of_the_session_and_sql_inside_routines() {
+    as_recorded("utility").await;
+}
+
+#[tokio::test]
+async fn errors_inside_other_statements_have_their_position_in_the_script() {
+    let mut c = Client::new(&database()).await;
+    for line in read_script("queries/positions").lines().skip(1) {
+        let (before, after) = line.split_once('▸').expect("the position is marked");
+        let error =
+            c.session.run_script(&[before, after].concat(), &mut Printer::default()).await.expect_err(line);
+        assert_eq!(error.position, Some(before.chars().count() as u32 + 1), "{line}");
+    }
+}
+
+#[tokio::test]
 async fn windows_and_groups() {
     as_recorded("windows").await;
 }
@@ -128,6 +144,16 @@ async fn nothing_is_ordered_by_a_language() {
     ] {
         assert!(c.run(sql).await.contains("ERROR 0A000"), "{sql}");
     }
+}
+
+#[tokio::test]
+async fn names_of_functions_operators_and_types() {
+    as_recorded("names").await;
+}
+
+#[tokio::test]
+async fn clauses_together() {
+    as_recorded("clauses").await;
 }
 
 #[tokio::test]

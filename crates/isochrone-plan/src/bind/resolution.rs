@@ -1,0 +1,239 @@
+//! What the name of a function or an operator means.
+//!
+//! Users' routines compete with PostgreSQL's functions, which stand where the search path has `pg_catalog`. Those
+//! take part with PostgreSQL's own signatures, whether they are built here or not. The functions of an
+//! extension stand last on the path. Without CREATE EXTENSION they are meant only if no routine fits.
+//!
+//! Invariant
+//!   RS1  A call in a text that an earlier release stored means what it meant there.
+//!
+//! Failure: 42725 when several functions fit equally well.
+
+use std::sync::Arc;
+
+use isochrone_catalog::builtin::{self, Entry};
+use isochrone_catalog::names::{SYSTEM, no_schema};
+use isochrone_catalog::routines::Routine;
+use isochrone_syntax::compile::{self, check_list};
+use isochrone_syntax::name::Name;
+use isochrone_syntax::{ast, script};
+use isochrone_types::function::is_of_extension;
+use isochrone_types::function::sets::resolve_set_function;
+use isochrone_types::{
+    CastContext, Category, Error, Packed, SqlState, Type, aggregate, can_cast, resolve_function,
+};
+
+use super::overloads::{Argument, Candidate, Fit, best, exact, shown_call};
+use super::{Binder, log_functions, parameters};
+use crate::expr::Expr;
+
+/// The extension that PostgreSQL has a function in.
+fn extension_of(function: &str) -> Option<&'static str> {
+    match function {
+        "akeys" | "avals" | "defined" | "delete" | "each" | "exist" | "skeys" | "slice" | "svals" => {
+            Some("hstore")
+        }
+        _ if function.starts_with("hstore") => Some("hstore"),
+        _ if !is_of_extension(function) => None,
+        _ if function.starts_with("uuid_") => Some("uuid-ossp"),
+        _ if function.contains("similarity") => Some("pg_trgm"),
+        _ => Some("pgcrypto"),
+    }
+}
+
+/// What a parameter of PostgreSQL's with this type wants of an argument ([`Candidate::wanted`]), if it takes it.
+fn wanted_by(parameter: u32, given: Type) -> Option<Type> {
+    if let Some(ty) = Type::from_oid(parameter) {
+        return can_cast(&given, &ty, CastContext::Implicit).then_some(ty);
+    }
+    let name = builtin::entry("pg_type", parameter)?.text("typname");
+    let fits = match name.strip_prefix("any").map(|shape| shape.trim_start_matches("compatible")) {
+        Some("array") => given.element().is_some(),
+        Some("nonarray") => given.element().is_none(),
+        Some("enum") => given.category() == Category::Enum,
+        Some("range") => matches!(given, Type::Range(_)),
+        Some("multirange") => matches!(given, Type::Multirange(_)),
+        shape => shape.is_some(),
+    };
+    (fits || given == Type::Unknown).then_some(Type::Void)
+}
+
+/// A function of PostgreSQL, if it can take the arguments.
+fn listed_candidate(function: Entry, arguments: &[Argument], rank: usize) -> Option<Candidate> {
+    let (name, element) = (function.text("proname"), function.oid("provariadic"));
+    let types = Vec::from_iter(function.oids("proargtypes"));
+    let gathers = element != 0 && arguments.iter().all(|a| !a.spread && a.name.is_none());
+    let positions = parameters::positions(name, arguments)?;
+    let wanted = arguments.iter().zip(&positions).map(|(a, at)| {
+        wanted_by(if gathers && at + 1 >= types.len() { element } else { *types.get(*at)? }, a.value.ty)
+    });
+    let wanted = wanted.collect::<Option<_>>()?;
+    let is_given = |at| positions.contains(&at) || parameters::default(name, at).is_some();
+    (0..types.len()).all(is_given).then_some(Candidate { wanted, gathers, rank, fit: None })
+}
+
+impl Binder<'_> {
+    /// The routines of users that a call may mean.
+    pub(super) fn routines_for(&self, call: &ast::Call) -> Vec<Arc<Routine>> {
+        let names =
+            self.catalog.names().filter(|n| !call.special && n.snapshot.routines.all().next().is_some());
+        names.map(|names| self.present_routines(&call.name, names)).unwrap_or_default()
+    }
+
+    /// What a built-in function of this name would be registered as; `None` if its schema has none. Those of
+    /// extensions may be called by any schema.
+    pub(super) fn built_in_name(&self, Name { schema, name, .. }: &Name) -> Result<Option<String>, Error> {
+        match schema.as_deref() {
+            None | Some(SYSTEM) => Ok(Some(name.clone())),
+            Some("information_schema") if name.starts_with("_pg_") => Ok(Some(name.clone())),
+            _ if extension_of(name).is_some() => Ok(Some(name.clone())),
+            Some(schema) if let Some(f) = log_functions::find(&format!("{schema}.{name}")) => {
+                Ok(Some(f.name.to_owned()))
+            }
+            Some(schema) if !self.catalog.has_schema(schema) => Err(no_schema(schema)),
+            Some(_) => Ok(None),
+        }
+    }
+
+    /// The routine that a call means; `None` if none fits, or a built-in function fits better.
+    pub(super) fn choose_routine(
+        &self,
+        name: &ast::ObjectName,
+        mut routines: Vec<Arc<Routine>>,
+        arguments: &[Argument],
+        procedure: bool,
+    ) -> Result<Option<Fit>, Error> {
+        check_list(arguments.len())?;
+        let (is_earlier, recorded) = (self.is_earlier_text(), self.recorded_at(name));
+        routines.retain(|routine| recorded.is_empty() || recorded.contains(&routine.oid));
+        let names = self.catalog.names().filter(|_| !is_earlier);
+        let path = names.map(|names| names.schemas(true)).unwrap_or_default();
+        let rank = |schema| path.iter().position(|s| *s == schema).unwrap_or(0);
+        let mut all = Vec::new();
+        for routine in routines {
+            compile::step();
+            let rank = names.and_then(|names| names.schema_name(routine.schema)).map_or(0, rank);
+            let Some(fit) = Fit::new(routine, arguments, self.settings) else { continue };
+            all.push(Candidate {
+                wanted: fit.wanted().collect(),
+                gathers: fit.gathers,
+                rank,
+                fit: Some(fit),
+            });
+        }
+        if !is_earlier && !procedure {
+            all.extend(self.built_in_candidates(name, arguments, rank(SYSTEM)));
+        }
+        // A domain counts only where all types match exactly.
+        let is_exact =
+            |c: &Candidate| arguments.iter().zip(&c.wanted).all(|(a, ty)| a.declared.same_base(*ty));
+        if !is_earlier && all.iter().any(is_exact) {
+            all.retain(is_exact);
+        }
+        let mut left = best(all, arguments);
+        if left.len() > 1
+            && let Some(fit) = left.iter().find_map(|c| c.fit.as_ref())
+        {
+            let call = shown_call(&name.parts.to_string(), arguments);
+            let message = format!("{} {call} is not unique", fit.routine.kind());
+            return Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, message)
+                .with_hint("You might need to add explicit type casts."));
+        }
+        let may_be_hidden = is_earlier && recorded.is_empty() && !procedure;
+        let fit = left.pop().and_then(|candidate| candidate.fit);
+        Ok(fit.filter(|fit| !(may_be_hidden && self.was_hidden(name, arguments, fit))))
+    }
+
+    fn built_in_candidates(
+        &self,
+        Name { schema, name, .. }: &Name,
+        arguments: &[Argument],
+        rank: usize,
+    ) -> Vec<Candidate> {
+        let listed = builtin::functions_named(name);
+        if schema.is_some() {
+            return Vec::new();
+        } else if !listed.is_empty() {
+            let functions = listed.iter().filter_map(|oid| builtin::entry("pg_proc", *oid));
+            return functions.filter_map(|f| listed_candidate(f, arguments, rank)).collect();
+        }
+        let mut created = self.catalog.names().into_iter().flat_map(|names| names.snapshot.extensions());
+        let rank = match extension_of(name) {
+            Some(extension) if created.any(|e| e.name == extension) => usize::MAX,
+            // The list of PostgreSQL's functions leaves out some of the system's.
+            None if name.starts_with("pg_") => rank,
+            _ => return Vec::new(),
+        };
+        let wanted = self.registered_types(name, arguments).filter(|types| types.len() == arguments.len());
+        Vec::from_iter(wanted.map(|wanted| Candidate { wanted, gathers: false, rank, fit: None }))
+    }
+
+    /// The types that a built-in function of this name would convert the arguments to.
+    fn registered_types(&self, name: &str, arguments: &[Argument]) -> Option<Vec<Type>> {
+        let types: Vec<Type> =
+            arguments.iter().map(|a| a.name.is_none().then_some(a.value.ty)).collect::<Option<_>>()?;
+        resolve_function(name, &types)
+            .map(|f| f.arg_types)
+            .or_else(|_| resolve_set_function(name, &types).map(|f| f.arg_types))
+            .ok()
+            .or_else(|| aggregate::aggregate(name, &types).ok().flatten().map(|a| a.arg_types))
+            .or_else(|| self.catalog.function(name, &types).map(|f| f.args.clone()))
+    }
+
+    /// Could an earlier release have stored the text at hand (RS1)?
+    pub(super) fn is_earlier_text(&self) -> bool {
+        self.stored.is_some() || self.is_in_view() || self.standard_body().is_some()
+    }
+
+    /// The routines that a definition has recorded for the call at this very place.
+    fn recorded_at(&self, name: &ast::ObjectName) -> Vec<u32> {
+        let Some((_, sources)) = self.recorded_sources().filter(|_| self.stored.is_none()) else {
+            return Vec::new();
+        };
+        // Places count from the start of a body, and spans from that of its statement.
+        let body = self.standard_body().filter(|_| !self.is_in_view()).map_or("", |routine| &routine.body);
+        let starts = Vec::from_iter(script::statements(body).map(|range| range.start as u32).chain([0]));
+        let is_here =
+            |place: &(u32, u32, bool)| starts.iter().any(|start| start + name.span.start == place.0);
+        let call = format!("{}()", name.name);
+        let named = sources.iter().filter(|s| s.is_written(name.schema.as_deref(), &call));
+        named.filter(|s| s.places.iter().any(is_here)).map(|s| s.oid).collect()
+    }
+
+    /// RS1: a built-in function went first unless more arguments had exactly the routine's types. In the
+    /// expressions of a table it always did.
+    fn was_hidden(&self, name: &Name, arguments: &[Argument], fit: &Fit) -> bool {
+        name.schema.is_none()
+            && self.registered_types(&name.name, arguments).is_some_and(|types| {
+                self.stored.is_some() || exact(arguments, types.into_iter()) >= exact(arguments, fit.wanted())
+            })
+    }
+
+    /// Applies the schema of `OPERATOR(schema.op)` to its operands. Only extensions have operators outside
+    /// `pg_catalog`, and those may be named by any schema.
+    pub(super) fn qualify_operands(
+        &mut self,
+        op: &ast::Operator,
+        operands: &mut [&mut Expr],
+    ) -> Result<(), Error> {
+        let Some(schema) = op.schema.as_deref().filter(|_| !self.is_earlier_text()) else { return Ok(()) };
+        let element = |e: &Expr| e.ty.element().unwrap_or(e.ty);
+        if schema == SYSTEM {
+            for e in operands.iter_mut().filter(|e| e.ty == Type::Citext) {
+                **e = self.cast_to(e.clone(), Type::Text, CastContext::Explicit)?;
+            }
+            return Ok(());
+        } else if !self.catalog.has_schema(schema) {
+            return Err(no_schema(schema));
+        }
+        let types = Vec::from_iter(operands.iter().map(|e| element(e)));
+        if types.iter().any(|ty| matches!(ty, Type::Citext | Type::Packed(Packed::Hstore)))
+            || matches!(types[..], [l, r] if Self::is_trigram_operation(&op.symbol, [l, r]))
+        {
+            return Ok(());
+        }
+        let mut words = Vec::from_iter(operands.iter().map(|e| self.type_name(e.ty)));
+        words.insert(words.len() - 1, format!("{schema}.{}", op.symbol));
+        Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("operator does not exist: {}", words.join(" "))))
+    }
+}

@@ -1,0 +1,290 @@
+//! Binding of one SELECT. Its clauses are bound first, and then become operators in the order in which they run.
+
+use std::collections::BTreeSet;
+
+use isochrone_syntax::ast;
+use isochrone_syntax::compile::check_list;
+use isochrone_types::{Error, SqlState};
+
+use super::grouping::GroupBy;
+use super::locking::not_lockable;
+use super::query::{check_comparable, direction, output_column};
+use super::sets::{refuse_conditional, take_needed};
+use super::{Binder, BoundQuery, Scope};
+use crate::expr::{ColId, Expr, Kind};
+use crate::rel::{OutCol, Rel, SetCall, SortKey};
+use crate::window::Window;
+
+/// The clauses that follow WHERE. A key comes with the item of the select list that it stands for.
+#[derive(Default)]
+struct Clauses {
+    items: Vec<(String, Expr)>,
+    /// Also that of a query which only has aggregates or HAVING.
+    group: Option<GroupBy>,
+    having: Vec<Expr>,
+    windows: Vec<Window>,
+    set_functions: Vec<(Vec<ColId>, SetCall)>,
+    order: Vec<(SortKey, Option<usize>)>,
+    distinct: bool,
+    distinct_on: Vec<(Expr, Option<usize>)>,
+}
+
+impl Clauses {
+    fn keys(&self) -> impl Iterator<Item = &Expr> {
+        self.order.iter().map(|(key, _)| &key.expr).chain(self.distinct_on.iter().map(|(key, _)| key))
+    }
+
+    fn check_lockable(&self, s: &ast::Select, lock: &ast::LockingClause) -> Result<(), Error> {
+        let obstacles = [
+            (s.distinct.is_some(), "DISTINCT clause"),
+            (!s.group_by.is_empty() || s.having.is_some(), "GROUP BY clause"),
+            (self.group.is_some(), "aggregate functions"),
+            (!self.windows.is_empty(), "window functions"),
+            (!self.set_functions.is_empty(), "set-returning functions in the target list"),
+        ];
+        match obstacles.iter().find(|(is_there, _)| *is_there) {
+            Some((_, what)) => Err(not_lockable(lock.strength, &format!("is not allowed with {what}"))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The select list as a projection.
+struct Output {
+    /// The columns of its input. An item that is one of them keeps its id.
+    inside: BTreeSet<ColId>,
+    exprs: Vec<(ColId, Expr)>,
+    out: Vec<OutCol>,
+}
+
+impl Binder<'_> {
+    pub(super) fn select(
+        &mut self,
+        s: &ast::Select,
+        around: &ast::Query,
+        keep_unknown: bool,
+    ) -> Result<BoundQuery, Error> {
+        if let Some(into) = &s.into {
+            return Err(self.at(Error::syntax("SELECT ... INTO is not allowed here"), into.name.span));
+        }
+        // The session sets the time for a client's statement.
+        if s.as_of.is_some()
+            && (self.is_defining() || self.is_in_view() || self.catalog.variables().is_some())
+        {
+            return Err(Error::unsupported("AS OF SYSTEM TIME in a stored definition"));
+        }
+        let joins = self.joins;
+        self.scopes.push(Scope::default());
+        let result = self.select_in_scope(s, around, keep_unknown);
+        self.scopes.pop();
+        self.joins = joins;
+        result
+    }
+
+    fn select_in_scope(
+        &mut self,
+        s: &ast::Select,
+        around: &ast::Query,
+        keep_unknown: bool,
+    ) -> Result<BoundQuery, Error> {
+        let (mut rel, mut entries) = self.bind_from(&s.from)?;
+        if !s.group_by.is_empty() {
+            rel = self.separate_twins(rel, &mut entries);
+        }
+        let own: Vec<ColId> = entries.iter().map(|e| e.col).collect();
+        self.scope().entries = entries;
+        self.scope().has_from = !s.from.is_empty();
+        self.scope().has_grouping_sets = s.group_by.iter().any(|g| !matches!(g, ast::Grouping::Expr(_)));
+        let mut predicates = Vec::new();
+        if let Some(filter) = &s.filter {
+            self.scope().no_aggregates = Some("WHERE");
+            self.condition(filter, "WHERE")?.into_conjuncts(&mut predicates);
+            self.scope().no_aggregates = None;
+        }
+        if !predicates.is_empty() {
+            rel = Rel::Filter { input: Box::new(rel), predicates };
+        }
+        let mut clauses = self.clauses(s, &around.order_by, keep_unknown)?;
+        around.locks.first().map_or(Ok(()), |lock| clauses.check_lockable(s, lock))?;
+        rel = self.groups_and_windows(rel, &mut clauses, &own)?;
+        if s.distinct.is_some() || around.locks.is_empty() && clauses.keys().any(Expr::is_volatile) {
+            let BoundQuery { rel, out } = self.project_then_sort(rel, clauses)?;
+            return Ok(BoundQuery { rel: self.limits(rel, around, &own)?, out });
+        }
+        rel = self.expand_sets(rel, clauses.set_functions)?;
+        let Output { inside, mut exprs, out } = self.output(&rel, &clauses.items);
+        if !clauses.order.is_empty() {
+            rel =
+                Rel::Sort { input: Box::new(rel), keys: clauses.order.into_iter().map(|(k, _)| k).collect() };
+        }
+        if !around.locks.is_empty() {
+            rel = self.lock_rows(rel, &around.locks)?;
+            self.restrict_locks(&mut rel)?;
+        }
+        rel = self.limits(rel, around, &own)?;
+        if around.offset.is_some() {
+            rel.compute_for_skipped_rows(&mut exprs, |col| self.cols[col as usize].ty);
+        }
+        if out.iter().any(|o| !inside.contains(&o.col)) {
+            rel = Rel::Project { input: Box::new(rel), exprs };
+        }
+        Ok(BoundQuery { rel, out })
+    }
+
+    fn clauses(
+        &mut self,
+        s: &ast::Select,
+        order: &[ast::SortKey],
+        keep_unknown: bool,
+    ) -> Result<Clauses, Error> {
+        let mut c =
+            Clauses { distinct: s.distinct.as_ref().is_some_and(Vec::is_empty), ..Clauses::default() };
+        if let Some(having) = &s.having {
+            self.condition(having, "HAVING")?.into_conjuncts(&mut c.having);
+        }
+        self.scope().set_functions_allowed = true;
+        self.window_clause(&s.windows)?;
+        c.items = self.select_items(&s.items, keep_unknown)?;
+        c.group = self.group_by(s, &mut c.items)?;
+        check_list(order.len())?;
+        for key in order {
+            let (desc, nulls_first) = direction(key)?;
+            let (expr, item) = self.key(&key.expr, &c.items, "ORDER BY")?;
+            self.check_order([&expr])?;
+            c.order.push((SortKey { expr, desc, nulls_first }, item));
+        }
+        for key in s.distinct.iter().flatten() {
+            c.distinct_on.push(self.key(key, &c.items, "DISTINCT ON")?);
+        }
+        let (values, grouped) = (c.items.iter().map(|(_, e)| e), c.group.iter().flat_map(|g| &g.keys));
+        grouped.chain(values.clone().filter(|_| c.distinct)).try_for_each(|e| check_comparable(e.ty))?;
+        let scope = self.scope();
+        (c.set_functions, c.windows) = (std::mem::take(&mut scope.set_functions), scope.windows.take());
+        refuse_conditional(&c.set_functions, values)?;
+        if s.having.is_some() || !scope.aggregates.is_empty() || !scope.groupings.is_empty() {
+            c.group.get_or_insert_default();
+        }
+        Ok(c)
+    }
+
+    /// A key of ORDER BY or DISTINCT ON, and the item that it names or repeats.
+    fn key(
+        &mut self,
+        e: &ast::Expr,
+        items: &[(String, Expr)],
+        clause: &str,
+    ) -> Result<(Expr, Option<usize>), Error> {
+        let named = output_column(e, items, clause).map_err(|error| self.at(error, e.span))?;
+        let key = match named {
+            Some(at) => items[at].1.clone(),
+            None => self.expr(e).and_then(|key| self.known(key))?,
+        };
+        check_comparable(key.ty).map_err(|error| self.at(error, e.span))?;
+        // Equal items are one key, unless each has a value of its own.
+        let first = items.iter().position(|(_, item)| item.is_written_like(&key));
+        let item = if key.is_volatile() { named.or(first) } else { first.or(named) };
+        Ok((key, item))
+    }
+
+    /// Adds the grouping and the windows, with the sets that they need. `own` are the columns of FROM.
+    fn groups_and_windows(&mut self, mut rel: Rel, c: &mut Clauses, own: &[ColId]) -> Result<Rel, Error> {
+        if let Some(group) = c.group.take() {
+            let early = take_needed(&mut c.set_functions, group.keys.iter());
+            let local = own.iter().chain(early.iter().flat_map(|(cols, _)| cols)).copied().collect();
+            rel = self.expand_sets(rel, early)?;
+            let mut above = Vec::from_iter(&mut c.having);
+            above.extend(c.distinct_on.iter_mut().map(|(e, _)| e));
+            above.extend(c.items.iter_mut().map(|(_, e)| e));
+            above.extend(c.order.iter_mut().map(|(k, _)| &mut k.expr));
+            above.extend(c.windows.iter_mut().flat_map(|w| w.exprs_mut()));
+            above.extend(c.set_functions.iter_mut().flat_map(|(_, call)| &mut call.args));
+            rel = self.group(rel, group, above, &local)?;
+            if !c.having.is_empty() {
+                rel = Rel::Filter { input: Box::new(rel), predicates: std::mem::take(&mut c.having) };
+            }
+        }
+        let early = take_needed(&mut c.set_functions, c.windows.iter().flat_map(|w| w.exprs()));
+        rel = self.expand_sets(rel, early)?;
+        for window in c.windows.drain(..) {
+            rel = Rel::Window { input: Box::new(rel), window: Box::new(window) };
+        }
+        Ok(rel)
+    }
+
+    fn output(&mut self, input: &Rel, items: &[(String, Expr)]) -> Output {
+        let mut output =
+            Output { inside: input.output().into_iter().collect(), exprs: Vec::new(), out: Vec::new() };
+        for (name, e) in items {
+            let col = self.output_col(&mut output, name, e.clone());
+            output.out.push(OutCol { name: name.clone(), col, ty: e.ty });
+        }
+        output
+    }
+
+    fn output_col(&mut self, output: &mut Output, name: &str, e: Expr) -> ColId {
+        let col = match e.kind {
+            Kind::Col(col) if output.inside.contains(&col) => col,
+            _ => self.col_for(name, &e),
+        };
+        if !output.exprs.iter().any(|(other, _)| *other == col) {
+            output.exprs.push((col, e));
+        }
+        col
+    }
+
+    /// The column for a key, which is added if the projection lacks it.
+    fn key_col(&mut self, output: &mut Output, key: Expr, item: Option<usize>) -> ColId {
+        let same = || output.exprs.iter().find(|(_, e)| e.is_written_like(&key)).map(|(col, _)| *col);
+        let known = item.map(|at| output.out[at].col).or_else(same);
+        known.unwrap_or_else(|| self.output_col(output, "?column?", key))
+    }
+
+    /// For DISTINCT and for volatile keys, which must have the very values that are returned.
+    fn project_then_sort(&mut self, mut rel: Rel, mut c: Clauses) -> Result<BoundQuery, Error> {
+        // As in PostgreSQL, sets that no key needs are made after a sorted DISTINCT ON.
+        let set_cols = Vec::from_iter(c.set_functions.iter().flat_map(|(cols, _)| cols).copied());
+        if c.distinct_on.is_empty() || c.order.is_empty() || c.keys().any(|key| key.refers_to(&set_cols)) {
+            rel = self.expand_sets(rel, std::mem::take(&mut c.set_functions))?;
+        }
+        let (mut output, mut keys) = (self.output(&rel, &c.items), Vec::new());
+        for (key, item) in c.order {
+            let (ty, col) = (key.expr.ty, self.key_col(&mut output, key.expr, item));
+            if c.distinct && !output.out.iter().any(|o| o.col == col) {
+                let message = "for SELECT DISTINCT, ORDER BY expressions must appear in select list";
+                return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
+            }
+            keys.push(SortKey { expr: Expr::col(col, ty), ..key });
+        }
+        let on =
+            Vec::from_iter(c.distinct_on.into_iter().map(|(e, item)| self.key_col(&mut output, e, item)));
+        let mut leading = keys.iter().take(BTreeSet::from_iter(&on).len());
+        if !leading.all(|key| key.expr.refers_to(&on)) {
+            let message = "SELECT DISTINCT ON expressions must match initial ORDER BY expressions";
+            return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
+        }
+        let (Output { inside, mut exprs, out }, mut late) = (output, Vec::new());
+        if !c.set_functions.is_empty() {
+            let is_key = |col| on.contains(&col) || keys.iter().any(|key| key.expr.refers_to(&[col]));
+            exprs.retain(|(col, _)| !inside.contains(col));
+            late.extend(exprs.extract_if(.., |(col, _)| !is_key(*col)));
+            exprs.extend(self.passed_on(&rel));
+        }
+        rel = Rel::Project { input: Box::new(rel), exprs };
+        if c.distinct {
+            let mut on: Vec<ColId> = out.iter().map(|o| o.col).collect();
+            on.dedup();
+            rel = Rel::Distinct { input: Box::new(rel), on };
+        }
+        if !keys.is_empty() {
+            rel = Rel::Sort { input: Box::new(rel), keys };
+        }
+        if !on.is_empty() {
+            rel = Rel::Distinct { input: Box::new(rel), on };
+        }
+        if !c.set_functions.is_empty() {
+            late.extend(self.passed_on(&rel));
+            rel = Rel::Project { input: Box::new(self.expand_sets(rel, c.set_functions)?), exprs: late };
+        }
+        Ok(BoundQuery { rel, out })
+    }
+}
