@@ -61,6 +61,8 @@ def ours(texts: list[str], binary: str) -> Iterator[Verdict]:
 def outcome(want: Verdict, got: Verdict) -> str:
     if got.state == "misprinted":
         return got.state
+    if got.state == "unbuilt":
+        return "both parse" if want.state == "ok" else "refused as not built"
     if want.state == "ok":
         if got.state == SYNTAX_ERROR and got.message.startswith(("syntax error", "unterminated", "trailing")):
             return "refused"

@@ -1,7 +1,8 @@
 //! The part of a session's state that functions and system tables can read.
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use isochrone_base::Timestamp;
 use isochrone_base::sync::lock;
@@ -42,6 +43,8 @@ impl Characteristics {
 
 /// What functions may know of their session.
 pub struct SessionShared {
+    /// The address that the client connected to, if it came over a socket.
+    pub server: OnceLock<SocketAddr>,
     /// `pg_backend_pid()`.
     pub pid: i32,
     /// Its prepared statements, cursors and channels.
@@ -64,6 +67,7 @@ impl SessionShared {
     /// For a new session.
     pub fn new(pid: i32, settings: &Settings) -> SessionShared {
         SessionShared {
+            server: OnceLock::new(),
             pid,
             objects: Default::default(),
             slots: Default::default(),

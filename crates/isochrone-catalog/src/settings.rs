@@ -146,10 +146,18 @@ impl Settings {
         self.current.get(setting.name).map_or(setting.default, String::as_str)
     }
 
-    /// The names and values that SHOW ALL lists.
-    pub fn all(&self) -> Vec<(String, String)> {
+    /// The names, values and descriptions that SHOW ALL lists.
+    pub fn all(&self) -> impl Iterator<Item = [&str; 3]> {
         let shown = table::ALL.iter().filter(|(s, _)| !s.is_hidden);
-        shown.map(|(s, _)| (s.name.to_owned(), self.value(s).to_owned())).collect()
+        shown.map(|(s, _)| [s.name, self.value(s), s.description])
+    }
+
+    /// The value that SET has given a setting, whatever SET LOCAL has done since. `None` is the default.
+    pub fn session_value(&self, name: &str) -> Option<&String> {
+        match find(name) {
+            Some(s) => self.session.get(s.name),
+            None => self.session.get(&name.to_ascii_lowercase()),
+        }
     }
 
     /// The names and values of the known settings that have been changed.
@@ -339,6 +347,7 @@ impl Settings {
             pushdown_after_rows: get("pushdown_after_rows").parse().unwrap_or(0),
             planner: PlannerSettings::read(get),
             extra_float_digits: get("extra_float_digits").parse().unwrap_or(1),
+            quote_all_identifiers: get("quote_all_identifiers") == "on",
             bytea_output: if get("bytea_output") == "escape" {
                 ByteaOutput::Escape
             } else {
@@ -367,6 +376,7 @@ impl Settings {
             "bytea_output",
             "session_replication_role",
             "row_security",
+            "quote_all_identifiers",
         ] {
             hash.update(get(name).as_bytes());
             hash.update([0]);

@@ -116,8 +116,6 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             false,
             Arc::new(|_, c| Ok(Datum::Timestamptz(c.statement_time - FOLLOWER_READ_LAG_US as i64))),
         ),
-        ("inet_server_addr", 0) => constant(vec![], Type::Inet, Datum::Null),
-        ("inet_server_port", 0) => constant(vec![], Int4, Datum::Null),
         ("current_setting", 1 | 2) => {
             let shared = shared.clone();
             let types = if n == 1 { vec![Text] } else { vec![Text, Bool] };

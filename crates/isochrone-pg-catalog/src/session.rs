@@ -9,8 +9,8 @@ use isochrone_catalog::registry::Found;
 use isochrone_catalog::session_objects::Position;
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::snapshot::index_oid;
-use isochrone_sched::SessionEntry;
 use isochrone_plan::bind::CURSOR_POSITION;
+use isochrone_sched::SessionEntry;
 use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Encoding, EvalContext, Packed, Type};
 
@@ -100,6 +100,14 @@ pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
             let call = move |_: &[Datum], c: &EvalContext| {
                 let text = db.session(shared.pid).and_then(|session| part(session.entry()));
                 text.map_or(Ok(Datum::Null), |text| parse_text(&ty, &text, c.settings))
+            };
+            found(vec![], ty, true, true, Arc::new(call))
+        }
+        ("inet_server_addr" | "inet_server_port", 0) => {
+            let ty = if name == "inet_server_addr" { Type::Inet } else { Type::Int4 };
+            let call = move |_: &[Datum], c: &EvalContext| match shared.server.get() {
+                Some(server) if ty == Type::Inet => parse_text(&ty, &server.ip().to_string(), c.settings),
+                server => Ok(server.map_or(Datum::Null, |server| Datum::Int4(server.port().into()))),
             };
             found(vec![], ty, true, true, Arc::new(call))
         }

@@ -31,6 +31,8 @@ const GSSENC_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 48];
 /// Who is at the other end of a connection.
 pub(crate) struct Peer {
     pub address: SocketAddr,
+    /// The address that it connected to.
+    pub server: SocketAddr,
     pub origin: Origin,
     pub tls: Option<Channel>,
     pub monitor: Option<Monitor>,
@@ -41,10 +43,10 @@ pub(crate) async fn negotiate(
     mut stream: TcpStream,
     security: &Security,
 ) -> io::Result<(Socket, Vec<u8>, Peer)> {
-    let (address, origin) = (stream.peer_addr()?, security.origin(&stream)?);
+    let (address, server, origin) = (stream.peer_addr()?, stream.local_addr()?, security.origin(&stream)?);
     let plain = |stream, head| {
         let (stream, monitor) = ClientStream::new(stream);
-        (stream.plain(), head, Peer { address, origin, tls: None, monitor: Some(monitor) })
+        (stream.plain(), head, Peer { address, server, origin, tls: None, monitor: Some(monitor) })
     };
     let (mut head, mut asked_gss) = (Vec::new(), false);
     if !security.has_certificate() {
@@ -69,7 +71,7 @@ pub(crate) async fn negotiate(
     if direct && !channel.has_protocol {
         return Err(io::Error::other("direct TLS needs the protocol name \"postgresql\" (ALPN)"));
     }
-    Ok((socket, Vec::new(), Peer { address, origin, tls: Some(channel), monitor: Some(monitor) }))
+    Ok((socket, Vec::new(), Peer { address, server, origin, tls: Some(channel), monitor: Some(monitor) }))
 }
 
 /// P6. Gives the name of the method.

@@ -33,6 +33,8 @@ pub struct ClientInfo {
     pub replication: bool,
     /// Where it is, if it came over a socket.
     pub address: Option<SocketAddr>,
+    /// The address that it connected to.
+    pub server: Option<SocketAddr>,
     /// Settings given at startup, in order: parameters of the packet and `-c name=value` of its `options`.
     pub settings: Vec<(String, String)>,
 }

@@ -322,7 +322,7 @@ where
         out.due = true;
     };
     let Startup { minor, unknown_options, mut client } = startup;
-    client.address = Some(peer.address);
+    (client.address, client.server) = (Some(peer.address), Some(peer.server));
     if peer.tls.is_none() && !peer.origin.local && !peer.origin.trusted {
         return Err(Failure::Fatal(
             Error::new(

@@ -81,7 +81,8 @@ where
     };
     let (sender, phase) = watch::channel(Phase::Running);
     let origin = isochrone_net::Origin { local: true, trusted: true };
-    let peer = Peer { address: ([127, 0, 0, 1], 1).into(), origin, tls: None, monitor: None };
+    let address = ([127, 0, 0, 1], 1).into();
+    let peer = Peer { address, server: address, origin, tls: None, monitor: None };
     let task = async move {
         let ticket = isochrone_net::admission::Admission::new(1).enter(peer.address.ip()).await;
         let deadline = crate::server::LoginDeadline {

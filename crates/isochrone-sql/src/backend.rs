@@ -32,6 +32,9 @@ impl Backend for SqlBackend {
         if client.encrypted {
             session.set_encrypted();
         }
+        if let Some(server) = client.server {
+            session.shared.server.get_or_init(|| server);
+        }
         if let Some(address) = client.address {
             session.activity().set_client(address);
         }

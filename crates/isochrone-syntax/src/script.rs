@@ -4,7 +4,12 @@
 
 use std::ops::Range;
 
+use isochrone_types::Error;
+
 use crate::lexer::{Kind, Lexer, Token};
+
+/// The message for a text that ends too early.
+pub(crate) const AT_END: &str = "syntax error at end of input";
 
 /// The byte ranges of the statements of a script, without surrounding blanks, comments in front, and
 /// semicolons. Empty statements are left out. An open string or comment ends with the script, and the parser
@@ -34,6 +39,21 @@ pub fn statements(sql: &str) -> impl Iterator<Item = Range<usize>> {
         at += text.len();
         Some(range)
     })
+}
+
+/// Makes an error's position in the statement at these bytes one in the script. If the statement ends too
+/// early, the error is at its semicolon.
+pub fn locate(mut error: Error, sql: &str, statement: Range<usize>) -> Error {
+    let chars = |end: usize| sql[..end].chars().count() as u32;
+    error.position = error.position.map(|position| position + chars(statement.start));
+    if error.message == AT_END && error.position == Some(chars(statement.end) + 1) {
+        let rest = sql[statement.end..].trim_ascii_start();
+        error.position = Some(chars(sql.len() - rest.len()) + 1);
+        if !rest.is_empty() {
+            error.message = "syntax error at or near \";\"".into();
+        }
+    }
+    error
 }
 
 /// A CREATE has semicolons of its own in the brackets of a rule, and between BEGIN ATOMIC and END.

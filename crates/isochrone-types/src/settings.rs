@@ -155,6 +155,8 @@ pub struct Settings {
     pub date_order: DateOrder,
     /// `extra_float_digits`: above 0 the shortest exact form is printed; 0 or less rounds to fewer digits
     pub extra_float_digits: i32,
+    /// `quote_all_identifiers`.
+    pub quote_all_identifiers: bool,
     /// `bytea_output`
     pub bytea_output: ByteaOutput,
     /// `IntervalStyle`
@@ -191,6 +193,7 @@ impl Default for Settings {
             date_style: DateStyle::Iso,
             date_order: DateOrder::Mdy,
             extra_float_digits: 1,
+            quote_all_identifiers: false,
             bytea_output: ByteaOutput::Hex,
             interval_style: IntervalStyle::Postgres,
             transaction_time: 0,

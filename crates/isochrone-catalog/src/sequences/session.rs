@@ -10,6 +10,8 @@ use isochrone_types::{Error, SqlState};
 use super::{Drawn, NodeSequences, value_of};
 use crate::advisory::SessionAdvisory;
 use crate::descriptor::SequenceDescriptor;
+use crate::grants::Kind;
+use crate::permissions::denied;
 use crate::relation::{AdvisoryLocks, Sequences};
 use crate::session_state::SessionShared;
 use crate::snapshot::CatalogSnapshot;
@@ -183,12 +185,22 @@ impl Sequences for SessionSequences {
     }
 
     fn last(&self) -> Result<i64, Error> {
-        self.with(|m| m.last.and_then(|s| m.current.get(&s).copied())).ok_or_else(|| {
-            Error::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "lastval is not yet defined in this session",
-            )
-        })
+        let role = self.shared.role();
+        let (sequence, is_allowed) = self
+            .with(|m| {
+                let (oid, catalog) = m.last.zip(m.catalog.as_ref())?;
+                Some((catalog.sequence_by_oid(oid)?.clone(), catalog.allows(role, oid, Kind::Sequence, "rU")))
+            })
+            .ok_or_else(|| {
+                Error::new(
+                    SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    "lastval is not yet defined in this session",
+                )
+            })?;
+        if !is_allowed {
+            return Err(denied(format!("permission denied for sequence {}", sequence.name)));
+        }
+        self.current(sequence.oid)
     }
 
     fn set<'a>(&'a self, sequence: u32, value: i64, called: bool) -> BoxFuture<'a, Result<(), Error>> {

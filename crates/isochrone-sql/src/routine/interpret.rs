@@ -256,7 +256,7 @@ impl<'a> Frame<'a> {
                 };
                 self.assign(target, value).await?;
             }
-            Op::Finish(commit) => self.runner.session()?.finish_in_routine(*commit).await?,
+            Op::Finish { commit, chain } => self.runner.session()?.finish_in_routine(*commit, *chain).await?,
             Op::Open(slot, query) => self.open(*slot, query).await?,
             Op::Close(slot) => _ = self.on_cursor(*slot, |name| Utility::Close(Some(name))).await?,
             Op::Fetch { slot, direction, count, into } => {

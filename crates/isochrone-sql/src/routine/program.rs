@@ -135,7 +135,10 @@ pub(crate) enum Op {
     Assert(Sql, Option<Sql>),
     Diagnostics(Target, &'static str, Option<usize>),
     /// COMMIT, or else ROLLBACK.
-    Finish(bool),
+    Finish {
+        commit: bool,
+        chain: bool,
+    },
     Open(usize, Query),
     Close(usize),
     /// FETCH, or without targets MOVE.

@@ -78,7 +78,7 @@ fn body(steps: &[Step], begin: usize) -> &[Step] {
 
 fn may_end_transaction(step: &Step) -> bool {
     match &step.op {
-        Op::Finish(_) | Op::Run { query: Query::Dynamic(..), .. } => true,
+        Op::Finish { .. } | Op::Run { query: Query::Dynamic(..), .. } => true,
         Op::Run { query: Query::Static(sql), .. } => match &sql.statement {
             Ok(Statement::Query(tree)) => matches!(***tree, Dml::Call(_)),
             Ok(statement) => matches!(statement.utility(), Some(Utility::Do { .. })),

@@ -27,7 +27,7 @@ use super::Session;
 use super::engine::Planned;
 use super::portal::{Portal, PortalState};
 use super::snapshots::{Outer, Snapshots, StatementView};
-use super::utility::Statement;
+use super::utility::{Modes, Statement};
 use crate::routine::{Answer, CallStack, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_deep};
 
 /// The savepoint of a block with handlers. No user's has this name.
@@ -82,7 +82,8 @@ impl Nesting {
 pub(crate) struct Entered {
     definer: Definer,
     atomic: usize,
-    settings: Vec<(String, Option<String>)>,
+    /// For each SET clause: the setting's name, its value before, and the session's value then.
+    settings: Vec<(String, Option<String>, Option<String>)>,
     variables: Option<Arc<Variables>>,
     snapshots: Outer,
 }
@@ -134,7 +135,7 @@ impl Session {
             if old.as_ref() != Some(value) && !settings::Settings::is_obsolete(name, value) {
                 self.set_to(name, Some(value), true)?;
             }
-            settings.push((name.clone(), old));
+            settings.push((name.clone(), old, self.settings.session_value(name).cloned()));
         }
         let txn = self.txn.as_ref().ok_or_else(|| Error::internal("a routine runs in a transaction"))?;
         let entered = Entered {
@@ -158,8 +159,11 @@ impl Session {
         self.nesting.snapshots.leave(entered.snapshots, self.txn.as_mut().map(|txn| &mut *txn.kv));
         self.txn.iter().for_each(|txn| self.shared.set_snapshot(txn.kv.read_ts()));
         (self.nesting.atomic, self.nesting.variables) = (entered.atomic, entered.variables);
-        for (name, old) in entered.settings.into_iter().rev() {
-            if self.settings.get_opt(&name) != old {
+        for (name, old, of_session) in entered.settings.into_iter().rev() {
+            // A plain SET inside the routine outlives it.
+            if self.settings.get_opt(&name) != old
+                && self.settings.session_value(&name) == of_session.as_ref()
+            {
                 self.set_to(&name, old.as_deref(), true)?;
                 self.view();
             }
@@ -191,8 +195,12 @@ impl Session {
         self.as_block(|s| s.release(BLOCK))
     }
 
-    /// COMMIT, or else ROLLBACK; the next transaction begins.
-    pub(crate) fn finish_in_routine(&mut self, commit: bool) -> BoxFuture<'_, Result<(), Error>> {
+    /// COMMIT, or else ROLLBACK; the next transaction begins. With `chain` it has the same modes.
+    pub(crate) fn finish_in_routine(
+        &mut self,
+        commit: bool,
+        chain: bool,
+    ) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             if !self.nesting.may_commit() {
                 return Err(Error::new(
@@ -200,6 +208,7 @@ impl Session {
                     "invalid transaction termination",
                 ));
             }
+            let modes = if chain { self.current_modes() } else { Modes::default() };
             if commit {
                 self.commit().await?;
                 self.nesting.committed = true;
@@ -209,6 +218,7 @@ impl Session {
             self.current.arrived = self.db.now();
             self.current.window_end = None;
             self.db.settle().await?;
+            self.set_modes(modes)?;
             self.transaction();
             self.view();
             Ok(())

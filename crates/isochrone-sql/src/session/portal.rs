@@ -94,17 +94,17 @@ impl Session {
     /// Prepares one statement (Parse). Types: what the client said of its parameters.
     pub async fn parse(&mut self, sql: &str, param_types: &[Option<Type>]) -> Result<Arc<Prepared>, Error> {
         let mut pieces = script::statements(sql);
-        let (before, text) = match (pieces.next(), pieces.next()) {
-            (None, _) => ("", ""),
-            (Some(range), None) => (&sql[..range.start], &sql[range]),
+        let range = match (pieces.next(), pieces.next()) {
+            (None, _) => 0..0,
+            (Some(range), None) => range,
             _ => {
                 return Err(self
                     .fail_with(Error::syntax("cannot insert multiple commands into a prepared statement")));
             }
         };
-        self.prepare_alone(text, None, param_types)
+        self.prepare_alone(&sql[range.clone()], None, param_types)
             .await
-            .map_err(|e| shifted(e, before.chars().count() as u32))
+            .map_err(|e| script::locate(e, sql, range))
     }
 
     /// Prepares the text of one statement, or the tree that the server has `built` and printed as this text.
@@ -465,7 +465,7 @@ impl Session {
         let (mut tree_bytes, mut offset, mut counted) = (0, 0, 0);
         for range in script::statements(sql) {
             offset += sql[std::mem::replace(&mut counted, range.start)..range.start].chars().count() as u32;
-            let text = &sql[range];
+            let text = &sql[range.clone()];
             let cached = script::is_query(text)
                 && self.frontend.plans().get(text, &[], self.stamp(), self.settings.fingerprint()).is_some();
             // A long script does not keep the shapes of all its statements.
@@ -482,7 +482,7 @@ impl Session {
             if !cached {
                 let may_be_command = step.first && self.is_replication();
                 let (statement, account) =
-                    self.parse_counted(text, may_be_command).map_err(|e| shifted(e, offset))?;
+                    self.parse_counted(text, may_be_command).map_err(|e| script::locate(e, sql, range))?;
                 tree_bytes += account.held();
                 step.parsed = (step.first || tree_bytes <= SCRIPT_TREE_BYTES_MAX)
                     .then(|| (Arc::new(statement), account));

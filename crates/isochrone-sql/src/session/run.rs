@@ -402,14 +402,19 @@ impl Session {
                 "COMMIT AND CHAIN can only be used in transaction blocks",
             ));
         }
+        Ok(Some(self.current_modes()))
+    }
+
+    /// The modes that AND CHAIN passes on.
+    pub(super) fn current_modes(&self) -> Modes {
         let modes = self.block.characteristics(&self.settings);
-        Ok(Some(Modes {
+        Modes {
             isolation: Some(modes.isolation),
             uncommitted: modes.uncommitted,
             read_only: Some(modes.read_only),
             deferrable: Some(modes.deferrable),
             ..Modes::default()
-        }))
+        }
     }
 
     fn begin_chained(&mut self, modes: Option<Modes>) -> Result<(), Error> {

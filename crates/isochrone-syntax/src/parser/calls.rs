@@ -3,6 +3,7 @@
 use super::{Parser, Result};
 use crate::Span;
 use crate::ast::{Argument, Call, Expr, ExprKind, Frame, FrameBound, Literal, ObjectName, Over, Window};
+use crate::lexer::Kind;
 use crate::name::Name;
 use crate::spellings::{EXCLUSIONS, FRAME_UNITS, TRIM_SIDES};
 
@@ -86,7 +87,9 @@ impl Parser<'_> {
     /// A call without a window or a filter, as FROM and the keys of an index have it, if one comes next.
     pub(super) fn plain_call(&mut self) -> Result<Option<Expr>> {
         let start = self.index();
-        let is_called = self.key_at(self.name_tokens()) == "(" && self.category_at(0).is_some();
+        let can_be_called = self.is_function_ident()
+            || self.category_at(0).is_some() && (self.key_at(1) == "." || self.is_lenient());
+        let is_called = self.key_at(self.name_tokens()) == "(" && can_be_called;
         let kind = match self.special_call()? {
             Some(kind) => kind,
             None if is_called => {
@@ -103,7 +106,7 @@ impl Parser<'_> {
         let (start, word, span) = (self.index(), self.key(), self.peek().span());
         let is_called = self.key_at(1) == "(";
         let arguments: fn(&mut Self) -> Result<Vec<Expr>> = match word {
-            "current_schema" if is_called => return Ok(None),
+            "current_schema" if is_called || self.peek_at(1).kind == Kind::String => return Ok(None),
             "current_time" | "current_timestamp" | "localtime" | "localtimestamp"
                 if is_called && self.key_at(2) != ")" =>
             {
@@ -119,9 +122,10 @@ impl Parser<'_> {
             "collation" if self.eat("collation for") => {
                 return Ok(Some(special("pg_collation_for", span, vec![self.bracketed(Self::expr)?])));
             }
-            _ if !is_called => return Ok(None),
+            _ if !is_called && (word != "cast" || self.is_lenient()) => return Ok(None),
             "coalesce" | "greatest" | "least" | "grouping" => |p| p.list(Self::expr),
             "nullif" => |p| Ok(vec![p.expr()?, p.expr_after(",")?]),
+            "extract" if self.key_at(2) == "from" => |p| Err(p.unexpected()),
             "extract" => |p| Ok(vec![string(p.option_value()?), p.expr_after("from")?]),
             "position" => Self::position_arguments,
             "normalize" => Self::normalize_arguments,

@@ -10,7 +10,7 @@ use crate::ast::Unsupported;
 use crate::keywords::{self, Keyword};
 use crate::lexer::{Kind, Lexer, Token, unquote};
 use crate::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX};
-use crate::{Span, compile};
+use crate::{Span, compile, script};
 
 /// A position in the tokens of a text.
 pub struct Parser<'a> {
@@ -277,7 +277,7 @@ impl<'a> Parser<'a> {
     pub fn unexpected(&self) -> Error {
         let token = self.token(self.at.max(self.mismatch));
         let message = match token.kind {
-            Kind::End => "syntax error at end of input".to_owned(),
+            Kind::End => script::AT_END.to_owned(),
             Kind::Invalid(fault) => format!("{} at or near \"{}\"", fault.message(), token.text),
             _ => format!("syntax error at or near \"{}\"", token.text),
         };

@@ -22,6 +22,13 @@ enum Place {
     LenientDefault,
 }
 
+impl Place {
+    /// The place of a right operand. A word that binds tighter than the operator before it is no column's name.
+    fn inner(self) -> Place {
+        if self == Place::SelectItem { Place::Anywhere } else { self }
+    }
+}
+
 impl Parser<'_> {
     /// An expression.
     pub fn expr(&mut self) -> Result<Expr> {
@@ -73,7 +80,7 @@ impl Parser<'_> {
     }
 
     fn right_operand(&mut self, level: Precedence, place: Place) -> Result<Box<Expr>> {
-        self.expr_above(level, place).map(Box::new)
+        self.expr_above(level, place.inner()).map(Box::new)
     }
 
     /// An operand with the operators in front of it.
@@ -160,7 +167,7 @@ impl Parser<'_> {
                     (ExprKind::Or(items), Precedence::Or) | (ExprKind::And(items), Precedence::And) => items,
                     (kind, _) => vec![Expr { kind, span: left.span }],
                 };
-                items.push(self.expr_above(level, place)?);
+                items.push(self.expr_above(level, place.inner())?);
                 if level == Precedence::Or { ExprKind::Or(items) } else { ExprKind::And(items) }
             }
             Precedence::Is => self.test(Box::new(left), place)?,

@@ -107,7 +107,7 @@ impl Parser<'_> {
             })?
         } else if !is_table && let Some(call) = self.plain_call()? {
             vec![TableFunction { call, columns: Vec::new() }]
-        } else if lateral {
+        } else if lateral || self.is_function_ident() && !self.is_ident() && !self.is_lenient() {
             return Err(self.function_name().err().unwrap_or_else(|| self.unexpected()));
         } else {
             return Ok(Source::Table(self.relation()?, None));

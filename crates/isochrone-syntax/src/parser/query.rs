@@ -127,7 +127,7 @@ impl Parser<'_> {
         if self.eat_any(&["distinct", "all"]) == Some("distinct") {
             select.distinct = Some(self.after("on", |p| p.bracketed_list(Self::expr))?.unwrap_or_default());
         }
-        if select.distinct.is_some() || !self.ends_select_list(0) {
+        if select.distinct.is_some() || !self.ends_select_list(0) && !self.is_as_of() {
             select.items = self.list(Self::select_item)?;
         }
         if self.eat("into") {

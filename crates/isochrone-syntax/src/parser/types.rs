@@ -66,7 +66,20 @@ impl Parser<'_> {
     }
 
     fn modifiers(&mut self) -> Result<Vec<String>> {
-        if self.key() == "(" { self.bracketed_list(Self::option_value) } else { Ok(Vec::new()) }
+        if self.key() == "(" { self.bracketed_list(Self::modifier) } else { Ok(Vec::new()) }
+    }
+
+    /// The grammar takes any expression, but only a constant or a word has a meaning.
+    fn modifier(&mut self) -> Result<String> {
+        if matches!(self.key_at(1 + usize::from(matches!(self.key(), "+" | "-"))), "," | ")") {
+            return self.option_value();
+        }
+        let expr = self.expr()?;
+        match expr.kind {
+            _ if !matches!(self.key(), "," | ")") => Err(self.unexpected()),
+            ExprKind::Literal(Literal::Number(text) | Literal::String(text)) => Ok(text),
+            _ => Err(self.error_at("type modifiers must be simple constants or identifiers", expr.span)),
+        }
     }
 
     /// An optional length or precision.
@@ -149,7 +162,12 @@ impl Parser<'_> {
                 true
             }
             ("interval", _) if self.is_lenient() && self.peek_at(1).kind == Kind::Number => true,
-            _ => self.peek_at(after).kind == Kind::String,
+            _ if self.peek_at(after).kind != Kind::String => false,
+            // No modifier begins like this, so it is a call.
+            _ => !matches!(
+                (self.key_at(name_tokens), self.key_at(name_tokens + 1)),
+                ("(", ")" | "*" | "distinct")
+            ),
         }
     }
 

@@ -81,7 +81,7 @@ fn bad_texts_are_refused_in_linear_time() {
         "select |(|",
         "select |+-|",
         "select |/*|",
-        "select |$a|",
+        "select $b$|$a|",
         "select |a.|",
         "select |cast(|",
         "select |u&'' |",

@@ -3,6 +3,7 @@
 select * from t as of system time '-1s' where a;
 select * from t x join u on a as of system time follower_read_timestamp() order by 1;
 select (select 1 from t as of system time with_max_staleness('1s')) as of system time 1.0001;
+select limit 1 as of system time '-1s';
 begin as of system time now() - interval '1s', read only;
 set transaction as of system time '-1s'::interval;
 set isochrone.read_freshness = bounded('5s');

@@ -251,7 +251,9 @@ fn concat_ws(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 
 /// A name as it must be written in a statement.
 fn quote_identifier(s: &str, c: &Ctx<'_>) -> Result<Datum> {
-    let mut plain = s.starts_with(|c: char| !c.is_ascii_digit()) && RESERVED.binary_search(&s).is_err();
+    let mut plain = !c.settings.quote_all_identifiers
+        && s.starts_with(|c: char| !c.is_ascii_digit())
+        && RESERVED.binary_search(&s).is_err();
     for piece in pieces(s) {
         c.settings.interrupt.check()?;
         plain &= piece.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_');

@@ -263,7 +263,7 @@ const PREVIOUS_POSTGRESQL_VERSIONS: &[Setting] = &[
     .only(&["safe_encoding", "on"]),
     boolean("escape_string_warning", "on", "Whether escapes in plain strings draw a warning.").no_effect(),
     boolean("lo_compat_privileges", "off", "Whether large objects are open to all roles.").no_effect(),
-    boolean("quote_all_identifiers", "off", "Whether printed SQL quotes every name.").only(&["off"]),
+    boolean("quote_all_identifiers", "off", "Whether quote_ident and format quote every name."),
     boolean("standard_conforming_strings", "on", "Whether a backslash in a plain string stands for itself.")
         .reported()
         .only(&["on"]),

@@ -65,9 +65,8 @@ impl Compiler<'_> {
             }
             "GET" => return self.diagnostics(),
             "COMMIT" | "ROLLBACK" => {
-                // A routine cannot set the modes of its transactions, so a chained one is like any other.
-                self.t.eat_any(&["and chain", "and no chain"]);
-                Op::Finish(word == "COMMIT")
+                let chain = self.t.eat_any(&["and chain", "and no chain"]) == Some("and chain");
+                Op::Finish { commit: word == "COMMIT", chain }
             }
             "OPEN" => {
                 let slot = self.variable()?;
@@ -185,7 +184,11 @@ impl Compiler<'_> {
             false => vec!["row_count", "pg_context"],
         };
         loop {
-            let target = self.target()?;
+            let (span, target) = (self.t.peek().span(), self.target()?);
+            let slot = &self.program.slots[target.slot];
+            if self.is_new && target.path.is_empty() && slot.ty.is_row() {
+                return Err(self.t.error_at(format!("\"{}\" is not a scalar variable", slot.name), span));
+            }
             self.t.expect_any(&["=", ":="])?;
             let item = self.t.expect_any(&items)?;
             self.emit(Op::Diagnostics(target, item, self.caught.filter(|_| stacked)));
@@ -199,7 +202,7 @@ impl Compiler<'_> {
     pub(super) fn bound_cursor(&mut self, slot: usize) -> Result<Query, Error> {
         let Some((_, arguments)) = &self.program.slots[slot].cursor else { return Err(self.t.unexpected()) };
         let (mut left, mut before) = (arguments.clone(), "(");
-        while !left.is_empty() {
+        for by_position in left.clone() {
             self.t.expect(std::mem::replace(&mut before, ","))?;
             let mut at = 0;
             if self.t.is_at(1, ":=") {
@@ -209,6 +212,14 @@ impl Compiler<'_> {
                     .position(|s| self.program.slots[*s].name == name)
                     .ok_or_else(|| self.t.unexpected())?;
                 self.t.advance();
+            } else if let Some(place) = left.iter().position(|slot| *slot == by_position) {
+                at = place;
+            } else if self.is_new {
+                let message = format!(
+                    "value for parameter \"{}\" specified more than once",
+                    self.program.slots[by_position].name
+                );
+                return Err(self.t.error_at(message, self.t.peek().span()));
             }
             let value = self.expression(&[","])?;
             self.emit(Op::Assign(left.remove(at).into(), Some(value)));
