@@ -178,12 +178,17 @@ pub fn encode_sequence(s: &SequenceDescriptor) -> Vec<u8> {
             put_u64(&mut out, u64::from(column));
         }
     }
-    // Since cluster version [`isochrone_base::version::CATALOG`].
-    if s.cycle || s.counter != s.oid {
+    // Each part needs those before it. The first two came with cluster version 2, and the last with 3.
+    let has_details = s.is_unlogged || s.ty != s.implied_type();
+    if s.cycle || s.counter != s.oid || has_details {
         out.push(s.cycle.into());
     }
-    if s.counter != s.oid {
+    if s.counter != s.oid || has_details {
         put_u64(&mut out, s.counter.into());
+    }
+    if has_details {
+        put_type(&mut out, s.ty);
+        records::put_flags(&mut out, [s.is_unlogged]);
     }
     out
 }
@@ -364,12 +369,18 @@ fn get_sequence(r: &mut Reader) -> Result<SequenceDescriptor, DecodeError> {
             _ => return Err(DecodeError::Invalid("option")),
         },
         cycle: false,
+        ty: Type::Int8,
+        is_unlogged: false,
         counter: 0,
     };
     if r.remaining() > 0 {
         sequence.cycle = r.u8()? == 1;
     }
     sequence.counter = if r.remaining() > 0 { r.u32()? } else { sequence.oid };
+    (sequence.ty, [sequence.is_unlogged]) = match r.remaining() {
+        0 => (sequence.implied_type(), [false]),
+        _ => (get_type(r)?, records::get_flags(r)?),
+    };
     Ok(sequence)
 }
 
@@ -437,6 +448,7 @@ mod tests {
                     hidden: false,
                     generated: crate::descriptor::Generated::Never,
                     collation: None,
+                    tuning: Default::default(),
                     comment: None,
                 },
                 ColumnDescriptor {
@@ -450,6 +462,7 @@ mod tests {
                     hidden: true,
                     generated: crate::descriptor::Generated::Never,
                     collation: None,
+                    tuning: Default::default(),
                     comment: None,
                 },
             ],
@@ -497,11 +510,21 @@ mod tests {
             min: i64::MIN,
             max: -1,
             cycle: false,
+            ty: Type::Int8,
+            is_unlogged: false,
             counter: 0,
             cache: 64,
             owned_by: Some((16384, 1)),
         };
         assert_eq!(decode(encode_sequence(&s).into()).unwrap(), Descriptor::Sequence(s.clone()));
+        let typed =
+            SequenceDescriptor { counter: 9, min: -9, ty: Type::Int2, is_unlogged: true, ..s.clone() };
+        assert_eq!(decode(encode_sequence(&typed).into()).unwrap(), Descriptor::Sequence(typed));
+        let mut tuned = table();
+        (tuned.primary.clustered, tuned.indexes[0].statistics) = (true, [(0, 0)].into());
+        tuned.columns[0].tuning.statistics = Some(0);
+        (tuned.columns[1].tuning.storage, tuned.columns[1].tuning.compression) = (Some(b'e'), Some(b'l'));
+        assert_eq!(decode(encode_table(&tuned).into()).unwrap(), Descriptor::Table(tuned));
         let s = SequenceDescriptor { cycle: true, ..s };
         assert_eq!(decode(encode_sequence(&s).into()).unwrap(), Descriptor::Sequence(s));
         for name in [Some("app".to_string()), None] {

@@ -26,6 +26,8 @@ pub use view::{SourceColumn, ViewDescriptor, ViewSource};
 /// Name of the hidden row id of tables without a primary key. The column has a DEFAULT as others have:
 /// `nextval('..')` of a sequence that the table owns.
 pub const ROW_ID: &str = "_rowid";
+/// The column id of a row id, above those of all visible columns. Before cluster version 3 it took the next one.
+pub const ROW_ID_COLUMN: u32 = i16::MAX as u32;
 
 /// A column. `id` is its place in row encodings and is never reused.
 #[derive(Clone, PartialEq, Debug)]
@@ -52,6 +54,21 @@ pub struct ColumnDescriptor {
     pub collation: Option<String>,
     /// COMMENT ON COLUMN.
     pub comment: Option<String>,
+    /// See [`ColumnTuning`].
+    pub tuning: ColumnTuning,
+}
+
+/// What tunes a column in PostgreSQL. It is only kept and shown.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct ColumnTuning {
+    /// SET STATISTICS.
+    pub statistics: Option<u32>,
+    /// SET STORAGE, as `attstorage` writes it.
+    pub storage: Option<u8>,
+    /// COMPRESSION, as `attcompression` writes it.
+    pub compression: Option<u8>,
+    /// Parameters such as `n_distinct`.
+    pub parameters: Vec<(String, String)>,
 }
 
 /// How a column gets its values by itself.
@@ -81,6 +98,7 @@ impl ColumnDescriptor {
             hidden: false,
             generated: Generated::Never,
             collation: None,
+            tuning: Default::default(),
             comment: None,
         }
     }
@@ -147,6 +165,10 @@ pub struct IndexDescriptor {
     pub primary: bool,
     /// Storage parameters, which are only kept and shown.
     pub parameters: Vec<(String, String)>,
+    /// CLUSTER ON, which is only kept and shown.
+    pub clustered: bool,
+    /// SET STATISTICS by the position of the key, likewise.
+    pub statistics: BTreeMap<usize, u32>,
     /// PARTITION BY.
     pub partitions: Partitions,
     /// COMMENT ON INDEX.
@@ -471,4 +493,19 @@ pub struct SequenceDescriptor {
     pub cache: u32,
     /// Table oid and column id it belongs to, if it goes with them.
     pub owned_by: Option<(u32, u32)>,
+    /// The integer type that limits its bounds.
+    pub ty: Type,
+    /// UNLOGGED, which is only kept and shown.
+    pub is_unlogged: bool,
+}
+
+impl SequenceDescriptor {
+    /// Its type where none is stored: the one that holds both bounds and ends at one of them.
+    pub fn implied_type(&self) -> Type {
+        match self.max.max(-1 - self.min) {
+            m if m == i64::from(i16::MAX) => Type::Int2,
+            m if m == i64::from(i32::MAX) => Type::Int4,
+            _ => Type::Int8,
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::IDENTIFIER_BYTES_MAX;
 use isochrone_syntax::name::Name;
 use isochrone_types::catalog::Label;
 use isochrone_types::{Error, SqlState, Type};
@@ -69,8 +70,27 @@ impl Names {
         let schemas = name.schema.as_deref().map_or_else(|| self.schemas(true), |s| vec![s]);
         schemas.into_iter().find_map(|s| {
             let named = |name| self.type_in(s, name).filter(|ty| self.admits(s, ty.oid()));
-            named(&name.name).or_else(|| named(name.name.strip_prefix('_')?)?.array_of())
+            let elements = std::iter::successors(name.name.strip_prefix('_'), |rest| rest.strip_prefix('_'));
+            let array =
+                |element| named(element).filter(|_| self.array_name(s, element) == name.name)?.array_of();
+            named(&name.name).or_else(|| elements.take(IDENTIFIER_BYTES_MAX).find_map(array))
         })
+    }
+
+    /// The name of the array of a type: its own after as many underscores as make it unique in the schema.
+    pub fn array_name(&self, schema: &str, element: &str) -> String {
+        let stem = element.trim_start_matches('_');
+        let name = |underscores| "_".repeat(underscores) + stem;
+        let is_taken = |underscores: &usize| self.type_in(schema, &name(*underscores)).is_some();
+        let (own, mut given) = (element.len() - stem.len(), 0);
+        // Types with fewer underscores choose first.
+        for underscores in (0..own).filter(is_taken).chain([own]) {
+            given = given.max(underscores) + 1;
+            while is_taken(&given) {
+                given += 1;
+            }
+        }
+        name(given)
     }
 
     /// The type of this name in a schema, arrays aside.
@@ -128,7 +148,7 @@ impl Names {
         let Some((schema, name)) = self.type_place(ty) else {
             return (crate::names::SYSTEM, ty.name().to_owned());
         };
-        (schema, format!("{}{name}", ty.element().map_or("", |_| "_")))
+        (schema, if ty.element().is_some() { self.array_name(schema, name) } else { name.to_owned() })
     }
 
     /// The name of the schema with this oid.

@@ -34,8 +34,6 @@ use crate::{
 enum Pass {
     Drop,
     Type,
-    /// Drops the columns whose values a USING has read. What depended on them went in the first pass.
-    LateDrop,
     Column,
     ColumnOption,
     Key,
@@ -68,12 +66,18 @@ fn pass(table: &TableDescriptor, action: &RelationAction) -> Pass {
     }
 }
 
-/// The actions in the order in which they run, and the columns that some USING reads besides its own.
+struct Schedule<'a> {
+    /// The actions in the order in which they run.
+    steps: Vec<(Pass, &'a RelationAction)>,
+    /// The columns that some USING reads besides its own. A dropped one keeps its values until then.
+    read: BTreeSet<String>,
+}
+
 fn schedule<'a>(
     ctx: &DdlContext<'_>,
     table: &Arc<TableDescriptor>,
     actions: &'a [RelationAction],
-) -> Result<(Vec<(Pass, &'a RelationAction)>, BTreeSet<String>), Error> {
+) -> Result<Schedule<'a>, Error> {
     let (mut steps, mut read, mut retyped) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for action in actions {
         let mut when = pass(table, action);
@@ -96,11 +100,8 @@ fn schedule<'a>(
         }
         steps.push((when, action));
     }
-    let is_late =
-        |action: &&_| matches!(action, RelationAction::DropColumn { name, .. } if read.contains(name));
-    steps.extend(actions.iter().filter(is_late).map(|action| (Pass::LateDrop, action)));
     steps.sort_by_key(|(when, _)| *when);
-    Ok((steps, read))
+    Ok(Schedule { steps, read })
 }
 
 /// The lock that PostgreSQL takes for an action. A new owner needs none here.
@@ -134,16 +135,20 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, oid: u32, actions: &[RelationA
             ctx.state.deferred.refuse("ALTER TABLE", &table, false)?;
         }
     }
-    let (steps, read) = schedule(ctx, &ctx.table(oid)?, actions)?;
-    for (when, action) in steps {
+    let (Schedule { steps, read }, mut detached) = (schedule(ctx, &ctx.table(oid)?, actions)?, Vec::new());
+    for (n, (_, action)) in steps.iter().enumerate() {
         ctx.check_hold()?;
         let table = ctx.table(oid)?;
         before_alter(ctx, &table, action).await?;
         match action {
-            RelationAction::DropColumn { name, cascade, .. } if when == Pass::Drop && read.contains(name) => {
-                column::detach(ctx, &table, name, *cascade).await?
+            RelationAction::DropColumn { name, cascade, .. } if column::column_at(&table, name).is_ok() => {
+                detached.extend(column::detach(ctx, &table, name, *cascade).await?)
             }
             _ => apply(ctx, &table, action).await?,
+        }
+        let types_are_done = steps.get(n + 1).is_none_or(|(next, _)| *next > Pass::Type);
+        for name in detached.extract_if(.., |name| types_are_done || !read.contains(name)) {
+            column::erase(ctx, oid, &name)?;
         }
     }
     Ok(())

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, ROW_ID_COLUMN, TableDescriptor};
 use isochrone_catalog::publication::Identity;
 use isochrone_catalog::{collations, stored};
 use isochrone_plan::bind::formula::{Formula, Yields};
@@ -84,6 +84,7 @@ pub(crate) async fn add(
     // The row id stays last, so that positions of visible columns match what clients count.
     let at = next.columns.iter().position(|c| c.hidden).unwrap_or(next.columns.len());
     check_columns(at + 1)?;
+    next.next_column_id += u32::from(next.next_column_id == ROW_ID_COLUMN);
     next.columns.insert(at, ColumnDescriptor { id: next.next_column_id, ..column });
     next.next_column_id += 1;
     for (column, options) in &parts.sequences {
@@ -139,30 +140,31 @@ pub(crate) async fn remove(
     if let Err(e) = column_at(table, name) {
         return ctx.skip_if(if_exists, e);
     }
-    detach(ctx, table, name, cascade).await?;
-    erase(ctx, table.oid, name)
+    detach(ctx, table, name, cascade).await?.iter().try_for_each(|name| erase(ctx, table.oid, name))
 }
 
-/// Drops all that depends on a column, but leaves its values.
+/// Drops what depends on a column, but no values. Gives the columns that are left to [`erase`]: those that
+/// are generated from it, and itself.
 pub(crate) async fn detach(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
     name: &str,
     cascade: bool,
-) -> Result<(), Error> {
+) -> Result<Vec<String>, Error> {
     let at = column_at(table, name)?;
     let of = drop::described(ctx, table.oid);
-    for other in generated_from(ctx, table, at)? {
+    let mut going = generated_from(ctx, table, at)?;
+    for other in &going {
         drop::depended_on(
             ctx,
             &format!("column {name} of {of}"),
             &format!("column {other} of {of}"),
             cascade,
         )?;
-        detach_one(ctx, table.oid, &other, cascade).await?;
-        erase(ctx, table.oid, &other)?;
+        detach_one(ctx, table.oid, other, cascade).await?;
     }
-    detach_one(ctx, table.oid, name, cascade).await
+    going.push(name.to_owned());
+    detach_one(ctx, table.oid, name, cascade).await.map(|()| going)
 }
 
 async fn detach_one(ctx: &mut DdlContext<'_>, oid: u32, name: &str, cascade: bool) -> Result<(), Error> {
@@ -201,7 +203,7 @@ async fn detach_one(ctx: &mut DdlContext<'_>, oid: u32, name: &str, cascade: boo
 }
 
 /// What rows still store under the column's id is never read: ids are not used again.
-fn erase(ctx: &mut DdlContext<'_>, oid: u32, name: &str) -> Result<(), Error> {
+pub(crate) fn erase(ctx: &mut DdlContext<'_>, oid: u32, name: &str) -> Result<(), Error> {
     let mut next = TableDescriptor::clone(&*ctx.table(oid)?);
     next.columns.remove(column_at(&next, name)?);
     ctx.put_table(next)
@@ -291,10 +293,12 @@ pub(crate) async fn alter(
             ctx.put_table(next)?;
             return drop::drop_relations(ctx, &owned, false).await;
         }
-        ColumnAction::Statistics(target) => return tuning::statistics(*target).map(|_| ()),
-        ColumnAction::Storage(name) => return tuning::storage(name).map(|_| ()),
-        ColumnAction::Compression(name) => return tuning::compression(name).map(|_| ()),
-        ColumnAction::Parameters(change) => return parameters::change("column", change, &mut Vec::new()),
+        ColumnAction::Statistics(target) => column.tuning.statistics = tuning::statistics(*target)?,
+        ColumnAction::Storage(name) => column.tuning.storage = tuning::storage(name, column.ty)?,
+        ColumnAction::Compression(name) => column.tuning.compression = tuning::compression(name, column.ty)?,
+        ColumnAction::Parameters(change) => {
+            parameters::change("column", change, &mut column.tuning.parameters)?
+        }
         ColumnAction::Unsupported(action) => return Err(action.error()),
     }
     ctx.put_table(next)
@@ -359,6 +363,7 @@ async fn set_type(
     next.columns[at].declare(declared, &ctx.names())?;
     next.columns[at].collation =
         new.collation.as_ref().map_or(Ok(None), |name| collations::declared(&name.name, to))?;
+    (next.columns[at].tuning.storage, next.columns[at].tuning.compression) = (None, None);
     index_keys::retype(ctx, &mut next)?;
     settle_generated(ctx, &mut next, at..at + 1)?;
     check_expressions(ctx, &mut next)?;

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::limits::COLUMNS_MAX;
-use isochrone_base::version::CATALOG;
+use isochrone_base::version::{CATALOG, GUARDS};
 use isochrone_catalog::descriptor::{
-    CheckDescriptor, ColumnDescriptor, Generated, IndexDescriptor, IndexState, ROW_ID, SequenceDescriptor,
-    TableDescriptor,
+    CheckDescriptor, ColumnDescriptor, Generated, IndexDescriptor, IndexState, ROW_ID, ROW_ID_COLUMN,
+    SequenceDescriptor, TableDescriptor,
 };
 use isochrone_catalog::temporary::is_temporary;
 use isochrone_catalog::{Names, collations, store, stored};
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::Notice;
+use isochrone_pgwire::face::{Notice, OutputColumn};
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::bind::types::resolve_declared;
 use isochrone_plan::bind::{check_stored, fix_literals};
@@ -195,7 +195,9 @@ impl Parts {
         if let Some(collation) = &def.collation {
             column.collation = collations::declared(&collation.name, column.ty)?;
         }
-        def.compression.as_deref().map(tuning::compression).transpose()?;
+        if let Some(method) = &def.compression {
+            column.tuning.compression = tuning::compression(method, column.ty)?;
+        }
         for constraint in &def.constraints {
             self.column_constraint(&mut column, constraint)?;
         }
@@ -377,8 +379,9 @@ pub(crate) fn constraint_name(
 /// Adds the hidden row id and its sequence, and makes it the primary key.
 pub(crate) async fn add_row_id(ctx: &mut DdlContext<'_>, table: &mut TableDescriptor) -> Result<(), Error> {
     let name = ctx.catalog().free_name(&table.schema, &made_name(&table.name, ROW_ID, "seq"), &[]);
-    let id = table.next_column_id;
-    table.next_column_id += 1;
+    let is_apart = ctx.store().has_version(GUARDS) && table.next_column_id < ROW_ID_COLUMN;
+    let id = if is_apart { ROW_ID_COLUMN } else { table.next_column_id };
+    table.next_column_id += u32::from(!is_apart);
     let oid = store::new_oid(ctx.store()).await?;
     ctx.put_sequence(SequenceDescriptor {
         oid,
@@ -390,6 +393,8 @@ pub(crate) async fn add_row_id(ctx: &mut DdlContext<'_>, table: &mut TableDescri
         min: 1,
         max: i64::MAX,
         cycle: false,
+        ty: Type::Int8,
+        is_unlogged: false,
         cache: ROW_ID_BLOCK,
         owned_by: Some((table.oid, id)),
     })?;
@@ -418,6 +423,9 @@ pub(crate) async fn add_owned_sequence(
     column: &str,
     options: &SequenceChange,
 ) -> Result<(), Error> {
+    if options.ty.is_some() {
+        return Err(Error::syntax("the sequence of a column has the column's type"));
+    }
     let name = match &options.name {
         Some(name) if name.schema.as_ref().is_some_and(|s| *s != table.schema) => {
             return Err(Error::new(
@@ -502,6 +510,10 @@ fn refuse(create: &CreateTable) -> Result<(), Error> {
         (!create.inherits.is_empty(), "INHERITS"),
         (matches!(create.partition_by, Some(PartitionBy::Key { .. })), "a partitioned table"),
         (create.partition_of.is_some(), "a partitioned table"),
+        (
+            create.partition_by.is_some() && create.relation.persistence == Persistence::Temporary,
+            "TEMPORARY with partitions",
+        ),
         (create.of_type.is_some(), "a typed table"),
     ];
     if let Some((_, what)) = checks.iter().find(|(is, _)| *is) {
@@ -683,7 +695,7 @@ fn add_key(ctx: &DdlContext<'_>, table: &mut TableDescriptor, key: WantedKey) ->
 pub fn create_as<'a>(
     ctx: &'a mut DdlContext<'_>,
     create: &'a CreateTableAs,
-    columns: Vec<(String, Type)>,
+    columns: Vec<OutputColumn>,
 ) -> BoxFuture<'a, Result<Option<TableDescriptor>, Error>> {
     Box::pin(async move {
         let (name, given) = (begin(ctx, &create.relation, &create.storage).await?, &create.columns);
@@ -691,13 +703,17 @@ pub fn create_as<'a>(
             return Err(Error::syntax("too many column names were specified"));
         }
         let mut parts = Parts::default();
-        for (i, (name, ty)) in columns.into_iter().enumerate() {
+        for (i, OutputColumn { name, ty, table_oid, attnum }) in columns.into_iter().enumerate() {
             let name = given.get(i).map_or(name, String::clone);
             if parts.columns.iter().any(|c| c.name == name) {
                 return Err(duplicate_column(&name));
             }
             let ty = if ty == Type::Unknown { Type::Text } else { ty };
-            parts.columns.push(ColumnDescriptor::new(0, name, ty));
+            let mut column = ColumnDescriptor::new(0, name, ty);
+            column.declare(ty, &ctx.names())?;
+            column.collation =
+                ctx.table(table_oid).ok().and_then(|source| source.column(attnum as u32)?.collation.clone());
+            parts.columns.push(column);
         }
         finish(ctx, &create.relation, &create.storage, name, parts).await
     })

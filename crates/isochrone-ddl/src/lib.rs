@@ -5,6 +5,7 @@
 //! What cannot roll back (new ids, rows written in bulk under an id nobody can see yet) is put on the list of things
 //! to undo.
 //!
+//! * `dispatch` hands each statement of [`isochrone_syntax::ast::Ddl`] to its module
 //! * `create_table` CREATE TABLE; `alter` ALTER TABLE; `drop` DROP and TRUNCATE; `schema` schemas and extensions;
 //!   `database`; `sequence`; `index` CREATE INDEX
 //! * `column` ALTER TABLE on columns; `foreign_key`; `index_keys` what an index is on; `comment`
@@ -61,7 +62,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::Timestamp;
-use isochrone_base::version::{CATALOG, TIME_PRECISION};
+use isochrone_base::version::{CATALOG, GUARDS, TIME_PRECISION};
 use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::{
     ExtensionDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
@@ -307,6 +308,9 @@ impl DdlContext<'_> {
         if !self.store().has_version(CATALOG) {
             parameters::forget(&mut table);
         }
+        if !self.store().has_version(GUARDS) {
+            tuning::forget(&mut table);
+        }
         if codec::has_records(&table) {
             schema::check_version(self, "this definition of a table")?;
         }
@@ -329,7 +333,11 @@ impl DdlContext<'_> {
     }
 
     /// Writes a sequence's descriptor (DDL2).
-    pub fn put_sequence(&mut self, sequence: SequenceDescriptor) -> Result<(), Error> {
+    pub fn put_sequence(&mut self, mut sequence: SequenceDescriptor) -> Result<(), Error> {
+        if !self.store().has_version(GUARDS) {
+            (sequence.ty, sequence.is_unlogged) = (sequence.implied_type(), false);
+        }
+        sequence.is_unlogged &= !is_temporary(&sequence.schema);
         if sequence.cycle {
             schema::check_version(self, "a sequence with CYCLE")?;
         }

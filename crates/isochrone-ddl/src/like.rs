@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{
-    ColumnDescriptor, Generated, IndexDescriptor, IndexState, TableDescriptor,
+    ColumnDescriptor, ColumnTuning, Generated, IndexDescriptor, IndexState, TableDescriptor,
 };
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::stored;
@@ -62,6 +62,11 @@ impl Like {
             }
             let mut new =
                 ColumnDescriptor { missing: None, comment: self.comment(&old.comment), ..old.clone() };
+            new.tuning = ColumnTuning {
+                storage: old.tuning.storage.filter(|_| self.includes(LikeOption::Storage)),
+                compression: old.tuning.compression.filter(|_| self.includes(LikeOption::Compression)),
+                ..ColumnTuning::default()
+            };
             let option = match old.generated {
                 Generated::Never => LikeOption::Defaults,
                 Generated::Stored => LikeOption::Generated,
@@ -99,6 +104,8 @@ impl Like {
             let mut new = IndexDescriptor {
                 comment: self.comment(&old.comment),
                 partitions: Default::default(),
+                clustered: false,
+                statistics: Default::default(),
                 ..old.clone()
             };
             for id in new.columns.iter_mut().map(|c| &mut c.0).chain(&mut new.include) {

@@ -69,7 +69,7 @@ async fn alter_index(
             ctx.put_table(next)
         }
         RelationAction::KeyStatistics { column, target } => {
-            tuning::key_statistics(ctx, oid, id, *column, *target)
+            tuning::key_statistics(ctx, oid, id, *column, *target).await
         }
         RelationAction::AlterColumn(..) | RelationAction::RenameColumn(..) => {
             Err(Error::unsupported("changing the column of an index by its name"))

@@ -85,6 +85,8 @@ pub(crate) fn descriptor(
         cycle,
         cache,
         owned_by: None,
+        ty,
+        is_unlogged: options.logged == Some(false),
     })
 }
 
@@ -196,6 +198,30 @@ impl SequenceChange {
     }
 }
 
+/// Applies AS, MINVALUE and MAXVALUE. Bounds that were those of the old type become those of the new one.
+fn set_bounds(sequence: &mut SequenceDescriptor, change: &SequenceChange) -> Result<(), Error> {
+    let (ty, is_ascending) = (change.ty.unwrap_or(sequence.ty), sequence.increment > 0);
+    let ((old_low, old_high), (low, high)) = (limits(sequence.ty)?, limits(ty)?);
+    let min = match change.min {
+        Some(min) => min.unwrap_or(if is_ascending { 1 } else { low }),
+        None if sequence.min == old_low => low,
+        None => sequence.min,
+    };
+    let max = match change.max {
+        Some(max) => max.unwrap_or(if is_ascending { high } else { -1 }),
+        None if sequence.max == old_high => high,
+        None => sequence.max,
+    };
+    if min < low || max > high {
+        return Err(Error::invalid_parameter(format!(
+            "the bounds of the sequence are out of range for type {ty}"
+        ))
+        .with_hint("Change its type too, as with AS bigint."));
+    }
+    (sequence.ty, sequence.min, sequence.max) = (ty, min, max);
+    Ok(())
+}
+
 /// ALTER SEQUENCE.
 pub(crate) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceChange) -> Result<(), Error> {
     let Some(old) = ctx.catalog().sequence_by_oid(oid).cloned() else {
@@ -206,30 +232,8 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceC
     if new.increment == 0 {
         return Err(Error::invalid_parameter("INCREMENT must not be zero"));
     }
-    let up = new.increment > 0;
-    if let Some(ty) = change.ty {
-        // Bounds that were those of the old type become those of the new one.
-        let (low, high) = limits(ty)?;
-        let of_a_type = |bound: i64| {
-            [Type::Int2, Type::Int4, Type::Int8]
-                .into_iter()
-                .filter_map(|t| limits(t).ok())
-                .any(|l| l.0 == bound || l.1 == bound)
-        };
-        new.max = if up && of_a_type(old.max) { high } else { old.max };
-        new.min = if !up && of_a_type(old.min) { low } else { old.min };
-        if new.min < low || new.max > high {
-            return Err(Error::invalid_parameter(format!(
-                "the bounds of the sequence are out of range for type {ty}"
-            )));
-        }
-    }
-    if let Some(min) = change.min {
-        new.min = min.unwrap_or(if up { 1 } else { i64::MIN });
-    }
-    if let Some(max) = change.max {
-        new.max = max.unwrap_or(if up { i64::MAX } else { -1 });
-    }
+    set_bounds(&mut new, change)?;
+    new.is_unlogged = change.logged.map_or(old.is_unlogged, |logged| !logged);
     new.start = change.start.unwrap_or(old.start);
     if new.min > new.max || !(new.min..=new.max).contains(&new.start) {
         let (start, min, max) = (new.start, new.min, new.max);

@@ -1,7 +1,9 @@
-//! Clauses that tune PostgreSQL's heap and statistics. They are checked as it would, and tune nothing here.
+//! Clauses that tune PostgreSQL's heap and statistics. They tune nothing here, and are kept so that dumps
+//! and schema tools find them.
 
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_types::{Error, SqlState};
+use isochrone_catalog::locks::Mode;
+use isochrone_types::{Error, SqlState, Type};
 
 use crate::DdlContext;
 
@@ -35,52 +37,69 @@ pub(crate) fn statistics(target: i32) -> Result<Option<u32>, Error> {
     Ok(target.min(STATISTICS_MAX).try_into().ok())
 }
 
-/// A kind of storage as `attstorage` writes it.
-pub(crate) fn storage(name: &str) -> Result<u8, Error> {
-    match name.to_ascii_lowercase().as_str() {
-        "plain" => Ok(b'p'),
-        "external" => Ok(b'e'),
-        "extended" => Ok(b'x'),
-        "main" => Ok(b'm'),
-        "default" => Ok(0),
-        _ => Err(Error::invalid_parameter(format!("invalid storage type \"{name}\""))),
+/// The letter of a way to store long values. The default has none, and neither has a type of fixed length.
+fn letter(known: &[(&str, u8)], what: &str, name: &str, ty: Type) -> Result<Option<u8>, Error> {
+    match known.iter().find(|(word, _)| word.eq_ignore_ascii_case(name)) {
+        None if name != "default" => Err(Error::invalid_parameter(format!("invalid {what} \"{name}\""))),
+        found => Ok(found.filter(|_| ty.typlen() == -1).map(|(_, letter)| *letter)),
     }
 }
 
-/// A method of compression as `attcompression` writes it.
-pub(crate) fn compression(name: &str) -> Result<u8, Error> {
-    match name {
-        "pglz" => Ok(b'p'),
-        "lz4" => Ok(b'l'),
-        "default" => Ok(0),
-        _ => Err(Error::invalid_parameter(format!("invalid compression method \"{name}\""))),
-    }
+/// SET STORAGE, as `attstorage` writes it.
+pub(crate) fn storage(name: &str, ty: Type) -> Result<Option<u8>, Error> {
+    letter(
+        &[("plain", b'p'), ("external", b'e'), ("extended", b'x'), ("main", b'm')],
+        "storage type",
+        name,
+        ty,
+    )
+}
+
+/// COMPRESSION, as `attcompression` writes it.
+pub(crate) fn compression(name: &str, ty: Type) -> Result<Option<u8>, Error> {
+    letter(&[("pglz", b'p'), ("lz4", b'l')], "compression method", name, ty)
+}
+
+/// Drops what only cluster version 3 can store. Earlier releases accepted and discarded these clauses.
+pub(crate) fn forget(table: &mut TableDescriptor) {
+    table.columns.iter_mut().for_each(|column| column.tuning = Default::default());
+    table.named_indexes_mut().for_each(|index| (index.clustered, index.statistics) = Default::default());
 }
 
 /// CLUSTER ON, or SET WITHOUT CLUSTER.
 pub(crate) fn cluster(
-    _ctx: &mut DdlContext<'_>,
+    ctx: &mut DdlContext<'_>,
     table: &TableDescriptor,
-    index: Option<&str>,
+    name: Option<&str>,
 ) -> Result<(), Error> {
-    if let Some(name) = index.filter(|name| !table.named_indexes().any(|i| i.name == *name)) {
-        let message = format!("index \"{name}\" for table \"{}\" does not exist", table.name);
-        return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
+    if let Some(name) = name {
+        let Some(index) = table.named_indexes().find(|index| index.name == name) else {
+            let state = match ctx.catalog().check_free(&table.schema, name) {
+                Ok(()) => SqlState::UNDEFINED_OBJECT,
+                Err(_) => SqlState::WRONG_OBJECT_TYPE,
+            };
+            return Err(Error::new(state, format!("table \"{}\" has no index \"{name}\"", table.name)));
+        };
+        if index.predicate.is_some() || index.method() != "btree" {
+            return Err(Error::unsupported("CLUSTER ON an index that is partial or no B-tree"));
+        }
     }
-    Ok(())
+    let mut next = table.clone();
+    next.named_indexes_mut().for_each(|index| index.clustered = name == Some(&index.name));
+    ctx.put_table(next)
 }
 
 /// ALTER INDEX .. SET STATISTICS. Columns count from 1.
-pub(crate) fn key_statistics(
+pub(crate) async fn key_statistics(
     ctx: &mut DdlContext<'_>,
     oid: u32,
     id: u32,
     column: u16,
     target: i32,
 ) -> Result<(), Error> {
-    let (table, at) = (ctx.table(oid)?, usize::from(column) - 1);
-    statistics(target)?;
-    for index in table.named_indexes().filter(|index| index.id == id) {
+    let mut table = TableDescriptor::clone(&*ctx.lock_table_in(oid, Mode::ShareUpdateExclusive).await?);
+    let (at, target) = (usize::from(column) - 1, statistics(target)?);
+    for index in table.named_indexes_mut().filter(|index| index.id == id) {
         if at >= index.column_ids().count() {
             let message = format!("column number {column} of relation \"{}\" does not exist", index.name);
             return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
@@ -88,6 +107,8 @@ pub(crate) fn key_statistics(
         if index.expression(at).is_none() {
             return Err(Error::unsupported("a statistics target for an index column that is no expression"));
         }
+        index.statistics.remove(&at);
+        index.statistics.extend(target.map(|target| (at, target)));
     }
-    Ok(())
+    ctx.put_table(table)
 }

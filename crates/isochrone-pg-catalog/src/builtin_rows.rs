@@ -139,6 +139,6 @@ pub(crate) fn row(entry: Entry, s: &Source) -> Vec<Datum> {
     set!(s, row; typisdefined: true,
             typdelim: char::from(Type::from_oid(entry.oid("oid")).map_or(b',', Type::delimiter)).to_string(), typtypmod: -1);
     set!(s, row; prolang: INTERNAL, procost: 1.0, proparallel: "s", prosrc: entry.text("proname"),
-            pronargs: entry.oids("proargtypes").count() as i16);
+            pronargs: entry.oids("proargtypes").count() as i16, proacl: s.acl(entry.oid("oid"), 0));
     row
 }

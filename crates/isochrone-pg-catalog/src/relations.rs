@@ -68,7 +68,7 @@ fn table_class(s: &Source, table: &TableDescriptor) -> Row {
             || !table.foreign_keys.is_empty() || s.names.snapshot.referring(table.oid).next().is_some());
     set!(s, row; relpersistence: persistence(table), relfilenode: filenode(table).unwrap_or(0));
     set!(s, row; relispopulated: table.view.as_ref().is_none_or(|view| !view.unpopulated),
-        reloptions: options(table.view.as_ref().map_or(&table.parameters, |view| &view.options)));
+        reloptions: options(table.plain_view().map_or(&table.parameters, |view| &view.options)));
     row
 }
 
@@ -99,7 +99,9 @@ pub(crate) fn pg_class(s: &Source) -> Rows {
     for q in s.sequences() {
         let mut row = class(s, q.oid, &q.schema, &q.name, "S", COLUMNS.len());
         set!(s, row; reltuples: 1.0);
-        if let Some(owner) = q.owned_by.and_then(|(table, _)| s.names.snapshot.table_by_oid(table)) {
+        if q.is_unlogged {
+            set!(s, row; relpersistence: "u");
+        } else if let Some(owner) = q.owned_by.and_then(|(table, _)| s.names.snapshot.table_by_oid(table)) {
             set!(s, row; relpersistence: persistence(&owner.table));
         }
         out.push(row);
@@ -139,6 +141,13 @@ pub(crate) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> R
         Generated::Stored => ("", "s"),
     };
     let mut row = attribute(s, table.oid, id, &c.name, c.ty, c.not_null);
+    let letter = |byte| char::from(byte).to_string();
+    set!(s, row; attstattarget: c.tuning.statistics.map_or(-1, |target| target as i32),
+        attcompression: c.tuning.compression.map(letter).unwrap_or_default(),
+        attoptions: options(&c.tuning.parameters));
+    if let Some(storage) = c.tuning.storage {
+        set!(s, row; attstorage: letter(storage));
+    }
     if let Some(name) = &c.collation {
         set!(s, row; attcollation: collations::oid(name));
     }
@@ -157,7 +166,7 @@ pub(crate) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> R
 /// The name of an index's column that is an expression: that of the function, if it is a call.
 fn expression_name(text: &str) -> String {
     let call = parse_expression(text).ok().and_then(|e| match &e.kind {
-isochrone_syntax::ast::ExprKind::Call(call) => Some(Name::clone(&call.name)),
+        isochrone_syntax::ast::ExprKind::Call(call) => Some(Name::clone(&call.name)),
         _ => None,
     });
     call.map_or("expr".to_owned(), |f| f.name)
@@ -171,7 +180,8 @@ pub(crate) fn pg_attribute(s: &Source) -> Rows {
             for (n, id) in i.column_ids().enumerate() {
                 let row = |name: &str, ty| {
                     let mut row = attribute(s, index_oid(table.oid, i.id), n as u32 + 1, name, ty, false);
-                    set!(s, row; attcollation: key_collation(table, i, n, ty));
+                    set!(s, row; attcollation: key_collation(table, i, n, ty),
+                        attstattarget: i.statistics.get(&n).map_or(-1, |target| *target as i32));
                     row
                 };
                 out.extend(table.column(id).map(|c| row(&c.name, c.ty)));
@@ -214,7 +224,7 @@ pub(crate) fn pg_index(s: &Source) -> Rows {
         row!(s; indexrelid: index_oid(table.oid, i.id), indrelid: table.oid,
             indnatts: i.column_ids().count() as i16, indnkeyatts: i.columns.len() as i16,
             indisunique: i.unique, indnullsnotdistinct: i.nulls_equal, indisprimary: i.is_primary(),
-            indisreplident: table.replication.identity == Identity::Index(i.id),
+            indisreplident: table.replication.identity == Identity::Index(i.id), indisclustered: i.clustered,
             indimmediate: !i.deferrable, indisvalid: i.state == IndexState::Public, indisready: true, indislive: true,
             indkey: array(Type::Int2, i.column_ids().map(|id| id as i16)),
             indcollation: array(Type::Oid, table.key_types(i).enumerate().map(|(n, ty)| key_collation(table, i, n, ty))),

@@ -1,22 +1,12 @@
 //! Sequences in the system catalogs.
 
 use isochrone_catalog::descriptor::SequenceDescriptor;
-use isochrone_types::Type;
 
 use crate::{Rows, Source};
 
-/// The declared type is not stored. It is taken to be the one that holds both bounds and ends at one of them.
-fn sequence_type(q: &SequenceDescriptor) -> Type {
-    match q.max.max(-1 - q.min) {
-        m if m == i64::from(i16::MAX) => Type::Int2,
-        m if m == i64::from(i32::MAX) => Type::Int4,
-        _ => Type::Int8,
-    }
-}
-
 pub(crate) fn pg_sequence(s: &Source) -> Rows {
     let rows = s.sequences().map(|q| {
-        row!(s; seqrelid: q.oid, seqtypid: sequence_type(q).oid(), seqstart: q.start, seqincrement: q.increment,
+        row!(s; seqrelid: q.oid, seqtypid: q.ty.oid(), seqstart: q.start, seqincrement: q.increment,
             seqmax: q.max, seqmin: q.min, seqcache: i64::from(q.cache), seqcycle: q.cycle)
     });
     Ok(rows.collect())
@@ -27,7 +17,7 @@ pub(crate) async fn pg_sequences(s: &Source<'_>) -> Rows {
     let positions = s.names.db.sequences().positions(&sequences).await?;
     let rows = sequences.into_iter().zip(positions).map(|(q, (last, called))| {
         row!(s; schemaname: &q.schema, sequencename: &q.name, sequenceowner: s.role_name(s.owner(q.oid)),
-            data_type: sequence_type(q).oid(), start_value: q.start, min_value: q.min, max_value: q.max,
+            data_type: q.ty.oid(), start_value: q.start, min_value: q.min, max_value: q.max,
             increment_by: q.increment, cycle: q.cycle, cache_size: i64::from(q.cache),
             last_value: (called && s.names.require_sequence(q.oid, "currval").is_ok()).then_some(last))
     });

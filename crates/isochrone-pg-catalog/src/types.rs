@@ -34,7 +34,8 @@ pub(crate) fn type_rows(s: &Source, oid: u32, name: &str, schema: u32, like: Typ
         patterns.entry(ty.oid()).or_insert_with(|| crate::builtin_rows::row(layout(ty), s)).clone()
     });
     set!(s, own; oid: oid, typname: name, typnamespace: schema, typarray: oid + 1, typispreferred: false, typelem: 0_u32);
-    set!(s, array; oid: oid + 1, typname: format!("_{}", &name[..name.floor_char_boundary(62)]), typnamespace: schema,
+    let array_name = s.names.array_name(s.names.schema_name(schema).unwrap_or_default(), name);
+    set!(s, array; oid: oid + 1, typname: isochrone_syntax::truncated(array_name), typnamespace: schema,
         typelem: oid, typtype: "b", typcategory: "A", typmodin: 0_u32, typmodout: 0_u32);
     let owner = s.owner(Type::from_oid(oid).and_then(|ty| ty.relation()).unwrap_or(oid));
     set!(s, own; typowner: owner, typacl: s.acl(oid, 0));

@@ -153,6 +153,8 @@ pub struct Plan {
     tree: Tree<PlanTree>,
     params: Vec<Type>,
     columns: Option<Vec<OutputColumn>>,
+    /// The positions of a query's columns that have a domain, with that domain.
+    pub domains: Vec<(usize, Type)>,
     /// How many columns of enclosing queries subqueries refer to.
     pub outers: usize,
     /// How many nodes there are.
@@ -325,6 +327,7 @@ fn prepare_here<'a>(
         .into_iter()
         .map(|(id, change)| Ok((id, plan_part(&mut planner, change)?.0)))
         .collect::<Result<Vec<_>, Error>>()?;
+    let domains = if let Bound::Query(q) = &bound { planner.binder.domains_of(&q.out) } else { Vec::new() };
     let (kind, mut columns) = plan_part(&mut planner, bound)?;
     if positioned {
         columns.as_mut().and_then(Vec::pop);
@@ -375,6 +378,7 @@ fn prepare_here<'a>(
         refusal: binder.refusal(),
         params: binder.param_types(),
         columns,
+        domains,
         outers: outers.len(),
         nodes,
         extra_bytes: compile::bytes().saturating_sub(discarded_bytes),

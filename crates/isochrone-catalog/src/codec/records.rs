@@ -20,6 +20,9 @@ const KEY_COLLATION: u8 = 6;
 const PARAMETERS: u8 = 7;
 const INDEX_PARAMETERS: u8 = 8;
 const PARTITIONS: u8 = 9;
+/// Since cluster version [`isochrone_base::version::GUARDS`], as the next.
+const COLUMN_TUNING: u8 = 10;
+const INDEX_TUNING: u8 = 11;
 const REPLICATION: u8 = super::replication::PUBLICATION;
 const UNLOGGED: u8 = 81;
 const VIEW: u8 = 16;
@@ -79,6 +82,12 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
     for (n, column) in table.columns.iter().enumerate() {
         record(DOMAIN, n, &|out| column.domain.into_iter().for_each(|ty| put_type(out, ty)));
         record(COLLATION, n, &|out| put_opt_str(out, column.collation.as_deref()));
+        record(COLUMN_TUNING, n, &|out| {
+            let tuning = &column.tuning;
+            put_ids(out, tuning.statistics.as_slice());
+            out.extend([tuning.storage, tuning.compression].map(Option::unwrap_or_default));
+            put_pairs(out, &tuning.parameters);
+        });
         record(COLUMN, n, &|out| {
             put_choice(out, &GENERATED, column.generated);
             put_opt_str(out, column.comment.as_deref());
@@ -87,6 +96,13 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
     for (n, index) in std::iter::once(&table.primary).chain(&table.indexes).enumerate() {
         record(INDEX, n, &|out| put_index(out, index));
         record(INDEX_PARAMETERS, n, &|out| put_pairs(out, &index.parameters));
+        record(INDEX_TUNING, n, &|out| {
+            put_flags(out, [index.clustered]);
+            put_list(out, &Vec::from_iter(&index.statistics), |out, &(&key, &target)| {
+                put_u64(out, key as u64);
+                put_u64(out, target.into());
+            });
+        });
         record(PARTITIONS, n, &|out| put_partitions(out, &index.partitions));
         record(KEY_COLLATION, n, &|out| {
             index.keys.values().for_each(|key| put_opt_str(out, key.collation.as_deref()))
@@ -123,8 +139,15 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
                 column.comment = get_opt_str(r)?;
             }
             (COLLATION, n) => table.columns.get_mut(n).ok_or_else(misplaced)?.collation = get_opt_str(r)?,
+            (COLUMN_TUNING, n) => {
+                let tuning = &mut table.columns.get_mut(n).ok_or_else(misplaced)?.tuning;
+                tuning.statistics = get_ids(r)?.pop();
+                [tuning.storage, tuning.compression] =
+                    [r.u8()?, r.u8()?].map(|letter| (letter != 0).then_some(letter));
+                tuning.parameters = get_pairs(r)?;
+            }
             (PARAMETERS, 0) => table.parameters = get_pairs(r)?,
-            (tag @ (INDEX | INDEX_PARAMETERS | PARTITIONS | KEY_COLLATION), n) => {
+            (tag @ (INDEX | INDEX_PARAMETERS | INDEX_TUNING | PARTITIONS | KEY_COLLATION), n) => {
                 let index = std::iter::once(&mut table.primary)
                     .chain(&mut table.indexes)
                     .nth(n)
@@ -132,6 +155,10 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
                 match tag {
                     INDEX => get_index(r, index)?,
                     INDEX_PARAMETERS => index.parameters = get_pairs(r)?,
+                    INDEX_TUNING => {
+                        [index.clustered] = get_flags(r)?;
+                        index.statistics.extend(get_list(r, |r| Ok((r.u32()? as usize, r.u32()?)))?);
+                    }
                     PARTITIONS => index.partitions = get_partitions(r)?,
                     _ => {
                         for key in index.keys.values_mut() {

@@ -7,13 +7,14 @@ use isochrone_catalog::grants::{Grants, Kind, OWNER, bits, privilege};
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::roles::{PUBLIC, SUPERUSER};
 use isochrone_catalog::snapshot::VIRTUAL_SCHEMAS;
-use isochrone_catalog::{Found, Object, builtin, codec, store};
+use isochrone_catalog::store::FIRST_USER_OID;
+use isochrone_catalog::{Found, Object, codec, store};
 use isochrone_pgwire::face::Notice;
 use isochrone_plan::bind::signature;
-use isochrone_syntax::ast::{Grant, GrantObjects, ObjectKind, ObjectRef, Role};
+use isochrone_syntax::ast::{Grant, GrantObjects, ObjectKind, ObjectRef, PG_CATALOG, Role};
 use isochrone_types::{Error, SqlState};
 
-use super::check_version;
+use super::{built_in, check_version};
 use crate::types::users::drop_named;
 use crate::{DdlContext, column, database, drop, schema, wrong_kind};
 
@@ -52,10 +53,12 @@ pub(crate) fn resolve(ctx: &DdlContext<'_>, object: &ObjectRef) -> Result<(u32, 
     let (kind, name) = (object.kind(), object.name());
     ctx.names().require_usage(name)?;
     if let ObjectRef::Routine(_, routine) = object {
-        if ctx.names().routines(name).is_empty() && !builtin::functions_named(&name.name).is_empty() {
-            return Err(Error::unsupported(format!("privileges on {} {routine}", kind.word())));
-        }
-        return Ok((signature::find(kind.word(), routine, &ctx.names(), ctx.settings)?.oid, Kind::Routine));
+        return match signature::find(kind.word(), routine, &ctx.names(), ctx.settings) {
+            Err(e) if e.sqlstate == SqlState::UNDEFINED_FUNCTION => {
+                Ok((built_in::find(ctx, object)?.ok_or(e)?, Kind::Routine))
+            }
+            found => Ok((found?.oid, Kind::Routine)),
+        };
     }
     Ok(match kind {
         ObjectKind::Schema => (schema_oid(ctx, &name.name)?, Kind::Schema),
@@ -110,7 +113,13 @@ pub(super) async fn grant(
     };
     let found: Vec<(u32, Kind)> = match objects {
         GrantObjects::Named(targets) => {
-            targets.iter().map(|target| resolve(ctx, target)).collect::<Result<_, _>>()?
+            let checked = |target| match resolve(ctx, target)? {
+                found @ (..FIRST_USER_OID, Kind::Routine) => {
+                    built_in::check_grant(ctx, &target.name().name, grant, &roles).map(|()| found)
+                }
+                found => Ok(found),
+            };
+            targets.iter().map(checked).collect::<Result<_, _>>()?
         }
         GrantObjects::Unsupported(objects) => return Err(objects.error()),
         GrantObjects::InSchemas(kind, schemas) => {
@@ -126,6 +135,13 @@ pub(super) async fn grant(
             }
             let system = ctx.db.registry().tables().filter(|table| schemas.iter().any(|s| s == table.schema));
             let (schemas, catalog) = (oids(ctx, schemas)?, ctx.catalog());
+            let revokes_built_ins = grant.revoke
+                && ["function", "routine"].contains(word)
+                && catalog.schema_oid(PG_CATALOG).is_some_and(|oid| schemas.contains(&oid));
+            let granted_built_ins =
+                catalog.grants.values().map(|grants| (grants.oid, grants.kind)).filter(|object| {
+                    revokes_built_ins && matches!(object, (..FIRST_USER_OID, Kind::Routine))
+                });
             let is_meant = |&(oid, kind): &(u32, Kind)| match kind {
                 Kind::Table => *word == "table",
                 Kind::Sequence => *word == "sequence",
@@ -141,6 +157,7 @@ pub(super) async fn grant(
                 .map(|(oid, (kind, _))| (oid, kind))
                 .chain(system.map(|table| (table.oid, Kind::Table)))
                 .filter(is_meant)
+                .chain(granted_built_ins)
                 .collect()
         }
         GrantObjects::Future(ObjectKind::Schema, _, schemas) if !schemas.is_empty() => {
@@ -291,6 +308,9 @@ fn new_owner(ctx: &mut DdlContext<'_>, role: &Role) -> Result<u32, Error> {
 pub fn owner_to(ctx: &mut DdlContext<'_>, oid: u32, kind: Kind, role: &Role) -> Result<(), Error> {
     let names = ctx.names();
     names.require_owner(oid, kind)?;
+    if kind == Kind::Routine && oid < FIRST_USER_OID {
+        return Err(Error::unsupported("another owner for a built-in function"));
+    }
     let owner = new_owner(ctx, role)?;
     match kind {
         _ if names.is_superuser() || owner == get(ctx, oid, kind).owner || ctx.is_temporary(oid) => {}

@@ -4,6 +4,7 @@
 //!   AC1  Grants name only objects, columns and roles that are there: [`settle`] follows every DDL statement, and a role that
 //!        they name cannot be dropped (2BP01).
 
+mod built_in;
 mod checks;
 mod grants;
 pub mod policies;

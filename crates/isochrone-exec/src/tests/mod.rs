@@ -175,6 +175,7 @@ impl Db {
             let id = columns.len() as u32 + 1;
             let mut column = ColumnDescriptor {
                 collation: None,
+                tuning: Default::default(),
                 domain: None,
                 id,
                 name: c.name.clone(),
@@ -216,6 +217,7 @@ impl Db {
             self.sequence(&sequence);
             columns.push(ColumnDescriptor {
                 collation: None,
+                tuning: Default::default(),
                 domain: None,
                 id,
                 name: ROW_ID.into(),
@@ -304,6 +306,8 @@ impl Db {
             start: 1,
             increment: 1,
             cycle: false,
+            ty: Type::Int8,
+            is_unlogged: false,
             min: 1,
             max: i64::MAX,
             cache: 1,

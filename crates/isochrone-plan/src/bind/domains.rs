@@ -11,6 +11,7 @@ use isochrone_types::{CastContext, Datum, Error, ResolvedFunction, SqlState, Typ
 use super::Binder;
 use super::formula::{Formula, Yields};
 use crate::expr::{ColId, Expr, Function, Kind, SubKind};
+use crate::rel::OutCol;
 
 /// The name of that call. Its arguments are the value and the domain's oid.
 const CHECK: &str = "domain check";
@@ -129,6 +130,11 @@ impl Binder<'_> {
             _ => conversion(e).map(|(_, domain)| domain),
         };
         domain.unwrap_or(e.ty)
+    }
+
+    /// The positions of the columns that have a domain, with that domain.
+    pub(crate) fn domains_of(&self, columns: &[OutCol]) -> Vec<(usize, Type)> {
+        columns.iter().enumerate().filter_map(|(at, out)| Some((at, *self.domains.get(&out.col)?))).collect()
     }
 
     /// The domain that all of these have.

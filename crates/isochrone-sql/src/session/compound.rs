@@ -122,7 +122,10 @@ impl Session {
     ) -> Result<String, Error> {
         let text = &outer.prepared.text;
         let prepared = self.prepare_inner(query.clone().map(Dml::Query), text, outer.parameter_types())?;
-        let columns = prepared.columns.iter().flatten().map(|c| (c.name.clone(), c.ty)).collect();
+        let mut columns = prepared.columns.clone().unwrap_or_default();
+        for &(at, domain) in prepared.plan.iter().flat_map(|reference| &reference.plan.domains) {
+            columns[at].ty = domain;
+        }
         let table = match (self.with_ddl(Job::CreateAs(create, columns)).await?, &create.source) {
             (Made::Table(Some(table)), _) if !create.no_data => table,
             (Made::Table(Some(_)), TableSource::Execute(_)) => return Ok("SELECT 0".to_owned()),

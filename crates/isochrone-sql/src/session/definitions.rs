@@ -11,11 +11,11 @@ use isochrone_ddl::temporary::on_commit;
 use isochrone_ddl::{DdlContext, OnlineIndex, Statement as _, routine, view};
 use isochrone_jobs::assignment::Assignment;
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::TxnStatus;
+use isochrone_pgwire::face::{OutputColumn, TxnStatus};
 use isochrone_syntax::ast::{CreateIndex, CreateTableAs, DatabaseAction, Ddl, Dml, TableSource};
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::{Deep, Depth, Tree};
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::{Error, SqlState};
 
 use super::portal::Portal;
 use super::{Session, reindex};
@@ -175,7 +175,7 @@ impl Session {
 pub(super) enum Job<'a> {
     /// With the text that its spans refer to.
     Statement(&'a Ddl, &'a str),
-    CreateAs(&'a CreateTableAs, Vec<(String, Type)>),
+    CreateAs(&'a CreateTableAs, Vec<OutputColumn>),
     StartIndex(&'a CreateIndex),
     FinishIndex(&'a OnlineIndex),
     AbandonIndex(&'a OnlineIndex),

@@ -242,6 +242,12 @@ impl<'a> Parser<'a> {
         Ok(items)
     }
 
+    /// A list that is no longer than a select list may be (54011).
+    pub fn short_list<T>(&mut self, item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
+        let items = self.list(item)?;
+        compile::check_list(items.len()).map(|()| items)
+    }
+
     /// The list after the pattern. It is empty if the pattern does not come next.
     pub fn list_after<T>(
         &mut self,

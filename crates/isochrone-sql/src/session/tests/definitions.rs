@@ -49,6 +49,17 @@ async fn foreign_keys() {
 }
 
 #[tokio::test]
+async fn forms_of_statements() {
+    replay("definitions/statements", "serializable").await;
+}
+
+/// PostgreSQL lacks these forms, or has what is refused here: the answers are our own.
+#[tokio::test]
+async fn our_own_forms_and_refusals() {
+    replay("definitions/own_forms", "serializable").await;
+}
+
+#[tokio::test]
 async fn indexes() {
     replay("definitions/indexes", "serializable").await;
 }

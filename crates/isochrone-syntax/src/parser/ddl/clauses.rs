@@ -93,7 +93,7 @@ impl Parser<'_> {
             Some(name) => (Some(first), name.value),
             None => (None, first),
         };
-        let has_value = self.eat("=") || self.is_lenient() && self.is_string();
+        let has_value = self.eat("=") || self.is_lenient() && !matches!(self.key(), "," | ")");
         Ok(Parameter { namespace, name, value: has_value.then(|| self.option_value()).transpose()? })
     }
 

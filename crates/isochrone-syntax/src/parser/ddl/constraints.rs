@@ -64,7 +64,7 @@ impl Parser<'_> {
         }
     }
 
-    pub(super) fn column_constraint(&mut self) -> Result<Option<ConstraintKind>> {
+    fn column_constraint(&mut self) -> Result<Option<ConstraintKind>> {
         Ok(Some(match self.eat_any(&["not null", "null", "default", "check", "unique", "primary key"]) {
             Some("not null") => ConstraintKind::NotNull,
             Some("null") => ConstraintKind::Null,
@@ -158,6 +158,7 @@ impl Parser<'_> {
         let kind = match self.expect_any(&["check", "unique", "primary key", "foreign key", "exclude"])? {
             "check" => ConstraintKind::Check(self.bracketed(Self::expr)?),
             "foreign key" => {
+                self.skip_index_name();
                 let columns = self.bracketed_list(Self::word)?;
                 self.references(columns)?
             }
@@ -184,8 +185,16 @@ impl Parser<'_> {
         Ok(Box::new(Constraint { name, kind, attributes }))
     }
 
+    /// Earlier releases took MySQL's name in front of a key's columns, and did not use it.
+    fn skip_index_name(&mut self) {
+        if self.is_lenient() && self.is_ident() && self.key_at(1) == "(" {
+            self.advance();
+        }
+    }
+
     /// The lenient mode takes the words that say what holds for every key.
     fn key_columns(&mut self) -> Result<Vec<String>> {
+        self.skip_index_name();
         let _ = self.is_lenient() && self.eat("using btree");
         let columns = self.bracketed_list(|p| {
             let name = p.word()?;
@@ -216,7 +225,7 @@ impl Parser<'_> {
                 all.not_valid = true;
             } else if of_table && self.eat("no inherit") {
                 all.no_inherit = true;
-            } else {
+            } else if !self.is_lenient() || self.eat_any(&["enforced", "asc"]).is_none() {
                 return Ok(());
             }
             if conflicts {

@@ -94,6 +94,9 @@ impl Parser<'_> {
             ObjectKind::Type | ObjectKind::Domain => self.short_list(|p| p.object_or_type(kind))?,
             _ => self.list(|p| p.object(kind))?,
         };
+        if self.is_lenient() && kind == ObjectKind::Index {
+            self.after("on", Self::qualified)?;
+        }
         Ok(DropObjects { kind, concurrently, if_exists, objects, cascade: self.cascade() })
     }
 

@@ -22,10 +22,10 @@ impl Parser<'_> {
     pub(super) fn create_table(&mut self, persistence: Persistence) -> Result<Ddl> {
         let relation = self.new_relation("table", persistence)?;
         let has_elements = match self.key() {
-            "(" if self.is_lenient() && self.key_at(self.after_brackets(0)) == "as" => false,
+            "(" if self.is_lenient() && self.has_query_ahead() => false,
             "(" => self.key_at(1) == ")" || !matches!(self.key_at(2), "," | ")"),
             "of" | "partition" => true,
-            _ => false,
+            _ => self.is_lenient() && self.is_statement_end(),
         };
         if !has_elements {
             return self.create_table_as(relation);
@@ -33,7 +33,7 @@ impl Parser<'_> {
         let of_type = self.after("of", Self::qualified)?;
         let parent = if of_type.is_none() { self.after("partition of", Self::qualified)? } else { None };
         let (mut elements, mut inherits) = (Vec::new(), Vec::new());
-        if of_type.is_none() && parent.is_none() {
+        if of_type.is_none() && parent.is_none() && !self.is_statement_end() {
             elements = self.bracketed_items(|p| p.table_element(true))?;
             inherits = self.bracketed_after("inherits", Self::qualified)?;
         } else if self.key() == "(" {
@@ -54,6 +54,15 @@ impl Parser<'_> {
         })))
     }
 
+    /// Whether AS comes before the end of this statement, outside of brackets.
+    fn has_query_ahead(&self) -> bool {
+        let mut ahead = 0;
+        while !matches!(self.key_at(ahead), "" | ";" | "as" | "create") {
+            ahead = if self.key_at(ahead) == "(" { self.after_brackets(ahead) } else { ahead + 1 };
+        }
+        self.key_at(ahead) == "as"
+    }
+
     fn table_element(&mut self, has_type: bool) -> Result<TableElement> {
         if self.is_table_constraint() {
             return self.table_constraint().map(TableElement::Constraint);
@@ -70,15 +79,19 @@ impl Parser<'_> {
     }
 
     fn table_storage(&mut self, is_table: bool) -> Result<TableStorage> {
-        let mut storage =
-            TableStorage { method: self.after("using", Self::word)?, ..TableStorage::default() };
-        if !(is_table && self.eat("without oids")) {
-            storage.parameters = self.bracketed_after("with", Self::parameter)?;
+        let mut storage = TableStorage::default();
+        // The lenient mode takes the four clauses in any order.
+        for _ in 0..if self.is_lenient() { 4 } else { 1 } {
+            storage.method = self.after("using", Self::word)?.or(storage.method);
+            if !(is_table && self.eat("without oids") || self.is_lenient() && self.eat("with ( )")) {
+                storage.parameters.extend(self.bracketed_after("with", Self::parameter)?);
+            }
+            if is_table && storage.on_commit.is_none() {
+                storage.on_commit = self.after("on commit", |p| p.expect_choice(&ON_COMMIT))?;
+            }
+            storage.tablespace = self.after("tablespace", Self::word)?.or(storage.tablespace);
         }
-        if is_table {
-            storage.on_commit = self.after("on commit", |p| p.expect_choice(&ON_COMMIT))?;
-        }
-        Ok(TableStorage { tablespace: self.after("tablespace", Self::word)?, ..storage })
+        Ok(storage)
     }
 
     fn create_table_as(&mut self, relation: NewRelation) -> Result<Ddl> {
@@ -187,7 +200,8 @@ impl Parser<'_> {
             tablespace: self.after("tablespace", Self::word)?,
             predicate: self.after("where", Self::expr)?,
         };
-        let _ = self.is_lenient() && index.method.is_none() && self.eat("using btree");
+        let _ = self.is_lenient()
+            && self.eat_any(&["using btree", "using hash", "tablespace pg_default"]).is_some();
         Ok(Ddl::CreateIndex(Box::new(index)))
     }
 

@@ -66,15 +66,6 @@ impl Parser<'_> {
         }
     }
 
-    /// A list that is no longer than a select list may be.
-    pub(in crate::parser) fn short_list<T>(
-        &mut self,
-        item: impl FnMut(&mut Self) -> Result<T>,
-    ) -> Result<Vec<T>> {
-        let items = self.list(item)?;
-        check_list(items.len()).map(|()| items)
-    }
-
     /// `(name [[=] value], ..)`.
     fn log_options(&mut self) -> Result<Vec<UtilityOption>> {
         let option = |p: &mut Self| {
