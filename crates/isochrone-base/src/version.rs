@@ -56,6 +56,8 @@ pub const STATISTICS: u32 = 3;
 pub const BATCHED_LOOKUPS: u32 = 3;
 /// Slots read journals, and commits wake followers. There are origins, unlogged tables and sealed secrets.
 pub const JOURNALS: u32 = 3;
+/// Definitions in the catalog hold ids and typed constants.
+pub const BOUND_DEFINITIONS: u32 = 3;
 
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -415,17 +415,6 @@ impl TableDescriptor {
         keys.chain(self.checks.iter().map(|c| &c.name)).chain(self.foreign_keys.iter().map(|k| &k.name))
     }
 
-    /// The texts of all its stored expressions.
-    pub fn texts_mut(&mut self) -> impl Iterator<Item = &mut String> {
-        let defaults = self.columns.iter_mut().filter_map(|c| c.default.as_mut());
-        let indexes = self.indexes.iter_mut().flat_map(|i| {
-            let keys = i.keys.values_mut().filter_map(|k| k.expression.as_mut().map(|(text, _)| text));
-            keys.chain(&mut i.predicate)
-        });
-        let filters = self.replication.listings.values_mut().filter_map(|l| l.filter.as_mut());
-        defaults.chain(filters).chain(self.checks.iter_mut().map(|c| &mut c.expr)).chain(indexes)
-    }
-
     /// Schema and name, as SQL takes them anywhere.
     pub fn sql_name(&self) -> String {
         format!("{}.{}", quoted(&self.schema), quoted(&self.name))

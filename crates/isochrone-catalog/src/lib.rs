@@ -11,8 +11,8 @@
 
 pub mod advisory;
 mod audit;
+pub mod bound;
 pub mod builtin;
-pub mod calls;
 pub mod codec;
 pub mod collations;
 pub mod commits;
@@ -52,7 +52,6 @@ pub mod snapshot;
 pub mod statistics;
 pub mod store;
 pub mod stored;
-pub mod stored_tokens;
 pub mod subscription;
 pub mod temporary;
 pub mod type_names;

@@ -12,10 +12,9 @@ use std::sync::Arc;
 
 use isochrone_syntax::name::Name;
 use isochrone_syntax::quote_ident;
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::{Error, SqlState};
 
 use crate::database::Database;
-use crate::descriptor::ViewSource;
 use crate::registry::SystemTable;
 use crate::snapshot::{CatalogSnapshot, Object, VIRTUAL_SCHEMAS, index_oid};
 use crate::temporary::ALIAS;
@@ -165,20 +164,6 @@ impl Names {
         }
         self.require_on_schema(schema, "C")?;
         Ok(schema.to_string())
-    }
-
-    /// Does the object that a definition has recorded exist, with the columns that the definition uses?
-    pub fn has_source(&self, source: &ViewSource) -> bool {
-        let (catalog, oid) = (&self.snapshot, source.oid);
-        match catalog.table_by_oid(oid) {
-            Some(entry) => source.columns.iter().all(|c| !c.used || entry.table.column(c.id).is_some()),
-            None => {
-                oid == 0
-                    || catalog.name_of(oid).is_some()
-                    || catalog.routines.get(oid).is_some()
-                    || Type::from_oid(oid).is_some_and(|ty| self.type_place(ty).is_some())
-            }
-        }
     }
 
     /// Does the bare name stand for this object?

@@ -47,8 +47,7 @@ const PREDEFINED: [(u32, &str); 12] = [
 /// The roles that `pg_monitor` is a member of.
 const MONITOR_GROUPS: [u32; 3] = [3374, READ_ALL_STATS, 3377];
 /// The words of [`RoleDescriptor::attributes`], in their stored order.
-pub const ATTRIBUTES: [&str; 7] =
-    isochrone_syntax::ast::ROLE_ATTRIBUTES;
+pub const ATTRIBUTES: [&str; 7] = isochrone_syntax::ast::ROLE_ATTRIBUTES;
 
 /// A role.
 #[derive(Clone, PartialEq, Debug, Default)]

@@ -199,7 +199,7 @@ pub fn unique_violation(
     creating: bool,
 ) -> Error {
     let name = |n: usize| {
-        let expression = index.expression(n).map(|(text, _)| crate::stored::split(text).1);
+        let expression = index.expression(n).map(|(text, _)| crate::bound::sql_of(text));
         expression.or(table.column(index.columns[n].0).map(|c| c.name.as_str()))
     };
     let names: Vec<&str> = (0..index.columns.len()).filter_map(name).collect();

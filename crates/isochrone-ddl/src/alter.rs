@@ -260,7 +260,6 @@ async fn add_constraint(
     }
     let mut parts = Parts::default();
     parts.constraint(constraint, None)?;
-    parts.store_names(&table.schema, &ctx.names())?;
     add_constraints(ctx, table.oid, parts, constraint.attributes.not_valid).await
 }
 
@@ -278,7 +277,7 @@ pub(crate) async fn add_constraints(
         let table = ctx.table(oid)?;
         let mut next = TableDescriptor::clone(&table);
         add_checks(ctx, &mut next, parts.checks, not_valid)?;
-        check_expressions(ctx, &mut next)?;
+        check_expressions(ctx, &next)?;
         for check in &next.checks[table.checks.len()..] {
             verify_check(ctx, &table, check).await?;
         }

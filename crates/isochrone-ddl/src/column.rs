@@ -6,11 +6,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_catalog::bound::Address;
+use isochrone_catalog::collations;
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, ROW_ID_COLUMN, TableDescriptor};
 use isochrone_catalog::publication::Identity;
-use isochrone_catalog::{collations, stored};
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::bind::types::resolve_declared;
+use isochrone_plan::definition::Site;
 use isochrone_syntax::ast::{ColumnAction, ColumnDefinition, Expr, ExprKind, NewType};
 use isochrone_syntax::quoted;
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type, can_cast};
@@ -20,7 +22,7 @@ use crate::create_table::{
     Parts, add_owned_sequence, check_column_name, check_columns, check_expressions, check_identity_type,
     identity_kind,
 };
-use crate::expressions::{follow_names, settle_generated};
+use crate::expressions;
 use crate::rewrite::{check_not_null, contains_null, find_row, rewrite_table};
 use crate::sequence::SequenceChange;
 use crate::trigger::drop_using;
@@ -78,7 +80,6 @@ pub(crate) async fn add(
     }
     let mut parts = Parts::default();
     parts.column(def, &ctx.names())?;
-    parts.store_names(&table.schema, &ctx.names())?;
     let column = parts.columns.pop().ok_or_else(|| Error::internal("no column was made"))?;
     let mut next = TableDescriptor::clone(table);
     // The row id stays last, so that positions of visible columns match what clients count.
@@ -87,11 +88,11 @@ pub(crate) async fn add(
     next.next_column_id += u32::from(next.next_column_id == ROW_ID_COLUMN);
     next.columns.insert(at, ColumnDescriptor { id: next.next_column_id, ..column });
     next.next_column_id += 1;
+    expressions::define_columns(ctx, &mut next, at..at + 1)?;
     for (column, options) in &parts.sequences {
         add_owned_sequence(ctx, &mut next, column, options).await?;
     }
-    settle_generated(ctx, &mut next, at..at + 1)?;
-    check_expressions(ctx, &mut next)?;
+    check_expressions(ctx, &next)?;
     let column = &next.columns[at];
     let default = ctx.names().default_of(column).cloned();
     if (default.is_some() || column.not_null || column.domain.is_some())
@@ -113,15 +114,11 @@ pub(crate) async fn add(
 }
 
 /// The generated columns that are computed from a column.
-fn generated_from(
-    ctx: &DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    at: usize,
-) -> Result<Vec<String>, Error> {
+fn generated_from(table: &Arc<TableDescriptor>, at: usize) -> Result<Vec<String>, Error> {
     let mut found = Vec::new();
     for column in &table.columns {
         if let (Generated::Stored, Some(text)) = (column.generated, &column.default)
-            && ctx.uses(table, text, at)?
+            && expressions::uses(table, text, at)?
         {
             found.push(column.name.clone());
         }
@@ -153,7 +150,7 @@ pub(crate) async fn detach(
 ) -> Result<Vec<String>, Error> {
     let at = column_at(table, name)?;
     let of = drop::described(ctx, table.oid);
-    let mut going = generated_from(ctx, table, at)?;
+    let mut going = generated_from(table, at)?;
     for other in &going {
         drop::depended_on(
             ctx,
@@ -175,7 +172,7 @@ async fn detach_one(ctx: &mut DdlContext<'_>, oid: u32, name: &str, cascade: boo
     for index in table.named_indexes() {
         let mut used = index.columns.iter().any(|(c, _)| *c == id) || index.include.contains(&id);
         for text in index.texts() {
-            used |= ctx.uses(&table, text, at)?;
+            used |= expressions::uses(&table, text, at)?;
         }
         indexes.extend(used.then_some(index.id));
     }
@@ -183,7 +180,7 @@ async fn detach_one(ctx: &mut DdlContext<'_>, oid: u32, name: &str, cascade: boo
     drop_using(ctx, &mut next, at, cascade)?;
     next.foreign_keys.retain(|k| k.columns.iter().all(|(c, _)| *c != id));
     for check in std::mem::take(&mut next.checks) {
-        if !ctx.uses(&table, &check.expr, at)? {
+        if !expressions::uses(&table, &check.expr, at)? {
             next.checks.push(check);
         }
     }
@@ -223,7 +220,6 @@ pub(crate) fn rename(
     }
     let mut next = TableDescriptor::clone(table);
     next.columns[at].name = new;
-    follow_names(ctx, table, &mut next)?;
     ctx.put_table(next)
 }
 
@@ -246,9 +242,9 @@ pub(crate) async fn alter(
             return Err(about(SqlState::SYNTAX_ERROR, table, name, "is a generated column"));
         }
         ColumnAction::Default(Some(value)) => {
-            column.default = Some(stored::to_stored(&value.to_string(), &table.schema, &ctx.names())?)
-                .filter(|text| text != "NULL" || column.domain.is_some());
-            check_expressions(ctx, &mut next)?;
+            column.default = Some(value.to_string()).filter(|text| text != "NULL" || column.domain.is_some());
+            expressions::define_columns(ctx, &mut next, at..at + 1)?;
+            check_expressions(ctx, &next)?;
         }
         ColumnAction::Default(None) => column.default = None,
         ColumnAction::NotNull(true) => {
@@ -327,7 +323,7 @@ pub(crate) fn read_by(
     using: Option<&Expr>,
 ) -> Result<BTreeSet<usize>, Error> {
     let Some(using) = using else { return Ok(BTreeSet::new()) };
-    let text = stored::to_stored(&using.to_string(), &table.schema, &ctx.names())?;
+    let text = ctx.bind(Site::Row(table, Type::Text), &using.to_string())?.encode();
     Ok(ctx.formula(table, &text, Yields::Any(Type::Text))?.reads())
 }
 
@@ -348,7 +344,7 @@ async fn set_type(
         )
         .with_hint(format!("You might need to specify \"USING {}::{to}\".", column.name)));
     }
-    if !generated_from(ctx, table, at)?.is_empty() {
+    if !generated_from(table, at)?.is_empty() {
         return Err(Error::new(
             SqlState::FEATURE_NOT_SUPPORTED,
             "cannot alter type of a column used by a generated column",
@@ -364,15 +360,18 @@ async fn set_type(
     next.columns[at].collation =
         new.collation.as_ref().map_or(Ok(None), |name| collations::declared(&name.name, to))?;
     (next.columns[at].tuning.storage, next.columns[at].tuning.compression) = (None, None);
-    index_keys::retype(ctx, &mut next)?;
-    settle_generated(ctx, &mut next, at..at + 1)?;
-    check_expressions(ctx, &mut next)?;
+    if declared != column.declared() {
+        crate::dependents::check_retype(ctx, Address { oid: table.oid, column: column.id })?;
+    }
+    expressions::retype(ctx, table, &mut next, at)?;
+    index_keys::check_keys(&next)?;
+    check_expressions(ctx, &next)?;
     let widens = match (column.ty, to) {
         (Type::Varchar(_) | Type::Text, Type::Text | Type::Varchar(None)) => true,
         (Type::Varchar(Some(a)), Type::Varchar(Some(b))) => a <= b,
         (a, b) => a == b,
     };
-    let text = match (&column.default, using) {
+    let text = match (&next.columns[at].default, using) {
         (Some(_), Some(_)) if column.generated == Generated::Stored => {
             return Err(about(
                 SqlState::INVALID_COLUMN_DEFINITION,
@@ -382,7 +381,7 @@ async fn set_type(
             ));
         }
         (Some(text), None) if column.generated == Generated::Stored => text.clone(),
-        (_, Some(using)) => stored::to_stored(&using.to_string(), &table.schema, &ctx.names())?,
+        (_, Some(using)) => ctx.bind(Site::Row(table, to), &using.to_string())?.encode(),
         (_, None) => quoted(&column.name),
     };
     let plain = match using.map(|using| &using.kind) {
@@ -399,7 +398,7 @@ async fn set_type(
     fill(ctx, table, &next, at, &value).await?;
     let table = ctx.table(table.oid)?;
     for check in &table.checks {
-        if ctx.uses(&table, &check.expr, at)? {
+        if expressions::uses(&table, &check.expr, at)? {
             verify_check(ctx, &table, check).await?;
         }
     }

@@ -10,12 +10,13 @@ use isochrone_catalog::descriptor::{
     SequenceDescriptor, TableDescriptor,
 };
 use isochrone_catalog::temporary::is_temporary;
-use isochrone_catalog::{Names, collations, store, stored};
+use isochrone_catalog::{Names, collations, store};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Notice, OutputColumn};
+use isochrone_plan::bind::check_stored;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::bind::types::resolve_declared;
-use isochrone_plan::bind::{check_stored, fix_literals};
+use isochrone_plan::definition::Site;
 use isochrone_syntax::ast::{
     ColumnDefinition, Constraint, ConstraintAttributes, ConstraintKind, CreateTable, CreateTableAs, ExprKind,
     ForeignKey, Literal, NewRelation, OnCommit, PartitionBy, Persistence, TableElement, TableStorage,
@@ -158,15 +159,6 @@ pub(crate) fn check_column_name(name: &str) -> Result<(), Error> {
 }
 
 impl Parts {
-    /// Makes the names in defaults and checks those of a table in the schema.
-    pub fn store_names(&mut self, schema: &str, names: &Names) -> Result<(), Error> {
-        let defaults = self.columns.iter_mut().filter_map(|c| c.default.as_mut());
-        for text in defaults.chain(self.checks.iter_mut().map(|(_, text)| text)) {
-            *text = stored::to_stored(text, schema, names)?;
-        }
-        Ok(())
-    }
-
     /// Takes a column definition. The column's id is set later.
     pub fn column(&mut self, def: &ColumnDefinition, names: &Names) -> Result<(), Error> {
         let name = def.name.clone();
@@ -400,7 +392,7 @@ pub(crate) async fn add_row_id(ctx: &mut DdlContext<'_>, table: &mut TableDescri
     })?;
     table.columns.push(ColumnDescriptor {
         not_null: true,
-        default: Some(sequence::nextval_of(&name)),
+        default: Some(sequence::nextval_of(ctx, table, oid)?),
         hidden: true,
         ..ColumnDescriptor::new(id, ROW_ID.to_string(), Type::Int8)
     });
@@ -455,9 +447,11 @@ pub(crate) async fn add_owned_sequence(
     );
     ctx.notices.push(Notice::new("DEBUG", "00000", message));
     sequence.owned_by = Some((table.oid, table.columns[at].id));
-    table.columns[at].default = Some(sequence::nextval_of(&name));
+    let oid = sequence.oid;
+    ctx.put_sequence(sequence)?;
+    table.columns[at].default = Some(sequence::nextval_of(ctx, table, oid)?);
     table.columns[at].not_null = true;
-    ctx.put_sequence(sequence)
+    Ok(())
 }
 
 /// Names for the check constraints of a table, and their descriptors.
@@ -474,7 +468,8 @@ pub(crate) fn add_checks(
         ));
     }
     let shared = Arc::new(table.clone());
-    for (name, expr) in checks {
+    for (name, sql) in checks {
+        let expr = ctx.define(Site::Row(&shared, Type::Bool), &sql)?;
         let reads = Vec::from_iter(ctx.formula(&shared, &expr, Yields::Any(Type::Bool))?.reads());
         let column = if let [only] = reads[..] { &shared.columns[only].name } else { "" };
         let name = constraint_name(table, name, &made_name(&table.name, column, "check"))?;
@@ -485,24 +480,8 @@ pub(crate) fn add_checks(
 
 /// Binds defaults and checks once, so that a wrong one is refused now and not by the first INSERT.
 /// Their literals of dates and times keep the meaning that they have now.
-pub(crate) fn check_expressions(ctx: &DdlContext<'_>, table: &mut TableDescriptor) -> Result<(), Error> {
-    let (view, shared) = (ctx.query.view(ctx.names()), Arc::new(table.clone()));
-    check_stored(&view, ctx.settings, &shared).map_err(|mut e| {
-        e.position = None;
-        e
-    })?;
-    // What an older release has stored is not changed on the side.
-    let old = ctx.table(table.oid).unwrap_or_default();
-    let checks = table.checks.iter_mut().skip(old.checks.len());
-    let defaults = table
-        .columns
-        .iter_mut()
-        .filter(|c| old.column(c.id) != Some(&**c))
-        .filter_map(|c| Some((c.default.as_mut()?, c.ty)));
-    for (text, ty) in defaults.chain(checks.map(|c| (&mut c.expr, Type::Bool))) {
-        *text = fix_literals(&view, ctx.settings, &shared, text, ty)?;
-    }
-    Ok(())
+pub(crate) fn check_expressions(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Result<(), Error> {
+    check_stored(&ctx.query.view(ctx.names()), ctx.settings, &Arc::new(table.clone()))
 }
 
 fn refuse(create: &CreateTable) -> Result<(), Error> {
@@ -615,7 +594,6 @@ async fn create_from_parts(
         }
         return Err(e);
     }
-    parts.store_names(&schema, &ctx.names())?;
     let oid = store::new_oid(ctx.store()).await?;
     ctx.state.made.insert(oid);
     let table_id = ctx.fresh_table_id().await?;
@@ -643,6 +621,8 @@ async fn create_from_parts(
     for (i, c) in table.columns.iter_mut().enumerate() {
         c.id = i as u32 + 1;
     }
+    let columns = 0..table.columns.len();
+    expressions::define_columns(ctx, &mut table, columns)?;
     for (column, options) in &parts.sequences {
         add_owned_sequence(ctx, &mut table, column, options).await?;
     }
@@ -659,10 +639,8 @@ async fn create_from_parts(
     if table.primary.columns.is_empty() {
         add_row_id(ctx, &mut table).await?;
     }
-    let columns = 0..table.columns.len();
-    expressions::settle_generated(ctx, &mut table, columns)?;
     add_checks(ctx, &mut table, parts.checks, false)?;
-    check_expressions(ctx, &mut table)?;
+    check_expressions(ctx, &table)?;
     ctx.put_table(table.clone())?;
     for key in &parts.foreign_keys {
         foreign_key::add(ctx, oid, key, false).await?;

@@ -1,233 +1,190 @@
-//! After each DDL statement: do the stored definitions still mean what they meant?
+//! What DDL does to the stored definitions that depend on its objects.
 //!
-//! Definitions are text. If a name in one stopped resolving, whoever took that name next would decide what the
-//! definition means.
+//! A bound definition has the ids of all that it uses, so renames need nothing. `unbound` deals with the texts
+//! of cluster version 2.
 //!
-//! Invariants
-//!   DN1  What a SQL-standard body has recorded exists, and the columns that it uses keep their types.
-//!   DN2  No definition stops binding, or falls to an object of another role, because a relation, a type, a routine
-//!        or an enum label loses its name. Such a drop is 2BP01, or with CASCADE drops the definition too. Such a
-//!        rename is 0A000.
-//!   DN3  No role creates, renames or replaces an object so that another role's definition begins to use it (42501).
-//!
-//! A restricted body ([`BodyNames::Restricted`]) may be a quoted one, so it may lose what it names, labels aside.
+//! Invariant
+//!   DN1  What a definition uses exists, and the columns that it uses keep their types. A drop is 2BP01, or
+//!        with CASCADE drops the definition too. Another type is 0A000, but for the table's own expressions.
 
 mod definitions;
+mod lost;
+mod unbound;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
-use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::permissions::denied;
-use isochrone_catalog::routines::BodyNames;
-use isochrone_catalog::stored_tokens::Lexer;
-use isochrone_catalog::{CatalogSnapshot, Names, stored};
+use isochrone_catalog::Names;
+use isochrone_catalog::bound::{Address, Binding, BoundText};
 use isochrone_kv::BoxFuture;
-use isochrone_types::Error;
+use isochrone_plan::bind::formula::fixed_settings;
+use isochrone_plan::definition::{self, Site};
+use isochrone_types::{Error, SqlState, Type};
 
-use self::definitions::{Definition, definitions};
-use crate::access::{self, policies};
-use crate::drop::depended_on;
-use crate::{DdlContext, routine};
+use self::definitions::{Definition, Part};
+use self::lost::{LostName, lost_names};
+pub use self::unbound::{migrate, to_migrate};
+use crate::drop::{depended_on, restricted};
+use crate::{DdlContext, access};
 
-/// A name that an object has in one catalog and not in another.
-struct LostName {
-    oid: u32,
-    /// The kind of the object, for messages.
-    kind: &'static str,
-    name: String,
-    /// The object is in both, and was renamed or moved.
-    is_renamed: bool,
-}
-
-const LABEL: &str = "enum label";
-
-fn lost_names(before: &CatalogSnapshot, after: &CatalogSnapshot) -> Vec<LostName> {
-    let mut lost = Vec::new();
-    let mut compare = |oid, kind, was: (&str, &str), is: Option<(&str, &str)>| {
-        if Some(was) != is {
-            lost.push(LostName { oid, kind, name: was.1.to_owned(), is_renamed: is.is_some() });
-        }
-    };
-    for (oid, was) in before.relations_unlike(after).filter_map(|oid| Some((oid, before.name_of(oid)?))) {
-        compare(oid, "relation", was, after.name_of(oid));
-    }
-    let schemas = [before, after].map(|c| BTreeMap::from_iter(c.schemas().map(|(name, oid)| (oid, name))));
-    let [old, new] = schemas.each_ref().map(|all| move |oid: u32| all.get(&oid).copied().unwrap_or_default());
-    for (&oid, t) in &before.types {
-        compare(
-            oid,
-            "type",
-            (old(t.schema), &t.name),
-            after.types.get(&oid).map(|t| (new(t.schema), &*t.name)),
-        );
-    }
-    for r in before.routines.all() {
-        // With other defaults or names of parameters, it takes other calls.
-        let now = after
-            .routines
-            .get(r.oid)
-            .map(|is| (new(is.schema), if is.parameters == r.parameters { &*is.name } else { "" }));
-        compare(r.oid, r.kind(), (old(r.schema), &r.name), now);
-    }
-    for (&oid, e) in &before.enums {
-        let now = after.enums.get(&oid);
-        compare(oid, "type", (old(e.schema), &e.name), now.map(|e| (new(e.schema), &*e.name)));
-        if let Some(now) = now.filter(|now| !Arc::ptr_eq(e, now) && e.labels.len() == now.labels.len()) {
-            for (was, is) in e.labels.iter().zip(&*now.labels) {
-                compare(oid, LABEL, ("", &was.name), Some(("", &is.name)));
-            }
-        }
-    }
-    lost
-}
-
-/// Does the text have this identifier?
-fn has_identifier(text: &str, name: &str) -> bool {
-    let mut tokens = Lexer::new(text);
-    while !tokens.is_done() && tokens.ident_at(tokens.at).is_none_or(|word| word != name) {
-        tokens.at += 1;
-    }
-    !tokens.is_done()
-}
-
-/// Without the catalog's lock a statement changes only temporary objects. All else is the work of other sessions.
-fn is_in_reach(ctx: &DdlContext<'_>, oid: u32) -> bool {
-    ctx.state.overlay.is_some() || ctx.is_temporary(oid)
-}
-
-/// Holds the invariants of this file, and drops the policies that have lost what they use.
+/// Runs after each statement, and holds the invariants of this module.
 pub fn settle<'a>(ctx: &'a mut DdlContext<'_>, cascade: bool) -> BoxFuture<'a, Result<(), Error>> {
     Box::pin(async move {
-        let Some(snapshot) = ctx.state.settled.clone() else {
-            return policies::drop_dependent(ctx, cascade).await;
-        };
+        let Some(snapshot) = ctx.state.settled.clone() else { return Ok(()) };
         let before = Names { snapshot, ..ctx.names() };
-        // Each round but the last drops a definition, which others may depend on.
+        // Each round but the last drops definitions, which others may depend on.
         loop {
-            ctx.settings.interrupt.check()?;
-            if drop_bodies(ctx, &before, cascade).await? {
-                continue;
-            }
-            policies::drop_dependent(ctx, cascade).await?;
             let lost = lost_names(&before.snapshot, &ctx.catalog());
-            if lost.is_empty() || !drop_unbound(ctx, &before, &lost, cascade).await? {
+            if !drop_dependents(ctx, &before, &lost, cascade).await? {
+                unbound::follow_renames(ctx, &before, &lost)?;
                 // New objects need their owners first.
-                return access::settle(ctx).and_then(|()| check_captures(ctx, &before));
+                return access::settle(ctx).and_then(|()| unbound::check_captures(ctx, &before));
             }
         }
     })
 }
 
-/// Drops the routines whose bodies have lost a source (DN1). True if there was one.
-async fn drop_bodies(ctx: &mut DdlContext<'_>, before: &Names, cascade: bool) -> Result<bool, Error> {
-    let (names, mut dropped) = (ctx.names(), false);
-    for routine in names.snapshot.routines.all() {
-        if let Some(lost) = routine.sources().iter().find(|s| !names.has_source(s) && before.has_source(s))
-            && is_in_reach(ctx, routine.oid)
-            && ctx.catalog().routines.get(routine.oid).is_some()
-        {
-            let what = if ctx.table(lost.oid).is_ok() { "a column of " } else { "" }.to_owned() + &lost.name;
-            let dependent = Definition::Body(routine).describe(ctx, "");
-            depended_on(ctx, &what, &dependent, cascade)?;
-            routine::remove(ctx, routine.clone(), true).await?;
-            dropped = true;
-        }
-    }
-    Ok(dropped)
-}
-
-/// Finds a definition that the loss of these names has broken, and drops it or refuses (DN2). True if there was one.
-async fn drop_unbound(
+/// Drops the definitions that have lost something, or refuses (DN1). Says whether there were any.
+async fn drop_dependents(
     ctx: &mut DdlContext<'_>,
     before: &Names,
     lost: &[LostName],
     cascade: bool,
 ) -> Result<bool, Error> {
-    let (names, words) = (ctx.names(), Vec::from_iter(lost.iter().map(|l| stored::search_word(&l.name))));
-    for (definition, text) in definitions(&names.snapshot) {
+    let (names, mut has_dropped) = (ctx.names(), false);
+    let may_use = unbound::may_name(lost);
+    for definition in definitions::all(&names.snapshot).take_while(|_| !lost.is_empty()) {
         ctx.settings.interrupt.check()?;
-        let lower = text.to_ascii_lowercase();
-        // Escapes can spell a label in many ways, so only binding tells whether a text has it.
-        let suspects: Vec<_> =
-            lost.iter().zip(&words).filter(|(l, word)| l.kind == LABEL || lower.contains(*word)).collect();
-        if suspects.is_empty() || !is_in_reach(ctx, definition.holder()) {
-            continue;
-        }
-        let (used, Ok(())) = definition.bind(text, before, ctx.settings) else { continue };
-        let Some((cause, _)) = suspects.iter().find(|(l, _)| l.kind == LABEL || used.contains(&l.oid)) else {
-            continue;
+        let is_lost = |used: &Address| names.name_at(*used).is_none() && before.name_at(*used).is_some();
+        let cause = match definition {
+            _ if !definition.is_in_reach(ctx) => None,
+            d if d.is_restricted() => {
+                may_use(d).then(|| unbound::check_restricted(ctx, before, lost, d)).transpose()?.flatten()
+            }
+            d => uses(d, before, may_use(d))?.into_iter().find(is_lost),
         };
-        let (uses, result) = definition.bind(text, &names, ctx.settings);
-        let owner = names.snapshot.origin(definition.owned(&names.snapshot)).ageless();
-        let may_fail = matches!(definition, Definition::Body(r) if r.names == BodyNames::Restricted)
-            && cause.kind != LABEL;
-        if (result.is_ok() || may_fail)
-            && uses.difference(&used).all(|oid| names.snapshot.admits(owner, *oid))
+        let Some(cause) = cause else { continue };
+        // It may have gone with an earlier one.
+        let catalog = ctx.catalog();
+        let Some(definition) = definition.within(&catalog) else { continue };
+        let (what, dependent) = (describe(before, cause), definition.describe(ctx));
+        if let (Part::Column(id), Some(table)) = (definition.part, definition.site.table())
+            && table.column(id).is_some_and(|c| c.hidden || c.is_identity())
         {
-            continue;
-        }
-        let (what, dependent) =
-            (format!("{} \"{}\"", cause.kind, cause.name), definition.describe(ctx, text));
-        if cause.is_renamed {
-            return Err(Error::unsupported(format!("this change of {what}, which {dependent} names,"))
-                .with_hint("Drop that definition first, and create it again afterwards."));
+            return Err(restricted(&what, &dependent));
         }
         depended_on(ctx, &what, &dependent, cascade)?;
-        return definition.remove(ctx, text).await.map(|()| true);
+        definition.remove(ctx).await?;
+        has_dropped = true;
     }
-    ctx.settings.interrupt.check().map(|()| false)
+    Ok(has_dropped)
 }
 
-/// Refuses a statement after which another role's definition would use an object that it did not use (DN3).
-fn check_captures(ctx: &DdlContext<'_>, before: &Names) -> Result<(), Error> {
-    let names = ctx.names();
-    if names.is_superuser() || ctx.state.overlay.is_none() {
-        return Ok(());
+/// What a definition uses. One that is not bound has only its sources, unless it is worth binding in `then`.
+fn uses(definition: Definition, then: &Names, is_worth_binding: bool) -> Result<BTreeSet<Address>, Error> {
+    let text = match definition.is_bound() {
+        true => Some(definition.bound(then)?),
+        false => is_worth_binding.then(|| definition.within(&then.snapshot)?.bound(then).ok()).flatten(),
+    };
+    let recorded = || BoundText {
+        sources: definition.site.sources().unwrap_or_default().to_vec(),
+        ..BoundText::default()
+    };
+    Ok(text.unwrap_or_else(recorded).uses(definition.site.holder()))
+}
+
+/// An object or a column as messages name it.
+fn describe(names: &Names, address: Address) -> String {
+    let (catalog, oid, name) = (&names.snapshot, address.oid, names.name_at(address).unwrap_or_default());
+    if address.column != 0 {
+        let holder = if catalog.table_by_oid(oid).is_some() { oid } else { Type::row_of(oid).oid() };
+        format!("column {name} of {}", describe(names, Address::of(holder)))
+    } else if let Some(routine) = catalog.routines.get(oid) {
+        format!("{} {}", routine.kind(), names.signature(routine))
+    } else if let Some(shown) = names.shown(oid) {
+        let other = if catalog.sequence_by_oid(oid).is_some() { "sequence" } else { "index" };
+        format!("{} {shown}", catalog.table_by_oid(oid).map_or(other, |entry| entry.table.kind()))
+    } else {
+        format!("{} {name}", if names.schema_name(oid).is_some() { "schema" } else { "type" })
     }
-    for taken in lost_names(&names.snapshot, &before.snapshot).iter().filter(|name| name.kind != LABEL) {
-        let word = stored::search_word(&taken.name);
-        for (definition, text) in definitions(&names.snapshot) {
-            ctx.settings.interrupt.check()?;
-            if !text.to_ascii_lowercase().contains(&word)
-                || names.snapshot.owns(names.role, definition.owned(&names.snapshot))
-                || !definition.bind(text, &names, ctx.settings).0.contains(&taken.oid)
-            {
-                continue;
-            }
-            // The text may have followed a rename, so the earlier texts of its table or routine are bound.
-            let earlier =
-                definitions(&before.snapshot).into_iter().filter(|(d, _)| d.holder() == definition.holder());
-            let used =
-                BTreeSet::from_iter(earlier.flat_map(|(d, text)| d.bind(text, before, ctx.settings).0));
-            if !used.contains(&taken.oid) {
-                let (LostName { kind, name, .. }, dependent) = (taken, definition.describe(ctx, text));
-                return Err(denied(format!("{kind} \"{name}\" would change the meaning of {dependent}"))
-                    .with_hint("Choose another name, or ask the owner to create that definition again."));
-            }
+}
+
+/// Refuses another type for a column or an attribute that a definition uses (DN1).
+pub(crate) fn check_retype(ctx: &DdlContext<'_>, column: Address) -> Result<(), Error> {
+    let names = ctx.names();
+    let word = isochrone_catalog::stored::search_word(names.name_at(column).unwrap_or_default());
+    for definition in definitions::all(&names.snapshot) {
+        ctx.settings.interrupt.check()?;
+        let is_own = matches!(definition.site, Site::Row(table, _) if table.oid == column.oid);
+        let may_use = !definition.is_bound() && definition.text.to_ascii_lowercase().contains(&word);
+        if !is_own && !definition.is_restricted() && uses(definition, &names, may_use)?.contains(&column) {
+            let user = match definition.site {
+                Site::View(_) => "by a view or rule",
+                Site::Trigger(_) => "in a trigger definition",
+                Site::Policy(..) => "in a policy definition",
+                Site::Body(_) | Site::Parameter(..) => "by a function or procedure",
+                Site::Default(..) | Site::Row(..) => "in an expression",
+            };
+            return Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                format!("cannot alter type of a column used {user}"),
+            )
+            .with_detail(format!(
+                "{} depends on {}",
+                definition.describe(ctx),
+                describe(&names, column)
+            )));
         }
     }
-    ctx.settings.interrupt.check()
+    Ok(())
 }
 
-/// May this descriptor take the place of the present one, given the bodies that use the table (DN1)?
-pub(crate) fn check_change(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Result<(), Error> {
-    let (Ok(old), catalog) = (ctx.table(new.oid), ctx.catalog()) else { return Ok(()) };
-    for routine in catalog.routines.all() {
-        for source in routine.sources().iter().filter(|source| source.oid == new.oid) {
-            let refuse = |change: String| {
-                let user = Definition::Body(routine).describe(ctx, "");
-                Err(Error::unsupported(format!("{change}, which {user} uses,")))
-            };
-            for (was, is) in old.columns.iter().filter_map(|c| Some((c, new.column(c.id)?))) {
-                if was.declared() != is.declared() && source.uses(was.id) {
-                    return refuse(format!("changing the type of column \"{}\"", was.name));
-                }
-                // The columns that a body assigns are found by their names.
-                if was.name != is.name && source.is_target && has_identifier(&routine.body, &was.name) {
-                    return refuse(format!("renaming column \"{}\"", was.name));
-                }
+/// Refuses to drop a field of one of these types, or to change its type, while a definition makes such values.
+/// They have their fields by position.
+pub(crate) fn check_layout(ctx: &DdlContext<'_>, types: &BTreeSet<Type>) -> Result<(), Error> {
+    let names = ctx.names();
+    let is_among = |ty: Type| types.contains(&ty.element().unwrap_or(ty));
+    for definition in definitions::all(&names.snapshot).filter(|d| d.is_bound()) {
+        let makes = |binding: &Binding| match binding {
+            Binding::Constant(ty, _) => is_among(*ty),
+            Binding::Object(oid) => {
+                matches!(definition.site, Site::Row(..)) && Type::from_oid(*oid).is_some_and(is_among)
             }
+            Binding::Column(_) | Binding::Input(_) => false,
+        };
+        if definition.bound(&names)?.bindings.values().any(makes) {
+            return Err(in_use(ctx, definition));
+        }
+    }
+    Ok(())
+}
+
+fn in_use(ctx: &DdlContext<'_>, definition: Definition) -> Error {
+    Error::unsupported(format!("this change of a type that {} uses", definition.describe(ctx)))
+        .with_hint("Drop that definition first, and create it again afterwards.")
+}
+
+/// After fields were added to these types or dropped: refuses if a row constructor no longer fits.
+pub(crate) fn check_constructors(
+    ctx: &DdlContext<'_>,
+    before: &Names,
+    types: &BTreeSet<Type>,
+) -> Result<(), Error> {
+    let names = definition::qualifying(&ctx.names());
+    let is_among = |oid| Type::from_oid(oid).is_some_and(|ty| types.contains(&ty.element().unwrap_or(ty)));
+    for old in definitions::all(&before.snapshot).filter(|d| !d.is_restricted()) {
+        ctx.settings.interrupt.check()?;
+        let (Ok(text), site) = (old.bound(before), old.site) else { continue };
+        let used = text.uses(site.holder());
+        let is_concerned = matches!(site, Site::Row(_, ty) | Site::Parameter(_, ty) if is_among(ty.oid()))
+            || used
+                .iter()
+                .any(|used| is_among(used.oid) || used.column != 0 && is_among(Type::row_of(used.oid).oid()));
+        // One that has lost a field is for `settle` to refuse or to drop.
+        if is_concerned && used.iter().all(|used| used.column == 0 || names.name_at(*used).is_some()) {
+            let sql = definition::print(&text, site, &names, definition::Purpose::Rebinding)?;
+            let catalog = &ctx.query.view(names.clone());
+            definition::bind_new(catalog, &fixed_settings(catalog), site, &sql)
+                .map_err(|e| in_use(ctx, old).with_detail(&e.message))?;
         }
     }
     Ok(())

@@ -4,14 +4,14 @@
 //! on the parent's index, everything on its schema.
 //! RESTRICT, the default, refuses while anything depends on what goes; CASCADE drops that, too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_catalog::Object;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::names::no_schema;
-use isochrone_catalog::{Object, stored};
 use isochrone_syntax::ast::{DropObjects, ObjectKind, Truncate};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
@@ -65,25 +65,6 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, statement: &DropObjects) -> Re
     drop_relations(ctx, &relations, cascade).await
 }
 
-/// Which defaults draw from which sequences: by the sequence, table and column.
-fn sequence_users(
-    ctx: &DdlContext<'_>,
-    sequences: impl Iterator<Item = u32>,
-) -> BTreeMap<u32, Vec<(u32, u32)>> {
-    let names = ctx.names();
-    let concerned = stored::may_name(sequences, &names);
-    let mut users: BTreeMap<u32, Vec<(u32, u32)>> = BTreeMap::new();
-    for table in names.snapshot.tables() {
-        for column in &table.columns {
-            let Some(default) = column.default.as_ref().filter(|text| concerned(text)) else { continue };
-            for oid in stored::relations(default, &table.schema, &names) {
-                users.entry(oid).or_default().push((table.oid, column.id));
-            }
-        }
-    }
-    users
-}
-
 pub(crate) fn described(ctx: &DdlContext<'_>, oid: u32) -> String {
     let kind = ctx.table(oid).map_or("sequence", |t| t.kind());
     format!("{kind} {}", ctx.names().shown(oid).unwrap_or_default())
@@ -102,10 +83,10 @@ pub(crate) async fn drop_relations(
     // Views may have gone with these routines.
     going.retain(|oid| ctx.catalog().name_of(*oid).is_some());
     Box::pin(before_drop_tables(ctx, &going, cascade)).await?;
-    let mut sequences: Vec<(u32, u32)> = Vec::new();
+    let mut sequences = Vec::new();
     for &oid in &going {
         if ctx.catalog().sequence_by_oid(oid).is_some() {
-            sequences.push((oid, oid));
+            sequences.push(oid);
             continue;
         }
         let table = ctx.lock_table(oid).await?;
@@ -115,40 +96,9 @@ pub(crate) async fn drop_relations(
             !going.contains(&child)
         })
         .await?;
-        let owned = owned_sequences(ctx, &table, None);
-        sequences.extend(owned.into_iter().map(|s| (s, oid)));
+        sequences.extend(owned_sequences(ctx, &table, None));
     }
-    // The row ids of a table are nobody else's.
-    let users = match sequences.iter().all(|(s, _)| ctx.catalog().is_row_id(*s)) {
-        true => BTreeMap::new(),
-        false => sequence_users(ctx, sequences.iter().map(|s| s.0)),
-    };
-    for (sequence, dropped) in &sequences {
-        for &(table, column) in users.get(sequence).into_iter().flatten() {
-            if going.contains(&table) {
-                continue;
-            }
-            let found = ctx.lock_table(table).await?;
-            let Some(at) = found.position(column) else { continue };
-            if !cascade || found.columns[at].hidden || found.columns[at].is_identity() {
-                return Err(Error::new(
-                    SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
-                    format!("cannot drop {} because other objects depend on it", described(ctx, *dropped)),
-                )
-                .with_detail(format!(
-                    "default value for column {} of {} depends on {}",
-                    found.columns[at].name,
-                    described(ctx, table),
-                    described(ctx, *sequence)
-                ))
-                .with_hint("Use DROP ... CASCADE to drop the dependent objects too."));
-            }
-            let mut next = TableDescriptor::clone(&found);
-            next.columns[at].default = None;
-            ctx.put_table(next)?;
-        }
-    }
-    for (sequence, _) in sequences {
+    for sequence in sequences {
         ctx.remove_sequence_row(sequence)?;
     }
     for oid in going {

@@ -1,47 +1,72 @@
-//! The expressions over a table's columns (CHECK, generated columns, indexes) as DDL treats them. Which columns one uses,
-//! and where its text names them, is the binder's word.
+//! The expressions of a table as DDL treats them: defaults, checks, generated columns and indexes.
 //!
 //! Invariant
-//!   EX1  The expression of an index or a generated column gives one value for one row, in every session and for ever.
+//!   EX1  The expression of an index or a generated column gives one value for one row, in every session and
+//!        for ever.
 
-use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::{Generated, TableDescriptor};
-use isochrone_catalog::stored;
+use isochrone_catalog::Names;
+use isochrone_catalog::bound::{Address, BoundText};
+use isochrone_catalog::descriptor::{Generated, IndexDescriptor, TableDescriptor};
+use isochrone_catalog::temporary::is_temporary;
 use isochrone_plan::bind::formula::{Formula, Yields};
-use isochrone_plan::deparse::deparse;
-use isochrone_syntax::quoted;
+use isochrone_plan::definition::{self, Purpose, Site};
+use isochrone_syntax::ast::{Expr, ExprKind};
+use isochrone_syntax::parser::parse_expression;
+use isochrone_syntax::visit::{Visitor, Walk};
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::DdlContext;
 
 impl DdlContext<'_> {
-    /// Binds an expression over a table's row, with the session's settings.
+    /// Binds SQL as the session means it.
+    pub(crate) fn bind(&self, site: Site, sql: &str) -> Result<BoundText, Error> {
+        self.settings.interrupt.check()?;
+        Ok(definition::bind_new(&self.query.view(self.names()), self.settings, site, sql)?.0)
+    }
+
+    /// The text to store for a new expression.
+    pub(crate) fn define(&self, site: Site, sql: &str) -> Result<String, Error> {
+        let (text, names) = (self.bind(site, sql)?, self.names());
+        let is_permanent = match site.table() {
+            // The parts of a domain have no schema.
+            Some(parts) if parts.schema.is_empty() => !self.is_temporary(Type::nth_domain(parts.oid).oid()),
+            _ => !is_temporary(site.schema(&names)),
+        };
+        if is_permanent && text.uses(0).iter().any(|used| self.is_temporary(used.oid)) {
+            return Err(Error::unsupported("a permanent definition that uses a temporary object"));
+        }
+        Ok(definition::stored_form(text, site, &names)?.0)
+    }
+
+    /// The SQL from which [`DdlContext::define`] makes a stored expression anew.
+    pub(crate) fn sql_for(&self, site: Site, stored: &str) -> Result<String, Error> {
+        let names = definition::qualifying(&self.names());
+        definition::print(&definition::bound(&names, site, stored)?, site, &names, Purpose::Rebinding)
+    }
+
+    /// Makes a stored expression over a table's row ready to be evaluated.
     pub(crate) fn formula(
         &self,
         table: &Arc<TableDescriptor>,
-        text: &str,
+        stored: &str,
         yields: Yields,
     ) -> Result<Formula, Error> {
         self.settings.interrupt.check()?;
-        Formula::new(&self.query.view(self.names()), self.settings, table, text, yields)
+        Formula::new(&self.query.view(self.names()), self.settings, table, stored, yields)
     }
 
-    /// Does a stored expression use the column at this position?
-    pub(crate) fn uses(&self, table: &Arc<TableDescriptor>, text: &str, at: usize) -> Result<bool, Error> {
-        Ok(self.formula(table, text, Yields::Any(Type::Text))?.reads().contains(&at))
-    }
-
-    /// EX1: the text to store, and its type. 42P17 if it is not immutable.
+    /// The text to store, and its type. 42P17 if it is not immutable (EX1).
     pub(crate) fn immutable(
         &self,
         table: &Arc<TableDescriptor>,
-        text: &str,
+        sql: &str,
         yields: Yields,
         what: &str,
     ) -> Result<(String, Type), Error> {
-        let mut text = stored::to_stored(text, &table.schema, &self.names())?;
+        let text = self.define(Site::Row(table, yields.literal_type()), sql)?;
         let formula = self.formula(table, &text, yields)?;
         if !formula.immutable {
             return Err(Error::new(
@@ -49,72 +74,118 @@ impl DdlContext<'_> {
                 format!("functions in {what} must be marked IMMUTABLE"),
             ));
         }
-        if formula.settings_dependent {
-            // Its literals are kept as this session reads them.
-            let bare = self.formula(table, &text, Yields::Any(formula.expr.ty.base()))?;
-            if let Some(printed) = deparse(&self.query.view(self.names()), &bare, table, &text, false) {
-                let printed = stored::join(&stored::split(&text).0, &printed);
-                text = stored::to_stored(&printed, &table.schema, &self.names())?;
-            }
-            let fixed = Formula::fixed(&self.query.view(self.names()), table, &text, yields)?;
-            let shape = |f: &Formula| {
-                f.expr.depth().run(|| format!("{:?}", isochrone_plan::implies::normal((*f.expr).clone())))
-            };
-            if shape(&fixed) != shape(&formula) {
-                return Err(Error::unsupported(format!(
-                    "this {what} with a literal that depends on settings"
-                )));
-            }
-        }
         Ok((text, formula.expr.ty.base()))
     }
 }
 
-/// EX1 for the generated columns among those at these positions.
-pub(crate) fn settle_generated(
+/// Does a stored expression use the column at this position?
+pub(crate) fn uses(table: &TableDescriptor, stored: &str, at: usize) -> Result<bool, Error> {
+    /// Finds a column by name, which is how cluster version 2 refers to it.
+    struct Search<'a>(&'a str, bool);
+    impl Visitor for Search<'_> {
+        fn expr(&mut self, expr: &mut Expr) {
+            self.1 |= match &expr.kind {
+                ExprKind::Column(parts) => parts.last().is_some_and(|name| **name == *self.0),
+                other => *other == ExprKind::Default && self.0 == "default",
+            };
+        }
+    }
+    let column = &table.columns[at];
+    if let Some(text) = BoundText::decode(stored)? {
+        return Ok(text.uses(table.oid).contains(&Address { oid: table.oid, column: column.id }));
+    }
+    let (mut tree, mut search) = (parse_expression(stored)?, Search(&column.name, false));
+    tree.depth().run(|| tree.walk(&mut search));
+    Ok(search.1)
+}
+
+/// Turns the defaults and generation expressions of the columns at these positions from SQL into stored texts.
+pub(crate) fn define_columns(
     ctx: &DdlContext<'_>,
     table: &mut TableDescriptor,
-    positions: std::ops::Range<usize>,
+    positions: Range<usize>,
 ) -> Result<(), Error> {
     let shared = Arc::new(table.clone());
-    for at in positions {
-        let column = &shared.columns[at];
-        let (Generated::Stored, Some(text)) = (column.generated, &column.default) else { continue };
-        let reads = ctx.formula(&shared, text, Yields::Column(column))?.reads();
+    for column in &mut table.columns[positions] {
+        let Some(sql) = &column.default else { continue };
+        if column.generated != Generated::Stored {
+            column.default = Some(ctx.define(Site::Default(&shared, column.ty), sql)?);
+            continue;
+        }
+        let text = ctx.immutable(&shared, sql, Yields::Column(column), "generation expression")?.0;
+        let reads = ctx.formula(&shared, &text, Yields::Column(column))?.reads();
         if let Some(other) =
             reads.iter().map(|at| &shared.columns[*at]).find(|c| c.generated == Generated::Stored)
         {
-            return Err(Error::new(
-                SqlState::INVALID_OBJECT_DEFINITION,
-                format!("cannot use generated column \"{}\" in column generation expression", other.name),
-            ));
+            let message =
+                format!("cannot use generated column \"{}\" in column generation expression", other.name);
+            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
-        table.columns[at].default =
-            Some(ctx.immutable(&shared, text, Yields::Column(column), "generation expression")?.0);
+        column.default = Some(text);
     }
     Ok(())
 }
 
-/// `new` is `old` with other names: its expressions get the new names of columns, and lose the table's name before them.
-pub fn follow_names(
+/// `new` is `old` with another type for the column at this position. What uses that column is bound anew.
+pub(crate) fn retype(
     ctx: &DdlContext<'_>,
     old: &Arc<TableDescriptor>,
     new: &mut TableDescriptor,
+    at: usize,
 ) -> Result<(), Error> {
-    let names: Vec<String> = new.columns.iter().map(|c| c.name.clone()).collect();
-    for text in new.texts_mut() {
-        let references = ctx.formula(old, text, Yields::Any(Type::Text))?.references;
-        let references =
-            BTreeMap::from_iter(references.iter().map(|(span, at)| (span.start, (span.range(), *at))));
-        let (mut out, mut copied) = (String::new(), 0);
-        for (range, at) in references.into_values() {
-            if text[range.clone()].contains('.') || names[at] != old.columns[at].name {
-                out.push_str(&text[copied..range.start]);
-                out.push_str(&quoted(&names[at]));
-                copied = range.end;
-            }
+    if let Some(text) = &mut new.columns[at].default {
+        *text = ctx.sql_for(Site::Row(old, old.columns[at].ty), text)?;
+        define_columns(ctx, new, at..at + 1)?;
+    }
+    let shared = Arc::new(new.clone());
+    let sql =
+        |text: &str, ty| uses(old, text, at)?.then(|| ctx.sql_for(Site::Row(old, ty), text)).transpose();
+    for check in &mut new.checks {
+        if let Some(sql) = sql(&check.expr, Type::Bool)? {
+            check.expr = ctx.define(Site::Row(&shared, Type::Bool), &sql)?;
         }
-        *text = out + &text[copied..];
+    }
+    new.indexes.iter_mut().try_for_each(|index| define_index(ctx, &shared, index, &sql))
+}
+
+/// Binds the expressions of an index anew. `sql` gives the SQL for a stored text of a type, if it is to change.
+pub(crate) fn define_index(
+    ctx: &DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    index: &mut IndexDescriptor,
+    sql: &dyn Fn(&str, Type) -> Result<Option<String>, Error>,
+) -> Result<(), Error> {
+    if let Some(text) = &mut index.predicate
+        && let Some(sql) = sql(text, Type::Bool)?
+    {
+        *text = ctx.immutable(table, &sql, Yields::Condition, "index predicate")?.0;
+    }
+    for key in index.keys.values_mut().filter_map(|key| key.expression.as_mut()) {
+        if let Some(sql) = sql(&key.0, key.1)? {
+            *key = ctx.immutable(table, &sql, Yields::Any(Type::Text), "index expression")?;
+        }
     }
     Ok(())
+}
+
+/// Binds the expressions of a table from a backup in the present catalog, by name. `then` is the backup's
+/// catalog, and `renamed` the same with the names that the copies of the table's sequences have.
+pub fn restore(
+    ctx: &DdlContext<'_>,
+    (old, then, renamed): (&Arc<TableDescriptor>, &Names, &Names),
+    table: &mut TableDescriptor,
+) -> Result<(), Error> {
+    let (shared, renamed) = (Arc::new(table.clone()), definition::qualifying(renamed));
+    let sql = |text: &str, ty| {
+        let text = definition::bound(then, Site::Row(old, ty), text)?;
+        definition::print(&text, Site::Row(&shared, ty), &renamed, Purpose::Rebinding)
+    };
+    let defaults = table.columns.iter_mut().filter_map(|c| Some((c.default.as_mut()?, c.ty)));
+    for (text, ty) in defaults.chain(table.checks.iter_mut().map(|check| (&mut check.expr, Type::Bool))) {
+        *text = ctx.define(Site::Row(&shared, ty), &sql(text, ty)?)?;
+    }
+    table
+        .indexes
+        .iter_mut()
+        .try_for_each(|index| define_index(ctx, &shared, index, &|text, ty| sql(text, ty).map(Some)))
 }

@@ -25,7 +25,7 @@ use isochrone_catalog::routines::Routine;
 use isochrone_catalog::snapshot::delta::{CLUSTER, Change, Delta, Item};
 use isochrone_catalog::store::{FIRST_USER_OID, object_lock_key};
 use isochrone_catalog::type_names::extension_of;
-use isochrone_catalog::{CatalogSnapshot, Names, stored};
+use isochrone_catalog::{CatalogSnapshot, Names};
 use isochrone_kv::Lock;
 use isochrone_types::Type;
 
@@ -264,7 +264,6 @@ impl Tracer<'_> {
                 self.use_object(ty.schema);
                 let old = if let Some(Item::Type(old)) = before { Some(&*old.parts) } else { None };
                 self.trace_table(&ty.parts, old);
-                ty.difference.iter().for_each(|text| self.use_text(text, &ty.parts.schema));
             }
             Item::Enum(ty) => self.use_object(ty.schema),
             Item::Routine(routine) => self.trace_routine(routine),
@@ -283,9 +282,8 @@ impl Tracer<'_> {
         let old = old.unwrap_or(&none);
         let had: BTreeSet<&String> = texts(old).collect();
         let new_texts: Vec<&String> = texts(table).filter(|text| !had.contains(text)).collect();
-        new_texts.iter().for_each(|text| self.use_text(text, &table.schema));
-        // A new expression may name a label of any column's enum.
-        for column in table.columns.iter().filter(|c| !new_texts.is_empty() || old.column(c.id) != Some(c)) {
+        new_texts.iter().for_each(|text| self.use_text(text));
+        for column in table.columns.iter().filter(|c| old.column(c.id) != Some(c)) {
             self.use_type(column.declared());
         }
         for key in table.foreign_keys.iter().filter(|key| old.foreign_keys.iter().all(|k| k.oid != key.oid)) {
@@ -310,8 +308,8 @@ impl Tracer<'_> {
     fn trace_routine(&mut self, routine: &Routine) {
         self.use_object(routine.schema);
         routine.types().for_each(|ty| self.use_type(ty.or(Type::Void)));
-        let schema = self.names.routine_schema(routine).to_owned();
-        routine.parameters.iter().flat_map(|p| &p.default).for_each(|text| self.use_text(text, &schema));
+        routine.parameters.iter().flat_map(|p| &p.default).for_each(|text| self.use_text(text));
+        self.use_text(&routine.body);
         self.use_sources(routine.sources());
     }
 
@@ -322,19 +320,16 @@ impl Tracer<'_> {
     }
 
     fn use_sources(&mut self, sources: &[ViewSource]) {
-        for source in sources {
-            self.use_object(source.oid);
-            let table = self.names.snapshot.table_by_oid(source.oid).map(|entry| entry.table.clone());
-            let columns = table.iter().flat_map(|table| &table.columns).filter(|c| source.uses(c.id));
-            columns.filter(|c| matches!(c.ty, Type::Enum(_))).for_each(|c| self.use_type(c.ty));
-        }
+        sources.iter().for_each(|source| self.use_object(source.oid));
     }
 
-    /// A text names objects with their schemas.
-    fn use_text(&mut self, text: &str, home: &str) {
-        let (objects, schemas) = stored::objects_in(text, home, &self.names);
-        objects.into_iter().for_each(|oid| self.use_object(oid));
-        schemas.iter().for_each(|schema| self.use_schema(schema));
+    fn use_text(&mut self, text: &str) {
+        for oid in isochrone_catalog::bound::objects_in(text) {
+            // A composite type has its fields as a relation.
+            let is_composite =
+                self.names.snapshot.table_or_parts(oid).is_some() && !is_relation(&self.names.snapshot, oid);
+            self.use_object(if is_composite { Type::row_of(oid).oid() } else { oid });
+        }
     }
 
     /// A type, and the types that it is made of.
@@ -388,14 +383,16 @@ impl Tracer<'_> {
     }
 }
 
-/// The stored expressions of a table.
+/// The stored definitions of a table.
 fn texts(table: &TableDescriptor) -> impl Iterator<Item = &String> {
+    let policies = table.row_security.policies.iter().flat_map(|policy| policy.conditions.iter().flatten());
     let defaults = table.columns.iter().flat_map(|column| &column.default);
     defaults
         .chain(table.checks.iter().map(|check| &check.expr))
         .chain(table.indexes.iter().flat_map(|index| index.texts()))
         .chain(table.triggers.list.iter().flat_map(|trigger| &trigger.when))
         .chain(table.replication.listings.values().flat_map(|listing| &listing.filter))
+        .chain(policies.chain(&table.view).map(|definition| &definition.query))
 }
 
 /// Whether all that could refer to the old object is still right for the new one.

@@ -59,7 +59,7 @@ pub(crate) fn describe(
 
 /// An expression's part in the name of its index.
 fn word(text: &str) -> Result<String, Error> {
-    let tree = parse_expression(text)?;
+    let tree = parse_expression(isochrone_catalog::bound::sql_of(text))?;
     let mut expr = &*tree;
     while let ExprKind::Cast(inner, _) = &expr.kind {
         expr = inner;
@@ -185,16 +185,9 @@ fn check_class(name: &str, ty: Type) -> Result<(), Error> {
 }
 
 /// A column has another type: the indexes are checked as if they were new.
-pub(crate) fn retype(ctx: &DdlContext<'_>, table: &mut TableDescriptor) -> Result<(), Error> {
-    let shared = Arc::new(table.clone());
-    for index in table.named_indexes_mut() {
-        if let Some(text) = &mut index.predicate {
-            *text = ctx.immutable(&shared, text, Yields::Condition, "index predicate")?.0;
-        }
-        for key in index.keys.values_mut().filter_map(|k| k.expression.as_mut()) {
-            *key = ctx.immutable(&shared, &key.0, Yields::Any(Type::Text), "index expression")?;
-        }
-        for (n, ty) in shared.key_types(index).enumerate() {
+pub(crate) fn check_keys(table: &TableDescriptor) -> Result<(), Error> {
+    for index in table.named_indexes() {
+        for (n, ty) in table.key_types(index).enumerate() {
             check_key(index, index.class(n), ty)?;
             if let Some(name) = index.keys.get(&n).and_then(|key| key.collation.as_ref()) {
                 collations::declared(name, ty)?;

@@ -273,13 +273,11 @@ impl DdlContext<'_> {
     }
 
     /// Writes a table's descriptor (DDL2).
-    pub(crate) fn put_table(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
-        trigger::follow_change(self, &mut table)?;
+    pub(crate) fn put_table(&mut self, table: TableDescriptor) -> Result<(), Error> {
+        trigger::check_change(self, &table)?;
         view::check_change(self, &table)?;
         publication::check_change(self, &table)?;
         partition::check_change(self, &table)?;
-        access::policies::check_change(self, &table)?;
-        dependents::check_change(self, &table)?;
         self.write_table(table)
     }
 

@@ -7,10 +7,10 @@ use isochrone_catalog::descriptor::{
     ColumnDescriptor, ColumnTuning, Generated, IndexDescriptor, IndexState, TableDescriptor,
 };
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::stored;
+use isochrone_plan::definition::Site;
 use isochrone_syntax::ast::LikeOption;
 use isochrone_syntax::name::Name;
-use isochrone_types::Error;
+use isochrone_types::{Error, Type};
 
 use crate::create_table::{Parts, WantedKey, check_columns, duplicate_column};
 use crate::sequence::SequenceChange;
@@ -18,8 +18,7 @@ use crate::{DdlContext, drop, expressions, index, index_keys};
 
 /// One such clause.
 pub(crate) struct Like {
-    /// With its expressions as the session would write them.
-    source: TableDescriptor,
+    source: std::sync::Arc<TableDescriptor>,
     /// Each option, and whether it is included.
     options: Vec<(LikeOption, bool)>,
 }
@@ -28,13 +27,7 @@ impl Like {
     pub fn new(ctx: &DdlContext<'_>, name: &Name, options: &[(LikeOption, bool)]) -> Result<Like, Error> {
         let table = ctx.named(name)?;
         ctx.names().require(table.oid, Kind::Table, "r")?;
-        let mut source = TableDescriptor::clone(&table);
-        expressions::follow_names(ctx, &table, &mut source)?;
-        for text in source.texts_mut() {
-            *text =
-                stored::join(&stored::split(text).0, &stored::to_shown(text, &table.schema, &ctx.names()));
-        }
-        Ok(Like { source, options: options.to_vec() })
+        Ok(Like { source: table, options: options.to_vec() })
     }
 
     fn includes(&self, option: LikeOption) -> bool {
@@ -42,6 +35,11 @@ impl Like {
             .iter()
             .rfind(|(o, _)| *o == option || *o == LikeOption::All)
             .is_some_and(|(_, included)| *included)
+    }
+
+    /// The SQL of one of the source's expressions.
+    fn sql(&self, ctx: &DdlContext<'_>, stored: &str, ty: Type) -> Result<String, Error> {
+        ctx.sql_for(Site::Row(&self.source, ty), stored)
     }
 
     fn comment(&self, comment: &Option<String>) -> Option<String> {
@@ -89,10 +87,13 @@ impl Like {
                 };
                 parts.sequences.push((old.name.clone(), options));
             }
+            let default = new.default.filter(|_| !old.is_identity());
+            new.default = default.map(|text| self.sql(ctx, &text, old.ty)).transpose()?;
             parts.columns.push(new);
         }
-        let checks = self.source.checks.iter().filter(|_| self.includes(LikeOption::Constraints));
-        parts.checks.extend(checks.map(|c| (Some(c.name.clone()), c.expr.clone())));
+        for check in self.source.checks.iter().filter(|_| self.includes(LikeOption::Constraints)) {
+            parts.checks.push((Some(check.name.clone()), self.sql(ctx, &check.expr, Type::Bool)?));
+        }
         parts.keys.extend(self.indexes().filter(|i| i.constraint).map(|i| WantedKey::of(&self.source, i)));
         check_columns(parts.columns.len())
     }
@@ -113,6 +114,7 @@ impl Like {
                     *id = index_keys::column(&table, &column.name)?.0;
                 }
             }
+            expressions::define_index(ctx, &table, &mut new, &|text, ty| self.sql(ctx, text, ty).map(Some))?;
             new.name = index_keys::made_index_name(ctx, &table, &new)?;
             index::add(ctx, &table, new).await?;
         }
@@ -123,7 +125,6 @@ impl Like {
                 .into_iter()
                 .for_each(|(_, comment)| *comment = self.comment(&check.comment));
         }
-        index_keys::retype(ctx, &mut table)?;
         ctx.put_table(table)
     }
 }

@@ -6,9 +6,9 @@ use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::publication::{Identity, Listing, OPERATIONS, Publication, flag};
 use isochrone_catalog::settings::split_path;
-use isochrone_catalog::stored::with_oids;
 use isochrone_catalog::{codec, store};
 use isochrone_plan::bind::formula::{Formula, Yields};
+use isochrone_plan::definition::Site;
 use isochrone_syntax::ast::{ObjectChange, PublicationAction, PublicationMember, ReplicaIdentity, Role};
 use isochrone_types::{Error, SqlState};
 
@@ -206,7 +206,13 @@ fn listing(
         // Nothing that can be dropped, and no code of a user: the filter runs in the consumer's session.
         let names = isochrone_catalog::Names { snapshot: Arc::default(), ..ctx.names() };
         let built_in = Formula::new(&ctx.query.view(names), ctx.settings, table, text, Yields::Condition);
-        if !ctx.formula(table, &with_oids(text, &ctx.names()), Yields::Condition)?.immutable
+        if !ctx
+            .formula(
+                table,
+                &ctx.bind(Site::Row(table, isochrone_types::Type::Bool), text)?.encode(),
+                Yields::Condition,
+            )?
+            .immutable
             || !built_in.is_ok_and(|f| f.reads().iter().all(|at| !table.columns[*at].ty.is_user_defined()))
         {
             return Err(Error::unsupported(
@@ -228,7 +234,10 @@ pub(crate) fn check_change(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Resul
     {
         for listing in old.replication.listings.values() {
             if listing.columns.contains(&column.id)
-                || listing.filter.as_ref().map_or(Ok(false), |text| ctx.uses(&old, text, at))?
+                || listing
+                    .filter
+                    .as_ref()
+                    .map_or(Ok(false), |text| crate::expressions::uses(&old, text, at))?
             {
                 let message = format!(
                     "cannot drop or alter column {} of table {}: a publication depends on it",

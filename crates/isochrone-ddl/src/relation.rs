@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use isochrone_catalog::Object;
 use isochrone_catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
-use isochrone_catalog::{Object, stored};
 use isochrone_syntax::ast::{AlterRelation, ObjectChange, ObjectKind, Reindex, RelationAction};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
@@ -13,7 +13,7 @@ use isochrone_types::{Error, SqlState, Type};
 use crate::alter::{fresh_copy, rename_index};
 use crate::rewrite::rewrite_table;
 use crate::sequence::{self, SequenceChange};
-use crate::{DdlContext, access, bare_name, expressions, parameters, partition, tuning, wrong_kind};
+use crate::{DdlContext, access, bare_name, parameters, partition, tuning, wrong_kind};
 
 /// ALTER of a relation. ALTER TABLE takes one of any kind.
 pub(crate) async fn alter(ctx: &mut DdlContext<'_>, statement: &AlterRelation) -> Result<(), Error> {
@@ -184,43 +184,17 @@ async fn set_schema(ctx: &mut DdlContext<'_>, oid: u32, schema: &str) -> Result<
     relocate(ctx, moved).await
 }
 
-/// Gives relations (oids) their new schemas and names, there and in the expressions that name them.
+/// Gives relations (oids) their new schemas and names.
 pub(crate) async fn relocate(
     ctx: &mut DdlContext<'_>,
     moved: BTreeMap<u32, (String, String)>,
 ) -> Result<(), Error> {
     let names = ctx.names();
-    let mut changed = Vec::new();
-    let concerned = stored::may_name(moved.keys().copied(), &names);
-    for table in names.snapshot.tables() {
-        let defaults = table.columns.iter().flat_map(|c| &c.default);
-        let mut texts = defaults
-            .chain(table.checks.iter().map(|c| &c.expr))
-            .chain(table.indexes.iter().flat_map(|i| i.texts()));
-        if !moved.contains_key(&table.oid) && !texts.any(|text| concerned(text)) {
-            continue;
-        }
-        let mut next = TableDescriptor::clone(table);
-        if let Some((schema, name)) = moved.get(&table.oid) {
-            next.schema.clone_from(schema);
-            next.name.clone_from(name);
-            expressions::follow_names(ctx, table, &mut next)?;
-        }
-        let schema = next.schema.clone();
-        for text in next.texts_mut() {
-            *text = stored::relocated(text, (&table.schema, &schema), &names, &moved)?;
-        }
-        if next != **table {
-            changed.push(next);
-        }
-    }
-    drop(concerned);
-    for table in changed {
-        ctx.lock_table(table.oid).await?;
-        ctx.put_table(table)?;
-    }
     for (oid, (schema, name)) in moved {
-        if let Some(sequence) = names.snapshot.sequence_by_oid(oid) {
+        if names.snapshot.table_by_oid(oid).is_some() {
+            let table = TableDescriptor::clone(&*ctx.lock_table(oid).await?);
+            ctx.put_table(TableDescriptor { schema, name, ..table })?;
+        } else if let Some(sequence) = names.snapshot.sequence_by_oid(oid) {
             ctx.put_sequence(SequenceDescriptor { schema, name, ..SequenceDescriptor::clone(sequence) })?;
         }
     }

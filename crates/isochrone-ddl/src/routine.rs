@@ -2,37 +2,35 @@
 //!
 //! A routine depends on its schema and on the types of its parameters and result; a quoted body depends on nothing,
 //! and a SQL-standard one on all that it names ([`crate::dependents`]).
-//! Triggers, views and stored expressions depend on the routines that they call (2BP01). Stored expressions name a routine
-//! with its schema, so that they mean the same under any search path, and follow when it is renamed. They keep its oid too (NS2).
+//! Triggers and definitions depend on the routines that they call (2BP01).
 
 use std::sync::Arc;
 
 use isochrone_base::version;
 use isochrone_catalog::defaults::Change;
-use isochrone_catalog::descriptor::{Generated, TableDescriptor};
+use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
 use isochrone_catalog::routines::{BodyNames, Declared, Mode, Parameter, Routine};
 use isochrone_catalog::settings::Settings;
-use isochrone_catalog::stored::{self, map_calls, named_in};
 use isochrone_catalog::temporary::ALIAS;
 use isochrone_catalog::{Names, codec, store};
 use isochrone_kv::BoxFuture;
-use isochrone_plan::bind::formula::Yields;
-use isochrone_plan::bind::routine::{called, check_default};
+use isochrone_plan::bind::Binder;
+use isochrone_plan::bind::routine::check_default;
 use isochrone_plan::bind::signature::{self, bare_type, find};
-use isochrone_plan::bind::{Binder, body};
+use isochrone_plan::definition::{self, Site};
 use isochrone_syntax::ast::{
     BodyStatement, CreateRoutine, DropObjects, ObjectChange, ObjectKind, Returns, RoutineName, RoutineOption,
     RoutineParameter, StandardBody,
 };
 use isochrone_syntax::compile::check_list;
 use isochrone_syntax::name::Name;
-use isochrone_syntax::stack::{Depth, Roomy};
+use isochrone_syntax::stack::Depth;
 use isochrone_types::{Error, SqlState, Type};
 
-use crate::drop::{depended_on, described, drop_relations};
+use crate::drop::{depended_on, described};
 use crate::{DdlContext, check_distinct, schema};
 
 /// Every gateway keeps all routines and triggers in memory; a larger definition is 54000.
@@ -138,10 +136,6 @@ pub(crate) async fn relocate(
     } else if let ObjectChange::SetSchema(schema) = change {
         new.schema = schema_for(ctx, &Name::qualified(schema, &new.name), false)?;
     }
-    let (from, to) = (names.qualified_routine(&old), names.qualified_routine(&new));
-    if from != to {
-        follow(ctx, &old, &to).await?;
-    }
     put(ctx, new)
 }
 
@@ -197,7 +191,12 @@ fn define(ctx: &DdlContext<'_>, statement: &CreateRoutine) -> Result<Routine, Er
         let ty = bare_type(ty, &names, ctx.settings)?;
         let default = default
             .as_ref()
-            .map(|value| stored::to_stored(ctx.source(value.span), names.routine_schema(&routine), &names))
+            .map(|value| {
+                ctx.define(
+                    Site::Parameter(&routine.clone().into(), ty.or(Type::Unknown)),
+                    ctx.source(value.span),
+                )
+            })
             .transpose()?;
         if let Some(text) = &default {
             Binder::run(&ctx.query.view(ctx.names()), ctx.settings, "", &[], Depth::Shallow, |b| {
@@ -403,19 +402,25 @@ fn put_standard(ctx: &mut DdlContext<'_>, given: Routine, settings: &Settings) -
     // A definer keeps its creator's path, so that a caller's path does not reach the quoted bodies that it calls.
     let routine = if given.definer { Routine { config: unbound.config, ..given } } else { given };
     let names = ctx.names();
-    let recorded = body::record(&routine, &names, ctx.settings).or_else(|error| {
+    let record = |names: Names| {
+        let site = Site::Body(&routine.clone().into());
+        let text = definition::bind_new(&ctx.query.view(names), ctx.settings, site, &routine.body)?.0;
+        Ok::<_, Error>(Routine {
+            body: text.encode(),
+            names: BodyNames::Recorded(text.sources.into()),
+            ..routine.clone()
+        })
+    };
+    let recorded = record(names.clone()).or_else(|error| {
         // PostgreSQL stops here. Earlier releases bound a body by its own path, so such definitions exist.
         let path = routine.search_path().ok_or(error)?.into();
-        body::record(&routine, &Names { path, ..names.clone() }, ctx.settings)
+        record(Names { path, ..names.clone() })
     });
     match recorded {
         Ok(routine) => put(ctx, routine),
         // It may name objects that are yet to be created.
         Err(_) if settings.get("check_function_bodies")? == "off" => ctx.settings.interrupt.check(),
-        Err(mut error) => {
-            error.position = None;
-            Err(error)
-        }
+        Err(error) => Err(error),
     }
 }
 
@@ -444,60 +449,6 @@ pub(crate) fn put(ctx: &mut DdlContext<'_>, mut routine: Routine) -> Result<(), 
     ctx.put_row(ctx.key(routine.oid), Some(bytes), temporary, |c| c.routines.put(routine.oid, Some(routine)))
 }
 
-/// Does a stored expression call the routine? Among overloads the binder decides, where it can.
-fn calls(ctx: &DdlContext<'_>, table: &Arc<TableDescriptor>, text: &str, oid: u32) -> bool {
-    let is_it = |e: &_| called(e).is_some_and(|call| call.routine.oid == oid);
-    named_in(text, &ctx.names()).contains(&oid)
-        && ctx
-            .formula(table, text, Yields::Any(Type::Text))
-            .map_or(true, |f| f.expr.depth().run(|| f.expr.any(&is_it)))
-}
-
-/// Before a routine gets another qualified name: stored expressions get it too.
-pub(crate) async fn follow(ctx: &mut DdlContext<'_>, routine: &Routine, to: &str) -> Result<(), Error> {
-    let (names, oid) = (ctx.names(), routine.oid);
-    if let Some(what) = domain_using(ctx, oid) {
-        return Err(Error::unsupported(format!("renaming a function that {what} calls")));
-    }
-    let rename = |text: &mut String| {
-        *text = map_calls(text, &names, |found| found.iter().any(|r| r.oid == oid).then(|| to.to_owned()))
-    };
-    for table in names.snapshot.tables() {
-        let mut next = TableDescriptor::clone(table);
-        next.texts_mut().filter(|text| calls(ctx, table, text, oid)).for_each(rename);
-        next.triggers.list.iter_mut().flat_map(|t| &mut t.when).for_each(rename);
-        if next != **table {
-            ctx.lock(table.oid).await?;
-            ctx.write_table(next)?;
-        }
-    }
-    for other in names.snapshot.routines.all().filter(|r| has_default_with(r, oid, &names)) {
-        let mut next = Routine::clone(other);
-        next.parameters.iter_mut().flat_map(|p| &mut p.default).for_each(rename);
-        put(ctx, next)?;
-    }
-    Ok(())
-}
-
-fn has_default_with(routine: &Routine, oid: u32, names: &Names) -> bool {
-    routine.oid != oid
-        && routine.parameters.iter().flat_map(|p| &p.default).any(|text| named_in(text, names).contains(&oid))
-}
-
-/// A domain whose default or check calls the routine.
-fn domain_using(ctx: &DdlContext<'_>, oid: u32) -> Option<String> {
-    let names = ctx.names();
-    let uses = |parts: &Arc<TableDescriptor>| {
-        TableDescriptor::clone(parts).texts_mut().any(|text| calls(ctx, parts, text, oid))
-    };
-    names
-        .snapshot
-        .types
-        .values()
-        .find(|t| names.parts_of(t.ty).is_some_and(uses))
-        .map(|t| format!("type {}", t.name))
-}
-
 /// Drops the routines that depend on `what`, or refuses (2BP01).
 pub(crate) async fn drop_dependents(
     ctx: &mut DdlContext<'_>,
@@ -524,79 +475,25 @@ pub(crate) async fn before_drop_type(
         .await
 }
 
+/// Drops a routine, and the triggers that run it. [`crate::dependents`] finds the definitions that call it.
 pub(crate) fn remove<'a>(
     ctx: &'a mut DdlContext<'_>,
     routine: Arc<Routine>,
     cascade: bool,
 ) -> BoxFuture<'a, Result<(), Error>> {
-    Box::pin(Roomy::new(async move {
-        let (oid, names, mut views) = (routine.oid, ctx.names(), Vec::new());
-        let what = format!("function {}", names.signature(&routine));
-        if let Some(domain) = domain_using(ctx, oid) {
-            depended_on(ctx, &what, &domain, cascade)?;
-            return Err(Error::unsupported(format!(
-                "dropping a function with the part of {domain} that calls it"
-            )));
-        }
-        let tables: Vec<u32> = names.snapshot.tables().map(|t| t.oid).collect();
-        for table in tables {
-            ctx.settings.interrupt.check()?;
-            let Ok(table) = ctx.table(table) else { continue };
-            if table.sources().iter().any(|s| s.oid == oid) {
-                depended_on(ctx, &what, &described(ctx, table.oid), cascade)?;
-                views.push(table.oid);
+    Box::pin(async move {
+        let (oid, names) = (routine.oid, ctx.names());
+        for table in
+            names.snapshot.tables().filter(|table| table.triggers.list.iter().any(|t| t.function == oid))
+        {
+            let mut next = TableDescriptor::clone(table);
+            for trigger in next.triggers.list.extract_if(.., |t| t.function == oid) {
+                let dependent = format!("trigger {} on {}", trigger.name, described(ctx, table.oid));
+                depended_on(ctx, &format!("function {}", names.signature(&routine)), &dependent, cascade)?;
             }
-            remove_from(ctx, &table, oid, &what, cascade).await?;
+            ctx.lock(table.oid).await?;
+            ctx.put_table(next)?;
         }
-        // It goes before its dependents do, which may lead back to it.
-        ctx.remove_row(oid, |c| c.routines.put(oid, None))?;
-        views.retain(|view| ctx.table(*view).is_ok());
-        drop_relations(ctx, &views, true).await?;
-        drop_dependents(ctx, &what, |r| has_default_with(r, oid, &names), cascade).await
-    }))
-}
-
-/// Takes out the parts of a table that call a routine.
-async fn remove_from(
-    ctx: &mut DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    oid: u32,
-    what: &str,
-    cascade: bool,
-) -> Result<(), Error> {
-    let (mut next, mut parts, mut generated) = (TableDescriptor::clone(table), Vec::new(), Vec::new());
-    let indexes: Vec<_> = {
-        let uses = |text: &String| calls(ctx, table, text, oid);
-        parts.extend(
-            next.triggers
-                .list
-                .extract_if(.., |t| t.function == oid || t.when.iter().any(uses))
-                .map(|t| format!("trigger {}", t.name)),
-        );
-        parts.extend(next.checks.extract_if(.., |c| uses(&c.expr)).map(|c| format!("constraint {}", c.name)));
-        for column in next.columns.iter_mut().filter(|c| c.default.iter().any(uses)) {
-            parts.push(format!("the expression of column {}", column.name));
-            if column.generated == Generated::Stored {
-                generated.push(column.name.clone())
-            } else {
-                column.default = None
-            }
-        }
-        next.indexes.extract_if(.., |i| i.texts().any(uses)).collect()
-    };
-    for index in indexes {
-        parts.push(format!("index {}", index.name));
-        ctx.state.on_commit.push(crate::Action::ClearIndex(table.table_id, index.id));
-    }
-    for part in &parts {
-        depended_on(ctx, what, &format!("{part} on {}", described(ctx, table.oid)), cascade)?;
-    }
-    if !parts.is_empty() {
-        ctx.lock(table.oid).await?;
-        ctx.put_table(next)?;
-    }
-    for column in generated {
-        crate::column::remove(ctx, &ctx.table(table.oid)?, &column, false, true).await?;
-    }
-    Ok(())
+        ctx.remove_row(oid, |c| c.routines.put(oid, None))
+    })
 }

@@ -5,13 +5,11 @@
 
 use isochrone_base::version;
 use isochrone_catalog::builtin::EXTENSIONS;
-use isochrone_catalog::descriptor::{ExtensionDescriptor, SchemaDescriptor, TableDescriptor};
+use isochrone_catalog::descriptor::{ExtensionDescriptor, SchemaDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
-use isochrone_catalog::routines::Routine;
 use isochrone_catalog::snapshot::VIRTUAL_SCHEMAS;
 use isochrone_catalog::store;
-use isochrone_catalog::stored::with_schema_renamed;
 use isochrone_syntax::ast::{CreateExtension, CreateSchema, DropObjects, Role};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SessionInfo, SqlState, Type};
@@ -19,7 +17,7 @@ use isochrone_types::{Error, SessionInfo, SqlState, Type};
 use crate::access;
 use crate::relation::relocate;
 use crate::routine::drop_dependents;
-use crate::types::{drop_in_schema, put_table_or_parts};
+use crate::types::drop_in_schema;
 use crate::{DdlContext, drop};
 
 /// V1: older releases do not read what these statements write.
@@ -132,14 +130,6 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, old: &str, new: &str) -> Res
         return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
     }
     check_version(ctx, "ALTER SCHEMA")?;
-    for routine in ctx.catalog().routines.all().filter(|r| r.schema == oid).cloned().collect::<Vec<_>>() {
-        crate::routine::follow(
-            ctx,
-            &routine,
-            &[new, &routine.name].map(isochrone_syntax::quote_ident).join("."),
-        )
-        .await?;
-    }
     rename(ctx, oid, old, new.to_owned()).await
 }
 
@@ -150,25 +140,7 @@ async fn rename(ctx: &mut DdlContext<'_>, oid: u32, old: &str, new: String) -> R
     let sequences = catalog.sequences().filter(|s| s.schema == old).map(|s| (s.oid, s.name.clone()));
     let moved = tables.chain(sequences).map(|(oid, name)| (oid, (new.clone(), name))).collect();
     relocate(ctx, moved).await?;
-    let names = ctx.names();
-    ctx.put_schema(SchemaDescriptor { oid, name: Some(new.clone()) })?;
-    let follow = |text: &mut String| *text = with_schema_renamed(text, old, &new, &names);
-    for table in names.snapshot.tables_and_parts() {
-        let mut next = TableDescriptor::clone(table);
-        next.texts_mut().for_each(follow);
-        next.triggers.list.iter_mut().flat_map(|t| &mut t.when).for_each(follow);
-        if next != **table {
-            put_table_or_parts(ctx, next).await?;
-        }
-    }
-    for routine in names.snapshot.routines.all() {
-        let mut next = Routine::clone(routine);
-        next.parameters.iter_mut().flat_map(|p| &mut p.default).for_each(follow);
-        if next != **routine {
-            crate::routine::put(ctx, next)?;
-        }
-    }
-    Ok(())
+    ctx.put_schema(SchemaDescriptor { oid, name: Some(new.clone()) })
 }
 
 /// CREATE EXTENSION.

@@ -3,25 +3,20 @@
 use std::num::{IntErrorKind, ParseIntError};
 
 use isochrone_base::version::CATALOG;
+use isochrone_catalog::bound::{Binding, BoundText};
 use isochrone_catalog::descriptor::SequenceDescriptor;
+use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::store;
 use isochrone_plan::bind::types::data_type;
+use isochrone_plan::definition::{Site, stored_form};
 use isochrone_syntax::ast::{NewRelation, Persistence, SequenceOption};
 use isochrone_syntax::name::Name;
+use isochrone_types::Datum;
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::relation::limits;
 use crate::{Action, DdlContext, check_distinct};
-
-/// The DEFAULT that draws from a sequence.
-pub(crate) fn nextval_of(name: &str) -> String {
-    let plain = !name.is_empty()
-        && !name.starts_with(|c: char| c.is_ascii_digit())
-        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
-    let shown = if plain { name.to_string() } else { format!("\"{}\"", name.replace('"', "\"\"")) };
-    format!("nextval('{}'::regclass)", shown.replace('\'', "''"))
-}
 
 fn number(text: &str) -> Result<i64, Error> {
     text.parse().map_err(|e: ParseIntError| match e.kind() {
@@ -281,4 +276,20 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceC
         }
     }
     ctx.put_sequence(new)
+}
+
+/// The stored default that draws from a sequence of a table, which is in the catalog.
+pub(crate) fn nextval_of(
+    ctx: &DdlContext<'_>,
+    table: &TableDescriptor,
+    sequence: u32,
+) -> Result<String, Error> {
+    const CALL: &str = "nextval(";
+    let text = BoundText {
+        sql: format!("{CALL}'{sequence}'::regclass)"),
+        bindings: [(CALL.len() as u32, Binding::Constant(Type::Regclass, Datum::Oid(sequence)))].into(),
+        sources: Vec::new(),
+    };
+    let home = TableDescriptor { schema: table.schema.clone(), ..TableDescriptor::default() }.into();
+    Ok(stored_form(text, Site::Default(&home, Type::Int8), &ctx.names())?.0)
 }

@@ -7,7 +7,6 @@ use isochrone_base::{Bytes, Key};
 use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::journal::{Journal, enrol};
-use isochrone_catalog::stored::{self, named_in};
 use isochrone_catalog::temporary::{Stored, TemporarySchema, is_temporary};
 use isochrone_catalog::{CatalogSnapshot, store};
 use isochrone_kv::BoxFuture;
@@ -128,11 +127,7 @@ pub(crate) fn check_uses(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Resul
     if ctx.state.temporary.is_none() || is_temporary(&table.schema) {
         return Ok(());
     }
-    let (names, mut copy) = (ctx.names(), table.clone());
-    let named = copy.texts_mut().flat_map(|text| {
-        stored::relations(text, &table.schema, &names).into_iter().chain(named_in(text, &names))
-    });
-    let named = named.chain(table.triggers.list.iter().map(|t| t.function));
+    let named = table.triggers.list.iter().map(|t| t.function);
     let types = table
         .columns
         .iter()

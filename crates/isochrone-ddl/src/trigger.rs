@@ -2,20 +2,19 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::routines::{Declared, Event, Timing, Trigger};
-use isochrone_catalog::stored_tokens::Lexer;
-use isochrone_catalog::{codec, store, stored};
+use isochrone_catalog::{codec, store};
 use isochrone_plan::bind::Binder;
 use isochrone_plan::bind::signature;
+use isochrone_plan::definition::Site;
 use isochrone_plan::triggers::bind_when;
 use isochrone_syntax::ast::{
     CreateTrigger, Firing, RoutineName, Transition, TriggerEvent, TriggerTiming, WhichTriggers,
 };
 use isochrone_syntax::name::Name;
-use isochrone_syntax::quote_ident;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::{Error, SqlState};
 
@@ -89,10 +88,8 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, create: &CreateTrigger) -> 
         .iter()
         .map(|name| Ok(table.columns[column_at(&table, name)?].id))
         .collect::<Result<_, Error>>()?;
-    trigger.when = when
-        .as_ref()
-        .map(|when| stored::to_stored(ctx.source(when.span), &table.schema, &names))
-        .transpose()?;
+    trigger.when =
+        when.as_ref().map(|when| ctx.define(Site::Trigger(&table), ctx.source(when.span))).transpose()?;
     check(ctx, &table, &trigger)?;
     let function = signature::find(
         "function",
@@ -236,20 +233,6 @@ pub(crate) fn enable(
     put(ctx, next)
 }
 
-/// A condition in which a column of OLD and NEW has another name.
-fn renamed(when: &str, from: &str, to: &str) -> String {
-    Lexer::replace(when, |t| {
-        let row = t.ident_at(t.at).filter(|row| row == "old" || row == "new")?;
-        t.at += 1;
-        (t.eat(".") && t.ident().ok()? == from).then(|| format!("{row}.{}", quote_ident(to)))
-    })
-}
-
-fn uses(trigger: &Trigger, column: &ColumnDescriptor) -> bool {
-    trigger.columns.contains(&column.id)
-        || trigger.when.as_ref().is_some_and(|when| renamed(when, &column.name, "") != *when)
-}
-
 /// Before the column at this position goes.
 pub(crate) fn drop_using(
     ctx: &mut DdlContext<'_>,
@@ -258,7 +241,7 @@ pub(crate) fn drop_using(
     cascade: bool,
 ) -> Result<(), Error> {
     let (column, of) = (&table.columns[at], described(ctx, table.oid));
-    table.triggers.list.extract_if(.., |t| uses(t, column)).try_for_each(|t| {
+    table.triggers.list.extract_if(.., |t| t.columns.contains(&column.id)).try_for_each(|t| {
         depended_on(
             ctx,
             &format!("column {} of {of}", column.name),
@@ -279,24 +262,18 @@ pub(crate) fn refuse_pending(ctx: &DdlContext<'_>, oid: u32) -> Result<(), Error
     Ok(())
 }
 
-/// Before a descriptor takes the place of the present one: conditions follow the names of their columns.
-pub(crate) fn follow_change(ctx: &DdlContext<'_>, new: &mut TableDescriptor) -> Result<(), Error> {
+/// May this descriptor take the place of the present one?
+pub(crate) fn check_change(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Result<(), Error> {
     let Some(old) = ctx.table(new.oid).ok().filter(|old| !old.triggers.list.is_empty()) else {
         return Ok(());
     };
     refuse_pending(ctx, new.oid)?;
-    for (was, is) in
-        new.columns.iter().filter_map(|c| Some((old.column(c.id)?, c))).filter(|(was, is)| was != is)
-    {
-        for trigger in new.triggers.list.iter_mut().filter(|t| uses(t, was)) {
-            if was.ty != is.ty {
-                return Err(Error::new(
-                    SqlState::FEATURE_NOT_SUPPORTED,
-                    "cannot alter type of a column used in a trigger definition",
-                ));
-            }
-            trigger.when = trigger.when.take().map(|when| renamed(&when, &was.name, &is.name));
-        }
+    let mut watched = new.triggers.list.iter().flat_map(|trigger| &trigger.columns);
+    if watched.any(|id| old.column(*id).map(|c| c.ty) != new.column(*id).map(|c| c.ty)) {
+        return Err(Error::new(
+            SqlState::FEATURE_NOT_SUPPORTED,
+            "cannot alter type of a column used in a trigger definition",
+        ));
     }
     Ok(())
 }

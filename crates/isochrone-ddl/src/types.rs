@@ -9,16 +9,17 @@ pub(crate) mod users;
 
 use std::sync::Arc;
 
+use isochrone_catalog::bound::Address;
 use isochrone_catalog::collations::{self, is_linguistic};
 use isochrone_catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::opclass::default_of;
 use isochrone_catalog::types::{EnumDescriptor, TypeDescriptor, no_type};
-use isochrone_catalog::{codec, store, stored};
-use isochrone_plan::bind::fix_literals;
+use isochrone_catalog::{codec, store};
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::bind::types::{resolve_declared, type_from_text};
+use isochrone_plan::definition::Site;
 use isochrone_syntax::ast::{
     AttributeChange, Constraint, ConstraintKind, CreateDomain, DefinitionValue, DomainChange, DropObjects,
     Ident, ObjectChange, ObjectKind, ObjectName, TypeChange, TypeDefinition, TypeName, TypedColumn,
@@ -31,9 +32,7 @@ use crate::create_table::{check_attributes, check_columns, check_expressions};
 use crate::schema::check_version;
 use crate::temporary::check_uses;
 
-pub(crate) use users::{
-    before_drop_tables, check_table, drop_in_schema, lock_users, put_table_or_parts, remove,
-};
+pub(crate) use users::{before_drop_tables, check_table, drop_in_schema, lock_users, remove};
 
 /// CREATE TYPE.
 pub(crate) async fn create(
@@ -195,7 +194,6 @@ pub(crate) fn relocate(ctx: &mut DdlContext<'_>, ty: Type, change: &ObjectChange
     if ctx.is_temporary(schema) && !ctx.is_temporary(ty.oid()) {
         return Err(Error::unsupported("moving a type into the temporary schema"));
     }
-    users::check_unnamed(ctx, ty)?;
     match names.snapshot.enums.get(&ty.oid()) {
         Some(e) => crate::enums::put(ctx, EnumDescriptor { schema, name, ..EnumDescriptor::clone(e) }),
         None => put(ctx, TypeDescriptor { schema, name, ..descriptor(ctx, ty)? }),
@@ -266,7 +264,7 @@ async fn change_domain(
     domain: &mut TypeDescriptor,
     change: &DomainChange,
 ) -> Result<(), Error> {
-    let (names, mut parts) = (ctx.names(), TableDescriptor::clone(&domain.parts));
+    let mut parts = TableDescriptor::clone(&domain.parts);
     let unused = |name: &String| match constraint_at(domain, name) {
         Ok(_) => Err(Error::new(
             SqlState::DUPLICATE_OBJECT,
@@ -280,8 +278,9 @@ async fn change_domain(
                 .as_ref()
                 .map(|value| ctx.source(value.span))
                 .filter(|text| !text.eq_ignore_ascii_case("null"));
-            parts.columns[0].default = text.map(|text| stored::to_stored(text, "", &names)).transpose()?;
-            check_expressions(ctx, &mut parts)?;
+            parts.columns[0].default = text.map(str::to_owned);
+            crate::expressions::define_columns(ctx, &mut parts, 0..1)?;
+            check_expressions(ctx, &parts)?;
         }
         DomainChange::NotNull(set) => {
             if !std::mem::replace(&mut parts.columns[0].not_null, *set) && *set {
@@ -301,8 +300,7 @@ async fn change_domain(
             let name = unused(
                 &name.clone().or_else(|| candidates.find(|name| unused(name).is_ok())).unwrap_or_default(),
             )?;
-            let expr = stored::to_stored(condition, "", &names)?;
-            let expr = fix_literals(&ctx.query.view(names), ctx.settings, &domain.parts, &expr, Type::Bool)?;
+            let expr = ctx.define(Site::Row(&domain.parts, Type::Bool), condition)?;
             let formula = ctx.formula(&domain.parts, &expr, Yields::Condition)?;
             if !formula.draws.is_empty() {
                 return Err(Error::unsupported("nextval in the constraint of a domain"));
@@ -399,14 +397,21 @@ fn change_attributes(
             }
             AttributeChange::Retype(TypedColumn { name, ty, collation }) => {
                 let at = attribute_at(parts, &t.name, name)?;
+                crate::dependents::check_retype(
+                    ctx,
+                    Address { oid: parts.oid, column: parts.columns[at].id },
+                )?;
                 declare(ctx, &mut parts.columns[at], ty, collation)?;
             }
         }
     }
     users::check_fields(ctx, parts)?;
-    let ty = t.ty;
+    let (before, around) = (ctx.names(), users::containing(ctx, t.ty)?);
     put(ctx, t)?;
-    users::rebind(ctx, ty)
+    match changes {
+        [AttributeChange::Rename(..)] => Ok(()),
+        _ => crate::dependents::check_constructors(ctx, &before, &around),
+    }
 }
 
 async fn create_range(
@@ -465,4 +470,10 @@ async fn create_range(
     }
     put(ctx, range)?;
     put(ctx, multirange)
+}
+
+/// Writes the parts of a domain.
+pub(crate) fn put_parts(ctx: &mut DdlContext<'_>, parts: TableDescriptor) -> Result<(), Error> {
+    let domain = descriptor(ctx, Type::nth_domain(parts.oid))?;
+    put(ctx, TypeDescriptor { parts: Arc::new(parts), ..domain })
 }

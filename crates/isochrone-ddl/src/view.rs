@@ -17,6 +17,7 @@ use isochrone_catalog::locks::Mode;
 use isochrone_catalog::store;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::bind;
+use isochrone_plan::definition::{self, Site};
 use isochrone_syntax::ast::{
     ColumnAction, CreateView, Cte, Dml, Ident, ParameterChange, Persistence, Query, Refresh, RelationAction,
     With,
@@ -189,13 +190,8 @@ fn define(
         ));
     }
     let catalog = ctx.query.view(ctx.names());
-    let bound = bind::view::stored_text(&catalog, ctx.settings, &view.query)
-        .and_then(|query| Ok((bind::view::define(&catalog, ctx.settings, &query)?, query)));
-    // A position would be one in the query, not in the statement.
-    let ((out, sources), query) = bound.map_err(|mut e| {
-        e.position = None;
-        e
-    })?;
+    let (text, out) = definition::bind_new(&catalog, ctx.settings, Site::View(None), &view.query)?;
+    let (query, sources) = definition::stored_form(text, Site::View(None), &ctx.names())?;
     if given.len() > out.len() {
         return Err(Error::syntax("too many column names were specified"));
     }
@@ -339,6 +335,11 @@ pub(crate) async fn before_alter(
         ctx.notice("00000", format!("drop cascades to {}", described(ctx, *view)));
     }
     drop_relations(ctx, &views, true).await
+}
+
+/// Drops the views that use a column.
+pub(crate) async fn drop_readers(ctx: &mut DdlContext<'_>, table: u32, column: u32) -> Result<(), Error> {
+    drop_relations(ctx, &dependents(ctx, |s| s.oid == table && s.uses(column)), true).await
 }
 
 /// Oids of the views that name a type, or use a column of it.

@@ -34,6 +34,8 @@ pub enum Ownership {
     Claim(Key),
     /// In the [`Assignment`] with this key.
     Assignment(Key),
+    /// Nowhere, as every node may do the work at the same time.
+    Nobody,
 }
 
 /// A job that has work left.
@@ -174,6 +176,7 @@ impl Jobs {
         match ownership {
             Ownership::Claim(key) => Ok(claims::holder(self, key).await?.is_some()),
             Ownership::Assignment(key) => assignment::is_held(self, key).await,
+            Ownership::Nobody => Ok(false),
         }
     }
 }

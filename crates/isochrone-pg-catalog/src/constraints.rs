@@ -80,7 +80,7 @@ impl Constraint<'_> {
             Kind::Foreign(key) => key.columns.iter().map(|c| c.0).collect(),
             Kind::Check(_, check) => {
                 let mut ids = Vec::new();
-                for (_, at) in Formula::fixed(view, self.table, &check.expr, Yields::Condition)
+                for at in Formula::fixed(view, self.table, &check.expr, Yields::Condition)
                     .map(|f| f.references)
                     .unwrap_or_default()
                 {

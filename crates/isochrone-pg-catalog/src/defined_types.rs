@@ -8,7 +8,7 @@ use isochrone_plan::deparse;
 use isochrone_types::Type;
 
 use crate::constraints::constraints;
-use crate::depend::{called_in, dependency, made_type, named_in};
+use crate::depend::{dependency, made_type, of_definition};
 use crate::relations::{BTREE_AM, class, table_attribute};
 use crate::types::{collation, function, type_rows};
 use crate::{Rows, Source, opclass};
@@ -96,7 +96,8 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
     for t in all(s) {
         let (this, parts) = ((PG_TYPE, t.ty.oid(), 0), &t.parts);
         let named = |text| {
-            named_in(s, parts, text).into_iter().filter(|on| on.1 != parts.oid).chain(called_in(s, text))
+            let site = isochrone_plan::definition::Site::Row(parts, Type::Unknown);
+            of_definition(s, site, text).into_iter().filter(|on| on.1 != parts.oid)
         };
         add(this, (PG_NAMESPACE, t.schema, 0), "n");
         add((PG_TYPE, t.ty.array_oid(), 0), this, "i");

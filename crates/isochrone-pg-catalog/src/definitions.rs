@@ -70,7 +70,9 @@ fn index_column(
 ) -> String {
     let Some((text, ty)) = index.expression(n) else { return column_list(table, index.column_ids().nth(n)) };
     let text = shown(view, table, text, *ty, pretty);
-    let call = parse_expression(&text).is_ok_and(|e| matches!(e.kind, isochrone_syntax::ast::ExprKind::Call(_)) && !text.contains(" AT TIME ZONE "));
+    let call = parse_expression(&text).is_ok_and(|e| {
+        matches!(e.kind, isochrone_syntax::ast::ExprKind::Call(_)) && !text.contains(" AT TIME ZONE ")
+    });
     if call { text } else { format!("({text})") }
 }
 

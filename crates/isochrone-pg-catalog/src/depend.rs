@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::{Generated, TableDescriptor, ViewSource};
+use isochrone_catalog::bound::{BoundText, objects_in};
+use isochrone_catalog::builtin;
+use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::oids::{
     PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_PROC, PG_REWRITE,
     PG_TYPE,
 };
 use isochrone_catalog::snapshot::{PLPGSQL_OID, index_oid};
 use isochrone_catalog::type_names::extension_of;
-use isochrone_catalog::{builtin, stored};
-use isochrone_plan::bind::formula::{Formula, Yields};
+use isochrone_plan::definition::{self, Site};
 use isochrone_types::Type;
 
 use crate::constraints::{Kind, constraints};
@@ -36,24 +37,40 @@ pub(crate) fn made_type(ty: Type) -> Option<Address> {
     builtin::entry("pg_type", ty.oid()).is_none().then_some((PG_TYPE, ty.oid(), 0))
 }
 
-/// The columns and relations that a stored expression names.
-pub(crate) fn named_in(s: &Source, table: &Arc<TableDescriptor>, text: &str) -> Vec<Address> {
-    let columns = Formula::fixed(s.context.catalog, table, text, Yields::Any(Type::Text))
-        .map(|f| f.references)
-        .unwrap_or_default();
-    let relations = stored::relations(text, &table.schema, s.names).into_iter().map(|oid| (PG_CLASS, oid, 0));
-    columns.iter().map(|(_, at)| (PG_CLASS, table.oid, table.columns[*at].id)).chain(relations).collect()
-}
-
-/// The routines that a stored expression calls.
-pub(crate) fn called_in(s: &Source, text: &str) -> impl Iterator<Item = Address> + use<> {
-    isochrone_catalog::stored::named_in(text, s.names).into_iter().map(|oid| (PG_PROC, oid, 0))
+/// What a stored definition depends on. A table counts only if none of its columns does.
+pub(crate) fn of_definition(s: &Source, site: Site, stored: &str) -> BTreeSet<Address> {
+    let recorded =
+        |_| BoundText { sources: site.sources().unwrap_or_default().to_vec(), ..BoundText::default() };
+    let (text, catalog) =
+        (definition::bound(s.names, site, stored).unwrap_or_else(recorded), &s.names.snapshot);
+    let mut out = BTreeSet::new();
+    for used in text.uses(site.holder()).into_iter().filter(|used| s.names.name_at(*used).is_some()) {
+        let class = match used.oid {
+            oid if used.column != 0 || catalog.name_of(oid).is_some() => PG_CLASS,
+            oid if catalog.routines.get(oid).is_some() => PG_PROC,
+            oid if Type::from_oid(oid).is_some() => PG_TYPE,
+            _ => PG_NAMESPACE,
+        };
+        out.remove(&(class, used.oid, 0));
+        out.insert((class, used.oid, used.column));
+    }
+    // With it, pg_dump makes a view that groups by a key after that key.
+    for entry in text
+        .sources
+        .iter()
+        .filter(|source| source.needs_key)
+        .filter_map(|source| catalog.table_by_oid(source.oid))
+    {
+        let keys = constraints(&entry.table).filter(|c| matches!(c.kind, Kind::Key(i) if i.is_primary()));
+        out.extend(keys.map(|c| (PG_CONSTRAINT, c.oid, 0)));
+    }
+    out
 }
 
 fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Address, &'static str)> {
     let column = |id| (PG_CLASS, table.oid, id);
     let index = |id| (PG_CLASS, index_oid(table.oid, id), 0);
-    let calls = |this, text| called_in(s, text).map(move |on| (this, on, "n"));
+    let named = |text: &str, ty| of_definition(s, Site::Row(table, ty), text).into_iter();
     let row_type = (PG_TYPE, row_type_oid(table.oid), 0);
     let mut out = BTreeSet::from([
         (column(0), schema(s, &table.schema), "n"),
@@ -64,24 +81,15 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
         out.extend(made_type(c.declared()).map(|ty| (column(c.id), ty, "n")));
         let Some(text) = c.default.as_ref().filter(|_| !c.is_identity()) else { continue };
         let this = (PG_ATTRDEF, default_oid(table.oid, c.id), 0);
-        out.extend(calls(this, text));
-        if c.generated == Generated::Stored {
-            out.insert((this, column(c.id), "i"));
-            out.extend(named_in(s, table, text).into_iter().map(|on| (this, on, "n")));
-        } else {
-            out.insert((this, column(c.id), "a"));
-            out.extend(
-                stored::relations(text, &table.schema, s.names)
-                    .into_iter()
-                    .map(|oid| (this, (PG_CLASS, oid, 0), "n")),
-            );
-        }
+        out.insert((this, column(c.id), if c.generated == Generated::Stored { "i" } else { "a" }));
+        out.extend(named(text, c.ty).map(|on| (this, on, "n")));
     }
     for i in table.indexes.iter().filter(|i| !i.constraint) {
-        out.extend(i.texts().flat_map(|text| calls(index(i.id), text)));
         let plain = i.column_ids().filter(|id| *id != 0 || i.column_ids().all(|id| id == 0)).map(column);
         out.extend(
-            plain.chain(i.texts().flat_map(|text| named_in(s, table, text))).map(|on| (index(i.id), on, "a")),
+            plain
+                .chain(i.texts().flat_map(|text| named(text, Type::Text)))
+                .map(|on| (index(i.id), on, if on.1 == table.oid { "a" } else { "n" })),
         );
     }
     for c in constraints(table) {
@@ -92,9 +100,7 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
                 out.insert((index(i.id), this, "i"));
                 out.extend(i.include.iter().map(|id| (this, column(*id), "a")));
             }
-            Kind::Check(_, check) => {
-                out.extend(columns.iter().map(|id| (this, column(*id), "n")).chain(calls(this, &check.expr)))
-            }
+            Kind::Check(_, check) => out.extend(named(&check.expr, Type::Bool).map(|on| (this, on, "n"))),
             Kind::Foreign(key) => {
                 out.insert((this, (PG_CLASS, index_oid(key.parent, key.parent_index), 0), "n"));
                 out.extend(key.columns.iter().map(|c| (this, (PG_CLASS, key.parent, c.1), "n")));
@@ -103,31 +109,8 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
     }
     let rule = (PG_REWRITE, table.oid, 0);
     out.extend(table.view.iter().flat_map(|_| ["i", "n"].map(|kind| (rule, column(0), kind))));
-    out.extend(of_sources(s, table.sources()).into_iter().map(|on| (rule, on, "n")));
-    out
-}
-
-/// What a view or a SQL-standard body with these sources depends on.
-pub(crate) fn of_sources(s: &Source, sources: &[ViewSource]) -> BTreeSet<Address> {
-    let mut out = BTreeSet::new();
-    for source in sources.iter().filter(|source| source.oid != 0) {
-        let class = if s.names.snapshot.routines.get(source.oid).is_some() {
-            PG_PROC
-        } else if Type::from_oid(source.oid).is_some() {
-            PG_TYPE
-        } else {
-            PG_CLASS
-        };
-        // With it, pg_dump makes a view that groups by a key after that key.
-        if source.needs_key
-            && let Some(entry) = s.names.snapshot.table_by_oid(source.oid)
-        {
-            let keys = constraints(&entry.table).filter(|c| matches!(c.kind, Kind::Key(i) if i.is_primary()));
-            out.extend(keys.map(|c| (PG_CONSTRAINT, c.oid, 0)));
-        }
-        let used: Vec<u32> = source.columns.iter().filter(|c| c.used).map(|c| c.id).collect();
-        out.extend(used.is_empty().then_some(0).into_iter().chain(used).map(|id| (class, source.oid, id)));
-    }
+    let read = table.view.iter().flat_map(|view| of_definition(s, Site::View(Some(table)), &view.query));
+    out.extend(read.map(|on| (rule, on, "n")));
     out
 }
 
@@ -144,12 +127,12 @@ fn concerned<'a>(s: &'a Source) -> impl Iterator<Item = &'a Arc<TableDescriptor>
         on.is_none_or(|on| {
             let mut texts =
                 t.columns.iter().flat_map(|c| &c.default).chain(t.indexes.iter().flat_map(|i| i.texts()));
-            // A stored expression has the name, with its quotes doubled.
+            // A stored expression that is not bound has the name, with its quotes doubled.
             let name = on.name.split(['"', '\'']).next().unwrap_or_default();
             t.oid == on.oid
                 || t.view.is_some()
                 || t.foreign_keys.iter().any(|k| k.parent == on.oid)
-                || texts.any(|text| text.contains(name))
+                || texts.any(|text| text.contains(name) || objects_in(text).contains(&on.oid))
         })
     })
 }

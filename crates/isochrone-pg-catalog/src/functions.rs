@@ -18,7 +18,7 @@ use isochrone_types::binary::write_binary;
 use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, EvalContext, Numeric, SqlState, Type};
 
-use crate::views::get_viewdef;
+use crate::views::{get_ruledef, get_viewdef};
 
 pub(crate) fn found(
     args: Vec<Type>,
@@ -312,14 +312,13 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             found(vec![Text], ty, true, false, Arc::new(call))
         }
         (
-            "pg_get_ruledef"
-            | "pg_get_functiondef"
+            "pg_get_functiondef"
             | "pg_get_statisticsobjdef_columns"
             | "pg_get_statisticsobjdef"
             | "pg_get_partkeydef",
             1,
         ) => constant(vec![Oid], Text, Datum::Null),
-        ("pg_get_ruledef", 2) => constant(vec![Oid, Bool], Text, Datum::Null),
+        ("pg_get_ruledef", 1 | 2) => get_ruledef(args.len(), names),
         ("pg_stat_get_numscans" | "pg_stat_get_live_tuples", 1) => constant(vec![Oid], Int8, Datum::Int8(0)),
         ("pg_my_temp_schema", 0) => {
             constant(vec![], Oid, Datum::Oid(names.snapshot.schema_oid("pg_temp").unwrap_or(0)))

@@ -3,11 +3,11 @@
 use isochrone_catalog::Names;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::oids::PG_CLASS;
+use isochrone_plan::definition::{Site, shown};
 use isochrone_types::Type;
 
-use crate::depend::{dependency, of_sources};
+use crate::depend::{dependency, of_definition};
 use crate::source::array;
-use crate::views::present_text;
 use crate::{Rows, Source};
 
 pub(crate) const PG_POLICY: u32 = 3256;
@@ -29,7 +29,11 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
     for table in s.tables() {
         for policy in &table.row_security.policies {
             let (this, whole) = ((PG_POLICY, policy.oid, 0), (PG_CLASS, table.oid, 0));
-            let named = policy.conditions.iter().flatten().flat_map(|c| of_sources(s, &c.sources));
+            let named = policy
+                .conditions
+                .iter()
+                .flatten()
+                .flat_map(|c| of_definition(s, Site::Policy(table, Some(c)), &c.query));
             out.push(dependency(s, this, whole, "a"));
             out.extend(named.filter(|on| *on != whole).map(|on| dependency(s, this, on, "n")));
         }
@@ -37,13 +41,13 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
     Ok(out)
 }
 
-pub(crate) fn condition(table: &TableDescriptor, policy: u32, clause: &str, names: &Names) -> Option<String> {
+pub(crate) fn condition(
+    table: &std::sync::Arc<TableDescriptor>,
+    policy: u32,
+    clause: &str,
+    names: &Names,
+) -> Option<String> {
     let policy = table.row_security.policies.iter().find(|p| p.oid == policy)?;
-    let text = present_text(policy.conditions[usize::from(clause == CLAUSES[1])].as_ref()?, names).ok()?;
-    // Without the clause's own brackets, or each dump would add a pair.
-    let inner = text
-        .strip_prefix('(')
-        .and_then(|t| t.strip_suffix(')'))
-        .filter(|t| t.starts_with('(') && t.ends_with(')'));
-    Some(inner.unwrap_or(&text).to_owned())
+    let condition = policy.conditions[usize::from(clause == CLAUSES[1])].as_ref()?;
+    shown(names, Site::Policy(table, Some(condition)), &condition.query).ok()
 }

@@ -165,7 +165,7 @@ pub(crate) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> R
 
 /// The name of an index's column that is an expression: that of the function, if it is a call.
 fn expression_name(text: &str) -> String {
-    let call = parse_expression(text).ok().and_then(|e| match &e.kind {
+    let call = parse_expression(isochrone_catalog::bound::sql_of(text)).ok().and_then(|e| match &e.kind {
         isochrone_syntax::ast::ExprKind::Call(call) => Some(Name::clone(&call.name)),
         _ => None,
     });

@@ -5,22 +5,21 @@
 use std::sync::Arc;
 
 use isochrone_catalog::Names;
-use isochrone_catalog::descriptor::{TableDescriptor, ViewDescriptor};
+use isochrone_catalog::bound::sql_of;
+use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::oids::{PG_CLASS, PG_LANGUAGE, PG_NAMESPACE, PG_PROC, PG_TYPE};
 use isochrone_catalog::registry::Found;
 use isochrone_catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
 use isochrone_catalog::routines::{BodyNames, Event, Mode, Parameter, Routine, Trigger};
 use isochrone_catalog::settings::split_path;
-use isochrone_catalog::stored::{named_in, split, to_shown};
-use isochrone_plan::bind::body::as_recorded;
+use isochrone_plan::definition::{Site, bound, shown};
 use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Error, EvalContext, Type, Volatility};
 
 use crate::builtin_rows::{PLPGSQL, SQL};
-use crate::depend::{dependency, of_sources};
+use crate::depend::{dependency, of_definition};
 use crate::functions::{found, oid};
 use crate::source::array;
-use crate::views::present_text;
 use crate::{Rows, Source};
 
 pub(crate) const PG_TRIGGER: u32 = 2620;
@@ -45,7 +44,7 @@ fn default(r: &Routine, p: &Parameter, names: &Names) -> Option<String> {
     });
     Some(match p.ty.or(Type::Void) {
         // A literal for a polymorphic parameter has no type.
-        Type::Void => to_shown(text, &home.schema, names),
+        Type::Void => shown(names, Site::Default(&home, Type::Unknown), text).ok()?,
         ty => isochrone_plan::deparse::shown(
             &isochrone_catalog::SessionView::detached(names),
             &home,
@@ -79,7 +78,7 @@ pub(crate) fn pg_proc(s: &Source) -> Rows {
             proargmodes: has_modes.then(|| array(Type::InternalChar, all().map(|p| letter(p.mode as u8)))),
             proargnames: all().any(|p| !p.name.is_empty()).then(|| array(Type::Text, all().map(|p| &p.name))),
             proargdefaults: (defaults > 0).then(|| list(all().filter_map(|p| default(r, p, s.names)))),
-            prosrc: if is_standard { "" } else { &r.body }, prosqlbody: is_standard.then_some(&r.body),
+            prosrc: if is_standard { "" } else { &r.body }, prosqlbody: is_standard.then(|| sql_of(&r.body)),
             proconfig: r.config.first().map(|_| array(Type::Text, r.config.iter().map(|(n, v)| format!("{n}={v}")))))
     };
     Ok(s.names.snapshot.routines.all().map(row).collect())
@@ -96,7 +95,7 @@ pub(crate) fn pg_trigger(s: &Source) -> Rows {
             tgdeferrable: t.deferrable, tginitdeferred: t.deferred, tgnargs: t.arguments.len() as i16,
             tgattr: array(Type::Int2, t.columns.iter().map(|id| *id as i16)),
             tgargs: Datum::bytes(t.arguments.iter().flat_map(|a| [a, "\0"]).collect::<String>()),
-            tgqual: t.when.as_ref().map(|when| split(when).1), tgoldtable: t.transitions[0].as_ref(), tgnewtable: t.transitions[1].as_ref())
+            tgqual: t.when.as_ref().map(|when| sql_of(when)), tgoldtable: t.transitions[0].as_ref(), tgnewtable: t.transitions[1].as_ref())
     };
     Ok(triggers(s).map(row).collect())
 }
@@ -105,20 +104,15 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
     let mut out = Vec::new();
     for r in s.names.snapshot.routines.all() {
         let types = r.types().filter(|ty| ty.or(Type::Void).is_user_defined()).map(|ty| (PG_TYPE, ty.oid()));
-        let calls = r
+        let all = types.chain([(PG_NAMESPACE, r.schema)]).chain(r.plpgsql.then_some((PG_LANGUAGE, PLPGSQL)));
+        out.extend(all.map(|(class, oid)| dependency(s, (PG_PROC, r.oid, 0), (class, oid, 0), "n")));
+        let defaults = r
             .parameters
             .iter()
-            .flat_map(|p| &p.default)
-            .flat_map(|text| named_in(text, s.names))
-            .map(|oid| (PG_PROC, oid));
-        let all = types
-            .chain(calls)
-            .chain([(PG_NAMESPACE, r.schema)])
-            .chain(r.plpgsql.then_some((PG_LANGUAGE, PLPGSQL)));
-        out.extend(all.map(|(class, oid)| dependency(s, (PG_PROC, r.oid, 0), (class, oid, 0), "n")));
-        let named = as_recorded(r, s.names)
-            .into_iter()
-            .flat_map(|r| of_sources(s, r.sources()))
+            .filter_map(|p| Some((Site::Parameter(r, p.ty.or(Type::Unknown)), p.default.as_ref()?)));
+        let named = defaults
+            .chain((r.names != BodyNames::Quoted).then_some((Site::Body(r), &r.body)))
+            .flat_map(|(site, text)| of_definition(s, site, text))
             .filter(|on| on.1 != r.oid);
         out.extend(named.map(|on| dependency(s, (PG_PROC, r.oid, 0), on, "n")));
     }
@@ -126,7 +120,8 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
         out.push(dependency(s, (PG_TRIGGER, t.oid, 0), (PG_CLASS, table.oid, 0), "a"));
         out.push(dependency(s, (PG_TRIGGER, t.oid, 0), (PG_PROC, t.function, 0), "n"));
         let columns = t.columns.iter().map(|id| (PG_CLASS, table.oid, *id));
-        out.extend(columns.map(|on| dependency(s, (PG_TRIGGER, t.oid, 0), on, "n")));
+        let named = t.when.iter().flat_map(|when| of_definition(s, Site::Trigger(table), when));
+        out.extend(columns.chain(named).map(|on| dependency(s, (PG_TRIGGER, t.oid, 0), on, "n")));
     }
     Ok(out)
 }
@@ -156,14 +151,21 @@ fn result(r: &Routine, names: &Names) -> Option<String> {
 
 /// `RETURN ..` or `BEGIN ATOMIC .. END`; `None` for a body that is kept as a string.
 fn standard_body(r: &Routine, names: &Names) -> Result<Option<String>, Error> {
-    let Some(r) = as_recorded(r, names) else { return Ok(None) };
-    let stored =
-        ViewDescriptor { query: r.body.clone(), sources: r.sources().to_vec(), ..Default::default() };
-    let text = present_text(&stored, names)?;
-    Ok(Some(match text.strip_prefix(RETURN_PREFIX).filter(|_| !text.ends_with(STATEMENT_END)) {
-        Some(value) => format!("RETURN {value}"),
-        None => format!("BEGIN ATOMIC\n{text}END"),
-    }))
+    let site = Site::Body(&r.clone().into());
+    match r.names {
+        BodyNames::Quoted => Ok(None),
+        // PostgreSQL cannot load a body that does not bind ahead. As a string it would be restored without its
+        // restriction, which a definer must not lose.
+        BodyNames::Restricted if !r.can_bind_ahead() || bound(names, site, &r.body).is_err() => {
+            Ok(r.definer.then(|| {
+                match r.body.strip_prefix(RETURN_PREFIX).filter(|_| !r.body.ends_with(STATEMENT_END)) {
+                    Some(value) => format!("RETURN {value}"),
+                    None => format!("BEGIN ATOMIC\n{}END", r.body),
+                }
+            }))
+        }
+        _ => shown(names, site, &r.body).map(Some),
+    }
 }
 
 fn definition(r: &Routine, names: &Names) -> Result<String, Error> {
@@ -246,7 +248,9 @@ fn trigger_definition(oid: u32, pretty: bool, names: &Names) -> Option<String> {
             .filter_map(|(name, side)| Some(format!("{side} TABLE AS {}", quote_ident(name.as_ref()?)))),
     );
     parts.push(format!("FOR EACH {}", if t.row { "ROW" } else { "STATEMENT" }));
-    parts.extend(t.when.iter().map(|when| format!("WHEN ({})", to_shown(when, &table.schema, names))));
+    if let Some(when) = &t.when {
+        parts.push(format!("WHEN ({})", shown(names, Site::Trigger(table), when).ok()?));
+    }
     let function = names.routine_name(names.snapshot.routines.get(t.function)?);
     Some(format!(
         "{} EXECUTE FUNCTION {function}({})",

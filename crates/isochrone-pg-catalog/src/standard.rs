@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 
 use isochrone_catalog::registry::Found;
 use isochrone_catalog::type_names::format_type;
-use isochrone_catalog::{Names, builtin, stored};
+use isochrone_catalog::{Names, builtin};
+use isochrone_plan::definition::{Site, bound};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, EvalContext, Type};
 
@@ -111,7 +112,11 @@ pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
         ("identity_sequence", 2) => simple(&[Oid, Int2], Oid, move |a, _| {
             let table = &names.snapshot.table_by_oid(oid(&a[0]))?.table;
             let column = table.column(oid(&a[1])).filter(|c| c.is_identity())?;
-            stored::relations(column.default.as_ref()?, &table.schema, &names).pop()
+            let text = bound(&names, Site::Default(table, column.ty), column.default.as_ref()?).ok()?;
+            text.uses(table.oid)
+                .iter()
+                .map(|used| used.oid)
+                .find(|oid| names.snapshot.sequence_by_oid(*oid).is_some())
         }),
         ("data_type", 1) => simple(&[Oid], Text, move |a, cx| match oid(&a[0]) {
             ty if Type::from_oid(ty).is_some_and(|ty| ty.element().is_some()) => "ARRAY".to_owned(),

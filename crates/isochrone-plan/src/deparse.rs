@@ -1,15 +1,17 @@
 //! Bound expressions as PostgreSQL prints them: `((price > (0)::numeric) AND (name <> ''::text))`. Tools match such texts
 //! against patterns, and compare them with their models.
 //!
-//! Where a part has no certain SQL form, nothing is printed, and the expression is shown as it was written.
+//! Where a part has no certain SQL form, nothing is printed, and the expression is shown from its syntax tree.
 
 use std::sync::Arc;
 
+use isochrone_catalog::bound::{is_bound, objects_in, sql_of};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
+use isochrone_catalog::roles::SUPERUSER;
 use isochrone_catalog::routines::Mode;
-use isochrone_catalog::stored::{join, split, to_shown};
 use isochrone_catalog::type_names::format_builtin;
+use isochrone_catalog::{Names, SessionView};
 use isochrone_syntax::quote_ident;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::catalog::Catalog;
@@ -18,6 +20,7 @@ use isochrone_types::{CastContext, Datum, Settings, Type, text};
 use crate::bind::formula::{Formula, fixed_settings};
 use crate::bind::session_names::SessionNames;
 use crate::bind::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
+use crate::definition::{self, Site};
 use crate::expr::{Expr, Kind, QuantOp};
 
 /// A stored expression for the session's eyes. A bare literal is of type `ty`.
@@ -28,21 +31,36 @@ pub fn shown(
     ty: Type,
     pretty: bool,
 ) -> String {
+    let Some(names) = view.names() else { return String::new() };
+    let site = Site::Row(table, ty);
+    let plain = definition::shown(names, site, text).unwrap_or_else(|_| sql_of(text).to_owned());
+    let has = |word: &&str| plain.to_lowercase().contains(word);
+    // The first release left these literals to be read anew by every plan.
+    let timed = ["'now", "'today", "'tomorrow", "'yesterday"].iter().any(has);
     let bind = |text: &str| Formula::unfolded(view, table, text, ty.base()).ok();
-    // These literals are read anew by every plan.
-    let timed =
-        ["'now", "'today", "'tomorrow", "'yesterday"].iter().any(|word| text.to_lowercase().contains(word));
-    let formula = bind(text).filter(|f| !(timed && f.settings_dependent));
+    let formula = bind(text).filter(|f| !(timed && f.settings_dependent || has(&" collate ")));
     let printed = formula.and_then(|f| {
-        deparse(view, &f, table, text, pretty).filter(|printed| {
-            bind(&join(&split(text).0, printed)).is_some_and(|again| again.expr.ty.same_base(f.expr.ty))
+        // It must name the same objects, and have the same type.
+        deparse(view, &f, table, &plain, pretty).filter(|printed| {
+            let routines = |text: &str| {
+                Vec::from_iter(
+                    objects_in(text).into_iter().filter(|oid| names.snapshot.routines.get(*oid).is_some()),
+                )
+            };
+            let reader = &SessionView::detached(&Names { role: SUPERUSER, ..names.clone() });
+            let Ok((again, _)) = definition::bind_new(reader, &fixed_settings(view), site, printed) else {
+                return false;
+            };
+            let again = again.encode();
+            (!is_bound(text) || routines(&again) == routines(text))
+                && bind(&again).is_some_and(|again| again.expr.ty.same_base(f.expr.ty))
         })
     });
-    printed.or_else(|| view.names().map(|names| to_shown(text, &table.schema, names))).unwrap_or_default()
+    printed.unwrap_or(plain)
 }
 
 /// The text of a formula that was bound from `source`. `pretty`: with fewer brackets.
-pub fn deparse(
+fn deparse(
     view: &dyn CatalogView,
     formula: &Formula,
     table: &TableDescriptor,
@@ -147,7 +165,7 @@ impl Printer<'_> {
 
     fn call(&self, name: &str, args: &[Expr]) -> Option<String> {
         let (alone, operand) = (|e| self.expr(e, Place::Alone), |e| self.expr(e, Place::Operand));
-        let called = self.source.contains(&format!("{name}("));
+        let called = self.source.contains(&format!("{}(", quote_ident(name)));
         Some(match (name, args) {
             ("extract", [Expr { kind: Kind::Const(field), .. }, from]) => {
                 format!("EXTRACT({} FROM {})", field.as_str()?, alone(from)?)

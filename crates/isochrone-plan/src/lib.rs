@@ -23,6 +23,7 @@ mod cascade;
 mod correlated;
 pub mod cost;
 mod decimal;
+pub mod definition;
 pub mod deparse;
 mod dml;
 mod effects;
@@ -55,12 +56,14 @@ pub mod window;
 
 use std::sync::Arc;
 
+use isochrone_catalog::bound::{Binding, BoundText};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_pgwire::face::OutputColumn;
 use isochrone_syntax::ast;
 use isochrone_syntax::compile;
 use isochrone_syntax::stack::{Depth, Tree};
+use isochrone_syntax::visit::Walk;
 use isochrone_types::{Datum, Error, Settings, Type};
 
 use crate::bind::routine::Procedure;
@@ -187,6 +190,7 @@ pub struct Plan {
     read_only: bool,
     refusal: Option<Error>,
     settings_dependent: bool,
+    constants: Vec<(u32, Binding)>,
     tables: Vec<u32>,
     /// Those of [`Plan::tables`] that are locked before it runs, in the order in which it names them. The
     /// others are only read by checks of foreign keys.
@@ -251,6 +255,22 @@ impl Plan {
     /// not be used under others, nor kept for another statement where it could be.
     pub fn depends_on_settings(&self) -> bool {
         self.settings_dependent
+    }
+
+    /// Its statement with the dates and times as this plan has read them, so that a later plan of a prepared
+    /// statement means the same. `None` if there are none.
+    pub fn with_constants(&self, statement: &Tree<ast::Dml>) -> Option<Tree<ast::Dml>> {
+        let mut text =
+            BoundText { bindings: self.constants.iter().cloned().collect(), ..BoundText::default() };
+        // A string that was read as several types stays a string.
+        for (at, constant) in &self.constants {
+            if text.bindings.get(at) != Some(constant) {
+                text.bindings.remove(at);
+            }
+        }
+        let mut tree = (!text.bindings.is_empty()).then(|| statement.clone())?;
+        tree.depth().run(|| tree.walk(&mut bind::opening::Constants(&text)));
+        Some(tree)
     }
 
     /// Oids of the tables and sequences that it touches.
@@ -384,6 +404,7 @@ fn prepare_here<'a>(
         extra_bytes: compile::bytes().saturating_sub(discarded_bytes),
         read_only,
         settings_dependent: binder.settings_dependent,
+        constants: binder.constants.clone(),
         cascades: std::mem::take(&mut binder.cascades),
         tables: tables.into_iter().collect(),
         locked_first,

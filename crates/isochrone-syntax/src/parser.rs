@@ -44,6 +44,21 @@ pub fn parse_dml(text: &str) -> Result<Tree<Dml>> {
     parse_with(text, Parser::dml)
 }
 
+/// Parses any number of statements for the planner, with semicolons between them.
+pub fn parse_dml_list(text: &str) -> Result<Tree<Vec<Dml>>> {
+    parse_with(text, |p| {
+        let mut list = Vec::new();
+        loop {
+            if !p.is_statement_end() {
+                list.push(p.dml()?);
+            }
+            if !p.eat(";") {
+                return Ok(list);
+            }
+        }
+    })
+}
+
 /// Parses one expression.
 pub fn parse_expression(text: &str) -> Result<Tree<Expr>> {
     parse_with(text, Parser::expr)

@@ -1,6 +1,7 @@
 //! Trees as SQL. Every node implements `Display`, and its text parses to an equal tree (PS2).
 //!
 //! Brackets are printed where precedence needs them. Printing is recursive, so it runs on the tree's stack.
+//! With `{:#}`, the clauses of the outermost query stand on lines of their own.
 
 mod ddl;
 mod dml;

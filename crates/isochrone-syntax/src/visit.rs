@@ -15,6 +15,8 @@ pub trait Visitor {
     fn statement(&mut self, _: &mut Dml) {}
     /// A query.
     fn query(&mut self, _: &mut Query) {}
+    /// The name of a WITH query, where it is defined.
+    fn with_query(&mut self, _: &Ident) {}
     /// A select list, or that of RETURNING.
     fn items(&mut self, _: &mut Vec<SelectItem>) {}
     /// An item of FROM, or a side of a join.
@@ -174,6 +176,7 @@ impl Walk for Query {
 impl Walk for With {
     fn walk(&mut self, v: &mut dyn Visitor) {
         for cte in &mut self.queries {
+            v.with_query(&cte.name);
             cte.statement.walk(v);
             cte.cycle.iter_mut().for_each(|cycle| cycle.marks.walk(v));
         }

@@ -1,12 +1,12 @@
 //! RESTORE TABLE: a table of a backup becomes a new one, with its own indexes and sequences. Nothing ties it to other tables or roles.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::rows::index_range;
-use isochrone_catalog::{Names, store, stored};
+use isochrone_catalog::{Names, store};
 use isochrone_ddl::{DdlContext, expressions, index_keys};
 use isochrone_jobs::state::PAGE;
 use isochrone_syntax::name::{Name, made_name};
@@ -84,14 +84,18 @@ impl TableCopy {
         table.replication.listings.clear();
         table.row_security.policies.clear();
 
-        let mut moved = BTreeMap::new();
+        let mut renamed = then.snapshot.edit();
         for sequence in Vec::from_iter(then.snapshot.sequences()) {
             let Some(column) = sequence.owned_by.filter(|by| by.0 == old.oid).and_then(|by| old.column(by.1))
             else {
                 continue;
             };
             let name = ctx.catalog().free_name(&schema, &made_name(&name, &column.name, "seq"), &[]);
-            moved.insert(sequence.oid, (schema.clone(), name.clone()));
+            renamed.put_sequence(SequenceDescriptor {
+                schema: schema.clone(),
+                name: name.clone(),
+                ..**sequence
+            });
             let (oid, owned_by) = (sequence.counter, Some((table.oid, column.id)));
             ctx.put_sequence(SequenceDescriptor {
                 oid,
@@ -101,15 +105,14 @@ impl TableCopy {
                 ..**sequence
             })?;
         }
-        for text in table.texts_mut() {
-            let named = stored::with_present_oids(text, then, &ctx.names());
-            *text = stored::relocated(&named, (&old.schema, &schema), then, &moved)?;
-        }
-        // This binds each expression, so it fails if a function or a sequence is gone.
-        expressions::follow_names(ctx, &Arc::new(table.clone()), &mut table)?;
-
         ctx.catalog().check_free(&schema, &name)?;
         table.name = name;
+        // This fails if a function or a sequence is gone.
+        expressions::restore(
+            ctx,
+            (&old, then, &Names { snapshot: Arc::new(renamed), ..then.clone() }),
+            &mut table,
+        )?;
         let mut taken = vec![table.name.clone()];
         for index in std::iter::once(&table.primary).chain(&table.indexes) {
             let name = match index.id {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::stored_tokens::Lexer;
+use isochrone_syntax::parser::{Parser, parse_expression};
 use isochrone_syntax::{compile, script};
 use isochrone_types::Volatility;
 
@@ -15,19 +15,6 @@ pub const RETURN_PREFIX: &str = "SELECT ";
 
 /// What follows each statement in the stored text of `BEGIN ATOMIC`.
 pub const STATEMENT_END: &str = ";\n";
-
-/// Is the text after SELECT a single expression, without an alias or a further clause?
-fn is_expression(text: &str) -> bool {
-    const ENDS: [&str; 10] =
-        ["distinct from", ",", "as", "from", "where", "order", "limit", "union", "intersect", "except"];
-    let mut tokens = Lexer::new(text);
-    loop {
-        tokens.skip(&ENDS);
-        if !tokens.eat(ENDS[0]) {
-            return tokens.is_done();
-        }
-    }
-}
 
 impl Routine {
     /// The schemas of its `SET search_path`.
@@ -45,8 +32,8 @@ impl Routine {
             return BodyNames::Quoted;
         }
         let statements = Vec::from_iter(script::statements(&self.body).map(|range| &self.body[range]));
-        let is_return =
-            statements == [&self.body] && self.body.strip_prefix(RETURN_PREFIX).is_some_and(is_expression);
+        let is_return = statements == [&self.body]
+            && self.body.strip_prefix(RETURN_PREFIX).is_some_and(|text| parse_expression(text).is_ok());
         // An empty statement has left an end of its own.
         let is_atomic = self.body.ends_with(STATEMENT_END)
             && self.body.replace(STATEMENT_END, "") == statements.concat().replace(STATEMENT_END, "");
@@ -98,15 +85,18 @@ impl Routines {
             todo.extend(
                 routine.sources().iter().filter_map(|s| self.get(s.oid)).filter(|r| seen.insert(r.oid)),
             );
-            let mut t = Lexer::new(&routine.body);
-            while !t.is_done() {
+            let mut tokens = Parser::new(&routine.body);
+            while !tokens.is_done() {
                 compile::step();
-                let word = t.ident_at(t.at).unwrap_or_default();
+                if tokens.category_at(0).is_none() {
+                    tokens.advance();
+                    continue;
+                }
+                let Ok(word) = tokens.label() else { return false };
                 if WORDS.contains(&&*word) || word.starts_with("pg_") {
                     return false;
                 }
                 todo.extend(self.named(&word).filter(|r| seen.insert(r.oid)));
-                t.at += 1;
             }
         }
         true

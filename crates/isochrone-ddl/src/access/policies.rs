@@ -7,16 +7,16 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::{Policy, RowSecurity, TableDescriptor, ViewSource};
+use isochrone_catalog::descriptor::{Policy, RowSecurity, TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::roles::PUBLIC;
 use isochrone_catalog::{codec, store};
-use isochrone_plan::bind::view::define_policy;
+use isochrone_plan::definition::{self, Site};
 use isochrone_syntax::ast::{PolicyCommand, PolicyDefinition};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
-use crate::{DdlContext, drop, routine};
+use crate::{DdlContext, routine};
 
 /// Changes the row-level security of a table.
 pub(crate) async fn change(
@@ -114,13 +114,10 @@ pub(crate) async fn define(ctx: &mut DdlContext<'_>, statement: &PolicyDefinitio
     }
     for (stored, condition) in policy.conditions.iter_mut().zip(conditions) {
         let Some(condition) = condition else { continue };
-        let text = &format!("({})", ctx.source(condition.span));
-        let defined = define_policy(&ctx.query.view(ctx.names()), ctx.settings, &table, text);
-        // A position would be one in the condition, not in the statement.
-        *stored = Some(Arc::new(defined.map_err(|mut e| {
-            e.position = None;
-            e
-        })?));
+        let site = Site::Policy(&table, None);
+        let (query, sources) =
+            definition::stored_form(ctx.bind(site, ctx.source(condition.span))?, site, &ctx.names())?;
+        *stored = Some(Arc::new(ViewDescriptor { query, sources, ..ViewDescriptor::default() }));
     }
     if !ctx.is_temporary(table.oid) && sources(&policy).any(|s| ctx.is_temporary(s.oid)) {
         return Err(Error::unsupported("a policy that uses a temporary object"));
@@ -134,55 +131,6 @@ pub(crate) async fn define(ctx: &mut DdlContext<'_>, statement: &PolicyDefinitio
 
 fn sources(policy: &Policy) -> impl Iterator<Item = &ViewSource> {
     policy.conditions.iter().flatten().flat_map(|condition| &condition.sources)
-}
-
-/// AC2, after every DDL statement.
-pub async fn drop_dependent(ctx: &mut DdlContext<'_>, cascade: bool) -> Result<(), Error> {
-    let names = ctx.names();
-    for table in names.snapshot.tables() {
-        for policy in &table.row_security.policies {
-            let Some(lost) = sources(policy).find(|s| !names.has_source(s)) else { continue };
-            let what = if ctx.table(lost.oid).is_ok() {
-                format!("a column of {}", lost.name)
-            } else {
-                lost.name.clone()
-            };
-            // What a temporary table's policy uses, another session may have dropped.
-            drop::depended_on(
-                ctx,
-                &what,
-                &format!("policy {} on table {}", policy.name, table.name),
-                cascade || ctx.is_temporary(table.oid),
-            )?;
-            change(ctx, table.oid, |security| security.policies.retain(|p| p.oid != policy.oid)).await?;
-        }
-    }
-    Ok(())
-}
-
-/// AC2: may this descriptor take the place of the present one?
-pub(crate) fn check_change(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Result<(), Error> {
-    let (Ok(old), catalog) = (ctx.table(new.oid), ctx.catalog()) else { return Ok(()) };
-    let uses = |table: &TableDescriptor, id| {
-        table.row_security.policies.iter().flat_map(sources).any(|s| s.oid == new.oid && s.uses(id))
-    };
-    for (was, is) in old.columns.iter().filter_map(|c| Some((c, new.column(c.id)?))) {
-        if was.ty != is.ty && catalog.tables().any(|t| uses(t, was.id))
-            || was.name != is.name && uses(new, was.id)
-        {
-            return Err(Error::unsupported(format!(
-                "another type or name for column \"{}\", which a policy uses,",
-                was.name
-            )));
-        }
-    }
-    let mut texts = new.row_security.policies.iter().flat_map(|p| p.conditions.iter().flatten());
-    if old.name != new.name
-        && texts.any(|c| c.query.to_lowercase().replace('"', "").contains(&(old.name.to_lowercase() + ".")))
-    {
-        return Err(Error::unsupported("another name for a table that its policy names"));
-    }
-    Ok(())
 }
 
 pub(super) fn mentions(table: &TableDescriptor, role: u32) -> bool {

@@ -1,142 +1,233 @@
-//! The stored texts of a catalog, whatever they are part of: how to list, bind, name and drop them.
+//! The stored definitions of a catalog, whatever they are part of: how to list, name, replace and drop them.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, Policy, TableDescriptor, ViewDescriptor};
-use isochrone_catalog::routines::{BodyNames, Routine, Trigger};
-use isochrone_catalog::{CatalogSnapshot, Names, SessionView, stored};
-use isochrone_plan::bind::formula::{Yields, fixed_settings};
-use isochrone_plan::bind::routine::check_default;
-use isochrone_plan::bind::{Binder, body};
-use isochrone_plan::triggers::bind_when;
-use isochrone_syntax::script;
-use isochrone_syntax::stack::Depth;
-use isochrone_types::{Error, Settings, Type};
+use isochrone_catalog::bound::{BoundText, is_bound};
+use isochrone_catalog::descriptor::{Generated, TableDescriptor, ViewDescriptor};
+use isochrone_catalog::routines::{BodyNames, Routine};
+use isochrone_catalog::{CatalogSnapshot, Names};
+use isochrone_plan::definition::{self, Site};
+use isochrone_types::{Error, Type};
 
 use crate::drop::{described, drop_relations};
-use crate::{DdlContext, routine, types};
+use crate::{Action, DdlContext, column, routine, types, view};
 
-/// What a stored text is part of.
-#[derive(Clone, Copy)]
-pub(super) enum Definition<'a> {
-    /// The default of this column, or else a check or an index, of a table or a domain.
-    Expression(&'a Arc<TableDescriptor>, Option<&'a ColumnDescriptor>),
-    Trigger(&'a Arc<TableDescriptor>, &'a Trigger),
-    Policy(&'a Arc<TableDescriptor>, &'a Policy, &'a Arc<ViewDescriptor>),
-    View(&'a Arc<TableDescriptor>),
-    Parameter(&'a Arc<Routine>, Type),
-    Body(&'a Arc<Routine>),
+/// Which part of its table or routine a definition is.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Part<'a> {
+    /// The default or the generation expression of the column with this id.
+    Column(u32),
+    Check(&'a str),
+    /// By the index's id, with the number of a key, or else the predicate.
+    Index(u32, Option<usize>),
+    /// The row filter of this publication.
+    Filter(u32),
+    Trigger(&'a str),
+    /// USING is the first condition, and WITH CHECK the second.
+    Policy(&'a str, usize),
+    Parameter(usize),
+    /// The query of a view, or the body of a routine.
+    Whole,
 }
 
-/// Every text that PostgreSQL would have bound at its creation.
-pub(super) fn definitions(catalog: &CatalogSnapshot) -> Vec<(Definition<'_>, &String)> {
-    let mut all = Vec::new();
-    for table in catalog.tables_and_parts() {
-        for column in &table.columns {
-            all.extend(column.default.iter().map(|text| (Definition::Expression(table, Some(column)), text)));
-        }
-        let others = table.checks.iter().map(|c| &c.expr).chain(table.indexes.iter().flat_map(|i| i.texts()));
-        all.extend(others.map(|text| (Definition::Expression(table, None), text)));
-        for trigger in &table.triggers.list {
-            all.extend(trigger.when.iter().map(|text| (Definition::Trigger(table, trigger), text)));
-        }
-        for policy in &table.row_security.policies {
-            let conditions = policy.conditions.iter().flatten();
-            all.extend(conditions.map(|c| (Definition::Policy(table, policy, c), &c.query)));
-        }
-        all.extend(table.view.iter().map(|view| (Definition::View(table), &view.query)));
+#[derive(Clone, Copy)]
+pub(super) struct Definition<'a> {
+    pub site: Site<'a>,
+    pub part: Part<'a>,
+    pub text: &'a str,
+}
+
+/// All definitions of a database.
+pub(super) fn all(catalog: &CatalogSnapshot) -> impl Iterator<Item = Definition<'_>> {
+    catalog.tables_and_parts().flat_map(of_table).chain(catalog.routines.all().flat_map(of_routine))
+}
+
+/// Those of one table, domain or routine.
+pub(super) fn of(catalog: &CatalogSnapshot, oid: u32) -> Vec<Definition<'_>> {
+    catalog
+        .table_or_parts(oid)
+        .map(of_table)
+        .or_else(|| catalog.routines.get(oid).map(of_routine))
+        .unwrap_or_default()
+}
+
+fn of_table(table: &Arc<TableDescriptor>) -> Vec<Definition<'_>> {
+    let (mut all, condition) = (Vec::new(), Site::Row(table, Type::Bool));
+    let mut add = |site, part, text: Option<_>| all.extend(text.map(|text| Definition { site, part, text }));
+    for c in &table.columns {
+        add(Site::Row(table, c.ty), Part::Column(c.id), c.default.as_deref());
     }
-    for routine in catalog.routines.all() {
-        for p in &routine.parameters {
-            let definition = Definition::Parameter(routine, p.ty.or(Type::Unknown));
-            all.extend(p.default.iter().map(|text| (definition, text)));
-        }
-        if routine.names != BodyNames::Quoted {
-            all.push((Definition::Body(routine), &routine.body));
+    table.checks.iter().for_each(|check| add(condition, Part::Check(&check.name), Some(&check.expr)));
+    for index in &table.indexes {
+        add(condition, Part::Index(index.id, None), index.predicate.as_deref());
+        for (n, (text, ty)) in index.keys.iter().filter_map(|(n, key)| Some((n, key.expression.as_ref()?))) {
+            add(Site::Row(table, *ty), Part::Index(index.id, Some(*n)), Some(text));
         }
     }
+    for (publication, listing) in &table.replication.listings {
+        add(condition, Part::Filter(*publication), listing.filter.as_deref());
+    }
+    table
+        .triggers
+        .list
+        .iter()
+        .for_each(|t| add(Site::Trigger(table), Part::Trigger(&t.name), t.when.as_deref()));
+    for policy in &table.row_security.policies {
+        for (n, stored) in policy.conditions.iter().map(Option::as_ref).enumerate() {
+            add(Site::Policy(table, stored), Part::Policy(&policy.name, n), stored.map(|c| &*c.query));
+        }
+    }
+    add(Site::View(Some(table)), Part::Whole, table.view.as_ref().map(|view| &*view.query));
     all
 }
 
-impl Definition<'_> {
-    /// The oid of its table or routine.
-    pub fn holder(self) -> u32 {
-        match self {
-            Self::Expression(t, _) | Self::Trigger(t, _) | Self::Policy(t, ..) | Self::View(t) => t.oid,
-            Self::Parameter(r, _) | Self::Body(r) => r.oid,
-        }
+fn of_routine(routine: &Arc<Routine>) -> Vec<Definition<'_>> {
+    let defaults = routine.parameters.iter().enumerate().filter_map(|(n, p)| {
+        let site = Site::Parameter(routine, p.ty.or(Type::Unknown));
+        Some(Definition { site, part: Part::Parameter(n), text: p.default.as_ref()? })
+    });
+    let body = Definition { site: Site::Body(routine), part: Part::Whole, text: &routine.body };
+    defaults.chain((routine.names != BodyNames::Quoted).then_some(body)).collect()
+}
+
+impl<'a> Definition<'a> {
+    /// Whether it is a body that may have been written as a quoted one. Such a body is never bound (ADR 31).
+    pub fn is_restricted(self) -> bool {
+        matches!(self.site, Site::Body(routine) if routine.names == BodyNames::Restricted)
     }
 
-    pub fn describe(self, ctx: &DdlContext<'_>, text: &str) -> String {
-        match self {
-            Self::Expression(table, _) => {
-                let holder = match ctx.table(table.oid) {
-                    Ok(_) => described(ctx, table.oid),
-                    Err(_) => format!("type {}", ctx.names().type_name(Type::nth_domain(table.oid)).1),
-                };
-                format!("expression {} of {holder}", stored::split(text).1)
-            }
-            Self::Trigger(table, t) => format!("trigger {} on {}", t.name, described(ctx, table.oid)),
-            Self::Policy(table, p, _) => format!("policy {} on {}", p.name, described(ctx, table.oid)),
-            Self::View(view) => described(ctx, view.oid),
-            Self::Parameter(r, _) | Self::Body(r) => format!("{} {}", r.kind(), ctx.names().signature(r)),
-        }
+    /// A statement without an overlay changes only temporary objects. All else is the work of other sessions.
+    pub fn is_in_reach(self, ctx: &DdlContext<'_>) -> bool {
+        ctx.state.overlay.is_some() || ctx.is_temporary(self.site.holder())
+    }
+
+    pub fn is_bound(self) -> bool {
+        is_bound(self.text) && !self.is_restricted()
+    }
+
+    pub fn bound(self, names: &Names) -> Result<BoundText, Error> {
+        definition::bound(names, self.site, self.text)
+    }
+
+    /// The same definition in another catalog, unless it has been replaced.
+    pub fn within(self, catalog: &'a CatalogSnapshot) -> Option<Definition<'a>> {
+        of(catalog, self.site.holder()).into_iter().find(|d| d.part == self.part && d.text == self.text)
     }
 
     /// The oid under which its owner is known.
     pub fn owned(self, catalog: &CatalogSnapshot) -> u32 {
-        Some(Type::nth_domain(self.holder()).oid())
-            .filter(|oid| catalog.types.contains_key(oid))
-            .unwrap_or(self.holder())
+        let holder = self.site.holder();
+        Some(Type::nth_domain(holder).oid()).filter(|oid| catalog.types.contains_key(oid)).unwrap_or(holder)
     }
 
-    /// Binds the text. Gives the objects that were looked up, also if it fails.
-    pub fn bind(self, text: &str, names: &Names, settings: &Settings) -> (BTreeSet<u32>, Result<(), Error>) {
-        let (catalog, objects) = (&SessionView::detached(names), RefCell::default());
-        let settings = &Settings { catalog: fixed_settings(catalog).catalog, ..settings.clone() };
-        let run = |catalog: &SessionView, bind: &dyn Fn(&mut Binder<'_>) -> Result<(), Error>| {
-            Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| binder.trial(&objects, bind))
+    pub fn describe(self, ctx: &DdlContext<'_>) -> String {
+        let (names, oid) = (ctx.names(), self.site.holder());
+        let holder = match names.snapshot.routines.get(oid) {
+            Some(routine) => format!("{} {}", routine.kind(), names.signature(routine)),
+            None if ctx.table(oid).is_ok() => described(ctx, oid),
+            None => format!("type {}", names.type_name(Type::nth_domain(oid)).1),
         };
-        let result = match self {
-            Self::Expression(table, column) => {
-                let yields = column.map_or(Yields::Any(Type::Text), Yields::Column);
-                run(catalog, &|b| b.formula(table, text, yields).map(drop))
+        match (self.part, self.site.table()) {
+            (Part::Column(id), Some(table))
+                if let Some(c) = table.column(id).filter(|_| !table.name.is_empty()) =>
+            {
+                let part =
+                    if c.generated == Generated::Stored { "column" } else { "default value for column" };
+                format!("{part} {} of {holder}", c.name)
             }
-            Self::Trigger(table, _) => run(catalog, &|b| bind_when(b, table, text).map(drop)),
-            Self::Policy(table, _, condition) => run(catalog, &|b| b.check_policy(table, condition)),
-            Self::View(table) => run(catalog, &|b| b.check_view(table)),
-            Self::Parameter(routine, ty) => run(catalog, &|b| check_default(b, routine, names, text, ty)),
-            Self::Body(routine) => body::scope(routine, names, settings).and_then(|scope| {
-                let mut queries =
-                    script::statements(text).map(|range| &text[range]).filter(|s| script::is_query(s));
-                queries.try_for_each(|query| run(&scope, &|b| b.statement_text(query)))
-            }),
-        };
-        (objects.into_inner(), result)
+            (Part::Index(id, _), Some(table))
+                if let Some(index) = table.indexes.iter().find(|i| i.id == id) =>
+            {
+                format!("index {}", index.name)
+            }
+            (Part::Check(name), _) => format!("constraint {name} on {holder}"),
+            (Part::Filter(_), _) => format!("publication of {holder}"),
+            (Part::Trigger(name), _) => format!("trigger {name} on {holder}"),
+            (Part::Policy(name, _), _) => format!("policy {name} on {holder}"),
+            _ => holder,
+        }
     }
 
-    /// Drops it, for CASCADE.
-    pub async fn remove(self, ctx: &mut DdlContext<'_>, text: &str) -> Result<(), Error> {
-        let mut table = match self {
-            Self::Parameter(r, _) | Self::Body(r) => return routine::remove(ctx, r.clone(), true).await,
-            Self::View(view) => return drop_relations(ctx, &[view.oid], true).await,
-            Self::Expression(t, _) | Self::Trigger(t, _) | Self::Policy(t, ..) => TableDescriptor::clone(t),
-        };
-        match self {
-            Self::Trigger(_, trigger) => table.triggers.list.retain(|t| t.oid != trigger.oid),
-            Self::Policy(_, policy, _) => table.row_security.policies.retain(|p| p.oid != policy.oid),
-            _ => {
-                table.checks.retain(|check| check.expr != text);
-                for column in table.columns.iter_mut().filter(|c| c.generated == Generated::Never) {
-                    column.default.take_if(|default| default == text);
-                }
+    /// Stores a text that means the same in its place. Running transactions need not notice that.
+    pub fn replace(self, ctx: &mut DdlContext<'_>, text: BoundText) -> Result<(), Error> {
+        let (names, oid) = (ctx.names(), self.site.holder());
+        let (text, sources) = definition::stored_form(text, self.site, &names)?;
+        if let Some(routine) = names.snapshot.routines.get(oid) {
+            let mut routine = Routine::clone(routine);
+            match self.part {
+                Part::Parameter(n) => routine.parameters[n].default = Some(text),
+                _ => (routine.body, routine.names) = (text, BodyNames::Recorded(sources.into())),
             }
+            return routine::put(ctx, routine);
         }
-        if ctx.catalog().table_or_parts(table.oid).is_some_and(|old| **old == table) {
-            return Err(Error::unsupported(format!("dropping {} by CASCADE", self.describe(ctx, text))));
+        let gone = || Error::internal("a definition is missing in the catalog");
+        let mut table = TableDescriptor::clone(names.snapshot.table_or_parts(oid).ok_or_else(gone)?);
+        match query_mut(&mut table, self.part) {
+            Some(query) => (query.query, query.sources) = (text, sources),
+            None => *expression_mut(&mut table, self.part).ok_or_else(gone)? = text,
         }
-        types::put_table_or_parts(ctx, table).await
+        if ctx.table(oid).is_ok() { ctx.annotate(table) } else { types::put_parts(ctx, table) }
+    }
+
+    /// Drops it, for CASCADE. A generated column goes with its expression, and a domain with its default.
+    pub async fn remove(self, ctx: &mut DdlContext<'_>) -> Result<(), Error> {
+        let old = match (self.site, self.site.table()) {
+            (Site::Parameter(r, _) | Site::Body(r), _) => return routine::remove(ctx, r.clone(), true).await,
+            (Site::View(_), _) | (_, None) => return drop_relations(ctx, &[self.site.holder()], true).await,
+            (_, Some(table)) => table,
+        };
+        let (mut table, is_domain) = (TableDescriptor::clone(old), ctx.table(old.oid).is_err());
+        if !is_domain {
+            ctx.lock(old.oid).await?;
+        }
+        match self.part {
+            Part::Column(_) if is_domain => {
+                return types::remove(ctx, [Type::nth_domain(old.oid)].into(), true).await;
+            }
+            Part::Column(id) if let Some(c) = old.column(id).filter(|c| c.generated == Generated::Stored) => {
+                view::drop_readers(ctx, old.oid, id).await?;
+                return column::remove(ctx, old, &c.name, false, true).await;
+            }
+            Part::Column(id) => {
+                table.columns.iter_mut().filter(|c| c.id == id).for_each(|c| c.default = None)
+            }
+            Part::Check(name) => table.checks.retain(|check| check.name != name),
+            Part::Index(id, _) => {
+                table.indexes.retain(|index| index.id != id);
+                ctx.state.on_commit.push(Action::ClearIndex(table.table_id, id));
+            }
+            Part::Filter(publication) => _ = table.replication.listings.remove(&publication),
+            Part::Trigger(name) => table.triggers.list.retain(|trigger| trigger.name != name),
+            Part::Policy(name, _) => table.row_security.policies.retain(|policy| policy.name != name),
+            Part::Parameter(_) | Part::Whole => return Err(Error::internal("this is no part of a table")),
+        }
+        if is_domain { types::put_parts(ctx, table) } else { ctx.put_table(table) }
+    }
+}
+
+fn query_mut<'t>(table: &'t mut TableDescriptor, part: Part) -> Option<&'t mut ViewDescriptor> {
+    let query = match part {
+        Part::Whole => &mut table.view,
+        Part::Policy(name, n) => {
+            &mut table.row_security.policies.iter_mut().find(|p| p.name == name)?.conditions[n]
+        }
+        _ => return None,
+    };
+    query.as_mut().map(Arc::make_mut)
+}
+
+fn expression_mut<'t>(table: &'t mut TableDescriptor, part: Part) -> Option<&'t mut String> {
+    match part {
+        Part::Column(id) => table.columns.iter_mut().find(|c| c.id == id)?.default.as_mut(),
+        Part::Check(name) => Some(&mut table.checks.iter_mut().find(|check| check.name == name)?.expr),
+        Part::Index(id, key) => {
+            let index = table.indexes.iter_mut().find(|index| index.id == id)?;
+            key.map_or(index.predicate.as_mut(), |n| {
+                Some(&mut index.keys.get_mut(&n)?.expression.as_mut()?.0)
+            })
+        }
+        Part::Filter(publication) => table.replication.listings.get_mut(&publication)?.filter.as_mut(),
+        Part::Trigger(name) => table.triggers.list.iter_mut().find(|t| t.name == name)?.when.as_mut(),
+        Part::Policy(..) | Part::Parameter(_) | Part::Whole => None,
     }
 }

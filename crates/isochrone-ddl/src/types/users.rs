@@ -1,28 +1,25 @@
-//! What depends on a type: columns, other types, views, and stored expressions that name it. They keep it from being dropped
-//! (2BP01), or go with it.
+//! What depends on a type: columns, other types and views. They keep it from being dropped (2BP01), or go
+//! with it. [`crate::dependents`] finds the definitions that name it.
 //!
-//! Stored expressions are text, and a stored row value has its fields by position. A change after which either would be
-//! misread is 0A000.
+//! A stored row value has its fields by position. A change after which it would be misread is 0A000.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use isochrone_catalog::CatalogSnapshot;
+use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::types::is_of;
-use isochrone_catalog::{CatalogSnapshot, Names, stored};
-use isochrone_plan::bind::formula::{Formula, Yields, fixed_settings};
+use isochrone_plan::bind::formula::Formula;
 use isochrone_syntax::ast::AttributeChange;
-use isochrone_syntax::lexer::Lexer;
-use isochrone_syntax::parser::Parser;
 use isochrone_types::{Error, SqlState, Type};
 
-use super::{change_attributes, descriptor, put};
+use super::{change_attributes, descriptor};
 use crate::drop::{depended_on, described};
 use crate::rewrite::Reader;
 use crate::routine::before_drop_type;
 use crate::schema::check_version;
-use crate::{Action, DdlContext, column, view};
+use crate::{DdlContext, column, view};
 
 /// Every type that has parts, with them: tables are among these.
 fn holders(catalog: &CatalogSnapshot) -> impl Iterator<Item = (Type, &Arc<TableDescriptor>)> {
@@ -35,7 +32,7 @@ fn is_among(column: &ColumnDescriptor, types: &BTreeSet<Type>) -> bool {
 }
 
 /// A type, and those whose values can hold one of it.
-fn containing(ctx: &DdlContext<'_>, ty: Type) -> Result<BTreeSet<Type>, Error> {
+pub(super) fn containing(ctx: &DdlContext<'_>, ty: Type) -> Result<BTreeSet<Type>, Error> {
     let (catalog, mut found, mut known) = (ctx.catalog(), BTreeSet::from([ty]), 0);
     while std::mem::replace(&mut known, found.len()) < found.len() {
         ctx.check_hold()?;
@@ -156,87 +153,13 @@ pub(super) fn check_fields(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Resul
     let layout = |t: &TableDescriptor| {
         t.columns.iter().filter(|c| !c.hidden).map(|c| (c.id, c.declared())).collect::<Vec<_>>()
     };
-    if !layout(new).starts_with(&layout(old))
-        && let Some((table, at)) = stored_in(ctx, ty)?.pop()
-    {
-        return Err(in_use(ctx, ty, &table, at));
+    if layout(new).starts_with(&layout(old)) {
+        return Ok(());
     }
-    Ok(())
-}
-
-fn texts(table: &TableDescriptor) -> impl Iterator<Item = &String> {
-    let defaults = table.columns.iter().filter_map(|c| c.default.as_ref());
-    defaults.chain(table.indexes.iter().flat_map(|i| i.texts())).chain(table.checks.iter().map(|c| &c.expr))
-}
-
-fn would_break(names: &Names, holder: Type, text: &str) -> Error {
-    Error::unsupported(format!(
-        "changing what the expression {} of \"{}\" names",
-        stored::split(text).1,
-        names.type_name(holder).1
-    ))
-    .with_hint("Drop the default, check, index or view first, and make it anew afterwards.")
-}
-
-/// Does a stored expression of `of` name a type: in a cast, or as a constructor?
-fn names_type(names: &Names, of: &TableDescriptor, text: &str, ty: Type) -> bool {
-    let Some((schema, name)) =
-        names.type_place(ty).filter(|(_, name)| text.to_lowercase().contains(&name.to_lowercase()))
-    else {
-        return false;
-    };
-    let tokens = Vec::from_iter(Lexer::new(text));
-    let token = |at: usize| tokens.get(at).map_or("", |t| t.text);
-    let is = |at: usize, name: &str| Parser::new(token(at)).label().is_ok_and(|word| word.value == name);
-    (0..tokens.len()).filter(|at| is(*at, name)).any(|at| {
-        let (before, is_meant) = match token(at.wrapping_sub(1)) {
-            "." => (token(at.wrapping_sub(3)), is(at.wrapping_sub(2), schema)),
-            before => (
-                before,
-                Type::from_sql_name(name).is_none()
-                    && names.type_in(&of.schema, name).is_none_or(|nearer| nearer == ty),
-            ),
-        };
-        let is_cast = before == "::" || before.eq_ignore_ascii_case("as");
-        is_meant && (is_cast || ty.subtype().is_some() && token(at + 1) == "(")
-    })
-}
-
-/// Refuses to rename or move a type that a stored expression names.
-pub(super) fn check_unnamed(ctx: &DdlContext<'_>, ty: Type) -> Result<(), Error> {
-    let names = ctx.names();
-    let found = holders(&names.snapshot)
-        .find_map(|(holder, parts)| Some((holder, texts(parts).find(|t| names_type(&names, parts, t, ty))?)));
-    found.map_or(Ok(()), |(holder, text)| Err(would_break(&names, holder, text)))
-}
-
-/// After a composite type has changed: are stored expressions and views still understood?
-pub(super) fn rebind(ctx: &DdlContext<'_>, ty: Type) -> Result<(), Error> {
-    let (names, around) = (ctx.names(), containing(ctx, ty)?);
-    let catalog = ctx.query.view(names.clone());
-    let settings =
-        isochrone_types::Settings { catalog: fixed_settings(&catalog).catalog, ..ctx.settings.clone() };
-    for (holder, parts) in holders(&names.snapshot) {
-        for text in texts(parts).filter(|t| around.contains(&holder) || names_type(&names, parts, t, ty)) {
-            let column = parts.columns.iter().find(|c| c.default.as_ref() == Some(text));
-            Formula::new(
-                &catalog,
-                &settings,
-                parts,
-                text,
-                column.map_or(Yields::Any(Type::Text), Yields::Column),
-            )
-            .map_err(|e| would_break(&names, holder, text).with_detail(&e.message))?;
-        }
+    match stored_in(ctx, ty)?.pop() {
+        Some((table, at)) => Err(in_use(ctx, ty, &table, at)),
+        None => crate::dependents::check_layout(ctx, &containing(ctx, ty)?),
     }
-    for oid in around.iter().flat_map(|ty| view::users_of_type(ctx, ty.oid())) {
-        let query = format!("SELECT * FROM {}", ctx.table(oid)?.sql_name());
-        isochrone_plan::bind::view::define(&catalog, &settings, &query).map_err(|e| {
-            Error::unsupported(format!("this change of a type that {} uses", described(ctx, oid)))
-                .with_detail(&e.message)
-        })?;
-    }
-    Ok(())
 }
 
 /// DROP TYPE, DROP DOMAIN.
@@ -318,10 +241,7 @@ pub(crate) async fn remove(
         {
             ctx.check_hold()?;
             let is_type = names.snapshot.types.contains_key(&holder.oid());
-            let is_computed = |c: &ColumnDescriptor| {
-                c.generated == Generated::Stored && c.default.iter().any(|t| names_type(&names, parts, t, ty))
-            };
-            for c in parts.columns.iter().filter(|c| is_of(c, ty) || is_computed(c)) {
+            for c in parts.columns.iter().filter(|c| is_of(c, ty)) {
                 let of =
                     if is_type { format!("composite {}", shown(holder)) } else { described(ctx, parts.oid) };
                 depended_on(ctx, &shown(ty), &format!("column {} of {of}", c.name), cascade)?;
@@ -336,9 +256,6 @@ pub(crate) async fn remove(
                     column::remove(ctx, &table, &c.name, true, true).await?;
                 }
             }
-            if texts(parts).any(|t| names_type(&names, parts, t, ty)) {
-                remove_expressions(ctx, holder, ty, cascade).await?;
-            }
         }
     }
     for oid in going
@@ -349,38 +266,4 @@ pub(crate) async fn remove(
         ctx.remove_row(oid, |c| _ = (c.enums.remove(&oid), c.types.remove(&oid)))?;
     }
     Ok(())
-}
-
-/// Drops the defaults, checks and indexes of a table or domain that name a type.
-async fn remove_expressions(
-    ctx: &mut DdlContext<'_>,
-    holder: Type,
-    ty: Type,
-    cascade: bool,
-) -> Result<(), Error> {
-    let names = ctx.names();
-    let Some(old) = names.parts_of(holder) else { return Ok(()) };
-    let (mut new, goes) = (TableDescriptor::clone(old), |text: &String| names_type(&names, old, text, ty));
-    for text in texts(old).filter(|text| goes(text)) {
-        depended_on(
-            ctx,
-            &format!("type {}", names.type_name(ty).1),
-            &format!("expression {} of {}", stored::split(text).1, names.type_name(holder).1),
-            cascade,
-        )?;
-    }
-    new.columns.iter_mut().for_each(|c| _ = c.default.take_if(|text| goes(text)));
-    new.checks.retain(|c| !goes(&c.expr));
-    ctx.state.on_commit.extend(
-        new.indexes.extract_if(.., |i| i.texts().any(goes)).map(|i| Action::ClearIndex(old.table_id, i.id)),
-    );
-    put_table_or_parts(ctx, new).await
-}
-
-/// Writes a table, or the parts of a domain, whose expressions have changed.
-pub(crate) async fn put_table_or_parts(ctx: &mut DdlContext<'_>, new: TableDescriptor) -> Result<(), Error> {
-    match descriptor(ctx, Type::nth_domain(new.oid)) {
-        Ok(domain) => put(ctx, super::TypeDescriptor { parts: Arc::new(new), ..domain }),
-        Err(_) => ctx.lock(new.oid).await.and_then(|()| ctx.put_table(new)),
-    }
 }

@@ -68,7 +68,8 @@ impl Binder<'_> {
                 (ast::Step::AllFields, _) => {
                     return Err(Error::unsupported("row expansion via \"*\" in a target"));
                 }
-                (ast::Step::Field(ast::Ident { value: name, .. }), Type::Composite(_)) => {
+                (ast::Step::Field(field @ ast::Ident { value: name, .. }), Type::Composite(_)) => {
+                    self.note_field(path.ty, field);
                     let fields = self.settings.catalog.fields(path.ty)?;
                     let at = fields.iter().position(|f| *f.0 == **name).ok_or_else(|| {
                         let why = format!("there is no such column in data type {}", self.type_name(path.ty));

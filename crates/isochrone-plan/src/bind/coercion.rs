@@ -153,13 +153,27 @@ impl Binder<'_> {
             _ => text::parse_text(&ty, s, self.settings)?,
         };
         self.note_literal(s, &value, ty);
+        if is_dated(ty)
+            && !ty.is_user_defined()
+            && let Some(span) = self.strings.get(&s.as_ptr().addr())
+        {
+            self.keep_constant(*span, &value, ty);
+        }
         Ok(value)
+    }
+
+    /// Keeps a value of the statement's own text for its later plans ([`crate::Plan::with_constants`]).
+    pub(super) fn keep_constant(&mut self, span: Span, value: &Datum, ty: Type) {
+        if !self.source.is_empty() && span.is_known() {
+            self.settings_dependent = true;
+            self.constants
+                .push((span.start, isochrone_catalog::bound::Binding::Constant(ty.base(), value.clone())));
+        }
     }
 
     /// Gives an error the position of the literal that has this very string as its value.
     fn at_literal(&self, error: Error, value: &str) -> Error {
-        let found = self.strings.iter().rfind(|(address, _)| *address == value.as_ptr().addr());
-        self.at(error, found.map(|(_, span)| *span).unwrap_or_default())
+        self.at(error, self.strings.get(&value.as_ptr().addr()).copied().unwrap_or_default())
     }
 }
 

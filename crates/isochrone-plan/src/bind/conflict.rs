@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use isochrone_catalog::bound;
 use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
-use isochrone_catalog::stored;
+use isochrone_catalog::routines::BodyNames;
 use isochrone_syntax::ast;
 use isochrone_syntax::compile::check_list;
 use isochrone_types::{Error, SqlState};
@@ -23,10 +24,10 @@ impl Binder<'_> {
         alias: &Arc<str>,
     ) -> Result<Expr, Error> {
         let entries = Self::table_entries(table, cols, alias);
-        // A stored body has no search path. It can only mean what some index uses.
-        if self.standard_body().is_some() {
+        // A body that is not bound has no search path. It can only mean what some index uses.
+        if self.standard_body().is_some_and(|routine| routine.names == BodyNames::Restricted) {
             let texts = table.indexes.iter().flat_map(|index| index.texts());
-            let oids = texts.flat_map(|text| stored::split(text).0).collect();
+            let oids = texts.flat_map(|text| bound::objects_in(text)).collect();
             return self.stored_tree(e, Stored { oids, ..Stored::of(table, false) }, entries).map(normal);
         }
         let no_aggregates = Some("index expressions");

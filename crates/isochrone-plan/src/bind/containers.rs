@@ -44,7 +44,10 @@ impl Binder<'_> {
         for run in runs(steps) {
             e = match &run[0] {
                 Step::AllFields => e,
-                Step::Field(name) => self.field(e, name)?,
+                Step::Field(name) => {
+                    self.note_field(e.ty, name);
+                    self.field(e, name)?
+                }
                 _ if e.ty == Type::Packed(isochrone_types::Packed::Hstore) => {
                     let key = self.hstore_key(run)?;
                     self.operator("->", e, key)?

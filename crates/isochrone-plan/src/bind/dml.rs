@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use isochrone_catalog::bound::Binding;
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use isochrone_catalog::relation::Relation;
 use isochrone_catalog::routines::Event;
+use isochrone_catalog::snapshot::index_oid;
 use isochrone_syntax::ast::{self, ExprKind, Overriding, QueryBody};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
@@ -110,7 +112,10 @@ impl Binder<'_> {
         self.note_target(name);
         self.views.targets.extend(source);
         match self.catalog.relation(&table)? {
-            Some(Relation::Table(t)) => self.target_for(t, event),
+            Some(Relation::Table(t)) => {
+                self.note(name.span, Binding::Object(t.oid));
+                self.target_for(t, event)
+            }
             Some(Relation::Virtual(_)) => Err(Error::new(
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 format!("permission denied: \"{table}\" is a system catalog"),
@@ -124,6 +129,7 @@ impl Binder<'_> {
     }
 
     pub(super) fn position(&self, table: &TableDescriptor, name: &ast::Ident) -> Result<usize, Error> {
+        self.note_field(Type::row_of(self.named_target(table).oid), name);
         if let Some(view) = self.through(table) {
             return view.position(name);
         }
@@ -369,6 +375,9 @@ impl Binder<'_> {
                 Some(self.arbiter((keys, predicate.as_ref()), table, cols, alias)?)
             }
             Some(ast::ConflictTarget::Constraint(name)) => {
+                if let Some(index) = table.named_indexes().find(|index| index.name == **name) {
+                    self.note(name.span, Binding::Object(index_oid(table.oid, index.id)));
+                }
                 let name = name.value.as_str();
                 let found = if table.primary.name == name && !table.has_row_id() {
                     Some(0)

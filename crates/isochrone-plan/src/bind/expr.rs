@@ -28,11 +28,11 @@ impl Binder<'_> {
         let bound = match &e.kind {
             ExprKind::Literal(literal) => self.literal(literal, e.span),
             ExprKind::Parameter(number) => self.parameter(*number as usize),
-            ExprKind::Column(parts) => self.column(parts, e.span),
+            ExprKind::Column(parts) => self.column(parts),
             ExprKind::Star(parts) => self.wildcard_row(parts),
             // Earlier releases let a column have this name without quotes.
             ExprKind::Default => self
-                .column(&[ast::Ident::at("default", e.span)], e.span)
+                .column(&[ast::Ident::at("default", e.span)])
                 .map_err(|_| Error::syntax("DEFAULT is not allowed in this context")),
             ExprKind::CurrentOf(_) => Err(Error::syntax("CURRENT OF is not allowed in this context")),
             ExprKind::Indirection(base, steps) => self.access(base, steps),
@@ -110,15 +110,17 @@ impl Binder<'_> {
     }
 
     /// A variable, a column, a whole row or a system column.
-    fn column(&mut self, parts: &[ast::Ident], span: Span) -> Result<Expr, Error> {
+    fn column(&mut self, parts: &[ast::Ident]) -> Result<Expr, Error> {
         let (name, front) = parts.split_last().ok_or_else(|| Error::internal("a column has no name"))?;
         let (schema, table) = qualifiers(front)?;
         if let Some(value) = self.variable(schema, table, name)? {
+            self.note_variable(parts);
             return Ok(value);
         }
         let error = match self.resolve(schema, table, name) {
             Ok(col) => {
-                self.references.extend(self.stored.is_some().then_some((span, col)));
+                self.references.extend(self.stored.is_some().then_some(col));
+                self.note_reference(front, name, col);
                 return Ok(self.col_expr(col));
             }
             Err(error) => error,
@@ -127,6 +129,7 @@ impl Binder<'_> {
             if table.is_none()
                 && let Some(row) = self.whole_row(name)
             {
+                self.note_table(name);
                 return Ok(row);
             }
             if let Some(column) = self.system_column(table, name)? {
@@ -152,7 +155,12 @@ impl Binder<'_> {
             Literal::String(value) => {
                 let value: Arc<str> = value.as_str().into();
                 self.strings.extend((!self.source.is_empty()).then_some((value.as_ptr().addr(), span)));
-                Ok(self.string_literal(value, span))
+                self.note_string(&value, span);
+                Ok(Expr::constant(Datum::Text(value), Type::Unknown))
+            }
+            Literal::Typed(typed) => {
+                self.keep_constant(span, &typed.value, typed.ty);
+                Ok(Expr::constant(typed.value.clone(), typed.ty))
             }
         }
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::relation::{CatalogView, Sequences};
 use isochrone_kv::BoxFuture;
+use isochrone_syntax::ast;
 use isochrone_syntax::stack::{Depth, Tree};
-use isochrone_syntax::{Span, ast};
 use isochrone_types::cast::is_immutable;
 use isochrone_types::{Datum, Error, EvalContext, Settings, Type, Volatility};
 
@@ -30,13 +30,24 @@ pub enum Yields<'a> {
     Column(&'a ColumnDescriptor),
 }
 
+impl Yields<'_> {
+    /// The type that a bare literal has.
+    pub fn literal_type(self) -> Type {
+        match self {
+            Yields::Any(ty) => ty,
+            Yields::Condition => Type::Bool,
+            Yields::Column(column) => column.ty,
+        }
+    }
+}
+
 /// A bound expression whose slots are the positions of a table's columns.
 #[derive(Clone, Debug)]
 pub struct Formula {
     /// The expression.
     pub expr: Tree<Expr>,
-    /// Where its text names a column, and that column's position.
-    pub references: Vec<(Span, usize)>,
+    /// The positions of the columns that its text names, in that order.
+    pub references: Vec<usize>,
     /// The sequence of every `nextval` in it.
     pub draws: Vec<u32>,
     /// Its value depends on the row alone.
@@ -86,7 +97,7 @@ impl Formula {
 
     /// Positions of the columns that it names.
     pub fn reads(&self) -> BTreeSet<usize> {
-        self.references.iter().map(|(_, at)| *at).collect()
+        self.references.iter().copied().collect()
     }
 
     /// May it run a user's routine? The check of a domain can, also inside another type.
@@ -163,15 +174,9 @@ impl Binder<'_> {
         text: &str,
         yields: Yields,
     ) -> Result<Formula, Error> {
-        let cols = self.table_cols(table);
-        let mut entries = Self::table_entries(table, &cols, &table.name.as_str().into());
-        entries.retain(|e| e.visible);
-        let wanted = match yields {
-            Yields::Any(ty) => ty,
-            Yields::Condition => Type::Bool,
-            Yields::Column(column) => column.ty,
-        };
-        let expr = self.stored_expr(text, Stored::of(table, false).yielding(wanted), entries)?;
+        let entries = self.row_entries(table, &table.name).0;
+        let expr =
+            self.stored_expr(text, Stored::of(table, false).yielding(yields.literal_type()), entries)?;
         let mut expr = match yields {
             Yields::Any(ty) if expr.ty == Type::Unknown => self.coerce(expr, ty)?,
             Yields::Any(_) => expr,
@@ -188,7 +193,7 @@ impl Binder<'_> {
             _ => {}
         });
         Ok(Formula {
-            references: self.references.iter().map(|(span, col)| (*span, *col as usize)).collect(),
+            references: self.references.iter().map(|col| *col as usize).collect(),
             draws,
             immutable: !expr.is_volatile() && !expr.any(&is_mutable),
             settings_dependent: self.settings_dependent,

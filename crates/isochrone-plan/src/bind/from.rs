@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_catalog::bound::Binding;
 use isochrone_catalog::relation::Relation;
 use isochrone_syntax::ast::{self, JoinCondition, Source};
 use isochrone_types::{Error, SqlState, common_type};
@@ -267,6 +268,7 @@ impl Binder<'_> {
         self.note_place(name, alias.is_some())?;
         match self.catalog.relation(&table)? {
             Some(Relation::Table(t)) => {
+                self.note(name.span, Binding::Object(t.oid));
                 let first = self.cols.len();
                 let (rel, cols) = self.read(&t, &shown)?;
                 self.note_from_item(&shown, first);
@@ -279,6 +281,11 @@ impl Binder<'_> {
                 Ok((rel, entries))
             }
             Some(Relation::Virtual(t)) => {
+                // A sequence is read as such a table.
+                source
+                    .iter()
+                    .filter(|s| s.oid != 0)
+                    .for_each(|s| self.note(name.span, Binding::Object(s.oid)));
                 let schema: Option<Arc<str>> = alias.is_none().then(|| t.schema().into());
                 let columns: Vec<_> = t.columns().iter().map(|c| (c.name.clone(), c.ty, c.hidden)).collect();
                 let (rel, cols) = self.read_virtual(t, &shown)?;
@@ -293,6 +300,7 @@ impl Binder<'_> {
                         bare: true,
                         visible: !hidden,
                         stored: false,
+                        origin: None,
                     })
                     .collect();
                 rename(&mut entries, item)?;
@@ -358,6 +366,7 @@ pub(super) fn rename(entries: &mut [Entry], item: &ast::FromItem) -> Result<(), 
     }
     for (e, c) in entries.iter_mut().filter(|e| e.visible).zip(&item.columns) {
         e.name = c.value.as_str().into();
+        e.origin = None;
     }
     Ok(())
 }

@@ -282,16 +282,18 @@ impl Binder<'_> {
     fn sequence_argument(&mut self, e: &ast::Expr) -> Result<u32, Error> {
         match (&e.kind, e.as_string()) {
             // PostgreSQL looks a text up when it runs, so a definition does not depend on that sequence.
-            (ExprKind::Cast(operand, ty), _) if ty.name.name == "text" && self.views.trial.is_some() => {
-                let objects = self.views.trial.replace(Default::default());
+            (ExprKind::Cast(operand, ty), _) if ty.name.name == "text" => {
+                let notes = self.notes.take();
                 let found = self.sequence_argument(operand);
-                self.views.trial = objects;
+                self.notes = notes;
                 found
             }
             (ExprKind::Cast(operand, _), _) => self.sequence_argument(operand),
             (_, Some(name)) if let Ok(oid) = name.parse() => Ok(oid),
             (_, Some(name)) => {
-                let oid = self.relation_oid(name)?;
+                let name = std::sync::Arc::from(name);
+                self.note_string(&name, e.span);
+                let oid = self.relation_oid(&name)?;
                 let other =
                     || Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence"));
                 self.catalog.sequence(oid).map(|_| oid).ok_or_else(other)

@@ -19,7 +19,7 @@ use std::sync::{Arc, Weak};
 
 use isochrone_base::sync::lock;
 use isochrone_catalog::routines::call::Call;
-use isochrone_catalog::{Names, SessionView, stored};
+use isochrone_catalog::{Names, SessionView, bound};
 use isochrone_syntax::ast;
 use isochrone_syntax::stack::{Depth, SHALLOW_BYTES};
 use isochrone_types::planner::Rule;
@@ -100,7 +100,7 @@ impl Binder<'_> {
     /// The routines that the indexes of the statement's tables name (INL3).
     fn indexed_routines(&self) -> BTreeSet<u32> {
         let texts = self.instances.iter().flat_map(|(table, _)| &table.indexes).flat_map(|i| i.texts());
-        texts.flat_map(|text| stored::split(text).0).collect()
+        texts.flat_map(|text| bound::objects_in(text)).collect()
     }
 
     /// An expression makes this call, unless it is inlined later.
@@ -130,7 +130,7 @@ impl Binder<'_> {
         let inputs =
             Vec::from_iter((0..call.types.len()).filter(|at| routine.parameters[*at].mode.is_input()));
         let judged = Binder::run(&catalog, self.settings, &routine.body, &[], Depth::Shallow, |trial| {
-            let mut query = trial.query_text(&routine.body)?;
+            let mut query = trial.body_query(routine)?;
             let arguments: Option<Vec<usize>> = lock(&variables.uses)
                 .iter()
                 .map(|used| inputs.iter().position(|at| *at == used.slot))

@@ -3,31 +3,33 @@
 //! | Text | Its names mean |
 //! |---|---|
 //! | a client's statement, a quoted body | what the session's search path finds |
-//! | a view, a policy, a SQL-standard body | the objects that were recorded with it ([`ViewSource`]) |
-//! | a default, a check, an index, a trigger condition | the oids that it lists ([`isochrone_catalog::stored`]) |
+//! | a bound definition | the oids that its tree has ([`super::opening`]), and its sources |
+//! | a view or a policy of cluster version 2 | the objects that were recorded with it ([`ViewSource`]) |
+//! | an expression of cluster version 2 | the oids that it lists ([`isochrone_catalog::stored`]) |
 //!
 //! Invariant
 //!   LK1  No name in a stored definition is looked up by the session's search path. What the definition has not
 //!        recorded is found by its origin ([`isochrone_catalog::origin`]).
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_catalog::bound::Binding;
 use isochrone_catalog::descriptor::ViewSource;
 use isochrone_catalog::names::SYSTEM;
 use isochrone_catalog::origin::Origin;
 use isochrone_catalog::routines::{BodyNames, Routine};
 use isochrone_catalog::stored::listed_type;
+use isochrone_catalog::types::no_type;
 use isochrone_catalog::{Names, SessionView, builtin};
-use isochrone_syntax::ast;
+use isochrone_syntax::ast::{self, Meaning};
 use isochrone_syntax::name::Name;
 use isochrone_types::function::is_of_extension;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, text};
 
-use super::Binder;
 use super::formula::fixed_settings;
 use super::types::{built_in_element, declared_element, hides_built_in, with_bounds};
+use super::{Binder, Stored};
 
 /// Does the search path decide what a literal of this type means?
 pub(super) fn follows_path(ty: Type) -> bool {
@@ -63,38 +65,15 @@ impl Binder<'_> {
         }
     }
 
-    /// Binds a stored definition on trial. Adds to `objects` what its names were found to stand for, unless the
-    /// definition has recorded that. An array stands for its element type, and a row type for its table.
-    pub fn trial(
-        &mut self,
-        objects: &RefCell<BTreeSet<u32>>,
-        bind: impl FnOnce(&mut Self) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        self.views.trial = Some(RefCell::default());
-        let result = bind(self);
-        let is_table =
-            |oid: &u32| self.catalog.names().is_some_and(|n| n.snapshot.table_by_oid(*oid).is_some());
-        for oid in self.views.trial.iter().flat_map(RefCell::take) {
-            let ty = Type::from_oid(oid).map(|ty| ty.element().unwrap_or(ty));
-            objects
-                .borrow_mut()
-                .insert(ty.map_or(oid, |ty| ty.relation().filter(is_table).unwrap_or(ty.oid())));
-        }
-        result
-    }
-
-    /// Notes an object for [`Binder::trial`], and gives its oid back.
-    pub(super) fn note_object(&self, oid: u32) -> u32 {
-        if let Some(objects) = &self.views.trial {
-            objects.borrow_mut().insert(oid);
-        }
-        oid
+    /// The expression at hand, unless the session is only now creating it.
+    fn old_expression(&self) -> Option<&Stored> {
+        self.stored.as_ref().filter(|_| !self.is_new_text())
     }
 
     /// Looks up a name that the text at hand has not recorded (LK1).
     fn look_up<T>(&self, names: &Names, find: impl Fn(&Names) -> Result<T, Error>) -> Result<T, Error> {
         let catalog = &names.snapshot;
-        if let Some(stored) = &self.stored {
+        if let Some(stored) = self.old_expression() {
             return names.search_for(catalog.origin(stored.holder), &stored.schema, find);
         }
         match (self.innermost_view(), self.standard_body()) {
@@ -126,7 +105,7 @@ impl Binder<'_> {
                 let find = |names: &Names| {
                     names.get(&name).and_then(|found| self.note_relation(&name, names).map(|_| found))
                 };
-                let oid = self.note_object(self.look_up(names, find)?.oid());
+                let oid = self.look_up(names, find)?.oid();
                 return Ok((qualified(names.name_of(oid).ok_or_else(|| names.missing(&name))?), None));
             }
             return self.note_relation(&name, names).map(|source| (name, source));
@@ -152,20 +131,23 @@ impl Binder<'_> {
 
     /// The oid of the relation that a `regclass` literal names.
     pub(crate) fn relation_oid(&mut self, literal: &str) -> Result<u32, Error> {
-        let name = Name::parse(literal)?;
-        let Some(stored) = &self.stored else { return self.catalog.oid(&self.present_name(name)?.0) };
+        let oid = self.find_relation(Name::parse(literal)?)?;
+        self.note_literal(literal, &Datum::Oid(oid), Type::Regclass);
+        Ok(oid)
+    }
+
+    fn find_relation(&self, name: Name) -> Result<u32, Error> {
+        let Some(stored) = self.old_expression() else {
+            return self.catalog.oid(&self.present_name(name)?.0);
+        };
         if name.schema.is_none()
-            && let Ok(oid) = self.catalog.oid(&Name { schema: Some(stored.schema.clone()), ..name.clone() })
+            && let Ok(oid) = self.catalog.oid(&Name::qualified(&stored.schema, &name.name))
         {
-            return Ok(self.note_object(oid));
+            return Ok(oid);
         }
         match self.catalog.names() {
-            Some(names) if !self.is_new_text() => {
-                self.look_up(names, |names| Ok(self.note_object(names.get(&name)?.oid())))
-            }
-            _ => self.catalog.oid(&name).inspect(|oid| {
-                self.note_literal(literal, &Datum::Oid(*oid), Type::Regclass);
-            }),
+            Some(names) => self.look_up(names, |names| Ok(names.get(&name)?.oid())),
+            None => self.catalog.oid(&name),
         }
     }
 
@@ -176,14 +158,7 @@ impl Binder<'_> {
         match self.catalog.names().filter(|_| is_stored) {
             Some(names) => self.look_up(names, |names| {
                 let settings = Settings { catalog: settings_with(names).catalog, ..self.settings.clone() };
-                let value = text::parse_text(&ty, literal, &settings)?;
-                let items = if let Datum::Array(array) = &value {
-                    &array.items[..]
-                } else {
-                    std::slice::from_ref(&value)
-                };
-                items.iter().filter_map(Datum::as_i64).for_each(|oid| _ = self.note_object(oid as u32));
-                Ok(value)
+                text::parse_text(&ty, literal, &settings)
             }),
             None => text::parse_text(&ty, literal, self.settings),
         }
@@ -191,7 +166,18 @@ impl Binder<'_> {
 
     /// The type that the text names. A domain stays one.
     pub(crate) fn declared_type(&self, t: &ast::TypeName) -> Result<Type, Error> {
-        self.element_type(t).and_then(|ty| with_bounds(ty, t)).map_err(|error| self.at(error, t.name.span))
+        let element = match t.name.meaning {
+            Meaning::Unknown => self.element_type(t),
+            Meaning::BuiltIn => built_in_element(t),
+            // Other sessions can drop what a temporary definition uses.
+            Meaning::Object(oid) => Type::from_oid(oid)
+                .filter(|ty| self.catalog.names().is_some_and(|names| names.type_place(*ty).is_some()))
+                .ok_or_else(|| no_type(&t.name.name)),
+        };
+        if let Some(ty) = element.as_ref().ok().filter(|ty| ty.is_user_defined()) {
+            self.note(t.name.span, Binding::Object(ty.oid()));
+        }
+        element.and_then(|ty| with_bounds(ty, t)).map_err(|error| self.at(error, t.name.span))
     }
 
     fn element_type(&self, t: &ast::TypeName) -> Result<Type, Error> {
@@ -204,10 +190,9 @@ impl Binder<'_> {
             }
             (builtin, _) => return builtin,
         };
-        if let Some(stored) = &self.stored {
+        if let Some(stored) = self.old_expression() {
             let is_bare = name.schema.is_none() && t.modifiers.is_empty();
             if let Some(ty) = listed_type(&stored.oids, &name.name, names).filter(|_| is_bare) {
-                self.note_object(ty.oid());
                 return Ok(ty);
             }
         } else if let Some((_, sources)) = self.recorded_sources()
@@ -218,16 +203,17 @@ impl Binder<'_> {
         // Earlier releases did not record names that other dialects have built in, such as `datetime`.
         self.look_up(names, |names| {
             let ty = declared_element(t, names)?;
-            self.note_object(ty.oid());
             self.note_type(name, ty, names).map(|()| ty)
         })
     }
 
     /// The routines that the text may mean. A routine is recorded as a source whose name ends in `()`.
-    pub(super) fn present_routines(&self, name: &Name, names: &Names) -> Vec<Arc<Routine>> {
-        if self.views.system {
+    pub(super) fn present_routines(&self, name: &ast::ObjectName, names: &Names) -> Vec<Arc<Routine>> {
+        if self.views.system || name.meaning == Meaning::BuiltIn {
             Vec::new()
-        } else if let Some(stored) = &self.stored {
+        } else if let Meaning::Object(oid) = name.meaning {
+            Vec::from_iter(names.snapshot.routines.get(oid).cloned())
+        } else if let Some(stored) = self.old_expression() {
             isochrone_catalog::stored::routines(&stored.oids, name, names)
         } else if let Some((_, sources)) = self.recorded_sources() {
             let call = format!("{}()", name.name);

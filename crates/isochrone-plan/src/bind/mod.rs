@@ -8,7 +8,8 @@
 //! * `dml` INSERT, UPDATE, DELETE
 //! * [`view`] reading views; [`view_target`] writing through them
 //! * `routine` calls of routines; `inline` their bodies in place of the calls
-//! * `types` type names; `lookup` what names mean in stored definitions
+//! * `types` type names; `lookup` what names mean in stored definitions; `opening` their trees;
+//!   `notes` what is kept of a new one
 //!
 //! Invariants
 //!   BI1  What leaves the binder has no `unknown` type: literals and parameters got one from their context, or text.
@@ -17,7 +18,6 @@
 //! What is not supported is 0A000 with its name.
 
 pub(crate) mod assign;
-pub mod body;
 mod changes;
 mod coercion;
 mod collation;
@@ -37,7 +37,8 @@ mod locking;
 pub mod log_functions;
 mod lookup;
 mod merge;
-mod moments;
+pub(crate) mod notes;
+pub mod opening;
 mod operators;
 mod ordered_set;
 mod overloads;
@@ -71,6 +72,7 @@ mod with;
 
 use std::sync::Arc;
 
+use isochrone_catalog::bound::{Address, Binding, is_bound};
 use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_syntax::Span;
@@ -88,8 +90,9 @@ use crate::rel::{Aggregate, OutCol, Rel, SetCall};
 pub use dml::{BoundConflict, BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
 pub use identity::CURSOR_POSITION;
 pub use merge::{BoundMerge, BoundMergeAction, BoundMergeClause};
-pub use moments::fix_literals;
+pub(crate) use rows::is_expanded;
 pub(crate) use rows::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
+pub use select_list::output_name;
 
 /// Joins or WITH queries in a row that [`Depth::Shallow`] holds.
 const SHALLOW_ROW_MAX: usize = 12;
@@ -159,6 +162,25 @@ pub(crate) struct Entry {
     pub visible: bool,
     /// Of a stored table, which has system columns too.
     pub stored: bool,
+    pub origin: Option<ColumnOrigin>,
+}
+
+/// The column or field of the catalog that an [`Entry`] has its name from.
+#[derive(Clone, Copy)]
+pub(crate) struct ColumnOrigin {
+    pub address: Address,
+    /// The entry has the name that the column had when the definition at hand was made.
+    pub has_first_name: bool,
+}
+
+impl ColumnOrigin {
+    fn of(table: &TableDescriptor, column: u32) -> ColumnOrigin {
+        ColumnOrigin { address: Address { oid: table.oid, column }, has_first_name: false }
+    }
+
+    fn binding(self) -> Binding {
+        if self.has_first_name { Binding::Input(self.address) } else { Binding::Column(self.address) }
+    }
 }
 
 impl Entry {
@@ -177,6 +199,7 @@ impl Entry {
             bare: true,
             visible: true,
             stored: false,
+            origin: None,
         }
     }
 }
@@ -216,7 +239,9 @@ pub struct Binder<'a> {
     /// The text that errors point into. It is empty while a stored definition is bound.
     source: &'a str,
     /// The strings of that text, by the address of their value, which copies of a literal share.
-    strings: Vec<(usize, Span)>,
+    strings: rustc_hash::FxHashMap<usize, Span>,
+    /// What those that are dates, times or intervals were read as, by their first byte.
+    pub(crate) constants: Vec<(u32, Binding)>,
     pub(crate) params: Vec<Option<Type>>,
     /// Each time that a parameter without a type got one: its number, and that type with its modifier.
     pub(crate) inferred: Vec<(usize, Type)>,
@@ -244,8 +269,8 @@ pub struct Binder<'a> {
     cte_count: usize,
     /// The first collation of a language that a value has had.
     language: std::cell::OnceCell<String>,
-    /// While a new definition is bound.
-    moments: Option<moments::Moments>,
+    /// While a definition is bound to learn what it means.
+    pub(crate) notes: Option<std::cell::RefCell<notes::Notes>>,
     views: view::Views,
     permissions: permissions::Permissions,
     /// Constants are computed; not so for an expression that is only printed.
@@ -262,8 +287,8 @@ pub struct Binder<'a> {
     pub(crate) sequences: Vec<u32>,
     /// Oids of the tables that referential actions may change.
     pub(crate) cascades: Vec<u32>,
-    /// Where stored expressions name columns.
-    pub(crate) references: Vec<(Span, ColId)>,
+    /// The columns that stored expressions name.
+    pub(crate) references: Vec<ColId>,
     /// A literal was read whose meaning depends on settings or the time.
     pub settings_dependent: bool,
     /// Joins of the queries that are being bound.
@@ -319,7 +344,8 @@ impl<'a> Binder<'a> {
             catalog,
             settings,
             source,
-            strings: Vec::new(),
+            strings: Default::default(),
+            constants: Vec::new(),
             params: param_types.iter().map(|t| t.filter(|t| *t != Type::Unknown)).collect(),
             inferred: Vec::new(),
             cols: Vec::new(),
@@ -334,7 +360,7 @@ impl<'a> Binder<'a> {
             cte_scope: Vec::new(),
             work_readers: Default::default(),
             cte_count: 0,
-            moments: None,
+            notes: None,
             language: Default::default(),
             views: view::Views::default(),
             permissions: Default::default(),
@@ -398,6 +424,11 @@ impl<'a> Binder<'a> {
 
     pub(crate) fn col_expr(&self, col: ColId) -> Expr {
         self.note_column(col);
+        self.unrecorded_col(col)
+    }
+
+    /// As [`Binder::col_expr`], but a definition does not come to depend on the column.
+    fn unrecorded_col(&self, col: ColId) -> Expr {
         self.note_use(col);
         self.note_collation(col);
         Expr::col(col, self.cols[col as usize].ty)
@@ -441,8 +472,21 @@ impl<'a> Binder<'a> {
                 bare: true,
                 visible: !c.hidden,
                 stored: table.plain_view().is_none(),
+                origin: Some(ColumnOrigin::of(table, c.id)),
             })
             .collect()
+    }
+
+    /// A new row of a table under a name: the entries that users can see, and the ids of all columns.
+    pub(crate) fn row_entries(
+        &mut self,
+        table: &Arc<TableDescriptor>,
+        name: &str,
+    ) -> (Vec<Entry>, Vec<ColId>) {
+        let cols = self.table_cols(table);
+        let mut entries = Self::table_entries(table, &cols, &name.into());
+        entries.retain(|entry| entry.visible);
+        (entries, cols)
     }
 
     /// Gives an error this position, unless it has one.
@@ -532,14 +576,33 @@ impl<'a> Binder<'a> {
         stored: Stored,
         entries: Vec<Entry>,
     ) -> Result<Expr, Error> {
-        let ast = parse_expression(text)?;
-        self.needs(ast.depth())?;
-        self.stored_tree(&ast, Stored { oids: isochrone_catalog::stored::split(text).0, ..stored }, entries)
+        let tree = opening::open(text, parse_expression, self.catalog.names(), &entries)?;
+        self.needs(tree.depth())?;
+        let source = std::mem::take(&mut self.source);
+        let bound = self.stored_tree(&tree, stored.of_text(text), entries);
+        self.source = source;
+        bound
+    }
+
+    /// Binds an expression that is to be stored. Its literals are read as its place will read them.
+    pub(crate) fn define_expression(
+        &mut self,
+        tree: &ast::Expr,
+        stored: Stored,
+        entries: Vec<Entry>,
+    ) -> Result<(), Error> {
+        let ty = self.plain(stored.yields)?;
+        let value = self.stored_tree(tree, stored, entries)?;
+        if value.ty == Type::Unknown || ty.is_row() && rows::constructed(&value).is_some() {
+            // The fields of an interval say what its numbers mean. Other modifiers apply at each use.
+            let ty = if matches!(ty, Type::Interval(_)) { ty } else { ty.base() };
+            self.cast_to(value, ty, isochrone_types::CastContext::Assignment)?;
+        }
+        Ok(())
     }
 
     fn stored_tree(&mut self, tree: &ast::Expr, stored: Stored, entries: Vec<Entry>) -> Result<Expr, Error> {
         let scopes = std::mem::take(&mut self.scopes);
-        let source = std::mem::take(&mut self.source);
         self.scopes.push(Scope { entries, no_aggregates: Some(stored.plural()), ..Scope::default() });
         let wanted = self.plain(stored.yields).ok().filter(|ty| lookup::follows_path(*ty));
         let outer = self.stored.replace(stored);
@@ -549,7 +612,6 @@ impl<'a> Binder<'a> {
             _ => Ok(e),
         });
         self.scopes = scopes;
-        self.source = source;
         self.stored = outer;
         bound
     }
@@ -602,6 +664,7 @@ pub(crate) struct Stored {
     /// The oid of the table or routine that it belongs to.
     holder: u32,
     pub is_default: bool,
+    is_bound: bool,
     /// The type that its value is assigned to, if that is known.
     yields: Type,
     /// The routines and types that its text names (NS2), while that is bound.
@@ -613,17 +676,23 @@ impl Stored {
         Stored::in_schema(&table.schema, table.oid, is_default)
     }
 
-    fn in_schema(schema: &str, holder: u32, is_default: bool) -> Stored {
+    pub fn in_schema(schema: &str, holder: u32, is_default: bool) -> Stored {
         Stored {
             schema: schema.to_owned(),
             holder,
             is_default,
+            is_bound: false,
             yields: Type::Unknown,
             oids: Default::default(),
         }
     }
 
-    fn yielding(self, yields: Type) -> Stored {
+    /// With the oids that a text of cluster version 2 lists.
+    pub fn of_text(self, text: &str) -> Stored {
+        Stored { oids: isochrone_catalog::stored::split(text).0, is_bound: is_bound(text), ..self }
+    }
+
+    pub fn yielding(self, yields: Type) -> Stored {
         Stored { yields, ..self }
     }
 

@@ -94,7 +94,9 @@ impl Binder<'_> {
         let names = self
             .catalog
             .names()
-            .filter(|_| self.stored.is_none() && !self.is_in_view() && !self.views.system)
+            .filter(|_| {
+                (self.stored.is_none() || self.is_new_text()) && !self.is_in_view() && !self.views.system
+            })
             .filter(|_| self.standard_body().is_none_or(|routine| routine.sources().is_empty()));
         names.map_or(Ok(()), |names| names.require_usage(name))
     }

@@ -7,12 +7,16 @@
 
 use std::sync::Arc;
 
+use isochrone_catalog::bound::OWN_TABLE;
 use isochrone_catalog::descriptor::{TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::permissions::denied;
 use isochrone_catalog::roles::PUBLIC;
+use isochrone_syntax::ast;
+use isochrone_syntax::name::Name;
 use isochrone_syntax::parser::parse_expression;
 use isochrone_types::{Error, Type};
 
+use super::opening::open;
 use super::{Binder, Bound, BoundConflictAction, Scope};
 use crate::barrier;
 use crate::expr::{ColId, Expr, Kind};
@@ -27,6 +31,12 @@ struct Subject<'t> {
     table: &'t TableDescriptor,
     cols: &'t [ColId],
     role: u32,
+}
+
+/// A policy keeps its names as a view with its table's oid would.
+fn as_view(table: &TableDescriptor, condition: &Arc<ViewDescriptor>) -> Arc<TableDescriptor> {
+    let (schema, name, view) = (table.schema.clone(), table.name.clone(), Some(condition.clone()));
+    Arc::new(TableDescriptor { oid: table.oid, schema, name, view, ..TableDescriptor::default() })
 }
 
 impl Binder<'_> {
@@ -47,29 +57,38 @@ impl Binder<'_> {
         apply
     }
 
-    /// Binds the text of a policy over a row.
-    pub(super) fn policy_text(
+    /// Binds the condition of a policy over a row. The first source is the table.
+    fn policy_condition(
         &mut self,
-        text: &str,
-        source: &ViewSource,
+        condition: &ast::Expr,
+        sources: &[ViewSource],
         table: &TableDescriptor,
         cols: &[ColId],
     ) -> Result<Expr, Error> {
-        let tree = parse_expression(text)?;
-        self.enter(&tree)?;
-        let entries = self.source_entries(source, table, cols, &source.name.as_str().into());
+        let source = sources.first().ok_or_else(|| Error::corrupted("a policy without its table"))?;
+        let mut entries = self.source_entries(source, table, cols, &source.name.as_str().into());
+        entries
+            .iter_mut()
+            .flat_map(|entry| &mut entry.origin)
+            .for_each(|origin| origin.address.oid = OWN_TABLE);
         self.scopes.push(Scope { entries, no_aggregates: Some("policy expressions"), ..Scope::default() });
-        self.condition(&tree, "POLICY")
+        self.condition(condition, "POLICY")
     }
 
-    /// Binds the condition of a policy, only to see that it can be bound.
-    pub fn check_policy(
+    /// Binds the condition of a new policy, or of one that an earlier release stored.
+    pub(crate) fn define_policy(
         &mut self,
+        condition: &ast::Expr,
         table: &Arc<TableDescriptor>,
-        condition: &Arc<ViewDescriptor>,
+        old: Option<&Arc<ViewDescriptor>>,
     ) -> Result<(), Error> {
-        let cols = &self.table_cols(table);
-        self.policy(Subject { table, cols, role: self.reader() }, condition).map(drop)
+        self.views.open.extend(old.map(|old| as_view(table, old)));
+        let sources = match old {
+            Some(old) => old.sources.clone(),
+            None => Vec::from_iter(self.present_name(Name::qualified(&table.schema, &table.name))?.1),
+        };
+        let cols = self.table_cols(table);
+        self.policy_condition(condition, &sources, table, &cols).map(drop)
     }
 
     fn policy(
@@ -77,17 +96,10 @@ impl Binder<'_> {
         Subject { table, cols, role }: Subject,
         condition: &Arc<ViewDescriptor>,
     ) -> Result<Expr, Error> {
-        let holder = TableDescriptor {
-            oid: table.oid,
-            schema: table.schema.clone(),
-            name: table.name.clone(),
-            view: Some(condition.clone()),
-            ..Default::default()
-        };
-        let source =
-            condition.sources.first().ok_or_else(|| Error::corrupted("a policy without its table"))?;
-        self.within(&Arc::new(holder), condition, role, |b| {
-            b.policy_text(&condition.query, source, table, cols)
+        self.within(&as_view(table, condition), condition, role, |binder| {
+            let tree = open(&condition.query, parse_expression, binder.catalog.names(), &[])?;
+            binder.enter(&tree)?;
+            binder.policy_condition(&tree, &condition.sources, table, cols)
         })
     }
 

@@ -11,12 +11,13 @@
 
 use std::sync::Arc;
 
+use isochrone_catalog::bound::is_bound;
 use isochrone_catalog::builtin::{self, Entry};
 use isochrone_catalog::names::{SYSTEM, no_schema};
 use isochrone_catalog::routines::Routine;
+use isochrone_syntax::ast;
 use isochrone_syntax::compile::{self, check_list};
 use isochrone_syntax::name::Name;
-use isochrone_syntax::{ast, script};
 use isochrone_types::function::is_of_extension;
 use isochrone_types::function::sets::resolve_set_function;
 use isochrone_types::{
@@ -99,13 +100,12 @@ impl Binder<'_> {
     pub(super) fn choose_routine(
         &self,
         name: &ast::ObjectName,
-        mut routines: Vec<Arc<Routine>>,
+        routines: Vec<Arc<Routine>>,
         arguments: &[Argument],
         procedure: bool,
     ) -> Result<Option<Fit>, Error> {
         check_list(arguments.len())?;
-        let (is_earlier, recorded) = (self.is_earlier_text(), self.recorded_at(name));
-        routines.retain(|routine| recorded.is_empty() || recorded.contains(&routine.oid));
+        let is_earlier = self.is_earlier_text();
         let names = self.catalog.names().filter(|_| !is_earlier);
         let path = names.map(|names| names.schemas(true)).unwrap_or_default();
         let rank = |schema| path.iter().position(|s| *s == schema).unwrap_or(0);
@@ -121,7 +121,7 @@ impl Binder<'_> {
                 fit: Some(fit),
             });
         }
-        if !is_earlier && !procedure {
+        if !is_earlier && !procedure && name.meaning == ast::Meaning::Unknown {
             all.extend(self.built_in_candidates(name, arguments, rank(SYSTEM)));
         }
         // A domain counts only where all types match exactly.
@@ -139,7 +139,7 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, message)
                 .with_hint("You might need to add explicit type casts."));
         }
-        let may_be_hidden = is_earlier && recorded.is_empty() && !procedure;
+        let may_be_hidden = is_earlier && !procedure;
         let fit = left.pop().and_then(|candidate| candidate.fit);
         Ok(fit.filter(|fit| !(may_be_hidden && self.was_hidden(name, arguments, fit))))
     }
@@ -182,22 +182,11 @@ impl Binder<'_> {
 
     /// Could an earlier release have stored the text at hand (RS1)?
     pub(super) fn is_earlier_text(&self) -> bool {
-        self.stored.is_some() || self.is_in_view() || self.standard_body().is_some()
-    }
-
-    /// The routines that a definition has recorded for the call at this very place.
-    fn recorded_at(&self, name: &ast::ObjectName) -> Vec<u32> {
-        let Some((_, sources)) = self.recorded_sources().filter(|_| self.stored.is_none()) else {
-            return Vec::new();
-        };
-        // Places count from the start of a body, and spans from that of its statement.
-        let body = self.standard_body().filter(|_| !self.is_in_view()).map_or("", |routine| &routine.body);
-        let starts = Vec::from_iter(script::statements(body).map(|range| range.start as u32).chain([0]));
-        let is_here =
-            |place: &(u32, u32, bool)| starts.iter().any(|start| start + name.span.start == place.0);
-        let call = format!("{}()", name.name);
-        let named = sources.iter().filter(|s| s.is_written(name.schema.as_deref(), &call));
-        named.filter(|s| s.places.iter().any(is_here)).map(|s| s.oid).collect()
+        match (&self.stored, self.innermost_view().and_then(|holder| holder.view.as_ref())) {
+            (Some(stored), _) => !stored.is_bound && !self.is_new_text(),
+            (_, Some(view)) => !is_bound(&view.query),
+            _ => self.standard_body().is_some_and(|routine| !is_bound(&routine.body)),
+        }
     }
 
     /// RS1: a built-in function went first unless more arguments had exactly the routine's types. In the

@@ -90,7 +90,9 @@ impl Binder<'_> {
         text: &str,
         ty: Type,
     ) -> Result<Expr, Error> {
-        if self.calls.defaults == DEFAULTS_MAX || parse_expression(text)?.depth() == Depth::Deep {
+        if self.calls.defaults == DEFAULTS_MAX
+            || parse_expression(isochrone_catalog::bound::sql_of(text))?.depth() == Depth::Deep
+        {
             return Err(too_many("the default of a parameter is nested too deep".to_owned()));
         }
         if self.calls.defaults > 0 {
@@ -124,7 +126,7 @@ impl Binder<'_> {
             )
             .with_hint("A procedure is run by CALL, a function by SELECT."));
         }
-        self.note_routine(&written.name, self.note_object(routine.oid));
+        self.note_routine(&written.name, routine.oid);
         self.require_usage(&written.name)?;
         self.require(|names| names.require(routine.oid, isochrone_catalog::grants::Kind::Routine, "X"));
         let mut call = Call::new(routine, names, self.settings, |ty| fit.concrete(ty))?;

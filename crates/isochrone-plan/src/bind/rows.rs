@@ -6,7 +6,9 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_catalog::bound::OWN_TABLE;
 use isochrone_catalog::builtin;
+use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::SessionFunction;
 use isochrone_syntax::ast;
 use isochrone_syntax::compile::check_list;
@@ -93,7 +95,7 @@ fn type_argument(args: &[Datum]) -> Type {
 }
 
 /// Does it stand for several values in a list?
-pub(super) fn is_expanded(e: &ast::Expr) -> bool {
+pub(crate) fn is_expanded(e: &ast::Expr) -> bool {
     match &e.kind {
         ast::ExprKind::Indirection(_, steps) => matches!(steps.last(), Some(ast::Step::AllFields)),
         kind => matches!(kind, ast::ExprKind::Star(_)),
@@ -102,7 +104,7 @@ pub(super) fn is_expanded(e: &ast::Expr) -> bool {
 
 impl Binder<'_> {
     /// The columns of the innermost FROM item of this name, the hidden ones last.
-    fn entries_of(&self, name: &str) -> Option<Vec<&Entry>> {
+    pub(super) fn entries_of(&self, name: &str) -> Option<Vec<&Entry>> {
         let named = |e: &&Entry| e.qualifier.as_deref() == Some(name);
         let mut entries: Vec<_> = self
             .scopes
@@ -149,10 +151,12 @@ impl Binder<'_> {
             self.markers.missed.borrow_mut().insert(name.into());
             optional = entries.iter().any(|e| self.markers.cols.contains(&e.col));
         }
+        // The row follows its relation, so a definition does not depend on the single columns.
+        let value =
+            |e: &Entry| if present.is_some() { self.unrecorded_col(e.col) } else { self.col_expr(e.col) };
         let fields: Fields =
-            entries.iter().filter(|e| e.visible).map(|e| (e.name.clone(), self.col_expr(e.col).ty)).collect();
-        let columns =
-            entries.iter().filter(|e| e.visible || optional).map(|e| self.col_expr(e.col)).collect();
+            entries.iter().filter(|e| e.visible).map(|e| (e.name.clone(), value(e).ty)).collect();
+        let columns = entries.iter().filter(|e| e.visible || optional).map(|e| value(e)).collect();
         // A table's own columns make a value of its type, unless a subquery has renamed them.
         let own =
             |(e, c): (&&Entry, &ColId)| e.col == *c && (e.stored || e.name == self.cols[*c as usize].name);
@@ -178,18 +182,33 @@ impl Binder<'_> {
         }))
     }
 
-    /// A view or a body knows the columns that a table had at its creation, but a whole row has those of today.
+    /// A definition knows the columns that a relation had, but the whole row has those of today.
     fn present_columns(&self, known: &[&Entry], alias: &str) -> Option<Vec<Entry>> {
-        self.recorded_sources()?;
-        let instance = |e: &Entry| self.cols[e.col as usize].instance.filter(|_| e.stored);
-        let only = instance(known[0]).filter(|first| known.iter().all(|e| instance(e) == Some(*first)))?;
-        let (table, cols) = &self.instances[only];
-        Some(Self::table_entries(table, cols, &alias.into()))
+        let (markers, known): (Vec<&Entry>, Vec<_>) =
+            known.iter().partition(|e| self.markers.cols.contains(&e.col));
+        let first = known.first().filter(|_| self.is_defining() || self.recorded_sources().is_some())?;
+        let is_it = |(table, cols): &&(Arc<TableDescriptor>, Vec<ColId>)| {
+            let origin = |e: &Entry| {
+                e.origin.map(|origin| origin.address).filter(|at| [table.oid, OWN_TABLE].contains(&at.oid))
+            };
+            let is_own = |e: &&Entry| cols.contains(&e.col) && (e.stored || origin(e).is_some());
+            let is_dropped = |e: &Entry| origin(e).is_some_and(|at| table.column(at.column).is_none());
+            known.iter().any(is_own) && known.iter().all(|e| is_own(e) || is_dropped(e))
+        };
+        let (table, cols) =
+            if first.stored { &self.instances } else { &self.views.read }.iter().find(is_it)?;
+        Some(
+            Self::table_entries(table, cols, &alias.into())
+                .into_iter()
+                .chain(markers.into_iter().cloned())
+                .collect(),
+        )
     }
 
     /// `t.*` as one value.
     pub(super) fn wildcard_row(&mut self, parts: &[ast::Ident]) -> Result<Expr, Error> {
         let name = super::expr::qualifiers(parts)?.1.unwrap_or_default();
+        parts.last().into_iter().for_each(|table| self.note_table(table));
         self.whole_row(name).map_or_else(|| self.variable(None, None, name), |row| Ok(Some(row)))?.ok_or_else(
             || {
                 Error::new(
@@ -333,10 +352,11 @@ impl Binder<'_> {
     /// The same of `*`, `t.*` and `(row).*`; `None` for any other expression.
     pub(super) fn expanded(&mut self, e: &ast::Expr) -> Result<Option<Vec<(String, Expr)>>, Error> {
         let fields = match &e.kind {
-            ast::ExprKind::Star(parts) => self.star(parts),
-            ast::ExprKind::Indirection(..) if is_expanded(e) => {
-                self.expr(e).and_then(|row| self.all_fields(&row))
-            }
+            ast::ExprKind::Star(parts) => self.star(parts, e.span),
+            ast::ExprKind::Indirection(..) if is_expanded(e) => self
+                .expr(e)
+                .inspect(|row| self.note_all_fields(e.span, row.ty))
+                .and_then(|row| self.all_fields(&row)),
             _ => return Ok(None),
         };
         fields.map(Some).map_err(|error| self.at(error, e.span))
@@ -358,6 +378,9 @@ impl Binder<'_> {
     /// The user-defined range or multirange that a call constructs. It does not hide a built-in function.
     pub(super) fn constructed_range(&self, call: &ast::Call) -> Option<Type> {
         let (Name { schema, name, .. }, types) = (&call.name.parts, &self.catalog.names()?.snapshot.types);
+        if let ast::Meaning::Object(oid) = call.name.meaning {
+            return Type::from_oid(oid).filter(|ty| types.contains_key(&oid) && ty.range_family().is_some());
+        }
         if call.special
             || !types.values().any(|t| t.name == *name && t.ty.subtype().is_some())
             || schema.is_none() && builtin::is_function_name(name)

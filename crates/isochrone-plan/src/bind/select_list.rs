@@ -1,5 +1,6 @@
 //! Binding of select lists and RETURNING: `*` is expanded, and columns are named as PostgreSQL names them.
 
+use isochrone_syntax::Span;
 use isochrone_syntax::ast::{self, ExprKind, QueryBody, Step};
 use isochrone_syntax::compile::check_list;
 use isochrone_types::{Error, SqlState};
@@ -35,7 +36,7 @@ impl Binder<'_> {
     }
 
     /// Names and values of `*` with these qualifiers.
-    pub(super) fn star(&mut self, parts: &[ast::Ident]) -> Result<Vec<(String, Expr)>, Error> {
+    pub(super) fn star(&mut self, parts: &[ast::Ident], span: Span) -> Result<Vec<(String, Expr)>, Error> {
         let (schema, table) = qualifiers(parts)?;
         let is_meant = |e: &Entry| match table {
             None => e.bare,
@@ -54,12 +55,13 @@ impl Binder<'_> {
             })?,
         };
         let shown = scope.entries.iter().filter(|e| e.visible && is_meant(e));
+        self.note_star(span, shown.clone());
         Ok(shown.map(|e| (e.name.to_string(), self.col_expr(e.col))).collect())
     }
 }
 
 /// The name that PostgreSQL gives an output column without an alias.
-pub(super) fn output_name(e: &ast::Expr) -> Option<&str> {
+pub fn output_name(e: &ast::Expr) -> Option<&str> {
     named(e).map(|(name, _)| name)
 }
 

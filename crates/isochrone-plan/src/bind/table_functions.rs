@@ -1,6 +1,6 @@
 //! Functions as an item of FROM. They see the items to their left, and those of one ROWS FROM advance together.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_syntax::ast::{self, ExprKind};
@@ -14,7 +14,7 @@ use super::json::{self, RecordFunction};
 use super::routine::Resolved;
 use super::rows::computed;
 use super::select_list::output_name;
-use super::{Binder, Entry, sets};
+use super::{Binder, ColumnOrigin, Entry, sets};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{Rel, SetCall};
 
@@ -30,6 +30,8 @@ struct Functions {
     columns: Vec<(Arc<str>, Expr)>,
     /// The positions of those that have a domain, and that domain.
     domains: Vec<(usize, Type)>,
+    /// Those that are fields of a named type, by position.
+    origins: BTreeMap<usize, ColumnOrigin>,
     /// A function gives rows rather than single values.
     gives_rows: bool,
     /// The item is one function, without WITH ORDINALITY.
@@ -67,7 +69,7 @@ impl Binder<'_> {
             let number = self.result_column(&mut all, "ordinality", Type::Int8);
             all.columns.push(("ordinality".into(), number));
         }
-        let Functions { calls, cols, mut rows, columns, domains, gives_rows, inlined, .. } = all;
+        let Functions { calls, origins, cols, mut rows, columns, domains, gives_rows, inlined, .. } = all;
         let is_inlined = inlined.is_some();
         let is_computed =
             is_inlined || gives_rows || columns.iter().any(|c| !matches!(c.1.kind, Kind::Col(_)));
@@ -82,7 +84,12 @@ impl Binder<'_> {
                 Kind::Col(col) if !is_computed => col,
                 _ => self.col_for(&name, &e),
             };
-            entries.push(Entry::derived(Some(&shown), &name, col));
+            let origin = origins.get(&entries.len()).copied();
+            // An alias names its column by position, so that column must stay.
+            if let Some((origin, alias)) = origin.zip(item.columns.get(entries.len())) {
+                self.note(alias.span, origin.binding());
+            }
+            entries.push(Entry { origin, ..Entry::derived(Some(&shown), &name, col) });
             exprs.push((col, e));
         }
         self.domains.extend(domains.into_iter().map(|(at, domain)| (entries[at].col, domain)));
@@ -158,6 +165,7 @@ impl Binder<'_> {
     fn add_fields(&self, all: &mut Functions, row: &Expr, fields: &Fields) -> Result<(), Error> {
         for (at, (name, ty)) in fields.iter().enumerate() {
             all.domains.extend(ty.has_domain().then_some((all.columns.len(), *ty)));
+            all.origins.extend(self.field_origin(row.ty, name).map(|origin| (all.columns.len(), origin)));
             all.columns.push((name.clone(), self.member(row.clone(), at, *ty)?));
         }
         check_list(all.columns.len())
@@ -256,6 +264,11 @@ impl Binder<'_> {
             SetCall { function: None, args }
         });
         if is_set || call.gives_rows() {
+            let origins = fields
+                .iter()
+                .zip(all.columns.len()..)
+                .filter_map(|(field, at)| Some((at, self.field_origin(call.result, &field.0)?)));
+            all.origins.extend(origins);
             return self.add_fields(all, &result, &fields);
         }
         all.domains.extend(call.result.has_domain().then_some((all.columns.len(), call.result)));

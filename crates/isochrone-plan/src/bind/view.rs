@@ -1,5 +1,5 @@
 //! Views in queries: the definition is bound in place of the name, with the names that it had when it was made
-//! ([`ViewDescriptor`]). [`define`] records those.
+//! ([`ViewDescriptor`]). [`Binder::record`] records those.
 //!
 //! Failure: the texts of a statement and of the views inside each other count together against the limits of depth and
 //! size (54001). A view that reads itself is 42P17.
@@ -8,17 +8,18 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_catalog::bound::Binding;
 use isochrone_catalog::descriptor::{SourceColumn, TableDescriptor, ViewDescriptor, ViewSource};
-use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::routines::Routine;
 use isochrone_catalog::{Found, Names};
 use isochrone_syntax::name::Name;
-use isochrone_syntax::parser::{LEVEL_BYTES, parse_dml};
+use isochrone_syntax::parser::{LEVEL_BYTES, parse_dml_list};
 use isochrone_syntax::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX, Tree};
-use isochrone_syntax::{ast, compile, script};
-use isochrone_types::{Error, Settings, SqlState, Type};
+use isochrone_syntax::{ast, compile};
+use isochrone_types::{Error, SqlState, Type};
 
-use super::{Binder, BoundQuery, Entry, too_many};
+use super::opening::{open, open_body};
+use super::{Binder, BoundQuery, ColumnOrigin, Entry, too_many};
 use crate::expr::ColId;
 use crate::rel::{OutCol, Rel};
 
@@ -29,7 +30,7 @@ const NESTING_MAX: usize = 200;
 #[derive(Default)]
 pub(super) struct Views {
     /// Those that are being bound, innermost last.
-    open: Vec<Arc<TableDescriptor>>,
+    pub open: Vec<Arc<TableDescriptor>>,
     /// A view of the system is being bound.
     pub system: bool,
     /// Stack that their texts and the statement's need, in bytes.
@@ -38,8 +39,8 @@ pub(super) struct Views {
     pub columns: BTreeSet<ColId>,
     /// While the query of a new view is bound.
     recording: Option<RefCell<Recording>>,
-    /// During [`Binder::trial`]: the objects so far.
-    pub trial: Option<RefCell<BTreeSet<u32>>>,
+    /// The views that were read, with the ids of their columns.
+    pub read: Vec<(Arc<TableDescriptor>, Vec<ColId>)>,
     /// What a SQL-standard body has recorded of the relations that it changes.
     pub targets: Vec<ViewSource>,
     /// While the target of a change is bound: the views so far that show rows of one table.
@@ -55,74 +56,14 @@ struct Recording {
     of_views: BTreeSet<(ColId, u32, u32)>,
 }
 
-/// The columns of a query, and what its names stand for.
-pub fn define(
-    catalog: &dyn CatalogView,
-    settings: &Settings,
-    text: &str,
-) -> Result<(Vec<OutCol>, Vec<ViewSource>), Error> {
-    Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
-        binder.views.recording = Some(RefCell::default());
-        let query = binder.query_text(text)?;
-        let sources = binder.recorded()?;
-        let declared = |o: OutCol| OutCol { ty: binder.declared(&crate::expr::Expr::col(o.col, o.ty)), ..o };
-        Ok((query.out.into_iter().map(declared).collect(), sources))
-    })
-}
-
-/// The text of a query as a view keeps it ([`super::moments`]).
-pub fn stored_text(catalog: &dyn CatalogView, settings: &Settings, text: &str) -> Result<String, Error> {
-    Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
-        (binder.views.recording, binder.moments) = (Some(RefCell::default()), Some(Default::default()));
-        binder.query_text(text)?;
-        Ok(binder.moments.take().unwrap_or_default().fix(text))
-    })
-}
-
-/// The condition of a policy on a table, as it is stored.
-pub fn define_policy(
-    catalog: &dyn CatalogView,
-    settings: &Settings,
-    table: &Arc<TableDescriptor>,
-    text: &str,
-) -> Result<ViewDescriptor, Error> {
-    record(catalog, settings, text, |binder, text| {
-        let name = Name { database: None, schema: Some(table.schema.clone()), name: table.name.clone() };
-        let (source, cols) = (binder.present_name(name)?.1.unwrap_or_default(), binder.table_cols(table));
-        binder.policy_text(text, &source, table, &cols).map(drop)
-    })
-}
-
-/// A statement of a SQL-standard body, as it is stored.
-pub fn define_statement(
-    catalog: &dyn CatalogView,
-    settings: &Settings,
-    text: &str,
-) -> Result<ViewDescriptor, Error> {
-    record(catalog, settings, text, |binder, text| binder.statement_text(text))
-}
-
-/// Binds a text twice: to fix its literals, and then to record its names with their places in the fixed text.
-fn record(
-    catalog: &dyn CatalogView,
-    settings: &Settings,
-    text: &str,
-    bind: impl Fn(&mut Binder<'_>, &str) -> Result<(), Error>,
-) -> Result<ViewDescriptor, Error> {
-    let pass = |text: &str| {
-        Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
-            (binder.views.recording, binder.moments) = (Some(RefCell::default()), Some(Default::default()));
-            bind(binder, text)?;
-            Ok((binder.moments.take().unwrap_or_default().fix(text), binder.recorded()?))
-        })
-    };
-    let query = pass(text)?.0;
-    Ok(ViewDescriptor { sources: pass(&query)?.1, query, ..ViewDescriptor::default() })
-}
-
 impl Binder<'_> {
-    /// Ends a recording.
-    fn recorded(&mut self) -> Result<Vec<ViewSource>, Error> {
+    /// Binds a definition, and gives the sources that it has not recorded before.
+    pub(crate) fn record<R>(
+        &mut self,
+        bind: impl FnOnce(&mut Self) -> Result<R, Error>,
+    ) -> Result<(R, Vec<ViewSource>), Error> {
+        self.views.recording = Some(RefCell::default());
+        let bound = bind(self)?;
         if !self.params.is_empty() && self.catalog.variables().is_none() {
             return Err(Error::new(
                 SqlState::UNDEFINED_PARAMETER,
@@ -134,31 +75,37 @@ impl Binder<'_> {
         for source in &mut sources {
             source.columns.iter_mut().for_each(|c| c.used = used.contains(&(source.oid, c.id)));
         }
-        Ok(sources)
+        Ok((bound, sources))
     }
 
-    /// Binds a statement of a SQL-standard body.
-    pub fn statement_text(&mut self, text: &str) -> Result<(), Error> {
-        let around = self.views.stack_bytes;
-        for (n, range) in script::statements(text).enumerate() {
-            // The spans of a single statement index the whole text.
-            let tree = parse_dml(&text[if n == 0 { 0..range.end } else { range }])?;
-            self.enter(&tree)?;
-            self.statement(&tree)?;
-            self.views.stack_bytes = around;
-        }
-        Ok(())
+    /// Binds the query of a new view, or of one that an earlier release stored. Gives its columns.
+    pub(crate) fn define_view(
+        &mut self,
+        query: &ast::Query,
+        old: Option<&Arc<TableDescriptor>>,
+    ) -> Result<Vec<OutCol>, Error> {
+        self.views.open.extend(old.cloned());
+        let out = self.query(query, false)?.out;
+        let declared = |o: OutCol| OutCol { ty: self.declared(&crate::expr::Expr::col(o.col, o.ty)), ..o };
+        Ok(out.into_iter().map(declared).collect())
     }
 
+    /// Binds the stored text of a view.
     pub(super) fn query_text(&mut self, text: &str) -> Result<BoundQuery, Error> {
-        if let [range] = &script::split(text)[..]
-            && let tree = parse_dml(&text[..range.end])?
-            && let ast::Dml::Query(query) = &*tree
-        {
-            self.enter(&tree)?;
-            return self.query(query, false);
-        }
-        Err(Error::syntax("a view is defined by a query"))
+        self.only_query(&open(text, parse_dml_list, self.catalog.names(), &[])?)
+    }
+
+    /// Binds the body of a function that is one query.
+    pub(super) fn body_query(&mut self, routine: &Routine) -> Result<BoundQuery, Error> {
+        self.only_query(&open_body(routine, self.catalog.names())?)
+    }
+
+    fn only_query(&mut self, tree: &Tree<Vec<ast::Dml>>) -> Result<BoundQuery, Error> {
+        let [ast::Dml::Query(query)] = &tree[..] else {
+            return Err(Error::syntax("a view is defined by a query"));
+        };
+        self.enter(tree)?;
+        self.query(query, false)
     }
 
     /// Counts the stack of a tree that is about to be bound, on top of those around it.
@@ -216,7 +163,7 @@ impl Binder<'_> {
     /// it.
     pub(super) fn function_body(&mut self, routine: &Routine, role: u32) -> Result<BoundQuery, Error> {
         let open = std::mem::take(&mut self.views.open);
-        let query = self.apart(&routine.body, (routine.oid, role), |b| b.query_text(&routine.body));
+        let query = self.apart(&routine.body, (routine.oid, role), |b| b.body_query(routine));
         self.views.open = open;
         query.and_then(|query| self.merge_joins(&query.rel).map(|()| query))
     }
@@ -269,6 +216,7 @@ impl Binder<'_> {
         let (mut rel, cols) = self.cast_columns(query, &types)?;
         // A view has no key that GROUP BY could rely on.
         self.views.columns.extend(&cols);
+        self.views.read.push((table.clone(), cols.clone()));
         self.note_domains(table, &cols);
         if let Some(mut recording) = self.recording() {
             recording
@@ -340,11 +288,6 @@ impl Binder<'_> {
         self.note_place(name, true)
     }
 
-    /// Is a definition bound only to learn or to check its names?
-    pub(super) fn is_defining(&self) -> bool {
-        self.views.recording.is_some() || self.views.trial.is_some()
-    }
-
     pub(super) fn is_in_view(&self) -> bool {
         !self.views.open.is_empty()
     }
@@ -377,6 +320,7 @@ impl Binder<'_> {
 
     pub(super) fn note_routine(&self, name: &ast::ObjectName, oid: u32) {
         let span = name.span;
+        self.note(span, Binding::Object(oid));
         let Some(mut recording) = self.recording() else { return };
         let (sources, schema, name) =
             (&mut recording.sources, name.schema.as_deref(), format!("{}()", name.name));
@@ -408,6 +352,7 @@ impl Binder<'_> {
             Entry {
                 schema: schema.clone(),
                 stored: table.plain_view().is_none(),
+                origin: Some(ColumnOrigin { has_first_name: true, ..ColumnOrigin::of(table, c.id) }),
                 ..Entry::derived(Some(alias), &c.name, col)
             }
         };

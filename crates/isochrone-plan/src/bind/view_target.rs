@@ -268,9 +268,14 @@ impl Binder<'_> {
         self.through.as_ref().filter(|t| t.layers[0].table.oid == table.oid)
     }
 
+    /// That view, or else the table.
+    pub(super) fn named_target<'t>(&'t self, table: &'t TableDescriptor) -> &'t TableDescriptor {
+        self.through(table).map_or(table, |t| &t.layers[0].view)
+    }
+
     /// What the statement calls its target.
     pub(super) fn target_name(&self, table: &TableDescriptor) -> Arc<str> {
-        let target = self.through(table).map_or(table, |t| &t.layers[0].view);
+        let target = self.named_target(table);
         let recorded = self.views.targets.iter().find(|source| source.oid == target.oid);
         recorded.map_or(&target.name, |source| &source.name).as_str().into()
     }

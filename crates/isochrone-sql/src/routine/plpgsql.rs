@@ -14,7 +14,7 @@ use isochrone_plan::bind::too_many;
 use isochrone_syntax::lexer::{Kind, unquote};
 use isochrone_syntax::parser::{Parser, parse_with};
 use isochrone_syntax::stack::with_room;
-use isochrone_syntax::{compile, fold, script, truncated};
+use isochrone_syntax::{compile, fold, truncated};
 use isochrone_types::{Error, Settings, SqlState, Type};
 
 use super::program::{Binding, Handler, Op, Program, Query, Slot, Source, Step};
@@ -139,12 +139,11 @@ impl Compiler<'_> {
         self.program.found =
             self.declare(&routine.name, if routine.plpgsql { "found" } else { "" }, Type::Bool);
         if !routine.plpgsql {
-            let statements = script::split(&routine.body);
-            for (n, range) in statements.iter().enumerate() {
-                let query =
-                    Query::Static(self.sql(&routine.body[range.clone()], range.start, sql::statement)?);
+            let statements = self.sql_statements()?;
+            let count = statements.len();
+            for (n, query) in statements.into_iter().map(Query::Static).enumerate() {
                 self.line = n + 1;
-                self.emit(if self.line == statements.len() && call.result != Type::Void {
+                self.emit(if self.line == count && call.result != Type::Void {
                     Op::ReturnQuery(query)
                 } else {
                     Op::Perform(query)

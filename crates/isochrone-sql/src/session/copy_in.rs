@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::memory::Account;
+use isochrone_catalog::bound::sql_of;
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use isochrone_catalog::journal::Journal;
 use isochrone_catalog::relation::{CatalogView, Sequences};
 use isochrone_catalog::routines::{Event, Timing};
 use isochrone_catalog::rows::check_forms;
-use isochrone_catalog::stored::to_stored;
 use isochrone_ddl::{Loader, Target};
 use isochrone_exec::checks::Checker;
 use isochrone_exec::claims::{AHEAD_BYTES, ANNOUNCED_KEYS_MAX};
@@ -23,6 +23,7 @@ use isochrone_exec::{ExecContext, insert_each};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_plan::bind::formula::{Formula, Yields};
+use isochrone_plan::definition::{Site, bind_new};
 use isochrone_plan::expr::{Expr, Kind};
 use isochrone_sched::CopyProgress;
 use isochrone_syntax::ast::{CopySource, CopyStatement, Dml, ExprKind, Ident, Literal};
@@ -32,7 +33,7 @@ use isochrone_syntax::parser::parse_expression;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::binary::parse_binary;
 use isochrone_types::text::parse_text;
-use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
+use isochrone_types::{Datum, Error, EvalContext, SqlState, Type, fit};
 
 use super::copy_options::copy_options;
 use super::engine::Planned;
@@ -158,8 +159,10 @@ impl Session {
         let filter = copy
             .filter
             .as_ref()
-            .map(|filter| to_stored(&text[filter.span.range()], &table.schema, &self.names()))
-            .map(|text| Formula::new(&*view, &settings, &table, &text?, Yields::Condition))
+            .map(|filter| {
+                bind_new(&*view, &settings, Site::Row(&table, Type::Bool), &text[filter.span.range()])
+            })
+            .map(|text| Formula::new(&*view, &settings, &table, &text?.0.encode(), Yields::Condition))
             .transpose()?;
         let is_unread = |at: usize| !columns.contains(&at) && table.columns[at].default.is_some();
         let needs_more = |e: &Expr| e.any(&|e| matches!(e.kind, Kind::Slot(at) if is_unread(at)));
@@ -232,29 +235,29 @@ impl Session {
                 fill.push((at, Fill::Constant(Datum::Null)));
                 continue;
             };
-            let snapshot = self.snapshot();
-            let owned = snapshot.sequences().find(|s| s.owned_by == Some((table.oid, column.id)));
-            match owned {
-                Some(s) if default.starts_with("nextval(") && default.contains(s.name.as_str()) => {
-                    fill.push((at, Fill::Sequence(s.oid)));
-                }
-                _ if default.contains('(') || column.ty.is_user_defined() => return Ok(None),
-                // A cast or a literal may name an object, which the session's search path must not choose.
-                _ if default.contains([':', '\'', '$']) => {
-                    let (view, table) = (self.view(), Arc::new(TableDescriptor::clone(table)));
-                    let bound =
-                        Formula::new(&*view, self.settings.eval(), &table, default, Yields::Column(column))?;
-                    let Kind::Const(value) = &bound.expr.kind else { return Ok(None) };
-                    fill.push((at, Fill::Constant(value.clone())));
-                }
-                _ => {
-                    let exprs = parse_expression(default)?.map(|expr| vec![expr]);
+            let (view, shared) = (self.view(), Arc::new(TableDescriptor::clone(table)));
+            let Ok(bound) =
+                Formula::new(&*view, self.settings.eval(), &shared, default, Yields::Column(column))
+            else {
+                return Ok(None);
+            };
+            let uncast = if let Kind::Cast(value, _) = &bound.expr.kind { value } else { &*bound.expr };
+            let catalog = self.snapshot();
+            let is_owned = |oid| {
+                catalog.sequence_by_oid(oid).is_some_and(|s| s.owned_by == Some((table.oid, column.id)))
+            };
+            fill.push(match (&bound.expr.kind, &uncast.kind) {
+                (_, Kind::NextVal(oid)) if is_owned(*oid) => (at, Fill::Sequence(*oid)),
+                (Kind::Const(value), _) => (at, Fill::Constant(value.clone())),
+                // Such as CURRENT_TIMESTAMP, which is the same for all rows.
+                _ if sql_of(default).bytes().all(|b| b.is_ascii_alphabetic() || b == b'_') => {
+                    let exprs = parse_expression(sql_of(default))?.map(|expr| vec![expr]);
                     let value =
                         self.values_as(exprs, &[column.ty], &"".into()).await?.pop().unwrap_or_default();
-                    let value = fit::to_type(value, &column.ty, self.settings.eval())?;
-                    fill.push((at, Fill::Constant(value)));
+                    (at, Fill::Constant(fit::to_type(value, &column.ty, self.settings.eval())?))
                 }
-            }
+                _ => return Ok(None),
+            });
         }
         Ok(Some(fill))
     }

@@ -180,6 +180,8 @@ pub(super) enum Job<'a> {
     FinishIndex(&'a OnlineIndex),
     AbandonIndex(&'a OnlineIndex),
     RowEstimate(u32, u64),
+    /// Binds the old definitions of a table or a routine.
+    Migrate(u32),
     Restore(&'a isochrone_backup::Restored),
     BeforeCommit,
     RaiseVersion,
@@ -229,6 +231,7 @@ impl<'a> Job<'a> {
             Job::BeforeLock(_) => "LOCK TABLE",
             Job::BeforeCommit | Job::RaiseVersion => "COMMIT",
             Job::RowEstimate(..) => "ANALYZE",
+            Job::Migrate(_) => "ALTER",
         })
     }
 
@@ -251,6 +254,7 @@ impl<'a> Job<'a> {
             Job::FinishIndex(online) => isochrone_ddl::finish_index(ctx, online).await?,
             Job::AbandonIndex(online) => isochrone_ddl::abandon_index(ctx, online).await?,
             Job::Restore(restored) => install::run(ctx, restored).await?,
+            Job::Migrate(oid) => isochrone_ddl::dependents::migrate(ctx, oid).await?,
             Job::RaiseVersion => ctx.raise_version().await?,
             Job::BeforeCommit => on_commit(ctx).await?,
             Job::BeforeTruncate(name) => ctx.lock_for_truncate(name).await?,

@@ -116,7 +116,22 @@ impl Session {
         self.plan_with(tree, text, declared, &[])
     }
 
-    /// The same for some values of its parameters (PAR1).
+    /// Another plan of a prepared statement. Its dates and times keep their values, unless they no longer fit.
+    pub(super) fn next_plan(
+        &mut self,
+        prepared: &Prepared,
+        tree: &Tree<ast::Dml>,
+        declared: &[Option<Type>],
+        values: &[Datum],
+    ) -> Result<(PlanRef, bool), Error> {
+        let kept = prepared.plan.as_ref().and_then(|first| first.plan.with_constants(tree));
+        match kept.map(|tree| self.plan_with(&tree, &prepared.text, declared, values)) {
+            Some(Ok(planned)) => Ok(planned),
+            _ => self.plan_with(tree, &prepared.text, declared, values),
+        }
+    }
+
+    /// As [`Session::plan`], for some values of the parameters (PAR1).
     pub(super) fn plan_with(
         &mut self,
         tree: &Tree<ast::Dml>,
@@ -171,7 +186,7 @@ impl Session {
             // Parameters were told to the client: they stay.
             prepared.params.iter().map(|t| Some(*t)).collect()
         };
-        let (p, bound) = self.plan(tree, &prepared.text, &declared)?;
+        let (p, bound) = self.next_plan(prepared, tree, &declared, &[])?;
         check_same(prepared, &p.plan)?;
         if !bound
             && !prepared.is_inner

@@ -10,6 +10,7 @@ use isochrone_env::Env;
 use isochrone_kv::{BoxFuture, KvStore};
 use isochrone_types::{Error, SqlState};
 
+use super::migration::Migration;
 use super::online_index::IndexBuilds;
 use crate::routine::Languages;
 use crate::session::Session;
@@ -33,6 +34,7 @@ pub struct Frontend {
     pub(super) backups: Arc<Backups>,
     subscriptions: Arc<Subscriptions>,
     index_builds: Arc<IndexBuilds>,
+    migration: Arc<Migration>,
 }
 
 /// A job's reference to the front end that owns it.
@@ -83,12 +85,14 @@ impl Frontend {
                 dial: options.dial,
                 backups: Arc::new(Backups::new(db.clone(), this.clone().session_opener(), options.backups)),
                 subscriptions: Arc::new(Subscriptions(this.clone())),
+                migration: Arc::new(Migration::new(this.clone())),
                 index_builds: Arc::new(IndexBuilds(this)),
             }
         });
         db.jobs().register(&frontend.backups);
         db.jobs().register(&frontend.subscriptions);
         db.jobs().register(&frontend.index_builds);
+        db.jobs().register(&frontend.migration);
         frontend
     }
 

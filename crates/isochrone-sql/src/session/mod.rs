@@ -36,6 +36,7 @@ mod lock_table;
 mod log;
 mod login;
 mod maintenance;
+mod migration;
 mod nested;
 mod next_txn;
 mod notices;

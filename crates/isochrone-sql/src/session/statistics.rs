@@ -147,7 +147,7 @@ impl Session {
         }
         let declared: Vec<Option<Type>> = plan.params().iter().copied().map(Some).collect();
         self.nesting.cursor = plan.is_for_cursor;
-        let (next, _) = self.plan_with(tree, &prepared.text, &declared, values)?;
+        let (next, _) = self.next_plan(prepared, tree, &declared, values)?;
         Ok((next.stamp == stamp).then_some(next.plan))
     }
 }

@@ -1,6 +1,6 @@
 //! Expressions.
 
-use isochrone_types::Error;
+use isochrone_types::{Datum, Error, Type};
 
 use super::{Ident, ObjectName, Query, TypeName};
 use crate::Span;
@@ -126,6 +126,15 @@ pub enum Literal {
     String(String),
     /// The digits after `b` or `x`, with that letter.
     BitString(String),
+    /// A string of a stored definition or a prepared statement that has been read already.
+    Typed(Box<TypedLiteral>),
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct TypedLiteral {
+    pub text: String,
+    pub ty: Type,
+    pub value: Datum,
 }
 
 /// A part of PostgreSQL's grammar whose feature is not built.

@@ -12,7 +12,6 @@ pub const PG_CATALOG: &str = "pg_catalog";
 
 /// An identifier, folded unless it was quoted.
 #[derive(Clone, PartialEq, Debug)]
-#[non_exhaustive]
 pub struct Ident {
     pub value: String,
     pub span: Span,
@@ -38,15 +37,25 @@ impl Deref for Ident {
 
 /// The name of a relation, a type, a routine or another object of a schema.
 #[derive(Clone, PartialEq, Debug)]
-#[non_exhaustive]
 pub struct ObjectName {
     pub parts: Name,
+    pub meaning: Meaning,
     pub span: Span,
+}
+
+/// What is known of a name before it is looked up. Only the trees of stored definitions know something.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Meaning {
+    Unknown,
+    /// It is the object of this oid.
+    Object(u32),
+    /// It is nothing that a user has made.
+    BuiltIn,
 }
 
 impl ObjectName {
     pub fn at(parts: Name, span: Span) -> ObjectName {
-        ObjectName { parts, span }
+        ObjectName { parts, meaning: Meaning::Unknown, span }
     }
 }
 

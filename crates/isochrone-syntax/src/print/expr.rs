@@ -172,6 +172,7 @@ impl Display for Literal {
             Literal::Boolean(value) => value.fmt(f),
             Literal::Number(digits) => f.write_str(digits),
             Literal::String(text) => f.write_str(&quote_literal(text)),
+            Literal::Typed(typed) => f.write_str(&quote_literal(&typed.text)),
             Literal::BitString(text) => {
                 write!(f, "{}{}", text[..1].to_uppercase(), quote_literal(&text[1..]))
             }

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter, from_fn};
 
-use super::{clause, commas, either, enclosed, when};
+use super::{clause, commas, either, enclosed, separated, when};
 use crate::ast::{
     Cte, Expr, ExprKind, FromItem, Grouping, Join, JoinCondition, JoinKind, LockStrength, LockWait,
     LockingClause, Persistence, Query, QueryBody, Relation, Select, SelectItem, SetOperator, Source,
@@ -10,9 +10,16 @@ use crate::ast::{
 };
 use crate::spellings::{JOIN_KINDS, LOCK_STRENGTHS, SET_OPERATORS, spelling};
 
+/// The words of a clause after a blank, or with `{:#}` on a new line with this indentation.
+fn line(f: &Formatter, indentation: usize, words: &str) -> String {
+    if f.alternate() { format!("\n{:indentation$}{words}", "") } else { format!(" {words}") }
+}
+
 impl Display for Query {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
-        write!(f, "{}{}{}", enclosed("", &self.with, " "), self.body, clause(" ORDER BY ", &self.order_by))?;
+        enclosed("", &self.with, &line(f, 1, "")).fmt(f)?;
+        self.body.fmt(f)?;
+        clause(&line(f, 2, "ORDER BY "), &self.order_by).fmt(f)?;
         let offset = clause(" OFFSET ", &self.offset);
         if self.with_ties {
             write!(f, "{offset} FETCH FIRST ({}) ROWS WITH TIES", commas(&self.limit))?;
@@ -38,7 +45,7 @@ impl Display for QueryBody {
                     if is_looser || !query.is_bare() { write!(f, "({query})") } else { query.fmt(f) }
                 };
                 side(f, left, level(op))?;
-                write!(f, " {op} {}", when(*all, "ALL "))?;
+                write!(f, "{}{op}{}{}", line(f, 0, ""), when(*all, " ALL"), line(f, 1, ""))?;
                 side(f, right, level(op) + 1)
             }
             QueryBody::Nested(query) => write!(f, "({query})"),
@@ -58,17 +65,23 @@ impl Display for Select {
         if let Some(on) = &self.distinct {
             write!(f, " DISTINCT{}", enclosed(" ON (", on, ")"))?;
         }
-        clause(" ", &self.items).fmt(f)?;
+        let comma = format!(",{}", line(f, 4, ""));
+        write!(f, "{}{}", when(!self.items.is_empty(), " "), separated(&self.items, &comma))?;
         if let Some(into) = &self.into {
             write!(f, " INTO {}TABLE {}", into.persistence, into.name)?;
         }
-        write!(f, "{}{}", clause(" FROM ", &self.from), clause(" AS OF SYSTEM TIME ", &self.as_of))?;
-        clause(" WHERE ", &self.filter).fmt(f)?;
-        clause(if self.group_distinct { " GROUP BY DISTINCT " } else { " GROUP BY " }, &self.group_by)
-            .fmt(f)?;
+        let from = line(f, 3, "FROM ");
+        for (n, item) in self.from.iter().enumerate() {
+            f.write_str(if n == 0 { &from } else { &comma })?;
+            item.fmt(f)?;
+        }
+        clause(" AS OF SYSTEM TIME ", &self.as_of).fmt(f)?;
+        clause(&line(f, 2, "WHERE "), &self.filter).fmt(f)?;
+        clause(&(line(f, 2, "GROUP BY ") + when(self.group_distinct, "DISTINCT ")), &self.group_by).fmt(f)?;
+        clause(&line(f, 1, "HAVING "), &self.having).fmt(f)?;
         let windows =
             self.windows.iter().map(|(name, window)| from_fn(move |f| write!(f, "{name} AS {window}")));
-        write!(f, "{}{}", clause(" HAVING ", &self.having), clause(" WINDOW ", windows))
+        clause(&line(f, 2, "WINDOW "), windows).fmt(f)
     }
 }
 
@@ -163,7 +176,8 @@ impl Display for Join {
             _ => "",
         };
         let kind = (self.kind != JoinKind::Inner).then(|| spelling(&JOIN_KINDS, self.kind));
-        write!(f, "{} {implied}{}JOIN ", self.left, enclosed("", kind, " "))?;
+        self.left.fmt(f)?;
+        write!(f, "{}{}JOIN ", line(f, 5, implied), enclosed("", kind, " "))?;
         match &self.right {
             right @ FromItem { source: Source::Join(_), alias: None, .. } => write!(f, "({right})")?,
             right => right.fmt(f)?,

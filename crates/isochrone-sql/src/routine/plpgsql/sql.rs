@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use isochrone_catalog::routines::BodyNames;
+use isochrone_plan::bind::opening::open_body;
 use isochrone_syntax::ast::{self, Dml, ExprKind};
 use isochrone_syntax::parser::{Parser, parse_with};
 use isochrone_syntax::{builder, compile, script};
@@ -61,6 +63,24 @@ impl Compiler<'_> {
             }
             self.t.advance();
         }
+    }
+
+    /// The statements of a routine in SQL.
+    pub(super) fn sql_statements(&mut self) -> Result<Vec<Sql>, Error> {
+        let routine = &self.call.routine;
+        if !matches!(routine.names, BodyNames::Recorded(_)) {
+            let ranges = script::statements(&routine.body);
+            return ranges
+                .map(|range| self.sql(&routine.body[range.clone()], range.start, statement))
+                .collect();
+        }
+        let body = open_body(routine, Some(self.names))?;
+        let sql = |n: usize| {
+            let statement = lower(body.derive(|list| ast::Statement::Dml(list[n].clone())));
+            // Errors have no position in a bound body.
+            Sql { text: String::new(), statement, scope: self.scope, compiled: Default::default() }
+        };
+        Ok((0..body.len()).map(sql).collect())
     }
 
     /// As [`Compiler::skip`], but there must be something to skip. Gives its bytes.

@@ -1,0 +1,68 @@
+//! The names that a statement has taken away, by dropping or by renaming.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use isochrone_catalog::CatalogSnapshot;
+
+/// A name that an object has in one catalog and not in another.
+pub(super) struct LostName {
+    pub oid: u32,
+    /// The kind of the object, for messages.
+    pub kind: &'static str,
+    pub name: String,
+    /// The object is in both, and was renamed or moved.
+    pub is_renamed: bool,
+}
+
+pub(super) const LABEL: &str = "enum label";
+pub(super) const COLUMN: &str = "column";
+
+pub(super) fn lost_names(before: &CatalogSnapshot, after: &CatalogSnapshot) -> Vec<LostName> {
+    let mut lost = Vec::new();
+    let mut compare = |oid, kind, was: (&str, &str), is: Option<(&str, &str)>| {
+        if Some(was) != is {
+            lost.push(LostName { oid, kind, name: was.1.to_owned(), is_renamed: is.is_some() });
+        }
+    };
+    for (oid, was) in before.relations_unlike(after).filter_map(|oid| Some((oid, before.name_of(oid)?))) {
+        compare(oid, "relation", was, after.name_of(oid));
+    }
+    let relations = before.relations_unlike(after).chain(before.types.values().map(|t| t.parts.oid));
+    for (was, is) in relations.filter_map(|oid| before.table_or_parts(oid).zip(after.table_or_parts(oid))) {
+        for c in was.columns.iter().filter(|_| !Arc::ptr_eq(was, is)) {
+            compare(was.oid, COLUMN, ("", &c.name), is.column(c.id).map(|c| ("", &*c.name)));
+        }
+    }
+    let schemas = [before, after].map(|c| BTreeMap::from_iter(c.schemas().map(|(name, oid)| (oid, name))));
+    let [old, new] = schemas.each_ref().map(|all| move |oid: u32| all.get(&oid).copied().unwrap_or_default());
+    for (oid, name) in &schemas[0] {
+        compare(*oid, "schema", ("", name), schemas[1].get(oid).map(|name| ("", *name)));
+    }
+    for (&oid, t) in &before.types {
+        compare(
+            oid,
+            "type",
+            (old(t.schema), &t.name),
+            after.types.get(&oid).map(|t| (new(t.schema), &*t.name)),
+        );
+    }
+    for r in before.routines.all() {
+        // With other defaults or names of parameters, it takes other calls.
+        let now = after
+            .routines
+            .get(r.oid)
+            .map(|is| (new(is.schema), if is.parameters == r.parameters { &*is.name } else { "" }));
+        compare(r.oid, r.kind(), (old(r.schema), &r.name), now);
+    }
+    for (&oid, e) in &before.enums {
+        let now = after.enums.get(&oid);
+        compare(oid, "type", (old(e.schema), &e.name), now.map(|e| (new(e.schema), &*e.name)));
+        if let Some(now) = now.filter(|now| !Arc::ptr_eq(e, now) && e.labels.len() == now.labels.len()) {
+            for (was, is) in e.labels.iter().zip(&*now.labels) {
+                compare(oid, LABEL, ("", &was.name), Some(("", &is.name)));
+            }
+        }
+    }
+    lost
+}

@@ -1,0 +1,195 @@
+//! What the binder notes of a definition's own text while it binds it. [`crate::definition`] makes the bound
+//! text of that.
+
+use std::cell::{RefCell, RefMut};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use isochrone_catalog::bound::{Address, Binding, OWN_TABLE};
+use isochrone_syntax::Span;
+use isochrone_syntax::ast::Ident;
+use isochrone_types::{Category, Datum, Type};
+
+use super::{Binder, ColumnOrigin, Entry};
+use crate::expr::ColId;
+
+/// Each map is keyed by a byte of the text.
+#[derive(Default)]
+pub(crate) struct Notes {
+    /// The session is creating the definition, so its search path and its settings count.
+    pub is_new: bool,
+    pub bindings: BTreeMap<u32, Binding>,
+    /// By the start of a column's own name: the qualifier that it is to have.
+    pub qualifiers: BTreeMap<u32, Option<Arc<str>>>,
+    /// By the end of a `*`: the qualifiers and names that it stands for.
+    pub stars: BTreeMap<u32, Vec<Reference>>,
+    /// The strings, by the address of their value, which copies of a literal share. Each has its place, and
+    /// the type that it was first read as.
+    strings: BTreeMap<usize, (Arc<str>, Span, Option<Type>)>,
+}
+
+/// The qualifier and the name of a column.
+pub(crate) type Reference = (Option<Arc<str>>, Arc<str>);
+
+impl Notes {
+    pub fn new(is_new: bool) -> RefCell<Notes> {
+        RefCell::new(Notes { is_new, ..Notes::default() })
+    }
+
+    /// Whether the same string could be read as another value on another day.
+    fn keeps_value(&self, ty: Type) -> bool {
+        let element = ty.element().unwrap_or(ty);
+        match element.subtype().unwrap_or(element).category() {
+            // Nobody knows the settings that an older definition was written with.
+            Category::DateTime | Category::Timespan => self.is_new,
+            // Roles and collations have other oids in a restored database.
+            _ => {
+                element.is_user_defined() || super::lookup::follows_path(ty) || element == Type::Regnamespace
+            }
+        }
+    }
+}
+
+impl Binder<'_> {
+    /// The notes, unless the text at hand is that of another definition.
+    fn notes(&self) -> Option<RefMut<'_, Notes>> {
+        self.notes.as_ref().filter(|_| !self.source.is_empty()).map(RefCell::borrow_mut)
+    }
+
+    /// Is the text at hand that of a definition which the session is creating?
+    pub(super) fn is_new_text(&self) -> bool {
+        self.notes().is_some_and(|notes| notes.is_new)
+    }
+
+    /// Is a definition bound only to learn what its names mean?
+    pub(super) fn is_defining(&self) -> bool {
+        self.notes.is_some()
+    }
+
+    pub(super) fn note(&self, span: Span, binding: Binding) {
+        if let Some(mut notes) = self.notes().filter(|_| span.is_known()) {
+            notes.bindings.insert(span.start, binding);
+        }
+    }
+
+    /// Notes a string that has no type yet.
+    pub(super) fn note_string(&self, value: &Arc<str>, span: Span) {
+        if let Some(mut notes) = self.notes().filter(|_| span.is_known()) {
+            notes.strings.insert(value.as_ptr().addr(), (value.clone(), span, None));
+        }
+    }
+
+    /// Notes the value that such a string was read as. One that is read as several types stays a string.
+    pub(super) fn note_literal(&self, string: &str, value: &Datum, ty: Type) {
+        let Some(mut notes) = self.notes.as_ref().map(RefCell::borrow_mut) else { return };
+        let Some((_, span, first)) = notes.strings.get_mut(&string.as_ptr().addr()) else { return };
+        let (start, is_first, is_same) = (span.start, first.is_none(), *first.get_or_insert(ty) == ty);
+        // Our own system tables keep their names, but not their oids.
+        let is_system_table = matches!((ty, value), (Type::Regclass, Datum::Oid(oid))
+            if self.catalog.names().is_none_or(|names| names.snapshot.name_of(*oid).is_none()));
+        if !is_same {
+            notes.bindings.remove(&start);
+        } else if is_first && notes.keeps_value(ty) && !is_system_table {
+            notes.bindings.insert(start, Binding::Constant(ty.base(), value.clone()));
+        }
+    }
+
+    /// The shortest reference to an entry that has a qualifier where it can, if any reference finds it.
+    fn reference(&self, entry: &Entry) -> Option<Reference> {
+        let finds = |table: &Option<Arc<str>>| {
+            table.as_deref() != Some("")
+                && self.resolve(None, table.as_deref(), &entry.name).is_ok_and(|col| col == entry.col)
+        };
+        [entry.qualifier.clone(), None].into_iter().find(finds).map(|table| (table, entry.name.clone()))
+    }
+
+    /// Notes that these names were found to be a column.
+    pub(super) fn note_reference(&self, front: &[Ident], name: &Ident, col: ColId) {
+        if self.notes().is_none() {
+            return;
+        }
+        let is_meant = |e: &&Entry| {
+            e.col == col
+                && *e.name == **name
+                && front.last().map_or(e.bare, |table| e.qualifier.as_deref() == Some(table))
+        };
+        let Some(entry) = self.scopes.iter().rev().flat_map(|scope| &scope.entries).find(is_meant) else {
+            return;
+        };
+        let origin = entry.origin.map(|origin| self.as_own(origin));
+        let is_own = origin.is_some_and(|origin| origin.address.oid == OWN_TABLE);
+        let stands_alone =
+            is_own && self.scopes.len() == 1 || self.scopes.last().is_some_and(|scope| scope.hides_variables);
+        let qualifier = match stands_alone && self.resolve(None, None, name).is_ok() {
+            true => Some(None),
+            false => self.reference(entry).map(|(table, _)| table),
+        };
+        if let Some((mut notes, qualifier)) = self.notes().zip(qualifier) {
+            notes.qualifiers.insert(name.span.start, qualifier);
+        }
+        origin.into_iter().for_each(|origin| self.note(name.span, origin.binding()));
+        front.last().into_iter().for_each(|table| self.note_table(table));
+    }
+
+    /// Every column in a stored expression is one of its own table.
+    fn as_own(&self, mut origin: ColumnOrigin) -> ColumnOrigin {
+        if self.stored.is_some() {
+            origin.address.oid = OWN_TABLE;
+        }
+        origin
+    }
+
+    /// Notes a qualifier or a whole row, if it is the name of the definition's own table.
+    pub(super) fn note_table(&self, name: &Ident) {
+        if self.notes().is_some()
+            && let Some(entry) = self.entries_of(name).map(|entries| entries[0])
+            && let Some(origin) = entry.origin.map(|origin| self.as_own(origin))
+            && origin.address.oid == OWN_TABLE
+            // OLD and NEW have no schema.
+            && entry.schema.is_some()
+        {
+            self.note(name.span, ColumnOrigin { address: Address::of(OWN_TABLE), ..origin }.binding());
+        }
+    }
+
+    /// The field of this name in a row of this type.
+    pub(super) fn field_origin(&self, row: Type, name: &str) -> Option<ColumnOrigin> {
+        let parts = self.catalog.names().filter(|_| self.is_defining())?.parts_of(row)?;
+        Some(ColumnOrigin::of(parts, parts.columns[parts.position_of(name)?].id))
+    }
+
+    /// Notes the name of a field, or of a column that is assigned.
+    pub(super) fn note_field(&self, row: Type, name: &Ident) {
+        self.field_origin(row, name).into_iter().for_each(|origin| self.note(name.span, origin.binding()));
+    }
+
+    /// Notes the routine's name in front of a parameter, and a field after one.
+    pub(super) fn note_variable(&self, parts: &[Ident]) {
+        let (Some(all), [.., before, last]) = (self.variables().filter(|_| self.is_defining()), parts) else {
+            return;
+        };
+        let row = all.visible.iter().find(|variable| variable.name == **before && variable.value.1.is_row());
+        row.into_iter().for_each(|row| self.note_field(row.value.1, last));
+        if let Some(routine) = all.routine.as_ref().filter(|_| row.is_none() || parts.len() > 2) {
+            self.note(parts[0].span, Binding::Object(routine.oid));
+        }
+    }
+
+    /// Notes the columns of a `*`, if each of them can be named.
+    pub(super) fn note_star<'e>(&self, span: Span, entries: impl Iterator<Item = &'e Entry>) {
+        if let Some(mut notes) = self.notes() {
+            notes.stars.extend(
+                entries.map(|entry| self.reference(entry)).collect::<Option<_>>().map(|all| (span.end, all)),
+            );
+        }
+    }
+
+    /// Notes the fields of `(row).*`. Those of a named type can change.
+    pub(super) fn note_all_fields(&self, span: Span, row: Type) {
+        if let Some(mut notes) = self.notes()
+            && let Ok(fields) = self.settings.catalog.fields(row)
+        {
+            notes.stars.insert(span.end, fields.iter().map(|(name, _)| (None, name.clone())).collect());
+        }
+    }
+}

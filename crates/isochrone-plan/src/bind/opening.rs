@@ -1,0 +1,98 @@
+//! Turns the text of a stored definition into the tree that the binder takes.
+//!
+//! In the tree of a bound text, types and routines have their oids, literals their values, and columns and
+//! fields their present names. Its relations are found by its sources ([`super::lookup`]).
+
+use isochrone_catalog::Names;
+use isochrone_catalog::bound::{Address, Binding, BoundText, OWN_TABLE};
+use isochrone_catalog::routines::{BodyNames, Routine};
+use isochrone_syntax::ast::{self, ExprKind, Literal, Meaning, TypedLiteral};
+use isochrone_syntax::parser::parse_dml_list;
+use isochrone_syntax::stack::Tree;
+use isochrone_syntax::visit::{Visitor, Walk};
+use isochrone_types::{Error, SqlState};
+
+use super::Entry;
+
+struct Opener<'a> {
+    text: &'a BoundText,
+    names: Option<&'a Names>,
+    /// The columns of the table that the definition is a part of.
+    own: &'a [Entry],
+    /// The first name of a column that is gone. Only a temporary definition can have one.
+    lost: Option<String>,
+}
+
+/// The tree of a stored text, bound or not.
+pub(super) fn open<T: Walk>(
+    stored: &str,
+    parse: fn(&str) -> Result<Tree<T>, Error>,
+    names: Option<&Names>,
+    own: &[Entry],
+) -> Result<Tree<T>, Error> {
+    let Some(text) = &BoundText::decode(stored)? else { return parse(stored) };
+    let (mut tree, mut opener) = (parse(&text.sql)?, Opener { text, names, own, lost: None });
+    tree.depth().run(|| tree.walk(&mut opener));
+    match opener.lost {
+        Some(name) => {
+            Err(Error::new(SqlState::UNDEFINED_COLUMN, format!("a definition has lost \"{name}\"")))
+        }
+        None => Ok(tree),
+    }
+}
+
+/// The statements of a SQL routine, if they are all for the planner.
+pub fn open_body(routine: &Routine, names: Option<&Names>) -> Result<Tree<Vec<ast::Dml>>, Error> {
+    match routine.names {
+        BodyNames::Recorded(_) => open(&routine.body, parse_dml_list, names, &[]),
+        // A user wrote this text, and could make it look bound.
+        _ => parse_dml_list(&routine.body),
+    }
+}
+
+impl Visitor for Opener<'_> {
+    fn name(&mut self, name: &mut ast::ObjectName) {
+        name.meaning = match self.text.at(name.span) {
+            Some(Binding::Object(oid)) => Meaning::Object(*oid),
+            _ => Meaning::BuiltIn,
+        };
+    }
+
+    fn ident(&mut self, ident: &mut ast::Ident) {
+        let present = match self.text.at(ident.span) {
+            Some(Binding::Column(Address { oid: OWN_TABLE, column: 0 })) => {
+                self.own.first().and_then(|entry| entry.qualifier.as_deref())
+            }
+            Some(Binding::Column(Address { oid: OWN_TABLE, column })) => {
+                let is_it =
+                    |entry: &&Entry| entry.origin.is_some_and(|origin| origin.address.column == *column);
+                self.own.iter().find(is_it).map(|entry| &*entry.name)
+            }
+            Some(Binding::Column(address)) => self.names.and_then(|names| names.name_at(*address)),
+            Some(Binding::Object(oid)) => self.names.and_then(|names| names.name_at(Address::of(*oid))),
+            _ => return,
+        };
+        match present {
+            Some(name) => name.clone_into(&mut ident.value),
+            None => self.lost = Some(ident.value.clone()),
+        }
+    }
+
+    fn expr(&mut self, expr: &mut ast::Expr) {
+        Constants(self.text).expr(expr);
+    }
+}
+
+/// Puts values in the place of the strings that were read as those.
+pub(crate) struct Constants<'a>(pub &'a BoundText);
+
+impl Visitor for Constants<'_> {
+    fn expr(&mut self, expr: &mut ast::Expr) {
+        if let Some(text) = expr.as_string()
+            && let Some(Binding::Constant(ty, value)) = self.0.at(expr.span)
+        {
+            let typed = TypedLiteral { text: text.to_owned(), ty: *ty, value: value.clone() };
+            expr.kind = ExprKind::Literal(Literal::Typed(Box::new(typed)));
+        }
+    }
+}

@@ -1,0 +1,343 @@
+//! Binds definitions once, and prints them with the names of today.
+//!
+//!     SQL --[bind_new]--> BoundText --[print]--> SQL
+//!                          |     ^
+//!               [stored_form]   [bound]
+//!                          v     |
+//!                        the catalog
+//!
+//! A text is bound twice. The first pass tells how to spell it out (`spelling`), and the second gives the
+//! bindings of that spelling. Until the upgrade to cluster version 3 is finished, the catalog gets the printed
+//! SQL instead, and [`bound`] binds that again by the rules of earlier releases (ADR 51).
+
+mod printing;
+mod spelling;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::fmt::{self, Display, Formatter};
+use std::sync::Arc;
+
+use isochrone_base::version::BOUND_DEFINITIONS;
+use isochrone_catalog::bound::{Address, BoundText, is_bound, sql_of};
+use isochrone_catalog::descriptor::{TableDescriptor, ViewDescriptor, ViewSource};
+use isochrone_catalog::relation::CatalogView;
+use isochrone_catalog::roles::SUPERUSER;
+use isochrone_catalog::routines::body::STATEMENT_END;
+use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::routines::{BodyNames, Routine};
+use isochrone_catalog::store::FIRST_USER_OID;
+use isochrone_catalog::{Names, SessionView, stored};
+use isochrone_syntax::parser::{parse_dml_list, parse_expression};
+use isochrone_syntax::print::{separated, when};
+use isochrone_syntax::stack::Tree;
+use isochrone_syntax::visit::{Visitor, Walk};
+use isochrone_syntax::{ast, compile, script};
+use isochrone_types::{Error, Settings, Type};
+
+pub use self::printing::{Purpose, print};
+use crate::bind::formula::fixed_settings;
+use crate::bind::notes::Notes;
+use crate::bind::{Binder, Stored};
+use crate::rel::OutCol;
+
+/// Where a definition stands, which says what its names can refer to.
+#[derive(Clone, Copy)]
+pub enum Site<'a> {
+    /// The default of a column or a domain of this type.
+    Default(&'a Arc<TableDescriptor>, Type),
+    /// An expression over a table's row, such as a check. A bare literal is of this type.
+    Row(&'a Arc<TableDescriptor>, Type),
+    /// The condition of a trigger.
+    Trigger(&'a Arc<TableDescriptor>),
+    /// The default of a parameter of this type.
+    Parameter(&'a Arc<Routine>, Type),
+    /// A condition of a policy, with its descriptor if it is stored.
+    Policy(&'a Arc<TableDescriptor>, Option<&'a Arc<ViewDescriptor>>),
+    /// The query of a view, with the view if it is stored.
+    View(Option<&'a Arc<TableDescriptor>>),
+    /// A SQL-standard body.
+    Body(&'a Arc<Routine>),
+}
+
+impl<'a> Site<'a> {
+    /// The table, view or domain that the definition is a part of.
+    pub fn table(self) -> Option<&'a Arc<TableDescriptor>> {
+        match self {
+            Site::Default(table, _) | Site::Row(table, _) | Site::Trigger(table) | Site::Policy(table, _) => {
+                Some(table)
+            }
+            Site::View(view) => view,
+            Site::Parameter(..) | Site::Body(_) => None,
+        }
+    }
+
+    /// The oid of that, or of the routine.
+    pub fn holder(self) -> u32 {
+        match self {
+            Site::Parameter(routine, _) | Site::Body(routine) => routine.oid,
+            _ => self.table().map_or(0, |table| table.oid),
+        }
+    }
+
+    /// The schema of the holder.
+    pub fn schema(self, names: &'a Names) -> &'a str {
+        match self {
+            Site::Parameter(routine, _) | Site::Body(routine) => names.routine_schema(routine),
+            _ => self.table().map_or("", |table| &table.schema),
+        }
+    }
+
+    /// The stored sources. It is `None` for the sites that cannot have a query.
+    pub fn sources(self) -> Option<&'a [ViewSource]> {
+        match self {
+            Site::Policy(_, condition) => Some(condition.map_or(&[], |condition| &condition.sources)),
+            Site::View(view) => Some(view.map_or(&[], |view| view.sources())),
+            Site::Body(routine) => Some(routine.sources()),
+            _ => None,
+        }
+    }
+}
+
+/// The tree of a definition.
+enum Node {
+    Expr(ast::Expr),
+    Statements { list: Vec<ast::Dml>, is_block: bool },
+}
+
+impl Node {
+    fn parse(site: Site, sql: &str) -> Result<Tree<Node>, Error> {
+        let is_block = sql.ends_with(STATEMENT_END);
+        Ok(match site {
+            Site::View(_) | Site::Body(_) => {
+                parse_dml_list(sql)?.map(|list| Node::Statements { list, is_block })
+            }
+            _ => parse_expression(sql)?.map(Node::Expr),
+        })
+    }
+}
+
+impl Walk for Node {
+    fn walk(&mut self, visitor: &mut dyn Visitor) {
+        match self {
+            Node::Expr(expr) => expr.walk(visitor),
+            Node::Statements { list, .. } => list.walk(visitor),
+        }
+    }
+}
+
+impl Display for Node {
+    fn fmt(&self, f: &mut Formatter) -> fmt::Result {
+        match self {
+            Node::Expr(expr) => expr.fmt(f),
+            Node::Statements { list, is_block } => {
+                write!(f, "{}{}", separated(list, STATEMENT_END), when(*is_block, STATEMENT_END))
+            }
+        }
+    }
+}
+
+/// One definition that is being bound.
+struct Binds<'a> {
+    catalog: &'a dyn CatalogView,
+    settings: &'a Settings,
+    site: Site<'a>,
+    /// The text that an earlier release stored. Without one, names are looked up as the session sees them.
+    old: Option<&'a str>,
+}
+
+/// What one pass finds.
+#[derive(Default)]
+struct Found {
+    notes: Notes,
+    sources: Vec<ViewSource>,
+    columns: Vec<OutCol>,
+}
+
+/// Binds a new definition as the session means it. For a view, it also gives the columns.
+pub fn bind_new(
+    catalog: &dyn CatalogView,
+    settings: &Settings,
+    site: Site,
+    sql: &str,
+) -> Result<(BoundText, Vec<OutCol>), Error> {
+    Binds { catalog, settings, site, old: None }.run(sql)
+}
+
+/// The bound form of a stored definition. One that an earlier release stored is bound now.
+pub fn bound(names: &Names, site: Site, stored: &str) -> Result<BoundText, Error> {
+    let is_quoted = matches!(site, Site::Body(routine) if !matches!(routine.names, BodyNames::Recorded(_)));
+    let mut text = match if is_quoted { None } else { BoundText::decode(stored)? } {
+        Some(text) => text,
+        None => {
+            let catalog = &SessionView::detached(names);
+            let sql = if is_quoted { stored } else { sql_of(stored) };
+            Binds { catalog, settings: &fixed_settings(catalog), site, old: Some(stored) }.run(sql)?.0
+        }
+    };
+    text.sources.extend_from_slice(site.sources().unwrap_or_default());
+    Ok(text)
+}
+
+/// A stored definition as SQL for the session's eyes.
+pub fn shown(names: &Names, site: Site, stored: &str) -> Result<String, Error> {
+    match bound(names, site, stored) {
+        Ok(text) => print(&text, site, names, Purpose::Showing),
+        // Earlier releases let some definitions lose what they name.
+        Err(_) if !is_bound(stored) => print(
+            &BoundText { sql: sql_of(stored).to_owned(), ..BoundText::default() },
+            site,
+            names,
+            Purpose::Showing,
+        ),
+        Err(error) => Err(error),
+    }
+}
+
+/// Binds a definition of an earlier release on trial. Gives the objects that it names, also if it fails. An
+/// array stands for its element type, and a row type for its table.
+pub fn trial(names: &Names, site: Site, stored: &str) -> (BTreeSet<u32>, Result<(), Error>) {
+    let (catalog, mut objects) = (&SessionView::detached(names), BTreeSet::new());
+    let binds = Binds { catalog, settings: &fixed_settings(catalog), site, old: Some(stored) };
+    let parts = script::statements(stored).map(|range| &stored[range]);
+    let result =
+        parts.filter(|sql| !matches!(site, Site::Body(_)) || script::is_query(sql)).try_for_each(|sql| {
+            let found = RefCell::default();
+            let result = binds.gather(&Node::parse(site, sql)?, sql, &found);
+            let text = BoundText { bindings: found.into_inner().notes.bindings, ..BoundText::default() };
+            for Address { oid, .. } in text.uses(site.holder()) {
+                let ty = Type::from_oid(oid).map(|ty| ty.element().unwrap_or(ty));
+                let table =
+                    ty.and_then(Type::relation).filter(|oid| names.snapshot.table_by_oid(*oid).is_some());
+                objects
+                    .extend(table.or(ty.map(Type::oid)).or(Some(oid)).filter(|oid| *oid >= FIRST_USER_OID));
+            }
+            result
+        });
+    (objects, result)
+}
+
+/// The names of a superuser without a search path, who is shown each name with its schema.
+pub fn qualifying(names: &Names) -> Names {
+    Names { path: [].into(), role: SUPERUSER, ..names.clone() }
+}
+
+/// The text and the sources that the catalog is to have, in the form of the cluster's version.
+pub fn stored_form(text: BoundText, site: Site, names: &Names) -> Result<(String, Vec<ViewSource>), Error> {
+    if names.db.store().has_version(BOUND_DEFINITIONS) {
+        let stored = text.encode();
+        return Ok((
+            stored,
+            text.sources.into_iter().map(|source| ViewSource { places: Vec::new(), ..source }).collect(),
+        ));
+    }
+    let names = qualifying(names);
+    let sql = print(&text, site, &names, Purpose::Storing)?;
+    if site.sources().is_none() {
+        let routines =
+            text.uses(0).into_iter().filter_map(|used| Some(names.snapshot.routines.get(used.oid)?.oid));
+        return Ok((stored::join(&routines.collect(), &sql), Vec::new()));
+    }
+    let catalog = &SessionView::detached(&names);
+    let binds = Binds { catalog, settings: &fixed_settings(catalog), site, old: None };
+    let sources = binds.pass(&Node::parse(site, &sql)?, &sql)?.sources;
+    Ok((sql, sources))
+}
+
+impl Binds<'_> {
+    fn run(&self, sql: &str) -> Result<(BoundText, Vec<OutCol>), Error> {
+        let both_passes = || {
+            let mut tree = Node::parse(self.site, sql)?;
+            let notes = self.pass(&tree, sql)?.notes;
+            let sql = compile::bounded(sql, self.settings, || {
+                tree.depth().run(|| tree.walk(&mut spelling::SpellOut(&notes)));
+                Ok(tree.to_string())
+            })?;
+            let Found { notes, sources, columns } = self.pass(&Node::parse(self.site, &sql)?, &sql)?;
+            Ok((BoundText { sql, bindings: notes.bindings, sources }, columns))
+        };
+        // A position would be one in the definition, and not in the statement.
+        both_passes().map_err(|mut error: Error| {
+            error.position = None;
+            error
+        })
+    }
+
+    fn pass(&self, tree: &Tree<Node>, sql: &str) -> Result<Found, Error> {
+        let found = RefCell::default();
+        self.gather(tree, sql, &found).map(|()| found.into_inner())
+    }
+
+    /// Adds to `found` as far as the binding gets.
+    fn gather(&self, tree: &Tree<Node>, sql: &str, found: &RefCell<Found>) -> Result<(), Error> {
+        let bind = |catalog: &dyn CatalogView, part: &dyn Fn(&mut Binder) -> Result<Vec<OutCol>, Error>| {
+            Binder::run(catalog, self.settings, sql, &[], tree.depth(), |binder| {
+                binder.enter(tree)?;
+                binder.notes = Some(Notes::new(self.old.is_none()));
+                let result = binder.record(part);
+                let (mut found, notes) =
+                    (found.borrow_mut(), binder.notes.take().unwrap_or_default().into_inner());
+                found.notes.bindings.extend(notes.bindings);
+                found.notes.qualifiers.extend(notes.qualifiers);
+                found.notes.stars.extend(notes.stars);
+                found.notes.is_new = notes.is_new;
+                result
+            })
+            .map(|(columns, sources)| {
+                found.borrow_mut().columns = columns;
+                found.borrow_mut().sources.extend(sources);
+            })
+        };
+        match (&**tree, self.site) {
+            (Node::Expr(expr), _) => {
+                bind(self.catalog, &|binder| self.expression(binder, expr).map(|()| Vec::new()))?
+            }
+            (Node::Statements { list, .. }, Site::Body(routine)) => {
+                for statement in list {
+                    bind(&self.scope_of(routine)?, &|binder| {
+                        binder.statement(statement).map(|_| Vec::new())
+                    })?;
+                }
+            }
+            (Node::Statements { list, .. }, site) => {
+                let [ast::Dml::Query(query)] = &list[..] else {
+                    return Err(Error::syntax("a view is defined by a query"));
+                };
+                bind(self.catalog, &|binder| binder.define_view(query, self.old.and(site.table())))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn names(&self) -> Result<&Names, Error> {
+        self.catalog.names().ok_or_else(|| Error::internal("a definition needs a catalog"))
+    }
+
+    /// The catalog as the statements of a SQL routine see it, which is with its parameters.
+    fn scope_of(&self, routine: &Arc<Routine>) -> Result<SessionView, Error> {
+        let (names, kind) =
+            (self.names()?, if self.old.is_some() { routine.names.clone() } else { BodyNames::Quoted });
+        let routine = Arc::new(Routine { names: kind, body: String::new(), ..Routine::clone(routine) });
+        let call = Call::new(&routine, names, self.settings, |ty| Ok(ty.or(Type::Record)))?;
+        let variables = names.db.interpreter().variables(&call, self.settings)?;
+        Ok(SessionView::detached(names).within(Some(Arc::new(variables)), false))
+    }
+
+    fn expression(&self, binder: &mut Binder, expr: &ast::Expr) -> Result<(), Error> {
+        let (site, names) = (self.site, self.names()?);
+        let (entries, ty) = match site {
+            Site::Policy(table, stored) => return binder.define_policy(expr, table, self.old.and(stored)),
+            Site::Row(table, ty) => (binder.row_entries(table, &table.name).0, ty),
+            Site::Trigger(table) => {
+                (["old", "new"].map(|row| binder.row_entries(table, row).0).concat(), Type::Bool)
+            }
+            Site::Default(_, ty) | Site::Parameter(_, ty) => (Vec::new(), ty),
+            Site::View(_) | Site::Body(_) => {
+                return Err(Error::internal("a query was parsed as an expression"));
+            }
+        };
+        let is_default = matches!(site, Site::Default(..) | Site::Parameter(..));
+        let stored = Stored::in_schema(site.schema(names), site.holder(), is_default).yielding(ty);
+        binder.define_expression(expr, stored.of_text(self.old.unwrap_or_default()), entries)
+    }
+}
