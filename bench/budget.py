@@ -52,7 +52,7 @@ STAGES = {
     "propose": r"isochrone_consensus::|raft::",
     "evaluate": r"isochrone_shard::",
     "coordinate and route": r"isochrone_txn::|isochrone_kv::",
-    "parse": r"isochrone_syntax::parse|sqlparser::",
+    "parse": r"isochrone_syntax::parser",
     "plan": r"isochrone_plan::(bind|prepare)|isochrone_syntax::compile",
     "execute": r"isochrone_exec::",
     "session": r"isochrone_(sql|sched|syntax|catalog|plan)::",

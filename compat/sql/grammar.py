@@ -21,7 +21,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from psycopg import pq
-
 from regress import TOKEN, fetch, statements
 from servers import postgres
 

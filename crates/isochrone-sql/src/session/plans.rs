@@ -32,7 +32,7 @@ const CACHED_EXTRA_BYTES_MAX: usize = 512 << 10;
 /// The cache has one part in so many of the memory that clients' work may take.
 const CACHE_PART: usize = 16;
 /// About what a token takes in the parser's list, in the tree and in the plan.
-const TOKEN_BYTES: usize = 256;
+const TOKEN_BYTES: usize = 320;
 /// The same for the word that begins a query block or a join.
 const BLOCK_BYTES: usize = 4 << 10;
 /// What any statement takes.

@@ -30,6 +30,7 @@ impl Parser<'_> {
                 let source = Source::Join(p.join(left, as_of.as_deref_mut())?);
                 p.deepen(TABLE_BYTES)?;
                 left = FromItem { span: p.span_from(start), ..source.into() };
+                as_of.as_deref_mut().map_or(Ok(()), |time| p.as_of(time))?;
             }
             Ok(left)
         })
@@ -161,7 +162,9 @@ impl Parser<'_> {
             [only] if !only.columns.is_empty() => {
                 "multiple column definition lists are not allowed for the same function"
             }
-            [_] if ordinality => "WITH ORDINALITY cannot be used with a column definition list",
+            [_] if ordinality && !self.is_lenient() => {
+                "WITH ORDINALITY cannot be used with a column definition list"
+            }
             [only] => {
                 only.columns = columns;
                 return Ok(());

@@ -53,16 +53,13 @@ impl Parser<'_> {
     /// The rest of a query that began at the token `start`.
     pub(super) fn query_after(&mut self, with: Option<With>, start: usize) -> Result<Box<Query>> {
         let mut query = self.set_operations(false)?;
-        if with.is_some() || follows_body(self.key()) {
+        if with.is_some() || follows_body(self.key()) || self.is_as_of() {
             let mut outer = Query { with, ..QueryBody::Values(Vec::new()).into() };
-            self.last_clauses(&mut outer)?;
+            self.last_clauses(&mut outer, &mut query)?;
             query = merged(query, outer);
             if query.with_ties && query.order_by.is_empty() {
                 return Err(Error::syntax("WITH TIES cannot be specified without ORDER BY clause"));
             }
-        }
-        if let QueryBody::Select(select) = &mut query.body {
-            self.as_of(&mut select.as_of)?;
         }
         query.span = self.span_from(start);
         Ok(query)
@@ -146,6 +143,7 @@ impl Parser<'_> {
         if self.eat("group by") {
             select.group_distinct = self.eat_any(&["distinct", "all"]) == Some("distinct");
             select.group_by = self.list(Self::grouping)?;
+            self.as_of(&mut select.as_of)?;
         }
         select.having = self.after("having", Self::expr)?;
         select.windows = self.list_after("window", |p| {
@@ -199,8 +197,7 @@ impl Parser<'_> {
             Some(keyword) => keyword.is_bare_label || self.is_lenient() && self.is_ident(),
             None => matches!(self.peek().kind, Kind::Word | Kind::QuotedName),
         };
-        let alias =
-            has_alias.then(|| if self.is_string() { self.ident() } else { self.label() }).transpose()?;
+        let alias = has_alias.then(|| self.label()).transpose()?;
         Ok(SelectItem { expr, alias })
     }
 
@@ -234,10 +231,13 @@ impl Parser<'_> {
         is_there.then(|| self.advance().is("first"))
     }
 
-    /// ORDER BY, and then limits and locking clauses in either order.
-    fn last_clauses(&mut self, query: &mut Query) -> Result<()> {
+    /// ORDER BY, and then limits and locking clauses in either order. They follow `body`, which takes any AS OF
+    /// SYSTEM TIME among them.
+    fn last_clauses(&mut self, query: &mut Query, body: &mut Query) -> Result<()> {
+        self.late_as_of(body)?;
         query.order_by = self.list_after("order by", Self::sort_key)?;
         loop {
+            self.late_as_of(body)?;
             let span = self.peek().span();
             if query.limit.is_none() && self.eat("limit") {
                 let all = Expr { kind: ExprKind::Literal(Literal::Null), span };
@@ -267,6 +267,19 @@ impl Parser<'_> {
                 return Ok(());
             }
         }
+    }
+
+    /// Gives an AS OF SYSTEM TIME that comes next to the first SELECT of the query.
+    fn late_as_of(&mut self, mut query: &mut Query) -> Result<()> {
+        while self.is_as_of() {
+            compile::step();
+            query = match &mut query.body {
+                QueryBody::Select(select) => return self.as_of(&mut select.as_of),
+                QueryBody::SetOperation { left: inner, .. } | QueryBody::Nested(inner) => inner,
+                QueryBody::Values(_) => break,
+            };
+        }
+        Ok(())
     }
 
     pub(super) fn with(&mut self) -> Result<Option<With>> {
