@@ -8,7 +8,7 @@ use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::{Span, compile};
 use isochrone_types::{Datum, Error, SqlState, Type, Volatility, common_type, text};
 
-use super::Binder;
+use super::{Binder, Scope};
 use crate::expr::{Expr, Function, Kind, Sub, SubKind};
 
 /// The schema and the table in front of a column or `*`. A database's name is dropped.
@@ -64,7 +64,11 @@ impl Binder<'_> {
                 self.subquery(&e.kind, query)
             }
             ExprKind::Array(items) => self.array(items, None),
-            ExprKind::Row { items, .. } => self.row_items(items).and_then(super::rows::construct),
+            // Earlier releases expanded `*` only after the word ROW.
+            ExprKind::Row { items, explicit: false } if self.is_earlier_text() => {
+                self.exprs(items).and_then(super::rows::construct)
+            }
+            ExprKind::Row { items, .. } => self.row_items(items, true).and_then(super::rows::construct),
             ExprKind::Unsupported(feature) => Err(feature.error()),
         };
         bound.map_err(|error| self.at_expr(error, e))
@@ -121,6 +125,11 @@ impl Binder<'_> {
             Ok(col) => {
                 self.references.extend(self.stored.is_some().then_some(col));
                 self.note_reference(front, name, col);
+                if let Some(scope @ Scope { no_aggregates: None, in_aggregate: false, .. }) =
+                    self.scopes.last_mut()
+                {
+                    scope.ungrouped.push((col, parts[0].span));
+                }
                 return Ok(self.col_expr(col));
             }
             Err(error) => error,

@@ -219,7 +219,11 @@ impl Binder<'_> {
         sample: Option<&ast::TableSample>,
     ) -> Result<Item, Error> {
         let is_keyword = name.name == "user" && name.span.range().len() == "user".len();
-        match (self.named_table(name, item), sample) {
+        let located = |binder: &Self, error: Error| match error.sqlstate {
+            SqlState::INVALID_RECURSION | SqlState::INSUFFICIENT_PRIVILEGE => binder.at(error, name.span),
+            _ => error,
+        };
+        match (self.named_table(name, item).map_err(|error| located(self, error)), sample) {
             // The keyword is a function, unless there is a table of that name.
             (Err(error), None) if is_keyword && error.sqlstate == SqlState::UNDEFINED_TABLE => {
                 let call = ast::Call { special: true, ..ast::Call::new(name.clone(), Vec::new()) };

@@ -43,7 +43,7 @@ impl Binder<'_> {
         if !routines.is_empty() {
             let arguments = self.arguments(call)?;
             match self.choose_routine(&call.name, routines, &arguments, false)? {
-                Some(fit) => return self.resolved(call, &fit, arguments, false).map(Callee::Routine),
+                Some(fit) => return self.resolved(call, fit, arguments, false).map(Callee::Routine),
                 None => bound = Some(arguments),
             }
         }
@@ -58,7 +58,11 @@ impl Binder<'_> {
             Some(arguments) => arguments,
             None => self.arguments(call)?,
         };
-        check_plain(call)?;
+        if let Err(error) = check_plain(call) {
+            let is_known =
+                range.is_some() || name.as_deref().is_some_and(isochrone_catalog::builtin::is_function_name);
+            return Err(if is_known { error } else { no_match(&call.name.parts.to_string(), &arguments) });
+        }
         match (name, range) {
             (Some(name), _) if call.variadic => self.spread_call(&name, arguments),
             (Some(name), _) => by_position(&name, arguments).map(|args| Callee::BuiltIn(name, args)),

@@ -341,11 +341,9 @@ impl Binder<'_> {
                 None => e.name.to_string(),
             })
             .unwrap_or_else(|| info.name.to_string());
-        Err(Error::new(
-            SqlState::GROUPING_ERROR,
-            format!(
-                "column \"{shown}\" must appear in the GROUP BY clause or be used in an aggregate function"
-            ),
-        ))
+        let rule = "must appear in the GROUP BY clause or be used in an aggregate function";
+        let error = Error::new(SqlState::GROUPING_ERROR, format!("column \"{shown}\" {rule}"));
+        let span = self.scope().ungrouped.iter().find(|(c, _)| *c == col).map(|(_, span)| *span);
+        Err(self.at(error, span.unwrap_or_default()))
     }
 }

@@ -212,6 +212,8 @@ pub(crate) struct Scope {
     /// Why aggregates are not allowed here.
     pub no_aggregates: Option<&'static str>,
     pub in_aggregate: bool,
+    /// Where columns are named that a grouping would have to keep.
+    pub ungrouped: Vec<(ColId, Span)>,
     /// Its GROUP BY has ROLLUP, CUBE or GROUPING SETS.
     pub has_grouping_sets: bool,
     /// The columns of USING that are computed from those of the two sides.
@@ -491,7 +493,10 @@ impl<'a> Binder<'a> {
 
     /// Gives an error this position, unless it has one.
     pub(crate) fn at(&self, error: Error, span: Span) -> Error {
-        span.locate(error, self.source)
+        // These are no faults of the text. PostgreSQL raises them only when the statement runs.
+        let is_late =
+            matches!(error.sqlstate, SqlState::STRING_DATA_RIGHT_TRUNCATION | SqlState::QUERY_CANCELED);
+        if is_late { error } else { span.locate(error, self.source) }
     }
 
     pub(crate) fn scope(&mut self) -> &mut Scope {

@@ -106,6 +106,16 @@ impl Fit {
         })
     }
 
+    /// Lets a polymorphic type stand for this one.
+    pub fn decide(&mut self, declared: Declared, ty: Type) {
+        if let Declared::Any(shape, common) = declared
+            && ty != Type::Unknown
+        {
+            self.elements[usize::from(common)] =
+                if shape == Shape::Array { ty.base().element() } else { Some(ty.base()) };
+        }
+    }
+
     /// What a declared type is in this call.
     pub fn concrete(&self, declared: Declared) -> Result<Type, Error> {
         match declared {

@@ -212,7 +212,10 @@ impl Binder<'_> {
     }
 
     fn values_rows(&mut self, v: &[Vec<ast::Expr>], keep_unknown: bool) -> Result<BoundQuery, Error> {
-        let mut rows = v.iter().map(|row| self.row_items(row)).collect::<Result<Vec<_>, _>>()?;
+        // Earlier releases took `table.*` for the whole row here.
+        let expands_tables = !self.is_earlier_text();
+        let mut rows =
+            v.iter().map(|row| self.row_items(row, expands_tables)).collect::<Result<Vec<_>, _>>()?;
         let width = rows.first().map_or(0, Vec::len);
         check_list(width)?;
         if rows.iter().any(|r| r.len() != width) {

@@ -112,13 +112,13 @@ impl Binder<'_> {
     pub(super) fn resolved(
         &mut self,
         written: &ast::Call,
-        fit: &Fit,
+        mut fit: Fit,
         arguments: Vec<Argument>,
         procedure: bool,
     ) -> Result<Box<Resolved>, Error> {
         check_plain(written)?;
         let names = self.catalog.names().ok_or_else(|| Error::internal("a routine without a catalog"))?;
-        let routine = &fit.routine;
+        let routine = &fit.routine.clone();
         if routine.procedure != procedure {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
@@ -129,6 +129,15 @@ impl Binder<'_> {
         self.note_routine(&written.name, routine.oid);
         self.require_usage(&written.name)?;
         self.require(|names| names.require(routine.oid, isochrone_catalog::grants::Kind::Routine, "X"));
+        // A default decides a polymorphic type that the arguments leave open.
+        for (at, parameter) in routine.parameters.iter().enumerate() {
+            if let Some(text) = &parameter.default
+                && fit.places.iter().all(|place| place.0 != at)
+                && fit.concrete(parameter.ty).is_err()
+            {
+                fit.decide(parameter.ty, self.parameter_default(routine, names, text, Type::Unknown)?.ty);
+            }
+        }
         let mut call = Call::new(routine, names, self.settings, |ty| fit.concrete(ty))?;
         call.detached = !procedure
             && (self.catalog.variables().is_some_and(|v| v.detached)
@@ -200,7 +209,7 @@ impl Binder<'_> {
         let arguments = self.arguments(f)?;
         let fit =
             self.choose_routine(&f.name, self.routines_for(f), &arguments, true)?.ok_or_else(missing)?;
-        let (call, values) = *self.resolved(f, &fit, arguments, true)?;
+        let (call, values) = *self.resolved(f, fit, arguments, true)?;
         let parameter = |e: &Expr| match &e.kind {
             Kind::Cast(inner, _) if let Kind::Param(n) = inner.kind => Some(n),
             Kind::Param(n) => Some(*n),

@@ -362,11 +362,22 @@ impl Binder<'_> {
         fields.map(Some).map_err(|error| self.at(error, e.span))
     }
 
-    /// The values of a row or of a list of VALUES, in which `*` is expanded.
-    pub(super) fn row_items(&mut self, items: &[ast::Expr]) -> Result<Vec<Expr>, Error> {
+    /// The values of a row or of a list of VALUES, in which `*` is expanded. That of a table is only with
+    /// `expands_tables`.
+    pub(super) fn row_items(
+        &mut self,
+        items: &[ast::Expr],
+        expands_tables: bool,
+    ) -> Result<Vec<Expr>, Error> {
         let mut row = Vec::with_capacity(items.len());
         for e in items {
-            match self.expanded(e)? {
+            let fields = match &e.kind {
+                ast::ExprKind::Star(parts) if !expands_tables && let Some(name) = parts.last() => {
+                    self.variable_fields(name)?
+                }
+                _ => self.expanded(e)?,
+            };
+            match fields {
                 Some(fields) => row.extend(fields.into_iter().map(|f| f.1)),
                 None => row.push(self.expr(e)?),
             }

@@ -27,17 +27,20 @@ fn alias_in<'q>(item: &'q ast::FromItem, query: &'q str) -> Option<&'q str> {
 
 /// The recursive term of a WITH query, passing on these columns of the work table behind its own.
 pub(super) fn carrying(term: &ast::Query, query: &str, columns: &[OutCol]) -> Result<ast::Query, Error> {
+    let is_hidden = term.with.iter().flat_map(|with| &with.queries).any(|cte| cte.name.value == query);
     let mut term = term.clone();
     let QueryBody::Select(select) = &mut term.body else {
         return Err(Error::syntax(
             "with a SEARCH or CYCLE clause, the right side of the UNION must be a SELECT",
         ));
     };
-    let alias = select.from.iter().find_map(|item| alias_in(item, query)).ok_or_else(|| {
-        Error::unsupported(
-            "SEARCH or CYCLE without a recursive reference at the top level of the right SELECT",
-        )
-    })?;
+    let alias = select.from.iter().find_map(|item| alias_in(item, query)).filter(|_| !is_hidden).ok_or_else(
+        || {
+            Error::unsupported(
+                "SEARCH or CYCLE without a recursive reference at the top level of the right SELECT",
+            )
+        },
+    )?;
     for column in columns {
         let expr = ExprKind::Column(vec![Ident::new(alias), Ident::new(&column.name)]).into();
         select.items.push(ast::SelectItem { expr, alias: None });

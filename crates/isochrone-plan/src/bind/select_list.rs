@@ -18,7 +18,10 @@ impl Binder<'_> {
     ) -> Result<Vec<(String, Expr)>, Error> {
         let mut items = Vec::with_capacity(list.len());
         for ast::SelectItem { expr, alias } in list {
-            if let Some(fields) = self.expanded(expr)? {
+            // Earlier releases took `(row).*` before an alias for the whole row.
+            let is_whole =
+                alias.is_some() && !matches!(expr.kind, ExprKind::Star(_)) && self.is_earlier_text();
+            if !is_whole && let Some(fields) = self.expanded(expr)? {
                 items.extend(fields);
             } else {
                 let e = self.expr(expr)?;

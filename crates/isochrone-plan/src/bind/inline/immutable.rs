@@ -13,7 +13,7 @@ use super::{NESTING_MAX, is_simple};
 use crate::bind::Binder;
 use crate::bind::formula::is_mutable;
 use crate::bind::routine::called;
-use crate::expr::Expr;
+use crate::expr::{Expr, Kind};
 use crate::rel::Rel;
 
 /// If the body is one expression that only its calls of routines can make mutable: those calls.
@@ -30,7 +30,7 @@ fn mutable_calls(call: &Call, settings: &Settings) -> Option<Vec<Arc<Call>>> {
         let (Rel::One, Some((_, e))) = (*input, exprs.pop()) else { return Ok(None) };
         let e = trial.cast_to(e, call.result, CastContext::Assignment)?;
         let varies = |e: &Expr| called(e).is_none() && (e.is_volatile_itself() || is_mutable(e));
-        if trial.settings_dependent || e.has_subquery() || e.any(&varies) {
+        if trial.settings_dependent || e.any(&|e| matches!(e.kind, Kind::Sub(_))) || e.any(&varies) {
             return Ok(None);
         }
         let mut calls = Vec::new();
