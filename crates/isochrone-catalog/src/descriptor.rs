@@ -26,7 +26,7 @@ pub use view::{SourceColumn, ViewDescriptor, ViewSource};
 /// Name of the hidden row id of tables without a primary key. The column has a DEFAULT as others have:
 /// `nextval('..')` of a sequence that the table owns.
 pub const ROW_ID: &str = "_rowid";
-/// The column id of a row id, above those of all visible columns. Before cluster version 3 it took the next one.
+/// The column id of a row id, above those of visible columns. Before cluster version 3 it took the next.
 pub const ROW_ID_COLUMN: u32 = i16::MAX as u32;
 
 /// A column. `id` is its place in row encodings and is never reused.

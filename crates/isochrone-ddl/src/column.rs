@@ -49,7 +49,8 @@ async fn fill(
     value: &Formula,
 ) -> Result<(), Error> {
     let mut next = fresh_copy(ctx, next).await?;
-    next.columns[at].missing = None;
+    // The new rows hold every value.
+    next.columns.iter_mut().for_each(|column| column.missing = None);
     let next = Arc::new(next);
     let map = |mut row: Vec<Datum>| {
         let value = row.pop().unwrap_or_default();
@@ -77,6 +78,9 @@ pub(crate) async fn add(
     if table.position_of(&def.name).is_some() {
         return ctx
             .skip_if(if_not_exists, about(SqlState::DUPLICATE_COLUMN, table, &def.name, "already exists"));
+    }
+    if def.constraints.iter().any(|constraint| constraint.attributes.not_valid) {
+        return Err(Error::syntax("the constraint of a new column cannot be NOT VALID"));
     }
     let mut parts = Parts::default();
     parts.column(def, &ctx.names())?;

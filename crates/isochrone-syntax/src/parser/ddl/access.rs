@@ -84,8 +84,8 @@ impl Parser<'_> {
 
     fn create_role(&mut self, is_user: bool) -> Result<Access> {
         let (name, mut options) = (self.new_role_name()?, self.role_options()?);
-        let is_login = |option: &RoleOption| matches!(option, RoleOption::Attribute(at, _) if ROLE_ATTRIBUTES[*at] == "login");
-        if is_user && !options.iter().any(is_login) {
+        let is_given = |word| attribute(word).is_some_and(|option| options.contains(&option));
+        if is_user && !is_given("login") && !is_given("nologin") {
             options.extend(attribute("login"));
         }
         Ok(Access::CreateRole(name, options))
