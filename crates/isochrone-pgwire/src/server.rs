@@ -259,7 +259,8 @@ async fn accepted<B: Backend>(
     match deadline.bound(negotiation).await {
         Ok((socket, head, peer)) => {
             let (reader, writer) = socket.into_inner();
-            run(io::Cursor::new(head).chain(reader), writer, shared, phase, timer, deadline, peer).await;
+            run(io::Cursor::new(head).chain(reader), writer, shared, phase, timer, deadline, peer.into())
+                .await;
         }
         Err(failure) => report(&shared.security, client, &failure),
     }
@@ -330,7 +331,7 @@ pub(crate) async fn run<R, W, B>(
     phase: watch::Receiver<Phase>,
     timer: Arc<dyn Timer>,
     mut deadline: LoginDeadline,
-    peer: Peer,
+    peer: Box<Peer>,
 ) where
     R: AsyncRead + Unpin + Send,
     W: AsyncWrite + Unpin + Send,

@@ -89,7 +89,7 @@ where
             ticket,
             timeout: Box::pin(tokio::time::sleep(Duration::from_secs(10))),
         };
-        run(reader, writer, Arc::new(shared), phase, Arc::new(TokioTimer), deadline, peer).await
+        run(reader, writer, Arc::new(shared), phase, Arc::new(TokioTimer), deadline, peer.into()).await
     };
     (task, keys, sender)
 }
