@@ -52,6 +52,9 @@ pub const GUARDS: u32 = 3;
 pub const CONCURRENCY: u32 = 3;
 /// The statistics of tables are stored, and announced to the other gateways.
 pub const STATISTICS: u32 = 3;
+/// The catalog keeps the types of sequences, the tuning clauses of columns and indexes, and privileges on
+/// built-in functions. A row id takes no column number.
+pub const DEFINITION_DETAILS: u32 = 3;
 /// One request reads many keys and ranges of a shard.
 pub const BATCHED_LOOKUPS: u32 = 3;
 /// Slots read journals, and commits wake followers. There are origins, unlogged tables and sealed secrets.

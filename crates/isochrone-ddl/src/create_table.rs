@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::limits::COLUMNS_MAX;
-use isochrone_base::version::{CATALOG, GUARDS};
+use isochrone_base::version::{CATALOG, DEFINITION_DETAILS};
 use isochrone_catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, IndexDescriptor, IndexState, ROW_ID, ROW_ID_COLUMN,
     SequenceDescriptor, TableDescriptor,
@@ -371,7 +371,7 @@ pub(crate) fn constraint_name(
 /// Adds the hidden row id and its sequence, and makes it the primary key.
 pub(crate) async fn add_row_id(ctx: &mut DdlContext<'_>, table: &mut TableDescriptor) -> Result<(), Error> {
     let name = ctx.catalog().free_name(&table.schema, &made_name(&table.name, ROW_ID, "seq"), &[]);
-    let is_apart = ctx.store().has_version(GUARDS) && table.next_column_id < ROW_ID_COLUMN;
+    let is_apart = ctx.store().has_version(DEFINITION_DETAILS) && table.next_column_id < ROW_ID_COLUMN;
     let id = if is_apart { ROW_ID_COLUMN } else { table.next_column_id };
     table.next_column_id += u32::from(!is_apart);
     let oid = store::new_oid(ctx.store()).await?;

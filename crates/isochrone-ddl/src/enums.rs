@@ -3,8 +3,7 @@
 //! A value holds its label's place in the order, which never changes: adding or renaming a label rewrites no
 //! row. Nor does it lock a table, since running statements learn of new labels (NL1).
 //!
-//! Failure: 54000 when no place is left between two labels; 0A000 for a new name while a stored definition has the old
-//! one ([`crate::dependents`]).
+//! Failure: 54000 when no place is left between two labels.
 
 use std::sync::Arc;
 

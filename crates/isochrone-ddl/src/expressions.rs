@@ -4,10 +4,11 @@
 //!   EX1  The expression of an index or a generated column gives one value for one row, in every session and
 //!        for ever.
 
+pub mod restored;
+
 use std::ops::Range;
 use std::sync::Arc;
 
-use isochrone_catalog::Names;
 use isochrone_catalog::bound::{Address, BoundText};
 use isochrone_catalog::descriptor::{Generated, IndexDescriptor, TableDescriptor};
 use isochrone_catalog::temporary::is_temporary;
@@ -21,10 +22,13 @@ use isochrone_types::{Error, SqlState, Type};
 use crate::DdlContext;
 
 impl DdlContext<'_> {
-    /// Binds SQL as the session means it.
+    /// Binds SQL as the session means it. The copies that LIKE makes are bound already.
     pub(crate) fn bind(&self, site: Site, sql: &str) -> Result<BoundText, Error> {
         self.settings.interrupt.check()?;
-        Ok(definition::bind_new(&self.query.view(self.names()), self.settings, site, sql)?.0)
+        match BoundText::decode(sql)? {
+            Some(copy) => Ok(copy),
+            None => Ok(definition::bind_new(&self.query.view(self.names()), self.settings, site, sql)?.0),
+        }
     }
 
     /// The text to store for a new expression.
@@ -42,7 +46,7 @@ impl DdlContext<'_> {
     }
 
     /// The SQL from which [`DdlContext::define`] makes a stored expression anew.
-    pub(crate) fn sql_for(&self, site: Site, stored: &str) -> Result<String, Error> {
+    fn sql_for(&self, site: Site, stored: &str) -> Result<String, Error> {
         let names = definition::qualifying(&self.names());
         definition::print(&definition::bound(&names, site, stored)?, site, &names, Purpose::Rebinding)
     }
@@ -145,7 +149,7 @@ pub(crate) fn retype(
             check.expr = ctx.define(Site::Row(&shared, Type::Bool), &sql)?;
         }
     }
-    new.indexes.iter_mut().try_for_each(|index| define_index(ctx, &shared, index, &sql))
+    new.indexes.iter_mut().try_for_each(|index| define_index(ctx, &shared, index, sql))
 }
 
 /// Binds the expressions of an index anew. `sql` gives the SQL for a stored text of a type, if it is to change.
@@ -153,7 +157,7 @@ pub(crate) fn define_index(
     ctx: &DdlContext<'_>,
     table: &Arc<TableDescriptor>,
     index: &mut IndexDescriptor,
-    sql: &dyn Fn(&str, Type) -> Result<Option<String>, Error>,
+    sql: impl Fn(&str, Type) -> Result<Option<String>, Error>,
 ) -> Result<(), Error> {
     if let Some(text) = &mut index.predicate
         && let Some(sql) = sql(text, Type::Bool)?
@@ -166,26 +170,4 @@ pub(crate) fn define_index(
         }
     }
     Ok(())
-}
-
-/// Binds the expressions of a table from a backup in the present catalog, by name. `then` is the backup's
-/// catalog, and `renamed` the same with the names that the copies of the table's sequences have.
-pub fn restore(
-    ctx: &DdlContext<'_>,
-    (old, then, renamed): (&Arc<TableDescriptor>, &Names, &Names),
-    table: &mut TableDescriptor,
-) -> Result<(), Error> {
-    let (shared, renamed) = (Arc::new(table.clone()), definition::qualifying(renamed));
-    let sql = |text: &str, ty| {
-        let text = definition::bound(then, Site::Row(old, ty), text)?;
-        definition::print(&text, Site::Row(&shared, ty), &renamed, Purpose::Rebinding)
-    };
-    let defaults = table.columns.iter_mut().filter_map(|c| Some((c.default.as_mut()?, c.ty)));
-    for (text, ty) in defaults.chain(table.checks.iter_mut().map(|check| (&mut check.expr, Type::Bool))) {
-        *text = ctx.define(Site::Row(&shared, ty), &sql(text, ty)?)?;
-    }
-    table
-        .indexes
-        .iter_mut()
-        .try_for_each(|index| define_index(ctx, &shared, index, &|text, ty| sql(text, ty).map(Some)))
 }

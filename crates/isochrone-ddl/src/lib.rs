@@ -62,7 +62,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::Timestamp;
-use isochrone_base::version::{CATALOG, GUARDS, TIME_PRECISION};
+use isochrone_base::version::{CATALOG, DEFINITION_DETAILS, TIME_PRECISION};
 use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::{
     ExtensionDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
@@ -306,7 +306,7 @@ impl DdlContext<'_> {
         if !self.store().has_version(CATALOG) {
             parameters::forget(&mut table);
         }
-        if !self.store().has_version(GUARDS) {
+        if !self.store().has_version(DEFINITION_DETAILS) {
             tuning::forget(&mut table);
         }
         if codec::has_records(&table) {
@@ -332,7 +332,7 @@ impl DdlContext<'_> {
 
     /// Writes a sequence's descriptor (DDL2).
     pub fn put_sequence(&mut self, mut sequence: SequenceDescriptor) -> Result<(), Error> {
-        if !self.store().has_version(GUARDS) {
+        if !self.store().has_version(DEFINITION_DETAILS) {
             (sequence.ty, sequence.is_unlogged) = (sequence.implied_type(), false);
         }
         sequence.is_unlogged &= !is_temporary(&sequence.schema);

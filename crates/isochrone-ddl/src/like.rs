@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
+use isochrone_catalog::bound::{Address, Binding, OWN_TABLE};
 use isochrone_catalog::descriptor::{
     ColumnDescriptor, ColumnTuning, Generated, IndexDescriptor, IndexState, TableDescriptor,
 };
 use isochrone_catalog::grants::Kind;
-use isochrone_plan::definition::Site;
+use isochrone_plan::definition::{Site, bound};
 use isochrone_syntax::ast::LikeOption;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, Type};
@@ -37,9 +38,18 @@ impl Like {
             .is_some_and(|(_, included)| *included)
     }
 
-    /// The SQL of one of the source's expressions.
-    fn sql(&self, ctx: &DdlContext<'_>, stored: &str, ty: Type) -> Result<String, Error> {
-        ctx.sql_for(Site::Row(&self.source, ty), stored)
+    /// One of the source's expressions, for a table that has so many columns in front of the source's.
+    fn copy(&self, ctx: &DdlContext<'_>, stored: &str, ty: Type, before: usize) -> Result<String, Error> {
+        let mut text = bound(&ctx.names(), Site::Row(&self.source, ty), stored)?;
+        for binding in text.bindings.values_mut() {
+            let Binding::Column(Address { oid: OWN_TABLE, column }) = binding else { continue };
+            let at = self.source.columns.iter().filter(|c| !c.hidden).position(|c| c.id == *column);
+            *column = (before
+                + 1
+                + at.ok_or_else(|| Error::unsupported("LIKE for an expression over the whole row"))?)
+                as u32;
+        }
+        Ok(text.encode())
     }
 
     fn comment(&self, comment: &Option<String>) -> Option<String> {
@@ -54,6 +64,7 @@ impl Like {
 
     /// Adds columns and constraints.
     pub fn add_parts(&self, ctx: &DdlContext<'_>, parts: &mut Parts) -> Result<(), Error> {
+        let before = parts.columns.len();
         for old in self.source.columns.iter().filter(|c| !c.hidden) {
             if parts.columns.iter().any(|c| c.name == old.name) {
                 return Err(duplicate_column(&old.name));
@@ -88,11 +99,11 @@ impl Like {
                 parts.sequences.push((old.name.clone(), options));
             }
             let default = new.default.filter(|_| !old.is_identity());
-            new.default = default.map(|text| self.sql(ctx, &text, old.ty)).transpose()?;
+            new.default = default.map(|text| self.copy(ctx, &text, old.ty, before)).transpose()?;
             parts.columns.push(new);
         }
         for check in self.source.checks.iter().filter(|_| self.includes(LikeOption::Constraints)) {
-            parts.checks.push((Some(check.name.clone()), self.sql(ctx, &check.expr, Type::Bool)?));
+            parts.checks.push((Some(check.name.clone()), self.copy(ctx, &check.expr, Type::Bool, before)?));
         }
         parts.keys.extend(self.indexes().filter(|i| i.constraint).map(|i| WantedKey::of(&self.source, i)));
         check_columns(parts.columns.len())
@@ -114,7 +125,10 @@ impl Like {
                     *id = index_keys::column(&table, &column.name)?.0;
                 }
             }
-            expressions::define_index(ctx, &table, &mut new, &|text, ty| self.sql(ctx, text, ty).map(Some))?;
+            let before = self.source.columns.first().and_then(|c| table.position_of(&c.name)).unwrap_or(0);
+            expressions::define_index(ctx, &table, &mut new, |text, ty| {
+                self.copy(ctx, text, ty, before).map(Some)
+            })?;
             new.name = index_keys::made_index_name(ctx, &table, &new)?;
             index::add(ctx, &table, new).await?;
         }

@@ -84,18 +84,14 @@ impl TableCopy {
         table.replication.listings.clear();
         table.row_security.policies.clear();
 
-        let mut renamed = then.snapshot.edit();
+        let mut copies = std::collections::BTreeMap::new();
         for sequence in Vec::from_iter(then.snapshot.sequences()) {
             let Some(column) = sequence.owned_by.filter(|by| by.0 == old.oid).and_then(|by| old.column(by.1))
             else {
                 continue;
             };
             let name = ctx.catalog().free_name(&schema, &made_name(&name, &column.name, "seq"), &[]);
-            renamed.put_sequence(SequenceDescriptor {
-                schema: schema.clone(),
-                name: name.clone(),
-                ..**sequence
-            });
+            copies.insert(sequence.oid, sequence.counter);
             let (oid, owned_by) = (sequence.counter, Some((table.oid, column.id)));
             ctx.put_sequence(SequenceDescriptor {
                 oid,
@@ -107,12 +103,7 @@ impl TableCopy {
         }
         ctx.catalog().check_free(&schema, &name)?;
         table.name = name;
-        // This fails if a function or a sequence is gone.
-        expressions::restore(
-            ctx,
-            (&old, then, &Names { snapshot: Arc::new(renamed), ..then.clone() }),
-            &mut table,
-        )?;
+        expressions::restored::rebind((&old, then), (&mut table, &ctx.names()), &copies)?;
         let mut taken = vec![table.name.clone()];
         for index in std::iter::once(&table.primary).chain(&table.indexes) {
             let name = match index.id {

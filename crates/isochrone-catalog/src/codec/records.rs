@@ -20,7 +20,7 @@ const KEY_COLLATION: u8 = 6;
 const PARAMETERS: u8 = 7;
 const INDEX_PARAMETERS: u8 = 8;
 const PARTITIONS: u8 = 9;
-/// Since cluster version [`isochrone_base::version::GUARDS`], as the next.
+/// Since cluster version [`isochrone_base::version::DEFINITION_DETAILS`], as the next.
 const COLUMN_TUNING: u8 = 10;
 const INDEX_TUNING: u8 = 11;
 const REPLICATION: u8 = super::replication::PUBLICATION;

@@ -4,7 +4,7 @@
 //!   AC3  Calls of built-in functions check no privilege. So a grant on one is stored only where it cannot
 //!        change who may call it. Any other is 0A000.
 
-use isochrone_base::version::GUARDS;
+use isochrone_base::version::DEFINITION_DETAILS;
 use isochrone_catalog::builtin;
 use isochrone_catalog::registry::FIRST_VIEW_OID;
 use isochrone_catalog::roles::PUBLIC;
@@ -56,7 +56,7 @@ pub(super) fn check_grant(
     if !grant.revoke && RESTRICTED.iter().any(|start| name.starts_with(start)) {
         return Err(Error::unsupported(format!("granting {name}, which needs a superuser,")));
     }
-    match ctx.store().has_version(GUARDS) {
+    match ctx.store().has_version(DEFINITION_DETAILS) {
         true => Ok(()),
         false => Err(awaits_upgrade("a privilege on a built-in function")),
     }

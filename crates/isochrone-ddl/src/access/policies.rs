@@ -1,9 +1,6 @@
 //! CREATE, ALTER and DROP POLICY.
 //!
-//! Invariant
-//!   AC2  What a policy uses is there, with the type that it had. To drop it is 2BP01; with CASCADE the policy goes too.
-//!
-//! Missing (0A000): another name for a column of its own table that a policy uses, or for the table where the policy names it.
+//! [`crate::dependents`] keeps what a policy uses from being dropped.
 
 use std::sync::Arc;
 

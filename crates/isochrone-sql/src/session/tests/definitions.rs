@@ -16,7 +16,7 @@ pub(super) async fn replay(file: &str, level: &str) {
         let (sql, want) = (lines.next().unwrap(), lines.collect::<Vec<_>>());
         let out = c.run(sql).await;
         let mut got: Vec<&str> = out.lines().skip_while(|l| !l.starts_with("columns: ")).skip(1).collect();
-        got.retain(|l| !l.starts_with("NOTICE "));
+        got.retain(|l| !l.starts_with("NOTICE ") && *l != "(InBlock)");
         got.pop();
         if let Some(error) = out.lines().find(|l| l.starts_with("ERROR")) {
             got = vec![&error[..11]];

@@ -111,7 +111,7 @@ const SHAPES: &[Shape] = &[
     shape("with in with", "", "with c as (", "select 1 as x", ") select * from c", ""),
     slow(shape("joins in brackets", "select count(*) from ", "(j a{} join ", "j", " on true)", "")),
     slow(shape("joins without brackets", "select count(*) from j ", "join j a{} ", "", "on true ", "")),
-    refused("0A000", shape("explain", "explain ", "explain ", "select 1", "", "")),
+    refused("42601", shape("explain", "explain ", "explain ", "select 1", "", "")),
     slow(shape("explain of subqueries", "explain select ", "(select ", "1", ")", "")),
     refused("42601", shape("if", "", "if true then ", "select 1", "; end if", "")),
     slow(shape("lateral subqueries", "select 1 ", "from abs(1) a, lateral (select a as b ", "", ") q", "")),

@@ -95,8 +95,8 @@ async fn a_definition_of_format_2_cannot_be_taken_over() {
     for (sql, answer) in [
         ("set role caller; alter function early.old rename to label", "42501"),
         ("set role caller; alter function early.old rename to unused", "(0) (0)"),
-        // A view has the name in a literal of type regclass[], which cannot follow a rename.
-        ("alter table config rename to was", "0A000"),
+        // A view has the name in a literal of type regclass[].
+        ("alter table config rename to was; select pg_get_viewdef('shown') ~ '[{]was[}]'", "(0) t (1)"),
         ("drop table journal; set role caller; create table journal (v text)", "42501"),
         ("set role caller; create table early.journal (v text); reset role; drop table journal", "2BP01"),
         ("drop table guarded; alter type mood rename value 'hidden' to 'shut'", "0A000"),
@@ -104,11 +104,10 @@ async fn a_definition_of_format_2_cannot_be_taken_over() {
             "create function early.old(int8, int8) returns text return 'stored';
             set role caller; create function early.old(a int, b int, c int) returns text return 'caller';
             reset role; create table t (v text default early.old(1, 2)); set role caller;
-            create or replace function early.old(a int, b int, c int = 0) returns text return 'caller'",
-            "42501",
+            create or replace function early.old(a int, b int, c int = 0) returns text return 'caller';
+            reset role; insert into t default values returning v",
+            "(0) (0) (0) (0) (0) (0) (0) (0) stored (1)",
         ),
-        // The table was moved away from the type that its check names.
-        ("create domain early.near as int; insert into later.moved values (1)", "42P17"),
         // As after the restore of a dump, the table is younger than the routine and has another owner.
         (
             "drop table journal; create table journal (v text); alter table journal owner to caller;
@@ -128,13 +127,26 @@ async fn a_definition_of_format_2_cannot_be_taken_over() {
     ] {
         assert_eq!(trial(&client, sql).await, answer, "{sql}");
     }
+    // The table was moved away from the type that its check names. That is ambiguous until it is migrated.
+    let answer =
+        trial(&client, "create domain early.near as int check (false); insert into later.moved values (1)")
+            .await;
+    assert!(["42P17", "(0) (1)"].contains(&&*answer), "{answer}");
 }
 
 #[tokio::test]
-async fn a_label_that_a_definition_names_keeps_its_name() {
+async fn a_definition_follows_the_label_that_it_names() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path());
     let client = server.connect().await;
+    const PRINTED: &str = "select concat(qual, with_check) from pg_policies
+        union all select pg_get_viewdef(oid) from pg_class where relname = 'v'
+        union all select pg_get_functiondef(oid) from pg_proc where proname = 'g'
+        union all select pg_get_triggerdef(oid) from pg_trigger
+        union all select pg_get_indexdef(indexrelid) from pg_index
+        union all select typdefault from pg_type
+        union all select pg_get_expr(adbin, adrelid) from pg_attrdef
+        union all select pg_get_constraintdef(oid) from pg_constraint";
     let setup = "create type e as enum ('open', 'other'); create table t (e e); create table u (k int);
         create function f() returns e language sql as 'select null::e';
         create function fired() returns trigger language plpgsql as 'begin return new; end'";
@@ -154,10 +166,11 @@ async fn a_label_that_a_definition_names_keeps_its_name() {
         "alter table t alter e set default 'open'",
         "alter table u add check (f() = 'open')",
     ] {
-        for (label, answer) in [("open", "0A000"), ("other", "(0) (0)")] {
-            let sql = format!("{definition}; alter type e rename value '{label}' to 'new'");
-            assert_eq!(trial(&client, &sql).await, answer, "{sql}");
-        }
+        let sql = format!(
+            "{definition}; alter type e rename value 'open' to 'ajar'; alter type e add value 'open';
+            select bool_or(d ~ 'ajar'), bool_or(d ~ 'open') from ({PRINTED}) printed (d)"
+        );
+        assert_eq!(trial(&client, &sql).await, "(0) (0) (0) t|f (1)", "{definition}");
     }
 }
 

@@ -70,14 +70,17 @@ async fn texts_that_expand_are_refused() {
     let server = Server::start_with(dir.path(), &["--memory", "256MB"]);
     let client = server.connect().await;
     client.batch_execute("CREATE TABLE t (a int); INSERT INTO t VALUES (1)").await.unwrap();
-    for form in ["position(@)", "nullif(@, 1)", "(@ BETWEEN 1 AND 2)::int", "((@, 1) < (1, 2))::int"] {
+    // A parser that backtracks would take exponential time to refuse this.
+    assert_eq!(end(&client, &format!("SELECT {} FROM t", nested("position(@)", 40, "a"))).await, "42601");
+    for form in ["nullif(@, 1)", "(@ BETWEEN 1 AND 2)::int", "((@, 1) < (1, 2))::int"] {
         let expression = nested(form, 40, "a");
         assert_eq!(end(&client, &format!("SELECT {expression} FROM t")).await, "54001", "{form}");
         let check = format!("CREATE TABLE u (a int CHECK ({expression} > 0))");
         assert_eq!(end(&client, &check).await, "54001", "{form}");
     }
+    // Blanks take no memory beside the text.
+    assert_eq!(end(&client, &format!("SELECT 1{}+ 1", " ".repeat(15_000_000))).await, "done");
     for sql in [
-        format!("SELECT 1{}+ 1", " ".repeat(15_000_000)),
         format!("SELECT /* ' */ 1 IN (1{})", ",1".repeat(4_000_000)),
         format!("SELECT 1{}", ", repeat('x', 900000)".repeat(1_500)),
         format!("SELECT ARRAY[x{}] FROM (SELECT repeat('x', a * 20000000) x FROM t) q", ", x".repeat(50)),
