@@ -3,7 +3,7 @@
 //! The lexer neither allocates nor fails, so it also serves those who only look over a text. What cannot be
 //! read becomes a token of the kind [`Kind::Invalid`], which the parser reports when it gets there.
 //!
-//! Beyond PostgreSQL 15, digits may be grouped by underscores, and `2^-1` needs no blank.
+//! Beyond PostgreSQL 15, digits may be grouped by underscores, and `a!=-1` and `a=~b` need no blank.
 
 mod quoted;
 
@@ -126,13 +126,26 @@ fn is_in_word(b: u8) -> bool {
 }
 
 /// Whether the SQL standard has operators with this character.
-fn is_standard_operator(b: u8) -> bool {
+pub(crate) fn is_standard_operator(b: u8) -> bool {
     matches!(b, b'+' | b'-' | b'*' | b'/' | b'<' | b'>' | b'=')
 }
 
 fn is_operator(b: u8) -> bool {
     is_standard_operator(b)
         || matches!(b, b'~' | b'!' | b'@' | b'#' | b'%' | b'^' | b'&' | b'|' | b'`' | b'?')
+}
+
+/// The length of the operator at the start of the text, if a prefix operator follows it without a blank.
+/// PostgreSQL would read one operator that it does not have, but earlier releases read two.
+fn before_prefix_operator(text: &[u8]) -> Option<usize> {
+    match text {
+        [b'^', b'@', ..] | [b'@', b'@' | b'-', ..] => None,
+        [b'=' | b'+' | b'*' | b'/' | b'^' | b'@', b'+' | b'-' | b'~' | b'@' | b'|', ..] => Some(1),
+        [_, _, b'+' | b'-' | b'~' | b'@' | b'|', ..] => {
+            matches!(&text[..2], b"!=" | b"==" | b"=>" | b"@>").then_some(2)
+        }
+        _ => None,
+    }
 }
 
 impl<'a> Lexer<'a> {
@@ -233,6 +246,11 @@ impl<'a> Lexer<'a> {
     /// character that the standard's operators lack.
     fn operator(&mut self) -> Kind {
         let start = self.at;
+        let rest = &self.text.as_bytes()[start..];
+        if let Some(length) = before_prefix_operator(rest) {
+            return self
+                .take(length, if rest.starts_with(b"=>") { Kind::Punctuation } else { Kind::Operator });
+        }
         self.at += 1;
         while start >= self.signs_end && is_operator(self.peek(0)) && !matches!(&self.pair(), b"--" | b"/*") {
             self.at += 1;
@@ -241,7 +259,7 @@ impl<'a> Lexer<'a> {
             return Kind::Operator;
         }
         let head = self.text[start..self.at].trim_end_matches(['+', '-']);
-        if head == "^" || head.bytes().all(is_standard_operator) {
+        if head.bytes().all(is_standard_operator) {
             (self.signs_end, self.at) = (self.at, start + head.len().max(1));
         }
         if head == "=>" { Kind::Punctuation } else { Kind::Operator }

@@ -16,6 +16,7 @@ mod cursor;
 mod ddl;
 mod depth;
 mod dml;
+mod earlier;
 mod expr;
 mod from;
 mod names;

@@ -24,6 +24,10 @@ use crate::session::statement_bytes;
 /// Most statements inside each other.
 const NESTING_MAX: usize = 500;
 
+/// The signs of an assignment. Earlier releases took a blank inside `:=`, `..`, `<<` and `>>`.
+const ASSIGNMENTS: [&str; 3] = [":=", "=", ": ="];
+const RANGE_SIGNS: [&str; 2] = ["..", ". ."];
+
 /// The arguments of a trigger's function, after NEW and OLD.
 const TRIGGER_VARIABLES: [(&str, Type); 10] = [
     ("tg_name", Type::Name),
@@ -258,11 +262,11 @@ impl Compiler<'_> {
     }
 
     fn label(&mut self) -> Result<String, Error> {
-        if !self.t.eat("<<") {
+        if self.t.eat_any(&["<<", "< <"]).is_none() {
             return Ok(String::new());
         }
         let label = self.name()?;
-        self.t.expect(">>").map(|()| label)
+        self.t.expect_any(&[">>", "> >"]).map(|_| label)
     }
 
     /// After the END of the innermost block or loop.
@@ -326,7 +330,7 @@ impl Compiler<'_> {
             self.t.seek(self.t.index() + tokens + 2);
             return Ok(self.program.slots[slot].ty);
         }
-        let bytes = self.until(&[",", "not", "default", ":=", "=", "collate"])?;
+        let bytes = self.until(&[",", "not", "default", ":=", "=", ":", "collate"])?;
         let (text, shifted) = (&self.t.text()[bytes.clone()], |e| self.shifted(e, bytes.start));
         if let Ok(table) =
             parse_with(text, |p| p.object_name().and_then(|name| p.expect("% rowtype").map(|()| name)))
@@ -369,7 +373,8 @@ impl Compiler<'_> {
             }
         }
         let not_null = self.t.eat("not null");
-        let value = self.t.eat_any(&["default", ":=", "="]).map(|_| self.expression(&[])).transpose()?;
+        let has_value = self.t.eat("default") || self.t.eat_any(&ASSIGNMENTS).is_some();
+        let value = has_value.then(|| self.expression(&[])).transpose()?;
         if not_null && value.is_none() {
             return Err(Error::new(
                 SqlState::NULL_VALUE_NOT_ALLOWED,
@@ -410,10 +415,11 @@ impl Compiler<'_> {
             return Err(self.t.unexpected());
         }
         if self.t.is_at(1, ":=")
-            || [".", "[", "="].iter().any(|sign| self.t.is_at(1, sign)) && self.peek_variable().is_some()
+            || [".", "[", "=", ": ="].iter().any(|sign| self.t.is_at(1, sign))
+                && self.peek_variable().is_some()
         {
             let target = self.target()?;
-            self.t.expect_any(&[":=", "="])?;
+            self.t.expect_any(&ASSIGNMENTS)?;
             let value = self.expression(&[])?;
             self.emit(Op::Assign(target, Some(value)));
             return Ok(());
@@ -525,14 +531,14 @@ impl Compiler<'_> {
             return self.bound_cursor(slot).map(Source::Rows);
         }
         let start = self.t.index();
-        self.until(&["..", "loop"])?;
-        let is_range = self.t.is("..");
+        self.until(&["..", ". .", "loop"])?;
+        let is_range = self.t.is_any(&RANGE_SIGNS);
         self.t.seek(start);
         if !is_range {
             return self.query(&["loop"]).map(Source::Rows);
         }
-        let (reverse, from) = (self.t.eat("reverse"), self.expression(&[".."])?);
-        self.t.expect("..")?;
+        let (reverse, from) = (self.t.eat("reverse"), self.expression(&RANGE_SIGNS)?);
+        self.t.expect_any(&RANGE_SIGNS)?;
         Ok(Source::Range {
             reverse,
             from,

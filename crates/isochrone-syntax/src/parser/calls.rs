@@ -1,11 +1,11 @@
 //! Calls of functions, with their windows, and the functions that have a syntax of their own.
 
 use super::{Parser, Result};
-use crate::Span;
 use crate::ast::{Argument, Call, Expr, ExprKind, Frame, FrameBound, Literal, ObjectName, Over, Window};
 use crate::lexer::Kind;
 use crate::name::Name;
 use crate::spellings::{EXCLUSIONS, FRAME_UNITS, TRIM_SIDES};
+use crate::{Span, builder};
 
 /// How earlier releases stored VARIADIC.
 const STORED_VARIADIC: &str = "\"\u{1}variadic\" =>";
@@ -26,7 +26,8 @@ impl Parser<'_> {
     /// The arguments of a call of this name, and the clauses after them.
     pub(super) fn call(&mut self, name: ObjectName) -> Result<Box<Call>> {
         let mut call = self.application(name)?;
-        if self.keyword_at(0).is_none() || self.is_lenient() && matches!(self.key_at(1), "," | "from" | "") {
+        let is_alias = self.is_lenient() && self.key() != "over" && self.ends_select_item(1);
+        if self.keyword_at(0).is_none() || is_alias {
             return Ok(call);
         }
         let span = self.peek().span();
@@ -56,7 +57,11 @@ impl Parser<'_> {
     pub(super) fn application(&mut self, name: ObjectName) -> Result<Box<Call>> {
         let mut call = Box::new(Call::new(name, Vec::new()));
         self.bracketed(|p| {
-            call.star = p.eat("*") || p.is_lenient() && p.eat("all *");
+            call.star = p.eat("*") || p.eat_lenient("all *");
+            if call.star && p.eat_lenient("order by") {
+                // Without arguments there is nothing to order.
+                p.list(Self::sort_key)?;
+            }
             if call.star || p.key() == ")" {
                 return Ok(());
             }
@@ -77,7 +82,8 @@ impl Parser<'_> {
 
     fn argument(&mut self) -> Result<Argument> {
         let mut name = None;
-        if matches!(self.key_at(1), "=>" | ":=") && self.category_at(0).is_some() {
+        let is_named = matches!(self.key_at(1), "=>" | ":=") || self.is_lenient() && self.key_at(1) == ":";
+        if is_named && self.category_at(0).is_some() {
             name = Some(self.function_ident()?);
             self.advance();
         }
@@ -116,13 +122,20 @@ impl Parser<'_> {
             | "current_user" | "current_role" | "session_user" | "user" | "current_catalog"
             | "current_schema" => {
                 self.advance();
-                let _ = self.is_lenient() && self.eat("( )");
+                self.eat_lenient("( )");
                 return Ok(Some(special(word, span, Vec::new())));
             }
             "collation" if self.eat("collation for") => {
                 return Ok(Some(special("pg_collation_for", span, vec![self.bracketed(Self::expr)?])));
             }
             _ if !is_called && (word != "cast" || self.is_lenient()) => return Ok(None),
+            // A user's function may have one of these names.
+            "extract" | "position" | "treat" | "normalize"
+                if self.is_lenient()
+                    && self.is_called_without(&["from", "in", "as", "nfc", "nfd", "nfkc", "nfkd"]) =>
+            {
+                return Ok(None);
+            }
             "coalesce" | "greatest" | "least" | "grouping" => |p| p.list(Self::expr),
             "nullif" => |p| Ok(vec![p.expr()?, p.expr_after(",")?]),
             "extract" if self.key_at(2) == "from" => |p| Err(p.unexpected()),
@@ -163,9 +176,6 @@ impl Parser<'_> {
 
     fn position_arguments(&mut self) -> Result<Vec<Expr>> {
         let first = self.restricted_expr()?;
-        if self.is_lenient() && self.eat(",") {
-            return Ok(vec![first, self.expr()?]);
-        }
         self.expect("in")?;
         Ok(vec![self.restricted_expr()?, first])
     }
@@ -177,11 +187,7 @@ impl Parser<'_> {
 
     fn normalize_arguments(&mut self) -> Result<Vec<Expr>> {
         let mut args = vec![self.expr()?];
-        args.extend(self.after(",", |p| match p.normal_form() {
-            Some(form) => Ok(form),
-            None if p.is_lenient() => p.expr(),
-            None => Err(p.unexpected()),
-        })?);
+        args.extend(self.after(",", |p| p.normal_form().ok_or_else(|| p.unexpected()))?);
         Ok(args)
     }
 
@@ -254,7 +260,13 @@ impl Parser<'_> {
             return Ok(FrameBound::CurrentRow);
         }
         let is_unbounded = matches!(self.key_at(1), "preceding" | "following") && self.eat("unbounded");
-        let offset = if is_unbounded { None } else { Some(self.expr()?) };
+        let mut offset = if is_unbounded { None } else { Some(self.expr()?) };
+        if self.is_lenient()
+            && let ty = self.interval_type()?
+            && ty.fields.is_some()
+        {
+            offset = offset.map(|text| builder::cast(text, ty));
+        }
         Ok(match self.expect_any(&["preceding", "following"])? {
             "preceding" => FrameBound::Preceding(offset),
             _ => FrameBound::Following(offset),

@@ -3,6 +3,9 @@
 //! A pattern is a run of words and signs with one blank between them, such as `if not exists`
 //! or `( * )`. It matches in any case, and never matches what is quoted.
 
+use std::cell::{Cell, OnceCell};
+use std::collections::BTreeSet;
+
 use isochrone_types::Error;
 
 use super::Result;
@@ -24,6 +27,10 @@ pub struct Parser<'a> {
     /// The next query begins with its select list.
     pub(super) implies_select: bool,
     pub(super) stack: StackUse,
+    /// The indexes at which [`Parser::is_bracketed_query`] last began and ended. They keep it linear.
+    pub(super) bracket_run: Cell<(usize, usize)>,
+    /// The keywords that stand before a dot somewhere in the text.
+    qualifiers: OnceCell<BTreeSet<&'static str>>,
 }
 
 struct Entry<'a> {
@@ -58,7 +65,17 @@ impl<'a> Parser<'a> {
             tokens.push(Entry { token, keyword, partner: u32::MAX / 2 });
         }
         let stack = StackUse { above: 0, peak: 0, limit: SHALLOW_BYTES };
-        Parser { text, tokens, at: 0, mismatch: 0, is_lenient: false, implies_select: false, stack }
+        Parser {
+            text,
+            tokens,
+            at: 0,
+            mismatch: 0,
+            is_lenient: false,
+            implies_select: false,
+            stack,
+            bracket_run: Cell::default(),
+            qualifiers: OnceCell::new(),
+        }
     }
 
     pub(super) fn restart(&mut self, depth: Depth, is_lenient: bool) {
@@ -132,6 +149,13 @@ impl<'a> Parser<'a> {
     /// Given how far ahead an opening bracket is, how far ahead the token after its closing bracket is.
     pub fn after_brackets(&self, ahead: usize) -> usize {
         self.entry(self.at + ahead).partner as usize + 1 - self.at
+    }
+
+    /// Whether the keyword stands before a dot somewhere in the text.
+    pub(super) fn is_qualifier(&self, keyword: &str) -> bool {
+        let pairs = self.tokens.windows(2).filter(|pair| pair[1].token.text == ".");
+        let words = pairs.filter_map(|pair| Some(pair[0].keyword?.word));
+        self.qualifiers.get_or_init(|| words.collect()).contains(keyword)
     }
 
     /// Takes the next token.

@@ -183,7 +183,9 @@ impl Parser<'_> {
         if kind.is_relation() {
             return Ok(Ddl::AlterRelation(self.alter_relation(kind)?).into());
         }
-        let _ = self.is_lenient() && kind == ObjectKind::Schema && self.eat("if exists");
+        let _ = self.is_lenient()
+            && matches!(kind, ObjectKind::Schema | ObjectKind::Type)
+            && self.eat("if exists");
         let object = self.object(kind)?;
         if let Some(change) = self.object_change(kind)? {
             return Ok(Ddl::AlterObject(object, change).into());

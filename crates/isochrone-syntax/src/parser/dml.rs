@@ -46,8 +46,13 @@ impl Parser<'_> {
 
     fn insert(&mut self, with: Option<With>) -> Result<Box<Insert>> {
         self.verb_into()?;
+        let begins_rows =
+            |key| matches!(key, "(" | "values" | "overriding" | "default" | "select" | "table" | "with");
+        if self.is_lenient() && !begins_rows(self.key_at(1)) {
+            self.eat_any(&["table", "only"]);
+        }
         let relation = Relation { name: self.object_name()?, only: false };
-        let has_alias = self.key() == "as" || self.is_lenient() && self.keyword_at(0).is_none();
+        let has_alias = self.key() == "as" || self.is_lenient() && !begins_rows(self.key());
         let target = Target { relation, alias: if has_alias { self.alias()? } else { None } };
         let columns = self.insert_columns()?;
         let overriding = self.choose(&OVERRIDINGS);
@@ -73,7 +78,7 @@ impl Parser<'_> {
             let keys = self.bracketed_list(Self::index_key)?;
             Some(ConflictTarget::Index { keys, predicate: self.after("where", Self::expr)? })
         } else {
-            self.after("on constraint", Self::ident)?.map(ConflictTarget::Constraint)
+            self.after("on constraint", Self::unqualified)?.map(ConflictTarget::Constraint)
         };
         let action = match self.expect_any(&["do nothing", "do update"])? {
             "do nothing" => ConflictAction::Nothing,
@@ -87,7 +92,9 @@ impl Parser<'_> {
 
     /// A key of an index: a column, a call, or an expression in brackets, with its options.
     pub fn index_key(&mut self) -> Result<IndexKey> {
-        let mut expr = if self.is_lenient() {
+        let mut expr = if self.is_any(&["nulls first", "nulls last"]) {
+            return Err(self.unexpected());
+        } else if self.is_lenient() {
             self.expr()?
         } else if self.key() == "(" {
             self.bracketed(Self::expr)?
@@ -120,13 +127,9 @@ impl Parser<'_> {
     }
 
     fn target(&mut self) -> Result<Target> {
-        if self.is_never_a_name() {
-            return Err(self.unexpected());
-        }
-        Ok(Target {
-            relation: self.relation()?,
-            alias: if self.key() == "set" { None } else { self.alias()? },
-        })
+        let relation = self.relation()?;
+        let alias = if self.key() == "set" { None } else { self.alias()? };
+        self.table_hints().map(|()| Target { relation, alias })
     }
 
     /// The WHERE of an UPDATE or a DELETE.
@@ -178,7 +181,6 @@ impl Parser<'_> {
     fn merge_clause(&mut self) -> Result<MergeClause> {
         crate::compile::build(2);
         let matched = self.expect_choice(&[("when matched", true), ("when not matched", false)])?;
-        let _ = !matched && self.is_lenient() && self.eat("by target");
         let condition = self.after("and", Self::expr)?;
         self.expect("then")?;
         let verbs: &[_] =
@@ -191,7 +193,7 @@ impl Parser<'_> {
                 let mut values = Vec::new();
                 if !(columns.is_empty() && overriding.is_none() && self.eat("default values")) {
                     self.expect("values")?;
-                    values = self.bracketed_list(Self::expr)?;
+                    values = self.values_row()?;
                 }
                 MergeAction::Insert { columns, overriding, values }
             }

@@ -7,7 +7,7 @@ use super::calls::special;
 use super::depth::{LEVEL_BYTES, OPERATOR_BYTES, POSTFIX_BYTES};
 use super::{Parser, Result};
 use crate::ast::{Expr, ExprKind, IsTest, LikeKind, Literal, Operator, Precedence};
-use crate::lexer::Kind;
+use crate::lexer::{Kind, is_standard_operator};
 use crate::spellings::IS_TESTS;
 
 /// Where an expression stands. That decides which words can go on with it.
@@ -37,6 +37,10 @@ impl Parser<'_> {
 
     /// The expression after DEFAULT, which constraints may follow. It prints as [`crate::print::Restricted`].
     pub fn default_expr(&mut self) -> Result<Expr> {
+        // In `DEFAULT NOT NULL` the value was left out.
+        if self.is("not null") {
+            return Err(self.unexpected());
+        }
         let place = if self.is_lenient() { Place::LenientDefault } else { Place::Restricted };
         self.expr_above(Precedence::Lowest, place)
     }
@@ -90,9 +94,9 @@ impl Parser<'_> {
             Kind::Operator => matches!(Precedence::of(self.key()), Precedence::Sum | Precedence::Other),
             _ => self.key() == "operator" && self.key_at(1) == "(",
         };
-        let kind = if is_operator {
-            let level = if matches!(self.key(), "+" | "-") { Precedence::Sign } else { Precedence::Other };
-            let op = self.operator()?;
+        let level = if matches!(self.key(), "+" | "-") { Precedence::Sign } else { Precedence::Other };
+        let op = if is_operator { Some(self.operator()?) } else { self.undivided_operator() };
+        let kind = if let Some(op) = op {
             let operand = self.nested(LEVEL_BYTES, |p| p.right_operand(level, place))?;
             match &operand.kind {
                 ExprKind::Literal(Literal::Number(n)) if op.symbol == "-" && op.schema.is_none() => {
@@ -110,12 +114,27 @@ impl Parser<'_> {
         Ok(Expr { kind, span: self.span_from(start) })
     }
 
+    /// The lexer divides `!=-` and its like. Without a left operand that is one operator, as in PostgreSQL.
+    fn undivided_operator(&mut self) -> Option<Operator> {
+        let (start, first, second) = (self.index(), self.peek(), self.peek_at(1));
+        if first.kind != Kind::Operator
+            || second.kind != Kind::Operator
+            || first.span().end != second.start
+            || first.text.bytes().chain(second.text.bytes()).all(is_standard_operator)
+        {
+            return None;
+        }
+        self.seek(start + 2);
+        Some(Operator { span: self.span_from(start), ..Operator::new(self.source_from(start)) })
+    }
+
     /// An operator's symbol, or `OPERATOR(schema.symbol)`.
     pub fn operator(&mut self) -> Result<Operator> {
         let start = self.index();
         let is_spelled_out = self.eat("operator (");
         let mut schema = None;
-        if is_spelled_out && self.is_ident() {
+        // A database may stand before the schema. All databases have the same operators.
+        while is_spelled_out && self.is_ident() && self.index() <= start + 4 {
             schema = Some(self.ident()?.value);
             self.expect(".")?;
         }
@@ -154,7 +173,7 @@ impl Parser<'_> {
             ("collate", _) if place != Place::LenientDefault => Precedence::Collate,
             _ => return None,
         };
-        let is_label = place == Place::SelectItem && (self.key_at(1) == "," || self.ends_select_list(1));
+        let is_label = place == Place::SelectItem && self.ends_select_item(1);
         (!is_label).then_some(level)
     }
 

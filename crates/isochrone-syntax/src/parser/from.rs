@@ -3,7 +3,8 @@
 use super::depth::TABLE_BYTES;
 use super::{Parser, Result};
 use crate::ast::{
-    Expr, FromItem, Ident, Join, JoinCondition, JoinKind, Relation, Source, TableFunction, TableSample,
+    Expr, FromItem, Ident, Join, JoinCondition, JoinKind, ObjectName, Relation, Source, TableFunction,
+    TableSample,
 };
 use crate::compile;
 use crate::spellings::JOIN_KINDS;
@@ -12,11 +13,20 @@ use crate::spellings::JOIN_KINDS;
 type AsOf<'t> = Option<&'t mut Option<Box<Expr>>>;
 
 impl Parser<'_> {
+    /// Even in the lenient mode, the words of the main clauses name no table.
+    pub(super) fn table_name(&mut self) -> Result<ObjectName> {
+        if matches!(self.key(), "select" | "from" | "where") {
+            Err(self.unexpected())
+        } else {
+            self.object_name()
+        }
+    }
+
     /// `name`, `name *`, `ONLY name` or `ONLY (name)`.
     pub fn relation(&mut self) -> Result<Relation> {
         let only = self.eat("only");
         let name =
-            if only && self.key() == "(" { self.bracketed(Self::object_name)? } else { self.object_name()? };
+            if only && self.key() == "(" { self.bracketed(Self::object_name)? } else { self.table_name()? };
         let _ = !only && self.eat("*");
         Ok(Relation { name, only })
     }
@@ -49,7 +59,7 @@ impl Parser<'_> {
         let condition = match self.eat_any(&["on", "using"]) {
             Some("on") => JoinCondition::On(self.expr()?),
             Some(_) => JoinCondition::Using {
-                columns: self.bracketed_list(Self::ident)?,
+                columns: self.bracketed_list(Self::unqualified)?,
                 alias: if self.is_as_of() { None } else { self.after("as", Self::ident)? },
             },
             None => return Err(self.unexpected()),
@@ -65,26 +75,33 @@ impl Parser<'_> {
             Source::Query(self.bracketed(Self::query)?).into()
         } else if self.key() == "(" {
             self.bracketed(|p| match p.joined_tables(as_of.as_deref_mut())? {
-                join @ FromItem { source: Source::Join(_), alias: None, .. } => Ok(join),
+                join @ FromItem { source: Source::Join(_), .. } if join.alias.is_none() || p.is_lenient() => {
+                    Ok(join)
+                }
                 _ => Err(p.unexpected()),
             })?
         } else {
             self.named_source(lateral)?.into()
         };
         as_of.as_deref_mut().map_or(Ok(()), |time| self.as_of(time))?;
-        self.alias_of(&mut item)?;
+        if item.alias.is_none() {
+            self.alias_of(&mut item)?;
+        }
         if let Source::Table(_, sample) = &mut item.source {
-            *sample = self.after("tablesample", |p| {
-                let (method, args) = (p.function_name()?, p.bracketed_list(Self::expr)?);
-                Ok(Box::new(TableSample {
-                    method,
-                    args,
-                    seed: p.after("repeatable", |p| p.bracketed(Self::expr))?,
-                }))
-            })?;
+            self.table_hints()?;
+            *sample = self.after("tablesample", Self::table_sample)?;
         }
         (item.lateral, item.span) = (lateral, self.span_from(start));
         as_of.map_or(Ok(()), |time| self.as_of(time)).map(|()| item)
+    }
+
+    fn table_sample(&mut self) -> Result<Box<TableSample>> {
+        let method = self.function_name()?;
+        let is_bare = self.is_lenient() && self.is_number();
+        let args = if is_bare { vec![self.expr()?] } else { self.bracketed_list(Self::expr)? };
+        let has_seed = self.eat("repeatable") || self.eat_lenient("seed");
+        let seed = has_seed.then(|| self.bracketed(Self::expr)).transpose()?;
+        Ok(Box::new(TableSample { method, args, seed }))
     }
 
     /// A table or functions.
@@ -95,11 +112,8 @@ impl Parser<'_> {
             self.skip_item()?;
             return Ok(Source::Unsupported(self.unsupported_from(start, "XML")));
         }
-        if self.is_never_a_name() {
-            return Err(self.unexpected());
-        }
         // PostgreSQL reads `FROM user` as a call, but earlier releases let a table have that name.
-        let is_table = matches!(self.key(), "only" | "user") && !lateral;
+        let is_table = matches!(self.key(), "only" | "user" | "select" | "from" | "where") && !lateral;
         let functions = if self.eat("rows from") {
             self.bracketed_list(|p| {
                 let call = p.plain_call()?.ok_or_else(|| p.unexpected())?;
@@ -121,22 +135,7 @@ impl Parser<'_> {
 
     /// `AS name` or `name`, if one comes next.
     pub(super) fn alias(&mut self) -> Result<Option<Ident>> {
-        let is_lenient_name = self.is_lenient()
-            && matches!(
-                self.key(),
-                "user"
-                    | "column"
-                    | "constraint"
-                    | "references"
-                    | "primary"
-                    | "foreign"
-                    | "authorization"
-                    | "collation"
-                    | "binary"
-                    | "is"
-                    | "do"
-                    | "to"
-            );
+        let is_lenient_name = self.is_reserved_alias() || self.is_lenient() && self.is_string();
         (self.eat("as") || self.is_ident() || is_lenient_name).then(|| self.ident()).transpose()
     }
 
@@ -154,7 +153,7 @@ impl Parser<'_> {
             {
                 (functions, *ordinality)
             }
-            _ => return self.optional_columns().map(|columns| item.columns = columns),
+            _ => return self.column_aliases().map(|columns| item.columns = columns),
         };
         let span = self.peek_at(1).span();
         let columns = self.bracketed_list(Self::typed_column)?;

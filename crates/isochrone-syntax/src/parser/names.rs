@@ -47,6 +47,11 @@ impl Parser<'_> {
         }
     }
 
+    /// A name after a dot.
+    pub(super) fn name_part(&mut self) -> Result<Ident> {
+        self.label_if(!self.is_string())
+    }
+
     /// The name of a column, a table or most other things.
     pub fn ident(&mut self) -> Result<Ident> {
         self.label_if(self.is_ident())
@@ -54,7 +59,7 @@ impl Parser<'_> {
 
     /// The name of a type, a function or a parameter.
     pub fn function_ident(&mut self) -> Result<Ident> {
-        self.label_if(self.is_function_ident())
+        if self.is_string() { Err(self.unexpected()) } else { self.label_if(self.is_function_ident()) }
     }
 
     /// Any name but a reserved word, as for a role.
@@ -86,7 +91,7 @@ impl Parser<'_> {
         let mut parts = vec![first.value];
         while self.eat(".") {
             compile::step();
-            parts.push(self.label()?.value);
+            parts.push(self.name_part()?.value);
         }
         let span = self.span_from(start);
         Ok(ObjectName::at(Name::from_parts(parts).map_err(|e| self.locate(e, span))?, span))

@@ -26,7 +26,13 @@ impl Parser<'_> {
             Kind::Word | Kind::QuotedName => self.worded_operand()?,
             _ if self.is_bracketed_query() => ExprKind::Subquery(self.bracketed(Self::query)?),
             _ if self.is_lenient() && token.text == "[" => self.array()?,
+            _ if self.eat_lenient("{") => self.odbc_escape()?,
             _ => match <[Expr; 1]>::try_from(self.bracketed_list(Self::expr)?) {
+                Ok([Expr { kind: ExprKind::Row { items, .. }, .. }])
+                    if self.is_lenient() && self.key() == "overlaps" =>
+                {
+                    self.row(items, false, start)?
+                }
                 Ok([inner]) => return self.with_steps(inner, start),
                 Err(items) => self.row(items, false, start)?,
             },
@@ -71,8 +77,8 @@ impl Parser<'_> {
         self.expect("]").map(|()| step)
     }
 
-    /// Whether the next word names no column or table even in the lenient mode.
-    pub(super) fn is_never_a_name(&self) -> bool {
+    /// Whether the next word names no column even in the lenient mode.
+    fn is_never_a_column(&self) -> bool {
         matches!(
             self.key(),
             "select" | "from" | "where" | "when" | "then" | "else" | "end" | "union" | "intersect" | "except"
@@ -85,7 +91,7 @@ impl Parser<'_> {
             if let Some(kind) = self.keyword_operand()? {
                 return Ok(kind);
             }
-            if self.is_never_a_name() {
+            if self.is_never_a_column() {
                 return Err(self.unexpected());
             }
         }
@@ -104,7 +110,7 @@ impl Parser<'_> {
             if self.eat("*") {
                 return Ok(ExprKind::Star(parts));
             }
-            parts.push(self.label()?);
+            parts.push(self.name_part()?);
         }
         Ok(ExprKind::Column(parts))
     }
@@ -180,7 +186,12 @@ impl Parser<'_> {
         }
         let right_start = self.index();
         self.eat("row");
-        let right = self.bracketed_items(Self::expr)?;
+        let mut right = self.bracketed_items(Self::expr)?;
+        if self.is_lenient()
+            && let [Expr { kind: ExprKind::Row { items, .. }, .. }] = &mut right[..]
+        {
+            right = std::mem::take(items);
+        }
         for (side, length, start) in [("left", items.len(), start), ("right", right.len(), right_start)] {
             if length != 2 {
                 let message = format!("wrong number of parameters on {side} side of OVERLAPS expression");

@@ -8,10 +8,9 @@ use crate::ast::{
     Cte, Cycle, Direction, Expr, ExprKind, FromItem, Grouping, Literal, LockWait, LockingClause, Persistence,
     Query, QueryBody, Search, Select, SelectInto, SelectItem, SortKey, Source, With,
 };
-use crate::compile;
 use crate::lexer::Kind;
 use crate::spellings::{LOCK_STRENGTHS, SET_OPERATORS};
-use crate::stack::TEXT_BYTES_MAX;
+use crate::{Span, compile};
 
 /// Whether a query can go on with this word after its body.
 fn follows_body(key: &str) -> bool {
@@ -24,17 +23,21 @@ impl Parser<'_> {
         if self.key() != "(" {
             return false;
         }
-        for ahead in 1..TEXT_BYTES_MAX / LEVEL_BYTES {
-            match self.key_at(ahead) {
-                "select" | "with" => return true,
-                "table" => return !self.is_lenient() || self.category_at(ahead + 1).is_some(),
-                "values" => return self.key_at(ahead + 1) == "(",
-                "(" if let next = self.key_at(self.after_brackets(ahead))
-                    && (next == ")" || follows_body(next)) => {}
-                _ => break,
-            }
+        let (start, end) = self.bracket_run.get();
+        let mut ahead = if (start..end).contains(&self.index()) { end - self.index() } else { 1 };
+        while self.key_at(ahead) == "("
+            && let next = self.key_at(self.after_brackets(ahead))
+            && (next == ")" || follows_body(next))
+        {
+            ahead += 1;
         }
-        false
+        self.bracket_run.set((self.index(), self.index() + ahead));
+        match self.key_at(ahead) {
+            "select" => true,
+            "table" | "with" => !self.is_lenient() || self.category_at(ahead + 1).is_some(),
+            "values" => self.key_at(ahead + 1) == "(" || self.is_lenient() && self.is_at(ahead + 1, "row ("),
+            _ => false,
+        }
     }
 
     /// A query.
@@ -90,29 +93,43 @@ impl Parser<'_> {
         let implied = std::mem::take(&mut self.implies_select).then_some("select");
         let body = match implied.or_else(|| self.eat_any(&["select", "values", "table"])) {
             Some("select") => QueryBody::Select(self.select()?),
-            Some("values") => QueryBody::Values(self.list(|p| {
-                let _ = p.is_lenient() && p.eat("row");
-                p.bracketed_list(Self::expr)
-            })?),
+            Some("values") => QueryBody::Values(self.list(Self::values_row)?),
             Some(_) => {
-                let star = Expr { kind: ExprKind::Star(Vec::new()), span: self.span_from(start) };
-                let table = FromItem::from(Source::Table(self.relation()?, None));
-                QueryBody::Select(Box::new(Select {
-                    items: vec![SelectItem { expr: star, alias: None }],
-                    from: vec![FromItem { span: self.span_from(start + 1), ..table }],
-                    ..Select::default()
-                }))
+                let mut select = select_all(self.span_from(start));
+                if self.is_lenient() {
+                    select.from = self.list(|p| p.joined_tables(Some(&mut select.as_of)))?;
+                    self.after_from(&mut select)?;
+                } else {
+                    let table = FromItem::from(Source::Table(self.relation()?, None));
+                    select.from.push(FromItem { span: self.span_from(start + 1), ..table });
+                }
+                QueryBody::Select(select)
             }
             None => return self.bracketed(Self::query),
         };
         Ok(Box::new(Query { span: self.span_from(start), ..body.into() }))
     }
 
+    pub(super) fn values_row(&mut self) -> Result<Vec<Expr>> {
+        self.eat_lenient("row");
+        self.bracketed_list(Self::expr)
+    }
+
+    /// Whether the token so far ahead can follow an item of a select list.
+    pub(super) fn ends_select_item(&self, ahead: usize) -> bool {
+        self.key_at(ahead) == "," || self.ends_select_list(ahead)
+    }
+
     /// Whether the token so far ahead can follow a select list.
-    pub(super) fn ends_select_list(&self, ahead: usize) -> bool {
+    fn ends_select_list(&self, ahead: usize) -> bool {
         let key = self.key_at(ahead);
         if self.is_lenient() {
-            return matches!(key, "" | ";" | ")" | "from");
+            // Most reserved words can name a column.
+            return match key {
+                "group" | "order" => self.key_at(ahead + 1) == "by",
+                "limit" | "offset" => self.peek_at(ahead + 1).kind == Kind::Number,
+                _ => matches!(key, "" | ";" | ")" | "from" | "where" | "union" | "intersect" | "except"),
+            };
         }
         follows_body(key)
             || matches!(key, "" | ";" | ")" | "from" | "into" | "where" | "group" | "having" | "window")
@@ -132,11 +149,16 @@ impl Parser<'_> {
             let is_name = self.ends_select_list(1) || self.key_at(1) == ".";
             let persistence = if is_name { Persistence::Permanent } else { self.persistence() };
             self.eat("table");
-            select.into = Some(Box::new(SelectInto { persistence, name: self.object_name()? }));
+            select.into = Some(Box::new(SelectInto { persistence, name: self.table_name()? }));
         }
         if self.eat("from") {
             select.from = self.list(|p| p.joined_tables(Some(&mut select.as_of)))?;
         }
+        self.after_from(&mut select).map(|()| select)
+    }
+
+    /// The clauses from WHERE to WINDOW.
+    fn after_from(&mut self, select: &mut Select) -> Result<()> {
         self.as_of(&mut select.as_of)?;
         select.filter = self.after("where", Self::expr)?;
         self.as_of(&mut select.as_of)?;
@@ -151,8 +173,7 @@ impl Parser<'_> {
             p.expect("as")?;
             Ok((name, p.window()?))
         })?;
-        self.as_of(&mut select.as_of)?;
-        Ok(select)
+        self.as_of(&mut select.as_of)
     }
 
     /// TEMPORARY or UNLOGGED in any spelling, if one comes next.
@@ -194,6 +215,9 @@ impl Parser<'_> {
         let expr = self.select_expr()?;
         let has_alias = match self.keyword_at(0) {
             Some(keyword) if keyword.word == "as" => !self.is_as_of() && self.eat("as"),
+            Some(keyword) if matches!(keyword.word, "to" | "array" | "create" | "grant") => {
+                self.is_lenient() && self.ends_select_item(1)
+            }
             Some(keyword) => keyword.is_bare_label || self.is_lenient() && self.is_ident(),
             None => matches!(self.peek().kind, Kind::Word | Kind::QuotedName),
         };
@@ -246,14 +270,8 @@ impl Parser<'_> {
                     let error = self.error_at("LIMIT #,# syntax is not supported", span);
                     return Err(error.with_hint("Use separate LIMIT and OFFSET clauses."));
                 }
-            } else if query.limit.is_none() && self.eat("fetch") {
-                self.expect_any(&["first", "next"])?;
-                let is_one =
-                    matches!(self.key(), "row" | "rows") && matches!(self.key_at(1), "only" | "with");
-                let one = Expr { kind: ExprKind::Literal(Literal::Number("1".to_owned())), span };
-                query.limit = Some(if is_one { one } else { self.expr()? });
-                self.expect_any(&["row", "rows"])?;
-                query.with_ties = self.expect_any(&["only", "with ties"])? != "only";
+            } else if query.limit.is_none() && self.key() == "fetch" {
+                self.fetch_first(query)?;
             } else if query.offset.is_none() && self.eat("offset") {
                 query.offset = Some(self.expr()?);
                 self.eat_any(&["row", "rows"]);
@@ -269,10 +287,36 @@ impl Parser<'_> {
         }
     }
 
+    /// The lenient mode does not need the words around the count.
+    fn fetch_first(&mut self, query: &mut Query) -> Result<()> {
+        let word = |p: &mut Self, words: &[&'static str]| match p.eat_any(words) {
+            None if !p.is_lenient() => Err(p.unexpected()),
+            word => Ok(word),
+        };
+        let one =
+            Expr { kind: ExprKind::Literal(Literal::Number("1".to_owned())), span: self.advance().span() };
+        word(self, &["first", "next"])?;
+        let is_one = matches!(self.key(), "row" | "rows")
+            && (self.is_lenient() || matches!(self.key_at(1), "only" | "with"));
+        query.limit = Some(if is_one { one } else { self.expr()? });
+        word(self, &["row", "rows"])?;
+        query.with_ties = word(self, &["only", "with ties"])? == Some("with ties");
+        Ok(())
+    }
+
     /// Gives an AS OF SYSTEM TIME that comes next to the first SELECT of the query.
     fn late_as_of(&mut self, mut query: &mut Query) -> Result<()> {
         while self.is_as_of() {
             compile::step();
+            if let QueryBody::Values(rows) = &mut query.body {
+                // Only a SELECT has a place for the time.
+                self.deepen(LEVEL_BYTES)?;
+                let mut select = select_all(query.span);
+                select
+                    .from
+                    .push(Source::Query(Box::new(QueryBody::Values(std::mem::take(rows)).into())).into());
+                query.body = QueryBody::Select(select);
+            }
             query = match &mut query.body {
                 QueryBody::Select(select) => return self.as_of(&mut select.as_of),
                 QueryBody::SetOperation { left: inner, .. } | QueryBody::Nested(inner) => inner,
@@ -290,7 +334,7 @@ impl Parser<'_> {
     }
 
     fn cte(&mut self) -> Result<Cte> {
-        let (name, columns) = (self.ident()?, self.optional_columns()?);
+        let (name, columns) = (self.ident()?, self.column_aliases()?);
         self.expect("as")?;
         let materialized = self.choose(&[("materialized", true), ("not materialized", false)]);
         let statement = self.bracketed(Self::preparable)?;
@@ -310,6 +354,12 @@ impl Parser<'_> {
         })?;
         Ok(Cte { name, columns, materialized, statement, search, cycle })
     }
+}
+
+/// `SELECT *`.
+fn select_all(span: Span) -> Box<Select> {
+    let star = SelectItem { expr: Expr { kind: ExprKind::Star(Vec::new()), span }, alias: None };
+    Box::new(Select { items: vec![star], ..Select::default() })
 }
 
 /// Gives a query the clauses of `outer`, which stood around it. See [`QueryBody::Nested`].

@@ -38,6 +38,7 @@ impl Parser<'_> {
             self.expect("]")?;
             ty.is_array = true;
         }
+        self.eat_lenient("array");
         Ok(ty)
     }
 
@@ -66,7 +67,11 @@ impl Parser<'_> {
     }
 
     fn modifiers(&mut self) -> Result<Vec<String>> {
-        if self.key() == "(" { self.bracketed_list(Self::modifier) } else { Ok(Vec::new()) }
+        if self.key() == "(" && !self.eat_lenient("( )") {
+            self.bracketed_list(Self::modifier)
+        } else {
+            Ok(Vec::new())
+        }
     }
 
     /// The grammar takes any expression, but only a constant or a word has a meaning.
@@ -84,13 +89,13 @@ impl Parser<'_> {
 
     /// An optional length or precision.
     fn length(&mut self) -> Result<Vec<String>> {
-        if self.key() != "(" || self.is_lenient() && self.eat("( max )") {
+        if self.key() != "(" || self.eat_lenient("( max )") {
             return Ok(Vec::new());
         }
         self.bracketed(|p| {
             let length =
                 if p.peek().kind == Kind::Number { p.integer::<u64>()? } else { Err(p.unexpected())? };
-            let _ = p.is_lenient() && p.eat("characters");
+            p.eat_lenient("characters");
             Ok(vec![length.to_string()])
         })
     }
@@ -142,7 +147,7 @@ impl Parser<'_> {
     }
 
     /// An interval with the fields that come next.
-    fn interval_type(&mut self) -> Result<TypeName> {
+    pub(super) fn interval_type(&mut self) -> Result<TypeName> {
         use IntervalFields::{DayToSecond, HourToSecond, MinuteToSecond, Second};
         let fields = self.choose(&INTERVAL_FIELDS);
         let has_seconds = matches!(fields, Some(Second | DayToSecond | HourToSecond | MinuteToSecond));
@@ -162,6 +167,8 @@ impl Parser<'_> {
                 true
             }
             ("interval", _) if self.is_lenient() && self.peek_at(1).kind == Kind::Number => true,
+            ("bit" | "varbit", _) if self.is_lenient() && self.peek_at(after).kind == Kind::BitString => true,
+            _ if self.is_lenient() && self.is_at(after, "[ ]") && self.key() != "array" => true,
             _ if self.peek_at(after).kind != Kind::String => false,
             // No modifier begins like this, so it is a call.
             _ => !matches!(
@@ -173,8 +180,12 @@ impl Parser<'_> {
 
     /// `type 'text'`.
     pub(super) fn typed_constant(&mut self) -> Result<ExprKind> {
-        let takes_fields = self.key() == "interval" && self.key_at(1) != "(";
+        let takes_fields = self.key() == "interval" && !matches!(self.key_at(1), "(" | "[");
         let mut ty = self.element_type(false)?;
+        ty.is_array = self.eat_lenient("[ ]");
+        if self.is_lenient() && self.peek().kind == Kind::BitString {
+            return Ok(ExprKind::Cast(Box::new(self.operand()?), Box::new(ty)));
+        }
         let span = self.peek().span();
         let mut text = if takes_fields && self.is_number() { self.number()? } else { self.string()? };
         if takes_fields {

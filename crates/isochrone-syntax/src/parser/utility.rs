@@ -84,6 +84,11 @@ impl Parser<'_> {
                 channel: self.ident()?,
                 payload: self.after(",", Self::string)?.unwrap_or_default(),
             },
+            "discard" if self.is_lenient() => {
+                let word = self.label()?;
+                let found = DISCARDS.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(&word));
+                Utility::Discard(found.ok_or_else(|| self.unexpected())?.1)
+            }
             "discard" => Utility::Discard(self.expect_choice(&DISCARDS)?),
             "explain" => Utility::Explain(self.explain()?),
             "vacuum" | "analyze" | "analyse" => Utility::Maintenance(self.maintenance(verb == "vacuum")?),

@@ -81,6 +81,8 @@ fn bad_texts_are_refused_in_linear_time() {
         "select |(|",
         "select |+-|",
         "select |/*|",
+        "select 1|+@|",
+        "select from |t desc, |desc.",
         "select $b$|$a|",
         "select |a.|",
         "select |cast(|",

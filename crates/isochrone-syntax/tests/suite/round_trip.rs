@@ -3,7 +3,7 @@
 use isochrone_syntax::ast::{LockStrength, LockWait, Statement};
 use isochrone_syntax::parser::{Parser, parse_expression, parse_statement, parse_with};
 
-use crate::{assert_none, statements};
+use crate::{assert_none, read, statements};
 
 /// What is wrong with the printed form of a text that parses.
 pub fn misprint(text: &str) -> Option<String> {
@@ -51,18 +51,9 @@ fn spellings_of_one_meaning_have_one_tree() {
 
 #[test]
 fn forms_of_earlier_releases_keep_their_meaning() {
-    for (old, standard) in [
-        ("select a == b", "select a = b"),
-        ("select isnull(a), t.notnull, 1 as isnull", "select \"isnull\"(a), t.\"notnull\", 1 \"isnull\""),
-        ("begin, read only,", "begin read only"),
-        ("abort to a", "rollback to a"),
-        ("savepoint user", "savepoint \"user\""),
-        ("set app.user = all", "set \"app.user\" = 'all'"),
-        ("set session authorization = a", "set session authorization a"),
-        ("vacuum analyze verbose t", "vacuum (analyze, verbose) t"),
-        ("copy t to stdout csv force quote (a)", "copy t to stdout csv force quote a"),
-    ] {
+    for (old, standard) in read("earlier.txt").lines().filter_map(|line| line.split_once(" → ")) {
         assert_eq!(tree(old), tree(standard), "{old}");
+        assert_eq!(misprint(old), None);
     }
     assert_eq!(parse_expression("isnull").unwrap().to_string(), "\"isnull\"");
 }

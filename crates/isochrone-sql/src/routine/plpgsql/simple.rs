@@ -4,7 +4,7 @@ use isochrone_plan::bind::too_many;
 use isochrone_syntax::ast::Fetch;
 use isochrone_types::{Error, SqlState};
 
-use super::{Compiler, sql};
+use super::{ASSIGNMENTS, Compiler, sql};
 use crate::routine::program::{Op, Part, Query, Raise, Sql, Target};
 use crate::routine::raise;
 
@@ -166,7 +166,7 @@ impl Compiler<'_> {
         }
         while self.t.eat(if raise.options.is_empty() { "using" } else { "," }) {
             let option = self.t.expect_any(&raise::FIELDS.map(|f| f.0))?;
-            self.t.expect_any(&["=", ":="])?;
+            self.t.expect_any(&ASSIGNMENTS)?;
             raise.options.push((option, self.expression(&[","])?));
         }
         Ok(raise)
@@ -189,7 +189,7 @@ impl Compiler<'_> {
             if self.is_new && target.path.is_empty() && slot.ty.is_row() {
                 return Err(self.t.error_at(format!("\"{}\" is not a scalar variable", slot.name), span));
             }
-            self.t.expect_any(&["=", ":="])?;
+            self.t.expect_any(&ASSIGNMENTS)?;
             let item = self.t.expect_any(&items)?;
             self.emit(Op::Diagnostics(target, item, self.caught.filter(|_| stacked)));
             if !self.t.eat(",") {
@@ -205,13 +205,13 @@ impl Compiler<'_> {
         for by_position in left.clone() {
             self.t.expect(std::mem::replace(&mut before, ","))?;
             let mut at = 0;
-            if self.t.is_at(1, ":=") {
+            if self.t.is_at(1, ":=") || self.t.is_at(1, ": =") {
                 let name = self.name()?;
                 at = left
                     .iter()
                     .position(|s| self.program.slots[*s].name == name)
                     .ok_or_else(|| self.t.unexpected())?;
-                self.t.advance();
+                self.t.expect_any(&ASSIGNMENTS)?;
             } else if let Some(place) = left.iter().position(|slot| *slot == by_position) {
                 at = place;
             } else if self.is_new {

@@ -35,7 +35,7 @@ pub(super) fn expression(p: &mut Parser) -> Result<ast::Statement, Error> {
 /// The values after WHEN, as the test whether the operand is among them.
 pub(super) fn case_values(p: &mut Parser) -> Result<ast::Statement, Error> {
     let expr = Box::new(builder::column(CASE_OPERAND));
-    let test = if p.is_any(&["select", "with"])
+    let test = if p.is_any(&["select", "with", "values ("])
         || p.is_bracketed_query() && p.key_at(p.after_brackets(0)).is_empty()
     {
         ExprKind::InQuery { expr, negated: false, query: p.query()? }

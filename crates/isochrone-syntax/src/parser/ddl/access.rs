@@ -6,6 +6,7 @@ use crate::ast::{
     Access, Ddl, Grant, GrantObjects, ObjectKind, PolicyCommand, PolicyDefinition, ROLE_ATTRIBUTES, Role,
     RoleOption,
 };
+use crate::keywords::Category;
 use crate::name::Name;
 use crate::parser::{Parser, Result};
 use crate::spellings::ddl::{PLURALS, POLICY_COMMANDS};
@@ -48,6 +49,9 @@ impl Parser<'_> {
 
     /// A role's name, or a word that stands for one.
     pub fn role(&mut self) -> Result<Role> {
+        if self.is_lenient() && self.category_at(1) == Some(Category::Unreserved) {
+            self.eat("group");
+        }
         let words = [
             ("current_user", Role::Current),
             ("current_role", Role::Current),

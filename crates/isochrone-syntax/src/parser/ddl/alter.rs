@@ -57,7 +57,7 @@ impl Parser<'_> {
 
     fn rename_action(&mut self) -> Result<Action> {
         self.advance();
-        Ok(if self.eat("to") || self.is_lenient() && self.eat("as") {
+        Ok(if self.eat("to") || self.eat_lenient("as") {
             Action::Rename(self.sibling_name()?)
         } else if self.eat_any(&["constraint", "column"]) == Some("constraint") {
             Action::RenameConstraint(self.word()?, self.word_after("to")?)
@@ -114,14 +114,13 @@ impl Parser<'_> {
             return self.table_constraint().map(Action::AddConstraint);
         }
         self.eat("column");
-        let if_not_exists =
-            self.is_lenient() && self.eat("if not exists column") || self.eat("if not exists");
+        let if_not_exists = self.eat_lenient("if not exists column") || self.eat("if not exists");
         Ok(Action::AddColumn { if_not_exists, column: self.column_definition(true)? })
     }
 
     fn drop_action(&mut self) -> Result<Action> {
         self.advance();
-        if self.is_lenient() && self.eat("primary key") {
+        if self.eat_lenient("primary key") {
             return Ok(Action::DropPrimaryKey);
         }
         let part = self.eat_any(&["constraint", "column"]);

@@ -3,8 +3,8 @@
 use isochrone_types::Error;
 
 use crate::ast::{
-    ColumnDefinition, Constraint, ConstraintAttributes, ConstraintKind, ForeignKey, Identity, IndexStorage,
-    ObjectName, ReferentialAction,
+    ColumnDefinition, Constraint, ConstraintAttributes, ConstraintKind, Expr, ForeignKey, Identity,
+    IndexStorage, ObjectName, ReferentialAction,
 };
 use crate::compile;
 use crate::parser::{Parser, Result};
@@ -46,12 +46,15 @@ impl Parser<'_> {
             }
             let start = self.index();
             if let Some(name) = self.after("collate", Self::collation)? {
-                if collation.replace(name).is_some() {
+                if collation.replace(name.clone()).is_some_and(|first| first != name || !self.is_lenient()) {
                     return self.refuse(start, Error::syntax("multiple COLLATE clauses not allowed"));
                 }
                 continue;
             }
-            let name = self.after("constraint", Self::word)?;
+            // A name that was left out must not swallow a constraint, not even in the lenient mode.
+            let name = self.after("constraint", |p| {
+                if p.is_any(&["not null", "unique not null"]) { Err(p.unexpected()) } else { p.word() }
+            })?;
             let Some(kind) = self.column_constraint()? else {
                 return if name.is_some() { Err(self.unexpected()) } else { Ok(()) };
             };
@@ -69,7 +72,7 @@ impl Parser<'_> {
             Some("not null") => ConstraintKind::NotNull,
             Some("null") => ConstraintKind::Null,
             Some("default") => ConstraintKind::Default(self.default_expr()?),
-            Some("check") => ConstraintKind::Check(self.bracketed(Self::expr)?),
+            Some("check") => ConstraintKind::Check(self.check_condition()?),
             Some(key) => ConstraintKind::Key {
                 primary: key != "unique",
                 nulls_equal: key == "unique" && self.nulls_equal(),
@@ -89,6 +92,12 @@ impl Parser<'_> {
             None if self.key() == "generated" => ConstraintKind::Identity(self.identity()?),
             None => return Ok(None),
         }))
+    }
+
+    /// The lenient mode takes `CHECK (a) AND (b)`.
+    fn check_condition(&mut self) -> Result<Expr> {
+        let goes_on = self.key() == "(" && matches!(self.key_at(self.after_brackets(0)), "and" | "or");
+        if goes_on && self.is_lenient() { self.default_expr() } else { self.bracketed(Self::expr) }
     }
 
     pub(super) fn identity(&mut self) -> Result<Identity> {
@@ -156,7 +165,7 @@ impl Parser<'_> {
     pub(super) fn table_constraint(&mut self) -> Result<Box<Constraint>> {
         let name = self.after("constraint", Self::word)?;
         let kind = match self.expect_any(&["check", "unique", "primary key", "foreign key", "exclude"])? {
-            "check" => ConstraintKind::Check(self.bracketed(Self::expr)?),
+            "check" => ConstraintKind::Check(self.check_condition()?),
             "foreign key" => {
                 self.skip_index_name();
                 let columns = self.bracketed_list(Self::word)?;
@@ -195,13 +204,13 @@ impl Parser<'_> {
     /// The lenient mode takes the words that say what holds for every key.
     fn key_columns(&mut self) -> Result<Vec<String>> {
         self.skip_index_name();
-        let _ = self.is_lenient() && self.eat("using btree");
+        self.eat_lenient("using btree");
         let columns = self.bracketed_list(|p| {
             let name = p.word()?;
             let _ = p.is_lenient() && p.eat_any(&["asc nulls last", "asc", "nulls last"]).is_some();
             Ok(name)
         })?;
-        let _ = self.is_lenient() && self.eat("using btree");
+        self.eat_lenient("using btree");
         Ok(columns)
     }
 

@@ -83,7 +83,7 @@ impl Parser<'_> {
         // The lenient mode takes the four clauses in any order.
         for _ in 0..if self.is_lenient() { 4 } else { 1 } {
             storage.method = self.after("using", Self::word)?.or(storage.method);
-            if !(is_table && self.eat("without oids") || self.is_lenient() && self.eat("with ( )")) {
+            if !(is_table && self.eat("without oids") || self.eat_lenient("with ( )")) {
                 storage.parameters.extend(self.bracketed_after("with", Self::parameter)?);
             }
             if is_table && storage.on_commit.is_none() {
@@ -248,7 +248,7 @@ impl Parser<'_> {
     pub(super) fn truncate(&mut self) -> Result<Truncate> {
         self.eat("table");
         Ok(Truncate {
-            if_exists: self.is_lenient() && self.eat("if exists"),
+            if_exists: self.eat_lenient("if exists"),
             tables: self.list(Self::relation)?,
             restart_identity: !self.eat("continue identity") && self.eat("restart identity"),
             cascade: self.cascade(),

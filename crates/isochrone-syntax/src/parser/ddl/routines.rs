@@ -3,9 +3,9 @@
 use isochrone_types::Error;
 
 use crate::ast::{
-    BodyStatement, ConstraintAttributes, CreateRoutine, CreateTrigger, Ddl, DeclaredType, ObjectKind,
-    ParameterMode, Returns, RoutineName, RoutineOption, RoutineParameter, StandardBody, Transition,
-    TriggerEvent, TriggerTiming,
+    BodyStatement, ConstraintAttributes, CreateRoutine, CreateTrigger, Ddl, DeclaredType, Expr, ExprKind,
+    ObjectKind, ParameterMode, Returns, RoutineName, RoutineOption, RoutineParameter, StandardBody,
+    Transition, TriggerEvent, TriggerTiming,
 };
 use crate::compile;
 use crate::parser::{LEVEL_BYTES, Parser, Result};
@@ -42,7 +42,8 @@ impl Parser<'_> {
         let ends_type = matches!(self.key_at(1), "precision" | "with" | "array" | "default");
         let may_be_name = self.is_function_ident()
             || self.is_lenient()
-                && !matches!(self.key(), "interval" | "national" | "setof")
+                && !matches!(self.key(), "interval" | "setof")
+                && !self.is_any(&["national char", "national character"])
                 && !matches!(self.key_at(1), "varying" | "without");
         may_be_name && self.category_at(1).is_some() && !ends_type
     }
@@ -51,7 +52,7 @@ impl Parser<'_> {
     pub fn declared_type(&mut self) -> Result<DeclaredType> {
         if self.key_at(1) != "." || !self.is_at(self.name_tokens(), "% type") {
             let ty = self.type_name()?;
-            let _ = self.is_lenient() && self.eat("% rowtype");
+            self.eat_lenient("% rowtype");
             return Ok(DeclaredType::Named(ty));
         }
         let mut parts = vec![self.function_ident()?];
@@ -67,7 +68,7 @@ impl Parser<'_> {
         let returns = has_result.then(|| self.returns()).transpose()?;
         let mut options = self.repeated(|p| p.routine_option(true))?;
         let body = match self.eat_any(&["return", "begin atomic"]) {
-            Some("return") => Some(StandardBody::Return(self.expr()?)),
+            Some("return") => Some(self.return_body()?),
             Some(_) => Some(StandardBody::Atomic(self.nested(LEVEL_BYTES, Self::atomic_body)?)),
             None => None,
         };
@@ -85,6 +86,17 @@ impl Parser<'_> {
             Some(_) => Returns::SetOf(self.declared_type()?),
             None => Returns::Value(self.declared_type()?),
         })
+    }
+
+    /// The lenient mode takes `RETURN a FROM t`, which is stored as a block with that SELECT.
+    fn return_body(&mut self) -> Result<StandardBody> {
+        let (start, value) = (self.index(), self.expr()?);
+        if !(self.is_lenient() && self.key() == "from") {
+            return Ok(StandardBody::Return(value));
+        }
+        self.seek(start);
+        let kind = ExprKind::Subquery(self.nested(LEVEL_BYTES, Self::implied_select)?);
+        Ok(StandardBody::Atomic(vec![BodyStatement::Return(Expr { kind, span: self.span_from(start) })]))
     }
 
     fn atomic_body(&mut self) -> Result<Vec<BodyStatement>> {

@@ -58,6 +58,10 @@ impl Parser<'_> {
             "," | ")" => CopyValue::None,
             "(" => CopyValue::Columns(self.bracketed_list(Self::plain_value)?),
             _ if self.eat("*") => CopyValue::AllColumns,
+            // Earlier releases needed no brackets. PostgreSQL parses the columns as options, and refuses them.
+            _ if FORCES.iter().any(|(_, force)| *force == name.value) && self.is_ident() => {
+                CopyValue::Columns(self.list(Self::plain_value)?)
+            }
             _ => CopyValue::Text(self.plain_value()?),
         };
         Ok((name, value))

@@ -85,6 +85,9 @@ impl Parser<'_> {
         match self.choose(&SHOW_FORMS) {
             Some(name) => Ok(Some(name.to_owned())),
             None if self.eat("all") => Ok(None),
+            None if self.key_at(1) != "." && self.eat_lenient("authorization") => {
+                Ok(Some("session_authorization".to_owned()))
+            }
             None => self.setting_name().map(Some),
         }
     }
@@ -92,6 +95,9 @@ impl Parser<'_> {
     fn after_set(&mut self) -> Result<SettingChange> {
         if let Some((_, name)) = SET_FORMS.iter().find(|(words, _)| self.eat_setting_form(words)) {
             return self.keyword_setting(name);
+        }
+        if self.key_at(1) != "." && self.eat_lenient("authorization") {
+            return self.keyword_setting("session_authorization");
         }
         if self.eat_setting_form("catalog") {
             let span = self.peek().span();
