@@ -32,6 +32,11 @@ pub fn is_linguistic(name: &str) -> bool {
                 && ["utf8", "UTF-8"].contains(&encoding))
 }
 
+/// Do only ASCII letters have a case under it?
+pub fn has_ascii_case(name: &str) -> bool {
+    ["C", "POSIX", "ucs_basic"].iter().any(|plain| plain.eq_ignore_ascii_case(name))
+}
+
 /// Is there such a collation?
 pub fn check(name: &str) -> Result<(), Error> {
     if is_linguistic(name) || PLAIN.iter().any(|(_, plain)| plain.eq_ignore_ascii_case(name)) {

@@ -16,7 +16,8 @@ pub struct Login {
     /// The database that it connects to.
     pub database: InDatabase,
     /// The defaults of settings, from the weakest to the strongest.
-    pub defaults: Vec<(String, String)>,
+    /// Each has its source, its name and its value.
+    pub defaults: Vec<(&'static str, String, String)>,
     /// Why the defaults may be out of date.
     pub stale: Option<Error>,
 }
@@ -47,15 +48,18 @@ impl Database {
         let database = InDatabase { oid, name: database.into() };
         // From the weakest to the strongest. Those of the first database are stored apart.
         let (role, all) = (root.roles.at_login(user)?, crate::roles::PUBLIC);
-        let stronger =
-            [(all, oid), (role, 0), (role, oid)].map(|(role, database)| root.roles.settings(role, database));
-        let cluster = defaults.isolation.map(|level| (isolation::NAME.to_string(), level));
+        let from = |source| move |(name, value)| (source, name, value);
+        let stored = |source, role, database| root.roles.settings(role, database).map(from(source));
+        let cluster =
+            defaults.isolation.map(|level| ("configuration file", isolation::NAME.to_string(), level));
         let first = defaults.first_database.into_iter().filter(|_| oid == root.database);
         let defaults: Vec<_> = cluster
             .into_iter()
-            .chain(root.roles.settings(all, 0))
-            .chain(first)
-            .chain(stronger.into_iter().flatten())
+            .chain(stored("global", all, 0))
+            .chain(first.map(from("database")))
+            .chain(stored("database", all, oid))
+            .chain(stored("user", role, 0))
+            .chain(stored("database user", role, oid))
             .collect();
         Ok(Login { role, database, defaults, stale })
     }

@@ -8,7 +8,7 @@ use isochrone_base::Timestamp;
 use isochrone_base::sync::lock;
 use isochrone_kv::Isolation;
 use isochrone_log::slots::SessionSlots;
-use isochrone_types::Error;
+use isochrone_types::{Error, SqlState};
 
 use crate::session_objects::Objects;
 use crate::settings::{Listed, SEED, Settings, UNCOMMITTED, isolation_name};
@@ -168,12 +168,19 @@ impl SessionShared {
 
     /// `set_config`. It is checked at once, because the rest of the statement can read the value.
     pub fn set(&self, names: &Names, name: &str, value: Option<&str>, local: bool) -> Result<String, Error> {
+        let transaction = *lock(&self.transaction);
         let mut settings = self.settings.lock().expect("no panic while the lock is held");
         settings.follow_roles(&names.snapshot.roles);
         settings.set_checked(&names.snapshot.roles, name, value, local)?;
         // If the statement fails, the session must overwrite this copy.
         self.generation.store(u64::MAX, Ordering::Relaxed);
         let shown = settings.get(name)?;
+        let is_fixed =
+            ["transaction_isolation", "transaction_deferrable"].iter().any(|n| n.eq_ignore_ascii_case(name));
+        if is_fixed && value.is_some() && transaction.get(name) != Some(&shown) {
+            let message = format!("{name} must be set before any query");
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
         // The seed has taken effect, and must not do so again when the statement ends.
         if name.eq_ignore_ascii_case(SEED) {
             return Ok(shown);

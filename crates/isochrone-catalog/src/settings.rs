@@ -75,6 +75,8 @@ pub struct Settings {
     current: Arc<Values>,
     /// What the session started with: where RESET goes back to.
     initial: Values,
+    /// Where those values come from, as `pg_settings.source` names it.
+    sources: Arc<BTreeMap<&'static str, &'static str>>,
     /// What the client was told last.
     reported: Values,
     /// The generation that `reported` is of.
@@ -96,6 +98,7 @@ impl Default for Settings {
             session: Arc::default(),
             current: Arc::default(),
             initial: Values::new(),
+            sources: Arc::default(),
             reported: Values::new(),
             reported_at: None,
             eval: isochrone_types::Settings::default(),
@@ -243,6 +246,12 @@ impl Settings {
         }
         self.committed = self.session.clone();
         Ok(())
+    }
+
+    /// Records where the initial value of a setting comes from.
+    pub fn set_source(&mut self, name: &str, source: &'static str) {
+        Arc::make_mut(&mut self.sources).extend(find(name).map(|setting| (setting.name, source)));
+        self.generation += 1;
     }
 
     /// Sets what SET cannot (`session_authorization`).

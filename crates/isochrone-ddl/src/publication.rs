@@ -131,7 +131,10 @@ async fn list(
     }
     let (what, changed) = match member {
         PublicationMember::Schema(name) => {
-            let name = name.as_ref().unwrap_or(&ctx.query.session().current_schema);
+            let current = ctx.names().schemas(false).first().map(|schema| schema.to_string());
+            let name = name.as_ref().or(current.as_ref()).ok_or_else(|| {
+                Error::new(SqlState::INVALID_SCHEMA_NAME, "the search path has no schema for CURRENT_SCHEMA")
+            })?;
             let oid = ctx.catalog().schema_oid(name).ok_or_else(|| no_schema(name))?;
             (format!("schema \"{name}\""), if add { p.schemas.insert(oid) } else { p.schemas.remove(&oid) })
         }

@@ -150,7 +150,8 @@ async fn put(
     ctx.lock(oid).await?;
     ctx.write_table(table)?;
     let table = ctx.table(oid)?;
-    if checked && !bind::view_target::is_updatable(&ctx.query.view(ctx.names()), ctx.settings, &table, None) {
+    let writable = || bind::view_target::writable_columns(&ctx.query.view(ctx.names()), ctx.settings, &table);
+    if checked && writable().is_none_or(|columns| columns.is_empty()) {
         return Err(Error::unsupported("WITH CHECK OPTION on a view that is not automatically updatable"));
     }
     Ok(filled.then(|| TableDescriptor::clone(&table)))

@@ -15,6 +15,7 @@ use isochrone_catalog::routines::{Event, Timing};
 use isochrone_catalog::rows::check_room;
 use isochrone_kv::{Lock, Savepoint};
 use isochrone_plan::batch::{Batch, ROW_BYTES};
+use isochrone_plan::bind::view_target::CHECK_OPTION;
 use isochrone_plan::table::TableWriter;
 use isochrone_plan::{ConflictAction, InsertColumn, InsertPlan};
 use isochrone_types::store_error::kv_error;
@@ -23,7 +24,7 @@ use rustc_hash::FxHashSet;
 
 use crate::claims::{self, AHEAD_ROWS_MIN};
 use crate::conflict::{self, Existing};
-use crate::dml::{Returned, Rounds, check_row};
+use crate::dml::{Returned, Rounds, check_row, check_violation};
 use crate::ops::Op;
 use crate::triggers::Change;
 use crate::{Exec, cascade, moves};
@@ -150,6 +151,12 @@ fn may_claim_ahead(p: &InsertPlan, x: &Exec<'_>) -> bool {
     !is_volatile && !fires_before && !x.plan.calls_volatile && table.plain_view().is_none()
 }
 
+/// How many of the checks apply to every proposed row. The others are the CHECK OPTIONs of views, which
+/// apply only if ON CONFLICT inserts it.
+fn early_checks(p: &InsertPlan) -> usize {
+    p.checks.iter().take_while(|(name, _)| p.conflict.is_none() || !name.starts_with(CHECK_OPTION)).count()
+}
+
 impl Insertion<'_> {
     /// The row to insert for a row of the source. `None`: a trigger has said no.
     async fn new_row(&self, batch: &Batch, r: usize, x: &mut Exec<'_>) -> Result<Option<Vec<Datum>>, Error> {
@@ -165,10 +172,11 @@ impl Insertion<'_> {
                 InsertColumn::Default(n) => defaults[*n].clone(),
             })
             .collect();
+        let checks = &p.checks[..early_checks(p)];
         if !x.plan.calls {
-            check_row(&p.writer, &p.checks, &mut row, x)?;
+            check_row(&p.writer, checks, &mut row, x)?;
         } else if Box::pin(self.change.before(None, Some(&mut row), x)).await? {
-            Box::pin(self.change.check(&p.checks, &mut row, x)).await?;
+            Box::pin(self.change.check(checks, &mut row, x)).await?;
         } else {
             return Ok(None);
         }
@@ -261,6 +269,11 @@ impl Insertion<'_> {
             // The transaction that locked the row.
             (row, xmax) = (new, i64::from((x.txn.id().0 as i32 & i32::MAX).max(1)));
         } else {
+            for (name, check) in &p.checks[early_checks(p)..] {
+                if Box::pin(x.exprs(check, &row)).await?[0].as_bool() == Some(false) {
+                    return Err(check_violation(name, &row, &p.writer.table, x));
+                }
+            }
             if p.conflict.as_ref().is_some_and(|conflict| conflict::locks_first(p, conflict, x)) {
                 let key = p.writer.rows.key(&row)?;
                 moves::note_arrival(&mut *x.txn, &**x.store, &key)?;

@@ -36,7 +36,7 @@ WHERE _pg_owned(oid) OR has_schema_privilege(oid, 'CREATE, USAGE');
 
 CREATE VIEW tables AS
 SELECT *, CASE WHEN relpersistence = 't' THEN 'LOCAL TEMPORARY' WHEN relkind = 'v' THEN 'VIEW' ELSE 'BASE TABLE' END AS table_type,
-    _pg_yes(relkind = 'r' OR pg_relation_is_updatable(rel, false) > 0) AS is_insertable_into, 'NO' AS is_typed
+    _pg_yes(relkind = 'r' OR pg_relation_is_updatable(rel, false) = 28) AS is_insertable_into, 'NO' AS is_typed
 FROM _relations WHERE relkind IN ('r', 'v') AND NOT pg_is_other_temp_schema(relnamespace) AND _pg_accessible(rel, 0);
 
 CREATE VIEW columns AS
@@ -73,7 +73,7 @@ FROM _relations JOIN pg_sequence ON seqrelid = rel LEFT JOIN pg_depend ON objid 
 CREATE VIEW views AS
 SELECT *, CASE WHEN _pg_owned(rel) THEN pg_get_viewdef(rel) END AS view_definition,
     coalesce(upper(substring(reloptions::text, 'check_option=(\w+)')), 'NONE') AS check_option,
-    _pg_yes(pg_relation_is_updatable(rel, false) > 0) AS is_updatable, _pg_yes(pg_relation_is_updatable(rel, false) > 0) AS is_insertable_into,
+    _pg_yes(pg_relation_is_updatable(rel, false) = 28) AS is_updatable, _pg_yes(pg_relation_is_updatable(rel, false) = 28) AS is_insertable_into,
     _pg_yes(rel IN (SELECT tgrelid FROM pg_trigger WHERE tgtype & 80 = 80)) AS is_trigger_updatable,
     _pg_yes(rel IN (SELECT tgrelid FROM pg_trigger WHERE tgtype & 72 = 72)) AS is_trigger_deletable,
     _pg_yes(rel IN (SELECT tgrelid FROM pg_trigger WHERE tgtype & 68 = 68)) AS is_trigger_insertable_into

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::registry::Found;
+use isochrone_catalog::routines::{Event, Timing};
 use isochrone_catalog::{Names, SessionView};
-use isochrone_plan::bind::view_target::is_updatable;
+use isochrone_plan::bind::view_target::writable_columns;
 use isochrone_plan::definition::{Site, shown};
 use isochrone_syntax::name::Name;
 use isochrone_syntax::quote_ident;
@@ -60,15 +61,26 @@ pub(crate) fn get_viewdef(args: &[Type], names: &Names) -> Option<Found> {
 
 /// `pg_relation_is_updatable` and `pg_column_is_updatable`.
 pub(crate) fn updatable(of_column: bool, view: SessionView) -> Option<Found> {
-    /// The bits of UPDATE, INSERT and DELETE.
-    const ALL_EVENTS: i32 = 28;
+    const UPDATE: i32 = 4;
+    const INSERT: i32 = 8;
+    const DELETE: i32 = 16;
     let call = move |a: &[Datum], cx: &EvalContext| {
         cx.settings.interrupt.check()?;
-        let table = view.snapshot().table_by_oid(oid(&a[0])).map(|e| &e.table);
-        let yes = table.is_some_and(|t| {
-            t.view.is_none() || is_updatable(&view, cx.settings, t, of_column.then(|| oid(&a[1])))
-        });
-        Ok(if of_column { Datum::Bool(yes) } else { Datum::Int4(if yes { ALL_EVENTS } else { 0 }) })
+        let events = |table: &Arc<TableDescriptor>| {
+            let automatic = match writable_columns(&view, cx.settings, table) {
+                None if table.view.is_some() => 0,
+                Some(ids) if ids.iter().all(|id| of_column && *id != oid(&a[1])) => DELETE,
+                _ => UPDATE | INSERT | DELETE,
+            };
+            let counts_triggers = a.last().is_some_and(Datum::is_true);
+            [(Event::Update, UPDATE), (Event::Insert, INSERT), (Event::Delete, DELETE)]
+                .into_iter()
+                .filter(|(event, _)| counts_triggers && table.triggers.has(Timing::Instead, *event))
+                .fold(automatic, |all, (_, bit)| all | bit)
+        };
+        let events = view.snapshot().table_by_oid(oid(&a[0])).map_or(0, |entry| events(&entry.table));
+        let is_updatable = a[1].as_i64() > Some(0) && events & UPDATE != 0 && events & DELETE != 0;
+        Ok(if of_column { Datum::Bool(is_updatable) } else { Datum::Int4(events) })
     };
     let args =
         [Type::Regclass].into_iter().chain(of_column.then_some(Type::Int2)).chain([Type::Bool]).collect();

@@ -14,7 +14,7 @@ pub struct Listed {
     pub reset_value: String,
     /// The built-in default.
     pub default: String,
-    /// `default`, or `session` if anything has set another value.
+    /// Where the initial value comes from, or `session` if the setting has another value now.
     pub source: &'static str,
     /// The heading that it is listed under.
     pub category: &'static str,
@@ -50,16 +50,14 @@ impl Settings {
             Kind::String => ("string", None, None),
         };
         let value = self.value(setting);
-        let is_default = value == setting.default || setting.require_changeable(true).is_err();
+        let initial = self.initial.get(setting.name).map_or(setting.default, String::as_str);
+        let is_initial = value == initial || setting.require_changeable(true).is_err();
         Listed {
             name: setting.name,
             value: in_unit(setting, value),
-            reset_value: in_unit(
-                setting,
-                self.initial.get(setting.name).map_or(setting.default, String::as_str),
-            ),
+            reset_value: in_unit(setting, initial),
             default: in_unit(setting, setting.default),
-            source: if is_default { "default" } else { "session" },
+            source: if is_initial { self.sources.get(setting.name).unwrap_or(&"default") } else { "session" },
             category,
             description: setting.description,
             limitation: match setting.effect {

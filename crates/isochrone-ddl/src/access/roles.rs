@@ -120,9 +120,13 @@ pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) 
             RoleOption::SysId(_) => ctx.notice("00000", "SYSID has no effect".to_owned()),
             RoleOption::Password(password) => {
                 let salt = [(); 2].map(|()| ctx.db.env().random.next_u64().to_be_bytes());
+                // A client such as psql sends an empty password as its verifier.
+                let is_empty = |p: &str| {
+                    p.is_empty() || password::Verifier::parse(p).is_some_and(|v| v.check_password(""))
+                };
                 role.verifier = password
                     .as_ref()
-                    .filter(|p| !p.is_empty())
+                    .filter(|p| !is_empty(p))
                     .map(|p| password::verifier(p, salt.as_flattened()))
                     .transpose()?;
             }

@@ -40,6 +40,21 @@ impl Binder<'_> {
     /// The index: 0 the primary key, n the n-th secondary one.
     pub(super) fn arbiter(
         &mut self,
+        clause: (&[ast::IndexKey], Option<&ast::Expr>),
+        table: &TableDescriptor,
+        cols: &[ColId],
+        alias: &Arc<str>,
+    ) -> Result<usize, Error> {
+        self.matching_index(clause, table, cols, alias).or_else(|error| {
+            self.letter_case.is_ignored = true;
+            let earlier = self.matching_index(clause, table, cols, alias);
+            self.letter_case.is_ignored = false;
+            earlier.or(Err(error))
+        })
+    }
+
+    fn matching_index(
+        &mut self,
         (target, predicate): (&[ast::IndexKey], Option<&ast::Expr>),
         table: &TableDescriptor,
         cols: &[ColId],

@@ -25,6 +25,7 @@ impl Binder<'_> {
     /// Binds an expression; literals and parameters may come out `unknown`.
     pub(crate) fn expr(&mut self, e: &ast::Expr) -> Result<Expr, Error> {
         compile::build(1);
+        let of_siblings = std::mem::take(&mut self.letter_case.is_ascii);
         let bound = match &e.kind {
             ExprKind::Literal(literal) => self.literal(literal, e.span),
             ExprKind::Parameter(number) => self.parameter(*number as usize),
@@ -56,6 +57,9 @@ impl Binder<'_> {
             ExprKind::Quantified { left, op, all, right } => self.quantified(left, op, right, *all),
             ExprKind::Cast(operand, ty) => self.cast(operand, ty),
             ExprKind::Collate(operand, name) => self.expr(operand).and_then(|e| self.collate(e, &name.name)),
+            ExprKind::Call(call) if self.was_column(call) => {
+                self.column(&[ast::Ident::at(&*call.name.name, e.span)])
+            }
             ExprKind::Call(call) => self.function(call),
             ExprKind::Case { operand, whens, otherwise } => {
                 self.case(operand.as_deref(), whens, otherwise.as_deref())
@@ -66,11 +70,15 @@ impl Binder<'_> {
             ExprKind::Array(items) => self.array(items, None),
             // Earlier releases expanded `*` only after the word ROW.
             ExprKind::Row { items, explicit: false } if self.is_earlier_text() => {
-                self.exprs(items).and_then(super::rows::construct)
+                self.exprs(items).and_then(|items| self.noted_row(items, e.span))
             }
-            ExprKind::Row { items, .. } => self.row_items(items, true).and_then(super::rows::construct),
+            ExprKind::Row { items, .. } => {
+                self.row_items(items, true).and_then(|items| self.noted_row(items, e.span))
+            }
             ExprKind::Unsupported(feature) => Err(feature.error()),
         };
+        let is_ascii = |value: &Expr| super::letter_case::is_ascii(e, value.ty, self.letter_case.is_ascii);
+        self.letter_case.is_ascii = of_siblings || bound.as_ref().is_ok_and(is_ascii);
         bound.map_err(|error| self.at_expr(error, e))
     }
 
@@ -143,6 +151,9 @@ impl Binder<'_> {
             }
             if let Some(column) = self.system_column(table, name)? {
                 return Ok(column);
+            }
+            if let Some(call) = self.column_as_call(parts)? {
+                return Ok(call);
             }
         }
         if self.stored.as_ref().is_some_and(|s| s.is_default) {
@@ -259,14 +270,14 @@ impl Binder<'_> {
         whens: &[(ast::Expr, ast::Expr)],
         other: Option<&ast::Expr>,
     ) -> Result<Expr, Error> {
-        let operand = operand.map(|o| self.expr(o)).transpose()?;
+        let operand = operand.map(|o| self.collated_apart(|b| b.expr(o))).transpose()?;
 
         let mut conditions = Vec::new();
         let mut results = Vec::new();
         for (when, then) in whens {
             conditions.push(match &operand {
                 Some(o) => {
-                    let v = self.expr(when)?;
+                    let v = self.collated_apart(|b| b.expr(when))?;
                     self.operator("=", o.clone(), v)?
                 }
                 None => self.condition(when, "CASE/WHEN")?,

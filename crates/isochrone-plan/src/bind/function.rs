@@ -26,7 +26,13 @@ pub(super) enum Callee {
 impl Binder<'_> {
     /// A call in an expression.
     pub(super) fn function(&mut self, call: &ast::Call) -> Result<Expr, Error> {
+        if call.args.len() == 1
+            && let Some(cast) = self.called_cast(call)?
+        {
+            return Ok(cast);
+        }
         match self.callee(call)? {
+            Callee::BuiltIn(_, args) if let Some(field) = self.called_field(call, &args)? => Ok(field),
             Callee::Routine(resolved) => self.routine_call(*resolved),
             Callee::BuiltIn(name, args) if let Some(f) = json::record_function(&name) => {
                 self.json_record(f, args)
@@ -167,6 +173,9 @@ impl Binder<'_> {
                     *a = self.cast_to(a.clone(), Type::Text, CastContext::Explicit)?;
                 }
                 self.call(name, args)
+            }
+            ("upper" | "lower" | "initcap", 1) if self.maps_only_ascii(args[0].ty) => {
+                self.coerce(args.remove(0), Type::Text).and_then(|text| self.ascii_case(name, text))
             }
             ("lastval", 0) => Ok(Expr::new(Kind::LastVal, Type::Int8)),
             ("pg_typeof", 1) => Ok(Expr::constant(Datum::Oid(self.declared(&args[0]).oid()), Type::Regtype)),
@@ -355,7 +364,7 @@ impl Binder<'_> {
     pub(super) fn sort_keys(&mut self, order: &[ast::SortKey]) -> Result<Vec<SortKey>, Error> {
         let mut keys = Vec::new();
         for o in order {
-            let e = self.expr(&o.expr)?;
+            let e = self.collated_apart(|b| b.expr(&o.expr))?;
             let e = self.known(e)?;
             super::query::check_comparable(e.ty)?;
             self.check_order([&e])?;

@@ -33,10 +33,12 @@ mod grouping;
 mod identity;
 mod inline;
 mod json;
+mod letter_case;
 mod locking;
 pub mod log_functions;
 mod lookup;
 mod merge;
+mod notation;
 pub(crate) mod notes;
 pub mod opening;
 mod operators;
@@ -45,6 +47,7 @@ mod overloads;
 mod parameters;
 mod permissions;
 pub mod policies;
+pub(crate) mod positional;
 mod predicates;
 mod query;
 mod resolution;
@@ -271,6 +274,7 @@ pub struct Binder<'a> {
     cte_count: usize,
     /// The first collation of a language that a value has had.
     language: std::cell::OnceCell<String>,
+    letter_case: letter_case::LetterCase,
     /// While a definition is bound to learn what it means.
     pub(crate) notes: Option<std::cell::RefCell<notes::Notes>>,
     views: view::Views,
@@ -364,6 +368,7 @@ impl<'a> Binder<'a> {
             cte_count: 0,
             notes: None,
             language: Default::default(),
+            letter_case: Default::default(),
             views: view::Views::default(),
             permissions: Default::default(),
             folds: true,
@@ -426,6 +431,7 @@ impl<'a> Binder<'a> {
 
     pub(crate) fn col_expr(&self, col: ColId) -> Expr {
         self.note_column(col);
+        self.note_field_use(col);
         self.unrecorded_col(col)
     }
 

@@ -2,16 +2,17 @@
 //! text of that.
 
 use std::cell::{RefCell, RefMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_catalog::bound::{Address, Binding, OWN_TABLE};
 use isochrone_syntax::Span;
 use isochrone_syntax::ast::Ident;
-use isochrone_types::{Category, Datum, Type};
+use isochrone_types::{Category, Datum, Error, Type};
 
+use super::notation::Notation;
 use super::{Binder, ColumnOrigin, Entry};
-use crate::expr::ColId;
+use crate::expr::{ColId, Expr, Function, Kind};
 
 /// Each map is keyed by a byte of the text.
 #[derive(Default)]
@@ -23,6 +24,22 @@ pub(crate) struct Notes {
     pub qualifiers: BTreeMap<u32, Option<Arc<str>>>,
     /// By the end of a `*`: the qualifiers and names that it stands for.
     pub stars: BTreeMap<u32, Vec<Reference>>,
+    /// By the start of a function in FROM: the name of its item, and of each column.
+    pub aliases: BTreeMap<u32, (Ident, Vec<Ident>)>,
+    /// By the start of the right side of a join: the columns that it joins by.
+    pub joined: BTreeMap<u32, Vec<Ident>>,
+    /// By the start of the routine's name in front of a parameter: the number of that parameter.
+    pub parameters: BTreeMap<u32, u32>,
+    /// The starts of the strings that were read as several types.
+    pub mixed: BTreeSet<u32>,
+    /// By the start of a name: what its call or column stands for.
+    pub notations: BTreeMap<u32, Notation>,
+    /// The text maps the case of all letters despite a COLLATE clause, as earlier releases did.
+    pub has_unicode_case: bool,
+    /// The fields of functions' rows that have no use yet, each with the start of its alias.
+    unused: BTreeMap<ColId, (u32, Address)>,
+    /// The starts of the row constructors, by the address of their function.
+    rows: BTreeMap<usize, (Arc<Function>, u32)>,
     /// The strings, by the address of their value, which copies of a literal share. Each has its place, and
     /// the type that it was first read as.
     strings: BTreeMap<usize, (Arc<str>, Span, Option<Type>)>,
@@ -34,6 +51,21 @@ pub(crate) type Reference = (Option<Arc<str>>, Arc<str>);
 impl Notes {
     pub fn new(is_new: bool) -> RefCell<Notes> {
         RefCell::new(Notes { is_new, ..Notes::default() })
+    }
+
+    /// Adds the notes of another statement of the same text.
+    pub fn extend(&mut self, more: Notes) {
+        self.is_new = more.is_new;
+        self.bindings.extend(more.bindings);
+        self.bindings.extend(more.unused.into_values().map(|(at, field)| (at, Binding::Unused(field))));
+        self.qualifiers.extend(more.qualifiers);
+        self.stars.extend(more.stars);
+        self.aliases.extend(more.aliases);
+        self.joined.extend(more.joined);
+        self.parameters.extend(more.parameters);
+        self.mixed.extend(more.mixed);
+        self.notations.extend(more.notations);
+        self.has_unicode_case |= more.has_unicode_case;
     }
 
     /// Whether the same string could be read as another value on another day.
@@ -72,6 +104,18 @@ impl Binder<'_> {
         }
     }
 
+    pub(super) fn note_notation(&self, name: Span, notation: Notation) {
+        if let Some(mut notes) = self.notes().filter(|_| name.is_known()) {
+            notes.notations.insert(name.start, notation);
+        }
+    }
+
+    pub(super) fn note_unicode_case(&self) {
+        if let Some(mut notes) = self.notes() {
+            notes.has_unicode_case = true;
+        }
+    }
+
     /// Notes a string that has no type yet.
     pub(super) fn note_string(&self, value: &Arc<str>, span: Span) {
         if let Some(mut notes) = self.notes().filter(|_| span.is_known()) {
@@ -89,8 +133,29 @@ impl Binder<'_> {
             if self.catalog.names().is_none_or(|names| names.snapshot.name_of(*oid).is_none()));
         if !is_same {
             notes.bindings.remove(&start);
+            notes.mixed.insert(start);
         } else if is_first && notes.keeps_value(ty) && !is_system_table {
             notes.bindings.insert(start, Binding::Constant(ty.base(), value.clone()));
+        }
+    }
+
+    /// Makes a row constructor, and notes where the text has it.
+    pub(super) fn noted_row(&self, items: Vec<Expr>, span: Span) -> Result<Expr, Error> {
+        let row = super::rows::construct(items)?;
+        if let (Some(mut notes), Kind::Call(f, _)) = (self.notes().filter(|_| span.is_known()), &row.kind) {
+            notes.rows.insert(Arc::as_ptr(f).addr(), (f.clone(), span.start));
+        }
+        Ok(row)
+    }
+
+    /// Notes the named type that such a row is converted to.
+    pub(super) fn note_row_type(&self, row: &Expr, ty: Type) {
+        if let (Some(mut notes), Kind::Call(f, _)) = (self.notes.as_ref().map(RefCell::borrow_mut), &row.kind)
+            && let Some(&(_, start)) = notes.rows.get(&Arc::as_ptr(f).addr())
+            && let Some(parts) = self.catalog.names().and_then(|names| names.parts_of(ty))
+        {
+            let fields = parts.columns.iter().filter(|c| !c.hidden).map(|c| c.id);
+            notes.bindings.insert(start, Binding::Row(parts.oid, fields.collect()));
         }
     }
 
@@ -171,16 +236,61 @@ impl Binder<'_> {
         let row = all.visible.iter().find(|variable| variable.name == **before && variable.value.1.is_row());
         row.into_iter().for_each(|row| self.note_field(row.value.1, last));
         if let Some(routine) = all.routine.as_ref().filter(|_| row.is_none() || parts.len() > 2) {
-            self.note(parts[0].span, Binding::Object(routine.oid));
+            let mut inputs = routine.parameters.iter().filter(|p| p.mode.is_input()).zip(1..);
+            if let Some((mut notes, (_, number))) =
+                self.notes().zip(inputs.find(|(p, _)| p.name == *parts[1]))
+            {
+                notes.parameters.insert(parts[0].span.start, number);
+            }
+        }
+    }
+
+    /// Notes the names that an item of functions has ([`super::positional`]).
+    pub(super) fn note_aliases(&self, call: Span, name: &str, entries: &[Entry]) {
+        if let Some(mut notes) = self.notes() {
+            let columns = entries.iter().map(|entry| Ident::new(&*entry.name)).collect();
+            notes.aliases.insert(call.start, (Ident::new(name), columns));
+        }
+    }
+
+    /// Notes the alias of a field of a function's row.
+    pub(super) fn note_field_alias(&self, alias: &Ident, col: ColId, field: Address) {
+        if let Some(mut notes) = self.notes() {
+            notes.unused.insert(col, (alias.span.start, field));
+        }
+    }
+
+    /// If the column is such a field, the definition comes to depend on it.
+    pub(super) fn note_field_use(&self, col: ColId) {
+        if let Some(mut notes) = self.notes()
+            && let Some((at, field)) = notes.unused.remove(&col)
+        {
+            notes.bindings.insert(at, Binding::Column(field));
+        }
+    }
+
+    pub(super) fn note_joined(&self, right: Span, columns: &[&str]) {
+        if let Some(mut notes) = self.notes().filter(|_| right.is_known()) {
+            notes.joined.insert(right.start, columns.iter().copied().map(Ident::new).collect());
+        }
+    }
+
+    /// Notes the fields of `parameter.*`.
+    pub(super) fn note_variable_star<T>(&self, span: Span, name: &str, fields: &[(String, T)]) {
+        if let Some(mut notes) = self.notes() {
+            notes
+                .stars
+                .insert(span.end, fields.iter().map(|f| (Some(name.into()), f.0.as_str().into())).collect());
         }
     }
 
     /// Notes the columns of a `*`, if each of them can be named.
     pub(super) fn note_star<'e>(&self, span: Span, entries: impl Iterator<Item = &'e Entry>) {
-        if let Some(mut notes) = self.notes() {
-            notes.stars.extend(
-                entries.map(|entry| self.reference(entry)).collect::<Option<_>>().map(|all| (span.end, all)),
-            );
+        if self.is_defining()
+            && let Some(all) = entries.map(|entry| self.reference(entry)).collect()
+            && let Some(mut notes) = self.notes()
+        {
+            notes.stars.insert(span.end, all);
         }
     }
 

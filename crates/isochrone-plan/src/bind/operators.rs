@@ -66,7 +66,8 @@ impl Binder<'_> {
         }
         let mut right = self.expr(right)?;
         self.qualify_operands(op, &mut [&mut left, &mut right])?;
-        self.operator(&op.symbol, left, right)
+        let symbol = self.fold_ascii(&op.symbol, &mut left, &mut right)?;
+        self.operator(symbol, left, right)
     }
 
     /// Makes `l op r`.
@@ -186,7 +187,7 @@ impl Binder<'_> {
         pattern: &ast::Expr,
         escape: Option<&ast::Expr>,
     ) -> Result<Expr, Error> {
-        let x = self.expr(expr)?;
+        let mut x = self.expr(expr)?;
         let mut args = self.exprs([pattern].into_iter().chain(escape))?;
         let symbol = match (kind, negated) {
             (LikeKind::Like, false) => "~~",
@@ -198,7 +199,8 @@ impl Binder<'_> {
                 return Ok(self.operator("~", x, pattern)?.negated(negated));
             }
         };
-        let pattern = if escape.is_some() { self.call("like_escape", args)? } else { args.remove(0) };
+        let mut pattern = if escape.is_some() { self.call("like_escape", args)? } else { args.remove(0) };
+        let symbol = self.fold_ascii(symbol, &mut x, &mut pattern)?;
         self.operator(symbol, x, pattern)
     }
 
@@ -357,13 +359,14 @@ impl Binder<'_> {
             if constructed(&l).is_some() {
                 return self.row_with_query(l, op, q, Some(all));
             }
-            let query = self.query(q, false)?;
+            let query = self.collated_apart(|b| b.query(q, false))?;
             let [out] = query.out.as_slice() else {
                 return Err(Error::syntax("subquery has too many columns"));
             };
             let mut value = Expr::col(out.col, out.ty);
             self.qualify_operands(op, &mut [&mut l, &mut value])?;
             self.check_operands(symbol, [&l, &value])?;
+            let symbol = self.fold_ascii(symbol, &mut l, &mut value)?;
             let (op, l, rt) = self.quant_op(symbol, l, value.ty)?;
             let value = self.coerce(value, rt)?;
             let col = self.new_col(&out.name, value.ty);
@@ -379,6 +382,7 @@ impl Binder<'_> {
             let array = element.base().array_of().ok_or_else(|| Error::unsupported("arrays of arrays"))?;
             r = self.coerce(r, array)?;
         }
+        let symbol = self.fold_ascii(symbol, &mut l, &mut r)?;
         let Some(element) = r.ty.element() else {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,

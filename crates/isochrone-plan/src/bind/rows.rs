@@ -187,6 +187,11 @@ impl Binder<'_> {
         let (markers, known): (Vec<&Entry>, Vec<_>) =
             known.iter().partition(|e| self.markers.cols.contains(&e.col));
         let first = known.first().filter(|_| self.is_defining() || self.recorded_sources().is_some())?;
+        let cols = Vec::from_iter(BTreeSet::from_iter(known.iter().map(|e| e.col)));
+        if self.views.function_rows.contains(&cols) {
+            let field = |col| Entry::derived(None, &self.cols[col as usize].name, col);
+            return Some(cols.into_iter().map(field).chain(markers.into_iter().cloned()).collect());
+        }
         let is_it = |(table, cols): &&(Arc<TableDescriptor>, Vec<ColId>)| {
             let origin = |e: &Entry| {
                 e.origin.map(|origin| origin.address).filter(|at| [table.oid, OWN_TABLE].contains(&at.oid))
@@ -268,7 +273,13 @@ impl Binder<'_> {
     }
 
     /// A call of code that sees NULLs too, and may stand in an index.
-    fn immutable(&mut self, name: &'static str, args: Vec<Expr>, result: Type, func: ScalarFn) -> Expr {
+    pub(super) fn immutable(
+        &mut self,
+        name: &'static str,
+        args: Vec<Expr>,
+        result: Type,
+        func: ScalarFn,
+    ) -> Expr {
         let arg_types = args.iter().map(|a| a.ty).collect();
         let f = ResolvedFunction {
             name,

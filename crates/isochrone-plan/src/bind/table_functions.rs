@@ -34,6 +34,8 @@ struct Functions {
     origins: BTreeMap<usize, ColumnOrigin>,
     /// A function gives rows rather than single values.
     gives_rows: bool,
+    /// Those rows are of a named type.
+    has_row_type: bool,
     /// The item is one function, without WITH ORDINALITY.
     is_alone: bool,
     /// The body that stands in place of that function.
@@ -62,7 +64,8 @@ impl Binder<'_> {
         let mut all = Functions { is_alone: functions.len() == 1 && !ordinality, ..Functions::default() };
         for function in functions {
             let unnamed = if functions.len() == 1 { shown.clone() } else { name_of(function) };
-            self.table_function(&mut all, function, &unnamed).map_err(|e| self.at(e, function.call.span))?;
+            self.collated_apart(|b| b.table_function(&mut all, function, &unnamed))
+                .map_err(|e| self.at(e, function.call.span))?;
             check_list(all.columns.len())?;
         }
         if ordinality {
@@ -84,16 +87,20 @@ impl Binder<'_> {
                 Kind::Col(col) if !is_computed => col,
                 _ => self.col_for(&name, &e),
             };
-            let origin = origins.get(&entries.len()).copied();
-            // An alias names its column by position, so that column must stay.
-            if let Some((origin, alias)) = origin.zip(item.columns.get(entries.len())) {
-                self.note(alias.span, origin.binding());
+            if let Some((origin, alias)) = origins.get(&entries.len()).zip(item.columns.get(entries.len())) {
+                self.note_field_alias(alias, col, origin.address);
             }
-            entries.push(Entry { origin, ..Entry::derived(Some(&shown), &name, col) });
+            entries.push(Entry::derived(Some(&shown), &name, col));
             exprs.push((col, e));
         }
         self.domains.extend(domains.into_iter().map(|(at, domain)| (entries[at].col, domain)));
         rename(&mut entries, item)?;
+        if all.has_row_type || functions.len() > 1 {
+            self.note_aliases(functions[0].call.span, &shown, &entries);
+        }
+        if all.has_row_type && all.is_alone {
+            self.views.function_rows.insert(entries.iter().map(|entry| entry.col).collect());
+        }
         // The alias of a function of one column stands for its value, whatever the column is called.
         if let [only] = &entries[..]
             && only.name != shown
@@ -163,6 +170,7 @@ impl Binder<'_> {
     }
 
     fn add_fields(&self, all: &mut Functions, row: &Expr, fields: &Fields) -> Result<(), Error> {
+        all.has_row_type |= matches!(row.ty, Type::Composite(_));
         for (at, (name, ty)) in fields.iter().enumerate() {
             all.domains.extend(ty.has_domain().then_some((all.columns.len(), *ty)));
             all.origins.extend(self.field_origin(row.ty, name).map(|origin| (all.columns.len(), origin)));
@@ -247,6 +255,7 @@ impl Binder<'_> {
         let name: Arc<str> = own.filter(|name| !name.is_empty()).unwrap_or(unnamed).into();
         let fields = call.fields.clone().unwrap_or_else(|| [(name.clone(), call.result)].into());
         all.gives_rows |= call.gives_rows();
+        all.has_row_type |= matches!(call.result, Type::Composite(_));
         if all.is_alone
             && let Some((rel, exprs)) = self.inline_set(&call, values.iter().map(|v| &v.1))?
         {

@@ -198,20 +198,18 @@ impl Through {
     }
 }
 
-/// Can rows be written through the view?
-pub fn is_updatable(
+/// The ids of the columns that can be written through the view. `None` if it does not even take DELETE.
+pub fn writable_columns(
     catalog: &dyn CatalogView,
     settings: &Settings,
     view: &Arc<TableDescriptor>,
-    column: Option<u32>,
-) -> bool {
+) -> Option<Vec<u32>> {
     let writable = |t: &Through| {
-        (0..view.columns.len())
-            .any(|n| column.is_none_or(|id| id == view.columns[n].id) && t.layers[0].position(n).is_some())
+        let columns = view.columns.iter().enumerate();
+        columns.filter_map(|(n, column)| t.layers[0].position(n).map(|_| column.id)).collect()
     };
-    let bind =
-        |b: &mut Binder<'_>| b.target_table(view.clone()).map(|_| b.through.as_ref().is_some_and(writable));
-    Binder::run(catalog, settings, "", &[], Depth::Shallow, bind).unwrap_or(false)
+    let bind = |b: &mut Binder<'_>| b.target_table(view.clone()).map(|_| b.through.as_ref().map(writable));
+    Binder::run(catalog, settings, "", &[], Depth::Shallow, bind).ok()?
 }
 
 impl Binder<'_> {

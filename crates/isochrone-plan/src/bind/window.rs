@@ -126,7 +126,9 @@ impl Binder<'_> {
         };
         self.scope().set_functions_allowed = true;
         let Specification { partition, order, frame } = match over {
-            ast::Over::Window(s) => self.specification(s).map_err(|e| self.at(e, s.span))?,
+            ast::Over::Window(s) => {
+                self.collated_apart(|b| b.specification(s)).map_err(|e| self.at(e, s.span))?
+            }
             ast::Over::Named(name) => self.named_window(name).map_err(|e| self.at(e, name.span))?,
         };
         self.scope().windows.allowed = true;

@@ -1,11 +1,17 @@
 //! Spells out what a definition leaves implied, and what a later change of the catalog could therefore alter:
-//! the columns of `*`, the tables of columns, and the names of output columns.
+//! the columns of `*`, of NATURAL and of functions in FROM, the tables of columns, and the names of outputs.
 
-use isochrone_syntax::ast::{Expr, ExprKind, Ident, PG_CATALOG, SelectItem, Step};
+use isochrone_catalog::bound::Binding;
+use isochrone_catalog::collations::has_ascii_case;
+use isochrone_syntax::ast::{
+    Expr, ExprKind, FromItem, Ident, JoinCondition, Literal, Operator, PG_CATALOG, Query, QueryBody,
+    SelectItem, Source, Step,
+};
 use isochrone_syntax::compile;
 use isochrone_syntax::visit::Visitor;
 
 use crate::bind::notes::{Notes, Reference};
+use crate::bind::opening::whole_row;
 use crate::bind::{is_expanded, output_name};
 
 /// Changes a tree by the notes of its binding.
@@ -30,11 +36,101 @@ impl SpellOut<'_> {
         };
         Some(columns.iter().map(named).collect())
     }
+
+    /// In some lists, earlier releases took a `*` for the whole row. It must remain that under today's rules.
+    fn keep_whole(&self, item: &mut Expr) {
+        if self.0.is_new || !is_expanded(item) || self.0.stars.contains_key(&item.span.end) {
+            return;
+        }
+        match &mut item.kind {
+            ExprKind::Star(parts) if let Some(name) = parts.last() => item.kind = whole_row(name),
+            ExprKind::Indirection(row, steps) if steps.len() == 1 => {
+                *item = Expr::clone(row);
+                self.keep_whole(item);
+            }
+            ExprKind::Indirection(_, steps) => _ = steps.pop(),
+            _ => {}
+        }
+    }
+
+    fn expand(&self, items: &mut Vec<Expr>) {
+        for item in std::mem::take(items) {
+            items.extend(self.expansion(&item).unwrap_or_else(|| vec![item]));
+        }
+    }
+
+    fn usual_notation(&self, written: &Expr) -> Option<ExprKind> {
+        let name = match &written.kind {
+            ExprKind::Call(call) => call.name.span,
+            ExprKind::Column(parts) => parts.last()?.span,
+            _ => return None,
+        };
+        let notation = self.0.notations.get(&name.start).filter(|_| name.is_known())?;
+        compile::build(written.span.range().len());
+        notation.usual(&written.kind)
+    }
+
+    /// The single comparisons of BETWEEN or IN, if they read one string as several types. Each gets a copy.
+    fn comparisons(&self, whole: &Expr) -> Option<ExprKind> {
+        let (ExprKind::Between { expr, negated, .. } | ExprKind::InList { expr, negated, .. }) = &whole.kind
+        else {
+            return None;
+        };
+        expr.as_string().filter(|_| self.0.mixed.contains(&expr.span.start))?;
+        let compare = |op, other: &Expr| {
+            compile::build(expr.span.range().len() + other.span.range().len());
+            Expr::from(ExprKind::Binary(expr.clone(), Box::new(Operator::new(op)), Box::new(other.clone())))
+        };
+        let within = |low: &Expr, high: &Expr| ExprKind::And(vec![compare(">=", low), compare("<=", high)]);
+        let kind = match &whole.kind {
+            ExprKind::Between { low, high, symmetric: false, .. } => within(low, high),
+            ExprKind::Between { low, high, .. } => {
+                ExprKind::Or(vec![within(low, high).into(), within(high, low).into()])
+            }
+            ExprKind::InList { list, .. } => {
+                ExprKind::Or(list.iter().map(|item| compare("=", item)).collect())
+            }
+            _ => return None,
+        };
+        Some(if *negated { ExprKind::Not(Box::new(kind.into())) } else { kind })
+    }
 }
 
 impl Visitor for SpellOut<'_> {
+    fn query(&mut self, query: &mut Query) {
+        if let QueryBody::Values(rows) = &mut query.body {
+            let tables = rows.iter_mut().flatten().filter(|item| matches!(item.kind, ExprKind::Star(_)));
+            tables.for_each(|item| self.keep_whole(item));
+            rows.iter_mut().for_each(|row| self.expand(row));
+        }
+    }
+
+    fn table(&mut self, item: &mut FromItem) {
+        match &mut item.source {
+            Source::Functions { functions, .. }
+                if let Some((name, columns)) =
+                    functions.first().and_then(|f| self.0.aliases.get(&f.call.span.start)) =>
+            {
+                (item.alias, item.columns) = (Some(name.clone()), columns.clone());
+            }
+            Source::Join(join)
+                if join.condition == JoinCondition::Natural
+                    && let Some(columns) = self.0.joined.get(&join.right.span.start) =>
+            {
+                join.condition = match columns.is_empty() {
+                    true => JoinCondition::On(ExprKind::Literal(Literal::Boolean(true)).into()),
+                    false => JoinCondition::Using { columns: columns.clone(), alias: None },
+                };
+            }
+            _ => {}
+        }
+    }
+
     fn items(&mut self, items: &mut Vec<SelectItem>) {
-        for item in std::mem::take(items) {
+        for mut item in std::mem::take(items) {
+            if item.alias.is_some() && !matches!(item.expr.kind, ExprKind::Star(_)) {
+                self.keep_whole(&mut item.expr);
+            }
             match self.expansion(&item.expr) {
                 Some(columns) => {
                     items.extend(columns.into_iter().map(|expr| SelectItem { expr, alias: None }))
@@ -48,21 +144,49 @@ impl Visitor for SpellOut<'_> {
     }
 
     fn expr(&mut self, expr: &mut Expr) {
+        if let Some(kind) = self.comparisons(expr).or_else(|| self.usual_notation(expr)) {
+            expr.kind = kind;
+        }
         match &mut expr.kind {
+            // This collation has the same order, and gives all letters a case.
+            ExprKind::Collate(_, name) if self.0.has_unicode_case && has_ascii_case(&name.name) => {
+                name.parts.name = "C.utf8".to_owned();
+            }
             // Only `pg_catalog` chooses among operators, and earlier releases ignored that too.
             ExprKind::Prefix(op, _) | ExprKind::Binary(_, op, _) | ExprKind::Quantified { op, .. } => {
                 op.schema.take_if(|schema| schema != PG_CATALOG || !self.0.is_new);
             }
-            ExprKind::Row { items, .. } => {
-                for item in std::mem::take(items) {
-                    items.extend(self.expansion(&item).unwrap_or_else(|| vec![item]));
-                }
+            ExprKind::Row { items, explicit } => {
+                items.iter_mut().filter(|_| !*explicit).for_each(|item| self.keep_whole(item));
+                self.expand(items);
+            }
+            // The routine could be given the name of a table.
+            ExprKind::Column(parts)
+                if parts[0].span.is_known()
+                    && let Some(number) = self.0.parameters.get(&parts[0].span.start) =>
+            {
+                let parameter = ExprKind::Parameter(*number);
+                expr.kind = match parts.get(2) {
+                    Some(field) => {
+                        ExprKind::Indirection(Box::new(parameter.into()), vec![Step::Field(field.clone())])
+                    }
+                    None => parameter,
+                };
             }
             ExprKind::Column(parts)
                 if let Some(name) = parts.last().filter(|name| name.span.is_known())
                     && let Some(table) = self.0.qualifiers.get(&name.span.start) =>
             {
                 parts.splice(..parts.len() - 1, table.as_deref().map(Ident::new));
+            }
+            // Earlier releases took some keywords for a column or for a user's function.
+            ExprKind::Call(call) if call.special && call.name.span.is_known() => {
+                let start = call.name.span.start;
+                call.special = !matches!(self.0.bindings.get(&start), Some(Binding::Object(_)));
+                if let Some(table) = self.0.qualifiers.get(&start) {
+                    let parts = table.as_deref().into_iter().chain([&*call.name.name]);
+                    expr.kind = ExprKind::Column(parts.map(Ident::new).collect());
+                }
             }
             // In a definition this can only be a column, which earlier releases let have that name.
             ExprKind::Default if self.0.qualifiers.contains_key(&expr.span.start) => {

@@ -121,9 +121,9 @@ impl Frontend {
             let (pid, cancel, activity) = self.db.add_session(user, role, &database)?;
             let mut session = Session::new(self.clone(), pid, (user, role), database, cancel, activity);
             session.settings_changed();
-            for (name, value) in defaults {
+            for (source, name, value) in defaults {
                 // A newer version may have set what this one does not know.
-                if let Err(error) = session.set_initial(&name, &value) {
+                if let Err(error) = session.set_initial_from(source, &name, &value) {
                     tracing::warn!(name, value, %error, "a default of the database is not used");
                 }
             }

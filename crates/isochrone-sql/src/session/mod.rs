@@ -275,8 +275,13 @@ impl Session {
 
     /// A default of the session: RESET goes back to it.
     pub fn set_initial(&mut self, name: &str, value: &str) -> Result<(), Error> {
+        self.set_initial_from("client", name, value)
+    }
+
+    fn set_initial_from(&mut self, source: &'static str, name: &str, value: &str) -> Result<(), Error> {
         self.settings.admit_role(&self.snapshot().roles, name, Some(value))?;
         self.settings.set_initial(name, value)?;
+        self.settings.set_source(name, source);
         self.settings_changed();
         Ok(())
     }

@@ -87,6 +87,21 @@ async fn referential_actions_and_the_routines_they_call() {
 }
 
 #[tokio::test]
+async fn the_case_of_letters_under_a_collate_clause() {
+    as_recorded("letter_case").await;
+}
+
+#[tokio::test]
+async fn one_notation_in_place_of_another() {
+    as_recorded("notation").await;
+}
+
+#[tokio::test]
+async fn what_can_be_written_through_a_view() {
+    as_recorded("updatable").await;
+}
+
+#[tokio::test]
 async fn values_at_the_edges_of_their_types() {
     as_recorded("edge_values").await;
 }
@@ -164,6 +179,7 @@ async fn built_in_functions() {
 #[tokio::test]
 async fn what_postgresql_has_and_we_lack_is_not_a_mistake_of_the_client() {
     let mut c = Client::new(&database()).await;
+    c.ok("CREATE TABLE t (a int)").await;
     for sql in [
         "ALTER TABLE t DETACH PARTITION p",
         "SELECT xmlelement(name a)",

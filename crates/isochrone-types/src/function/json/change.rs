@@ -142,6 +142,28 @@ fn set(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     change(a, if a.get(3).is_none_or(Datum::is_true) { Change::ReplaceOrAdd } else { Change::Replace }, c)
 }
 
+/// `jsonb_set_lax`. Its last argument says what an SQL NULL as the new value means.
+fn set_lax(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    if a[..2].iter().chain(a.get(3)).any(Datum::is_null) {
+        return Ok(Datum::Null);
+    }
+    match a.get(4).map_or(Some("use_json_null"), Datum::as_str) {
+        Some(_) if !a[2].is_null() => set(a, c),
+        Some("use_json_null") => {
+            let mut filled = a.to_vec();
+            filled[2] = Datum::Jsonb("null".into());
+            set(&filled, c)
+        }
+        Some("delete_key") => change(&a[..2], Change::Delete, c),
+        Some("return_target") => Ok(a[0].clone()),
+        Some("raise_exception") => {
+            Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "JSON value must not be null"))
+        }
+        _ => Err(Error::invalid_parameter("invalid null_value_treatment")
+            .with_hint("Use delete_key, raise_exception, return_target or use_json_null.")),
+    }
+}
+
 fn insert(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     change(
         a,
@@ -181,6 +203,9 @@ pub(super) const OPERATORS: &[Sig] = &[
 pub(super) const FUNCTIONS: &[Sig] = &[
     sig("jsonb_set", &[JSONB, TEXTS, JSONB], JSONB, set),
     sig("jsonb_set", &[JSONB, TEXTS, JSONB, BOOL], JSONB, set),
+    sig("jsonb_set_lax", &[JSONB, TEXTS, JSONB], JSONB, set_lax).with_nulls(),
+    sig("jsonb_set_lax", &[JSONB, TEXTS, JSONB, BOOL], JSONB, set_lax).with_nulls(),
+    sig("jsonb_set_lax", &[JSONB, TEXTS, JSONB, BOOL, TEXT], JSONB, set_lax).with_nulls(),
     sig("jsonb_insert", &[JSONB, TEXTS, JSONB], JSONB, insert),
     sig("jsonb_insert", &[JSONB, TEXTS, JSONB, BOOL], JSONB, insert),
 ];
