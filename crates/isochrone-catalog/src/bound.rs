@@ -7,7 +7,7 @@
 //! `docs/formats/catalog.md` describes the stored form.
 //!
 //! Invariant
-//!   BD1  A bound definition means the same in every session, and after any rename. A type or a function that
+//!   BT1  A bound definition means the same in every session, and after any rename. A type or a function that
 //!        has no binding in it is built in.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,6 +52,10 @@ pub enum Binding {
     Column(Address),
     /// A column of one of the [`BoundText::sources`], which knows it by its first name.
     Input(Address),
+    /// A field that has an alias and no use. It may be dropped.
+    Unused(Address),
+    /// A row constructor: the relation that has the fields of its type, and the id of each item's field.
+    Row(u32, Vec<u32>),
     /// A value.
     Constant(Type, Datum),
 }
@@ -112,6 +116,9 @@ impl BoundText {
                 Binding::Object(oid) => write!(out, " {at}=o{oid}"),
                 Binding::Column(Address { oid, column }) => write!(out, " {at}=c{oid}.{column}"),
                 Binding::Input(Address { oid, column }) => write!(out, " {at}=i{oid}.{column}"),
+                Binding::Unused(Address { oid, column }) => write!(out, " {at}=u{oid}.{column}"),
+                Binding::Row(oid, fields) => write!(out, " {at}=r{oid}")
+                    .and_then(|()| fields.iter().try_for_each(|id| write!(out, ".{id}"))),
                 Binding::Constant(ty, value) => {
                     let mut bytes = Vec::new();
                     encode_value(value, &mut bytes);
@@ -135,6 +142,7 @@ impl BoundText {
         for binding in self.bindings.values() {
             match binding {
                 Binding::Object(oid) => _ = all.insert(Address::of(*oid)),
+                Binding::Unused(_) | Binding::Row(..) => {}
                 Binding::Column(address) | Binding::Input(address) => {
                     let oid = if address.oid == OWN_TABLE { own_table } else { address.oid };
                     all.insert(Address { oid, ..*address });
@@ -168,6 +176,10 @@ fn decode_binding(item: &str) -> Option<(u32, Binding)> {
         "o" if rest.is_empty() => Binding::Object(oid),
         "c" => Binding::Column(Address { oid, column: rest.parse().ok()? }),
         "i" => Binding::Input(Address { oid, column: rest.parse().ok()? }),
+        "u" => Binding::Unused(Address { oid, column: rest.parse().ok()? }),
+        "r" => {
+            Binding::Row(oid, rest.split_terminator('.').map(|id| id.parse().ok()).collect::<Option<_>>()?)
+        }
         "v" => {
             let byte = |at| u8::from_str_radix(rest.get(at..at + 2)?, 16).ok();
             let bytes: Vec<u8> = (0..rest.len()).step_by(2).map(byte).collect::<Option<_>>()?;
@@ -203,6 +215,9 @@ mod tests {
             (2, Binding::Column(Address { oid: OWN_TABLE, column: 2 })),
             (5, Binding::Input(Address { oid: 16_390, column: 1 })),
             (8, Binding::Constant(Type::Date, Datum::Date(-3))),
+            (9, Binding::Unused(Address { oid: 16_390, column: 3 })),
+            (10, Binding::Row(16_390, vec![1, 3])),
+            (11, Binding::Row(16_392, Vec::new())),
         ];
         let text = BoundText { sql: "f(a, b, '} ')".into(), bindings: bindings.into(), sources: Vec::new() };
         assert!(text.encode().starts_with("{bound 0=o16391 2=c0.2 5=i16390.1 8=v1082."));

@@ -165,7 +165,11 @@ pub(crate) async fn detach(
         detach_one(ctx, table.oid, other, cascade).await?;
     }
     going.push(name.to_owned());
-    detach_one(ctx, table.oid, name, cascade).await.map(|()| going)
+    detach_one(ctx, table.oid, name, cascade).await?;
+    if !cascade {
+        crate::dependents::check_unused(ctx, Address { oid: table.oid, column: table.columns[at].id })?;
+    }
+    Ok(going)
 }
 
 async fn detach_one(ctx: &mut DdlContext<'_>, oid: u32, name: &str, cascade: bool) -> Result<(), Error> {

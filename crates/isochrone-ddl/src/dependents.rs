@@ -54,7 +54,19 @@ async fn drop_dependents(
     let may_use = unbound::may_name(lost);
     for definition in definitions::all(&names.snapshot).take_while(|_| !lost.is_empty()) {
         ctx.settings.interrupt.check()?;
-        let is_lost = |used: &Address| names.name_at(*used).is_none() && before.name_at(*used).is_some();
+        // Cluster version 1 gives a sequence a new oid when it restarts. A text finds it by its name.
+        let is_replaced = |oid| {
+            !definition.is_bound()
+                && before
+                    .snapshot
+                    .name_of(oid)
+                    .is_some_and(|(schema, name)| names.snapshot.check_free(schema, name).is_err())
+        };
+        let is_lost = |used: &Address| {
+            names.name_at(*used).is_none()
+                && before.name_at(*used).is_some()
+                && !(used.column == 0 && is_replaced(used.oid))
+        };
         let cause = match definition {
             _ if !definition.is_in_reach(ctx) => None,
             d if d.is_restricted() => {
@@ -67,10 +79,18 @@ async fn drop_dependents(
         let catalog = ctx.catalog();
         let Some(definition) = definition.within(&catalog) else { continue };
         let (what, dependent) = (describe(before, cause), definition.describe(ctx));
-        if let (Part::Column(id), Some(table)) = (definition.part, definition.site.table())
-            && table.column(id).is_some_and(|c| c.hidden || c.is_identity())
-        {
-            return Err(restricted(&what, &dependent));
+        let is_needed = matches!((definition.part, definition.site.table()), (Part::Column(id), Some(table))
+if table.column(id).is_some_and(|c| c.hidden || c.is_identity()));
+        if is_needed || !cascade {
+            // The statement has named the table that a sequence or a column goes with.
+            let owner = before
+                .snapshot
+                .sequence_by_oid(cause.oid)
+                .and_then(|s| s.owned_by)
+                .map_or(cause.oid, |(table, _)| table);
+            let named = Some(Address::of(owner)).filter(is_lost).unwrap_or(cause);
+            return Err(restricted(&describe(before, named), &dependent)
+                .with_detail(format!("{dependent} depends on {what}")));
         }
         depended_on(ctx, &what, &dependent, cascade)?;
         definition.remove(ctx).await?;
@@ -106,6 +126,21 @@ fn describe(names: &Names, address: Address) -> String {
     } else {
         format!("{} {name}", if names.schema_name(oid).is_some() { "schema" } else { "type" })
     }
+}
+
+/// Refuses to drop a column that a definition uses, although another action of the statement may cascade.
+pub(crate) fn check_unused(ctx: &DdlContext<'_>, column: Address) -> Result<(), Error> {
+    let names = ctx.names();
+    for definition in definitions::all(&names.snapshot).filter(|d| d.is_in_reach(ctx)) {
+        ctx.settings.interrupt.check()?;
+        let is_own = definition.site.holder() == column.oid;
+        if !(is_own && matches!(definition.site, Site::Row(..)))
+            && uses(definition, &names, is_own)?.contains(&column)
+        {
+            return Err(restricted(&describe(&names, column), &definition.describe(ctx)));
+        }
+    }
+    Ok(())
 }
 
 /// Refuses another type for a column or an attribute that a definition uses (DN1).
@@ -149,7 +184,11 @@ pub(crate) fn check_layout(ctx: &DdlContext<'_>, types: &BTreeSet<Type>) -> Resu
             Binding::Object(oid) => {
                 matches!(definition.site, Site::Row(..)) && Type::from_oid(*oid).is_some_and(is_among)
             }
-            Binding::Column(_) | Binding::Input(_) => false,
+            Binding::Column(_) | Binding::Input(_) | Binding::Unused(_) => false,
+            // An index would keep the values of the old layout.
+            Binding::Row(oid, _) => {
+                matches!(definition.part, Part::Index(..)) && is_among(Type::row_of(*oid))
+            }
         };
         if definition.bound(&names)?.bindings.values().any(makes) {
             return Err(in_use(ctx, definition));
@@ -163,7 +202,7 @@ fn in_use(ctx: &DdlContext<'_>, definition: Definition) -> Error {
         .with_hint("Drop that definition first, and create it again afterwards.")
 }
 
-/// After fields were added to these types or dropped: refuses if a row constructor no longer fits.
+/// After fields were added to these types or dropped: refuses if a definition no longer fits them.
 pub(crate) fn check_constructors(
     ctx: &DdlContext<'_>,
     before: &Names,
@@ -173,7 +212,9 @@ pub(crate) fn check_constructors(
     let is_among = |oid| Type::from_oid(oid).is_some_and(|ty| types.contains(&ty.element().unwrap_or(ty)));
     for old in definitions::all(&before.snapshot).filter(|d| !d.is_restricted()) {
         ctx.settings.interrupt.check()?;
-        let (Ok(text), site) = (old.bound(before), old.site) else { continue };
+        let (Ok(mut text), site) = (old.bound(before), old.site) else { continue };
+        // Only a bound text keeps the fields of its row constructors.
+        text.bindings.retain(|_, binding| old.is_bound() || !matches!(binding, Binding::Row(..)));
         let used = text.uses(site.holder());
         let is_concerned = matches!(site, Site::Row(_, ty) | Site::Parameter(_, ty) if is_among(ty.oid()))
             || used

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::routines::{Declared, Event, Timing, Trigger};
@@ -113,9 +113,12 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, create: &CreateTrigger) -> 
 }
 
 fn check(ctx: &DdlContext<'_>, table: &Arc<TableDescriptor>, t: &Trigger) -> Result<(), Error> {
-    let [old, new] = t.when.as_ref().map_or(Ok([false; 2]), |text| {
+    let [old, new, generated] = t.when.as_ref().map_or(Ok([false; 3]), |text| {
         Binder::run(&ctx.query.view(ctx.names()), ctx.settings, "", &[], Depth::Shallow, |b| {
-            bind_when(b, table, text).map(|(e, cols)| cols.map(|cols| e.refers_to(&cols)))
+            let (condition, [old, new]) = bind_when(b, table, text)?;
+            let generated = new.iter().zip(&table.columns).filter(|(_, c)| c.generated == Generated::Stored);
+            let generated = generated.map(|(col, _)| *col).collect();
+            Ok([old, new, generated].map(|cols| condition.refers_to(&cols)))
         })
     })?;
     let (is_view, instead, truncates) =
@@ -147,6 +150,7 @@ fn check(ctx: &DdlContext<'_>, table: &Arc<TableDescriptor>, t: &Trigger) -> Res
         ),
     ];
     let invalid = [
+        (generated && t.timing == Timing::Before, "a BEFORE trigger cannot test NEW generated columns"),
         (transitions && t.timing != Timing::After, "only an AFTER trigger can have transition tables"),
         ((old || new) && !t.row, "statement trigger's WHEN condition cannot reference column values"),
         ((old || old_table) && t.is_on(Event::Insert), "an INSERT trigger cannot reference OLD values"),

@@ -305,6 +305,12 @@ async fn change_domain(
             if !formula.draws.is_empty() {
                 return Err(Error::unsupported("nextval in the constraint of a domain"));
             }
+            if formula.reads_session() {
+                return Err(Error::unsupported(
+                    "a setting or a name of the session in the constraint of a domain",
+                )
+                .with_hint("Use a check constraint of the table."));
+            }
             if !not_valid {
                 users::verify(ctx, domain.ty, Some(&formula)).await?;
             }

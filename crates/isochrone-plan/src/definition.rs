@@ -275,12 +275,7 @@ impl Binds<'_> {
                 binder.enter(tree)?;
                 binder.notes = Some(Notes::new(self.old.is_none()));
                 let result = binder.record(part);
-                let (mut found, notes) =
-                    (found.borrow_mut(), binder.notes.take().unwrap_or_default().into_inner());
-                found.notes.bindings.extend(notes.bindings);
-                found.notes.qualifiers.extend(notes.qualifiers);
-                found.notes.stars.extend(notes.stars);
-                found.notes.is_new = notes.is_new;
+                found.borrow_mut().notes.extend(binder.notes.take().unwrap_or_default().into_inner());
                 result
             })
             .map(|(columns, sources)| {

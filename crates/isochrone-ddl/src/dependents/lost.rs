@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_catalog::CatalogSnapshot;
+use isochrone_catalog::snapshot::index_oid;
 
 /// A name that an object has in one catalog and not in another.
 pub(super) struct LostName {
@@ -32,6 +33,10 @@ pub(super) fn lost_names(before: &CatalogSnapshot, after: &CatalogSnapshot) -> V
     for (was, is) in relations.filter_map(|oid| before.table_or_parts(oid).zip(after.table_or_parts(oid))) {
         for c in was.columns.iter().filter(|_| !Arc::ptr_eq(was, is)) {
             compare(was.oid, COLUMN, ("", &c.name), is.column(c.id).map(|c| ("", &*c.name)));
+        }
+        for index in was.named_indexes().filter(|_| before.table_by_oid(was.oid).is_some()) {
+            let oid = index_oid(was.oid, index.id);
+            compare(oid, "relation", (&was.schema, &index.name), after.name_of(oid));
         }
     }
     let schemas = [before, after].map(|c| BTreeMap::from_iter(c.schemas().map(|(name, oid)| (oid, name))));

@@ -47,7 +47,8 @@ pub(super) fn follow_renames(
     before: &Names,
     lost: &[LostName],
 ) -> Result<(), Error> {
-    if !lost.iter().any(|name| name.is_renamed) {
+    // A dropped column moves those behind it under other aliases.
+    if !lost.iter().any(|name| name.is_renamed || name.kind == COLUMN) {
         return Ok(());
     }
     let (catalog, may_name) = (ctx.catalog(), may_name(lost));

@@ -78,6 +78,7 @@ impl Binder<'_> {
             return self.cast_to_domain(e, ty, context);
         }
         if let (Type::Composite(_), Some(items)) = (ty, super::rows::constructed(&e)) {
+            self.note_row_type(&e, ty);
             return self.cast_row(items.to_vec(), ty, context);
         }
         // In a stored expression a name is not looked up by the session's path alone.

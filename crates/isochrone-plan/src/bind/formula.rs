@@ -100,6 +100,18 @@ impl Formula {
         self.references.iter().copied().collect()
     }
 
+    /// Does it ask for a setting, or for the session's user, schema or database?
+    pub fn reads_session(&self) -> bool {
+        let asks = |name: &str| {
+            super::users::names_session_user(name).is_some()
+                || matches!(
+                    name,
+                    "current_setting" | "current_schema" | "current_database" | "current_catalog"
+                )
+        };
+        self.expr.depth().run(|| self.expr.any(&|e| matches!(&e.kind, Kind::Call(f, _) if asks(f.name()))))
+    }
+
     /// May it run a user's routine? The check of a domain can, also inside another type.
     pub fn may_call_routines(&self) -> bool {
         let calls = |e: &Expr| match &e.kind {

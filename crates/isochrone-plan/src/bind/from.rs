@@ -89,6 +89,8 @@ impl Binder<'_> {
             if let Some(alias) = t.alias.as_deref().map(Arc::<str>::from) {
                 item.1.retain(|e| e.bare && e.visible);
                 item.1.iter_mut().for_each(|e| e.qualifier = Some(alias.clone()));
+                // These aliases would move to other columns if a field were dropped.
+                item.1.iter().take(t.columns.len()).for_each(|e| self.note_field_use(e.col));
                 rename(&mut item.1, t)?;
             }
         }
@@ -138,6 +140,7 @@ impl Binder<'_> {
                     }
                     _ => (common_names(&left_entries, &right_entries), None),
                 };
+                self.note_joined(join.right.span, &names);
                 for name in names {
                     let l = join_column(&left_entries, name, "left")?;
                     let r = join_column(&right_entries, name, "right")?;
@@ -169,10 +172,11 @@ impl Binder<'_> {
         let (l, r) = if swap { (right_rel, left_rel) } else { (left_rel, right_rel) };
         let mut rel = joined(kind, lateral, l, r, on);
         if !projected.is_empty() {
-            let mut seen = BTreeSet::new();
+            // A view still has entries for the columns that were dropped.
+            let mut present = BTreeSet::from_iter(rel.output());
             let mut exprs: Vec<_> = outputs
                 .into_iter()
-                .filter(|c| seen.insert(*c))
+                .filter(|c| present.remove(c))
                 .map(|c| (c, Expr::col(c, self.cols[c as usize].ty)))
                 .collect();
             self.scope().merged.extend(projected.iter().cloned());
@@ -371,6 +375,8 @@ pub(super) fn rename(entries: &mut [Entry], item: &ast::FromItem) -> Result<(), 
     for (e, c) in entries.iter_mut().filter(|e| e.visible).zip(&item.columns) {
         e.name = c.value.as_str().into();
         e.origin = None;
+        // A field that is younger than the definition at hand has no name.
+        e.visible = !c.is_empty();
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use isochrone_catalog::Names;
 use isochrone_catalog::bound::{Address, Binding, BoundText, OWN_TABLE};
 use isochrone_catalog::routines::{BodyNames, Routine};
 use isochrone_syntax::ast::{self, ExprKind, Literal, Meaning, TypedLiteral};
+use isochrone_syntax::name::Name;
 use isochrone_syntax::parser::parse_dml_list;
 use isochrone_syntax::stack::Tree;
 use isochrone_syntax::visit::{Visitor, Walk};
@@ -50,6 +51,12 @@ pub fn open_body(routine: &Routine, names: Option<&Names>) -> Result<Tree<Vec<as
     }
 }
 
+/// `coalesce(name.*)`, which is neither taken for a column nor expanded in a list.
+pub(crate) fn whole_row(name: &ast::Ident) -> ExprKind {
+    let call = ast::Call::new(Name::bare("coalesce").into(), vec![ExprKind::Star(vec![name.clone()]).into()]);
+    ExprKind::Call(Box::new(ast::Call { special: true, ..call }))
+}
+
 impl Visitor for Opener<'_> {
     fn name(&mut self, name: &mut ast::ObjectName) {
         name.meaning = match self.text.at(name.span) {
@@ -78,7 +85,23 @@ impl Visitor for Opener<'_> {
         }
     }
 
+    fn table(&mut self, item: &mut ast::FromItem) {
+        if let Some(names) = self.names {
+            super::positional::follow_fields(item, self.text, names, &mut |_| ast::Ident::new(""));
+        }
+    }
+
     fn expr(&mut self, expr: &mut ast::Expr) {
+        self.names.into_iter().for_each(|names| super::positional::follow_row(expr, self.text, names));
+        // A column that is called like its table, OLD or NEW must not take the place of the whole row.
+        if let Some(row) = expr.as_ident()
+            && self.text.at(row.span).map_or(matches!(&**row, "old" | "new"), |meant| {
+                *meant == Binding::Column(Address::of(OWN_TABLE))
+            })
+            && self.own.iter().any(|entry| entry.qualifier.as_ref() == Some(&entry.name))
+        {
+            expr.kind = whole_row(row);
+        }
         Constants(self.text).expr(expr);
     }
 }

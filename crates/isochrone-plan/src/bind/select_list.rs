@@ -51,7 +51,10 @@ impl Binder<'_> {
                 .last()
                 .filter(|scope| scope.has_from || !scope.entries.is_empty())
                 .ok_or_else(|| Error::syntax("SELECT * with no tables specified is not valid"))?,
-            Some(name) if let Some(fields) = self.variable_fields(name)? => return Ok(fields),
+            Some(name) if let Some(fields) = self.variable_fields(name)? => {
+                self.note_variable_star(span, name, &fields);
+                return Ok(fields);
+            }
             Some(name) => self.scopes.iter().rfind(|s| s.entries.iter().any(is_meant)).ok_or_else(|| {
                 let message = format!("missing FROM-clause entry for table \"{name}\"");
                 Error::new(SqlState::UNDEFINED_TABLE, message)

@@ -41,6 +41,8 @@ pub(super) struct Views {
     recording: Option<RefCell<Recording>>,
     /// The views that were read, with the ids of their columns.
     pub read: Vec<(Arc<TableDescriptor>, Vec<ColId>)>,
+    /// The columns of each function in FROM whose rows are of a named type.
+    pub function_rows: BTreeSet<Vec<ColId>>,
     /// What a SQL-standard body has recorded of the relations that it changes.
     pub targets: Vec<ViewSource>,
     /// While the target of a change is bound: the views so far that show rows of one table.

@@ -1,7 +1,8 @@
 //! Prints a bound definition as SQL that means the same today, under the reader's search path.
 //!
 //! Objects, columns and constants get their present names. A relation whose present columns would change the
-//! meaning of the text, as in a NATURAL JOIN, is printed as a subquery with the columns that it had.
+//! meaning of the text, as in USING, gets their first names as aliases. Where their number matters too, it is
+//! printed as a subquery with the columns that it had.
 
 use std::collections::BTreeSet;
 
@@ -12,25 +13,28 @@ use isochrone_catalog::routines::{Declared, Mode, Routine};
 use isochrone_catalog::type_names::extension_of;
 use isochrone_catalog::{Names, SessionView, builtin};
 use isochrone_syntax::ast::{
-    Argument, Call, Dml, Expr, ExprKind, FromItem, Ident, JoinCondition, Literal, ObjectName, Query,
+    Argument, Call, Dml, Expr, ExprKind, FromItem, Ident, JoinCondition, Literal, ObjectName, Over, Query,
     QueryBody, Select, SelectItem, Source, Target, TypeName,
 };
 use isochrone_syntax::builder::{cast, column};
-use isochrone_syntax::name::Name;
+use isochrone_syntax::name::{Name, numbered};
 use isochrone_syntax::visit::{Visitor, Walk};
 use isochrone_syntax::{compile, quote_ident};
 use isochrone_types::{Error, Settings, Type, text};
 
 use super::{Node, Site};
 use crate::bind::formula::fixed_settings;
-use crate::bind::is_expanded;
+use crate::bind::opening::whole_row;
+use crate::bind::{is_expanded, positional};
 
 /// Who will read the SQL.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Purpose {
     /// A person or a dump. Constants and the arguments of overloaded routines get their types.
     Showing,
-    /// [`super::bind_new`], for another table or other types of columns.
+    /// The same for a condition, with only the brackets that it needs.
+    ShowingPretty,
+    /// [`super::bind_new`], for other types of columns.
     Rebinding,
     /// A node of cluster version 2.
     Storing,
@@ -51,7 +55,7 @@ pub fn print(text: &BoundText, site: Site, names: &Names, purpose: Purpose) -> R
             (&mut *tree, site, purpose)
             && let [Dml::Query(query)] = &mut list[..]
         {
-            name_outputs(query, view, &survey);
+            name_outputs(query, view);
         }
         tree.walk(&mut NeedlessAliases);
         Ok(if purpose == Purpose::Showing { laid_out(&tree, site) } else { Node::to_string(&tree) })
@@ -100,8 +104,14 @@ fn laid_out(node: &Node, site: Site) -> String {
 /// What in a text relies on the names or the number of columns without saying of which relation.
 #[derive(Default)]
 struct Survey {
-    /// It has a `*`, a NATURAL JOIN, an alias of a join, or one of a table's columns.
+    /// It has a `*` or an alias of a join.
     takes_all_columns: bool,
+    /// It gives aliases to a table's columns.
+    has_column_aliases: bool,
+    /// All names of columns in it.
+    columns: BTreeSet<String>,
+    /// The tables whose columns it names with a schema, because two of them have that name.
+    namesakes: BTreeSet<String>,
     /// The names without a qualifier.
     bare: BTreeSet<String>,
     /// The columns of USING.
@@ -118,6 +128,19 @@ impl Visitor for Survey {
 
     fn expr(&mut self, expr: &mut Expr) {
         self.bare.extend(expr.as_ident().map(|name| name.value.clone()));
+        if let ExprKind::Column(parts) = &expr.kind
+            && let [.., _, table, _] = &parts[..]
+        {
+            self.namesakes.insert(table.value.clone());
+        }
+    }
+
+    fn ident(&mut self, name: &mut Ident) {
+        self.columns.insert(name.value.clone());
+    }
+
+    fn target(&mut self, target: &mut Target) {
+        self.aliases.insert(target.alias.as_deref().unwrap_or(&target.relation.name.name).to_owned());
     }
 
     fn with_query(&mut self, name: &Ident) {
@@ -127,10 +150,11 @@ impl Visitor for Survey {
     fn table(&mut self, item: &mut FromItem) {
         self.aliases
             .extend(item.alias.as_deref().or(implied_alias(item).map(|name| &*name.name)).map(str::to_owned));
+        self.columns.extend(item.columns.iter().map(|name| name.value.clone()));
         match &item.source {
-            Source::Table(..) => self.takes_all_columns |= !item.columns.is_empty(),
+            Source::Table(..) => self.has_column_aliases |= !item.columns.is_empty(),
             Source::Join(join) => {
-                self.takes_all_columns |= item.alias.is_some() || join.condition == JoinCondition::Natural;
+                self.takes_all_columns |= item.alias.is_some();
                 if let JoinCondition::Using { columns, .. } = &join.condition {
                     self.joined.extend(columns.iter().map(|name| name.value.clone()));
                 }
@@ -141,6 +165,16 @@ impl Visitor for Survey {
 }
 
 impl Survey {
+    /// An alias for a column that is younger than the text, and that nothing in it may find.
+    fn unused_name(&self, name: &str) -> Ident {
+        let mut candidates = [name.to_owned()].into_iter().chain((1..).map(|n| numbered(name, n)));
+        Ident::new(
+            candidates
+                .find(|name| !self.columns.contains(name) && !self.joined.contains(name))
+                .unwrap_or_default(),
+        )
+    }
+
     /// Would the text mean something else with the present columns of this source?
     fn is_changed_by(&self, source: &ViewSource, names: &Names) -> bool {
         // No subquery can stand for the target of a change.
@@ -150,7 +184,8 @@ impl Survey {
         let then = BTreeSet::from_iter(source.columns.iter().map(|c| (c.id, &c.name)));
         let now =
             BTreeSet::from_iter(entry.table.columns.iter().filter(|c| !c.hidden).map(|c| (c.id, &c.name)));
-        then.symmetric_difference(&now).any(|(_, name)| self.takes_all_columns || self.joined.contains(*name))
+        then.symmetric_difference(&now)
+            .any(|(_, name)| self.takes_all_columns || self.has_column_aliases || self.joined.contains(*name))
             || now.difference(&then).any(|(_, name)| self.bare.contains(*name))
     }
 }
@@ -177,7 +212,7 @@ struct Renamer<'a> {
     settings: &'a Settings,
     purpose: Purpose,
     survey: &'a Survey,
-    /// The relations that are printed as subqueries.
+    /// The relations that are printed with the first names of their columns.
     frozen: BTreeSet<u32>,
 }
 
@@ -204,6 +239,11 @@ impl<'a> Renamer<'a> {
     /// The first name of something that has another now, and that the text may use as a qualifier.
     fn old_name(&self, name: &ObjectName) -> Option<Ident> {
         (self.present_name(self.object(name)?)?.name != name.name).then(|| Ident::new(&name.name))
+    }
+
+    /// Does a user's type in any schema have this name? A call of that name can be a cast.
+    fn is_type_name(&self, name: &str) -> bool {
+        self.names.snapshot.schemas().any(|(schema, _)| self.names.type_in(schema, name).is_some())
     }
 
     fn type_name_of(&self, ty: Type) -> TypeName {
@@ -260,7 +300,81 @@ impl<'a> Renamer<'a> {
         }
     }
 
-    /// The relation with the columns that it had.
+    /// Gives a relation the columns that it had. Aliases keep its key, its row type and its system columns.
+    fn freeze(&self, item: &mut FromItem, oid: u32) {
+        let source = self.text.sources.iter().find(|source| source.oid == oid);
+        match source.zip(self.names.snapshot.table_or_parts(oid)).filter(|_| !self.survey.takes_all_columns) {
+            Some((source, table)) => {
+                let mut given = std::mem::take(&mut item.columns).into_iter();
+                let known = source
+                    .columns
+                    .iter()
+                    .map(|c| (c.id, given.next().unwrap_or_else(|| Ident::new(&c.name))));
+                item.columns = positional::by_position(table, known.collect(), &mut |name| {
+                    self.survey.unused_name(name)
+                });
+            }
+            None => item.source = Source::Query(Box::new(self.frozen_query(item.source.clone().into(), oid))),
+        }
+    }
+
+    /// Fits the aliases of functions to their rows. Cluster version 2 cannot, and gets as few as possible.
+    fn follow_fields(&self, item: &mut FromItem) {
+        positional::follow_fields(item, self.text, self.names, &mut |name| self.survey.unused_name(name));
+        let is_needless = |alias: &mut Ident| {
+            matches!(self.text.at(alias.span),
+    Some(Binding::Column(field) | Binding::Unused(field)) if self.names.name_at(*field) == Some(&alias.value))
+        };
+        if self.purpose == Purpose::Storing {
+            let has_ordinality = matches!(item.source, Source::Functions { ordinality: true, .. });
+            item.columns.pop_if(|last| has_ordinality && last.value == "ordinality");
+            while item.columns.pop_if(is_needless).is_some() {}
+            number_by_window(item);
+        }
+    }
+
+    /// Makes the qualifier `schema.table` fit the item that it refers to.
+    fn requalify(&self, parts: &mut Vec<Ident>, count: usize) {
+        let [.., schema, table] = &parts[..count] else { return };
+        let Some(source) = self.text.sources.iter().find(|s| s.schema == **schema && s.name == **table)
+        else {
+            return;
+        };
+        let present = self.names.snapshot.name_of(source.oid);
+        match present
+            .filter(|_| self.survey.namesakes.contains(&source.name) && !self.frozen.contains(&source.oid))
+        {
+            Some((schema, name)) => _ = parts.splice(..count, [schema, name].map(Ident::new)),
+            None => _ = parts.drain(..count - 1),
+        }
+    }
+
+    /// Another spelling for a whole row or a parameter whose name a column now has, where no alias can help.
+    fn uncaptured(&self, name: &Ident) -> Option<ExprKind> {
+        let has_gained = |source: &ViewSource| {
+            source.is_target
+                && source.columns.iter().all(|c| c.name != **name)
+                && self
+                    .names
+                    .snapshot
+                    .table_or_parts(source.oid)
+                    .is_some_and(|table| table.position_of(name).is_some())
+        };
+        match (self.text.at(name.span), self.site) {
+            (Some(Binding::Column(row) | Binding::Input(row)), site) if *row == Address::of(OWN_TABLE) => {
+                site.table().and_then(|table| table.position_of(&table.name)).map(|_| whole_row(name))
+            }
+            (None, Site::Trigger(table)) => table.position_of(name).map(|_| whole_row(name)),
+            (None, Site::Body(routine)) if self.text.sources.iter().any(has_gained) => {
+                let mut inputs = routine.parameters.iter().filter(|p| p.mode.is_input()).zip(1..);
+                let parameter = inputs.find(|(p, _)| p.name == **name).map(|(_, n)| ExprKind::Parameter(n));
+                parameter.or_else(|| self.survey.aliases.contains(&name.value).then(|| whole_row(name)))
+            }
+            _ => None,
+        }
+    }
+
+    /// The relation as a subquery.
     fn frozen_query(&self, mut from: FromItem, oid: u32) -> Query {
         let sources = || self.text.sources.iter().filter(|source| source.oid == oid);
         let item = |then: &SourceColumn| {
@@ -283,12 +397,14 @@ impl<'a> Renamer<'a> {
 
 impl Visitor for Renamer<'_> {
     fn table(&mut self, item: &mut FromItem) {
+        self.follow_fields(item);
         let Some(name) = implied_alias(item).cloned() else { return };
         match (self.object(&name), &mut item.source) {
-            (Some(oid), source) if self.frozen.contains(&oid) => {
-                *source = Source::Query(Box::new(self.frozen_query(source.clone().into(), oid)));
+            (Some(oid), _) if self.frozen.contains(&oid) => {
+                self.freeze(item, oid);
                 item.alias.get_or_insert(Ident::new(&name.name));
             }
+            (Some(_), Source::Table(..)) if self.survey.namesakes.contains(&name.name) => {}
             (Some(_), _) => item.alias = item.alias.take().or(self.old_name(&name)),
             // A system table has no oid to keep, and its source has its schema.
             (None, Source::Table(relation, _))
@@ -308,8 +424,14 @@ impl Visitor for Renamer<'_> {
     }
 
     fn expr(&mut self, expr: &mut Expr) {
+        positional::follow_row(expr, self.text, self.names);
+        if let Some(kind) = expr.as_ident().and_then(|name| self.uncaptured(name)) {
+            expr.kind = kind;
+        }
         match &mut expr.kind {
             ExprKind::Cast(operand, _) => _ = self.constant(operand),
+            ExprKind::Star(parts) if let count @ 2.. = parts.len() => self.requalify(parts, count),
+            ExprKind::Column(parts) if let count @ 3.. = parts.len() => self.requalify(parts, count - 1),
             // The table of a policy cannot have an alias. Its schema tells it from one in a subquery.
             ExprKind::Column(parts)
                 if let ([qualifier, _], Some(table)) = (&parts[..], self.site.table())
@@ -320,9 +442,9 @@ impl Visitor for Renamer<'_> {
                 parts.insert(0, Ident::new(&table.schema));
             }
             _ => {
-                if let Some(ty) =
-                    self.constant(expr).filter(|ty| self.purpose == Purpose::Showing || ty.is_reg())
-                {
+                if let Some(ty) = self.constant(expr).filter(|ty| {
+                    matches!(self.purpose, Purpose::Showing | Purpose::ShowingPretty) || ty.is_reg()
+                }) {
                     *expr = cast(expr.clone(), self.type_name_of(ty));
                 }
             }
@@ -332,8 +454,17 @@ impl Visitor for Renamer<'_> {
     fn call(&mut self, call: &mut Call) {
         let routines = &self.names.snapshot.routines;
         match self.object(&call.name).map(|oid| routines.get(oid)) {
-            Some(Some(routine)) if routines.named(&routine.name).nth(1).is_some() => {
+            Some(Some(routine))
+                if routines.named(&routine.name).nth(1).is_some() || self.is_type_name(&routine.name) =>
+            {
                 self.pin_arguments(call, routine)
+            }
+            // The session that binds it anew may have any search path.
+            None if !call.special
+                && self.purpose == Purpose::Rebinding
+                && routines.named(&call.name.name).next().is_some() =>
+            {
+                call.name.parts.schema = Some(SYSTEM.to_owned());
             }
             None if !call.special
                 && !builtin::functions_named(&call.name.name).is_empty()
@@ -346,6 +477,12 @@ impl Visitor for Renamer<'_> {
     }
 
     fn type_name(&mut self, name: &mut TypeName) {
+        if self.purpose == Purpose::Rebinding
+            && self.object(&name.name).is_none()
+            && self.is_type_name(&name.name.name)
+        {
+            name.name.parts.schema.get_or_insert(SYSTEM.to_owned());
+        }
         // An array may have been written by its own name, as in `_mood`.
         name.is_array |=
             self.object(&name.name).and_then(Type::from_oid).is_some_and(|ty| ty.element().is_some());
@@ -373,15 +510,56 @@ impl Visitor for Renamer<'_> {
     }
 }
 
+/// Replaces the names of outputs in ORDER BY with their numbers.
+fn order_by_position(query: &mut Query) {
+    let QueryBody::Select(select) = &query.body else { return };
+    for key in &mut query.order_by {
+        let mut items = select.items.iter().take_while(|item| !is_expanded(&item.expr));
+        if let Some(at) =
+            items.position(|item| item.alias.is_some() && item.alias.as_ref() == key.expr.as_ident())
+        {
+            key.expr.kind = ExprKind::Literal(Literal::Number((at + 1).to_string()));
+        }
+    }
+}
+
+/// Cluster version 2 cannot parse `ROWS FROM (f() AS (a int)) WITH ORDINALITY`, so a window numbers the rows.
+fn number_by_window(item: &mut FromItem) {
+    let alias = item.alias.clone().or(implied_alias(item).map(|name| Ident::new(&name.name)));
+    if let Source::Functions { functions, ordinality } = &mut item.source
+        && matches!(&functions[..], [only] if !only.columns.is_empty())
+        && std::mem::take(ordinality)
+    {
+        let number = Call {
+            over: Some(Over::Window(Box::default())),
+            ..Call::new(Name::bare("row_number").into(), Vec::new())
+        };
+        let items = vec![
+            SelectItem { expr: ExprKind::Star(Vec::new()).into(), alias: None },
+            SelectItem {
+                expr: ExprKind::Call(Box::new(number)).into(),
+                alias: Some(Ident::new("ordinality")),
+            },
+        ];
+        let query = select_from(items, FromItem { alias: alias.clone(), ..item.source.clone().into() });
+        (item.source, item.lateral, item.alias) = (Source::Query(Box::new(query)), true, alias);
+    }
+}
+
 /// Gives the query of a view the present names of the view's columns.
-fn name_outputs(query: &mut Query, view: &TableDescriptor, survey: &Survey) {
+fn name_outputs(query: &mut Query, view: &TableDescriptor) {
     let now = Vec::from_iter(view.columns.iter().filter(|c| !c.hidden).map(|c| &c.name));
     let then = view.view.iter().flat_map(|view| &view.outputs);
     let changed = Vec::from_iter(
         now.iter().zip(then).filter(|(now, then)| *now != then).flat_map(|(now, then)| [*now, then]),
     );
+    if changed.is_empty() {
+        return;
+    }
+    order_by_position(query);
+    let mut survey = Survey::default();
+    query.walk(&mut survey);
     match &mut query.body {
-        _ if changed.is_empty() => {}
         // ORDER BY and GROUP BY may refer to an output by its name.
         QueryBody::Select(select)
             if !changed.iter().any(|name| survey.bare.contains(*name))

@@ -631,9 +631,10 @@ pub(super) fn too_many_replans() -> Error {
 
 /// 0A000 when a new plan gives other columns than the client was told.
 fn check_same(prepared: &Prepared, plan: &Plan) -> Result<(), Error> {
-    let types =
-        |c: Option<&[OutputColumn]>| -> Option<Vec<Type>> { c.map(|c| c.iter().map(|c| c.ty).collect()) };
-    if types(prepared.columns()) != types(plan.columns()) {
+    fn described(columns: &[OutputColumn]) -> Vec<(&str, Type)> {
+        columns.iter().map(|c| (&*c.name, c.ty)).collect()
+    }
+    if prepared.columns().map(described) != plan.columns().map(described) {
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type")
             .with_routine("RevalidateCachedQuery"));
     }

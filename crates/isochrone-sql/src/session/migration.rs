@@ -31,7 +31,6 @@ struct Progress {
     version: Option<u64>,
     /// The databases and oids that were migrated here, as far as they can be.
     done: BTreeSet<(u32, u32)>,
-    is_running: bool,
 }
 
 impl Migration {
@@ -54,8 +53,7 @@ impl Migration {
             };
             result = step.await.map(|_| _ = self.progress().done.insert((database, oid))).and(result);
         }
-        self.progress().is_running = false;
-        result
+        result.inspect(|()| tracing::info!("the stored definitions are migrated"))
     }
 }
 
@@ -68,10 +66,7 @@ impl JobKind for Migration {
         Box::pin(async move {
             let frontend = self.frontend.upgrade()?;
             let (root, mut progress) = (frontend.catalog().current(), self.progress());
-            if !frontend.store().has_version(BOUND_DEFINITIONS)
-                || progress.is_running
-                || progress.version == Some(root.version)
-            {
+            if !frontend.store().has_version(BOUND_DEFINITIONS) || progress.version == Some(root.version) {
                 return Ok(Vec::new());
             }
             let databases = root.databases().map(|(_, oid)| oid).chain([root.database]);
@@ -83,7 +78,6 @@ impl JobKind for Migration {
                 progress.version = Some(root.version);
                 return Ok(Vec::new());
             }
-            progress.is_running = true;
             Ok(vec![Unfinished {
                 ownership: Ownership::Nobody,
                 resume: Box::pin(self.clone().run(frontend, left)),

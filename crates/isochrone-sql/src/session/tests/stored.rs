@@ -52,6 +52,11 @@ async fn wrong_defaults_and_checks_are_refused_when_they_are_made() {
 }
 
 #[tokio::test]
+async fn definitions_keep_their_meaning() {
+    definitions::replay("definitions/meaning", "serializable").await;
+}
+
+#[tokio::test]
 async fn later_overloads_change_no_stored_expression() {
     definitions::replay("definitions/overloads", "serializable").await;
 }
