@@ -311,6 +311,8 @@ pub struct CheckDescriptor {
     pub expr: String,
     /// Rows older than the constraint were not checked.
     pub not_valid: bool,
+    /// NO INHERIT, which is only shown. Since [`isochrone_base::version::DEFINITION_DETAILS`].
+    pub no_inherit: bool,
     /// COMMENT ON CONSTRAINT.
     pub comment: Option<String>,
 }

@@ -119,4 +119,6 @@ pub struct StatementEntry {
     pub created: i64,
     /// How often it was given parameters.
     pub runs: AtomicI64,
+    /// How many of those runs had a plan that was chosen for their values.
+    pub custom_runs: AtomicI64,
 }

@@ -56,6 +56,12 @@ fn unknown(name: &str) -> Error {
 /// Values that differ from the defaults, by the name in the table.
 type Values = BTreeMap<String, String>;
 
+/// The key among [`Values`] that says that SET has assigned a setting, so that this ends when the value does.
+/// No client can name it, as unknown names are folded to lower case.
+fn assigned_key(name: &str) -> Option<String> {
+    find(name).map(|setting| format!("SET {}", setting.name))
+}
+
 /// A mark to come back to ([`Settings::restore`]).
 #[derive(Clone, Debug)]
 pub struct Mark {
@@ -172,7 +178,26 @@ impl Settings {
     /// SET and SET LOCAL; `None` is TO DEFAULT.
     pub fn set(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<(), Error> {
         find(name).map_or(Ok(()), |s| s.require_changeable(false))?;
-        self.store(name, value, local)
+        self.store(name, value, local)?;
+        self.note_assigned(name, value.is_some(), local);
+        Ok(())
+    }
+
+    /// Whether the present value of a known setting comes from SET, even if it equals the initial one.
+    pub fn is_assigned(&self, name: &str) -> bool {
+        assigned_key(name).is_some_and(|key| self.current.contains_key(&key))
+    }
+
+    /// Records the answer of [`Settings::is_assigned`], for the session or only for the transaction.
+    pub fn note_assigned(&mut self, name: &str, is_assigned: bool, local: bool) {
+        let Some(key) = assigned_key(name) else { return };
+        for values in std::iter::once(&mut self.current).chain((!local).then_some(&mut self.session)) {
+            match is_assigned {
+                true => Arc::make_mut(values).insert(key.clone(), String::new()),
+                false => Arc::make_mut(values).remove(&key),
+            };
+        }
+        self.generation += 1;
     }
 
     /// Seeds `random()` if that is what the setting does. Clones share the generator, so [`Settings::set`],

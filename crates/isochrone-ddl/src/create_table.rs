@@ -94,7 +94,7 @@ pub(crate) struct Parts {
     pub keys: Vec<WantedKey>,
     pub parameters: Vec<(String, String)>,
     /// Name if given, condition.
-    pub checks: Vec<(Option<String>, String)>,
+    pub checks: Vec<WantedCheck>,
     /// Column name, options of its sequence.
     pub sequences: Vec<(String, SequenceChange)>,
     pub foreign_keys: Vec<WantedForeignKey>,
@@ -110,7 +110,14 @@ pub(crate) fn check_key_count(columns: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// 0A000 for an attribute that this kind of constraint cannot have. NO INHERIT holds for every check.
+/// A CHECK constraint before it is named and bound.
+pub(crate) struct WantedCheck {
+    pub name: Option<String>,
+    pub sql: String,
+    pub no_inherit: bool,
+}
+
+/// 0A000 for an attribute that this kind of constraint cannot have.
 pub(crate) fn check_attributes(constraint: &Constraint) -> Result<(), Error> {
     let (is_check, given) = (matches!(constraint.kind, ConstraintKind::Check(_)), constraint.attributes);
     let attribute =
@@ -256,7 +263,11 @@ impl Parts {
                 };
                 self.keys.push(key.timed(attributes));
             }
-            ConstraintKind::Check(condition) => self.checks.push((name, condition.to_string())),
+            ConstraintKind::Check(condition) => self.checks.push(WantedCheck {
+                name,
+                sql: condition.to_string(),
+                no_inherit: attributes.no_inherit,
+            }),
             ConstraintKind::ForeignKey(key) => {
                 let key = ForeignKey { columns: own(&key.columns), ..key.clone() };
                 self.foreign_keys.push(WantedForeignKey { name, key, attributes });
@@ -458,7 +469,7 @@ pub(crate) async fn add_owned_sequence(
 pub(crate) fn add_checks(
     ctx: &DdlContext<'_>,
     table: &mut TableDescriptor,
-    checks: Vec<(Option<String>, String)>,
+    checks: Vec<WantedCheck>,
     not_valid: bool,
 ) -> Result<(), Error> {
     if table.checks.len() + checks.len() > CHECKS_MAX {
@@ -468,12 +479,12 @@ pub(crate) fn add_checks(
         ));
     }
     let shared = Arc::new(table.clone());
-    for (name, sql) in checks {
+    for WantedCheck { name, sql, no_inherit } in checks {
         let expr = ctx.define(Site::Row(&shared, Type::Bool), &sql)?;
         let reads = Vec::from_iter(ctx.formula(&shared, &expr, Yields::Any(Type::Bool))?.reads());
         let column = if let [only] = reads[..] { &shared.columns[only].name } else { "" };
         let name = constraint_name(table, name, &made_name(&table.name, column, "check"))?;
-        table.checks.push(CheckDescriptor { name, expr, not_valid, comment: None });
+        table.checks.push(CheckDescriptor { name, expr, not_valid, no_inherit, comment: None });
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use isochrone_syntax::ast::LikeOption;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, Type};
 
-use crate::create_table::{Parts, WantedKey, check_columns, duplicate_column};
+use crate::create_table::{Parts, WantedCheck, WantedKey, check_columns, duplicate_column};
 use crate::sequence::SequenceChange;
 use crate::{DdlContext, drop, expressions, index, index_keys};
 
@@ -103,7 +103,8 @@ impl Like {
             parts.columns.push(new);
         }
         for check in self.source.checks.iter().filter(|_| self.includes(LikeOption::Constraints)) {
-            parts.checks.push((Some(check.name.clone()), self.copy(ctx, &check.expr, Type::Bool, before)?));
+            let (name, sql) = (Some(check.name.clone()), self.copy(ctx, &check.expr, Type::Bool, before)?);
+            parts.checks.push(WantedCheck { name, sql, no_inherit: check.no_inherit });
         }
         parts.keys.extend(self.indexes().filter(|i| i.constraint).map(|i| WantedKey::of(&self.source, i)));
         check_columns(parts.columns.len())

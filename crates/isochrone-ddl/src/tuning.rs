@@ -63,6 +63,7 @@ pub(crate) fn compression(name: &str, ty: Type) -> Result<Option<u8>, Error> {
 /// Drops what only cluster version 3 can store. Earlier releases accepted and discarded these clauses.
 pub(crate) fn forget(table: &mut TableDescriptor) {
     table.columns.iter_mut().for_each(|column| column.tuning = Default::default());
+    table.checks.iter_mut().for_each(|check| check.no_inherit = false);
     table.named_indexes_mut().for_each(|index| (index.clustered, index.statistics) = Default::default());
 }
 

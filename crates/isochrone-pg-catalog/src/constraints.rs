@@ -118,7 +118,9 @@ pub(crate) fn pg_constraint(s: &Source) -> Rows {
         match c.kind {
             Kind::Key(index) => set!(s, row; conindid: index_oid(c.table.oid, index.id),
                 condeferrable: index.deferrable, condeferred: index.deferred),
-            Kind::Check(n, _) => set!(s, row; conbin: node("CHECK", c.table.oid, n), connoinherit: false),
+            Kind::Check(n, check) => {
+                set!(s, row; conbin: node("CHECK", c.table.oid, n), connoinherit: check.no_inherit)
+            }
             Kind::Foreign(key) => set!(s, row; condeferrable: key.deferrable, condeferred: key.deferred,
                 conindid: index_oid(key.parent, key.parent_index), confrelid: key.parent,
                 confupdtype: action_names(key.on_update).0, confdeltype: action_names(key.on_delete).0,

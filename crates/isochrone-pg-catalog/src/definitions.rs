@@ -151,7 +151,11 @@ fn constraint_definition(
             when(index.deferrable, " DEFERRABLE"),
             when(index.deferred, " INITIALLY DEFERRED")
         ),
-        Kind::Check(_, check) => format!("({})", shown(view, table, &check.expr, Type::Bool, pretty)),
+        Kind::Check(_, check) => format!(
+            "({}){}",
+            shown(view, table, &check.expr, Type::Bool, pretty),
+            when(check.no_inherit, " NO INHERIT")
+        ),
         Kind::Foreign(key) => {
             let names = view.names()?;
             let parent = &names.snapshot.table_by_oid(key.parent)?.table;

@@ -10,7 +10,7 @@ use isochrone_catalog::temporary::is_temporary;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::parser::parse_expression;
 use isochrone_types::Type;
-use isochrone_types::text::to_text;
+use isochrone_types::text::{NAME_BYTES_MAX, to_text};
 
 use crate::source::array;
 use crate::types::{collation, layout, row_type_oid};
@@ -172,13 +172,27 @@ fn expression_name(text: &str) -> String {
     call.map_or("expr".to_owned(), |f| f.name)
 }
 
+/// Takes a name for the next column of an index. One that is taken already gets the first free number.
+fn distinct_name(wanted: &str, taken: &mut Vec<String>) -> String {
+    let (mut name, mut number) = (wanted.to_owned(), 0);
+    while taken.contains(&name) {
+        number += 1;
+        let suffix = number.to_string();
+        name = wanted[..wanted.floor_char_boundary(NAME_BYTES_MAX - suffix.len())].to_owned() + &suffix;
+    }
+    taken.push(name.clone());
+    name
+}
+
 pub(crate) fn pg_attribute(s: &Source) -> Rows {
     let mut out = Vec::new();
     for table in s.tables() {
         out.extend((1..=last_attnum(table)).map(|id| table_attribute(s, table, id)));
         for i in table.named_indexes() {
+            let mut taken = Vec::new();
             for (n, id) in i.column_ids().enumerate() {
-                let row = |name: &str, ty| {
+                let mut row = |name: &str, ty| {
+                    let name = &distinct_name(name, &mut taken);
                     let mut row = attribute(s, index_oid(table.oid, i.id), n as u32 + 1, name, ty, false);
                     set!(s, row; attcollation: key_collation(table, i, n, ty),
                         attstattarget: i.statistics.get(&n).map_or(-1, |target| *target as i32));

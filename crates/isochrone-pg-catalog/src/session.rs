@@ -33,10 +33,10 @@ pub(crate) fn pg_prepared_statements(s: &Source) -> Rows {
     let Some(session) = s.context.catalog.session() else { return Ok(Vec::new()) };
     let statements = session.objects.statements();
     let rows = statements.iter().map(|(name, n)| {
-        let text = Datum::Text(n.text.clone());
+        let (text, custom) = (Datum::Text(n.text.clone()), n.custom_runs.load(Relaxed));
         let types = array(Type::Regtype, n.params.iter().map(|t| t.oid()));
         row!(s; name: name, statement: text, prepare_time: Datum::Timestamptz(n.created), parameter_types: types,
-            from_sql: n.from_sql, generic_plans: n.runs.load(Relaxed), custom_plans: 0i64)
+            from_sql: n.from_sql, generic_plans: n.runs.load(Relaxed) - custom, custom_plans: custom)
     });
     Ok(rows.collect())
 }

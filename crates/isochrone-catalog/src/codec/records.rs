@@ -111,7 +111,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
     record(PARAMETERS, 0, &|out| put_pairs(out, &table.parameters));
     for (n, check) in table.checks.iter().enumerate() {
         record(CHECK, n, &|out| {
-            put_flags(out, [check.not_valid]);
+            put_flags(out, [check.not_valid, check.no_inherit]);
             put_opt_str(out, check.comment.as_deref());
         });
     }
@@ -169,7 +169,7 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
             }
             (CHECK, n) => {
                 let check = table.checks.get_mut(n).ok_or_else(misplaced)?;
-                [check.not_valid] = get_flags(r)?;
+                [check.not_valid, check.no_inherit] = get_flags(r)?;
                 check.comment = get_opt_str(r)?;
             }
             (FOREIGN_KEY, n) if n == table.foreign_keys.len() => table.foreign_keys.push(get_foreign_key(r)?),

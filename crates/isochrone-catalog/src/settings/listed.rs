@@ -51,7 +51,8 @@ impl Settings {
         };
         let value = self.value(setting);
         let initial = self.initial.get(setting.name).map_or(setting.default, String::as_str);
-        let is_initial = value == initial || setting.require_changeable(true).is_err();
+        let is_initial =
+            value == initial && !self.is_assigned(setting.name) || setting.require_changeable(true).is_err();
         Listed {
             name: setting.name,
             value: in_unit(setting, value),

@@ -12,6 +12,7 @@ use isochrone_catalog::settings::HISTORICAL_READS;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::store::{self, FIRST_USER_OID};
 use isochrone_kv::{Isolation, Lock};
+use isochrone_pgwire::face::Notice;
 use isochrone_pgwire::password;
 use isochrone_syntax::ast::{Grant, Role, RoleOption, SettingChange};
 use isochrone_types::store_error::kv_error;
@@ -129,6 +130,13 @@ pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) 
                     .filter(|p| !is_empty(p))
                     .map(|p| password::verifier(p, salt.as_flattened()))
                     .transpose()?;
+                let was_hashed = password
+                    .as_ref()
+                    .is_some_and(|p| !p.is_empty() && password::Verifier::parse(p).is_none());
+                if was_hashed && ctx.session_settings.get("password_encryption")? == "md5" {
+                    let message = "MD5 is not supported, so the password is stored as SCRAM-SHA-256";
+                    ctx.notices.push(Notice::new("WARNING", SqlState::WARNING.code(), message.to_owned()));
+                }
             }
             RoleOption::ValidUntil(until) => {
                 if let Datum::Timestamptz(until) =

@@ -15,7 +15,7 @@ use super::routine::Resolved;
 use super::rows::computed;
 use super::select_list::output_name;
 use super::{Binder, ColumnOrigin, Entry, sets};
-use crate::expr::{ColId, Expr, Kind};
+use crate::expr::{ColId, Expr, Kind, Sub, SubKind};
 use crate::rel::{Rel, SetCall};
 
 /// The functions of one item, as far as they are bound.
@@ -68,6 +68,7 @@ impl Binder<'_> {
                 .map_err(|e| self.at(e, function.call.span))?;
             check_list(all.columns.len())?;
         }
+        self.run_uncorrelated_once(&mut all.calls);
         if ordinality {
             let number = self.result_column(&mut all, "ordinality", Type::Int8);
             all.columns.push(("ordinality".into(), number));
@@ -110,6 +111,23 @@ impl Binder<'_> {
         }
         self.inlining.columns.extend(entries.iter().filter(|_| is_inlined).map(|entry| entry.col));
         Ok((if is_computed { Rel::Project { input: Box::new(rel), exprs } } else { rel }, entries))
+    }
+
+    /// A lateral reference repeats only the call that has it. The volatile arguments of the other calls
+    /// become uncorrelated subqueries, which run once.
+    fn run_uncorrelated_once(&mut self, calls: &mut [SetCall]) {
+        let is_correlated =
+            |call: &SetCall| !Rel::Function { calls: vec![call.clone()], cols: Vec::new() }.free().is_empty();
+        if calls.len() < 2 || !calls.iter().any(is_correlated) {
+            return;
+        }
+        let args = calls.iter_mut().filter(|call| !is_correlated(call)).flat_map(|call| &mut call.args);
+        for arg in args.filter(|arg| arg.is_volatile()) {
+            let col = self.new_col("argument", arg.ty);
+            let rel = Rel::Project { input: Box::new(Rel::One), exprs: vec![(col, arg.clone())] };
+            let sub = Sub { kind: SubKind::Scalar, left: Vec::new(), rel, cols: vec![col] };
+            *arg = Expr::new(Kind::Sub(Box::new(sub)), arg.ty);
+        }
     }
 
     /// `unnamed` is the name of a column that the function gives none.

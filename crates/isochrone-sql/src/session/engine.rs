@@ -227,6 +227,9 @@ impl Session {
                 let (shared, stamp) = (reference.plan.clone(), reference.stamp);
                 let again = |session: &mut Session| session.plan_again(prepared, &shared, params, stamp);
                 reference.plan = self.variant(reference.plan, params, again)?;
+                if !Arc::ptr_eq(&reference.plan, &shared) {
+                    self.statements.count_custom_plan(prepared);
+                }
             }
             self.rebase()?;
             // Stale: the table was released, and the outcome of the DDL that froze it is unknown.

@@ -82,8 +82,9 @@ impl Nesting {
 pub(crate) struct Entered {
     definer: Definer,
     atomic: usize,
-    /// For each SET clause: the setting's name, its value before, and the session's value then.
-    settings: Vec<(String, Option<String>, Option<String>)>,
+    /// For each SET clause: the setting's name, its value before, the session's value then, and whether SET
+    /// had assigned it.
+    settings: Vec<(String, Option<String>, Option<String>, bool)>,
     variables: Option<Arc<Variables>>,
     snapshots: Outer,
 }
@@ -131,11 +132,11 @@ impl Session {
             self.set_definer(Some(call.owner()));
         }
         for (name, value) in &routine.config {
-            let old = self.settings.get_opt(name);
+            let (old, was_assigned) = (self.settings.get_opt(name), self.settings.is_assigned(name));
             if old.as_ref() != Some(value) && !settings::Settings::is_obsolete(name, value) {
                 self.set_to(name, Some(value), true)?;
             }
-            settings.push((name.clone(), old, self.settings.session_value(name).cloned()));
+            settings.push((name.clone(), old, self.settings.session_value(name).cloned(), was_assigned));
         }
         let txn = self.txn.as_ref().ok_or_else(|| Error::internal("a routine runs in a transaction"))?;
         let entered = Entered {
@@ -159,12 +160,13 @@ impl Session {
         self.nesting.snapshots.leave(entered.snapshots, self.txn.as_mut().map(|txn| &mut *txn.kv));
         self.txn.iter().for_each(|txn| self.shared.set_snapshot(txn.kv.read_ts()));
         (self.nesting.atomic, self.nesting.variables) = (entered.atomic, entered.variables);
-        for (name, old, of_session) in entered.settings.into_iter().rev() {
+        for (name, old, of_session, was_assigned) in entered.settings.into_iter().rev() {
             // A plain SET inside the routine outlives it.
             if self.settings.get_opt(&name) != old
                 && self.settings.session_value(&name) == of_session.as_ref()
             {
                 self.set_to(&name, old.as_deref(), true)?;
+                self.settings.note_assigned(&name, was_assigned, true);
                 self.view();
             }
         }

@@ -3,10 +3,11 @@
 //! Failure: 42P05 for a name in use, 26000 for an unknown one; past the bounds 53000 (PREPARE) or 54000 (Parse).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, Weak};
 
 use isochrone_base::limits::STATEMENT_BYTES_MAX;
+use isochrone_base::sync::lock;
 use isochrone_catalog::session_objects::StatementEntry;
 use isochrone_catalog::session_state::NAMED_MAX;
 use isochrone_plan::bind::types::resolve_declared;
@@ -34,6 +35,20 @@ pub(super) struct Statements {
     pub by_name: BTreeMap<String, NamedStatement>,
     /// Of their texts.
     bytes: usize,
+    /// The one that was given parameters last, until a custom plan is counted for it.
+    starting: Mutex<(Weak<Prepared>, Weak<StatementEntry>)>,
+}
+
+impl Statements {
+    /// Counts the run that starts as one with a custom plan, if it is that of a named statement.
+    pub fn count_custom_plan(&self, prepared: &Arc<Prepared>) {
+        let mut starting = lock(&self.starting);
+        if starting.0.as_ptr() == Arc::as_ptr(prepared)
+            && let Some(entry) = std::mem::take(&mut starting.1).upgrade()
+        {
+            entry.custom_runs.fetch_add(1, Relaxed);
+        }
+    }
 }
 
 impl Session {
@@ -45,7 +60,11 @@ impl Session {
                 format!("prepared statement \"{name}\" does not exist"),
             )
         })?;
-        found.entry.runs.fetch_add(runs.into(), Relaxed);
+        if runs {
+            found.entry.runs.fetch_add(1, Relaxed);
+            *lock(&self.statements.starting) =
+                (Arc::downgrade(&found.prepared), Arc::downgrade(&found.entry));
+        }
         Ok(found.prepared.clone())
     }
 
@@ -112,6 +131,7 @@ impl Session {
             params: prepared.params.to_vec(),
             created: self.db.now(),
             runs: 0.into(),
+            custom_runs: 0.into(),
         });
         self.shared.objects.statements().insert(name.to_string(), entry.clone());
         statements.by_name.insert(name.to_string(), NamedStatement { prepared, entry });

@@ -91,6 +91,16 @@ async fn a_login_has_its_role_and_its_defaults() {
 }
 
 #[tokio::test]
+async fn a_password_that_was_to_be_hashed_with_md5_draws_a_warning() {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    assert!(!c.run("create user app password 'a'").await.contains("WARNING"));
+    c.ok("set password_encryption = md5").await;
+    assert!(c.run("alter user app password 'b'").await.contains("WARNING 01000"));
+    assert!(!c.run("alter user app password null").await.contains("WARNING"));
+}
+
+#[tokio::test]
 async fn stored_expressions_and_types_need_usage_of_their_schema() {
     definitions::replay("definitions/usage", "serializable").await;
 }

@@ -107,6 +107,16 @@ async fn values_at_the_edges_of_their_types() {
 }
 
 #[tokio::test]
+async fn catalogs_report_how_objects_were_defined_and_used() {
+    as_recorded("catalog_details").await;
+}
+
+#[tokio::test]
+async fn arguments_of_lateral_calls_and_distinct_aggregates() {
+    as_recorded("call_arguments").await;
+}
+
+#[tokio::test]
 async fn what_the_catalog_tells_each_role() {
     as_recorded("introspection").await;
 }
