@@ -47,12 +47,16 @@ pub(super) fn follow_renames(
     before: &Names,
     lost: &[LostName],
 ) -> Result<(), Error> {
-    // A dropped column moves those behind it under other aliases.
-    if !lost.iter().any(|name| name.is_renamed || name.kind == COLUMN) {
+    let (catalog, may_name) = (ctx.catalog(), may_name(lost));
+    // Aliases and the literals of rows rely on the positions of columns that they do not name.
+    let gained = lost_names(&catalog, &before.snapshot);
+    let has_new_layout = lost.iter().chain(&gained).any(|name| name.kind == COLUMN && !name.is_renamed);
+    if !has_new_layout && !lost.iter().any(|name| name.is_renamed) {
         return Ok(());
     }
-    let (catalog, may_name) = (ctx.catalog(), may_name(lost));
-    for definition in definitions::all(&catalog).filter(|d| !d.is_restricted() && may_name(*d)) {
+    for definition in
+        definitions::all(&catalog).filter(|d| needs_migration(d) && (has_new_layout || may_name(*d)))
+    {
         ctx.settings.interrupt.check()?;
         if definition.is_in_reach(ctx)
             && let Some(Ok(meant)) = definition.within(&before.snapshot).map(|old| old.bound(before))
