@@ -52,7 +52,7 @@ install_packages() {
   local package missing=()
   if [ "$(id -u)" != 0 ] || ! have apt-get; then return 0; fi
   for package in postgresql-15 postgresql-client-15 nftables iproute2 e2fsprogs util-linux mount procps perl \
-    strace xz-utils chromium python3 python3-venv valgrind shellcheck; do
+    strace xz-utils chromium python3 python3-venv python3-psycopg valgrind shellcheck; do
     [ "$(dpkg-query -Wf '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing+=("$package")
   done
   [ "${#missing[@]}" != 0 ] || return 0
@@ -83,6 +83,16 @@ build() { cargo test --workspace --all-features --locked --no-run; }
 counted() { "$@" 2>&1 | tee -a "$scratch/tests"; }
 
 nextest() { counted cargo nextest run --workspace --all-features --locked "$@"; }
+
+# Compares stored definitions with PostgreSQL's. Debian installs psycopg only for its own Python.
+fuzz_definitions() {
+  local python=python3
+  need python3 "${POSTGRES_BINDIR:-/usr/lib/postgresql/15/bin}/initdb"
+  python3 -c 'import psycopg' 2>/dev/null || python=/usr/bin/python3
+  "$python" -c 'import psycopg' 2>/dev/null || need python3-psycopg
+  ISOCHRONE_BIN=${ISOCHRONE_BIN:-$CARGO_TARGET_DIR/debug/isochrone} \
+    "$python" -B compat/sql/definitions.py "$@"
+}
 
 # Prints the steps, the skips and the count, and exits. With --filtered, tests that were not selected do not
 # count as skipped. The harness reports a test that skipped itself as passed, which is corrected here.

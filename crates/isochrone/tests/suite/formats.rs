@@ -3,6 +3,8 @@
 //! The archives were written with `fill.sql`, those in `format_1/` by commit f84dd63 and in `format_2/` by
 //! commit 7fec35a: a node that was killed (`one`), one that was stopped in order (`stopped`), three that were
 //! killed, and a full and an incremental backup. They are never regenerated. Needs psql, tar and xz.
+//!
+//! `format_2/texts.tar.xz` has a node and a backup that were written with `texts/fill.sql`.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -104,6 +106,55 @@ fn a_backup_takes_a_new_incremental_layer() {
     psql(server.sql, "isochrone", &["-c", "ALTER DATABASE isochrone SET lock_timeout = '44s'", "-c", &sql]);
     assert_eq!(restore(server.sql, "copy", backup.path()), "");
     assert_eq!(psql(server.sql, "copy", &["-Atc", "SHOW lock_timeout"]), ["44s\n", ""]);
+}
+
+/// Runs scripts of `format_2/texts` in one session, and returns the output.
+pub fn run_texts(node: SocketAddr, database: &str, scripts: &[&str]) -> String {
+    let args = Vec::from_iter(
+        scripts.iter().map(|name| format!("--file={}", file(2, &format!("texts/{name}.sql")))),
+    );
+    let [output, _] = psql(node, database, &Vec::from_iter(args.iter().map(String::as_str)));
+    output
+}
+
+/// These scripts give the answers that commit 7fec35a gave.
+pub fn check_texts(node: SocketAddr, database: &str, scripts: &[&str]) {
+    let recorded = |name| std::fs::read_to_string(file(2, &format!("texts/{name}.txt"))).unwrap();
+    assert_eq!(
+        run_texts(node, database, scripts),
+        String::from_iter(scripts.iter().map(recorded)),
+        "{database} at {node}"
+    );
+}
+
+#[tokio::test]
+async fn every_form_of_stored_text_keeps_its_meaning() {
+    let dir = unpack(2, "texts");
+    let (place, log) = (dir.path().display(), dir.path().join("log"));
+    let (data, any) = (format!("{place}/one"), "127.0.0.1:0");
+    let args = ["--data", &data, "--sql", any, "--http", any, "--cluster", any];
+    let process = NodeProcess::start(&common::executable(), &args.map(String::from), &log).unwrap();
+    let node = process.ready(PATIENCE).await.unwrap().sql;
+    // This races with the migration. The upgrade test asks while none can run.
+    check_texts(node, "isochrone", &["ask", "changed", "bodies"]);
+    let migrated = async {
+        while !std::fs::read_to_string(&log).unwrap().contains("the stored definitions are migrated") {
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, migrated).await.expect("the migration ends");
+    for sql in [
+        format!("BACKUP INTO '{place}/new'"),
+        format!("RESTORE DATABASE from_new FROM '{place}/new'"),
+        format!("RESTORE DATABASE from_old FROM '{place}/backup'"),
+    ] {
+        psql(node, "isochrone", &["-c", &sql]);
+    }
+    for database in ["from_old", "from_new", "isochrone"] {
+        check_texts(node, database, &["ask", "changed", "bodies"]);
+        run_texts(node, database, &["rename"]);
+        check_texts(node, database, &["ask", "changed"]);
+    }
 }
 
 async fn check_cluster(format: u32, dir: &Path, addresses: &[String]) {

@@ -11,6 +11,7 @@ use isochrone_cli::local::LocalCluster;
 use crate::common;
 use crate::common::cluster::{Cluster, PATIENCE};
 use crate::common::skip::skip;
+use crate::formats::{check_texts, run_texts};
 
 /// The nodes started from now on run this program.
 fn install(program: &Path, at: &Path) {
@@ -143,4 +144,43 @@ async fn node_by_node_and_back_until_it_is_finished() {
     cluster.expect(started);
     let why = cluster.local.ready(2, PATIENCE).await.unwrap_err();
     assert!(why.contains("format"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "soak: needs a build of the previous release"]
+async fn both_releases_understand_each_others_definitions() {
+    let Some(before) = std::env::var_os("ISOCHRONE_BEFORE").map(PathBuf::from) else {
+        skip("ISOCHRONE_BEFORE names no binary");
+        return;
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let program = dir.path().join("isochrone");
+    install(&before, &program);
+    let mut cluster = Cluster::over(LocalCluster::new(&program, dir.path(), 3, &[]).unwrap(), dir.path());
+    let formed = cluster.local.form(PATIENCE).await;
+    cluster.expect(formed);
+    install(&common::executable(), &program);
+    restart(&mut cluster, 2).await;
+
+    let [old, new] = [1, 2].map(|node| cluster.local.node(node).sql);
+    let databases: [(_, _, &[&str], &[&str]); 2] = [
+        ("by_old", old, &["fill", "fill_changed"], &["ask", "changed"]),
+        ("by_new", new, &["fill"], &["ask"]),
+    ];
+    for (database, writer, fill, ask) in databases {
+        cluster.connect(1).await.batch_execute(&format!("CREATE DATABASE {database}")).await.unwrap();
+        run_texts(writer, database, fill);
+        [old, new].into_iter().for_each(|node| check_texts(node, database, &[ask, &["bodies"]].concat()));
+        run_texts(new, database, &["rename"]);
+        [old, new].into_iter().for_each(|node| check_texts(node, database, ask));
+    }
+
+    for node in [1, 3] {
+        restart(&mut cluster, node).await;
+    }
+    let finished = upgrade(&cluster, "finish", 1);
+    assert!(finished.status.success(), "{finished:?}");
+    for node in cluster.gateways() {
+        databases.into_iter().for_each(|(database, _, _, ask)| check_texts(node, database, ask));
+    }
 }
