@@ -37,7 +37,7 @@ fn names_secret(word: &str) -> bool {
 
 /// Whether a token can stand between a word and its literal, as in `password text := '..'`.
 fn is_filler(token: &str) -> bool {
-    is_one_of(token, &["=", ":", ":=", "::", "=>", "to", "constant", "text", "varchar"])
+    is_one_of(token, &["=", ":", ":=", "::", "=>", "to", "constant", "text", "varchar", "e", "n", "u", "&"])
 }
 
 /// The delimiter and the value of a string literal, also of one that does not end or has a bad escape.
@@ -62,9 +62,14 @@ fn literal(token: Token<'_>) -> Option<(&str, Cow<'_, str>)> {
 /// Whether a secret is to be put into this text, by `format` or by concatenation.
 fn is_template(text: &str) -> bool {
     let (mut expects_secret, mut has_gap) = (false, false);
+    // A piece of a statement may begin or end inside a quoted name.
+    let text = &text.replace('"', " ");
     for token in Lexer::new(text) {
-        let is_placeholder = token.kind == Kind::Operator && token.text.contains('%');
-        if expects_secret && (is_placeholder || token.text == "'" || token.text.starts_with("'%")) {
+        let is_placeholder = match literal(token) {
+            Some((_, value)) => value.contains('%') || value.is_empty() && token.kind != Kind::String,
+            None => token.kind == Kind::Operator && token.text.contains('%'),
+        };
+        if expects_secret && is_placeholder {
             return true;
         }
         if !is_filler(token.text) {
@@ -149,6 +154,10 @@ mod tests {
             "do $$ declare password constant text := 'SECRET'; begin end $$",
             "do $$ begin execute 'alter role a password' || quote_literal('SECRET'); end $$",
             "do $$ begin perform f('host=h password=SECRET', 'postgres://a:SECRET@h/d'); end $$",
+            "do $$ begin execute format('alter role a password U&%L', 'SECRET'); end $$",
+            "do $$ begin execute format('alter role a password N''%s''', 'SECRET'); end $$",
+            "do $$ begin execute format('alter role a password $p$%s$p$', 'SECRET'); end $$",
+            r#"do $$ begin execute 'alter role "' || a || '" password ''' || 'SECRET' || ''''; end $$"#,
             "alter role a password 'SECRET",
             &(0..50).fold("password 'SECRET'".to_owned(), |text, n| format!("do $a{n}${text}$a{n}$")),
         ] {
