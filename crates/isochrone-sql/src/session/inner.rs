@@ -5,11 +5,10 @@
 use std::sync::Arc;
 
 use isochrone_catalog::opaque::Opaque;
-use isochrone_syntax::ast::{Dml, Expr, TypeName};
+use isochrone_syntax::ast::{Dml, Expr, Meaning, TypeName};
 use isochrone_syntax::builder;
-use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Tree;
-use isochrone_types::{Datum, Error, SqlState, Type};
+use isochrone_types::{Datum, Error, SqlState, Type, fit};
 
 use super::cursor::Rows;
 use super::portal::{Portal, PortalState};
@@ -18,6 +17,15 @@ use super::{Prepared, Session};
 
 /// Rows that [`Session::query_rows`] keeps.
 const ROWS_MAX: usize = 100_000;
+
+/// A name that stands for this very type.
+fn type_name(ty: Type) -> TypeName {
+    let mut name = TypeName::built_in(ty.name());
+    if ty.is_user_defined() {
+        name.name.meaning = Meaning::Object(ty.oid());
+    }
+    name
+}
 
 impl Session {
     /// Plans a tree whose parameters are those of the statement around it.
@@ -60,7 +68,7 @@ impl Session {
         types: &[Type],
         text: &Arc<str>,
     ) -> Result<Vec<Datum>, Error> {
-        let types = types.iter().map(|ty| self.type_name(*ty)).collect::<Result<Vec<_>, _>>()?;
+        let types = types.iter().map(|ty| type_name(*ty));
         let query = exprs.map(|exprs| {
             let items = exprs.into_iter().zip(types).map(|(expr, ty)| builder::cast(expr, ty));
             Dml::Query(builder::select(items, None, None))
@@ -69,14 +77,6 @@ impl Session {
             Ok([row]) => Ok(row),
             Err(_) => Err(Error::unsupported("a set-returning function in place of one value")),
         }
-    }
-
-    fn type_name(&self, ty: Type) -> Result<TypeName, Error> {
-        if !ty.is_user_defined() {
-            return Ok(TypeName::built_in(ty.name()));
-        }
-        let name = Name::parse(&self.settings.eval().catalog.type_name(ty.element().unwrap_or(ty)))?;
-        Ok(TypeName { is_array: ty.element().is_some(), ..TypeName::new(name.into()) })
     }
 
     /// The values of EXECUTE's arguments.
@@ -92,6 +92,19 @@ impl Session {
                 Error::syntax("wrong number of parameters for prepared statement").with_detail(detail)
             );
         }
-        if args.is_empty() { Ok(Vec::new()) } else { self.values_as(args, &prepared.params, text).await }
+        if args.is_empty() {
+            return Ok(Vec::new());
+        }
+        // A cast to a domain would cut a value that is too long for it.
+        self.share_names();
+        let plain = prepared.params.iter().map(|ty| self.settings.eval().catalog.plain(*ty));
+        let plain = plain.collect::<Result<Vec<_>, _>>()?;
+        let mut values = self.values_as(args, &plain, text).await?;
+        let settings = self.settings.eval();
+        for (n, domain) in prepared.params.iter().enumerate().filter(|(_, ty)| ty.has_domain()) {
+            values[n] = fit::to_type(std::mem::take(&mut values[n]), &plain[n], settings)?;
+            settings.catalog.check(&values[n], *domain, settings)?;
+        }
+        Ok(values)
     }
 }
