@@ -175,6 +175,9 @@ pub(super) fn best(mut left: Vec<Candidate>, arguments: &[Argument]) -> Vec<Cand
     if left.windows(2).all(|two| two[0].wanted == two[1].wanted) {
         narrow(&mut left, &|c| usize::MAX - c.rank);
     }
-    narrow(&mut left, &|c| usize::from(!c.gathers));
+    // Among routines alone, earlier releases chose so whatever their types were.
+    if left.windows(2).all(|two| two[0].wanted == two[1].wanted) || left.iter().all(|c| c.fit.is_some()) {
+        narrow(&mut left, &|c| usize::from(!c.gathers));
+    }
     left
 }

@@ -5,7 +5,7 @@
 //! extension stand last on the path. Without CREATE EXTENSION they are meant only if no routine fits.
 //!
 //! Invariant
-//!   RS1  A call in a text that an earlier release stored means what it meant there.
+//!   FR1  A call in a text that an earlier release stored means what it meant there.
 //!
 //! Failure: 42725 when several functions fit equally well.
 
@@ -59,12 +59,35 @@ fn wanted_by(parameter: u32, given: Type) -> Option<Type> {
     (fits || given == Type::Unknown).then_some(Type::Void)
 }
 
+/// Whether the arguments of polymorphic parameters imply one element type. Each pair has the oid of a
+/// parameter's type, and the type of its argument.
+fn agree(pairs: impl Iterator<Item = (u32, Type)>) -> bool {
+    let (mut same, mut compatible) = (Vec::new(), Vec::new());
+    for (parameter, given) in pairs.filter(|(_, given)| *given != Type::Unknown) {
+        match builtin::entry("pg_type", parameter).map_or("", |ty| ty.text("typname")) {
+            "anyelement" | "anynonarray" | "anyenum" => same.push(given),
+            "anyarray" => same.extend(given.element()),
+            "anyrange" | "anymultirange" => same.extend(given.subtype()),
+            "anycompatible" | "anycompatiblenonarray" => compatible.push(given),
+            "anycompatiblearray" => compatible.extend(given.element()),
+            _ => {}
+        }
+    }
+    same.windows(2).all(|two| two[0].same_base(two[1]))
+        && (compatible.is_empty() || isochrone_types::common_type(&compatible, "").is_ok())
+}
+
 /// A function of PostgreSQL, if it can take the arguments.
 fn listed_candidate(function: Entry, arguments: &[Argument], rank: usize) -> Option<Candidate> {
     let (name, element) = (function.text("proname"), function.oid("provariadic"));
     let types = Vec::from_iter(function.oids("proargtypes"));
     let gathers = element != 0 && arguments.iter().all(|a| !a.spread && a.name.is_none());
     let positions = parameters::positions(name, arguments)?;
+    if !gathers
+        && !agree(arguments.iter().zip(&positions).filter_map(|(a, at)| Some((*types.get(*at)?, a.value.ty))))
+    {
+        return None;
+    }
     let wanted = arguments.iter().zip(&positions).map(|(a, at)| {
         wanted_by(if gathers && at + 1 >= types.len() { element } else { *types.get(*at)? }, a.value.ty)
     });
@@ -76,8 +99,9 @@ fn listed_candidate(function: Entry, arguments: &[Argument], rank: usize) -> Opt
 impl Binder<'_> {
     /// The routines of users that a call may mean.
     pub(super) fn routines_for(&self, call: &ast::Call) -> Vec<Arc<Routine>> {
-        let names =
-            self.catalog.names().filter(|n| !call.special && n.snapshot.routines.all().next().is_some());
+        // Earlier releases had no syntax of its own for `normalize`.
+        let is_plain = !call.special || call.name.name == "normalize" && self.is_earlier_text();
+        let names = self.catalog.names().filter(|n| is_plain && n.snapshot.routines.all().next().is_some());
         names.map(|names| self.present_routines(&call.name, names)).unwrap_or_default()
     }
 
@@ -180,7 +204,7 @@ impl Binder<'_> {
             .or_else(|| self.catalog.function(name, &types).map(|f| f.args.clone()))
     }
 
-    /// Could an earlier release have stored the text at hand (RS1)?
+    /// Could an earlier release have stored the text at hand (FR1)?
     pub(super) fn is_earlier_text(&self) -> bool {
         match (&self.stored, self.innermost_view().and_then(|holder| holder.view.as_ref())) {
             (Some(stored), _) => !stored.is_bound && !self.is_new_text(),
@@ -189,7 +213,15 @@ impl Binder<'_> {
         }
     }
 
-    /// RS1: a built-in function went first unless more arguments had exactly the routine's types. In the
+    /// In earlier releases, a column went before these two keywords.
+    pub(super) fn was_column(&self, call: &ast::Call) -> bool {
+        call.special
+            && matches!(&*call.name.name, "current_role" | "current_schema")
+            && self.is_earlier_text()
+            && self.resolve(None, None, &call.name.name).is_ok()
+    }
+
+    /// FR1: a built-in function went first unless more arguments had exactly the routine's types. In the
     /// expressions of a table it always did.
     fn was_hidden(&self, name: &Name, arguments: &[Argument], fit: &Fit) -> bool {
         name.schema.is_none()
