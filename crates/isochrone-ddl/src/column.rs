@@ -83,7 +83,7 @@ pub(crate) async fn add(
         return Err(Error::syntax("the constraint of a new column cannot be NOT VALID"));
     }
     let mut parts = Parts::default();
-    parts.column(def, &ctx.names())?;
+    parts.column(def, ctx)?;
     let column = parts.columns.pop().ok_or_else(|| Error::internal("no column was made"))?;
     let mut next = TableDescriptor::clone(table);
     // The row id stays last, so that positions of visible columns match what clients count.

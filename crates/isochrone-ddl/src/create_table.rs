@@ -10,7 +10,7 @@ use isochrone_catalog::descriptor::{
     SequenceDescriptor, TableDescriptor,
 };
 use isochrone_catalog::temporary::is_temporary;
-use isochrone_catalog::{Names, collations, store};
+use isochrone_catalog::{collations, store};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Notice, OutputColumn};
 use isochrone_plan::bind::check_stored;
@@ -167,7 +167,8 @@ pub(crate) fn check_column_name(name: &str) -> Result<(), Error> {
 
 impl Parts {
     /// Takes a column definition. The column's id is set later.
-    pub fn column(&mut self, def: &ColumnDefinition, names: &Names) -> Result<(), Error> {
+    pub fn column(&mut self, def: &ColumnDefinition, ctx: &DdlContext<'_>) -> Result<(), Error> {
+        let names = &ctx.names();
         let name = def.name.clone();
         def.options.iter().try_for_each(|options| Err(options.error()))?;
         let written = def.ty.as_ref().ok_or_else(|| Error::internal("a column has no type"))?;
@@ -183,7 +184,10 @@ impl Parts {
                 column.not_null = true;
                 self.sequences.push((name.clone(), SequenceChange::default()));
             }
-            None => column.declare(resolve_declared(written, names)?, names)?,
+            None => column.declare(
+                resolve_declared(written, names).map_err(|e| written.name.span.locate(e, ctx.text))?,
+                names,
+            )?,
         }
         if matches!(column.ty, Type::Unknown | Type::Void) {
             return Err(Error::new(
@@ -529,7 +533,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Resul
     let (mut parts, mut likes) = (Parts::default(), Vec::new());
     for element in &create.elements {
         match element {
-            TableElement::Column(column) => parts.column(column, &ctx.names())?,
+            TableElement::Column(column) => parts.column(column, ctx)?,
             TableElement::Constraint(constraint) => parts.constraint(constraint, None)?,
             TableElement::Like(source, options) => {
                 let like = Like::new(ctx, source, options)?;

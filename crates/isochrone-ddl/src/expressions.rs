@@ -27,7 +27,9 @@ impl DdlContext<'_> {
         self.settings.interrupt.check()?;
         match BoundText::decode(sql)? {
             Some(copy) => Ok(copy),
-            None => Ok(definition::bind_new(&self.query.view(self.names()), self.settings, site, sql)?.0),
+            None => Ok(definition::bind_new(&self.query.view(self.names()), self.settings, site, sql)
+                .map_err(|error| definition::locate(error, sql, self.text))?
+                .0),
         }
     }
 

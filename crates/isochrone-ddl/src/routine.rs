@@ -420,7 +420,7 @@ fn put_standard(ctx: &mut DdlContext<'_>, given: Routine, settings: &Settings) -
         Ok(routine) => put(ctx, routine),
         // It may name objects that are yet to be created.
         Err(_) if settings.get("check_function_bodies")? == "off" => ctx.settings.interrupt.check(),
-        Err(error) => Err(error),
+        Err(error) => Err(definition::locate(error, &routine.body, ctx.text)),
     }
 }
 

@@ -191,7 +191,8 @@ fn define(
         ));
     }
     let catalog = ctx.query.view(ctx.names());
-    let (text, out) = definition::bind_new(&catalog, ctx.settings, Site::View(None), &view.query)?;
+    let (text, out) = definition::bind_new(&catalog, ctx.settings, Site::View(None), &view.query)
+        .map_err(|error| definition::locate(error, &view.query, ctx.text))?;
     let (query, sources) = definition::stored_form(text, Site::View(None), &ctx.names())?;
     if given.len() > out.len() {
         return Err(Error::syntax("too many column names were specified"));

@@ -12,7 +12,7 @@ use isochrone_catalog::registry::Found;
 use isochrone_catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
 use isochrone_catalog::routines::{BodyNames, Event, Mode, Parameter, Routine, Trigger};
 use isochrone_catalog::settings::split_path;
-use isochrone_plan::definition::{Site, bound, shown};
+use isochrone_plan::definition::{Purpose, Site, bound, print, shown};
 use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Error, EvalContext, Type, Volatility};
 
@@ -249,7 +249,10 @@ fn trigger_definition(oid: u32, pretty: bool, names: &Names) -> Option<String> {
     );
     parts.push(format!("FOR EACH {}", if t.row { "ROW" } else { "STATEMENT" }));
     if let Some(when) = &t.when {
-        parts.push(format!("WHEN ({})", shown(names, Site::Trigger(table), when).ok()?));
+        let (site, purpose) = (Site::Trigger(table), Purpose::ShowingPretty);
+        let plain =
+            bound(names, site, when).ok().filter(|_| pretty).map(|text| print(&text, site, names, purpose));
+        parts.push(format!("WHEN ({})", plain.unwrap_or_else(|| shown(names, site, when)).ok()?));
     }
     let function = names.routine_name(names.snapshot.routines.get(t.function)?);
     Some(format!(

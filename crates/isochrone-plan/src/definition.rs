@@ -28,6 +28,7 @@ use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::routines::{BodyNames, Routine};
 use isochrone_catalog::store::FIRST_USER_OID;
 use isochrone_catalog::{Names, SessionView, stored};
+use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::parser::{parse_dml_list, parse_expression};
 use isochrone_syntax::print::{separated, when};
 use isochrone_syntax::stack::Tree;
@@ -154,7 +155,8 @@ struct Found {
     columns: Vec<OutCol>,
 }
 
-/// Binds a new definition as the session means it. For a view, it also gives the columns.
+/// Binds a new definition as the session means it. For a view, it also gives the columns. The position of
+/// an error is one in `sql`.
 pub fn bind_new(
     catalog: &dyn CatalogView,
     settings: &Settings,
@@ -162,6 +164,23 @@ pub fn bind_new(
     sql: &str,
 ) -> Result<(BoundText, Vec<OutCol>), Error> {
     Binds { catalog, settings, site, old: None }.run(sql)
+}
+
+/// Moves an error of [`bind_new`] to its place in the statement, if that has the tokens of `sql` just once.
+/// Brackets do not count, since `sql` may have been printed.
+pub fn locate(error: Error, sql: &str, statement: &str) -> Error {
+    /// A position is not worth more comparisons of tokens.
+    const WORK_MAX: usize = 1 << 24;
+    let [part, whole] = [sql, statement]
+        .map(|text| Vec::from_iter(Lexer::new(text).filter(|token| !matches!(token.text, "(" | ")"))));
+    let byte = error.position.and_then(|at| sql.char_indices().nth(at as usize - 1));
+    let span = byte.filter(|_| part.len() * whole.len() <= WORK_MAX).and_then(|(byte, _)| {
+        let n = part.iter().position(|token| token.start as usize == byte)?;
+        let mut found =
+            whole.windows(part.len()).filter(|run| run.iter().zip(&part).all(|(a, b)| a.is(b.text)));
+        found.next().filter(|_| found.next().is_none()).map(|run| run[n].span())
+    });
+    span.unwrap_or_default().locate(without_position(error), statement)
 }
 
 /// The bound form of a stored definition. One that an earlier release stored is bound now.
@@ -172,7 +191,10 @@ pub fn bound(names: &Names, site: Site, stored: &str) -> Result<BoundText, Error
         None => {
             let catalog = &SessionView::detached(names);
             let sql = if is_quoted { stored } else { sql_of(stored) };
-            Binds { catalog, settings: &fixed_settings(catalog), site, old: Some(stored) }.run(sql)?.0
+            Binds { catalog, settings: &fixed_settings(catalog), site, old: Some(stored) }
+                .run(sql)
+                .map_err(without_position)?
+                .0
         }
     };
     text.sources.extend_from_slice(site.sources().unwrap_or_default());
@@ -231,6 +253,13 @@ pub fn stored_form(text: BoundText, site: Site, names: &Names) -> Result<(String
             text.sources.into_iter().map(|source| ViewSource { places: Vec::new(), ..source }).collect(),
         ));
     }
+    let (mut tree, mut named) = (Node::parse(site, &text.sql)?, NamedArguments(&text, false));
+    tree.depth().run(|| tree.walk(&mut named));
+    if named.1 {
+        return Err(Error::unsupported(
+            "storing named arguments of a built-in function before the upgrade is finished",
+        ));
+    }
     let names = qualifying(names);
     let sql = print(&text, site, &names, Purpose::Storing)?;
     if site.sources().is_none() {
@@ -244,11 +273,26 @@ pub fn stored_form(text: BoundText, site: Site, names: &Names) -> Result<(String
     Ok((sql, sources))
 }
 
+fn without_position(mut error: Error) -> Error {
+    error.position = None;
+    error
+}
+
+/// Finds a call of a built-in function with named arguments, which cluster version 2 does not know.
+struct NamedArguments<'a>(&'a BoundText, bool);
+
+impl Visitor for NamedArguments<'_> {
+    fn call(&mut self, call: &mut ast::Call) {
+        let is_known = self.0.at(call.name.span).is_some() || call.name.name == "make_interval";
+        self.1 |= !is_known && call.args.iter().any(|argument| argument.name.is_some());
+    }
+}
+
 impl Binds<'_> {
     fn run(&self, sql: &str) -> Result<(BoundText, Vec<OutCol>), Error> {
-        let both_passes = || {
-            let mut tree = Node::parse(self.site, sql)?;
-            let notes = self.pass(&tree, sql)?.notes;
+        let mut tree = Node::parse(self.site, sql)?;
+        let notes = self.pass(&tree, sql)?.notes;
+        let mut second_pass = || {
             let sql = compile::bounded(sql, self.settings, || {
                 tree.depth().run(|| tree.walk(&mut spelling::SpellOut(&notes)));
                 Ok(tree.to_string())
@@ -256,11 +300,8 @@ impl Binds<'_> {
             let Found { notes, sources, columns } = self.pass(&Node::parse(self.site, &sql)?, &sql)?;
             Ok((BoundText { sql, bindings: notes.bindings, sources }, columns))
         };
-        // A position would be one in the definition, and not in the statement.
-        both_passes().map_err(|mut error: Error| {
-            error.position = None;
-            error
-        })
+        // A position would be one in a text that the user has not written.
+        second_pass().map_err(without_position)
     }
 
     fn pass(&self, tree: &Tree<Node>, sql: &str) -> Result<Found, Error> {

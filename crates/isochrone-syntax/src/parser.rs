@@ -2,7 +2,7 @@
 //!
 //! Earlier releases accepted more than PostgreSQL does, above all reserved words as names, and stored such
 //! texts. So a text with a syntax error is parsed once more in a lenient mode. If that fails too, the first
-//! error is reported. A text that PostgreSQL accepts therefore always gets PostgreSQL's tree.
+//! error is reported. So a text that PostgreSQL accepts gets PostgreSQL's tree, but for two forms (ADR 50).
 //!
 //! Invariants
 //!   PS1  No text makes anything that reads, binds, plans, runs or drops it leave its stack (`depth`).

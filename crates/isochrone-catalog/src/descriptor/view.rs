@@ -1,14 +1,14 @@
 //! What makes a table's descriptor that of a view: the text of a query, and what its names stood for when it was written.
 //!
-//! The text is never changed. Its names are resolved by [`ViewSource`]s alone, so renames, added columns and search paths
-//! do not change its meaning. A plain view has no rows and no key; a materialized one is stored as any table is.
+//! Its relations are resolved by [`ViewSource`]s alone, so renames, added columns and search paths do not
+//! change its meaning. A plain view has no rows and no key; a materialized one is stored as any table is.
 
 use super::TableDescriptor;
 
 /// The definition of a view.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ViewDescriptor {
-    /// The query as it was written, but with dates and times in ISO form.
+    /// The stored text of the query ([`crate::bound`]).
     pub query: String,
     /// The relations that it names.
     pub sources: Vec<ViewSource>,
@@ -39,7 +39,7 @@ pub struct ViewSource {
     pub needs_key: bool,
     /// The body of a routine inserts into it, updates it or deletes from it.
     pub is_target: bool,
-    /// Where FROM names it: start and end in bytes of the text, and whether an alias follows.
+    /// For nodes of cluster version 2: the bytes that name it, and whether an alias follows.
     pub places: Vec<(u32, u32, bool)>,
 }
 

@@ -39,12 +39,14 @@ pub fn rebind(
                     *value = text::parse_text(ty, &literal, &read)?;
                 }
                 Binding::Column(field) if field.oid != OWN_TABLE => {
-                    let parts = now.parts_of(present_type(Type::row_of(field.oid), then, now)?);
-                    let name = then.name_at(*field).unwrap_or_default();
-                    let found = parts.and_then(|parts| {
-                        Some(Address { oid: parts.oid, column: parts.columns[parts.position_of(name)?].id })
-                    });
-                    *field = found.ok_or_else(|| gone(SqlState::UNDEFINED_COLUMN, "attribute", name))?;
+                    *field = present_field(*field, then, now)?
+                }
+                Binding::Row(oid, ids) if now.snapshot.table_or_parts(*oid).is_none() => {
+                    let relation = *oid;
+                    for id in ids {
+                        Address { oid: *oid, column: *id } =
+                            present_field(Address { oid: relation, column: *id }, then, now)?;
+                    }
                 }
                 _ => {}
             }
@@ -64,6 +66,15 @@ fn present_type(ty: Type, then: &Names, now: &Names) -> Result<Type, Error> {
         .type_in(schema, name)
         .and_then(|found| if ty.element().is_some() { found.array_of() } else { Some(found) });
     found.ok_or_else(|| gone(SqlState::UNDEFINED_OBJECT, "type", name))
+}
+
+fn present_field(field: Address, then: &Names, now: &Names) -> Result<Address, Error> {
+    let parts = now.parts_of(present_type(Type::row_of(field.oid), then, now)?);
+    let name = then.name_at(field).unwrap_or_default();
+    let found = parts.and_then(|parts| {
+        Some(Address { oid: parts.oid, column: parts.columns[parts.position_of(name)?].id })
+    });
+    found.ok_or_else(|| gone(SqlState::UNDEFINED_COLUMN, "attribute", name))
 }
 
 fn present_object(oid: u32, then: &Names, now: &Names) -> Result<u32, Error> {

@@ -23,7 +23,7 @@ use isochrone_exec::{ExecContext, insert_each};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_plan::bind::formula::{Formula, Yields};
-use isochrone_plan::definition::{Site, bind_new};
+use isochrone_plan::definition::{Site, bind_new, locate};
 use isochrone_plan::expr::{Expr, Kind};
 use isochrone_sched::CopyProgress;
 use isochrone_syntax::ast::{CopySource, CopyStatement, Dml, ExprKind, Ident, Literal};
@@ -160,7 +160,9 @@ impl Session {
             .filter
             .as_ref()
             .map(|filter| {
-                bind_new(&*view, &settings, Site::Row(&table, Type::Bool), &text[filter.span.range()])
+                let sql = &text[filter.span.range()];
+                bind_new(&*view, &settings, Site::Row(&table, Type::Bool), sql)
+                    .map_err(|error| locate(error, sql, text))
             })
             .map(|text| Formula::new(&*view, &settings, &table, &text?.0.encode(), Yields::Condition))
             .transpose()?;

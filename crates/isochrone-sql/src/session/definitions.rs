@@ -64,7 +64,9 @@ impl Session {
             Ddl::CreateSchema(create) if !create.elements.is_empty() => {
                 self.create_schema(tree, create, portal).await?
             }
-            Ddl::CreateIndex(create) if alone => self.create_index_online(create).await?,
+            Ddl::CreateIndex(create) if alone => {
+                self.create_index_online(create, &portal.prepared.text).await?
+            }
             Ddl::CreateRoutine(_) => self.create_routine(job).await?,
             Ddl::Truncate(truncate) => self.truncate(job, truncate).await?,
             Ddl::Reindex(statement) => self.reindex(statement, alone).await?,
@@ -176,7 +178,7 @@ pub(super) enum Job<'a> {
     /// With the text that its spans refer to.
     Statement(&'a Ddl, &'a str),
     CreateAs(&'a CreateTableAs, Vec<OutputColumn>),
-    StartIndex(&'a CreateIndex),
+    StartIndex(&'a CreateIndex, &'a str),
     FinishIndex(&'a OnlineIndex),
     AbandonIndex(&'a OnlineIndex),
     RowEstimate(u32, u64),
@@ -217,7 +219,7 @@ impl isochrone_ddl::Statement for Job<'_> {
 
 impl<'a> Job<'a> {
     pub(super) fn text(&self) -> &'a str {
-        if let Job::Statement(_, text) = self { text } else { "" }
+        if let Job::Statement(_, text) | Job::StartIndex(_, text) = self { text } else { "" }
     }
 
     /// The statement's first words.
@@ -225,7 +227,7 @@ impl<'a> Job<'a> {
         String::from(match self {
             Job::Statement(statement, _) => return statement.tag(),
             Job::CreateAs(..) => "CREATE TABLE AS",
-            Job::StartIndex(_) | Job::FinishIndex(_) | Job::AbandonIndex(_) => "CREATE INDEX",
+            Job::StartIndex(..) | Job::FinishIndex(_) | Job::AbandonIndex(_) => "CREATE INDEX",
             Job::Restore(_) => "RESTORE",
             Job::BeforeTruncate(_) => "TRUNCATE TABLE",
             Job::BeforeLock(_) => "LOCK TABLE",
@@ -249,7 +251,9 @@ impl<'a> Job<'a> {
             Job::CreateAs(create, columns) => {
                 return isochrone_ddl::create_as(ctx, create, columns).await.map(Made::Table);
             }
-            Job::StartIndex(create) => return isochrone_ddl::start_index(ctx, create).await.map(Made::Index),
+            Job::StartIndex(create, _) => {
+                return isochrone_ddl::start_index(ctx, create).await.map(Made::Index);
+            }
             Job::Statement(statement, _) => isochrone_ddl::run(ctx, statement).await?,
             Job::FinishIndex(online) => isochrone_ddl::finish_index(ctx, online).await?,
             Job::AbandonIndex(online) => isochrone_ddl::abandon_index(ctx, online).await?,

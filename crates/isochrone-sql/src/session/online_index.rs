@@ -22,8 +22,12 @@ const CLEANING_MAX: Duration = Duration::from_secs(5);
 const CLEANING_MAX_LATE: Duration = Duration::from_millis(300);
 
 impl Session {
-    pub(super) async fn create_index_online(&mut self, create: &CreateIndex) -> Result<(), Error> {
-        let made = self.ddl_step(Job::StartIndex(create)).await?;
+    pub(super) async fn create_index_online(
+        &mut self,
+        create: &CreateIndex,
+        text: &str,
+    ) -> Result<(), Error> {
+        let made = self.ddl_step(Job::StartIndex(create, text)).await?;
         let Made::Index(Some((online, build))) = made else { return Ok(()) };
         let eval = self.settings.eval().clone();
         let built = match isochrone_ddl::build_index_online(

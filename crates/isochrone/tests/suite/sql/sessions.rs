@@ -71,7 +71,7 @@ async fn texts_that_expand_are_refused() {
     let client = server.connect().await;
     client.batch_execute("CREATE TABLE t (a int); INSERT INTO t VALUES (1)").await.unwrap();
     // A parser that backtracks would take exponential time to refuse this.
-    assert_eq!(end(&client, &format!("SELECT {} FROM t", nested("position(@)", 40, "a"))).await, "42601");
+    assert_eq!(end(&client, &format!("SELECT {} FROM t", nested("position(@)", 40, "a"))).await, "42883");
     for form in ["nullif(@, 1)", "(@ BETWEEN 1 AND 2)::int", "((@, 1) < (1, 2))::int"] {
         let expression = nested(form, 40, "a");
         assert_eq!(end(&client, &format!("SELECT {expression} FROM t")).await, "54001", "{form}");
