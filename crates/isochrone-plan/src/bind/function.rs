@@ -394,12 +394,6 @@ impl Binder<'_> {
             coerced.push(self.coerce(a, *t)?);
         }
         let filter = call.filter.as_ref().map(|f| self.condition(f, "FILTER")).transpose()?;
-        // Stored definitions may come from releases that compared such values by their text.
-        let is_definition = self.is_defining() || self.is_in_view() || self.standard_body().is_some();
-        if distinct && (!is_definition || self.is_new_text()) {
-            let mut known = coerced.iter().map(|a| a.ty).filter(|ty| *ty != Type::Unknown);
-            known.try_for_each(super::query::check_comparable)?;
-        }
         let keys = self.sort_keys(&call.order_by)?;
         let is_argument = |k: &SortKey| {
             coerced.iter().any(|a| *a == k.expr || matches!(&a.kind, Kind::Cast(a, _) if **a == k.expr))
