@@ -167,6 +167,7 @@ impl Session {
             {
                 self.set_to(&name, old.as_deref(), true)?;
                 self.settings.note_assigned(&name, was_assigned, true);
+                self.settings_changed();
                 self.view();
             }
         }
