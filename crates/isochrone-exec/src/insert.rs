@@ -15,6 +15,7 @@ use isochrone_catalog::routines::{Event, Timing};
 use isochrone_catalog::rows::check_room;
 use isochrone_kv::{Lock, Savepoint};
 use isochrone_plan::batch::{Batch, ROW_BYTES};
+use isochrone_plan::bind::policies::POLICY_CHECK;
 use isochrone_plan::bind::view_target::CHECK_OPTION;
 use isochrone_plan::table::TableWriter;
 use isochrone_plan::{ConflictAction, InsertColumn, InsertPlan};
@@ -154,7 +155,9 @@ fn may_claim_ahead(p: &InsertPlan, x: &Exec<'_>) -> bool {
 /// How many of the checks apply to every proposed row. The others are the CHECK OPTIONs of views, which
 /// apply only if ON CONFLICT inserts it.
 fn early_checks(p: &InsertPlan) -> usize {
-    p.checks.iter().take_while(|(name, _)| p.conflict.is_none() || !name.starts_with(CHECK_OPTION)).count()
+    let is_early =
+        |name: &str| p.conflict.is_none() || name == POLICY_CHECK || !name.starts_with(CHECK_OPTION);
+    p.checks.iter().rposition(|(name, _)| is_early(name)).map_or(0, |last| last + 1)
 }
 
 impl Insertion<'_> {
