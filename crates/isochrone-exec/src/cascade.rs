@@ -2,13 +2,15 @@
 //! run, and then the checks.
 //!
 //! Actions run in waves, without recursion: the rows that one wave changes are noted for the next. What is noted is
-//! charged to the statement (53200).
+//! charged to the statement (53200). In a statement with triggers, actions and checks take their turns in the
+//! [`crate::queue`] instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use isochrone_base::Key;
+use isochrone_base::memory::Account;
 use isochrone_catalog::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
 use isochrone_catalog::routines::Event;
 use isochrone_catalog::rows::RowCodec;
@@ -27,26 +29,46 @@ use crate::checks::{Checker, Checks};
 use crate::children::Children;
 use crate::dml::{check_row, remove_row, replace_row};
 use crate::moves::is_own;
+use crate::queue::{Loss, Task};
 use crate::row_locks::{leave_unwritten, lock_found};
 use crate::triggers::Change;
 use crate::unique::UniqueKey;
 use crate::{Exec, row_by_row};
 
-/// A key that the parent has lost, and the one that took its place; `None`: the row was deleted.
-type Loss = (Values, Option<Values>);
+/// The primary keys of child rows, by the key that they refer to.
+pub(crate) type Found = BTreeMap<Values, Vec<Key>>;
+
+/// Lets queued losses share a scan of a child table that has no index.
+#[derive(Default)]
+pub(crate) struct SharedScan {
+    /// The keys for the next scan.
+    pub wanted: BTreeSet<Values>,
+    /// The keys of earlier scans. Their children include those that actions have written since.
+    pub found: Found,
+}
 
 /// What a statement has noted.
 #[derive(Default)]
 pub(crate) struct Noted {
     /// By oid of the foreign key, and whether they are deletions.
     losses: BTreeMap<(u32, bool), (Arc<Link>, Vec<Loss>)>,
-    checks: Checks,
+    /// With a queue, this takes the place of `losses`.
+    pub scans: BTreeMap<(u32, bool), SharedScan>,
+    pub checks: Checks,
     /// By oid of a deferrable foreign key: the children that those checks are for.
     children: BTreeMap<u32, Children>,
     /// Keys that the last early check has left in `checks`.
     kept: usize,
     /// Keys of deferrable constraints that several rows had, by the oid of the index.
     shared: BTreeMap<u32, (Arc<TableDescriptor>, IndexDescriptor, BTreeSet<Values>)>,
+}
+
+/// What pays for the notes. A queue's account outlasts the rows of a COPY.
+fn memory<'x>(x: &'x mut Exec<'_>) -> &'x mut Account {
+    match &mut x.state.queue {
+        Some(queue) => &mut queue.memory,
+        None => &mut x.state.memory,
+    }
 }
 
 fn note_check(link: &Arc<Link>, side: Side, values: Values, x: &mut Exec<'_>) -> Result<(), Error> {
@@ -56,7 +78,44 @@ fn note_check(link: &Arc<Link>, side: Side, values: Values, x: &mut Exec<'_>) ->
     let bytes = weight(&values);
     let (_, keys) =
         x.state.noted.checks.entry((side, link.key.oid)).or_insert_with(|| (link.clone(), BTreeSet::new()));
-    if keys.insert(values) { x.state.charge(bytes) } else { Ok(()) }
+    if keys.insert(values) { Ok(memory(x).grow(bytes)?) } else { Ok(()) }
+}
+
+fn queue_child(link: &Arc<Link>, values: &Values, row: &[u8], x: &mut Exec<'_>) -> Result<(), Error> {
+    let oid = link.key.oid;
+    for deleted in [false, true] {
+        if let Some(rows) = x.state.noted.scans.get_mut(&(oid, deleted)).and_then(|s| s.found.get_mut(values))
+        {
+            rows.push(row.to_vec());
+            x.state.charge(row.len() + ROW_BYTES)?;
+        }
+    }
+    if !x.txn.deferred().defers(&link.key) {
+        let is_repeat = x.state.noted.checks.get(&(Side::Child, oid)).is_some_and(|c| c.1.contains(values));
+        x.queue().stage(Task::Child {
+            link: link.clone(),
+            values: values.clone(),
+            row: row.to_vec(),
+            is_repeat,
+        });
+    }
+    Ok(())
+}
+
+fn queue_loss(link: &Arc<Link>, loss: Loss, x: &mut Exec<'_>) -> Result<(), Error> {
+    if link.is_unindexed() {
+        x.state.charge(weight(&loss.0))?;
+        x.state
+            .noted
+            .scans
+            .entry((link.key.oid, loss.1.is_none()))
+            .or_default()
+            .wanted
+            .insert(loss.0.clone());
+    }
+    let queue = x.queue();
+    queue.stage(Task::Parent { link: link.clone(), loss, part: queue.part });
+    Ok(())
 }
 
 /// Notes the keys that a row refers to from now on, before it is written. Both rows come with their own keys.
@@ -81,6 +140,9 @@ pub(crate) fn note_child(
             if link.key.deferrable {
                 x.state.noted.children.entry(link.key.oid).or_insert(Children::Rows(Vec::new())).push(row);
             }
+            if x.state.queue.is_some() {
+                queue_child(link, &values, row, x)?;
+            }
             note_check(link, Side::Child, values, x)?;
         }
     }
@@ -99,8 +161,13 @@ pub(crate) async fn note_unique(
     if let Some(values) = key.of_row(row)
         && !key.join_writers(&mut *x.txn, &values).await?
     {
-        x.state.charge(weight(&values))?;
-        let noted = x.state.noted.shared.entry(index_oid(table.oid, index.id));
+        let oid = index_oid(table.oid, index.id);
+        if x.state.queue.is_some() && !x.txn.deferred().defers_unique(oid, index) {
+            x.queue().stage(Task::Unique { table: table.clone(), index: Box::new(index.clone()), values });
+            return Ok(());
+        }
+        memory(x).grow(weight(&values))?;
+        let noted = x.state.noted.shared.entry(oid);
         noted.or_insert_with(|| (table.clone(), index.clone(), BTreeSet::new())).2.insert(values);
     }
     Ok(())
@@ -130,6 +197,10 @@ pub(crate) async fn note_parent(
         if kept.is_none() {
             x.txn.put_entry(guard(&key), None).map_err(kv_error)?; // FK2
         }
+        if x.state.queue.is_some() && (has_action || !x.txn.deferred().defers(&link.key)) {
+            queue_loss(link, (old, new), x)?;
+            continue;
+        }
         if !has_action {
             note_check(link, Side::Parent, old, x)?;
             continue;
@@ -153,17 +224,21 @@ pub(crate) async fn check_early(x: &mut Exec<'_>) -> Result<(), Error> {
         let mut checks = std::mem::take(&mut x.state.noted.checks);
         for (_, (link, keys)) in checks.range_mut((Side::Child, 0)..) {
             let bytes = Box::pin(checker(x).check_early(link, keys)).await?;
-            x.state.release(bytes);
+            memory(x).shrink(bytes);
+        }
+        if let Some(queue) = &mut x.state.queue {
+            queue.retain_checks(&checks);
         }
         (x.state.noted.kept, x.state.noted.checks) = (keys(&checks), checks);
     }
     Ok(())
 }
 
-/// The end of a statement that wrote with `writer`.
+/// The end of a statement that wrote with `writer`, unless it has a queue.
 pub(crate) async fn finish(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
     // A statement of several changes comes here again after the last one.
     if x.state.changes.as_ref().is_some_and(|c| c.several)
+        || x.state.queue.is_some()
         || x.state.noted.losses.is_empty()
             && x.state.noted.checks.is_empty()
             && x.state.noted.shared.is_empty()
@@ -183,24 +258,8 @@ async fn settle(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
                 checker(x).restrict(&link, &keys).await?;
                 continue;
             }
-            let child = writer
-                .cascades
-                .get(&link.child.oid)
-                .ok_or_else(|| Error::internal("an action was not planned"))?;
-            // The child's routines are its owner's code, whoever changes the parent. The action itself
-            // counts as a trigger for `pg_trigger_depth`.
-            let outer = if x.plan.calls {
-                x.txn.session()?.running().triggers += 1;
-                Some(x.txn.session()?.act_as_owner(link.child.oid))
-            } else {
-                None
-            };
-            let done = act(&link, child, &keys, losses, x).await;
-            if let Some(outer) = outer {
-                x.txn.session()?.running().triggers -= 1;
-                x.txn.session()?.set_definer(outer);
-            }
-            done?;
+            let mut rows = find_children(&link, &keys, usize::MAX, x).await?;
+            act_as_owner(writer, &link, &keys, losses, &mut rows, x).await?;
             acted.push((link, keys));
         }
     }
@@ -208,6 +267,11 @@ async fn settle(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
     for (link, keys) in acted {
         checker(x).check(&link, Side::Parent, keys).await?;
     }
+    check_noted(x).await
+}
+
+/// Runs the noted checks, or leaves them to the transaction if they are deferred.
+pub(crate) async fn check_noted(x: &mut Exec<'_>) -> Result<(), Error> {
     for (oid, (table, index, keys)) in std::mem::take(&mut x.state.noted.shared) {
         if x.txn.deferred().defers_unique(oid, &index) {
             x.txn.deferred().add_keys([oid, table.oid, table.oid], None, Side::Child, keys, x.activity)?;
@@ -226,28 +290,74 @@ async fn settle(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-fn checker<'x>(x: &'x mut Exec<'_>) -> Checker<'x> {
+pub(crate) fn checker<'x>(x: &'x mut Exec<'_>) -> Checker<'x> {
     let (txn, locks) = x.txn.with_locks();
     Checker::new(txn, locks, x.eval.settings, x.activity)
 }
 
-/// Deletes or changes the children of lost keys, in the order of the losses.
+/// Up to `rows_max` children of each key. The child table must be locked.
+pub(crate) async fn find_children(
+    link: &Link,
+    keys: &BTreeSet<Values>,
+    rows_max: usize,
+    x: &mut Exec<'_>,
+) -> Result<Found, Error> {
+    let mut found = Found::new();
+    let mut keep = |values: &Values, row: Key| {
+        let rows = found.entry(values.clone()).or_default();
+        if rows.len() < rows_max {
+            x.state.charge(row.len() + ROW_BYTES)?;
+            rows.push(row);
+        }
+        Ok(ControlFlow::Continue(()))
+    };
+    Checker::new(&mut *x.txn, None, x.eval.settings, x.activity)
+        .children(link, keys, false, &mut keep)
+        .await?;
+    Ok(found)
+}
+
+/// [`act`] for a statement that wrote with `writer`. The child's routines are its owner's code, whoever
+/// changes the parent. The action itself counts as a trigger for `pg_trigger_depth`.
+pub(crate) async fn act_as_owner(
+    writer: &TableWriter,
+    link: &Link,
+    keys: &BTreeSet<Values>,
+    losses: Vec<Loss>,
+    rows: &mut Found,
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    let child =
+        writer.cascades.get(&link.child.oid).ok_or_else(|| Error::internal("an action was not planned"))?;
+    // A change of role is not free, and without children only a statement trigger can run.
+    let may_call =
+        rows.values().any(|rows| !rows.is_empty()) || x.plan.triggers.contains_key(&link.child.oid);
+    let outer = if x.plan.calls && may_call {
+        x.txn.session()?.running().triggers += 1;
+        Some(x.txn.session()?.act_as_owner(link.child.oid))
+    } else {
+        None
+    };
+    let done = act(link, child, keys, losses, rows, x).await;
+    if let Some(outer) = outer {
+        x.txn.session()?.running().triggers -= 1;
+        x.txn.session()?.set_definer(outer);
+    }
+    done
+}
+
+/// Deletes or changes the children of lost keys, in the order of the losses. It leaves in `rows` those that
+/// it has given one of the keys.
 async fn act(
     link: &Link,
     child: &Cascade,
     keys: &BTreeSet<Values>,
     losses: Vec<Loss>,
+    rows: &mut Found,
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
     let (writer, settings) = (&child.writer, x.eval.settings);
     let indexes: Vec<usize> = (1..=writer.indexes.len()).collect();
-    let mut rows: BTreeMap<Values, Vec<Key>> = BTreeMap::new();
-    let mut keep = |values: &Values, row: Key| {
-        x.state.charge(row.len() + ROW_BYTES)?;
-        rows.entry(values.clone()).or_default().push(row);
-        Ok(ControlFlow::Continue(()))
-    };
-    Checker::new(&mut *x.txn, None, settings, x.activity).children(link, keys, false, &mut keep).await?;
     for (lost, successor) in losses {
         let deletes = successor.is_none() && link.key.on_delete == ReferentialAction::Cascade;
         let change = Change {
@@ -282,6 +392,7 @@ async fn act(
                 rows.entry(values).or_default().push(writer.rows.key(&new)?);
             }
         }
+        change.end(x).await?;
     }
     Ok(())
 }

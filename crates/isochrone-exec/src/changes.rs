@@ -17,9 +17,35 @@ use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 use rustc_hash::{FxHashMap, FxHashSet};
 
+use crate::queue::Queue;
 use crate::targets::already_modified;
 use crate::triggers::Change;
-use crate::{Exec, cascade, collect, dml, spool};
+use crate::{Exec, cascade, collect, dml, drain, spool};
+
+/// What one execution does of a COPY that calls routines.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CopyStep {
+    /// It inserts one row.
+    Row,
+    /// It inserts nothing, and runs the checks and AFTER triggers of all rows.
+    End,
+}
+
+/// The checks and AFTER triggers that the rows of such a COPY leave for its end.
+#[derive(Default)]
+pub struct CopyBacklog {
+    queue: Option<Box<Queue>>,
+    noted: cascade::Noted,
+}
+
+impl crate::Cursor {
+    /// Makes it a step of a COPY. It is handed the backlog before its run, and hands it back after it.
+    pub fn swap_backlog(&mut self, step: CopyStep, backlog: &mut CopyBacklog) {
+        self.state.copy_step = Some(step);
+        std::mem::swap(&mut self.state.queue, &mut backlog.queue);
+        std::mem::swap(&mut self.state.noted, &mut backlog.noted);
+    }
+}
 
 /// What such a statement has done so far.
 pub(crate) struct Changes {
@@ -75,17 +101,29 @@ fn is_one_change(plan: &Plan) -> bool {
 }
 
 async fn with_triggers(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+    let (step, mut changes) = (x.state.copy_step, Vec::new());
+    if step.is_some() || !plan.triggers.is_empty() {
+        x.queue();
+    }
     for kind in std::iter::once(&plan.kind).chain(plan.changes.iter().map(|c| &c.1)) {
         let Some(writer) = kind.writer() else { continue };
         for (event, set) in kind.events() {
-            Change { writer, event, set }.begin(x).await?;
+            let change = Change { writer, event, set };
+            change.begin(x).await?;
+            changes.push(change);
         }
     }
-    let result = if is_one_change(plan) { dml::run(&plan.kind, x).await? } else { several(plan, x).await? };
-    if !x.state.copying
-        && let Some(after) = x.state.after.take()
-    {
-        after.fire(x.txn.session()?).await?;
+    let result = match step {
+        Some(CopyStep::End) => (0, VecDeque::new()),
+        _ if is_one_change(plan) => dml::run(&plan.kind, x).await?,
+        _ => several(plan, x).await?,
+    };
+    if x.state.queue.is_some() && step != Some(CopyStep::Row) {
+        while let Some(change) = changes.pop() {
+            change.end(x).await?;
+        }
+        drain::run(x).await?;
+        x.state.queue = None;
     }
     Ok(result)
 }
@@ -93,17 +131,22 @@ async fn with_triggers(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<B
 async fn several(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
     x.state.changes.get_or_insert_with(|| Changes::new(x.txn.mark(), &[])).several = true;
     let mut noted = Vec::new();
-    for (id, kind) in &plan.changes {
-        let (_, rows) = Box::pin(part(kind, x)).await?;
-        noted.push((kind, std::mem::take(&mut x.state.noted)));
+    for (n, (id, kind)) in plan.changes.iter().enumerate() {
+        let (_, rows) = Box::pin(part(n + 1, kind, x)).await?;
+        if x.state.queue.is_none() {
+            noted.push((kind, std::mem::take(&mut x.state.noted)));
+        }
         spool::fill(
             plan.ctes[*id].as_ref().ok_or_else(|| Error::internal("a WITH query has no plan"))?,
             rows,
             x,
         );
     }
-    let (count, rows) = Box::pin(part(&plan.kind, x)).await?;
+    let (count, rows) = Box::pin(part(0, &plan.kind, x)).await?;
     x.state.changes = None;
+    if x.state.queue.is_some() {
+        return Ok((count, rows));
+    }
     noted.push((&plan.kind, std::mem::take(&mut x.state.noted)));
     for (kind, noted) in noted {
         let Some(writer) = kind.writer() else { continue };
@@ -113,7 +156,10 @@ async fn several(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>)
     Ok((count, rows))
 }
 
-async fn part(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+async fn part(number: usize, kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+    if let Some(queue) = &mut x.state.queue {
+        queue.part = number;
+    }
     let written = |x: &mut Exec<'_>| x.state.changes.iter_mut().for_each(|c| c.tables.extend(kind.target()));
     match kind {
         PlanKind::Query { node, slots } => {

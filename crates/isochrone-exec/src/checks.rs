@@ -68,7 +68,8 @@ impl<'a> Checker<'a> {
         Checker { txn, locks, settings, activity, reads: 0 }
     }
 
-    async fn lock(&mut self, link: &Arc<Link>) -> Result<Arc<Link>, Error> {
+    /// Locks both tables (FK4), and gives the link between them as they are now.
+    pub(crate) async fn lock(&mut self, link: &Arc<Link>) -> Result<Arc<Link>, Error> {
         match &mut self.locks {
             Some(locks) => locks.lock(link, self.txn, self.activity).await,
             None => Ok(link.clone()),

@@ -191,7 +191,7 @@ pub(crate) async fn update(
     let checks = match p.conflict.as_ref().and_then(|c| c.checks.split_first()) {
         None => &p.checks[..],
         Some(((_, visible), checks)) if x.exprs(visible, &old).await?[0].is_true() => checks,
-        Some(((name, _), _)) => return Err(check_violation(name, &old, &p.writer.table, x)),
+        Some(((kind, _), _)) => return Err(check_violation(kind, &old, &p.writer.table, x)),
     };
     let mut both = old.clone();
     both.extend_from_slice(proposed);

@@ -14,8 +14,7 @@ use isochrone_catalog::permissions;
 use isochrone_catalog::rows::{check_forms, check_room};
 use isochrone_kv::{Lock, Savepoint};
 use isochrone_plan::batch::{BATCH_ROWS, Batch, ROW_BYTES};
-use isochrone_plan::bind::policies::POLICY_CHECK;
-use isochrone_plan::bind::view_target::CHECK_OPTION;
+use isochrone_plan::check::CheckKind;
 use isochrone_plan::eval::{RowRef, eval};
 use isochrone_plan::node::Exprs;
 use isochrone_plan::table::TableWriter;
@@ -133,7 +132,7 @@ fn failing_row(row: &[Datum], table: &TableDescriptor, x: &Exec<'_>) -> String {
 /// Computes the generated columns; then NOT NULL, and the checks that need no session.
 pub(crate) fn check_row(
     writer: &TableWriter,
-    checks: &[(String, Exprs)],
+    checks: &[(CheckKind, Exprs)],
     row: &mut [Datum],
     x: &Exec<'_>,
 ) -> Result<(), Error> {
@@ -158,33 +157,37 @@ pub(crate) fn check_row(
             .with_column(column.clone()));
         }
     }
-    for (name, check) in checks.iter().filter(|c| c.1.items.is_empty()) {
+    for (kind, check) in checks.iter().filter(|c| c.1.items.is_empty()) {
         if eval(&check.exprs[0], RowRef::Slice(row), &x.cx())?.as_bool() == Some(false) {
-            return Err(check_violation(name, row, table, x));
+            return Err(check_violation(kind, row, table, x));
         }
     }
     Ok(())
 }
 
-pub(crate) fn check_violation(name: &str, row: &[Datum], table: &TableDescriptor, x: &Exec<'_>) -> Error {
-    if name == POLICY_CHECK {
-        return permissions::denied(format!(
+pub(crate) fn check_violation(
+    kind: &CheckKind,
+    row: &[Datum],
+    table: &TableDescriptor,
+    x: &Exec<'_>,
+) -> Error {
+    match kind {
+        CheckKind::Policy => permissions::denied(format!(
             "new row violates row-level security policy for table \"{}\"",
             table.name
-        ));
+        )),
+        CheckKind::View(view) => {
+            let message = format!("new row violates check option for view \"{view}\"");
+            Error::new(SqlState::WITH_CHECK_OPTION_VIOLATION, message).with_detail(failing_row(row, table, x))
+        }
+        CheckKind::Constraint(name) => Error::new(
+            SqlState::CHECK_VIOLATION,
+            format!("new row for relation \"{}\" violates check constraint \"{name}\"", table.name),
+        )
+        .with_detail(failing_row(row, table, x))
+        .with_table(table.schema.clone(), table.name.clone())
+        .with_constraint(name.clone()),
     }
-    if let Some(view) = name.strip_prefix(CHECK_OPTION) {
-        let message = format!("new row violates check option for view \"{view}\"");
-        return Error::new(SqlState::WITH_CHECK_OPTION_VIOLATION, message)
-            .with_detail(failing_row(row, table, x));
-    }
-    Error::new(
-        SqlState::CHECK_VIOLATION,
-        format!("new row for relation \"{}\" violates check constraint \"{name}\"", table.name),
-    )
-    .with_detail(failing_row(row, table, x))
-    .with_table(table.schema.clone(), table.name.clone())
-    .with_constraint(name)
 }
 
 impl<'a> Exec<'a> {

@@ -15,8 +15,7 @@ use isochrone_catalog::routines::{Event, Timing};
 use isochrone_catalog::rows::check_room;
 use isochrone_kv::{Lock, Savepoint};
 use isochrone_plan::batch::{Batch, ROW_BYTES};
-use isochrone_plan::bind::policies::POLICY_CHECK;
-use isochrone_plan::bind::view_target::CHECK_OPTION;
+use isochrone_plan::check::CheckKind;
 use isochrone_plan::table::TableWriter;
 use isochrone_plan::{ConflictAction, InsertColumn, InsertPlan};
 use isochrone_types::store_error::kv_error;
@@ -155,9 +154,8 @@ fn may_claim_ahead(p: &InsertPlan, x: &Exec<'_>) -> bool {
 /// How many of the checks apply to every proposed row. The others are the CHECK OPTIONs of views, which
 /// apply only if ON CONFLICT inserts it.
 fn early_checks(p: &InsertPlan) -> usize {
-    let is_early =
-        |name: &str| p.conflict.is_none() || name == POLICY_CHECK || !name.starts_with(CHECK_OPTION);
-    p.checks.iter().rposition(|(name, _)| is_early(name)).map_or(0, |last| last + 1)
+    let is_early = |kind: &CheckKind| p.conflict.is_none() || !matches!(kind, CheckKind::View(_));
+    p.checks.iter().rposition(|(kind, _)| is_early(kind)).map_or(0, |last| last + 1)
 }
 
 impl Insertion<'_> {
@@ -272,9 +270,9 @@ impl Insertion<'_> {
             // The transaction that locked the row.
             (row, xmax) = (new, i64::from((x.txn.id().0 as i32 & i32::MAX).max(1)));
         } else {
-            for (name, check) in &p.checks[early_checks(p)..] {
+            for (kind, check) in &p.checks[early_checks(p)..] {
                 if Box::pin(x.exprs(check, &row)).await?[0].as_bool() == Some(false) {
-                    return Err(check_violation(name, &row, &p.writer.table, x));
+                    return Err(check_violation(kind, &row, &p.writer.table, x));
                 }
             }
             if p.conflict.as_ref().is_some_and(|conflict| conflict::locks_first(p, conflict, x)) {

@@ -10,6 +10,7 @@
 //! * `memo` answers of correlated subqueries; `pushdown` long scans, at the shards
 //! * `insert`, with `conflict`; `dml` UPDATE and DELETE; `merge`; `fast` the short way for statements on one
 //!   row
+//! * `cascade` foreign keys; `triggers`; `queue` what both leave for a statement's end, which `drain` runs
 //! * [`claims`] unique keys; `row_locks` rows that changed while they were waited for; [`moves`] where they
 //!   went
 //!
@@ -39,6 +40,7 @@ pub mod copy;
 mod demand;
 mod distinct;
 mod dml;
+mod drain;
 mod entries;
 mod fast;
 pub mod firing;
@@ -58,6 +60,7 @@ pub mod moves;
 mod ops;
 mod postings;
 mod pushdown;
+mod queue;
 mod repeat;
 mod row_by_row;
 mod row_locks;
@@ -97,9 +100,9 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use ops::Op;
 
+pub use changes::{CopyBacklog, CopyStep};
 pub use fast::{insert_each, reads_one_key_at_most};
 pub use host::{Host, HostSession, Running};
-pub use triggers::AfterTriggers;
 
 /// What an execution works on.
 pub struct ExecContext<'a> {
@@ -136,9 +139,9 @@ pub(crate) struct State {
     memory: Account,
     stats: Option<Vec<NodeStats>>,
     noted: cascade::Noted,
-    after: Option<Box<AfterTriggers>>,
-    /// It is a row of COPY: `after` is for the session to fire.
-    copying: bool,
+    /// Only a statement with triggers has one, or a step of a COPY.
+    queue: Option<Box<queue::Queue>>,
+    copy_step: Option<CopyStep>,
     /// Oids of tables.
     written_by_routines: std::collections::BTreeSet<u32>,
     /// Work since the last pause (OP4).
@@ -165,8 +168,8 @@ impl State {
             memory,
             stats: None,
             noted: cascade::Noted::default(),
-            after: None,
-            copying: false,
+            queue: None,
+            copy_step: None,
             written_by_routines: Default::default(),
             work: 0,
             spilled: 0,
@@ -491,12 +494,6 @@ impl Cursor {
     /// Counts rows, openings and time per node from now on.
     pub fn analyze(&mut self) {
         self.state.stats = Some(vec![NodeStats::default(); self.plan.nodes]);
-    }
-
-    /// Makes it one row of a COPY, whose triggers it is handed before its run, and hands back after it.
-    pub fn swap_triggers(&mut self, after: &mut Option<Box<AfterTriggers>>) {
-        self.state.copying = true;
-        std::mem::swap(&mut self.state.after, after);
     }
 
     /// What [`Cursor::analyze`] counted.

@@ -10,6 +10,7 @@ use isochrone_base::Key;
 use isochrone_catalog::routines::Event;
 use isochrone_kv::{Isolation, Lock, LockMode};
 use isochrone_plan::batch::Batch;
+use isochrone_plan::check::CheckKind;
 use isochrone_plan::node::Exprs;
 use isochrone_plan::{MergeAction, MergeClause, MergePlan};
 use isochrone_types::{Datum, Error, SqlState};
@@ -23,7 +24,7 @@ use crate::{Exec, cascade, dml, insert, row_by_row, targets};
 /// What is to be done for a row of the join.
 enum Step<'p> {
     /// Inserts this row, with these checks.
-    Insert(Vec<Datum>, &'p [(String, Exprs)]),
+    Insert(Vec<Datum>, &'p [(CheckKind, Exprs)]),
     /// Updates or deletes the target of this row of the join, which has this key.
     Change(Key, Vec<Datum>, &'p MergeAction),
 }
@@ -201,7 +202,7 @@ async fn new_row(
 async fn insert(
     p: &MergePlan,
     mut row: Vec<Datum>,
-    checks: &[(String, Exprs)],
+    checks: &[(CheckKind, Exprs)],
     x: &mut Exec<'_>,
 ) -> Result<bool, Error> {
     let change = Change { writer: &p.writer, event: Event::Insert, set: &[] };

@@ -10,6 +10,7 @@ use isochrone_catalog::routines::Event;
 use isochrone_kv::{BoxFuture, Isolation, Lock};
 use isochrone_plan::PlanKind;
 use isochrone_plan::batch::{Batch, ROW_BYTES};
+use isochrone_plan::check::CheckKind;
 use isochrone_plan::node::{Exprs, Node};
 use isochrone_types::datum::are_identical;
 use isochrone_types::{Datum, Error};
@@ -22,7 +23,7 @@ use crate::targets::{self, already_modified};
 use crate::triggers::Change;
 use crate::{Exec, cascade};
 
-type Checks = [(String, Exprs)];
+type Checks = [(CheckKind, Exprs)];
 
 impl Change<'_> {
     pub fn is_of_view(self) -> bool {
@@ -32,9 +33,9 @@ impl Change<'_> {
     /// [`dml::check_row`], and the checks that it leaves out.
     pub async fn check(self, checks: &Checks, row: &mut [Datum], x: &mut Exec<'_>) -> Result<(), Error> {
         dml::check_row(self.writer, checks, row, x)?;
-        for (name, check) in checks.iter().filter(|c| !c.1.items.is_empty()) {
+        for (kind, check) in checks.iter().filter(|c| !c.1.items.is_empty()) {
             if x.exprs(check, row).await?[0].as_bool() == Some(false) {
-                return Err(dml::check_violation(name, row, &self.writer.table, x));
+                return Err(dml::check_violation(kind, row, &self.writer.table, x));
             }
         }
         Ok(())

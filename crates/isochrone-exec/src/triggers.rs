@@ -1,61 +1,15 @@
 //! When triggers fire, in PostgreSQL's order: BEFORE STATEMENT; for each row BEFORE or INSTEAD OF, then constraints and the
-//! write; after the last row foreign keys, then AFTER ROW, then AFTER STATEMENT.
-//!
-//! What waits for the end of the statement is charged to it (53200).
+//! write. AFTER ROW and then AFTER STATEMENT wait in the [`crate::queue`].
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
-use isochrone_base::memory::Account;
 use isochrone_catalog::routines::{Event, Timing, Trigger};
-use isochrone_catalog::variables::Transition;
-use isochrone_plan::batch::ROW_BYTES;
 use isochrone_plan::table::TableWriter;
 use isochrone_types::{Datum, Error};
 
+use crate::Exec;
 use crate::firing::{Firing, Rows};
-use crate::{Exec, HostSession};
-
-type TransitionRows = [Arc<Vec<Vec<Datum>>>; 2];
-
-/// The AFTER triggers of a statement that runs.
-pub struct AfterTriggers {
-    /// By table and event, those whose statement triggers are dealt with; and their old and new rows, if these are wanted.
-    begun: BTreeMap<(u32, Event), TransitionRows>,
-    rows: Vec<Firing>,
-    statements: Vec<Firing>,
-    memory: Account,
-}
-
-impl AfterTriggers {
-    /// An empty queue that is charged to this account.
-    pub fn new(memory: Account) -> Box<AfterTriggers> {
-        Box::new(AfterTriggers { begun: BTreeMap::new(), rows: Vec::new(), statements: Vec::new(), memory })
-    }
-
-    /// The statement has ended.
-    pub async fn fire(self, session: &mut dyn HostSession) -> Result<(), Error> {
-        for firing in self.rows.into_iter().chain(self.statements.into_iter().rev()) {
-            let Some(firing) = session.unless_deferred(firing)? else { continue };
-            let (table, trigger) = (&firing.bound.table, &firing.bound.trigger);
-            let sides = trigger
-                .transitions
-                .iter()
-                .zip(self.begun.get(&(table.oid, firing.event)).into_iter().flatten());
-            let tables = sides
-                .filter_map(|(name, rows)| {
-                    Some(Arc::new(Transition {
-                        name: name.clone()?,
-                        columns: table.columns.clone(),
-                        rows: rows.clone(),
-                    }))
-                })
-                .collect();
-            firing.run(session, tables).await?;
-        }
-        Ok(())
-    }
-}
+use crate::queue::Queue;
 
 /// What is done to a table.
 #[derive(Clone, Copy)]
@@ -67,8 +21,9 @@ pub(crate) struct Change<'p> {
 }
 
 impl Exec<'_> {
-    fn after_triggers(&mut self) -> &mut AfterTriggers {
-        self.state.after.get_or_insert_with(|| AfterTriggers::new(self.activity.account()))
+    /// The statement's queue. It has one from the first call on.
+    pub(crate) fn queue(&mut self) -> &mut Queue {
+        self.state.queue.get_or_insert_with(|| Queue::new(self.activity.account()))
     }
 }
 
@@ -114,16 +69,21 @@ impl Change<'_> {
         Ok(None)
     }
 
-    /// Before the first row: the statement triggers, once.
+    /// Before the first row: BEFORE STATEMENT, unless an earlier change has fired it.
     pub async fn begin(self, x: &mut Exec<'_>) -> Result<(), Error> {
-        let key = (self.writer.table.oid, self.event);
-        if x.plan.triggers.contains_key(&key.0) && !x.after_triggers().begun.contains_key(&key) {
-            x.after_triggers().begun.insert(key, Default::default());
+        let oid = self.writer.table.oid;
+        if x.plan.triggers.contains_key(&oid) && x.queue().begin((oid, self.event))? {
             self.before(None, None, x).await?;
-            let (mut at, first) = (0, x.after_triggers().statements.len());
-            while let Some(firing) = self.next(&mut at, true, [None; 2], x).await? {
-                x.after_triggers().statements.insert(first, firing);
-            }
+        }
+        Ok(())
+    }
+
+    /// After the last row: queues AFTER STATEMENT, in place of that of an earlier change.
+    pub async fn end(self, x: &mut Exec<'_>) -> Result<(), Error> {
+        let oid = self.writer.table.oid;
+        if x.plan.triggers.contains_key(&oid) {
+            x.queue().end((oid, self.event));
+            self.after([None; 2], x).await?;
         }
         Ok(())
     }
@@ -152,25 +112,20 @@ impl Change<'_> {
         Ok(true)
     }
 
-    /// A row was written.
+    /// A row was written: queues its triggers, with the actions and checks that the write has noted.
     pub async fn after(self, rows: Rows<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
         let (mut at, oid) = (0, self.writer.table.oid);
         while let Some(firing) = self.next(&mut at, true, rows, x).await? {
-            x.after_triggers().memory.grow(firing.bytes())?;
-            x.after_triggers().rows.push(firing);
+            x.queue().stage_firing(firing);
         }
         for (side, row) in rows.into_iter().enumerate() {
             let mut triggers = x.plan.triggers.get(&oid).into_iter().flatten().map(|t| &t.0.trigger);
             if let Some(row) = row
                 && triggers.any(|t| t.is_on(self.event) && t.transitions[side].is_some())
             {
-                let after = x.after_triggers();
-                // A scan copies them.
-                after.memory.grow(2 * (ROW_BYTES + row.iter().map(Datum::memory_bytes).sum::<usize>()))?;
-                Arc::make_mut(&mut after.begun.entry((oid, self.event)).or_default()[side])
-                    .push(row.to_vec());
+                x.queue().capture((oid, self.event), side, row)?;
             }
         }
-        Ok(())
+        x.state.queue.as_mut().map_or(Ok(()), |queue| queue.push_staged())
     }
 }

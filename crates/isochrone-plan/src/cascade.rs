@@ -10,6 +10,7 @@ use isochrone_catalog::routines::{Event, Timing};
 use isochrone_types::Error;
 
 use crate::build::Planner;
+use crate::check::CheckKind;
 use crate::node::Exprs;
 use crate::references::Link;
 use crate::table::TableWriter;
@@ -20,7 +21,7 @@ pub struct Cascade {
     /// Its codecs and foreign keys.
     pub writer: TableWriter,
     /// Its CHECK constraints.
-    pub checks: Vec<(String, Exprs)>,
+    pub checks: Vec<(CheckKind, Exprs)>,
     /// By position, the defaults of all columns that SET DEFAULT may set.
     pub defaults: BTreeMap<usize, Exprs>,
 }

@@ -13,6 +13,7 @@ use isochrone_types::Error;
 use crate::bind::{BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
 use crate::build::{Planner, slot};
 use crate::cascade::Changes;
+use crate::check::CheckKind;
 use crate::expr::{ColId, Expr, Kind};
 use crate::goal::Goal;
 use crate::node::{Exprs, Node, NodeOp};
@@ -40,7 +41,7 @@ pub struct InsertPlan {
     /// Defaults.
     pub defaults: Exprs,
     /// CHECK constraints, over the new row.
-    pub checks: Vec<(String, Exprs)>,
+    pub checks: Vec<(CheckKind, Exprs)>,
     /// ON CONFLICT.
     pub conflict: Option<ConflictPlan>,
     /// RETURNING, over the new row.
@@ -59,7 +60,7 @@ pub struct ConflictPlan {
     /// What to do.
     pub action: ConflictAction,
     /// Under row-level security: one check of the old row, then all checks of the updated one. Else empty.
-    pub checks: Vec<(String, Exprs)>,
+    pub checks: Vec<(CheckKind, Exprs)>,
     /// How the old row is locked for that.
     pub lock: Lock,
 }
@@ -102,7 +103,7 @@ pub struct UpdatePlan {
     /// Their values, over the input.
     pub values: Exprs,
     /// CHECK constraints over the new row.
-    pub checks: Vec<(String, Exprs)>,
+    pub checks: Vec<(CheckKind, Exprs)>,
     /// RETURNING over the input with the new row in place of the old.
     pub returning: Option<Exprs>,
     /// Writes may happen while the input is still read.
@@ -152,7 +153,7 @@ pub(crate) fn returning_columns(
                     name: name.clone(),
                     ty: e.ty,
                     table_oid: info.map_or(0, |i| i.table_oid),
-                    attnum: info.map_or(0, |i| i.attnum),
+                    attnum: info.map_or(0, |i| i.attnum), declared: Some(planner.binder.declared(e)),
                 }
             })
             .collect()
@@ -221,9 +222,9 @@ fn driving_scan(node: &Node, target: ColId) -> Option<&crate::node::Scan> {
 impl Planner<'_, '_> {
     pub(crate) fn checks(
         &mut self,
-        checks: Vec<(String, Expr)>,
+        checks: Vec<(CheckKind, Expr)>,
         cols: &[ColId],
-    ) -> Result<Vec<(String, Exprs)>, Error> {
+    ) -> Result<Vec<(CheckKind, Exprs)>, Error> {
         checks.into_iter().map(|(n, e)| Ok((n, self.exprs(vec![e], cols)?))).collect()
     }
 

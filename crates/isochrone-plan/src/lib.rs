@@ -20,6 +20,7 @@ pub mod bind;
 pub mod branches;
 mod build;
 mod cascade;
+pub mod check;
 mod correlated;
 pub mod cost;
 mod decimal;
@@ -158,6 +159,8 @@ pub struct Plan {
     columns: Option<Vec<OutputColumn>>,
     /// The positions of a query's columns that have a domain, with that domain.
     pub domains: Vec<(usize, Type)>,
+    /// The collation of each column of a query; `None` for the default.
+    pub collations: Vec<Option<String>>,
     /// How many columns of enclosing queries subqueries refer to.
     pub outers: usize,
     /// How many nodes there are.
@@ -347,7 +350,9 @@ fn prepare_here<'a>(
         .into_iter()
         .map(|(id, change)| Ok((id, plan_part(&mut planner, change)?.0)))
         .collect::<Result<Vec<_>, Error>>()?;
-    let domains = if let Bound::Query(q) = &bound { planner.binder.domains_of(&q.out) } else { Vec::new() };
+    let out = if let Bound::Query(q) = &bound { &q.out[..] } else { &[] };
+    let domains = planner.binder.domains_of(out);
+    let collations = out.iter().map(|o| planner.binder.stored_collation(o.col)).collect();
     let (kind, mut columns) = plan_part(&mut planner, bound)?;
     if positioned {
         columns.as_mut().and_then(Vec::pop);
@@ -399,6 +404,7 @@ fn prepare_here<'a>(
         params: binder.param_types(),
         columns,
         domains,
+        collations,
         outers: outers.len(),
         nodes,
         extra_bytes: compile::bytes().saturating_sub(discarded_bytes),
@@ -434,6 +440,7 @@ fn plan_part(
                     OutputColumn {
                         name: o.name.clone(),
                         ty: o.ty,
+declared: Some(planner.binder.declared(&expr::Expr::col(o.col, o.ty))),
                         table_oid: info.table_oid,
                         attnum: info.attnum,
                     }

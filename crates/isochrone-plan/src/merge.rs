@@ -8,6 +8,7 @@ use isochrone_types::Error;
 use crate::bind::{BoundMerge, BoundMergeAction, BoundMergeClause};
 use crate::build::{Planner, slot};
 use crate::cascade::Changes;
+use crate::check::CheckKind;
 use crate::dml::changed_indexes;
 use crate::expr::ColId;
 use crate::node::{Exprs, Node};
@@ -51,7 +52,7 @@ pub enum MergeAction {
         /// For each column.
         values: Exprs,
         /// CHECK constraints, over the new row.
-        checks: Vec<(String, Exprs)>,
+        checks: Vec<(CheckKind, Exprs)>,
     },
     /// UPDATE.
     Update {
@@ -60,7 +61,7 @@ pub enum MergeAction {
         /// Their values.
         values: Exprs,
         /// CHECK constraints, over the new row.
-        checks: Vec<(String, Exprs)>,
+        checks: Vec<(CheckKind, Exprs)>,
         /// Indexes (n: the n-th secondary one) whose entries can change.
         indexes: Vec<usize>,
     },

@@ -13,6 +13,7 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 use super::assign::Parts;
 use super::from::check_aliases;
 use super::{Binder, Entry, Scope, Stored};
+use crate::check::CheckKind;
 use crate::expr::{ColId, Expr};
 use crate::rel::{JoinKind, Rel};
 
@@ -31,7 +32,7 @@ pub struct BoundInsert {
     /// Defaults for the other columns, the row id among them: position and value.
     pub defaults: Vec<(usize, Expr)>,
     /// CHECK constraints.
-    pub checks: Vec<(String, Expr)>,
+    pub checks: Vec<(CheckKind, Expr)>,
     /// ON CONFLICT.
     pub conflict: Option<BoundConflict>,
     /// The system column `xmax` in RETURNING: 0 for a row that was inserted, and not updated.
@@ -47,7 +48,7 @@ pub struct BoundConflict {
     /// What to do.
     pub action: BoundConflictAction,
     /// Under row-level security: one check of the old row, then all checks of the updated one. Else empty.
-    pub checks: Vec<(String, Expr)>,
+    pub checks: Vec<(CheckKind, Expr)>,
 }
 
 /// DO NOTHING or DO UPDATE.
@@ -78,7 +79,7 @@ pub struct BoundUpdate {
     /// Positions and values.
     pub set: Vec<(usize, Expr)>,
     /// CHECK constraints over `cols`, which then stand for the new row.
-    pub checks: Vec<(String, Expr)>,
+    pub checks: Vec<(CheckKind, Expr)>,
     /// RETURNING; `cols` stand for the new row.
     pub returning: Option<Vec<(String, Expr)>>,
 }
@@ -147,13 +148,13 @@ impl Binder<'_> {
         &mut self,
         table: &TableDescriptor,
         cols: &[ColId],
-    ) -> Result<Vec<(String, Expr)>, Error> {
+    ) -> Result<Vec<(CheckKind, Expr)>, Error> {
         let alias: Arc<str> = table.name.as_str().into();
         let mut out = Vec::new();
         for c in &table.checks {
             let entries = Self::table_entries(table, cols, &alias);
             let e = self.stored_expr(&c.expr, Stored::of(table, false), entries)?;
-            out.push((c.name.clone(), self.boolean(e, "CHECK")?));
+            out.push((CheckKind::Constraint(c.name.clone()), self.boolean(e, "CHECK")?));
         }
         Ok(out)
     }

@@ -11,6 +11,7 @@ use isochrone_types::Error;
 
 use super::from::check_aliases;
 use super::{Binder, Bound, BoundInsert, Scope};
+use crate::check::CheckKind;
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{JoinKind, Rel};
 
@@ -47,14 +48,14 @@ pub enum BoundMergeAction {
         /// The columns of the new row.
         cols: Vec<ColId>,
         /// CHECK constraints over those.
-        checks: Vec<(String, Expr)>,
+        checks: Vec<(CheckKind, Expr)>,
     },
     /// UPDATE.
     Update {
         /// Positions and their values.
         set: Vec<(usize, Expr)>,
         /// CHECK constraints over the target's columns.
-        checks: Vec<(String, Expr)>,
+        checks: Vec<(CheckKind, Expr)>,
     },
     /// DELETE.
     Delete,

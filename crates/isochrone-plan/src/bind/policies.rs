@@ -13,17 +13,15 @@ use isochrone_catalog::permissions::denied;
 use isochrone_catalog::roles::PUBLIC;
 use isochrone_syntax::ast;
 use isochrone_syntax::name::Name;
-use isochrone_syntax::parser::parse_expression;
+use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_types::{Error, Type};
 
 use super::opening::open;
 use super::{Binder, Bound, BoundConflictAction, Scope};
 use crate::barrier;
+use crate::check::CheckKind;
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{LockedTable, Rel};
-
-/// The name of the check that stands for a table's policies. No constraint's name has this character.
-pub const POLICY_CHECK: &str = "\0\0";
 
 /// A row of a table, and who wants it.
 #[derive(Clone, Copy)]
@@ -97,7 +95,7 @@ impl Binder<'_> {
         condition: &Arc<ViewDescriptor>,
     ) -> Result<Expr, Error> {
         self.within(&as_view(table, condition), condition, role, |binder| {
-            let tree = open(&condition.query, parse_expression, binder.catalog.names(), &[])?;
+            let tree = open(&condition.query, parse_stored_expression, binder.catalog.names(), &[])?;
             binder.enter(&tree)?;
             binder.policy_condition(&tree, &condition.sources, table, cols)
         })
@@ -142,17 +140,14 @@ impl Binder<'_> {
         subject: Subject,
         commands: &str,
         written: bool,
-    ) -> Result<(String, Expr), Error> {
+    ) -> Result<(CheckKind, Expr), Error> {
         let holds = Expr::new(
             Kind::Is(Box::new(Expr::and(self.policies(subject, commands, written)?)), Some(true)),
             Type::Bool,
         );
         // Subqueries of checks run only as branches, and only where rows are written one by one.
         self.calls.need_session |= holds.has_subquery();
-        Ok((
-            POLICY_CHECK.to_owned(),
-            Expr::new(Kind::Case(vec![(Expr::bool(true), holds)], None), Type::Bool),
-        ))
+        Ok((CheckKind::Policy, Expr::new(Kind::Case(vec![(Expr::bool(true), holds)], None), Type::Bool)))
     }
 
     /// The rows of a relation in FROM that its reader may see.

@@ -17,16 +17,16 @@ use isochrone_types::{Error, Settings, SqlState, Type};
 
 use super::{Binder, Bound, BoundConflictAction, Entry};
 use crate::barrier;
+use crate::check::CheckKind;
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::Rel;
-
-/// Before a view's name, the name of the check that stands for its CHECK OPTION. No constraint's name has this character.
-pub const CHECK_OPTION: char = '\0';
 
 /// A view that shows rows of one table.
 pub(super) struct Layer {
     view: Arc<TableDescriptor>,
     cols: Vec<ColId>,
+    /// The same, or the columns that they copy under another collation.
+    origins: Vec<ColId>,
     table: Arc<TableDescriptor>,
     table_cols: Vec<ColId>,
     /// How many conditions it has, with those of the views below it.
@@ -36,18 +36,24 @@ pub(super) struct Layer {
 impl Layer {
     /// `None` if the view's tree does more than filter, compute and sort.
     pub fn of(view: &Arc<TableDescriptor>, mut rel: &Rel, cols: &[ColId]) -> Option<Layer> {
-        let mut conditions = 0;
+        let (mut conditions, mut origins) = (0, cols.to_vec());
         loop {
             match rel {
                 Rel::Filter { input, predicates } => {
                     (rel, conditions) = (input, conditions + predicates.len())
                 }
-                Rel::Project { input, .. }
-                | Rel::Sort { input, .. }
-                | Rel::Limit { input, limit: None, offset: None, .. } => rel = input,
+                Rel::Project { input, exprs } => {
+                    let copies = BTreeMap::from_iter(exprs.iter().filter_map(|(col, e)| match e.kind {
+                        Kind::Col(origin) => Some((*col, origin)),
+                        _ => None,
+                    }));
+                    origins.iter_mut().for_each(|col| *col = copies.get(col).copied().unwrap_or(*col));
+                    rel = input;
+                }
+                Rel::Sort { input, .. } | Rel::Limit { input, limit: None, offset: None, .. } => rel = input,
                 Rel::Table { table, cols: table_cols, .. } if table.view.is_none() => {
                     return Some(Layer {
-                        view: view.clone(),
+                        view: view.clone(), origins,
                         cols: cols.to_vec(),
                         table: table.clone(),
                         table_cols: table_cols.clone(),
@@ -61,7 +67,7 @@ impl Layer {
 
     /// The position in the table of the view's n-th column, unless that is computed.
     fn position(&self, n: usize) -> Option<usize> {
-        self.table_cols.iter().position(|c| *c == self.cols[n])
+        self.table_cols.iter().position(|c| *c == self.origins[n])
     }
 }
 
@@ -178,7 +184,7 @@ impl Through {
         self.layers.iter().map(|l| (l.view.clone(), ids(l))).collect()
     }
 
-    fn checks(&self, cols: &[ColId]) -> Result<Vec<(String, Expr)>, Error> {
+    fn checks(&self, cols: &[ColId]) -> Result<Vec<(CheckKind, Expr)>, Error> {
         let (mut checks, mut cascaded) = (Vec::new(), false);
         for (n, layer) in self.layers.iter().enumerate() {
             let option = layer.view.plain_view().and_then(|v| v.option("check_option"));
@@ -190,8 +196,7 @@ impl Through {
                     return Err(Error::unsupported("WITH CHECK OPTION of a condition with a subquery"));
                 }
                 let holds = Kind::Is(Box::new(self.over(Expr::and(own.to_vec()), cols)), Some(true));
-                checks
-                    .insert(0, (format!("{CHECK_OPTION}{}", layer.view.name), Expr::new(holds, Type::Bool)));
+                checks.insert(0, (CheckKind::View(layer.view.name.clone()), Expr::new(holds, Type::Bool)));
             }
         }
         Ok(checks)

@@ -19,7 +19,7 @@ use isochrone_ddl::{Loader, Target};
 use isochrone_exec::checks::Checker;
 use isochrone_exec::claims::{AHEAD_BYTES, ANNOUNCED_KEYS_MAX};
 use isochrone_exec::copy::{CopyReader, Fields, check_count, check_header};
-use isochrone_exec::{ExecContext, insert_each};
+use isochrone_exec::{CopyBacklog, CopyStep, ExecContext, insert_each};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_plan::bind::formula::{Formula, Yields};
@@ -29,7 +29,7 @@ use isochrone_sched::CopyProgress;
 use isochrone_syntax::ast::{CopySource, CopyStatement, Dml, ExprKind, Ident, Literal};
 use isochrone_syntax::builder;
 use isochrone_syntax::compile::check_list;
-use isochrone_syntax::parser::parse_expression;
+use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::binary::parse_binary;
 use isochrone_types::text::parse_text;
@@ -74,7 +74,7 @@ pub struct CopyIn {
     way: Way,
     pending: Pending,
     /// Of its rows so far.
-    after: Option<Box<isochrone_exec::AfterTriggers>>,
+    backlog: CopyBacklog,
     /// What its routines start from, once a row has called them.
     view: Option<StatementView>,
     /// Rows that BEFORE triggers have left out.
@@ -193,7 +193,9 @@ impl Session {
             }
 
             None => {
-                ddl.deferred.begin_copy();
+                if !planned.calls {
+                    ddl.deferred.begin_copy();
+                }
                 Way::Insert(planned)
             }
         };
@@ -209,7 +211,7 @@ impl Session {
             way,
             pending: Default::default(),
             rows: 0,
-            after: None,
+            backlog: CopyBacklog::default(),
             view: None,
             skipped: 0,
             last,
@@ -253,7 +255,7 @@ impl Session {
                 (Kind::Const(value), _) => (at, Fill::Constant(value.clone())),
                 // Such as CURRENT_TIMESTAMP, which is the same for all rows.
                 _ if sql_of(default).bytes().all(|b| b.is_ascii_alphabetic() || b == b'_') => {
-                    let exprs = parse_expression(sql_of(default))?.map(|expr| vec![expr]);
+                    let exprs = parse_stored_expression(sql_of(default))?.map(|expr| vec![expr]);
                     let value =
                         self.values_as(exprs, &[column.ty], &"".into()).await?.pop().unwrap_or_default();
                     (at, Fill::Constant(fit::to_type(value, &column.ty, self.settings.eval())?))
@@ -344,8 +346,9 @@ impl Session {
             }
         }
         self.check_deferred(false).await?;
-        if let (Some(after), Some(view)) = (copy.after.take(), copy.view.take()) {
-            self.fire_with_view(view, |session| Box::pin(after.fire(session))).await?;
+        if copy.view.is_some() {
+            let no_row = vec![Datum::Null; copy.columns.len()];
+            self.run_copy_step(copy, CopyStep::End, no_row).await?;
         } else if copy.rows == 0 && !copy.table.triggers.list.is_empty() {
             // Statement triggers fire without rows too.
             let no_rows = builder::select([], None, Some(ExprKind::Literal(Literal::Boolean(false)).into()));
@@ -439,24 +442,33 @@ impl Session {
         Ok(filter.eval(&row, &context, &*self.sequences)?.is_true())
     }
 
+    /// Runs the INSERT of a COPY that calls routines. Gives the number of rows that it has inserted.
+    async fn run_copy_step(
+        &mut self,
+        copy: &mut CopyIn,
+        step: CopyStep,
+        values: Vec<Datum>,
+    ) -> Result<u64, Error> {
+        let Way::Insert(planned) = &copy.way else { return Err(Error::internal("a load calls no routine")) };
+        let mut run =
+            Box::new(isochrone_exec::Cursor::new(planned.plan.clone(), values, self.activity.account()));
+        let txn = &mut *self.transaction().kv;
+        let view = copy.view.get_or_insert_with(|| StatementView::current(txn));
+        txn.resume_statement(view.snapshot);
+        run.keep_view(view.writes);
+        run.swap_backlog(step, &mut copy.backlog);
+        let inserted = self.run_lent(&mut run, &mut cursor::Rows::default(), 0).await?.rows;
+        run.swap_backlog(step, &mut copy.backlog);
+        Ok(inserted)
+    }
+
     /// True: enough rows wait for [`Session::write_taken`].
     async fn take_row(&mut self, copy: &mut CopyIn, values: Vec<Datum>) -> Result<bool, Error> {
         match &mut copy.way {
             Way::Insert(planned) if planned.calls => {
-                let mut row = Box::new(isochrone_exec::Cursor::new(
-                    planned.plan.clone(),
-                    values,
-                    self.activity.account(),
-                ));
-                let txn = &mut *self.transaction().kv;
-                let view = copy.view.get_or_insert_with(|| StatementView::current(txn));
-                txn.resume_statement(view.snapshot);
-                row.keep_view(view.writes);
-                row.swap_triggers(&mut copy.after);
-                let inserted = self.run_lent(&mut row, &mut cursor::Rows::default(), 0).await?.rows;
+                let inserted = self.run_copy_step(copy, CopyStep::Row, values).await?;
                 // Unlike INSERT, COPY counts a row whatever its INSTEAD OF trigger returns.
                 copy.skipped += u64::from(inserted == 0 && copy.table.view.is_none());
-                row.swap_triggers(&mut copy.after);
                 Ok(false)
             }
             Way::Insert(_) => {

@@ -81,6 +81,18 @@ async fn only_a_before_trigger_takes_a_row_from_the_count() {
     assert_eq!(c.copy("copy v from stdin", b"1\n2\n", 100).await, "COPY 2");
 }
 
+#[tokio::test]
+async fn a_row_is_checked_after_the_triggers_of_earlier_rows() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create table p (n int primary key); insert into p values (1); create table t (n int references p);
+        create function f() returns trigger language plpgsql
+            as 'begin insert into p values (new.n + 1); return null; end';
+        create trigger g after insert on t for each row execute function f()")
+        .await;
+    assert!(c.copy("copy t from stdin", b"2\n1\n", 100).await.contains("23503"));
+    assert_eq!(c.copy("copy t from stdin", b"1\n2\n3\n", 100).await, "COPY 3");
+}
+
 /// What `pgbench -i` does, at a size that goes in bulk.
 #[tokio::test]
 async fn a_load_as_pgbench_does_it() {

@@ -13,6 +13,11 @@ async fn triggers() {
     as_recorded("triggers").await;
 }
 
+#[tokio::test]
+async fn triggers_take_turns_with_foreign_keys() {
+    as_recorded("trigger_order").await;
+}
+
 const COUNTED: &str = "CREATE TABLE t (a int); CREATE TABLE total (id int PRIMARY KEY, n int);
     INSERT INTO total VALUES (1, 0);
     CREATE FUNCTION add() RETURNS trigger LANGUAGE plpgsql AS $$
