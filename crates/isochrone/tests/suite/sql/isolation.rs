@@ -24,9 +24,9 @@ use tokio_postgres::{Client, Config, SimpleQueryMessage};
 
 use crate::common::{Server, connect};
 
-/// A step that may wait for another transaction is given this long before the others go on.
-const PATIENCE: Duration = Duration::from_millis(150);
-/// Anything else has this long.
+/// How often the server is asked whether a step waits for another transaction.
+const POLL: Duration = Duration::from_millis(20);
+/// A step has this long to answer or to begin its wait.
 const STEP_MAX: Duration = Duration::from_secs(30);
 /// Cases run at a time.
 const AT_A_TIME: usize = 12;
@@ -145,7 +145,7 @@ const ANOMALIES: &[Anomaly] = &[
         // What it saw of one transaction is gone again: 11 and 19, then one of them old, or 12 with 19 behind 18.
         shows: |s| {
             let read: Vec<&str> = s.said[2].iter().map(String::as_str).collect();
-            read.len() == 5
+            read.len() == 4
                 && ((read[0] == "11" && read[1] == "20")
                     || (read[2] == "18" && read[3] == "11")
                     || read[3] == "10" && read[0] == "11")
@@ -290,6 +290,16 @@ fn connection(client: Client, extended: bool) -> mpsc::Sender<(String, oneshot::
     sender
 }
 
+/// Returns when the session `pid` waits for one of `others`.
+async fn blocked(admin: &Client, pid: i32, others: &[i32]) {
+    loop {
+        tokio::time::sleep(POLL).await;
+        if admin.query_one("SELECT pg_blocking_pids($1) && $2", &[&pid, &others]).await.unwrap().get(0) {
+            return;
+        }
+    }
+}
+
 async fn play(config: Config, case: Case, ours: bool) -> Seen {
     let anomaly = &ANOMALIES[case.anomaly];
     let access = &ACCESS[case.access];
@@ -304,9 +314,10 @@ async fn play(config: Config, case: Case, ours: bool) -> Seen {
         admin.batch_execute(&format!("ALTER TABLE {table} SPLIT AT VALUES (2)")).await.unwrap();
     }
     let count = anomaly.steps.iter().map(|(who, _)| who + 1).max().unwrap_or(0);
-    let mut connections = Vec::new();
+    let (mut connections, mut pids) = (Vec::new(), Vec::<i32>::new());
     for _ in 0..count {
         let client = connect(&config).await.unwrap();
+        pids.push(client.query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get(0));
         let begin = format!("BEGIN ISOLATION LEVEL {}", LEVELS[case.level].1);
         client.batch_execute(&begin).await.unwrap();
         // The snapshot is taken here.
@@ -326,17 +337,22 @@ async fn play(config: Config, case: Case, ours: bool) -> Seen {
         let (sender, receiver) = oneshot::channel();
         connections[*who].send((sql.clone(), sender)).await.unwrap();
         waiting[*who].push((sql, receiver));
-        // What this transaction still waits for comes first. A step behind one that waits is not waited for either.
-        let patience = if may_wait || waiting[*who].len() > 1 { PATIENCE } else { STEP_MAX };
-        let answered = tokio::time::timeout(patience, async {
+        // The others go on when this transaction has all its answers, or waits for one that is still open.
+        let may_wait = may_wait || waiting[*who].len() > 1;
+        let open: Vec<i32> =
+            (0..count).filter(|t| !failed[*t] && !seen.committed[*t]).map(|t| pids[t]).collect();
+        let answered = tokio::time::timeout(STEP_MAX, async {
             while let Some((sql, receiver)) = waiting[*who].first_mut() {
                 let answer = receiver.await.unwrap();
                 note(&mut seen, &mut failed, *who, sql, answer);
                 waiting[*who].remove(0);
             }
         });
-        if answered.await.is_err() {
-            assert!(patience < STEP_MAX, "{}: {step} of transaction {who} has no answer", case.name());
+        tokio::select! {
+            answered = answered => {
+                assert!(answered.is_ok(), "{}: {step} of transaction {who} has no answer", case.name());
+            }
+            () = blocked(&admin, pids[*who], &open), if may_wait => {}
         }
     }
     for (who, left) in waiting.into_iter().enumerate() {
