@@ -178,7 +178,7 @@ async fn admin(
         api::Request::Recommission { node } => lines(cluster.recommission(node).await.map(|()| Vec::new())),
         api::Request::Explain { shard } => lines(cluster.explain(shard).await),
         api::Request::Recover { lost, act } => lines(cluster.recover(&lost, act).await),
-        api::Request::Upgrade { finish } => cluster.upgrade_step(finish).await,
+        api::Request::Upgrade { finish } => cluster.upgrade(finish).await,
     }
 }
 

@@ -18,8 +18,11 @@ use isochrone_base::{ClusterVersion, NodeId, bank};
 use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
 
-use super::Cluster;
 use super::message::News;
+use super::{Cluster, NEWS_EVERY};
+
+/// How many rounds of news a peer is given to connect again and call.
+const CALL_ROUNDS: usize = 4;
 
 /// Why a node that speaks other versions cannot take part.
 fn fits(now: u32, theirs: Speaks) -> Result<(), String> {
@@ -82,6 +85,20 @@ impl Cluster {
             }
             Ok(members)
         })
+    }
+
+    /// An operator's request. A peer tells its release only when it calls, which it may not have done yet
+    /// if it or this node has just started. So a node counts as behind only after a short wait.
+    pub(super) async fn upgrade(&self, finish: bool) -> api::Response {
+        for _ in 0..CALL_ROUNDS {
+            match self.upgrade_step(finish).await {
+                api::Response::Upgrade { behind, .. } if !behind.is_empty() => {
+                    self.env.timer.sleep(NEWS_EVERY).await;
+                }
+                answer => return answer,
+            }
+        }
+        self.upgrade_step(finish).await
     }
 
     /// Who speaks the next version, and with `finish` that one from now on, if everybody does.

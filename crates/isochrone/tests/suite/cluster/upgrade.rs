@@ -20,6 +20,16 @@ fn install(program: &Path, at: &Path) {
     std::fs::rename(new, at).unwrap();
 }
 
+/// Three nodes of a release, and the place where another one can be installed for them.
+async fn cluster_of(release: &Path, dir: &Path) -> (Cluster, PathBuf) {
+    let program = dir.join("isochrone");
+    install(release, &program);
+    let mut cluster = Cluster::over(LocalCluster::new(&program, dir, 3, &[]).unwrap(), dir);
+    let formed = cluster.local.form(PATIENCE).await;
+    cluster.expect(formed);
+    (cluster, program)
+}
+
 async fn restart(cluster: &mut Cluster, node: u32) {
     let ended = cluster.local.terminate(node, PATIENCE).await;
     cluster.expect(ended);
@@ -64,11 +74,7 @@ async fn node_by_node_and_back_until_it_is_finished() {
         return;
     };
     let dir = tempfile::tempdir().unwrap();
-    let program = dir.path().join("isochrone");
-    install(&before, &program);
-    let mut cluster = Cluster::over(LocalCluster::new(&program, dir.path(), 3, &[]).unwrap(), dir.path());
-    let formed = cluster.local.form(PATIENCE).await;
-    cluster.expect(formed);
+    let (mut cluster, program) = cluster_of(&before, dir.path()).await;
     cluster.connect(1).await.batch_execute("CREATE TABLE t (id int PRIMARY KEY, v text)").await.unwrap();
     let mut rows = 0;
     every_node_serves(&cluster, &mut rows).await;
@@ -154,11 +160,7 @@ async fn both_releases_understand_each_others_definitions() {
         return;
     };
     let dir = tempfile::tempdir().unwrap();
-    let program = dir.path().join("isochrone");
-    install(&before, &program);
-    let mut cluster = Cluster::over(LocalCluster::new(&program, dir.path(), 3, &[]).unwrap(), dir.path());
-    let formed = cluster.local.form(PATIENCE).await;
-    cluster.expect(formed);
+    let (mut cluster, program) = cluster_of(&before, dir.path()).await;
     install(&common::executable(), &program);
     restart(&mut cluster, 2).await;
 
