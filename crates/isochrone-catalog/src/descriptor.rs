@@ -110,7 +110,9 @@ impl ColumnDescriptor {
 
     /// Gives it a type, which may be a domain.
     pub fn declare(&mut self, ty: Type, names: &crate::Names) -> Result<(), isochrone_types::Error> {
-        (self.ty, self.domain) = (names.plain(ty)?, ty.has_domain().then_some(ty));
+        self.collation = names.domain_collation(ty).map(str::to_owned);
+        let is_kept = ty.has_domain() && ty != Type::REFCURSOR;
+        (self.ty, self.domain) = (names.plain(ty)?, is_kept.then_some(ty));
         Ok(())
     }
 
@@ -486,8 +488,8 @@ pub struct SequenceDescriptor {
     pub owned_by: Option<(u32, u32)>,
     /// The integer type that limits its bounds.
     pub ty: Type,
-    /// UNLOGGED, which is only kept and shown.
-    pub is_unlogged: bool,
+    /// LOGGED or UNLOGGED, which is only kept and shown. With `None` it is logged unless its table is not.
+    pub logged: Option<bool>,
 }
 
 impl SequenceDescriptor {

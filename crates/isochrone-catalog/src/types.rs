@@ -124,6 +124,11 @@ impl Names {
         self.parts_of(ty).filter(|_| matches!(ty, Type::Domain(_)))?.columns.first()
     }
 
+    /// The collation of a domain, or of an array of one; `None` for the default.
+    pub fn domain_collation(&self, ty: Type) -> Option<&str> {
+        self.domain_value(ty.element().unwrap_or(ty))?.collation.as_deref()
+    }
+
     /// The DEFAULT of a column, or else of its domain.
     pub fn default_of<'a>(&'a self, column: &'a ColumnDescriptor) -> Option<&'a String> {
         column.default.as_ref().or_else(|| self.domain_value(column.domain?)?.default.as_ref())

@@ -22,7 +22,13 @@ impl Table {
         let (columns, table_oid) =
             (self.descriptor.columns.iter().filter(|c| !c.hidden), self.descriptor.oid);
         columns
-            .map(|c| OutputColumn { name: c.name.clone(), ty: c.ty, table_oid, attnum: c.id as i16 })
+            .map(|c| OutputColumn {
+                name: c.name.clone(),
+                ty: c.ty,
+                table_oid,
+                attnum: c.id as i16,
+                declared: None,
+            })
             .collect()
     }
 }
@@ -166,6 +172,7 @@ impl RemoteReader {
             let columns = (0..r.count(5)?).map(|_| {
                 let (name, ty) = (state::text(r)?, Type::from_oid_typmod(r.u32()?, r.u32()? as i32));
                 Ok(OutputColumn {
+                    declared: None,
                     name,
                     ty: ty.unwrap_or(Type::Text),
                     table_oid: r.u32()?,

@@ -365,8 +365,9 @@ async fn set_type(
     }
     let mut next = TableDescriptor::clone(table);
     next.columns[at].declare(declared, &ctx.names())?;
-    next.columns[at].collation =
-        new.collation.as_ref().map_or(Ok(None), |name| collations::declared(&name.name, to))?;
+    if let Some(name) = &new.collation {
+        next.columns[at].collation = collations::declared(&name.name, to)?;
+    }
     (next.columns[at].tuning.storage, next.columns[at].tuning.compression) = (None, None);
     if declared != column.declared() {
         crate::dependents::check_retype(ctx, Address { oid: table.oid, column: column.id })?;
@@ -399,7 +400,10 @@ async fn set_type(
         }
         other => other.is_none(),
     };
-    if widens && plain && !declared.has_domain() {
+    // Indexes and checks may depend on which letters have a case.
+    let is_ascii = |name: &Option<String>| name.as_deref().is_some_and(collations::has_ascii_case);
+    let keeps_case = is_ascii(&column.collation) == is_ascii(&next.columns[at].collation);
+    if widens && plain && keeps_case && !declared.has_domain() {
         return ctx.put_table(next);
     }
     let value = ctx.formula(table, &text, Yields::Column(&next.columns[at]))?;

@@ -61,6 +61,8 @@ pub(crate) struct WantedKey {
     pub deferrable: bool,
     pub deferred: bool,
     pub parameters: Vec<(String, String)>,
+    /// The comment on its index.
+    pub comment: Option<String>,
 }
 
 impl WantedKey {
@@ -75,6 +77,7 @@ impl WantedKey {
             columns,
             primary: index.is_primary(),
             parameters: index.parameters.clone(),
+            comment: index.comment.clone(),
             nulls_equal,
             deferrable,
             deferred,
@@ -354,6 +357,7 @@ pub(crate) fn make_index(
         deferrable: key.deferrable,
         deferred: key.deferred,
         parameters: key.parameters,
+        comment: key.comment,
         primary: key.primary && key.deferrable,
         ..IndexDescriptor::default()
     })
@@ -401,7 +405,7 @@ pub(crate) async fn add_row_id(ctx: &mut DdlContext<'_>, table: &mut TableDescri
         max: i64::MAX,
         cycle: false,
         ty: Type::Int8,
-        is_unlogged: false,
+        logged: None,
         cache: ROW_ID_BLOCK,
         owned_by: Some((table.oid, id)),
     })?;
@@ -688,7 +692,7 @@ fn add_key(ctx: &DdlContext<'_>, table: &mut TableDescriptor, key: WantedKey) ->
 pub fn create_as<'a>(
     ctx: &'a mut DdlContext<'_>,
     create: &'a CreateTableAs,
-    columns: Vec<OutputColumn>,
+    columns: Vec<(OutputColumn, Option<String>)>,
 ) -> BoxFuture<'a, Result<Option<TableDescriptor>, Error>> {
     Box::pin(async move {
         let (name, given) = (begin(ctx, &create.relation, &create.storage).await?, &create.columns);
@@ -696,7 +700,7 @@ pub fn create_as<'a>(
             return Err(Error::syntax("too many column names were specified"));
         }
         let mut parts = Parts::default();
-        for (i, OutputColumn { name, ty, table_oid, attnum }) in columns.into_iter().enumerate() {
+        for (i, (OutputColumn { name, ty, table_oid, .. }, collation)) in columns.into_iter().enumerate() {
             let name = given.get(i).map_or(name, String::clone);
             if parts.columns.iter().any(|c| c.name == name) {
                 return Err(duplicate_column(&name));
@@ -704,8 +708,8 @@ pub fn create_as<'a>(
             let ty = if ty == Type::Unknown { Type::Text } else { ty };
             let mut column = ColumnDescriptor::new(0, name, ty);
             column.declare(ty, &ctx.names())?;
-            column.collation =
-                ctx.table(table_oid).ok().and_then(|source| source.column(attnum as u32)?.collation.clone());
+            // A computed column could not be sorted under the collation of a language.
+            column.collation = collation.filter(|name| table_oid != 0 || !collations::is_linguistic(name));
             parts.columns.push(column);
         }
         finish(ctx, &create.relation, &create.storage, name, parts).await

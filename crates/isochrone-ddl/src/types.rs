@@ -209,7 +209,10 @@ fn declare(
 ) -> Result<(), Error> {
     let names = ctx.names();
     column.declare(resolve_declared(ty, &names)?, &names)?;
-    collation.iter().try_for_each(|name| check_collation(name, column.ty))?;
+    if let Some(name) = collation {
+        check_collation(name, column.ty)?;
+        column.collation = collations::declared(&name.name, column.ty)?;
+    }
     names.require_type(column.declared())
 }
 

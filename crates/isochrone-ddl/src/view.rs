@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_catalog::collations::is_linguistic;
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::locks::Mode;
@@ -202,7 +203,11 @@ fn define(
         .enumerate()
         .map(|(n, o)| ColumnDescriptor::new(n as u32 + 1, given.get(n).unwrap_or(&o.name).clone(), o.ty))
         .collect();
-    columns.iter_mut().try_for_each(|c| c.declare(c.ty, &ctx.names()))?;
+    for (column, out) in columns.iter_mut().zip(&out) {
+        column.declare(out.ty, &ctx.names())?;
+        // Stored rows could not be sorted under the collation of a language.
+        column.collation = out.collation.clone().filter(|name| !view.materialized || !is_linguistic(name));
+    }
     let mut seen = BTreeSet::new();
     if let Some(c) = columns.iter().find(|c| !seen.insert(&c.name)) {
         return Err(Error::new(
@@ -243,7 +248,7 @@ async fn create(
         }
     };
     let mut columns = columns.into_iter();
-    for ColumnDescriptor { name, ty, .. } in &table.columns {
+    for ColumnDescriptor { name, ty, collation, .. } in &mut table.columns {
         let message = match columns.next() {
             None => "cannot drop columns from view".to_owned(),
             Some(new) if new.name != *name => {
@@ -252,7 +257,10 @@ async fn create(
             Some(new) if new.ty != *ty => {
                 format!("cannot change data type of view column \"{name}\" from {ty} to {}", new.ty)
             }
-            Some(_) => continue,
+            Some(new) => {
+                *collation = new.collation;
+                continue;
+            }
         };
         return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }

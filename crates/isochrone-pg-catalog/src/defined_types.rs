@@ -1,7 +1,6 @@
 //! What the catalogs say of domains, composite types and ranges.
 
 use isochrone_catalog::oids::{PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE, PG_TYPE};
-use isochrone_catalog::opclass::default_of;
 use isochrone_catalog::stored::node;
 use isochrone_catalog::types::TypeDescriptor;
 use isochrone_plan::deparse;
@@ -29,6 +28,10 @@ pub(crate) fn pg_type(s: &Source) -> Rows {
                     typmodin: 0_u32, typmodout: 0_u32, typsubscript: 0_u32,
                     typdefaultbin: default.map(|_| node("DEFAULT", t.parts.oid, value.id)),
                     typdefault: default.map(|text| deparse::shown(s.context.catalog, &t.parts, text, value.ty, false)));
+                if let Some(oid) = value.collation.as_deref().map(isochrone_catalog::collations::oid) {
+                    set!(s, rows[0]; typcollation: oid);
+                    set!(s, rows[1]; typcollation: oid);
+                }
                 if let Type::Enum(_) = value.ty {
                     set!(s, rows[0]; typoutput: function("enum_out"), typsend: function("enum_send"));
                 }
@@ -39,7 +42,7 @@ pub(crate) fn pg_type(s: &Source) -> Rows {
                 set!(s, rows[0]; typtype: "c", typcategory: "C", typrelid: t.parts.oid);
                 rows
             }
-            ty => like(default_of(ty).ty),
+            ty => like(ty),
         }
     };
     Ok(all(s).flat_map(rows).collect())

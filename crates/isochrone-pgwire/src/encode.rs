@@ -198,9 +198,9 @@ pub(crate) fn row_description(
             encoding.encode_tail_lossy(out, from);
             out.extend_from_slice(&c.table_oid.to_be_bytes());
             out.extend_from_slice(&c.attnum.to_be_bytes());
-            out.extend_from_slice(&c.ty.oid().to_be_bytes());
+            out.extend_from_slice(&c.described().oid().to_be_bytes());
             out.extend_from_slice(&c.ty.typlen().to_be_bytes());
-            out.extend_from_slice(&c.ty.typmod().to_be_bytes());
+            out.extend_from_slice(&c.described().typmod().to_be_bytes());
             out.extend_from_slice(&u16::from(formats.binary(i)).to_be_bytes());
         }
     });

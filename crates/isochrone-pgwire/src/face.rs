@@ -14,6 +14,15 @@ pub struct OutputColumn {
     pub table_oid: u32,
     /// Number of the column in that table, 0 if none.
     pub attnum: i16,
+    /// Type as it is declared, where that is known. It may be `refcursor` or an array of a domain.
+    pub declared: Option<Type>,
+}
+
+impl OutputColumn {
+    /// The type that the protocol reports.
+    pub fn described(&self) -> Type {
+        self.declared.filter(|ty| ty.is_described_apart()).unwrap_or(self.ty)
+    }
 }
 
 /// Takes result rows as they are made. `row` only encodes into a buffer; `ready` waits while the buffer is over its

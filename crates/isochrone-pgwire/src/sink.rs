@@ -88,7 +88,7 @@ impl<W: AsyncWrite + Unpin + Send> RowSink for WireSink<'_, W> {
             let at = out.len();
             out.extend_from_slice(&[0; 4]);
             let written = match self.formats.binary(i) {
-                true => write_binary(datum, &column.ty, self.settings, out),
+                true => write_binary(datum, &column.described(), self.settings, out),
                 false => write_text(datum, &column.ty, self.settings, out)
                     .and_then(|()| self.settings.client_encoding.encode_tail(out, at + 4)),
             };

@@ -29,7 +29,7 @@ use isochrone_catalog::routines::{BodyNames, Routine};
 use isochrone_catalog::store::FIRST_USER_OID;
 use isochrone_catalog::{Names, SessionView, stored};
 use isochrone_syntax::lexer::Lexer;
-use isochrone_syntax::parser::{parse_dml_list, parse_expression};
+use isochrone_syntax::parser::{parse_stored_expression, parse_stored_statements};
 use isochrone_syntax::print::{separated, when};
 use isochrone_syntax::stack::Tree;
 use isochrone_syntax::visit::{Visitor, Walk};
@@ -39,8 +39,9 @@ use isochrone_types::{Error, Settings, Type};
 pub use self::printing::{Purpose, print};
 use crate::bind::formula::fixed_settings;
 use crate::bind::notes::Notes;
+use crate::bind::opening::with_quoted_rows;
+use crate::bind::view::ViewColumn;
 use crate::bind::{Binder, Stored};
-use crate::rel::OutCol;
 
 /// Where a definition stands, which says what its names can refer to.
 #[derive(Clone, Copy)]
@@ -111,9 +112,9 @@ impl Node {
         let is_block = sql.ends_with(STATEMENT_END);
         Ok(match site {
             Site::View(_) | Site::Body(_) => {
-                parse_dml_list(sql)?.map(|list| Node::Statements { list, is_block })
+                parse_stored_statements(sql)?.map(|list| Node::Statements { list, is_block })
             }
-            _ => parse_expression(sql)?.map(Node::Expr),
+            _ => parse_stored_expression(sql)?.map(Node::Expr),
         })
     }
 }
@@ -152,7 +153,7 @@ struct Binds<'a> {
 struct Found {
     notes: Notes,
     sources: Vec<ViewSource>,
-    columns: Vec<OutCol>,
+    columns: Vec<ViewColumn>,
 }
 
 /// Binds a new definition as the session means it. For a view, it also gives the columns. The position of
@@ -162,7 +163,7 @@ pub fn bind_new(
     settings: &Settings,
     site: Site,
     sql: &str,
-) -> Result<(BoundText, Vec<OutCol>), Error> {
+) -> Result<(BoundText, Vec<ViewColumn>), Error> {
     Binds { catalog, settings, site, old: None }.run(sql)
 }
 
@@ -289,8 +290,8 @@ impl Visitor for NamedArguments<'_> {
 }
 
 impl Binds<'_> {
-    fn run(&self, sql: &str) -> Result<(BoundText, Vec<OutCol>), Error> {
-        let mut tree = Node::parse(self.site, sql)?;
+    fn run(&self, sql: &str) -> Result<(BoundText, Vec<ViewColumn>), Error> {
+        let mut tree = with_quoted_rows(Node::parse(self.site, sql)?, self.old.unwrap_or_default());
         let notes = self.pass(&tree, sql)?.notes;
         let mut second_pass = || {
             let sql = compile::bounded(sql, self.settings, || {
@@ -311,7 +312,8 @@ impl Binds<'_> {
 
     /// Adds to `found` as far as the binding gets.
     fn gather(&self, tree: &Tree<Node>, sql: &str, found: &RefCell<Found>) -> Result<(), Error> {
-        let bind = |catalog: &dyn CatalogView, part: &dyn Fn(&mut Binder) -> Result<Vec<OutCol>, Error>| {
+        let bind = |catalog: &dyn CatalogView,
+                    part: &dyn Fn(&mut Binder) -> Result<Vec<ViewColumn>, Error>| {
             Binder::run(catalog, self.settings, sql, &[], tree.depth(), |binder| {
                 binder.enter(tree)?;
                 binder.notes = Some(Notes::new(self.old.is_none()));

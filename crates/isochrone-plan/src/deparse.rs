@@ -18,6 +18,7 @@ use isochrone_types::catalog::Catalog;
 use isochrone_types::{CastContext, Datum, Settings, Type, text};
 
 use crate::bind::formula::{Formula, fixed_settings};
+use crate::bind::letter_case::{unfolded, written_pattern};
 use crate::bind::session_names::SessionNames;
 use crate::bind::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
 use crate::definition::{self, Site};
@@ -246,10 +247,14 @@ impl Printer<'_> {
                     quote_ident(&fields.get(*at as usize)?.0)
                 ));
             }
+            _ if let Some(pattern) = written_pattern(e) => return self.expr(pattern, place),
             Kind::Call(f, args) if f.name().contains(char::is_alphanumeric) => {
-                return self.call(f.name(), args);
+                return self.call(f.name().trim_start_matches("ascii "), args);
             }
             Kind::Call(f, args) => match &args[..] {
+                [left, right] if let Some((left, right)) = unfolded(left).zip(unfolded(right)) => {
+                    self.binary(left, &format!("{}*", f.name()), right)?
+                }
                 [left, right] => self.binary(left, f.name(), right)?,
                 [only] => (format!("{} {}", f.name(), operand(only)?), Place::InNot),
                 _ => return None,

@@ -153,7 +153,8 @@ pub(crate) fn returning_columns(
                     name: name.clone(),
                     ty: e.ty,
                     table_oid: info.map_or(0, |i| i.table_oid),
-                    attnum: info.map_or(0, |i| i.attnum), declared: Some(planner.binder.declared(e)),
+                    attnum: info.map_or(0, |i| i.attnum),
+                    declared: planner.binder.below_domains(planner.binder.declared(e)),
                 }
             })
             .collect()

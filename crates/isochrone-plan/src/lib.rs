@@ -440,7 +440,9 @@ fn plan_part(
                     OutputColumn {
                         name: o.name.clone(),
                         ty: o.ty,
-declared: Some(planner.binder.declared(&expr::Expr::col(o.col, o.ty))),
+                        declared: planner
+                            .binder
+                            .below_domains(planner.binder.declared(&expr::Expr::col(o.col, o.ty))),
                         table_oid: info.table_oid,
                         attnum: info.attnum,
                     }

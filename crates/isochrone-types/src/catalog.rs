@@ -174,6 +174,7 @@ impl CurrentCatalog {
     fn check_as(&self, value: &Datum, ty: Type, named: Type, settings: &Settings) -> Result<()> {
         settings.interrupt.check()?;
         match (ty, value) {
+            (Type::REFCURSOR, _) => Ok(()),
             (Type::Domain(oid), _) => nested(|| {
                 self.check_as(value, self.domain_base(oid)?, named, settings)?;
                 self.cached(oid, |c| &mut c.checks, |c| c.domain_check(oid))?(value, named, settings)
@@ -213,6 +214,7 @@ impl CurrentCatalog {
 /// As [`CurrentCatalog::plain`], given the type that each domain is declared over.
 pub fn plain(ty: Type, base_of: &dyn Fn(u32) -> Option<Type>) -> Result<Type> {
     match ty {
+        Type::REFCURSOR => Ok(Type::Text),
         Type::Domain(oid) => nested(|| plain(base_of(oid).ok_or_else(|| no_type(oid))?, base_of)),
         Type::UserArray(oid) if ty.has_domain() => {
             let element = plain(Type::Domain(oid), base_of)?;

@@ -39,7 +39,7 @@ mod unicode;
 pub use arrays::array_subscript;
 pub use like::like_range;
 pub(crate) use like::{like, literals};
-pub use regexp::regexp_matches;
+pub use regexp::{ascii_pattern, regexp_matches};
 use registry::{P, Sig};
 pub use strings::RESERVED;
 pub(crate) use strings::lower;

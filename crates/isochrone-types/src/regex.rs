@@ -43,9 +43,16 @@ pub(crate) struct Options {
     pub expanded: bool,
     /// Every character is itself.
     pub literal: bool,
+    /// Only ASCII characters have a case or belong to a class.
+    pub ascii: bool,
 }
 
 impl Options {
+    /// The class of a name, as in `[[:alpha:]]`. The control characters are the same under all collations.
+    fn class(self, name: &str) -> Option<CharSet> {
+        class(name).map(|set| if self.ascii && name != "cntrl" { set.ascii_part() } else { set.clone() })
+    }
+
     /// Sets what a letter stands for; `false` for a letter that is none. 0A000 for other kinds of expressions.
     pub fn set(&mut self, letter: char) -> Result<bool> {
         match letter {
@@ -89,6 +96,7 @@ pub(crate) struct Regex {
     kinds: Kinds,
     groups: usize,
     insensitive: bool,
+    ascii: bool,
 }
 
 impl Regex {
@@ -96,7 +104,7 @@ impl Regex {
     pub fn new(pattern: &str, options: Options, interrupt: &Interrupt) -> Result<Regex> {
         let mut parsed = parse::parse(pattern, options, interrupt)?;
         let plain = parsed.sets.len();
-        let words = class("word").filter(|_| parsed.words).cloned().unwrap_or_default();
+        let words = parsed.words.then(|| options.class("word")).flatten().unwrap_or_default();
         let lines = if parsed.lines { CharSet::of('\n') } else { CharSet::default() };
         parsed.sets.extend([words, lines]);
         let partition = Partition::new(&parsed.sets, interrupt)?;
@@ -110,7 +118,7 @@ impl Regex {
         }
         let search = RefCell::new(Machine::new(&parsed.ast, true, &partition)?);
         let (root, groups, insensitive) = (plan::plan(&parsed.ast), parsed.groups, parsed.insensitive);
-        Ok(Regex { root, search, looks, partition, kinds, groups, insensitive })
+        Ok(Regex { root, search, looks, partition, kinds, groups, insensitive, ascii: options.ascii })
     }
 
     /// Is there a match anywhere?
@@ -365,7 +373,9 @@ impl<'a> Run<'a> {
             let same = all.as_bytes().chunks_exact(one.len()).all(|c| c == one.as_bytes());
             return all.len() % one.len() == 0 && may_be(all.len() / one.len()) && same;
         }
-        let lower = |s: &str| s.chars().map(|c| c.to_lowercase().next().unwrap_or(c)).collect::<Vec<char>>();
+        let letter =
+            |c: char| c.to_lowercase().next().filter(|_| !self.regex.ascii || c.is_ascii()).unwrap_or(c);
+        let lower = |s: &str| s.chars().map(letter).collect::<Vec<char>>();
         let (one, all) = (lower(one), lower(all));
         all.len() % one.len() == 0
             && may_be(all.len() / one.len())

@@ -316,6 +316,7 @@ impl Type {
             Type::Enum(_) => &(Type::Enum(0), 0, 0, 4, "enum", "enum"),
             Type::UserArray(_) => &(Type::UserArray(0), 0, 0, -1, "anyarray", "anyarray"),
             Type::Composite(_) => &(Type::Composite(0), 0, 0, -1, "record", "record"),
+            Type::REFCURSOR => &(Type::REFCURSOR, 1790, 0, -1, "refcursor", "refcursor"),
             Type::Domain(_) => &(Type::Domain(0), 0, 0, -1, "domain", "domain"),
             t @ Type::Range(_) if t.is_user_defined() => &(Type::Range(0), 0, 0, -1, "range", "range"),
             t @ Type::Multirange(_) if t.is_user_defined() => {
@@ -375,6 +376,9 @@ impl Type {
     pub fn from_oid(oid: u32) -> Option<Type> {
         if oid == 0 {
             return None;
+        }
+        if Type::Domain(oid) == Type::REFCURSOR {
+            return Some(Type::REFCURSOR);
         }
         if oid >= ENUM_OIDS.start {
             return defined::from_oid(oid);

@@ -44,10 +44,12 @@ impl Call {
         concrete: impl Fn(Declared) -> Result<Type, Error>,
     ) -> Result<Call, Error> {
         let types = routine.parameters.iter().map(|p| concrete(p.ty)).collect::<Result<Vec<_>, _>>()?;
-        let result = concrete(routine.result)?;
+        let output = |declared, ty| if declared == Declared::Cursor { Type::REFCURSOR } else { ty };
+        let result = output(routine.result, concrete(routine.result)?);
+        let type_at = |at: usize| output(routine.parameters[at].ty, types[at]);
         let field = |(n, at): (usize, usize)| match routine.parameters[at].name.as_str() {
-            "" => (format!("column{}", n + 1).into(), types[at]),
-            name => (name.into(), types[at]),
+            "" => (format!("column{}", n + 1).into(), type_at(at)),
+            name => (name.into(), type_at(at)),
         };
         let fields = match settings.catalog.plain(result)? {
             _ if routine.returns_outputs() => Some(routine.outputs().enumerate().map(field).collect()),

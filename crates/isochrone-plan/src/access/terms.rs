@@ -105,6 +105,8 @@ pub(super) fn search<'e>(condition: &'e Expr, key: &Expr, cols: &[ColId]) -> Opt
     }
     let Kind::Call(function, args) = &condition.kind else { return None };
     let [left, right] = &args[..] else { return None };
+    // Trigrams have no case.
+    let left = crate::bind::letter_case::unfolded(left).unwrap_or(left);
     let flipped = !left.is_same(key);
     let operand = if flipped { right.is_same(key).then_some(left)? } else { right };
     let strategy = match (function.name(), flipped) {

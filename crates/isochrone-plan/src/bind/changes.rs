@@ -16,7 +16,7 @@ impl Binder<'_> {
         let out: Vec<OutCol> = returning
             .into_iter()
             .flatten()
-            .map(|(name, e)| OutCol { name: name.clone(), col: self.new_col(name, e.ty), ty: e.ty })
+            .map(|(name, e)| OutCol { name: name.clone(), col: self.col_for(name, e), ty: e.ty })
             .collect();
         let (id, returns) = (self.ctes.len(), returning.is_some());
         // Its rows are put in when it has run.

@@ -10,7 +10,7 @@ use crate::expr::{Expr, Kind};
 impl Binder<'_> {
     /// A cast as it was written.
     pub(super) fn cast(&mut self, operand: &ast::Expr, name: &ast::TypeName) -> Result<Expr, Error> {
-        let ty = self.declared_type(name)?;
+        let ty = self.declared_type(name).or_else(|error| super::types::cursor_type(name).ok_or(error))?;
         let mut e = match &operand.kind {
             ExprKind::Array(items) if matches!(ty, Type::Int2Vector | Type::OidVector) => {
                 self.vector(items, ty)?

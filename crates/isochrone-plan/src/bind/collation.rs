@@ -1,8 +1,8 @@
 //! COLLATE in queries. Text is ordered by code points only, so what would order by a language's collation is 0A000.
 //!
 //! Invariant
-//!   CO1  No sort, inequality, minimum or maximum takes a value that has such a collation. Collations are not followed
-//!        through subqueries: once a statement has read such a value, every computed text column counts as one.
+//!   CO1  No sort, inequality, minimum or maximum takes a value that has such a collation. Once a statement
+//!        has read such a value, every computed text column counts as one, unless it has another collation.
 
 use isochrone_catalog::collations::{applies, declared, is_linguistic};
 use isochrone_types::{Error, Type};
@@ -40,6 +40,9 @@ impl Binder<'_> {
 
     /// `None` for a computed column; else its collation, if that is a language's.
     fn column_language(&self, col: ColId) -> Option<Option<&str>> {
+        if self.collations.of_column(col).is_some_and(|name| !is_linguistic(&name)) {
+            return Some(None);
+        }
         let info = &self.cols[col as usize];
         let table = Some(&self.instances[info.instance?].0).filter(|t| t.plain_view().is_none())?;
         Some(table.column(info.attnum as u32)?.collation.as_deref().filter(|name| is_linguistic(name)))

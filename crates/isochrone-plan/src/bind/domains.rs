@@ -1,4 +1,5 @@
-//! Domains in expressions. An expression has the base type of its domain, so operators, indexes and clients see only that.
+//! Domains in expressions. An expression has the base type of its domain, so operators and indexes see only
+//! that.
 //! A conversion to a domain is one to its base type, and a call that tests the value (23502, 23514).
 
 use std::sync::Arc;
@@ -72,6 +73,12 @@ impl Binder<'_> {
         self.settings.catalog.plain(ty)
     }
 
+    /// Follows a domain down to a type that is none, but may be an array of one.
+    pub(crate) fn below_domains(&self, ty: Type) -> Option<Type> {
+        let base = |ty: &Type| Some(self.catalog.names()?.domain_value(*ty)?.declared());
+        std::iter::successors(Some(ty), base).last()
+    }
+
     /// A type as messages name it.
     pub(crate) fn type_name(&self, ty: Type) -> String {
         self.settings.catalog.name(Type::Regtype, ty.oid())
@@ -118,6 +125,10 @@ impl Binder<'_> {
                 .and_then(Type::array_of)
                 .filter(|ty| self.plain(*ty).is_ok_and(|ty| ty.same_base(e.ty))),
             Kind::Sub(sub) if matches!(sub.kind, SubKind::Scalar) => self.domains.get(&sub.cols[0]).copied(),
+            Kind::Sub(sub) if matches!(sub.kind, SubKind::Array(_)) => {
+                let col = sub.cols[0];
+                self.result_domain("array_agg", &[Expr::col(col, self.cols[col as usize].ty)], e.ty)
+            }
             _ if let Some(call) = super::routine::called(e) => {
                 Some(call.result).filter(|ty| ty.has_domain() && !call.routine.set)
             }
@@ -127,9 +138,35 @@ impl Binder<'_> {
             {
                 self.fields(row).and_then(|fields| Some(fields.get(*at as usize)?.1))
             }
-            _ => conversion(e).map(|(_, domain)| domain),
+            Kind::Call(f, args) if let (Some(at), [row]) = (f.name().strip_prefix("field_"), &args[..]) => {
+                let field =
+                    self.fields(row).and_then(|fields| Some(fields.get(at.parse::<usize>().ok()?)?.1));
+                field.filter(|ty| ty.has_domain())
+            }
+            _ if let Some((_, domain)) = conversion(e) => Some(domain),
+            Kind::Call(f, args) if e.ty.element().is_some() => self.result_domain(f.name(), args, e.ty),
+            _ => None,
         };
         domain.unwrap_or(e.ty)
+    }
+
+    /// The domain, or array of one, that a built-in function of arrays passes on to its result of type `ty`.
+    pub(super) fn result_domain(&self, function: &str, args: &[Expr], ty: Type) -> Option<Type> {
+        let sources = match function {
+            "||" | "array_cat" | "array_append" | "array_prepend" | "array_remove" | "array_replace" => args,
+            "array_agg" | "array_fill" | "trim_array" | "unnest" | "array_slice" => args.get(..1)?,
+            _ => return None,
+        };
+        let mut elements = sources.iter().map(|e| self.declared(e)).map(|ty| ty.element().unwrap_or(ty));
+        let domain = elements.next().filter(|first| first.has_domain() && elements.all(|ty| ty == *first))?;
+        let result = if function == "unnest" { domain } else { domain.array_of()? };
+        self.plain(result).is_ok_and(|plain| plain.same_base(ty)).then_some(result)
+    }
+
+    /// The column holds the result of a built-in function.
+    pub(super) fn note_result_domain(&mut self, col: ColId, function: &str, args: &[Expr]) {
+        let domain = self.result_domain(function, args, self.cols[col as usize].ty);
+        self.domains.extend(domain.map(|domain| (col, domain)));
     }
 
     /// The positions of the columns that have a domain, with that domain.

@@ -25,7 +25,7 @@ impl Binder<'_> {
     /// Binds an expression; literals and parameters may come out `unknown`.
     pub(crate) fn expr(&mut self, e: &ast::Expr) -> Result<Expr, Error> {
         compile::build(1);
-        let of_siblings = std::mem::take(&mut self.letter_case.is_ascii);
+        let of_siblings = self.collations.operands.take();
         let bound = match &e.kind {
             ExprKind::Literal(literal) => self.literal(literal, e.span),
             ExprKind::Parameter(number) => self.parameter(*number as usize),
@@ -77,8 +77,8 @@ impl Binder<'_> {
             }
             ExprKind::Unsupported(feature) => Err(feature.error()),
         };
-        let is_ascii = |value: &Expr| super::letter_case::is_ascii(e, value.ty, self.letter_case.is_ascii);
-        self.letter_case.is_ascii = of_siblings || bound.as_ref().is_ok_and(is_ascii);
+        self.collations.operands = bound.as_ref().ok().and_then(|value| self.derive_collation(e, value));
+        self.collations.add_operand(of_siblings);
         bound.map_err(|error| self.at_expr(error, e))
     }
 

@@ -148,7 +148,7 @@ impl Binder<'_> {
                     on.push(self.operator("=", le.clone(), re.clone())?);
                     let value = self.merged_value(join.kind, le, re)?;
                     let same = value.as_column().filter(|col| self.cols[*col as usize].ty == value.ty);
-                    let col = same.unwrap_or_else(|| self.new_col(name, value.ty));
+                    let col = same.unwrap_or_else(|| self.col_for(name, &value));
                     projected.extend(same.is_none().then_some((col, value)));
                     if !hidden.insert(name.into()) {
                         return Err(Error::new(

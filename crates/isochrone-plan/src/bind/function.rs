@@ -71,7 +71,11 @@ impl Binder<'_> {
         }
         match (name, range) {
             (Some(name), _) if call.variadic => self.spread_call(&name, arguments),
-            (Some(name), _) => by_position(&name, arguments).map(|args| Callee::BuiltIn(name, args)),
+            (Some(name), _) => {
+                let mut args = by_position(&name, arguments)?;
+                self.collate_arguments(&name, &mut args)?;
+                Ok(Callee::BuiltIn(name, args))
+            }
             (_, Some(ty)) if arguments.iter().all(|a| a.name.is_none() && !a.spread) => {
                 let args = arguments.into_iter().map(|a| a.value).collect();
                 self.range_value(&call.name.name, ty, args).map(Callee::Value)
@@ -334,6 +338,7 @@ impl Binder<'_> {
             return Ok(self.col_expr(*col));
         }
         let col = self.new_col(aggregate.spec.name, aggregate.spec.result);
+        self.note_result_domain(col, aggregate.spec.name, &aggregate.args);
         self.scopes[level].aggregates.push((col, aggregate));
         Ok(self.col_expr(col))
     }

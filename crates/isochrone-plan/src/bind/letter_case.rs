@@ -1,30 +1,39 @@
-//! `upper`, `lower`, `initcap` and ILIKE under a COLLATE clause that gives only ASCII letters a case.
+//! `upper`, `lower`, `initcap`, ILIKE and regular expressions under a collation with only ASCII letters.
 //!
-//! Earlier releases mapped all letters, and indexes store the results. So the clause has no such effect in
-//! their texts, or in an immutable routine, which such an index may call. Neither has a column's collation.
+//! Earlier releases knew all letters, and indexes store the results. So a collation has no such effect in
+//! their texts, or in an immutable routine, which such an index may call.
 
 use isochrone_catalog::collations::{applies, has_ascii_case};
-use isochrone_syntax::ast::{self, ExprKind};
+use isochrone_types::function::ascii_pattern;
 use isochrone_types::{Datum, Error, ScalarFn, Type, Volatility};
 
 use super::Binder;
-use crate::expr::Expr;
+use crate::expr::{Expr, Kind};
+
+/// The names of the calls that prepare the operands of ILIKE and a regular expression.
+const FOLD: &str = "ascii fold";
+const PATTERN: &str = "ascii pattern";
+
+/// An operand of such an ILIKE, as it was written.
+pub(crate) fn unfolded(e: &Expr) -> Option<&Expr> {
+    match &e.kind {
+        Kind::Call(f, args) if f.name() == FOLD => args.first(),
+        _ => None,
+    }
+}
+
+/// Such a regular expression, as it was written.
+pub(crate) fn written_pattern(e: &Expr) -> Option<&Expr> {
+    match &e.kind {
+        Kind::Call(f, args) if f.name() == PATTERN => args.first(),
+        _ => None,
+    }
+}
 
 #[derive(Default)]
 pub(super) struct LetterCase {
-    /// An operand of the expression at hand has such a clause.
-    pub is_ascii: bool,
     /// The expression is to match an index of an earlier release.
     pub is_ignored: bool,
-}
-
-/// Has the value of `e` such a clause, given whether an operand has?
-pub(super) fn is_ascii(e: &ast::Expr, ty: Type, of_operands: bool) -> bool {
-    match &e.kind {
-        ExprKind::Collate(_, collation) => has_ascii_case(&collation.name),
-        ExprKind::Subquery(_) | ExprKind::ArrayQuery(_) => false,
-        _ => of_operands && applies(ty),
-    }
 }
 
 /// Changes a text, or each text of an array.
@@ -45,22 +54,15 @@ fn capitalized(text: &str) -> String {
 }
 
 impl Binder<'_> {
-    /// Binds a part of an expression whose collation does not pass to the result.
-    pub(super) fn collated_apart<T>(&mut self, bind: impl FnOnce(&mut Self) -> T) -> T {
-        let outer = std::mem::take(&mut self.letter_case.is_ascii);
-        let bound = bind(self);
-        self.letter_case.is_ascii = outer;
-        bound
-    }
-
     /// Does the call or operator at hand, which has an operand of this type, map only ASCII letters?
     pub(super) fn maps_only_ascii(&self, ty: Type) -> bool {
         let is_ignored = self.letter_case.is_ignored && self.stored.is_none();
-        if !self.letter_case.is_ascii || is_ignored || !applies(ty) || ty.element().is_some() {
+        let Some(collation) = &self.collations.operands else { return false };
+        if !has_ascii_case(&collation.name) || is_ignored || !applies(ty) || ty.element().is_some() {
             return false;
         }
         if self.is_earlier_text() {
-            self.note_unicode_case();
+            self.note_unicode_case(collation.implied_by);
             return false;
         }
         let routine = self.inlined_routine().or_else(|| self.variables()?.routine.as_deref());
@@ -72,6 +74,7 @@ impl Binder<'_> {
         let (name, code): (_, ScalarFn) = match function {
             "upper" => ("ascii upper", |a, _| Ok(mapped(&a[0], str::to_ascii_uppercase))),
             "lower" => ("ascii lower", |a, _| Ok(mapped(&a[0], str::to_ascii_lowercase))),
+            FOLD => (FOLD, |a, _| Ok(mapped(&a[0], str::to_ascii_lowercase))),
             _ => ("ascii initcap", |a, _| Ok(mapped(&a[0], capitalized))),
         };
         let value = self.known(value)?;
@@ -79,19 +82,43 @@ impl Binder<'_> {
         Ok(self.immutable(name, vec![value], ty, code))
     }
 
-    /// Turns such an ILIKE into a LIKE of operands in lower case. Gives the operator to use.
+    /// Applies the collation to a regular expression, or an array of them, that a `text` is matched with.
+    pub(super) fn collate_pattern(&mut self, text: Type, pattern: &mut Expr) -> Result<(), Error> {
+        if applies(pattern.ty) && self.maps_only_ascii(text) {
+            let ty = pattern.ty.element().and(Type::Text.array_of()).unwrap_or(Type::Text);
+            let args = vec![self.coerce(pattern.clone(), ty)?];
+            *pattern = self.immutable(PATTERN, args, ty, |a, _| Ok(mapped(&a[0], ascii_pattern)));
+        }
+        Ok(())
+    }
+
+    /// The same for the arguments of a built-in function, if it takes a regular expression.
+    pub(super) fn collate_arguments(&mut self, function: &str, args: &mut [Expr]) -> Result<(), Error> {
+        // In PostgreSQL, SUBSTRING with SIMILAR ignores the collation.
+        let has_pattern = function.starts_with("regexp_") || function == "substring" && args.len() == 2;
+        match args {
+            [text, pattern, ..] if has_pattern => self.collate_pattern(text.ty, pattern),
+            _ => Ok(()),
+        }
+    }
+
+    /// Applies the collation to an operator, and gives the one to use. ILIKE becomes LIKE in lower case.
     pub(super) fn fold_ascii<'s>(
         &mut self,
         op: &'s str,
         text: &mut Expr,
         pattern: &mut Expr,
     ) -> Result<&'s str, Error> {
+        if matches!(op, "~" | "~*" | "!~" | "!~*") {
+            self.collate_pattern(text.ty, pattern)?;
+        }
         if !matches!(op, "~~*" | "!~~*") || !applies(pattern.ty) || !self.maps_only_ascii(text.ty) {
             return Ok(op);
         }
         let ty = pattern.ty.element().and(Type::Text.array_of()).unwrap_or(Type::Text);
-        *text = self.ascii_case("lower", text.clone())?;
-        *pattern = self.coerce(pattern.clone(), ty).and_then(|e| self.ascii_case("lower", e))?;
+        let own = if matches!(text.ty, Type::Varchar(_)) { Type::Text } else { text.ty };
+        *text = self.coerce(text.clone(), own).and_then(|e| self.ascii_case(FOLD, e))?;
+        *pattern = self.coerce(pattern.clone(), ty).and_then(|e| self.ascii_case(FOLD, e))?;
         Ok(op.trim_end_matches('*'))
     }
 }

@@ -23,6 +23,7 @@ mod coercion;
 mod collation;
 mod conflict;
 mod containers;
+mod derivation;
 mod dml;
 pub(crate) mod domains;
 mod expr;
@@ -33,7 +34,7 @@ mod grouping;
 mod identity;
 mod inline;
 mod json;
-mod letter_case;
+pub(crate) mod letter_case;
 mod locking;
 pub mod log_functions;
 mod lookup;
@@ -81,7 +82,7 @@ use isochrone_catalog::relation::CatalogView;
 use isochrone_syntax::Span;
 use isochrone_syntax::ast;
 use isochrone_syntax::compile;
-use isochrone_syntax::parser::parse_expression;
+use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
@@ -274,6 +275,7 @@ pub struct Binder<'a> {
     cte_count: usize,
     /// The first collation of a language that a value has had.
     language: std::cell::OnceCell<String>,
+    collations: derivation::Collations,
     letter_case: letter_case::LetterCase,
     /// While a definition is bound to learn what it means.
     pub(crate) notes: Option<std::cell::RefCell<notes::Notes>>,
@@ -368,6 +370,7 @@ impl<'a> Binder<'a> {
             cte_count: 0,
             notes: None,
             language: Default::default(),
+            collations: Default::default(),
             letter_case: Default::default(),
             views: view::Views::default(),
             permissions: Default::default(),
@@ -461,6 +464,7 @@ impl<'a> Binder<'a> {
             })
             .collect();
         self.note_domains(table, &cols);
+        self.note_collations(table, &cols);
         self.instances.push((table.clone(), cols.clone()));
         cols
     }
@@ -587,7 +591,7 @@ impl<'a> Binder<'a> {
         stored: Stored,
         entries: Vec<Entry>,
     ) -> Result<Expr, Error> {
-        let tree = opening::open(text, parse_expression, self.catalog.names(), &entries)?;
+        let tree = opening::open(text, parse_stored_expression, self.catalog.names(), &entries)?;
         self.needs(tree.depth())?;
         let source = std::mem::take(&mut self.source);
         let bound = self.stored_tree(&tree, stored.of_text(text), entries);

@@ -36,6 +36,8 @@ pub(crate) struct Notes {
     pub notations: BTreeMap<u32, Notation>,
     /// The text maps the case of all letters despite a COLLATE clause, as earlier releases did.
     pub has_unicode_case: bool,
+    /// The start and end of each column or subquery whose collation it disregards in that way.
+    pub unicode_values: BTreeSet<(u32, u32)>,
     /// The fields of functions' rows that have no use yet, each with the start of its alias.
     unused: BTreeMap<ColId, (u32, Address)>,
     /// The starts of the row constructors, by the address of their function.
@@ -66,6 +68,7 @@ impl Notes {
         self.mixed.extend(more.mixed);
         self.notations.extend(more.notations);
         self.has_unicode_case |= more.has_unicode_case;
+        self.unicode_values.extend(more.unicode_values);
     }
 
     /// Whether the same string could be read as another value on another day.
@@ -110,9 +113,10 @@ impl Binder<'_> {
         }
     }
 
-    pub(super) fn note_unicode_case(&self) {
+    pub(super) fn note_unicode_case(&self, implied_by: Option<Span>) {
         if let Some(mut notes) = self.notes() {
             notes.has_unicode_case = true;
+            notes.unicode_values.extend(implied_by.filter(|at| at.is_known()).map(|at| (at.start, at.end)));
         }
     }
 

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use isochrone_catalog::collations::applies;
 use isochrone_syntax::ast::{self, ExprKind, LikeKind};
 use isochrone_types::{Datum, Error, SqlState, Type, Volatility, common_type, resolve_operator};
 use rustc_hash::FxHashSet;
 
 use super::Binder;
+use super::derivation::Derived;
 use super::rows::{constructed, opaque};
 use crate::expr::{Comparison, Expr, Function, HashedList, Kind, QuantOp, Sub, SubKind};
 use crate::rel::Rel;
@@ -56,6 +58,7 @@ impl Binder<'_> {
         let mut left = self.expr(e)?;
         while let Some((op, right)) = spine.pop() {
             left = self.binary(left, op, right).map_err(|error| self.at(error, op.span))?;
+            self.collations.operands.take_if(|_| !applies(left.ty));
         }
         Ok(left)
     }
@@ -195,7 +198,8 @@ impl Binder<'_> {
             (LikeKind::ILike, false) => "~~*",
             (LikeKind::ILike, true) => "!~~*",
             (LikeKind::Similar, _) => {
-                let pattern = self.call("similar_to_escape", args)?;
+                let mut pattern = self.call("similar_to_escape", args)?;
+                self.collate_pattern(x.ty, &mut pattern)?;
                 return Ok(self.operator("~", x, pattern)?.negated(negated));
             }
         };
@@ -364,6 +368,9 @@ impl Binder<'_> {
                 return Err(Error::syntax("subquery has too many columns"));
             };
             let mut value = Expr::col(out.col, out.ty);
+            // A clause that overrides this collation can stand only on the left.
+            let implied = |name| Derived { name, implied_by: Some(left.span) };
+            self.collations.add_operand(self.collations.of_column(out.col).map(implied));
             self.qualify_operands(op, &mut [&mut l, &mut value])?;
             self.check_operands(symbol, [&l, &value])?;
             let symbol = self.fold_ascii(symbol, &mut l, &mut value)?;

@@ -36,6 +36,8 @@ pub(super) fn shown_call(function: &str, arguments: &[Argument]) -> String {
 pub(super) struct Candidate {
     /// The types that the arguments must have; `void` for polymorphic ones.
     pub wanted: Vec<Type>,
+    /// The oids of those types as they are declared, which tell polymorphic ones apart.
+    pub declared: Vec<u32>,
     /// The last arguments are the elements of a VARIADIC parameter.
     pub gathers: bool,
     /// The place of its schema in the search path.
@@ -171,6 +173,12 @@ pub(super) fn best(mut left: Vec<Candidate>, arguments: &[Argument]) -> Vec<Cand
     if let Some(only) = known.next().filter(|first| known.all(|ty| ty == *first)) {
         let takes = |ty: &Type| *ty == Type::Void || can_cast(&only, ty, CastContext::Implicit);
         narrow(&mut left, &|c| usize::from(c.wanted.iter().all(takes)));
+    }
+    // A routine and a built-in function hide each other only if they are declared alike.
+    let has_rival =
+        |built_in: &Candidate| left.iter().any(|c| c.fit.is_some() && c.declared != built_in.declared);
+    if left.iter().filter(|c| c.fit.is_none()).any(has_rival) {
+        return left;
     }
     if left.windows(2).all(|two| two[0].wanted == two[1].wanted) {
         narrow(&mut left, &|c| usize::MAX - c.rank);

@@ -214,10 +214,22 @@ impl Binder<'_> {
     fn values_rows(&mut self, v: &[Vec<ast::Expr>], keep_unknown: bool) -> Result<BoundQuery, Error> {
         // Earlier releases took `table.*` for the whole row here.
         let expands_tables = !self.is_earlier_text();
-        let mut rows =
-            v.iter().map(|row| self.row_items(row, expands_tables)).collect::<Result<Vec<_>, _>>()?;
+        let (mut rows, mut collations) = (Vec::with_capacity(v.len()), Vec::new());
+        for written in v {
+            let mut row = Vec::with_capacity(written.len());
+            for item in written.chunks(1) {
+                let (values, own) = self.with_collation(|b| b.row_items(item, expands_tables));
+                for value in values? {
+                    let (at, own) = (row.len(), own.clone().or_else(|| self.collations.implied(&value)));
+                    collations.resize(collations.len().max(at + 1), None);
+                    collations[at] = super::derivation::common([collations[at].take(), own]);
+                    row.push(value);
+                }
+                check_list(row.len())?;
+            }
+            rows.push(row);
+        }
         let width = rows.first().map_or(0, Vec::len);
-        check_list(width)?;
         if rows.iter().any(|r| r.len() != width) {
             return Err(Error::syntax("VALUES lists must all be the same length"));
         }
@@ -238,6 +250,7 @@ impl Binder<'_> {
         for (i, ty) in types.into_iter().enumerate() {
             let name = format!("column{}", i + 1);
             let col = self.new_col(&name, ty);
+            self.collations.set_column(col, collations[i].take());
             self.domains
                 .extend(self.common_domain(rows.iter().map(|row| &row[i])).map(|domain| (col, domain)));
             out.push(OutCol { name, col, ty });

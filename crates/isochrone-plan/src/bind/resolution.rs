@@ -20,13 +20,14 @@ use isochrone_syntax::compile::{self, check_list};
 use isochrone_syntax::name::Name;
 use isochrone_types::function::is_of_extension;
 use isochrone_types::function::sets::resolve_set_function;
+use isochrone_types::text::parse_text;
 use isochrone_types::{
     CastContext, Category, Error, Packed, SqlState, Type, aggregate, can_cast, resolve_function,
 };
 
 use super::overloads::{Argument, Candidate, Fit, best, exact, shown_call};
 use super::{Binder, log_functions, parameters};
-use crate::expr::Expr;
+use crate::expr::{Expr, Kind};
 
 /// The extension that PostgreSQL has a function in.
 fn extension_of(function: &str) -> Option<&'static str> {
@@ -88,12 +89,13 @@ fn listed_candidate(function: Entry, arguments: &[Argument], rank: usize) -> Opt
     {
         return None;
     }
-    let wanted = arguments.iter().zip(&positions).map(|(a, at)| {
-        wanted_by(if gathers && at + 1 >= types.len() { element } else { *types.get(*at)? }, a.value.ty)
-    });
+    let type_at =
+        |at: &usize| if gathers && at + 1 >= types.len() { Some(element) } else { types.get(*at).copied() };
+    let declared: Vec<u32> = positions.iter().map(type_at).collect::<Option<_>>()?;
+    let wanted = arguments.iter().zip(&declared).map(|(a, oid)| wanted_by(*oid, a.value.ty));
     let wanted = wanted.collect::<Option<_>>()?;
     let is_given = |at| positions.contains(&at) || parameters::default(name, at).is_some();
-    (0..types.len()).all(is_given).then_some(Candidate { wanted, gathers, rank, fit: None })
+    (0..types.len()).all(is_given).then_some(Candidate { wanted, declared, gathers, rank, fit: None })
 }
 
 impl Binder<'_> {
@@ -140,12 +142,16 @@ impl Binder<'_> {
             let Some(fit) = Fit::new(routine, arguments, self.settings) else { continue };
             all.push(Candidate {
                 wanted: fit.wanted().collect(),
+                declared: fit.places.iter().map(|place| place.1.oid()).collect(),
                 gathers: fit.gathers,
                 rank,
                 fit: Some(fit),
             });
         }
         if !is_earlier && !procedure && name.meaning == ast::Meaning::Unknown {
+            if self.is_literal_cast(name, arguments) {
+                return Ok(None);
+            }
             all.extend(self.built_in_candidates(name, arguments, rank(SYSTEM)));
         }
         // A domain counts only where all types match exactly.
@@ -166,6 +172,19 @@ impl Binder<'_> {
         let may_be_hidden = is_earlier && !procedure;
         let fit = left.pop().and_then(|candidate| candidate.fit);
         Ok(fit.filter(|fit| !(may_be_hidden && self.was_hidden(name, arguments, fit))))
+    }
+
+    /// Is the call `type('literal')`? That is a cast, whatever functions have the name. A string that is no
+    /// value of the type is left to them, as in earlier releases.
+    fn is_literal_cast(&self, name: &Name, arguments: &[Argument]) -> bool {
+        let [Argument { name: None, spread: false, value, .. }] = arguments else { return false };
+        let (Kind::Const(literal), Type::Unknown, None) = (&value.kind, value.ty, &name.schema) else {
+            return false;
+        };
+        let is_built_in =
+            |ty: &Type| ty.category() != Category::Pseudo && builtin::entry("pg_type", ty.oid()).is_some();
+        let ty = Type::all_scalar().find(|ty| ty.name() == name.name).filter(is_built_in);
+        ty.is_some_and(|ty| literal.as_str().is_none_or(|text| parse_text(&ty, text, self.settings).is_ok()))
     }
 
     fn built_in_candidates(
@@ -189,7 +208,13 @@ impl Binder<'_> {
             _ => return Vec::new(),
         };
         let wanted = self.registered_types(name, arguments).filter(|types| types.len() == arguments.len());
-        Vec::from_iter(wanted.map(|wanted| Candidate { wanted, gathers: false, rank, fit: None }))
+        Vec::from_iter(wanted.map(|wanted| Candidate {
+            declared: wanted.iter().map(|ty| ty.oid()).collect(),
+            wanted,
+            gathers: false,
+            rank,
+            fit: None,
+        }))
     }
 
     /// The types that a built-in function of this name would convert the arguments to.

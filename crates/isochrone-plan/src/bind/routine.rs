@@ -7,7 +7,7 @@ use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::routines::{Mode, Routine};
 use isochrone_pgwire::face::OutputColumn;
 use isochrone_syntax::ast;
-use isochrone_syntax::parser::parse_expression;
+use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type};
 
@@ -91,7 +91,7 @@ impl Binder<'_> {
         ty: Type,
     ) -> Result<Expr, Error> {
         if self.calls.defaults == DEFAULTS_MAX
-            || parse_expression(isochrone_catalog::bound::sql_of(text))?.depth() == Depth::Deep
+            || parse_stored_expression(isochrone_catalog::bound::sql_of(text))?.depth() == Depth::Deep
         {
             return Err(too_many("the default of a parameter is nested too deep".to_owned()));
         }
@@ -197,6 +197,7 @@ impl Binder<'_> {
             ty if call.gives_rows() => {
                 computed("member", vec![row], self.settings.catalog.plain(ty)?, |a, _| Ok(a[0].clone()))
             }
+            ty if ty.is_described_apart() => self.coerce(self.member(row, 0, ty)?, ty)?,
             ty => self.member(row, 0, ty)?,
         })
     }
@@ -222,6 +223,7 @@ impl Binder<'_> {
                 ty: self.settings.catalog.plain(*ty)?,
                 table_oid: 0,
                 attnum: 0,
+                declared: self.below_domains(*ty),
             })
         };
         let columns =

@@ -247,6 +247,7 @@ impl Binder<'_> {
     /// A new column for the value of an expression.
     pub(super) fn col_for(&mut self, name: &str, e: &Expr) -> ColId {
         let col = self.new_col(name, e.ty);
+        self.collations.set_column(col, self.collations.implied(e));
         self.domains.extend(Some((col, self.declared(e))).filter(|(_, ty)| ty.has_domain()));
         if let Some(fields) = self.fields(e) {
             self.row_fields.insert(col, fields);

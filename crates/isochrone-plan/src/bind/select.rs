@@ -6,6 +6,7 @@ use isochrone_syntax::ast;
 use isochrone_syntax::compile::check_list;
 use isochrone_types::{Error, SqlState};
 
+use super::derivation::Collation;
 use super::grouping::GroupBy;
 use super::locking::not_lockable;
 use super::query::{check_comparable, direction, output_column};
@@ -19,6 +20,8 @@ use crate::window::Window;
 #[derive(Default)]
 struct Clauses {
     items: Vec<(String, Expr)>,
+    /// One for each item.
+    collations: Vec<Collation>,
     /// Also that of a query which only has aggregates or HAVING.
     group: Option<GroupBy>,
     having: Vec<Expr>,
@@ -112,7 +115,7 @@ impl Binder<'_> {
             return Ok(BoundQuery { rel: self.limits(rel, around, &own)?, out });
         }
         rel = self.expand_sets(rel, clauses.set_functions)?;
-        let Output { inside, mut exprs, out } = self.output(&rel, &clauses.items);
+        let Output { inside, mut exprs, out } = self.output(&rel, &clauses.items, &clauses.collations);
         if !clauses.order.is_empty() {
             rel =
                 Rel::Sort { input: Box::new(rel), keys: clauses.order.into_iter().map(|(k, _)| k).collect() };
@@ -144,7 +147,7 @@ impl Binder<'_> {
         }
         self.scope().set_functions_allowed = true;
         self.window_clause(&s.windows)?;
-        c.items = self.select_items(&s.items, keep_unknown)?;
+        c.items = self.collated_items(&s.items, keep_unknown, &mut c.collations)?;
         c.group = self.group_by(s, &mut c.items)?;
         check_list(order.len())?;
         for key in order {
@@ -211,21 +214,24 @@ impl Binder<'_> {
         Ok(rel)
     }
 
-    fn output(&mut self, input: &Rel, items: &[(String, Expr)]) -> Output {
+    fn output(&mut self, input: &Rel, items: &[(String, Expr)], collations: &[Collation]) -> Output {
         let mut output =
             Output { inside: input.output().into_iter().collect(), exprs: Vec::new(), out: Vec::new() };
-        for (name, e) in items {
-            let col = self.output_col(&mut output, name, e.clone());
+        for ((name, e), collation) in items.iter().zip(collations) {
+            let col = self.output_col(&mut output, name, e.clone(), collation.clone());
             output.out.push(OutCol { name: name.clone(), col, ty: e.ty });
         }
         output
     }
 
-    fn output_col(&mut self, output: &mut Output, name: &str, e: Expr) -> ColId {
+    fn output_col(&mut self, output: &mut Output, name: &str, e: Expr, collation: Collation) -> ColId {
         let col = match e.kind {
-            Kind::Col(col) if output.inside.contains(&col) => col,
+            Kind::Col(col) if output.inside.contains(&col) && self.collations.of_column(col) == collation => {
+                col
+            }
             _ => self.col_for(name, &e),
         };
+        self.collations.set_column(col, collation);
         if !output.exprs.iter().any(|(other, _)| *other == col) {
             output.exprs.push((col, e));
         }
@@ -236,7 +242,8 @@ impl Binder<'_> {
     fn key_col(&mut self, output: &mut Output, key: Expr, item: Option<usize>) -> ColId {
         let same = || output.exprs.iter().find(|(_, e)| e.is_written_like(&key)).map(|(col, _)| *col);
         let known = item.map(|at| output.out[at].col).or_else(same);
-        known.unwrap_or_else(|| self.output_col(output, "?column?", key))
+        let collation = self.collations.implied(&key);
+        known.unwrap_or_else(|| self.output_col(output, "?column?", key, collation))
     }
 
     /// For DISTINCT and for volatile keys, which must have the very values that are returned.
@@ -246,7 +253,7 @@ impl Binder<'_> {
         if c.distinct_on.is_empty() || c.order.is_empty() || c.keys().any(|key| key.refers_to(&set_cols)) {
             rel = self.expand_sets(rel, std::mem::take(&mut c.set_functions))?;
         }
-        let (mut output, mut keys) = (self.output(&rel, &c.items), Vec::new());
+        let (mut output, mut keys) = (self.output(&rel, &c.items, &c.collations), Vec::new());
         for (key, item) in c.order {
             let (ty, col) = (key.expr.ty, self.key_col(&mut output, key.expr, item));
             if c.distinct && !output.out.iter().any(|o| o.col == col) {

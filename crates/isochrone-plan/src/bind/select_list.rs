@@ -5,6 +5,7 @@ use isochrone_syntax::ast::{self, ExprKind, QueryBody, Step};
 use isochrone_syntax::compile::check_list;
 use isochrone_types::{Error, SqlState};
 
+use super::derivation::Collation;
 use super::expr::qualifiers;
 use super::{Binder, Entry};
 use crate::expr::{Expr, Kind, SubKind};
@@ -16,15 +17,28 @@ impl Binder<'_> {
         list: &[ast::SelectItem],
         keep_unknown: bool,
     ) -> Result<Vec<(String, Expr)>, Error> {
+        self.collated_items(list, keep_unknown, &mut Vec::new())
+    }
+
+    /// The same. It adds the collation of each item to `collations`.
+    pub(super) fn collated_items(
+        &mut self,
+        list: &[ast::SelectItem],
+        keep_unknown: bool,
+        collations: &mut Vec<Collation>,
+    ) -> Result<Vec<(String, Expr)>, Error> {
         let mut items = Vec::with_capacity(list.len());
         for ast::SelectItem { expr, alias } in list {
             // Earlier releases took `(row).*` before an alias for the whole row.
             let is_whole =
                 alias.is_some() && !matches!(expr.kind, ExprKind::Star(_)) && self.is_earlier_text();
             if !is_whole && let Some(fields) = self.expanded(expr)? {
+                collations.extend(fields.iter().map(|(_, value)| self.field_collation(value)));
                 items.extend(fields);
             } else {
-                let e = self.expr(expr)?;
+                let (e, collation) = self.with_collation(|b| b.expr(expr));
+                let e = e?;
+                collations.push(collation);
                 let name = alias.as_deref().or_else(|| output_name(expr)).unwrap_or_else(|| match &e.kind {
                     Kind::Sub(sub) if matches!(sub.kind, SubKind::Scalar) => {
                         &self.cols[sub.cols[0] as usize].name

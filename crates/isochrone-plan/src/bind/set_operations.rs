@@ -69,6 +69,9 @@ impl Binder<'_> {
             let of = |arm: &BoundQuery| self.domains.get(&arm.out[n].col).copied();
             of(&arms[0]).filter(|first| arms.iter().all(|arm| of(arm) == Some(*first)))
         }));
+        let collations = Vec::from_iter((0..types.len()).map(|n| {
+            super::derivation::common(arms.iter().map(|arm| self.collations.of_column(arm.out[n].col)))
+        }));
         let mut sides = Vec::with_capacity(arms.len());
         for (i, arm) in arms.into_iter().enumerate() {
             let first = &settled[i.saturating_sub(1)];
@@ -97,6 +100,7 @@ impl Binder<'_> {
         }
         let (rel, cols) = sides.pop().ok_or_else(|| Error::internal("a set operation has arms"))?;
         self.domains.extend(cols.iter().zip(domains).filter_map(|(col, domain)| Some((*col, domain?))));
+        cols.iter().zip(collations).for_each(|(col, collation)| self.collations.set_column(*col, collation));
         let out = names.into_iter().zip(cols).zip(types);
         Ok(BoundQuery { rel, out: out.map(|((name, col), ty)| OutCol { name, col, ty }).collect() })
     }
@@ -124,6 +128,7 @@ impl Binder<'_> {
             }
             let e = self.coerce(Expr::col(o.col, o.ty), *ty)?;
             let col = self.new_col(&o.name, *ty);
+            self.collations.set_column(col, self.collations.implied(&e));
             exprs.push((col, e));
             cols.push(col);
         }

@@ -98,6 +98,7 @@ impl Binder<'_> {
             return Ok(Expr::col(cols[0], ty));
         }
         let col = self.new_col(name, ty);
+        self.note_result_domain(col, name, &call.args);
         self.row_fields.extend(fields.map(|fields| (col, fields)));
         self.scope().set_functions.push((vec![col], call));
         check_list(self.scope().set_functions.len())?;

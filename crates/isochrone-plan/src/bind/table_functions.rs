@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_catalog::collations::applies;
 use isochrone_syntax::ast::{self, ExprKind};
 use isochrone_syntax::compile::check_list;
 use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
+use super::derivation::Collation;
 use super::from::{Item, rename};
 use super::function::Callee;
 use super::json::{self, RecordFunction};
@@ -30,6 +32,8 @@ struct Functions {
     columns: Vec<(Arc<str>, Expr)>,
     /// The positions of those that have a domain, and that domain.
     domains: Vec<(usize, Type)>,
+    /// Their collations, as far as those are known.
+    collations: Vec<Collation>,
     /// Those that are fields of a named type, by position.
     origins: BTreeMap<usize, ColumnOrigin>,
     /// A function gives rows rather than single values.
@@ -64,8 +68,13 @@ impl Binder<'_> {
         let mut all = Functions { is_alone: functions.len() == 1 && !ordinality, ..Functions::default() };
         for function in functions {
             let unnamed = if functions.len() == 1 { shown.clone() } else { name_of(function) };
-            self.collated_apart(|b| b.table_function(&mut all, function, &unnamed))
-                .map_err(|e| self.at(e, function.call.span))?;
+            let (bound, collation) = self.with_collation(|b| b.table_function(&mut all, function, &unnamed));
+            bound.map_err(|e| self.at(e, function.call.span))?;
+            let collations = &mut all.collations;
+            collations.extend(function.columns.iter().map(|c| Some(Arc::from(&*c.collation.as_ref()?.name))));
+            // The fields of a row do not take the collation of the arguments.
+            let is_single = all.columns.len() == collations.len() + 1;
+            collations.resize(all.columns.len(), collation.filter(|_| is_single));
             check_list(all.columns.len())?;
         }
         self.run_uncorrelated_once(&mut all.calls);
@@ -91,6 +100,8 @@ impl Binder<'_> {
             if let Some((origin, alias)) = origins.get(&entries.len()).zip(item.columns.get(entries.len())) {
                 self.note_field_alias(alias, col, origin.address);
             }
+            let collation = all.collations.get(entries.len()).filter(|_| applies(e.ty));
+            self.collations.set_column(col, collation.cloned().flatten());
             entries.push(Entry::derived(Some(&shown), &name, col));
             exprs.push((col, e));
         }
@@ -187,8 +198,17 @@ impl Binder<'_> {
         Expr::col(col, ty)
     }
 
+    /// The next columns are the fields of a row of this type.
+    fn add_collations(&self, all: &mut Functions, row: Type) {
+        if let Type::Composite(_) = row {
+            all.collations.resize(all.columns.len(), None);
+            all.collations.extend(self.field_collations(row));
+        }
+    }
+
     fn add_fields(&self, all: &mut Functions, row: &Expr, fields: &Fields) -> Result<(), Error> {
         all.has_row_type |= matches!(row.ty, Type::Composite(_));
+        self.add_collations(all, row.ty);
         for (at, (name, ty)) in fields.iter().enumerate() {
             all.domains.extend(ty.has_domain().then_some((all.columns.len(), *ty)));
             all.origins.extend(self.field_origin(row.ty, name).map(|origin| (all.columns.len(), origin)));
@@ -213,6 +233,12 @@ impl Binder<'_> {
         unnamed: &str,
     ) -> Result<(), Error> {
         let columns = sets::columns(&call);
+        if let (Some(f), [(_, ty)]) = (&call.function, &columns[..])
+            && !ty.is_row()
+        {
+            let domain = self.result_domain(f.name, &call.args, *ty);
+            all.domains.extend(domain.map(|domain| (all.columns.len(), domain)));
+        }
         all.calls.push(call);
         if !defined.is_empty() {
             check_definitions(matches!(columns[..], [(_, Type::Record)]), defined)?;
@@ -274,8 +300,10 @@ impl Binder<'_> {
         let fields = call.fields.clone().unwrap_or_else(|| [(name.clone(), call.result)].into());
         all.gives_rows |= call.gives_rows();
         all.has_row_type |= matches!(call.result, Type::Composite(_));
+        self.add_collations(all, call.result);
         if all.is_alone
-            && let Some((rel, exprs)) = self.inline_set(&call, values.iter().map(|v| &v.1))?
+            && let Some((rel, exprs)) =
+                self.collated_apart(|b| b.inline_set(&call, values.iter().map(|v| &v.1)))?
         {
             all.columns.extend(fields.iter().map(|field| field.0.clone()).zip(exprs));
             all.inlined = Some(rel);

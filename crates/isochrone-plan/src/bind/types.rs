@@ -60,6 +60,12 @@ fn listed(name: &Name) -> Option<builtin::Entry> {
     entry.filter(|_| name.schema.as_deref().is_none_or(|schema| schema == SYSTEM))
 }
 
+/// `refcursor`, if the name means it. Casts may have that type, but columns may not.
+pub(super) fn cursor_type(t: &TypeName) -> Option<Type> {
+    let is_meant = listed(&t.name)?.oid("oid") == Type::REFCURSOR.oid();
+    (is_meant && !t.is_array && t.modifiers.is_empty()).then_some(Type::REFCURSOR)
+}
+
 /// The element type, or its array if the name has square brackets.
 pub(super) fn with_bounds(element: Type, t: &TypeName) -> Result<Type, Error> {
     if t.is_array {

@@ -13,7 +13,7 @@ use isochrone_catalog::descriptor::{SourceColumn, TableDescriptor, ViewDescripto
 use isochrone_catalog::routines::Routine;
 use isochrone_catalog::{Found, Names};
 use isochrone_syntax::name::Name;
-use isochrone_syntax::parser::{LEVEL_BYTES, parse_dml_list};
+use isochrone_syntax::parser::{LEVEL_BYTES, parse_stored_statements};
 use isochrone_syntax::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX, Tree};
 use isochrone_syntax::{ast, compile};
 use isochrone_types::{Error, SqlState, Type};
@@ -25,6 +25,17 @@ use crate::rel::{OutCol, Rel};
 
 /// Views inside each other; more are 54001.
 const NESTING_MAX: usize = 200;
+
+/// A column of a view's query.
+#[derive(Clone, Debug)]
+pub struct ViewColumn {
+    /// Its name in the query.
+    pub name: String,
+    /// Its type, with its domain.
+    pub ty: Type,
+    /// `None` for the default.
+    pub collation: Option<String>,
+}
 
 /// What a binder knows of views.
 #[derive(Default)]
@@ -85,16 +96,20 @@ impl Binder<'_> {
         &mut self,
         query: &ast::Query,
         old: Option<&Arc<TableDescriptor>>,
-    ) -> Result<Vec<OutCol>, Error> {
+    ) -> Result<Vec<ViewColumn>, Error> {
         self.views.open.extend(old.cloned());
         let out = self.query(query, false)?.out;
-        let declared = |o: OutCol| OutCol { ty: self.declared(&crate::expr::Expr::col(o.col, o.ty)), ..o };
+        let declared = |o: OutCol| ViewColumn {
+            ty: self.declared(&crate::expr::Expr::col(o.col, o.ty)),
+            collation: self.stored_collation(o.col),
+            name: o.name,
+        };
         Ok(out.into_iter().map(declared).collect())
     }
 
     /// Binds the stored text of a view.
     pub(super) fn query_text(&mut self, text: &str) -> Result<BoundQuery, Error> {
-        self.only_query(&open(text, parse_dml_list, self.catalog.names(), &[])?)
+        self.only_query(&open(text, parse_stored_statements, self.catalog.names(), &[])?)
     }
 
     /// Binds the body of a function that is one query.

@@ -53,7 +53,8 @@ impl Layer {
                 Rel::Sort { input, .. } | Rel::Limit { input, limit: None, offset: None, .. } => rel = input,
                 Rel::Table { table, cols: table_cols, .. } if table.view.is_none() => {
                     return Some(Layer {
-                        view: view.clone(), origins,
+                        view: view.clone(),
+                        origins,
                         cols: cols.to_vec(),
                         table: table.clone(),
                         table_cols: table_cols.clone(),
@@ -309,11 +310,13 @@ impl Binder<'_> {
         };
         let mut shown = Vec::new();
         for (n, column) in through.layers[0].view.columns.iter().enumerate() {
+            let collation = self.collations.of_column(through.layers[0].cols[n]);
             shown.push(match through.layers[0].position(n) {
-                Some(at) => cols[at],
-                None => {
+                Some(at) if through.layers[0].table_cols[at] == through.layers[0].cols[n] => cols[at],
+                _ => {
                     let value = through.over(through.computed[&through.layers[0].cols[n]].clone(), cols);
                     let col = self.new_col(&column.name, column.ty);
+                    self.collations.set_column(col, collation);
                     through.computed.insert(col, value);
                     col
                 }

@@ -4,15 +4,19 @@
 use isochrone_catalog::bound::Binding;
 use isochrone_catalog::collations::has_ascii_case;
 use isochrone_syntax::ast::{
-    Expr, ExprKind, FromItem, Ident, JoinCondition, Literal, Operator, PG_CATALOG, Query, QueryBody,
-    SelectItem, Source, Step,
+    Expr, ExprKind, FromItem, Ident, JoinCondition, Literal, ObjectName, Operator, PG_CATALOG, Query,
+    QueryBody, SelectItem, Source, Step,
 };
 use isochrone_syntax::compile;
+use isochrone_syntax::name::Name;
 use isochrone_syntax::visit::Visitor;
 
 use crate::bind::notes::{Notes, Reference};
 use crate::bind::opening::whole_row;
 use crate::bind::{is_expanded, output_name};
+
+/// This collation has the same order as "C", and gives all letters a case.
+const UNICODE_CASE: &str = "C.utf8";
 
 /// Changes a tree by the notes of its binding.
 pub(super) struct SpellOut<'a>(pub &'a Notes);
@@ -148,9 +152,8 @@ impl Visitor for SpellOut<'_> {
             expr.kind = kind;
         }
         match &mut expr.kind {
-            // This collation has the same order, and gives all letters a case.
             ExprKind::Collate(_, name) if self.0.has_unicode_case && has_ascii_case(&name.name) => {
-                name.parts.name = "C.utf8".to_owned();
+                name.parts.name = UNICODE_CASE.to_owned();
             }
             // Only `pg_catalog` chooses among operators, and earlier releases ignored that too.
             ExprKind::Prefix(op, _) | ExprKind::Binary(_, op, _) | ExprKind::Quantified { op, .. } => {
@@ -193,6 +196,11 @@ impl Visitor for SpellOut<'_> {
                 expr.kind = ExprKind::Column(vec![Ident::new("default")]);
             }
             _ => {}
+        }
+        if self.0.unicode_values.contains(&(expr.span.start, expr.span.end)) {
+            let value = std::mem::replace(&mut expr.kind, ExprKind::Default);
+            let name = ObjectName::from(Name::bare(UNICODE_CASE));
+            expr.kind = ExprKind::Collate(Box::new(value.into()), Box::new(name));
         }
     }
 }

@@ -219,6 +219,7 @@ impl Session {
         let name =
             name.map_or_else(|| format!("<unnamed portal {}>", self.cursors.declared + 1), str::to_owned);
         let column = |(name, ty): &(Arc<str>, _)| OutputColumn {
+            declared: None,
             name: name.to_string(),
             ty: *ty,
             table_oid: 0,

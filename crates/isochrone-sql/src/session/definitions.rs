@@ -177,7 +177,7 @@ impl Session {
 pub(super) enum Job<'a> {
     /// With the text that its spans refer to.
     Statement(&'a Ddl, &'a str),
-    CreateAs(&'a CreateTableAs, Vec<OutputColumn>),
+    CreateAs(&'a CreateTableAs, Vec<(OutputColumn, Option<String>)>),
     StartIndex(&'a CreateIndex, &'a str),
     FinishIndex(&'a OnlineIndex),
     AbandonIndex(&'a OnlineIndex),

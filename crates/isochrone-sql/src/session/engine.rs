@@ -635,7 +635,7 @@ pub(super) fn too_many_replans() -> Error {
 /// 0A000 when a new plan gives other columns than the client was told.
 fn check_same(prepared: &Prepared, plan: &Plan) -> Result<(), Error> {
     fn described(columns: &[OutputColumn]) -> Vec<(&str, Type)> {
-        columns.iter().map(|c| (&*c.name, c.ty)).collect()
+        columns.iter().map(|c| (&*c.name, c.described())).collect()
     }
     if prepared.columns().map(described) != plan.columns().map(described) {
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type")

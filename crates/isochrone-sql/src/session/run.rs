@@ -50,8 +50,13 @@ impl Session {
             }
             other => log::columns(other).to_vec(),
         };
-        let column =
-            |&(name, ty): &(&str, Type)| OutputColumn { name: name.to_owned(), ty, table_oid: 0, attnum: 0 };
+        let column = |&(name, ty): &(&str, Type)| OutputColumn {
+            name: name.to_owned(),
+            ty,
+            table_oid: 0,
+            attnum: 0,
+            declared: None,
+        };
         Ok((!columns.is_empty()).then(|| columns.iter().map(column).collect()))
     }
 

@@ -16,12 +16,24 @@ thread_local! {
     static CACHE: RefCell<Vec<(String, Options, Regex)>> = const { RefCell::new(Vec::new()) };
 }
 
+/// Begins a pattern that has a collation like "C". No valid regular expression begins so.
+const ASCII_DIRECTOR: &str = "***COLLATE \"C\":";
+
+/// The same pattern, in which only ASCII characters have a case or belong to a class.
+pub fn ascii_pattern(pattern: &str) -> String {
+    [ASCII_DIRECTOR, pattern].concat()
+}
+
 fn with_regex<R>(
     pattern: &str,
     options: Options,
     ctx: &Ctx<'_>,
     f: impl FnOnce(&Regex) -> Result<R>,
 ) -> Result<R> {
+    let (pattern, options) = match pattern.strip_prefix(ASCII_DIRECTOR) {
+        Some(rest) => (rest, Options { ascii: true, ..options }),
+        None => (pattern, options),
+    };
     // Out of the cache while it is used: other work may come by on this thread.
     let known = CACHE.with_borrow_mut(|c| {
         let i = c.iter().position(|c| c.1 == options && c.0 == pattern)?;

@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use super::set::{CharSet, class};
+use super::set::CharSet;
 use super::{DEPTH_MAX, Options, PARTS_MAX};
 use crate::error::{Error, Result, SqlState};
 
@@ -250,7 +250,7 @@ impl Parser {
 
     fn set(&mut self, mut set: CharSet) -> Rc<Ast> {
         if self.options.insensitive {
-            set.add_cases();
+            set.add_cases(self.options.ascii);
         }
         self.add_set(set)
     }
@@ -313,7 +313,7 @@ impl Parser {
                 Escape::Char(c) => self.char_atom(c),
                 Escape::Assert(a) => return Ok(self.assert(a)),
                 Escape::Class(name, complement) => {
-                    let set = class(name).cloned().unwrap_or_default();
+                    let set = self.options.class(name).unwrap_or_default();
                     self.add_set(if complement { self.but(&set) } else { set })
                 }
                 Escape::Back(n) => {
@@ -542,7 +542,7 @@ impl Parser {
             set.add_range(from, to);
         }
         if self.options.insensitive {
-            set.add_cases();
+            set.add_cases(self.options.ascii);
         }
         Ok(self.add_set(if complement { self.but(&set) } else { set }))
     }
@@ -556,7 +556,7 @@ impl Parser {
             return match self.escape()? {
                 Escape::Char(c) => Ok(Some(c)),
                 Escape::Class(name, complement) => {
-                    let found = class(name).cloned().unwrap_or_default();
+                    let found = self.options.class(name).unwrap_or_default();
                     set.add(&if complement { self.but(&found) } else { found });
                     Ok(None)
                 }
@@ -577,8 +577,8 @@ impl Parser {
         self.at += 2;
         if kind == ':' {
             let cased = matches!(name.as_str(), "upper" | "lower") && self.options.insensitive;
-            let found = class(if cased { "alpha" } else { &name });
-            set.add(found.ok_or_else(|| invalid("invalid character class"))?);
+            let found = self.options.class(if cased { "alpha" } else { &name });
+            set.add(&found.ok_or_else(|| invalid("invalid character class"))?);
             return Ok(None);
         }
         let mut chars = name.chars();

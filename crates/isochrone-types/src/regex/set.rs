@@ -69,10 +69,14 @@ impl CharSet {
         CharSet(out)
     }
 
-    /// With the other case of every letter.
-    pub fn add_cases(&mut self) {
+    pub fn ascii_part(&self) -> CharSet {
+        CharSet(self.0.iter().filter(|r| r.0 < 128).map(|r| (r.0, r.1.min(127))).collect())
+    }
+
+    /// With the other case of every letter, or of every ASCII letter.
+    pub fn add_cases(&mut self, only_ascii: bool) {
         let mut more: Vec<(u32, u32)> = Vec::new();
-        for (lower, upper) in CASES.iter() {
+        for (lower, upper) in CASES.iter().filter(|pair| !only_ascii || pair.0.max(pair.1) < 128) {
             match (self.contains(*lower), self.contains(*upper)) {
                 (true, false) => more.push((*upper, *upper)),
                 (false, true) => more.push((*lower, *lower)),

@@ -48,6 +48,14 @@ fn nth(oids: Range<u32>, step: u32, n: u32) -> u32 {
 }
 
 impl Type {
+    /// `refcursor`. It works like a domain over `text` that has no constraints. No column is stored with it.
+    pub const REFCURSOR: Type = Type::Domain(1790);
+
+    /// Do clients get this declared type rather than its base? PostgreSQL hides only a domain itself.
+    pub fn is_described_apart(self) -> bool {
+        self == Type::REFCURSOR || matches!(self, Type::UserArray(_)) && self.has_domain()
+    }
+
     /// The type of the rows of the relation with this oid.
     pub fn row_of(relation: u32) -> Type {
         Type::Composite(nth(COMPOSITE_OIDS, 2, relation))
@@ -87,7 +95,8 @@ impl Type {
 
     /// Is it a domain or an array of one?
     pub fn has_domain(self) -> bool {
-        matches!(self, Type::Domain(oid) | Type::UserArray(oid) if DOMAIN_OIDS.contains(&oid))
+        matches!(self, Type::REFCURSOR)
+            || matches!(self, Type::Domain(oid) | Type::UserArray(oid) if DOMAIN_OIDS.contains(&oid))
     }
 
     /// Is it `record` or a composite type?
@@ -98,6 +107,7 @@ impl Type {
     /// The oid of a type that a user has defined, and that is no array.
     pub(super) fn defined_oid(self) -> Option<u32> {
         match self {
+            Type::REFCURSOR => None,
             Type::Enum(oid) | Type::Composite(oid) | Type::Domain(oid) => Some(oid),
             Type::Range(oid) | Type::Multirange(oid) if RANGE_OIDS.contains(&oid) => Some(oid),
             _ => None,

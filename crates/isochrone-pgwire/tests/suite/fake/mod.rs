@@ -57,7 +57,7 @@ pub struct FakePortal {
 }
 
 fn column(name: &str, ty: Type) -> OutputColumn {
-    OutputColumn { name: name.to_owned(), ty, table_oid: 0, attnum: 0 }
+    OutputColumn { name: name.to_owned(), ty, table_oid: 0, attnum: 0, declared: None }
 }
 
 impl Backend for Fake {

@@ -31,6 +31,16 @@ pub(super) async fn as_recorded(file: &str) {
 }
 
 #[tokio::test]
+async fn properties_of_built_in_and_copied_objects() {
+    as_recorded("object_properties").await;
+}
+
+#[tokio::test]
+async fn explain_shows_changed_settings() {
+    as_recorded("explain_settings").await;
+}
+
+#[tokio::test]
 async fn subqueries_lateral_and_recursion() {
     as_recorded("correlated").await;
 }
@@ -89,6 +99,25 @@ async fn referential_actions_and_the_routines_they_call() {
 #[tokio::test]
 async fn the_case_of_letters_under_a_collate_clause() {
     as_recorded("letter_case").await;
+}
+
+#[tokio::test]
+async fn values_take_the_collation_of_their_columns() {
+    as_recorded("derived_collations").await;
+}
+
+#[tokio::test]
+async fn declared_types_in_calls_and_results() {
+    as_recorded("declared_types").await;
+}
+
+#[tokio::test]
+async fn cursors_and_arrays_of_domains_are_described_as_such() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create domain d as int").await;
+    let statement = c.session.parse("select 'c'::refcursor, 1::d, array[1::d]", &[]).await.unwrap();
+    let types = Vec::from_iter(statement.columns().unwrap().iter().map(|column| column.described()));
+    assert!(matches!(types[..], [Type::REFCURSOR, Type::Int4, Type::UserArray(_)]), "{types:?}");
 }
 
 #[tokio::test]
