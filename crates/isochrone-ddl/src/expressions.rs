@@ -15,7 +15,7 @@ use isochrone_catalog::temporary::is_temporary;
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::definition::{self, Purpose, Site};
 use isochrone_syntax::ast::{Expr, ExprKind};
-use isochrone_syntax::parser::parse_expression;
+use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_syntax::visit::{Visitor, Walk};
 use isochrone_types::{Error, SqlState, Type};
 
@@ -100,7 +100,7 @@ pub(crate) fn uses(table: &TableDescriptor, stored: &str, at: usize) -> Result<b
     if let Some(text) = BoundText::decode(stored)? {
         return Ok(text.uses(table.oid).contains(&Address { oid: table.oid, column: column.id }));
     }
-    let (mut tree, mut search) = (parse_expression(stored)?, Search(&column.name, false));
+    let (mut tree, mut search) = (parse_stored_expression(stored)?, Search(&column.name, false));
     tree.depth().run(|| tree.walk(&mut search));
     Ok(search.1)
 }

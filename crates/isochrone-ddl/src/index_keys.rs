@@ -9,7 +9,7 @@ use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::references::alike;
 use isochrone_syntax::ast::{CreateIndex, ExprKind, IndexKey};
 use isochrone_syntax::name::made_name;
-use isochrone_syntax::parser::parse_expression;
+use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::create_table::{check_key_count, check_ordered};
@@ -59,7 +59,7 @@ pub(crate) fn describe(
 
 /// An expression's part in the name of its index.
 fn word(text: &str) -> Result<String, Error> {
-    let tree = parse_expression(isochrone_catalog::bound::sql_of(text))?;
+    let tree = parse_stored_expression(isochrone_catalog::bound::sql_of(text))?;
     let mut expr = &*tree;
     while let ExprKind::Cast(inner, _) = &expr.kind {
         expr = inner;

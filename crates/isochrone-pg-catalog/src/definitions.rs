@@ -10,7 +10,7 @@ use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::{Names, SessionView};
 use isochrone_plan::deparse::shown;
-use isochrone_syntax::parser::parse_expression;
+use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Type};
 
@@ -70,7 +70,7 @@ fn index_column(
 ) -> String {
     let Some((text, ty)) = index.expression(n) else { return column_list(table, index.column_ids().nth(n)) };
     let text = shown(view, table, text, *ty, pretty);
-    let call = parse_expression(&text).is_ok_and(|e| {
+    let call = parse_stored_expression(&text).is_ok_and(|e| {
         matches!(e.kind, isochrone_syntax::ast::ExprKind::Call(_)) && !text.contains(" AT TIME ZONE ")
     });
     if call { text } else { format!("({text})") }

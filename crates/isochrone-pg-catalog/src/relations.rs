@@ -8,7 +8,7 @@ use isochrone_catalog::snapshot::index_oid;
 use isochrone_catalog::stored::node;
 use isochrone_catalog::temporary::is_temporary;
 use isochrone_syntax::name::Name;
-use isochrone_syntax::parser::parse_expression;
+use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_types::Type;
 use isochrone_types::text::{NAME_BYTES_MAX, to_text};
 
@@ -99,8 +99,8 @@ pub(crate) fn pg_class(s: &Source) -> Rows {
     for q in s.sequences() {
         let mut row = class(s, q.oid, &q.schema, &q.name, "S", COLUMNS.len());
         set!(s, row; reltuples: 1.0);
-        if q.is_unlogged {
-            set!(s, row; relpersistence: "u");
+        if let Some(logged) = q.logged {
+            set!(s, row; relpersistence: if logged { "p" } else { "u" });
         } else if let Some(owner) = q.owned_by.and_then(|(table, _)| s.names.snapshot.table_by_oid(table)) {
             set!(s, row; relpersistence: persistence(&owner.table));
         }
@@ -165,10 +165,11 @@ pub(crate) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> R
 
 /// The name of an index's column that is an expression: that of the function, if it is a call.
 fn expression_name(text: &str) -> String {
-    let call = parse_expression(isochrone_catalog::bound::sql_of(text)).ok().and_then(|e| match &e.kind {
-        isochrone_syntax::ast::ExprKind::Call(call) => Some(Name::clone(&call.name)),
-        _ => None,
-    });
+    let call =
+        parse_stored_expression(isochrone_catalog::bound::sql_of(text)).ok().and_then(|e| match &e.kind {
+            isochrone_syntax::ast::ExprKind::Call(call) => Some(Name::clone(&call.name)),
+            _ => None,
+        });
     call.map_or("expr".to_owned(), |f| f.name)
 }
 

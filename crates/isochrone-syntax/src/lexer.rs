@@ -141,6 +141,8 @@ fn before_prefix_operator(text: &[u8]) -> Option<usize> {
     match text {
         [b'^', b'@', ..] | [b'@', b'@' | b'-', ..] => None,
         [b'=' | b'+' | b'*' | b'/' | b'^' | b'@', b'+' | b'-' | b'~' | b'@' | b'|', ..] => Some(1),
+        [b'<', b'+', ..] => Some(1),
+        [b'<', b'=', b'+' | b'-', ..] => Some(2),
         [_, _, b'+' | b'-' | b'~' | b'@' | b'|', ..] => {
             matches!(&text[..2], b"!=" | b"==" | b"=>" | b"@>").then_some(2)
         }

@@ -4,6 +4,8 @@
 //! texts. So a text with a syntax error is parsed once more in a lenient mode. If that fails too, the first
 //! error is reported. So a text that PostgreSQL accepts gets PostgreSQL's tree, but for two forms (ADR 50).
 //!
+//! A stored text gets a third attempt, which also takes the malformed and ignored forms of those releases.
+//!
 //! Invariants
 //!   PS1  No text makes anything that reads, binds, plans, runs or drops it leave its stack (`depth`).
 //!   PS2  A tree prints as a text that parses to an equal tree.
@@ -22,6 +24,7 @@ mod from;
 mod names;
 mod operands;
 mod query;
+mod stored;
 mod types;
 mod utility;
 
@@ -35,6 +38,14 @@ use crate::stack::{Depth, Tree};
 
 type Result<T> = std::result::Result<T, Error>;
 
+/// What the parser accepts. Each mode adds to the one before it.
+#[derive(Clone, Copy, PartialEq)]
+enum Mode {
+    Strict,
+    Lenient,
+    Stored,
+}
+
 /// Parses one statement. [`crate::script`] splits a text of several.
 pub fn parse_statement(text: &str) -> Result<Tree<Statement>> {
     parse_with(text, Parser::statement)
@@ -45,9 +56,9 @@ pub fn parse_dml(text: &str) -> Result<Tree<Dml>> {
     parse_with(text, Parser::dml)
 }
 
-/// Parses any number of statements for the planner, with semicolons between them.
-pub fn parse_dml_list(text: &str) -> Result<Tree<Vec<Dml>>> {
-    parse_with(text, |p| {
+/// Parses any number of stored statements for the planner, with semicolons between them.
+pub fn parse_stored_statements(text: &str) -> Result<Tree<Vec<Dml>>> {
+    parse_stored_with(text, |p| {
         let mut list = Vec::new();
         loop {
             if !p.is_statement_end() {
@@ -65,6 +76,11 @@ pub fn parse_expression(text: &str) -> Result<Tree<Expr>> {
     parse_with(text, Parser::expr)
 }
 
+/// Parses one expression that any release may have stored.
+pub fn parse_stored_expression(text: &str) -> Result<Tree<Expr>> {
+    parse_stored_with(text, Parser::expr)
+}
+
 /// Parses the name of a type.
 pub fn parse_type(text: &str) -> Result<TypeName> {
     parse_with(text, Parser::type_name).map(|ty| TypeName::clone(&ty))
@@ -72,24 +88,42 @@ pub fn parse_type(text: &str) -> Result<TypeName> {
 
 /// Parses a whole text by one rule of the grammar, on a stack that holds it. The rule may run several times.
 pub fn parse_with<'a, T>(text: &'a str, rule: impl Fn(&mut Parser<'a>) -> Result<T>) -> Result<Tree<T>> {
+    parse_or_retry(text, &[Mode::Lenient], rule)
+}
+
+/// As [`parse_with`], for a text that any release may have stored.
+pub fn parse_stored_with<'a, T>(
+    text: &'a str,
+    rule: impl Fn(&mut Parser<'a>) -> Result<T>,
+) -> Result<Tree<T>> {
+    parse_or_retry(text, &[Mode::Lenient, Mode::Stored], rule)
+}
+
+fn parse_or_retry<'a, T>(
+    text: &'a str,
+    retries: &[Mode],
+    rule: impl Fn(&mut Parser<'a>) -> Result<T>,
+) -> Result<Tree<T>> {
     if text.len() > STATEMENT_BYTES_MAX {
         let message = format!("statement of {} bytes is longer than {STATEMENT_BYTES_MAX}", text.len());
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
     let mut parser = Parser::new(text);
-    let mut attempt = |depth: Depth, is_lenient| {
-        parser.restart(depth, is_lenient);
+    let mut attempt = |depth: Depth, mode| {
+        parser.restart(depth, mode);
         depth.run(|| {
             let tree = rule(&mut parser)?;
             parser.end().map(|()| Tree::measured(tree, parser.stack.peak))
         })
     };
-    let mut parse = |is_lenient| match attempt(Depth::Shallow, is_lenient) {
-        Err(e) if e.sqlstate == SqlState::STATEMENT_TOO_COMPLEX => attempt(Depth::Deep, is_lenient),
+    let mut parse = |mode| match attempt(Depth::Shallow, mode) {
+        Err(e) if e.sqlstate == SqlState::STATEMENT_TOO_COMPLEX => attempt(Depth::Deep, mode),
         result => result,
     };
-    match parse(false) {
-        Err(e) if e.sqlstate == SqlState::SYNTAX_ERROR => parse(true).map_err(|_| e),
+    match parse(Mode::Strict) {
+        Err(e) if e.sqlstate == SqlState::SYNTAX_ERROR => {
+            retries.iter().find_map(|mode| parse(*mode).ok()).ok_or(e)
+        }
         result => result,
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_syntax::parser::{Parser, parse_expression};
+use isochrone_syntax::parser::{Parser, parse_stored_expression};
 use isochrone_syntax::{compile, script};
 use isochrone_types::Volatility;
 
@@ -33,7 +33,10 @@ impl Routine {
         }
         let statements = Vec::from_iter(script::statements(&self.body).map(|range| &self.body[range]));
         let is_return = statements == [&self.body]
-            && self.body.strip_prefix(RETURN_PREFIX).is_some_and(|text| parse_expression(text).is_ok());
+            && self
+                .body
+                .strip_prefix(RETURN_PREFIX)
+                .is_some_and(|text| parse_stored_expression(text).is_ok());
         // An empty statement has left an end of its own.
         let is_atomic = self.body.ends_with(STATEMENT_END)
             && self.body.replace(STATEMENT_END, "") == statements.concat().replace(STATEMENT_END, "");

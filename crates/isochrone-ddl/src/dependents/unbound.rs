@@ -133,14 +133,20 @@ pub fn to_migrate(catalog: &CatalogSnapshot) -> BTreeSet<u32> {
     definitions::all(catalog).filter(needs_migration).map(|definition| definition.site.holder()).collect()
 }
 
-/// Binds the definitions of one of them. A definition that has lost what it names stays as it is.
+/// Binds the definitions of one of them. One that has lost what it names stays as it is, with a warning.
 pub async fn migrate(ctx: &mut DdlContext<'_>, holder: u32) -> Result<(), Error> {
     ctx.begin().await?;
     let names = ctx.names();
     for definition in definitions::of(&names.snapshot, holder).into_iter().filter(needs_migration) {
         ctx.settings.interrupt.check()?;
-        if let Ok(text) = definition.bound(&names) {
-            definition.replace(ctx, text)?;
+        match definition.bound(&names) {
+            Ok(text) => definition.replace(ctx, text)?,
+            Err(error) => tracing::warn!(
+                database_oid = names.snapshot.database,
+                object = ?definition.describe(ctx),
+                error = ?error.message,
+                "a stored definition cannot be migrated; create it again"
+            ),
         }
     }
     Ok(())

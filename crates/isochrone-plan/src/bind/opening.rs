@@ -8,7 +8,7 @@ use isochrone_catalog::bound::{Address, Binding, BoundText, OWN_TABLE};
 use isochrone_catalog::routines::{BodyNames, Routine};
 use isochrone_syntax::ast::{self, ExprKind, Literal, Meaning, TypedLiteral};
 use isochrone_syntax::name::Name;
-use isochrone_syntax::parser::parse_dml_list;
+use isochrone_syntax::parser::parse_stored_statements;
 use isochrone_syntax::stack::Tree;
 use isochrone_syntax::visit::{Visitor, Walk};
 use isochrone_types::{Error, SqlState};
@@ -31,7 +31,9 @@ pub(super) fn open<T: Walk>(
     names: Option<&Names>,
     own: &[Entry],
 ) -> Result<Tree<T>, Error> {
-    let Some(text) = &BoundText::decode(stored)? else { return parse(stored) };
+    let Some(text) = &BoundText::decode(stored)? else {
+        return parse(stored).map(|tree| with_quoted_rows(tree, stored));
+    };
     let (mut tree, mut opener) = (parse(&text.sql)?, Opener { text, names, own, lost: None });
     tree.depth().run(|| tree.walk(&mut opener));
     match opener.lost {
@@ -42,12 +44,32 @@ pub(super) fn open<T: Walk>(
     }
 }
 
+/// In a text that is not bound, `"row"(..)` is a row constructor, as it was in earlier releases.
+pub(crate) fn with_quoted_rows<T: Walk>(mut tree: Tree<T>, text: &str) -> Tree<T> {
+    struct QuotedRows;
+    impl Visitor for QuotedRows {
+        fn expr(&mut self, expr: &mut ast::Expr) {
+            if let ExprKind::Call(call) = &mut expr.kind
+                && call.name.schema.is_none()
+                && call.name.name == "row"
+            {
+                let items = call.args.drain(..).map(|argument| argument.value).collect();
+                expr.kind = ExprKind::Row { items, explicit: true };
+            }
+        }
+    }
+    if text.contains("\"row\"") {
+        tree.depth().run(|| tree.walk(&mut QuotedRows));
+    }
+    tree
+}
+
 /// The statements of a SQL routine, if they are all for the planner.
 pub fn open_body(routine: &Routine, names: Option<&Names>) -> Result<Tree<Vec<ast::Dml>>, Error> {
     match routine.names {
-        BodyNames::Recorded(_) => open(&routine.body, parse_dml_list, names, &[]),
+        BodyNames::Recorded(_) => open(&routine.body, parse_stored_statements, names, &[]),
         // A user wrote this text, and could make it look bound.
-        _ => parse_dml_list(&routine.body),
+        _ => parse_stored_statements(&routine.body),
     }
 }
 

@@ -337,7 +337,7 @@ impl Compiler<'_> {
         {
             return row_type(&table, self.names);
         }
-        let written = parse_with(text, Parser::declared_type).map_err(shifted)?;
+        let written = self.parse(text, Parser::declared_type).map_err(shifted)?;
         match declared_type(&written, self.names, self.settings)?.or(Type::Void) {
             Type::Void => Err(Error::unsupported(format!("a variable of pseudo-type {text}"))),
             ty => Ok(ty),

@@ -67,6 +67,12 @@ impl Parser<'_> {
             }
             let quantifier = p.eat_any(&["distinct", "all"]);
             call.distinct = quantifier == Some("distinct");
+            if p.eat_stored("*") {
+                // All rows counted as one.
+                call.args
+                    .push(Argument { name: None, value: ExprKind::Literal(Literal::Boolean(true)).into() });
+                return Ok(());
+            }
             loop {
                 call.variadic = quantifier.is_none() && (p.eat("variadic") || p.eat(STORED_VARIADIC));
                 call.args.push(p.argument()?);
@@ -82,7 +88,9 @@ impl Parser<'_> {
 
     fn argument(&mut self) -> Result<Argument> {
         let mut name = None;
-        let is_named = matches!(self.key_at(1), "=>" | ":=") || self.is_lenient() && self.key_at(1) == ":";
+        let is_named = matches!(self.key_at(1), "=>" | ":=")
+            || self.is_lenient() && self.key_at(1) == ":"
+            || self.is_stored() && self.is_ident() && self.key_at(1) == "value";
         if is_named && self.category_at(0).is_some() {
             name = Some(self.function_ident()?);
             self.advance();
@@ -116,7 +124,12 @@ impl Parser<'_> {
             "current_time" | "current_timestamp" | "localtime" | "localtimestamp"
                 if is_called && self.key_at(2) != ")" =>
             {
-                |p| Ok(vec![ExprKind::Literal(Literal::Number(p.integer::<u32>()?.to_string())).into()])
+                |p| match p.is_stored() {
+                    true => p.list(Self::expr),
+                    false => {
+                        Ok(vec![ExprKind::Literal(Literal::Number(p.integer::<u32>()?.to_string())).into()])
+                    }
+                }
             }
             "current_time" | "current_timestamp" | "localtime" | "localtimestamp" | "current_date"
             | "current_user" | "current_role" | "session_user" | "user" | "current_catalog"
@@ -160,7 +173,11 @@ impl Parser<'_> {
             _ => return Ok(None),
         };
         self.advance();
-        Ok(Some(special(word, span, self.bracketed(arguments)?)))
+        let arguments = self.bracketed(|p| {
+            p.eat_stored("all");
+            arguments(p)
+        })?;
+        Ok(Some(special(word, span, arguments)))
     }
 
     /// The pattern, and an expression.
@@ -171,7 +188,11 @@ impl Parser<'_> {
     fn cast(&mut self) -> Result<ExprKind> {
         let expr = Box::new(self.expr()?);
         self.expect("as")?;
-        Ok(ExprKind::Cast(expr, Box::new(self.type_name()?)))
+        let ty = Box::new(self.type_name()?);
+        if self.eat_stored("format") {
+            self.expr()?;
+        }
+        Ok(ExprKind::Cast(expr, ty))
     }
 
     fn position_arguments(&mut self) -> Result<Vec<Expr>> {
@@ -231,7 +252,8 @@ impl Parser<'_> {
     pub(super) fn window(&mut self) -> Result<Window> {
         let start = self.index();
         let window = self.bracketed(|p| {
-            let has_base = p.is_ident() && !matches!(p.key(), "partition" | "rows" | "range" | "groups");
+            let has_base = p.is_ident() && !matches!(p.key(), "partition" | "rows" | "range" | "groups")
+                || p.is_stored() && p.key() == "analyse";
             Ok(Window {
                 base: if has_base { Some(p.ident()?) } else { None },
                 partition_by: p.list_after("partition by", Self::expr)?,

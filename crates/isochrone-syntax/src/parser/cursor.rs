@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use isochrone_types::Error;
 
-use super::Result;
+use super::{Mode, Result};
 use crate::ast::Unsupported;
 use crate::keywords::{self, Keyword};
 use crate::lexer::{Kind, Lexer, Token, unquote};
@@ -23,7 +23,9 @@ pub struct Parser<'a> {
     at: usize,
     /// The furthest token at which the rest of a pattern did not match. A syntax error is not before it.
     mismatch: usize,
-    is_lenient: bool,
+    mode: Mode,
+    /// At most so many copies of any part of the text are in the tree.
+    pub(super) copies: usize,
     /// The next query begins with its select list.
     pub(super) implies_select: bool,
     pub(super) stack: StackUse,
@@ -70,7 +72,8 @@ impl<'a> Parser<'a> {
             tokens,
             at: 0,
             mismatch: 0,
-            is_lenient: false,
+            mode: Mode::Strict,
+            copies: 1,
             implies_select: false,
             stack,
             bracket_run: Cell::default(),
@@ -78,15 +81,20 @@ impl<'a> Parser<'a> {
         }
     }
 
-    pub(super) fn restart(&mut self, depth: Depth, is_lenient: bool) {
+    pub(super) fn restart(&mut self, depth: Depth, mode: Mode) {
         let limit = if depth == Depth::Deep { TEXT_BYTES_MAX } else { SHALLOW_BYTES };
-        (self.stack, self.is_lenient) = (StackUse { above: 0, peak: 0, limit }, is_lenient);
+        (self.stack, self.mode, self.copies) = (StackUse { above: 0, peak: 0, limit }, mode, 1);
         self.seek(0);
     }
 
     /// Whether forms are accepted that only earlier releases of ours had. See [`super`].
     pub fn is_lenient(&self) -> bool {
-        self.is_lenient
+        self.mode != Mode::Strict
+    }
+
+    /// Whether forms are accepted that only a stored text may have.
+    pub(super) fn is_stored(&self) -> bool {
+        self.mode == Mode::Stored
     }
 
     /// The whole text.

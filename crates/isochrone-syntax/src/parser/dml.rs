@@ -53,7 +53,12 @@ impl Parser<'_> {
         }
         let relation = Relation { name: self.object_name()?, only: false };
         let has_alias = self.key() == "as" || self.is_lenient() && !begins_rows(self.key());
-        let target = Target { relation, alias: if has_alias { self.alias()? } else { None } };
+        let alias = match has_alias {
+            true if self.is_stored() && self.key() != "as" => Some(self.ident()?),
+            true => self.alias()?,
+            false => None,
+        };
+        let target = Target { relation, alias };
         let columns = self.insert_columns()?;
         let overriding = self.choose(&OVERRIDINGS);
         let is_default = columns.is_empty() && overriding.is_none() && self.eat("default values");
@@ -129,6 +134,9 @@ impl Parser<'_> {
     fn target(&mut self) -> Result<Target> {
         let relation = self.relation()?;
         let alias = if self.key() == "set" { None } else { self.alias()? };
+        if self.is_stored() && alias.is_some() {
+            self.column_aliases()?;
+        }
         self.table_hints().map(|()| Target { relation, alias })
     }
 

@@ -26,7 +26,7 @@ impl Parser<'_> {
             // Unless the text uses them as a table, these are the remains of a clause or a condition.
             "asc" | "desc" | "distinct" | "and" | "or" | "not" | "in" | "like" | "ilike" | "isnull"
             | "notnull" | "null" | "true" | "false" | "when" | "then" | "else" | "into" | "create"
-            | "grant" => self.is_qualifier(self.key()),
+            | "grant" => self.is_stored() || self.is_qualifier(self.key()),
             _ => true,
         }
     }
@@ -55,7 +55,7 @@ impl Parser<'_> {
             if p.is_lenient() && !matches!(p.key(), "," | ")") {
                 // Any other word is more likely the next name, with its comma left out.
                 let start = p.index();
-                if Type::from_sql_name(&p.type_name()?.name.name).is_none() {
+                if Type::from_sql_name(&p.type_name()?.name.name).is_none() && !p.is_stored() {
                     p.seek(start);
                 }
             }
@@ -71,6 +71,7 @@ impl Parser<'_> {
 
     /// Takes `WITH (NOLOCK)` and its like.
     pub(super) fn table_hints(&mut self) -> Result<()> {
+        self.skip_source_options()?;
         if self.key_at(1) == "(" && self.eat_lenient("with") {
             self.bracketed_list(|p| p.expect_any(&TABLE_HINTS))?;
         }

@@ -105,7 +105,10 @@ impl Parser<'_> {
                 }
                 _ => ExprKind::Prefix(Box::new(op), operand),
             }
-        } else if self.key() == "not" && place != Place::Restricted {
+        } else if self.key() == "not"
+            && place != Place::Restricted
+            && !(self.is_stored() && self.key_at(1) == ".")
+        {
             self.advance();
             ExprKind::Not(self.nested(LEVEL_BYTES, |p| p.right_operand(Precedence::Not, place))?)
         } else {

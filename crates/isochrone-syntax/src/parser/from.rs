@@ -13,9 +13,9 @@ use crate::spellings::JOIN_KINDS;
 type AsOf<'t> = Option<&'t mut Option<Box<Expr>>>;
 
 impl Parser<'_> {
-    /// Even in the lenient mode, the words of the main clauses name no table.
+    /// The words of the main clauses name a table only in a stored text.
     pub(super) fn table_name(&mut self) -> Result<ObjectName> {
-        if matches!(self.key(), "select" | "from" | "where") {
+        if matches!(self.key(), "select" | "from" | "where") && !self.is_stored() {
             Err(self.unexpected())
         } else {
             self.object_name()
@@ -24,10 +24,10 @@ impl Parser<'_> {
 
     /// `name`, `name *`, `ONLY name` or `ONLY (name)`.
     pub fn relation(&mut self) -> Result<Relation> {
-        let only = self.eat("only");
+        let only = !(self.is_stored() && self.ends_select_item(1)) && self.eat("only");
         let name =
             if only && self.key() == "(" { self.bracketed(Self::object_name)? } else { self.table_name()? };
-        let _ = !only && self.eat("*");
+        let _ = (!only || self.is_stored()) && self.eat("*");
         Ok(Relation { name, only })
     }
 
@@ -36,7 +36,9 @@ impl Parser<'_> {
         self.nested(0, |p| {
             let start = p.index();
             let mut left = p.table(as_of.as_deref_mut())?;
-            while matches!(p.key(), "join" | "inner" | "left" | "right" | "full" | "cross" | "natural") {
+            while matches!(p.key(), "join" | "inner" | "left" | "right" | "full" | "cross" | "natural")
+                || p.eat_stored("global")
+            {
                 let source = Source::Join(p.join(left, as_of.as_deref_mut())?);
                 p.deepen(TABLE_BYTES)?;
                 left = FromItem { span: p.span_from(start), ..source.into() };
@@ -91,6 +93,7 @@ impl Parser<'_> {
             self.table_hints()?;
             *sample = self.after("tablesample", Self::table_sample)?;
         }
+        self.skip_source_options()?;
         (item.lateral, item.span) = (lateral, self.span_from(start));
         as_of.map_or(Ok(()), |time| self.as_of(time)).map(|()| item)
     }
@@ -112,6 +115,7 @@ impl Parser<'_> {
             self.skip_item()?;
             return Ok(Source::Unsupported(self.unsupported_from(start, "XML")));
         }
+        let _ = self.key_at(2) == "(" && self.eat_stored("only");
         // PostgreSQL reads `FROM user` as a call, but earlier releases let a table have that name.
         let is_table = matches!(self.key(), "only" | "user" | "select" | "from" | "where") && !lateral;
         let functions = if self.eat("rows from") {
@@ -125,7 +129,9 @@ impl Parser<'_> {
         } else if lateral || self.is_function_ident() && !self.is_ident() && !self.is_lenient() {
             return Err(self.function_name().err().unwrap_or_else(|| self.unexpected()));
         } else {
-            return Ok(Source::Table(self.relation()?, None));
+            let table = self.relation()?;
+            self.eat_stored("with ordinality");
+            return Ok(Source::Table(table, None));
         };
         Ok(Source::Functions {
             functions,

@@ -34,6 +34,7 @@ impl Parser<'_> {
         self.bracket_run.set((self.index(), self.index() + ahead));
         match self.key_at(ahead) {
             "select" => true,
+            "value" => self.is_stored() && self.key_at(ahead + 1) == "(",
             "table" | "with" => !self.is_lenient() || self.category_at(ahead + 1).is_some(),
             "values" => self.key_at(ahead + 1) == "(" || self.is_lenient() && self.is_at(ahead + 1, "row ("),
             _ => false,
@@ -105,6 +106,7 @@ impl Parser<'_> {
                 }
                 QueryBody::Select(select)
             }
+            None if self.eat_stored("value") => QueryBody::Values(self.list(Self::values_row)?),
             None => return self.bracketed(Self::query),
         };
         Ok(Box::new(Query { span: self.span_from(start), ..body.into() }))
@@ -138,16 +140,17 @@ impl Parser<'_> {
 
     fn select(&mut self) -> Result<Box<Select>> {
         let mut select = Box::<Select>::default();
-        if self.eat_any(&["distinct", "all"]) == Some("distinct") {
+        if self.eat_any(&["distinct", "all"]) == Some("distinct") && !self.eat_stored("on ( )") {
             select.distinct = Some(self.after("on", |p| p.bracketed_list(Self::expr))?.unwrap_or_default());
         }
-        if select.distinct.is_some() || !self.ends_select_list(0) && !self.is_as_of() {
+        if select.distinct.is_some() && !self.is_stored() || !self.ends_select_list(0) && !self.is_as_of() {
             select.items = self.list(Self::select_item)?;
         }
         if self.eat("into") {
             // These words are not reserved, so one of them alone is the table's name.
             let is_name = self.ends_select_list(1) || self.key_at(1) == ".";
             let persistence = if is_name { Persistence::Permanent } else { self.persistence() };
+            let _ = !self.ends_select_list(1) && self.eat_stored("unlogged");
             self.eat("table");
             select.into = Some(Box::new(SelectInto { persistence, name: self.table_name()? }));
         }
@@ -185,6 +188,7 @@ impl Parser<'_> {
         } else if self.eat("unlogged") {
             Persistence::Unlogged
         } else {
+            let _ = self.key_at(1) == "table" && (self.eat_stored("global") || self.eat_stored("local"));
             Persistence::Permanent
         }
     }
@@ -232,9 +236,9 @@ impl Parser<'_> {
         } else if self.eat("grouping sets") {
             Grouping::Sets(self.bracketed_list(Self::grouping)?)
         } else if is_called && self.eat("rollup") {
-            Grouping::Rollup(self.bracketed_list(Self::expr)?)
+            self.grouping_elements(false)?
         } else if is_called && self.eat("cube") {
-            Grouping::Cube(self.bracketed_list(Self::expr)?)
+            self.grouping_elements(true)?
         } else {
             Grouping::Expr(self.expr()?)
         })
@@ -259,6 +263,7 @@ impl Parser<'_> {
     /// SYSTEM TIME among them.
     fn last_clauses(&mut self, query: &mut Query, body: &mut Query) -> Result<()> {
         self.late_as_of(body)?;
+        self.eat_stored("for read only");
         query.order_by = self.list_after("order by", Self::sort_key)?;
         loop {
             self.late_as_of(body)?;
@@ -270,7 +275,12 @@ impl Parser<'_> {
                     let error = self.error_at("LIMIT #,# syntax is not supported", span);
                     return Err(error.with_hint("Use separate LIMIT and OFFSET clauses."));
                 }
-            } else if query.limit.is_none() && self.key() == "fetch" {
+            } else if self.eat_stored("limit") {
+                // FETCH FIRST overrides LIMIT, wherever it stands.
+                if !self.eat("all") {
+                    self.expr()?;
+                }
+            } else if (query.limit.is_none() || self.is_stored()) && self.key() == "fetch" {
                 self.fetch_first(query)?;
             } else if query.offset.is_none() && self.eat("offset") {
                 query.offset = Some(self.expr()?);

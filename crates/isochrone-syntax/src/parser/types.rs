@@ -1,6 +1,6 @@
 //! The names of types, and constants with a type in front.
 
-use isochrone_types::{Error, IntervalFields};
+use isochrone_types::{Error, IntervalFields, Type};
 
 use super::{Parser, Result};
 use crate::ast::{Expr, ExprKind, Literal, TypeName, TypedColumn};
@@ -32,7 +32,9 @@ impl Parser<'_> {
         let mut ty = self.element_type(true)?;
         ty.is_array = self.eat("array");
         while self.eat("[") {
-            if self.key() != "]" {
+            if self.is_stored() && self.is_number() {
+                self.number()?;
+            } else if self.key() != "]" {
                 self.integer::<u32>()?;
             }
             self.expect("]")?;
@@ -68,6 +70,9 @@ impl Parser<'_> {
 
     fn modifiers(&mut self) -> Result<Vec<String>> {
         if self.key() == "(" && !self.eat_lenient("( )") {
+            if self.is_stored() && [1, 2].map(|ahead| self.peek_at(ahead).kind) == [Kind::Number; 2] {
+                return self.bracketed(|p| Ok(vec![p.number()?, p.number()?]));
+            }
             self.bracketed_list(Self::modifier)
         } else {
             Ok(Vec::new())
@@ -95,7 +100,7 @@ impl Parser<'_> {
         self.bracketed(|p| {
             let length =
                 if p.peek().kind == Kind::Number { p.integer::<u64>()? } else { Err(p.unexpected())? };
-            p.eat_lenient("characters");
+            let _ = p.eat_lenient("characters") || p.eat_stored("octets");
             Ok(vec![length.to_string()])
         })
     }
@@ -152,6 +157,9 @@ impl Parser<'_> {
         let fields = self.choose(&INTERVAL_FIELDS);
         let has_seconds = matches!(fields, Some(Second | DayToSecond | HourToSecond | MinuteToSecond));
         let modifiers = if has_seconds { self.length()? } else { Vec::new() };
+        if self.is_stored() && fields.is_some() {
+            self.length()?;
+        }
         Ok(TypeName { fields, modifiers, ..TypeName::built_in("interval") })
     }
 
@@ -169,6 +177,13 @@ impl Parser<'_> {
             ("interval", _) if self.is_lenient() && self.peek_at(1).kind == Kind::Number => true,
             ("bit" | "varbit", _) if self.is_lenient() && self.peek_at(after).kind == Kind::BitString => true,
             _ if self.is_lenient() && self.is_at(after, "[ ]") && self.key() != "array" => true,
+            (word, _)
+                if self.is_stored()
+                    && matches!(self.peek_at(after).kind, Kind::QuotedName | Kind::BitString) =>
+            {
+                // Earlier releases knew `name` only as a column here.
+                name_tokens == 1 && word != "name" && Type::from_sql_name(&crate::fold(word)).is_some()
+            }
             _ if self.peek_at(after).kind != Kind::String => false,
             // No modifier begins like this, so it is a call.
             _ => !matches!(
@@ -183,11 +198,18 @@ impl Parser<'_> {
         let takes_fields = self.key() == "interval" && !matches!(self.key_at(1), "(" | "[");
         let mut ty = self.element_type(false)?;
         ty.is_array = self.eat_lenient("[ ]");
-        if self.is_lenient() && self.peek().kind == Kind::BitString {
+        if self.is_lenient()
+            && self.peek().kind == Kind::BitString
+            && (!self.is_stored() || ty.name.name.ends_with("bit"))
+        {
             return Ok(ExprKind::Cast(Box::new(self.operand()?), Box::new(ty)));
         }
         let span = self.peek().span();
-        let mut text = if takes_fields && self.is_number() { self.number()? } else { self.string()? };
+        let mut text = match self.peek().kind {
+            kind @ (Kind::QuotedName | Kind::BitString) if self.is_stored() => self.value(kind)?,
+            _ if takes_fields && self.is_number() => self.number()?,
+            _ => self.string()?,
+        };
         if takes_fields {
             if text.trim().parse::<f64>().is_ok()
                 && let Some(unit) = self.eat_any(&OTHER_UNITS)

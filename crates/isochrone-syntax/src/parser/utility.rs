@@ -172,10 +172,15 @@ impl Parser<'_> {
         if self.key() != "(" || self.is_bracketed_query() {
             return Ok(Vec::new());
         }
-        self.bracketed_list(|p| {
-            let name = p.utility_option_name()?;
-            let value = if matches!(p.key(), "," | ")") { None } else { Some(p.plain_value()?) };
-            Ok(UtilityOption { name, value })
+        self.bracketed(|p| {
+            let mut options = Vec::new();
+            while options.is_empty() || p.eat(",") || p.is_stored() && p.key() != ")" {
+                compile::step();
+                let name = p.utility_option_name()?;
+                let value = if matches!(p.key(), "," | ")") { None } else { Some(p.plain_value()?) };
+                options.push(UtilityOption { name, value });
+            }
+            Ok(options)
         })
     }
 

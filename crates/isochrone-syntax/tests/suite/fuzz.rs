@@ -6,6 +6,7 @@ use std::panic::catch_unwind;
 
 use isochrone_base::hash::fnv64;
 use isochrone_syntax::lexer::Lexer;
+use isochrone_syntax::parser::{Parser, parse_stored_with};
 use isochrone_syntax::script;
 
 use crate::round_trip::misprint;
@@ -29,8 +30,11 @@ fn fuzz(mut generate: impl FnMut(&mut Dice) -> String) {
     let mut dice = Dice(number("ISOCHRONE_FUZZ_SEED", 1));
     assert_none((0..number("ISOCHRONE_FUZZ_ROUNDS", 50_000)).filter_map(|_| {
         let sql = generate(&mut dice);
-        catch_unwind(|| script::statements(&sql).find_map(|range| misprint(&sql[range])))
-            .unwrap_or_else(|_| Some(format!("{sql:?} panics")))
+        catch_unwind(|| {
+            drop(parse_stored_with(&sql, Parser::statement));
+            script::statements(&sql).find_map(|range| misprint(&sql[range]))
+        })
+        .unwrap_or_else(|_| Some(format!("{sql:?} panics")))
     }));
 }
 

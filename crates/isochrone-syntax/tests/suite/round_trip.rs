@@ -1,7 +1,7 @@
 //! All of the grammar parses, and its trees survive printing (PS2).
 
 use isochrone_syntax::ast::{LockStrength, LockWait, Statement};
-use isochrone_syntax::parser::{Parser, parse_expression, parse_statement, parse_with};
+use isochrone_syntax::parser::{Parser, parse_expression, parse_statement, parse_stored_with, parse_with};
 
 use crate::{assert_none, read, statements};
 
@@ -56,6 +56,17 @@ fn forms_of_earlier_releases_keep_their_meaning() {
         assert_eq!(misprint(old), None);
     }
     assert_eq!(parse_expression("isnull").unwrap().to_string(), "\"isnull\"");
+}
+
+#[test]
+fn malformed_forms_of_earlier_releases_parse_only_in_stored_texts() {
+    for (old, standard) in read("stored.txt").lines().filter_map(|line| line.split_once(" → ")) {
+        let stored = parse_stored_with(old, Parser::statement).unwrap_or_else(|e| panic!("{old}: {e:?}"));
+        assert_eq!(*stored, tree(standard), "{old}");
+        assert!(parse_statement(old).is_err(), "{old}");
+    }
+    let doubling = format!("select 1 group by cube(a{})", ", ()".repeat(100));
+    assert!(parse_stored_with(&doubling, Parser::statement).is_err());
 }
 
 #[test]

@@ -4,7 +4,8 @@
 //! commit 7fec35a: a node that was killed (`one`), one that was stopped in order (`stopped`), three that were
 //! killed, and a full and an incremental backup. They are never regenerated. Needs psql, tar and xz.
 //!
-//! `format_2/texts.tar.xz` has a node and a backup that were written with `texts/fill.sql`.
+//! `format_2/texts.tar.xz` has a node and a backup that were written with `texts/fill.sql`, and
+//! `format_2/malformed.tar.xz` a node that was written with `malformed/fill.sql`.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -127,22 +128,48 @@ pub fn check_texts(node: SocketAddr, database: &str, scripts: &[&str]) {
     );
 }
 
-#[tokio::test]
-async fn every_form_of_stored_text_keeps_its_meaning() {
-    let dir = unpack(2, "texts");
-    let (place, log) = (dir.path().display(), dir.path().join("log"));
-    let (data, any) = (format!("{place}/one"), "127.0.0.1:0");
+/// Starts the node `one` of a directory, which also gets its log.
+async fn start_logged(dir: &Path) -> (NodeProcess, SocketAddr) {
+    let (data, any) = (format!("{}/one", dir.display()), "127.0.0.1:0");
     let args = ["--data", &data, "--sql", any, "--http", any, "--cluster", any];
-    let process = NodeProcess::start(&common::executable(), &args.map(String::from), &log).unwrap();
+    let process =
+        NodeProcess::start(&common::executable(), &args.map(String::from), &dir.join("log")).unwrap();
     let node = process.ready(PATIENCE).await.unwrap().sql;
-    // This races with the migration. The upgrade test asks while none can run.
-    check_texts(node, "isochrone", &["ask", "changed", "bodies"]);
-    let migrated = async {
-        while !std::fs::read_to_string(&log).unwrap().contains("the stored definitions are migrated") {
+    (process, node)
+}
+
+/// Waits until that node has migrated its definitions, and returns its log.
+async fn migrated(dir: &Path) -> String {
+    let log = || std::fs::read_to_string(dir.join("log")).unwrap();
+    let wait = async {
+        while !log().contains("the stored definitions are migrated") {
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, migrated).await.expect("the migration ends");
+    tokio::time::timeout(PATIENCE, wait).await.expect("the migration ends");
+    log()
+}
+
+#[tokio::test]
+async fn malformed_texts_keep_their_meaning_and_a_broken_one_is_logged() {
+    let dir = unpack(2, "malformed");
+    let (_process, node) = start_logged(dir.path()).await;
+    let recorded = std::fs::read_to_string(file(2, "malformed/ask.txt")).unwrap();
+    let ask = || psql(node, "isochrone", &["-f", &file(2, "malformed/ask.sql")]);
+    assert_eq!(ask()[0], recorded);
+    let log = migrated(dir.path()).await;
+    assert_eq!(ask()[0], recorded);
+    let warnings = Vec::from_iter(log.lines().filter(|line| line.contains("cannot be migrated")));
+    assert!(!warnings.is_empty() && warnings.iter().all(|line| line.contains("orphan")), "{log}");
+}
+
+#[tokio::test]
+async fn every_form_of_stored_text_keeps_its_meaning() {
+    let dir = unpack(2, "texts");
+    let (place, (_process, node)) = (dir.path().display(), start_logged(dir.path()).await);
+    // This races with the migration. The upgrade test asks while none can run.
+    check_texts(node, "isochrone", &["ask", "changed", "bodies"]);
+    migrated(dir.path()).await;
     for sql in [
         format!("BACKUP INTO '{place}/new'"),
         format!("RESTORE DATABASE from_new FROM '{place}/new'"),
@@ -155,6 +182,13 @@ async fn every_form_of_stored_text_keeps_its_meaning() {
         run_texts(node, database, &["rename"]);
         check_texts(node, database, &["ask", "changed"]);
     }
+}
+
+/// How many definitions of `named_arguments.sql` the node refuses.
+fn refused_named_arguments(node: SocketAddr) -> usize {
+    let [_, errors] = psql(node, "second", &["-f", &file(2, "named_arguments.sql")]);
+    assert!(errors.lines().all(|line| line.contains("storing named arguments")), "{errors}");
+    errors.lines().count()
 }
 
 async fn check_cluster(format: u32, dir: &Path, addresses: &[String]) {
@@ -177,10 +211,16 @@ async fn check_cluster(format: u32, dir: &Path, addresses: &[String]) {
         gateways.push(node.ready(PATIENCE).await.unwrap().sql);
     }
     check_all(&gateways, format);
+    if format == 2 {
+        assert_eq!(refused_named_arguments(gateways[0]), 5);
+    }
     let finish =
         common::isochrone().args(["upgrade", "finish", "--cluster", &addresses[0]]).output().unwrap();
     assert!(finish.status.success(), "{finish:?}");
     check_all(&gateways, NEWEST);
+    if format == 2 {
+        assert_eq!(refused_named_arguments(gateways[0]), 0);
+    }
     for node in nodes {
         node.kill().unwrap();
     }

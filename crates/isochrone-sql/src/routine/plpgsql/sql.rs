@@ -8,7 +8,8 @@ use std::ops::Range;
 use isochrone_catalog::routines::BodyNames;
 use isochrone_plan::bind::opening::open_body;
 use isochrone_syntax::ast::{self, Dml, ExprKind};
-use isochrone_syntax::parser::{Parser, parse_with};
+use isochrone_syntax::parser::{Parser, parse_stored_with, parse_with};
+use isochrone_syntax::stack::Tree;
 use isochrone_syntax::{builder, compile, script};
 use isochrone_types::{Error, SqlState};
 
@@ -96,6 +97,15 @@ impl Compiler<'_> {
         error
     }
 
+    /// Parses a piece. A routine that is stored already may have the forms of any release.
+    pub(super) fn parse<'t, T>(
+        &self,
+        text: &'t str,
+        rule: impl Fn(&mut Parser<'t>) -> Result<T, Error>,
+    ) -> Result<Tree<T>, Error> {
+        if self.is_new { parse_with(text, rule) } else { parse_stored_with(text, rule) }
+    }
+
     /// Parses the piece that begins at this byte. What is not built fails only when it is reached, and so does
     /// a syntax error in a routine that is stored already.
     pub(super) fn sql(&mut self, text: &str, start: usize, rule: Rule) -> Result<Sql, Error> {
@@ -103,7 +113,7 @@ impl Compiler<'_> {
             e.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
                 || e.sqlstate == SqlState::SYNTAX_ERROR && !self.is_new
         };
-        let statement = match parse_with(text, rule).and_then(lower) {
+        let statement = match self.parse(text, rule).and_then(lower) {
             Err(e) if !can_wait(&e) => return Err(self.shifted(e, start)),
             statement => statement,
         };

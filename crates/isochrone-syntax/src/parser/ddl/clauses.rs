@@ -79,7 +79,9 @@ impl Parser<'_> {
 
     /// Takes CASCADE or RESTRICT, if one comes next.
     pub(super) fn cascade(&mut self) -> bool {
-        !self.eat("restrict") && self.eat("cascade")
+        let cascades = !self.eat("restrict") && self.eat("cascade");
+        self.eat_stored("purge");
+        cascades
     }
 
     /// An error at the token of this index.

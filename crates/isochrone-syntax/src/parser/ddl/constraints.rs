@@ -44,6 +44,9 @@ impl Parser<'_> {
             if let Some(last) = constraints.last_mut() {
                 self.constraint_attributes(&mut last.attributes, false)?;
             }
+            if self.skip_column_option() {
+                continue;
+            }
             let start = self.index();
             if let Some(name) = self.after("collate", Self::collation)? {
                 if collation.replace(name.clone()).is_some_and(|first| first != name || !self.is_lenient()) {
@@ -53,7 +56,11 @@ impl Parser<'_> {
             }
             // A name that was left out must not swallow a constraint, not even in the lenient mode.
             let name = self.after("constraint", |p| {
-                if p.is_any(&["not null", "unique not null"]) { Err(p.unexpected()) } else { p.word() }
+                if p.is_any(&["not null", "unique not null"]) && !p.is_stored() {
+                    Err(p.unexpected())
+                } else {
+                    p.word()
+                }
             })?;
             let Some(kind) = self.column_constraint()? else {
                 return if name.is_some() { Err(self.unexpected()) } else { Ok(()) };
@@ -234,6 +241,8 @@ impl Parser<'_> {
                 all.not_valid = true;
             } else if of_table && self.eat("no inherit") {
                 all.no_inherit = true;
+            } else if self.eat_stored("not enforced") {
+                continue;
             } else if !self.is_lenient() || self.eat_any(&["enforced", "asc"]).is_none() {
                 return Ok(());
             }

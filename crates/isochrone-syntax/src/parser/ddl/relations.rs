@@ -60,7 +60,7 @@ impl Parser<'_> {
         while !matches!(self.key_at(ahead), "" | ";" | "as" | "create") {
             ahead = if self.key_at(ahead) == "(" { self.after_brackets(ahead) } else { ahead + 1 };
         }
-        self.key_at(ahead) == "as"
+        self.key_at(ahead) == "as" && self.key_at(ahead - 1) != "stored"
     }
 
     fn table_element(&mut self, has_type: bool) -> Result<TableElement> {
@@ -82,6 +82,7 @@ impl Parser<'_> {
         let mut storage = TableStorage::default();
         // The lenient mode takes the four clauses in any order.
         for _ in 0..if self.is_lenient() { 4 } else { 1 } {
+            self.skip_table_options()?;
             storage.method = self.after("using", Self::word)?.or(storage.method);
             if !(is_table && self.eat("without oids") || self.eat_lenient("with ( )")) {
                 storage.parameters.extend(self.bracketed_after("with", Self::parameter)?);
@@ -101,8 +102,12 @@ impl Parser<'_> {
             if p.is_lenient() && !matches!(p.key(), "," | ")") {
                 p.type_name()?;
             }
+            if p.is_stored() {
+                p.column_clauses(&mut None, &mut Vec::new())?;
+            }
             Ok(name)
         };
+        self.eat_stored("( )");
         let columns = if self.key() == "(" { self.bracketed_list(column)? } else { Vec::new() };
         let storage = self.table_storage(true)?;
         self.expect("as")?;

@@ -1,0 +1,54 @@
+\set QUIET on
+\pset format unaligned
+\pset tuples_only on
+begin; insert into guarded default values returning *; rollback;
+insert into guarded values ('zz');
+\echo :SQLSTATE
+set role reader; select a from t; reset role;
+select *, standard(), procedural() from quoted_row;
+select 1, array(select v::text from v1 v order by 1), array(select v::text from f1() v order by 1);
+select 2, array(select v::text from v2 v order by 1), array(select v::text from f2() v order by 1);
+select 3, array(select v::text from v3 v order by 1), array(select v::text from f3() v order by 1);
+select 4, array(select v::text from v4 v order by 1), array(select v::text from f4() v order by 1);
+select 5, array(select v::text from v5 v order by 1), array(select v::text from f5() v order by 1);
+select 6, array(select v::text from v6 v order by 1), array(select v::text from f6() v order by 1);
+select 7, array(select v::text from v7 v order by 1), array(select v::text from f7() v order by 1);
+select 8, array(select v::text from v8 v order by 1), array(select v::text from f8() v order by 1);
+select 9, array(select v::text from v9 v order by 1), array(select v::text from f9() v order by 1);
+select 10, array(select v::text from v10 v order by 1), array(select v::text from f10() v order by 1);
+select 11, array(select v::text from v11 v order by 1), array(select v::text from f11() v order by 1);
+select 12, array(select v::text from v12 v order by 1), array(select v::text from f12() v order by 1);
+select 13, array(select v::text from v13 v order by 1), array(select v::text from f13() v order by 1);
+select 14, array(select v::text from v14 v order by 1), array(select v::text from f14() v order by 1);
+select 15, array(select v::text from v15 v order by 1), array(select v::text from f15() v order by 1);
+select 16, array(select v::text from v16 v order by 1), array(select v::text from f16() v order by 1);
+select 17, array(select v::text from v17 v order by 1), array(select v::text from f17() v order by 1);
+select 18, array(select v::text from v18 v order by 1), array(select v::text from f18() v order by 1);
+select 19, array(select v::text from v19 v order by 1), array(select v::text from f19() v order by 1);
+select 20, array(select v::text from v20 v order by 1), array(select v::text from f20() v order by 1);
+select 21, array(select v::text from v21 v order by 1), array(select v::text from f21() v order by 1);
+select 22, array(select v::text from v22 v order by 1), array(select v::text from f22() v order by 1);
+select 23, array(select v::text from v23 v order by 1), array(select v::text from f23() v order by 1);
+select 24, array(select v::text from v24 v order by 1), array(select v::text from f24() v order by 1);
+select 25, array(select v::text from v25 v order by 1), array(select v::text from f25() v order by 1);
+select 26, array(select v::text from v26 v order by 1), array(select v::text from f26() v order by 1);
+select 27, array(select v::text from v27 v order by 1), array(select v::text from f27() v order by 1);
+select 28, array(select v::text from v28 v order by 1), array(select v::text from f28() v order by 1);
+select 29, array(select v::text from v29 v order by 1), array(select v::text from f29() v order by 1);
+select 30, array(select v::text from v30 v order by 1), array(select v::text from f30() v order by 1);
+select 31, array(select v::text from v31 v order by 1), array(select v::text from f31() v order by 1);
+begin; select 32, f32(); rollback;
+begin; select 33, f33(); rollback;
+begin; select 34, f34(); rollback;
+begin; select 36, f36(); rollback;
+begin; select 37, f37(); rollback;
+begin; select 38, f38(); rollback;
+begin; select 39, f39(); rollback;
+begin; select 40, f40(); rollback;
+begin; select 41, f41(); rollback;
+begin; select 42, f42(); rollback;
+begin; select 43, f43(); rollback;
+begin; select 44, f44(); rollback;
+select 45, array(select v::text from v45 v order by 1), array(select v::text from f45() v order by 1);
+select 46, array(select v::text from v46 v order by 1), array(select v::text from f46() v order by 1);
+select 47, array(select v::text from v47 v order by 1), array(select v::text from f47() v order by 1);
