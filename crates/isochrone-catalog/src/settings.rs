@@ -382,6 +382,8 @@ impl Settings {
             planner: PlannerSettings::read(get),
             extra_float_digits: get("extra_float_digits").parse().unwrap_or(1),
             quote_all_identifiers: get("quote_all_identifiers") == "on",
+            array_nulls: get("array_nulls") == "on",
+            foreign_locales: isochrone_types::ForeignLocales::read(get),
             bytea_output: if get("bytea_output") == "escape" {
                 ByteaOutput::Escape
             } else {
@@ -411,6 +413,10 @@ impl Settings {
             "session_replication_role",
             "row_security",
             "quote_all_identifiers",
+            "array_nulls",
+            "lc_monetary",
+            "lc_numeric",
+            "lc_time",
         ] {
             hash.update(get(name).as_bytes());
             hash.update([0]);

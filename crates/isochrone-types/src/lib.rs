@@ -78,8 +78,8 @@ pub use function::{ResolvedFunction, ScalarFn, Volatility, resolve_function, res
 pub use numeric::Numeric;
 pub use packed::Packed;
 pub use settings::{
-    ByteaOutput, DateOrder, DateStyle, EvalContext, Interrupt, IntervalStyle, Scheduler, SessionInfo,
-    Settings, TimeZone,
+    ByteaOutput, DateOrder, DateStyle, EvalContext, ForeignLocales, Interrupt, IntervalStyle, Scheduler,
+    SessionInfo, Settings, TimeZone,
 };
 pub use types::{Category, IntervalFields, IntervalModifier, Type};
 

@@ -157,6 +157,10 @@ pub struct Settings {
     pub extra_float_digits: i32,
     /// `quote_all_identifiers`.
     pub quote_all_identifiers: bool,
+    /// `array_nulls`. If it is off, NULL without quotes in an array literal fails with 0A000.
+    pub array_nulls: bool,
+    /// `lc_monetary`, `lc_numeric` and `lc_time`.
+    pub foreign_locales: ForeignLocales,
     /// `bytea_output`
     pub bytea_output: ByteaOutput,
     /// `IntervalStyle`
@@ -185,6 +189,33 @@ impl Settings {
     }
 }
 
+/// The categories whose locale may format otherwise than C does. Such locales are not built.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ForeignLocales {
+    /// Currency symbols.
+    pub monetary: bool,
+    /// The separators in numbers.
+    pub numeric: bool,
+    /// The names of days and months.
+    pub time: bool,
+}
+
+impl ForeignLocales {
+    /// Reads the settings, given the value of each by its name.
+    pub fn read(get: impl Fn(&str) -> String) -> ForeignLocales {
+        let is_foreign = |setting, known: &[&str]| {
+            let locale = get(setting);
+            let language = locale.split('.').next().unwrap_or_default();
+            !["", "C", "POSIX"].iter().chain(known).any(|name| name.eq_ignore_ascii_case(language))
+        };
+        ForeignLocales {
+            monetary: is_foreign("lc_monetary", &[]),
+            numeric: is_foreign("lc_numeric", &["en_US"]),
+            time: is_foreign("lc_time", &["en_US"]),
+        }
+    }
+}
+
 impl Default for Settings {
     fn default() -> Settings {
         Settings {
@@ -194,6 +225,8 @@ impl Default for Settings {
             date_order: DateOrder::Mdy,
             extra_float_digits: 1,
             quote_all_identifiers: false,
+            array_nulls: true,
+            foreign_locales: ForeignLocales::default(),
             bytea_output: ByteaOutput::Hex,
             interval_style: IntervalStyle::Postgres,
             transaction_time: 0,

@@ -104,7 +104,10 @@ impl Reader<'_> {
         }
         match &value.as_str()[..kept] {
             "" if !quoted => Err(self.malformed()),
-            v if !literal && v.eq_ignore_ascii_case("null") => self.items.push(Datum::Null),
+            v if !literal && v.eq_ignore_ascii_case("null") => match self.settings.array_nulls {
+                true => self.items.push(Datum::Null),
+                false => Err(Error::unsupported("NULL in an array literal while array_nulls is off")),
+            },
             v => self.items.push(parse_text(&self.element, v, self.settings)?),
         }
     }

@@ -5,6 +5,7 @@ use super::registry::*;
 use crate::datetime::{self, is_infinite};
 use crate::{Datum, EvalContext, Result, Type};
 
+mod locale;
 mod number;
 mod read_stamp;
 mod stamp;
@@ -13,8 +14,9 @@ use number::Value;
 
 type Ctx<'a> = EvalContext<'a>;
 
-fn stamp_to_char(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+fn stamp_to_char(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let (t, template) = (timestamp(&a[0])?, short_text(&a[1])?);
+    locale::check_dates(template, c.settings)?;
     Ok(if is_infinite(t) || template.is_empty() {
         Datum::Null
     } else {
@@ -24,6 +26,7 @@ fn stamp_to_char(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
 
 fn zoned_to_char(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let (t, template) = (timestamptz(&a[0])?, short_text(&a[1])?);
+    locale::check_dates(template, c.settings)?;
     if is_infinite(t) || template.is_empty() {
         return Ok(Datum::Null);
     }
@@ -32,7 +35,8 @@ fn zoned_to_char(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     Ok(stamp::format(local, zone.offset_at(t), &zone.abbreviation_at(t), template)?.into())
 }
 
-fn number_to_char(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+fn number_to_char(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    locale::check_numbers(short_text(&a[1])?, c.settings)?;
     let value = match &a[0] {
         Datum::Int4(v) => Value::Int(i64::from(*v)),
         Datum::Int8(v) => Value::Numeric((*v).into()),
@@ -64,6 +68,7 @@ pub(crate) fn read_standard(text: &str, template: &str) -> Result<(Datum, Option
 }
 
 fn to_timestamp(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    locale::check_dates(short_text(&a[1])?, c.settings)?;
     let (date, micros, east) = read_date(a, false)?;
     let local = datetime::date_to_timestamp(date)? + micros;
     match east {
@@ -75,11 +80,18 @@ fn to_timestamp(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 }
 
 pub(super) const FUNCTIONS: &[Sig] = &[
-    sig("to_date", &[TEXT, TEXT], DATE, |a, _| Ok(Datum::Date(read_date(a, false)?.0))).stable(),
+    sig("to_date", &[TEXT, TEXT], DATE, |a, c| {
+        locale::check_dates(short_text(&a[1])?, c.settings)?;
+        Ok(Datum::Date(read_date(a, false)?.0))
+    })
+    .stable(),
     sig("to_timestamp", &[TEXT, TEXT], TZ, to_timestamp).stable(),
-    sig("to_number", &[TEXT, TEXT], NUM, |a, _| match short_text(&a[1])? {
+    sig("to_number", &[TEXT, TEXT], NUM, |a, c| match short_text(&a[1])? {
         "" => Ok(Datum::Null),
-        template => number::read(text(&a[0])?, template).map(Datum::Numeric),
+        template => {
+            locale::check_numbers(template, c.settings)?;
+            number::read(text(&a[0])?, template).map(Datum::Numeric)
+        }
     })
     .stable(),
     sig("timeofday", &[], TEXT, |_, c| {

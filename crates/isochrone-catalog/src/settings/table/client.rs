@@ -9,10 +9,6 @@ use crate::settings::units::Unit;
 pub const SEED: &str = "seed";
 
 const ISOLATION_LEVELS: &[&str] = &["serializable", "repeatable read", "read committed", "read uncommitted"];
-const C_LOCALES: &[&str] = &["", "C", "POSIX", "C.UTF-8", "C.utf8"];
-/// These format numbers and dates as the C locale does.
-const ENGLISH_LOCALES: &[&str] =
-    &["", "C", "POSIX", "C.UTF-8", "C.utf8", "en_US", "en_US.UTF-8", "en_US.utf8"];
 
 pub(super) const CATEGORIES: &[Category] = &[
     ("Client Connection Defaults / Locale and Formatting", LOCALE_AND_FORMATTING),
@@ -51,9 +47,9 @@ const LOCALE_AND_FORMATTING: &[Setting] = &[
     )
     .reported(),
     string("lc_messages", "C", "The language of messages. They are always in English.").no_effect(),
-    string("lc_monetary", "C", "The locale of currency symbols.").only(C_LOCALES),
-    string("lc_numeric", "C", "The locale of separators in formatted numbers.").only(ENGLISH_LOCALES),
-    string("lc_time", "C", "The locale of the names of days and months.").only(ENGLISH_LOCALES),
+    string("lc_monetary", "C", "The locale of currency symbols. The pattern L needs C."),
+    string("lc_numeric", "C", "The locale of separators in numbers. The patterns D and G need C or en_US."),
+    string("lc_time", "C", "The locale of day and month names. The pattern TM needs C or en_US."),
     string("TimeZone", "UTC", "The zone in which times are read and printed.")
         .check(checks::time_zone)
         .reported(),
@@ -242,10 +238,10 @@ const ERROR_HANDLING: &[Setting] =
 
 const UNGROUPED: &[Setting] = &[
     boolean("default_with_oids", "off", "Whether new tables have oids.").only(&["off"]).hidden(),
-    boolean("is_superuser", "on", "Whether the role is a superuser.").context(Internal).reported().hidden(),
-    string("role", "none", "The role that the session has taken.").hidden(),
+    boolean("is_superuser", "on", "Whether the role is a superuser.").context(Internal).reported(),
+    string("role", "none", "The role that the session has taken."),
     real(SEED, "unavailable", -1.0..=1.0, "The seed of random().").hidden(),
-    string("session_authorization", "root", "The user of the session.").reported().hidden(),
+    string("session_authorization", "root", "The user of the session.").reported(),
     integer("ssl_renegotiation_limit", "0", 0..=0, "TLS is never renegotiated.").no_effect().hidden(),
 ];
 
@@ -253,14 +249,14 @@ const OTHER_PLATFORMS_AND_CLIENTS: &[Setting] =
     &[boolean("transform_null_equals", "off", "Whether = NULL means IS NULL.").only(&["off"])];
 
 const PREVIOUS_POSTGRESQL_VERSIONS: &[Setting] = &[
-    boolean("array_nulls", "on", "Whether NULL without quotes in an array literal is a null.").only(&["on"]),
+    boolean("array_nulls", "on", "Whether NULL without quotes in an array literal is a null or an error."),
     choice(
         "backslash_quote",
         "safe_encoding",
         &["safe_encoding", "on", "off"],
         "Whether a backslash can escape a quote in a string.",
     )
-    .only(&["safe_encoding", "on"]),
+    .no_effect(),
     boolean("escape_string_warning", "on", "Whether escapes in plain strings draw a warning.").no_effect(),
     boolean("lo_compat_privileges", "off", "Whether large objects are open to all roles.").no_effect(),
     boolean("quote_all_identifiers", "off", "Whether quote_ident and format quote every name."),
