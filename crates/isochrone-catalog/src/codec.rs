@@ -179,7 +179,7 @@ pub fn encode_sequence(s: &SequenceDescriptor) -> Vec<u8> {
         }
     }
     // Each part needs those before it. The first two came with cluster version 2, and the last with 3.
-    let has_details = s.is_unlogged || s.ty != s.implied_type();
+    let has_details = s.logged.is_some() || s.ty != s.implied_type();
     if s.cycle || s.counter != s.oid || has_details {
         out.push(s.cycle.into());
     }
@@ -188,7 +188,7 @@ pub fn encode_sequence(s: &SequenceDescriptor) -> Vec<u8> {
     }
     if has_details {
         put_type(&mut out, s.ty);
-        records::put_flags(&mut out, [s.is_unlogged]);
+        records::put_flags(&mut out, [s.logged == Some(false), s.logged == Some(true)]);
     }
     out
 }
@@ -370,17 +370,18 @@ fn get_sequence(r: &mut Reader) -> Result<SequenceDescriptor, DecodeError> {
         },
         cycle: false,
         ty: Type::Int8,
-        is_unlogged: false,
+        logged: None,
         counter: 0,
     };
     if r.remaining() > 0 {
         sequence.cycle = r.u8()? == 1;
     }
     sequence.counter = if r.remaining() > 0 { r.u32()? } else { sequence.oid };
-    (sequence.ty, [sequence.is_unlogged]) = match r.remaining() {
-        0 => (sequence.implied_type(), [false]),
+    let (ty, [is_unlogged, is_logged]) = match r.remaining() {
+        0 => (sequence.implied_type(), [false; 2]),
         _ => (get_type(r)?, records::get_flags(r)?),
     };
+    (sequence.ty, sequence.logged) = (ty, (is_unlogged || is_logged).then_some(is_logged));
     Ok(sequence)
 }
 
@@ -511,14 +512,14 @@ mod tests {
             max: -1,
             cycle: false,
             ty: Type::Int8,
-            is_unlogged: false,
+            logged: None,
             counter: 0,
             cache: 64,
             owned_by: Some((16384, 1)),
         };
         assert_eq!(decode(encode_sequence(&s).into()).unwrap(), Descriptor::Sequence(s.clone()));
         let typed =
-            SequenceDescriptor { counter: 9, min: -9, ty: Type::Int2, is_unlogged: true, ..s.clone() };
+            SequenceDescriptor { counter: 9, min: -9, ty: Type::Int2, logged: Some(true), ..s.clone() };
         assert_eq!(decode(encode_sequence(&typed).into()).unwrap(), Descriptor::Sequence(typed));
         let mut tuned = table();
         (tuned.primary.clustered, tuned.indexes[0].statistics) = (true, [(0, 0)].into());

@@ -333,9 +333,10 @@ impl DdlContext<'_> {
     /// Writes a sequence's descriptor (DDL2).
     pub fn put_sequence(&mut self, mut sequence: SequenceDescriptor) -> Result<(), Error> {
         if !self.store().has_version(DEFINITION_DETAILS) {
-            (sequence.ty, sequence.is_unlogged) = (sequence.implied_type(), false);
+            (sequence.ty, sequence.logged) = (sequence.implied_type(), None);
         }
-        sequence.is_unlogged &= !is_temporary(&sequence.schema);
+        let implied = sequence::is_logged_by_default(self, &sequence);
+        sequence.logged.take_if(|logged| *logged == implied || is_temporary(&sequence.schema));
         if sequence.cycle {
             schema::check_version(self, "a sequence with CYCLE")?;
         }

@@ -106,7 +106,10 @@ impl Like {
             let (name, sql) = (Some(check.name.clone()), self.copy(ctx, &check.expr, Type::Bool, before)?);
             parts.checks.push(WantedCheck { name, sql, no_inherit: check.no_inherit });
         }
-        parts.keys.extend(self.indexes().filter(|i| i.constraint).map(|i| WantedKey::of(&self.source, i)));
+        for index in self.indexes().filter(|i| i.constraint) {
+            let comment = self.comment(&index.comment);
+            parts.keys.push(WantedKey { comment, ..WantedKey::of(&self.source, index) });
+        }
         check_columns(parts.columns.len())
     }
 

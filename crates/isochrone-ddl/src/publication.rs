@@ -298,6 +298,16 @@ pub(crate) fn set_unlogged(ctx: &mut DdlContext<'_>, oid: u32, is_unlogged: bool
             format!("cannot change table \"{}\" to unlogged because it is part of a publication", table.name);
         return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
     }
+    if table.replication.is_unlogged != is_unlogged {
+        // Its sequences follow it, even those that had another persistence.
+        for oid in crate::drop::owned_sequences(ctx, &table, None) {
+            if let Some(old) = ctx.catalog().sequence_by_oid(oid).filter(|s| s.logged.is_some()) {
+                let mut sequence = old.as_ref().clone();
+                sequence.logged = None;
+                ctx.put_sequence(sequence)?;
+            }
+        }
+    }
     table.replication.is_unlogged = is_unlogged;
     ctx.put_table(table)
 }

@@ -81,8 +81,14 @@ pub(crate) fn descriptor(
         cache,
         owned_by: None,
         ty,
-        is_unlogged: options.logged == Some(false),
+        logged: options.logged,
     })
+}
+
+/// Whether a sequence is logged if it has no persistence of its own.
+pub(crate) fn is_logged_by_default(ctx: &DdlContext<'_>, sequence: &SequenceDescriptor) -> bool {
+    let owner = sequence.owned_by.and_then(|(table, _)| ctx.table(table).ok());
+    owner.is_none_or(|table| !table.replication.is_unlogged)
 }
 
 /// CREATE SEQUENCE.
@@ -228,7 +234,7 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceC
         return Err(Error::invalid_parameter("INCREMENT must not be zero"));
     }
     set_bounds(&mut new, change)?;
-    new.is_unlogged = change.logged.map_or(old.is_unlogged, |logged| !logged);
+    new.logged = change.logged.or(old.logged).or_else(|| Some(is_logged_by_default(ctx, &old)));
     new.start = change.start.unwrap_or(old.start);
     if new.min > new.max || !(new.min..=new.max).contains(&new.start) {
         let (start, min, max) = (new.start, new.min, new.max);

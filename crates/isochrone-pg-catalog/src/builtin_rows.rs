@@ -35,7 +35,10 @@ fn example(oid: u32) -> Option<Type> {
 fn is_callable(s: &Source, f: Entry) -> bool {
     let name = f.text("proname");
     f.oids("proargtypes").map(example).collect::<Option<Vec<_>>>().is_some_and(|args| {
+        // The binder resolves window functions, ordered-set aggregates and `count(*)` itself.
         f.text("prokind") == "w"
+            || entry("pg_aggregate", f.oid("oid"))
+                .is_some_and(|a| a.text("aggkind") != "n" || args.is_empty())
             || ["nextval", "currval", "setval", "lastval"].contains(&name)
             || ["pg_advisory", "pg_try_advisory", "pg_sleep"].iter().any(|waits| name.starts_with(waits))
             || function::resolve_function(name, &args).is_ok()
@@ -68,6 +71,10 @@ fn support_functions(s: &Source) -> BTreeSet<u32> {
 static OFFERED: LazyLock<BTreeMap<&str, OnceLock<Vec<Entry>>>> =
     LazyLock::new(|| catalogs().map(|name| (name, OnceLock::new())).collect());
 
+fn is_offered(s: &Source, catalog: &str, oid: u32) -> bool {
+    offered(s, catalog).binary_search_by_key(&oid, |e| e.oid("oid")).is_ok()
+}
+
 fn offered(s: &Source, catalog: &str) -> &'static [Entry] {
     OFFERED[catalog].get_or_init(|| {
         let support = if catalog == "pg_proc" { support_functions(s) } else { BTreeSet::new() };
@@ -84,6 +91,11 @@ fn offered(s: &Source, catalog: &str) -> &'static [Entry] {
                             function::resolve_operator(e.text("oprname"), ty("oprleft").as_ref(), &right)
                                 .is_ok()
                         })
+                }
+                "pg_aggregate" => is_offered(s, "pg_proc", e.oid("aggfnoid")),
+                "pg_amop" => {
+                    is_offered(s, "pg_operator", e.oid("amopopr"))
+                        && is_offered(s, "pg_opfamily", e.oid("amopfamily"))
                 }
                 "pg_cast" => ty("castsource").and(ty("casttarget")).is_some(),
                 "pg_range" => ty("rngtypid").is_some(),
@@ -111,13 +123,6 @@ pub(crate) fn rows(s: &Source) -> Vec<Vec<Datum>> {
         .collect()
 }
 
-pub(crate) fn pg_aggregate(s: &Source) -> Rows {
-    let aggregates = offered(s, "pg_proc").iter().filter(|f| f.text("prokind") == "a");
-    Ok(aggregates
-        .map(|f| row!(s; aggfnoid: f.oid("oid"), aggkind: "n", aggfinalmodify: "r", aggmfinalmodify: "r"))
-        .collect())
-}
-
 pub(crate) fn pg_language(s: &Source) -> Rows {
     let row = |(oid, name)| row!(s; oid: oid, lanname: name, lanowner: ROLE_OID, lanispl: oid == PLPGSQL, lanpltrusted: oid >= SQL);
     Ok(LANGUAGES.map(row).into())
@@ -138,7 +143,7 @@ pub(crate) fn row(entry: Entry, s: &Source) -> Vec<Datum> {
     }
     set!(s, row; typisdefined: true,
             typdelim: char::from(Type::from_oid(entry.oid("oid")).map_or(b',', Type::delimiter)).to_string(), typtypmod: -1);
-    set!(s, row; prolang: INTERNAL, procost: 1.0, proparallel: "s", prosrc: entry.text("proname"),
+    set!(s, row; prolang: INTERNAL, prosrc: entry.text("proname"),
             pronargs: entry.oids("proargtypes").count() as i16, proacl: s.acl(entry.oid("oid"), 0));
     row
 }

@@ -11,6 +11,7 @@
 mod source;
 
 mod activity;
+mod builtin_parameters;
 mod builtin_rows;
 mod cluster;
 mod constraints;

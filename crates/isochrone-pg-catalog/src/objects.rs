@@ -10,6 +10,7 @@ use isochrone_catalog::type_names::format_type;
 use isochrone_catalog::{Names, builtin};
 use isochrone_types::{Datum, Error, EvalContext, Settings, Type};
 
+use crate::builtin_parameters;
 use crate::builtin_rows;
 use crate::constraints::{constraints, descriptions};
 use crate::functions::{found, oid};
@@ -110,9 +111,17 @@ fn describe(
 /// `pg_index_column_has_property`.
 fn column_property(names: &Names, a: &[Datum]) -> Option<bool> {
     let ((_, index), n) = (names.snapshot.index_by_oid(oid(&a[0]))?, (oid(&a[1]) as usize).checked_sub(1)?);
-    let descending = index.columns.get(n)?.1;
+    let property = a[2].as_str()?.to_lowercase();
+    index.column_ids().nth(n)?;
+    let Some(&(_, descending)) = index.columns.get(n) else {
+        return match &*property {
+            "orderable" | "distance_orderable" => Some(false),
+            "returnable" => Some(true),
+            _ => None,
+        };
+    };
     let nulls_first = descending != index.keys.get(&n).is_some_and(|k| k.nulls_flipped);
-    let of_btree = match &*a[2].as_str()?.to_lowercase() {
+    let of_btree = match &*property {
         "asc" => !descending,
         "desc" => descending,
         "nulls_first" => nulls_first,
@@ -174,16 +183,20 @@ pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
             Some(format!("{set}{}", format_type(&names, cx.settings, f.oid("prorettype"), None)))
         }),
         ("pg_get_function_arguments" | "pg_get_function_identity_arguments", 1) => {
+            let with_defaults = name == "pg_get_function_arguments";
             simple(&[Oid], Text, move |a, cx| {
-                let f = builtin::entry("pg_proc", oid(&a[0]))?;
-                let mut all: Vec<_> =
-                    f.oids("proargtypes").map(|ty| format_type(&names, cx.settings, ty, None)).collect();
-                if f.oid("provariadic") != 0 {
-                    all.last_mut()?.insert_str(0, "VARIADIC ");
-                }
-                Some(all.join(", "))
+                let type_name = |ty| format_type(&names, cx.settings, ty, None);
+                Some(builtin_parameters::shown(
+                    builtin::entry("pg_proc", oid(&a[0]))?,
+                    with_defaults,
+                    type_name,
+                ))
             })
         }
+        ("pg_get_function_arg_default", 2) => simple(&[Oid, Int4], Text, |a, _| {
+            let at = (oid(&a[1]) as usize).checked_sub(1)?;
+            builtin_parameters::default(builtin::entry("pg_proc", oid(&a[0]))?, at).map(str::to_owned)
+        }),
         ("pg_relation_is_publishable", 1) => simple(&[Regclass], Bool, move |a, _| {
             names.snapshot.table_by_oid(oid(&a[0])).is_some_and(|e| e.table.is_publishable())
         }),

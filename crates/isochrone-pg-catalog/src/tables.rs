@@ -37,7 +37,6 @@ macro_rules! later {
 
 /// Relations of `pg_catalog`, and functions that make rows of them.
 const PARTS: &[(&str, MakeRows)] = &[
-    ("pg_aggregate", now!(builtin_rows::pg_aggregate)),
     ("pg_attrdef", now!(relations::pg_attrdef)),
     ("pg_attribute", now!(relations::pg_attribute)),
     ("pg_available_extension_versions", now!(databases::available_extensions)),

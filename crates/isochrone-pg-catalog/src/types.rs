@@ -12,7 +12,16 @@ pub(crate) fn row_type_oid(table: u32) -> u32 {
 
 /// The built-in type that has the length, alignment and storage of this one.
 pub(crate) fn layout(ty: Type) -> Entry {
+    let is_wide = |part: Type| layout(part).text("typalign") == "d";
     let like = || match ty.category() {
+        _ if let Some((range, _, subtype)) = ty.range_family() => {
+            let bytes = if is_wide(subtype) { 8 } else { 4 };
+            let kind = if range == ty { "range" } else { "multirange" };
+            Type::from_sql_name(&format!("int{bytes}{kind}")).expect("these ranges are built in").oid()
+        }
+        _ if ty.element().is_some_and(|e| e.is_row() || e.range_family().is_some() && is_wide(e)) => {
+            Type::Int8.array_oid()
+        }
         Category::Array => Type::Int4.array_oid(),
         Category::Enum => Type::Int4.oid(),
         Category::String => Type::Text.oid(),

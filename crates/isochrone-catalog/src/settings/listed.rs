@@ -34,7 +34,33 @@ pub struct Listed {
     pub choices: Option<&'static [&'static str]>,
 }
 
+/// The settings that EXPLAIN shows although they are not listed under query tuning.
+const ALSO_EXPLAINED: [&str; 10] = [
+    "effective_io_concurrency",
+    "force_parallel_mode",
+    "hash_mem_multiplier",
+    "maintenance_io_concurrency",
+    "max_parallel_workers",
+    "max_parallel_workers_per_gather",
+    "parallel_leader_participation",
+    "search_path",
+    "temp_buffers",
+    "work_mem",
+];
+
 impl Settings {
+    /// For `EXPLAIN (SETTINGS)`: the settings of planning that differ from their defaults, sorted by name.
+    pub fn explained(&self) -> Vec<(&'static str, String)> {
+        let of_planning = table::ALL.iter().filter(|(setting, category)| {
+            category.starts_with("Query Tuning") && setting.name != "default_statistics_target"
+                || ALSO_EXPLAINED.contains(&setting.name)
+        });
+        of_planning
+            .filter(|(setting, _)| self.value(setting) != setting.default)
+            .map(|(setting, _)| (setting.name, self.value(setting).to_owned()))
+            .collect()
+    }
+
     /// The rows of `pg_settings`, sorted by name.
     pub fn listed(&self) -> Vec<Listed> {
         let shown = table::ALL.iter().filter(|(setting, _)| !setting.is_hidden);

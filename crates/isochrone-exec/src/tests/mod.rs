@@ -307,7 +307,7 @@ impl Db {
             increment: 1,
             cycle: false,
             ty: Type::Int8,
-            is_unlogged: false,
+            logged: None,
             min: 1,
             max: i64::MAX,
             cache: 1,

@@ -20,9 +20,15 @@ SELECT oid, typname, typlen, typbyval, typtype, typcategory, typispreferred, typ
     typoutput::oid, typreceive::oid, typsend::oid, typmodin::oid, typmodout::oid, typanalyze::oid, typalign, typstorage, typcollation
 FROM types ORDER BY 1;
 \qecho '\npg_proc'
-SELECT oid, proname, prokind, proisstrict, proretset, provolatile, provariadic, prorettype, proargtypes FROM pg_proc p
+SELECT oid, proname, prokind, proisstrict, proretset, provolatile, provariadic, prorettype, proargtypes,
+    procost, prorows, proparallel, proallargtypes, proargmodes, proargnames, pronargdefaults,
+    pg_get_expr(proargdefaults, 0) AS proargdefaults
+FROM pg_proc p
 WHERE oid < 10000 AND proargtypes::oid[] || prorettype <@ ARRAY(SELECT oid FROM types) AND proname !~ '^(binary_upgrade|pg_stat_get)'
     AND ('internal'::regtype <> ALL (proargtypes::oid[] || prorettype) OR proname ~ '(recv|_in|_out|handler|typanalyze)$') ORDER BY 1;
+\qecho '\npg_aggregate'
+SELECT aggfnoid::oid, aggkind, aggnumdirectargs, aggfinalmodify, aggmfinalmodify, aggsortop, aggtranstype
+FROM pg_aggregate ORDER BY 1;
 \qecho '\npg_operator'
 SELECT oid, oprname, oprkind, oprcanmerge, oprcanhash, oprleft, oprright, oprresult, oprcom, oprnegate, oprcode::oid FROM pg_operator
 WHERE oprright IN (SELECT oid FROM types) ORDER BY 1;
@@ -36,6 +42,8 @@ SELECT oid, amname, amhandler::oid, amtype FROM pg_am WHERE amname IN ('heap', '
 SELECT oid, opcmethod, opcname, opcfamily, opcintype, opcdefault, opckeytype FROM pg_opclass WHERE opcmethod IN (403, 405, 2742) ORDER BY 1;
 \qecho '\npg_opfamily'
 SELECT oid, opfmethod, opfname FROM pg_opfamily WHERE opfmethod IN (403, 405, 2742) ORDER BY 1;
+\qecho '\npg_amop'
+SELECT * FROM pg_amop WHERE amopmethod IN (403, 405, 2742) ORDER BY 1;
 \qecho '\npg_collation'
 SELECT oid, collname, collprovider, collisdeterministic, collencoding, collcollate, collctype FROM pg_collation WHERE oid < 10000 ORDER BY 1;
 \qecho '\npg_tablespace'

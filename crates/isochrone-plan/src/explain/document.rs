@@ -174,12 +174,14 @@ impl Step {
 pub struct Explained {
     pub(super) shown: Shown,
     pub(super) steps: Vec<Step>,
+    /// The names and values of changed settings, if they were asked for.
+    pub settings: Option<Vec<(&'static str, String)>>,
     times: Vec<(String, Value)>,
 }
 
 impl Explained {
     pub(super) fn new(shown: Shown) -> Explained {
-        Explained { shown, steps: Vec::new(), times: Vec::new() }
+        Explained { shown, steps: Vec::new(), settings: None, times: Vec::new() }
     }
 
     /// Adds a time of the whole statement, in milliseconds.
@@ -204,6 +206,10 @@ impl Explained {
             lines.extend(step.details.iter().map(|(name, value)| format!("{indent}{name}: {value}")));
             indents.push(indent.len());
         }
+        if let Some(settings) = self.settings.as_ref().filter(|all| !all.is_empty()) {
+            let all = Vec::from_iter(settings.iter().map(|(name, value)| format!("{name} = '{value}'")));
+            lines.push(format!("Settings: {}", all.join(", ")));
+        }
         lines.extend(self.times.iter().map(|(name, ms)| format!("{name}: {ms} ms")));
         lines
     }
@@ -223,6 +229,11 @@ impl Explained {
             step.write(self.shown, &mut w);
         }
         w.close_to(2);
+        if let Some(settings) = &self.settings {
+            w.open("Settings", false);
+            settings.iter().for_each(|(name, value)| w.property(name, &Value::Text(value.clone())));
+            w.close_to(2);
+        }
         self.times.iter().for_each(|(name, ms)| w.property(name, ms));
         w.close_to(0);
         w.out.trim_start().to_owned()
@@ -271,6 +282,7 @@ impl Writer {
         while self.open.len() > depth
             && let Some((name, list)) = self.open.pop()
         {
+            self.first = false;
             let end = match self.format {
                 Format::Json => {
                     if list {

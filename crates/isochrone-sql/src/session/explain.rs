@@ -19,6 +19,8 @@ pub(super) struct ExplainOptions {
     pub shown: Shown,
     /// Whether to show the times of the whole statement, if that was said.
     pub summary: Option<bool>,
+    /// Whether to show the changed settings of planning.
+    settings: bool,
     /// `None` stands for lines of text.
     format: Option<Format>,
 }
@@ -26,7 +28,8 @@ pub(super) struct ExplainOptions {
 impl ExplainOptions {
     pub fn new(explain: &Explain) -> Result<ExplainOptions, Error> {
         let shown = Shown { costs: true, timing: true, verbose: false };
-        let mut options = ExplainOptions { analyze: false, shown, summary: None, format: None };
+        let mut options =
+            ExplainOptions { analyze: false, shown, summary: None, settings: false, format: None };
         for option in &explain.options {
             match &*option.name {
                 "analyze" => options.analyze = is_on(option)?,
@@ -34,7 +37,8 @@ impl ExplainOptions {
                 "timing" => options.shown.timing = is_on(option)?,
                 "verbose" => options.shown.verbose = is_on(option)?,
                 "summary" => options.summary = Some(is_on(option)?),
-                "settings" | "buffers" | "wal" => _ = is_on(option)?,
+                "settings" => options.settings = is_on(option)?,
+                "buffers" | "wal" => _ = is_on(option)?,
                 "format" => options.format = format(option.value.as_deref())?,
                 name => return Err(Error::syntax(format!("unrecognized EXPLAIN option \"{name}\""))),
             }
@@ -104,6 +108,7 @@ impl Session {
             return Err(unplanned());
         }
         let mut told = Box::pin(self.explain_plan(&prepared, explain, params, began_ns)).await?;
+        told.settings = explain.settings.then(|| self.settings.explained());
         // The commit belongs to what the statement costs, and so does its wait for the clock (R24): they come before the answer.
         let (waits, writes) =
             self.txn.as_ref().map_or((None, false), |t| (t.waits.clone(), t.kv.buffered_bytes() > 0));
