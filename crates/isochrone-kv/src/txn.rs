@@ -140,6 +140,23 @@ pub trait KvTxn: Send {
         range: &'a KeyRange,
         options: ScanOptions,
     ) -> BoxFuture<'a, Result<(Page, Timestamp), Error>>;
+    /// [`KvTxn::peek_scan_newest`] for each of the ranges, with few requests.
+    fn peek_each_newest<'a>(
+        &'a mut self,
+        ranges: &'a [KeyRange],
+        options: ScanOptions,
+    ) -> BoxFuture<'a, Result<(Vec<Page>, Timestamp), Error>> {
+        Box::pin(async move {
+            let (mut pages, mut since) = (Vec::new(), Timestamp::MAX);
+            for range in ranges {
+                let (page, ts) = self.peek_scan_newest(range, options).await?;
+                pages.push(page);
+                since = since.min(ts);
+            }
+            Ok((pages, since))
+        })
+    }
+
     /// Has a shard run a program over the first rows of a range. Many may be under way, on any thread. An
     /// answer counts only after [`KvTxn::accept`]; without one, whatever the reason, a scan reads those rows.
     fn compute(&self, _range: KeyRange, _program: Bytes) -> BoxFuture<'static, Option<Offer>> {
@@ -168,12 +185,29 @@ pub trait KvTxn: Send {
     fn announce_locks(&mut self, _keys: Vec<Key>, _lock: Lock) {}
     /// Takes a row's lock without reading the row. It orders who waits for whom; nothing is validated for it.
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>>;
+    /// Takes the exclusive lock of a key that no other transaction uses. In the same step it lists the keys
+    /// in a range around it that others hold so. Of two such calls, only the later one sees the other. Like
+    /// all locks this proves nothing: the list may be incomplete.
+    fn lock_and_list<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        _range: &'a KeyRange,
+    ) -> BoxFuture<'a, Result<Vec<Key>, Error>> {
+        Box::pin(async move { self.queue_for(key, Lock::Exclusive).await.map(|()| Vec::new()) })
+    }
+
     /// Has COMMIT validate a range at every isolation level: the writes commit only if nobody else has
     /// written there (deletions of absent keys count) above the present [`KvTxn::read_ts`]. A rollback to an
     /// earlier savepoint undoes it.
     fn pin(&mut self, range: KeyRange) -> Result<(), Error> {
         self.pin_since(range, self.read_ts())
     }
+    /// Counts a range as scanned at the present snapshot. For a caller that has peeked at other keys, which
+    /// every write that matters to it writes too.
+    fn depend_on(&mut self, range: KeyRange) -> Result<(), Error> {
+        if self.isolation() == Isolation::Serializable { self.pin(range) } else { Ok(()) }
+    }
+
     /// As [`KvTxn::pin`], for writes above this timestamp.
     fn pin_since(&mut self, range: KeyRange, since: Timestamp) -> Result<(), Error>;
     /// Where the uncertainty window of the snapshot ends (R5): nothing above it was acknowledged before the

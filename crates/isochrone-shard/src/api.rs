@@ -366,6 +366,16 @@ pub trait ShardClient: Send + Sync {
         escalate: bool,
     ) -> BoxFuture<'a, Result<Vec<Locked>, Error>>;
 
+    /// See [`isochrone_kv::KvTxn::lock_and_list`]. It never waits. Since cluster version 3.
+    fn lock_and_list<'a>(
+        &'a self,
+        _txn: TxnId,
+        _key: &'a [u8],
+        _range: &'a KeyRange,
+    ) -> BoxFuture<'a, Result<Vec<Key>, Error>> {
+        Box::pin(std::future::ready(Err(Error::Invalid("this client cannot list locks".into()))))
+    }
+
     /// Gives back locks, by key. Never fails: locks are memory.
     fn unlock(&self, txn: TxnId, keys: &[Key]);
 

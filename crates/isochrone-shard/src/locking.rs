@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use isochrone_base::{Key, NodeId, Timestamp, TxnId, bank};
+use isochrone_base::{Key, KeyRange, NodeId, Timestamp, TxnId, bank};
 use isochrone_storage::mvcc;
 
 use crate::api::{BoxFuture, Error, LockIf, LockMode, Locked, LockedRow, ReadAs, Seen, ShardClient};
@@ -167,6 +167,13 @@ impl LocalShards {
         Ok(shard
             .each_moved_since(owner.txn, keys, read_ts)
             .unwrap_or_else(|_| vec![Locked { waited: true }; keys.len()]))
+    }
+
+    /// [`crate::api::ShardClient::lock_and_list`] for a transaction that another node may coordinate.
+    pub fn lock_and_list_for(&self, owner: Owner, key: &[u8], range: &KeyRange) -> Result<Vec<Key>, Error> {
+        let shard = self.shard_of(key)?;
+        self.heard(shard.served(&shard.lock()))?;
+        self.locks().lock_and_list(owner, key, range)
     }
 
     /// Takes over the locks of the shard that holds this key, from its leader (LH1).

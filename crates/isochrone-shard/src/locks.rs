@@ -34,6 +34,7 @@
 //! a transaction holds any number of locks, its buffer bounds them. Locks of a gateway that died are given back by whoever
 //! notices; those of a shard whose leadership was lost by the next tick.
 
+mod listing;
 mod moving;
 mod stripes;
 

@@ -656,6 +656,15 @@ impl ShardClient for LocalShards {
         self.lock_and_read_for(self.shards.node, who, key, mode, only_if, wait_max)
     }
 
+    fn lock_and_list<'a>(
+        &'a self,
+        txn: TxnId,
+        key: &'a [u8],
+        range: &'a KeyRange,
+    ) -> BoxFuture<'a, Result<Vec<Key>, Error>> {
+        ready(self.lock_and_list_for(Owner { txn, gateway: self.shards.node }, key, range))
+    }
+
     fn lock_many<'a>(
         &'a self,
         txn: TxnId,

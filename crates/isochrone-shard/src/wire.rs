@@ -119,6 +119,8 @@ pub enum Request {
         /// The longest wait.
         wait_max: Duration,
     },
+    /// [`ShardClient::lock_and_list`].
+    LockAndList(TxnId, Key, KeyRange),
     /// [`ShardClient::downgrade`].
     Downgrade(TxnId, Key, LockMode),
     /// [`ShardClient::prepare`].
@@ -396,6 +398,7 @@ impl Request {
             Request::LockIf { .. }
             | Request::Changes(ChangeRequest { only_deletions: true, .. })
             | Request::LookUp(..)
+            | Request::LockAndList(..)
             | Request::Downgrade(..) => VERSION_OBSERVED,
             Request::Fix(_) | Request::Alive(_) | Request::LockMany { .. } => VERSION_STAGED,
             Request::Compute(..) | Request::Changes(_) | Request::Lock { reads: true, .. } => VERSION_STAGED,
@@ -445,6 +448,12 @@ impl Request {
                 out.push(0x62);
                 put_who(&mut out, *who);
                 put_lookups(&mut out, lookups);
+            }
+            Request::LockAndList(txn, key, range) => {
+                out.push(0x73);
+                put_txn(&mut out, *txn);
+                put_bytes(&mut out, key);
+                put_range(&mut out, range);
             }
             Request::Downgrade(txn, key, mode) => {
                 out.push(0x61);
@@ -559,6 +568,7 @@ impl Request {
             },
             0x61 => Request::Downgrade(r.txn()?, r.key()?, take_lock_mode(r)?),
             0x62 => Request::LookUp(take_who(r, version)?, take_lookups(r)?),
+            0x73 => Request::LockAndList(r.txn()?, r.key()?, take_range(r)?),
             4 => Request::Unlock { txn: r.txn()?, keys: take_list(r, 1, Reader::key)? },
             5 => Request::Validate { txn: r.txn()?, spans: take_list(r, 10, take_span)?, ts: r.ts()? },
             0x50 | 0x5f => Request::Changes(ChangeRequest {
@@ -601,7 +611,7 @@ impl Request {
     pub fn key(&self) -> &[u8] {
         let first = |p: &'_ Piece| p.pieces.iter().position(|x| x.piece == p.piece);
         match self {
-            Request::Get { key, .. } | Request::Lock { key, .. } => key,
+            Request::Get { key, .. } | Request::Lock { key, .. } | Request::LockAndList(_, key, _) => key,
             Request::LockIf { key, .. } | Request::Downgrade(_, key, _) => key,
             Request::Compute(_, range, _) | Request::Scan { range, .. } => &range.start,
             Request::Changes(request) => request.key(),
@@ -689,6 +699,9 @@ impl Request {
                 Request::Acked(anchor) => answer(client.acked(anchor).await, done),
                 Request::LockMany { txn, keys, mode, read_ts, escalate } => {
                     answer(client.lock_many(txn, &keys, mode, read_ts, escalate).await, Response::EachLocked)
+                }
+                Request::LockAndList(txn, key, range) => {
+                    answer(client.lock_and_list(txn, &key, &range).await, Response::Keys)
                 }
                 Request::Fix(fix) => answer(client.fix(fix).await, Response::Prepared),
                 Request::Alive(anchor) => answer(client.alive(anchor).await, done),

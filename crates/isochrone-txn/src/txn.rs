@@ -795,6 +795,22 @@ impl KvTxn for Txn {
         })
     }
 
+    fn peek_each_newest<'a>(
+        &'a mut self,
+        ranges: &'a [KeyRange],
+        options: ScanOptions,
+    ) -> BoxFuture<'a, Result<(Vec<Page>, Timestamp), Error>> {
+        Box::pin(async move { self.scan_each_newest(ranges, options).await.map_err(|e| self.fail(e)) })
+    }
+
+    fn lock_and_list<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        range: &'a KeyRange,
+    ) -> BoxFuture<'a, Result<Vec<Key>, Error>> {
+        Box::pin(async move { self.lock_among(key, range).await.map_err(|e| self.fail(e)) })
+    }
+
     fn compute(&self, range: KeyRange, program: Bytes) -> BoxFuture<'static, Option<Offer>> {
         Box::pin(self.offer(range, program))
     }
@@ -837,6 +853,13 @@ impl KvTxn for Txn {
             }
             self.lock(key, mode).await.map_err(|e| self.fail(e))
         })
+    }
+
+    fn depend_on(&mut self, range: KeyRange) -> Result<(), Error> {
+        if self.tracks_reads() {
+            self.reads.span(range, self.read_ts);
+        }
+        self.count()
     }
 
     fn pin_since(&mut self, range: KeyRange, since: Timestamp) -> Result<(), Error> {

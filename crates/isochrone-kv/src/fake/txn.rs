@@ -359,6 +359,20 @@ impl KvTxn for FakeTxn {
         })
     }
 
+    fn lock_and_list<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        range: &'a KeyRange,
+    ) -> BoxFuture<'a, Result<Vec<Key>, Error>> {
+        let mut state = self.shared.lock();
+        state.locks.entry(key.to_vec()).or_default().insert(self.id, LockMode::Update);
+        self.taken.push(Some((key.to_vec(), None)));
+        let is_listed = |key: &&Key| {
+            range.contains(key) && state.blockers(self.id, key, LockMode::KeyShare).next().is_some()
+        };
+        Box::pin(std::future::ready(Ok(Vec::from_iter(state.locks.keys().filter(is_listed).cloned()))))
+    }
+
     fn peek_scan_newest<'a>(
         &'a mut self,
         range: &'a KeyRange,

@@ -548,6 +548,12 @@ impl Cluster {
             Request::LockIf { who, key, mode, only_if, wait_max } => {
                 self.lock_and_read(from, *who, key, *mode, *only_if, *wait_max).await
             }
+            Request::LockAndList(txn, key, range) => {
+                let owner = Owner { txn: *txn, gateway: from };
+                let listed = self.local.lock_and_list_for(owner, key, range);
+                let listed = listed.inspect(|_| self.note_granted(owner, std::slice::from_ref(key)));
+                listed.map_or_else(Response::Error, Response::Keys)
+            }
             Request::LockMany { txn, keys, mode, read_ts, escalate } => {
                 let owner = Owner { txn: *txn, gateway: from };
                 let granted = self.local.lock_many_for(owner, keys, *mode, *read_ts, *escalate);

@@ -98,6 +98,7 @@ fn only_looks(request: &Request) -> bool {
             | Request::Lock { .. }
             | Request::LockIf { .. }
             | Request::LockMany { .. }
+            | Request::LockAndList(..)
             | Request::Validate { .. }
             | Request::Ask(_)
     )
@@ -312,6 +313,10 @@ impl Router {
                 Request::Lock { txn, key, .. } | Request::LockIf { who: ReadAs { txn, .. }, key, .. } => {
                     self.note_asked(*txn, std::slice::from_ref(key), node);
                     Some(self.begins_to_wait(HeldLock { txn: *txn, key: key.clone() }, node))
+                }
+                Request::LockAndList(txn, key, _) => {
+                    self.note_asked(*txn, std::slice::from_ref(key), node);
+                    None
                 }
                 Request::LockMany { txn, keys, escalate, .. } => {
                     self.note_asked(*txn, if *escalate { &keys[..1] } else { keys }, node);
@@ -566,6 +571,19 @@ impl ShardClient for Router {
             Response::Awaited => Some(LockedRow::Awaited),
             _ => None,
         }))
+    }
+
+    fn lock_and_list<'a>(
+        &'a self,
+        txn: TxnId,
+        key: &'a [u8],
+        range: &'a KeyRange,
+    ) -> BoxFuture<'a, Result<Vec<Key>, Error>> {
+        if self.leads(key) {
+            return self.local.lock_and_list(txn, key, range);
+        }
+        let request = Request::LockAndList(txn, key.to_vec(), range.clone());
+        Box::pin(self.ask(key, request, ANSWER_WAIT_MAX, expect!(Response::Keys)))
     }
 
     fn lock_many<'a>(

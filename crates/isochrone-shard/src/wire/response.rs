@@ -2,7 +2,7 @@
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_u64};
 use isochrone_base::memory::{Bound, OutOfMemory};
-use isochrone_base::{Bytes, NodeId, ShardId};
+use isochrone_base::{Bytes, Key, NodeId, ShardId};
 
 use super::{
     VERSION, VERSION_OBSERVED, VERSION_STAGED, begin, is_version, put_bool, put_change, put_decision,
@@ -31,6 +31,8 @@ pub enum Response {
     Locked(Locked),
     /// To a `LockIf`: see [`LockedRow::Awaited`].
     Awaited,
+    /// To `LockAndList`.
+    Keys(Vec<Key>),
     /// To `LockMany`.
     EachLocked(Vec<Locked>),
     /// To `Unlock`, `Validate`, `Resolve`, `Acked` and `Alive`.
@@ -199,7 +201,7 @@ impl Response {
             {
                 VERSION_OBSERVED
             }
-            Response::Answers(_) | Response::Awaited => VERSION_OBSERVED,
+            Response::Answers(_) | Response::Awaited | Response::Keys(_) => VERSION_OBSERVED,
             Response::Prepared(Prepared::Staged)
             | Response::EachLocked(_)
             | Response::Changes(_)
@@ -257,6 +259,10 @@ impl Response {
             Response::EachLocked(all) => {
                 out.push(9);
                 put_list(&mut out, all, |out, locked| put_bool(out, locked.waited));
+            }
+            Response::Keys(keys) => {
+                out.push(0x73);
+                put_list(&mut out, keys, |out, key| put_bytes(out, key));
             }
             Response::Done => out.push(4),
             Response::Awaited => out.push(0x60),
@@ -334,6 +340,7 @@ impl Response {
             }),
             3 => Response::Locked(Locked { waited: take_bool(r)? }),
             9 => Response::EachLocked(take_list(r, 1, |r| Ok(Locked { waited: take_bool(r)? }))?),
+            0x73 => Response::Keys(take_list(r, 1, Reader::key)?),
             4 => Response::Done,
             0x60 => Response::Awaited,
             0x50 => Response::Changes(ChangePage {

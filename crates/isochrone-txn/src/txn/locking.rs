@@ -18,7 +18,7 @@
 
 use std::time::Duration;
 
-use isochrone_base::{KeyRange, Timestamp, Value, bank, version};
+use isochrone_base::{Key, KeyRange, Timestamp, Value, bank, version};
 use isochrone_kv::{Claim, Conflict, Error, Isolation, Lock};
 use isochrone_shard::api::{self, BoxFuture, LockIf, LockMode, LockedRow, ReadAs, Seen};
 
@@ -269,6 +269,19 @@ impl Txn {
             self.reads.point(key, self.read_ts, false);
         }
         Ok(Claim::Taken { value, after_snapshot: ts > self.read_ts })
+    }
+
+    /// See [`isochrone_kv::KvTxn::lock_and_list`].
+    pub(super) async fn lock_among(&mut self, key: &[u8], range: &KeyRange) -> Result<Vec<Key>, Error> {
+        self.start_on_key(Lock::Exclusive).await?;
+        self.locks.insert(key, None); // X3
+        self.undo.lock(key, None);
+        let (coordinator, id) = (&self.coordinator, self.id);
+        let listed =
+            coordinator.attempts(|| coordinator.client.lock_and_list(id, key, range), || false).await;
+        let listed = listed.map_err(not_committed)?;
+        self.locks.insert(key, Some(LockMode::Update));
+        Ok(listed)
     }
 
     /// Locks a row without reading it.

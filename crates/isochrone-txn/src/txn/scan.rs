@@ -1,13 +1,14 @@
 //! A transaction's scans: pages of the shards at its snapshot, under its own writes (R7), and into its read
 //! set (X1).
 
-use isochrone_base::{KeyRange, Timestamp};
+use isochrone_base::{KeyRange, Timestamp, version};
 use isochrone_kv::buffer::covered;
 use isochrone_kv::{Error, Page, ScanOptions};
 use isochrone_shard::api;
 
-use super::{MOVES_MAX, SCAN_BYTES_MAX, Txn};
+use super::{MOVES_MAX, SCAN_BYTES_MAX, Txn, new_account};
 use crate::coordinator::not_committed;
+use crate::lookups::Batches;
 use crate::prefetch::Prefetch;
 use crate::read_ahead::LOOKUP_ROWS_MAX;
 
@@ -80,6 +81,35 @@ impl Txn {
             tokio::task::yield_now().await;
         }
         Ok((Page::default(), since))
+    }
+
+    /// See [`isochrone_kv::KvTxn::peek_each_newest`]. A page may be empty before the end of its range.
+    pub(super) async fn scan_each_newest(
+        &mut self,
+        ranges: &[KeyRange],
+        options: ScanOptions,
+    ) -> Result<(Vec<Page>, Timestamp), Error> {
+        self.start().await?;
+        let (mut since, uncertain_to) = self.now();
+        let (who, mut batches) = (self.who(since, uncertain_to), Batches::default());
+        if ranges.len() > 1 && self.coordinator.config.version.has(version::BATCHED_LOOKUPS) {
+            let memory = new_account(&self.coordinator, &self.options);
+            batches.fetch(&*self.coordinator.client, who, &[], ranges, options, memory).await;
+        }
+        let mut pages = Vec::with_capacity(ranges.len());
+        for range in ranges {
+            let Some(page) = batches.scan(who, range, options) else {
+                let (page, ts) = self.scan_newest(range, options).await?;
+                pages.push(page);
+                since = since.min(ts);
+                continue;
+            };
+            self.seen(page.newest).await?;
+            let page = Page { rows: page.rows, rest: page.rest };
+            let page = self.spilled.overlay(range, page, options, self.buffer.visible())?;
+            pages.push(self.buffer.overlay(range, page, options));
+        }
+        Ok((pages, since))
     }
 
     /// As [`Txn::read_ahead`], for a short range.
