@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use isochrone_catalog::bound::{Address, Binding, OWN_TABLE};
 use isochrone_catalog::descriptor::{
-    ColumnDescriptor, ColumnTuning, Generated, IndexDescriptor, IndexState, TableDescriptor,
+    ColumnDescriptor, ColumnTuning, CommentDescriptor, Generated, IndexDescriptor, IndexState,
+    TableDescriptor,
 };
 use isochrone_catalog::grants::Kind;
+use isochrone_catalog::objects::{Definition, ExtendedStatistics};
 use isochrone_plan::definition::{Site, bound};
 use isochrone_syntax::ast::LikeOption;
 use isochrone_syntax::name::Name;
@@ -106,20 +108,55 @@ impl Like {
             let (name, sql) = (Some(check.name.clone()), self.copy(ctx, &check.expr, Type::Bool, before)?);
             parts.checks.push(WantedCheck { name, sql, no_inherit: check.no_inherit });
         }
-        for index in self.indexes().filter(|i| i.constraint) {
+        for index in self.indexes().filter(|i| i.constraint && !i.is_exclusion()) {
             let comment = self.comment(&index.comment);
             parts.keys.push(WantedKey { comment, ..WantedKey::of(&self.source, index) });
         }
         check_columns(parts.columns.len())
     }
 
-    /// Adds the other indexes, and the comments on checks, to the new table.
+    async fn add_statistics(&self, ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
+        let (catalog, table) = (ctx.catalog(), ctx.table(oid)?);
+        let before = self.source.columns.first().and_then(|c| table.position_of(&c.name)).unwrap_or(0);
+        for object in catalog.objects.all() {
+            let Definition::Statistics(old) = &object.definition else { continue };
+            if old.table != self.source.oid {
+                continue;
+            }
+            let column =
+                |id: &u32| Some(table.columns[table.position_of(&self.source.column(*id)?.name)?].id);
+            let copy = ExtendedStatistics {
+                table: oid,
+                columns: old.columns.iter().filter_map(column).collect(),
+                expressions: old
+                    .expressions
+                    .iter()
+                    .map(|text| self.copy(ctx, text, Type::Text, before))
+                    .collect::<Result<_, _>>()?,
+                kinds: old.kinds.clone(),
+                target: None,
+            };
+            let oid = crate::objects::statistics::add_copy(ctx, copy).await?;
+            let comment = catalog.comments().get(&object.oid).filter(|_| self.includes(LikeOption::Comments));
+            ctx.put_comment(
+                oid,
+                comment.map(|old| CommentDescriptor { oid, ..CommentDescriptor::clone(old) }),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Adds the other indexes, statistics objects, and the comments on checks, to the new table.
     pub async fn finish(&self, ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
-        for old in self.indexes().filter(|i| !i.constraint) {
+        if self.includes(LikeOption::Statistics) {
+            self.add_statistics(ctx, oid).await?;
+        }
+        for old in self.indexes().filter(|i| !i.constraint || i.is_exclusion()) {
             let table = ctx.table(oid)?;
             let mut new = IndexDescriptor {
                 comment: self.comment(&old.comment),
                 partitions: Default::default(),
+                constraint_comment: None,
                 clustered: false,
                 statistics: Default::default(),
                 ..old.clone()
@@ -129,10 +166,10 @@ impl Like {
                     *id = index_keys::column(&table, &column.name)?.0;
                 }
             }
-            let before = self.source.columns.first().and_then(|c| table.position_of(&c.name)).unwrap_or(0);
             expressions::define_index(ctx, &table, &mut new, |text, ty| {
-                self.copy(ctx, text, ty, before).map(Some)
+                ctx.translate(Site::Row(&self.source, ty), text, &table).map(Some)
             })?;
+            crate::exclusion::check(&table, &new)?;
             new.name = index_keys::made_index_name(ctx, &table, &new)?;
             index::add(ctx, &table, new).await?;
         }

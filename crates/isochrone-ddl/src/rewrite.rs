@@ -8,9 +8,11 @@ use isochrone_base::{KeyRange, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, index_range};
+use isochrone_exec::exclusion::Search;
 use isochrone_exec::unique::UniqueKey;
 use isochrone_kv::{Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_plan::bind::formula::Formula;
+use isochrone_plan::exclusion::Exclusion;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
@@ -39,7 +41,10 @@ enum Source {
 
 /// Whether only this transaction can have written the table.
 pub(crate) fn is_private(ctx: &DdlContext<'_>, table: &TableDescriptor) -> bool {
-    ctx.is_temporary(table.oid) || ctx.state.made.contains(&table.oid)
+    // A new partitioned table may have old partitions.
+    let is_new = |table: &&Arc<TableDescriptor>| ctx.state.made.contains(&table.oid);
+    ctx.is_temporary(table.oid)
+        || ctx.state.made.contains(&table.oid) && ctx.catalog().leaves(table.oid).iter().all(is_new)
 }
 
 fn reads_newest(ctx: &DdlContext<'_>, table: &TableDescriptor) -> bool {
@@ -73,7 +78,8 @@ impl Reader {
         table: &Arc<TableDescriptor>,
         other: &TableDescriptor,
     ) -> Result<Reader, Error> {
-        let both = [&**table, other];
+        let catalog = ctx.catalog();
+        let both = [vec![table], catalog.leaves(other.oid)].concat();
         let are_unwritten = both.iter().all(|t| reads_newest(ctx, t) && !ctx.state.dirty.contains(&t.oid));
         let have_no_writers = both
             .iter()
@@ -182,17 +188,27 @@ pub(crate) async fn rewrite_table(
     } else {
         ctx.state.dirty.insert(new.oid);
     }
-    check_deferrable(ctx, new, None).await?;
+    check_constraints(ctx, new, None).await?;
     Ok(loader.rows())
 }
 
-/// 23505 if two rows share the key of a deferrable constraint (or of `only` this index), which a [`Loader`] cannot tell.
-async fn check_deferrable(
+/// Checks the deferrable unique and the exclusion constraints (or `only` this one), which a [`Loader`] cannot.
+async fn check_constraints(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
     only: Option<u32>,
 ) -> Result<(), Error> {
-    for index in table.indexes.iter().filter(|i| i.deferrable && only.is_none_or(|id| id == i.id)) {
+    let exclusions = Exclusion::all(table, &ctx.query.view(ctx.names()))?;
+    for constraint in exclusions.iter().filter(|c| only.is_none_or(|id| id == c.index().id)) {
+        let mut reader = Reader::new(ctx, table).await?;
+        while let Some(rows) = reader.next(ctx).await? {
+            for row in rows {
+                Search::new(constraint, ctx.txn, ctx.settings).validate(&row).await?;
+            }
+        }
+    }
+    for index in table.indexes.iter().filter(|i| i.unique && i.deferrable && only.is_none_or(|id| id == i.id))
+    {
         let (key, mut reader) = (UniqueKey(table, index), Reader::new(ctx, table).await?);
         while let Some(rows) = reader.next(ctx).await? {
             for row in rows {
@@ -226,7 +242,7 @@ pub(crate) async fn fill_index(
     if !loader.is_bulk() && loader.rows() > 0 {
         ctx.state.dirty.insert(table.oid);
     }
-    check_deferrable(ctx, table, Some(index)).await
+    check_constraints(ctx, table, Some(index)).await
 }
 
 /// Has the (locked) table any row for which `wrong` says so? Reads all of it.

@@ -22,6 +22,7 @@ use isochrone_plan::references::{Link, Side, Values, guard, weight};
 use isochrone_plan::table::TableWriter;
 use isochrone_sched::Wait;
 use isochrone_types::datum::are_identical;
+use isochrone_types::record::unkeyed;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, fit};
 
@@ -59,6 +60,11 @@ pub(crate) struct Noted {
     children: BTreeMap<u32, Children>,
     /// Keys that the last early check has left in `checks`.
     kept: usize,
+    /// The rows that actions have moved to other partitions, each with the oid of the referenced table. The
+    /// clone of the foreign key there must not act on them in the same wave.
+    arrived: BTreeSet<(u32, Key)>,
+    /// Ids of the exclusion constraints' indexes in which ON CONFLICT has reserved the next row.
+    pub reserved: Vec<u32>,
     /// Keys of deferrable constraints that several rows had, by the oid of the index.
     shared: BTreeMap<u32, (Arc<TableDescriptor>, IndexDescriptor, BTreeSet<Values>)>,
 }
@@ -161,27 +167,52 @@ pub(crate) async fn note_unique(
     if let Some(values) = key.of_row(row)
         && !key.join_writers(&mut *x.txn, &values).await?
     {
-        let oid = index_oid(table.oid, index.id);
-        if x.state.queue.is_some() && !x.txn.deferred().defers_unique(oid, index) {
-            x.queue().stage(Task::Unique { table: table.clone(), index: Box::new(index.clone()), values });
-            return Ok(());
-        }
-        memory(x).grow(weight(&values))?;
-        let noted = x.state.noted.shared.entry(oid);
-        noted.or_insert_with(|| (table.clone(), index.clone(), BTreeSet::new())).2.insert(values);
+        note_shared(table, index, values, x)?;
     }
     Ok(())
 }
 
+/// Notes a check of a deferrable unique or exclusion constraint.
+pub(crate) fn note_shared(
+    table: &Arc<TableDescriptor>,
+    index: &IndexDescriptor,
+    values: Values,
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    let oid = index_oid(table.oid, index.id);
+    if x.state.queue.is_some() && !x.txn.deferred().defers_unique(oid, index) {
+        x.queue().stage(Task::Unique { table: table.clone(), index: Box::new(index.clone()), values });
+        return Ok(());
+    }
+    memory(x).grow(weight(&values))?;
+    let noted = x.state.noted.shared.entry(oid);
+    noted.or_insert_with(|| (table.clone(), index.clone(), BTreeSet::new())).2.insert(values);
+    Ok(())
+}
+
+/// Runs such checks.
+pub(crate) async fn check_shared(
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
+    keys: BTreeSet<Values>,
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    if !index.is_exclusion() {
+        return checker(x).check_unique(UniqueKey(table, index), keys).await;
+    }
+    let constraint = x.txn.deferred().exclusions.constraint(table, index)?;
+    checker(x).check_exclusion(&constraint, keys).await
+}
+
 /// Notes the referenced keys that a row loses, before it is written.
-pub(crate) async fn note_parent(
-    writer: &TableWriter,
+pub(crate) async fn note_losses(
+    links: &[Arc<Link>],
     row: &[u8],
     old: &[Datum],
     new: Option<&[Datum]>,
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
-    for link in &writer.children {
+    for link in links {
         let (old, new) = (link.of_parent(old), new.map(|row| link.of_parent(row)));
         let has_action = link.key.action(new.is_none()) != ReferentialAction::NoAction;
         // A key that is only written differently is not lost, but its action runs.
@@ -252,6 +283,7 @@ pub(crate) async fn finish(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(),
 async fn settle(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
     let mut acted = Vec::new();
     while !x.state.noted.losses.is_empty() {
+        x.state.noted.arrived.clear();
         for ((_, deleted), (link, losses)) in std::mem::take(&mut x.state.noted.losses) {
             let keys = losses.iter().map(|(old, _)| old.clone()).collect();
             if link.key.action(deleted) == ReferentialAction::Restrict {
@@ -276,7 +308,7 @@ pub(crate) async fn check_noted(x: &mut Exec<'_>) -> Result<(), Error> {
         if x.txn.deferred().defers_unique(oid, &index) {
             x.txn.deferred().add_keys([oid, table.oid, table.oid], None, Side::Child, keys, x.activity)?;
         } else {
-            checker(x).check_unique(UniqueKey(&table, &index), keys).await?;
+            check_shared(&table, &index, keys, x).await?;
         }
     }
     for ((side, oid), (link, keys)) in std::mem::take(&mut x.state.noted.checks) {
@@ -327,18 +359,18 @@ pub(crate) async fn act_as_owner(
     rows: &mut Found,
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
-    let child =
-        writer.cascades.get(&link.child.oid).ok_or_else(|| Error::internal("an action was not planned"))?;
+    let planned = writer.cascades.get(&link.child.oid).zip(writer.subject_of(link));
+    let (child, subject) = planned.ok_or_else(|| Error::internal("an action was not planned"))?;
     // A change of role is not free, and without children only a statement trigger can run.
     let may_call =
-        rows.values().any(|rows| !rows.is_empty()) || x.plan.triggers.contains_key(&link.child.oid);
+        rows.values().any(|rows| !rows.is_empty()) || x.plan.triggers.contains_key(&subject.table.oid);
     let outer = if x.plan.calls && may_call {
         x.txn.session()?.running().triggers += 1;
-        Some(x.txn.session()?.act_as_owner(link.child.oid))
+        Some(x.txn.session()?.act_as_owner(subject.table.oid))
     } else {
         None
     };
-    let done = act(link, child, keys, losses, rows, x).await;
+    let done = act(link, (child, subject), keys, losses, rows, x).await;
     if let Some(outer) = outer {
         x.txn.session()?.running().triggers -= 1;
         x.txn.session()?.set_definer(outer);
@@ -350,7 +382,7 @@ pub(crate) async fn act_as_owner(
 /// it has given one of the keys.
 async fn act(
     link: &Link,
-    child: &Cascade,
+    (child, subject): (&Cascade, &TableWriter),
     keys: &BTreeSet<Values>,
     losses: Vec<Loss>,
     rows: &mut Found,
@@ -358,6 +390,8 @@ async fn act(
 ) -> Result<(), Error> {
     let (writer, settings) = (&child.writer, x.eval.settings);
     let indexes: Vec<usize> = (1..=writer.indexes.len()).collect();
+    let names = link.child_at.iter().map(|at| &link.child.columns[*at].name);
+    let set = Vec::from_iter(names.filter_map(|name| subject.table.position_of(name)));
     for (lost, successor) in losses {
         let deletes = successor.is_none() && link.key.on_delete == ReferentialAction::Cascade;
         let change = Change {
@@ -365,34 +399,64 @@ async fn act(
             event: if deletes { Event::Delete } else { Event::Update },
             set: &link.child_at,
         };
-        change.begin(x).await?;
+        let statement = Change { writer: subject, set: &set, ..change };
+        statement.begin(x).await?;
         for key in rows.remove(&lost).unwrap_or_default() {
             x.pause(1).await?;
+            if writer.members.is_some() && x.state.noted.arrived.contains(&(link.parent.oid, key.clone())) {
+                continue;
+            }
             let lock = if deletes { Lock::Delete } else { Lock::Write };
             let Some((key, old)) = lock_child(link, &lost, key, (&writer.rows, lock), x).await? else {
                 continue;
             };
             if deletes {
-                if x.plan.calls {
-                    row_by_row::write(change, &[], &key, &old, None, x).await?;
-                } else {
+                if !x.plan.calls {
                     remove_row(writer, key, &old, x).await?;
+                } else if row_by_row::write(change, &[], &key, &old, None, x).await? {
+                    statement.capture_from(&writer.table, [Some(&old), None], x)?;
                 }
                 continue;
             }
             let mut new = changed(link, child, old.clone(), successor.as_deref(), x).await?;
-            if x.plan.calls {
-                row_by_row::write(change, &child.checks, &key, &old, Some(&mut new), x).await?;
-            } else {
+            if let (Some(members), Some(bound)) = (&writer.members, &writer.bound)
+                && subject.table.is_partitioned()
+                && !bound.admits(&new, settings)?
+            {
+                Box::pin(move_child(link, members, (key, old), new, x)).await?;
+                continue;
+            }
+            if !x.plan.calls {
                 check_row(writer, &child.checks, &mut new, x)?;
                 replace_row(writer, &indexes, true, &key, &old, &new, x).await?;
+            } else if row_by_row::write(change, &child.checks, &key, &old, Some(&mut new), x).await? {
+                statement.capture_from(&writer.table, [Some(&old), Some(&new)], x)?;
             }
             // Its new key may be one that is lost later in this wave.
             if let Some(values) = link.of_child(&new, settings)?.filter(|v| keys.contains(v)) {
                 rows.entry(values).or_default().push(writer.rows.key(&new)?);
             }
         }
-        change.end(x).await?;
+        statement.end(x).await?;
+    }
+    Ok(())
+}
+
+/// Updates a locked child whose new values belong to another partition.
+async fn move_child(
+    link: &Link,
+    members: &isochrone_plan::hierarchy::Members,
+    (key, row): (Key, Vec<Datum>),
+    new: Vec<Datum>,
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    let mut writer = crate::hierarchy::Writer::new(members);
+    let old = crate::hierarchy::Found { member: writer.open(link.child.oid, x).await?, key, row };
+    if let Some(moved) = writer.update(&old, new, &link.child_at, &[], x).await?
+        && x.state.queue.is_none()
+    {
+        x.state.charge(moved.key.len() + ROW_BYTES)?;
+        x.state.noted.arrived.insert((link.parent.oid, moved.key));
     }
     Ok(())
 }
@@ -436,7 +500,7 @@ async fn changed(
         row[*at] = match (link.key.action(successor.is_none()), successor) {
             (_, None) if !only.is_empty() && !only.contains(&column.id) => continue,
             (ReferentialAction::Cascade, Some(values)) => {
-                fit::to_type(values[n].clone(), &column.ty, x.eval.settings)?
+                fit::to_type(unkeyed(&values[n]).clone(), &column.ty, x.eval.settings)?
             }
             (ReferentialAction::SetDefault, _) => {
                 x.exprs(&child.defaults[at], &[]).await?.pop().unwrap_or_default()

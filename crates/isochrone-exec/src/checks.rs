@@ -18,16 +18,20 @@ use isochrone_base::memory::Account;
 use isochrone_base::{Key, KeyRange, Timestamp};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::descriptor::{ForeignKeyDescriptor, IndexDescriptor, TableDescriptor};
+use isochrone_catalog::locks::Mode;
 use isochrone_catalog::routines::Trigger;
 use isochrone_catalog::rows::{BATCH_ROWS, index_range};
 use isochrone_catalog::snapshot::index_oid;
 use isochrone_kv::{Isolation, KvTxn, Lock, Page, ScanOptions};
+use isochrone_plan::exclusion::Exclusion;
+use isochrone_plan::hierarchy::Members;
 use isochrone_plan::references::{Link, Side, Values, guard, weight};
 use isochrone_sched::{Activity, Wait};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, Settings, SqlState};
 
 use crate::children::Children;
+use crate::exclusion::{self, Ledger, Search};
 use crate::link_locks::LinkLocks;
 use crate::moves::is_own;
 use crate::row_locks::{concurrent_update, release_unused};
@@ -73,6 +77,19 @@ impl<'a> Checker<'a> {
         match &mut self.locks {
             Some(locks) => locks.lock(link, self.txn, self.activity).await,
             None => Ok(link.clone()),
+        }
+    }
+
+    /// FK4 for a partition of the parent. Fails with 40001 if its rows have got other keys since planning.
+    async fn lock_partition(&mut self, known: &TableDescriptor) -> Result<(), Error> {
+        let Some(locks) = &mut self.locks else { return Ok(()) };
+        match locks.lock_partition(known, Mode::RowShare, self.activity).await? {
+            Some(now)
+                if now.table_id != known.table_id || now.inheritance.indexes != known.inheritance.indexes =>
+            {
+                Err(Members::changed_meanwhile(&now))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -127,6 +144,16 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
+    /// 23P01 if one of the rows still conflicts with another.
+    pub(crate) async fn check_exclusion(
+        &mut self,
+        constraint: &Exclusion,
+        checks: BTreeSet<Values>,
+    ) -> Result<(), Error> {
+        let _wait = self.activity.waits_for(Wait::Row);
+        Box::pin(exclusion::check_deferred(Search::new(constraint, self.txn, self.settings), checks)).await
+    }
+
     /// The keys that the parent lacks. It has the others at commit (FK2).
     async fn hold_parents(&mut self, link: &Link, keys: BTreeSet<Values>) -> Result<BTreeSet<Values>, Error> {
         let (mut keys, mut missing) = (keys.into_iter(), BTreeSet::new());
@@ -138,18 +165,16 @@ impl<'a> Checker<'a> {
             let mut some = Vec::new();
             for values in keys.by_ref().take(LOCK_KEYS) {
                 self.pause(1).await?;
-                let Some(key) = link.parent_key(&values)? else {
+                if let Some(partition) = link.partition(&values)? {
+                    Box::pin(self.lock_partition(partition)).await?;
+                }
+                let Some((index, key)) = link.parent_entry(&values)? else {
                     missing.insert(values);
                     continue;
                 };
-                let row = match link.parents.index_id {
+                let row = match index.index_id {
                     0 => Some(key.clone()),
-                    _ => self
-                        .txn
-                        .peek(&key)
-                        .await
-                        .map_err(kv_error)?
-                        .map(|value| link.parents.row(&key, &value)),
+                    _ => self.txn.peek(&key).await.map_err(kv_error)?.map(|value| index.row(&key, &value)),
                 };
                 some.push((values, key, self.txn.read_ts(), row));
             }
@@ -399,6 +424,8 @@ struct Waiting {
 /// The checks that a transaction has put off. They are charged to its session's memory until it ends.
 #[derive(Default)]
 pub struct Deferred {
+    /// What COMMIT has to prove for exclusion constraints.
+    pub exclusions: Ledger,
     modes: Modes,
     waiting: Vec<Waiting>,
     rounds: u64,
@@ -536,7 +563,7 @@ impl Deferred {
     pub async fn check(
         &mut self,
         checker: &mut Checker<'_>,
-        catalog: &CatalogSnapshot,
+        catalog: &Arc<CatalogSnapshot>,
         all: bool,
     ) -> Result<(), Error> {
         self.copying = None;
@@ -575,7 +602,12 @@ impl Deferred {
                 if !all && self.modes.says(waiting.oid, index.deferred) {
                     continue;
                 }
-                checker.check_unique(UniqueKey(table, index), waiting.keys.clone()).await?;
+                if index.is_exclusion() {
+                    let constraint = self.exclusions.constraint(table, index)?;
+                    checker.check_exclusion(&constraint, waiting.keys.clone()).await?;
+                } else {
+                    checker.check_unique(UniqueKey(table, index), waiting.keys.clone()).await?;
+                }
             }
             waiting.checked = Some(self.rounds);
         }

@@ -8,6 +8,7 @@ use isochrone_base::{Key, Value};
 use isochrone_catalog::routines::Event;
 use isochrone_kv::{Isolation, KvTxn, Lock, Savepoint};
 use isochrone_plan::node::{Exprs, NodeOp};
+use isochrone_plan::table::TableWriter;
 use isochrone_plan::{ConflictPlan, InsertPlan};
 use isochrone_sched::Wait;
 use isochrone_types::store_error::kv_error;
@@ -24,7 +25,7 @@ use crate::{Exec, row_by_row};
 pub(crate) struct Existing {
     pub key: Key,
     /// For DO UPDATE, which has locked it.
-    locked: Option<Value>,
+    pub locked: Option<Value>,
 }
 
 impl Existing {
@@ -36,17 +37,17 @@ impl Existing {
 
 /// The keys of a new row in the indexes that ON CONFLICT speaks of, each with the index's number.
 pub(crate) fn arbiter_keys(
-    p: &InsertPlan,
-    conflict: &ConflictPlan,
+    writer: &TableWriter,
+    index: Option<usize>,
     row: &[Datum],
     x: &Exec<'_>,
 ) -> Result<Vec<(usize, Key)>, Error> {
-    let (writer, mut keys) = (&p.writer, Vec::new());
-    if conflict.index.is_none_or(|i| i == 0) && !writer.table.has_row_id() {
+    let mut keys = Vec::new();
+    if index.is_none_or(|i| i == 0) && !writer.table.has_row_id() {
         keys.push((0, writer.rows.key(row)?));
     }
     for (n, codec) in (1..).zip(&writer.indexes) {
-        if conflict.index.is_some_and(|i| i != n) || !codec.index().unique {
+        if index.is_some_and(|i| i != n) || !codec.index().unique {
             continue;
         }
         if codec.index().deferrable {
@@ -77,30 +78,45 @@ pub(crate) async fn find(
     row: &[Datum],
     x: &mut Exec<'_>,
 ) -> Result<Option<Existing>, Error> {
-    let keys = arbiter_keys(p, conflict, row, x)?;
-    if let [(0, key)] = &keys[..]
-        && locks_first(p, conflict, x)
-    {
-        let value = x.get_locked(key, conflict.lock).await?;
-        return Ok(value.map(|value| Existing { key: key.clone(), locked: Some(value) }));
+    if locks_first(p, conflict, x) && !p.writer.table.has_row_id() {
+        let key = p.writer.rows.key(row)?;
+        let value = x.get_locked(&key, conflict.lock).await?;
+        return Ok(value.map(|value| Existing { key, locked: Some(value) }));
     }
-    let rows = &p.writer.rows;
+    find_in(&p.writer, (conflict.index, conflict.lock), row, x).await
+}
+
+/// The same in any table, by the number of its index and the lock of the clause.
+pub(crate) async fn find_in(
+    writer: &TableWriter,
+    (index, lock): (Option<usize>, Lock),
+    row: &[Datum],
+    x: &mut Exec<'_>,
+) -> Result<Option<Existing>, Error> {
+    let keys = arbiter_keys(writer, index, row, x)?;
+    let rows = &writer.rows;
     for _ in 0..claims::OWNERS_MAX {
         x.check_cancel()?;
-        let Some((at, Owner { key, after_snapshot })) = first_taken(p, &keys, x).await? else {
+        let Some((at, Owner { key, after_snapshot })) = first_taken(writer, &keys, x).await? else {
+            if !writer.exclusions.is_empty()
+                && let Some(key) = Box::pin(crate::exclusion::find(writer, index, row, x)).await?
+            {
+                keys.iter().try_for_each(|(_, key)| release_unused(&mut *x.txn, key))?;
+                return Ok(Some(Existing { key, locked: None }));
+            }
             return Ok(None);
         };
         if after_snapshot && x.txn.isolation() != Isolation::ReadCommitted {
             return Err(concurrent_update(&key));
         }
-        if conflict.lock == Lock::None {
+        if lock == Lock::None {
             return Ok(Some(Existing { key, locked: None }));
         }
         let was_held = x.txn.holds_lock(&key);
-        if let Some(value) = lock_newest(&key, conflict.lock, x).await? {
+        if let Some(value) = lock_newest(&key, lock, x).await? {
             let (n, entry) = &keys[at];
             let entry_now = |n: usize| {
-                unique_entry(rows, &p.writer.indexes[n - 1], &rows.decode(&key, &value)?, x.eval.settings)
+                unique_entry(rows, &writer.indexes[n - 1], &rows.decode(&key, &value)?, x.eval.settings)
             };
             if *n == 0 || entry_now(*n)?.as_ref() == Some(entry) {
                 if x.txn.isolation() == Isolation::RepeatableRead && x.txn.found_newer() {
@@ -127,17 +143,21 @@ async fn lock_newest(key: &[u8], lock: Lock, x: &mut Exec<'_>) -> Result<Option<
     .map_err(kv_error)
 }
 
-async fn claim(p: &InsertPlan, (n, key): &(usize, Key), txn: &mut dyn KvTxn) -> Result<Option<Owner>, Error> {
+async fn claim(
+    writer: &TableWriter,
+    (n, key): &(usize, Key),
+    txn: &mut dyn KvTxn,
+) -> Result<Option<Owner>, Error> {
     match n {
         0 => claims::claim_row(txn, key).await,
-        _ => claims::claim_entry(txn, &p.writer.rows, key).await,
+        _ => claims::claim_entry(txn, &writer.rows, key).await,
     }
 }
 
 /// Claims all the keys, or else none: then it gives the position of one that is taken, and its row. As in
 /// PostgreSQL, it holds none of them while it waits for another.
 async fn first_taken(
-    p: &InsertPlan,
+    writer: &TableWriter,
     keys: &[(usize, Key)],
     x: &mut Exec<'_>,
 ) -> Result<Option<(usize, Owner)>, Error> {
@@ -145,8 +165,11 @@ async fn first_taken(
     let (mut at, mut waits) = (0, 0);
     while let Some(key) = keys.get(at) {
         let may_wait = at == 0 || waits == claims::OWNERS_MAX;
-        let owner =
-            if may_wait { claim(p, key, txn).await } else { claim(p, key, NoWait::new(txn).txn).await };
+        let owner = if may_wait {
+            claim(writer, key, txn).await
+        } else {
+            claim(writer, key, NoWait::new(txn).txn).await
+        };
         if let Ok(None) = owner {
             at += 1;
             continue;
@@ -156,7 +179,7 @@ async fn first_taken(
             Err(e) if !may_wait && e.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {}
             owner => return Ok(owner?.map(|owner| (at, owner))),
         }
-        match claim(p, key, txn).await? {
+        match claim(writer, key, txn).await? {
             // A row that is always being written must not keep this one waiting.
             Some(owner) if waits > 0 => return Ok(Some((at, owner))),
             Some(_) => {}
@@ -165,6 +188,18 @@ async fn first_taken(
         (at, waits) = (0, waits + 1);
     }
     Ok(None)
+}
+
+pub(crate) fn affected_twice() -> Error {
+    let message = "ON CONFLICT DO UPDATE command cannot affect row a second time";
+    Error::new(SqlState::CARDINALITY_VIOLATION, message).with_hint(
+        "Ensure that no rows proposed for insertion within the same command have duplicate constrained values.",
+    )
+}
+
+/// `xmax` of a row that DO UPDATE has written: the transaction that locked it.
+pub(crate) fn locker(x: &Exec<'_>) -> i64 {
+    i64::from((x.txn.id().0 as i32 & i32::MAX).max(1))
 }
 
 /// ON CONFLICT DO UPDATE of one row; `None`: its WHERE says no. `touched` has the keys of the rows that the
@@ -178,13 +213,7 @@ pub(crate) async fn update(
     x: &mut Exec<'_>,
 ) -> Result<Option<Vec<Datum>>, Error> {
     if touched.contains(&key) || x.written_by_statement(&key)? {
-        return Err(Error::new(
-            SqlState::CARDINALITY_VIOLATION,
-            "ON CONFLICT DO UPDATE command cannot affect row a second time",
-        )
-        .with_hint(
-            "Ensure that no rows proposed for insertion within the same command have duplicate constrained values.",
-        ));
+        return Err(affected_twice());
     }
     let value = locked.ok_or_else(|| Error::internal("the row of an upsert is not locked"))?;
     let old = p.writer.rows.decode(&key, &value)?;

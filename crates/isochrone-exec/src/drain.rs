@@ -17,7 +17,6 @@ use crate::Exec;
 use crate::cascade::{self, Found, checker};
 use crate::checks::Checks;
 use crate::queue::{Loss, Task};
-use crate::unique::UniqueKey;
 
 pub(crate) async fn run(x: &mut Exec<'_>) -> Result<(), Error> {
     let mut unproven = Checks::new();
@@ -39,7 +38,7 @@ pub(crate) async fn run(x: &mut Exec<'_>) -> Result<(), Error> {
                 Box::pin(check_child(&link, values, &row, &mut unproven, x)).await?;
             }
             Task::Unique { table, index, values } => {
-                Box::pin(checker(x).check_unique(UniqueKey(&table, &index), [values].into())).await?;
+                Box::pin(cascade::check_shared(&table, &index, [values].into(), x)).await?;
             }
         }
     }

@@ -7,6 +7,7 @@ use isochrone_plan::index_codec::IndexCodec;
 use isochrone_plan::table::TableWriter;
 use isochrone_sched::Wait;
 use isochrone_types::store_error::kv_error;
+use isochrone_types::vector::space::REMOVED;
 use isochrone_types::{Datum, Error};
 
 use crate::{Exec, cascade, claims};
@@ -19,6 +20,9 @@ pub(crate) async fn replace(
     new: Option<&[Datum]>,
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
+    if codec.index().method.is_vector() {
+        return replace_pending(writer, codec, [old, new], x);
+    }
     let settings = x.eval.settings;
     if let (Some(old), Some(new), true) = (old, new, codec.index().unique) {
         Box::pin(lock_freed_key(writer, codec, [old, new], x)).await?;
@@ -46,7 +50,7 @@ pub(crate) async fn replace(
                 }
                 _ => x.txn.put_entry(key, Some(value)).map_err(kv_error)?,
             }
-            if codec.index().deferrable {
+            if codec.index().deferrable && codec.index().unique {
                 Box::pin(cascade::note_unique(&writer.table, codec.index(), row, x)).await?;
             }
         }
@@ -54,6 +58,26 @@ pub(crate) async fn replace(
     before.try_for_each(|(gone, ..)| {
         settings.interrupt.check().and_then(|()| x.txn.put_entry(gone, None).map_err(kv_error))
     })
+}
+
+/// The same for a vector index. The writes are blind, so its maintenance aborts no writer (VX3).
+fn replace_pending(
+    writer: &TableWriter,
+    codec: &IndexCodec,
+    rows: [Option<&[Datum]>; 2],
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    let entry = |row| codec.entries(&writer.rows, row, x.eval.settings).map(|mut entries| entries.next());
+    let [old, new] = rows.map(|row| row.map_or(Ok(None), entry));
+    let (old, new) = (old?, new?);
+    if old == new {
+        return Ok(());
+    }
+    let removal = old.map(|(key, ..)| (key, vec![REMOVED].into(), false));
+    removal
+        .into_iter()
+        .chain(new)
+        .try_for_each(|(key, value, _)| x.txn.put(key, Some(value)).map_err(kv_error))
 }
 
 /// UK2 for an update. No foreign key refers to a partial or an expression index, so a change there leaves the

@@ -49,7 +49,11 @@ async fn put_row(writer: &TableWriter, key: Key, row: &[Datum], x: &mut Exec<'_>
     if let Some(journal) = x.journal(writer) {
         journal.append(&mut *x.txn, &Entry::Insert(writer.table.oid, [&key, &value]))?;
     }
-    x.txn.put(key, Some(value)).map_err(kv_error)
+    x.txn.put(key, Some(value)).map_err(kv_error)?;
+    if !writer.exclusions.is_empty() {
+        Box::pin(crate::exclusion::check_written(writer, None, row, x)).await?;
+    }
+    Ok(())
 }
 
 /// Inserts rows that are made and checked. `locate` completes the error of the n-th.
@@ -135,8 +139,11 @@ pub(crate) async fn run(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeq
 }
 
 /// May rows be made before the ones ahead of them are written?
-fn may_claim_ahead(p: &InsertPlan, x: &Exec<'_>) -> bool {
+pub(crate) fn may_claim_ahead(p: &InsertPlan, x: &Exec<'_>) -> bool {
     let table = &p.writer.table;
+    if p.conflict.is_some() && !p.writer.exclusions.is_empty() {
+        return false;
+    }
     // `currval` gives the value that its own row has drawn.
     let mut is_volatile = p.returning.iter().flat_map(|r| &r.exprs).any(|e| e.is_volatile());
     if let Some(ConflictAction::Update { exprs, .. }) = p.conflict.as_ref().map(|c| &c.action) {
@@ -223,7 +230,7 @@ impl Insertion<'_> {
         let p = self.plan;
         let Some(conflict) = &p.conflict else { return Ok(rows.iter().map(|_| None).collect()) };
         // An index entry that is locked ahead would be held during the wait for an earlier entry's row.
-        let only_primary = |row: &Vec<Datum>| match &mut conflict::arbiter_keys(p, conflict, row, x).ok()?[..]
+        let only_primary = |row: &Vec<Datum>| match &mut conflict::arbiter_keys(&p.writer, conflict.index, row, x).ok()?[..]
         {
             [(0, key)] => Some(std::mem::take(key)),
             _ => None,
@@ -267,8 +274,7 @@ impl Insertion<'_> {
             let Some(new) = Box::pin(conflict::update(p, existing, &row, action, state, x)).await? else {
                 return Ok(());
             };
-            // The transaction that locked the row.
-            (row, xmax) = (new, i64::from((x.txn.id().0 as i32 & i32::MAX).max(1)));
+            (row, xmax) = (new, conflict::locker(x));
         } else {
             for (kind, check) in &p.checks[early_checks(p)..] {
                 if Box::pin(x.exprs(check, &row)).await?[0].as_bool() == Some(false) {

@@ -32,7 +32,7 @@ pub(crate) enum Task {
     Parent { link: Arc<Link>, loss: Loss, part: usize },
     /// The check of a child row. `is_repeat`: an earlier row waits for a check of the same key.
     Child { link: Arc<Link>, values: Values, row: Key, is_repeat: bool },
-    /// The check of a deferrable unique key.
+    /// The check of a deferrable unique or exclusion constraint.
     Unique { table: Arc<TableDescriptor>, index: Box<IndexDescriptor>, values: Values },
 }
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use isochrone_catalog::builtin;
 use isochrone_catalog::descriptor::{
-    CheckDescriptor, ForeignKeyDescriptor, IndexDescriptor, TableDescriptor,
+    AccessMethod, CheckDescriptor, ForeignKeyDescriptor, IndexDescriptor, TableDescriptor,
 };
 use isochrone_catalog::oids::{PG_CLASS, PG_CONSTRAINT, PG_DATABASE, PG_NAMESPACE};
-use isochrone_catalog::opclass::default_of;
+use isochrone_catalog::opclass::{self, default_of};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::snapshot::{PUBLIC, PUBLIC_OID, index_oid};
 use isochrone_catalog::stored::node;
@@ -59,10 +59,21 @@ impl Constraint<'_> {
     pub fn type_names(&self) -> (&'static str, &'static str) {
         match self.kind {
             Kind::Key(index) if index.is_primary() => ("p", "PRIMARY KEY"),
+            Kind::Key(index) if index.is_exclusion() => ("x", "EXCLUDE"),
             Kind::Key(_) => ("u", "UNIQUE"),
             Kind::Check(..) => ("c", "CHECK"),
             Kind::Foreign(_) => ("f", "FOREIGN KEY"),
         }
+    }
+
+    /// The oid of the key or foreign key of a partitioned table that it stands for.
+    fn parent(&self, s: &Source) -> Option<u32> {
+        let Kind::Key(index) = self.kind else {
+            return self.table.inheritance.clones.get(&self.oid).copied();
+        };
+        let id = self.table.inheritance.indexes.get(&index.id)?;
+        let mut above = constraints(s.names.snapshot.partition_parent(self.table)?);
+        above.find(|c| matches!(c.kind, Kind::Key(i) if i.id == *id)).map(|c| c.oid)
     }
 
     pub fn not_valid(&self) -> bool {
@@ -109,17 +120,35 @@ fn operators(s: &Source, child: &TableDescriptor, key: &ForeignKeyDescriptor, si
     array(Type::Oid, key.columns.iter().map(|pair| operator(pair).unwrap_or(0)))
 }
 
+/// The operators of an exclusion constraint. Those of extensions' types have no oid.
+fn exclusion_operators(table: &TableDescriptor, index: &IndexDescriptor) -> Option<Datum> {
+    let operator = |(symbol, ty): (&String, Type)| {
+        let input = opclass::find(AccessMethod::Btree, None, ty).map_or(ty.oid(), |class| class.input);
+        let mut named = builtin::entries("pg_operator").filter(|o| o.text("oprname") == symbol.as_str());
+        named.find(|o| [o.oid("oprleft"), o.oid("oprright")] == [input; 2]).map_or(0, |o| o.oid("oid"))
+    };
+    index
+        .is_exclusion()
+        .then(|| array(Type::Oid, index.exclusion.iter().zip(table.key_types(index)).map(operator)))
+}
+
 pub(crate) fn pg_constraint(s: &Source) -> Rows {
     let row = |c: Constraint| {
         let mut row = row!(s; oid: c.oid, conname: c.name, connamespace: s.schema_oid(&c.table.schema),
-            contype: c.type_names().0, convalidated: !c.not_valid(), conrelid: c.table.oid, conislocal: true,
-            connoinherit: true, conkey: numbers(&c.columns(s.context.catalog)),
+            contype: c.type_names().0, convalidated: !c.not_valid(), conrelid: c.table.oid,
+            conparentid: c.parent(s).unwrap_or(0), conislocal: c.parent(s).is_none(),
+            coninhcount: i32::from(c.parent(s).is_some()),
+            connoinherit: c.parent(s).is_none() && !(c.table.is_partitioned() && c.type_names().0 == "f"), conkey: numbers(&c.columns(s.context.catalog)),
             confupdtype: " ", confdeltype: " ", confmatchtype: " ");
         match c.kind {
             Kind::Key(index) => set!(s, row; conindid: index_oid(c.table.oid, index.id),
+                conexclop: exclusion_operators(c.table, index),
                 condeferrable: index.deferrable, condeferred: index.deferred),
             Kind::Check(n, check) => {
-                set!(s, row; conbin: node("CHECK", c.table.oid, n), connoinherit: check.no_inherit)
+                let inherited = s.names.snapshot.parents(c.table).flat_map(|parent| &parent.checks);
+                set!(s, row; conbin: node("CHECK", c.table.oid, n), connoinherit: check.no_inherit,
+                    conislocal: !c.table.inheritance.checks.contains(c.name),
+                    coninhcount: inherited.filter(|other| other.name == *c.name && !other.no_inherit).count() as i32)
             }
             Kind::Foreign(key) => set!(s, row; condeferrable: key.deferrable, condeferred: key.deferred,
                 conindid: index_oid(key.parent, key.parent_index), confrelid: key.parent,

@@ -12,12 +12,12 @@ use isochrone_catalog::{Names, SessionView};
 use isochrone_plan::deparse::shown;
 use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_syntax::quote_ident;
-use isochrone_types::{Datum, Type};
+use isochrone_types::{Datum, Settings, Type};
 
 use crate::constraints::{Kind, constraints};
 use crate::functions::{found, oid};
 
-fn expression(view: &dyn CatalogView, node: &str, pretty: bool) -> Option<String> {
+fn expression(view: &dyn CatalogView, node: &str, pretty: bool, settings: &Settings) -> Option<String> {
     let mut words = node.split(' ');
     let (kind, table, part) =
         (words.next()?, words.next()?.parse().ok()?, words.next()?.parse::<u32>().ok()?);
@@ -26,6 +26,8 @@ fn expression(view: &dyn CatalogView, node: &str, pretty: bool) -> Option<String
     let show = |text: &str, ty| shown(view, table, text, ty, pretty);
     Some(match kind {
         "DEFAULT" => show(table.column(part)?.default.as_ref()?, table.column(part)?.ty),
+        "BOUND" => crate::hierarchy::bound_definition(view, table, settings)?,
+        "PARTITION" => crate::hierarchy::key_expressions(view, table)?,
         "FILTER" => show(table.replication.listings.get(&part)?.filter.as_ref()?, Type::Bool),
         "CHECK" => show(&table.checks.get(part as usize)?.expr, Type::Bool),
         "USING" | "WITH" => crate::policies::condition(table, part, kind, view.names()?)?,
@@ -76,11 +78,12 @@ fn index_column(
     if call { text } else { format!("({text})") }
 }
 
-/// CREATE INDEX.
-pub(crate) fn index_definition(
+/// What follows USING in the definition of an index, up to WHERE. Each of the `operators` follows its key.
+fn index_body(
     view: &dyn CatalogView,
     table: &Arc<TableDescriptor>,
     index: &IndexDescriptor,
+    operators: &[String],
     pretty: bool,
 ) -> String {
     let key = |(n, (id, descending)): (usize, &(u32, bool))| {
@@ -88,34 +91,55 @@ pub(crate) fn index_definition(
         let class = options
             .class
             .zip(view.names())
-            .map(|(class, names)| format!(" {}", crate::opclass::shown(&class, names)))
+            .map(|(class, names)| format!(" {}", crate::opclass::shown(index.method, &class, names)))
             .unwrap_or_default();
+        let parameters = Vec::from_iter(options.parameters.iter().map(|(name, n)| format!("{name}='{n}'")));
+        let class =
+            if parameters.is_empty() { class } else { format!("{class} ({})", parameters.join(", ")) };
         let collation = options
             .collation
             .filter(|name| table.column(*id).is_none_or(|c| c.collation.as_ref() != Some(name)));
-        let collation = collation.map(|name| format!(" COLLATE {}", quote_ident(&name))).unwrap_or_default();
+        let collation = collation
+            .zip(view.names())
+            .map(|(c, names)| format!(" COLLATE {}", names.shown_collation(&c)))
+            .unwrap_or_default();
         let nulls = when(options.nulls_flipped, if *descending { " NULLS LAST" } else { " NULLS FIRST" });
         format!(
-            "{}{collation}{class}{}{nulls}",
+            "{}{collation}{class}{}{nulls}{}",
             index_column(view, table, index, n, pretty),
-            when(*descending, " DESC")
+            when(*descending, " DESC"),
+            operators.get(n).map(|operator| format!(" WITH {operator}")).unwrap_or_default()
         )
     };
     let parameter = |(name, value): &(String, String)| {
         if quote_ident(value) == *value { format!("{name}={value}") } else { format!("{name}='{value}'") }
     };
     let with = format!(" WITH ({})", index.parameters.iter().map(parameter).collect::<Vec<_>>().join(", "));
-    let short = view.names().filter(|_| pretty).and_then(|names| names.shown(table.oid));
     format!(
-        "CREATE {}INDEX {} ON {} USING {} ({}){}{}{}{}",
-        when(index.unique, "UNIQUE "),
-        quote_ident(&index.name),
-        short.unwrap_or_else(|| format!("{}.{}", quote_ident(&table.schema), quote_ident(&table.name))),
-        index.method(),
+        "{} ({}){}{}{}",
+        index.method.name(),
         index.columns.iter().enumerate().map(key).collect::<Vec<_>>().join(", "),
         included(table, index),
         when(index.nulls_equal, " NULLS NOT DISTINCT"),
         when(!index.parameters.is_empty(), &with),
+    )
+}
+
+/// CREATE INDEX.
+pub(crate) fn index_definition(
+    view: &dyn CatalogView,
+    table: &Arc<TableDescriptor>,
+    index: &IndexDescriptor,
+    pretty: bool,
+) -> String {
+    let short = view.names().filter(|_| pretty).and_then(|names| names.shown(table.oid));
+    format!(
+        "CREATE {}INDEX {} ON {}{} USING {}{}",
+        when(index.unique, "UNIQUE "),
+        quote_ident(&index.name),
+        when(table.is_partitioned(), "ONLY "),
+        short.unwrap_or_else(|| format!("{}.{}", quote_ident(&table.schema), quote_ident(&table.name))),
+        index_body(view, table, index, &[], pretty),
         index
             .predicate
             .as_ref()
@@ -143,6 +167,16 @@ fn constraint_definition(
 ) -> Option<String> {
     let constraint = constraints(table).find(|c| c.oid == oid)?;
     let body = match constraint.kind {
+        Kind::Key(index) if index.is_exclusion() => {
+            let predicate = index.predicate.as_ref().map(|text| shown(view, table, text, Type::Bool, pretty));
+            format!(
+                "USING {}{}{}{}",
+                index_body(view, table, index, &index.exclusion, pretty),
+                predicate.map(|text| format!(" WHERE ({text})")).unwrap_or_default(),
+                when(index.deferrable, " DEFERRABLE"),
+                when(index.deferred, " INITIALLY DEFERRED")
+            )
+        }
         Kind::Key(index) => format!(
             "{}({}){}{}{}",
             when(index.nulls_equal, "NULLS NOT DISTINCT "),
@@ -183,15 +217,16 @@ fn constraint_definition(
 /// The function of that name with so many arguments, if it is one of these.
 pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShared>) -> Option<Found> {
     use Type::{Bool, Int4, Oid, Text};
-    type Call = Box<dyn Fn(&SessionView, &[Datum]) -> Option<String> + Send + Sync>;
+    type Call = Box<dyn Fn(&SessionView, &[Datum], &Settings) -> Option<String> + Send + Sync>;
     let pretty = |a: &[Datum]| matches!(a.last(), Some(Datum::Bool(true)));
     let (types, call): (&[Type], Call) = match (name, n) {
-        ("pg_get_expr", 2 | 3) => {
-            (&[Text, Oid, Bool], Box::new(move |view, a| expression(view, a[0].as_str()?, pretty(a))))
-        }
+        ("pg_get_expr", 2 | 3) => (
+            &[Text, Oid, Bool],
+            Box::new(move |view, a, settings| expression(view, a[0].as_str()?, pretty(a), settings)),
+        ),
         ("pg_get_indexdef", 1 | 3) => (
             &[Oid, Int4, Bool],
-            Box::new(move |view, a| {
+            Box::new(move |view, a, _| {
                 let (table, index) = view.snapshot().index_by_oid(oid(&a[0]))?;
                 Some(match a.get(1).map_or(0, oid) {
                     0 => index_definition(view, table, index, pretty(a)),
@@ -203,7 +238,7 @@ pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
             let tables = OnceLock::<BTreeMap<u32, Arc<TableDescriptor>>>::new();
             (
                 &[Oid, Bool],
-                Box::new(move |view, a| {
+                Box::new(move |view, a, _| {
                     let tables = tables.get_or_init(|| {
                         view.snapshot()
                             .tables_and_parts()
@@ -215,9 +250,19 @@ pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
                 }),
             )
         }
+        ("pg_get_partkeydef", 1) => (
+            &[Oid],
+            Box::new(|view, a, _| {
+                crate::hierarchy::key_definition(view, view.snapshot().table_or_parts(oid(&a[0]))?)
+            }),
+        ),
+        ("pg_get_partition_constraintdef", 1) => (
+            &[Oid],
+            Box::new(|view, a, settings| crate::partition_constraint::definition(view, oid(&a[0]), settings)),
+        ),
         ("col_description", 2) => (
             &[Oid, Int4],
-            Box::new(|view, a| {
+            Box::new(|view, a, _| {
                 view.snapshot().table_or_parts(oid(&a[0]))?.column(oid(&a[1]))?.comment.clone()
             }),
         ),
@@ -229,6 +274,6 @@ pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
         Text,
         true,
         false,
-        Arc::new(move |a, _| Ok(call(&view, a).map_or(Datum::Null, Datum::from))),
+        Arc::new(move |a, c| Ok(call(&view, a, c.settings).map_or(Datum::Null, Datum::from))),
     )
 }

@@ -14,7 +14,9 @@ use isochrone_types::{Datum, Error, Type};
 
 use crate::Cascade;
 use crate::bind::formula::{Formula, Yields};
+use crate::exclusion::Exclusion;
 use crate::expr::{Expr, Kind};
+use crate::hierarchy::{Members, PartitionCheck, keeps_constraints};
 use crate::index_codec::IndexCodec;
 use crate::references::Link;
 
@@ -41,7 +43,9 @@ pub struct TableReader {
 
 /// Is the column at this position NOT NULL, or part of the primary key?
 pub(crate) fn never_null(table: &TableDescriptor, at: usize) -> bool {
-    table.columns[at].not_null || table.primary.columns.iter().any(|(id, _)| *id == table.columns[at].id)
+    let column = &table.columns[at];
+    (column.not_null || table.primary.columns.iter().any(|(id, _)| *id == column.id))
+        && keeps_constraints(table)
 }
 
 fn until_last(mut columns: Vec<KeyColumn>) -> Vec<KeyColumn> {
@@ -70,17 +74,16 @@ impl TableReader {
         };
         let list = |index: &IndexDescriptor| -> Result<Vec<KeyColumn>, Error> {
             let key = |(n, (id, desc)): (usize, &(u32, bool))| match index.expression(n) {
-                Some((_, ty)) => Ok((*ty, *desc, None)),
+                Some((_, ty)) => Ok((index.stored_type(n, *ty), *desc, None)),
+                None if index.collator(n).is_some() => Ok((index.stored_type(n, place(*id)?.0), *desc, None)),
                 None => place(*id).map(|(ty, to)| (ty, *desc, to)),
             };
             index.columns.iter().enumerate().map(key).collect()
         };
         let primary = list(&table.primary)?;
         let own = list(descriptor)?;
-        let in_key = |p: usize| {
-            !key_loses(table.columns[p].ty)
-                && table.primary.columns.iter().any(|(id, _)| *id == table.columns[p].id)
-        };
+        let in_key =
+            |p: usize| !key_loses(table.columns[p].ty) && table.primary.holds_column(table.columns[p].id);
         let mut wanted: Vec<(u32, usize)> = Vec::new();
         for (to, p) in columns.iter().enumerate() {
             if !in_key(*p) {
@@ -189,6 +192,10 @@ pub struct TableWriter {
     pub rows: RowCodec,
     /// Its secondary indexes, in order.
     pub indexes: Vec<IndexCodec>,
+    /// Its exclusion constraints.
+    pub exclusions: Vec<Arc<Exclusion>>,
+    /// The position of the stamp, if the statement reads `xmin`.
+    pub stamp: Option<usize>,
     /// Positions of columns that may not be NULL.
     pub not_null: Vec<usize>,
     /// Generated columns, by position.
@@ -199,6 +206,11 @@ pub struct TableWriter {
     pub children: Vec<Arc<Link>>,
     /// In the writer of a statement's own table: all tables that referential actions may change, by oid.
     pub cascades: BTreeMap<u32, Cascade>,
+    /// Of a partition: the rows that it takes.
+    pub bound: Option<PartitionCheck>,
+    /// If there are any, rows are written through these: the members of a statement's hierarchy, or the
+    /// partitions that a referential action may move a row to.
+    pub members: Option<Arc<Members>>,
 }
 
 impl TableWriter {
@@ -215,12 +227,16 @@ impl TableWriter {
             indexes: (0..table.indexes.len())
                 .map(|at| IndexCodec::new(table, at, catalog))
                 .collect::<Result<_, _>>()?,
+            exclusions: Exclusion::all(table, catalog)?,
+            stamp: isochrone_catalog::stamp::position(table),
             not_null: (0..table.columns.len()).filter(|at| never_null(table, *at)).collect(),
             table: table.clone(),
             generated,
             parents: Vec::new(),
             children: Vec::new(),
             cascades: BTreeMap::new(),
+            bound: PartitionCheck::of(catalog, table)?,
+            members: None,
         })
     }
 

@@ -38,10 +38,25 @@ fn constraints(names: &Names, name: &Name, deferred: bool) -> Result<Vec<u32>, E
             ));
         }
         if !found.is_empty() || !triggers.is_empty() {
-            return Ok(found.into_iter().flatten().chain(triggers).collect());
+            return Ok(with_clones(names, found.into_iter().flatten().chain(triggers).collect()));
         }
     }
     Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("constraint \"{name}\" does not exist")))
+}
+
+/// Adds what stands for these constraints in partitions.
+fn with_clones(names: &Names, mut oids: Vec<u32>) -> Vec<u32> {
+    let mut clones = std::collections::BTreeMap::<u32, Vec<u32>>::new();
+    for (clone, original) in names.snapshot.tables().flat_map(|table| &table.inheritance.clones) {
+        clones.entry(*original).or_default().push(*clone);
+    }
+    let mut next = 0;
+    while let Some(&oid) = oids.get(next) {
+        let indexes = || Some(names.snapshot.partition_node(oid)?.children);
+        oids.extend(clones.remove(&oid).or_else(indexes).unwrap_or_default());
+        next += 1;
+    }
+    oids
 }
 
 impl Session {
@@ -86,13 +101,22 @@ impl Session {
         self.cancel.guard_always(work).await
     }
 
-    /// What waits for the end of the transaction: deferred checks, then ON COMMIT.
+    /// What waits for the end of the transaction: deferred checks, ON COMMIT, and the guards of exclusion
+    /// constraints.
     pub(super) async fn before_commit(&mut self) -> Result<(), Error> {
         self.check_deferred(true).await?;
         if self.txn.as_ref().is_some_and(|txn| !temporary::due(&txn.ddl).is_empty()) {
             let cancel = self.cancel.clone();
             let work: BoxFuture<'_, _> = Box::pin(self.with_ddl(Job::BeforeCommit));
             cancel.guard_always(work).await?;
+        }
+        if self.txn.as_ref().is_some_and(|txn| !txn.ddl.deferred.exclusions.is_empty()) {
+            let catalog = self.snapshot();
+            let Some(txn) = &mut self.txn else { return Ok(()) };
+            let _wait = self.activity.waits_for(isochrone_sched::Wait::Commit);
+            let ledger = std::mem::take(&mut txn.ddl.deferred.exclusions);
+            let work: BoxFuture<'_, _> = Box::pin(ledger.seal(&mut *txn.kv, &catalog, self.settings.eval()));
+            self.cancel.guard_always(work).await?;
         }
         Ok(())
     }

@@ -74,9 +74,24 @@ fn make<const N: usize>(kind: Packed, a: &[Datum]) -> Result<Datum> {
         .ok_or_else(|| Error::invalid_parameter("a radius cannot be negative"))
 }
 
-fn same_point(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
-    let [x, y, x2, y2] = flat(a);
-    Ok((a[0] == a[1] || near(x, x2) && near(y, y2)).into())
+fn same_figure(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+    let mut pairs = coordinates(bytes(&a[0])).into_iter().zip(coordinates(bytes(&a[1])));
+    Ok((a[0] == a[1] || pairs.all(|(x, y)| near(x, y))).into())
+}
+
+fn at_most(a: f64, b: f64) -> bool {
+    a < b || near(a, b)
+}
+
+fn boxes_overlap(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+    let [right, top, left, bottom, right2, top2, left2, bottom2] = flat(a);
+    let sides = [(left, right2), (left2, right), (bottom, top2), (bottom2, top)];
+    Ok(sides.into_iter().all(|(low, high)| at_most(low, high)).into())
+}
+
+fn circles_overlap(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+    let [x, y, radius, x2, y2, radius2] = flat(a);
+    Ok(at_most((x - x2).hypot(y - y2), radius + radius2).into())
 }
 
 fn in_box(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
@@ -123,7 +138,11 @@ pub(super) const OPERATORS: &[Sig] = &[
     sig("=", &[XID, I4], BOOL, same_id::<true>),
     sig("<>", &[XID, I4], BOOL, same_id::<false>),
     sig("=", &[CID, CID], BOOL, same_id::<true>),
-    sig("~=", &[POINT, POINT], BOOL, same_point),
+    sig("~=", &[POINT, POINT], BOOL, same_figure),
+    sig("~=", &[BOX, BOX], BOOL, same_figure),
+    sig("~=", &[CIRCLE, CIRCLE], BOOL, same_figure),
+    sig("&&", &[BOX, BOX], BOOL, boxes_overlap),
+    sig("&&", &[CIRCLE, CIRCLE], BOOL, circles_overlap),
     sig("<->", &[POINT, POINT], F8, |a, _| {
         let [x, y, x2, y2] = flat(a);
         Ok((x - x2).hypot(y - y2).into())

@@ -85,6 +85,16 @@ async fn writers_of_one_unique_key_wait_for_each_other() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_conflicting_rows_wait_under_an_exclusion_constraint() {
+    check("exclusion").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn system_columns_tell_what_a_writer_has_read() {
+    check("system_columns").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_waiter_finds_its_row_and_no_other() {
     check("rows").await;
 }
