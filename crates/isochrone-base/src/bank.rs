@@ -366,6 +366,8 @@ pub const BUGS: &[Bug] = &[
         "a sequence's owner goes on in its old block after another has drawn",
         &["SIM60", "SIM61"],
     ),
+    bug("exclusion-trusts-locks", "an exclusion constraint is not validated at COMMIT", &["SIM80"]),
+    bug("exclusion-takes-no-lock", "conflicting rows do not wait, and fail at COMMIT", &["SIM70"]),
     bug("claim-takes-no-lock", "an insert only reads its key, and fails at COMMIT", &["SIM70"]),
     bug("locker-counts-as-writer", "an insert waits for who has only locked the row in its way", &["SIM70"]),
     bug("waiter-takes-a-refilled-key", "a waiter takes a commit that it waited for as earlier", &["SIM70"]),

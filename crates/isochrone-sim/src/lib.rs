@@ -53,6 +53,7 @@
 //!   SIM60  No value of a sequence is given out twice (SQ1).
 //!   SIM61  A value is above all that were returned before it was asked for (SQ2, SQ3), while clocks keep their bound.
 //!   SIM71  The catalog of every node shows all DDL that was acknowledged (CAT3), while clocks keep their bound.
+//!   SIM80  No snapshot shows two rows that an exclusion constraint forbids (XL1).
 //!
 //! Beside these runs: [`script`] kills a node at a chosen step of one transaction, and changes leaders under
 //! clients of single keys.

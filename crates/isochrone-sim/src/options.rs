@@ -269,6 +269,8 @@ pub enum Workload {
     Sequence,
     /// Tables are created, altered and dropped at all nodes, and the catalog is read.
     Catalog,
+    /// Overlapping ranges are booked under an exclusion constraint.
+    Bookings,
 }
 
 impl Workload {
@@ -280,6 +282,7 @@ impl Workload {
         (Workload::Log, "log"),
         (Workload::Sequence, "sequence"),
         (Workload::Catalog, "catalog"),
+        (Workload::Bookings, "bookings"),
     ];
 
     /// Its name on the command line.
@@ -515,7 +518,7 @@ impl Options {
         let random = SplitMix64::split(seed, "options");
         let mut options = Options { nodes, seconds, ..Options::quiet(seed) };
         let picked = Workload::ALL.iter().map(|(w, _)| *w).filter(|w| match w {
-            Workload::Log | Workload::Sequence | Workload::Catalog => {
+            Workload::Log | Workload::Sequence | Workload::Catalog | Workload::Bookings => {
                 SplitMix64::split(seed, w.name()).below(3) == 0
             }
             _ => random.below(2) == 0,

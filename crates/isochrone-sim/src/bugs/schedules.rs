@@ -3,7 +3,8 @@
 use isochrone_base::bank::{self, Bug};
 
 use crate::script::{
-    clock_steps, commits, concurrency, lost_writes, queues, races, sequences, sessions, slots, write_skew,
+    clock_steps, commits, concurrency, exclusion, lost_writes, queues, races, sequences, sessions, slots,
+    write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -48,6 +49,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("at-max-despite-reads", write_skew::with_two_pieces),
     ("pushed-not-validated-again", write_skew::with_two_pieces),
     ("no-low-water-mark", write_skew::across_a_lease_transfer),
+    ("exclusion-trusts-locks", exclusion::lost_reservation),
+    ("exclusion-takes-no-lock", exclusion::rival_and_neighbour),
     ("claim-takes-no-lock", concurrency::inserts_of_one_key),
     ("returning-leader-forgets-locks", concurrency::locks_of_a_returning_leader),
     ("locks-stay-behind", concurrency::locks_across_transfers),

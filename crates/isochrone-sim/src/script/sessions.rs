@@ -24,7 +24,11 @@ pub(super) const SET_UP: Timetable = &[
 ];
 
 /// Starts a session. It ends at the first answer that is wrong, and describes it.
-fn start(stage: &Stage, node: NodeId, timetable: Timetable) -> Result<Part<Result<(), String>>, String> {
+pub(super) fn start(
+    stage: &Stage,
+    node: NodeId,
+    timetable: Timetable,
+) -> Result<Part<Result<(), String>>, String> {
     let gateway = stage.fleet.life(node).ok_or("a node is down")?.gateway()?;
     Ok(stage.spawn(node, |_| async move {
         let connect = async {

@@ -5,6 +5,7 @@
 
 mod append;
 mod bank;
+mod bookings;
 mod catalog;
 pub mod custom;
 mod guests;
@@ -50,6 +51,7 @@ pub(crate) struct Books {
     outbox: outbox::Book,
     sequence: sequence::Book,
     catalog: catalog::Book,
+    bookings: bookings::Book,
     /// How many workloads are set up, in the order of [`Workload::ALL`]; the user's own comes last.
     set_up: AtomicUsize,
 }
@@ -84,6 +86,7 @@ impl Books {
             outbox: outbox::Book::default(),
             sequence: sequence::Book::default(),
             catalog: catalog::Book::default(),
+            bookings: bookings::Book::default(),
             set_up: AtomicUsize::new(0),
         }
     }
@@ -102,6 +105,7 @@ impl Books {
         sum += self.log.counts();
         sum += self.sequence.counts();
         sum += self.catalog.counts();
+        sum += *self.bookings.counts();
         sum
     }
 }
@@ -190,6 +194,11 @@ pub(crate) async fn load(world: &Arc<World>, node: &Arc<Gateway>, life: u64) -> 
                 tasks.push(Box::pin(log::consumer(world.clone(), node.clone(), life)));
             }
             Workload::Catalog => tasks.push(Box::pin(catalog::client(world.clone(), node.clone(), life))),
+            Workload::Bookings => {
+                for id in 0..world.options.clients {
+                    tasks.push(Box::pin(bookings::client(world.clone(), node.clone(), life, id)));
+                }
+            }
             Workload::Sequence => {
                 for id in 0..world.options.clients {
                     tasks.push(Box::pin(sequence::client(world.clone(), node.clone(), life, id)));
@@ -270,6 +279,7 @@ async fn set_up_all(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found
                     outbox::set_up(node).await?;
                 }
                 Workload::Catalog => catalog::set_up(node).await?,
+                Workload::Bookings => bookings::set_up(world, node).await?,
                 Workload::Sequence => sequence::set_up(node).await?,
                 Workload::Register => register::set_up(world, node).await?,
             }
@@ -345,6 +355,9 @@ pub(crate) async fn last_checks(world: &Arc<World>, node: &Arc<Gateway>) -> Resu
     }
     if is_there(world, Workload::Sequence) {
         sequence::draw_once(world, node).await?;
+    }
+    if is_there(world, Workload::Bookings) {
+        bookings::check(world, node).await?;
     }
     if is_there(world, Workload::Catalog) {
         catalog::check(world, node).await?;

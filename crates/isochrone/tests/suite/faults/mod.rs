@@ -1,5 +1,6 @@
 //! Acknowledged work survives kills, power cuts, partitions and failing disks.
 
+mod bookings;
 mod cluster_kill;
 mod cluster_restart;
 mod full_disk;
