@@ -16,8 +16,8 @@ use isochrone_base::{Key, KeyRange, Value};
 use isochrone_kv::KvStore;
 use isochrone_kv::placement::Placement;
 use isochrone_types::fit::{Misfit, misfit};
-use isochrone_types::key::{decode_key, encode_key};
-use isochrone_types::row::{decode_row, encode_row};
+use isochrone_types::key::decode_key;
+use isochrone_types::row::{append_column, decode_row, encode_row};
 use isochrone_types::text::to_text;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
@@ -33,6 +33,7 @@ pub fn key_loses(ty: Type) -> bool {
         Type::Numeric(_) | Type::Char(_) | Type::Interval(_) | Type::Float4 | Type::Float8 => true,
         ty if let Some(e) = ty.element() => key_loses(e),
         Type::Citext | Type::Composite(_) | Type::Jsonb => true,
+        Type::Packed(kind) | Type::Dimensioned(kind, _) if kind.has_dimensions() => true,
         ty if let Some(subtype) = ty.subtype() => key_loses(subtype),
         _ => false,
     }
@@ -112,7 +113,8 @@ impl RowCodec {
     /// For a table.
     pub fn new(table: &Arc<TableDescriptor>) -> Result<RowCodec, Error> {
         let key = key_columns(table, &table.primary)?;
-        let in_key = |at: usize| key.iter().any(|(k, ty, _)| *k == at && !key_loses(*ty));
+        let in_key =
+            |at: usize| table.primary.holds_column(table.columns[at].id) && !key_loses(table.columns[at].ty);
         let mut stored: Vec<(u32, usize)> =
             (0..table.columns.len()).filter(|at| !in_key(*at)).map(|at| (table.columns[at].id, at)).collect();
         stored.sort_unstable();
@@ -132,8 +134,8 @@ impl RowCodec {
 
     /// Appends the primary key columns in key encoding.
     pub fn key_suffix(&self, row: &[Datum], out: &mut Vec<u8>) -> Result<(), Error> {
-        for (at, ty, descending) in &self.key {
-            encode_key(&row[*at], ty, *descending, out)?;
+        for (n, (at, ty, _)) in self.key.iter().enumerate() {
+            self.table.primary.encode_key(n, &row[*at], ty, out)?;
         }
         Ok(())
     }
@@ -154,19 +156,31 @@ impl RowCodec {
 
     /// The value of a row. 42804 when a column holds what is none of its type (ROW3).
     pub fn value(&self, row: &[Datum]) -> Result<Value, Error> {
+        self.stamped_value(row, &Datum::Null)
+    }
+
+    /// The same with a [`crate::stamp`], unless that is NULL or among the columns.
+    pub fn stamped_value(&self, row: &[Datum], stamp: &Datum) -> Result<Value, Error> {
         for (column, datum) in self.table.columns.iter().zip(row) {
             if let Some(what) = damage(column, datum) {
                 return Err(refused(&self.table, column, what));
             }
         }
-        Ok(self.unchecked_value(row))
+        Ok(self.encode(row, stamp))
     }
 
     /// The same for a row that was read, and may be damaged.
     pub fn unchecked_value(&self, row: &[Datum]) -> Value {
+        self.encode(row, &Datum::Null)
+    }
+
+    fn encode(&self, row: &[Datum], stamp: &Datum) -> Value {
         let columns: Vec<(u32, &Datum)> = self.stored.iter().map(|(id, at)| (*id, &row[*at])).collect();
         let mut out = Vec::with_capacity(SMALL_ROW_BYTES);
         encode_row(&columns, &mut out);
+        if !stamp.is_null() && columns.last().is_none_or(|(id, _)| *id < crate::stamp::COLUMN) {
+            append_column(crate::stamp::COLUMN, stamp, &mut out);
+        }
         if out.len() <= SMALL_ROW_BYTES { Value::copy_from_slice(&out) } else { out.into() }
     }
 
@@ -182,8 +196,8 @@ impl RowCodec {
         let mut rest = key.strip_prefix(self.prefix.as_slice()).ok_or_else(|| {
             Error::corrupted(format!("a key does not belong to table \"{}\"", self.table.name))
         })?;
-        for (at, ty, descending) in &self.key {
-            row[*at] = decode_key(ty, *descending, &mut rest)?;
+        for (n, (at, ty, descending)) in self.key.iter().enumerate() {
+            row[*at] = decode_key(&self.table.primary.stored_type(n, *ty), *descending, &mut rest)?;
         }
         decode_row(value, &self.stored, &mut row)?;
         Ok(row)

@@ -10,12 +10,13 @@ use std::collections::VecDeque;
 use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::journal::{Entry, Journal};
-use isochrone_catalog::permissions;
 use isochrone_catalog::rows::{check_forms, check_room};
+use isochrone_catalog::{permissions, stamp};
 use isochrone_kv::{Lock, Savepoint};
 use isochrone_plan::batch::{BATCH_ROWS, Batch, ROW_BYTES};
 use isochrone_plan::check::CheckKind;
 use isochrone_plan::eval::{RowRef, eval};
+use isochrone_plan::hierarchy::PartitionCheck;
 use isochrone_plan::node::Exprs;
 use isochrone_plan::table::TableWriter;
 use isochrone_plan::{DeletePlan, PlanKind, UpdatePlan};
@@ -102,6 +103,9 @@ impl Returned {
 
 /// Runs a changing statement: rows changed, and what RETURNING gives.
 pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+    if let Some(root @ TableWriter { members: Some(members), .. }) = kind.writer() {
+        return crate::hierarchy::run(kind, root, members, x).await;
+    }
     match kind {
         PlanKind::Insert(i) => insert::run(i, x).await,
         PlanKind::Merge(m) => Box::pin(merge::run(m, x)).await,
@@ -141,6 +145,9 @@ pub(crate) fn check_row(
     for (at, formula) in &writer.generated {
         row[*at] = formula.eval(row, x.eval, x.sequences)?;
     }
+    if let Some(at) = writer.stamp {
+        row[at] = stamp::of(&*x.txn);
+    }
     check_forms(row, &**x.store)?;
     for p in &writer.not_null {
         if row[*p].is_null() {
@@ -161,6 +168,11 @@ pub(crate) fn check_row(
         if eval(&check.exprs[0], RowRef::Slice(row), &x.cx())?.as_bool() == Some(false) {
             return Err(check_violation(kind, row, table, x));
         }
+    }
+    if let Some(bound) = &writer.bound
+        && !bound.admits(row, x.eval.settings)?
+    {
+        return Err(PartitionCheck::violation(table).with_detail(failing_row(row, table, x)));
     }
     Ok(())
 }
@@ -215,13 +227,13 @@ pub(crate) async fn replace_row(
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
     check_room(&**x.store)?;
-    cascade::note_parent(writer, old_key, old, Some(new), x).await?;
+    cascade::note_losses(&writer.children, old_key, old, Some(new), x).await?;
     let new_key = if moves { Some(writer.rows.key(new)?).filter(|key| key != old_key) } else { None };
     cascade::note_child(writer, Some((old_key, old)), (new_key.as_deref().unwrap_or(old_key), new), x)?;
     if let Some(key) = &new_key {
         Box::pin(move_row(writer, old_key, key, new, x)).await?;
     }
-    let value = writer.rows.value(new)?;
+    let (value, stays) = (writer.rows.stamped_value(new, &stamp::of(&*x.txn))?, new_key.is_none());
     let key = new_key.unwrap_or_else(|| old_key.to_vec());
     if let Some(journal) = x.journal(writer).filter(|_| !old.is_empty()) {
         journal.update(&mut *x.txn, &writer.rows, (old_key, old), [&key, &value])?;
@@ -229,6 +241,9 @@ pub(crate) async fn replace_row(
     x.txn.put(key, Some(value)).map_err(kv_error)?;
     for n in indexes {
         crate::entries::replace(writer, &writer.indexes[n - 1], Some(old), Some(new), x).await?;
+    }
+    if !writer.exclusions.is_empty() && !indexes.is_empty() {
+        Box::pin(crate::exclusion::check_written(writer, stays.then_some(old), new, x)).await?;
     }
     Ok(())
 }
@@ -255,7 +270,17 @@ pub(crate) async fn remove_row(
     old: &[Datum],
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
-    cascade::note_parent(writer, &key, old, None, x).await?;
+    cascade::note_losses(&writer.children, &key, old, None, x).await?;
+    erase_row(writer, key, old, x).await
+}
+
+/// The same, once the foreign keys that refer to it have been told.
+pub(crate) async fn erase_row(
+    writer: &TableWriter,
+    key: Key,
+    old: &[Datum],
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
     for codec in &writer.indexes {
         crate::entries::replace(writer, codec, Some(old), None, x).await?;
     }

@@ -3,13 +3,15 @@
 
 use std::collections::BTreeSet;
 
+use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::routines::{Event, Timing, Trigger};
+use isochrone_catalog::text_search::update_trigger;
 use isochrone_plan::table::TableWriter;
 use isochrone_types::{Datum, Error};
 
 use crate::Exec;
 use crate::firing::{Firing, Rows};
-use crate::queue::Queue;
+use crate::queue::{Queue, Subject};
 
 /// What is done to a table.
 #[derive(Clone, Copy)]
@@ -57,9 +59,10 @@ impl Change<'_> {
                 continue;
             }
             if let Some(when) = when {
-                let both = rows
-                    .map(|row| row.map_or_else(|| vec![Datum::Null; table.columns.len()], <[_]>::to_vec))
-                    .concat();
+                // Of two changes of one table, only one may have the column for `xmin`.
+                let mut both = rows.map(|row| row.unwrap_or_default().to_vec());
+                both.iter_mut().for_each(|row| row.resize(bound.table.columns.len(), Datum::Null));
+                let both = both.concat();
                 if !x.exprs(when, &both).await?[0].is_true() {
                     continue;
                 }
@@ -97,13 +100,29 @@ impl Change<'_> {
     ) -> Result<bool, Error> {
         let mut at = 0;
         while let Some(firing) = self.next(&mut at, false, [old, new.as_deref()], x).await? {
+            if let (Some(_), Some(new)) = (update_trigger(firing.bound.trigger.function), &mut new) {
+                let set = (self.event == Event::Update).then_some(self.set);
+                crate::tsvector_trigger::run(&firing.bound, new, set, x.eval.settings)?;
+                continue;
+            }
             let (is_row, outer) = (firing.bound.trigger.row, x.before_call()?);
+            let is_clone = self.writer.table.inheritance.clones.contains_key(&firing.bound.trigger.oid);
             let result = firing.run(x.txn.session()?, Vec::new()).await;
             x.after_call(outer)?;
             match (result?, &mut new) {
                 (Datum::Record(row), Some(new)) => {
+                    let mut is_changed = false;
                     let visible = new.iter_mut().zip(&self.writer.table.columns).filter(|(_, c)| !c.hidden);
-                    visible.enumerate().for_each(|(at, (value, _))| *value = row.get(at).clone());
+                    for (at, (value, _)) in visible.enumerate() {
+                        is_changed |= is_clone && *value != *row.get(at);
+                        *value = row.get(at).clone();
+                    }
+                    // A trigger of the parent runs after the row has been routed.
+                    if let (true, Event::Insert, Some(bound)) = (is_changed, self.event, &self.writer.bound)
+                        && !bound.admits(new, x.eval.settings)?
+                    {
+                        return Err(Error::unsupported("moving a new row to another partition in a trigger"));
+                    }
                 }
                 (Datum::Null, _) if is_row => return Ok(false),
                 _ => {}
@@ -112,20 +131,44 @@ impl Change<'_> {
         Ok(true)
     }
 
+    /// Adds rows of one of the table's partitions to its transition tables.
+    pub fn capture_from(
+        self,
+        partition: &TableDescriptor,
+        rows: Rows<'_>,
+        x: &mut Exec<'_>,
+    ) -> Result<(), Error> {
+        let table = &self.writer.table;
+        if table.oid == partition.oid || !x.plan.triggers.contains_key(&table.oid) {
+            return Ok(());
+        }
+        let positions = table.columns.iter().map(|column| partition.position_of(&column.name));
+        let own = |row: &[Datum]| {
+            Vec::from_iter(positions.clone().map(|at| at.map_or(Datum::Null, |at| row[at].clone())))
+        };
+        capture((table.oid, self.event), rows.map(|row| row.map(own)).each_ref().map(Option::as_deref), x)
+    }
+
     /// A row was written: queues its triggers, with the actions and checks that the write has noted.
     pub async fn after(self, rows: Rows<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
         let (mut at, oid) = (0, self.writer.table.oid);
         while let Some(firing) = self.next(&mut at, true, rows, x).await? {
             x.queue().stage_firing(firing);
         }
-        for (side, row) in rows.into_iter().enumerate() {
-            let mut triggers = x.plan.triggers.get(&oid).into_iter().flatten().map(|t| &t.0.trigger);
-            if let Some(row) = row
-                && triggers.any(|t| t.is_on(self.event) && t.transitions[side].is_some())
-            {
-                x.queue().capture((oid, self.event), side, row)?;
-            }
-        }
+        capture((oid, self.event), rows, x)?;
         x.state.queue.as_mut().map_or(Ok(()), |queue| queue.push_staged())
     }
+}
+
+/// Adds rows to the transition tables that a table's triggers want.
+pub(crate) fn capture((oid, event): Subject, rows: Rows<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
+    for (side, row) in rows.into_iter().enumerate() {
+        let mut triggers = x.plan.triggers.get(&oid).into_iter().flatten().map(|t| &t.0.trigger);
+        if let Some(row) = row
+            && triggers.any(|t| t.is_on(event) && t.transitions[side].is_some())
+        {
+            x.queue().capture((oid, event), side, row)?;
+        }
+    }
+    Ok(())
 }

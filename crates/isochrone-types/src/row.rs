@@ -185,7 +185,7 @@ pub fn encode_value(d: &Datum, out: &mut Vec<u8>) {
 pub fn is_storable(d: &Datum) -> bool {
     let is_known = |ty: Type| Type::from_oid(ty.oid()).is_some();
     match d {
-        Datum::Record(_) => false,
+        Datum::Record(r) => r.is_keyed() && r.values().iter().all(is_storable),
         Datum::Array(a) => is_known(a.element) && !a.element.is_vector() && a.items.iter().all(is_storable),
         Datum::Packed(..) | Datum::Ranges(_) | Datum::Enum(..) => is_known(d.natural_type()),
         _ => true,
@@ -198,9 +198,15 @@ pub fn encode_row(columns: &[(u32, &Datum)], out: &mut Vec<u8>) {
     debug_assert!(columns.is_sorted_by(|a, b| a.0 < b.0), "columns are encoded by ascending id");
     out.push(VERSION);
     for (id, datum) in columns {
-        put_varint(out, *id as u64);
-        encode_value(datum, out);
+        append_column(*id, datum, out);
     }
+}
+
+/// Appends a column to a row whose columns all have lower ids.
+#[inline]
+pub fn append_column(id: u32, datum: &Datum, out: &mut Vec<u8>) {
+    put_varint(out, id.into());
+    encode_value(datum, out);
 }
 
 #[inline]
@@ -334,6 +340,8 @@ fn take_typed(input: &mut &[u8], tag: u8) -> Result<Datum> {
     }
     match ty {
         Type::Composite(_) => crate::record::stored(ty, parts),
+        // Only temporary files have these.
+        Type::Record if let [key, value] = &parts[..] => crate::record::keyed(key.clone(), value.clone()),
         Type::Range(_) | Type::Multirange(_) => Ok(crate::range::from_parts(ty, &parts)),
         _ => Err(invalid("type")),
     }

@@ -1,9 +1,10 @@
-//! What tells rows apart beside their columns: `tableoid`, `ctid`, and the position of a cursor (`WHERE CURRENT OF`).
+//! What tells rows apart beside their columns: the system columns, and the position of a cursor
+//! (`WHERE CURRENT OF`).
 //!
-//! A row has no address but its key. So `ctid` is that key where it is one integer, such as the hidden row id, and a cursor's
-//! query has the key as a further column, which clients do not see.
+//! A row has no address but its key. So `ctid` is that key, and a cursor's query has the key as a further
+//! column, which clients do not see.
 //!
-//! Failure: 0A000 for other keys and for the system columns of transactions; 24000 for a cursor that is on no row of the table.
+//! Failure: 0A000 for `cmin` and `cmax`; 24000 for a cursor that is on no row of the table.
 
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_syntax::ast;
@@ -13,17 +14,21 @@ use isochrone_types::{Datum, Error, Packed, SqlState, Type};
 use super::rows::computed;
 use super::{Binder, BoundQuery, Entry};
 use crate::expr::{ColId, Expr, Kind};
+use crate::hierarchy::{keeps_constraints, location_columns};
 use crate::rel::Rel;
 
 /// The function of the session that takes the name of a cursor, and gives the keys of its row.
 pub const CURSOR_POSITION: &str = "cursor position";
 
-/// A `tid` has 48 bits.
-const TID_KEYS: std::ops::Range<i64> = -(1 << 47)..1 << 47;
-
 fn key_of(table: &TableDescriptor, cols: &[ColId]) -> Vec<Expr> {
     let positions = table.primary.columns.iter().filter_map(|(id, _)| table.position(*id));
     positions.map(|at| Expr::col(cols[at], table.columns[at].ty)).collect()
+}
+
+/// What a cursor remembers of a row. In a hierarchy, the root's key may not tell it from others.
+fn position_of(table: &TableDescriptor, cols: &[ColId]) -> Vec<Expr> {
+    let stored = location_columns(table).map(|[_, key]| Expr::col(cols[key], Type::Bytea));
+    key_of(table, cols).into_iter().chain(stored).collect()
 }
 
 fn encoded<'a>(columns: impl Iterator<Item = (u32, &'a Datum)>) -> Datum {
@@ -69,25 +74,44 @@ impl Binder<'_> {
                 self.col_expr(*col);
             }
         }
-        Ok(Some(match (name, &key[..]) {
-            ("tableoid", [first, ..]) if cols.iter().any(|col| self.outer_joined.contains(col)) => {
-                let found = Expr::new(Kind::IsNull(Box::new(first.clone())), Type::Bool).negated(true);
-                Expr::new(Kind::Case(vec![(found, oid)], None), Type::Oid)
+        let value = match name {
+            "tableoid" if let Some([member, _]) = location_columns(table) => {
+                return Ok(Some(Expr::col(cols[member], Type::Oid)));
             }
-            ("tableoid", _) => oid,
-            ("ctid", [only]) if only.ty.is_integer() => {
-                computed("ctid", key, Type::Packed(Packed::Tid), |a, _| match a[0].as_i64() {
-                    None => Ok(Datum::Null),
-                    Some(n) if TID_KEYS.contains(&n) => Ok(Packed::Tid.numbered(n as u64)),
-                    Some(_) => Err(Error::unsupported("ctid of a row whose key has more than 48 bits")),
-                })
+            "tableoid" => oid,
+            // A child's own key may have further columns. The hash in front keeps their order from showing.
+            "ctid" if self.needs_member_keys(table) => {
+                let stored = position_of(table, cols).split_off(key.len());
+                let id = computed("row id", stored, Type::Bytea, |a, _| {
+                    let Datum::Bytes(key) = &a[0] else { return Ok(Datum::Null) };
+                    Ok(Datum::bytes([&isochrone_base::hash::fnv64(key).to_be_bytes()[..], &key[..]].concat()))
+                });
+                return Ok(Some(self.ctid(vec![id])));
             }
-            ("ctid", _) => {
-                return Err(Error::unsupported("ctid of a table whose primary key is not one integer")
-                    .with_hint("Use the primary key."));
-            }
+            "ctid" => return Ok(Some(self.ctid(key))),
+            "xmin" => self.xmin(table, cols),
+            // A row that can be read is not deleted, and locks leave no trace in it.
+            "xmax" => Expr::constant(Packed::Xid.numbered(0), Type::Packed(Packed::Xid)),
             _ => return Err(Error::unsupported(format!("system column {name}"))),
-        }))
+        };
+        let Some(first) = key.first().filter(|_| cols.iter().any(|col| self.outer_joined.contains(col)))
+        else {
+            return Ok(Some(value));
+        };
+        let (found, ty) =
+            (Expr::new(Kind::IsNull(Box::new(first.clone())), Type::Bool).negated(true), value.ty);
+        Ok(Some(Expr::new(Kind::Case(vec![(found, value)], None), ty)))
+    }
+
+    /// Is it a parent whose own key may not tell the rows of a child apart?
+    fn needs_member_keys(&self, table: &TableDescriptor) -> bool {
+        let Some(names) = self.catalog.names().filter(|_| location_columns(table).is_some()) else {
+            return false;
+        };
+        match table.has_row_id() {
+            true => names.snapshot.subtree(table.oid).iter().any(|member| !member.has_row_id()),
+            false => !keeps_constraints(table),
+        }
     }
 
     /// If each row of the query is a row of one table, or of tables that it locks, it gets a last column with their
@@ -106,7 +130,7 @@ impl Binder<'_> {
         let (mut widths, mut parts) = (Vec::new(), Vec::new());
         for same in tables.chunk_by(|a, b| a.0.table_id == b.0.table_id) {
             let [(table, cols)] = same else { continue };
-            let key = key_of(table, cols);
+            let key = position_of(table, cols);
             widths.push((table.table_id, key.len()));
             parts.extend(key);
         }
@@ -149,7 +173,9 @@ impl Binder<'_> {
             .unwrap_or_else(|| Expr::constant(Datum::text(&cursor.value), Type::Text));
         let position = self.call(CURSOR_POSITION, vec![name])?;
         let mut equal = Vec::new();
-        for (id, column) in (1..).zip(key_of(table, cols)) {
+        let parts = position_of(table, cols);
+        let last = parts.len() as u32;
+        for (id, column) in (1..).zip(parts) {
             let table_id = table.table_id;
             let other = format!(
                 "cursor \"{}\" is not a simply updatable scan of table \"{}\"",
@@ -159,10 +185,13 @@ impl Binder<'_> {
                 computed(&format!("key {id}"), vec![position.clone()], column.ty, move |a, _| match decoded(
                     &a[0], table_id,
                 )? {
-                    Datum::Null => Err(Error::new(SqlState::INVALID_CURSOR_STATE, other.clone())),
-                    key => decoded(&key, id),
+                    // The parts differ in number if just one of the statements has ONLY.
+                    key if !decoded(&key, last)?.is_null() && decoded(&key, last + 1)?.is_null() => {
+                        decoded(&key, id)
+                    }
+                    _ => Err(Error::new(SqlState::INVALID_CURSOR_STATE, other.clone())),
                 });
-            equal.push(self.operator("=", column, value)?);
+            equal.push(self.under(self.collations.implied(&column), |b| b.operator("=", column, value))?);
         }
         Ok(Expr::and(equal))
     }

@@ -18,6 +18,7 @@ use isochrone_types::{
     CastContext, Datum, Error, EvalContext, ResolvedFunction, ScalarFn, SqlState, Type, Volatility,
 };
 
+use super::derivation::Derived;
 use super::{Binder, Entry};
 use crate::expr::{ColId, Expr, Function, Kind};
 use crate::rel::Rel;
@@ -40,18 +41,23 @@ pub(super) struct Markers {
     /// Of those that were found to need one.
     missed: RefCell<BTreeSet<Arc<str>>>,
     pub cols: BTreeSet<ColId>,
+    /// Likewise the oids of the tables that get a column for `xmin`, and of those that need one.
+    pub stamped: BTreeSet<u32>,
+    pub missed_stamps: RefCell<BTreeSet<u32>>,
+    /// The statement has named `ctid`.
+    pub has_ctid: std::cell::Cell<bool>,
 }
 
 impl Markers {
     /// `None` if no marker was missed.
     pub fn for_next_pass(&self) -> Option<Markers> {
-        let given = self.missed.take();
-        (!given.is_empty()).then(|| Markers { given, ..Markers::default() })
+        let (given, stamped) = (self.missed.take(), self.missed_stamps.take());
+        (!given.is_empty() || !stamped.is_empty()).then(|| Markers { given, stamped, ..Markers::default() })
     }
 }
 
 /// A call of code that sees NULLs too.
-pub(super) fn computed(
+pub(crate) fn computed(
     name: &str,
     args: Vec<Expr>,
     result: Type,
@@ -82,6 +88,21 @@ pub(super) fn constructed(e: &Expr) -> Option<&[Expr]> {
         Kind::Call(f, items) if f.name() == ROW => Some(items),
         _ => None,
     }
+}
+
+/// The same, or the columns of a whole row.
+pub(super) fn items_of(e: &Expr) -> Option<&[Expr]> {
+    match &e.kind {
+        Kind::Call(f, items) if [ROW, WHOLE_ROW].contains(&f.name()) => Some(items),
+        _ => None,
+    }
+}
+
+/// Of a field of a `record`: that row, and the field's position.
+pub(super) fn anonymous_field(e: &Expr) -> Option<(&Expr, usize)> {
+    let Kind::Call(f, args) = &e.kind else { return None };
+    let Function::Session(name, _) = &**f else { return None };
+    args.first().zip(name.strip_prefix("field_")?.parse().ok())
 }
 
 /// The same value, but not [`constructed`].
@@ -381,7 +402,7 @@ impl Binder<'_> {
         items: &[ast::Expr],
         expands_tables: bool,
     ) -> Result<Vec<Expr>, Error> {
-        let mut row = Vec::with_capacity(items.len());
+        let (mut row, mut collations) = (Vec::with_capacity(items.len()), Vec::new());
         for e in items {
             let fields = match &e.kind {
                 ast::ExprKind::Star(parts) if !expands_tables && let Some(name) = parts.last() => {
@@ -389,12 +410,29 @@ impl Binder<'_> {
                 }
                 _ => self.expanded(e)?,
             };
+            let mut add = |b: &Self, value: Expr, collation: Option<Derived>| {
+                if let Some(collation) = collation.or_else(|| b.composite_collation(value.ty)) {
+                    collations.resize(row.len(), None);
+                    collations.push(Some(collation));
+                }
+                row.push(value);
+            };
             match fields {
-                Some(fields) => row.extend(fields.into_iter().map(|f| f.1)),
-                None => row.push(self.expr(e)?),
+                Some(fields) => {
+                    for (_, value) in fields {
+                        let collation = self.field_collation(&value);
+                        add(self, value, collation);
+                    }
+                }
+                None => {
+                    let (value, collation) = self.with_collation(|b| b.expr(e));
+                    add(self, value?, collation);
+                }
             }
             check_list(row.len())?;
         }
+        collations.resize(if collations.is_empty() { 0 } else { row.len() }, None);
+        self.collations.operands = Derived::row(collations);
         Ok(row)
     }
 

@@ -49,6 +49,39 @@ async fn foreign_keys() {
 }
 
 #[tokio::test]
+async fn exclusion_constraints() {
+    for level in ["serializable", "repeatable read", "read committed"] {
+        replay("definitions/exclusion", level).await;
+    }
+}
+
+#[tokio::test]
+async fn copy_checks_exclusion_constraints() {
+    let mut c = Client::new(&database()).await;
+    c.ok("begin; create table t (r int4range, exclude using gist (r with &&))").await;
+    assert_eq!(c.copy("copy t from stdin", b"[1,3)\n[3,5)\n", 3).await, "COPY 2");
+    let out = c.copy("copy t from stdin", b"[6,8)\n[7,9)\n", 3).await;
+    assert!(out.contains("Key (r)=([7,9)) conflicts with existing key (r)=([6,8))."), "{out}");
+}
+
+#[tokio::test]
+async fn system_columns() {
+    replay("definitions/system_columns", "serializable").await;
+}
+
+#[tokio::test]
+async fn a_ctid_finds_its_row_only_in_its_session() {
+    let db = database();
+    let (mut a, mut b) = (Client::new(&db).await, Client::new(&db).await);
+    a.ok("create table t (k text primary key); insert into t values ('a'), ('b')").await;
+    let shown = a.rows("select ctid::text from t where k = 'b'").await.concat();
+    let delete = format!("delete from t where ctid = '{shown}' returning k");
+    assert!(b.run(&delete).await.contains("55000"));
+    assert!(a.run(&format!("explain {delete}")).await.contains("t_pkey"));
+    assert_eq!(a.rows(&delete).await, ["b"]);
+}
+
+#[tokio::test]
 async fn forms_of_statements() {
     replay("definitions/statements", "serializable").await;
 }
@@ -57,6 +90,11 @@ async fn forms_of_statements() {
 #[tokio::test]
 async fn our_own_forms_and_refusals() {
     replay("definitions/own_forms", "serializable").await;
+}
+
+#[tokio::test]
+async fn index_methods() {
+    replay("definitions/index_methods", "serializable").await;
 }
 
 #[tokio::test]

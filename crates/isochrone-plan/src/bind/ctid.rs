@@ -1,0 +1,154 @@
+//! `ctid`, which is a row's primary key as a `tid` ([`isochrone_types::packed::tid`]).
+//!
+//! Conditions on it become conditions on the key, so that the rows are looked up.
+
+use isochrone_base::version::SCHEMA_FEATURES;
+use isochrone_catalog::rows::narrow;
+use isochrone_types::key::{decode_key, encode_key};
+use isochrone_types::packed::tid::{self, Address};
+use isochrone_types::{Datum, Error, Packed, Type};
+
+use super::Binder;
+use super::rows::computed;
+use crate::expr::{Comparison, Expr, Function, Kind, QuantOp, Sub, SubKind};
+use crate::rel::Rel;
+
+const NAME: &str = "ctid";
+pub(super) const TID: Type = Type::Packed(Packed::Tid);
+
+fn types_of(key: &[Expr]) -> Vec<Type> {
+    key.iter().map(|column| column.ty).collect()
+}
+
+fn short_tid(key: &[Datum], types: &[Type]) -> Option<Datum> {
+    match types {
+        [only] if only.is_integer() => tid::of_integer(key[0].as_i64()?),
+        _ => None,
+    }
+}
+
+/// The n-th column of the key that has this tid. NULL if no key of these types has it.
+fn key_column(tid: &Datum, types: &[Type], n: usize) -> Result<Datum, Error> {
+    let column = match (tid::address(tid)?, types) {
+        _ if tid.is_null() => None,
+        (Address::Integer(key), [only]) if only.is_integer() => narrow(Datum::Int8(key), *only),
+        (Address::Integer(_), _) => None,
+        (Address::Key(mut rest), _) => {
+            let key: Option<Vec<_>> = types.iter().map(|ty| decode_key(ty, false, &mut rest).ok()).collect();
+            let key = key.filter(|key| rest.is_empty() && short_tid(key, types).is_none());
+            key.map(|mut key| key.swap_remove(n))
+        }
+    };
+    Ok(column.unwrap_or_default())
+}
+
+/// [`key_column`] as an expression.
+fn column_of(tid: Expr, key: &[Expr], n: usize) -> Expr {
+    let types = types_of(key);
+    let name = format!(
+        "column {} of a key ({})",
+        n + 1,
+        Vec::from_iter(types.iter().map(Type::to_string)).join(", ")
+    );
+    computed(&name, vec![tid], types[n], move |args, _| key_column(&args[0], &types, n))
+}
+
+/// The key columns of an expression that is a `ctid`.
+fn key_of(e: &Expr) -> Option<&[Expr]> {
+    match &e.kind {
+        Kind::Call(f, key) if matches!(&**f, Function::Session(name, _) if name == NAME) => Some(key),
+        _ => None,
+    }
+}
+
+/// What `ctid = ANY (tids)` implies for the first column of the key.
+fn first_column_among(key: &[Expr], tids: Expr) -> Option<Expr> {
+    let (types, element) = (types_of(key), key[0].ty.base());
+    let array = element.array_of().filter(|array| array.element() == Some(element))?;
+    let values = computed("keys", vec![tids], array, move |args, cx| {
+        let Datum::Array(tids) = &args[0] else { return Ok(Datum::Null) };
+        let column = |tid: &Datum| cx.settings.interrupt.check().and_then(|()| key_column(tid, &types, 0));
+        Ok(Datum::array(element, tids.items.iter().map(column).collect::<Result<Vec<_>, _>>()?))
+    });
+    let operands = Box::new([key[0].clone(), values]);
+    Some(Expr::new(Kind::Quantified(QuantOp::Compare(Comparison::Eq), false, operands), Type::Bool))
+}
+
+impl Binder<'_> {
+    /// `ctid` of the row with this key.
+    pub(super) fn ctid(&self, key: Vec<Expr>) -> Expr {
+        self.markers.has_ctid.set(true);
+        let types = types_of(&key);
+        let store = self.catalog.names().map(|names| std::sync::Arc::downgrade(names.db.store()));
+        computed(NAME, key, TID, move |key, _| {
+            if key.iter().any(Datum::is_null) {
+                return Ok(Datum::Null);
+            } else if let Some(short) = short_tid(key, &types) {
+                return Ok(short);
+            } else if store.iter().filter_map(|s| s.upgrade()).any(|s| !s.has_version(SCHEMA_FEATURES)) {
+                return Err(Error::unsupported("ctid of such a primary key before the upgrade is finished"));
+            }
+            let mut encoded = Vec::new();
+            key.iter().zip(&types).try_for_each(|(value, ty)| encode_key(value, ty, false, &mut encoded))?;
+            Ok(tid::wide(&encoded))
+        })
+    }
+
+    /// Rewrites the conjuncts on `ctid` of a condition in which NULL counts as false.
+    pub(super) fn search_by_keys(&mut self, condition: Expr) -> Expr {
+        if !self.markers.has_ctid.get() {
+            return condition;
+        }
+        let (mut conjuncts, mut rewritten) = (Vec::new(), Vec::new());
+        condition.into_conjuncts(&mut conjuncts);
+        for conjunct in conjuncts {
+            rewritten.extend(self.on_key(&conjunct).unwrap_or_else(|| vec![conjunct]));
+        }
+        Expr::and(rewritten)
+    }
+
+    /// Conjuncts that select the same rows as a condition on `ctid`.
+    fn on_key(&mut self, condition: &Expr) -> Option<Vec<Expr>> {
+        let implied = match &condition.kind {
+            Kind::Compare(Comparison::Eq, two) => {
+                let (key, tid) = (0..2).find_map(|side| Some((key_of(&two[side])?, &two[1 - side])))?;
+                let equality = |n: usize| key[n].clone().equals(column_of(tid.clone(), key, n));
+                return (key.len() == 1 || tid.is_plain()).then(|| (0..key.len()).map(equality).collect());
+            }
+            Kind::Sub(sub) if matches!(sub.kind, SubKind::In) && sub.left.len() == 1 => {
+                return Some(vec![self.key_in(key_of(&sub.left[0])?, sub)]);
+            }
+            Kind::Quantified(QuantOp::Compare(Comparison::Eq), false, two) => match &two[1].kind {
+                Kind::Sub(sub)
+                    if matches!(sub.kind, SubKind::Array(_)) && self.cols[sub.cols[0] as usize].ty == TID =>
+                {
+                    return Some(vec![self.key_in(key_of(&two[0])?, sub)]);
+                }
+                _ if two[1].is_plain() => first_column_among(key_of(&two[0])?, two[1].clone())?,
+                _ => return None,
+            },
+            Kind::InList(ctid, tids) if tids.iter().all(Expr::is_plain) => {
+                let key = key_of(ctid)?;
+                let values = tids.iter().map(|tid| column_of(tid.clone(), key, 0)).collect();
+                Expr::new(Kind::InList(Box::new(key[0].clone()), values), Type::Bool)
+            }
+            Kind::InSet(ctid, tids) => {
+                let key = key_of(ctid)?;
+                let tids = Datum::array(TID, Vec::from_iter(tids.values.iter().cloned()));
+                first_column_among(key, Expr::constant(tids, TID.array_of()?))?
+            }
+            _ => return None,
+        };
+        Some(vec![implied, condition.clone()])
+    }
+
+    /// `(key) IN (..)` for a subquery of tids.
+    fn key_in(&mut self, key: &[Expr], tids: &Sub) -> Expr {
+        let tid = Expr::col(tids.cols[0], TID);
+        let column = |n: usize| (self.new_col("key", key[n].ty), column_of(tid.clone(), key, n));
+        let exprs = Vec::from_iter((0..key.len()).map(column));
+        let cols = exprs.iter().map(|(col, _)| *col).collect();
+        let rel = Rel::Project { input: Box::new(tids.rel.clone()), exprs };
+        Expr::new(Kind::Sub(Box::new(Sub { kind: SubKind::In, left: key.to_vec(), rel, cols })), Type::Bool)
+    }
+}
