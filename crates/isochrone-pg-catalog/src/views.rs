@@ -89,6 +89,10 @@ pub(crate) fn updatable(of_column: bool, view: SessionView) -> Option<Found> {
 
 /// The rule that PostgreSQL makes a view of, by which tools find what it depends on. It has the view's oid.
 pub(crate) fn pg_rewrite(s: &Source) -> Rows {
-    let row = |oid| row!(s; oid: oid, rulename: "_RETURN", ev_class: oid, ev_type: "1", ev_enabled: "O", is_instead: true, ev_qual: "<>");
-    Ok(s.tables().filter(|t| t.view.is_some()).map(|t| row(t.oid)).collect())
+    let row = |view: &Arc<TableDescriptor>| {
+        let action = s.place("ev_action").map(|_| crate::rule_tree::of(s.context.catalog, view));
+        row!(s; oid: view.oid, rulename: "_RETURN", ev_class: view.oid, ev_type: "1", ev_enabled: "O",
+            is_instead: true, ev_qual: "<>", ev_action: action)
+    };
+    Ok(s.tables().filter(|t| t.view.is_some()).map(row).collect())
 }

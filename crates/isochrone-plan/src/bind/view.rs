@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::bound::Binding;
+use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{SourceColumn, TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::routines::Routine;
 use isochrone_catalog::{Found, Names};
@@ -34,7 +35,7 @@ pub struct ViewColumn {
     /// Its type, with its domain.
     pub ty: Type,
     /// `None` for the default.
-    pub collation: Option<String>,
+    pub collation: Option<Collation>,
 }
 
 /// What a binder knows of views.
@@ -42,6 +43,8 @@ pub struct ViewColumn {
 pub(super) struct Views {
     /// Those that are being bound, innermost last.
     pub open: Vec<Arc<TableDescriptor>>,
+    /// Only the origins of columns are wanted, so views count as tables.
+    pub only_origins: bool,
     /// A view of the system is being bound.
     pub system: bool,
     /// Stack that their texts and the statement's need, in bytes.
@@ -99,12 +102,14 @@ impl Binder<'_> {
     ) -> Result<Vec<ViewColumn>, Error> {
         self.views.open.extend(old.cloned());
         let out = self.query(query, false)?.out;
-        let declared = |o: OutCol| ViewColumn {
-            ty: self.declared(&crate::expr::Expr::col(o.col, o.ty)),
-            collation: self.stored_collation(o.col),
-            name: o.name,
+        let declared = |o: OutCol| {
+            Ok(ViewColumn {
+                ty: self.declared(&crate::expr::Expr::col(o.col, o.ty)),
+                collation: self.stored_collation(o.col)?,
+                name: o.name,
+            })
         };
-        Ok(out.into_iter().map(declared).collect())
+        out.into_iter().map(declared).collect()
     }
 
     /// Binds the stored text of a view.
@@ -145,7 +150,7 @@ impl Binder<'_> {
         if !self.views.open.is_empty() {
             compile::build(cols.len());
         }
-        match table.view.as_deref() {
+        match table.view.as_deref().filter(|_| !self.views.only_origins) {
             Some(view) if !view.materialized => self.expand(table, view),
             Some(view) if view.unpopulated && !self.is_defining() => {
                 let message = format!("materialized view \"{}\" has not been populated", table.name);

@@ -212,7 +212,9 @@ impl Binder<'_> {
                 return Err(Error::unsupported("mutual recursion between WITH items"));
             }
         };
+        let sources = Vec::from_iter(out.iter().map(|o| o.col));
         let cols = self.renumber(&mut out);
+        self.pass_origins(&sources, &cols);
         let source = &mut self.cte_scope[place].1;
         let rel = match source {
             Source::Shared(id) => {
@@ -293,6 +295,7 @@ impl Binder<'_> {
             return Err(Error::syntax("each UNION query must have the same number of columns"));
         }
         for ((first, later), n) in out.iter().zip(&right.out).zip(1..) {
+            self.check_recursive_collation(first, later, all)?;
             let (ty, overall) = (first.ty, common_type(&[first.ty, later.ty], "UNION")?);
             if ty != later.ty && ty != overall.base() {
                 let message = format!(
