@@ -5,9 +5,13 @@
 //! or a kind it does not know refuses the row (XX001): it never guesses.
 
 mod access;
+mod collations;
+mod inheritance;
+mod objects;
 mod records;
 mod replication;
 mod routines;
+mod text_search;
 
 use isochrone_base::Bytes;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
@@ -23,6 +27,7 @@ use crate::roles::RoleDescriptor;
 use crate::types::{EnumDescriptor, TypeDescriptor};
 
 pub use access::{encode_grants, encode_role};
+pub use objects::encode_object;
 pub use replication::encode_publication;
 pub use routines::encode_routine;
 
@@ -67,6 +72,8 @@ pub enum Descriptor {
     Grants(crate::grants::Grants),
     /// A function or a procedure.
     Routine(crate::routines::Routine),
+    /// An operator, a cast or another small named object.
+    Object(crate::objects::SchemaObject),
 }
 
 pub(crate) fn put_str(out: &mut Vec<u8>, s: &str) {
@@ -349,6 +356,7 @@ fn get_table(r: &mut Reader) -> Result<TableDescriptor, Error> {
         replication: Default::default(),
         triggers: Default::default(),
         row_security: Default::default(),
+        inheritance: Default::default(),
         parameters: Vec::new(),
     })
 }
@@ -400,6 +408,7 @@ pub fn decode(bytes: Bytes) -> Result<Descriptor, Error> {
         access::ROLE => Descriptor::Role(access::get_role(&mut r)?),
         access::GRANTS => Descriptor::Grants(access::get_grants(&mut r)?),
         replication::PUBLICATION => Descriptor::Publication(replication::get_publication(&mut r)?),
+        objects::OBJECT => Descriptor::Object(objects::get_object(&mut r)?),
         ROUTINE => Descriptor::Routine(routines::get_routine(&mut r)?),
         SEQUENCE => Descriptor::Sequence(get_sequence(&mut r)?),
         SCHEMA => Descriptor::Schema(SchemaDescriptor { oid: r.u32()?, name: get_opt_str(&mut r)? }),
@@ -494,6 +503,7 @@ mod tests {
             replication: Default::default(),
             triggers: Default::default(),
             row_security: Default::default(),
+            inheritance: Default::default(),
             parameters: Vec::new(),
         }
     }

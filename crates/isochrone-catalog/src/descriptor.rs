@@ -6,8 +6,12 @@
 //! Keys of an index entry: `index_prefix(table id, index id)`, the index columns, then, unless the index is unique
 //! and no column is NULL, the primary key columns. Value: the primary key columns in key encoding.
 
+mod inheritance;
+mod layout;
+mod method;
 mod partition;
 mod policy;
+mod sort_keys;
 mod view;
 
 use std::collections::BTreeMap;
@@ -16,11 +20,17 @@ use std::sync::Arc;
 use isochrone_syntax::quoted;
 use isochrone_types::{Datum, Type};
 
+use crate::collations::Collation;
 use crate::publication::Replication;
 use crate::routines::Triggers;
 
+pub use inheritance::{
+    Inheritance, PartitionBound, PartitionKey, PartitionKeyPart, PartitionStrategy, RangeValue,
+};
+pub use method::AccessMethod;
 pub use partition::{Partition, Partitions};
 pub use policy::{Policy, RowSecurity};
+pub use sort_keys::SortKeys;
 pub use view::{SourceColumn, ViewDescriptor, ViewSource};
 
 /// Name of the hidden row id of tables without a primary key. The column has a DEFAULT as others have:
@@ -51,7 +61,7 @@ pub struct ColumnDescriptor {
     /// GENERATED.
     pub generated: Generated,
     /// COLLATE, unless it is the default.
-    pub collation: Option<String>,
+    pub collation: Option<Collation>,
     /// COMMENT ON COLUMN.
     pub comment: Option<String>,
     /// See [`ColumnTuning`].
@@ -110,7 +120,7 @@ impl ColumnDescriptor {
 
     /// Gives it a type, which may be a domain.
     pub fn declare(&mut self, ty: Type, names: &crate::Names) -> Result<(), isochrone_types::Error> {
-        self.collation = names.domain_collation(ty).map(str::to_owned);
+        self.collation = names.domain_collation(ty).cloned();
         let is_kept = ty.has_domain() && ty != Type::REFCURSOR;
         (self.ty, self.domain) = (names.plain(ty)?, is_kept.then_some(ty));
         Ok(())
@@ -145,20 +155,22 @@ pub struct IndexDescriptor {
     pub columns: Vec<(u32, bool)>,
     /// See [`IndexState`].
     pub state: IndexState,
-    /// Made by a UNIQUE or PRIMARY KEY constraint rather than CREATE INDEX.
+    /// Made by a UNIQUE, PRIMARY KEY or EXCLUDE constraint rather than CREATE INDEX.
     pub constraint: bool,
+    /// Of an exclusion constraint: the built-in operator of each key.
+    pub exclusion: Vec<String>,
     /// What else was said of the keys, by their position in `columns`.
     pub keys: BTreeMap<usize, KeyOptions>,
+    /// See [`SortKeys`].
+    pub sort_keys: Option<SortKeys>,
     /// WHERE, as SQL text: other rows have no entry.
     pub predicate: Option<String>,
     /// Column ids of INCLUDE. Entries do not hold them: they are read from the row.
     pub include: Vec<u32>,
     /// NULLS NOT DISTINCT.
     pub nulls_equal: bool,
-    /// USING hash. It is ordered like the others.
-    pub hash: bool,
-    /// USING gin: a row has an entry for each term of each key ([`isochrone_types::inverted`]).
-    pub inverted: bool,
+    /// USING.
+    pub method: AccessMethod,
     /// DEFERRABLE: entries are those of an index that is not unique.
     pub deferrable: bool,
     /// INITIALLY DEFERRED.
@@ -184,12 +196,16 @@ pub struct IndexDescriptor {
 pub struct KeyOptions {
     /// SQL text and type of an expression.
     pub expression: Option<(String, Type)>,
-    /// An operator class that is not the type's default. All of them order alike, since text sorts by code points.
+    /// An operator class that is not the type's default.  
     pub class: Option<String>,
-    /// COLLATE. Entries are in the order of code points all the same.
-    pub collation: Option<String>,
+    /// COLLATE. [`IndexDescriptor::sort_keys`] says which order the entries have.
+    pub collation: Option<Collation>,
     /// ASC NULLS FIRST or DESC NULLS LAST. Entries keep the default order, so the index does not give this one.
     pub nulls_flipped: bool,
+    /// The parameters of its operator class, which are only kept and shown.
+    pub parameters: Vec<(String, String)>,
+    /// Of `gin_trgm_ops`: the trigrams are those of words. Before cluster version 3 they were those of the text.
+    pub has_word_trigrams: bool,
 }
 
 impl IndexDescriptor {
@@ -198,20 +214,14 @@ impl IndexDescriptor {
         self.constraint && self.id == 0 || self.primary
     }
 
+    /// Is it the index of an exclusion constraint?
+    pub fn is_exclusion(&self) -> bool {
+        !self.exclusion.is_empty()
+    }
+
     /// Has a key without NULLs one entry at most, at any moment?
     pub fn is_always_unique(&self) -> bool {
         self.unique && !self.deferrable
-    }
-
-    /// The name of its access method.
-    pub fn method(&self) -> &'static str {
-        if self.inverted {
-            "gin"
-        } else if self.hash {
-            "hash"
-        } else {
-            "btree"
-        }
     }
 
     /// The operator class of the n-th key, unless it is the default.
@@ -313,7 +323,7 @@ pub struct CheckDescriptor {
     pub expr: String,
     /// Rows older than the constraint were not checked.
     pub not_valid: bool,
-    /// NO INHERIT, which is only shown. Since [`isochrone_base::version::DEFINITION_DETAILS`].
+    /// NO INHERIT: children do not get it. Since [`isochrone_base::version::DEFINITION_DETAILS`].
     pub no_inherit: bool,
     /// COMMENT ON CONSTRAINT.
     pub comment: Option<String>,
@@ -358,6 +368,8 @@ pub struct TableDescriptor {
     pub triggers: Triggers,
     /// Its policies.
     pub row_security: RowSecurity,
+    /// Its parents, its partition key and its bound.
+    pub inheritance: Inheritance,
 }
 
 impl TableDescriptor {

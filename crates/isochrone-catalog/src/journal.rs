@@ -79,6 +79,9 @@ impl<'a> Journal<'a> {
         let table = rows.table();
         let needs_old = old_key != new[0]
             || table.has_row_id()
+|| table.primary.sort_keys.is_some()
+            // It may be published with the identity and the filters of an ancestor.
+            || table.partition_of().is_some()
             || table.replication.identity != Identity::Default
             || table.replication.listings.values().any(|listing| listing.filter.is_some())
             || table.primary.columns.iter().filter_map(|(id, _)| table.column(*id)).any(|c| key_loses(c.ty));

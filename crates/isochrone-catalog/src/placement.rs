@@ -12,7 +12,12 @@ pub(crate) fn spans(root: &CatalogSnapshot, of: Vec<Target>) -> Spans {
     let stored = |of: TableRef| {
         Some(&root.everywhere().find(|c| c.database == of.database)?.table_by_oid(of.oid)?.table)
     };
-    let id = |of| stored(of).map(|table| table.table_id);
+    // The zone of a partitioned table covers its partitions.
+    let covered = |of: TableRef| {
+        let catalogs = root.everywhere().filter(move |c| c.database == of.database);
+        let tables = catalogs.flat_map(move |c| c.subtree(of.oid).into_iter().map(move |table| (c, table)));
+        tables.filter(move |(_, table)| table.oid == of.oid || table.partition_of().is_some())
+    };
     let table =
         |id: u32| KeyRange::new(keyspace::table_prefix(id), keyspace::table_prefix(id.saturating_add(1)));
     let spans = |target| match target {
@@ -24,9 +29,14 @@ pub(crate) fn spans(root: &CatalogSnapshot, of: Vec<Target>) -> Spans {
             let own = all.iter().zip(ends).filter(|((_, database), _)| **database == oid);
             own.map(|((id, _), end)| KeyRange::new(table(*id).start, table(end).start)).collect()
         }
-        Target::Table(of) => Vec::from_iter(id(of).map(table)),
+        Target::Table(of) => covered(of).map(|(_, member)| table(member.table_id)).collect(),
         Target::Index(of, index) => {
-            Vec::from_iter(id(of).map(|id| KeyRange::prefix(&keyspace::index_prefix(id, index))))
+            let ids = covered(of).filter_map(|(catalog, member)| {
+                let id =
+                    if member.oid == of.oid { index } else { catalog.index_below(of.oid, index, member)?.id };
+                Some((member.table_id, id))
+            });
+            ids.map(|(table, index)| KeyRange::prefix(&keyspace::index_prefix(table, index))).collect()
         }
         Target::Partition(of, partition) => stored(of).map_or_else(Vec::new, |table| {
             let prefix = |index| keyspace::index_prefix(table.table_id, index);

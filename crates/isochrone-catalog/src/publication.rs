@@ -30,7 +30,7 @@ pub struct Publication {
     pub all_tables: bool,
     /// Which of [`OPERATIONS`] it publishes.
     pub operations: [bool; 4],
-    /// `publish_via_partition_root`. There are no partitions.
+    /// `publish_via_partition_root`: a partition's changes go out as those of its highest published ancestor.
     pub via_root: bool,
     /// Oids of TABLES IN SCHEMA.
     pub schemas: BTreeSet<u32>,
@@ -84,10 +84,37 @@ pub struct Replication {
     pub listings: BTreeMap<u32, Listing>,
 }
 
+/// All rows and columns.
+static WHOLE: Listing = Listing { oid: 0, columns: Vec::new(), filter: None };
+
 impl Publication {
-    /// What it publishes of a table, if anything.
-    pub fn listing<'a>(&self, catalog: &CatalogSnapshot, table: &'a TableDescriptor) -> Option<&'a Listing> {
-        static WHOLE: Listing = Listing { oid: 0, columns: Vec::new(), filter: None };
+    /// The table under whose name it publishes a table's changes, and what it publishes of them.
+    pub fn published_as<'a>(
+        &self,
+        catalog: &'a CatalogSnapshot,
+        table: &'a TableDescriptor,
+    ) -> Option<(&'a TableDescriptor, &'a Listing)> {
+        let path = std::iter::once(table).chain(catalog.partition_ancestors(table).map(|above| &**above));
+        let highest = path.filter_map(|table| Some((table, self.membership(catalog, table)?))).last()?;
+        match table {
+            _ if !table.is_publishable() => None,
+            _ if self.via_root => Some(highest),
+            _ if table.is_partitioned() => None,
+            _ => Some((table, self.membership(catalog, table).unwrap_or(&WHOLE))),
+        }
+    }
+
+    /// What it publishes under a table's own name, if anything.
+    pub fn listing<'a>(
+        &self,
+        catalog: &'a CatalogSnapshot,
+        table: &'a TableDescriptor,
+    ) -> Option<&'a Listing> {
+        self.published_as(catalog, table).filter(|(named, _)| named.oid == table.oid).map(|found| found.1)
+    }
+
+    /// How it lists a table, by name or with its schema.
+    fn membership<'a>(&self, catalog: &CatalogSnapshot, table: &'a TableDescriptor) -> Option<&'a Listing> {
         let whole = self.all_tables
             || catalog.schema_oid(&table.schema).is_some_and(|oid| self.schemas.contains(&oid));
         if whole && table.is_publishable() { Some(&WHOLE) } else { table.replication.listings.get(&self.oid) }

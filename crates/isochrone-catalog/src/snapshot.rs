@@ -96,10 +96,13 @@ pub struct CatalogSnapshot {
     pub enums: BTreeMap<u32, Arc<EnumDescriptor>>,
     /// Functions and procedures.
     pub routines: Arc<Routines>,
+    /// Operators, casts and the other small named objects.
+    pub objects: Arc<crate::objects::SchemaObjects>,
     extensions: BTreeMap<u32, ExtensionDescriptor>,
     comments: SharedMap<u32, Arc<CommentDescriptor>>,
     /// Oids of parent and child of every foreign key.
     references: SharedMap<(u32, u32), ()>,
+    pub(crate) hierarchy: crate::hierarchy::Hierarchy,
 }
 
 impl Default for CatalogSnapshot {
@@ -131,7 +134,9 @@ impl CatalogSnapshot {
             names: BTreeMap::new(),
             comments: SharedMap::default(),
             routines: Arc::default(),
+            objects: Arc::default(),
             references: SharedMap::default(),
+            hierarchy: Default::default(),
             schemas: BTreeMap::from([(PUBLIC.to_string(), PUBLIC_OID)]),
             extensions: BTreeMap::from([(PLPGSQL_OID, plpgsql())]),
         }
@@ -457,6 +462,7 @@ impl CatalogSnapshot {
         for (name, object) in names_of(&table) {
             names.insert(name.into(), object);
         }
+        self.hierarchy.add(&table);
         self.references.extend(table.foreign_keys.iter().map(|k| ((k.parent, table.oid), ())));
         self.tables.insert(table.oid, TableEntry { table: Arc::new(table), valid_from });
     }
@@ -475,6 +481,7 @@ impl CatalogSnapshot {
             for key in &table.foreign_keys {
                 self.references.remove(&(key.parent, oid));
             }
+            self.hierarchy.remove(&table);
             self.forget_names(&table.schema, names_of(&table).map(|(name, _)| name));
         }
     }

@@ -92,7 +92,10 @@ impl Consumer {
             _ => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a permanent table"))),
         };
         let oids: BTreeSet<u32> = tables.iter().map(oid).collect::<Result<_, _>>()?;
-        Reader::open(self, after, Arc::new(move |_, table| oids.is_empty() || oids.contains(&table.oid)))
-            .await
+        let wanted: crate::event::Wanted = Arc::new(move |catalog, table| {
+            let mut path = catalog.partition_ancestors(table).map(|above| above.oid).chain([table.oid]);
+            !table.is_partitioned() && (oids.is_empty() || path.any(|oid| oids.contains(&oid)))
+        });
+        Reader::open(self, after, wanted).await
     }
 }

@@ -164,6 +164,13 @@ impl Scope {
     }
 }
 
+impl Table {
+    /// Another table of the same catalog.
+    pub(crate) fn relative(&self, descriptor: &Arc<TableDescriptor>) -> Result<Arc<Table>, Error> {
+        Scope { view: self.catalog.clone(), settings: self.settings.clone() }.table(descriptor, self.since)
+    }
+}
+
 impl Consumer {
     /// The catalog that its database had.
     pub(crate) async fn catalog_at(&self, ts: Timestamp) -> Result<Arc<CatalogSnapshot>, Error> {

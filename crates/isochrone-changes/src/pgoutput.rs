@@ -74,7 +74,7 @@ impl Pgoutput {
             catalog
                 .publications
                 .values()
-                .any(|p| names.contains(&p.name) && p.listing(catalog, table).is_some())
+                .any(|p| names.contains(&p.name) && p.published_as(catalog, table).is_some())
         })
     }
 }
@@ -199,7 +199,31 @@ impl Pgoutput {
         Ok(self.relations.get_mut(&oid).expect("it was just made"))
     }
 
+    /// The highest ancestor under whose name one of the publications sends a partition's changes.
+    fn published_ancestor(&self, table: &Table) -> Result<Option<Arc<Table>>, Error> {
+        let catalog = table.catalog.snapshot();
+        let named = catalog.partition_ancestors(&table.descriptor).filter(|ancestor| {
+            let mut all = catalog.publications.values();
+            all.any(|p| self.publications.contains(&p.name) && p.listing(catalog, ancestor).is_some())
+        });
+        let Some(ancestor) = named.last() else { return Ok(None) };
+        match self.relations.get(&ancestor.oid).map(|known| &known.table) {
+            Some(known) if Arc::ptr_eq(&known.catalog, &table.catalog) => Ok(Some(known.clone())),
+            _ => table.relative(ancestor).map(Some),
+        }
+    }
+
     fn change(&mut self, change: &Change, out: &mut Vec<Vec<u8>>) -> Result<(), Error> {
+        let Some(table) = self.published_ancestor(&change.table)? else { return self.send(change, out) };
+        let [old, new] = [&change.old, &change.new].map(|row| {
+            let places =
+                table.descriptor.columns.iter().map(|c| change.table.descriptor.position_of(&c.name));
+            row.as_ref().map(|row| places.map(|at| at.map_or(Datum::Null, |at| row[at].clone())).collect())
+        });
+        self.send(&Change { table, old, new, ..*change }, out)
+    }
+
+    fn send(&mut self, change: &Change, out: &mut Vec<Vec<u8>>) -> Result<(), Error> {
         let (oid, binary, relation) =
             (change.table.descriptor.oid, self.binary, self.relation(&change.table)?);
         // An update that crosses a filter is an insertion or a deletion.
@@ -229,6 +253,10 @@ impl Pgoutput {
     fn truncate(&mut self, tables: &[Arc<Table>], options: u8, out: &mut Vec<Vec<u8>>) -> Result<(), Error> {
         let mut oids = Vec::new();
         for table in tables {
+            // The subscriber may have no such partition.
+            if self.published_ancestor(table)?.is_some() {
+                continue;
+            }
             let relation = self.relation(table)?;
             if relation.filters.iter().any(|(operations, _)| operations[Op::Truncate as usize]) {
                 relation.describe(false, out)?;

@@ -116,12 +116,18 @@ impl Publisher {
                 format!("publication \"{name}\" does not exist on the publisher"),
             ));
         }
+        // A partition is left out if its rows come under the name of an ancestor.
         // Before PostgreSQL 15 the view has neither filters nor columns.
         let sql = format!(
             "SELECT schemaname, tablename, relkind, attname, coalesce(to_jsonb(t) ->> 'rowfilter', 'true')
              FROM pg_publication_tables t JOIN pg_namespace n ON nspname = schemaname
              JOIN pg_class c ON relnamespace = n.oid AND relname = tablename JOIN pg_attribute ON attrelid = c.oid
-             WHERE pubname IN ({}) AND attnum > 0 AND NOT attisdropped AND attgenerated = ''
+             WHERE pubname IN ({0}) AND NOT (relispartition AND EXISTS (
+                    SELECT FROM pg_partition_ancestors(c.oid) a WHERE a.relid <> c.oid AND a.relid::oid IN (
+                        SELECT r.oid FROM pg_publication_tables p JOIN pg_namespace s ON s.nspname = p.schemaname
+                        JOIN pg_class r ON r.relnamespace = s.oid AND r.relname = p.tablename
+                        WHERE p.pubname IN ({0}))))
+                 AND attnum > 0 AND NOT attisdropped AND attgenerated = ''
              AND coalesce((to_jsonb(t) -> 'attnames') ? attname::text, true)",
             Vec::from_iter(publications.iter().map(|name| literal(name))).join(", ")
         );

@@ -20,6 +20,7 @@ use crate::create_table::{
     Parts, WantedKey, add_checks, add_row_id, check_attributes, check_expressions, constraint_name,
     make_index,
 };
+use crate::hierarchy::{attach, inherit, recursion};
 use crate::partition::in_the_way;
 use crate::publication::{set_identity, set_unlogged};
 use crate::rewrite::{Reader, check_not_null, contains_null, fill_index, rewrite_table};
@@ -108,6 +109,8 @@ fn schedule<'a>(
 fn lock_mode(action: &RelationAction) -> Option<Mode> {
     Some(match action {
         RelationAction::Object(ObjectChange::Owner(_)) => return None,
+        // These take their locks themselves, parents first.
+        RelationAction::Attach(..) | RelationAction::Detach(..) | RelationAction::Inherit(..) => return None,
         RelationAction::ValidateConstraint(_)
         | RelationAction::Parameters(_)
         | RelationAction::Cluster(_) => Mode::ShareUpdateExclusive,
@@ -125,7 +128,12 @@ fn lock_mode(action: &RelationAction) -> Option<Mode> {
 }
 
 /// Runs the actions on a table or a view that the current role owns.
-pub(crate) async fn run(ctx: &mut DdlContext<'_>, oid: u32, actions: &[RelationAction]) -> Result<(), Error> {
+pub(crate) async fn run(
+    ctx: &mut DdlContext<'_>,
+    oid: u32,
+    actions: &[RelationAction],
+    only: bool,
+) -> Result<(), Error> {
     if let Some(mode) = actions.iter().filter_map(lock_mode).max() {
         let table = ctx.lock_table_in(oid, mode).await?;
         if !actions
@@ -138,16 +146,24 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, oid: u32, actions: &[RelationA
     let (Schedule { steps, read }, mut detached) = (schedule(ctx, &ctx.table(oid)?, actions)?, Vec::new());
     for (n, (_, action)) in steps.iter().enumerate() {
         ctx.check_hold()?;
-        let table = ctx.table(oid)?;
-        before_alter(ctx, &table, action).await?;
-        match action {
-            RelationAction::DropColumn { name, cascade, .. } if column::column_at(&table, name).is_ok() => {
-                detached.extend(column::detach(ctx, &table, name, *cascade).await?)
+        let (named, mode) = (ctx.table(oid)?, lock_mode(action).unwrap_or(Mode::AccessExclusive));
+        for (oid, action) in recursion::steps(ctx, &named, action, only, mode).await? {
+            ctx.check_hold()?;
+            let table = ctx.table(oid)?;
+            before_alter(ctx, &table, &action).await?;
+            match &action {
+                RelationAction::DropColumn { name, cascade, .. }
+                    if column::column_at(&table, name).is_ok() =>
+                {
+                    let names = column::detach(ctx, &table, name, *cascade).await?;
+                    detached.extend(names.into_iter().map(|name| (oid, name)));
+                }
+                _ => apply(ctx, &table, &action).await?,
             }
-            _ => apply(ctx, &table, action).await?,
         }
+        Box::pin(recursion::hand_down(ctx, &named, action, only)).await?;
         let types_are_done = steps.get(n + 1).is_none_or(|(next, _)| *next > Pass::Type);
-        for name in detached.extract_if(.., |name| types_are_done || !read.contains(name)) {
+        for (oid, name) in detached.extract_if(.., |(_, name)| types_are_done || !read.contains(name)) {
             column::erase(ctx, oid, &name)?;
         }
     }
@@ -195,9 +211,11 @@ async fn apply(
         Tablespace(name) => tuning::check_tablespace(Some(name)),
         KeyStatistics { .. } => Err(Error::unsupported("naming the column of a table by its number")),
         Rule(..) => Err(Error::unsupported("a rule")),
-        Inherit(..) => Err(Error::unsupported("table inheritance")),
+        Inherit(true, parent) => inherit::add_parent(ctx, table, parent).await,
+        Inherit(false, parent) => inherit::remove_parent(ctx, table, parent).await,
         OfType(_) => Err(Error::unsupported("a typed table")),
-        Attach(..) | Detach(..) => Err(Error::unsupported("a partitioned table")),
+        Attach(name, bound) => Box::pin(attach::attach(ctx, table, name, bound.as_ref())).await,
+        Detach(name, mode) => Box::pin(attach::detach(ctx, table, name, *mode)).await,
         Sequence(_) => Err(wrong_kind(&Name::bare(&table.name), ObjectKind::Sequence)),
         Unsupported(action) => Err(action.error()),
     }
@@ -273,6 +291,9 @@ pub(crate) async fn add_constraints(
     for key in parts.keys {
         add_key(ctx, oid, key).await?;
     }
+    for constraint in &parts.exclusions {
+        crate::exclusion::add(ctx, oid, constraint).await?;
+    }
     if !parts.checks.is_empty() {
         let table = ctx.table(oid)?;
         let mut next = TableDescriptor::clone(&table);
@@ -289,7 +310,7 @@ pub(crate) async fn add_constraints(
     Ok(())
 }
 
-async fn add_key(ctx: &mut DdlContext<'_>, oid: u32, key: WantedKey) -> Result<(), Error> {
+pub(crate) async fn add_key(ctx: &mut DdlContext<'_>, oid: u32, key: WantedKey) -> Result<(), Error> {
     let table = ctx.table(oid)?;
     if key.primary && !key.deferrable {
         return add_primary_key(ctx, &table, key).await;
@@ -394,6 +415,9 @@ async fn adopt_index(
     } else if !primary {
         (index.name, index.constraint) = (name, true);
         return ctx.put_table(next);
+    }
+    if table.inheritance.indexes.contains_key(&index.id) {
+        return Err(Error::unsupported("a primary or deferrable key USING an attached index"));
     }
     if index.partitions.columns > 0 {
         return Err(in_the_way(format!("making partitioned index \"{old}\" anew")));
@@ -510,7 +534,10 @@ fn rename_constraint(
     if table.named_indexes().any(|i| i.constraint && i.name == old) {
         ctx.catalog().check_free(&table.schema, &new)?;
     }
-    *name = constraint_name(table, Some(new), "")?;
+    *name = constraint_name(table, Some(new.clone()), "")?;
+    if next.inheritance.checks.remove(old) {
+        next.inheritance.checks.insert(new);
+    }
     ctx.put_table(next)
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::bound::Address;
-use isochrone_catalog::collations;
+use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, ROW_ID_COLUMN, TableDescriptor};
 use isochrone_catalog::publication::Identity;
 use isochrone_plan::bind::formula::{Formula, Yields};
@@ -85,6 +85,16 @@ pub(crate) async fn add(
     let mut parts = Parts::default();
     parts.column(def, ctx)?;
     let column = parts.columns.pop().ok_or_else(|| Error::internal("no column was made"))?;
+    append(ctx, table, column, parts).await
+}
+
+/// Adds a column to a locked table, with the sequences and constraints among `parts`.
+pub(crate) async fn append(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    column: ColumnDescriptor,
+    parts: Parts,
+) -> Result<(), Error> {
     let mut next = TableDescriptor::clone(table);
     // The row id stays last, so that positions of visible columns match what clients count.
     let at = next.columns.iter().position(|c| c.hidden).unwrap_or(next.columns.len());
@@ -345,7 +355,8 @@ async fn set_type(
     let (declared, using) = (resolve_declared(&new.ty, &ctx.names())?, new.using.as_ref());
     let to = ctx.names().plain(declared)?;
     let column = &table.columns[at];
-    if using.is_none() && !can_cast(&column.ty, &to, CastContext::Assignment) {
+    let is_defined = ctx.catalog().objects.cast(column.ty, to).is_some();
+    if using.is_none() && !is_defined && !can_cast(&column.ty, &to, CastContext::Assignment) {
         return Err(Error::new(
             SqlState::DATATYPE_MISMATCH,
             format!("column \"{}\" cannot be cast automatically to type {to}", column.name),
@@ -366,14 +377,14 @@ async fn set_type(
     let mut next = TableDescriptor::clone(table);
     next.columns[at].declare(declared, &ctx.names())?;
     if let Some(name) = &new.collation {
-        next.columns[at].collation = collations::declared(&name.name, to)?;
+        next.columns[at].collation = ctx.names().declared_collation(name, to)?;
     }
     (next.columns[at].tuning.storage, next.columns[at].tuning.compression) = (None, None);
     if declared != column.declared() {
         crate::dependents::check_retype(ctx, Address { oid: table.oid, column: column.id })?;
     }
     expressions::retype(ctx, table, &mut next, at)?;
-    index_keys::check_keys(&next)?;
+    index_keys::check_keys(ctx, &next)?;
     check_expressions(ctx, &next)?;
     let widens = match (column.ty, to) {
         (Type::Varchar(_) | Type::Text, Type::Text | Type::Varchar(None)) => true,
@@ -400,12 +411,16 @@ async fn set_type(
         }
         other => other.is_none(),
     };
-    // Indexes and checks may depend on which letters have a case.
-    let is_ascii = |name: &Option<String>| name.as_deref().is_some_and(collations::has_ascii_case);
-    let keeps_case = is_ascii(&column.collation) == is_ascii(&next.columns[at].collation);
-    if widens && plain && keeps_case && !declared.has_domain() {
+    // Indexes and checks may depend on the order and on the case of letters.
+    let catalog = ctx.catalog();
+    let effect = |c: &Option<Collation>| {
+        (catalog.collator(c.as_ref(), to), c.as_ref().and_then(|c| c.locale().letters()))
+    };
+    let keeps_collation = effect(&column.collation) == effect(&next.columns[at].collation);
+    if widens && plain && keeps_collation && !declared.has_domain() {
         return ctx.put_table(next);
     }
+    crate::collation::indexes::renew_sort_keys(ctx, &mut next)?;
     let value = ctx.formula(table, &text, Yields::Column(&next.columns[at]))?;
     fill(ctx, table, &next, at, &value).await?;
     let table = ctx.table(table.oid)?;

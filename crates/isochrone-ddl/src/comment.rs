@@ -12,6 +12,7 @@ use isochrone_types::{Error, SqlState};
 
 use crate::alter::no_constraint;
 use crate::column::column_at;
+use crate::publication::PG_PUBLICATION;
 use crate::trigger::TriggerChange;
 use crate::types::{comment_on_attribute, comment_on_constraint};
 use crate::{DdlContext, routine, schema, trigger, wrong_kind};
@@ -52,7 +53,14 @@ pub(crate) async fn run(
             ctx.names().database_oid(&name.name).ok_or_else(|| crate::database::missing(&name.name))?;
             return Err(Error::unsupported("COMMENT ON DATABASE from another database"));
         }
+        (_, ObjectKind::LargeObject) => {
+            return crate::access::large_objects::comment(ctx, object, text).await;
+        }
         (_, ObjectKind::Extension) => (PG_EXTENSION, schema::extension_oid(ctx, &name.name)?),
+        (_, ObjectKind::Publication) => (PG_PUBLICATION, ctx.catalog().publication(&name.name)?.oid),
+        _ if kind.is_defined() => {
+            crate::objects::owned(ctx, object).map(|o| (o.definition.class(), o.oid))?
+        }
         _ if !kind.is_relation() => return Err(Error::unsupported(format!("COMMENT ON {kind}"))),
         _ => match (kind, ctx.find(name)?.ok_or_else(|| ctx.names().missing(name))?) {
             (_, Object::Table(oid)) if ctx.table(oid)?.kind() == kind.word() => (PG_CLASS, oid),
@@ -67,6 +75,7 @@ pub(crate) async fn run(
     };
     match class {
         PG_CLASS | PG_TYPE | PG_PROC => {}
+        _ if kind.is_defined() => {}
         PG_NAMESPACE => ctx.names().require_owner(oid, Kind::Schema)?,
         _ if ctx.catalog().owns(ctx.names().role, ctx.database.oid)
             && matches!(class, PG_EXTENSION | PG_DATABASE) => {}

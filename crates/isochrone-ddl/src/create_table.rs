@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use isochrone_base::limits::COLUMNS_MAX;
 use isochrone_base::version::{CATALOG, DEFINITION_DETAILS};
+use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, IndexDescriptor, IndexState, ROW_ID, ROW_ID_COLUMN,
     SequenceDescriptor, TableDescriptor,
 };
+use isochrone_catalog::store;
 use isochrone_catalog::temporary::is_temporary;
-use isochrone_catalog::{collations, store};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Notice, OutputColumn};
 use isochrone_plan::bind::check_stored;
@@ -25,7 +26,9 @@ use isochrone_syntax::ast::{
 use isochrone_syntax::name::{made_name, numbered};
 use isochrone_types::{Error, SqlState, Type};
 
+use crate::collation::indexes::with_sort_keys;
 use crate::foreign_key::WantedForeignKey;
+use crate::hierarchy::create::Lineage;
 use crate::like::Like;
 use crate::sequence::SequenceChange;
 use crate::{DdlContext, expressions, foreign_key, index_keys, parameters, partition, sequence, tuning};
@@ -95,6 +98,7 @@ impl WantedKey {
 pub(crate) struct Parts {
     pub columns: Vec<ColumnDescriptor>,
     pub keys: Vec<WantedKey>,
+    pub exclusions: Vec<Constraint>,
     pub parameters: Vec<(String, String)>,
     /// Name if given, condition.
     pub checks: Vec<WantedCheck>,
@@ -199,7 +203,7 @@ impl Parts {
             ));
         }
         if let Some(collation) = &def.collation {
-            column.collation = collations::declared(&collation.name, column.ty)?;
+            column.collation = names.declared_collation(collation, column.ty)?;
         }
         if let Some(method) = &def.compression {
             column.tuning.compression = tuning::compression(method, column.ty)?;
@@ -216,7 +220,7 @@ impl Parts {
         Ok(())
     }
 
-    fn column_constraint(
+    pub fn column_constraint(
         &mut self,
         column: &mut ColumnDescriptor,
         constraint: &Constraint,
@@ -279,7 +283,7 @@ impl Parts {
                 let key = ForeignKey { columns: own(&key.columns), ..key.clone() };
                 self.foreign_keys.push(WantedForeignKey { name, key, attributes });
             }
-            ConstraintKind::Exclude { .. } => return Err(Error::unsupported("an exclusion constraint")),
+            ConstraintKind::Exclude { .. } => self.exclusions.push(constraint.clone()),
             ConstraintKind::UsingIndex { .. } => return Err(Error::unsupported("a constraint USING INDEX")),
             ConstraintKind::Null
             | ConstraintKind::NotNull
@@ -347,7 +351,7 @@ pub(crate) fn make_index(
             )
         }
     };
-    Ok(IndexDescriptor {
+    let index = IndexDescriptor {
         name,
         unique: true,
         constraint: true,
@@ -360,7 +364,8 @@ pub(crate) fn make_index(
         comment: key.comment,
         primary: key.primary && key.deferrable,
         ..IndexDescriptor::default()
-    })
+    };
+    with_sort_keys(ctx, table, index)
 }
 
 /// The given name (42710 if the table has such a constraint), or a free one like `made`.
@@ -505,11 +510,9 @@ pub(crate) fn check_expressions(ctx: &DdlContext<'_>, table: &TableDescriptor) -
 
 fn refuse(create: &CreateTable) -> Result<(), Error> {
     let checks = [
-        (!create.inherits.is_empty(), "INHERITS"),
-        (matches!(create.partition_by, Some(PartitionBy::Key { .. })), "a partitioned table"),
-        (create.partition_of.is_some(), "a partitioned table"),
         (
-            create.partition_by.is_some() && create.relation.persistence == Persistence::Temporary,
+            matches!(create.partition_by, Some(PartitionBy::List(_)))
+                && create.relation.persistence == Persistence::Temporary,
             "TEMPORARY with partitions",
         ),
         (create.of_type.is_some(), "a typed table"),
@@ -534,9 +537,16 @@ pub(crate) fn check_columns(columns: usize) -> Result<(), Error> {
 pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Result<(), Error> {
     refuse(create)?;
     let name = begin(ctx, &create.relation, &create.storage).await?;
+    if is_skipped(ctx, &name, create.relation.if_not_exists) {
+        return Ok(());
+    }
+    let mut lineage = Lineage::new(ctx, create, &name.0).await?;
     let (mut parts, mut likes) = (Parts::default(), Vec::new());
     for element in &create.elements {
         match element {
+            TableElement::Column(column) if column.ty.is_none() => {
+                lineage.column_options(column, &mut parts)?
+            }
             TableElement::Column(column) => parts.column(column, ctx)?,
             TableElement::Constraint(constraint) => parts.constraint(constraint, None)?,
             TableElement::Like(source, options) => {
@@ -547,16 +557,27 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Resul
         }
         check_columns(parts.columns.len())?;
     }
+    lineage.merge_columns(ctx, &mut parts)?;
     let Some(table) = finish(ctx, &create.relation, &create.storage, name, parts).await? else {
         return Ok(());
     };
     for like in likes {
         like.finish(ctx, table.oid).await?;
     }
+    Box::pin(lineage.finish(ctx, table.oid)).await?;
     match &create.partition_by {
         Some(PartitionBy::List(partitions)) => partition::set(ctx, table.oid, 0, partitions).await,
         _ => Ok(()),
     }
+}
+
+/// Whether IF NOT EXISTS finds the name taken. The client is told so.
+fn is_skipped(ctx: &mut DdlContext<'_>, (schema, name): &(String, String), if_not_exists: bool) -> bool {
+    let is_skipped = if_not_exists && ctx.catalog().check_free(schema, name).is_err();
+    if is_skipped {
+        ctx.notice("42P07", format!("relation \"{name}\" already exists, skipping"));
+    }
+    is_skipped
 }
 
 /// Gives schema and name of the new table.
@@ -606,13 +627,10 @@ async fn create_from_parts(
 ) -> Result<Option<TableDescriptor>, Error> {
     check_columns(parts.columns.len())?;
 
-    if let Err(e) = ctx.catalog().check_free(&schema, &name) {
-        if if_not_exists {
-            ctx.notice("42P07", format!("relation \"{name}\" already exists, skipping"));
-            return Ok(None);
-        }
-        return Err(e);
+    if is_skipped(ctx, &(schema.clone(), name.clone()), if_not_exists) {
+        return Ok(None);
     }
+    ctx.catalog().check_free(&schema, &name)?;
     let oid = store::new_oid(ctx.store()).await?;
     ctx.state.made.insert(oid);
     let table_id = ctx.fresh_table_id().await?;
@@ -636,6 +654,7 @@ async fn create_from_parts(
         replication: Default::default(),
         triggers: Default::default(),
         row_security: Default::default(),
+        inheritance: Default::default(),
     };
     for (i, c) in table.columns.iter_mut().enumerate() {
         c.id = i as u32 + 1;
@@ -645,7 +664,7 @@ async fn create_from_parts(
     for (column, options) in &parts.sequences {
         add_owned_sequence(ctx, &mut table, column, options).await?;
     }
-    if parts.keys.len() > KEYS_MAX {
+    if parts.keys.len() + parts.exclusions.len() > KEYS_MAX {
         return Err(Error::new(
             SqlState::PROGRAM_LIMIT_EXCEEDED,
             format!("CREATE TABLE can have at most {KEYS_MAX} keys"),
@@ -661,6 +680,9 @@ async fn create_from_parts(
     add_checks(ctx, &mut table, parts.checks, false)?;
     check_expressions(ctx, &table)?;
     ctx.put_table(table.clone())?;
+    for constraint in &parts.exclusions {
+        crate::exclusion::add(ctx, oid, constraint).await?;
+    }
     for key in &parts.foreign_keys {
         foreign_key::add(ctx, oid, key, false).await?;
     }
@@ -692,7 +714,7 @@ fn add_key(ctx: &DdlContext<'_>, table: &mut TableDescriptor, key: WantedKey) ->
 pub fn create_as<'a>(
     ctx: &'a mut DdlContext<'_>,
     create: &'a CreateTableAs,
-    columns: Vec<(OutputColumn, Option<String>)>,
+    columns: Vec<(OutputColumn, Option<Collation>)>,
 ) -> BoxFuture<'a, Result<Option<TableDescriptor>, Error>> {
     Box::pin(async move {
         let (name, given) = (begin(ctx, &create.relation, &create.storage).await?, &create.columns);
@@ -700,7 +722,7 @@ pub fn create_as<'a>(
             return Err(Error::syntax("too many column names were specified"));
         }
         let mut parts = Parts::default();
-        for (i, (OutputColumn { name, ty, table_oid, .. }, collation)) in columns.into_iter().enumerate() {
+        for (i, (OutputColumn { name, ty, .. }, collation)) in columns.into_iter().enumerate() {
             let name = given.get(i).map_or(name, String::clone);
             if parts.columns.iter().any(|c| c.name == name) {
                 return Err(duplicate_column(&name));
@@ -708,8 +730,7 @@ pub fn create_as<'a>(
             let ty = if ty == Type::Unknown { Type::Text } else { ty };
             let mut column = ColumnDescriptor::new(0, name, ty);
             column.declare(ty, &ctx.names())?;
-            // A computed column could not be sorted under the collation of a language.
-            column.collation = collation.filter(|name| table_oid != 0 || !collations::is_linguistic(name));
+            column.collation = collation;
             parts.columns.push(column);
         }
         finish(ctx, &create.relation, &create.storage, name, parts).await

@@ -34,7 +34,10 @@ pub fn settle<'a>(ctx: &'a mut DdlContext<'_>, cascade: bool) -> BoxFuture<'a, R
         // Each round but the last drops definitions, which others may depend on.
         loop {
             let lost = lost_names(&before.snapshot, &ctx.catalog());
-            if !drop_dependents(ctx, &before, &lost, cascade).await? {
+            if !crate::objects::drop_dependents(ctx, &before, cascade)?
+                && !drop_dependents(ctx, &before, &lost, cascade).await?
+                && !crate::collation::drop_dependents(ctx, &before, cascade).await?
+            {
                 unbound::follow_renames(ctx, &before, &lost)?;
                 // New objects need their owners first.
                 return access::settle(ctx).and_then(|()| unbound::check_captures(ctx, &before));
@@ -113,13 +116,17 @@ fn uses(definition: Definition, then: &Names, is_worth_binding: bool) -> Result<
 }
 
 /// An object or a column as messages name it.
-fn describe(names: &Names, address: Address) -> String {
+pub(crate) fn describe(names: &Names, address: Address) -> String {
     let (catalog, oid, name) = (&names.snapshot, address.oid, names.name_at(address).unwrap_or_default());
     if address.column != 0 {
         let holder = if catalog.table_by_oid(oid).is_some() { oid } else { Type::row_of(oid).oid() };
         format!("column {name} of {}", describe(names, Address::of(holder)))
     } else if let Some(routine) = catalog.routines.get(oid) {
         format!("{} {}", routine.kind(), names.signature(routine))
+    } else if let Some(object) = catalog.objects.get(oid) {
+        names.describe_object(object)
+    } else if oid == isochrone_types::text_search::built_in::UNACCENT {
+        format!("extension {name}")
     } else if let Some(shown) = names.shown(oid) {
         let other = if catalog.sequence_by_oid(oid).is_some() { "sequence" } else { "index" };
         format!("{} {shown}", catalog.table_by_oid(oid).map_or(other, |entry| entry.table.kind()))
@@ -131,7 +138,7 @@ fn describe(names: &Names, address: Address) -> String {
 /// Refuses to drop a column that a definition uses, although another action of the statement may cascade.
 pub(crate) fn check_unused(ctx: &DdlContext<'_>, column: Address) -> Result<(), Error> {
     let names = ctx.names();
-    for definition in definitions::all(&names.snapshot).filter(|d| d.is_in_reach(ctx)) {
+    for definition in definitions::near(&names.snapshot, column.oid).filter(|d| d.is_in_reach(ctx)) {
         ctx.settings.interrupt.check()?;
         let is_own = definition.site.holder() == column.oid;
         if !(is_own && matches!(definition.site, Site::Row(..)))
@@ -147,7 +154,7 @@ pub(crate) fn check_unused(ctx: &DdlContext<'_>, column: Address) -> Result<(), 
 pub(crate) fn check_retype(ctx: &DdlContext<'_>, column: Address) -> Result<(), Error> {
     let names = ctx.names();
     let word = isochrone_catalog::stored::search_word(names.name_at(column).unwrap_or_default());
-    for definition in definitions::all(&names.snapshot) {
+    for definition in definitions::near(&names.snapshot, column.oid) {
         ctx.settings.interrupt.check()?;
         let is_own = matches!(definition.site, Site::Row(table, _) if table.oid == column.oid);
         let may_use = !definition.is_bound() && definition.text.to_ascii_lowercase().contains(&word);
@@ -178,7 +185,11 @@ pub(crate) fn check_retype(ctx: &DdlContext<'_>, column: Address) -> Result<(), 
 pub(crate) fn check_layout(ctx: &DdlContext<'_>, types: &BTreeSet<Type>) -> Result<(), Error> {
     let names = ctx.names();
     let is_among = |ty: Type| types.contains(&ty.element().unwrap_or(ty));
-    for definition in definitions::all(&names.snapshot).filter(|d| d.is_bound()) {
+    // A bound text has its oids in decimal. Most have none of these, and need not be decoded.
+    let oids = types.iter().flat_map(|ty| [ty.oid(), ty.array_oid()].into_iter().chain(ty.relation()));
+    let oids = Vec::from_iter(oids.map(|oid| oid.to_string()));
+    let may_make = |d: &Definition| d.is_bound() && oids.iter().any(|oid| d.text.contains(oid.as_str()));
+    for definition in definitions::all(&names.snapshot).filter(may_make) {
         let makes = |binding: &Binding| match binding {
             Binding::Constant(ty, _) => is_among(*ty),
             Binding::Object(oid) => {

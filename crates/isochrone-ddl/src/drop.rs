@@ -11,12 +11,14 @@ use isochrone_catalog::Object;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::journal::{Entry, Journal};
+use isochrone_catalog::locks::Mode;
 use isochrone_catalog::names::no_schema;
 use isochrone_syntax::ast::{DropObjects, ObjectKind, Truncate};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
 use crate::access::Need;
+use crate::hierarchy::indexes;
 use crate::routine::before_drop_type;
 use crate::sequence::SequenceChange;
 use crate::trigger::refuse_pending;
@@ -57,6 +59,11 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, statement: &DropObjects) -> Re
         };
         match (kind, object) {
             (_, Object::Table(oid)) if ctx.table(oid)?.kind() == word => relations.push(oid),
+            (ObjectKind::Index, Object::Index(oid, _))
+                if statement.concurrently && ctx.table(oid)?.is_partitioned() && !ctx.is_temporary(oid) =>
+            {
+                return Err(Error::unsupported("DROP INDEX CONCURRENTLY on a partitioned table"));
+            }
             (ObjectKind::Index, Object::Index(oid, id)) => drop_index(ctx, oid, id, cascade).await?,
             (ObjectKind::Sequence, Object::Sequence(oid)) => relations.push(oid),
             _ => return Err(wrong_kind(name, kind)),
@@ -83,6 +90,8 @@ pub(crate) async fn drop_relations(
     // Views may have gone with these routines.
     going.retain(|oid| ctx.catalog().name_of(*oid).is_some());
     Box::pin(before_drop_tables(ctx, &going, cascade)).await?;
+    going.retain(|oid| ctx.catalog().name_of(*oid).is_some());
+    leave_parents(ctx, &going, cascade).await?;
     let mut sequences = Vec::new();
     for &oid in &going {
         if ctx.catalog().sequence_by_oid(oid).is_some() {
@@ -106,6 +115,30 @@ pub(crate) async fn drop_relations(
         if let Some(table_id) = table {
             ctx.remove_table_row(oid)?;
             ctx.state.on_commit.push(Action::ClearTable(table_id));
+        }
+    }
+    Ok(())
+}
+
+/// Locks the parents of tables that are dropped (HI4). A foreign key to a partitioned table needs all its rows.
+async fn leave_parents(ctx: &mut DdlContext<'_>, going: &BTreeSet<u32>, cascade: bool) -> Result<(), Error> {
+    let (tables, mut seen) =
+        (Vec::from_iter(going.iter().filter_map(|oid| ctx.table(*oid).ok())), BTreeSet::new());
+    for table in tables {
+        for &parent in &table.inheritance.parents {
+            if going.contains(&parent) {
+                ctx.lock(parent).await?;
+            } else if seen.insert(parent) {
+                ctx.reserve_parent(parent).await?;
+                ctx.lock_parent(parent).await?;
+                let what = described(ctx, table.oid);
+                for above in ctx.partition_ancestors(&table) {
+                    foreign_key::drop_referring(ctx, above, &what, cascade, |child, _| {
+                        !going.contains(&child)
+                    })
+                    .await?;
+                }
+            }
         }
     }
     Ok(())
@@ -177,9 +210,17 @@ async fn drop_index(ctx: &mut DdlContext<'_>, oid: u32, id: u32, cascade: bool) 
         )
         .with_hint(format!("You can drop constraint {constraint} on table {name} instead.")));
     }
-    let what = format!("index {}", index.map_or("", |i| &i.name));
-    foreign_key::drop_referring(ctx, oid, &what, cascade, |_, key| key.parent_index == id).await?;
-    remove_index(ctx, &ctx.table(oid)?, id)
+    indexes::check_unattached(&table, id)?;
+    ctx.lock_partitions(oid, Mode::AccessExclusive).await?;
+    for (oid, index) in indexes::family(ctx, oid, id) {
+        let what = format!("index {}", index.name);
+        foreign_key::drop_referring(ctx, oid, &what, cascade, |_, key| key.parent_index == index.id).await?;
+        match index.id {
+            0 => crate::alter::drop_primary_key(ctx, oid).await?,
+            id => remove_index(ctx, &ctx.table(oid)?, id)?,
+        }
+    }
+    Ok(())
 }
 
 /// Takes an index out of a locked table.
@@ -204,14 +245,22 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
         if truncate.if_exists && ctx.find(name)?.is_none() {
             continue;
         }
-        in_order.extend(Some(ctx.named(name)?.oid).filter(|oid| going.insert(*oid)));
+        let named = ctx.named(name)?;
+        if target.only && named.is_partitioned() {
+            let message = format!("partitioned table \"{}\" cannot be truncated with ONLY", named.name);
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
+        // The privilege on a table covers its descendants.
+        let tables = if target.only { vec![named] } else { ctx.subtree(named.oid) };
+        in_order.extend(tables.iter().map(|table| table.oid).filter(|oid| going.insert(*oid)));
     }
     let mut todo = going.clone();
     while let Some(oid) = todo.pop_first() {
-        ctx.names().require(oid, Kind::Table, "D")?;
         let table = ctx.lock_table(oid).await?;
         ctx.state.deferred.refuse("TRUNCATE", &table, false)?;
-        for (child, _) in ctx.catalog().referring(oid).filter(|(child, _)| going.insert(child.oid)) {
+        for (child, _) in
+            ctx.catalog().referring_to_rows(&table).into_iter().filter(|(child, _)| going.insert(child.oid))
+        {
             if !truncate.cascade {
                 return Err(Error::new(
                     SqlState::FEATURE_NOT_SUPPORTED,
@@ -220,6 +269,7 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
                 .with_detail(format!("Table \"{}\" references \"{}\".", child.name, table.name))
                 .with_hint("Truncate both in one statement, or use CASCADE."));
             }
+            ctx.names().require(child.oid, Kind::Table, "D")?;
             ctx.notice("00000", format!("truncate cascades to table \"{}\"", child.name));
             todo.insert(child.oid);
             in_order.push(child.oid);

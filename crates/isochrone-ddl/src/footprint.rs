@@ -39,6 +39,8 @@ pub(crate) enum Class {
     /// Relations and types share the names of a schema.
     Name = b'n',
     Signature = b'f',
+    /// The kind, name and operands of a small named object.
+    ObjectName = b'j',
     DefaultPrivileges = b'a',
     SchemaName = b's',
     ExtensionName = b'x',
@@ -92,6 +94,7 @@ fn has_object(catalog: &CatalogSnapshot, oid: u32) -> bool {
         || catalog.types.contains_key(&oid)
         || catalog.enums.contains_key(&oid)
         || catalog.routines.get(oid).is_some()
+        || catalog.objects.get(oid).is_some()
         || catalog.publications.contains_key(&oid)
         || catalog.schemas().any(|(_, schema)| schema == oid)
         || catalog.extensions().any(|extension| extension.oid == oid)
@@ -162,6 +165,12 @@ impl Tracer<'_> {
         *strongest = mode.max(*strongest);
     }
 
+    /// The oids of a table and of its partitions.
+    fn with_partitions(&self, oid: u32) -> Vec<u32> {
+        let below = self.names.snapshot.subtree(oid).into_iter().filter(|t| t.partition_of().is_some());
+        below.map(|table| table.oid).chain([oid]).collect()
+    }
+
     fn trace(&mut self) {
         let Change { database, oid, before, after } = self.change;
         let keeps_shape = before.as_ref().zip(after.as_ref()).is_some_and(|(old, new)| keeps_shape(old, new));
@@ -198,7 +207,9 @@ impl Tracer<'_> {
         for key in &old.foreign_keys {
             let stays = new.is_some_and(|new| new.foreign_keys.iter().any(|k| k.oid == key.oid));
             if !stays || !key.columns.iter().all(|(id, _)| keeps(*id)) {
-                self.lock_relation(key.parent, Mode::AccessExclusive);
+                for referenced in self.with_partitions(key.parent) {
+                    self.lock_relation(referenced, Mode::AccessExclusive);
+                }
             }
         }
         let catalog = self.names.snapshot.clone();
@@ -235,6 +246,11 @@ impl Tracer<'_> {
                 let of = format!("{} {}", grants.kind.letter(), grants.owner);
                 Vec::from_iter(grants.defaults_in.map(|schema| name(Class::DefaultPrivileges, schema, &of)))
             }
+            Item::Object(object) => {
+                let (class, [first, second]) = (object.definition.class(), object.definition.operands());
+                let identity = format!("{class} {first} {second} {}", object.name);
+                vec![name(Class::ObjectName, object.schema, &identity)]
+            }
             Item::Comment(_) => Vec::new(),
         }
     }
@@ -267,6 +283,10 @@ impl Tracer<'_> {
             }
             Item::Enum(ty) => self.use_object(ty.schema),
             Item::Routine(routine) => self.trace_routine(routine),
+            Item::Object(object) => {
+                self.use_object(object.schema);
+                object.definition.uses().iter().for_each(|used| self.use_object(used.oid));
+            }
             Item::Publication(publication) => {
                 self.use_in_cluster(publication.owner);
                 publication.schemas.iter().for_each(|schema| self.use_object(*schema));
@@ -286,8 +306,16 @@ impl Tracer<'_> {
         for column in table.columns.iter().filter(|c| old.column(c.id) != Some(c)) {
             self.use_type(column.declared());
         }
+        let known = BTreeSet::from_iter(old.collations().map(|c| c.oid()));
+        for collation in
+            table.collations().filter(|c| c.built_in_name().is_none() && !known.contains(&c.oid()))
+        {
+            self.refer_to(collation.oid());
+        }
         for key in table.foreign_keys.iter().filter(|key| old.foreign_keys.iter().all(|k| k.oid != key.oid)) {
-            self.add_here(Class::Object, key.parent, Lock::Share);
+            for referenced in self.with_partitions(key.parent) {
+                self.add_here(Class::Object, referenced, Lock::Share);
+            }
         }
         for trigger in table.triggers.list.iter().filter(|trigger| !old.triggers.list.contains(trigger)) {
             self.use_object(trigger.function);
@@ -309,6 +337,7 @@ impl Tracer<'_> {
         self.use_object(routine.schema);
         routine.types().for_each(|ty| self.use_type(ty.or(Type::Void)));
         routine.parameters.iter().flat_map(|p| &p.default).for_each(|text| self.use_text(text));
+        routine.aggregate.iter().flat_map(|aggregate| aggregate.uses()).for_each(|oid| self.use_object(oid));
         self.use_text(&routine.body);
         self.use_sources(routine.sources());
     }
@@ -389,6 +418,7 @@ fn texts(table: &TableDescriptor) -> impl Iterator<Item = &String> {
     let defaults = table.columns.iter().flat_map(|column| &column.default);
     defaults
         .chain(table.checks.iter().map(|check| &check.expr))
+        .chain(table.inheritance.key.iter().flat_map(|key| &key.parts).flat_map(|part| &part.expression))
         .chain(table.indexes.iter().flat_map(|index| index.texts()))
         .chain(table.triggers.list.iter().flat_map(|trigger| &trigger.when))
         .chain(table.replication.listings.values().flat_map(|listing| &listing.filter))

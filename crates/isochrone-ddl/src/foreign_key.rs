@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use isochrone_catalog::descriptor::{
-    ForeignKeyDescriptor, Generated, IndexState, ReferentialAction, TableDescriptor,
+    ForeignKeyDescriptor, Generated, IndexDescriptor, IndexState, ReferentialAction, TableDescriptor,
 };
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::locks::Mode;
@@ -62,7 +62,7 @@ fn referenced(parent: &TableDescriptor, columns: &[String]) -> Result<(u32, Vec<
         if parent.indexes.iter().any(|i| i.primary) {
             return Err(put_off());
         }
-        if parent.has_row_id() {
+        if parent.has_row_id() || parent.inheritance.invalid_indexes.contains(&0) {
             return Err(Error::new(
                 SqlState::UNDEFINED_OBJECT,
                 format!("there is no primary key for referenced table \"{}\"", parent.name),
@@ -76,11 +76,19 @@ fn referenced(parent: &TableDescriptor, columns: &[String]) -> Result<(u32, Vec<
         i.unique
             && i.is_plain()
             && i.state == IndexState::Public
+            && !parent.inheritance.invalid_indexes.contains(&i.id)
             && wanted.len() == ids.len()
             && i.columns.len() == ids.len()
             && wanted == i.columns.iter().map(|(id, _)| *id).collect()
     });
-    let index = fitting.min_by_key(|i| i.deferrable);
+    // The index must find equal what the columns' own collations do.
+    let has_equality = |index: &&IndexDescriptor| {
+        index.columns.iter().enumerate().all(|(n, (id, _))| {
+            let own = parent.column(*id).and_then(|c| c.collation.as_ref()?.locale().collator());
+            own.filter(|own| !own.is_deterministic()) == index.nondeterministic_collator(n)
+        })
+    };
+    let index = fitting.filter(has_equality).min_by_key(|i| i.deferrable);
     if index.is_some_and(|i| i.deferrable) {
         return Err(put_off());
     }
@@ -201,7 +209,7 @@ pub(crate) async fn verify(
     key: &ForeignKeyDescriptor,
 ) -> Result<(), Error> {
     ctx.lock_in(table, Mode::ShareRowExclusive).await?;
-    ctx.lock_in(key.parent, Mode::ShareRowExclusive).await?;
+    ctx.lock_partitions(key.parent, Mode::ShareRowExclusive).await?;
     check_rows(ctx, table, key).await
 }
 
@@ -211,7 +219,7 @@ pub(crate) async fn validate(
     table: u32,
     key: &ForeignKeyDescriptor,
 ) -> Result<(), Error> {
-    ctx.lock_in(key.parent, Mode::RowShare).await?;
+    ctx.lock_partitions(key.parent, Mode::RowShare).await?;
     check_rows(ctx, table, key).await
 }
 

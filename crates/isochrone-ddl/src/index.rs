@@ -80,11 +80,12 @@ async fn prepare(
         if state == IndexState::Public { mode_to_publish(&table, &index, Mode::Share) } else { Mode::Share };
     let table = ctx.lock_table_in(table.oid, mode).await?;
     ctx.state.deferred.refuse("CREATE INDEX", &table, false)?;
+    crate::index_classes::notify(ctx, &table, &index, &name);
     add(ctx, &table, IndexDescriptor { name, state, ..index }).await.map(Some)
 }
 
 /// An index on a foreign key changes how parents look for their children, so those who do are waited for (FK4).
-fn mode_to_publish(table: &TableDescriptor, index: &IndexDescriptor, usual: Mode) -> Mode {
+pub(crate) fn mode_to_publish(table: &TableDescriptor, index: &IndexDescriptor, usual: Mode) -> Mode {
     let mut keys = table.foreign_keys.iter().map(|key| Vec::from_iter(key.columns.iter().map(|(id, _)| *id)));
     if keys.any(|ids| Lookup::new(table, index, &ids).is_some()) { Mode::Exclusive } else { usual }
 }
@@ -118,6 +119,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Resul
 async fn build_at_once(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Result<(), Error> {
     if let Some((table, id)) = prepare(ctx, create, IndexState::Public).await? {
         fill_index(ctx, &table, id).await?;
+        Box::pin(crate::hierarchy::indexes::complete(ctx, table.oid, id, create.table.only)).await?;
     }
     Ok(())
 }
@@ -128,7 +130,12 @@ pub fn start_index<'a>(
     create: &'a CreateIndex,
 ) -> BoxFuture<'a, Result<Option<(OnlineIndex, Assignment)>, Error>> {
     Box::pin(async move {
-        if ctx.named(&create.table.name).is_ok_and(|t| ctx.is_temporary(t.oid)) {
+        let table = ctx.named(&create.table.name).ok();
+        if create.concurrently && table.as_ref().is_some_and(|t| t.is_partitioned()) {
+            return Err(Error::unsupported("CREATE INDEX CONCURRENTLY on a partitioned table")
+                .with_hint("Use CREATE INDEX ON ONLY, and attach an index of each partition."));
+        }
+        if table.is_some_and(|t| ctx.is_temporary(t.oid) || t.is_partitioned()) {
             return build_at_once(ctx, create).await.map(|_| None);
         }
         if create.concurrently {
@@ -137,6 +144,10 @@ pub fn start_index<'a>(
         let Some((table, index_id)) = prepare(ctx, create, IndexState::Building).await? else {
             return Ok(None);
         };
+        if table.is_partitioned() {
+            // It has just taken the name of an ordinary table.
+            return Err(crate::overlay::concurrent_change());
+        }
         let online = OnlineIndex { table_oid: table.oid, index_id };
         let build = builds::begin(ctx, &online)?;
         Ok(Some((online, build)))

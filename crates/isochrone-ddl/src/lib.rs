@@ -10,6 +10,7 @@
 //!   `database`; `sequence`; `index` CREATE INDEX
 //! * `column` ALTER TABLE on columns; `foreign_key`; `index_keys` what an index is on; `comment`
 //! * `overlay` runs a statement beside other DDL; `footprint` what it has to lock
+//! * `hierarchy` partitioned tables and INHERITS; `partition` the partitions of one index
 //! * `expressions` the columns that stored expressions use
 //! * `rewrite` moves a table's rows to a new id or fills an index, in bounded batches
 //!
@@ -17,14 +18,14 @@
 //!   DDL1  A table's descriptor is changed only under a lock, at all gateways ([`isochrone_catalog::gateways`]), that keeps
 //!         out every transaction whose plans the change would make wrong.
 //!   DDL2  The overlay and the rows written say the same.
-//!
-//! Not supported, and refused by name (0A000): inheritance, PostgreSQL's partitioned tables, exclusion constraints.
 
 pub mod access;
+mod aggregate;
 mod alter;
 mod backfill;
 mod builds;
 mod catalog_lock;
+mod collation;
 mod column;
 mod comment;
 mod create_table;
@@ -34,13 +35,17 @@ mod dispatch;
 mod drop;
 mod enums;
 pub mod evaluator;
+mod exclusion;
 pub mod expressions;
 mod footprint;
 mod foreign_key;
+mod hierarchy;
 mod index;
+mod index_classes;
 pub mod index_keys;
 mod like;
 mod loader;
+mod objects;
 mod overlay;
 mod parameters;
 mod partition;
@@ -52,9 +57,11 @@ mod schema;
 mod sequence;
 mod settings;
 pub mod temporary;
+mod text_search;
 mod trigger;
 mod tuning;
 mod types;
+pub mod vector_index;
 pub mod view;
 
 use std::collections::BTreeSet;
@@ -278,6 +285,7 @@ impl DdlContext<'_> {
         view::check_change(self, &table)?;
         publication::check_change(self, &table)?;
         partition::check_change(self, &table)?;
+        hierarchy::rules::check(&table)?;
         self.write_table(table)
     }
 
@@ -313,6 +321,7 @@ impl DdlContext<'_> {
             schema::check_version(self, "this definition of a table")?;
         }
         temporary::check_uses(self, &table)?;
+        hierarchy::rules::forget_dropped(&mut table);
         table.version += 1;
         self.state.changed.insert(table.table_id);
         self.put_table_row(table, Timestamp::MIN)
@@ -473,10 +482,11 @@ impl DdlContext<'_> {
     }
 
     /// Before the triggers of TRUNCATE are looked up: locks a table, so that none is added.
-    pub async fn lock_for_truncate(&mut self, name: &Name) -> Result<(), Error> {
+    pub async fn lock_for_truncate(&mut self, name: &Name, only: bool) -> Result<(), Error> {
         self.begin_with(name, access::Need::Privilege("D")).await?;
         match self.find(name)? {
-            Some(Object::Table(oid)) => self.lock(oid).await,
+            Some(Object::Table(oid)) if only => self.lock(oid).await,
+            Some(Object::Table(oid)) => self.lock_subtree(oid, Mode::AccessExclusive).await,
             _ => Ok(()),
         }
     }

@@ -9,10 +9,16 @@ use isochrone_catalog::settings::split_path;
 use isochrone_catalog::{codec, store};
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::definition::Site;
-use isochrone_syntax::ast::{ObjectChange, PublicationAction, PublicationMember, ReplicaIdentity, Role};
+use isochrone_syntax::ast::{
+    ObjectChange, PublicationAction, PublicationMember, Relation, ReplicaIdentity, Role,
+};
+use isochrone_syntax::builder;
 use isochrone_types::{Error, SqlState};
 
 use crate::DdlContext;
+
+/// The oid of the system catalog that lists publications.
+pub(crate) const PG_PUBLICATION: u32 = 6104;
 
 fn named(ctx: &DdlContext<'_>, name: &str) -> Result<Publication, Error> {
     Ok(Publication::clone(ctx.catalog().publication(name)?))
@@ -56,7 +62,7 @@ pub(crate) async fn run(
         clear(ctx, &mut p)?;
     }
     if let Create { members, .. } | Add(members) | Set(members) | Drop(members) = action {
-        for member in members {
+        for member in &each_once(ctx, members)? {
             ctx.settings.interrupt.check()?;
             list(ctx, &mut p, member, !matches!(action, Drop(_))).await?;
         }
@@ -66,7 +72,38 @@ pub(crate) async fn run(
             set(&mut p, &name, &value.unwrap_or_default())?;
         }
     }
+    let is_narrowed = |table: &&Arc<TableDescriptor>| {
+        let listing = table.replication.listings.get(&p.oid).filter(|_| table.is_partitioned());
+        listing.is_some_and(|listing| listing.filter.is_some() || !listing.columns.is_empty())
+    };
+    if let Some(table) = ctx.catalog().tables().find(is_narrowed).filter(|_| !p.via_root) {
+        return Err(Error::invalid_parameter(format!(
+            "a filter or a column list for partitioned table \"{}\" needs publish_via_partition_root",
+            table.name
+        )));
+    }
     put(ctx, p)
+}
+
+/// The members without repetitions, and with the children that tables have now by INHERITS.
+fn each_once(ctx: &DdlContext<'_>, members: &[PublicationMember]) -> Result<Vec<PublicationMember>, Error> {
+    let mut all = Vec::new();
+    for member in members {
+        ctx.settings.interrupt.check()?;
+        let PublicationMember::Table(relation, columns, filter) = member else {
+            all.extend((!all.contains(member)).then(|| member.clone()));
+            continue;
+        };
+        let named = ctx.named(&relation.name)?;
+        for table in
+            if relation.only || named.is_partitioned() { vec![named] } else { ctx.subtree(named.oid) }
+        {
+            let relation = Relation { name: builder::qualified(&table.schema, &table.name), only: true };
+            let one = PublicationMember::Table(relation, columns.clone(), filter.clone());
+            all.extend((!all.contains(&one)).then_some(one));
+        }
+    }
+    Ok(all)
 }
 
 /// RENAME TO and OWNER TO.

@@ -30,7 +30,7 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, statement: &AlterRelation) -
         || kind == ObjectKind::Index && matches!(actions[..], [RelationAction::Rename(_)]);
     match object {
         Object::Table(oid) if takes_any || kind.word() == ctx.table(oid)?.kind() => {
-            crate::alter::run(ctx, oid, actions).await?
+            crate::alter::run(ctx, oid, actions, statement.relation.only).await?
         }
         Object::Index(table, id) if takes_any || kind == ObjectKind::Index => {
             for action in actions {
@@ -64,7 +64,7 @@ async fn alter_index(
         RelationAction::Parameters(change) => {
             let mut next = TableDescriptor::clone(&*ctx.lock_table(oid).await?);
             for index in next.named_indexes_mut().filter(|i| i.id == id) {
-                parameters::change(index.method(), change, &mut index.parameters)?;
+                parameters::change(index.method.name(), change, &mut index.parameters)?;
             }
             ctx.put_table(next)
         }
@@ -76,7 +76,7 @@ async fn alter_index(
         }
         RelationAction::Tablespace(name) => tuning::check_tablespace(Some(name)),
         RelationAction::PartitionBy(partitions) => partition::set(ctx, oid, id, partitions).await,
-        RelationAction::Attach(..) => Err(Error::unsupported("a partitioned table")),
+        RelationAction::Attach(index, None) => crate::hierarchy::indexes::attach(ctx, oid, id, index).await,
         RelationAction::Unsupported(action) => Err(action.error()),
         _ => Err(wrong_kind(name, ObjectKind::Table)),
     }
@@ -128,13 +128,19 @@ pub(crate) async fn reindex(ctx: &mut DdlContext<'_>, statement: &Reindex) -> Re
         (Object::Table(oid), ObjectKind::Table) | (Object::Index(oid, _), ObjectKind::Index) => oid,
         (_, kind) => return Err(wrong_kind(name, kind)),
     };
+    reindex_table(ctx, oid).await
+}
+
+pub(crate) async fn reindex_table(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
     let table = ctx.lock_table(oid).await?;
     if table.plain_view().is_some() {
         return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", table.name)));
     }
     let mut next = fresh_copy(ctx, &table).await?;
+    crate::collation::indexes::renew_sort_keys(ctx, &mut next)?;
     // By this an older snapshot tells it from TRUNCATE (OS2).
     next.next_index_id += 1;
+    next.indexes.iter_mut().for_each(|index| crate::index_classes::use_newest_terms(ctx, index));
     rewrite_table(ctx, &table, &next.clone().into(), None, &Ok).await?;
     ctx.write_table(next)
 }

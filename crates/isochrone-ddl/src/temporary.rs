@@ -151,12 +151,13 @@ pub fn on_commit<'a>(ctx: &'a mut DdlContext<'_>) -> BoxFuture<'a, Result<(), Er
         let (notices, mut due) = (ctx.notices.len(), due(ctx.state));
         due.sort_by_key(|(_, drops)| !drops);
         for (oid, drops) in due {
-            let table = ctx.table(oid)?;
+            // It may have gone with its parent.
+            let Ok(table) = ctx.table(oid) else { continue };
             let emptied =
                 |child| ctx.state.temporary.as_ref().is_some_and(|t| t.on_commit.contains_key(&child));
             if drops {
                 drop::drop_relations(ctx, &[oid], true).await?;
-            } else if ctx.catalog().referring(oid).all(|(child, _)| emptied(child.oid)) {
+            } else if ctx.catalog().referring_to_rows(&table).iter().all(|(child, _)| emptied(child.oid)) {
                 let empty = fresh_copy(ctx, &table).await?;
                 ctx.put_table(empty)?;
             } else {

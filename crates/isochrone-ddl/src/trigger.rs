@@ -12,7 +12,7 @@ use isochrone_plan::bind::signature;
 use isochrone_plan::definition::Site;
 use isochrone_plan::triggers::bind_when;
 use isochrone_syntax::ast::{
-    CreateTrigger, Firing, RoutineName, Transition, TriggerEvent, TriggerTiming, WhichTriggers,
+    CreateTrigger, Firing, ObjectName, RoutineName, Transition, TriggerEvent, TriggerTiming, WhichTriggers,
 };
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Depth;
@@ -20,6 +20,7 @@ use isochrone_types::{Error, SqlState};
 
 use crate::column::column_at;
 use crate::drop::{depended_on, described};
+use crate::hierarchy::clones;
 use crate::{DdlContext, routine, schema};
 
 /// A change of one trigger.
@@ -77,7 +78,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, create: &CreateTrigger) -> 
     ctx.begin().await?;
     schema::check_version(ctx, "CREATE TRIGGER")?;
     ctx.require_on(table, crate::access::Need::Privilege("t"))?;
-    let (table, names) = (ctx.lock_named(table, Mode::ShareRowExclusive).await?, ctx.names());
+    let table = ctx.lock_named(table, Mode::ShareRowExclusive).await?;
     if let Some(n) = (0..columns.len()).find(|n| columns[..*n].contains(&columns[*n])) {
         return Err(Error::new(
             SqlState::DUPLICATE_COLUMN,
@@ -91,6 +92,34 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, create: &CreateTrigger) -> 
     trigger.when =
         when.as_ref().map(|when| ctx.define(Site::Trigger(&table), ctx.source(when.span))).transpose()?;
     check(ctx, &table, &trigger)?;
+    let function = match crate::text_search::update_function(ctx, function, &trigger)? {
+        Some(built_in) => built_in,
+        None => find_function(ctx, function)?,
+    };
+    let mut next = TableDescriptor::clone(&table);
+    let old = next.triggers.list.extract_if(.., |t| replace && t.name == trigger.name).next();
+    old.iter().try_for_each(|old| check_own(&table, old, SqlState::DUPLICATE_OBJECT))?;
+    let (oid, comment) =
+        if let Some(old) = old { (old.oid, old.comment) } else { (store::new_oid(ctx.store()).await?, None) };
+    let trigger = Trigger { oid, comment, function, ..trigger };
+    next.triggers.list.push(trigger.clone());
+    put(ctx, next)?;
+    clones::complete_trigger(ctx, &table, &trigger, replace).await
+}
+
+/// Fails with this state for the clone of a partitioned table's trigger.
+fn check_own(table: &TableDescriptor, trigger: &Trigger, state: SqlState) -> Result<(), Error> {
+    if !table.inheritance.clones.contains_key(&trigger.oid) {
+        return Ok(());
+    }
+    let message =
+        format!("trigger \"{}\" on \"{}\" belongs to the partitioned table", trigger.name, table.name);
+    Err(Error::new(state, message))
+}
+
+/// The oid of a user's trigger function.
+fn find_function(ctx: &DdlContext<'_>, function: &ObjectName) -> Result<u32, Error> {
+    let names = ctx.names();
     let function = signature::find(
         "function",
         &RoutineName { name: function.clone(), parameters: Some(Vec::new()) },
@@ -104,12 +133,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, create: &CreateTrigger) -> 
             format!("function {} must return type trigger", function.name),
         ));
     }
-    let mut next = TableDescriptor::clone(&table);
-    let old = next.triggers.list.extract_if(.., |t| replace && t.name == trigger.name).next();
-    let (oid, comment) =
-        if let Some(old) = old { (old.oid, old.comment) } else { (store::new_oid(ctx.store()).await?, None) };
-    next.triggers.list.push(Trigger { oid, comment, function: function.oid, ..trigger });
-    put(ctx, next)
+    Ok(function.oid)
 }
 
 fn check(ctx: &DdlContext<'_>, table: &Arc<TableDescriptor>, t: &Trigger) -> Result<(), Error> {
@@ -163,7 +187,7 @@ fn check(ctx: &DdlContext<'_>, table: &Arc<TableDescriptor>, t: &Trigger) -> Res
         .map_or(Ok(()), |rule| Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, rule.1)))
 }
 
-fn put(ctx: &mut DdlContext<'_>, mut table: TableDescriptor) -> Result<(), Error> {
+pub(crate) fn put(ctx: &mut DdlContext<'_>, mut table: TableDescriptor) -> Result<(), Error> {
     table.triggers.list.sort_by(|a, b| a.name.cmp(&b.name));
     if let Some(two) = table.triggers.list.windows(2).find(|two| two[0].name == two[1].name) {
         return Err(Error::new(
@@ -199,8 +223,17 @@ pub(crate) async fn change(
     let mut next = TableDescriptor::clone(&*ctx.lock_named(table, mode).await?);
     match (position(&next, name), change) {
         (Err(missing), _) => return ctx.skip_if(if_exists, missing),
-        (Ok(at), TriggerChange::Drop { .. }) => drop(next.triggers.list.remove(at)),
-        (Ok(at), TriggerChange::Rename(new)) => new.clone_into(&mut next.triggers.list[at].name),
+        (Ok(at), TriggerChange::Drop { .. }) => {
+            let trigger = next.triggers.list.remove(at);
+            check_own(&next, &trigger, SqlState::DEPENDENT_OBJECTS_STILL_EXIST)?;
+            clones::edit_clones(ctx, next.oid, trigger.oid, mode, &|list, at| drop(list.remove(at))).await?;
+        }
+        (Ok(at), TriggerChange::Rename(new)) => {
+            check_own(&next, &next.triggers.list[at], SqlState::FEATURE_NOT_SUPPORTED)?;
+            let rename = |list: &mut Vec<Trigger>, at: usize| new.clone_into(&mut list[at].name);
+            clones::edit_clones(ctx, next.oid, next.triggers.list[at].oid, mode, &rename).await?;
+            rename(&mut next.triggers.list, at);
+        }
         (Ok(at), TriggerChange::Comment(text)) => next.triggers.list[at].comment = text,
     }
     put(ctx, next)
@@ -227,7 +260,7 @@ pub(crate) fn enable(
         }
     }
     if *which == WhichTriggers::All {
-        if !next.foreign_keys.is_empty() || ctx.catalog().referring(next.oid).next().is_some() {
+        if !next.foreign_keys.is_empty() || !ctx.catalog().referring_to_rows(&next).is_empty() {
             ctx.names().require_attribute("superuser", "switch the triggers of foreign keys")?;
         }
         if firing != Firing::Never || ctx.names().is_superuser() {

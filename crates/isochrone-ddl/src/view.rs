@@ -11,7 +11,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use isochrone_catalog::collations::is_linguistic;
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::locks::Mode;
@@ -205,8 +204,7 @@ fn define(
         .collect();
     for (column, out) in columns.iter_mut().zip(&out) {
         column.declare(out.ty, &ctx.names())?;
-        // Stored rows could not be sorted under the collation of a language.
-        column.collation = out.collation.clone().filter(|name| !view.materialized || !is_linguistic(name));
+        column.collation = out.collation.clone();
     }
     let mut seen = BTreeSet::new();
     if let Some(c) = columns.iter().find(|c| !seen.insert(&c.name)) {
@@ -303,6 +301,13 @@ pub(crate) fn with_dependents(
     }
     let (mut going, mut next): (BTreeSet<u32>, _) = (relations.iter().copied().collect(), relations.to_vec());
     while let Some(oid) = next.pop() {
+        // Partitions are parts of their table, and other children depend on it.
+        for child in catalog.children(oid) {
+            match child.partition_of() {
+                Some(_) => next.extend(going.insert(child.oid).then_some(child.oid)),
+                None => readers.entry(oid).or_default().push(child.oid),
+            }
+        }
         for view in readers.remove(&oid).into_iter().flatten().filter(|view| going.insert(*view)) {
             if !cascade {
                 return Err(depended_on(ctx, &described(ctx, oid), view));

@@ -74,6 +74,8 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             };
             found(vec![Bool], Name.array_of()?, true, false, Arc::new(call))
         }
+        ("pg_collation_actual_version", 1) => crate::collations::actual_version(names, false),
+        ("pg_database_collation_actual_version", 1) => crate::collations::actual_version(names, true),
         ("pg_backend_pid", 0) => {
             let shared = shared.clone();
             found(vec![], Int4, false, true, Arc::new(move |_, _| Ok(Datum::Int4(shared.pid))))
@@ -311,13 +313,10 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             };
             found(vec![Text], ty, true, false, Arc::new(call))
         }
-        (
-            "pg_get_functiondef"
-            | "pg_get_statisticsobjdef_columns"
-            | "pg_get_statisticsobjdef"
-            | "pg_get_partkeydef",
-            1,
-        ) => constant(vec![Oid], Text, Datum::Null),
+        ("pg_get_functiondef", 1) => constant(vec![Oid], Text, Datum::Null),
+        ("pg_partition_root", 1) => crate::standard::simple(&[Type::Regclass], Type::Regclass, |a, c| {
+            c.settings.catalog.partition_path(oid(&a[0])).pop()
+        }),
         ("pg_get_ruledef", 1 | 2) => get_ruledef(args.len(), names),
         ("pg_stat_get_numscans" | "pg_stat_get_live_tuples", 1) => constant(vec![Oid], Int8, Datum::Int8(0)),
         ("pg_my_temp_schema", 0) => {

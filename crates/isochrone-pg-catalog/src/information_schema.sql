@@ -36,8 +36,8 @@ WHERE _pg_owned(oid) OR has_schema_privilege(oid, 'CREATE, USAGE');
 
 CREATE VIEW tables AS
 SELECT *, CASE WHEN relpersistence = 't' THEN 'LOCAL TEMPORARY' WHEN relkind = 'v' THEN 'VIEW' ELSE 'BASE TABLE' END AS table_type,
-    _pg_yes(relkind = 'r' OR pg_relation_is_updatable(rel, false) = 28) AS is_insertable_into, 'NO' AS is_typed
-FROM _relations WHERE relkind IN ('r', 'v') AND NOT pg_is_other_temp_schema(relnamespace) AND _pg_accessible(rel, 0);
+    _pg_yes(relkind IN ('r', 'p') OR pg_relation_is_updatable(rel, false) = 28) AS is_insertable_into, 'NO' AS is_typed
+FROM _relations WHERE relkind IN ('r', 'p', 'v') AND NOT pg_is_other_temp_schema(relnamespace) AND _pg_accessible(rel, 0);
 
 CREATE VIEW columns AS
 SELECT *, CASE attgenerated WHEN '' THEN pg_get_expr(adbin, rel) END AS column_default, 'NO' AS is_self_referencing,
@@ -45,15 +45,15 @@ SELECT *, CASE attgenerated WHEN '' THEN pg_get_expr(adbin, rel) END AS column_d
     seqstart AS identity_start, seqincrement AS identity_increment, seqmax AS identity_maximum, seqmin AS identity_minimum,
     _pg_yes(seqcycle IS TRUE) AS identity_cycle, CASE attgenerated WHEN '' THEN 'NEVER' ELSE 'ALWAYS' END AS is_generated,
     CASE attgenerated WHEN 's' THEN pg_get_expr(adbin, rel) END AS generation_expression,
-    _pg_yes(relkind = 'r' OR pg_column_is_updatable(rel, attnum, false)) AS is_updatable
+    _pg_yes(relkind IN ('r', 'p') OR pg_column_is_updatable(rel, attnum, false)) AS is_updatable
 FROM _columns LEFT JOIN pg_attrdef ON adrelid = rel AND adnum = attnum LEFT JOIN pg_sequence ON seqrelid = _pg_identity_sequence(rel, attnum)
-WHERE relkind IN ('r', 'v') AND NOT pg_is_other_temp_schema(relnamespace) AND _pg_accessible(rel, attnum);
+WHERE relkind IN ('r', 'p', 'v') AND NOT pg_is_other_temp_schema(relnamespace) AND _pg_accessible(rel, attnum);
 
 CREATE VIEW column_udt_usage AS
-SELECT * FROM _columns WHERE relkind IN ('r', 'v') AND _pg_enabled(typowner);
+SELECT * FROM _columns WHERE relkind IN ('r', 'p', 'v') AND _pg_enabled(typowner);
 
 CREATE VIEW column_domain_usage AS
-SELECT * FROM _columns WHERE relkind IN ('r', 'v') AND domain_name IS NOT NULL AND _pg_owned(atttypid);
+SELECT * FROM _columns WHERE relkind IN ('r', 'p', 'v') AND domain_name IS NOT NULL AND _pg_owned(atttypid);
 
 CREATE VIEW column_column_usage AS
 SELECT used.attname AS column_name, a.*, a.attname AS dependent_column
@@ -86,10 +86,10 @@ WHERE relkind = 'v' AND deptype = 'n' AND _pg_owned(refobjid);
 
 CREATE VIEW view_table_usage AS
 SELECT DISTINCT view_schema, view_name, table_schema, table_name FROM _view_uses JOIN _relations ON rel = refobjid
-WHERE relkind IN ('r', 'v') AND (view_schema, view_name) <> (table_schema, table_name);
+WHERE relkind IN ('r', 'p', 'v') AND (view_schema, view_name) <> (table_schema, table_name);
 
 CREATE VIEW view_column_usage AS
-SELECT * FROM _view_uses JOIN _attributes ON rel = refobjid AND attnum = refobjsubid WHERE relkind IN ('r', 'v');
+SELECT * FROM _view_uses JOIN _attributes ON rel = refobjid AND attnum = refobjsubid WHERE relkind IN ('r', 'p', 'v');
 
 CREATE VIEW view_routine_usage AS
 SELECT *, view_schema AS table_schema, view_name AS table_name FROM _view_uses JOIN _routines ON oid = refobjid;
@@ -102,7 +102,7 @@ SELECT *, _pg_schema(connamespace) AS constraint_schema, conname AS constraint_n
 FROM pg_constraint;
 
 CREATE VIEW _not_nulls AS
-SELECT *, concat_ws('_', relnamespace, rel, attnum, 'not_null')::name AS conname FROM _attributes WHERE attnotnull AND relkind = 'r';
+SELECT *, concat_ws('_', relnamespace, rel, attnum, 'not_null')::name AS conname FROM _attributes WHERE attnotnull AND relkind IN ('r', 'p');
 
 CREATE VIEW table_constraints AS
 SELECT constraint_schema, constraint_name, table_schema, table_name, is_deferrable, initially_deferred, 'YES' AS enforced,
@@ -142,7 +142,8 @@ SELECT * FROM _constraints JOIN _relations ON rel = coalesce(nullif(confrelid, 0
 
 CREATE VIEW constraint_column_usage AS
 SELECT *, attname AS column_name FROM _constraints JOIN _relations ON rel = coalesce(nullif(confrelid, 0), conrelid)
-    JOIN pg_attribute ON attrelid = rel AND attnum = ANY (coalesce(confkey, conkey)) WHERE _pg_owned(rel);
+    JOIN pg_attribute ON attrelid = rel AND attnum = ANY (coalesce(confkey, conkey))
+WHERE contype <> 'x' AND _pg_owned(rel);
 
 -- Types
 
@@ -182,7 +183,7 @@ FROM _columns WHERE relkind = 'c' AND (_pg_owned(reltype) OR has_type_privilege(
 CREATE VIEW _typed AS
 SELECT table_schema AS object_schema, relname AS object_name, CASE relkind WHEN 'c' THEN 'USER-DEFINED TYPE' ELSE 'TABLE' END AS object_type,
     attnum::int AS dtd_identifier, atttypid AS type_oid
-FROM _attributes WHERE relkind IN ('r', 'v') AND _pg_accessible(rel, attnum)
+FROM _attributes WHERE relkind IN ('r', 'p', 'v') AND _pg_accessible(rel, attnum)
     OR relkind = 'c' AND (_pg_owned(reltype) OR has_type_privilege(reltype, 'USAGE'))
 UNION ALL SELECT domain_schema, domain_name, 'DOMAIN', 1, base FROM _domains WHERE is_usable
 UNION ALL SELECT specific_schema, specific_name, 'ROUTINE', n, x FROM _parameters
@@ -241,11 +242,11 @@ FROM _routines JOIN pg_depend ON objid = oid WHERE _pg_owned(refobjid);
 
 CREATE VIEW routine_table_usage AS
 SELECT DISTINCT specific_schema, specific_name, routine_schema, routine_name, table_schema, table_name
-FROM _routine_uses JOIN _relations ON rel = refobjid WHERE relkind IN ('r', 'v');
+FROM _routine_uses JOIN _relations ON rel = refobjid WHERE relkind IN ('r', 'p', 'v');
 
 CREATE VIEW routine_column_usage AS
 SELECT * FROM _routine_uses JOIN _attributes ON rel = refobjid AND attnum = refobjsubid
-WHERE relkind IN ('r', 'v');
+WHERE relkind IN ('r', 'p', 'v');
 
 CREATE VIEW routine_sequence_usage AS
 SELECT *, table_schema AS sequence_schema, relname AS sequence_name
@@ -291,14 +292,14 @@ SELECT * FROM information_schema.applicable_roles WHERE is_grantable = 'YES';
 CREATE VIEW table_privileges AS
 SELECT _pg_role(grantor) AS grantor, _pg_role(grantee) AS grantee, _pg_yes(is_grantable OR grantee = relowner) AS is_grantable,
     _pg_yes(privilege_type = 'SELECT') AS with_hierarchy, *
-FROM _relations, aclexplode(coalesce(relacl, acldefault('r', relowner))) WHERE relkind IN ('r', 'v')
+FROM _relations, aclexplode(coalesce(relacl, acldefault('r', relowner))) WHERE relkind IN ('r', 'p', 'v')
     AND (grantee = 0 OR _pg_enabled(grantor) OR _pg_enabled(grantee));
 
 CREATE VIEW column_privileges AS
 SELECT DISTINCT _pg_role(grantor) AS grantor, _pg_role(grantee) AS grantee, _pg_yes(is_grantable OR grantee = relowner) AS is_grantable,
     table_schema, table_name, column_name, privilege_type
 FROM _attributes, aclexplode(coalesce(relacl, acldefault('r', relowner)) || attacl)
-WHERE relkind IN ('r', 'v') AND privilege_type NOT IN ('DELETE', 'TRUNCATE', 'TRIGGER')
+WHERE relkind IN ('r', 'p', 'v') AND privilege_type NOT IN ('DELETE', 'TRUNCATE', 'TRIGGER')
     AND (grantee = 0 OR _pg_enabled(grantor) OR _pg_enabled(grantee));
 
 CREATE VIEW routine_privileges AS

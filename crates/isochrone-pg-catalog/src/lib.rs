@@ -10,22 +10,27 @@
 #[macro_use]
 mod source;
 
+mod access_methods;
 mod activity;
 mod builtin_parameters;
 mod builtin_rows;
 mod cluster;
+mod collations;
 mod constraints;
 mod damage;
 mod databases;
+mod defined_objects;
 mod defined_types;
 mod definitions;
 mod depend;
 mod functions;
+mod hierarchy;
 mod index_faults;
 pub mod keys;
 mod locks;
 mod objects;
 mod opclass;
+mod partition_constraint;
 mod placement;
 mod policies;
 mod privileges;
@@ -33,12 +38,14 @@ mod relations;
 mod replication;
 mod roles;
 mod routines;
+mod rule_tree;
 mod sequence;
 mod session;
 mod shared_depend;
 mod standard;
 mod statistics;
 mod tables;
+mod text_search;
 mod types;
 mod views;
 
@@ -66,6 +73,7 @@ pub fn registry() -> &'static Registry {
 
 fn function(name: &str, args: &[Type], names: &Names, session: &Arc<SessionShared>) -> Option<Found> {
     routines::find(name, args.len(), names, || functions::find(name, args, names, session))
+        .or_else(|| defined_objects::find(name, args.len(), names))
 }
 
 /// The owner of what is built in.

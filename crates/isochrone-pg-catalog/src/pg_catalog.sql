@@ -3,7 +3,7 @@
 CREATE VIEW pg_tables AS
 SELECT table_schema AS schemaname, relname AS tablename, pg_get_userbyid(relowner) AS tableowner, relhasindex AS hasindexes,
     relhasrules AS hasrules, relhastriggers AS hastriggers, relrowsecurity AS rowsecurity
-FROM _relations WHERE relkind = 'r';
+FROM _relations WHERE relkind IN ('r', 'p');
 
 CREATE VIEW pg_views AS
 SELECT table_schema AS schemaname, relname AS viewname, pg_get_userbyid(relowner) AS viewowner, pg_get_viewdef(rel) AS definition

@@ -1,6 +1,6 @@
 //! Tables, views, indexes and sequences, and their columns: `pg_class`, `pg_attribute`, `pg_attrdef`, `pg_index`.
 
-use isochrone_catalog::collations;
+use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{Generated, IndexDescriptor, IndexState, TableDescriptor};
 use isochrone_catalog::publication::Identity;
 use isochrone_catalog::sequence_table::COLUMNS;
@@ -17,19 +17,6 @@ use crate::types::{collation, layout, row_type_oid};
 use crate::{Row, Rows, Source, opclass};
 
 const HEAP_AM: u32 = 2;
-pub(crate) const BTREE_AM: u32 = 403;
-const HASH_AM: u32 = 405;
-pub(crate) const GIN_AM: u32 = 2742;
-
-pub(crate) fn access_method(index: &IndexDescriptor) -> u32 {
-    if index.inverted {
-        GIN_AM
-    } else if index.hash {
-        HASH_AM
-    } else {
-        BTREE_AM
-    }
-}
 
 /// A row of `pg_class`.
 pub(crate) fn class(s: &Source, oid: u32, schema: &str, name: &str, kind: &str, columns: usize) -> Row {
@@ -38,7 +25,7 @@ pub(crate) fn class(s: &Source, oid: u32, schema: &str, name: &str, kind: &str, 
         relpersistence: if is_temporary(schema) { "t" } else { "p" },
         relowner: s.owner(oid), relacl: s.acl(oid, 0), relispopulated: true, reltuples: -1.0,
         relam: if heap { HEAP_AM } else { 0 }, relreplident: "n",
-        relfilenode: if matches!(kind, "v" | "c") { 0 } else { oid }, relhasrules: matches!(kind, "v" | "m"))
+        relfilenode: if matches!(kind, "v" | "c" | "I") { 0 } else { oid }, relhasrules: matches!(kind, "v" | "m"))
 }
 
 /// That of a table, and of its indexes and sequences.
@@ -52,20 +39,30 @@ fn persistence(table: &TableDescriptor) -> &'static str {
 
 /// A number that changes when the table is rewritten or truncated. It lies above the oids of relations.
 pub(crate) fn filenode(table: &TableDescriptor) -> Option<u32> {
-    table.plain_view().is_none().then_some(1 << 31 | table.table_id)
+    (table.plain_view().is_none() && !table.is_partitioned()).then_some(1 << 31 | table.table_id)
+}
+
+/// The rows that statistics know of, in a table or in its partitions.
+fn known_rows(s: &Source, table: &TableDescriptor) -> Option<f64> {
+    let leaves = s.names.snapshot.leaves(table.oid).into_iter();
+    leaves.filter_map(|leaf| s.names.db.statistics.rows(leaf)).reduce(|a, b| a + b)
 }
 
 fn table_class(s: &Source, table: &TableDescriptor) -> Row {
-    let kind = table.view.as_ref().map_or("r", |v| if v.materialized { "m" } else { "v" });
+    let plain = if table.is_partitioned() { "p" } else { "r" };
+    let kind = table.view.as_ref().map_or(plain, |v| if v.materialized { "m" } else { "v" });
     let mut row = class(s, table.oid, &table.schema, &table.name, kind, last_attnum(table) as usize);
     set!(s, row; reltype: row_type_oid(table.oid), relchecks: table.checks.len() as i16,
         relhasindex: table.named_indexes().next().is_some(),
         relreplident: if kind == "v" { "n" } else { table.replication.identity.letter() },
-        reltuples: s.names.db.statistics.rows(table).unwrap_or(-1.0) as f32,
+        reltuples: known_rows(s, table).unwrap_or(-1.0) as f32,
+        relhassubclass: s.names.snapshot.has_children(table.oid),
+        relispartition: table.partition_of().is_some(),
+        relpartbound: table.partition_of().map(|_| node("BOUND", table.oid, 0)),
         // Tools look for foreign keys only where there are triggers, as PostgreSQL makes them of those.
         relrowsecurity: table.row_security.enabled, relforcerowsecurity: table.row_security.forced,
         relhastriggers: !table.triggers.list.is_empty()
-            || !table.foreign_keys.is_empty() || s.names.snapshot.referring(table.oid).next().is_some());
+            || !table.foreign_keys.is_empty() || !s.names.snapshot.referring_to_rows(table).is_empty());
     set!(s, row; relpersistence: persistence(table), relfilenode: filenode(table).unwrap_or(0));
     set!(s, row; relispopulated: table.view.as_ref().is_none_or(|view| !view.unpopulated),
         reloptions: options(table.plain_view().map_or(&table.parameters, |view| &view.options)));
@@ -79,8 +76,8 @@ fn options(all: &[(String, String)]) -> Option<isochrone_types::Datum> {
 /// The oid of the collation of an index's n-th column, which has this type.
 fn key_collation(table: &TableDescriptor, index: &IndexDescriptor, n: usize, ty: Type) -> u32 {
     let Some((id, _)) = index.columns.get(n) else { return 0 };
-    let own = index.keys.get(&n).and_then(|key| key.collation.as_deref());
-    own.or_else(|| table.column(*id)?.collation.as_deref()).map_or(collation(ty), collations::oid)
+    let own = index.keys.get(&n).and_then(|key| key.collation.as_ref());
+    own.or_else(|| table.column(*id)?.collation.as_ref()).map_or(collation(ty), Collation::oid)
 }
 
 pub(crate) fn pg_class(s: &Source) -> Rows {
@@ -88,9 +85,12 @@ pub(crate) fn pg_class(s: &Source) -> Rows {
     for table in s.tables() {
         out.push(table_class(s, table));
         for i in table.named_indexes() {
+            let kind = if table.is_partitioned() { "I" } else { "i" };
             let mut row =
-                class(s, index_oid(table.oid, i.id), &table.schema, &i.name, "i", i.column_ids().count());
-            set!(s, row; relam: access_method(i), reloptions: options(&i.parameters),
+                class(s, index_oid(table.oid, i.id), &table.schema, &i.name, kind, i.column_ids().count());
+            set!(s, row; relispartition: table.inheritance.indexes.contains_key(&i.id),
+                relhassubclass: s.names.snapshot.children(table.oid).any(|c| c.index_attached_to(i.id).is_some()));
+            set!(s, row; relam: i.method.oid(), reloptions: options(&i.parameters),
                 relpersistence: persistence(table),
                 reltuples: s.names.db.statistics.rows(table).unwrap_or(0.0) as f32);
             out.push(row);
@@ -141,6 +141,8 @@ pub(crate) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> R
         Generated::Stored => ("", "s"),
     };
     let mut row = attribute(s, table.oid, id, &c.name, c.ty, c.not_null);
+    let givers = s.names.snapshot.parents(table).filter(|parent| parent.position_of(&c.name).is_some());
+    set!(s, row; attislocal: !table.inheritance.columns.contains(&id), attinhcount: givers.count() as i32);
     let letter = |byte| char::from(byte).to_string();
     set!(s, row; attstattarget: c.tuning.statistics.map_or(-1, |target| target as i32),
         attcompression: c.tuning.compression.map(letter).unwrap_or_default(),
@@ -149,7 +151,7 @@ pub(crate) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> R
         set!(s, row; attstorage: letter(storage));
     }
     if let Some(name) = &c.collation {
-        set!(s, row; attcollation: collations::oid(name));
+        set!(s, row; attcollation: Collation::oid(name));
     }
     if let Some(value) = c.missing.as_ref().filter(|value| !value.is_null()) {
         let list = array(c.ty, [value.clone()]);
@@ -230,8 +232,7 @@ pub(crate) fn pg_attrdef(s: &Source) -> Rows {
 
 pub(crate) fn pg_index(s: &Source) -> Rows {
     let row = |table: &TableDescriptor, i: &IndexDescriptor| {
-        let class =
-            |(n, ty)| opclass::oid(access_method(i), i.keys.get(&n).and_then(|k| k.class.as_deref()), ty);
+        let class = |(n, ty)| opclass::oid(i.method, i.class(n), ty);
         let option = |(n, (_, descending)): (usize, &(u32, bool))| {
             let nulls_first = *descending != i.keys.get(&n).is_some_and(|k| k.nulls_flipped);
             i16::from(*descending) + 2 * i16::from(nulls_first)
@@ -240,7 +241,9 @@ pub(crate) fn pg_index(s: &Source) -> Rows {
             indnatts: i.column_ids().count() as i16, indnkeyatts: i.columns.len() as i16,
             indisunique: i.unique, indnullsnotdistinct: i.nulls_equal, indisprimary: i.is_primary(),
             indisreplident: table.replication.identity == Identity::Index(i.id), indisclustered: i.clustered,
-            indimmediate: !i.deferrable, indisvalid: i.state == IndexState::Public, indisready: true, indislive: true,
+            indisexclusion: i.is_exclusion(),
+            indimmediate: !i.deferrable, indisready: true, indislive: true,
+            indisvalid: i.state == IndexState::Public && !table.inheritance.invalid_indexes.contains(&i.id),
             indkey: array(Type::Int2, i.column_ids().map(|id| id as i16)),
             indcollation: array(Type::Oid, table.key_types(i).enumerate().map(|(n, ty)| key_collation(table, i, n, ty))),
             indclass: array(Type::Oid, table.key_types(i).enumerate().map(class)),

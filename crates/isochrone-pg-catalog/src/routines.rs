@@ -14,9 +14,9 @@ use isochrone_catalog::routines::{BodyNames, Event, Mode, Parameter, Routine, Tr
 use isochrone_catalog::settings::split_path;
 use isochrone_plan::definition::{Purpose, Site, bound, print, shown};
 use isochrone_syntax::quote_ident;
-use isochrone_types::{Datum, Error, EvalContext, Type, Volatility};
+use isochrone_types::{Datum, Error, EvalContext, SqlState, Type, Volatility};
 
-use crate::builtin_rows::{PLPGSQL, SQL};
+use crate::builtin_rows::{INTERNAL, PLPGSQL, SQL};
 use crate::depend::{dependency, of_definition};
 use crate::functions::{found, oid};
 use crate::source::array;
@@ -61,6 +61,10 @@ pub(crate) fn pg_proc(s: &Source) -> Rows {
         let (has_modes, defaults) =
             (all().any(|p| p.mode != Mode::In), all().flat_map(|p| &p.default).count());
         let is_standard = matches!(r.names, BodyNames::Recorded(_));
+        let (language, kind) = match r.aggregate {
+            Some(_) => (INTERNAL, "a"),
+            None => (if r.plpgsql { PLPGSQL } else { SQL }, &r.kind()[..1]),
+        };
         let volatility = match r.volatility {
             Volatility::Immutable => "i",
             Volatility::Stable => "s",
@@ -68,9 +72,9 @@ pub(crate) fn pg_proc(s: &Source) -> Rows {
         };
         row!(s; oid: r.oid, proname: &r.name, pronamespace: r.schema, proowner: s.owner(r.oid),
             proacl: s.acl(r.oid, 0),
-            prolang: if r.plpgsql { PLPGSQL } else { SQL }, procost: r.cost, prorows: r.rows,
+            prolang: language, procost: r.cost, prorows: r.rows,
             provariadic: all().find(|p| p.mode == Mode::Variadic).and_then(|p| p.ty.element()).map_or(0, |t| t.oid()),
-            prokind: &r.kind()[..1], prosecdef: r.definer, proleakproof: r.leakproof, proisstrict: r.strict,
+            prokind: kind, prosecdef: r.definer, proleakproof: r.leakproof, proisstrict: r.strict,
             proretset: r.set, provolatile: volatility, proparallel: letter(r.parallel),
             pronargs: r.inputs().count() as i16, pronargdefaults: defaults as i16, prorettype: r.result.oid(),
             proargtypes: array(Type::Oid, r.inputs().map(|ty| ty.oid())),
@@ -91,6 +95,7 @@ fn triggers<'s>(s: &'s Source) -> impl Iterator<Item = (&'s Arc<TableDescriptor>
 pub(crate) fn pg_trigger(s: &Source) -> Rows {
     let row = |(table, t): (&Arc<TableDescriptor>, &Trigger)| {
         row!(s; oid: t.oid, tgrelid: table.oid, tgname: &t.name, tgfoid: t.function,
+            tgparentid: table.inheritance.clones.get(&t.oid).copied().unwrap_or(0),
             tgtype: i16::from(t.events | t.timing as u8 | u8::from(t.row)), tgenabled: letter(t.enabled),
             tgdeferrable: t.deferrable, tginitdeferred: t.deferred, tgnargs: t.arguments.len() as i16,
             tgattr: array(Type::Int2, t.columns.iter().map(|id| *id as i16)),
@@ -169,6 +174,12 @@ fn standard_body(r: &Routine, names: &Names) -> Result<Option<String>, Error> {
 }
 
 fn definition(r: &Routine, names: &Names) -> Result<String, Error> {
+    if r.aggregate.is_some() {
+        return Err(Error::new(
+            SqlState::WRONG_OBJECT_TYPE,
+            format!("\"{}\" is an aggregate function", r.name),
+        ));
+    }
     let mut lines = vec![format!(
         "CREATE OR REPLACE {} {}({})",
         r.kind().to_uppercase(),
@@ -254,7 +265,7 @@ fn trigger_definition(oid: u32, pretty: bool, names: &Names) -> Option<String> {
             bound(names, site, when).ok().filter(|_| pretty).map(|text| print(&text, site, names, purpose));
         parts.push(format!("WHEN ({})", plain.unwrap_or_else(|| shown(names, site, when)).ok()?));
     }
-    let function = names.routine_name(names.snapshot.routines.get(t.function)?);
+    let function = names.routine_name(&*names.snapshot.trigger_function(t.function)?);
     Some(format!(
         "{} EXECUTE FUNCTION {function}({})",
         parts.join(" "),

@@ -70,6 +70,8 @@ pub(crate) const RELATION_KEYS: &[(&str, &[&str])] = &[
     ("pg_attrdef", &["adrelid"]),
     ("pg_index", &["indrelid", "indexrelid"]),
     ("pg_constraint", &["conrelid"]),
+    ("pg_inherits", &["inhrelid"]),
+    ("pg_partitioned_table", &["partrelid"]),
     ("pg_trigger", &["tgrelid"]),
     ("pg_sequence", &["seqrelid"]),
     ("pg_rewrite", &["ev_class"]),

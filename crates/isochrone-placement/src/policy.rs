@@ -300,7 +300,14 @@ impl Policy {
             default.bytes_max_few_nodes = BYTES_MAX_FEW_NODES;
         }
         policy.zones.insert(keyspace::first_user_key(), Arc::new(default.clone()));
-        for (target, name, value) in settings.iter() {
+        // Later values win. A partitioned table or index has the spans of its partitions, and one more.
+        let mut widest_first = Vec::from_iter(settings.iter());
+        for alike in
+            widest_first.chunk_by_mut(|a, b| std::mem::discriminant(&a.0) == std::mem::discriminant(&b.0))
+        {
+            alike.sort_by_key(|(target, ..)| std::cmp::Reverse(spans.get(target).map_or(0, Vec::len)));
+        }
+        for (target, name, value) in widest_first {
             for span in spans
                 .get(&target)
                 .into_iter()

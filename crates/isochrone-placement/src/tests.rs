@@ -291,6 +291,17 @@ fn the_narrowest_zone_wins_setting_by_setting() {
 }
 
 #[test]
+fn the_zone_of_a_partition_wins_over_that_of_a_younger_parent() {
+    let [partition, parent] = [1, 2].map(|oid| Target::Table(TableRef { oid, ..TABLE }));
+    let mut settings = Settings::default();
+    settings.set(parent, "num_replicas", Some("5")).unwrap();
+    settings.set(partition, "num_replicas", Some("7")).unwrap();
+    let spans = [(parent, [101, 102].map(table_range).to_vec()), (partition, vec![table_range(101)])];
+    let policy = Policy::new(settings, &spans.into());
+    assert_eq!([101, 102].map(|id| policy.zone(&table_range(id).start).replicas), [7, 5]);
+}
+
+#[test]
 fn leaders_spread_over_the_first_preference_that_a_node_meets() {
     let nodes = ["zone=a", "zone=b", "zone=b"].map(|text| text.parse().unwrap());
     for (preferences, spreads) in [

@@ -8,6 +8,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use rustc_hash::FxHashMap;
 
 use crate::record::{Fields, nested};
+use crate::text_search::built_in::Mapping;
+use crate::text_search::configuration::{self, Configuration};
+use crate::text_search::dictionary::DictionaryDefinition;
 use crate::{Datum, Error, Result, Settings, SqlState, Type};
 
 /// A label of an enum.
@@ -21,8 +24,22 @@ pub struct Label {
     pub name: String,
 }
 
+/// The place of a table or an index among partitions.
+pub struct PartitionNode {
+    /// The oid of what it is a partition of.
+    pub parent: Option<u32>,
+    /// The oids of its direct partitions.
+    pub children: Vec<u32>,
+    /// It is not partitioned.
+    pub is_leaf: bool,
+}
+
 /// A catalog, as a session sees it.
 pub trait Catalog: Send + Sync {
+    /// The place of a relation, if it is partitioned or a partition.
+    fn partition_node(&self, _relation: u32) -> Option<PartitionNode> {
+        None
+    }
     /// How an oid of a `reg` type is shown; `None` when it stands for nothing.
     fn name(&self, ty: Type, oid: u32) -> Option<String>;
     /// The oid that a name of a `reg` type stands for.
@@ -39,6 +56,14 @@ pub trait Catalog: Send + Sync {
     fn domain_base(&self, domain: u32) -> Option<Type>;
     /// The constraints that a domain adds to those of its base type.
     fn domain_check(&self, domain: u32) -> Result<DomainCheck>;
+    /// A text search configuration that a user has made.
+    fn configuration(&self, oid: u32) -> Option<Mapping>;
+    /// A text search dictionary that a user has made.
+    fn dictionary(&self, oid: u32) -> Option<DictionaryDefinition>;
+    /// Converts a value from the first type to the second, if a user's assignment cast is there for that.
+    fn assign(&self, _value: &Datum, _types: [Type; 2], _settings: &Settings) -> Option<Result<Datum>> {
+        None
+    }
     /// Is some row or column of this table not for the session to read?
     fn hides_rows(&self, _table: u32) -> bool {
         false
@@ -53,6 +78,7 @@ pub type DomainCheck = Arc<dyn Fn(&Datum, Type, &Settings) -> Result<()> + Send 
 struct Cache {
     fields: FxHashMap<u32, Fields>,
     checks: FxHashMap<u32, DomainCheck>,
+    configurations: FxHashMap<u32, Configuration>,
 }
 
 fn no_type(oid: u32) -> Error {
@@ -95,10 +121,27 @@ impl CurrentCatalog {
         if hidden { "The values are not shown to this role.".to_owned() } else { detail }
     }
 
+    pub(crate) fn partition_node(&self, relation: u32) -> Option<PartitionNode> {
+        self.get()?.partition_node(relation)
+    }
+
+    /// A relation of a partition tree and those above it, up to the root. It is empty for any other.
+    pub fn partition_path(&self, relation: u32) -> Vec<u32> {
+        let first = self.partition_node(relation).map(|_| relation);
+        std::iter::successors(first, |oid| self.partition_node(*oid)?.parent).collect()
+    }
+
+    /// See [`Catalog::assign`].
+    pub fn assign(&self, value: &Datum, types: [Type; 2], settings: &Settings) -> Option<Result<Datum>> {
+        self.get()?.assign(value, types, settings)
+    }
+
     /// The text form of an oid of a `reg` type.
     pub fn name(&self, ty: Type, oid: u32) -> String {
         match Type::from_oid(oid).filter(|t| ty == Type::Regtype && !t.is_user_defined()) {
             Some(t) => t.base_sql_name(),
+            // A hyphen would be the name of an operator.
+            None if oid == 0 && matches!(ty, Type::Regoper | Type::Regoperator) => "0".to_owned(),
             None if oid == 0 => "-".to_owned(),
             None => self.get().and_then(|c| c.name(ty, oid)).unwrap_or_else(|| oid.to_string()),
         }
@@ -147,6 +190,16 @@ impl CurrentCatalog {
     /// The fields of a composite type, with their declared types. 42704 when there is no such type.
     pub fn fields(&self, ty: Type) -> Result<Fields> {
         self.cached(ty.oid(), |c| &mut c.fields, |c| c.fields(ty).ok_or_else(|| no_type(ty.oid())))
+    }
+
+    pub(crate) fn configuration(&self, oid: u32) -> Result<Configuration> {
+        let missing = || configuration::missing("configuration", oid);
+        let ask = |c: &dyn Catalog| Configuration::new(&c.configuration(oid).ok_or_else(missing)?, self);
+        self.cached(oid, |c| &mut c.configurations, ask)
+    }
+
+    pub(crate) fn dictionary(&self, oid: u32) -> Option<DictionaryDefinition> {
+        self.get()?.dictionary(oid)
     }
 
     /// A type with its modifier, as SQL names it.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::rows::index_range;
@@ -53,6 +54,20 @@ impl TableCopy {
             let message = format!("the backup has no table \"{schema}.{name}\" at that time");
             return Err(Error::new(SqlState::UNDEFINED_TABLE, message));
         };
+        if table.is_partitioned() {
+            return Err(Error::unsupported("RESTORE TABLE of a partitioned table")
+                .with_hint("Restore its partitions and attach them, or restore the whole database."));
+        }
+        let is_here = |c: &Collation| {
+            c.built_in_name().is_some()
+                || now.snapshot.objects.get(c.oid()).and_then(|o| Collation::of(o)).as_ref() == Some(c)
+        };
+        let [old, new] = [then, now].map(|names| names.snapshot.collator(None, Type::Text));
+        if old != new || !table.collations().all(is_here) {
+            let message =
+                "the table's collations are not what they are in the backup: restore the whole database";
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+        }
         let (mut columns, mut seen) = (Vec::from_iter(&table.columns), BTreeSet::new());
         while let Some(ty) = columns.pop().map(|c| c.declared().element().unwrap_or(c.declared())) {
             if !ty.is_user_defined() || !seen.insert(ty.oid()) {
@@ -79,6 +94,7 @@ impl TableCopy {
             schema: schema.clone(),
             foreign_keys: Vec::new(),
             triggers: Default::default(),
+            inheritance: Default::default(),
             ..TableDescriptor::clone(&old)
         };
         table.replication.listings.clear();

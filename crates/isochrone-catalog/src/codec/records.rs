@@ -5,10 +5,11 @@
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 
+use super::collations::{get_collation, get_sort_keys, put_collation, put_sort_keys};
 use super::{get_opt_str, get_str, get_type, put_opt_str, put_str, put_type};
 use crate::descriptor::{
-    ForeignKeyDescriptor, Generated, IndexDescriptor, KeyOptions, Partition, Partitions, ReferentialAction,
-    SourceColumn, TableDescriptor, ViewDescriptor, ViewSource,
+    AccessMethod, ForeignKeyDescriptor, Generated, IndexDescriptor, KeyOptions, Partition, Partitions,
+    ReferentialAction, SourceColumn, TableDescriptor, ViewDescriptor, ViewSource,
 };
 
 const COLUMN: u8 = 1;
@@ -29,6 +30,12 @@ const VIEW: u8 = 16;
 const TRIGGERS: u8 = 20;
 const DOMAIN: u8 = 40;
 const ROW_SECURITY: u8 = 96;
+/// Since cluster version [`isochrone_base::version::SCHEMA_FEATURES`], as the next.
+const INDEX_METHOD: u8 = 105;
+const KEY_CLASSES: u8 = 106;
+const INHERITANCE: u8 = 110;
+const SORT_KEYS: u8 = 120;
+const EXCLUSION: u8 = 115;
 
 /// By their stored numbers.
 const GENERATED: [Generated; 4] =
@@ -81,7 +88,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
     };
     for (n, column) in table.columns.iter().enumerate() {
         record(DOMAIN, n, &|out| column.domain.into_iter().for_each(|ty| put_type(out, ty)));
-        record(COLLATION, n, &|out| put_opt_str(out, column.collation.as_deref()));
+        record(COLLATION, n, &|out| put_collation(out, column.collation.as_ref()));
         record(COLUMN_TUNING, n, &|out| {
             let tuning = &column.tuning;
             put_ids(out, tuning.statistics.as_slice());
@@ -95,6 +102,16 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
     }
     for (n, index) in std::iter::once(&table.primary).chain(&table.indexes).enumerate() {
         record(INDEX, n, &|out| put_index(out, index));
+        if index.method > AccessMethod::Gin {
+            record(INDEX_METHOD, n, &|out| put_choice(out, &AccessMethod::ALL, index.method));
+        }
+        record(KEY_CLASSES, n, &|out| {
+            for key in index.keys.values() {
+                put_flags(out, [key.has_word_trigrams]);
+                put_pairs(out, &key.parameters);
+            }
+        });
+        record(EXCLUSION, n, &|out| index.exclusion.iter().for_each(|operator| put_str(out, operator)));
         record(INDEX_PARAMETERS, n, &|out| put_pairs(out, &index.parameters));
         record(INDEX_TUNING, n, &|out| {
             put_flags(out, [index.clustered]);
@@ -104,8 +121,9 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
             });
         });
         record(PARTITIONS, n, &|out| put_partitions(out, &index.partitions));
+        record(SORT_KEYS, n, &|out| index.sort_keys.iter().for_each(|keys| put_sort_keys(out, keys)));
         record(KEY_COLLATION, n, &|out| {
-            index.keys.values().for_each(|key| put_opt_str(out, key.collation.as_deref()))
+            index.keys.values().for_each(|key| put_collation(out, key.collation.as_ref()))
         });
     }
     record(PARAMETERS, 0, &|out| put_pairs(out, &table.parameters));
@@ -119,6 +137,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
     record(UNLOGGED, 0, &|out| put_flags(out, [table.replication.is_unlogged]));
     record(TRIGGERS, 0, &|out| super::routines::put_triggers(out, &table.triggers));
     record(ROW_SECURITY, 0, &|out| super::access::put_row_security(out, &table.row_security));
+    record(INHERITANCE, 0, &|out| super::inheritance::put_record(out, &table.inheritance));
     if let Some(view) = &table.view {
         record(VIEW, 0, &|out| put_view(out, view));
     }
@@ -138,7 +157,7 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
                 column.generated = get_choice(r, &GENERATED)?;
                 column.comment = get_opt_str(r)?;
             }
-            (COLLATION, n) => table.columns.get_mut(n).ok_or_else(misplaced)?.collation = get_opt_str(r)?,
+            (COLLATION, n) => table.columns.get_mut(n).ok_or_else(misplaced)?.collation = get_collation(r)?,
             (COLUMN_TUNING, n) => {
                 let tuning = &mut table.columns.get_mut(n).ok_or_else(misplaced)?.tuning;
                 tuning.statistics = get_ids(r)?.pop();
@@ -147,13 +166,24 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
                 tuning.parameters = get_pairs(r)?;
             }
             (PARAMETERS, 0) => table.parameters = get_pairs(r)?,
-            (tag @ (INDEX | INDEX_PARAMETERS | INDEX_TUNING | PARTITIONS | KEY_COLLATION), n) => {
+            (
+                tag @ (INDEX | INDEX_METHOD | KEY_CLASSES | INDEX_PARAMETERS | INDEX_TUNING | PARTITIONS
+                | KEY_COLLATION | SORT_KEYS),
+                n,
+            ) => {
                 let index = std::iter::once(&mut table.primary)
                     .chain(&mut table.indexes)
                     .nth(n)
                     .ok_or_else(misplaced)?;
                 match tag {
                     INDEX => get_index(r, index)?,
+                    SORT_KEYS => index.sort_keys = Some(get_sort_keys(r)?),
+                    INDEX_METHOD => index.method = get_choice(r, &AccessMethod::ALL)?,
+                    KEY_CLASSES => {
+                        for key in index.keys.values_mut() {
+                            ([key.has_word_trigrams], key.parameters) = (get_flags(r)?, get_pairs(r)?);
+                        }
+                    }
                     INDEX_PARAMETERS => index.parameters = get_pairs(r)?,
                     INDEX_TUNING => {
                         [index.clustered] = get_flags(r)?;
@@ -162,10 +192,14 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
                     PARTITIONS => index.partitions = get_partitions(r)?,
                     _ => {
                         for key in index.keys.values_mut() {
-                            key.collation = get_opt_str(r)?;
+                            key.collation = get_collation(r)?;
                         }
                     }
                 }
+            }
+            (EXCLUSION, n @ 1..) => {
+                let index = table.indexes.get_mut(n - 1).ok_or_else(misplaced)?;
+                index.exclusion = index.columns.iter().map(|_| get_str(r)).collect::<Result<_, _>>()?;
             }
             (CHECK, n) => {
                 let check = table.checks.get_mut(n).ok_or_else(misplaced)?;
@@ -177,6 +211,7 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
             (UNLOGGED, 0) => [table.replication.is_unlogged] = get_flags(r)?,
             (TRIGGERS, 0) => table.triggers = super::routines::get_triggers(r)?,
             (ROW_SECURITY, 0) => table.row_security = super::access::get_row_security(r)?,
+            (INHERITANCE, 0) => table.inheritance = super::inheritance::get_record(r)?,
             (VIEW, 0) => table.view = Some(get_view(r)?.into()),
             _ => return Err(misplaced()),
         }
@@ -265,10 +300,8 @@ pub(super) fn get_view(r: &mut Reader) -> Result<ViewDescriptor, DecodeError> {
 }
 
 fn put_index(out: &mut Vec<u8>, index: &IndexDescriptor) {
-    put_flags(
-        out,
-        [index.nulls_equal, index.hash, index.inverted, index.deferrable, index.deferred, index.primary],
-    );
+    let [is_hash, is_gin] = [AccessMethod::Hash, AccessMethod::Gin].map(|method| index.method == method);
+    put_flags(out, [index.nulls_equal, is_hash, is_gin, index.deferrable, index.deferred, index.primary]);
     for text in [&index.predicate, &index.comment, &index.constraint_comment] {
         put_opt_str(out, text.as_deref());
     }
@@ -286,8 +319,13 @@ fn put_index(out: &mut Vec<u8>, index: &IndexDescriptor) {
 }
 
 fn get_index(r: &mut Reader, index: &mut IndexDescriptor) -> Result<(), DecodeError> {
-    [index.nulls_equal, index.hash, index.inverted, index.deferrable, index.deferred, index.primary] =
-        get_flags(r)?;
+    let (is_hash, is_gin);
+    [index.nulls_equal, is_hash, is_gin, index.deferrable, index.deferred, index.primary] = get_flags(r)?;
+    index.method = match (is_hash, is_gin) {
+        (_, true) => AccessMethod::Gin,
+        (true, _) => AccessMethod::Hash,
+        _ => AccessMethod::Btree,
+    };
     for text in [&mut index.predicate, &mut index.comment, &mut index.constraint_comment] {
         *text = get_opt_str(r)?;
     }
@@ -295,7 +333,9 @@ fn get_index(r: &mut Reader, index: &mut IndexDescriptor) -> Result<(), DecodeEr
     for _ in 0..r.count(3)? {
         let (n, [nulls_flipped, computed], class) = (r.u32()?, get_flags(r)?, get_opt_str(r)?);
         let expression = if computed { Some((get_str(r)?, get_type(r)?)) } else { None };
-        index.keys.insert(n as usize, KeyOptions { expression, class, nulls_flipped, collation: None });
+        index
+            .keys
+            .insert(n as usize, KeyOptions { expression, class, nulls_flipped, ..KeyOptions::default() });
     }
     Ok(())
 }

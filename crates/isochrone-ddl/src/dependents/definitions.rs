@@ -20,6 +20,8 @@ pub(super) enum Part<'a> {
     Check(&'a str),
     /// By the index's id, with the number of a key, or else the predicate.
     Index(u32, Option<usize>),
+    /// The part of the partition key with this number.
+    PartitionKey(usize),
     /// The row filter of this publication.
     Filter(u32),
     Trigger(&'a str),
@@ -40,6 +42,15 @@ pub(super) struct Definition<'a> {
 /// All definitions of a database.
 pub(super) fn all(catalog: &CatalogSnapshot) -> impl Iterator<Item = Definition<'_>> {
     catalog.tables_and_parts().flat_map(of_table).chain(catalog.routines.all().flat_map(of_routine))
+}
+
+/// Those that may use a column of this relation. The others are told without being decoded, because ALTER
+/// TABLE asks once for each partition.
+pub(super) fn near(catalog: &CatalogSnapshot, relation: u32) -> impl Iterator<Item = Definition<'_>> {
+    let oid = relation.to_string();
+    all(catalog).filter(move |d| {
+        !d.is_bound() || d.site.holder() == relation || d.site.sources().is_some() || d.text.contains(&oid)
+    })
 }
 
 /// Those of one table, domain or routine.
@@ -63,6 +74,9 @@ fn of_table(table: &Arc<TableDescriptor>) -> Vec<Definition<'_>> {
         for (n, (text, ty)) in index.keys.iter().filter_map(|(n, key)| Some((n, key.expression.as_ref()?))) {
             add(Site::Row(table, *ty), Part::Index(index.id, Some(*n)), Some(text));
         }
+    }
+    for (n, part) in table.inheritance.key.iter().flat_map(|key| &key.parts).enumerate() {
+        add(Site::Row(table, part.ty), Part::PartitionKey(n), part.expression.as_deref());
     }
     for (publication, listing) in &table.replication.listings {
         add(condition, Part::Filter(*publication), listing.filter.as_deref());
@@ -196,6 +210,7 @@ impl<'a> Definition<'a> {
                 table.indexes.retain(|index| index.id != id);
                 ctx.state.on_commit.push(Action::ClearIndex(table.table_id, id));
             }
+            Part::PartitionKey(_) => return drop_relations(ctx, &[old.oid], true).await,
             Part::Filter(publication) => _ = table.replication.listings.remove(&publication),
             Part::Trigger(name) => table.triggers.list.retain(|trigger| trigger.name != name),
             Part::Policy(name, _) => table.row_security.policies.retain(|policy| policy.name != name),
@@ -225,6 +240,9 @@ fn expression_mut<'t>(table: &'t mut TableDescriptor, part: Part) -> Option<&'t 
             key.map_or(index.predicate.as_mut(), |n| {
                 Some(&mut index.keys.get_mut(&n)?.expression.as_mut()?.0)
             })
+        }
+        Part::PartitionKey(n) => {
+            Arc::make_mut(table.inheritance.key.as_mut()?).parts.get_mut(n)?.expression.as_mut()
         }
         Part::Filter(publication) => table.replication.listings.get_mut(&publication)?.filter.as_mut(),
         Part::Trigger(name) => table.triggers.list.iter_mut().find(|t| t.name == name)?.when.as_mut(),

@@ -18,7 +18,7 @@ use super::{change_attributes, descriptor};
 use crate::drop::{depended_on, described};
 use crate::rewrite::Reader;
 use crate::routine::before_drop_type;
-use crate::schema::check_version;
+use crate::schema::awaits_upgrade;
 use crate::{DdlContext, column, view};
 
 /// Every type that has parts, with them: tables are among these.
@@ -28,7 +28,7 @@ fn holders(catalog: &CatalogSnapshot) -> impl Iterator<Item = (Type, &Arc<TableD
 
 fn is_among(column: &ColumnDescriptor, types: &BTreeSet<Type>) -> bool {
     let ty = column.declared();
-    types.contains(&ty.element().unwrap_or(ty))
+    types.contains(&ty.element().unwrap_or(ty).base())
 }
 
 /// A type, and those whose values can hold one of it.
@@ -136,7 +136,7 @@ pub(super) fn check_fields(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Resul
             return invalid(format!("column \"{}\" has pseudo-type {}", c.name, c.ty));
         }
         if !ctx.store().has_version(c.ty.since()) {
-            check_version(ctx, &format!("a column of type {}", c.ty))?;
+            return Err(awaits_upgrade(&format!("a column of type {}", c.ty)));
         }
     }
     let (names, ty) = (ctx.names(), Type::row_of(new.oid));
@@ -251,7 +251,9 @@ pub(crate) async fn remove(
                         descriptor(ctx, holder)?,
                         &[AttributeChange::Drop { name: c.name.clone(), if_exists: true }],
                     )?;
-                } else {
+                } else if crate::hierarchy::rules::is_in_key(parts, &c.name)? {
+                    crate::drop::drop_relations(ctx, &[parts.oid], true).await?;
+                } else if ctx.table(parts.oid).is_ok() {
                     let table = ctx.lock_table(parts.oid).await?;
                     column::remove(ctx, &table, &c.name, true, true).await?;
                 }

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::{SYSTEM, no_schema};
 use isochrone_catalog::new_labels::Place;
+use isochrone_catalog::text_search::{CONFIGURATION, DICTIONARY};
 use isochrone_catalog::type_names::{object_name, signature};
-use isochrone_catalog::{Names, builtin, collations};
+use isochrone_catalog::{Names, builtin};
 use isochrone_syntax::name::Name;
 use isochrone_types::catalog::{Catalog, DomainCheck, Label};
 use isochrone_types::record::Fields;
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::text_search::built_in::Mapping;
+use isochrone_types::text_search::dictionary::DictionaryDefinition;
+use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
 use crate::bind::signature::find_written;
 use crate::bind::types::type_oid;
@@ -50,6 +53,13 @@ fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
     found.retain(|oid| {
         signature(ty, *oid).is_some_and(|s| s.0 == name && (ty == Type::Regoper || s.1 == args))
     });
+    if ty != Type::Regprocedure {
+        let name = Name { schema, ..Name::bare(name) };
+        let made =
+            names.objects(isochrone_syntax::ast::ObjectKind::Operator, &name).into_iter().map(|(o, _)| o);
+        let made = made.filter(|o| name.schema.is_some() || names.is_object_visible(o));
+        found.extend(made.filter(|o| ty == Type::Regoper || args == o.definition.operands()).map(|o| o.oid));
+    }
     match found[..] {
         [oid] => Ok(oid),
         [] => Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("{what} \"{text}\" does not exist"))),
@@ -61,6 +71,13 @@ fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
 pub struct SessionNames(pub Names);
 
 impl Catalog for SessionNames {
+    fn partition_node(&self, relation: u32) -> Option<isochrone_types::catalog::PartitionNode> {
+        self.0.snapshot.partition_node(relation)
+    }
+
+    fn assign(&self, value: &Datum, types: [Type; 2], settings: &Settings) -> Option<Result<Datum, Error>> {
+        super::defined::assign(&self.0, value, types, settings)
+    }
     fn hides_rows(&self, table: u32) -> bool {
         let Names { snapshot, role, .. } = &self.0;
         !snapshot.allows(*role, table, Kind::Table, "r")
@@ -91,11 +108,17 @@ impl Catalog for SessionNames {
             Type::Regnamespace | Type::Regrole if name.schema.is_some() => {
                 Err(Error::new(SqlState::INVALID_NAME, "invalid name syntax"))
             }
-            Type::Regcollation if !may_be_built_in(name.schema.as_deref(), names)? => {
-                Err(missing(SqlState::UNDEFINED_OBJECT, "collation"))
-            }
-            Type::Regcollation => collations::check(&name.name).map(|()| collations::oid(&name.name)),
-            Type::Regconfig | Type::Regdictionary => Err(Error::unsupported("text search")),
+            Type::Regcollation => match names.collation(&name.clone().into())? {
+                found
+                    if found.built_in_name().is_some()
+                        && !may_be_built_in(name.schema.as_deref(), names)? =>
+                {
+                    Err(missing(SqlState::UNDEFINED_OBJECT, "collation"))
+                }
+                found => Ok(found.oid()),
+            },
+            Type::Regconfig => names.text_search_oid(CONFIGURATION, &name),
+            Type::Regdictionary => names.text_search_oid(DICTIONARY, &name),
             Type::Regclass => names.get(&name).map(|found| found.oid()),
             Type::Regnamespace => names.snapshot.schema_oid(&name.name).ok_or_else(|| no_schema(&name.name)),
             Type::Regrole => names.role_oid(&name.name),
@@ -126,6 +149,14 @@ impl Catalog for SessionNames {
     fn fields(&self, ty: Type) -> Option<Fields> {
         let columns = self.0.parts_of(ty)?.columns.iter().filter(|c| !c.hidden);
         Some(columns.map(|c| (c.name.as_str().into(), c.declared())).collect())
+    }
+
+    fn configuration(&self, oid: u32) -> Option<Mapping> {
+        self.0.snapshot.configuration(oid).cloned()
+    }
+
+    fn dictionary(&self, oid: u32) -> Option<DictionaryDefinition> {
+        self.0.snapshot.dictionary(oid).cloned()
     }
 
     fn domain_base(&self, domain: u32) -> Option<Type> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_backup::install;
+use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::routines::Routine;
 use isochrone_ddl::access::Need;
@@ -12,7 +13,9 @@ use isochrone_ddl::{DdlContext, OnlineIndex, Statement as _, routine, view};
 use isochrone_jobs::assignment::Assignment;
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{OutputColumn, TxnStatus};
-use isochrone_syntax::ast::{CreateIndex, CreateTableAs, DatabaseAction, Ddl, Dml, TableSource};
+use isochrone_syntax::ast::{
+    CreateIndex, CreateTableAs, DatabaseAction, Ddl, DetachMode, Dml, RelationAction, TableSource,
+};
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::{Deep, Depth, Tree};
 use isochrone_types::{Error, SqlState};
@@ -77,6 +80,18 @@ impl Session {
             other => {
                 match other {
                     Ddl::Drop(drop) if drop.concurrently && self.is_alone(last) => {
+                        self.locks.yield_to_traffic(&self.db)
+                    }
+                    Ddl::AlterRelation(alter)
+                        if matches!(
+                            alter.actions[..],
+                            [RelationAction::Detach(_, Some(DetachMode::Concurrently))]
+                        ) =>
+                    {
+                        if !self.is_alone(last) {
+                            let message = "DETACH CONCURRENTLY cannot run inside a transaction block";
+                            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+                        }
                         self.locks.yield_to_traffic(&self.db)
                     }
                     // A publication needs a cluster that has a log.
@@ -177,7 +192,7 @@ impl Session {
 pub(super) enum Job<'a> {
     /// With the text that its spans refer to.
     Statement(&'a Ddl, &'a str),
-    CreateAs(&'a CreateTableAs, Vec<(OutputColumn, Option<String>)>),
+    CreateAs(&'a CreateTableAs, Vec<(OutputColumn, Option<Collation>)>),
     StartIndex(&'a CreateIndex, &'a str),
     FinishIndex(&'a OnlineIndex),
     AbandonIndex(&'a OnlineIndex),
@@ -188,7 +203,7 @@ pub(super) enum Job<'a> {
     BeforeCommit,
     RaiseVersion,
     BeforeLock(&'a Name),
-    BeforeTruncate(&'a Name),
+    BeforeTruncate(&'a isochrone_syntax::ast::Relation),
 }
 
 /// What a [`Job`] gives.
@@ -261,7 +276,7 @@ impl<'a> Job<'a> {
             Job::Migrate(oid) => isochrone_ddl::dependents::migrate(ctx, oid).await?,
             Job::RaiseVersion => ctx.raise_version().await?,
             Job::BeforeCommit => on_commit(ctx).await?,
-            Job::BeforeTruncate(name) => ctx.lock_for_truncate(name).await?,
+            Job::BeforeTruncate(table) => ctx.lock_for_truncate(&table.name, table.only).await?,
             Job::BeforeLock(name) => {
                 ctx.begin_with(name, Need::Privilege("wdD")).await?;
                 ctx.keep_overlay();

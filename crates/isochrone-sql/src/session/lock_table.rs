@@ -72,7 +72,8 @@ pub(super) fn locks_of(plan: &Plan, catalog: &CatalogSnapshot) -> Vec<(u32, Mode
 }
 
 /// The relation of that name and, for a view, all that it reads. Fails unless they may be locked.
-fn targets(names: &Names, name: &Name, mode: Mode) -> Result<Vec<u32>, Error> {
+/// Their descendants follow, unless `only`, and need no privilege.
+fn targets(names: &Names, name: &Name, only: bool, mode: Mode) -> Result<Vec<u32>, Error> {
     let privileges = match mode {
         Mode::AccessShare => "r",
         Mode::RowExclusive => "awdD",
@@ -92,6 +93,8 @@ fn targets(names: &Names, name: &Name, mode: Mode) -> Result<Vec<u32>, Error> {
             found.extend(seen.insert(source.oid).then_some(source.oid));
         }
     }
+    let below = Vec::from_iter(found.iter().skip(only.into()).flat_map(|oid| catalog.subtree(*oid)));
+    found.extend(below.iter().map(|table| table.oid).filter(|oid| seen.insert(*oid)));
     Ok(found)
 }
 
@@ -108,13 +111,24 @@ impl Session {
         self.settings.lock_timeout().unwrap_or(bound)
     }
 
-    /// Locks what a plan uses. True if the session's catalog may have changed meanwhile.
-    pub(super) async fn lock_relations(&mut self, planned: &Planned) -> Result<bool, Error> {
+    /// Locks what a plan uses with these parameters. True if the session's catalog may have changed meanwhile.
+    pub(super) async fn lock_relations(
+        &mut self,
+        planned: &Planned,
+        params: &[isochrone_types::Datum],
+    ) -> Result<bool, Error> {
         let before = self.locks.mark();
         // Until the upgrade is finished, DDL on a foreign key locks only one of its tables.
         let linked = if self.db.store().has_version(CONCURRENCY) { &[] } else { planned.tables() };
         let linked = Vec::from_iter(linked.iter().map(|oid| (*oid, Mode::AccessShare)));
-        for &(oid, mode) in planned.locks.iter().chain(&linked) {
+        let members = planned.members_read(params, self.settings.eval()).into_iter().map(|(root, member)| {
+            (
+                member,
+                planned.locks.iter().find(|lock| lock.0 == root).map_or(Mode::AccessShare, |lock| lock.1),
+            )
+        });
+        let members = Vec::from_iter(members);
+        for &(oid, mode) in planned.locks.iter().chain(&linked).chain(&members) {
             let relation = self.relation(oid);
             if !self.locks.holds_in(relation, mode) && !self.locks.try_acquire(&self.db, relation, mode) {
                 if planned.as_of.is_none() {
@@ -211,7 +225,8 @@ impl Session {
         }
         let (view, txn) = (self.view(), self.transaction());
         let mut entries = planned.tables().iter().filter_map(|oid| view.snapshot().table_by_oid(*oid));
-        entries.any(|entry| !txn.older.allows(planned, entry, txn.kv.read_ts()))
+        planned.valid_from > txn.kv.read_ts()
+            && entries.any(|entry| !txn.older.allows(planned, entry, txn.kv.read_ts()))
     }
 
     /// LOCK TABLE.
@@ -232,7 +247,7 @@ impl Session {
                 // The catalog lock orders strong locks then.
                 self.with_ddl(Job::BeforeLock(name)).await?;
             }
-            self.lock_named(name, lock).await?;
+            self.lock_named(name, table.only, lock).await?;
         }
         // Outside a block, nothing else would end the locks.
         if self.block.status == TxnStatus::Idle {
@@ -259,7 +274,7 @@ impl Session {
         Ok(())
     }
 
-    async fn lock_named(&mut self, name: &Name, lock: &Request) -> Result<(), Error> {
+    async fn lock_named(&mut self, name: &Name, only: bool, lock: &Request) -> Result<(), Error> {
         let (mark, mut locked) = (self.locks.mark(), Vec::new());
         for _ in 0..REPLANS_MAX {
             self.settings.eval().interrupt.check()?;
@@ -272,7 +287,7 @@ impl Session {
             if !lock.mode.is_weak() || !matches!(names.get(name)?, Found::Computed(_)) {
                 self.table_named(name)?;
             }
-            let wanted = targets(&names, name, lock.mode)?;
+            let wanted = targets(&names, name, only, lock.mode)?;
             if wanted == locked {
                 return Ok(());
             }

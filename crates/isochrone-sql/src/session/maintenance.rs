@@ -1,5 +1,8 @@
-//! VACUUM and ANALYZE. Old row versions are removed in the background, so VACUUM only takes its locks.
+//! VACUUM and ANALYZE. Old row versions are removed in the background, so VACUUM only takes its locks and
+//! brings vector indexes up to date.
 
+use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
+use isochrone_ddl::vector_index::{self, Target};
 use isochrone_pgwire::face::TxnStatus;
 use isochrone_syntax::ast::{Ident, Maintenance};
 use isochrone_syntax::name::Name;
@@ -45,15 +48,37 @@ impl Session {
         for (name, columns) in statement.tables.iter().filter(|(_, columns)| !columns.is_empty()) {
             self.check_analyzed_columns(name, columns)?;
         }
+        let tables: Vec<_> = if names.is_empty() {
+            self.snapshot().tables().cloned().collect()
+        } else {
+            let (catalog, named) = (self.snapshot(), self.tables_named(&names)?);
+            named.iter().flat_map(|table| catalog.leaves(table.oid)).cloned().collect()
+        };
+        if statement.vacuum {
+            for table in &tables {
+                self.maintain_vector_indexes(table).await?;
+            }
+        }
         if analyzes {
-            let tables = if names.is_empty() {
-                self.snapshot().tables().cloned().collect()
-            } else {
-                self.tables_named(&names)?
-            };
             self.analyze_tables(tables, is_alone).await?;
         }
         Ok(tag)
+    }
+
+    /// Does now what the background job would do, if the role owns the table or the database.
+    async fn maintain_vector_indexes(&mut self, table: &TableDescriptor) -> Result<(), Error> {
+        let (catalog, role) = (self.snapshot(), self.settings.role());
+        let is_owner = catalog.owns(role, table.oid) || catalog.owns(role, catalog.database);
+        for index in &table.indexes {
+            if is_owner
+                && index.state == IndexState::Public
+                && let Some(target) = Target::of(catalog.database, table, index)
+            {
+                let (pid, interrupt) = (self.activity.entry().pid, &self.settings.eval().interrupt);
+                vector_index::maintain(&self.db, &target, pid, interrupt).await?;
+            }
+        }
+        Ok(())
     }
 
     /// The columns must exist, although all columns of the table are sampled.

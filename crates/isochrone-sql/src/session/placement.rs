@@ -9,14 +9,13 @@ use isochrone_base::{Key, KeyRange, NodeId, ShardId, keyspace, version};
 use isochrone_catalog::defaults::isolation;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::settings::isolation_name;
-use isochrone_catalog::{Found, Object};
+use isochrone_catalog::{CatalogSnapshot, Found, Object};
 use isochrone_kv::placement::Placement;
 use isochrone_kv::{Isolation, KvStore};
 use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, TableRef, Target, ZONE_SETTINGS};
 use isochrone_syntax::ast::{Expr, PlacementStatement, Utility, Zone};
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Tree;
-use isochrone_types::key::encode_key;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type, cast};
 
@@ -53,6 +52,19 @@ pub(super) fn columns(statement: &PlacementStatement) -> Vec<(&str, Type)> {
         ],
         _ => Vec::new(),
     }
+}
+
+/// The table or index that a target is a partition of.
+fn partitioned_above(catalog: &CatalogSnapshot, target: Target) -> Option<(Target, &'static str)> {
+    let (Target::Table(of) | Target::Index(of, _)) = target else { return None };
+    let table = &catalog.table_by_oid(of.oid)?.table;
+    let parent = TableRef { oid: table.partition_of()?, ..of };
+    Some(match target {
+        Target::Index(_, id) => {
+            (Target::Index(parent, *table.inheritance.indexes.get(&id)?), "partitioned index")
+        }
+        _ => (Target::Table(parent), "partitioned table"),
+    })
 }
 
 /// 0A000 for a store without nodes.
@@ -100,6 +112,11 @@ impl Session {
                 vec![own, (Target::Index(table, id), "index"), (Target::Table(table), "table"), database]
             }
         };
+        let mut at = 0;
+        while let Some(&(target, _)) = targets.get(at) {
+            at += 1;
+            targets.splice(at..at, partitioned_above(&names.snapshot, target));
+        }
         targets.push((Target::Cluster, "cluster"));
         Ok(targets)
     }
@@ -113,6 +130,12 @@ impl Session {
         text: &Arc<str>,
     ) -> Result<Vec<Key>, Error> {
         let table = self.table_named(name)?;
+        if table.is_partitioned() {
+            let message = format!("partitioned table \"{}\" has no keys of its own", table.name);
+            return Err(
+                Error::new(SqlState::WRONG_OBJECT_TYPE, message).with_hint("Name one of its partitions.")
+            );
+        }
         let mut keys = Vec::with_capacity(rows.len());
         for row in rows {
             let columns: Vec<_> = table
@@ -134,13 +157,13 @@ impl Session {
             let text = if rows.len() == 1 { text.clone() } else { "".into() };
             let values = self.values_as(tree.derive(|_| row.clone()), &types, &text).await?;
             let mut key = keyspace::index_prefix(table.table_id, 0);
-            for (value, (column, descending)) in values.into_iter().zip(&columns) {
+            for (n, (value, (column, _))) in values.into_iter().zip(&columns).enumerate() {
                 if value.is_null() {
                     return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SPLIT AT takes no NULL"));
                 }
                 let value =
                     cast(value, &column.ty.base(), &column.ty, CastContext::Explicit, self.settings.eval())?;
-                encode_key(&value, &column.ty, *descending, &mut key)?;
+                table.primary.encode_key(n, &value, &column.ty, &mut key)?;
             }
             keys.push(key);
         }
@@ -224,9 +247,12 @@ impl Session {
 
     async fn shards_of(&mut self, name: &Name) -> Result<Vec<Vec<Datum>>, Error> {
         let table = self.table_named(name)?;
-        let range = keyspace::table_range(table.table_id);
-        let shards = self.db.store().shards(range).await.map_err(kv_error)?;
-        let snapshot = self.snapshot();
+        let (snapshot, mut shards) = (self.snapshot(), Vec::new());
+        let ids = BTreeSet::from_iter(snapshot.leaves(table.oid).iter().map(|leaf| leaf.table_id));
+        for id in ids {
+            shards.extend(self.db.store().shards(keyspace::table_range(id)).await.map_err(kv_error)?);
+        }
+        shards.dedup_by_key(|s| s.shard);
         let show = |key: &[u8]| isochrone_pg_catalog::keys::show(key, &snapshot, self.settings.eval());
         Ok(shards
             .iter()

@@ -1,4 +1,5 @@
-//! REINDEX of a schema or a database, and REINDEX CONCURRENTLY. Each table has a transaction of its own.
+//! The forms of REINDEX. Where there are several tables, or with CONCURRENTLY, each table has a transaction of
+//! its own. The system catalogs are computed, so they have nothing to rebuild.
 //!
 //! Indexes do not bloat, so rebuilding one can only repair it. CONCURRENTLY therefore compares the indexes with their
 //! table, which takes no lock, and rewrites the table only if they differ.
@@ -9,6 +10,7 @@ use isochrone_catalog::Object;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::{Found, no_schema};
+use isochrone_pgwire::face::Notice;
 use isochrone_syntax::ast::{Ddl, ObjectKind, Reindex};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
@@ -32,24 +34,43 @@ pub(super) fn is_concurrent(statement: &Reindex) -> Result<bool, Error> {
 }
 
 fn rewrite(kind: ObjectKind, name: Name) -> Ddl {
-    Ddl::Reindex(Reindex { options: Vec::new(), kind, concurrently: false, name })
+    Ddl::Reindex(Reindex { options: Vec::new(), kind, system: false, concurrently: false, name })
 }
 
 impl Session {
     /// `alone`: no transaction is open, and no statement follows in its script.
     pub(super) async fn reindex(&mut self, statement: &Reindex, alone: bool) -> Result<(), Error> {
         let concurrently = is_concurrent(statement)?;
-        if statement.kind.is_relation() && !concurrently {
-            return self
-                .with_ddl(Job::Statement(&rewrite(statement.kind, statement.name.clone()), ""))
-                .await
-                .map(drop);
+        let names = self.names();
+        let found = statement.kind.is_relation().then(|| names.get(&statement.name).ok()).flatten();
+        let table = match found {
+            Some(Found::Stored(Object::Table(oid) | Object::Index(oid, _))) => {
+                names.snapshot.table_by_oid(oid)
+            }
+            _ => None,
+        };
+        let is_catalog = statement.kind == ObjectKind::Table && matches!(found, Some(Found::Computed(_)));
+        if concurrently && alone && (is_catalog || statement.system) {
+            return Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "cannot reindex system catalogs concurrently",
+            ));
+        } else if is_catalog && !concurrently {
+            let message = format!("must be owner of table {}", statement.name.name);
+            return names
+                .is_superuser()
+                .then_some(())
+                .ok_or_else(|| Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+        }
+        if statement.kind.is_relation() && !concurrently && table.is_none_or(|e| !e.table.is_partitioned()) {
+            self.with_ddl(Job::Statement(&rewrite(statement.kind, statement.name.clone()), "")).await?;
+            return table.map_or(Ok(()), |entry| self.report_reindexed(statement, &entry.table));
         }
         if !alone {
             let form = match statement.kind {
-                ObjectKind::Schema if !concurrently => "SCHEMA",
-                ObjectKind::Database if !concurrently => "DATABASE",
-                _ => "CONCURRENTLY",
+                _ if concurrently => "CONCURRENTLY".to_owned(),
+                _ if statement.system => "SYSTEM".to_owned(),
+                kind => kind.to_string(),
             };
             let message = format!("REINDEX {form} cannot run inside a transaction block");
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
@@ -58,14 +79,47 @@ impl Session {
             let (names, settings) = (self.names(), self.settings().clone());
             let current = |session: &Session| session.snapshot().table_by_oid(oid).map(|e| e.table.clone());
             let Some(table) = current(self) else { continue };
-            if concurrently && !isochrone_pg_catalog::has_index_faults(&names, &table, &settings).await? {
+            let is_current = !table.named_indexes().any(|index| index.is_outdated());
+            if concurrently
+                && is_current
+                && !isochrone_pg_catalog::has_index_faults(&names, &table, &settings).await?
+            {
+                self.report_reindexed(statement, &table)?;
                 continue;
             }
             let name = Name { database: None, schema: Some(table.schema.clone()), name: table.name.clone() };
             match self.ddl_step(Job::Statement(&rewrite(ObjectKind::Table, name), "")).await {
                 // It was dropped while its lock was waited for.
                 Err(e) if e.sqlstate == SqlState::UNDEFINED_TABLE && current(self).is_none() => {}
-                result => drop(result?),
+                result => result.and_then(|_| self.report_reindexed(statement, &table))?,
+            }
+        }
+        Ok(())
+    }
+
+    /// The messages for a table whose indexes are now sound.
+    fn report_reindexed(&mut self, statement: &Reindex, table: &TableDescriptor) -> Result<(), Error> {
+        let named = &statement.name.name;
+        if statement.kind == ObjectKind::Table
+            && table.name == *named
+            && table.named_indexes().next().is_none()
+        {
+            self.notices.push(Notice::new(
+                "NOTICE",
+                "00000",
+                format!("table \"{named}\" has no indexes to reindex"),
+            ));
+        }
+        if statement.options.iter().rfind(|option| &*option.name == "verbose").map_or(Ok(false), is_on)? {
+            let only = table
+                .named_indexes()
+                .find(|index| statement.kind == ObjectKind::Index && index.name == *named);
+            for index in table.named_indexes().filter(|index| only.is_none_or(|only| only.id == index.id)) {
+                self.notices.push(Notice::new(
+                    "INFO",
+                    "00000",
+                    format!("index \"{}\" was reindexed", index.name),
+                ));
             }
         }
         Ok(())
@@ -75,7 +129,9 @@ impl Session {
     fn tables_to_reindex(&self, statement: &Reindex) -> Result<Vec<u32>, Error> {
         let (names, name) = (self.names(), &statement.name.name);
         let wrong = |what| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not {what}"));
-        let stored = || names.snapshot.tables().filter(|table| table.plain_view().is_none());
+        let stored = || {
+            names.snapshot.tables().filter(|table| table.plain_view().is_none() && !table.is_partitioned())
+        };
         let oid = |table: &Arc<TableDescriptor>| table.oid;
         let tables = match statement.kind {
             ObjectKind::Index => {
@@ -96,9 +152,12 @@ impl Session {
                     "can only reindex the currently open database",
                 ));
             }
+            _ if statement.system => {
+                names.require_owner(names.snapshot.database, Kind::Database).map(|()| Vec::new())?
+            }
             _ => stored().map(oid).collect(),
         };
         tables.iter().try_for_each(|oid| names.require_owner(*oid, Kind::Table))?;
-        Ok(tables)
+        Ok(tables.into_iter().flat_map(|table| names.snapshot.leaves(table)).map(oid).collect())
     }
 }

@@ -80,17 +80,24 @@ impl Session {
         Box::pin(async move {
             // From here on no other DDL can add a trigger.
             for table in &truncate.tables {
-                self.with_ddl(Job::BeforeTruncate(&table.name)).await?;
+                self.with_ddl(Job::BeforeTruncate(table)).await?;
             }
             let (names, mut seen, mut firings) = (self.names(), BTreeSet::new(), Vec::new());
-            let mut todo: Vec<_> =
-                truncate.tables.iter().rev().filter_map(|t| self.table_named(&t.name).ok()).collect();
+            let mut todo = Vec::new();
+            for target in truncate.tables.iter().rev() {
+                let Ok(table) = self.table_named(&target.name) else { continue };
+                let all = names.snapshot.subtree(table.oid).into_iter().rev();
+                todo.extend(all.filter(|other| !target.only || other.oid == table.oid).cloned());
+            }
             while let Some(table) = todo.pop() {
                 if !seen.insert(table.oid) {
                     continue;
                 }
                 if truncate.cascade {
-                    todo.splice(..0, names.snapshot.referring(table.oid).map(|(child, _)| child.clone()));
+                    todo.splice(
+                        ..0,
+                        names.snapshot.referring_to_rows(&table).into_iter().map(|(child, _)| child.clone()),
+                    );
                 }
                 for trigger in table
                     .triggers

@@ -69,6 +69,11 @@ pub(super) fn target(
     })
 }
 
+/// Names a table with its partitions. Children by INHERITS get messages of their own.
+fn own_rows(table: &TableDescriptor) -> ast::Relation {
+    ast::Relation { name: builder::qualified(&table.schema, &table.name), only: !table.is_partitioned() }
+}
+
 impl Relation {
     fn read(m: &mut Fields) -> Result<Relation, Error> {
         let (schema, name, full, count) = (m.name()?, m.name()?, m.byte()? == b'f', m.number(2)?);
@@ -149,8 +154,11 @@ impl Relation {
         };
         if self.full && !by_primary {
             // One of several equal rows.
-            let mut items = Vec::from_iter(primary.iter().map(|name| builder::column(name)));
-            let mut first = builder::select(items.clone(), Some(name.clone()), Some(condition));
+            let mut items = match table.is_partitioned() && table.has_row_id() {
+                true => vec![builder::column("tableoid"), builder::column("ctid")],
+                false => Vec::from_iter(primary.iter().map(|name| builder::column(name))),
+            };
+            let mut first = builder::select_from(items.clone(), Some(own_rows(table)), Some(condition));
             first.limit = Some(ExprKind::Literal(Literal::Number("1".to_owned())).into());
             let key = if items.len() == 1 {
                 items.remove(0)
@@ -159,7 +167,8 @@ impl Relation {
             };
             condition = builder::equals(key, ExprKind::Subquery(first).into());
         }
-        let (target, filter, returning) = (builder::target(name), Some(condition), Vec::new());
+        let target = ast::Target { relation: own_rows(table), alias: None };
+        let (filter, returning) = (Some(condition), Vec::new());
         let statement = match tag {
             b'U' if set.is_empty() => return Ok(None),
             b'U' => {
@@ -424,15 +433,12 @@ impl Worker {
                 }
             }
             b'T' => {
-                let (count, restarts, mut names) = (m.number(4)?, m.byte()? & 2 != 0, Vec::new());
+                let (count, restarts, mut tables) = (m.number(4)?, m.byte()? & 2 != 0, Vec::new());
                 for _ in 0..count {
-                    names.extend(
-                        self.relation(m)?.map(|(_, table)| builder::qualified(&table.schema, &table.name)),
-                    );
+                    tables.extend(self.relation(m)?.map(|(_, table)| own_rows(&table)));
                 }
-                if !names.is_empty() {
+                if !tables.is_empty() {
                     self.check().await?;
-                    let tables = names.into_iter().map(|name| ast::Relation { name, only: false }).collect();
                     let truncate = ast::Ddl::Truncate(ast::Truncate {
                         if_exists: false,
                         tables,

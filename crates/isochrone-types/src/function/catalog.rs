@@ -8,9 +8,9 @@ use crate::{Datum, Error, EvalContext, Interval, Result, Type};
 const RELATION: P = P::T(Type::Regclass);
 
 pub(super) const SETS: &[SetSig] = &[
-    // Only a partition has any, and no table is one.
-    SetSig("pg_partition_ancestors", &[RELATION], &[("relid", RELATION)], |_, _| {
-        Ok(rows::<1>(std::iter::empty()))
+    SetSig("pg_partition_ancestors", &[RELATION], &[("relid", RELATION)], |a, c| {
+        let path = c.settings.catalog.partition_path(a[0].as_i64().unwrap_or(0) as u32);
+        Ok(rows(path.into_iter().map(|oid| [Datum::Oid(oid)])))
     }),
     SetSig(
         "aclexplode",
@@ -27,7 +27,7 @@ pub(super) const SETS: &[SetSig] = &[
         "pg_partition_tree",
         &[RELATION],
         &[("relid", RELATION), ("parentrelid", RELATION), ("isleaf", BOOL), ("level", I4)],
-        |_, _| Ok(rows::<4>(std::iter::empty())),
+        partition_tree,
     ),
     SetSig(
         "pg_get_keywords",
@@ -54,6 +54,18 @@ pub(super) const SETS: &[SetSig] = &[
         abbreviations,
     ),
 ];
+
+fn partition_tree(a: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
+    let mut todo = std::collections::VecDeque::from([(a[0].as_i64().unwrap_or(0) as u32, 0)]);
+    let mut all = Vec::new();
+    while let Some((oid, level)) = todo.pop_front() {
+        let Some(node) = c.settings.catalog.partition_node(oid) else { continue };
+        let parent = node.parent.map_or(Datum::Null, Datum::Oid);
+        all.push([Datum::Oid(oid), parent, node.is_leaf.into(), Datum::Int4(level)]);
+        todo.extend(node.children.into_iter().map(|child| (child, level + 1)));
+    }
+    Ok(rows(all.into_iter()))
+}
 
 fn keywords(_: &[Datum], _: &EvalContext<'_>) -> Result<SetRows> {
     let of_line = |line: &'static str| {

@@ -204,13 +204,13 @@ async fn what_is_not_supported_says_so() {
     for (sql, feature) in [
         ("create table f (a int references t match partial)", "MATCH PARTIAL"),
         ("create type e", "CREATE TYPE"),
-        ("create aggregate f (int) (sfunc = int4pl, stype = int)", "CREATE AGGREGATE"),
+        ("create aggregate f (order by int) (sfunc = int4pl, stype = int)", "CREATE AGGREGATE"),
         ("create event trigger x on sql_drop execute function f()", "CREATE EVENT TRIGGER"),
         ("create extension x", "extension \"x\""),
-        ("create index on t using gist (a)", "access method"),
-        ("create table f (a int) partition by range (a)", "partition"),
+        ("create unique index on t using gist (a)", "access method"),
+        ("create table f of pair", "typed"),
         ("comment on role root is 'x'", "COMMENT"),
-        ("select xmin from t", "xmin"),
+        ("select cmin from t", "cmin"),
         ("load 'x'", "LOAD"),
         ("grant usage on language sql to root", "LANGUAGE"),
     ] {

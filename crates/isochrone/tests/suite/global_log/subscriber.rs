@@ -78,3 +78,22 @@ async fn the_password_is_in_no_file_and_needs_the_secret() {
     let server = Server::start(&data);
     assert!(refusal(&server.connect().await, "TABLE pg_subscription").await.contains("--secret-file"));
 }
+
+#[tokio::test]
+async fn partitions_are_published_as_their_root_and_divided_anew() {
+    let (_dir, server, _) = start().await;
+    let schema = "CREATE TABLE t (k int, v text) PARTITION BY RANGE (k); ALTER TABLE t REPLICA IDENTITY FULL
+        CREATE TABLE rest (v text, k int); ALTER TABLE t ATTACH PARTITION rest DEFAULT";
+    let (there, here) =
+        subscribe(&server, schema, "CREATE TABLE low PARTITION OF t FOR VALUES FROM (0) TO (2)").await;
+    run(&there, "ALTER PUBLICATION p SET (publish_via_partition_root)").await;
+    run(&here, "ALTER SUBSCRIPTION s REFRESH PUBLICATION WITH (copy_data = false)").await;
+    let changes = "CREATE TABLE high PARTITION OF t FOR VALUES FROM (3) TO (9)
+        INSERT INTO t VALUES (1, 'a'), (1, 'a'), (2, 'b'), (3, 'c')
+        UPDATE t SET k = k + 1 WHERE k < 3
+        DELETE FROM high WHERE v = 'c'";
+    run(&there, changes).await;
+    until(&here, "SELECT k, v FROM rest ORDER BY k", "2|a\n2|a\n3|b").await;
+    run(&there, "TRUNCATE t").await;
+    until(&here, "SELECT count(*) FROM t", "0").await;
+}

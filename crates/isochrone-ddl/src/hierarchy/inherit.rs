@@ -1,0 +1,112 @@
+//! ALTER TABLE .. INHERIT and NO INHERIT.
+
+use isochrone_catalog::descriptor::Generated;
+use isochrone_catalog::locks::Mode;
+use isochrone_syntax::name::Name;
+use isochrone_types::{Error, SqlState, Type};
+
+use super::clones;
+use super::relatives::{Table, check_alike, column_named, inheritable_check, mismatch, wrong_object};
+use crate::DdlContext;
+
+/// Partitioning and INHERITS never meet in one hierarchy.
+fn check_plain(table: &Table) -> Result<(), Error> {
+    let kind = match table {
+        _ if table.partition_of().is_some() => "partition",
+        _ if table.is_partitioned() => "partitioned table",
+        _ if table.view.is_some() => table.kind(),
+        _ => return Ok(()),
+    };
+    Err(wrong_object(format!("{kind} \"{}\" cannot take part in INHERITS", table.name)))
+}
+
+/// Refuses a table that cannot be inherited from, or that is a parent of the same child already.
+pub(super) fn check_parent(parent: &Table, is_repeated: bool) -> Result<(), Error> {
+    if is_repeated {
+        return Err(Error::new(
+            SqlState::DUPLICATE_TABLE,
+            format!("\"{}\" is a parent already", parent.name),
+        ));
+    }
+    check_plain(parent)
+}
+
+/// Refuses a child that lacks a column or a check of its new parent (HI1).
+pub(super) fn check_fit(ctx: &DdlContext<'_>, child: &Table, parent: &Table) -> Result<(), Error> {
+    let needs = |what: String| Err(mismatch(format!("\"{}\" needs {what}, like its parent", child.name)));
+    for theirs in parent.columns.iter().filter(|column| !column.hidden) {
+        let name = &theirs.name;
+        let Some(ours) = column_named(child, name) else { return needs(format!("a column \"{name}\"")) };
+        check_alike(ours, theirs)?;
+        if theirs.not_null && !ours.not_null {
+            return needs(format!("NOT NULL on column \"{name}\""));
+        }
+        let texts = ours.default.as_deref().zip(theirs.default.as_deref());
+        if theirs.generated == Generated::Stored
+            && !(ours.generated == Generated::Stored
+                && texts.is_some_and(|(a, b)| ctx.is_same_expression([(child, a), (parent, b)], ours.ty)))
+        {
+            return needs(format!("the generation expression of column \"{name}\""));
+        }
+    }
+    for theirs in parent.checks.iter().filter(|check| !check.no_inherit) {
+        match child.checks.iter().find(|ours| ours.name == theirs.name) {
+            Some(ours)
+                if ctx.is_same_expression([(child, &ours.expr), (parent, &theirs.expr)], Type::Bool) =>
+            {
+                clones::check_mergeable(child, ours, theirs.not_valid)?
+            }
+            _ => return needs(format!("check constraint \"{}\"", theirs.name)),
+        }
+    }
+    Ok(())
+}
+
+/// INHERIT.
+pub(crate) async fn add_parent(ctx: &mut DdlContext<'_>, child: &Table, name: &Name) -> Result<(), Error> {
+    ctx.require_hierarchies()?;
+    check_plain(child)?;
+    let parent = ctx.owned_table(name)?;
+    check_parent(&parent, child.inheritance.parents.contains(&parent.oid))?;
+    ctx.check_persistence(&parent, ctx.is_temporary(child.oid))?;
+    ctx.reserve_parent(parent.oid).await?;
+    ctx.lock_parent(parent.oid).await?;
+    ctx.lock_subtree(child.oid, Mode::AccessExclusive).await?;
+    ctx.check_new_parent(child, &parent)?;
+    check_fit(ctx, child, &parent)?;
+    ctx.edit_table(child.oid, |next| next.inheritance.parents.push(parent.oid))
+}
+
+/// NO INHERIT.
+pub(crate) async fn remove_parent(ctx: &mut DdlContext<'_>, child: &Table, name: &Name) -> Result<(), Error> {
+    check_plain(child)?;
+    let parent = ctx.named(name)?;
+    check_child(child, &parent)?;
+    ctx.reserve_parent(parent.oid).await?;
+    ctx.lock_parent(parent.oid).await?;
+    ctx.lock(child.oid).await?;
+    unlink(ctx, child, parent.oid)
+}
+
+/// 42P01 unless one table is a direct child of the other.
+pub(super) fn check_child(child: &Table, parent: &Table) -> Result<(), Error> {
+    if child.inheritance.parents.contains(&parent.oid) {
+        return Ok(());
+    }
+    let role = if parent.is_partitioned() { "partition" } else { "child" };
+    let message = format!("\"{}\" is not a {role} of \"{}\"", child.name, parent.name);
+    Err(Error::new(SqlState::UNDEFINED_TABLE, message))
+}
+
+/// Takes a parent from a locked child. What no other parent has becomes the child's own.
+pub(super) fn unlink(ctx: &mut DdlContext<'_>, child: &Table, parent: u32) -> Result<(), Error> {
+    let catalog = ctx.catalog();
+    let others = Vec::from_iter(catalog.parents(child).filter(|other| other.oid != parent));
+    ctx.edit_table(child.oid, |next| {
+        let record = &mut next.inheritance;
+        record.parents.retain(|oid| *oid != parent);
+        record.columns.retain(|id| others.iter().any(|other| other.column_like(child, *id).is_some()));
+        record.checks.retain(|name| others.iter().any(|other| inheritable_check(other, name).is_some()));
+        (record.bound, record.indexes, record.clones) = Default::default();
+    })
+}
