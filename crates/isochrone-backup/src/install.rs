@@ -3,12 +3,15 @@
 mod access;
 mod table;
 
+use isochrone_base::keyspace::{table_prefix, table_range};
 use isochrone_catalog::codec::{self, Descriptor};
+use isochrone_catalog::collations::DEFAULT_OID;
 use isochrone_catalog::descriptor::DatabaseDescriptor;
 use isochrone_catalog::journal::{Journal, enrol};
+use isochrone_catalog::large_objects::{LargeObjects, SCAN};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{CatalogSnapshot, store};
-use isochrone_ddl::{DdlContext, database};
+use isochrone_ddl::{Action, DdlContext, database};
 use isochrone_kv::BoxFuture;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
@@ -24,11 +27,9 @@ pub(crate) fn check_empty(catalog: &CatalogSnapshot, name: &str) -> Result<(), E
         || !catalog.schemas().eq(new.schemas())
         || !catalog.extensions().eq(new.extensions())
         || !catalog.publications.is_empty()
+        || catalog.objects.all().any(|object| object.oid != DEFAULT_OID)
     {
-        return Err(Error::new(
-            SqlState::DUPLICATE_DATABASE,
-            format!("database \"{name}\" already exists and is not empty"),
-        ));
+        return Err(not_empty(name));
     }
     Ok(())
 }
@@ -56,6 +57,7 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, restored: &'a Restored) -> BoxFuture
 async fn whole_database(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result<Vec<String>, Error> {
     let name = &restored.job.target;
     let target = match database::named(ctx, name) {
+        Ok(oid) if LargeObjects(oid).exist(ctx.txn).await? => return Err(not_empty(name)),
         Ok(oid) => check_empty(&ctx.root().of(oid), name).map(|()| oid)?,
         Err(_) => {
             database::check_free(ctx, name)?;
@@ -66,6 +68,11 @@ async fn whole_database(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result
     enrol(ctx.db, ctx.locks, target);
     let warnings = access::restore(ctx, restored, target).await?;
     let mut root = ctx.root().edit();
+    // The database gets the locale of the backup.
+    if let Some(catalog) = root.part(target).filter(|catalog| catalog.locale().is_some()) {
+        ctx.txn.put(store::descriptor_key(target, DEFAULT_OID), None).map_err(kv_error)?;
+        catalog.objects.put(DEFAULT_OID, None);
+    }
     for (suffix, row) in &restored.descriptors {
         let descriptor = codec::decode(row.clone())?;
         match &descriptor {
@@ -94,7 +101,30 @@ async fn whole_database(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result
     for restored in Vec::from_iter(catalog.tables()) {
         table::journal_rows(ctx, target, restored).await?;
     }
+    if let Some(table_id) = restored.large_objects {
+        move_large_objects(ctx, table_id, LargeObjects(target)).await?;
+    }
     Ok(warnings)
+}
+
+/// Their table id follows from the database's oid, which is known only now. The database may be in use, so
+/// they are written in the transaction.
+async fn move_large_objects(ctx: &mut DdlContext<'_>, from: u32, to: LargeObjects) -> Result<(), Error> {
+    let (prefix, mut rest) = (table_prefix(to.table_id()), Some(table_range(from)));
+    while let Some(range) = rest {
+        let (page, _) = ctx.txn.peek_scan_newest(&range, SCAN).await.map_err(kv_error)?;
+        for (key, value) in page.rows {
+            ctx.txn.put([&prefix[..], &key[prefix.len()..]].concat(), Some(value)).map_err(kv_error)?;
+        }
+        rest = page.rest;
+        tokio::task::yield_now().await;
+    }
+    ctx.state.on_commit.push(Action::ClearTable(from));
+    Ok(())
+}
+
+fn not_empty(name: &str) -> Error {
+    Error::new(SqlState::DUPLICATE_DATABASE, format!("database \"{name}\" already exists and is not empty"))
 }
 
 fn oid_taken() -> Error {

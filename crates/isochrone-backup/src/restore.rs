@@ -9,6 +9,7 @@ use isochrone_base::{Bytes, Key, Timestamp, keyspace};
 use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
 use isochrone_catalog::grants::Grants;
+use isochrone_catalog::large_objects::LargeObjects;
 use isochrone_catalog::rows::{RowCodec, index_range};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{CatalogSnapshot, Names, SessionView, sequences, store};
@@ -40,6 +41,8 @@ pub struct Restored {
     pub settings: Option<DatabaseSettings>,
     /// The states of sequences.
     pub counters: Vec<(Key, Bytes)>,
+    /// The table id under which its large objects wait, if it has any.
+    pub large_objects: Option<u32>,
 }
 
 impl Restored {
@@ -217,11 +220,14 @@ impl Attempt {
             .filter(|row| matches!(&row.2, Descriptor::Table(table) if is_wanted(table.oid)))
             .count();
         let attempt = self.db.env().random.next_u64();
-        let first = self.take_table_ids(attempt, count as u32).await?.start;
+        let large_objects = Some(LargeObjects(manifest.database).table_id())
+            .filter(|id| whole && contents.iter().any(|ids| ids.contains(id)));
+        let first =
+            self.take_table_ids(attempt, count as u32 + u32::from(large_objects.is_some())).await?.start;
 
         let (mut descriptors, mut counters, mut ids, mut catalog) =
             (Vec::new(), Vec::new(), BTreeMap::new(), CatalogSnapshot::default());
-        let mut grants = None;
+        let (mut grants, large_objects) = (None, large_objects.map(|id| *ids.entry(id).or_insert(first)));
         for (key, mut row, mut descriptor) in rows {
             match &mut descriptor {
                 Descriptor::Database(_) => continue,
@@ -268,6 +274,8 @@ impl Attempt {
             Job { sqlstate: SUCCEEDED.into(), as_of, done, attempt, table_ids: 0..0, ..self.job.clone() };
         let same_cluster = consumer.system_id().await? == manifest.cluster;
         let settings = settings::read(&system, &names.snapshot.roles, manifest.database);
-        session.install(&Restored { job, same_cluster, descriptors, names, grants, settings, counters }).await
+        let restored =
+            Restored { job, same_cluster, descriptors, names, grants, settings, counters, large_objects };
+        session.install(&restored).await
     }
 }

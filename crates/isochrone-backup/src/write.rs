@@ -1,5 +1,5 @@
-//! BACKUP: a database's descriptors, settings, sequences and rows as they are stored; roles without their
-//! passwords; no index entries.
+//! BACKUP: a database's descriptors, settings, sequences, rows and large objects as they are stored; roles
+//! without their passwords; no index entries.
 //!
 //! A slot named after the directory keeps the history from one backup to the next, and lets one run at a time.
 
@@ -13,6 +13,7 @@ use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, KeyRange, Timestamp, version};
 use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::database::settled_now;
+use isochrone_catalog::large_objects::LargeObjects;
 use isochrone_catalog::roles::{RoleDescriptor, Roles};
 use isochrone_catalog::rows::index_range;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
@@ -178,9 +179,11 @@ impl Attempt {
         if writer.settings_of.is_some() {
             writer.put(Timestamp::MIN, settings::MARKER, Some(Bytes::new())).await?;
         }
+        let large_objects =
+            kv.has_version(version::SCHEMA_FEATURES).then_some(LargeObjects(database).table_id());
         if let Some(after) = after {
             let before = Arc::new(store::load(&mut *state::at(kv, after)).await?).of(database);
-            let known = BTreeSet::from_iter(before.tables().map(|table| table.table_id));
+            let known = BTreeSet::from_iter(before.tables().map(|table| table.table_id).chain(large_objects));
             writer.settings(&before.roles, after).await?;
             writer.changes(catalog, after, upto).await?;
             // A load in bulk begins before the descriptor that leads to it is committed.
@@ -189,6 +192,7 @@ impl Attempt {
             writer.changes(rows_of(&writer.table_ids), after, upto).await?;
         } else {
             writer.state(catalog, upto).await?;
+            writer.table_ids.extend(large_objects);
             let (spans, mut shards) =
                 (rows_of(&writer.table_ids), kv.shards(KeyRange::all()).await.map_err(kv_error)?);
             shards.retain(|shard| spans.iter().any(|span| span.overlaps(&shard.range)));

@@ -29,6 +29,8 @@ pub const NODE: [u8; 2] = [SYSTEM, b'n'];
 pub const BUILD: [u8; 2] = [SYSTEM, b'b'];
 /// Table ids from here on are the users'.
 pub const FIRST_USER_TABLE: u32 = 100;
+/// The large objects of a database have this table id plus the database's oid, which is below 2^30.
+pub const LARGE_OBJECTS: u32 = 0xb000_0000;
 /// The table id of transactions' journals. They lie behind all tables, so a small database still has one shard.
 pub const JOURNALS: u32 = u32::MAX - 1;
 

@@ -91,6 +91,18 @@ pub fn objects_in(stored: &str) -> BTreeSet<u32> {
     }
 }
 
+/// A cast may be implied, and so have no byte in the SQL. Its binding has this key, which is past any text.
+pub fn cast_place(oid: u32) -> u32 {
+    oid | 1 << 31
+}
+
+/// The oids of the users' casts that a stored text uses.
+pub fn casts_in(stored: &str) -> Vec<u32> {
+    let is_cast = |place: &str| place.parse().is_ok_and(|place: u32| place >= cast_place(0));
+    let cast = |item: &str| item.split_once("=o").filter(|(place, _)| is_cast(place))?.1.parse::<u32>().ok();
+    split(stored).into_iter().flat_map(|(head, _)| head.rsplit(' ')).map_while(cast).collect()
+}
+
 fn split(stored: &str) -> Option<(&str, &str)> {
     stored.strip_prefix(OPENING)?.split_once(CLOSING)
 }
@@ -197,10 +209,14 @@ impl Names {
         if column != 0 {
             return Some(&catalog.table_or_parts(oid)?.column(column)?.name);
         }
+        if oid == isochrone_types::text_search::built_in::UNACCENT {
+            return catalog.unaccent().map(|extension| &*extension.name);
+        }
         let place = catalog.name_of(oid).or_else(|| self.type_place(Type::from_oid(oid)?));
         let routine = || Some(&*catalog.routines.get(oid)?.name);
         let schema = || self.schema_name(oid).filter(|_| oid >= crate::store::FIRST_USER_OID);
-        place.map(|(_, name)| name).or_else(routine).or_else(schema)
+        let object = || Some(&*catalog.objects.get(oid)?.name);
+        place.map(|(_, name)| name).or_else(routine).or_else(object).or_else(schema)
     }
 }
 

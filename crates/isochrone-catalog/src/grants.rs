@@ -59,6 +59,10 @@ pub enum Kind {
     Routine,
     /// A type or domain.
     Type,
+    /// One of [`crate::objects`]. It has no privileges.
+    Object,
+    /// A large object. Its grants are kept with it, and not in the catalog.
+    LargeObject,
 }
 
 impl Kind {
@@ -71,6 +75,8 @@ impl Kind {
             Kind::Database => ["d", "CTc", "Tc"],
             Kind::Routine => ["f", "X", "X"],
             Kind::Type => ["T", "U", "U"],
+            Kind::Object => ["", "", ""],
+            Kind::LargeObject => ["L", "rw", ""],
         }
     }
 
@@ -187,6 +193,7 @@ impl CatalogSnapshot {
         let mut all = BTreeMap::from([(self.database, (Kind::Database, 0))]);
         all.extend(schemas.values().map(|oid| (*oid, (Kind::Schema, 0))));
         all.extend(self.routines.all().map(|r| (r.oid, (Kind::Routine, r.schema))));
+        all.extend(self.objects.all().filter(|o| o.schema != 0).map(|o| (o.oid, (Kind::Object, o.schema))));
         all.extend(self.tables().map(|t| (t.oid, (Kind::Table, schema(&t.schema)))));
         all.extend(
             self.sequences()
@@ -224,12 +231,16 @@ impl CatalogSnapshot {
             return (u32::MAX, u32::MAX);
         }
         let mut roles = self.effective_roles(role);
-        roles.extend((grants.oid == PUBLIC_OID && self.owns(role, PUBLIC_OID)).then_some(grants.owner));
+        // A large object can have any oid.
+        let is_large = grants.kind == Kind::LargeObject;
+        roles.extend(
+            (grants.oid == PUBLIC_OID && !is_large && self.owns(role, PUBLIC_OID)).then_some(grants.owner),
+        );
         let mut acl = grants.acl(0);
         acl.0.extend(grants.acls.iter().filter(|(id, _)| columns(**id)).flat_map(|(_, acl)| &acl.0));
         let usage = if grants.kind == Kind::Schema { bits("U") } else { 0 };
         acl.0.push([grants.owner, 0, u32::MAX, OWNER]);
-        if !is_restricted(grants.oid) {
+        if !is_restricted(grants.oid) && !is_large {
             acl.0.extend([
                 [READ_ALL, bits("r") | usage, 0, OWNER],
                 [WRITE_ALL, bits("awd") | usage, 0, OWNER],
@@ -246,6 +257,11 @@ impl CatalogSnapshot {
         // Where `public` lacks its usual privileges, pg_dump writes a REVOKE.
         let grants =
             if oid == PUBLIC_OID { &self.grants_on(oid, Kind::Schema) } else { &**self.grants.get(&oid)? };
+        self.shown_grants(grants, column, alias)
+    }
+
+    /// The same for given grants.
+    pub fn shown_grants(&self, grants: &Grants, column: u32, alias: Option<&str>) -> Option<Datum> {
         let name = |role| acl_name(self.roles.name(role, alias).unwrap_or_default());
         let item = |&[role, privileges, options, grantor]: &[u32; 4]| {
             let held = PRIVILEGES.iter().enumerate().filter(|(n, _)| (privileges >> n) & 1 == 1);

@@ -21,3 +21,21 @@ pub const PG_DATABASE: u32 = 1262;
 
 /// `pg_proc`.
 pub const PG_PROC: u32 = 1255;
+/// `pg_operator`.
+pub const PG_OPERATOR: u32 = 2617;
+/// `pg_cast`.
+pub const PG_CAST: u32 = 2605;
+/// `pg_statistic_ext`.
+pub const PG_STATISTIC_EXT: u32 = 3381;
+/// `pg_collation`.
+pub const PG_COLLATION: u32 = 3456;
+/// `pg_ts_dict`.
+pub const PG_TS_DICT: u32 = 3600;
+/// `pg_ts_config`.
+pub const PG_TS_CONFIG: u32 = 3602;
+/// `pg_largeobject`.
+pub const PG_LARGEOBJECT: u32 = 2613;
+/// `pg_largeobject_metadata`.
+pub const PG_LARGEOBJECT_METADATA: u32 = 2995;
+/// `pg_description`.
+pub const PG_DESCRIPTION: u32 = 2609;

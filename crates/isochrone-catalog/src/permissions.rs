@@ -8,7 +8,7 @@ use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::descriptor::TableDescriptor;
-use crate::grants::{Kind, bits};
+use crate::grants::{Grants, Kind, bits};
 use crate::roles::{DATABASE_OWNER, MONITOR, READ_ALL_STATS, Roles, SIGNAL_BACKEND, SUPERUSER};
 use crate::settings::Settings;
 use crate::snapshot::PUBLIC_OID;
@@ -21,9 +21,10 @@ pub fn denied(message: impl Into<String>) -> Error {
     Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
 }
 
-/// Is this relation of the system closed until it is granted? `pg_authid`, `pg_shadow`, and all of the schema `isochrone`.
+/// Is this relation of the system closed until it is granted? `pg_authid`, `pg_largeobject`, `pg_shadow`,
+/// and all of the schema `isochrone`.
 pub(crate) fn is_restricted(oid: u32) -> bool {
-    matches!(oid, 1_260 | 12_005 | 15_000..FIRST_USER_OID)
+    matches!(oid, 1_260 | 2_613 | 12_005 | 15_000..FIRST_USER_OID)
 }
 
 impl CatalogSnapshot {
@@ -107,6 +108,10 @@ impl Names {
             Kind::Routine => {
                 catalog.routines.get(oid).map_or(("routine", None), |r| (r.kind(), Some(r.name.clone())))
             }
+            Kind::Object => catalog.objects.get(oid).map_or(("object", None), |object| {
+                (crate::objects::noun(object.definition.kind()), Some(object.name.clone()))
+            }),
+            Kind::LargeObject => ("large object", Some(oid.to_string())),
             Kind::Type => ("type", Type::from_oid(oid).map(|ty| self.type_name(ty).1)),
         };
         format!("{word} {}", name.unwrap_or_default())
@@ -131,6 +136,16 @@ impl Names {
         let owns = if kind == Kind::Database { self.catalog_of(oid) } else { self.snapshot.clone() }
             .owns(self.role, oid);
         if owns { Ok(()) } else { Err(denied(format!("must be owner of {}", self.describe(oid, kind)))) }
+    }
+
+    /// Whether the current role may act as the owner of the object that these grants are on.
+    pub fn owns_grants(&self, grants: &Grants) -> bool {
+        match grants.kind {
+            Kind::LargeObject => {
+                self.is_superuser() || self.snapshot.effective_roles(self.role).contains(&grants.owner)
+            }
+            kind => grants.defaults_in.is_some() || self.require_owner(grants.oid, kind).is_ok(),
+        }
     }
 
     /// The current role has a privilege on a schema, if there is one of that name. The temporary one is the session's own.

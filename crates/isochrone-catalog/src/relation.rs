@@ -139,6 +139,8 @@ pub enum WaitingCall {
     Size(&'static str),
     /// A function of the global log, by its name.
     Log(&'static str),
+    /// A function on large objects, by its name.
+    LargeObject(&'static str),
     /// Gives its argument, which is thus evaluated in order with the other calls that wait.
     InOrder,
     /// The name of a role, after the statement's calls of `set_config` so far.
@@ -148,6 +150,10 @@ pub enum WaitingCall {
     },
     /// `pg_trigger_depth`.
     TriggerDepth,
+    /// `ts_stat`, whose rows come as an array of records.
+    LexemeStatistics,
+    /// `ts_rewrite` with a query that gives the rules.
+    RewriteByRules,
     /// `nextval`, `currval` or `setval`, by its name, of a sequence that is known only when it runs.
     Sequence(&'static str),
 }
@@ -208,7 +214,12 @@ impl WaitingCall {
             WaitingCall::UserName { of_session: true } => "session_user",
             WaitingCall::UserName { of_session: false } => "current_user",
             WaitingCall::TriggerDepth => "pg_trigger_depth",
-            WaitingCall::Sequence(name) | WaitingCall::Log(name) | WaitingCall::Size(name) => name,
+            WaitingCall::LexemeStatistics => "ts_stat",
+            WaitingCall::RewriteByRules => "ts_rewrite",
+            WaitingCall::Sequence(name)
+            | WaitingCall::Log(name)
+            | WaitingCall::Size(name)
+            | WaitingCall::LargeObject(name) => name,
             WaitingCall::Backend(call) => call.name(),
         }
     }

@@ -1,5 +1,6 @@
 //! What the catalog knows of routines and triggers: plain data, and its lookup by name.
 
+pub mod aggregate;
 pub mod body;
 pub mod call;
 
@@ -27,6 +28,10 @@ pub enum Declared {
     Cursor,
     /// Decided by each call. True: by the common type of the arguments (`anycompatible`); false: they must agree.
     Any(Shape, bool),
+    /// `"any"`, which only built-in functions and aggregates take.
+    Anything,
+    /// `internal`, the state of some built-in aggregates.
+    Internal,
 }
 
 /// What a polymorphic type stands for.
@@ -40,10 +45,14 @@ pub enum Shape {
     Enum,
     /// An array of the element type.
     Array,
+    /// A range of it.
+    Range,
+    /// The multirange of that range.
+    Multirange,
 }
 
 /// With PostgreSQL's names and oids.
-pub const PSEUDO_TYPES: [(Declared, &str, u32); 9] = [
+pub const PSEUDO_TYPES: [(Declared, &str, u32); 15] = [
     (Declared::Trigger, "trigger", 2279),
     (Declared::Cursor, "refcursor", 1790),
     (Declared::Any(Shape::Element, false), "anyelement", 2283),
@@ -53,9 +62,29 @@ pub const PSEUDO_TYPES: [(Declared, &str, u32); 9] = [
     (Declared::Any(Shape::Element, true), "anycompatible", 5077),
     (Declared::Any(Shape::NonArray, true), "anycompatiblenonarray", 5079),
     (Declared::Any(Shape::Array, true), "anycompatiblearray", 5078),
+    (Declared::Any(Shape::Range, false), "anyrange", 3831),
+    (Declared::Any(Shape::Multirange, false), "anymultirange", 4537),
+    (Declared::Any(Shape::Range, true), "anycompatiblerange", 5080),
+    (Declared::Any(Shape::Multirange, true), "anycompatiblemultirange", 4538),
+    (Declared::Anything, "any", 2276),
+    (Declared::Internal, "internal", 2281),
 ];
 
 impl Declared {
+    /// Is it a polymorphic range or multirange?
+    pub fn is_any_range(self) -> bool {
+        matches!(self, Declared::Any(Shape::Range | Shape::Multirange, _))
+    }
+
+    /// Do arguments of these types decide it? Several ranges can have one element type.
+    pub fn follows_from(self, mut inputs: impl Iterator<Item = Declared>) -> bool {
+        let Declared::Any(_, family) = self else { return true };
+        inputs.any(|ty| {
+            matches!(ty, Declared::Any(_, same) if same == family)
+                && (ty.is_any_range() || !self.is_any_range())
+        })
+    }
+
     /// Its oid.
     pub fn oid(self) -> u32 {
         PSEUDO_TYPES.iter().find(|p| p.0 == self).map_or(self.or(Type::Void).oid(), |p| p.2)
@@ -75,7 +104,7 @@ impl Declared {
         match self {
             Declared::Type(ty) => ty,
             Declared::Cursor => Type::Text,
-            Declared::Trigger | Declared::Any(..) => open,
+            Declared::Trigger | Declared::Any(..) | Declared::Anything | Declared::Internal => open,
         }
     }
 
@@ -181,6 +210,8 @@ pub struct Routine {
     pub rows: f32,
     /// Settings that hold while it runs: name and value.
     pub config: Vec<(String, String)>,
+    /// An aggregate has this in place of a body.
+    pub aggregate: Option<Arc<aggregate::Aggregate>>,
 }
 
 impl Routine {
@@ -205,6 +236,7 @@ impl Routine {
             cost: 100.0,
             rows: 0.0,
             config: Vec::new(),
+            aggregate: None,
         }
     }
 
@@ -345,8 +377,11 @@ impl Names {
             Declared::Type(ty) if ty.is_user_defined() => {
                 object_name(self, Type::Regtype, ty.oid()).unwrap_or_default()
             }
+            Declared::Type(ty) if ty.extension().is_some() => {
+                crate::type_names::shown(self, ty.oid(), -1).unwrap_or_else(|| ty.base_sql_name())
+            }
             Declared::Type(ty) => ty.base_sql_name(),
-            _ => PSEUDO_TYPES.iter().find(|p| p.0 == ty).map_or("", |p| p.1).to_owned(),
+            _ => quote_ident(PSEUDO_TYPES.iter().find(|p| p.0 == ty).map_or("", |p| p.1)),
         }
     }
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use isochrone_types::{Datum, Error, SqlState, Type};
 
+use crate::large_objects::descriptors::Descriptors;
 use crate::notify::channels::Channels;
 use crate::session_state::SessionShared;
 
@@ -17,6 +18,7 @@ pub struct Objects {
     statements: Mutex<BTreeMap<String, Arc<StatementEntry>>>,
     cursors: Mutex<BTreeMap<u64, CursorEntry>>,
     channels: Mutex<Channels>,
+    large_objects: Mutex<Descriptors>,
     positions: Mutex<BTreeMap<String, Option<Datum>>>,
     transaction_number: Mutex<Option<i64>>,
 }
@@ -40,6 +42,11 @@ impl Objects {
     /// What `txid_current()` has answered in this transaction.
     pub fn transaction_number(&self) -> MutexGuard<'_, Option<i64>> {
         lock(&self.transaction_number)
+    }
+
+    /// The large objects that are open.
+    pub fn large_objects(&self) -> MutexGuard<'_, Descriptors> {
+        lock(&self.large_objects)
     }
 
     /// The channels and pending notifications.

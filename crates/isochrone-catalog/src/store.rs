@@ -134,7 +134,7 @@ pub async fn new_table_ids(store: &Arc<dyn KvStore>, count: u32) -> Result<u32, 
     u32::try_from(n)
         .ok()
         .and_then(|n| n.checked_add(FIRST_USER_TABLE))
-        .filter(|first| first.saturating_add(count) <= isochrone_base::keyspace::JOURNALS)
+        .filter(|first| first.saturating_add(count) <= isochrone_base::keyspace::LARGE_OBJECTS)
         .ok_or_else(|| Error::internal("out of table ids"))
 }
 
@@ -216,6 +216,7 @@ pub fn add(snapshot: &mut CatalogSnapshot, descriptor: Descriptor) {
         Descriptor::Enum(e) => _ = snapshot.enums.insert(e.oid, e.into()),
         Descriptor::Publication(p) => _ = snapshot.publications.insert(p.oid, p.into()),
         Descriptor::Routine(r) => snapshot.routines.put(r.oid, Some(r)),
+        Descriptor::Object(o) => snapshot.objects.put(o.oid, Some(o.into())),
         Descriptor::Comment(c) => snapshot.put_comment(c.oid, Some(c)),
         Descriptor::Role(r) => _ = Arc::make_mut(&mut snapshot.roles).0.insert(r.oid, r.into()),
         Descriptor::Grants(g) => snapshot.grants.insert(g.oid, g.into()),

@@ -8,12 +8,12 @@ use crate::{Names, builtin};
 
 /// The extension that a type, or that of its elements, came with.
 pub fn extension_of(names: &Names, ty: Type) -> Option<&ExtensionDescriptor> {
-    names.snapshot.extensions().find(|e| e.name == ty.element().unwrap_or(ty).name())
+    names.snapshot.extensions().find(|e| ty.extension() == Some(&e.name))
 }
 
 /// The name of a type that is not built in nor made by CREATE TYPE, qualified where the search path does not find it.
-pub(crate) fn shown(names: &Names, oid: u32) -> Option<String> {
-    let Some(ty) = Type::from_oid(oid) else {
+pub(crate) fn shown(names: &Names, oid: u32, typmod: i32) -> Option<String> {
+    let Some(ty) = Type::from_oid_typmod(oid, typmod) else {
         return builtin::entry("pg_type", oid).map(|e| isochrone_syntax::quote_ident(e.text("typname")));
     };
     let extension = extension_of(names, ty).filter(|e| !names.schemas(true).contains(&&*e.schema))?;
@@ -27,7 +27,7 @@ pub fn format_type(
     oid: u32,
     typmod: Option<i32>,
 ) -> String {
-    let named = shown(names, oid).or_else(|| {
+    let named = shown(names, oid, typmod.unwrap_or(-1)).or_else(|| {
         Type::from_oid(oid)
             .filter(|ty| ty.is_user_defined())
             .map(|_| settings.catalog.name(Type::Regtype, oid))
@@ -66,15 +66,23 @@ pub fn object_name(names: &Names, ty: Type, oid: u32) -> Option<String> {
     match ty {
         Type::Regclass => names.shown(oid),
         Type::Regcollation => {
-            crate::collations::listed(&names.snapshot).get(&oid).map(|name| quote_ident(name))
+            crate::collations::listed(&names.snapshot).get(&oid).map(|c| names.shown_collation(c))
         }
-        Type::Regconfig | Type::Regdictionary => None,
+        Type::Regconfig => names.text_search_shown(crate::text_search::CONFIGURATION, oid),
+        Type::Regdictionary => names.text_search_shown(crate::text_search::DICTIONARY, oid),
         Type::Regnamespace => names.schema_name(oid).map(quote_ident),
         Type::Regrole => names.role_name(oid).map(quote_ident),
         Type::Regproc if let Some(routine) = names.snapshot.routines.get(oid) => {
             Some(names.routine_name(routine))
         }
         Type::Regproc => builtin::entry("pg_proc", oid).map(|f| f.text("proname").to_owned()),
+        Type::Regoper | Type::Regoperator if let Some(operator) = names.snapshot.objects.get(oid) => {
+            let ([left, right], name) = (
+                operator.definition.operands().map(|oid| names.operand_name(oid)),
+                names.object_shown(operator),
+            );
+            Some(if ty == Type::Regoper { name } else { format!("{name}({left},{right})") })
+        }
         Type::Regoper => signature(ty, oid).map(|(name, _)| name.to_owned()),
         Type::Regprocedure if let Some(routine) = names.snapshot.routines.get(oid) => {
             Some(names.signature(routine))
@@ -88,7 +96,7 @@ pub fn object_name(names: &Names, ty: Type, oid: u32) -> Option<String> {
             };
             Some(format!("{name}({})", args.into_iter().map(shown).collect::<Vec<_>>().join(",")))
         }
-        _ if let Some(name) = crate::type_names::shown(names, oid) => Some(name),
+        _ if let Some(name) = shown(names, oid, -1) => Some(name),
         _ => {
             let ty = Type::from_oid(oid)?;
             let name = quote_ident(names.type_place(ty)?.1) + ty.element().map_or("", |_| "[]");

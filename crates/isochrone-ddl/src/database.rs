@@ -11,6 +11,7 @@ use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::{DatabaseDescriptor, IndexState};
 use isochrone_catalog::gateways::tell;
 use isochrone_catalog::grants::Kind;
+use isochrone_catalog::large_objects::LargeObjects;
 use isochrone_catalog::messages::{Answer, Message};
 use isochrone_catalog::roles::PUBLIC;
 use isochrone_catalog::rows::BATCH_ROWS;
@@ -25,6 +26,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use crate::access;
+use crate::collation;
 use crate::schema::check_version;
 use crate::{Action, DdlContext};
 
@@ -47,7 +49,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, name: &str, action: &DatabaseA
         DatabaseAction::Create(options) => create(ctx, name, options).await,
         DatabaseAction::Options(_) => Err(Error::unsupported("changing the options of a database")),
         DatabaseAction::Setting(change) => access::set_default(ctx, PUBLIC, named(ctx, name)?, change).await,
-        DatabaseAction::RefreshCollation => ctx.names().require_owner(named(ctx, name)?, Kind::Database),
+        DatabaseAction::RefreshCollation => collation::database::refresh(ctx, named(ctx, name)?),
         DatabaseAction::Drop { if_exists, force } => {
             let Some(oid) = find(ctx, name) else { return ctx.skip_if(*if_exists, missing(name)) };
             check_made(ctx, oid, name, "drop")?;
@@ -106,11 +108,13 @@ async fn create(ctx: &mut DdlContext<'_>, name: &str, options: &[DatabaseOption]
     put(ctx, DatabaseDescriptor { oid, name: name.to_owned() })?;
     let owner = given("owner").map_or(Role::Current, |name| Role::Named(name.to_owned()));
     access::first_owner(ctx, oid, Kind::Database, &owner)?;
-    let Some(source) = source else { return Ok(()) };
-    let own = std::mem::replace(&mut ctx.database.oid, source);
-    let copied = copy_content(ctx, oid).await;
-    ctx.database.oid = own;
-    copied
+    if let Some(source) = source {
+        let own = std::mem::replace(&mut ctx.database.oid, source);
+        let copied = copy_content(ctx, oid).await;
+        ctx.database.oid = own;
+        copied?;
+    }
+    collation::database::set_locale(ctx, oid, options)
 }
 
 pub(crate) async fn rename(ctx: &mut DdlContext<'_>, name: &str, to: &str) -> Result<(), Error> {
@@ -214,6 +218,11 @@ async fn copy_content(ctx: &mut DdlContext<'_>, target: u32) -> Result<(), Error
         ctx.lock(table.oid).await?;
     }
     ctx.txn.refresh().await.map_err(kv_error)?;
+    let [from, to] = [source.database, target].map(LargeObjects);
+    if from.exist(ctx.txn).await? {
+        ctx.state.on_rollback.push(Action::ClearTable(to.table_id()));
+        copy_rows(ctx, from.table_id(), to.table_id()).await?;
+    }
     let prefix = store::descriptors_of(target).start;
     for (key, mut row) in catalog_rows(ctx, source.database).await? {
         let mut descriptor = codec::decode(row.clone())?;
@@ -222,7 +231,8 @@ async fn copy_content(ctx: &mut DdlContext<'_>, target: u32) -> Result<(), Error
             Descriptor::Grants(grants) if grants.oid == source.database => continue,
             Descriptor::Comment(comment) if comment.oid == source.database => continue,
             Descriptor::Table(table) => {
-                table.table_id = copy_rows(ctx, table.table_id).await?;
+                let old = std::mem::replace(&mut table.table_id, ctx.fresh_table_id().await?);
+                copy_rows(ctx, old, table.table_id).await?;
                 table.indexes.retain(|index| index.state == IndexState::Public);
                 ctx.state.changed.insert(table.table_id);
                 row = codec::encode_table(table).into();
@@ -255,9 +265,8 @@ async fn copy_content(ctx: &mut DdlContext<'_>, target: u32) -> Result<(), Error
     ctx.txn.refresh().await.map_err(kv_error)
 }
 
-/// Copies the rows and index entries of a locked table. Gives the table id of the copy.
-async fn copy_rows(ctx: &mut DdlContext<'_>, from: u32) -> Result<u32, Error> {
-    let to = ctx.fresh_table_id().await?;
+/// Copies the rows and index entries under one table id to another, which nobody can see yet.
+async fn copy_rows(ctx: &mut DdlContext<'_>, from: u32, to: u32) -> Result<(), Error> {
     let (prefix, mut rest) = (table_prefix(to), Some(table_range(from)));
     while let Some(range) = rest {
         ctx.check_hold()?;
@@ -272,7 +281,7 @@ async fn copy_rows(ctx: &mut DdlContext<'_>, from: u32) -> Result<u32, Error> {
         }
         rest = page.rest;
     }
-    Ok(to)
+    Ok(())
 }
 
 /// The rows of the catalog of a database.
@@ -294,6 +303,10 @@ async fn drop_content(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
     }
     ctx.exclude_ddl_in_database().await?;
     ctx.txn.refresh().await.map_err(kv_error)?;
+    let large_objects = LargeObjects(ctx.database.oid);
+    if large_objects.exist(ctx.txn).await? {
+        ctx.state.on_commit.push(Action::ClearTable(large_objects.table_id()));
+    }
     catalog.sequences().try_for_each(|s| ctx.remove_counter(s.oid))?;
     catalog_rows(ctx, ctx.database.oid)
         .await?

@@ -1,5 +1,6 @@
 //! Hands each statement to the module of its object.
 
+use isochrone_catalog::text_search::{CONFIGURATION, DICTIONARY};
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::ast::{Access, Ddl, DropObjects, ObjectChange, ObjectKind, ObjectRef, RelationAction};
 use isochrone_types::Error;
@@ -7,8 +8,8 @@ use isochrone_types::Error;
 use crate::access::policies;
 use crate::trigger::TriggerChange;
 use crate::{
-    DdlContext, access, comment, create_table, database, drop, index, publication, relation, routine, schema,
-    sequence, trigger, types,
+    DdlContext, access, comment, create_table, database, drop, index, objects, publication, relation,
+    routine, schema, sequence, text_search, trigger, types,
 };
 
 /// Runs one statement in the session's transaction. Those that also run or check a query have functions of
@@ -20,6 +21,10 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, statement: &'a Ddl) -> BoxFuture<'a,
         Ddl::CreateSequence(new, options) => Box::pin(sequence::create(ctx, new, options)),
         Ddl::AlterRelation(alter) => Box::pin(relation::alter(ctx, alter)),
         Ddl::Truncate(truncate) => Box::pin(drop::truncate(ctx, truncate)),
+        Ddl::Define(define) if define.kind == ObjectKind::Collation => {
+            Box::pin(crate::collation::create(ctx, define))
+        }
+        Ddl::RefreshCollation(name) => Box::pin(crate::collation::refresh(ctx, name)),
         Ddl::Reindex(reindex) => Box::pin(relation::reindex(ctx, reindex)),
         Ddl::CreateSchema(create) => Box::pin(schema::create(ctx, create)),
         Ddl::CreateExtension(create) => Box::pin(schema::create_extension(ctx, create)),
@@ -30,12 +35,32 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, statement: &'a Ddl) -> BoxFuture<'a,
         Ddl::CreateDomain(create) => Box::pin(types::create_domain(ctx, create)),
         Ddl::AlterDomain(name, change) => Box::pin(types::alter_domain(ctx, name, change)),
         Ddl::AlterRoutine(kind, name, options) => Box::pin(routine::alter(ctx, *kind, name, options)),
+        Ddl::Define(define) if matches!(define.kind, CONFIGURATION | DICTIONARY) => {
+            Box::pin(text_search::create(ctx, define))
+        }
+        Ddl::Redefine(object, options) if object.kind() == DICTIONARY => {
+            Box::pin(text_search::alter_dictionary(ctx, object, options))
+        }
+        Ddl::AlterMapping(alter) => Box::pin(text_search::alter_mapping(ctx, alter)),
         Ddl::CreateTrigger(create) => Box::pin(trigger::create(ctx, create)),
         Ddl::Policy(policy) => Box::pin(policies::define(ctx, policy)),
         Ddl::Access(statement) => Box::pin(access::run(ctx, statement)),
         Ddl::AlterObject(object, change) => Box::pin(alter_object(ctx, object, change)),
         Ddl::Drop(statement) => Box::pin(drop_objects(ctx, statement)),
         Ddl::Comment(object, text) => Box::pin(comment::run(ctx, object, text.as_deref())),
+        Ddl::CreateAggregate(create) => Box::pin(crate::aggregate::create(ctx, create)),
+        Ddl::CreateCast(create) => Box::pin(objects::cast::create(ctx, create)),
+        Ddl::CreateStatistics(create) => Box::pin(objects::statistics::create(ctx, create)),
+        Ddl::StatisticsTarget { name, if_exists, target } => {
+            Box::pin(objects::statistics::set_target(ctx, name, *if_exists, *target))
+        }
+        Ddl::Define(define) if define.kind == ObjectKind::Operator => {
+            Box::pin(objects::operator::create(ctx, define))
+        }
+        Ddl::Redefine(name @ ObjectRef::Typed(..), attributes) => {
+            Box::pin(objects::operator::alter(ctx, name, attributes))
+        }
+        Ddl::Define(_) | Ddl::Redefine(..) => Box::pin(async { Err(Error::unsupported(statement.tag())) }),
         Ddl::CreateTableAs(_) | Ddl::CreateView(_) | Ddl::Refresh(_) | Ddl::CreateRoutine(_) => {
             Box::pin(async { Err(Error::internal("this statement needs its session")) })
         }
@@ -69,6 +94,10 @@ async fn alter_object(
     match (object, change) {
         (_, Depends(..)) => Err(Error::unsupported("DEPENDS ON EXTENSION")),
         (Named(Publication, name), _) => publication::alter(ctx, &name.name, change),
+        _ if object.kind().is_defined() => objects::alter(ctx, object, change),
+        (Named(ObjectKind::LargeObject, _), Owner(role)) => {
+            access::large_objects::owner_to(ctx, object, role).await
+        }
         (_, Owner(role)) => {
             let (oid, kind) = access::resolve(ctx, object)?;
             access::owner_to(ctx, oid, kind, role)
@@ -115,6 +144,7 @@ async fn drop_objects(ctx: &mut DdlContext<'_>, statement: &DropObjects) -> Resu
             ObjectRef::Named(ObjectKind::Publication, name) => {
                 publication::remove(ctx, &name.name, if_exists)?
             }
+            _ if kind.is_defined() => objects::drop_named(ctx, object, statement).await?,
             _ => return Err(Error::unsupported(format!("DROP {kind}"))),
         }
     }

@@ -46,7 +46,8 @@ pub(crate) fn check_size(bytes: usize) -> Result<(), Error> {
     Ok(())
 }
 
-fn invalid<T>(message: impl Into<String>) -> Result<T, Error> {
+/// 42P13.
+pub(crate) fn invalid<T>(message: impl Into<String>) -> Result<T, Error> {
     Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message))
 }
 
@@ -70,11 +71,10 @@ pub fn create<'a>(
         let mut routine = define(ctx, statement)?;
         apply(ctx, &mut routine, &statement.options)?;
         check(&routine, statement)?;
-        routine.types().try_for_each(|ty| ctx.names().require_type(ty.or(Type::Void)))?;
-        let oid = match twin(ctx, &routine).filter(|_| statement.replace) {
-            Some(old) => check_replacement(&*owned(ctx, old.clone())?, &routine).map(|()| old.oid)?,
-            None => store::new_oid(ctx.store()).await?,
-        };
+        if routine.types().any(Declared::is_any_range) {
+            crate::objects::check_version(ctx, "a polymorphic range")?;
+        }
+        let oid = oid_for(ctx, &routine, statement.replace).await?;
         match &statement.body {
             Some(body) => put_standard(
                 ctx,
@@ -85,6 +85,24 @@ pub fn create<'a>(
         }
         Ok(ctx.catalog().routines.get(oid).cloned())
     })
+}
+
+/// A new oid, or that of the routine which this one may replace.
+pub(crate) async fn oid_for(
+    ctx: &mut DdlContext<'_>,
+    routine: &Routine,
+    replace: bool,
+) -> Result<u32, Error> {
+    routine.types().try_for_each(|ty| ctx.names().require_type(ty.or(Type::Void)))?;
+    match twin(ctx, routine).filter(|_| replace) {
+        Some(old) => check_replacement(&*owned(ctx, old.clone())?, routine).map(|()| old.oid),
+        None => store::new_oid(ctx.store()).await,
+    }
+}
+
+/// 42809 for a statement that takes only other routines.
+fn is_aggregate(routine: &Routine) -> Error {
+    Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is an aggregate function", routine.name))
 }
 
 /// A SQL-standard body as it is stored.
@@ -117,6 +135,9 @@ pub(crate) async fn alter(
 ) -> Result<(), Error> {
     ctx.begin().await?;
     let mut routine = Routine::clone(&*named(ctx, kind, name)?);
+    if routine.aggregate.is_some() {
+        return Err(is_aggregate(&routine));
+    }
     apply(ctx, &mut routine, options)?;
     put(ctx, routine)
 }
@@ -147,6 +168,9 @@ pub(crate) async fn drop_named(
 ) -> Result<(), Error> {
     let missing = [SqlState::UNDEFINED_FUNCTION, SqlState::UNDEFINED_OBJECT, SqlState::INVALID_SCHEMA_NAME];
     match find(statement.kind.word(), name, &ctx.names(), ctx.settings) {
+        Ok(routine) if routine.aggregate.is_some() && statement.kind == ObjectKind::Function => {
+            Err(is_aggregate(&routine))
+        }
         Ok(routine) if ctx.owns_schema_of(routine.oid) => remove(ctx, routine, statement.cascade).await,
         Ok(routine) => remove(ctx, owned(ctx, routine)?, statement.cascade).await,
         Err(e) => ctx.skip_if(statement.if_exists && missing.contains(&e.sqlstate), e),
@@ -319,7 +343,6 @@ fn check(routine: &Routine, statement: &CreateRoutine) -> Result<(), Error> {
     }
     let (options, is_standard) = (&statement.options, statement.body.is_some());
     let is_quoted = options.iter().any(|option| matches!(option, RoutineOption::As(..)));
-    let family = |ty| if let Declared::Any(_, common) = ty { Some(common) } else { None };
     let is_trigger = routine.result == Declared::Trigger;
     first_broken([
         (is_standard && is_quoted, "duplicate function body specified"),
@@ -330,7 +353,11 @@ fn check(routine: &Routine, statement: &CreateRoutine) -> Result<(), Error> {
         ),
         (is_standard && routine.plpgsql, "inline SQL function body only valid for language SQL"),
         (
-            routine.types().filter_map(family).any(|f| !routine.inputs().any(|ty| family(ty) == Some(f)))
+            routine.types().any(|ty| matches!(ty, Declared::Anything | Declared::Internal)),
+            "only built-in functions can have the types \"any\" and internal",
+        ),
+        (
+            !routine.types().all(|ty| ty.follows_from(routine.inputs()))
                 || routine.result == Declared::Type(Type::Unknown),
             "cannot determine result data type",
         ),
@@ -344,7 +371,7 @@ fn check(routine: &Routine, statement: &CreateRoutine) -> Result<(), Error> {
 
 /// What calls the old one must go on working.
 fn check_replacement(old: &Routine, new: &Routine) -> Result<(), Error> {
-    if old.procedure != new.procedure {
+    if (old.procedure, old.aggregate.is_some()) != (new.procedure, new.aggregate.is_some()) {
         return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "cannot change routine kind"));
     }
     let result = |r: &Routine| {
@@ -438,6 +465,7 @@ pub(crate) fn put(ctx: &mut DdlContext<'_>, mut routine: Routine) -> Result<(), 
             format!("function \"{}\" already exists with same argument types", routine.name),
         ));
     }
+    routine.types().try_for_each(|ty| schema::check_type_version(ctx, ty.or(Type::Void)))?;
     let bytes = codec::encode_routine(&routine);
     check_size(bytes.len())?;
     let (temporary, names) = (ctx.is_temporary(routine.schema), ctx.names());

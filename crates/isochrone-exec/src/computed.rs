@@ -6,6 +6,7 @@ use isochrone_plan::eval::{EvalCx, RowRef, eval, eval_true};
 use isochrone_plan::expr::{Comparison, Expr, Kind, QuantOp};
 use isochrone_types::{Datum, Error};
 
+use crate::large_objects::listing::Listing;
 use crate::{BATCH_WORK, Exec};
 
 #[derive(Default)]
@@ -13,6 +14,8 @@ pub(crate) struct VirtualRun {
     /// See [`VirtualContext::among`].
     pub among: Vec<(usize, Vec<Datum>)>,
     rows: Option<std::vec::IntoIter<Vec<Datum>>>,
+    /// The rows that follow those.
+    large_objects: Option<Listing>,
 }
 
 impl VirtualRun {
@@ -46,11 +49,18 @@ impl VirtualRun {
                     })
                     .await?;
                 x.state.charge(rows.len() * row_bytes)?;
+                self.large_objects = Listing::of(table, &self.among, x);
                 self.rows.insert(rows.into_iter())
             }
         };
         let mut batch = Batch::empty(columns.len());
-        while batch.is_empty() && rows.len() > 0 {
+        while batch.is_empty() {
+            if rows.len() == 0 {
+                let Some(listing) = &mut self.large_objects else { break };
+                let Some(more) = Box::pin(listing.next(table, columns, x)).await? else { break };
+                x.state.charge(more.len() * row_bytes)?;
+                *rows = more.into_iter();
+            }
             x.pause(BATCH_WORK).await?;
             x.state.release(rows.len().min(BATCH_ROWS) * row_bytes);
             for row in rows.take(BATCH_ROWS) {

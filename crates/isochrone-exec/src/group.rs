@@ -15,6 +15,7 @@ use isochrone_types::{AggState, Datum, Error};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::Exec;
+use crate::fold::Folding;
 use crate::pushdown::translate;
 use crate::segments::Segments;
 use crate::sorter::{Sorted, Sorter, compare_values, hash_key, sorted};
@@ -90,6 +91,10 @@ struct Groups<'p> {
     charged: usize,
     unpaid: usize,
     args: Vec<Datum>,
+    /// The states of users' aggregates, by the numbers of the group and the aggregate.
+    folded: FxHashMap<[usize; 2], Folding>,
+    /// The arguments of the last row that those have yet to take in, since they may have to wait.
+    unfolded: Vec<([usize; 2], Vec<Datum>)>,
 }
 
 impl<'p> Groups<'p> {
@@ -97,7 +102,7 @@ impl<'p> Groups<'p> {
         let is_plain = |a: &AggregateNode| {
             matches!(a.spec.name, "sum" | "avg" | "count") && !a.distinct && a.order.is_empty()
         };
-        let (all, by_hash, charged, unpaid, args) = Default::default();
+        let (all, by_hash, charged, unpaid, args, folded, unfolded) = Default::default();
         Groups {
             aggregates,
             plain: aggregates.iter().map(is_plain).collect(),
@@ -106,6 +111,8 @@ impl<'p> Groups<'p> {
             charged,
             unpaid,
             args,
+            folded,
+            unfolded,
         }
     }
 
@@ -161,6 +168,9 @@ impl<'p> Groups<'p> {
                 }
                 self.unpaid += args.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES;
                 g.distinct[i].insert(args.clone());
+                for arg in args.iter_mut().filter(|arg| matches!(arg, Datum::Record(_))) {
+                    *arg = isochrone_types::record::unkeyed(arg).clone();
+                }
             }
             if !a.order.is_empty() {
                 let by = a.order.iter().map(|k| eval(&k.expr, row, cx)).collect::<Result<Vec<_>, _>>()?;
@@ -168,11 +178,51 @@ impl<'p> Groups<'p> {
                 g.ordered[i].push((args.clone(), by));
                 continue;
             }
+            if a.fold.is_some() {
+                self.unfolded.push(([at, i], args.clone()));
+                continue;
+            }
             self.unpaid += kept(a, &g.states[i], args);
             cx.eval.settings.interrupt.check()?;
             g.states[i].update(args)?;
         }
         Ok(())
+    }
+
+    /// Gives users' aggregates the arguments that wait for them.
+    async fn fold(&mut self, x: &mut Exec<'_>) -> Result<(), Error> {
+        for (place, args) in std::mem::take(&mut self.unfolded) {
+            let Some(fold) = &self.aggregates[place[1]].fold else { continue };
+            let state = self.folded.entry(place).or_default();
+            let before = state.bytes();
+            state.add(fold, args, x).await?;
+            self.unpaid += state.bytes() - before;
+        }
+        Ok(())
+    }
+
+    /// The results of users' aggregates, group by group.
+    async fn finish_folds(&mut self, x: &mut Exec<'_>) -> Result<Vec<Datum>, Error> {
+        let (aggregates, mut results) = (self.aggregates, Vec::new());
+        self.fold(x).await?;
+        for at in 0..self.all.len() {
+            for (i, a) in aggregates.iter().enumerate() {
+                let Some(fold) = &a.fold else { continue };
+                let mut rows = self.all[at].ordered.get_mut(i).map(std::mem::take).unwrap_or_default();
+                let compare =
+                    |r: u32, s: u32| compare_keys(&a.order, &rows[r as usize].1, &rows[s as usize].1);
+                let order = sorted(rows.len(), &x.eval.settings.interrupt, compare)?;
+                self.unfolded
+                    .extend(order.into_iter().map(|r| ([at, i], std::mem::take(&mut rows[r as usize].0))));
+                self.fold(x).await?;
+                let state = self.folded.remove(&[at, i]).unwrap_or_default();
+                let result = state.result(fold, a.args.len(), x).await?;
+                self.unpaid += result.memory_bytes().saturating_sub(state.bytes());
+                self.pay(x)?;
+                results.push(result);
+            }
+        }
+        Ok(results)
     }
 
     /// Adds what a shard has made of some rows ([`Output::Groups`]), of so many keys.
@@ -194,8 +244,9 @@ impl<'p> Groups<'p> {
         Ok(())
     }
 
-    /// Their rows, of so many keys.
-    fn finish(self, keys: usize, x: &Exec<'_>) -> Result<VecDeque<Batch>, Error> {
+    /// Their rows, of so many keys. `folded` is what [`Groups::finish_folds`] gave.
+    fn finish(self, keys: usize, folded: Vec<Datum>, x: &Exec<'_>) -> Result<VecDeque<Batch>, Error> {
+        let mut folded = folded.into_iter();
         drop(self.by_hash);
         let aggregates = self.aggregates;
         let mut out = VecDeque::new();
@@ -205,6 +256,10 @@ impl<'p> Groups<'p> {
             interrupt.check()?;
             let mut row = g.key;
             for (i, state) in g.states.into_iter().enumerate() {
+                if aggregates[i].fold.is_some() {
+                    row.extend(folded.next());
+                    continue;
+                }
                 let mut state = state;
                 let order = &aggregates[i].order;
                 if !order.is_empty() {
@@ -264,9 +319,11 @@ impl AggregateRun {
             } else {
                 return Ok(None);
             }
+            let has_folds = aggregates.iter().any(|a| a.fold.is_some());
+            let folded = if has_folds { Box::pin(groups.finish_folds(x)).await? } else { Vec::new() };
             groups.pay(x)?;
             let charged = groups.charged;
-            self.ready = Some((groups.finish(keys.len(), x)?, charged));
+            self.ready = Some((groups.finish(keys.len(), folded, x)?, charged));
         }
     }
 }
@@ -287,7 +344,7 @@ async fn read_input(
     for key in sets.iter().filter_map(|set| set.iter().cloned().collect::<Option<Vec<Datum>>>()) {
         groups.insert(hash_key(key.iter()), key);
     }
-    let mut may_push = sets.is_empty() && presorted.is_empty();
+    let may_push = sets.is_empty() && presorted.is_empty();
     let all_keys = [GroupingSet::new()];
     let sets = if sets.is_empty() { &all_keys } else { sets };
     // Values of the keys that are no columns.
@@ -302,7 +359,11 @@ async fn read_input(
                 later.get_or_insert_with(|| (Sorter::by_last(width), Batch::empty(width)));
             }
         }
-        for (r, set) in (0..b.len()).flat_map(|r| sets.iter().map(move |set| (r, set))) {
+        for (r, n) in (0..b.len()).flat_map(|r| std::iter::repeat(r).zip(0..sets.len())) {
+            if !groups.unfolded.is_empty() {
+                Box::pin(groups.fold(x)).await?;
+            }
+            let set = &sets[n];
             if !set.is_empty() {
                 x.eval.settings.interrupt.check()?;
             }
@@ -340,7 +401,7 @@ async fn read_input(
         match segments.input.pushdown() {
             // Only rows can be put off.
             Some(scan) if later.is_some() => scan.set_output(Output::Rows),
-            Some(scan) if std::mem::take(&mut may_push) => {
+            Some(scan) if may_push && !scan.has_output => {
                 scan.set_output(translate::groups(keys, groups.aggregates, &x.cx()).unwrap_or_default())
             }
             _ => {}
@@ -361,6 +422,9 @@ async fn read_later(
 ) -> Result<bool, Error> {
     while let Some(mut b) = later.next(x).await? {
         for r in 0..b.len() {
+            if !groups.unfolded.is_empty() {
+                Box::pin(groups.fold(x)).await?;
+            }
             let hash = b.number(r) as u64;
             if groups.charged + groups.unpaid >= BATCH_BYTES && !groups.by_hash.contains_key(&hash) {
                 later.put_back(&mut b, r);

@@ -10,6 +10,7 @@
 //! * `memo` answers of correlated subqueries; `pushdown` long scans, at the shards
 //! * `insert`, with `conflict`; `dml` UPDATE and DELETE; `merge`; `fast` the short way for statements on one
 //!   row
+//! * `append` reads the partitions or children of a table, and `hierarchy` changes them
 //! * `cascade` foreign keys; `triggers`; `queue` what both leave for a statement's end, which `drain` runs
 //! * [`claims`] unique keys; `row_locks` rows that changed while they were waited for; [`moves`] where they
 //!   went
@@ -27,6 +28,7 @@
 //!   OP6  An operator gives no more rows than are asked of it, and has no side effects for others (`demand`).
 //!        Sorts, groupings, windows and the built side of a join still read their whole input.
 
+mod append;
 mod backends;
 mod branches;
 mod cascade;
@@ -42,21 +44,26 @@ mod distinct;
 mod dml;
 mod drain;
 mod entries;
+pub mod exclusion;
 mod fast;
 pub mod firing;
+mod fold;
 mod function;
 mod group;
+mod hierarchy;
 pub mod host;
 mod insert;
 mod join;
 pub mod sample;
 pub mod unique;
 
+mod large_objects;
 pub mod link_locks;
 mod lookup;
 mod memo;
 mod merge;
 pub mod moves;
+mod nearest;
 mod ops;
 mod postings;
 mod pushdown;
@@ -75,6 +82,8 @@ mod targets;
 #[cfg(test)]
 mod tests;
 mod triggers;
+mod tsvector_trigger;
+mod query_functions;
 mod view;
 mod waiting;
 mod window;

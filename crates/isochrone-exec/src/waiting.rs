@@ -8,6 +8,7 @@ use isochrone_sched::Wait;
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::Exec;
+use crate::query_functions::{lexeme_statistics, rewrite_by_rules};
 
 /// Longest sleep, in microseconds: a year. It also stands for infinity.
 const SLEEP_US_MAX: i128 = 365 * 86_400 * 1_000_000;
@@ -29,7 +30,10 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
             }
             return functions::call(name, &args, names, shared.clone(), x.eval, &mut *x.txn).await;
         }
+        WaitingCall::LexemeStatistics => return Box::pin(lexeme_statistics(&args, x)).await,
+        WaitingCall::RewriteByRules => return Box::pin(rewrite_by_rules(&args, x)).await,
         WaitingCall::Sequence(name) => return sequence(name, &args, x).await,
+        WaitingCall::LargeObject(name) => return Box::pin(crate::large_objects::call(name, &args, x)).await,
         WaitingCall::Size(name) => return Box::pin(crate::size::call(name, &args, x)).await,
         WaitingCall::Backend(call) => {
             let names = x.catalog.names().ok_or_else(no_session)?;

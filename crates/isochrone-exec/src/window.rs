@@ -8,6 +8,7 @@ use std::ops::Range;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch, ROW_BYTES};
 use isochrone_plan::eval::{RowRef, eval, eval_true};
 use isochrone_plan::expr::Expr;
+use isochrone_plan::fold::Fold;
 use isochrone_plan::node::Node;
 use isochrone_plan::window::{Window, WindowCall, WindowFunction};
 use isochrone_syntax::ast::Exclusion;
@@ -16,6 +17,7 @@ use isochrone_types::{
 };
 
 use crate::Exec;
+use crate::fold::Folding;
 use crate::ops::{Op, eval_all};
 
 /// A window in progress.
@@ -50,6 +52,9 @@ struct CallRun {
     /// The aggregate of the rows in `covered`.
     running: Option<AggState>,
     covered: Range<usize>,
+    /// The same for a user's aggregate, and the bytes that are charged for it.
+    folding: Folding,
+    charged: usize,
     /// Aggregates of the last 1, 2, .. rows before `covered`.
     suffixes: Vec<AggState>,
     /// The last frame and its value.
@@ -85,7 +90,11 @@ impl WindowRun {
             let p = &mut self.partition;
             let mut row = p.rows.row(p.row);
             for (run, call) in self.calls.iter_mut().zip(&window.calls) {
-                row.push(run.value(call, window, p, x)?);
+                let WindowFunction::Defined(fold) = &call.function else {
+                    row.push(run.value(call, window, p, x)?);
+                    continue;
+                };
+                row.push(Box::pin(run.fold(fold, call, window, p, x)).await?);
             }
             bytes += row.iter().map(Datum::extent).sum::<usize>();
             out.push_row(row);
@@ -103,7 +112,7 @@ impl WindowRun {
         x: &mut Exec<'_>,
     ) -> Result<bool, Error> {
         self.partition = Partition { rows: Batch::empty(input.cols.len()), ..Partition::default() };
-        self.calls.clear();
+        self.held += self.calls.drain(..).map(|run| run.charged).sum::<usize>();
         x.state.release(std::mem::take(&mut self.held));
         let p = &mut self.partition;
         loop {
@@ -348,6 +357,7 @@ impl CallRun {
             WindowFunction::LastValue => {
                 value_at(self.frame(call, window, p, x)?.into_iter().flatten().next_back())?
             }
+            WindowFunction::Defined(_) => return Err(Error::internal("a user's aggregate may have to wait")),
             WindowFunction::Aggregate(spec) => match self.frame(call, window, p, x)? {
                 [frame, ..] if call.frame.exclusion == Exclusion::NoOthers => {
                     self.aggregate(spec, call, frame, p, x)?
@@ -359,6 +369,46 @@ impl CallRun {
                 }
             },
         })
+    }
+
+    /// A user's aggregate. Its state follows a frame that grows, or that slides if it has an inverse function.
+    async fn fold(
+        &mut self,
+        fold: &Fold,
+        call: &WindowCall,
+        window: &Window,
+        p: &Partition,
+        x: &mut Exec<'_>,
+    ) -> Result<Datum, Error> {
+        let (mut pieces, is_whole) =
+            (self.frame(call, window, p, x)?, call.frame.exclusion == Exclusion::NoOthers);
+        let frame = pieces[0].clone();
+        if let Some((_, value)) = self.last.as_ref().filter(|(last, _)| is_whole && *last == frame) {
+            return Ok(value.clone());
+        }
+        let mut goes_on = is_whole && self.covered.contains(&frame.start) && frame.end >= self.covered.end;
+        while goes_on && self.covered.start < frame.start {
+            if let Some(args) = arguments(call, RowRef::Batch(&p.rows, self.covered.start), x)? {
+                goes_on = self.folding.remove(fold, args, x).await?;
+            }
+            self.covered.start += 1;
+        }
+        if goes_on {
+            pieces[0].start = self.covered.end
+        } else {
+            self.folding.clear()
+        }
+        for row in pieces.into_iter().flatten() {
+            x.eval.settings.interrupt.check()?;
+            if let Some(args) = arguments(call, RowRef::Batch(&p.rows, row), x)? {
+                self.folding.add(fold, args, x).await?;
+                x.state.charge(self.folding.bytes().saturating_sub(self.charged))?;
+                self.charged = self.charged.max(self.folding.bytes());
+            }
+        }
+        let value = self.folding.result(fold, call.args.len(), x).await?;
+        (self.covered, self.last) = (frame.clone(), Some((frame, value.clone())));
+        Ok(value)
     }
 
     fn aggregate(

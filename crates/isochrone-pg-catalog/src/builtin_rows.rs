@@ -11,6 +11,7 @@ use isochrone_types::function::{self, sets};
 use isochrone_types::types::ENUM_OIDS;
 use isochrone_types::{Datum, Type, aggregate, text};
 
+use crate::text_search::{PARSER_FUNCTIONS, TEMPLATE_FUNCTIONS};
 use crate::{ROLE_OID, Rows, SYSTEM_OID, Source};
 
 /// Oids of languages.
@@ -39,8 +40,11 @@ fn is_callable(s: &Source, f: Entry) -> bool {
         f.text("prokind") == "w"
             || entry("pg_aggregate", f.oid("oid"))
                 .is_some_and(|a| a.text("aggkind") != "n" || args.is_empty())
+            || ["ts_stat", "ts_rewrite"].contains(&name)
+            || isochrone_catalog::text_search::update_trigger(f.oid("oid")).is_some()
             || ["nextval", "currval", "setval", "lastval"].contains(&name)
             || ["pg_advisory", "pg_try_advisory", "pg_sleep"].iter().any(|waits| name.starts_with(waits))
+            || isochrone_catalog::large_objects::functions::find(name, args.len()).is_some()
             || function::resolve_function(name, &args).is_ok()
             || sets::resolve_set_function(name, &args).is_ok()
             || matches!(aggregate::aggregate(name, &args), Ok(Some(_)))
@@ -64,7 +68,11 @@ fn support_functions(s: &Source) -> BTreeSet<u32> {
             matches!(f.text("proname").strip_prefix(kind), Some("_in" | "_out" | "_recv" | "_send"))
         })
     });
-    named.chain(of_made_types.map(|f| f.oid("oid"))).collect()
+    named
+        .chain(of_made_types.map(|f| f.oid("oid")))
+        .chain(PARSER_FUNCTIONS)
+        .chain(TEMPLATE_FUNCTIONS)
+        .collect()
 }
 
 /// For each catalog, the entries that resolve here.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_catalog::bound::{BoundText, objects_in};
+use isochrone_catalog::bound::{self, BoundText, objects_in};
 use isochrone_catalog::builtin;
 use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::oids::{
@@ -15,6 +15,7 @@ use isochrone_catalog::type_names::extension_of;
 use isochrone_plan::definition::{self, Site};
 use isochrone_types::Type;
 
+use crate::collations;
 use crate::constraints::{Kind, constraints};
 use crate::relations::default_oid;
 use crate::types::row_type_oid;
@@ -37,6 +38,19 @@ pub(crate) fn made_type(ty: Type) -> Option<Address> {
     builtin::entry("pg_type", ty.oid()).is_none().then_some((PG_TYPE, ty.oid(), 0))
 }
 
+/// The oid of the system catalog that lists what a user has made.
+fn class_of(s: &Source, used: bound::Address) -> u32 {
+    let catalog = &s.names.snapshot;
+    match used.oid {
+        oid if used.column != 0 || catalog.name_of(oid).is_some() => PG_CLASS,
+        oid if catalog.routines.get(oid).is_some() => PG_PROC,
+        oid if let Some(object) = catalog.objects.get(oid) => object.definition.class(),
+        isochrone_types::text_search::built_in::UNACCENT => isochrone_catalog::oids::PG_TS_DICT,
+        oid if Type::from_oid(oid).is_some() => PG_TYPE,
+        _ => PG_NAMESPACE,
+    }
+}
+
 /// What a stored definition depends on. A table counts only if none of its columns does.
 pub(crate) fn of_definition(s: &Source, site: Site, stored: &str) -> BTreeSet<Address> {
     let recorded =
@@ -45,12 +59,7 @@ pub(crate) fn of_definition(s: &Source, site: Site, stored: &str) -> BTreeSet<Ad
         (definition::bound(s.names, site, stored).unwrap_or_else(recorded), &s.names.snapshot);
     let mut out = BTreeSet::new();
     for used in text.uses(site.holder()).into_iter().filter(|used| s.names.name_at(*used).is_some()) {
-        let class = match used.oid {
-            oid if used.column != 0 || catalog.name_of(oid).is_some() => PG_CLASS,
-            oid if catalog.routines.get(oid).is_some() => PG_PROC,
-            oid if Type::from_oid(oid).is_some() => PG_TYPE,
-            _ => PG_NAMESPACE,
-        };
+        let class = class_of(s, used);
         out.remove(&(class, used.oid, 0));
         out.insert((class, used.oid, used.column));
     }
@@ -79,12 +88,19 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
     ]);
     for c in table.columns.iter().filter(|c| !c.hidden) {
         out.extend(made_type(c.declared()).map(|ty| (column(c.id), ty, "n")));
+        out.extend(collations::made(&c.collation).map(|on| (column(c.id), on, "n")));
         let Some(text) = c.default.as_ref().filter(|_| !c.is_identity()) else { continue };
         let this = (PG_ATTRDEF, default_oid(table.oid, c.id), 0);
         out.insert((this, column(c.id), if c.generated == Generated::Stored { "i" } else { "a" }));
         out.extend(named(text, c.ty).map(|on| (this, on, "n")));
     }
     for i in table.indexes.iter().filter(|i| !i.constraint) {
+        out.extend(
+            i.keys
+                .values()
+                .filter_map(|key| collations::made(&key.collation))
+                .map(|on| (index(i.id), on, "n")),
+        );
         let plain = i.column_ids().filter(|id| *id != 0 || i.column_ids().all(|id| id == 0)).map(column);
         out.extend(
             plain
@@ -98,6 +114,8 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
         match c.kind {
             Kind::Key(i) => {
                 out.insert((index(i.id), this, "i"));
+                let used = i.texts().flat_map(|text| named(text, Type::Text));
+                out.extend(used.map(|on| (index(i.id), on, if on.1 == table.oid { "a" } else { "n" })));
                 out.extend(i.include.iter().map(|id| (this, column(*id), "a")));
             }
             Kind::Check(_, check) => out.extend(named(&check.expr, Type::Bool).map(|on| (this, on, "n"))),
@@ -155,6 +173,23 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
     for e in catalog.enums.values() {
         add((PG_TYPE, e.oid, 0), (PG_NAMESPACE, e.schema, 0), "n");
         add((PG_TYPE, e.oid + 1, 0), (PG_TYPE, e.oid, 0), "i");
+    }
+    for object in catalog.objects.all() {
+        let (this, uses) = ((object.definition.class(), object.oid, 0), object.definition.uses());
+        if object.schema != 0 {
+            add(this, (PG_NAMESPACE, object.schema, 0), "n");
+        }
+        for used in BTreeSet::from_iter(uses).into_iter().filter(|used| s.names.name_at(*used).is_some()) {
+            let class = class_of(s, used);
+            add(this, (class, used.oid, used.column), if class == PG_CLASS { "a" } else { "n" });
+        }
+    }
+    for routine in catalog.routines.all() {
+        let uses =
+            BTreeSet::from_iter(routine.aggregate.iter().flat_map(|a| a.uses()).map(bound::Address::of));
+        for used in uses.into_iter().filter(|used| s.names.name_at(*used).is_some()) {
+            add((PG_PROC, routine.oid, 0), (class_of(s, used), used.oid, 0), "n");
+        }
     }
     for q in s.sequences() {
         add((PG_CLASS, q.oid, 0), schema(s, &q.schema), "n");

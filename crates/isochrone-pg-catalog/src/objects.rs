@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use isochrone_catalog::descriptor::AccessMethod;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::registry::Found;
 use isochrone_catalog::snapshot::index_oid;
@@ -14,7 +15,7 @@ use crate::builtin_parameters;
 use crate::builtin_rows;
 use crate::constraints::{constraints, descriptions};
 use crate::functions::{found, oid};
-use crate::relations::{BTREE_AM, access_method, default_oid, filenode};
+use crate::relations::{default_oid, filenode};
 use crate::standard::simple;
 
 /// The tables of constraints, triggers, policies and defaults, with their names or a default's column.
@@ -56,7 +57,7 @@ fn default_privileges(names: &Names, oid: u32) -> Option<String> {
         Kind::Routine => "functions",
         Kind::Type => "types",
         Kind::Schema => "schemas",
-        Kind::Database => return None,
+        Kind::Database | Kind::Object | Kind::LargeObject => return None,
     };
     let role = names.role_name(grants.owner)?;
     let schema =
@@ -76,6 +77,10 @@ fn describe(
     let built_in = |catalog, ty| builtin::entry(catalog, object).map(|_| settings.catalog.name(ty, object));
     let part = || listed().and_then(|(table, name)| Some(name).zip(relation(names, *table)));
     Some(Ok(match &*names.name_of(oid(&a[0]))?.1 {
+        _ if let Some(o) = catalog.objects.get(object).filter(|o| o.definition.class() == oid(&a[0])) => {
+            names.describe_object(o)
+        }
+        "pg_largeobject" => format!("large object {object}"),
         "pg_class" if column == 0 => relation(names, object)?,
         "pg_class" => format!(
             "column {} of {}",
@@ -103,6 +108,11 @@ fn describe(
         }
         "pg_namespace" => format!("schema {}", catalog.schemas().find(|s| s.1 == object)?.0),
         "pg_extension" => format!("extension {}", catalog.extensions().find(|e| e.oid == object)?.name),
+        "pg_am" => {
+            let mut methods = isochrone_catalog::descriptor::AccessMethod::ALL.into_iter();
+            format!("access method {}", methods.find(|method| method.oid() == object)?.name())
+        }
+        table if table.starts_with("pg_ts_") => crate::text_search::describe(names, table, object)?,
         "pg_language" => format!("language {}", builtin_rows::LANGUAGES.iter().find(|l| l.0 == object)?.1),
         other => return Some(Err(Error::unsupported(format!("describing an object of {other}")))),
     }))
@@ -130,22 +140,11 @@ fn column_property(names: &Names, a: &[Datum]) -> Option<bool> {
         "distance_orderable" => false,
         _ => return None,
     };
-    Some(of_btree && access_method(index) == BTREE_AM)
+    Some(of_btree && index.method == AccessMethod::Btree)
 }
 
-/// Catalogs whose rows are all built in, by the word in `pg_.._is_visible`.
-const BUILT_IN: [&str; 10] = [
-    "operator",
-    "collation",
-    "opclass",
-    "opfamily",
-    "conversion",
-    "statistics_obj",
-    "ts_config",
-    "ts_dict",
-    "ts_parser",
-    "ts_template",
-];
+/// Catalogs whose rows are built in or are small named objects, by the word in `pg_.._is_visible`.
+const BUILT_IN: [&str; 6] = ["operator", "collation", "opclass", "opfamily", "conversion", "statistics_obj"];
 
 /// The function of that name with so many arguments, if it is one of these.
 pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
@@ -210,12 +209,19 @@ pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
                 None => names.name_of(oid(&a[0])).map(|_| oid(&a[0])),
             })
         }
+        (_, 1) if name.starts_with("pg_ts_") => crate::text_search::visibility(name, names),
         (_, 1) => {
             let catalog = name
                 .strip_suffix("_is_visible")
                 .filter(|c| c.strip_prefix("pg_").is_some_and(|kind| BUILT_IN.contains(&kind)))?
                 .to_owned();
-            simple(&[Oid], Bool, move |a, _| builtin::entry(&catalog, oid(&a[0])).map(|_| true))
+            simple(&[Oid], Bool, move |a, _| match names.snapshot.objects.get(oid(&a[0])) {
+                Some(object) => Some(names.is_object_visible(object)),
+                None if let Some(is_visible) = crate::opclass::is_visible(oid(&a[0]), &names) => {
+                    Some(is_visible)
+                }
+                None => builtin::entry(&catalog, oid(&a[0])).map(|_| true),
+            })
         }
         _ => None,
     }

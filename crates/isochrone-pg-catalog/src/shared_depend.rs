@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::oids::{PG_CLASS, PG_DATABASE, PG_NAMESPACE, PG_PROC, PG_TYPE};
+use isochrone_catalog::oids::{PG_CLASS, PG_DATABASE, PG_LARGEOBJECT, PG_NAMESPACE, PG_PROC, PG_TYPE};
 use isochrone_catalog::store::FIRST_USER_OID;
 
 use crate::depend::Address;
@@ -14,13 +14,15 @@ use crate::{Rows, Source};
 const PG_AUTHID: u32 = 1260;
 const PG_DEFAULT_ACL: u32 = 826;
 
-fn class(kind: Kind) -> u32 {
+fn class(catalog: &CatalogSnapshot, oid: u32, kind: Kind) -> u32 {
     match kind {
         Kind::Table | Kind::Sequence => PG_CLASS,
         Kind::Schema => PG_NAMESPACE,
         Kind::Database => PG_DATABASE,
         Kind::Routine => PG_PROC,
         Kind::Type => PG_TYPE,
+        Kind::Object => catalog.objects.get(oid).map_or(0, |object| object.definition.class()),
+        Kind::LargeObject => PG_LARGEOBJECT,
     }
 }
 
@@ -28,10 +30,10 @@ fn class(kind: Kind) -> u32 {
 fn of_database(catalog: &CatalogSnapshot) -> BTreeSet<(Address, u32, &'static str)> {
     let mut out = BTreeSet::new();
     for (oid, (kind, _)) in catalog.owned_objects() {
-        out.insert(((class(kind), oid, 0), catalog.owner(oid), "o"));
+        out.insert(((class(catalog, oid, kind), oid, 0), catalog.owner(oid), "o"));
     }
     for grants in catalog.grants.values() {
-        let class = grants.defaults_in.map_or(class(grants.kind), |_| PG_DEFAULT_ACL);
+        let class = grants.defaults_in.map_or(class(catalog, grants.oid, grants.kind), |_| PG_DEFAULT_ACL);
         out.insert(((class, grants.oid, 0), grants.owner, "o"));
         for (column, acl) in &grants.acls {
             let roles = acl.0.iter().flat_map(|[grantee, .., grantor]| [*grantee, *grantor]);

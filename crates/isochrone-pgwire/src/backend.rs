@@ -145,6 +145,10 @@ pub trait Session: Send + 'static {
         text: &str,
         parameter_types: &[u32],
     ) -> impl Future<Output = Result<Self::Statement, Error>> + Send;
+    /// Prepares a call of the function with this oid, whose arguments are its parameters.
+    fn function(&mut self, _oid: u32) -> impl Future<Output = Result<Self::Statement, Error>> + Send {
+        async { Err(Error::unsupported("the function call message")) }
+    }
     /// The types of its parameters.
     fn parameter_types(statement: &Self::Statement) -> &[Type];
     /// The columns of its result; `None` when it has no rows.

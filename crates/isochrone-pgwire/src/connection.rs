@@ -449,7 +449,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         if let (Some(refused), false) = (frame.refused, self.skipping) {
             let e = Error::from(refused);
             match frame.tag {
-                b'Q' => return self.query(link, Err(e)).await,
+                b'Q' | b'F' => return self.query(link, Err(e)).await,
                 b'P' | b'B' => {
                     self.error(&e);
                     self.skipping = true;
@@ -482,8 +482,8 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
                 return self.query(link, steps).await;
             }
             b'F' => {
-                self.error(&Error::unsupported("the function call message"));
-                return self.end_cycle().await;
+                let result = Box::pin(self.function_call(link, frame)).await;
+                return self.end_query(link, result).await;
             }
             b'E' => {
                 // The body is copied because a COPY would read on into the buffer it lies in; it is a few bytes.

@@ -73,7 +73,11 @@ fn datum(ty: &Type, binary: bool, bytes: &[u8], settings: &Settings) -> Result<D
     parse_text(ty, &settings.client_encoding.decode(bytes)?, settings)
 }
 
-fn parameters(bind: &frontend::Bind<'_>, types: &[Type], settings: &Settings) -> Result<Vec<Datum>, Error> {
+pub(crate) fn parameters(
+    bind: &frontend::Bind<'_>,
+    types: &[Type],
+    settings: &Settings,
+) -> Result<Vec<Datum>, Error> {
     let n = bind.parameter_count;
     let codes = bind.parameter_formats.len() / 2;
     if codes > 1 && codes != n {

@@ -112,6 +112,23 @@ pub(crate) fn bind(body: &[u8], encoding: Encoding) -> Result<Bind<'_>, Error> {
     let mut r = Reader::new(body);
     let portal = r.cstr(encoding)?;
     let statement = r.cstr(encoding)?;
+    let values = values(&mut r)?;
+    let count = usize::from(r.u16()?);
+    let result_formats = r.take(2 * count)?;
+    r.end()?;
+    Ok(Bind { portal, statement, result_formats, ..values })
+}
+
+/// FunctionCall: the function's oid, and the rest as a Bind without names.
+pub(crate) fn function_call(body: &[u8]) -> Result<(u32, Bind<'_>), Error> {
+    let mut r = Reader::new(body);
+    let (oid, values, result_formats) = (r.i32()?, values(&mut r)?, r.take(2)?);
+    r.end()?;
+    Ok((oid.cast_unsigned(), Bind { result_formats, ..values }))
+}
+
+/// Parameters with their formats.
+fn values<'a>(r: &mut Reader<'a>) -> Result<Bind<'a>, Error> {
     let count = usize::from(r.u16()?);
     let parameter_formats = r.take(2 * count)?;
     let parameter_count = usize::from(r.u16()?);
@@ -124,9 +141,7 @@ pub(crate) fn bind(body: &[u8], encoding: Encoding) -> Result<Bind<'_>, Error> {
         r.take(usize::try_from(n).unwrap_or(0))?;
     }
     let parameters = &from[..from.len() - r.0.len()];
-    let count = usize::from(r.u16()?);
-    let result_formats = r.take(2 * count)?;
-    r.end()?;
+    let (portal, statement, result_formats) = Default::default();
     Ok(Bind { portal, statement, parameter_formats, parameter_count, parameters, result_formats })
 }
 

@@ -47,8 +47,8 @@ pub(crate) struct Input<R> {
 fn body_bytes_max(tag: u8) -> Option<usize> {
     match tag {
         b'Q' | b'P' => Some(STATEMENT_FRAME_BYTES_MAX),
-        b'B' | b'd' => Some(DATA_FRAME_BYTES_MAX),
-        b'C' | b'D' | b'E' | b'F' | b'H' | b'S' | b'X' | b'c' | b'f' | b'p' => Some(SMALL_FRAME_BYTES_MAX),
+        b'B' | b'F' | b'd' => Some(DATA_FRAME_BYTES_MAX),
+        b'C' | b'D' | b'E' | b'H' | b'S' | b'X' | b'c' | b'f' | b'p' => Some(SMALL_FRAME_BYTES_MAX),
         _ => None,
     }
 }

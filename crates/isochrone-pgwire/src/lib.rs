@@ -35,6 +35,7 @@ mod encode;
 mod error;
 mod extended;
 mod frontend;
+mod function_call;
 mod input;
 pub mod metrics;
 mod not_yet;

@@ -24,6 +24,15 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
             Ok(steps) => self.script(link, steps).await,
             Err(e) => Err(MessageError::Sql(e)),
         };
+        self.end_query(link, result).await
+    }
+
+    /// The error of a Query or a FunctionCall, if it has one, and ReadyForQuery.
+    pub(crate) async fn end_query<R: AsyncRead + Unpin + Send>(
+        &mut self,
+        link: &mut Link<R>,
+        result: Result<(), MessageError>,
+    ) -> Result<(), Failure> {
         match result {
             Ok(()) => {}
             Err(MessageError::Sql(e)) => self.error(&link.unless_fatal(e)?),

@@ -18,7 +18,6 @@ use isochrone_types::catalog::Catalog;
 use isochrone_types::{CastContext, Datum, Settings, Type, text};
 
 use crate::bind::formula::{Formula, fixed_settings};
-use crate::bind::letter_case::{unfolded, written_pattern};
 use crate::bind::session_names::SessionNames;
 use crate::bind::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
 use crate::definition::{self, Site};
@@ -43,11 +42,10 @@ pub fn shown(
     let printed = formula.and_then(|f| {
         // It must name the same objects, and have the same type.
         deparse(view, &f, table, &plain, pretty).filter(|printed| {
-            let routines = |text: &str| {
-                Vec::from_iter(
-                    objects_in(text).into_iter().filter(|oid| names.snapshot.routines.get(*oid).is_some()),
-                )
+            let is_called = |oid: &u32| {
+                names.snapshot.routines.get(*oid).is_some() || names.snapshot.objects.get(*oid).is_some()
             };
+            let routines = |text: &str| Vec::from_iter(objects_in(text).into_iter().filter(is_called));
             let reader = &SessionView::detached(&Names { role: SUPERUSER, ..names.clone() });
             let Ok((again, _)) = definition::bind_new(reader, &fixed_settings(view), site, printed) else {
                 return false;
@@ -247,14 +245,10 @@ impl Printer<'_> {
                     quote_ident(&fields.get(*at as usize)?.0)
                 ));
             }
-            _ if let Some(pattern) = written_pattern(e) => return self.expr(pattern, place),
             Kind::Call(f, args) if f.name().contains(char::is_alphanumeric) => {
-                return self.call(f.name().trim_start_matches("ascii "), args);
+                return self.call(f.name(), args);
             }
             Kind::Call(f, args) => match &args[..] {
-                [left, right] if let Some((left, right)) = unfolded(left).zip(unfolded(right)) => {
-                    self.binary(left, &format!("{}*", f.name()), right)?
-                }
                 [left, right] => self.binary(left, f.name(), right)?,
                 [only] => (format!("{} {}", f.name(), operand(only)?), Place::InNot),
                 _ => return None,

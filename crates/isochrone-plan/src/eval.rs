@@ -92,6 +92,7 @@ fn bool3(v: Option<bool>) -> Datum {
 pub fn call(f: &Function, args: &[Datum], cx: &EvalCx<'_>) -> Result<Datum, Error> {
     match f {
         Function::Builtin(f) => f.call(args, cx.eval),
+        Function::Collated(f) => f.call(&args[0], cx.eval.settings),
         Function::Routine(call) => call.compute(args, cx.eval),
         Function::Session(_, f) => {
             if f.strict && args.iter().any(Datum::is_null) {
@@ -104,7 +105,7 @@ pub fn call(f: &Function, args: &[Datum], cx: &EvalCx<'_>) -> Result<Datum, Erro
 
 fn quant(op: &QuantOp, l: &Datum, r: &Datum, cx: &EvalCx<'_>) -> Result<Option<bool>, Error> {
     cx.eval.settings.interrupt.check()?;
-    if l.is_null() || r.is_null() {
+    if (l.is_null() || r.is_null()) && op.is_strict() {
         return Ok(None);
     }
     Ok(match op {

@@ -14,6 +14,7 @@ use isochrone_syntax::compile;
 use isochrone_types::{CastContext, Datum, ResolvedFunction, Type, Volatility};
 use rustc_hash::FxHashSet;
 
+use crate::collated::Collated;
 use crate::references::alike;
 use crate::rel::Rel;
 
@@ -45,6 +46,8 @@ pub enum Function {
     Session(String, Arc<SessionFunction>),
     /// A user's. Unless it is detached, an Apply calls it where one can stand.
     Routine(Arc<isochrone_catalog::routines::call::Call>),
+    /// It applies a collation.
+    Collated(Collated),
 }
 
 impl std::fmt::Debug for Function {
@@ -58,20 +61,28 @@ impl Function {
     pub fn name(&self) -> &str {
         match self {
             Function::Builtin(f) => f.name,
+            Function::Collated(f) => f.name(),
             Function::Routine(call) => &call.name,
             Function::Session(name, _) => name,
         }
     }
 
     /// What tells it from others with the same arguments. A routine may have the name of a built-in function.
-    fn identity(&self) -> (&str, u32) {
-        if let Function::Routine(call) = self { ("", call.routine.oid) } else { (self.name(), 0) }
+    fn identity(&self) -> (&str, [u32; 2], Option<&Collated>) {
+        match self {
+            Function::Routine(call) => {
+                ("", [call.routine.oid, call.collation.as_ref().map_or(0, |c| c.oid())], None)
+            }
+            Function::Collated(f) => ("", [0; 2], Some(f)),
+            _ => (self.name(), [0; 2], None),
+        }
     }
 
     /// May it be folded?
     pub fn volatility(&self) -> Volatility {
         match self {
             Function::Builtin(f) => f.volatility,
+            Function::Collated(_) => Volatility::Immutable,
             Function::Routine(call) => call.routine.volatility,
             Function::Session(_, f) if f.stable => Volatility::Stable,
             Function::Session(..) => Volatility::Volatile,
@@ -87,6 +98,7 @@ impl Function {
     pub fn strict(&self) -> bool {
         match self {
             Function::Builtin(f) => f.strict,
+            Function::Collated(_) => true,
             Function::Routine(call) => call.routine.strict,
             Function::Session(_, f) => f.strict,
         }
@@ -180,6 +192,13 @@ pub enum QuantOp {
     Compare(Comparison),
     /// An operator's function.
     Call(Arc<Function>),
+}
+
+impl QuantOp {
+    /// NULL in, NULL out. Only a user's operator can be otherwise.
+    pub fn is_strict(&self) -> bool {
+        !matches!(self, QuantOp::Call(f) if matches!(**f, Function::Routine(_)) && !f.strict())
+    }
 }
 
 /// What a subquery in an expression answers.
@@ -567,7 +586,9 @@ impl Expr {
     /// The same of this node, whatever its operands are.
     pub fn is_volatile_itself(&self) -> bool {
         match &self.kind {
-            Kind::Call(f, _) => f.volatility() == Volatility::Volatile,
+            Kind::Call(f, _) | Kind::Quantified(QuantOp::Call(f), ..) => {
+                f.volatility() == Volatility::Volatile
+            }
             Kind::NextVal(_) | Kind::CurrVal(_) | Kind::LastVal | Kind::SetVal(..) | Kind::Waiting(..) => {
                 true
             }
@@ -665,7 +686,7 @@ impl PartialEq for Expr {
                     && a == b
                     && match (p, q) {
                         (QuantOp::Compare(p), QuantOp::Compare(q)) => p == q,
-                        (QuantOp::Call(p), QuantOp::Call(q)) => p.name() == q.name(),
+                        (QuantOp::Call(p), QuantOp::Call(q)) => p.identity() == q.identity(),
                         _ => false,
                     }
             }

@@ -44,7 +44,7 @@ impl Planner<'_, '_> {
         let (below, above) = self.push(predicates, |p| {
             (p.refers_to(key_cols) && respects_groups(p, key_cols, &cols)).then(|| substituted(p, passed))?
         });
-        let goal = self.before_filter(goal, &above);
+        let goal = self.before_filter(goal, &above).exact();
         let is_key = |e: &Expr| matches!(e.kind, Kind::Col(c) if key_cols.contains(&c));
         let mut inner = goal.through(|e| is_key(e).then(|| substituted(e, passed))?).scaled(GROUP_ROWS);
         let is_asked = !inner.order.is_empty();
@@ -88,7 +88,7 @@ impl Planner<'_, '_> {
         let mut all: Option<Node> = None;
         for (_, a) in aggregates {
             let Some(rel) = self.copy(input).filter(|_| !a.args[0].is_risky()) else { return Ok(None) };
-            let (expr, desc) = (a.args[0].clone(), a.spec.name == "max");
+            let (expr, desc) = (crate::collated::ordered_by(&a.args[0]), a.spec.name == "max");
             let rel = rel.filtered([below, &[expr.clone().null_test().negated(true)]].concat());
             let keys = vec![SortKey { expr, desc, nulls_first: desc }];
             let first = self.plan_whole(Rel::Sort { input: Box::new(rel), keys }.limited(1))?;
@@ -126,6 +126,7 @@ impl Planner<'_, '_> {
         let key_exprs = rest.by_ref().take(keys.len()).collect();
         let physical = |(_, a): &(ColId, Aggregate)| AggregateNode {
             spec: a.spec.clone(),
+            fold: a.fold.clone(),
             distinct: a.distinct,
             args: rest.by_ref().take(a.args.len()).collect(),
             filter: a.filter.as_ref().and_then(|_| rest.next()),
@@ -155,7 +156,7 @@ impl Planner<'_, '_> {
         let Rel::Distinct { input, on } = rel else { unreachable!("it is called for DISTINCT") };
         let cols = input.output();
         let (below, above) = self.push(predicates, |p| respects_groups(p, &on, &cols).then(|| p.clone()));
-        let inner = self.before_filter(goal, &above).through(|key| Some(key.clone())).scaled(2.0);
+        let inner = self.before_filter(goal, &above).exact().through(|key| Some(key.clone())).scaled(2.0);
         let written = if let Rel::Sort { keys, .. } = &*input { Some(keys.clone()) } else { None };
         let input = self.plan(*input, below, &inner)?;
         let sorted_by = written.as_deref().unwrap_or(&inner.order[..input.order.keys]);

@@ -8,6 +8,7 @@
 //! * `correlated` what runs once for each row of something else; `hoist` what runs once before
 //! * `estimate`, `selectivity` rows, from statistics; `values`, `assumptions` what parameters say
 //! * `dml` INSERT, UPDATE, DELETE; `merge`; `locking` FOR UPDATE and its relatives
+//! * [`hierarchy`] tables with partitions or children
 //! * `explain` plans as text
 //!
 //! Missing: statistics of several columns together, merge joins, joins in parallel or at the shards.
@@ -21,6 +22,7 @@ pub mod branches;
 mod build;
 mod cascade;
 pub mod check;
+pub mod collated;
 mod correlated;
 pub mod cost;
 mod decimal;
@@ -30,10 +32,13 @@ mod dml;
 mod effects;
 mod estimate;
 pub mod eval;
+pub mod exclusion;
 pub mod explain;
 pub mod expr;
+pub mod fold;
 mod goal;
 mod group;
+pub mod hierarchy;
 mod hoist;
 pub mod implies;
 pub mod index_codec;
@@ -41,6 +46,7 @@ mod join;
 mod lift;
 mod locking;
 mod merge;
+mod nearest;
 pub mod node;
 pub mod references;
 pub mod rel;
@@ -58,6 +64,7 @@ pub mod window;
 use std::sync::Arc;
 
 use isochrone_catalog::bound::{Binding, BoundText};
+use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_pgwire::face::OutputColumn;
@@ -148,6 +155,8 @@ pub struct PlanTree {
     pub triggers: triggers::Triggers,
     /// The values of further parameters, behind the client's.
     pub hoisted: Vec<node::Exprs>,
+    /// The partitions and children that it may use.
+    pub members: hierarchy::MemberUses,
     assumptions: assumptions::Assumptions,
 }
 
@@ -159,8 +168,8 @@ pub struct Plan {
     columns: Option<Vec<OutputColumn>>,
     /// The positions of a query's columns that have a domain, with that domain.
     pub domains: Vec<(usize, Type)>,
-    /// The collation of each column of a query; `None` for the default.
-    pub collations: Vec<Option<String>>,
+    /// The collation of each column of a query; `None` for the default, and 42P22 where two conflict.
+    pub collations: Vec<Result<Option<Collation>, Error>>,
     /// How many columns of enclosing queries subqueries refer to.
     pub outers: usize,
     /// How many nodes there are.
@@ -196,7 +205,7 @@ pub struct Plan {
     constants: Vec<(u32, Binding)>,
     tables: Vec<u32>,
     /// Those of [`Plan::tables`] that are locked before it runs, in the order in which it names them. The
-    /// others are only read by checks of foreign keys.
+    /// others are [`PlanTree::members`], or only read by checks of foreign keys.
     pub locked_first: Vec<u32>,
     /// Oids of the tables that referential actions may change.
     pub cascades: Vec<u32>,
@@ -362,6 +371,8 @@ fn prepare_here<'a>(
     let columns = procedure.as_ref().map_or(columns, |p| p.columns.clone());
     let read_only = kind.target().is_none() && changes.is_empty() && !planner.locks && !calls;
     let labels = explain::Labels::of(&planner);
+    let mut members = std::mem::take(&mut planner.members);
+    members.add_referenced(planner.binder);
     let build::Planner { ctes, subs, outers, nodes, locks, hoisted, estimates, discarded_bytes, .. } =
         planner;
     let roots = changes.iter().map(|(_, change)| change).chain([&kind]).map(PlanKind::root);
@@ -373,8 +384,8 @@ fn prepare_here<'a>(
         (hoisted.into_iter().map(|(_, call)| call).collect(), estimates.into_assumptions());
     let used = binder.instances.iter().map(|(t, _)| &t.oid).chain(&binder.cascades).chain(&binder.sequences);
     let mut tables = std::collections::BTreeSet::new();
-    let locked_first = used.copied().filter(|oid| tables.insert(*oid)).collect();
-    tables.extend(&binder.linked);
+    let locked_first = used.chain(&members.levels).copied().filter(|oid| tables.insert(*oid)).collect();
+    tables.extend(binder.linked.iter().copied().chain(members.all()));
     Ok(Arc::new(Plan {
         tree: Tree::new(binder.depth, || PlanTree {
             kind,
@@ -383,6 +394,7 @@ fn prepare_here<'a>(
             changes,
             triggers,
             hoisted,
+            members,
             assumptions,
         }),
         calls,

@@ -100,6 +100,17 @@ pub struct Span {
     pub is_nullable: bool,
 }
 
+/// How the operands of a search give the values that the key is compared with.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Operands {
+    /// Each is a value.
+    Values,
+    /// The only one is an array of values.
+    Elements,
+    /// The only one has a finer type of date and time than the key, as in [`Bound::Converted`].
+    Converted,
+}
+
 /// A condition that an inverted index narrows down. It stays among the filters.
 #[derive(Debug)]
 pub struct Search {
@@ -107,8 +118,19 @@ pub struct Search {
     pub key: usize,
     /// The operator.
     pub strategy: Strategy,
-    /// Its other side; constant as key parts are (PN3).
-    pub operand: Expr,
+    /// It holds with one of these on its other side. They are constant as key parts are (PN3).
+    pub operands: Vec<Expr>,
+    /// See [`Operands`].
+    pub form: Operands,
+}
+
+/// The search of a vector index.
+#[derive(Debug)]
+pub struct Nearest {
+    /// The value whose neighbours come first; constant as key parts are (PN3).
+    pub to: Expr,
+    /// For EXPLAIN: what the rows are ordered by.
+    pub distance: Expr,
 }
 
 /// Reads a table: all of it, some keys, or ranges of keys of an index.
@@ -134,6 +156,8 @@ pub struct Scan {
     pub searches: Vec<Search>,
     /// In place of spans: the rows are those whose primary keys any of these scans finds.
     pub sources: Vec<Scan>,
+    /// In place of spans, for a vector index.
+    pub nearest: Option<Box<Nearest>>,
     /// From the end.
     pub reverse: bool,
     /// The plan counts on its order.
@@ -205,6 +229,8 @@ pub enum ApplyItem {
 pub struct AggregateNode {
     /// Which.
     pub spec: AggregateSpec,
+    /// How to compute it, if it is a user's.
+    pub fold: Option<Arc<crate::fold::Fold>>,
     /// Arguments.
     pub args: Vec<Expr>,
     /// DISTINCT.
@@ -236,6 +262,8 @@ pub enum NodeOp {
     One,
     /// Reads a table.
     Scan(Box<Scan>),
+    /// Reads the partitions or children of a table.
+    Append(Box<crate::hierarchy::Append>),
     /// Reads a computed table.
     Virtual {
         /// Which.
@@ -530,7 +558,8 @@ impl Scan {
             }
         }
         self.sources.iter().for_each(|source| source.visit(f));
-        self.searches.iter().for_each(|s| f(&s.operand));
+        self.nearest.iter().for_each(|nearest| f(&nearest.to));
+        self.searches.iter().flat_map(|s| &s.operands).for_each(&mut *f);
         self.filter.iter().for_each(f);
     }
 }
@@ -549,6 +578,9 @@ impl Node {
         match &self.op {
             NodeOp::One | NodeOp::Distinct { .. } | NodeOp::SetOp { .. } | NodeOp::Cte { .. } => {}
             NodeOp::Scan(s) => s.visit(f),
+            NodeOp::Append(append) => {
+                append.selection.operands.iter().chain(append.merge.iter().map(|k| &k.expr)).for_each(f)
+            }
             NodeOp::Virtual { filter, .. } => filter.iter().for_each(f),
             NodeOp::Values { rows, items, .. } => {
                 items.iter().for_each(|i| i.visit(f));
@@ -627,6 +659,7 @@ impl Node {
             | NodeOp::HashLookup { input, .. }
             | NodeOp::Window { input, .. }
             | NodeOp::Lock { input, .. } => vec![input],
+            NodeOp::Append(append) => append.members.iter().collect(),
             NodeOp::LookupJoin { left, .. } => vec![left],
             NodeOp::HashJoin { left, right, .. }
             | NodeOp::LoopJoin { left, right, .. }

@@ -63,6 +63,8 @@ pub enum SetOpKind {
 pub struct Aggregate {
     /// Which.
     pub spec: AggregateSpec,
+    /// How to compute it, if it is a user's.
+    pub fold: Option<Arc<crate::fold::Fold>>,
     /// Arguments, cast as the aggregate wants them.
     pub args: Vec<Expr>,
     /// Each set of arguments once.
@@ -82,6 +84,7 @@ impl Aggregate {
 impl PartialEq for Aggregate {
     fn eq(&self, other: &Aggregate) -> bool {
         self.spec.name == other.spec.name
+            && self.fold.as_ref().map(|fold| fold.oid) == other.fold.as_ref().map(|fold| fold.oid)
             && self.args == other.args
             && self.distinct == other.distinct
             && self.filter == other.filter

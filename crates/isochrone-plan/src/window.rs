@@ -61,6 +61,8 @@ pub enum WindowFunction {
     LastValue,
     /// An aggregate of the frame.
     Aggregate(AggregateSpec),
+    /// A user's aggregate of the frame.
+    Defined(std::sync::Arc<crate::fold::Fold>),
 }
 
 /// A window frame.

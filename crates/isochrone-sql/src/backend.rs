@@ -153,6 +153,9 @@ impl Session for SqlSession {
         let known: Vec<Option<Type>> = known.collect::<Result<_, _>>()?;
         SqlSession::parse(self, text, &known).await
     }
+    async fn function(&mut self, oid: u32) -> Result<Arc<Prepared>, Error> {
+        crate::session::function_call::prepare(self, oid).await
+    }
     fn parameter_types(statement: &Arc<Prepared>) -> &[Type] {
         statement.params()
     }

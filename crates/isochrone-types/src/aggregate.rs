@@ -12,6 +12,8 @@ use crate::{
 use crate::{bits, packed::money, pushdown::Fold};
 use std::cmp::Ordering;
 
+use crate::vector::{self, Vector};
+
 mod regression;
 pub use regression::takes_pairs;
 
@@ -21,6 +23,8 @@ pub const COLLECTED_MAX: usize = 64 << 20;
 /// Which aggregate, with what its result needs to know.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
+    /// A user's. The executor keeps its state elsewhere.
+    Defined,
     CountAll,
     Count,
     SumInt,
@@ -30,6 +34,8 @@ enum Kind {
     SumFloat8,
     SumInterval,
     SumMoney,
+    SumVector,
+    AvgVector(Packed),
     AvgInt,
     AvgNumeric,
     AvgFloat,
@@ -98,6 +104,7 @@ enum Acc {
     Value(Datum),
     Text(Vec<u8>),
     Items(Vec<Datum>),
+    Sums(Vec<f64>),
     Spread(Box<FloatSpread>),
     Pairs(Box<regression::Pairs>),
     Squares(Box<(Numeric, Numeric)>),
@@ -194,6 +201,8 @@ fn one_argument(name: &str, t: Type) -> Option<(Type, Kind, Type)> {
             return None;
         }
         ("sum", Type::Packed(Packed::Money)) => (base, SumMoney, base),
+        ("sum", Type::Packed(Packed::Vector | Packed::Halfvec)) => (base, SumVector, base),
+        ("avg", Type::Packed(kind @ (Packed::Vector | Packed::Halfvec))) => (base, AvgVector(kind), base),
         ("bit_and" | "bit_or" | "bit_xor", Type::Bit(_) | Type::Varbit(_)) => {
             (Type::Bit(None), one_argument(name, Type::Int4)?.1, Type::Bit(None))
         }
@@ -298,6 +307,11 @@ pub fn aggregate(name: &str, args: &[Type]) -> Result<Option<AggregateSpec>> {
 }
 
 impl AggregateSpec {
+    /// The types of a user's aggregate.
+    pub fn defined(arg_types: Vec<Type>, result: Type) -> AggregateSpec {
+        AggregateSpec { name: "aggregate", arg_types, result, kind: Kind::Defined }
+    }
+
     /// What a shard can keep of its rows, for [`AggState::add_folded`]. Not of floats, whose sums depend on the order.
     pub fn fold(&self) -> Option<Fold> {
         Some(match self.kind {
@@ -435,6 +449,7 @@ impl AggState {
                     acc => *acc = Acc::Value(d.clone()),
                 }
             }
+            (Kind::SumVector | Kind::AvgVector(_), _) => self.add_vector(d)?,
             (Kind::CountPairs, _) => self.count -= i64::from(args[1].is_null()),
             (Kind::Pairs(_), Datum::Float8(y)) => match (&mut self.acc, &args[1]) {
                 (Acc::Pairs(pairs), Datum::Float8(x)) => pairs.add(*y, *x)?,
@@ -529,6 +544,17 @@ impl AggState {
         Ok(())
     }
 
+    fn add_vector(&mut self, d: &Datum) -> Result<()> {
+        let widened = || Vec::from_iter(Vector::of(d).elements().into_iter().map(f64::from));
+        match &mut self.acc {
+            Acc::Value(sum) => *sum = vector::combine::<'+'>(sum, d)?,
+            Acc::Sums(sums) => vector::accumulate(sums, &widened())?,
+            acc if self.kind == Kind::SumVector => *acc = Acc::Value(d.clone()),
+            acc => *acc = Acc::Sums(widened()),
+        }
+        Ok(())
+    }
+
     /// May this array follow those that were collected?
     fn stacks(&self, a: &crate::Array) -> bool {
         match &self.acc {
@@ -577,6 +603,7 @@ impl AggState {
             match (&mut self.acc, other.acc) {
                 (_, Acc::None) => {}
                 (Acc::Int(x), Acc::Int(y)) => *x += y,
+                (Acc::Sums(x), Acc::Sums(y)) => vector::accumulate(x, &y)?,
                 (Acc::Items(x), Acc::Items(y)) => {
                     if (x.len() + y.len()) * size_of::<Datum>() > COLLECTED_MAX {
                         return Err(too_long());
@@ -630,7 +657,10 @@ impl AggState {
                 write(&items, true, binary, settings)?
             }
             (Kind::RangeUnion(t), Acc::Items(items)) => range::construct(t, &items, settings)?,
-            (_, Acc::Items(_)) => Datum::Null,
+            (Kind::AvgVector(kind), Acc::Sums(sums)) => {
+                vector::from_elements(kind, &Vec::from_iter(sums.iter().map(|sum| (sum / n as f64) as f32)))?
+            }
+            (_, Acc::Items(_) | Acc::Sums(_)) => Datum::Null,
             (Kind::AvgFloat, Acc::Spread(s)) => Datum::Float8(s.sum / s.n),
             (Kind::Spread { sample, root, .. }, Acc::Spread(s)) => {
                 if sample && s.n < 2.0 {
@@ -651,6 +681,7 @@ impl AggState {
         size_of::<AggState>()
             + match &self.acc {
                 Acc::Text(t) => t.len(),
+                Acc::Sums(sums) => size_of_val(&sums[..]),
                 Acc::Items(i) => i.iter().map(Datum::memory_bytes).sum(),
                 Acc::Value(v) => v.memory_bytes(),
                 _ => 64,

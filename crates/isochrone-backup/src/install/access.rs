@@ -58,7 +58,7 @@ async fn roles(
     warnings: &mut Vec<String>,
 ) -> Result<BTreeSet<u32>, Error> {
     let (backup, root) = (&restored.names.snapshot, ctx.root());
-    let objects_have_grants = backup.grants.values().next().is_some();
+    let objects_have_grants = backup.grants.values().next().is_some() || restored.large_objects.is_some();
     let (mut present, mut missing, mut left_out) = (BTreeSet::new(), Vec::new(), Vec::new());
     for (oid, role) in &backup.roles.0 {
         let is_same = |name: &str| restored.same_cluster || name == role.name || *oid < store::FIRST_USER_OID;

@@ -13,8 +13,16 @@ use crate::roles::RoleDescriptor;
 pub(super) const ROLE: u8 = 6;
 pub(super) const GRANTS: u8 = 7;
 /// By their stored numbers.
-const KINDS: [Kind; 6] =
-    [Kind::Table, Kind::Sequence, Kind::Schema, Kind::Database, Kind::Routine, Kind::Type];
+const KINDS: [Kind; 8] = [
+    Kind::Table,
+    Kind::Sequence,
+    Kind::Schema,
+    Kind::Database,
+    Kind::Routine,
+    Kind::Type,
+    Kind::Object,
+    Kind::LargeObject,
+];
 
 /// The bytes of a role.
 pub fn encode_role(role: &RoleDescriptor) -> Vec<u8> {

@@ -8,6 +8,7 @@ use super::records::{
     put_sources,
 };
 use super::{ROUTINE, VERSION, get_opt_str, get_str, put_opt_str, put_str};
+use crate::routines::aggregate::{Aggregate, Fold};
 use crate::routines::{BodyNames, Declared, Mode, Parameter, Routine, Timing, Trigger, Triggers};
 
 /// By their stored numbers.
@@ -17,6 +18,8 @@ const VOLATILITIES: [Volatility; 3] = [Volatility::Immutable, Volatility::Stable
 const QUOTED: u8 = 0;
 const RECORDED: u8 = 1;
 const RESTRICTED: u8 = 2;
+/// In place of these, for a routine without a body.
+const AGGREGATE: u8 = 3;
 
 /// The bytes of a function or a procedure.
 pub fn encode_routine(r: &Routine) -> Vec<u8> {
@@ -38,6 +41,7 @@ pub fn encode_routine(r: &Routine) -> Vec<u8> {
     put_list(&mut out, &r.config, |out, (name, value)| [name, value].iter().for_each(|s| put_str(out, s)));
     // Cluster version 2 ends here.
     match &r.names {
+        _ if let Some(aggregate) = &r.aggregate => put_aggregate(&mut out, aggregate),
         BodyNames::Recorded(sources) => {
             out.push(RECORDED);
             put_sources(&mut out, sources);
@@ -47,6 +51,46 @@ pub fn encode_routine(r: &Routine) -> Vec<u8> {
         BodyNames::Restricted => out.push(RESTRICTED),
     }
     out
+}
+
+fn put_aggregate(out: &mut Vec<u8>, aggregate: &Aggregate) {
+    out.push(AGGREGATE);
+    put_flags(out, [aggregate.moving.is_some()]);
+    for fold in [&aggregate.plain].into_iter().chain(&aggregate.moving) {
+        put_flags(out, [fold.has_extra]);
+        out.push(fold.modify);
+        for number in
+            [fold.state.oid(), fold.transition, fold.inverse, fold.finish, fold.space.cast_unsigned()]
+        {
+            put_u64(out, number.into());
+        }
+        put_opt_str(out, fold.initial.as_deref());
+    }
+    aggregate.partial.into_iter().chain([aggregate.sort_operator]).for_each(|oid| put_u64(out, oid.into()));
+}
+
+fn get_fold(r: &mut Reader) -> Result<Fold, DecodeError> {
+    let [has_extra] = get_flags(r)?;
+    Ok(Fold {
+        has_extra,
+        modify: r.u8()?,
+        state: get_declared(r)?,
+        transition: r.u32()?,
+        inverse: r.u32()?,
+        finish: r.u32()?,
+        space: r.u32()?.cast_signed(),
+        initial: get_opt_str(r)?,
+    })
+}
+
+fn get_aggregate(r: &mut Reader) -> Result<Aggregate, DecodeError> {
+    let [is_moving] = get_flags(r)?;
+    Ok(Aggregate {
+        plain: get_fold(r)?,
+        moving: is_moving.then(|| get_fold(r)).transpose()?,
+        partial: [r.u32()?, r.u32()?, r.u32()?],
+        sort_operator: r.u32()?,
+    })
 }
 
 fn get_declared(r: &mut Reader) -> Result<Declared, DecodeError> {
@@ -81,12 +125,14 @@ pub(super) fn get_routine(r: &mut Reader) -> Result<Routine, DecodeError> {
         })?,
         config: get_list(r, |r| Ok((get_str(r)?, get_str(r)?)))?,
         names: BodyNames::Quoted,
+        aggregate: None,
     };
     let names = match (r.remaining() > 0).then(|| r.u8()).transpose()? {
         None => routine.implied_names(),
         Some(QUOTED) => BodyNames::Quoted,
         Some(RECORDED) => BodyNames::Recorded(get_sources(r)?.into()),
         Some(RESTRICTED) => BodyNames::Restricted,
+        Some(AGGREGATE) => return Ok(Routine { aggregate: Some(get_aggregate(r)?.into()), ..routine }),
         Some(_) => return Err(DecodeError::Invalid("kind of body")),
     };
     Ok(Routine { names, ..routine })

@@ -96,7 +96,10 @@ impl Routines {
                     continue;
                 }
                 let Ok(word) = tokens.label() else { return false };
-                if WORDS.contains(&&*word) || word.starts_with("pg_") {
+                if WORDS.contains(&&*word)
+                    || word.starts_with("pg_")
+                    || matches!(&*word, "lo_get" | "lo_open")
+                {
                     return false;
                 }
                 todo.extend(self.named(&word).filter(|r| seen.insert(r.oid)));

@@ -14,6 +14,7 @@ use crate::descriptor::{
     TableDescriptor,
 };
 use crate::grants::Grants;
+use crate::objects::SchemaObject;
 use crate::publication::Publication;
 use crate::roles::RoleDescriptor;
 use crate::routines::Routine;
@@ -36,6 +37,7 @@ pub enum Item {
     Type(Arc<TypeDescriptor>),
     Enum(Arc<EnumDescriptor>),
     Routine(Arc<Routine>),
+    Object(Arc<SchemaObject>),
     Publication(Arc<Publication>),
     Comment(Arc<CommentDescriptor>),
     Grants(Arc<Grants>),
@@ -97,6 +99,10 @@ impl Delta {
         self.compare_maps(database, both.map(|c| &c.types), Item::Type);
         self.compare_maps(database, both.map(|c| &c.enums), Item::Enum);
         self.compare_maps(database, both.map(|c| &c.publications), Item::Publication);
+        if !Arc::ptr_eq(&old.objects, &new.objects) {
+            let objects = both.map(|c| c.objects.all().map(|o| (o.oid, o)));
+            self.compare(database, objects, Arc::ptr_eq, Item::Object);
+        }
         if !Arc::ptr_eq(&old.routines, &new.routines) {
             let routines = both.map(|c| c.routines.all().map(|r| (r.oid, r)));
             self.compare(database, routines, Arc::ptr_eq, Item::Routine);
@@ -199,6 +205,7 @@ impl CatalogSnapshot {
             Item::Type(_) => _ = self.types.remove(&oid),
             Item::Enum(_) => _ = self.enums.remove(&oid),
             Item::Routine(_) => self.routines.put(oid, None),
+            Item::Object(_) => self.objects.put(oid, None),
             Item::Publication(_) => _ = self.publications.remove(&oid),
             Item::Comment(_) => _ = self.comments.remove(&oid),
             Item::Grants(_) => _ = self.grants.remove(&oid),
@@ -219,6 +226,7 @@ impl CatalogSnapshot {
             Item::Type(ty) => _ = self.types.insert(oid, ty),
             Item::Enum(ty) => _ = self.enums.insert(oid, ty),
             Item::Routine(routine) => self.routines.put(oid, Some(Arc::unwrap_or_clone(routine))),
+            Item::Object(object) => self.objects.put(oid, Some(object)),
             Item::Publication(publication) => _ = self.publications.insert(oid, publication),
             Item::Comment(comment) => self.comments.insert(oid, comment),
             Item::Grants(grants) => self.grants.insert(oid, grants),

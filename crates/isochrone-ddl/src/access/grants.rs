@@ -112,6 +112,9 @@ pub(super) async fn grant(
         names.iter().map(|name| schema_oid(ctx, name)).collect::<Result<Vec<_>, _>>()
     };
     let found: Vec<(u32, Kind)> = match objects {
+        GrantObjects::Named(targets) if targets.iter().any(|t| t.kind() == ObjectKind::LargeObject) => {
+            return super::large_objects::grant(ctx, grant, &roles, targets).await;
+        }
         GrantObjects::Named(targets) => {
             let checked = |target| match resolve(ctx, target)? {
                 found @ (..FIRST_USER_OID, Kind::Routine) => {
@@ -193,7 +196,17 @@ pub(super) async fn grant(
     found.into_iter().try_for_each(|(oid, kind)| apply(ctx, grant, &roles, get(ctx, oid, kind)))
 }
 
-fn apply(ctx: &mut DdlContext<'_>, grant: &Grant, roles: &[u32], mut grants: Grants) -> Result<(), Error> {
+fn apply(ctx: &mut DdlContext<'_>, grant: &Grant, roles: &[u32], grants: Grants) -> Result<(), Error> {
+    changed(ctx, grant, roles, grants)?.map_or(Ok(()), |grants| put(ctx, grants.oid, Some(grants)))
+}
+
+/// What a GRANT or REVOKE makes of the grants on an object, if the current role can change any.
+pub(super) fn changed(
+    ctx: &mut DdlContext<'_>,
+    grant: &Grant,
+    roles: &[u32],
+    mut grants: Grants,
+) -> Result<Option<Grants>, Error> {
     let mut changes: BTreeMap<u32, u32> = BTreeMap::new();
     for (name, columns) in &grant.what {
         let all = if columns.is_empty() { grants.kind.all() } else { bits("arwx") };
@@ -206,7 +219,8 @@ fn apply(ctx: &mut DdlContext<'_>, grant: &Grant, roles: &[u32], mut grants: Gra
         }
         for column in columns {
             ctx.settings.interrupt.check()?;
-            let table = ctx.table(grants.oid).map_err(|_| unfit())?;
+            let table =
+                ctx.table(grants.oid).ok().filter(|_| grants.kind == Kind::Table).ok_or_else(unfit)?;
             *changes.entry(table.columns[column::column_at(&table, column)?].id).or_default() |= privileges;
         }
         if columns.is_empty() {
@@ -243,13 +257,13 @@ fn apply(ctx: &mut DdlContext<'_>, grant: &Grant, roles: &[u32], mut grants: Gra
         ));
     }
     if !some {
-        return Ok(());
+        return Ok(None);
     }
     if grants.revoke_abandoned() && !grant.cascade {
         return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")
             .with_hint("Use CASCADE to revoke them too."));
     }
-    put(ctx, grants.oid, Some(grants))
+    Ok(Some(grants))
 }
 
 /// As whom the current role can grant most of these privileges, and which. 42501 if it has none at all on the object.
@@ -261,7 +275,7 @@ fn grantor(
     revoke: bool,
 ) -> Result<(u32, u32), Error> {
     let names = ctx.names();
-    if grants.defaults_in.is_some() || names.require_owner(grants.oid, grants.kind).is_ok() {
+    if names.owns_grants(grants) {
         return Ok((OWNER, wanted));
     }
     // What concerns columns needs a privilege that columns can have.
@@ -288,7 +302,7 @@ pub fn first_owner(ctx: &mut DdlContext<'_>, oid: u32, kind: Kind, role: &Role) 
 }
 
 /// A name that no role has is the superuser's, as it is at login; so dumps load without their roles.
-fn new_owner(ctx: &mut DdlContext<'_>, role: &Role) -> Result<u32, Error> {
+pub(super) fn new_owner(ctx: &mut DdlContext<'_>, role: &Role) -> Result<u32, Error> {
     let owner = match ctx.role(role) {
         Err(e) if e.sqlstate == SqlState::UNDEFINED_OBJECT && ctx.names().is_superuser() => {
             ctx.notices.push(Notice {
@@ -337,10 +351,15 @@ fn table_of(ctx: &DdlContext<'_>, oid: u32) -> Option<u32> {
 fn set_owner(ctx: &mut DdlContext<'_>, oid: u32, kind: Kind, owner: u32) -> Result<(), Error> {
     // An object of this statement gets its first owner before it gets another.
     settle(ctx)?;
-    let mut grants = get(ctx, oid, kind);
+    let grants = get(ctx, oid, kind);
     if grants.owner == owner || ctx.catalog().is_row_id(oid) {
         return Ok(());
     }
+    put(ctx, oid, Some(with_owner(grants, owner)))
+}
+
+/// The new owner takes the old one's place in the privileges too.
+pub(super) fn with_owner(mut grants: Grants, owner: u32) -> Grants {
     for acl in grants.acls.values_mut() {
         for [role, privileges, options, grantor] in std::mem::take(&mut acl.0) {
             acl.add([
@@ -351,7 +370,7 @@ fn set_owner(ctx: &mut DdlContext<'_>, oid: u32, kind: Kind, owner: u32) -> Resu
             ]);
         }
     }
-    put(ctx, oid, Some(Grants { owner, ..grants }))
+    Grants { owner, ..grants }
 }
 
 /// The grants in this database and on all databases that name a role.
@@ -380,29 +399,30 @@ pub(super) fn reassign(ctx: &mut DdlContext<'_>, from: u32, to: u32) -> Result<(
         .try_for_each(|g| set_owner(ctx, g.oid, g.kind, to))
 }
 
+/// Takes away a role's privileges. As with REVOKE, a member of it cannot take away what others have granted.
+pub(super) fn without_role(ctx: &mut DdlContext<'_>, mut grants: Grants, role: u32) -> Grants {
+    let names = ctx.names();
+    let owns = names.owns_grants(&grants);
+    let may_revoke = |grantor| owns || names.snapshot.roles.has_privileges_of(names.role, grantor);
+    for acl in grants.acls.values_mut() {
+        acl.0.retain(|&[grantee, _, _, grantor]| grantee != role || !may_revoke(grantor));
+    }
+    if !owns && grants.mentions(role) {
+        ctx.notices.push(Notice::new("WARNING", "01006", "not all privileges were revoked".to_owned()));
+    }
+    grants.revoke_abandoned();
+    grants
+}
+
 pub(super) async fn drop_owned(ctx: &mut DdlContext<'_>, roles: &[u32], cascade: bool) -> Result<(), Error> {
     let mut owned = BTreeMap::new();
     for &role in roles {
-        for mut grants in mentioning(ctx, role)? {
+        for grants in mentioning(ctx, role)? {
             if grants.owner == role && grants.defaults_in.is_none() {
                 owned.insert(grants.oid, grants.kind);
                 continue;
             }
-            // As with REVOKE, a member of a role cannot take away what others have granted to it.
-            let names = ctx.names();
-            let owns = grants.defaults_in.is_some() || names.require_owner(grants.oid, grants.kind).is_ok();
-            let may_revoke = |grantor| owns || names.snapshot.roles.has_privileges_of(names.role, grantor);
-            for acl in grants.acls.values_mut() {
-                acl.0.retain(|&[grantee, _, _, grantor]| grantee != role || !may_revoke(grantor));
-            }
-            if !owns && grants.mentions(role) {
-                ctx.notices.push(Notice::new(
-                    "WARNING",
-                    "01006",
-                    "not all privileges were revoked".to_owned(),
-                ));
-            }
-            grants.revoke_abandoned();
+            let grants = without_role(ctx, grants, role);
             put(ctx, grants.oid, Some(grants).filter(|grants| grants.owner != role))?;
         }
     }
@@ -416,6 +436,8 @@ pub(super) async fn drop_owned(ctx: &mut DdlContext<'_>, roles: &[u32], cascade:
     for oid in owned.keys() {
         if let Some(routine) = ctx.catalog().routines.get(*oid).cloned() {
             crate::routine::remove(ctx, routine, cascade).await?;
+        } else if ctx.catalog().objects.get(*oid).is_some() {
+            crate::objects::remove(ctx, *oid)?;
         }
     }
     let types = owned

@@ -7,6 +7,7 @@
 mod built_in;
 mod checks;
 mod grants;
+pub(crate) mod large_objects;
 pub mod policies;
 mod roles;
 
@@ -33,10 +34,16 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, statement: &Access) -> Result<
         }
         Access::DropRoles { roles, if_exists } => {
             ctx.names().require_attribute("createrole", "drop role")?;
-            roles.iter().try_for_each(|role| match ctx.role(role) {
-                Ok(oid) => roles::remove(ctx, oid),
-                Err(missing) => ctx.skip_if(*if_exists, missing),
-            })
+            for role in roles {
+                match ctx.role(role) {
+                    Ok(oid) => {
+                        roles::remove(ctx, oid)?;
+                        large_objects::check_unused(ctx, oid).await?
+                    }
+                    Err(missing) => ctx.skip_if(*if_exists, missing)?,
+                }
+            }
+            Ok(())
         }
         Access::Setting(role, database, change) => {
             let role = role.as_ref().map_or(Ok(PUBLIC), |role| ctx.role(role))?;
@@ -50,14 +57,20 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, statement: &Access) -> Result<
         }
         Access::Membership(grant) => roles::grant(ctx, grant),
         Access::Privileges(grant, objects) => grants::grant(ctx, grant, objects).await,
-        Access::Reassign(from, to) => from.iter().try_for_each(|from| {
-            grants::reassign(ctx, ctx.require_privileges_of(from)?, ctx.require_privileges_of(to)?)
-        }),
+        Access::Reassign(from, to) => {
+            for from in from {
+                let (from, to) = (ctx.require_privileges_of(from)?, ctx.require_privileges_of(to)?);
+                grants::reassign(ctx, from, to)?;
+                large_objects::disown(ctx, from, Some(to)).await?;
+            }
+            Ok(())
+        }
         Access::DropOwned { roles, cascade } => {
             let roles =
                 roles.iter().map(|role| ctx.require_privileges_of(role)).collect::<Result<Vec<_>, _>>()?;
             for role in &roles {
                 policies::forget_role(ctx, *role).await?;
+                large_objects::disown(ctx, *role, None).await?;
             }
             grants::drop_owned(ctx, &roles, *cascade).await
         }

@@ -60,6 +60,13 @@ pub(super) fn lost_names(before: &CatalogSnapshot, after: &CatalogSnapshot) -> V
             .map(|is| (new(is.schema), if is.parameters == r.parameters { &*is.name } else { "" }));
         compare(r.oid, r.kind(), (old(r.schema), &r.name), now);
     }
+    if let Some(was) = before.unaccent() {
+        compare(was.oid, "extension", ("", &was.name), after.unaccent().map(|is| ("", &*is.name)));
+    }
+    for o in before.objects.all() {
+        let now = after.objects.get(o.oid).map(|is| (new(is.schema), &*is.name));
+        compare(o.oid, o.definition.kind().word(), (old(o.schema), &o.name), now);
+    }
     for (&oid, e) in &before.enums {
         let now = after.enums.get(&oid);
         compare(oid, "type", (old(e.schema), &e.name), now.map(|e| (new(e.schema), &*e.name)));

@@ -78,6 +78,12 @@ fn present_field(field: Address, then: &Names, now: &Names) -> Result<Address, E
 }
 
 fn present_object(oid: u32, then: &Names, now: &Names) -> Result<u32, Error> {
+    if let Some(old) = then.snapshot.objects.get(oid) {
+        let (described, now) = (qualifying(then).describe_object(old), qualifying(now));
+        let same = now.snapshot.objects.all().find(|new| now.describe_object(new) == described);
+        let missing = || Error::new(SqlState::UNDEFINED_OBJECT, format!("{described} does not exist"));
+        return same.map(|new| new.oid).ok_or_else(missing);
+    }
     let Some(old) = then.snapshot.routines.get(oid) else {
         return Type::from_oid(oid).map_or(Ok(oid), |ty| present_type(ty, then, now).map(Type::oid));
     };

@@ -25,9 +25,13 @@ SELECT oid, proname, prokind, proisstrict, proretset, provolatile, provariadic, 
     pg_get_expr(proargdefaults, 0) AS proargdefaults
 FROM pg_proc p
 WHERE oid < 10000 AND proargtypes::oid[] || prorettype <@ ARRAY(SELECT oid FROM types) AND proname !~ '^(binary_upgrade|pg_stat_get)'
-    AND ('internal'::regtype <> ALL (proargtypes::oid[] || prorettype) OR proname ~ '(recv|_in|_out|handler|typanalyze)$') ORDER BY 1;
+    AND ('internal'::regtype <> ALL (proargtypes::oid[] || prorettype) OR proname ~ '(recv|_in|_out|handler|typanalyze|sel)$'
+        OR proname ~ '^(prsd|dsimple)_'
+        OR oid IN (SELECT unnest(ARRAY[aggtransfn, aggfinalfn, aggcombinefn, aggserialfn, aggdeserialfn]) FROM pg_aggregate))
+ORDER BY 1;
 \qecho '\npg_aggregate'
-SELECT aggfnoid::oid, aggkind, aggnumdirectargs, aggfinalmodify, aggmfinalmodify, aggsortop, aggtranstype
+SELECT aggfnoid::oid, aggkind, aggnumdirectargs, aggfinalmodify, aggmfinalmodify, aggsortop, aggtranstype,
+    aggtransfn::oid, aggfinalfn::oid
 FROM pg_aggregate ORDER BY 1;
 \qecho '\npg_operator'
 SELECT oid, oprname, oprkind, oprcanmerge, oprcanhash, oprleft, oprright, oprresult, oprcom, oprnegate, oprcode::oid FROM pg_operator
@@ -37,13 +41,13 @@ SELECT * FROM pg_cast ORDER BY 1;
 \qecho '\npg_range'
 SELECT rngtypid, rngsubtype, rngmultitypid, rngsubopc, rngcanonical::oid, rngsubdiff::oid FROM pg_range ORDER BY 1;
 \qecho '\npg_am'
-SELECT oid, amname, amhandler::oid, amtype FROM pg_am WHERE amname IN ('heap', 'btree', 'hash', 'gin') ORDER BY 1;
+SELECT oid, amname, amhandler::oid, amtype FROM pg_am ORDER BY 1;
 \qecho '\npg_opclass'
-SELECT oid, opcmethod, opcname, opcfamily, opcintype, opcdefault, opckeytype FROM pg_opclass WHERE opcmethod IN (403, 405, 2742) ORDER BY 1;
+SELECT oid, opcmethod, opcname, opcfamily, opcintype, opcdefault, opckeytype FROM pg_opclass ORDER BY 1;
 \qecho '\npg_opfamily'
-SELECT oid, opfmethod, opfname FROM pg_opfamily WHERE opfmethod IN (403, 405, 2742) ORDER BY 1;
+SELECT oid, opfmethod, opfname FROM pg_opfamily ORDER BY 1;
 \qecho '\npg_amop'
-SELECT * FROM pg_amop WHERE amopmethod IN (403, 405, 2742) ORDER BY 1;
+SELECT * FROM pg_amop ORDER BY 1;
 \qecho '\npg_collation'
 SELECT oid, collname, collprovider, collisdeterministic, collencoding, collcollate, collctype FROM pg_collation WHERE oid < 10000 ORDER BY 1;
 \qecho '\npg_tablespace'

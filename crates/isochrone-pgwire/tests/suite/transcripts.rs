@@ -90,6 +90,10 @@ async fn simple_queries() {
     assert_eq!(c.ask(&framed(b'Q', b"select 1")).await, ["E ERROR 08P01 invalid string in message", "Z I"]);
     assert_eq!(
         c.ask(&framed(b'F', b"xyz")).await,
+        ["E ERROR 08P01 insufficient data left in message", "Z I"]
+    );
+    assert_eq!(
+        c.ask(&framed(b'F', &[0; 10])).await,
         ["E ERROR 0A000 the function call message is not supported", "Z I"]
     );
     assert_eq!(c.ask(&framed(b'X', b"")).await, ["closed"]);

@@ -51,7 +51,7 @@ impl Binder<'_> {
 
     /// Converts as values are assigned to a column.
     pub(crate) fn assign(&mut self, e: Expr, ty: Type, column: &str) -> Result<Expr, Error> {
-        if e.ty != Type::Unknown && !can_cast(&e.ty, &self.plain(ty)?, CastContext::Assignment) {
+        if e.ty != Type::Unknown && !self.converts(e.ty, self.plain(ty)?, CastContext::Assignment) {
             return Err(Error::new(
                 SqlState::DATATYPE_MISMATCH,
                 format!(
@@ -118,6 +118,13 @@ impl Binder<'_> {
                 }
             }
         }
+        let defined = self.defined_cast(e.ty, ty);
+        if let Some(defined) = defined.filter(|(_, cast)| cast.applies(context)) {
+            return self.apply_cast(defined, e, ty, context);
+        }
+        if let Some(fields) = self.inherited_fields(e.ty, ty) {
+            return Ok(super::ancestor_rows::convert(e, fields, ty));
+        }
         if !can_cast(&e.ty, &ty, context) {
             return Err(Error::new(
                 SqlState::CANNOT_COERCE,
@@ -143,6 +150,7 @@ impl Binder<'_> {
 
     /// The value of a string that had no type.
     fn read_literal(&mut self, s: &str, ty: Type, context: CastContext) -> Result<Datum, Error> {
+        self.settings_dependent |= ty.element().unwrap_or(ty) == super::ctid::TID;
         self.settings_dependent |= is_dated(ty) || ty == Type::Regrole;
         let value = match context {
             // An explicit cast cuts what is too long. An interval's fields say what its numbers mean.
@@ -179,7 +187,7 @@ impl Binder<'_> {
 }
 
 /// Do the text forms of this type depend on settings or the time?
-fn is_dated(ty: Type) -> bool {
+pub(super) fn is_dated(ty: Type) -> bool {
     use isochrone_types::Category::{Composite, DateTime, Timespan};
     let ty = ty.element().unwrap_or(ty);
     matches!(ty.subtype().unwrap_or(ty).category(), Composite | DateTime | Timespan)

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::relation::{CatalogView, Sequences};
 use isochrone_kv::BoxFuture;
@@ -52,6 +53,8 @@ pub struct Formula {
     pub draws: Vec<u32>,
     /// Its value depends on the row alone.
     pub immutable: bool,
+    /// The collation of its value, unless that is the default.
+    pub collation: Option<Collation>,
     /// A literal in it was read with the time zone, the date order or the time.
     pub settings_dependent: bool,
     /// Why the current role may not evaluate it.
@@ -116,8 +119,10 @@ impl Formula {
     pub fn may_call_routines(&self) -> bool {
         let calls = |e: &Expr| match &e.kind {
             Kind::Cast(..) => e.ty.is_user_defined(),
-            Kind::Call(..) => {
+            Kind::Quantified(QuantOp::Call(f), ..) => matches!(**f, crate::expr::Function::Routine(_)),
+            Kind::Call(f, _) => {
                 e.ty.is_row()
+                    || f.name() == super::defined::USER_CAST
                     || super::routine::called(e).is_some()
                     || super::domains::conversion(e).is_some()
             }
@@ -189,6 +194,7 @@ impl Binder<'_> {
         let entries = self.row_entries(table, &table.name).0;
         let expr =
             self.stored_expr(text, Stored::of(table, false).yielding(yields.literal_type()), entries)?;
+        let collation = self.collations.operands.as_ref().and_then(|own| own.first()).cloned();
         let mut expr = match yields {
             Yields::Any(ty) if expr.ty == Type::Unknown => self.coerce(expr, ty)?,
             Yields::Any(_) => expr,
@@ -196,7 +202,9 @@ impl Binder<'_> {
             Yields::Column(column) => self.assign(expr, column.declared(), &column.name)?,
         };
         if expr.any(&|e| matches!(e.kind, Kind::SetVal(..) | Kind::Waiting(..))) {
-            return Err(Error::unsupported("setval or an advisory lock in the definition of a table"));
+            return Err(Error::unsupported(
+                "setval, an advisory lock or a large object in the definition of a table",
+            ));
         }
         let mut draws = Vec::new();
         expr.rewrite(&mut |e| match e.kind {
@@ -207,6 +215,7 @@ impl Binder<'_> {
         Ok(Formula {
             references: self.references.iter().map(|col| *col as usize).collect(),
             draws,
+            collation,
             immutable: !expr.is_volatile() && !expr.any(&is_mutable),
             settings_dependent: self.settings_dependent,
             refusal: self.refusal(),

@@ -7,10 +7,13 @@ use isochrone_types::{
 };
 
 use super::Binder;
+use super::collation::{Need, keyed_result, unkeyed};
+use super::derivation::Derived;
 use super::overloads::{Argument, no_match};
 use super::parameters::by_position;
 use super::routine::Resolved;
 use super::{json, sets};
+use crate::collated::sort_key;
 use crate::expr::{Expr, Function, Kind};
 use crate::rel::{Aggregate, SortKey};
 
@@ -49,6 +52,9 @@ impl Binder<'_> {
         if !routines.is_empty() {
             let arguments = self.arguments(call)?;
             match self.choose_routine(&call.name, routines, &arguments, false)? {
+                Some(fit) if fit.routine.aggregate.is_some() => {
+                    return self.defined_aggregate(&fit.routine, call).map(Callee::Value);
+                }
                 Some(fit) => return self.resolved(call, fit, arguments, false).map(Callee::Routine),
                 None => bound = Some(arguments),
             }
@@ -120,7 +126,7 @@ impl Binder<'_> {
         if !call.within_group.is_empty() {
             self.ordered_set_call(name, call).map(Some)
         } else if let Some(over) = &call.over {
-            self.window_call(name, call, over).map(Some)
+            self.window_call(name, call, over, None).map(Some)
         } else if super::window::is_window_function(name) {
             let message = format!("window function {name} requires an OVER clause");
             Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message))
@@ -166,8 +172,7 @@ impl Binder<'_> {
                 if name == "coalesce" {
                     return Ok(Expr::new(Kind::Coalesce(items), ty));
                 }
-                self.check_order(&items)?;
-                Ok(Expr::new(Kind::Extreme(name == "greatest", items), ty))
+                self.extreme(name == "greatest", items, ty)
             }
             ("nullif", 2) => self.null_if(args.remove(0), args.remove(0)),
             ("grouping", 1..) => self.grouping_call(args),
@@ -178,8 +183,13 @@ impl Binder<'_> {
                 }
                 self.call(name, args)
             }
-            ("upper" | "lower" | "initcap", 1) if self.maps_only_ascii(args[0].ty) => {
-                self.coerce(args.remove(0), Type::Text).and_then(|text| self.ascii_case(name, text))
+            ("upper" | "lower" | "initcap", 1) if let Some(letters) = self.letters(args[0].ty) => {
+                self.change_case(name, letters, args.remove(0))
+            }
+            ("pg_collation_for", 1) => self.collation_for(args[0].ty),
+            (super::hash_partition::NAME, 4..) => self.hash_partition_call(args, false),
+            ("obj_description", 2) if matches!(&args[1].kind, Kind::Const(of) if of.as_str() == Some("pg_largeobject")) => {
+                self.large_object_comment(args.swap_remove(0))
             }
             ("lastval", 0) => Ok(Expr::new(Kind::LastVal, Type::Int8)),
             ("pg_typeof", 1) => Ok(Expr::constant(Datum::Oid(self.declared(&args[0]).oid()), Type::Regtype)),
@@ -199,8 +209,10 @@ impl Binder<'_> {
         if a.is_volatile() {
             let (a, b) = self.equal_operands(a, b)?;
             let ty = a.ty;
-            return Ok(super::rows::computed("nullif", vec![a, b], ty, |v, _| {
-                Ok(if v[0] == v[1] { Datum::Null } else { v[0].clone() })
+            let order = self.operand_order(ty, Need::Equality)?;
+            return Ok(super::rows::computed("nullif", vec![a, b], ty, move |v, c| {
+                let key = |v: &Datum| order.as_ref().map_or(Ok(v.clone()), |order| order.key(v, c.settings));
+                Ok(if key(&v[0])? == key(&v[1])? { Datum::Null } else { v[0].clone() })
             }));
         }
         let compared = isochrone_types::resolve_operator("=", Some(&a.ty), &b.ty)?.arg_types[0];
@@ -213,6 +225,9 @@ impl Binder<'_> {
     /// A built-in function whose last argument has VARIADIC before it.
     fn spread_call(&mut self, name: &str, arguments: Vec<Argument>) -> Result<Callee, Error> {
         let mut args = by_position(name, arguments)?;
+        if name == super::hash_partition::NAME && args.len() == 4 {
+            return self.hash_partition_call(args, true).map(Callee::Value);
+        }
         let missing = no_function(name, &args);
         let Some((element, array)) = args.pop().and_then(|array| Some((array.ty.element()?, array))) else {
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, "VARIADIC argument must be an array"));
@@ -233,7 +248,8 @@ impl Binder<'_> {
     }
 
     /// A call of a scalar function by name.
-    pub(crate) fn call(&mut self, name: &str, args: Vec<Expr>) -> Result<Expr, Error> {
+    pub(crate) fn call(&mut self, name: &str, mut args: Vec<Expr>) -> Result<Expr, Error> {
+        self.cast_for_built_in(&mut args, |types| Some(resolve_function(name, types).ok()?.arg_types))?;
         let types: Vec<Type> = args.iter().map(|a| a.ty).collect();
         self.note_session_call(name)?;
         let builtin = function::function_exists(name);
@@ -245,6 +261,7 @@ impl Binder<'_> {
                         coerced.push(self.coerce(a, *t)?);
                     }
                     let ty = f.result;
+                    let coerced = self.compared_arguments(name, coerced)?;
                     return Ok(self.make_call(Function::Builtin(f), coerced, ty));
                 }
                 Err(e) => {
@@ -334,13 +351,15 @@ impl Binder<'_> {
         let inputs =
             aggregate.args.iter().chain(&aggregate.filter).chain(aggregate.order.iter().map(|k| &k.expr));
         let level = self.aggregate_level(inputs)?;
+        let keyed = keyed_result(&aggregate);
         if let Some((col, _)) = self.scopes[level].aggregates.iter().find(|(_, a)| *a == aggregate) {
-            return Ok(self.col_expr(*col));
+            return Ok(unkeyed(self.col_expr(*col), keyed));
         }
-        let col = self.new_col(aggregate.spec.name, aggregate.spec.result);
+        let name = aggregate.fold.as_ref().map_or(aggregate.spec.name, |fold| &fold.name);
+        let col = self.new_col(name, aggregate.spec.result);
         self.note_result_domain(col, aggregate.spec.name, &aggregate.args);
         self.scopes[level].aggregates.push((col, aggregate));
-        Ok(self.col_expr(col))
+        Ok(unkeyed(self.col_expr(col), keyed))
     }
 
     /// The scope that an aggregate of these belongs to: the innermost one whose columns they use. 42803 if none may
@@ -367,24 +386,31 @@ impl Binder<'_> {
 
     /// The keys of an ORDER BY in a call or a window.
     pub(super) fn sort_keys(&mut self, order: &[ast::SortKey]) -> Result<Vec<SortKey>, Error> {
+        check_list(order.len())?;
         let mut keys = Vec::new();
-        for o in order {
-            let e = self.collated_apart(|b| b.expr(&o.expr))?;
-            let e = self.known(e)?;
-            super::query::check_comparable(e.ty)?;
-            self.check_order([&e])?;
-            let (desc, nulls_first) = super::query::direction(o)?;
-            keys.push(SortKey { expr: e, desc, nulls_first });
+        for written in order {
+            let (key, collation) = self.written_key(written)?;
+            let order = self.sort_order(written, &key.expr, collation.as_ref())?;
+            keys.push(SortKey { expr: sort_key(key.expr, order.as_ref()), ..key });
         }
-        check_list(keys.len())?;
         Ok(keys)
     }
 
+    /// One such key, and the collation that is still to be applied to it.
+    pub(super) fn written_key(
+        &mut self,
+        written: &ast::SortKey,
+    ) -> Result<(SortKey, Option<Derived>), Error> {
+        let (expr, collation) = self.with_collation(|b| b.expr(&written.expr));
+        let expr = self.known(expr?)?;
+        super::query::check_comparable(expr.ty)?;
+        let (desc, nulls_first) = super::query::direction(written)?;
+        Ok((SortKey { expr, desc, nulls_first }, collation))
+    }
+
     pub(super) fn aggregate_parts(&mut self, name: &str, call: &ast::Call) -> Result<Aggregate, Error> {
-        let (bound, distinct) = (self.unnamed_arguments(call)?, call.distinct);
-        if matches!(name, "min" | "max") {
-            self.check_order(&bound)?;
-        }
+        let mut bound = self.unnamed_arguments(call)?;
+        self.cast_for_built_in(&mut bound, |types| Some(aggregate::aggregate(name, types).ok()??.arg_types))?;
         if name == "count" && bound.is_empty() && !call.star {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
@@ -394,14 +420,25 @@ impl Binder<'_> {
         let types: Vec<Type> = bound.iter().map(|a| a.ty).collect();
         let spec = aggregate::aggregate(name, &types)?
             .ok_or_else(|| Error::internal(format!("aggregate {name} is not in the registry")))?;
-        let mut coerced = Vec::new();
+        self.aggregate_clauses(spec, bound, call)
+    }
+
+    /// An aggregate of these arguments, with the DISTINCT, FILTER and ORDER BY of its call.
+    pub(super) fn aggregate_clauses(
+        &mut self,
+        spec: aggregate::AggregateSpec,
+        bound: Vec<Expr>,
+        call: &ast::Call,
+    ) -> Result<Aggregate, Error> {
+        let (mut coerced, distinct) = (Vec::new(), call.distinct);
         for (a, t) in bound.into_iter().zip(&spec.arg_types) {
             coerced.push(self.coerce(a, *t)?);
         }
         let filter = call.filter.as_ref().map(|f| self.condition(f, "FILTER")).transpose()?;
         let keys = self.sort_keys(&call.order_by)?;
         let is_argument = |k: &SortKey| {
-            coerced.iter().any(|a| *a == k.expr || matches!(&a.kind, Kind::Cast(a, _) if **a == k.expr))
+            let key = crate::collated::sort_key_of(&k.expr).map_or(&k.expr, |of| of.0);
+            coerced.iter().any(|a| a.is_same(key) || matches!(&a.kind, Kind::Cast(a, _) if **a == *key))
         };
         if distinct && !keys.iter().all(is_argument) {
             return Err(Error::new(
@@ -409,7 +446,10 @@ impl Binder<'_> {
                 "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list",
             ));
         }
-        Ok(Aggregate { spec, args: coerced, distinct, filter, order: keys })
+        self.collated_aggregate(
+            spec.name,
+            Aggregate { spec, fold: None, args: coerced, distinct, filter, order: keys },
+        )
     }
 }
 

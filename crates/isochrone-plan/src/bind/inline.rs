@@ -100,7 +100,9 @@ impl Binder<'_> {
     /// The routines that the indexes of the statement's tables name (INL3).
     fn indexed_routines(&self) -> BTreeSet<u32> {
         let texts = self.instances.iter().flat_map(|(table, _)| &table.indexes).flat_map(|i| i.texts());
-        texts.flat_map(|text| bound::objects_in(text)).collect()
+        let named = BTreeSet::from_iter(texts.flat_map(|text| bound::objects_in(text)));
+        let objects = named.iter().filter_map(|oid| self.catalog.names()?.snapshot.objects.get(*oid));
+        &named | &objects.flat_map(|object| object.definition.uses()).map(|used| used.oid).collect()
     }
 
     /// An expression makes this call, unless it is inlined later.
@@ -135,8 +137,7 @@ impl Binder<'_> {
                 .iter()
                 .map(|used| inputs.iter().position(|at| *at == used.slot))
                 .collect();
-            // A collation would spread to the statement (CO1).
-            let is_plain = trial.refusal().is_none() && trial.language.get().is_none();
+            let is_plain = trial.refusal().is_none();
             let Some(arguments) = arguments.filter(|_| is_plain && trial.views.stack_bytes <= SHALLOW_BYTES)
             else {
                 return Ok(None);

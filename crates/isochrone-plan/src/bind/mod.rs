@@ -8,6 +8,7 @@
 //! * `dml` INSERT, UPDATE, DELETE
 //! * [`view`] reading views; [`view_target`] writing through them
 //! * `routine` calls of routines; `inline` their bodies in place of the calls
+//! * `defined` users' aggregates, operators and casts
 //! * `types` type names; `lookup` what names mean in stored definitions; `opening` their trees;
 //!   `notes` what is kept of a new one
 //!
@@ -17,12 +18,15 @@
 //!
 //! What is not supported is 0A000 with its name.
 
+mod ancestor_rows;
 pub(crate) mod assign;
 mod changes;
 mod coercion;
 mod collation;
 mod conflict;
 mod containers;
+mod ctid;
+mod defined;
 mod derivation;
 mod dml;
 pub(crate) mod domains;
@@ -31,6 +35,7 @@ pub mod formula;
 mod from;
 mod function;
 mod grouping;
+mod hash_partition;
 mod identity;
 mod inline;
 mod json;
@@ -53,6 +58,7 @@ mod predicates;
 mod query;
 mod resolution;
 pub mod routine;
+mod row_version;
 mod rows;
 mod sample;
 mod search;
@@ -65,10 +71,12 @@ pub mod signature;
 mod support;
 mod system;
 mod table_functions;
+mod transitions;
 pub mod types;
 pub(crate) mod users;
 mod variables;
 pub mod view;
+pub mod view_origins;
 pub mod view_target;
 mod waiting;
 mod window;
@@ -94,8 +102,8 @@ use crate::rel::{Aggregate, OutCol, Rel, SetCall};
 pub use dml::{BoundConflict, BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
 pub use identity::CURSOR_POSITION;
 pub use merge::{BoundMerge, BoundMergeAction, BoundMergeClause};
-pub(crate) use rows::is_expanded;
 pub(crate) use rows::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
+pub(crate) use rows::{computed, is_expanded};
 pub use select_list::output_name;
 
 /// Joins or WITH queries in a row that [`Depth::Shallow`] holds.
@@ -273,8 +281,6 @@ pub struct Binder<'a> {
     work_readers: with::WorkReaders,
     /// WITH queries so far, shared or not.
     cte_count: usize,
-    /// The first collation of a language that a value has had.
-    language: std::cell::OnceCell<String>,
     collations: derivation::Collations,
     letter_case: letter_case::LetterCase,
     /// While a definition is bound to learn what it means.
@@ -369,7 +375,6 @@ impl<'a> Binder<'a> {
             work_readers: Default::default(),
             cte_count: 0,
             notes: None,
-            language: Default::default(),
             collations: Default::default(),
             letter_case: Default::default(),
             views: view::Views::default(),
@@ -441,7 +446,6 @@ impl<'a> Binder<'a> {
     /// As [`Binder::col_expr`], but a definition does not come to depend on the column.
     fn unrecorded_col(&self, col: ColId) -> Expr {
         self.note_use(col);
-        self.note_collation(col);
         Expr::col(col, self.cols[col as usize].ty)
     }
 
@@ -684,6 +688,8 @@ pub(crate) struct Stored {
     yields: Type,
     /// The routines and types that its text names (NS2), while that is bound.
     oids: std::collections::BTreeSet<u32>,
+    /// The users' casts that a bound text has recorded.
+    casts: Vec<u32>,
 }
 
 impl Stored {
@@ -699,12 +705,14 @@ impl Stored {
             is_bound: false,
             yields: Type::Unknown,
             oids: Default::default(),
+            casts: Vec::new(),
         }
     }
 
     /// With the oids that a text of cluster version 2 lists.
     pub fn of_text(self, text: &str) -> Stored {
-        Stored { oids: isochrone_catalog::stored::split(text).0, is_bound: is_bound(text), ..self }
+        let casts = isochrone_catalog::bound::casts_in(text);
+        Stored { oids: isochrone_catalog::stored::split(text).0, casts, is_bound: is_bound(text), ..self }
     }
 
     pub fn yielding(self, yields: Type) -> Stored {

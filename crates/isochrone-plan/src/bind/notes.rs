@@ -32,6 +32,8 @@ pub(crate) struct Notes {
     pub parameters: BTreeMap<u32, u32>,
     /// The starts of the strings that were read as several types.
     pub mixed: BTreeSet<u32>,
+    /// The ends of the expressions whose LIKE, BETWEEN or IN stands for a user's operator.
+    pub implied_operators: BTreeSet<u32>,
     /// By the start of a name: what its call or column stands for.
     pub notations: BTreeMap<u32, Notation>,
     /// The text maps the case of all letters despite a COLLATE clause, as earlier releases did.
@@ -66,6 +68,7 @@ impl Notes {
         self.joined.extend(more.joined);
         self.parameters.extend(more.parameters);
         self.mixed.extend(more.mixed);
+        self.implied_operators.extend(more.implied_operators);
         self.notations.extend(more.notations);
         self.has_unicode_case |= more.has_unicode_case;
         self.unicode_values.extend(more.unicode_values);
@@ -101,10 +104,26 @@ impl Binder<'_> {
         self.notes.is_some()
     }
 
+    /// V1: a new definition has no value of a type that the older nodes of the cluster lack.
+    pub(super) fn check_type_version(&self, ty: Type) -> Result<(), Error> {
+        let is_early = ty.since() >= isochrone_base::version::SCHEMA_FEATURES
+            && self.is_new_text()
+            && self.catalog.names().is_some_and(|names| !names.db.store().has_version(ty.since()));
+        if is_early {
+            let message = format!("type {ty} has to wait until the upgrade of the cluster is finished");
+            return Err(Error::new(isochrone_types::SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        Ok(())
+    }
+
     pub(super) fn note(&self, span: Span, binding: Binding) {
         if let Some(mut notes) = self.notes().filter(|_| span.is_known()) {
             notes.bindings.insert(span.start, binding);
         }
+    }
+
+    pub(super) fn note_implied_operator(&self, subject: Span) {
+        self.notes().into_iter().for_each(|mut notes| _ = notes.implied_operators.insert(subject.end));
     }
 
     pub(super) fn note_notation(&self, name: Span, notation: Notation) {

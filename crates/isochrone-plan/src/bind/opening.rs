@@ -124,6 +124,12 @@ impl Visitor for Opener<'_> {
         {
             expr.kind = whole_row(row);
         }
+        if let ExprKind::Prefix(op, _) | ExprKind::Binary(_, op, _) | ExprKind::Quantified { op, .. } =
+            &mut expr.kind
+            && let Some(Binding::Object(oid)) = self.text.at(op.span)
+        {
+            op.meaning = Meaning::Object(*oid);
+        }
         Constants(self.text).expr(expr);
     }
 }

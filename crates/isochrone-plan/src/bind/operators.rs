@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::collations::applies;
 use isochrone_syntax::ast::{self, ExprKind, LikeKind};
 use isochrone_types::{Datum, Error, SqlState, Type, Volatility, common_type, resolve_operator};
 use rustc_hash::FxHashSet;
 
 use super::Binder;
-use super::derivation::Derived;
+use super::collation::Need;
+use super::derivation::{Derived, common};
 use super::rows::{constructed, opaque};
+use crate::collated::sort_key;
 use crate::expr::{Comparison, Expr, Function, HashedList, Kind, QuantOp, Sub, SubKind};
 use crate::rel::Rel;
 
@@ -42,6 +43,9 @@ fn has_fixed_text(ty: Type) -> bool {
 impl Binder<'_> {
     pub(super) fn prefix(&mut self, op: &ast::Operator, operand: &ast::Expr) -> Result<Expr, Error> {
         let mut e = self.expr(operand)?;
+        if let Some(value) = self.defined_operator(op, [&mut e])? {
+            return Ok(value);
+        }
         self.qualify_operands(op, &mut [&mut e])?;
         let f = resolve_operator(&op.symbol, None, &e.ty)?;
         let (arg, ty) = (self.coerce(e, f.arg_types[0])?, f.result);
@@ -58,7 +62,11 @@ impl Binder<'_> {
         let mut left = self.expr(e)?;
         while let Some((op, right)) = spine.pop() {
             left = self.binary(left, op, right).map_err(|error| self.at(error, op.span))?;
-            self.collations.operands.take_if(|_| !applies(left.ty));
+            if let Some(ended @ Derived::Conflict { is_explicit: true, .. }) =
+                self.collations.operands.take_if(|operands| !operands.suits(left.ty))
+            {
+                self.check_conflict(Some(&ended))?;
+            }
         }
         Ok(left)
     }
@@ -68,8 +76,11 @@ impl Binder<'_> {
             return self.row_with_query(left, op, query, None);
         }
         let mut right = self.expr(right)?;
+        if let Some(value) = self.defined_operator(op, [&mut left, &mut right])? {
+            return Ok(value);
+        }
         self.qualify_operands(op, &mut [&mut left, &mut right])?;
-        let symbol = self.fold_ascii(&op.symbol, &mut left, &mut right)?;
+        let symbol = self.collate_match(&op.symbol, &mut left, &mut right)?;
         self.operator(symbol, left, right)
     }
 
@@ -87,16 +98,20 @@ impl Binder<'_> {
                 "cannot compare rows with dissimilar columns",
             ));
         }
-        self.check_operands(op, [&l, &r])?;
-        if Self::is_trigram_operation(op, [l.ty, r.ty]) {
-            return self.trigram_operation(op, vec![l, r]);
-        }
+        self.check_remainder(op, [l.ty, r.ty])?;
+        let mut operands = [l, r];
+        self.cast_for_built_in(&mut operands, |t| {
+            Some(resolve_operator(op, t.first(), &t[1]).ok()?.arg_types)
+        })?;
+        let [l, r] = operands;
         let mut f = resolve_operator(op, Some(&l.ty), &r.ty)?;
         if op == "||" && f.result == Type::Text && has_fixed_text(l.ty) && has_fixed_text(r.ty) {
             f.volatility = Volatility::Immutable;
         }
         let l = self.coerce(l, f.arg_types[0])?;
         let r = self.coerce(r, f.arg_types[1])?;
+        let order = self.operator_order(op, [l.ty, r.ty])?;
+        let (l, r) = (sort_key(l, order.as_ref()), sort_key(r, order.as_ref()));
         if let Some(c) = Comparison::from_symbol(op)
             && f.result == Type::Bool
             && comparable(l.ty, r.ty)
@@ -115,6 +130,11 @@ impl Binder<'_> {
         Ok(self.make_call(Function::Builtin(f), vec![l, r], ty))
     }
 
+    /// Compares one field of the two rows at hand.
+    fn field_operator(&mut self, at: usize, op: &str, l: Expr, r: Expr) -> Result<Expr, Error> {
+        self.under(Derived::field(self.collations.operands.as_ref(), at), |b| b.operator(op, l, r))
+    }
+
     fn row_comparison(&mut self, l: &[Expr], symbol: &str, r: &[Expr]) -> Result<Expr, Error> {
         if l.len() != r.len() {
             return Err(Error::syntax("unequal number of entries in row expressions"));
@@ -125,8 +145,8 @@ impl Binder<'_> {
         match symbol {
             "=" | "<>" => {
                 let mut items = Vec::new();
-                for (a, b) in pairs {
-                    items.push(self.operator("=", a, b)?);
+                for (i, (a, b)) in pairs.into_iter().enumerate() {
+                    items.push(self.field_operator(i, "=", a, b)?);
                 }
                 Ok(Expr::and(items).negated(symbol == "<>"))
             }
@@ -140,11 +160,11 @@ impl Binder<'_> {
                 for (i, (a, b)) in pairs.iter().cloned().enumerate().rev() {
                     let last = i + 1 == pairs.len();
                     let op = if last { symbol } else { strict };
-                    let less = self.operator(op, a.clone(), b.clone())?;
+                    let less = self.field_operator(i, op, a.clone(), b.clone())?;
                     result = Some(match result {
                         None => less,
                         Some(rest) => {
-                            let equal = self.operator("=", a, b)?;
+                            let equal = self.field_operator(i, "=", a, b)?;
                             Expr::new(Kind::Or(vec![less, Expr::and(vec![equal, rest])]), Type::Bool)
                         }
                     });
@@ -161,12 +181,12 @@ impl Binder<'_> {
         let mut whens = Vec::with_capacity(last);
         for (i, (a, b)) in pairs.into_iter().enumerate() {
             if i == last {
-                let decides = self.operator(symbol, a, b)?;
+                let decides = self.field_operator(i, symbol, a, b)?;
                 return Ok(Expr::new(Kind::Case(whens, Some(Box::new(decides))), Type::Bool));
             }
-            let equal = self.operator("=", a.clone(), b.clone())?;
+            let equal = self.field_operator(i, "=", a.clone(), b.clone())?;
             let differ = Expr::new(Kind::Is(Box::new(equal), Some(true)), Type::Bool).negated(true);
-            whens.push((differ, self.operator(&symbol[..1], a, b)?));
+            whens.push((differ, self.field_operator(i, &symbol[..1], a, b)?));
         }
         Err(Error::syntax("empty row expression"))
     }
@@ -204,8 +224,8 @@ impl Binder<'_> {
             }
         };
         let mut pattern = if escape.is_some() { self.call("like_escape", args)? } else { args.remove(0) };
-        let symbol = self.fold_ascii(symbol, &mut x, &mut pattern)?;
-        self.operator(symbol, x, pattern)
+        let symbol = self.collate_match(symbol, &mut x, &mut pattern)?;
+        self.implied_operator(expr, symbol, x, pattern)
     }
 
     pub(super) fn distinct_from(
@@ -215,8 +235,10 @@ impl Binder<'_> {
         negated: bool,
     ) -> Result<Expr, Error> {
         let (a, b) = (self.expr(a)?, self.expr(b)?);
-        let mut distinct = |a, b| {
-            Ok::<_, Error>(Expr::new(Kind::Distinct(Box::new(self.equal_operands(a, b)?.into())), Type::Bool))
+        let collation = self.collations.operands.clone();
+        let mut distinct = |a, b, collation| {
+            let keys = self.under(collation, |binder| binder.equality_keys(a, b))?;
+            Ok::<_, Error>(Expr::new(Kind::Distinct(Box::new(keys.into())), Type::Bool))
         };
         let e = match (constructed(&a), constructed(&b)) {
             (Some(a), Some(b)) if a.len() != b.len() => {
@@ -224,11 +246,15 @@ impl Binder<'_> {
             }
             (Some(a), Some(b)) => Expr::new(
                 Kind::Or(
-                    a.iter().zip(b).map(|(a, b)| distinct(a.clone(), b.clone())).collect::<Result<_, _>>()?,
+                    (0..a.len())
+                        .map(|at| {
+                            distinct(a[at].clone(), b[at].clone(), Derived::field(collation.as_ref(), at))
+                        })
+                        .collect::<Result<_, _>>()?,
                 ),
                 Type::Bool,
             ),
-            _ => distinct(a, b)?,
+            _ => distinct(a, b, collation)?,
         };
         Ok(e.negated(negated))
     }
@@ -241,6 +267,9 @@ impl Binder<'_> {
     ) -> Result<Expr, Error> {
         let x = self.expr(expr)?;
         let mut items = self.exprs(list)?;
+        if let Some(any) = self.defined_in_list(expr, &x, &items)? {
+            return Ok(any.negated(negated));
+        }
         // Only items without columns are brought to a common type. That shows where the types differ.
         let is_alike = |item: &Expr| item.ty == Type::Unknown || comparable(item.ty, x.ty);
         let has_column = |item: &Expr| item.any(&|e| matches!(e.kind, Kind::Col(_)));
@@ -271,7 +300,7 @@ impl Binder<'_> {
                 (Kind::Call(f, l), Kind::Call(g, r))
                     if [f.name(), g.name()] == [super::COMPOSITE_VALUE; 2] =>
                 {
-                    self.row_comparison(&l[1..], "=", &r[1..])
+                    self.under(self.composite_collation(x.ty), |b| b.row_comparison(&l[1..], "=", &r[1..]))
                 }
                 _ => self.operator("=", x.clone(), item),
             });
@@ -291,10 +320,12 @@ impl Binder<'_> {
         }
         let same = |e: &Expr| comparable(e.ty, ty) && ty.is_integer();
         let x = if same(&x) { x } else { self.coerce(x, ty)? };
+        let order = self.operand_order(ty, Need::Equality)?;
+        let x = sort_key(x, order.as_ref());
         let mut coerced = Vec::with_capacity(items.len());
         for i in items {
             let i = if same(&i) { i } else { self.coerce(i, ty)? };
-            coerced.push(i);
+            coerced.push(sort_key(i, order.as_ref()));
         }
         if self.folds
             && coerced.len() > LIST_HASHED_FROM
@@ -317,15 +348,18 @@ impl Binder<'_> {
 
     pub(super) fn in_query(&mut self, expr: &ast::Expr, query: &ast::Query) -> Result<Expr, Error> {
         let values = self.expr(expr)?;
+        let (collation, is_row) = (self.collations.operands.take(), constructed(&values).is_some());
         let values = constructed(&values).map(<[_]>::to_vec).unwrap_or_else(|| vec![values]);
-        let query = self.query(query, false)?;
+        let query = self.collated_apart(|b| b.query(query, false))?;
         if query.out.len() != values.len() {
             let how = if query.out.len() > values.len() { "many" } else { "few" };
             return Err(Error::syntax(format!("subquery has too {how} columns")));
         }
         let (mut left, mut exprs) = (Vec::new(), Vec::new());
         for (l, out) in values.into_iter().zip(&query.out) {
-            let (l, r) = self.equal_operands(l, Expr::col(out.col, out.ty))?;
+            let own = if is_row { Derived::field(collation.as_ref(), left.len()) } else { collation.clone() };
+            let both = common(own, self.collations.of_column(out.col));
+            let (l, r) = self.under(both, |b| b.equality_keys(l, Expr::col(out.col, out.ty)))?;
             exprs.push((self.new_col(&out.name, r.ty), r));
             left.push(l);
         }
@@ -369,27 +403,41 @@ impl Binder<'_> {
             };
             let mut value = Expr::col(out.col, out.ty);
             // A clause that overrides this collation can stand only on the left.
-            let implied = |name| Derived { name, implied_by: Some(left.span) };
-            self.collations.add_operand(self.collations.of_column(out.col).map(implied));
-            self.qualify_operands(op, &mut [&mut l, &mut value])?;
-            self.check_operands(symbol, [&l, &value])?;
-            let symbol = self.fold_ascii(symbol, &mut l, &mut value)?;
-            let (op, l, rt) = self.quant_op(symbol, l, value.ty)?;
-            let value = self.coerce(value, rt)?;
+            self.collations
+                .add_operand(self.collations.of_column(out.col).and_then(|c| c.implied_at(left.span)));
+            let (op, l, rt) = match self.defined_quantifier(op, &l, value.ty)? {
+                Some(defined) => defined,
+                None => {
+                    self.qualify_operands(op, &mut [&mut l, &mut value])?;
+                    let symbol = self.collate_match(symbol, &mut l, &mut value)?;
+                    self.quant_op(symbol, l, value.ty)?
+                }
+            };
+            let order =
+                if let QuantOp::Compare(_) = op { self.operator_order(symbol, [l.ty, rt])? } else { None };
+            let (l, value) = (sort_key(l, order.as_ref()), sort_key(self.coerce(value, rt)?, order.as_ref()));
             let col = self.new_col(&out.name, value.ty);
             let rel = Rel::Project { input: Box::new(query.rel), exprs: vec![(col, value)] };
             let sub = Sub { kind: SubKind::Quantified(op, all), left: vec![l], rel, cols: vec![col] };
             return Ok(Expr::new(Kind::Sub(Box::new(sub)), Type::Bool));
         }
         let mut r = self.expr(right)?;
+        if let Some(element) = r.ty.element().or((r.ty == Type::Unknown).then_some(r.ty))
+            && let Some((op, l, element)) = self.defined_quantifier(op, &l, element)?
+        {
+            let array = element.array_of().ok_or_else(|| Error::unsupported("arrays of arrays"))?;
+            return Ok(Expr::new(
+                Kind::Quantified(op, all, Box::new([l, self.coerce(r, array)?])),
+                Type::Bool,
+            ));
+        }
         self.qualify_operands(op, &mut [&mut l, &mut r])?;
-        self.check_operands(symbol, [&l, &r])?;
         if r.ty == Type::Unknown {
             let element = if l.ty == Type::Unknown { Type::Text } else { l.ty };
             let array = element.base().array_of().ok_or_else(|| Error::unsupported("arrays of arrays"))?;
             r = self.coerce(r, array)?;
         }
-        let symbol = self.fold_ascii(symbol, &mut l, &mut r)?;
+        let symbol = self.collate_match(symbol, &mut l, &mut r)?;
         let Some(element) = r.ty.element() else {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
@@ -401,6 +449,8 @@ impl Binder<'_> {
             let array = rt.base().array_of().ok_or_else(|| Error::unsupported("arrays of arrays"))?;
             r = self.coerce(r, array)?;
         }
-        Ok(Expr::new(Kind::Quantified(op, all, Box::new([l, r])), Type::Bool))
+        let order = self.operator_order(symbol, [l.ty, rt])?;
+        let sides = [l, r].map(|side| sort_key(side, order.as_ref()));
+        Ok(Expr::new(Kind::Quantified(op, all, Box::new(sides)), Type::Bool))
     }
 }

@@ -12,7 +12,10 @@ use isochrone_types::{
 };
 
 use super::Binder;
+use super::collation::Need;
+use super::derivation::{Derived, common};
 use super::function::no_function;
+use crate::collated::sort_key;
 use crate::expr::{Expr, Function, Kind};
 use crate::rel::{Aggregate, SortKey};
 
@@ -38,6 +41,7 @@ fn plain(name: &str, types: &[Type], filter: Vec<Expr>) -> Result<Aggregate, Err
         aggregate::aggregate(name, types)?.ok_or_else(|| Error::internal("an aggregate is missing"))?;
     Ok(Aggregate {
         spec,
+        fold: None,
         args: Vec::new(),
         distinct: false,
         filter: Some(Expr::and(filter)),
@@ -57,17 +61,31 @@ impl Binder<'_> {
             return Err(Error::unsupported(format!("OVER for ordered-set aggregate {name}")));
         }
         let nested = std::mem::replace(&mut self.scope().in_aggregate, true);
-        let direct = self.unnamed_arguments(f)?;
-        let keys = self.sort_keys(&f.within_group)?;
+        isochrone_syntax::compile::check_list(f.within_group.len())?;
+        let keys = f.within_group.iter().map(|key| self.written_key(key));
+        let (keys, mut collations): (Vec<_>, Vec<_>) = keys.collect::<Result<_, Error>>()?;
+        let mut direct = Vec::new();
+        for (at, argument) in f.args.iter().enumerate() {
+            let (value, own) = self.with_collation(|b| b.expr(&argument.value));
+            direct.push(value?);
+            collations
+                .get_mut(at)
+                .into_iter()
+                .for_each(|of_key| *of_key = common(of_key.take(), own.clone()));
+        }
+        if f.variadic || f.args.iter().any(|argument| argument.name.is_some()) {
+            return Err(no_function(name, &direct));
+        }
         let filter = f.filter.iter().map(|e| self.condition(e, "FILTER")).collect::<Result<Vec<_>, _>>()?;
         self.scope().in_aggregate = nested;
         let missing = no_function(name, direct.iter().chain(keys.iter().map(|k| &k.expr)));
         let value = match (name, direct.len(), keys.len()) {
             ("mode", 0, 1) | ("percentile_disc" | "percentile_cont", 1, 1) => {
+                self.collations.operands = collations.remove(0);
                 self.of_sorted_values(name, direct, keys, filter)?
             }
             ("rank" | "dense_rank" | "percent_rank" | "cume_dist", n, m) if n == m => {
-                Some(self.hypothetical(name, direct, keys, filter)?)
+                Some(self.hypothetical(name, direct, keys, &collations, filter)?)
             }
             _ => None,
         };
@@ -97,13 +115,17 @@ impl Binder<'_> {
             return Err(Error::unsupported(format!("{name} of arrays")));
         }
         filter.push(Expr::new(Kind::IsNull(Box::new(value.clone())), Type::Bool).negated(true));
+        order[0].expr = sort_key(value.clone(), self.operand_order(ty, Need::Order)?.as_ref());
         let values = self.aggregate_call(|_| {
             Ok(Aggregate { args: vec![value], order, ..plain("array_agg", &[ty], filter)? })
         })?;
         let Some(fraction) = direct.pop() else {
-            return Ok(Some(call(name, vec![values], ty, |a, _| {
+            let equality = self.operand_order(ty, Need::Equality)?;
+            return Ok(Some(call(name, vec![values], ty, move |a, cx| {
+                let key = |value: &Datum| equality.as_ref()?.key(value, cx.settings).ok();
+                let is_equal = |a: &Datum, b: &Datum| a == b || key(a).is_some_and(|a| Some(a) == key(b));
                 // Of equally long runs, the first.
-                let longest = items(&a[0]).chunk_by(|a, b| a == b).rev().max_by_key(|run| run.len());
+                let longest = items(&a[0]).chunk_by(is_equal).rev().max_by_key(|run| run.len());
                 Ok(longest.map_or(Datum::Null, |run| run[0].clone()))
             })));
         };
@@ -130,13 +152,15 @@ impl Binder<'_> {
         name: &str,
         direct: Vec<Expr>,
         keys: Vec<SortKey>,
+        collations: &[Option<Derived>],
         filter: Vec<Expr>,
     ) -> Result<Expr, Error> {
         let (mut values, mut given, mut directions) = (Vec::new(), Vec::new(), Vec::new());
-        for (e, key) in direct.into_iter().zip(keys) {
+        for ((e, key), collation) in direct.into_iter().zip(keys).zip(collations) {
             let ty = common_type(&[key.expr.ty, e.ty], "WITHIN GROUP")?.base();
-            values.push(self.coerce(key.expr, ty)?);
-            given.push(self.coerce(e, ty)?);
+            let order = self.order(collation.as_ref(), ty, Need::Order)?;
+            values.push(sort_key(self.coerce(key.expr, ty)?, order.as_ref()));
+            given.push(sort_key(self.coerce(e, ty)?, order.as_ref()));
             directions.push((key.desc, key.nulls_first));
         }
         let (label, with_peers, distinct) =

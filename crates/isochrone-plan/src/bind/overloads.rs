@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use isochrone_catalog::routines::{Declared, Mode, Routine, Shape};
-use isochrone_types::{CastContext, Category, Error, Settings, SqlState, Type, can_cast, common_type};
+use isochrone_types::{CastContext, Category, Error, SqlState, Type, can_cast, common_type};
 
+use super::Binder;
 use crate::expr::Expr;
 
 /// An argument as it was written.
@@ -55,10 +56,13 @@ pub(super) struct Fit {
     pub gathers: bool,
     /// What `anyelement` and `anycompatible` stand for.
     elements: [Option<Type>; 2],
+    /// The same for their ranges.
+    ranges: [Option<Type>; 2],
 }
 
 impl Fit {
-    pub fn new(routine: Arc<Routine>, arguments: &[Argument], settings: &Settings) -> Option<Fit> {
+    pub fn new(routine: Arc<Routine>, arguments: &[Argument], binder: &Binder<'_>) -> Option<Fit> {
+        let mut ranges = [None; 2];
         // CALL has an argument for every parameter.
         let given: Vec<_> = routine
             .parameters
@@ -86,10 +90,17 @@ impl Fit {
                 _ if ty == Type::Unknown => {}
                 Declared::Any(Shape::NonArray, _) if ty.element().is_some() => return None,
                 Declared::Any(Shape::Enum, _) if ty.category() != Category::Enum => return None,
+                Declared::Any(shape @ (Shape::Range | Shape::Multirange), common) => {
+                    let (range, _, subtype) =
+                        ty.range_family().filter(|all| (all.0 == ty) == (shape == Shape::Range))?;
+                    (*ranges[usize::from(common)].get_or_insert(range) == range).then_some(())?;
+                    seen[usize::from(common)].push(subtype);
+                }
                 Declared::Any(shape, common) => {
                     seen[usize::from(common)].push(if shape == Shape::Array { ty.element()? } else { ty })
                 }
-                _ => can_cast(&ty, &settings.catalog.plain(wanted.or(ty)).ok()?, CastContext::Implicit)
+                _ => binder
+                    .converts(ty, binder.plain(wanted.or(ty)).ok()?, CastContext::Implicit)
                     .then_some(())?,
             }
             places.push((at, wanted));
@@ -100,12 +111,10 @@ impl Fit {
             seen[0].first().copied(),
             Some(if seen[1].is_empty() { Type::Text } else { common_type(&seen[1], "").ok()? }),
         ];
-        (complete && seen[0].iter().all(|ty| Some(*ty) == elements[0])).then_some(Fit {
-            routine,
-            places,
-            gathers,
-            elements,
-        })
+        // No range is converted to another.
+        let agree = seen[0].iter().all(|ty| Some(*ty) == elements[0])
+            && ranges[1].is_none_or(|range| range.subtype() == elements[1]);
+        (complete && agree).then_some(Fit { routine, places, gathers, elements, ranges })
     }
 
     /// Lets a polymorphic type stand for this one.
@@ -113,8 +122,12 @@ impl Fit {
         if let Declared::Any(shape, common) = declared
             && ty != Type::Unknown
         {
-            self.elements[usize::from(common)] =
-                if shape == Shape::Array { ty.base().element() } else { Some(ty.base()) };
+            let at = usize::from(common);
+            self.elements[at] = match shape {
+                Shape::Array => ty.base().element(),
+                Shape::Range | Shape::Multirange => self.ranges[at].insert(ty).subtype(),
+                _ => Some(ty.base()),
+            };
         }
     }
 
@@ -125,15 +138,23 @@ impl Fit {
                 SqlState::FEATURE_NOT_SUPPORTED,
                 "trigger functions can only be called as triggers",
             )),
-            Declared::Any(shape, common) => match self.elements[usize::from(common)] {
-                Some(element) if shape == Shape::Array => super::containers::array_over(element),
-                element => element.ok_or_else(|| {
-                    Error::new(
-                        SqlState::DATATYPE_MISMATCH,
-                        "could not determine polymorphic type because input has type unknown",
-                    )
-                }),
-            },
+            Declared::Any(shape @ (Shape::Range | Shape::Multirange), common)
+                if let Some((range, multirange, _)) =
+                    self.ranges[usize::from(common)].and_then(Type::range_family) =>
+            {
+                Ok(if shape == Shape::Range { range } else { multirange })
+            }
+            Declared::Any(shape, common) => {
+                match self.elements[usize::from(common)].filter(|_| !declared.is_any_range()) {
+                    Some(element) if shape == Shape::Array => super::containers::array_over(element),
+                    element => element.ok_or_else(|| {
+                        Error::new(
+                            SqlState::DATATYPE_MISMATCH,
+                            "could not determine polymorphic type because input has type unknown",
+                        )
+                    }),
+                }
+            }
             _ => Ok(declared.or(Type::Unknown)),
         }
     }

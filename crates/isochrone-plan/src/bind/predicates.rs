@@ -4,7 +4,8 @@
 
 use isochrone_syntax::ast::{self, LockWait};
 use isochrone_syntax::compile;
-use isochrone_types::{CastContext, Category, Datum, Error, Type};
+use isochrone_types::trigram::Measure;
+use isochrone_types::{CastContext, Category, Datum, Error, SqlState, Type};
 
 use super::rows::construct;
 use super::{Binder, BoundQuery};
@@ -14,14 +15,15 @@ use crate::rel::Rel;
 impl Binder<'_> {
     pub(super) fn between(
         &mut self,
-        x: &ast::Expr,
+        subject: &ast::Expr,
         low: &ast::Expr,
         high: &ast::Expr,
         symmetric: bool,
     ) -> Result<Expr, Error> {
-        let (x, low, high) = (self.expr(x)?, self.expr(low)?, self.expr(high)?);
+        let (x, low, high) = (self.expr(subject)?, self.expr(low)?, self.expr(high)?);
         let mut within = |x: Expr, low, high| {
-            Ok(Expr::and(vec![self.operator(">=", x.clone(), low)?, self.operator("<=", x, high)?]))
+            let from = self.implied_operator(subject, ">=", x.clone(), low)?;
+            Ok(Expr::and(vec![from, self.implied_operator(subject, "<=", x, high)?]))
         };
         if !symmetric {
             return within(x, low, high);
@@ -33,24 +35,36 @@ impl Binder<'_> {
     }
 
     pub(super) fn is_trigram_operation(op: &str, types: [Type; 2]) -> bool {
-        matches!(op, "%" | "<->")
-            && types != [Type::Unknown; 2]
+        matches!(op, "%" | "<%" | "%>" | "<<%" | "%>>" | "<->" | "<<->" | "<->>" | "<<<->" | "<->>>")
             && types.iter().all(|t| *t == Type::Unknown || t.category() == Category::String)
     }
 
-    /// The distance of two texts, or whether they are as similar as the session's threshold.
-    pub(super) fn trigram_operation(&mut self, op: &str, texts: Vec<Expr>) -> Result<Expr, Error> {
-        if op == "<->" {
-            return self.call("similarity_dist", texts);
+    /// `%` between untyped operands could be meant as a remainder, unless the database has `pg_trgm`.
+    pub(super) fn check_remainder(&self, op: &str, types: [Type; 2]) -> Result<(), Error> {
+        let has_trigrams = || {
+            self.catalog.names().is_some_and(|names| names.snapshot.extensions().any(|e| e.name == "pg_trgm"))
+        };
+        if op == "%" && types == [Type::Unknown; 2] && !has_trigrams() {
+            return Err(Error::new(
+                SqlState::AMBIGUOUS_FUNCTION,
+                "operator is not unique: unknown % unknown",
+            ));
         }
-        let name = Expr::constant("pg_trgm.similarity_threshold".into(), Type::Text);
-        let setting = self.call("current_setting", vec![name, Expr::bool(true)])?;
-        let threshold = super::rows::computed("threshold", vec![setting], Type::Text, |a, _| {
-            Ok(Datum::text(a[0].as_str().filter(|s| !s.is_empty()).unwrap_or("0.3")))
-        });
-        let threshold = self.cast_to(threshold, Type::Float8, CastContext::Explicit)?;
-        let similarity = self.call("similarity", texts)?;
-        self.operator(">=", similarity, threshold)
+        Ok(())
+    }
+
+    /// `set_limit` of `pg_trgm`, which is `set_config` of the threshold. NULL changes nothing.
+    pub(super) fn set_limit(&mut self, limit: Expr) -> Result<Expr, Error> {
+        let limit = self.coerce(limit, Type::Float4)?;
+        if limit.is_volatile() {
+            return Err(Error::unsupported("set_limit of a volatile value"));
+        }
+        let name = Expr::constant(Measure::SETTINGS[0].into(), Type::Text);
+        let text = self.cast_to(limit.clone(), Type::Text, CastContext::Explicit)?;
+        let set = self.call("set_config", vec![name, text, Expr::bool(false)])?;
+        let is_given = self.operator("=", limit.clone(), limit)?;
+        let branch = (is_given, self.cast_to(set, Type::Float4, CastContext::Explicit)?);
+        Ok(Expr::new(Kind::Case(vec![branch], None), Type::Float4))
     }
 
     /// A row compared with the rows of a subquery: with its only one, or with `all` or any of them.
@@ -64,8 +78,9 @@ impl Binder<'_> {
         if left.is_volatile() {
             return Err(Error::unsupported("comparing a volatile row with a subquery"));
         }
-        let BoundQuery { rel, out } = self.query(query, false)?;
+        let BoundQuery { rel, out } = self.collated_apart(|b| b.query(query, false))?;
         let row = construct(out.iter().map(|o| Expr::col(o.col, o.ty)).collect())?;
+        self.collations.add_operand(self.collations.implied(&row));
         let holds = self.operator(&op.symbol, left, row)?;
         let col = self.new_col("?column?", Type::Bool);
         let rel = Rel::Project { input: Box::new(rel), exprs: vec![(col, holds)] };

@@ -18,33 +18,17 @@ use isochrone_catalog::routines::Routine;
 use isochrone_syntax::ast;
 use isochrone_syntax::compile::{self, check_list};
 use isochrone_syntax::name::Name;
-use isochrone_types::function::is_of_extension;
+use isochrone_types::function::extension_of;
 use isochrone_types::function::sets::resolve_set_function;
 use isochrone_types::text::parse_text;
-use isochrone_types::{
-    CastContext, Category, Error, Packed, SqlState, Type, aggregate, can_cast, resolve_function,
-};
+use isochrone_types::{CastContext, Category, Error, SqlState, Type, aggregate, can_cast, resolve_function};
 
 use super::overloads::{Argument, Candidate, Fit, best, exact, shown_call};
 use super::{Binder, log_functions, parameters};
 use crate::expr::{Expr, Kind};
 
-/// The extension that PostgreSQL has a function in.
-fn extension_of(function: &str) -> Option<&'static str> {
-    match function {
-        "akeys" | "avals" | "defined" | "delete" | "each" | "exist" | "skeys" | "slice" | "svals" => {
-            Some("hstore")
-        }
-        _ if function.starts_with("hstore") => Some("hstore"),
-        _ if !is_of_extension(function) => None,
-        _ if function.starts_with("uuid_") => Some("uuid-ossp"),
-        _ if function.contains("similarity") => Some("pg_trgm"),
-        _ => Some("pgcrypto"),
-    }
-}
-
 /// What a parameter of PostgreSQL's with this type wants of an argument ([`Candidate::wanted`]), if it takes it.
-fn wanted_by(parameter: u32, given: Type) -> Option<Type> {
+pub(super) fn wanted_by(parameter: u32, given: Type) -> Option<Type> {
     if let Some(ty) = Type::from_oid(parameter) {
         return can_cast(&given, &ty, CastContext::Implicit).then_some(ty);
     }
@@ -62,7 +46,7 @@ fn wanted_by(parameter: u32, given: Type) -> Option<Type> {
 
 /// Whether the arguments of polymorphic parameters imply one element type. Each pair has the oid of a
 /// parameter's type, and the type of its argument.
-fn agree(pairs: impl Iterator<Item = (u32, Type)>) -> bool {
+pub(super) fn agree(pairs: impl Iterator<Item = (u32, Type)>) -> bool {
     let (mut same, mut compatible) = (Vec::new(), Vec::new());
     for (parameter, given) in pairs.filter(|(_, given)| *given != Type::Unknown) {
         match builtin::entry("pg_type", parameter).map_or("", |ty| ty.text("typname")) {
@@ -139,7 +123,7 @@ impl Binder<'_> {
         for routine in routines {
             compile::step();
             let rank = names.and_then(|names| names.schema_name(routine.schema)).map_or(0, rank);
-            let Some(fit) = Fit::new(routine, arguments, self.settings) else { continue };
+            let Some(fit) = Fit::new(routine, arguments, self) else { continue };
             all.push(Candidate {
                 wanted: fit.wanted().collect(),
                 declared: fit.places.iter().map(|place| place.1.oid()).collect(),
@@ -250,13 +234,14 @@ impl Binder<'_> {
     /// expressions of a table it always did.
     fn was_hidden(&self, name: &Name, arguments: &[Argument], fit: &Fit) -> bool {
         name.schema.is_none()
+            && builtin::was_function(&name.name)
             && self.registered_types(&name.name, arguments).is_some_and(|types| {
                 self.stored.is_some() || exact(arguments, types.into_iter()) >= exact(arguments, fit.wanted())
             })
     }
 
-    /// Applies the schema of `OPERATOR(schema.op)` to its operands. Only extensions have operators outside
-    /// `pg_catalog`, and those may be named by any schema.
+    /// Applies the schema of `OPERATOR(schema.op)` to the operands of a built-in operator. Those of
+    /// extensions may be named by any schema.
     pub(super) fn qualify_operands(
         &mut self,
         op: &ast::Operator,
@@ -273,7 +258,7 @@ impl Binder<'_> {
             return Err(no_schema(schema));
         }
         let types = Vec::from_iter(operands.iter().map(|e| element(e)));
-        if types.iter().any(|ty| matches!(ty, Type::Citext | Type::Packed(Packed::Hstore)))
+        if types.iter().any(|ty| ty.extension().is_some())
             || matches!(types[..], [l, r] if Self::is_trigram_operation(&op.symbol, [l, r]))
         {
             return Ok(());

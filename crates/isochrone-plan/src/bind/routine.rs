@@ -112,7 +112,7 @@ impl Binder<'_> {
     pub(super) fn resolved(
         &mut self,
         written: &ast::Call,
-        mut fit: Fit,
+        fit: Fit,
         arguments: Vec<Argument>,
         procedure: bool,
     ) -> Result<Box<Resolved>, Error> {
@@ -126,9 +126,26 @@ impl Binder<'_> {
             )
             .with_hint("A procedure is run by CALL, a function by SELECT."));
         }
-        self.note_routine(&written.name, routine.oid);
-        self.require_usage(&written.name)?;
-        self.require(|names| names.require(routine.oid, isochrone_catalog::grants::Kind::Routine, "X"));
+        self.note_callee(&written.name, routine.oid)?;
+        self.instantiate(fit, arguments, procedure)
+    }
+
+    /// The text names this routine, and needs the privileges to call it.
+    pub(super) fn note_callee(&mut self, name: &ast::ObjectName, oid: u32) -> Result<(), Error> {
+        self.note_routine(name, oid);
+        self.require(|names| names.require(oid, isochrone_catalog::grants::Kind::Routine, "X"));
+        self.require_usage(name)
+    }
+
+    /// Decides the types of a call, and converts its arguments to them.
+    pub(super) fn instantiate(
+        &mut self,
+        mut fit: Fit,
+        arguments: Vec<Argument>,
+        procedure: bool,
+    ) -> Result<Box<Resolved>, Error> {
+        let names = self.catalog.names().ok_or_else(|| Error::internal("a routine without a catalog"))?;
+        let routine = &fit.routine.clone();
         // A default decides a polymorphic type that the arguments leave open.
         for (at, parameter) in routine.parameters.iter().enumerate() {
             if let Some(text) = &parameter.default
@@ -142,6 +159,7 @@ impl Binder<'_> {
         call.detached = !procedure
             && (self.catalog.variables().is_some_and(|v| v.detached)
                 || names.snapshot.routines.is_self_contained(routine));
+        call.collation = self.call_collation(routine.volatility == isochrone_types::Volatility::Immutable);
         self.infer_immutable(&mut call);
         let mut given: Vec<Vec<Expr>> = vec![Vec::new(); call.types.len()];
         for (argument, (at, ty)) in arguments.into_iter().zip(&fit.places) {

@@ -48,6 +48,10 @@ pub fn declared_type(written: &DeclaredType, names: &Names, settings: &Settings)
                 && t.modifiers.is_empty()
                 && t.name.schema.as_deref().is_none_or(|schema| schema == ast::PG_CATALOG);
             return match PSEUDO_TYPES.iter().find(|pseudo| is_plain && pseudo.1 == t.name.name) {
+                // Earlier releases left this name to users.
+                Some((Declared::Internal, ..)) if let Ok(ty) = resolve_declared(t, names) => {
+                    Ok(Declared::Type(ty))
+                }
                 Some(pseudo) => Ok(pseudo.0),
                 None => resolve_declared(t, names).map(Declared::Type),
             };
@@ -79,7 +83,7 @@ pub fn bare_type(written: &DeclaredType, names: &Names, settings: &Settings) -> 
 }
 
 /// 42883 when there is no such routine, 42725 when there are several.
-/// `kind` is `function`, `procedure` or `routine`.
+/// `kind` is `function`, `procedure`, `aggregate` or `routine`.
 pub fn find(
     kind: &str,
     routine: &ast::RoutineName,
@@ -89,7 +93,8 @@ pub fn find(
     let (name, parameters) = (&routine.name.parts, &routine.parameters);
     names.require_usage(name)?;
     let (mut found, mut shown) = (names.routines(name), name.to_string());
-    let is_of_kind = |r: &Routine| kind == "routine" || r.kind() == kind;
+    let is_of_kind =
+        |r: &Routine| kind == "routine" || r.kind() == kind || kind == "aggregate" && r.aggregate.is_some();
     if let Some(parameters) = parameters {
         check_count(parameters)?;
         let types = parameters
@@ -109,7 +114,10 @@ pub fn find(
     match &found[..] {
         [] => Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("{kind} {shown} does not exist"))),
         [only] if is_of_kind(only) => Ok(only.clone()),
-        [_] => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{shown} is not a {kind}"))),
+        [_] => Err(Error::new(
+            SqlState::WRONG_OBJECT_TYPE,
+            format!("{shown} is not {} {kind}", if kind == "aggregate" { "an" } else { "a" }),
+        )),
         _ => Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("{kind} name \"{name}\" is not unique"))),
     }
 }

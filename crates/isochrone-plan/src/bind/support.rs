@@ -11,27 +11,23 @@ use crate::expr::{Expr, Function};
 /// Of the extensions that can be created.
 const MISSING: &[&str] = &[
     "armor",
-    "crypt",
     "dearmor",
     "decrypt",
     "decrypt_iv",
     "encrypt",
     "encrypt_iv",
-    "gen_salt",
     "pgp_pub_decrypt",
     "pgp_pub_encrypt",
     "pgp_sym_decrypt",
     "pgp_sym_encrypt",
-    "set_limit",
-    "show_limit",
-    "show_trgm",
-    "strict_word_similarity",
-    "word_similarity",
 ];
 
 impl Binder<'_> {
     /// `None` if PostgreSQL has no such function either.
     pub(super) fn support_call(&mut self, name: &str, args: &[Expr]) -> Result<Option<Expr>, Error> {
+        if let ("set_limit", [limit]) = (name, args) {
+            return self.set_limit(limit.clone()).map(Some);
+        }
         let missing = || Error::unsupported(format!("function {name}"));
         let fitting = functions_named(name).iter().find_map(|oid| {
             let types: Vec<_> = entry("pg_proc", *oid)?.oids("proargtypes").map(Type::from_oid).collect();
@@ -46,7 +42,7 @@ impl Binder<'_> {
         let args = args
             .iter()
             .zip(types)
-            .map(|(a, ty)| self.coerce(a.clone(), ty.ok_or_else(missing)?))
+            .map(|(a, ty)| ty.map_or_else(|| Ok(a.clone()), |ty| self.coerce(a.clone(), ty)))
             .collect::<Result<Vec<_>, _>>()?;
         let operator = entries("pg_operator").find(|o| o.oid("oprcode") == oid).map(|o| o.text("oprname"));
         Ok(Some(match (operator, &args[..]) {
@@ -55,6 +51,7 @@ impl Binder<'_> {
                 let (x, ty) = (self.coerce(x.clone(), f.arg_types[0])?, f.result);
                 self.make_call(Function::Builtin(f), vec![x], ty)
             }
+            (None, _) if let Some(call) = super::transitions::call(name, args.clone()) => call,
             (None, &[Expr { ty, .. }]) if name.ends_with("send") => {
                 super::rows::computed(name, args, Type::Bytea, move |a, c| {
                     let mut out = Vec::new();

@@ -1,8 +1,10 @@
 //! Binding of the functions that may wait: advisory locks, `pg_sleep` and their like. 42883 for other argument types.
 
 use isochrone_catalog::advisory::Mode;
+use isochrone_catalog::large_objects::functions as large_objects;
 use isochrone_catalog::relation::{AdvisoryCall, WaitingCall};
 use isochrone_catalog::sessions::BackendCall;
+use isochrone_types::text_search::TSQUERY;
 use isochrone_types::{CastContext, Error, Type, can_cast};
 
 use super::Binder;
@@ -20,6 +22,10 @@ pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
     let backend = |call, types: &'static [Type], result| (WaitingCall::Backend(call), types, result);
     Some(match (name, args) {
         ("pg_trigger_depth", 0) => (WaitingCall::TriggerDepth, &[], Type::Int4),
+        ("ts_rewrite", 2) => (WaitingCall::RewriteByRules, &[TSQUERY, Type::Text], TSQUERY),
+        ("ts_stat", 1 | 2) => {
+            (WaitingCall::LexemeStatistics, &[Type::Text; 2][..args], Type::Array(&Type::Record))
+        }
         ("nextval", 1) => (WaitingCall::Sequence("nextval"), &[Type::Regclass], Type::Int8),
         ("currval", 1) => (WaitingCall::Sequence("currval"), &[Type::Regclass], Type::Int8),
         ("setval", 2 | 3) => {
@@ -44,6 +50,9 @@ pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
         }
         ("pg_isolation_test_session_is_blocked", 2) => {
             backend(BackendCall::IsBlocked, &[Type::Int4, PIDS], Type::Bool)
+        }
+        _ if let Some((name, types, result)) = large_objects::find(name, args) => {
+            (WaitingCall::LargeObject(name), types, result)
         }
         _ if let Some(f) =
             log_functions::find(name).filter(|f| f.columns.len() == 1 && f.args.len() == args) =>
@@ -79,6 +88,12 @@ impl Binder<'_> {
         Ok(Expr::new(Kind::Waiting(WaitingCall::Log(f.name), args), Type::Array(&Type::Record)))
     }
 
+    /// `obj_description(oid, 'pg_largeobject')`.
+    pub(super) fn large_object_comment(&mut self, oid: Expr) -> Result<Expr, Error> {
+        let name = large_objects::DESCRIPTION;
+        self.waiting_call((WaitingCall::LargeObject(name), &[Type::Oid], Type::Text), name, vec![oid])
+    }
+
     pub(super) fn waiting_call(
         &mut self,
         (call, types, result): Signature,
@@ -97,6 +112,14 @@ impl Binder<'_> {
         }
         let args =
             args.into_iter().zip(types).map(|(a, ty)| self.coerce(a, *ty)).collect::<Result<_, _>>()?;
+        // These run a query, as a stable routine does.
+        if matches!(call, WaitingCall::LexemeStatistics | WaitingCall::RewriteByRules) {
+            (self.calls.need_session, self.calls.stable) = (true, true);
+        }
+        if let WaitingCall::LargeObject(_) = call {
+            // It reads and writes in the transaction, as a volatile routine does.
+            (self.calls.need_session, self.calls.volatile) = (true, true);
+        }
         self.calls.pauses |=
             matches!(call, WaitingCall::Sleep | WaitingCall::Advisory(AdvisoryCall::Lock { wait: true, .. }));
         Ok(Expr::new(Kind::Waiting(call, args), result))

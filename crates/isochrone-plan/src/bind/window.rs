@@ -1,5 +1,8 @@
 //! Binding of window functions, their windows and frames. What is misplaced or contradicts itself is 42P20.
 
+use std::sync::Arc;
+
+use isochrone_catalog::routines::Routine;
 use isochrone_syntax::ast::{self, Exclusion, FrameUnits};
 use isochrone_syntax::compile::check_list;
 use isochrone_types::{
@@ -8,7 +11,9 @@ use isochrone_types::{
 };
 
 use super::Binder;
+use super::collation::{Need, keyed_result, unkeyed};
 use super::function::no_function;
+use crate::collated::sort_key;
 use crate::expr::{ColId, Expr};
 use crate::rel::SortKey;
 use crate::window::{Frame, FrameBound, Window, WindowCall, WindowFunction};
@@ -93,11 +98,19 @@ impl Binder<'_> {
         Ok(())
     }
 
+    /// Whether the frame of a named window can begin after the first row of its partition.
+    pub(super) fn has_moving_start(&mut self, name: &str) -> bool {
+        self.named_window(name)
+            .is_ok_and(|window| window.frame.is_some_and(|frame| frame.bounds[0].is_some()))
+    }
+
+    /// `defined` is the user's aggregate that the call means, if it means one.
     pub(super) fn window_call(
         &mut self,
         name: &str,
         call: &ast::Call,
         over: &ast::Over,
+        defined: Option<&Arc<Routine>>,
     ) -> Result<Expr, Error> {
         if call.distinct || !call.order_by.is_empty() {
             return Err(Error::unsupported("DISTINCT or ORDER BY in the arguments of a window function"));
@@ -114,10 +127,15 @@ impl Binder<'_> {
             return Err(windowing(format!("window functions are not allowed in {place}")));
         }
         (scope.windows.allowed, scope.set_functions_allowed) = (false, false);
-        let (function, args, filter, ty) = if aggregate::is_aggregate(name) {
-            let a = self.aggregate_parts(name, call)?;
+        let mut keyed = None;
+        let (function, args, filter, ty) = if defined.is_some() || aggregate::is_aggregate(name) {
+            let a = match defined {
+                Some(routine) => self.defined_parts(routine, call)?,
+                None => self.aggregate_parts(name, call)?,
+            };
             let ty = a.spec.result;
-            (WindowFunction::Aggregate(a.spec), a.args, a.filter, ty)
+            keyed = keyed_result(&a);
+            (a.fold.map_or(WindowFunction::Aggregate(a.spec), WindowFunction::Defined), a.args, a.filter, ty)
         } else if call.filter.is_some() {
             return Err(Error::unsupported("FILTER of a window function that is no aggregate"));
         } else {
@@ -145,8 +163,11 @@ impl Binder<'_> {
             used.push(Window { partition, order, calls: Vec::new() });
         }
         let calls = &mut used[at].calls;
+        let oid = |f: &WindowFunction| if let WindowFunction::Defined(fold) = f { fold.oid } else { 0 };
+        let own_oid = oid(&function);
         let same = |c: &&WindowCall| {
             *self.cols[c.col as usize].name == *name
+                && oid(&c.function) == own_oid
                 && c.args == args
                 && c.filter == filter
                 && c.frame == frame
@@ -158,7 +179,7 @@ impl Binder<'_> {
         });
         check_list(calls.len())?;
         self.scope().windows.used = used;
-        Ok(Expr::col(col, ty))
+        Ok(unkeyed(Expr::col(col, ty), keyed))
     }
 
     fn window_function(
@@ -221,8 +242,10 @@ impl Binder<'_> {
         }
         check_list(s.partition_by.len())?;
         for e in &s.partition_by {
-            let e = self.expr(e)?;
-            window.partition.push(self.known(e)?);
+            let (e, collation) = self.with_collation(|b| b.expr(e));
+            let e = self.known(e?)?;
+            let order = self.order(collation.as_ref(), e.ty, Need::Equality)?;
+            window.partition.push(sort_key(e, order.as_ref()));
         }
         window.order.extend(self.sort_keys(&s.order_by)?);
         let Some(frame) = &s.frame else { return Ok(window) };

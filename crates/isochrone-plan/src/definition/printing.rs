@@ -227,6 +227,8 @@ impl<'a> Renamer<'a> {
         let ((schema, name), is_visible) = if let Some(routine) = names.snapshot.routines.get(oid) {
             let is_visible = names.is_routine_visible(routine) && !builtin::is_function_name(&routine.name);
             ((names.routine_schema(routine), &*routine.name), is_visible)
+        } else if let Some(object) = names.snapshot.objects.get(oid) {
+            ((names.schema_name(object.schema)?, &*object.name), names.is_object_visible(object))
         } else if let Some((schema, name)) = names.snapshot.name_of(oid) {
             ((schema, name), names.is_visible(name, oid) && !self.survey.with_queries.contains(name))
         } else {
@@ -430,6 +432,13 @@ impl Visitor for Renamer<'_> {
         }
         match &mut expr.kind {
             ExprKind::Cast(operand, _) => _ = self.constant(operand),
+            ExprKind::Prefix(op, _) | ExprKind::Binary(_, op, _) | ExprKind::Quantified { op, .. }
+                if let Some(Binding::Object(oid)) = self.text.at(op.span)
+                    && let Some(operator) = self.names.snapshot.objects.get(*oid) =>
+            {
+                let schema = self.names.schema_name(operator.schema).map(str::to_owned);
+                op.schema = schema.filter(|_| !self.names.is_object_visible(operator));
+            }
             ExprKind::Star(parts) if let count @ 2.. = parts.len() => self.requalify(parts, count),
             ExprKind::Column(parts) if let count @ 3.. = parts.len() => self.requalify(parts, count - 1),
             // The table of a policy cannot have an alias. Its schema tells it from one in a subquery.

@@ -2,10 +2,10 @@
 //! the columns of `*`, of NATURAL and of functions in FROM, the tables of columns, and the names of outputs.
 
 use isochrone_catalog::bound::Binding;
-use isochrone_catalog::collations::has_ascii_case;
+use isochrone_catalog::collations::Collation;
 use isochrone_syntax::ast::{
-    Expr, ExprKind, FromItem, Ident, JoinCondition, Literal, ObjectName, Operator, PG_CATALOG, Query,
-    QueryBody, SelectItem, Source, Step,
+    Call, Expr, ExprKind, FromItem, Ident, JoinCondition, LikeKind, Literal, ObjectName, Operator,
+    PG_CATALOG, Query, QueryBody, SelectItem, Source, Step,
 };
 use isochrone_syntax::compile;
 use isochrone_syntax::name::Name;
@@ -17,6 +17,11 @@ use crate::bind::{is_expanded, output_name};
 
 /// This collation has the same order as "C", and gives all letters a case.
 const UNICODE_CASE: &str = "C.utf8";
+
+/// Has this collation other letters or another order than earlier releases applied?
+fn differs_from_default(name: &str) -> bool {
+    Collation::built_in(name).is_ok_and(|c| c.locale().letters().is_some() || c.locale().collator().is_some())
+}
 
 /// Changes a tree by the notes of its binding.
 pub(super) struct SpellOut<'a>(pub &'a Notes);
@@ -74,13 +79,32 @@ impl SpellOut<'_> {
         notation.usual(&written.kind)
     }
 
-    /// The single comparisons of BETWEEN or IN, if they read one string as several types. Each gets a copy.
+    /// The user's operator that a LIKE stands for.
+    fn pattern_operator(&self, whole: &Expr) -> Option<ExprKind> {
+        let ExprKind::Like { expr, negated, kind, pattern, escape } = &whole.kind else { return None };
+        self.0.implied_operators.get(&expr.span.end)?;
+        compile::build(whole.span.range().len());
+        let escaped = |escape: &Expr| {
+            let call = Call::new(
+                Name::qualified(PG_CATALOG, "like_escape").into(),
+                vec![Expr::clone(pattern), escape.clone()],
+            );
+            Box::new(ExprKind::Call(Box::new(call)).into())
+        };
+        let symbol = &(if *kind == LikeKind::Like { "!~~" } else { "!~~*" })[usize::from(!negated)..];
+        let pattern = escape.as_deref().map_or_else(|| pattern.clone(), escaped);
+        Some(ExprKind::Binary(expr.clone(), Box::new(Operator::new(symbol)), pattern))
+    }
+
+    /// The single comparisons of BETWEEN or IN, if they read one string as several types, or one of them is a
+    /// user's operator. Each gets a copy.
     fn comparisons(&self, whole: &Expr) -> Option<ExprKind> {
         let (ExprKind::Between { expr, negated, .. } | ExprKind::InList { expr, negated, .. }) = &whole.kind
         else {
             return None;
         };
-        expr.as_string().filter(|_| self.0.mixed.contains(&expr.span.start))?;
+        let is_mixed = expr.as_string().is_some() && self.0.mixed.contains(&expr.span.start);
+        (is_mixed || self.0.implied_operators.contains(&expr.span.end)).then_some(())?;
         let compare = |op, other: &Expr| {
             compile::build(expr.span.range().len() + other.span.range().len());
             Expr::from(ExprKind::Binary(expr.clone(), Box::new(Operator::new(op)), Box::new(other.clone())))
@@ -148,15 +172,18 @@ impl Visitor for SpellOut<'_> {
     }
 
     fn expr(&mut self, expr: &mut Expr) {
-        if let Some(kind) = self.comparisons(expr).or_else(|| self.usual_notation(expr)) {
+        let operators = self.comparisons(expr).or_else(|| self.pattern_operator(expr));
+        if let Some(kind) = operators.or_else(|| self.usual_notation(expr)) {
             expr.kind = kind;
         }
         match &mut expr.kind {
-            ExprKind::Collate(_, name) if self.0.has_unicode_case && has_ascii_case(&name.name) => {
+            ExprKind::Collate(_, name) if self.0.has_unicode_case && differs_from_default(&name.name) => {
                 name.parts.name = UNICODE_CASE.to_owned();
             }
-            // Only `pg_catalog` chooses among operators, and earlier releases ignored that too.
-            ExprKind::Prefix(op, _) | ExprKind::Binary(_, op, _) | ExprKind::Quantified { op, .. } => {
+            // Only `pg_catalog` chooses among built-in operators, and earlier releases ignored that too.
+            ExprKind::Prefix(op, _) | ExprKind::Binary(_, op, _) | ExprKind::Quantified { op, .. }
+                if !self.0.bindings.contains_key(&op.span.start) =>
+            {
                 op.schema.take_if(|schema| schema != PG_CATALOG || !self.0.is_new);
             }
             ExprKind::Row { items, explicit } => {

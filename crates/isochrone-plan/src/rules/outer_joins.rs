@@ -18,7 +18,7 @@ pub(crate) fn rejects_nulls(e: &Expr, cols: &[ColId]) -> bool {
             _ => null_if_null(inner, cols),
         },
         Kind::InList(x, _) | Kind::InSet(x, _) => null_if_null(x, cols),
-        Kind::Quantified(_, false, two) => two.iter().any(|x| null_if_null(x, cols)),
+        Kind::Quantified(op, false, two) if op.is_strict() => two.iter().any(|x| null_if_null(x, cols)),
         Kind::Sub(sub) => matches!(sub.kind, SubKind::In) && sub.left.iter().any(|x| null_if_null(x, cols)),
         Kind::Call(f, args) => f.strict() && args.iter().any(|x| null_if_null(x, cols)),
         Kind::Col(c) => cols.contains(c),

@@ -1,11 +1,12 @@
 //! One run of a routine: its variables, and how values are converted and assigned to them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_base::memory::Account;
 use isochrone_catalog::routines::Declared;
 use isochrone_catalog::routines::call::Call;
-use isochrone_catalog::variables::{Transition, Value, fields_of, position, unassigned};
+use isochrone_catalog::variables::{FieldCollations, Transition, Value, fields_of, position, unassigned};
 use isochrone_types::array::check_dimensions;
 use isochrone_types::assign::{Step, assign};
 use isochrone_types::record::{self, Fields};
@@ -24,6 +25,8 @@ pub(super) struct Frame<'a> {
     pub tables: Vec<Arc<Transition>>,
     /// By slot.
     pub values: Vec<Value>,
+    /// By slot, for the records that have any.
+    pub field_collations: BTreeMap<usize, FieldCollations>,
     /// The step that runs.
     pub at: usize,
     pub row_count: u64,
@@ -85,6 +88,11 @@ pub(super) fn convert(value: Value, to: Type, settings: &Settings) -> Result<Dat
         (_, Type::Record) => return Err(mismatch("cannot assign non-composite value to a record variable")),
         (Datum::Record(_), Type::Composite(_)) => {
             build(plain, &settings.catalog.fields(plain)?, members(&value, settings)?, settings)?
+        }
+        _ if !(value.1.is_integer() && plain.is_integer())
+            && let Some(converted) = settings.catalog.assign(&value.0, [value.1, plain], settings) =>
+        {
+            converted?
         }
         _ if can_cast(&value.1, &plain, CastContext::Assignment) => {
             cast(value.0, &value.1, &plain, CastContext::Assignment, settings)?
@@ -155,8 +163,17 @@ impl<'a> Frame<'a> {
             .iter()
             .map(|s| Ok((Datum::Null, runner.settings().catalog.plain(s.ty)?)))
             .collect::<Result<_, Error>>()?;
-        let mut frame =
-            Frame { runner, call, program, tables: Vec::new(), values, at: 0, row_count: 0, memory };
+        let mut frame = Frame {
+            runner,
+            call,
+            program,
+            tables: Vec::new(),
+            values,
+            field_collations: BTreeMap::new(),
+            at: 0,
+            row_count: 0,
+            memory,
+        };
         let inputs =
             (0..).filter(|at: &usize| call.routine.parameters.get(*at).is_none_or(|p| p.mode.is_input()));
         for (argument, slot) in arguments.into_iter().zip(inputs) {
@@ -201,6 +218,7 @@ impl<'a> Frame<'a> {
         let slot = &self.program.slots[target.slot];
         // A NULL of a composite type gives a record its fields.
         if path.is_empty() && (slot.ty == Type::Unknown || slot.ty == Type::Record && value.1.is_row()) {
+            self.field_collations.remove(&target.slot);
             let before = std::mem::replace(&mut self.values[target.slot].1, value.1);
             return self.put(target.slot, value.0).inspect_err(|_| self.values[target.slot].1 = before);
         }
@@ -220,6 +238,7 @@ impl<'a> Frame<'a> {
         &mut self,
         targets: &[Target],
         fields: &Fields,
+        collations: Option<FieldCollations>,
         row: Option<Vec<Datum>>,
     ) -> Result<(), Error> {
         let row = row.unwrap_or_else(|| vec![Datum::Null; fields.len()]);
@@ -228,7 +247,9 @@ impl<'a> Frame<'a> {
             && self.values[target.slot].1.is_row()
         {
             let row = record::construct(fields.clone(), row, self.runner.settings())?;
-            return self.assign(target, (row, Type::Record)).await;
+            self.assign(target, (row, Type::Record)).await?;
+            self.field_collations.extend(collations.map(|all| (target.slot, all)));
+            return Ok(());
         }
         let values = row.into_iter().zip(fields.iter().map(|f| f.1)).collect();
         self.assign_each(targets, values).await

@@ -53,6 +53,9 @@ fn checks_itself(statement: &Ddl) -> bool {
         }
         AlterObject(object, _) => !matches!(object.kind(), ObjectKind::Extension | ObjectKind::Publication),
         Drop(drop) => !matches!(drop.kind, ObjectKind::Extension | ObjectKind::Publication),
+        AlterMapping(_) => true,
+        CreateAggregate(_) | CreateCast(_) | CreateStatistics(_) | StatisticsTarget { .. } => true,
+        Define(_) | Redefine(..) | RefreshCollation(_) => true,
         Publication(..) => false,
     }
 }
@@ -105,6 +108,17 @@ impl Session {
             && self.settings.get_opt("is_superuser").as_deref() != Some(value)
         {
             self.settings.set_fixed("is_superuser", value);
+        }
+    }
+
+    /// Keeps the settings `lc_collate` and `lc_ctype`.
+    pub(super) fn report_locale(&mut self) {
+        let catalog = self.snapshot();
+        let locale = catalog.locale().and_then(|locale| locale.libc_names());
+        for (value, name) in locale.into_iter().flatten().zip(["lc_collate", "lc_ctype"]) {
+            if self.settings.get_opt(name).as_deref() != Some(value) {
+                self.settings.set_fixed(name, value);
+            }
         }
     }
 

@@ -29,6 +29,7 @@ mod definitions;
 mod engine;
 mod explain;
 pub(crate) mod frontend;
+pub(crate) mod function_call;
 mod host;
 mod inner;
 mod listen;
@@ -46,6 +47,7 @@ mod placement;
 mod plans;
 mod portal;
 mod prepared;
+mod read_query;
 mod redact;
 mod reindex;
 mod routines;
@@ -309,6 +311,7 @@ impl Session {
     fn settings_changed(&mut self) {
         self.settings.follow_roles(&self.snapshot().roles);
         self.report_superuser();
+        self.report_locale();
         self.shared.set_settings(&self.settings);
         [self.info.session_user, self.info.current_user] = self.settings.users();
         self.view = None;

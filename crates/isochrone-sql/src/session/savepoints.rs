@@ -29,6 +29,8 @@ pub(super) struct Save {
     claims: usize,
     /// Cursors that had been declared.
     declared: u64,
+    /// Large objects that had been opened.
+    opened: u64,
     channels: channels::Mark,
     /// Table locks.
     locks: usize,
@@ -64,6 +66,7 @@ impl Session {
             settings: self.settings.mark(),
             claims: self.claims.mark(),
             declared: self.cursors.declared,
+            opened: self.shared.objects.large_objects().opened,
             channels: self.shared.objects.channels().mark(),
             locks: self.locks.mark(),
             read_only: self.txn.as_ref().map_or(self.block.read_only(&self.settings), |txn| txn.read_only),
@@ -97,6 +100,7 @@ impl Session {
         let save = &self.saves[at];
         self.shared.objects.channels().rollback_to(save.channels);
         self.cursors.close_after(save.declared);
+        self.shared.objects.large_objects().close_where(|before, _| before >= save.opened);
         self.sequences.release();
         self.settings.restore(&save.settings);
         self.settings_changed();

@@ -1,12 +1,14 @@
 //! The statements that change the catalog. Their plain names are strings, folded unless they were quoted.
 
 mod access;
+mod definitions;
 mod objects;
 mod relations;
 mod routines;
 mod types;
 
 pub use self::access::*;
+pub use self::definitions::*;
 pub use self::objects::*;
 pub use self::relations::*;
 pub use self::routines::*;
@@ -34,6 +36,21 @@ pub enum Ddl {
     AlterDomain(Name, DomainChange),
     CreateRoutine(Box<CreateRoutine>),
     AlterRoutine(ObjectKind, RoutineName, Vec<RoutineOption>),
+    CreateAggregate(Box<CreateAggregate>),
+    CreateCast(Box<CreateCast>),
+    CreateStatistics(Box<CreateStatistics>),
+    /// ALTER STATISTICS .. SET STATISTICS.
+    StatisticsTarget {
+        name: Name,
+        if_exists: bool,
+        target: i32,
+    },
+    Define(Define),
+    /// ALTER COLLATION .. REFRESH VERSION.
+    RefreshCollation(Name),
+    /// Changes attributes of an operator or a text search dictionary.
+    Redefine(ObjectRef, Vec<DefinedAttribute>),
+    AlterMapping(Box<AlterMapping>),
     CreateTrigger(Box<CreateTrigger>),
     Policy(Box<PolicyDefinition>),
     Access(Access),
@@ -70,6 +87,14 @@ impl Ddl {
             Ddl::AlterDomain(..) => ("ALTER", ObjectKind::Domain),
             Ddl::CreateRoutine(routine) => ("CREATE", routine.kind),
             Ddl::AlterRoutine(kind, ..) => ("ALTER", *kind),
+            Ddl::CreateAggregate(_) => ("CREATE", ObjectKind::Aggregate),
+            Ddl::CreateCast(_) => ("CREATE", ObjectKind::Cast),
+            Ddl::CreateStatistics(_) => ("CREATE", ObjectKind::Statistics),
+            Ddl::StatisticsTarget { .. } => ("ALTER", ObjectKind::Statistics),
+            Ddl::RefreshCollation(_) => ("ALTER", ObjectKind::Collation),
+            Ddl::Define(define) => ("CREATE", define.kind),
+            Ddl::AlterMapping(_) => ("ALTER", ObjectKind::TextSearchConfiguration),
+            Ddl::Redefine(object, _) => ("ALTER", object.kind()),
             Ddl::CreateTrigger(_) => ("CREATE", ObjectKind::Trigger),
             Ddl::Policy(policy) => (if policy.is_new { "CREATE" } else { "ALTER" }, ObjectKind::Policy),
             Ddl::Access(access) => return access.tag().to_owned(),

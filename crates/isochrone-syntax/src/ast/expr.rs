@@ -2,7 +2,7 @@
 
 use isochrone_types::{Datum, Error, Type};
 
-use super::{Ident, ObjectName, Query, TypeName};
+use super::{Ident, Meaning, ObjectName, Query, TypeName};
 use crate::Span;
 
 #[derive(Clone, PartialEq, Debug)]
@@ -159,12 +159,13 @@ pub struct Operator {
     /// From `OPERATOR(schema.+)`.
     pub schema: Option<String>,
     pub symbol: String,
+    pub meaning: Meaning,
     pub span: Span,
 }
 
 impl Operator {
     pub fn new(symbol: &str) -> Operator {
-        Operator { schema: None, symbol: symbol.to_owned(), span: Span::default() }
+        Operator { schema: None, symbol: symbol.to_owned(), meaning: Meaning::Unknown, span: Span::default() }
     }
 
     /// How tightly it binds between two operands.

@@ -4,6 +4,7 @@ mod access;
 mod alter;
 mod clauses;
 mod constraints;
+mod definitions;
 mod objects;
 mod relations;
 mod routines;
@@ -13,27 +14,19 @@ use super::{LEVEL_BYTES, Parser, Result};
 use crate::ast::{CreateSchema, Ddl, ObjectKind, ObjectRef, Persistence, Reindex, Statement};
 
 /// The kinds of objects that are not built. A spelling stands before those that it begins with.
-const UNBUILT_KINDS: [&str; 23] = [
+const UNBUILT_KINDS: [&str; 15] = [
     "access method",
-    "aggregate",
-    "cast",
-    "collation",
     "conversion",
     "event trigger",
     "foreign data wrapper",
     "foreign table",
     "language",
-    "large object",
     "operator class",
     "operator family",
-    "operator",
     "procedural language",
     "rule",
     "server",
-    "statistics",
     "tablespace",
-    "text search configuration",
-    "text search dictionary",
     "text search parser",
     "text search template",
     "transform",
@@ -61,7 +54,7 @@ impl Parser<'_> {
         Ok(Statement::from(match verb {
             "truncate" => Ddl::Truncate(self.truncate()?),
             "refresh" => Ddl::Refresh(self.refresh()?),
-            "reindex" => return self.reindex(start),
+            "reindex" => return self.reindex(),
             _ if let Some(kind) = self.unbuilt_kind(verb) => {
                 return self.unbuilt(start, &format!("{verb} {kind}"));
             }
@@ -102,6 +95,7 @@ impl Parser<'_> {
             "view" | "recursive" => self.create_view(replace, persistence)?,
             "function" | "procedure" if is_plain => self.create_routine(replace)?,
             "trigger" | "constraint" if is_plain => self.create_trigger(replace)?,
+            "aggregate" if is_plain => self.create_aggregate(replace)?,
             _ if replace => return Err(self.unexpected()),
             "table" => self.create_table(persistence)?,
             "sequence" => {
@@ -112,6 +106,7 @@ impl Parser<'_> {
             }
             _ if !is_plain => return Err(self.unexpected()),
             "unique" | "index" => self.create_index()?,
+            _ if let Some(kind) = self.kind_among(&ObjectKind::DEFINED) => self.create_defined(kind)?,
             _ if self.eat("type") => match (self.qualified()?, self.after("as", Self::type_definition)?) {
                 (name, Some(definition)) => Ddl::CreateType(name, definition),
                 _ if !self.is_statement_end() && self.key() != "(" => return Err(self.unexpected()),
@@ -186,17 +181,31 @@ impl Parser<'_> {
         let _ = self.is_lenient()
             && matches!(kind, ObjectKind::Schema | ObjectKind::Type)
             && self.eat("if exists");
+        if kind == ObjectKind::Statistics && self.eat("if exists") {
+            return self.qualified().and_then(|name| self.statistics_target(name, true)).map(Statement::from);
+        }
         let object = self.object(kind)?;
         if let Some(change) = self.object_change(kind)? {
             return Ok(Ddl::AlterObject(object, change).into());
         }
         Ok(Statement::from(match object {
+            ObjectRef::Routine(ObjectKind::Aggregate, _) => return Err(self.unexpected()),
             ObjectRef::Routine(_, routine) => self.alter_routine(kind, routine)?,
+            ObjectRef::Named(ObjectKind::TextSearchConfiguration, name) => self.alter_mapping(name)?,
+            ObjectRef::Named(ObjectKind::Statistics, name) => self.statistics_target(name, false)?,
+            _ if kind == ObjectKind::TextSearchDictionary
+                || kind == ObjectKind::Operator && self.eat("set") =>
+            {
+                Ddl::Redefine(object, self.defined_attributes()?)
+            }
             ObjectRef::Part(ObjectKind::Policy, table, name) => self.policy(false, name, table)?,
             ObjectRef::Named(ObjectKind::Type, _) if self.is("set (") => {
                 return self.unbuilt(start, "alter type .. set");
             }
             ObjectRef::Named(ObjectKind::Type, name) => Ddl::AlterType(name, self.type_change()?),
+            ObjectRef::Named(ObjectKind::Collation, name) => {
+                self.expect("refresh version").map(|()| Ddl::RefreshCollation(name))?
+            }
             ObjectRef::Named(ObjectKind::Domain, name) => Ddl::AlterDomain(name, self.domain_change()?),
             ObjectRef::Named(ObjectKind::Database, name) => Ddl::Database(name.name, self.database_change()?),
             ObjectRef::Named(ObjectKind::Publication, name) => {
@@ -206,15 +215,14 @@ impl Parser<'_> {
         }))
     }
 
-    fn reindex(&mut self, start: usize) -> Result<Statement> {
+    fn reindex(&mut self) -> Result<Statement> {
         use ObjectKind::{Database, Index, Schema, Table};
         let options = self.utility_options()?;
-        if self.eat("system") {
-            return self.unbuilt(start, "reindex system");
-        }
-        let kind = self.kind_among(&[Index, Table, Schema, Database]).ok_or_else(|| self.unexpected())?;
+        let system = self.eat("system");
+        let kind = if system { Some(Database) } else { self.kind_among(&[Index, Table, Schema, Database]) };
+        let kind = kind.ok_or_else(|| self.unexpected())?;
         let concurrently = self.eat("concurrently");
-        Ok(Ddl::Reindex(Reindex { options, kind, concurrently, name: self.object(kind)?.name().clone() })
-            .into())
+        let name = self.object(kind)?.name().clone();
+        Ok(Ddl::Reindex(Reindex { options, kind, system, concurrently, name }).into())
     }
 }

@@ -6,7 +6,7 @@
 use super::calls::special;
 use super::depth::{LEVEL_BYTES, OPERATOR_BYTES, POSTFIX_BYTES};
 use super::{Parser, Result};
-use crate::ast::{Expr, ExprKind, IsTest, LikeKind, Literal, Operator, Precedence};
+use crate::ast::{Expr, ExprKind, IsTest, LikeKind, Literal, Meaning, Operator, Precedence};
 use crate::lexer::{Kind, is_standard_operator};
 use crate::spellings::IS_TESTS;
 
@@ -136,7 +136,7 @@ impl Parser<'_> {
         let start = self.index();
         let is_spelled_out = self.eat("operator (");
         let mut schema = None;
-        // A database may stand before the schema. All databases have the same operators.
+        // The current database may stand before the schema.
         while is_spelled_out && self.is_ident() && self.index() <= start + 4 {
             schema = Some(self.ident()?.value);
             self.expect(".")?;
@@ -150,7 +150,7 @@ impl Parser<'_> {
         if is_spelled_out {
             self.expect(")")?;
         }
-        Ok(Operator { schema, symbol, span: self.span_from(start) })
+        Ok(Operator { schema, symbol, meaning: Meaning::Unknown, span: self.span_from(start) })
     }
 
     /// The level of the operator that comes next, if one does.

@@ -3,6 +3,7 @@
 mod access;
 mod alter;
 mod clauses;
+mod definitions;
 mod objects;
 mod relations;
 mod routines;
@@ -11,8 +12,8 @@ mod types;
 use std::fmt::{self, Display, Formatter};
 
 use self::clauses::{named, path, spaced};
-use super::{clause, when};
-use crate::ast::{CreateSchema, DatabaseAction, Ddl};
+use super::{clause, commas, when};
+use crate::ast::{CreateSchema, DatabaseAction, Ddl, ObjectKind};
 use crate::{quote_ident, quote_literal};
 
 impl Display for Ddl {
@@ -43,6 +44,20 @@ impl Display for Ddl {
             Ddl::CreateRoutine(create) => create.fmt(f),
             Ddl::AlterRoutine(kind, routine, options) => {
                 write!(f, "ALTER {kind} {routine}{}", spaced(options))
+            }
+            Ddl::CreateAggregate(create) => create.fmt(f),
+            Ddl::CreateCast(create) => create.fmt(f),
+            Ddl::CreateStatistics(create) => create.fmt(f),
+            Ddl::StatisticsTarget { name, if_exists, target } => {
+                let if_exists = when(*if_exists, "IF EXISTS ");
+                write!(f, "ALTER STATISTICS {if_exists}{} SET STATISTICS {target}", path(name))
+            }
+            Ddl::RefreshCollation(name) => write!(f, "ALTER COLLATION {} REFRESH VERSION", path(name)),
+            Ddl::Define(define) => define.fmt(f),
+            Ddl::AlterMapping(alter) => alter.fmt(f),
+            Ddl::Redefine(object, attributes) => {
+                let set = when(object.kind() == ObjectKind::Operator, "SET ");
+                write!(f, "{} {object} {set}({})", self.tag(), commas(attributes))
             }
             Ddl::CreateTrigger(create) => create.fmt(f),
             Ddl::Policy(policy) => policy.fmt(f),

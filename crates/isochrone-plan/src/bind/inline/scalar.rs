@@ -123,7 +123,7 @@ fn split_conjunctions(predicates: &mut Vec<Expr>) {
 pub(super) struct Inliner<'b, 'a> {
     binder: &'b mut Binder<'a>,
     /// Bodies by routine and parameter types. `None`: the call stays.
-    templates: BTreeMap<(u32, Vec<Type>), Option<Arc<Template>>>,
+    templates: BTreeMap<([u32; 2], Vec<Type>), Option<Arc<Template>>>,
     /// The routines that indexes name (INL3).
     indexed: BTreeSet<u32>,
     /// A volatile routine may change settings between two calls.
@@ -154,7 +154,7 @@ impl<'b, 'a> Inliner<'b, 'a> {
         {
             return None;
         }
-        let key = (routine.oid, call.types.clone());
+        let key = ([routine.oid, call.collation.as_ref().map_or(0, |c| c.oid())], call.types.clone());
         if let Some(known) = self.templates.get(&key) {
             return known.clone();
         }
@@ -230,6 +230,13 @@ impl<'b, 'a> Inliner<'b, 'a> {
 }
 
 impl Binder<'_> {
+    /// Inlines the immutable bodies in an expression that is no part of the statement's tree.
+    pub(in crate::bind) fn inline_alone(&mut self, e: &mut Expr) {
+        if self.inlining.is_active {
+            Inliner { settings_may_change: true, ..Inliner::new(self) }.expr(e);
+        }
+    }
+
     /// Inlines what it can in a whole statement and its WITH queries.
     pub(super) fn inline_scalar_calls(&mut self, bound: &mut Bound) {
         let calls = Vec::from_iter(self.inlining.calls.iter().filter_map(Weak::upgrade));

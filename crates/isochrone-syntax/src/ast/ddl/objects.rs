@@ -1,6 +1,6 @@
 //! What objects of all kinds have in common; and databases, extensions and publications.
 
-use crate::ast::{Expr, Relation, Role, RoutineName, SettingChange};
+use crate::ast::{Expr, Relation, Role, RoutineName, SettingChange, TypeName};
 use crate::name::Name;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,9 +24,32 @@ pub enum ObjectKind {
     DomainConstraint,
     Trigger,
     Policy,
+    Aggregate,
+    Operator,
+    Cast,
+    Statistics,
+    Collation,
+    TextSearchDictionary,
+    TextSearchConfiguration,
+    /// Its name is its oid.
+    LargeObject,
 }
 
 impl ObjectKind {
+    /// The small named objects, which the catalog keeps in one kind of descriptor.
+    pub const DEFINED: [ObjectKind; 6] = [
+        Self::Operator,
+        Self::Cast,
+        Self::Statistics,
+        Self::Collation,
+        Self::TextSearchDictionary,
+        Self::TextSearchConfiguration,
+    ];
+
+    pub fn is_defined(self) -> bool {
+        Self::DEFINED.contains(&self)
+    }
+
     /// What statements and messages call it, in lower case.
     pub fn word(self) -> &'static str {
         match self {
@@ -48,6 +71,14 @@ impl ObjectKind {
             Self::Constraint | Self::DomainConstraint => "constraint",
             Self::Trigger => "trigger",
             Self::Policy => "policy",
+            Self::Aggregate => "aggregate",
+            Self::Operator => "operator",
+            Self::Cast => "cast",
+            Self::Statistics => "statistics",
+            Self::Collation => "collation",
+            Self::TextSearchDictionary => "text search dictionary",
+            Self::TextSearchConfiguration => "text search configuration",
+            Self::LargeObject => "large object",
         }
     }
 
@@ -56,7 +87,7 @@ impl ObjectKind {
     }
 
     pub fn is_routine(self) -> bool {
-        matches!(self, Self::Function | Self::Procedure | Self::Routine)
+        matches!(self, Self::Function | Self::Procedure | Self::Routine | Self::Aggregate)
     }
 }
 
@@ -67,18 +98,21 @@ pub enum ObjectRef {
     /// A column, a constraint, a trigger or a policy, after the table or type that has it.
     Part(ObjectKind, Name, String),
     Routine(ObjectKind, RoutineName),
+    /// An operator with the types of its operands, or a cast, whose name is empty, with its source and target.
+    Typed(ObjectKind, Name, Box<[Option<TypeName>; 2]>),
 }
 
 impl ObjectRef {
     pub fn kind(&self) -> ObjectKind {
-        let (Self::Named(kind, _) | Self::Part(kind, ..) | Self::Routine(kind, _)) = self;
+        let (Self::Named(kind, _) | Self::Part(kind, ..) | Self::Routine(kind, _) | Self::Typed(kind, ..)) =
+            self;
         *kind
     }
 
     /// Its name, or that of the object which it is a part of.
     pub fn name(&self) -> &Name {
         match self {
-            Self::Named(_, name) | Self::Part(_, name, _) => name,
+            Self::Named(_, name) | Self::Part(_, name, _) | Self::Typed(_, name, _) => name,
             Self::Routine(_, routine) => &routine.name,
         }
     }

@@ -196,10 +196,9 @@ impl Parser<'_> {
         }
         // A table may be named like a kind of object.
         let (start, has_kind) = (self.index(), !matches!(self.key_at(1), "to" | "from" | "," | "."));
-        let unbuilt =
-            ["foreign data wrapper", "foreign server", "language", "large object", "parameter", "tablespace"];
+        let unbuilt = ["foreign data wrapper", "foreign server", "language", "parameter", "tablespace"];
         if has_kind && let Some(kind) = self.eat_any(&unbuilt) {
-            self.list(|p| if p.is_number() { p.number().map(drop) } else { p.dotted_words().map(drop) })?;
+            self.list(Self::dotted_words)?;
             let feature = format!("a privilege ON {}", kind.to_ascii_uppercase());
             return Ok(GrantObjects::Unsupported(self.unsupported_from(start, feature)));
         }
@@ -209,8 +208,18 @@ impl Parser<'_> {
             {
                 Some(kind)
             }
-            true => self
-                .kind_among(&[Table, Sequence, Function, Procedure, Routine, Database, Domain, Schema, Type]),
+            true => self.kind_among(&[
+                Table,
+                Sequence,
+                Function,
+                Procedure,
+                Routine,
+                Database,
+                Domain,
+                Schema,
+                Type,
+                LargeObject,
+            ]),
             false => None,
         };
         self.short_list(|p| p.object(kind.unwrap_or(Table))).map(GrantObjects::Named)

@@ -30,6 +30,8 @@ impl Parser<'_> {
             Routine,
         ])
         .or_else(|| self.kind_among(&[Schema, Database, Extension, Publication, Trigger, Policy]))
+        .or_else(|| self.kind_among(&[Aggregate, LargeObject]))
+        .or_else(|| self.kind_among(&ObjectKind::DEFINED))
         .ok_or_else(|| self.unexpected())
     }
 
@@ -45,6 +47,10 @@ impl Parser<'_> {
                     kind == Constraint && !matches!(self.key_at(1), "is" | ".") && self.eat("domain");
                 ObjectRef::Part(if of_domain { DomainConstraint } else { kind }, self.qualified()?, name)
             }
+            Aggregate => ObjectRef::Routine(kind, self.aggregate_signature()?),
+            Operator => self.operator_signature()?,
+            Cast => ObjectRef::Typed(kind, Name::default(), Box::new(self.cast_signature()?.map(Some))),
+            LargeObject => ObjectRef::Named(kind, Name::bare(self.number()?)),
             Column => {
                 let mut parts = self.dotted_words()?;
                 let column = parts.pop().filter(|_| !parts.is_empty());
@@ -69,6 +75,9 @@ impl Parser<'_> {
 
     pub(super) fn object_change(&mut self, kind: ObjectKind) -> Result<Option<ObjectChange>> {
         use ObjectKind::*;
+        if kind == Cast || kind == Operator && self.is("rename") || kind == LargeObject && !self.is("owner") {
+            return Ok(None);
+        }
         let has_schema = !matches!(kind, Schema | Database | Publication | Trigger | Policy | Index);
         let may_depend = kind.is_routine() || matches!(kind, Trigger | Index | MaterializedView);
         let is_setting = (kind.is_routine() || kind == Database) && self.category_at(2).is_none();
@@ -90,7 +99,8 @@ impl Parser<'_> {
         let concurrently = kind == ObjectKind::Index && self.eat("concurrently");
         let if_exists = self.eat("if exists");
         let objects = match kind {
-            ObjectKind::Trigger | ObjectKind::Policy => vec![self.object(kind)?],
+            ObjectKind::LargeObject => return Err(self.unexpected()),
+            ObjectKind::Trigger | ObjectKind::Policy | ObjectKind::Cast => vec![self.object(kind)?],
             ObjectKind::Type | ObjectKind::Domain => self.short_list(|p| p.object_or_type(kind))?,
             _ => self.list(|p| p.object(kind))?,
         };

@@ -24,7 +24,7 @@ impl Parser<'_> {
         Ok(RoutineName { name, parameters: parameters.transpose()? })
     }
 
-    fn routine_parameter(&mut self, may_have_default: bool) -> Result<RoutineParameter> {
+    pub(super) fn routine_parameter(&mut self, may_have_default: bool) -> Result<RoutineParameter> {
         let mode = self.choose(&PARAMETER_MODES);
         let name = self.is_parameter_name().then(|| self.function_ident()).transpose()?;
         Ok(RoutineParameter {
@@ -39,7 +39,7 @@ impl Parser<'_> {
 
     /// Whether the next word names a parameter, rather than beginning its type.
     fn is_parameter_name(&self) -> bool {
-        let ends_type = matches!(self.key_at(1), "precision" | "with" | "array" | "default");
+        let ends_type = matches!(self.key_at(1), "precision" | "with" | "array" | "default" | "order");
         let may_be_name = self.is_function_ident()
             || self.is_lenient()
                 && !matches!(self.key(), "interval" | "setof")

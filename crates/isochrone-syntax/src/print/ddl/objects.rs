@@ -3,6 +3,7 @@
 use std::fmt::{self, Display, Formatter};
 
 use super::clauses::{columns, named, path, spaced, with};
+use super::definitions::symbol;
 use crate::ast::{
     CreateExtension, DatabaseAction, DatabaseOption, DropObjects, ObjectChange, ObjectKind, ObjectRef,
     PublicationAction, PublicationMember,
@@ -19,13 +20,25 @@ impl Display for ObjectKind {
 impl Display for ObjectRef {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
         match self {
+            Self::Named(ObjectKind::LargeObject, oid) => f.write_str(&oid.name),
             Self::Named(_, name) => path(name).fmt(f),
             Self::Part(ObjectKind::Column, of, name) => write!(f, "{}.{}", path(of), quote_ident(name)),
             Self::Part(ObjectKind::DomainConstraint, of, name) => {
                 write!(f, "{} ON DOMAIN {}", quote_ident(name), path(of))
             }
             Self::Part(_, of, name) => write!(f, "{} ON {}", quote_ident(name), path(of)),
+            Self::Routine(ObjectKind::Aggregate, routine) if routine.parameters == Some(Vec::new()) => {
+                write!(f, "{}(*)", routine.name)
+            }
             Self::Routine(_, routine) => routine.fmt(f),
+            Self::Typed(kind, name, types) => {
+                let [first, second] =
+                    types.each_ref().map(|ty| ty.as_ref().map_or("NONE".to_owned(), ToString::to_string));
+                match kind {
+                    ObjectKind::Cast => write!(f, "({first} AS {second})"),
+                    _ => write!(f, "{} ({first}, {second})", symbol(name)),
+                }
+            }
         }
     }
 }

@@ -166,3 +166,24 @@ async fn a_canceled_job_has_no_effect() {
         ["42P01", "42704"]
     );
 }
+
+#[tokio::test]
+async fn defined_and_large_objects_come_back() {
+    let (dir, server, client) = start().await;
+    let place = format!("'{}'", dir.path().join("backups").display());
+    let steps = format!(
+        "CREATE FUNCTION f(int, int) RETURNS int STRICT RETURN $1 + $2
+        CREATE AGGREGATE total (int) (SFUNC = f, STYPE = int)
+        CREATE OPERATOR ### (FUNCTION = f, LEFTARG = int, RIGHTARG = int)
+        CREATE VIEW v AS SELECT total(g ### 1) FROM generate_series(1, 3) g
+        SELECT lo_from_bytea(1, 'old'), lo_from_bytea(2, 'gone')
+        BACKUP INTO {place}
+        SELECT lo_put(1, 1, 'd'), lo_unlink(2)
+        BACKUP INTO LATEST IN {place}
+        RESTORE DATABASE copy FROM {place}"
+    );
+    run(&client, &steps).await;
+    let copy = common::connect(server.config().dbname("copy")).await.unwrap();
+    let state = "SELECT total, loid, encode(data, 'escape') FROM v, pg_largeobject";
+    assert_eq!(answer(&copy, state).await, "9|1|odd");
+}

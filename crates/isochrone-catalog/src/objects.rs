@@ -1,0 +1,336 @@
+//! The small named objects of a database: operators, casts, statistics objects, collations, and the
+//! dictionaries and configurations of text search.
+//!
+//! They share one descriptor, and so their storage, their lookup, their owners and their dependencies. An
+//! object is told from others of its kind by its schema, its name and its [`Definition::operands`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use isochrone_syntax::ast::{CastMethod, CastUse, ObjectKind};
+use isochrone_syntax::name::Name;
+use isochrone_syntax::quote_ident;
+use isochrone_types::text_search::built_in::{Mapping, UNACCENT};
+use isochrone_types::text_search::dictionary::{DictionaryDefinition, Template};
+use isochrone_types::{CastContext, Type};
+
+use crate::bound::{Address, BoundText};
+use crate::collations::{self, CollationDefinition};
+use crate::names::SYSTEM;
+use crate::routines::Declared;
+use crate::temporary::is_temporary;
+use crate::{Names, builtin, oids};
+
+/// See the module.
+#[derive(Clone, PartialEq, Debug)]
+pub struct SchemaObject {
+    /// Its oid.
+    pub oid: u32,
+    /// The oid of its schema; 0 for a cast.
+    pub schema: u32,
+    /// Its name there; empty for a cast.
+    pub name: String,
+    /// What it is.
+    pub definition: Definition,
+}
+
+/// What is particular to each kind of [`SchemaObject`].
+#[derive(Clone, PartialEq, Debug)]
+pub enum Definition {
+    /// CREATE OPERATOR.
+    Operator(Operator),
+    /// CREATE CAST.
+    Cast(Cast),
+    /// CREATE STATISTICS.
+    Statistics(ExtendedStatistics),
+    /// CREATE TEXT SEARCH DICTIONARY.
+    Dictionary(DictionaryDefinition),
+    /// CREATE TEXT SEARCH CONFIGURATION.
+    Configuration(Mapping),
+    /// CREATE COLLATION.
+    Collation(CollationDefinition),
+}
+
+/// An operator. Other objects are given by their oids, where 0 is none.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Operator {
+    /// The types of its left and its right operand.
+    pub operands: [u32; 2],
+    /// The type of its result.
+    pub result: u32,
+    /// A routine or a built-in function. A shell, which only another operator has named so far, has none.
+    pub function: u32,
+    /// COMMUTATOR and NEGATOR.
+    pub partners: [u32; 2],
+    /// RESTRICT and JOIN.
+    pub estimators: [u32; 2],
+    /// HASHES.
+    pub hashes: bool,
+    /// MERGES.
+    pub merges: bool,
+}
+
+/// A cast.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Cast {
+    /// The type that it converts from, without a modifier.
+    pub source: Type,
+    /// The type that it converts to.
+    pub target: Type,
+    /// Its function is the oid of a routine or of a built-in function.
+    pub method: CastMethod<u32>,
+    /// Where it applies.
+    pub context: CastUse,
+}
+
+/// A statistics object.
+#[derive(Clone, PartialEq, Debug)]
+pub struct ExtendedStatistics {
+    /// The oid of its table.
+    pub table: u32,
+    /// The ids of its columns, ascending.
+    pub columns: Vec<u32>,
+    /// Its expressions, as bound definitions.
+    pub expressions: Vec<String>,
+    /// The letters of `pg_statistic_ext.stxkind`.
+    pub kinds: String,
+    /// SET STATISTICS, unless it is the default.
+    pub target: Option<u32>,
+}
+
+impl Definition {
+    /// Its kind.
+    pub fn kind(&self) -> ObjectKind {
+        match self {
+            Definition::Operator(_) => ObjectKind::Operator,
+            Definition::Cast(_) => ObjectKind::Cast,
+            Definition::Dictionary(_) => ObjectKind::TextSearchDictionary,
+            Definition::Configuration(_) => ObjectKind::TextSearchConfiguration,
+            Definition::Collation(_) => ObjectKind::Collation,
+            Definition::Statistics(_) => ObjectKind::Statistics,
+        }
+    }
+
+    /// The objects and columns that it depends on. What is built in may be among them, and so may 0.
+    pub fn uses(&self) -> Vec<Address> {
+        let own = match self {
+            Definition::Operator(operator) => vec![Address::of(operator.function)],
+            Definition::Cast(Cast { method: CastMethod::Function(oid), .. }) => vec![Address::of(*oid)],
+            Definition::Cast(_) => Vec::new(),
+            Definition::Statistics(statistics) => statistics.uses(),
+            // The extension's template goes when its dictionary does.
+            Definition::Dictionary(d) => {
+                Vec::from_iter((d.template == Template::Unaccent).then_some(Address::of(UNACCENT)))
+            }
+            Definition::Configuration(mapping) => BTreeSet::from_iter(mapping.values().flatten())
+                .into_iter()
+                .map(|oid| Address::of(*oid))
+                .collect(),
+            Definition::Collation(_) => Vec::new(),
+        };
+        let types = self.operands().into_iter().filter_map(Type::from_oid);
+        types.map(|ty| Address::of(ty.element().unwrap_or(ty).oid())).chain(own).collect()
+    }
+
+    /// The oids of the types that are part of its name, or zeros.
+    pub fn operands(&self) -> [u32; 2] {
+        match self {
+            Definition::Operator(operator) => operator.operands,
+            Definition::Cast(cast) => [cast.source.oid(), cast.target.oid()],
+            _ => [0; 2],
+        }
+    }
+
+    /// The oid of the system catalog that lists it.
+    pub fn class(&self) -> u32 {
+        match self.kind() {
+            ObjectKind::Operator => oids::PG_OPERATOR,
+            ObjectKind::Cast => oids::PG_CAST,
+            ObjectKind::Collation => oids::PG_COLLATION,
+            ObjectKind::TextSearchDictionary => oids::PG_TS_DICT,
+            ObjectKind::TextSearchConfiguration => oids::PG_TS_CONFIG,
+            _ => oids::PG_STATISTIC_EXT,
+        }
+    }
+}
+
+impl Cast {
+    /// Whether it converts in such a place.
+    pub fn applies(&self, context: CastContext) -> bool {
+        match context {
+            CastContext::Implicit => self.context == CastUse::Implicit,
+            CastContext::Assignment => self.context >= CastUse::Assignment,
+            CastContext::Explicit => true,
+        }
+    }
+}
+
+impl ExtendedStatistics {
+    /// The kinds that a statement can name, with their letters.
+    pub const KINDS: [(&str, char); 3] = [("ndistinct", 'd'), ("dependencies", 'f'), ("mcv", 'm')];
+
+    fn uses(&self) -> Vec<Address> {
+        let columns = self.columns.iter().chain([&0]).map(|&column| Address { oid: self.table, column });
+        let texts = self.expressions.iter().filter_map(|text| BoundText::decode(text).ok().flatten());
+        columns.chain(texts.flat_map(|text| text.uses(self.table))).collect()
+    }
+}
+
+/// The objects of a database.
+#[derive(Clone, Debug, Default)]
+pub struct SchemaObjects {
+    by_oid: BTreeMap<u32, Arc<SchemaObject>>,
+    by_name: BTreeMap<Arc<str>, BTreeSet<u32>>,
+}
+
+impl SchemaObjects {
+    /// Adds, replaces or removes one.
+    pub fn put(self: &mut Arc<Self>, oid: u32, object: Option<Arc<SchemaObject>>) {
+        let this = Arc::make_mut(self);
+        if let Some(old) = this.by_oid.remove(&oid)
+            && this.by_name.get_mut(&*old.name).is_some_and(|oids| oids.remove(&oid) && oids.is_empty())
+        {
+            this.by_name.remove(&*old.name);
+        }
+        if let Some(object) = object {
+            this.by_name.entry(object.name.as_str().into()).or_default().insert(oid);
+            this.by_oid.insert(oid, object);
+        }
+    }
+
+    /// By oid.
+    pub fn get(&self, oid: u32) -> Option<&Arc<SchemaObject>> {
+        self.by_oid.get(&oid)
+    }
+
+    /// All, by oid.
+    pub fn all(&self) -> impl Iterator<Item = &Arc<SchemaObject>> {
+        self.by_oid.values()
+    }
+
+    /// Those of this kind and name in any schema.
+    pub fn named(&self, kind: ObjectKind, name: &str) -> impl Iterator<Item = &Arc<SchemaObject>> + use<'_> {
+        let all = self.by_name.get(name).into_iter().flatten().map(|oid| &self.by_oid[oid]);
+        all.filter(move |object| object.definition.kind() == kind)
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.by_oid.is_empty()
+    }
+
+    /// The cast between two types, or else that between their elements.
+    pub fn cast(&self, from: Type, to: Type) -> Option<(u32, &Cast)> {
+        let between = |from: Type, to: Type| {
+            self.casts().find(|(_, cast)| (cast.source.oid(), cast.target.oid()) == (from.oid(), to.oid()))
+        };
+        between(from, to).or_else(|| between(from.element()?, to.element()?))
+    }
+
+    /// All casts, with their oids.
+    pub fn casts(&self) -> impl Iterator<Item = (u32, &Cast)> {
+        self.named(ObjectKind::Cast, "").filter_map(|object| match &object.definition {
+            Definition::Cast(cast) => Some((object.oid, cast)),
+            _ => None,
+        })
+    }
+}
+
+impl Names {
+    /// The objects that a name may stand for, in the order of the path. Each comes with whether `pg_catalog`
+    /// is searched before it. A bare name never means a temporary object.
+    pub fn objects(&self, kind: ObjectKind, name: &Name) -> Vec<(&Arc<SchemaObject>, bool)> {
+        let named = || self.snapshot.objects.named(kind, &name.name);
+        let (mut found, mut after_built_ins) = (Vec::new(), false);
+        if named().next().is_none() {
+            return found;
+        }
+        for schema in name.schema.as_deref().map_or_else(|| self.schemas(true), |schema| vec![schema]) {
+            after_built_ins |= schema == SYSTEM;
+            let oid =
+                self.snapshot.schema_oid(schema).filter(|_| name.schema.is_some() || !is_temporary(schema));
+            let here = named().filter(|object| Some(object.schema) == oid && self.admits(schema, object.oid));
+            found.extend(here.map(|object| (object, after_built_ins)));
+        }
+        found
+    }
+
+    /// The object that a name stands for, if a user made it. `is_built_in` says whether `pg_catalog` has one
+    /// of that name, which hides those that come later in the path.
+    pub fn find_object(
+        &self,
+        kind: ObjectKind,
+        name: &Name,
+        is_built_in: bool,
+    ) -> Option<&Arc<SchemaObject>> {
+        let (object, after_built_ins) = self.objects(kind, name).into_iter().next()?;
+        (!(is_built_in && after_built_ins)).then_some(object)
+    }
+
+    /// Whether its bare name finds it.
+    pub fn is_object_visible(&self, object: &SchemaObject) -> bool {
+        let mut all = self.objects(object.definition.kind(), &Name::bare(&object.name)).into_iter();
+        all.find(|(other, _)| other.definition.operands() == object.definition.operands()).is_some_and(
+            |(first, after_built_ins)| {
+                first.oid == object.oid && !(after_built_ins && has_built_in_twin(object))
+            },
+        )
+    }
+
+    /// Its name, with quotes and with its schema where it needs them.
+    pub fn object_shown(&self, object: &SchemaObject) -> String {
+        let is_symbol = object.definition.kind() == ObjectKind::Operator;
+        let name = if is_symbol { object.name.clone() } else { quote_ident(&object.name) };
+        match self.schema_name(object.schema).filter(|_| !self.is_object_visible(object)) {
+            Some(schema) => format!("{}.{name}", quote_ident(schema)),
+            None => name,
+        }
+    }
+
+    /// The name of an operand's type, or `NONE`.
+    pub fn operand_name(&self, oid: u32) -> String {
+        Declared::from_oid(oid).map_or_else(|| "NONE".to_owned(), |ty| self.declared_name(ty))
+    }
+
+    /// An object as messages name it.
+    pub fn describe_object(&self, object: &SchemaObject) -> String {
+        let [first, second] = object.definition.operands().map(|oid| self.operand_name(oid));
+        match object.definition.kind() {
+            ObjectKind::Cast => format!("cast from {first} to {second}"),
+            ObjectKind::Operator => format!("operator {}({first},{second})", self.object_shown(object)),
+            kind => format!("{} {}", noun(kind), self.object_shown(object)),
+        }
+    }
+}
+
+/// What messages call an object of this kind.
+pub fn noun(kind: ObjectKind) -> &'static str {
+    if kind == ObjectKind::Statistics { "statistics object" } else { kind.word() }
+}
+
+/// Whether `pg_catalog` has an object of the same kind, name and operands.
+fn has_built_in_twin(object: &SchemaObject) -> bool {
+    is_built_in(object.definition.kind(), &object.name, object.definition.operands())
+}
+
+/// Whether `pg_catalog` has an object of this kind, name and operands.
+pub fn is_built_in(kind: ObjectKind, name: &str, operands: [u32; 2]) -> bool {
+    match kind {
+        ObjectKind::Collation => collations::is_plain(name),
+        ObjectKind::Operator => built_in_operator(name, operands).is_some(),
+        ObjectKind::TextSearchDictionary | ObjectKind::TextSearchConfiguration => {
+            crate::text_search::in_system_schema(kind, name).is_some()
+        }
+        ObjectKind::Cast => {
+            builtin::entries("pg_cast").any(|c| [c.oid("castsource"), c.oid("casttarget")] == operands)
+        }
+        _ => false,
+    }
+}
+
+/// The oid of a built-in operator.
+pub fn built_in_operator(symbol: &str, operands: [u32; 2]) -> Option<u32> {
+    builtin::entries("pg_operator")
+        .find(|o| o.text("oprname") == symbol && [o.oid("oprleft"), o.oid("oprright")] == operands)
+        .map(|o| o.oid("oid"))
+}

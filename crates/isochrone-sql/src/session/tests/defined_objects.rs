@@ -1,0 +1,45 @@
+//! Users' aggregates, operators and casts, and large objects.
+
+use super::queries::as_recorded;
+use super::table_locks::{Waiting, cluster};
+
+#[tokio::test]
+async fn aggregates() {
+    as_recorded("defined_aggregates").await;
+}
+
+#[tokio::test]
+async fn operators_casts_and_statistics() {
+    as_recorded("defined_operators").await;
+}
+
+#[tokio::test]
+async fn large_objects() {
+    as_recorded("large_objects").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_function_is_not_dropped_under_a_new_object() {
+    for object in [
+        "aggregate a (int) (sfunc = f, stype = int)",
+        "operator ## (function = f, leftarg = int, rightarg = int)",
+    ] {
+        let (_nodes, [mut a, b, _]) = cluster("create function f(int, int) returns int return 1").await;
+        a.ok(&format!("begin; create {object}")).await;
+        let dropping = Waiting::on(b, "drop function f").await;
+        a.ok("commit").await;
+        assert!(dropping.end().await.1.contains("ERROR 2BP01"), "{object}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writers_of_a_large_object_take_turns_and_a_reader_keeps_its_snapshot() {
+    let (_nodes, [mut a, b, mut reader]) = cluster("select lo_from_bytea(1, 'old')").await;
+    reader.ok("begin isolation level read committed; select lo_open(1, 262144)").await;
+    a.ok("begin; select lo_put(1, 0, 'A')").await;
+    let second = Waiting::on(b, "select lo_put(1, 2, 'B')").await;
+    a.ok("commit").await;
+    second.ok().await;
+    let seen = reader.run("select encode(loread(0, 9), 'escape'), encode(lo_get(1), 'escape')").await;
+    assert!(seen.contains("old|AlB"), "{seen}");
+}
