@@ -183,6 +183,11 @@ impl Exec<'_> {
         self.state.changes.as_mut().filter(|c| c.reading.is_none()).map(|c| c.reading = Some(false)).is_some()
     }
 
+    /// XC1 holds for this table from now on.
+    pub(crate) fn note_written(&mut self, table: u32) {
+        self.state.changes.iter_mut().for_each(|changes| changes.tables.extend([table]));
+    }
+
     /// XC1, until the end of the batch.
     pub(crate) fn before_scan(&mut self, table: u32) {
         if let Some(c) = &mut self.state.changes

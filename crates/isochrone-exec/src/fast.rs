@@ -79,7 +79,7 @@ fn is_one_plain_row(insert: &InsertPlan) -> bool {
         && (reserve.is_empty() || insert.defaults.reserve.is_empty())
 }
 
-/// Makes and checks that row.
+/// Makes that row, and checks it unless its partition will.
 async fn plain_row(insert: &InsertPlan, x: &mut Exec<'_>) -> Result<Vec<Datum>, Error> {
     let NodeOp::Values { rows, reserve, .. } = &insert.source.op else {
         return Err(Error::internal("a plain row comes from VALUES"));
@@ -94,7 +94,9 @@ async fn plain_row(insert: &InsertPlan, x: &mut Exec<'_>) -> Result<Vec<Datum>, 
         };
         row.push(eval(e, RowRef::NONE, &cx)?);
     }
-    dml::check_row(&insert.writer, &insert.checks, &mut row, x)?;
+    if insert.writer.members.is_none() {
+        dml::check_row(&insert.writer, &insert.checks, &mut row, x)?;
+    }
     Ok(row)
 }
 
@@ -135,7 +137,10 @@ pub fn insert_each<'a>(
             Ok::<(), Error>(())
         };
         let made = made.await;
-        insert::insert_rows(&insert.writer, &rows, locate, &mut x).await?;
+        match &insert.writer.members {
+            Some(members) => crate::hierarchy::copy_rows(insert, members, &rows, locate, &mut x).await?,
+            None => insert::insert_rows(&insert.writer, &rows, locate, &mut x).await?,
+        }
         made.map_err(|e| locate(e, rows.len()))?;
         cascade::finish(&insert.writer, &mut x).await
     })
@@ -148,7 +153,8 @@ pub(crate) async fn run(
     context: &mut ExecContext<'_>,
     sink: &mut dyn RowSink,
 ) -> Result<Option<RunOutcome>, Error> {
-    if !plan.subs.is_empty() || !plan.ctes.is_empty() || plan.outers > 0 {
+    let has_members = plan.kind.writer().is_some_and(|writer| writer.members.is_some());
+    if !plan.subs.is_empty() || !plan.ctes.is_empty() || plan.outers > 0 || has_members {
         return Ok(None);
     }
     let mut state = State::new(plan, params.to_vec(), context.activity.account());

@@ -33,6 +33,42 @@ impl LinkLocks<'_> {
         LinkLocks { locks: self.locks, ..*self }
     }
 
+    async fn acquire(&mut self, oid: u32, mode: Mode, activity: &Activity) -> Result<(), Error> {
+        let relation = Relation { database: self.database, oid };
+        let is_held = match mode {
+            Mode::RowShare => self.locks.holds_at_least(relation, mode),
+            _ => self.locks.holds_in(relation, mode),
+        };
+        if !is_held && !self.locks.try_acquire(self.db, relation, mode) {
+            let _wait = activity.waits_for(Wait::Table);
+            Box::pin(self.locks.acquire(self.db, relation, mode, self.wait_max)).await?;
+        }
+        Ok(())
+    }
+
+    /// Locks a member of a hierarchy, whose parent is locked (HI4). Gives its new definition, if it has one.
+    pub(crate) async fn lock_partition(
+        &mut self,
+        known: &TableDescriptor,
+        mode: Mode,
+        activity: &Activity,
+    ) -> Result<Option<Arc<TableDescriptor>>, Error> {
+        self.acquire(known.oid, mode, activity).await?;
+        self.db.settle().await?;
+        let catalog = self.db.catalog().current().of(self.database);
+        let committed = catalog.table_by_oid(known.oid).map(|entry| &entry.table);
+        Ok(committed.filter(|table| table.version > known.version).cloned())
+    }
+
+    /// Whether others have made a foreign key refer to a locked table since a statement was planned (FK4).
+    pub(crate) fn has_new_references(&self, oid: u32, planned: &isochrone_catalog::CatalogSnapshot) -> bool {
+        let committed = self.db.catalog().current().of(self.database);
+        let is_known = |key: u32| planned.referring(oid).any(|(_, known)| known.oid == key);
+        // A transaction that has dropped one itself holds a strong lock.
+        !self.locks.holds_at_least(Relation { database: self.database, oid }, Mode::Share)
+            && committed.referring(oid).any(|(_, key)| !is_known(key.oid))
+    }
+
     /// Locks both tables, and gives the link between them as they are now.
     pub(crate) async fn lock(
         &mut self,
@@ -41,12 +77,7 @@ impl LinkLocks<'_> {
         activity: &Activity,
     ) -> Result<Arc<Link>, Error> {
         for oid in [link.parent.oid, link.child.oid] {
-            let (relation, mode) = (Relation { database: self.database, oid }, Mode::RowShare);
-            if !self.locks.holds_at_least(relation, mode) && !self.locks.try_acquire(self.db, relation, mode)
-            {
-                let _wait = activity.waits_for(Wait::Table);
-                Box::pin(self.locks.acquire(self.db, relation, mode, self.wait_max)).await?;
-            }
+            self.acquire(oid, Mode::RowShare, activity).await?;
         }
         self.db.settle().await?;
         let catalog = self.db.catalog().current().of(self.database);
@@ -59,7 +90,7 @@ impl LinkLocks<'_> {
         if Arc::ptr_eq(&child, &link.child) && Arc::ptr_eq(&parent, &link.parent) {
             return Ok(link.clone());
         }
-        let now = Link::between(&child, &parent, &link.key)?;
+        let now = Link::between(&child, &parent, &link.key, link.partitions.clone())?;
         let changed_at = |oid| catalog.table_by_oid(oid).map(|entry| entry.valid_from);
         if reads_new_storage(link, &now, txn.isolation())
             && changed_at(child.oid).max(changed_at(parent.oid)) > Some(txn.read_ts())

@@ -36,7 +36,7 @@ impl Step<'_> {
     }
 }
 
-fn lock_of(action: &MergeAction) -> Lock {
+pub(crate) fn lock_of(action: &MergeAction) -> Lock {
     if let MergeAction::Update { .. } = action { Lock::Write } else { Lock::Delete }
 }
 
@@ -91,7 +91,7 @@ async fn announce(p: &MergePlan, steps: &[Step<'_>], x: &mut Exec<'_>) -> Result
 }
 
 /// The action of the first clause that applies; `None` also for DO NOTHING.
-async fn choose<'p>(
+pub(crate) async fn choose<'p>(
     clauses: &'p [MergeClause],
     input: &[Datum],
     x: &mut Exec<'_>,
@@ -130,6 +130,11 @@ async fn decide_unmatched<'p>(
     }
 }
 
+pub(crate) fn affected_twice() -> Error {
+    Error::new(SqlState::CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time")
+        .with_hint("Ensure that not more than one source row matches any one target row.")
+}
+
 /// True if a row was written.
 async fn take(p: &MergePlan, step: Step<'_>, x: &mut Exec<'_>) -> Result<bool, Error> {
     let (key, mut input, mut action) = match step {
@@ -137,11 +142,7 @@ async fn take(p: &MergePlan, step: Step<'_>, x: &mut Exec<'_>) -> Result<bool, E
         Step::Change(key, input, action) => (key, input, action),
     };
     if x.has_changed(&key) {
-        return Err(Error::new(
-            SqlState::CARDINALITY_VIOLATION,
-            "MERGE command cannot affect row a second time",
-        )
-        .with_hint("Ensure that not more than one source row matches any one target row."));
+        return Err(affected_twice());
     }
     // As for an UPDATE, the new row comes before the wait (`crate::targets`).
     let is_early = !x.plan.calls && x.txn.isolation() != Isolation::Serializable;

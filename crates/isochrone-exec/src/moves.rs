@@ -22,7 +22,7 @@ const TAG: u8 = 1;
 /// The tag, the mark's place among those of its transaction, and its kind.
 const HEAD_BYTES: usize = 10;
 /// Kinds of marks: the key is filled again; the row has the key that follows; it has a key that is too long
-/// to tell.
+/// to tell, or is in another partition.
 const REFILLED: u8 = 0;
 const MOVED: u8 = 1;
 const MOVED_UNTOLD: u8 = 2;
@@ -78,6 +78,14 @@ pub(crate) fn note_move(
         }
         _ => mark(txn, store, from, MOVED_UNTOLD, &[]),
     }
+}
+
+/// MV1, for a row that has gone to another partition. Nobody follows it there.
+pub(crate) fn note_departure(txn: &mut dyn KvTxn, store: &dyn KvStore, from: &[u8]) -> Result<(), Error> {
+    if from.len() + HEAD_BYTES > KEY_BYTES_MAX {
+        return Err(Error::unsupported("moving a row with such a long primary key to another partition"));
+    }
+    mark(txn, store, from, MOVED_UNTOLD, &[])
 }
 
 /// What other transactions have done to the row that had this key at that moment.

@@ -36,6 +36,7 @@ pub(crate) struct Op {
 enum Run {
     One(bool),
     Scan(Box<ScanRun>),
+    Append(Box<crate::append::AppendRun>),
     Virtual(VirtualRun),
     Values(usize),
     Function(Option<FunctionRun>),
@@ -66,6 +67,7 @@ impl Op {
             NodeOp::One => Run::One(false),
             NodeOp::Scan(_) => Run::Scan(Box::default()),
             NodeOp::Virtual { .. } => Run::Virtual(Default::default()),
+            NodeOp::Append(_) => Run::Append(Box::default()),
             NodeOp::Values { .. } => Run::Values(0),
             NodeOp::Function { .. } => Run::Function(None),
             NodeOp::Filter { input, .. } | NodeOp::Lock { input, .. } => Run::Input(Box::new(Op::new(input))),
@@ -108,7 +110,7 @@ impl Op {
     }
 
     /// Before the first batch: probably only so many rows will be read.
-    fn want(&mut self, node: &Node, rows: usize) {
+    pub fn want(&mut self, node: &Node, rows: usize) {
         if !matches!(self.run, Run::Scan(_) | Run::Input(_) | Run::Compute(..)) {
             self.ramp = Some((Ramp::new(rows), 0));
         }
@@ -175,7 +177,11 @@ impl Op {
 
     /// Of a scan that has turned out to be long.
     pub(crate) fn pushdown(&mut self) -> Option<&mut Pushdown> {
-        if let Run::Scan(run) = &mut self.run { run.pushdown.as_deref_mut() } else { None }
+        match &mut self.run {
+            Run::Scan(run) => run.pushdown.as_deref_mut(),
+            Run::Append(run) => run.source()?.pushdown(),
+            _ => None,
+        }
     }
 
     /// The next batch, never an empty one; `None` at the end, and ever after.
@@ -403,6 +409,7 @@ impl Op {
                 Ok(Some(out))
             }
             (Run::Join(run), NodeOp::HashJoin { .. } | NodeOp::LoopJoin { .. }) => run.next(node, x).await,
+            (Run::Append(run), NodeOp::Append(append)) => run.next(append, wanted, x).await,
             (Run::Lookup(run), _) => run.next(node, wanted, x).await,
             (Run::Aggregate(run), _) => run.next(node, x).await,
             (Run::Distinct(run), _) => run.next(node, x).await,

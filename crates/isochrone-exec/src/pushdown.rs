@@ -86,6 +86,8 @@ pub(crate) struct Pushdown {
     ends_early: bool,
     /// What the operator above the scan would take.
     output: Output,
+    /// That operator has said what it would take.
+    pub has_output: bool,
     compiled: Option<Arc<Compiled>>,
     /// Together they are one range.
     parts: VecDeque<Part>,
@@ -128,6 +130,7 @@ impl Compiled {
         }
         let gives_groups = matches!(output, Output::Groups(..));
         let program = Program { columns: scan.reader.places()?, filters, output };
+        x.txn.has_version(program.since()).then_some(())?;
         Some(Compiled { program: program.encode()?, width: program.width(), gives_groups, residual })
     }
 
@@ -189,6 +192,7 @@ impl Pushdown {
 
     /// From the next part on, the scan may give this in place of rows.
     pub fn set_output(&mut self, output: Output) {
+        self.has_output = true;
         if self.output != output {
             (self.output, self.compiled, self.wait, self.backoff) = (output, None, 0, 0);
             self.parts.iter_mut().filter_map(|part| part.task.take()).for_each(|task| task.abort());

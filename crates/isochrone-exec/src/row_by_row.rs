@@ -42,6 +42,21 @@ impl Change<'_> {
     }
 }
 
+/// Fails with 27000 if a routine has changed a row since it was locked.
+pub(crate) async fn refuse_modified(
+    writer: &isochrone_plan::table::TableWriter,
+    key: &[u8],
+    old: &[Datum],
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    if !x.state.written_by_routines.contains(&writer.table.oid) {
+        return Ok(());
+    }
+    let now =
+        x.get_locked(key, Lock::Write).await?.map(|value| writer.rows.decode(key, &value)).transpose()?;
+    if now.is_some_and(|now| are_identical(&now, old)) { Ok(()) } else { Err(already_modified()) }
+}
+
 /// Updates a locked row, or without `new` deletes it. False: a trigger has said no.
 pub(crate) fn write<'a>(
     change: Change<'a>,
@@ -61,16 +76,7 @@ pub(crate) fn write<'a>(
         if let Some(new) = &mut new {
             change.check(checks, new, x).await?;
         }
-        if x.state.written_by_routines.contains(&writer.table.oid) {
-            let now = x
-                .get_locked(key, Lock::Write)
-                .await?
-                .map(|value| writer.rows.decode(key, &value))
-                .transpose()?;
-            if !now.is_some_and(|now| are_identical(&now, old)) {
-                return Err(already_modified());
-            }
-        }
+        refuse_modified(writer, key, old, x).await?;
         match &new {
             Some(new) => {
                 dml::replace_row(writer, &Vec::from_iter(1..=writer.indexes.len()), true, key, old, new, x)
@@ -84,7 +90,7 @@ pub(crate) fn write<'a>(
 
 /// Replaces the batches by the next ones, from which the statement's writes are hidden (XC1). With subqueries, by all that are left.
 /// A volatile routine sees the rows so far: then by one.
-async fn next_round(
+pub(crate) async fn next_round(
     op: &mut Option<Op>,
     source: &Node,
     batches: &mut Vec<Batch>,

@@ -263,19 +263,26 @@ pub(crate) async fn lock_rows(
     x: &mut Exec<'_>,
 ) -> Result<Option<Vec<Datum>>, Error> {
     let mut is_changed = false;
-    for LockTarget { codec, slots, lock, wait } in &plan.targets {
+    for LockTarget { codec, members, slots, lock, wait } in &plan.targets {
         let found = Vec::from_iter(slots.iter().map(|s| s.map_or(Datum::Null, |s| row[s].clone())));
-        let key = codec.key(&found)?;
+        let (member, key) = match members.as_ref().zip(crate::hierarchy::locate(&found)) {
+            Some((members, (oid, key))) => {
+                (Some(members.get(oid, x.catalog, x.eval.settings)?), key.to_vec())
+            }
+            None => (None, codec.key(&found)?),
+        };
+        let codec = member.as_ref().map_or(codec, |member| &member.writer.rows);
+        let shown = |row: &[Datum], key: &[u8]| member.as_ref().map(|member| member.root_row(row, key));
         if x.changed_since_start(&key)? {
             return Ok(None);
         }
-        let is_as_found =
-            |now: &[Datum]| (0..slots.len()).all(|at| slots[at].is_none() || found[at] == now[at]);
+        let is_same = |now: &[Datum]| (0..slots.len()).all(|at| slots[at].is_none() || found[at] == now[at]);
+        let is_as_found = |now: &[Datum]| is_same(shown(now, &key).as_deref().unwrap_or(now));
         let request = Request { table: codec.table(), lock: *lock, wait: *wait };
         let Some(locked) = request.lock(codec, &key, is_as_found, x).await? else { return Ok(None) };
         if locked.is_changed {
             is_changed = true;
-            assign(&mut row, slots, locked.row);
+            assign(&mut row, slots, shown(&locked.row, locked.key(&key)).unwrap_or(locked.row));
         }
     }
     // For SKIP LOCKED an index's entry and the row may have been read at different moments.

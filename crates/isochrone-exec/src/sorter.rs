@@ -228,12 +228,13 @@ async fn sort(segments: &mut Segments, node: &Node, x: &mut Exec<'_>) -> Result<
         by.push(SortKey { slot, desc: key.desc, nulls_first: key.nulls_first });
     }
     let mut sorter = Sorter::new(input.cols.len() + computed.len(), by, wanted);
-    let mut may_push = wanted <= BATCH_ROWS && presorted.is_empty();
+    let may_push = wanted <= BATCH_ROWS && presorted.is_empty();
     while wanted > 0
         && let Some(mut batch) = segments.next(input, presorted, x).await?
     {
         if let Some(scan) = segments.input.pushdown()
-            && std::mem::take(&mut may_push)
+            && may_push
+            && !scan.has_output
         {
             scan.set_output(translate::first(keys, wanted, &x.cx()).unwrap_or_default());
         }

@@ -4,14 +4,17 @@
 //! open: a constant, a parameter, the value of a subquery, a column of the outer side of a join.
 
 mod indexes;
+mod nearest;
 mod scan;
+mod searches;
 mod spans;
 mod terms;
 
-use isochrone_types::inverted::Strategy;
+use isochrone_types::inverted::{KeyKind, Strategy};
 use isochrone_types::planner::Method;
 
 use self::indexes::Direction;
+use self::searches::SearchKey;
 use self::spans::{Finder, Keys};
 use crate::batch::BATCH_ROWS;
 use crate::build::Planner;
@@ -19,9 +22,10 @@ use crate::cost::{self, Cost};
 use crate::estimate::ROWS_UNKNOWN;
 use crate::expr::{Expr, Kind};
 use crate::goal::Goal;
-use crate::node::Order;
+use crate::node::{Order, Search};
 
 pub(crate) use self::indexes::{Index, TableRef};
+pub(crate) use self::terms::Term;
 
 /// Part of the rows that an inverted index is expected to find.
 const SEARCH_SELECTIVITY: f64 = 0.01;
@@ -38,7 +42,7 @@ pub(crate) struct Access<'e> {
     /// See [`crate::node::Scan`] for these.
     skips: bool,
     covering: bool,
-    searches: Vec<(usize, Strategy, &'e Expr)>,
+    searches: Vec<Search>,
     sources: Vec<Access<'e>>,
     direction: Direction,
     pub order: Order,
@@ -146,7 +150,9 @@ impl Planner<'_, '_> {
     /// The ways that read one index, without their costs.
     fn through_indexes<'e>(&self, t: &'e TableRef, conditions: &[&'e Expr]) -> Vec<Access<'e>> {
         let mut ways = Vec::new();
-        for index in t.indexes.iter() {
+        let has_keys =
+            |index: &&Index| index.number == 0 || !t.table.indexes[index.number - 1].method.is_vector();
+        for index in t.indexes.iter().filter(has_keys) {
             if index.predicate.as_ref().is_some_and(|p| !self.estimates.implies(conditions, p)) {
                 continue;
             }
@@ -183,24 +189,34 @@ impl Planner<'_, '_> {
     }
 
     fn search<'e>(&self, t: &TableRef, index: &'e Index, conditions: &[&'e Expr]) -> Option<Access<'e>> {
-        let found = (self.estimates.rows(&t.table) * SEARCH_SELECTIVITY).max(1.0);
-        let mut way = Access::new(index, Keys { found, seeks: 1.0, ..Keys::default() });
-        for (n, key) in index.keys[..index.own_keys].iter().enumerate() {
-            // `jsonb_path_ops` lists no keys.
-            let lists_keys = t.table.indexes[index.number - 1].class(n).is_none();
-            for e in conditions {
-                if let Some((strategy, operand)) = terms::search(e, &key.expr, &t.cols)
-                    && (lists_keys || matches!(strategy, Strategy::Contains | Strategy::Like))
-                {
-                    way.searches.push((n, strategy, operand));
-                    way.keys.conditions.push((e, false));
+        let descriptor = Some(&t.table.indexes[index.number - 1]).filter(|own| own.method.is_inverted())?;
+        let mut way = Access::new(index, Keys { seeks: 1.0, ..Keys::default() });
+        // Statistics tell how many rows a comparison finds. For the others there is only a guess.
+        let (mut comparisons, mut guessed) = (Vec::new(), 1.0);
+        for (position, key) in index.keys[..index.own_keys].iter().enumerate() {
+            let kind = descriptor.key_kind(position, key.expr.ty);
+            let key = SearchKey { position, kind, expr: &key.expr, cols: &t.cols };
+            for (e, search) in conditions.iter().filter_map(|e| Some((*e, key.search(e)?))) {
+                match (kind, search.strategy) {
+                    (KeyKind::Scalar, Strategy::Like)
+                        if !self.estimates.has_prefix(&search.operands[0], true) =>
+                    {
+                        continue;
+                    }
+                    (KeyKind::Scalar, _) | (_, Strategy::Equal | Strategy::IsNull) => comparisons.push(e),
+                    _ => guessed = SEARCH_SELECTIVITY,
                 }
+                way.searches.push(search);
+                way.keys.conditions.push((e, false));
             }
         }
-        let used = || way.keys.conditions.iter().map(|(e, _)| *e);
-        if used().all(|e| matches!(e.kind, Kind::Compare(..))) {
-            way.keys.found += self.estimates.rows(&t.table) * self.estimates.all(used(), &t.cols);
-        }
+        // Merging the many terms of an equal value costs more than finding it in an ordered index.
+        let merges = |s: &Search| !descriptor.key_kind(s.key, index.keys[s.key].expr.ty).is_single();
+        let overhead =
+            if guessed == 1.0 && way.searches.iter().all(merges) { SEARCH_SELECTIVITY } else { 0.0 };
+        let part = guessed * self.estimates.all(comparisons.iter().copied(), &t.cols);
+        let total = self.estimates.rows(&t.table);
+        way.keys.found = (total * part).max(1.0) + total * overhead;
         (!way.searches.is_empty()).then_some(way)
     }
 

@@ -59,6 +59,7 @@ pub(crate) struct Planner<'p, 'a> {
     pub indexes: BTreeMap<ColId, Rc<[Index]>>,
     /// For EXPLAIN: the table that a column is read from.
     pub aliases: BTreeMap<ColId, Arc<str>>,
+    pub members: crate::hierarchy::MemberUses,
     copies: usize,
     /// Of [`compile::bytes`], about what belongs to plans that are not kept.
     pub discarded_bytes: usize,
@@ -89,6 +90,7 @@ impl<'p, 'a> Planner<'p, 'a> {
             peeked: BTreeSet::new(),
             indexes: BTreeMap::new(),
             aliases: BTreeMap::new(),
+            members: Default::default(),
             copies: 0,
             discarded_bytes: 0,
         }
@@ -345,7 +347,10 @@ impl<'p, 'a> Planner<'p, 'a> {
     fn plan_barrier(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
         let Rel::Limit { input, .. } = rel else { unreachable!("it is called for barriers") };
         let (below, above): (_, Vec<Expr>) = predicates.into_iter().partition(is_leakproof);
-        let inner = self.before_filter(goal, &above).through(|key| is_leakproof(key).then(|| key.clone()));
+        // A vector index orders a table without evaluating the key, so it cannot fail on a hidden row (RL1).
+        let is_for_index = goal.is_approximate && crate::nearest::is_filtered_table(&input);
+        let may_enter = |key: &Expr| is_leakproof(key) || is_for_index && key.distance_operands().is_some();
+        let inner = self.before_filter(goal, &above).through(|key| may_enter(key).then(|| key.clone()));
         let node = self.plan(*input, below, &inner)?;
         self.filter(node, above)
     }

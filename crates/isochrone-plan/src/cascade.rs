@@ -3,7 +3,9 @@
 //! All these become tables of the plan. Those that actions may change are locked before it runs, and the others
 //! when a check reads them (FK4 of [`crate::references`]).
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use isochrone_catalog::descriptor::ReferentialAction;
 use isochrone_catalog::routines::{Event, Timing};
@@ -11,6 +13,7 @@ use isochrone_types::Error;
 
 use crate::build::Planner;
 use crate::check::CheckKind;
+use crate::hierarchy::is_hierarchy;
 use crate::node::Exprs;
 use crate::references::Link;
 use crate::table::TableWriter;
@@ -26,26 +29,59 @@ pub struct Cascade {
     pub defaults: BTreeMap<usize, Exprs>,
 }
 
+impl Cascade {
+    fn new(writer: TableWriter) -> Cascade {
+        Cascade { writer, checks: Vec::new(), defaults: BTreeMap::new() }
+    }
+}
+
+impl TableWriter {
+    /// The table that an action counts as a statement on: the one on which its foreign key was declared.
+    /// This is the writer of the statement's own table.
+    pub fn subject_of(&self, link: &Link) -> Option<&TableWriter> {
+        let (mut writer, mut key) = (&self.cascades.get(&link.child.oid)?.writer, link.key.oid);
+        while let Some(original) = writer.table.inheritance.clones.get(&key) {
+            (writer, key) = (&self.cascades.get(&writer.table.partition_of()?)?.writer, *original);
+        }
+        Some(writer)
+    }
+}
+
 /// What is done to the rows of a table.
-#[derive(Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
     pub inserts: bool,
     pub deletes: bool,
     /// Positions of the columns that may change.
     pub updates: BTreeSet<usize>,
+    /// The number of the index that ON CONFLICT names.
+    pub arbiter: Option<usize>,
+}
+
+/// Foreign keys whose parent may lose a key, each with whether that is by a deletion.
+pub(crate) type Losses = Vec<(Arc<Link>, bool)>;
+
+impl Changes {
+    /// For a writer that has its foreign keys. A MERGE may both delete and update.
+    pub fn losses(&self, writer: &TableWriter) -> Losses {
+        let kinds =
+            [(true, self.deletes), (false, !self.updates.is_empty())].into_iter().filter(|kind| kind.1);
+        kinds
+            .flat_map(|(deleted, _)| writer.children.iter().map(move |link| (link.clone(), deleted)))
+            .collect()
+    }
 }
 
 impl Planner<'_, '_> {
     /// Gives the writer of a statement its foreign keys, and the tables that they lead to.
     pub(crate) fn link(&mut self, writer: &mut TableWriter, changes: &Changes) -> Result<(), Error> {
-        self.own_links(writer, changes)?;
-        // A MERGE may both delete and update.
-        let kinds =
-            [(true, changes.deletes), (false, !changes.updates.is_empty())].into_iter().filter(|kind| kind.1);
-        let mut todo: Vec<_> = kinds
-            .flat_map(|(deleted, _)| writer.children.iter().map(move |link| (link.clone(), deleted)))
-            .collect();
-        let mut seen = BTreeSet::new();
+        let (mut todo, mut seen, mut hierarchies) = (Losses::new(), BTreeSet::new(), BTreeMap::new());
+        if is_hierarchy(&writer.table) {
+            writer.members = Some(self.changed_members(&writer.table, changes, &mut todo)?);
+        } else {
+            self.own_links(writer, changes)?;
+            todo = changes.losses(writer);
+        }
         while let Some((link, deleted)) = todo.pop() {
             self.binder.settings.interrupt.check()?;
             let (table, action) = (&link.child, link.key.action(deleted));
@@ -55,11 +91,14 @@ impl Planner<'_, '_> {
             {
                 continue;
             }
-            let mut child = Cascade {
-                writer: TableWriter::new(table, self.binder.catalog)?,
-                checks: Vec::new(),
-                defaults: BTreeMap::new(),
-            };
+            let view = self.binder.catalog;
+            for above in view.names().into_iter().flat_map(|names| names.snapshot.partition_ancestors(table))
+            {
+                if let Entry::Vacant(entry) = writer.cascades.entry(above.oid) {
+                    entry.insert(Cascade::new(TableWriter::new(above, view)?));
+                }
+            }
+            let mut child = Cascade::new(TableWriter::new(table, view)?);
             self.own_links(
                 &mut child.writer,
                 &Changes { inserts: !deletes, deletes: true, ..Changes::default() },
@@ -77,9 +116,25 @@ impl Planner<'_, '_> {
                 .parents
                 .iter()
                 .filter(|l| [l.key.on_delete, l.key.on_update].contains(&ReferentialAction::SetDefault));
-            for at in defaulting.flat_map(|l| &l.child_at) {
-                let default = self.binder.default_of(table, *at)?;
+            for (link, at) in defaulting.flat_map(|l| l.child_at.iter().map(move |at| (l, at))) {
+                // A partition takes the default of the table on which the foreign key was declared.
+                let declaring =
+                    view.names().map_or(table, |names| names.snapshot.declaring(table, link.key.oid));
+                let there = declaring.position_of(&table.columns[*at].name).unwrap_or(*at);
+                let default = self.binder.default_of(declaring, there)?;
                 child.defaults.insert(*at, self.exprs(vec![default], &[])?);
+            }
+            let referring =
+                child.writer.parents.iter().flat_map(|link| link.child_at.iter().copied()).collect();
+            if let Some(root) =
+                child.writer.bound.as_ref().and_then(|bound| bound.root_if_moved_by(&referring))
+            {
+                if let Entry::Vacant(entry) = hierarchies.entry(root.oid) {
+                    let changes =
+                        Changes { updates: (0..root.columns.len()).collect(), ..Changes::default() };
+                    entry.insert(self.changed_members(root, &changes, &mut todo)?);
+                }
+                child.writer.members = hierarchies.get(&root.oid).cloned();
             }
             writer.cascades.insert(table.oid, child);
         }
@@ -87,7 +142,7 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    fn own_links(&mut self, writer: &mut TableWriter, changes: &Changes) -> Result<(), Error> {
+    pub(crate) fn own_links(&mut self, writer: &mut TableWriter, changes: &Changes) -> Result<(), Error> {
         let Some(catalog) = self.binder.catalog.names().map(|names| &names.snapshot) else { return Ok(()) };
         let table = &writer.table;
         if table.triggers.foreign_keys_disabled || self.binder.catalog.is_replica() {
@@ -102,9 +157,19 @@ impl Planner<'_, '_> {
                 writer.parents.push(Link::new(catalog, table, key)?);
             }
         }
-        for (child, key) in catalog.referring(table.oid) {
-            if changes.deletes || key.columns.iter().any(|(_, id)| updated(*id)) {
-                writer.children.push(Link::new(catalog, child, key)?);
+        for parent in [table].into_iter().chain(catalog.partition_ancestors(table)) {
+            let is_updated = |id: u32| table.column_like(parent, id).is_some_and(updated);
+            for (child, key) in catalog.referring(parent.oid) {
+                if !changes.deletes && !key.columns.iter().any(|(_, id)| is_updated(*id)) {
+                    continue;
+                }
+                // Its partitions have clones of the key (HI3), and its lock keeps new ones away.
+                if child.is_partitioned() {
+                    self.members.levels.push(child.oid);
+                } else {
+                    writer.children.push(Link::new(catalog, child, key)?.for_rows_of(table));
+                    self.binder.linked.push(parent.oid);
+                }
             }
         }
         let others = writer.parents.iter().map(|l| &l.parent).chain(writer.children.iter().map(|l| &l.child));

@@ -162,10 +162,13 @@ pub(crate) fn returning_columns(
 }
 
 fn reads(rel: &Rel, table: &TableDescriptor) -> bool {
+    let may_include = |read: &TableDescriptor| {
+        read.oid == table.oid || crate::hierarchy::is_hierarchy(read) && !table.inheritance.parents.is_empty()
+    };
     let mut found = false;
     rel.visit_rels(&mut |r| {
         found |=
-            matches!(r, Rel::Table { table: t, .. } if t.oid == table.oid) || matches!(r, Rel::Cte { .. });
+            matches!(r, Rel::Table { table: t, .. } if may_include(t)) || matches!(r, Rel::Cte { .. });
     });
     found
 }
@@ -255,7 +258,8 @@ impl Planner<'_, '_> {
         let defaults = self.exprs(defaults, &[])?;
         let checks = self.checks(i.checks, &i.cols)?;
         let mut writer = TableWriter::new(&i.table, self.binder.catalog)?;
-        let mut changes = Changes { inserts: true, ..Changes::default() };
+        let arbiter = i.conflict.as_ref().and_then(|conflict| conflict.index);
+        let mut changes = Changes { inserts: true, arbiter, ..Changes::default() };
         let conflict = match i.conflict {
             None => None,
             Some(c) => Some(ConflictPlan {
@@ -314,13 +318,13 @@ impl Planner<'_, '_> {
         );
         let mut writer = TableWriter::new(&table, self.binder.catalog)?;
         let changed = writer.with_generated(u.set.iter().map(|(p, _)| *p).collect());
-        self.link(&mut writer, &Changes { updates: changed.clone(), ..Changes::default() })?;
         let input = self.plan(
             u.rel,
             Vec::new(),
             &Goal { lock: if table.view.is_some() { Lock::None } else { Lock::Write }, ..Goal::default() },
         )?;
         let slots = u.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
+        self.link(&mut writer, &Changes { updates: changed.clone(), ..Changes::default() })?;
         let (moves, indexes) = changed_indexes(&writer, &changed);
         let locked = scan_of(&input).is_some_and(|s| s.lock != Lock::None);
         let streaming = !joined

@@ -15,6 +15,7 @@ use isochrone_types::planner::Rule;
 
 use crate::assumptions::{Assumption, Assumptions, implies_with};
 use crate::bind::Binder;
+use crate::collated;
 use crate::cost::Prices;
 use crate::expr::{ColId, Expr, Kind};
 use crate::selectivity::{Distributions, Selectivity};
@@ -24,6 +25,8 @@ use crate::values::{Values, is_determined};
 pub(crate) const ROWS_UNKNOWN: f64 = 1000.0;
 /// Assumptions of one plan. Past it, the plan's shape no longer follows the values of parameters.
 const ASSUMPTIONS_MAX: usize = 64;
+/// The members of a hierarchy whose statistics a plan follows. Each execution looks at their versions.
+const WATCHED_MEMBERS_MAX: usize = 16;
 
 /// See the file's head.
 pub(crate) struct Estimates<'a> {
@@ -32,6 +35,8 @@ pub(crate) struct Estimates<'a> {
     /// Other statistics or parameters could give another plan.
     pub has_choice: Cell<bool>,
     pub prices: Prices,
+    /// The table that is being planned is one of several members of a hierarchy.
+    pub is_one_of_many: bool,
     /// For estimates alone. What a plan's answer depends on is asked through a method that records it (PAR1).
     pub values: Values<'a>,
     /// With their versions, by table id.
@@ -49,7 +54,11 @@ impl<'a> Estimates<'a> {
         for (table, _) in &binder.instances {
             known.has_hidden_rows |= table.row_security.enabled
                 || table.plain_view().is_some_and(|view| view.option("security_barrier") == Some("true"));
-            if let Some(found) = all.and_then(|all| all.get(table)) {
+            if let Some(names) = binder.catalog.names().filter(|_| crate::hierarchy::is_hierarchy(table)) {
+                let mut known = names.snapshot.subtree(table.oid).into_iter().filter_map(|t| all?.get(t));
+                informed |=
+                    known.any(|(statistics, _)| statistics.rows >= ROWS_UNKNOWN || statistics.analyzed);
+            } else if let Some(found) = all.and_then(|all| all.get(table)) {
                 informed |= found.0.rows >= ROWS_UNKNOWN || found.0.analyzed || table.row_estimate > 0;
                 tables.insert(table.table_id, found);
             }
@@ -64,6 +73,7 @@ impl<'a> Estimates<'a> {
         Estimates {
             informed,
             has_choice: Cell::new(false),
+            is_one_of_many: false,
             prices: all
                 .filter(|_| informed)
                 .map_or(Prices::UNINFORMED, |all| Prices::informed(all.remote_share())),
@@ -139,8 +149,13 @@ impl<'a> Estimates<'a> {
 
     /// The plan reads a table, whose columns are `own`, under these conditions.
     pub fn note_read(&mut self, table: &Arc<TableDescriptor>, own: &[ColId], conditions: &[Expr]) {
-        self.read.entry(table.table_id).or_insert_with(|| table.clone());
-        if !self.informed || !conditions.iter().any(Expr::has_parameter) {
+        if !self.is_one_of_many || self.read.len() < WATCHED_MEMBERS_MAX {
+            self.read.entry(table.table_id).or_insert_with(|| table.clone());
+            if self.informed {
+                conditions.iter().for_each(|e| e.visit_own(&mut |e| self.note_sort_key(e)));
+            }
+        }
+        if !self.informed || self.is_one_of_many || !conditions.iter().any(Expr::has_parameter) {
             return;
         }
         let mut by_columns: BTreeMap<BTreeSet<ColId>, Vec<Expr>> = BTreeMap::new();
@@ -154,10 +169,54 @@ impl<'a> Estimates<'a> {
         }
     }
 
+    /// From now on, these columns of a hierarchy have the values of one member.
+    pub fn note_member(&mut self, binder: &Binder, member: &TableDescriptor, cols: &[ColId]) {
+        if let Some(found) = binder.catalog.names().and_then(|names| names.db.statistics.get(member)) {
+            self.tables.entry(member.table_id).or_insert(found);
+        }
+        self.known.expressions.retain(|(key, _)| !key.refers_to(cols));
+        self.take_values(member, member, cols);
+    }
+
+    /// From now on, they have the values of several. The largest stands for all, but not for their keys.
+    pub fn note_members(&mut self, members: &[Arc<TableDescriptor>], root: &TableDescriptor, cols: &[ColId]) {
+        if let Some(largest) = members.iter().max_by_key(|member| self.rows(member) as u64) {
+            self.take_values(largest, root, cols);
+        }
+        let parts = root.partition_key().into_iter().flat_map(|key| &key.parts);
+        for at in parts.filter_map(|part| root.position(part.column)) {
+            self.known.columns.remove(&cols[at]);
+        }
+    }
+
+    /// Gives the columns of `table` the statistics of those with their names in `source`.
+    fn take_values(&mut self, source: &TableDescriptor, table: &TableDescriptor, cols: &[ColId]) {
+        let statistics = self.tables.get(&source.table_id).filter(|_| self.informed);
+        for (col, column) in cols.iter().zip(&table.columns) {
+            match statistics
+                .and_then(|(all, _)| all.column(&source.columns[source.position_of(&column.name)?]))
+            {
+                Some(found) => self.known.columns.insert(*col, found.clone()),
+                None => self.known.columns.remove(col),
+            };
+        }
+    }
+
     /// See [`crate::Plan::statistics`].
     pub fn versions(&self) -> Vec<(Arc<TableDescriptor>, u64)> {
         let read = self.read.iter().filter(|_| self.has_choice.get());
         read.map(|(id, table)| (table.clone(), self.tables.get(id).map_or(0, |t| t.1))).collect()
+    }
+
+    /// If an expression is a sort key, derives its distribution from that of its text.
+    fn note_sort_key(&mut self, e: &Expr) {
+        if let Some((text, collator)) = collated::collator_of(e)
+            && self.known.of(e).is_none()
+            && let Some(of_text) = self.known.of(text)
+        {
+            let of_key = Arc::new(of_text.of_sort_keys(collator));
+            self.known.expressions.push((e.clone(), of_key));
+        }
     }
 
     /// A new column has the values of this expression.
@@ -186,6 +245,7 @@ impl<'a> Estimates<'a> {
 
     /// How many values an expression has.
     pub fn distinct(&self, e: &Expr) -> Option<f64> {
+        let e = collated::parts(e).map_or(e, |(_, text)| text);
         Some(self.known.of(e)?.distinct.max(1.0))
     }
 

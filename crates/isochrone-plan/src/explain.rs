@@ -135,6 +135,8 @@ fn step_of(op: &NodeOp) -> Step {
         }
         NodeOp::Sort { presorted, .. } if presorted.is_empty() => "Sort",
         NodeOp::Sort { .. } => "Incremental Sort",
+        NodeOp::Append(append) if append.merge.is_empty() => "Append",
+        NodeOp::Append(_) => "Merge Append",
         NodeOp::Values { .. } => "Values Scan",
         NodeOp::Function { .. } => "Function Scan",
         NodeOp::HashLookup { keys, .. } if keys.is_empty() => "Materialize",
@@ -251,7 +253,11 @@ impl Printer<'_> {
     }
 
     fn inputs(&mut self, node: &Node, depth: usize) {
-        for (n, input) in node.inputs().into_iter().enumerate() {
+        let mut inputs = node.inputs();
+        if matches!(&node.op, NodeOp::Append(append) if append.reverse) {
+            inputs.reverse();
+        }
+        for (n, input) in inputs.into_iter().enumerate() {
             let keeper = match node.op {
                 NodeOp::HashJoin { .. } if n == 1 => Some("Hash"),
                 NodeOp::LoopJoin { .. } if n == 1 => Some("Materialize"),
@@ -260,7 +266,7 @@ impl Printer<'_> {
             let figures = self.figures(input.id, input.cost.blocking(), input.rows, &input.cols);
             let keeper = keeper.map(|name| self.push(Step::titled(name, name.to_owned()), depth, figures));
             let at = keeper.unwrap_or(self.node(input, depth + usize::from(keeper.is_some())));
-            let is_member = matches!(node.op, NodeOp::SetOp { .. });
+            let is_member = matches!(node.op, NodeOp::SetOp { .. } | NodeOp::Append(_));
             self.out.steps[at].relationship = if is_member { "Member" } else { ["Outer", "Inner"][n] };
         }
         match &node.op {
@@ -336,8 +342,11 @@ impl Printer<'_> {
         let text = |e| namer.expr(e, &names);
         let step = &mut self.out.steps[at];
         step.detail("Index Cond", conjunction(scan.condition.iter().map(text).collect()));
-        if scan.skips {
-            step.detail("Skipped Columns", Value::Count(1));
+        if let Some(nearest) = &scan.nearest {
+step.detail("Order By", Value::Text(text(&nearest.distance)));
+}
+if scan.skips {
+step.detail("Skipped Columns", Value::Count(1));
         }
         let filters = scan.filter.iter().flat_map(Expr::conjuncts).map(text).chain(above);
         step.filter(conjunction(filters.collect()), stats.map_or(0, |stats| stats.examined));
@@ -346,7 +355,7 @@ impl Printer<'_> {
         if stats.at_shards > 0 {
             step.detail("Rows Read at Shards", Value::Count(stats.at_shards));
         }
-        if !scan.searches.is_empty() {
+        if !scan.searches.is_empty() || scan.nearest.is_some() {
             step.detail(
                 "Read",
                 Value::Text(format!("{} index entries, {} rows", stats.postings, stats.examined)),
@@ -398,6 +407,10 @@ impl Printer<'_> {
             NodeOp::Sort { keys, input, presorted, .. } => {
                 vec![("Sort Key", self.sort_keys(keys, &input.cols)), list("Presorted Key", presorted, input)]
             }
+            NodeOp::Append(append) => vec![
+                ("Sort Key", self.sort_keys(&append.merge, &node.cols)),
+                list("Pruned By", &append.selection.operands, node),
+            ],
             NodeOp::SetOp { merge, .. } => vec![("Sort Key", self.sort_keys(merge, &node.cols))],
             NodeOp::Aggregate { keys, input, .. } => vec![list("Group Key", keys, input)],
             NodeOp::Distinct { presorted, input, .. } => vec![list("Presorted Key", presorted, input)],

@@ -53,6 +53,9 @@ impl Planner<'_, '_> {
             plain.splice(..0, only.predicates.drain(..));
             match self.table_ref(&only.rel) {
                 Some(t) => self.plan_table(&t, &plain, goal)?,
+                None if matches!(only.rel, Rel::Table { .. }) => {
+                    self.plan_hierarchy(only.rel.take(), plain, goal)?
+                }
                 None => self.plan(only.rel.take(), plain, goal)?,
             }
         } else {

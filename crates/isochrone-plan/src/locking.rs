@@ -9,6 +9,7 @@ use isochrone_types::Error;
 use crate::build::Planner;
 use crate::expr::Expr;
 use crate::goal::Goal;
+use crate::hierarchy::{Members, is_hierarchy};
 use crate::node::{Exprs, Node, NodeOp};
 use crate::rel::{Derivation, Rel};
 
@@ -28,6 +29,8 @@ pub struct LockPlan {
 pub struct LockTarget {
     /// Its rows.
     pub codec: RowCodec,
+    /// Of a hierarchy: the tables that store them.
+    pub members: Option<Members>,
     /// For each of its columns the slot in the input, if it is there. Key columns always are.
     pub slots: Vec<Option<usize>>,
     /// How strongly.
@@ -49,7 +52,9 @@ impl Planner<'_, '_> {
         let mut targets = Vec::new();
         for t in locking.tables {
             let slots = t.cols.into_iter().map(slot).collect();
-            targets.push(LockTarget { codec: RowCodec::new(&t.table)?, slots, lock: t.lock, wait: t.wait });
+            let members = is_hierarchy(&t.table).then(|| self.scanned_members(&t.table)).transpose()?;
+            let codec = RowCodec::new(&t.table)?;
+            targets.push(LockTarget { codec, members, slots, lock: t.lock, wait: t.wait });
         }
         let mut derived = Vec::new();
         for (how, exprs, cols) in locking.derived {

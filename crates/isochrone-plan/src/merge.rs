@@ -96,8 +96,8 @@ impl Planner<'_, '_> {
             }
         }
         changes.updates = writer.with_generated(set.clone());
-        self.link(&mut writer, &changes)?;
         let input = self.plan_whole(m.rel)?;
+        self.link(&mut writer, &changes)?;
         let slots = m.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
         let key = m.table.primary.columns.first().and_then(|(id, _)| m.table.position(*id));
         let mut clauses = |clauses: Vec<BoundMergeClause>| -> Result<Vec<MergeClause>, Error> {

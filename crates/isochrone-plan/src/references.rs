@@ -22,6 +22,7 @@
 //!
 //! Failure: 23503 names the key.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use isochrone_base::hash::Fnv64;
@@ -31,13 +32,16 @@ use isochrone_base::{Key, KeyRange};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::descriptor::{ForeignKeyDescriptor, IndexDescriptor, IndexState, TableDescriptor};
 use isochrone_catalog::rows::{RowCodec, narrow};
+use isochrone_types::collation::Collator;
 use isochrone_types::key::encode_key;
+use isochrone_types::record::{keyed, unkeyed};
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, cast, text};
 
-/// In place of an index id, in the keys of marks (FK3).
-const MARKS: u32 = u32::MAX;
+/// In place of an index id, in the keys of marks (FK3) and in those of [`crate::exclusion`].
+pub(crate) const MARKS: u32 = u32::MAX;
 
-/// A key, in the order of the foreign key's columns. Those of child and parent compare equal when they match.
+/// A key, in the order of the foreign key's columns. Those of child and parent compare equal when they match,
+/// so a text with a nondeterministic collation is [`keyed`].
 pub type Values = Vec<Datum>;
 
 /// What a key costs where it is kept, in bytes, about.
@@ -62,13 +66,15 @@ pub fn guard(key: &Key) -> Key {
 }
 
 /// An index whose first columns are those of a foreign key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Lookup {
     table_id: u32,
     /// The index's id; 0 is the primary key.
     pub index_id: u32,
     /// Position in [`Values`], type, descending.
     columns: Vec<(usize, Type, bool)>,
+    /// The index, if it has sort keys.
+    collated: Option<Box<IndexDescriptor>>,
 }
 
 impl Lookup {
@@ -80,21 +86,42 @@ impl Lookup {
         };
         let columns: Vec<_> = first.iter().map(column).collect::<Option<_>>()?;
         let whole = (0..ids.len()).all(|n| columns.iter().any(|c| c.0 == n));
-        (whole && !index.inverted && index.predicate.is_none()).then_some(Lookup {
+        (whole && index.method.is_ordered() && index.predicate.is_none()).then_some(Lookup {
             table_id: table.table_id,
             index_id: index.id,
             columns,
+            collated: index.sort_keys.as_ref().map(|_| Box::new(index.clone())),
         })
     }
 
     /// What the keys of these values begin with; `None`: no row can have them.
     pub fn prefix(&self, values: &[Datum]) -> Result<Option<Key>, Error> {
         let mut key = index_prefix(self.table_id, self.index_id);
-        for (n, ty, descending) in &self.columns {
-            let Some(value) = narrow(values[*n].clone(), *ty) else { return Ok(None) };
-            encode_key(&value, ty, *descending, &mut key)?;
+        for (at, (n, ty, descending)) in self.columns.iter().enumerate() {
+            let Some(value) = narrow(unkeyed(&values[*n]).clone(), *ty) else { return Ok(None) };
+            match &self.collated {
+                Some(index) => index.encode_key(at, &value, ty, &mut key)?,
+                None => encode_key(&value, ty, *descending, &mut key)?,
+            }
         }
         Ok((key.len() <= KEY_BYTES_MAX).then_some(key))
+    }
+
+    /// What decides the equality of the n-th of the [`Values`], unless its code points do.
+    fn equality(&self, n: usize) -> Option<&Collator> {
+        self.collated.as_ref()?.nondeterministic_collator(self.columns.iter().position(|c| c.0 == n)?)
+    }
+
+    /// Makes values compare as the index finds them equal.
+    fn comparable(&self, mut values: Values) -> Values {
+        for (n, value) in values.iter_mut().enumerate() {
+            if let Some(collator) = self.equality(n).filter(|_| !value.is_null())
+                && let Ok(pair) = collator.key(value).and_then(|key| keyed(key, value.clone()))
+            {
+                *value = pair;
+            }
+        }
+        values
     }
 
     /// The key of the row of an entry.
@@ -104,7 +131,7 @@ impl Lookup {
 }
 
 /// A foreign key with its two tables.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Link {
     /// The constraint.
     pub key: ForeignKeyDescriptor,
@@ -119,7 +146,11 @@ pub struct Link {
     /// Decodes the child's rows.
     pub child_rows: RowCodec,
     /// The parent's unique index.
-    pub parents: Lookup,
+    parents: Lookup,
+    /// If the parent is partitioned: the catalog that has its partitions.
+    pub partitions: Option<Arc<CatalogSnapshot>>,
+    /// The positions of the columns in the rows that lose keys, which may be those of a partition.
+    losing_at: Vec<usize>,
     /// The child's index on the key, if it has one.
     pub children: Option<Lookup>,
 }
@@ -131,11 +162,12 @@ fn incomplete(key: &ForeignKeyDescriptor) -> Error {
 impl Link {
     /// For a foreign key of `child`.
     pub fn new(
-        catalog: &CatalogSnapshot,
+        catalog: &Arc<CatalogSnapshot>,
         child: &Arc<TableDescriptor>,
         key: &ForeignKeyDescriptor,
     ) -> Result<Arc<Link>, Error> {
-        Link::between(child, &catalog.table_by_oid(key.parent).ok_or_else(|| incomplete(key))?.table, key)
+        let parent = &catalog.table_by_oid(key.parent).ok_or_else(|| incomplete(key))?.table;
+        Link::between(child, parent, key, parent.is_partitioned().then(|| catalog.clone()))
     }
 
     /// The same, with the table that it refers to.
@@ -143,6 +175,7 @@ impl Link {
         child: &Arc<TableDescriptor>,
         parent: &Arc<TableDescriptor>,
         key: &ForeignKeyDescriptor,
+        partitions: Option<Arc<CatalogSnapshot>>,
     ) -> Result<Arc<Link>, Error> {
         let child_rows = RowCodec::new(child)?;
         let link = || {
@@ -156,16 +189,17 @@ impl Link {
                 .zip(&parent_at)
                 .all(|(c, p)| alike(child.columns[*c].ty, parent.columns[*p].ty));
             let mut indexes = child.named_indexes().filter(|i| unconverted && i.state == IndexState::Public);
+            let unique = parent.named_indexes().find(|i| i.id == key.parent_index)?;
+            let parents = Lookup::new(parent, unique, &parent_ids)?;
+            let agrees = |own: &Lookup| (0..child_ids.len()).all(|n| own.equality(n) == parents.equality(n));
             Some(Link {
-                parents: Lookup::new(
-                    parent,
-                    parent.named_indexes().find(|i| i.id == key.parent_index)?,
-                    &parent_ids,
-                )?,
-                children: indexes.find_map(|i| Lookup::new(child, i, &child_ids)),
+                children: indexes.find_map(|i| Lookup::new(child, i, &child_ids).filter(agrees)),
+                parents,
                 key: key.clone(),
                 child: child.clone(),
                 parent: parent.clone(),
+                partitions,
+                losing_at: parent_at.clone(),
                 child_at,
                 parent_at,
                 child_rows,
@@ -188,17 +222,51 @@ impl Link {
                 cast(row[*c].clone(), &from, &to, CastContext::Implicit, settings)
             }
         };
-        self.child_at.iter().zip(&self.parent_at).map(value).collect::<Result<_, _>>().map(Some)
+        let values = self.child_at.iter().zip(&self.parent_at).map(value).collect::<Result<_, _>>()?;
+        Ok(Some(self.parents.comparable(values)))
+    }
+
+    /// The link for a writer of the parent, or of one of its partitions.
+    pub(crate) fn for_rows_of(mut self: Arc<Link>, table: &TableDescriptor) -> Arc<Link> {
+        let names = self.parent_at.iter().map(|at| &self.parent.columns[*at].name);
+        let positions = names.filter_map(|name| table.position_of(name)).collect();
+        Arc::make_mut(&mut self).losing_at = positions;
+        self
+    }
+
+    /// The partition of the parent that would store a key. `None`: there is none.
+    pub fn partition(&self, values: &[Datum]) -> Result<Option<&Arc<TableDescriptor>>, Error> {
+        let Some(catalog) = &self.partitions else { return Ok(None) };
+        crate::hierarchy::partition_with(catalog, self.parent.oid, |name| {
+            let n = self.parent_at.iter().position(|at| self.parent.columns[*at].name == name)?;
+            Some(unkeyed(&values[n]).clone())
+        })
+    }
+
+    /// The unique index that would have these values, and their key in it. `None`: they match no row.
+    pub fn parent_entry(&self, values: &[Datum]) -> Result<Option<(Cow<'_, Lookup>, Key)>, Error> {
+        let index = match (&self.partitions, self.partition(values)?) {
+            _ if values.iter().any(Datum::is_null) => return Ok(None),
+            (None, _) => Cow::Borrowed(&self.parents),
+            (Some(_), None) => return Ok(None),
+            (Some(catalog), Some(table)) => {
+                let ids = self.key.columns.iter().filter_map(|(_, id)| table.column_like(&self.parent, *id));
+                let index = catalog.index_below(self.parent.oid, self.key.parent_index, table);
+                let lookup = index.and_then(|index| Lookup::new(table, index, &Vec::from_iter(ids)));
+                Cow::Owned(lookup.ok_or_else(|| incomplete(&self.key))?)
+            }
+        };
+        Ok(index.prefix(values)?.map(|key| (index, key)))
     }
 
     /// The key of a parent row.
     pub fn of_parent(&self, row: &[Datum]) -> Values {
-        self.parent_at.iter().map(|at| row[*at].clone()).collect()
+        self.parents.comparable(self.losing_at.iter().map(|at| row[*at].clone()).collect())
     }
 
     /// Where the parent's unique index has these values; `None`: they match no row.
     pub fn parent_key(&self, values: &[Datum]) -> Result<Option<Key>, Error> {
-        if values.iter().any(Datum::is_null) { Ok(None) } else { self.parents.prefix(values) }
+        Ok(self.parent_entry(values)?.map(|(_, key)| key))
     }
 
     /// Are children found by reading their whole table?
@@ -223,7 +291,7 @@ impl Link {
             let values: Vec<String> = values
                 .iter()
                 .zip(&self.parent_at)
-                .map(|(v, at)| text::to_text(v, &self.parent.columns[*at].ty, settings))
+                .map(|(v, at)| text::to_text(unkeyed(v), &self.parent.columns[*at].ty, settings))
                 .collect();
             format!("Key ({})=({})", names.join(", "), values.join(", "))
         };

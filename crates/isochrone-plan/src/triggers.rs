@@ -66,7 +66,11 @@ impl Planner<'_, '_> {
             if writer.table.plain_view().is_some() {
                 self.binder.calls.need_session = true;
             }
-            for (table, events) in others.chain([own]) {
+            let writers = [writer].into_iter().chain(writer.cascades.values().map(|c| &c.writer));
+            let mut hierarchies = Vec::from_iter(writers.filter_map(|writer| writer.members.as_ref()));
+            hierarchies.dedup_by(|a, b| Arc::ptr_eq(a, b));
+            let members = hierarchies.into_iter().flat_map(|members| members.triggered());
+            for (table, events) in members.chain(others).chain(writer.members.is_none().then_some(own)) {
                 let enabled =
                     || {
                         table.triggers.list.iter().filter(|t| {
@@ -114,10 +118,9 @@ impl BoundTrigger {
     ) -> Result<Arc<BoundTrigger>, Error> {
         let function = names
             .snapshot
-            .routines
-            .get(trigger.function)
+            .trigger_function(trigger.function)
             .ok_or_else(|| Error::internal("a trigger has lost its function"))?;
-        let call = Call::new(function, names, settings, |_| Ok(Type::row_of(table.oid)))?;
+        let call = Call::new(&function, names, settings, |_| Ok(Type::row_of(table.oid)))?;
         Ok(Arc::new(BoundTrigger { trigger: trigger.clone(), table: table.clone(), call }))
     }
 }

@@ -8,6 +8,7 @@ use isochrone_types::function::like_range;
 use isochrone_types::{Category, Datum, EvalContext, Settings, Type, Volatility};
 
 use crate::bind::formula::NoSequences;
+use crate::collated::{self, Collated};
 use crate::eval::{EvalCx, RowRef, eval};
 use crate::expr::{Expr, Function, Kind, QuantOp};
 
@@ -28,6 +29,7 @@ fn is_computable(e: &Expr, stable: bool) -> bool {
     let mut computable = match &e.kind {
         Kind::Call(f, _) | Kind::Quantified(QuantOp::Call(f), ..) => match (&**f, f.volatility()) {
             (Function::Builtin(_), Volatility::Immutable) => true,
+            (Function::Collated(f), _) => matches!(f, Collated::SortKey(..) | Collated::Case(..)),
             // Others without arguments, such as `current_user`, need the session.
             (Function::Builtin(f), Volatility::Stable) => {
                 stable && (!f.arg_types.is_empty() || e.ty.category() == Category::DateTime)
@@ -64,6 +66,11 @@ impl Values<'_> {
         }
     }
 
+    /// The value that an expression has whenever it is evaluated with these parameters.
+    pub fn certain(self, e: &Expr) -> Option<Datum> {
+        is_determined(e).then(|| self.of(e))?.map(Cow::into_owned)
+    }
+
     /// A number of rows: an integer, or the length of an array.
     pub fn count(self, e: &Expr) -> Option<f64> {
         if let Kind::Array(_, items) = &e.kind {
@@ -84,7 +91,8 @@ impl Values<'_> {
 
     /// Replaces all that is determined by its value.
     pub fn substitute(self, e: &mut Expr) {
-        match is_determined(e).then(|| self.of(e)).flatten() {
+        // The predicate of an index has the sort key of a constant as a call.
+        match (is_determined(e) && collated::parts(e).is_none()).then(|| self.of(e)).flatten() {
             Some(value) => e.kind = Kind::Const(value.into_owned()),
             None => e.children_mut(&mut |operand| self.substitute(operand)),
         }

@@ -32,8 +32,17 @@ pub fn select(
     table: Option<ObjectName>,
     filter: Option<Expr>,
 ) -> Box<Query> {
+    select_from(items, table.map(|name| Relation { name, only: false }), filter)
+}
+
+/// The same of a table that may have ONLY.
+pub fn select_from(
+    items: impl IntoIterator<Item = Expr>,
+    table: Option<Relation>,
+    filter: Option<Expr>,
+) -> Box<Query> {
     let items = items.into_iter().map(|expr| SelectItem { expr, alias: None }).collect();
-    let from = Vec::from_iter(table.map(|name| Source::Table(Relation { name, only: false }, None).into()));
+    let from = Vec::from_iter(table.map(|relation| Source::Table(relation, None).into()));
     Box::new(QueryBody::Select(Box::new(Select { items, from, filter, ..Select::default() })).into())
 }
 

@@ -11,7 +11,7 @@
 //! * [`Error`] is the one SQL error up to the wire, [`SqlState`] the table of its codes.
 //!
 //! Nothing here parses SQL, holds a catalog, reads a clock or does I/O: what a function needs of the session comes in
-//! an [`EvalContext`]. Text sorts as bytes (the C collation).
+//! an [`EvalContext`]. Text sorts as bytes; [`collation`] has the orders of languages.
 //!
 //! Missing: localised output.
 #![forbid(unsafe_code)]
@@ -40,6 +40,8 @@ pub mod binary;
 pub mod bits;
 pub mod cast;
 pub mod catalog;
+pub mod collation;
+pub mod condition;
 pub mod datetime;
 pub mod datum;
 pub mod encoding;
@@ -53,6 +55,7 @@ pub mod json;
 pub mod key;
 pub mod numeric;
 pub mod packed;
+pub mod partition_hash;
 pub mod planner;
 #[cfg(test)]
 mod proptests;
@@ -65,7 +68,10 @@ pub mod row;
 pub mod settings;
 pub mod store_error;
 pub mod text;
+pub mod text_search;
+pub mod trigram;
 pub mod types;
+pub mod vector;
 mod work;
 
 pub use aggregate::{AggState, AggregateSpec};

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
 use isochrone_catalog::rows::key_loses;
+use isochrone_types::collation::Order;
 
 use super::terms::Term;
 use crate::bind::formula::{Formula, Yields};
 use crate::build::Planner;
+use crate::collated::{Collated, sort_key};
 use crate::expr::{ColId, Expr};
 use crate::implies::normal;
 use crate::rel::{Rel, SortKey};
@@ -102,6 +104,14 @@ impl Index {
     }
 }
 
+/// What the entries of an index hold for its n-th key, which has this value.
+fn as_stored(value: Expr, index: &IndexDescriptor, n: usize) -> Expr {
+    let key = sort_key(value, index.collator(n).cloned().map(Order::Text).as_ref());
+    // Rows can still be read by an outdated primary key, but no condition or order may match it (CLV1).
+    let (is_hidden, ty) = (index.is_outdated() && index.collator(n).is_some(), key.ty);
+    if is_hidden { Collated::Unkeyed.of(key, ty) } else { key }
+}
+
 impl TableRef {
     /// Has an expression one value in all rows that meet the conditions?
     pub(super) fn is_fixed(&self, e: &Expr, conditions: &[&Expr]) -> bool {
@@ -111,13 +121,14 @@ impl TableRef {
 }
 
 impl Planner<'_, '_> {
-    /// `None` if the tree is no table.
+    /// `None` if the tree is no single table.
     pub(crate) fn table_ref(&mut self, rel: &Rel) -> Option<TableRef> {
         let Rel::Table { table, cols, alias } = rel else { return None };
-        let id = *cols.first()?;
+        let id = *cols.first().filter(|_| !crate::hierarchy::is_hierarchy(table))?;
         if !self.indexes.contains_key(&id) {
             let all = std::iter::once(&table.primary).chain(&table.indexes).enumerate();
-            let public = all.filter(|(n, index)| *n == 0 || index.state == IndexState::Public);
+            let public =
+                all.filter(|(n, index)| *n == 0 || index.state == IndexState::Public && !index.is_outdated());
             let indexes = public.filter_map(|(n, index)| self.index(table, cols, n, index)).collect();
             self.indexes.insert(id, indexes);
         }
@@ -150,6 +161,10 @@ impl Planner<'_, '_> {
                 }
                 (None, at) => (Expr::col(cols[at?], table.columns[at?].ty), !never_null(table, at?)),
             };
+            let expr = match n.checked_sub(index.columns.len()) {
+                Some(n) => as_stored(expr, &table.primary, n),
+                None => as_stored(expr, index, n),
+            };
             let is_for_patterns =
                 number == 0 || index.class(n).is_some_and(|class| class.ends_with("_pattern_ops"));
             keys.push(Key { expr, desc: *desc, is_nullable, is_for_patterns });
@@ -160,15 +175,17 @@ impl Planner<'_, '_> {
             }
             None => None,
         };
-        let has = |id: u32| index.columns.iter().chain(&table.primary.columns).any(|(own, _)| *own == id);
+        let has = |id: u32| index.holds_column(id) || table.primary.holds_column(id);
         let mut used = cols.iter().zip(&table.columns).filter(|(c, _)| self.used.contains(c));
         Some(Index {
             number,
             keys,
             own_keys: index.columns.len(),
             is_unique: number == 0 || index.is_always_unique(),
-            is_inverted: index.inverted,
-            is_covering: number != 0 && !index.inverted && used.all(|(_, c)| has(c.id) && !key_loses(c.ty)),
+            is_inverted: !index.method.is_ordered(),
+            is_covering: number != 0
+                && index.method.is_ordered()
+                && used.all(|(_, c)| has(c.id) && !key_loses(c.ty)),
             predicate,
         })
     }

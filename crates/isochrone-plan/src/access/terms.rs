@@ -1,14 +1,14 @@
 //! What one condition says of one key of an index.
 
-use isochrone_types::inverted::Strategy;
 use isochrone_types::{Datum, Type};
 
+use crate::collated::collator_of;
 use crate::expr::{ColId, Comparison, Expr, HashedList, Kind, QuantOp};
 use crate::references::alike;
 
 /// See [`crate::node::KeyPart`] and [`crate::node::Bound`], which are made of these.
 #[derive(Clone, Copy)]
-pub(super) enum Term<'e> {
+pub(crate) enum Term<'e> {
     Equal(&'e Expr),
     /// A boolean key has this value.
     Is(bool),
@@ -24,7 +24,7 @@ pub(super) enum Term<'e> {
 }
 
 /// Is it constant while a scan of a table with these columns is open?
-fn is_value(e: &Expr, cols: &[ColId]) -> bool {
+pub(super) fn is_value(e: &Expr, cols: &[ColId]) -> bool {
     !e.refers_to(cols) && e.is_plain()
 }
 
@@ -38,6 +38,13 @@ fn is_converted(e: &Expr, key: &Expr) -> bool {
 impl<'e> Term<'e> {
     /// `cols`: the columns of the key's table.
     pub fn of(condition: &'e Expr, key: &Expr, cols: &[ColId]) -> Option<Term<'e>> {
+        // A deterministic sort key is equal exactly where its text is.
+        if let Some((text, collator)) = collator_of(key)
+            && let Some(term) = Term::of(condition, text, cols)
+        {
+            let is_equality = collator.is_deterministic() && (term.is_single() || term.is_list());
+            return (is_equality || matches!(term, Term::Null | Term::NotNull)).then_some(term);
+        }
         let suits = |value: &Expr| alike(key.ty, value.ty) && is_value(value, cols);
         let compared = |x: &Expr, op, value: &'e Expr| match op {
             Comparison::Ne => None,
@@ -95,29 +102,4 @@ impl<'e> Term<'e> {
     pub fn is_exact(self) -> bool {
         !matches!(self, Term::Converted(..) | Term::Pattern(_))
     }
-}
-
-/// What an inverted index makes of a condition on its key, and the other operand.
-pub(super) fn search<'e>(condition: &'e Expr, key: &Expr, cols: &[ColId]) -> Option<(Strategy, &'e Expr)> {
-    if let Some(Term::Equal(text)) = Term::of(condition, key, cols).filter(|_| alike(key.ty, Type::Text)) {
-        // An equal text has all the trigrams.
-        return Some((Strategy::Contains, text));
-    }
-    let Kind::Call(function, args) = &condition.kind else { return None };
-    let [left, right] = &args[..] else { return None };
-    // Trigrams have no case.
-    let left = crate::bind::letter_case::unfolded(left).unwrap_or(left);
-    let flipped = !left.is_same(key);
-    let operand = if flipped { right.is_same(key).then_some(left)? } else { right };
-    let strategy = match (function.name(), flipped) {
-        ("?" | "?&", false) => Strategy::AllKeys,
-        ("?|", false) => Strategy::AnyKey,
-        _ if !alike(key.ty, operand.ty) => return None,
-        ("~~" | "~~*", false) if alike(key.ty, Type::Text) => Strategy::Like,
-        ("@>", false) | ("<@", true) => Strategy::Contains,
-        ("@>" | "<@", _) if key.ty != Type::Jsonb => Strategy::Within,
-        ("&&", _) => Strategy::Overlaps,
-        _ => return None,
-    };
-    is_value(operand, cols).then_some((strategy, operand))
 }

@@ -114,6 +114,7 @@ impl Binder<'_> {
         self.views.targets.extend(source);
         match self.catalog.relation(&table)? {
             Some(Relation::Table(t)) => {
+                let t = self.with_stamp(t);
                 self.note(name.span, Binding::Object(t.oid));
                 self.target_for(t, event)
             }
@@ -383,7 +384,7 @@ impl Binder<'_> {
                 let found = if table.primary.name == name && !table.has_row_id() {
                     Some(0)
                 } else {
-                    table.indexes.iter().position(|i| i.unique && i.name == name).map(|i| i + 1)
+                    table.indexes.iter().position(|i| (i.unique || i.constraint) && i.name == name).map(|i| i + 1)
                 };
                 Some(found.ok_or_else(|| {
                     Error::new(
@@ -408,6 +409,10 @@ impl Binder<'_> {
                 if index.is_none() {
                     let message = "ON CONFLICT DO UPDATE requires inference specification or constraint name";
                     return Err(self.at(Error::syntax(message), c.span));
+                }
+                if index.is_some_and(|n| n > 0 && table.indexes[n - 1].is_exclusion()) {
+                    let message = "ON CONFLICT DO UPDATE not supported with exclusion constraints";
+                    return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
                 }
                 let excluded = self.table_cols(table);
                 let mut entries = self.target_entries(table, cols, alias);
@@ -502,6 +507,12 @@ impl Binder<'_> {
     /// The table to change, its columns and its alias.
     pub(super) fn changed(&mut self, t: &ast::Target, event: Option<Event>) -> Result<Target, Error> {
         let table = self.target(&t.relation.name, t.alias.is_some(), event)?;
+        // New rows are routed to partitions even under ONLY, and never to the children of INHERITS.
+        let has_members = match event {
+            Some(Event::Insert) | None if table.is_partitioned() => true,
+            _ => event != Some(Event::Insert) && !t.relation.only && self.through(&table).is_none(),
+        };
+        let table = if has_members { self.with_members(table) } else { table };
         let cols = self.table_cols(&table);
         let alias = t.alias.as_deref().map_or_else(|| self.target_name(&table), Arc::from);
         Ok((table, cols, alias))

@@ -145,7 +145,9 @@ impl Binder<'_> {
                     let l = join_column(&left_entries, name, "left")?;
                     let r = join_column(&right_entries, name, "right")?;
                     let (le, re) = (self.col_expr(l), self.col_expr(r));
-                    on.push(self.operator("=", le.clone(), re.clone())?);
+                    let both =
+                        super::derivation::common(self.collations.of_column(l), self.collations.of_column(r));
+                    on.push(self.under(both, |b| b.operator("=", le.clone(), re.clone()))?);
                     let value = self.merged_value(join.kind, le, re)?;
                     let same = value.as_column().filter(|col| self.cols[*col as usize].ty == value.ty);
                     let col = same.unwrap_or_else(|| self.col_for(name, &value));
@@ -161,7 +163,12 @@ impl Binder<'_> {
                 check_aliases(&merged, &left_entries).and(check_aliases(&merged, &right_entries))?;
             }
         }
-        let outputs: Vec<_> = left_entries.iter().chain(&right_entries).map(|e| e.col).collect();
+        let mut outputs: Vec<_> = left_entries.iter().chain(&right_entries).map(|e| e.col).collect();
+        if !projected.is_empty() {
+            // System columns are computed from hidden ones, for which a view has no entries.
+            let tables = BTreeSet::from_iter(outputs.iter().filter_map(|c| self.cols[*c as usize].instance));
+            outputs.extend(tables.into_iter().flat_map(|instance| &self.instances[instance].1));
+        }
         let mut entries = merged;
         entries.extend(left_entries.into_iter().chain(right_entries).map(|mut e| {
             if hidden.contains(&e.name) {
@@ -276,7 +283,10 @@ impl Binder<'_> {
         self.note_place(name, alias.is_some())?;
         match self.catalog.relation(&table)? {
             Some(Relation::Table(t)) => {
+                let t = self.with_stamp(t);
                 self.note(name.span, Binding::Object(t.oid));
+                let is_only = matches!(&item.source, Source::Table(relation, _) if relation.only);
+                let t = if is_only { t } else { self.with_members(t) };
                 let first = self.cols.len();
                 let (rel, cols) = self.read(&t, &shown)?;
                 self.note_from_item(&shown, first);

@@ -105,7 +105,10 @@ impl Binder<'_> {
         if self.has_policies(&table, self.reader()) {
             return Err(Error::unsupported("MERGE with row-level security"));
         }
-        let target = Rel::Table { table: table.clone(), cols: cols.clone(), alias: alias.clone() };
+        let mut target = Rel::Table { table: table.clone(), cols: cols.clone(), alias: alias.clone() };
+        if m.target.relation.only && table.is_partitioned() {
+            target = target.filtered(vec![Expr::bool(false)]);
+        }
         self.scopes.push(Scope { no_aggregates: Some("MERGE"), ..Scope::default() });
 
         let (source, source_entries) = self.table_with_joins(&m.source)?;

@@ -49,7 +49,8 @@ impl Pruner {
             Rel::Lock { locking, .. } => {
                 for LockedTable { table, cols, .. } in &locking.tables {
                     let key = table.primary.columns.iter().filter_map(|(id, _)| table.position(*id));
-                    self.used.extend(key.map(|at| cols[at]));
+                    let location = crate::hierarchy::location_columns(table).into_iter().flatten();
+                    self.used.extend(key.chain(location).map(|at| cols[at]));
                 }
             }
             Rel::Lateral { left, right, .. } => {
@@ -102,7 +103,7 @@ fn fixed(conditions: &[Expr], cols: &[ColId]) -> impl Iterator<Item = ColId> {
 /// Has it one row at most for given values of these columns, none of them NULL?
 fn is_unique(rel: &Rel, mut given: Vec<ColId>) -> bool {
     match rel {
-        Rel::Table { table, cols, .. } => {
+        Rel::Table { table, cols, .. } if crate::hierarchy::keeps_constraints(table) => {
             let indexes = table.indexes.iter().filter(|i| i.state == IndexState::Public && i.is_plain());
             let is_given = |id: u32| table.position(id).is_some_and(|at| given.contains(&cols[at]));
             let mut keys = indexes.filter(|i| i.is_always_unique()).chain([&table.primary]);

@@ -6,7 +6,7 @@
 use std::sync::{Arc, PoisonError};
 
 use isochrone_base::memory::Account;
-use isochrone_catalog::variables::{Use, Value, Variable, Variables};
+use isochrone_catalog::variables::{FieldCollations, Use, Value, Variable, Variables};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{OutputColumn, RowSink};
 use isochrone_plan::PlanKind;
@@ -120,6 +120,12 @@ impl Answer {
         self.columns = fields(columns);
     }
 
+    /// The collations of its columns, unless all have the default.
+    pub(super) fn collations(&self) -> Option<FieldCollations> {
+        let all = self.compiled.as_ref()?.planned.collations.iter().map(|c| c.clone().ok().flatten());
+        all.clone().any(|c| c.is_some()).then(|| all.collect())
+    }
+
     /// Was it an INSERT, UPDATE or DELETE?
     pub(super) fn is_change(&self) -> bool {
         self.compiled.as_ref().is_some_and(|c| c.planned.kind.target().is_some())
@@ -175,6 +181,8 @@ impl Frame<'_> {
                     name: format!("${}", slot + 1),
                     slot,
                     value,
+                    collation: None,
+                    field_collations: None,
                 })
                 .collect(),
             None => self
@@ -185,6 +193,8 @@ impl Frame<'_> {
                     name: b.name.clone(),
                     slot: b.slot,
                     value: self.values[b.slot].clone(),
+                    collation: self.program.slots[b.slot].collation.clone(),
+                    field_collations: self.field_collations.get(&b.slot).cloned(),
                 })
                 .collect(),
         };
@@ -217,7 +227,10 @@ impl Frame<'_> {
         };
         if let Some(kept) = cache().and_then(|c| c.clone())
             && kept.version == version
-            && kept.uses.iter().all(|u| u.holds(&self.values[u.slot], settings))
+            && kept.uses.iter().all(|u| {
+                u.holds(&self.values[u.slot], settings)
+                    && u.field_collations.as_ref() == self.field_collations.get(&u.slot)
+            })
         {
             return Ok(Some(kept));
         }
@@ -284,7 +297,7 @@ impl Frame<'_> {
                         detached.run(&compiled.planned, parameters, &mut answer).await?
                     }
                     Runner::Session(session) => {
-                        if session.lock_nested(&compiled.planned).await?
+                        if session.lock_nested(&compiled.planned, &parameters).await?
                             && session.plan_version() != compiled.version
                         {
                             continue;

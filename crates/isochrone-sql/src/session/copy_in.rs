@@ -25,6 +25,7 @@ use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::definition::{Site, bind_new, locate};
 use isochrone_plan::expr::{Expr, Kind};
+use isochrone_plan::hierarchy::PartitionCheck;
 use isochrone_sched::CopyProgress;
 use isochrone_syntax::ast::{CopySource, CopyStatement, Dml, ExprKind, Ident, Literal};
 use isochrone_syntax::builder;
@@ -50,7 +51,7 @@ enum Fill {
 }
 
 enum Way {
-    Load { loader: Box<Loader>, fill: Vec<(usize, Fill)> },
+    Load { loader: Box<Loader>, fill: Vec<(usize, Fill)>, bound: Option<PartitionCheck> },
     Insert(Arc<Planned>),
 }
 
@@ -176,8 +177,9 @@ impl Session {
         }
         let ddl = &mut self.transaction().ddl;
         // Checks of foreign keys would not see rows that are written in bulk.
-        let fresh =
-            ddl.fresh.contains(&table.table_id) && view.snapshot().referring(table.oid).next().is_none();
+        let fresh = ddl.fresh.contains(&table.table_id)
+            && (view.snapshot().partition_ancestors(&table).chain([&table]))
+                .all(|table| view.snapshot().referring(table.oid).next().is_none());
         let loaded = ddl.loaded.contains(&table.table_id);
         let way = match fill {
             Some(fill) => {
@@ -189,7 +191,7 @@ impl Session {
                 if fresh && loaded && !dirty {
                     loader.go_bulk();
                 }
-                Way::Load { loader, fill }
+                Way::Load { loader, fill, bound: PartitionCheck::of(&*view, &table)? }
             }
 
             None => {
@@ -227,9 +229,10 @@ impl Session {
         columns: &[usize],
     ) -> Result<Option<Vec<(usize, Fill)>>, Error> {
         if !table.checks.is_empty()
+            || table.is_partitioned()
             || !table.foreign_keys.is_empty()
             || table.columns.iter().any(|c| c.generated == Generated::Stored || c.domain.is_some())
-            || table.indexes.iter().any(|i| i.deferrable)
+            || table.indexes.iter().any(|i| i.deferrable || i.is_exclusion())
         {
             return Ok(None);
         }
@@ -478,7 +481,7 @@ impl Session {
                 lines.push(copy.reader.line());
                 Ok(rows.len() >= ANNOUNCED_KEYS_MAX || *bytes >= AHEAD_BYTES)
             }
-            Way::Load { loader, fill } => {
+            Way::Load { loader, fill, bound } => {
                 let mut row = vec![Datum::Null; copy.table.columns.len()];
                 for (at, value) in copy.columns.iter().zip(values) {
                     row[*at] = value;
@@ -497,6 +500,11 @@ impl Session {
                 let wrong = copy.table.columns.iter().zip(&row).find(|(c, d)| c.not_null && d.is_null());
                 if let Some((column, _)) = wrong {
                     return Err(not_null(&copy.table, column));
+                }
+                if let Some(bound) = bound
+                    && !bound.admits(&row, self.settings.eval())?
+                {
+                    return Err(PartitionCheck::violation(&copy.table));
                 }
                 check_forms(&row, &**self.db.store())?;
                 if let Some((journal, txn)) =
@@ -536,9 +544,13 @@ impl Session {
         let mut sink = cursor::Rows::default();
         let locate = |e: Error, n: usize| e.within(&line_of(table, pending.lines[n]));
         insert_each(&planned.plan, pending.rows, &locate, &mut context, &mut sink).await?;
-        let links = planned.kind.writer().map_or(&[][..], |writer| &writer.parents);
+        let mut links = Vec::new();
+        if let Some(root) = planned.kind.writer() {
+            let members = root.members.iter().flat_map(|members| members.planned()).map(|m| &m.writer);
+            links.extend(members.chain([root]).flat_map(|writer| writer.parents.iter().cloned()));
+        }
         let mut checker = Checker::new(&mut *txn.kv, Some(locks), self.settings.eval(), &self.activity);
-        txn.ddl.deferred.check_early(&mut checker, links).await
+        txn.ddl.deferred.check_early(&mut checker, &links).await
     }
 }
 

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use isochrone_exec::copy::CopyWriter;
 use isochrone_pgwire::face::{Outcome, RowSink};
 use isochrone_sched::CopyProgress;
-use isochrone_syntax::ast::{CopySource, CopyStatement, Dml, Utility};
+use isochrone_syntax::ast::{CopySource, CopyStatement, Dml, Relation, Utility};
 use isochrone_syntax::builder;
 use isochrone_syntax::stack::Tree;
-use isochrone_types::{Datum, Error, Type};
+use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::Session;
 use super::copy_in::copied_columns;
@@ -30,9 +30,15 @@ impl Session {
             CopySource::Query(query) => (inner_query(tree, query, "COPY")?, 0),
             CopySource::Table(name, columns) => {
                 let table = self.table_named(name)?;
+                if table.is_partitioned() {
+                    let message = format!("cannot copy from partitioned table \"{}\"", table.name);
+                    return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message)
+                        .with_hint("Use COPY (SELECT ...) TO."));
+                }
                 let items = copied_columns(&table, columns)?.into_iter().map(|name| builder::column(&name));
                 let from = builder::qualified(&table.schema, &table.name);
-                (tree.derive(|_| Dml::Query(builder::select(items, Some(from), None))).into(), table.oid)
+                let query = builder::select_from(items, Some(Relation { name: from, only: true }), None);
+                (tree.derive(|_| Dml::Query(query)).into(), table.oid)
             }
         };
         let mut portal = self.bind_inner(query, text)?;

@@ -37,6 +37,8 @@ pub struct Planned {
     pub writes: Option<u32>,
     /// The relations that it uses, each with the mode of its lock.
     pub(super) locks: Vec<(u32, Mode)>,
+    /// The last change of one of its tables by DDL. Later snapshots need no look at each of them.
+    pub(super) valid_from: isochrone_base::Timestamp,
     /// The time that it asks for.
     pub as_of: Option<AsOf>,
     /// The plan that has taken its place, under newer statistics.
@@ -95,7 +97,10 @@ pub fn make_plan(
     let plan = isochrone_plan::prepare(tree, text, view, declared, values, settings)?;
     let writes = plan.kind.target().or_else(|| plan.changes.first()?.1.target());
     let locks = lock_table::locks_of(&plan, view.snapshot());
+    let entries = plan.tables().iter().filter_map(|oid| view.snapshot().table_by_oid(*oid));
+    let valid_from = entries.map(|entry| entry.valid_from).max().unwrap_or(isochrone_base::Timestamp::MIN);
     Ok(Arc::new(Planned {
+        valid_from,
         plan,
         writes,
         locks,
@@ -220,7 +225,7 @@ impl Session {
             self.rebase()?;
             let mut reference = self.current_plan(prepared)?;
             reference.plan.permitted()?;
-            self.lock_relations(&reference.plan).await?;
+            self.lock_relations(&reference.plan, params).await?;
             if !reference.plan.statistics.is_empty() {
                 reference.plan =
                     Box::pin(self.follow_statistics(prepared, reference.plan, reference.stamp)).await?;
@@ -256,7 +261,7 @@ impl Session {
                     .iter()
                     .filter_map(|c| c.1.target())
                     .chain(planned.writes)
-                    .chain(planned.cascades.iter().copied()),
+                    .chain(planned.cascades.iter().chain(&planned.members.written).copied()),
             );
         }
         let view = self.view();
@@ -294,7 +299,8 @@ impl Session {
         let txn = self.transaction();
         txn.kv.set_lock_wait_max(lock_wait);
         let read_ts = txn.kv.read_ts();
-        for oid in planned.tables() {
+        let are_settled = planned.valid_from <= read_ts && txn.ddl.fresh.is_empty();
+        for oid in if are_settled { &[] } else { planned.tables() } {
             let Some(entry) = snapshot.table_by_oid(*oid) else { continue };
             if read_ts < entry.valid_from && txn.fixed {
                 // Rows of then may have other columns. The descriptor of then says whether they have.
@@ -309,7 +315,7 @@ impl Session {
             } else if !txn.older.allows(planned, entry, read_ts) {
                 return Err(changed_after_snapshot(&entry.table));
             }
-            if !loading {
+            if !loading || planned.members.written.contains(oid) {
                 txn.ddl.fresh.remove(&entry.table.table_id);
             }
         }
@@ -317,7 +323,7 @@ impl Session {
         if let Some(oid) = planned.writes {
             txn.ddl.dirty.insert(oid);
         }
-        txn.ddl.dirty.extend(&planned.cascades);
+        txn.ddl.dirty.extend(planned.cascades.iter().chain(&planned.members.written));
         if self.shared.has_told(read_ts) {
             self.transaction().kv.hold_snapshot();
         }

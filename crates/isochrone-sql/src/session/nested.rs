@@ -243,9 +243,9 @@ impl Session {
     }
 
     /// SE1 for an inner statement. True if it has locked a table: the catalog may have changed before.
-    pub(crate) async fn lock_nested(&mut self, plan: &Planned) -> Result<bool, Error> {
+    pub(crate) async fn lock_nested(&mut self, plan: &Planned, params: &[Datum]) -> Result<bool, Error> {
         plan.permitted()?;
-        let (stamp, locked) = (self.stamp(), self.lock_relations(plan).await?);
+        let (stamp, locked) = (self.stamp(), self.lock_relations(plan, params).await?);
         self.db.settle().await?;
         self.same_lease(self.db.catalog().losses()).map(|()| locked || self.stamp() != stamp)
     }

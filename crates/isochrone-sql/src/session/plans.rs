@@ -29,6 +29,8 @@ pub const CACHED_TEXT_BYTES_MAX: usize = 16 << 10;
 
 /// Nor are plans with more bytes of folded constants and copied expressions.
 const CACHED_EXTRA_BYTES_MAX: usize = 512 << 10;
+/// A plan may have so many more for each partition or child that it uses.
+const MEMBER_BYTES_MAX: usize = 16 << 10;
 /// The cache has one part in so many of the memory that clients' work may take.
 const CACHE_PART: usize = 16;
 /// About what a token takes in the parser's list, in the tree and in the plan.
@@ -169,7 +171,8 @@ impl PlanCache {
     /// Keeps a statement.
     pub fn put(&self, prepared: &Arc<Prepared>) {
         let Some(plan) = &prepared.plan else { return };
-        if prepared.text.len() > CACHED_TEXT_BYTES_MAX || plan.plan.extra_bytes > CACHED_EXTRA_BYTES_MAX {
+        let extra_bytes_max = CACHED_EXTRA_BYTES_MAX + MEMBER_BYTES_MAX * plan.plan.members.all().count();
+        if prepared.text.len() > CACHED_TEXT_BYTES_MAX || plan.plan.extra_bytes > extra_bytes_max {
             return;
         }
         let key = key(&prepared.text, &prepared.declared, plan.stamp, plan.fingerprint);

@@ -90,7 +90,7 @@ impl Session {
             let catalog =
                 SessionView::new(Names { snapshot: Arc::new(catalog), ..self.names() }, self.shared.clone());
             let planned = make_plan(tree, "", &catalog, &[], &[], self.settings.eval())?;
-            self.lock_nested(&planned).await?;
+            self.lock_nested(&planned, &[]).await?;
             if self.stamp() == stamp {
                 return Ok(planned);
             }

@@ -104,30 +104,10 @@ fn convert_to(a: &[Datum], ctx: &Ctx<'_>) -> Result<Datum> {
     Ok(Datum::bytes(&out[..]))
 }
 
-/// Jenkins's lookup3 with PostgreSQL's seed: applications derive the keys of advisory locks from it.
+/// It equals PostgreSQL's, because applications derive the keys of advisory locks from it.
 fn hashtext(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
-    let input = text(&a[0])?.as_bytes();
-    let mut v = [(0x9e37_79b9u32 + 3_923_095).wrapping_add(input.len() as u32); 3];
-    let add = |v: [u32; 3], block: &[u8; 12]| {
-        std::array::from_fn(|i| v[i].wrapping_add(u32::from_le_bytes(block.as_chunks().0[i])))
-    };
-    let (blocks, rest) = input.as_chunks();
-    for block in blocks {
-        c.settings.interrupt.check()?;
-        v = add(v, block);
-        for turn in [4, 6, 8, 16, 19, 4] {
-            v = [v[1], v[2].wrapping_add(v[1]), v[0].wrapping_sub(v[2]) ^ v[2].rotate_left(turn)];
-        }
-    }
-    // The lowest byte of the third word stays free.
-    let mut last = [0; 12];
-    last[..rest.len()].copy_from_slice(rest);
-    last[8..].rotate_right(1);
-    v = add(v, &last);
-    for turn in [14, 11, 25, 16, 4, 14, 24] {
-        v = [v[1], (v[2] ^ v[1]).wrapping_sub(v[1].rotate_left(turn)), v[0]];
-    }
-    Ok(Datum::Int4(v[1] as i32))
+    let hash = crate::partition_hash::lookup3(text(&a[0])?.as_bytes(), 0, &c.settings.interrupt)?;
+    Ok(Datum::Int4(hash as i32))
 }
 
 pub(super) const FUNCTIONS: &[Sig] = &[

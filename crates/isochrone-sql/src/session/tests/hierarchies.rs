@@ -1,0 +1,102 @@
+//! Queries and changes of tables with partitions or children: their answers, their waits, and what they read.
+
+use super::cluster_sessions::{Cluster, start};
+use super::queries::as_recorded;
+use super::*;
+
+const TABLES: &str = "create table p (k int primary key, v int) partition by range (k);
+    create table p1 partition of p for values from (0) to (10);
+    create table p2 (v int, k int not null); alter table p attach partition p2 for values from (10) to (20);
+    create table other (); create table r (k int references p);
+    insert into p values (1, 0), (2, 0), (11, 0)";
+
+async fn client() -> Client {
+    let mut client = Client::new(&database()).await;
+    client.ok(TABLES).await;
+    client
+}
+
+#[tokio::test]
+async fn answers_equal_those_of_postgresql() {
+    as_recorded("hierarchies").await;
+}
+
+#[tokio::test]
+async fn keys_hash_as_in_postgresql() {
+    as_recorded("partition_hashes").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_follows_what_happened_to_its_row_or_partition() {
+    for line in read_script("queries/partition_waits").lines().skip(1) {
+        let [first, second, answer] = Vec::from_iter(line.split(" => "))[..] else { panic!("{line}") };
+        let cluster = Cluster::new();
+        let (mut holder, mut waiter) = (cluster.client(0).await, cluster.client(1).await);
+        holder.ok(TABLES).await;
+        holder.ok(&format!("begin; {first}")).await;
+        // The first statement of a transaction would be run again after a conflict.
+        waiter.ok("begin isolation level read committed; select from other").await;
+        let waiting = start(waiter, second).await;
+        holder.ok("commit").await;
+        let out = waiting.await.unwrap().1;
+        assert!(out.contains(answer), "{line}: {out}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn workers_skip_locked_rows_in_all_partitions() {
+    let (cluster, mut workers) = (Cluster::new(), Vec::new());
+    cluster.client(0).await.ok(TABLES).await;
+    for (gateway, job) in [(0, "11"), (1, "2"), (2, "1")] {
+        let mut worker = cluster.client(gateway).await;
+        worker.ok("begin").await;
+        assert_eq!(
+            worker.rows("select k from p order by k desc limit 1 for update skip locked").await,
+            [job]
+        );
+        workers.push(worker);
+    }
+}
+
+#[tokio::test]
+async fn only_partitions_that_may_match_are_read() {
+    let mut c = client().await;
+    c.ok("create table rest partition of p default").await;
+    for line in read_script("queries/partition_pruning").lines().skip(1) {
+        let (sql, wanted) = line.split_once(" => ").expect("a line has two parts");
+        let plan = c.run(&format!("explain analyze {sql}")).await;
+        let is_read =
+            |name: &&str| plan.lines().any(|l| l.contains(&format!("on {name} ")) && l.contains("actual"));
+        assert_eq!(
+            Vec::from_iter(["p1", "p2", "rest"].into_iter().filter(is_read)).join(" "),
+            wanted,
+            "{plan}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_statement_locks_only_the_partitions_that_it_needs() {
+    let mut c = client().await;
+    c.ok("prepare point as select v from p where k = $1").await;
+    for sql in ["execute point(11)", "insert into p values (12, 0)", "update p set v = 1 where k = 11"] {
+        c.ok("begin").await;
+        c.ok(sql).await;
+        let locked =
+            "select distinct relation::regclass from pg_locks where relation::regclass::text ~ '^p.$'";
+        assert_eq!(c.rows(locked).await, ["p2"], "{sql}");
+        c.ok("rollback").await;
+    }
+}
+
+#[tokio::test]
+async fn copy_routes_rows_and_checks_bounds() {
+    let mut c = client().await;
+    let rows = String::from_iter((3..20).filter(|k| *k != 11).map(|k| format!("{k}\t0\n")));
+    assert_eq!(c.copy("copy p from stdin", rows.as_bytes(), 7).await, "COPY 16");
+    assert_eq!(c.rows("select count(*) from p group by tableoid order by 1").await, ["9", "10"]);
+    for table in ["p", "p1"] {
+        let out = c.copy(&format!("copy {table} from stdin"), b"0\t0\n25\t0\n", 7).await;
+        assert!(out.contains("23514") && out.contains("line 2"), "{out}");
+    }
+}
