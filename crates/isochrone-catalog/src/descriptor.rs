@@ -196,7 +196,7 @@ pub struct IndexDescriptor {
 pub struct KeyOptions {
     /// SQL text and type of an expression.
     pub expression: Option<(String, Type)>,
-    /// An operator class that is not the type's default.  
+    /// An operator class that is not the type's default.
     pub class: Option<String>,
     /// COLLATE. [`IndexDescriptor::sort_keys`] says which order the entries have.
     pub collation: Option<Collation>,

@@ -26,6 +26,7 @@ use std::time::Duration;
 use isochrone_base::memory::Budget;
 use isochrone_kv::Isolation;
 use isochrone_types::planner::PlannerSettings;
+use isochrone_types::trigram::Measure;
 use isochrone_types::{
     ByteaOutput, DateOrder, DateStyle, Encoding, Error, IntervalStyle, SqlState, TimeZone,
 };
@@ -379,10 +380,16 @@ impl Settings {
                 _ => DateOrder::Mdy,
             },
             pushdown_after_rows: get("pushdown_after_rows").parse().unwrap_or(0),
-            planner: PlannerSettings::read(get),
+            vector_search: isochrone_types::vector::SearchSettings {
+ef_search: get("hnsw.ef_search").parse().unwrap_or(1),
+probes: get("ivfflat.probes").parse().unwrap_or(1),
+},
+planner: PlannerSettings::read(get),
+            similarity_thresholds: Measure::SETTINGS.map(|name| get(name).parse().unwrap_or(0.0)),
             extra_float_digits: get("extra_float_digits").parse().unwrap_or(1),
             quote_all_identifiers: get("quote_all_identifiers") == "on",
             array_nulls: get("array_nulls") == "on",
+text_search_config: get("default_text_search_config").into(),
             foreign_locales: isochrone_types::ForeignLocales::read(get),
             bytea_output: if get("bytea_output") == "escape" {
                 ByteaOutput::Escape
@@ -398,6 +405,7 @@ impl Settings {
             transaction_time: self.eval.transaction_time,
             interrupt: self.eval.interrupt.clone(),
             seed: self.eval.seed.clone(),
+            tids: self.eval.tids.clone(),
             catalog: self.eval.catalog.clone(),
             memory: self.eval.memory.clone(),
         };
@@ -414,7 +422,8 @@ impl Settings {
             "row_security",
             "quote_all_identifiers",
             "array_nulls",
-            "lc_monetary",
+"default_text_search_config",
+"lc_monetary",
             "lc_numeric",
             "lc_time",
         ] {

@@ -8,6 +8,7 @@ use isochrone_kv::BoxFuture;
 use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
+use crate::collations::Collation;
 use crate::descriptor::ColumnDescriptor;
 use crate::relation::{VirtualContext, VirtualTable};
 use crate::routines::Routine;
@@ -48,6 +49,9 @@ pub fn position(fields: &Fields, variable: &str, field: &str) -> Result<usize, E
     })
 }
 
+/// The collations of the fields of a `record`, which it has from the query that filled it.
+pub type FieldCollations = Arc<[Option<Collation>]>;
+
 /// A variable that a statement can name.
 pub struct Variable {
     /// The label of its block, which can qualify its name.
@@ -58,6 +62,10 @@ pub struct Variable {
     pub slot: usize,
     /// Its value when the statement is bound.
     pub value: Value,
+    /// Its collation, unless that is the default.
+    pub collation: Option<Collation>,
+    /// See [`FieldCollations`].
+    pub field_collations: Option<FieldCollations>,
 }
 
 /// A variable, or a field of it, that a plan takes as a parameter.
@@ -69,6 +77,8 @@ pub struct Use {
     pub ty: Type,
     /// The field's position, and all fields when the plan was made.
     pub field: Option<(usize, Fields)>,
+    /// Those of the variable when the plan was made.
+    pub field_collations: Option<FieldCollations>,
 }
 
 impl Use {
@@ -145,7 +155,9 @@ impl VirtualTable for Transition {
             Ok(self
                 .rows
                 .iter()
-                .map(|row| context.columns.iter().map(|at| row[*at].clone()).collect())
+                .map(|row| {
+                    context.columns.iter().map(|at| row.get(*at).cloned().unwrap_or_default()).collect()
+                })
                 .collect())
         })
     }

@@ -8,11 +8,15 @@ use std::sync::Arc;
 
 use crate::binary::bad;
 use crate::text::is_space;
+use crate::text_search::{query_forms, query_parser, vector_forms};
+use crate::vector::{self, Vector};
 use crate::{CastContext, CastKind, Datum, Error, Numeric, Result, Settings, Type};
 
 pub(crate) mod geometry;
 pub(crate) mod hstore;
+pub(crate) mod ltree;
 pub(crate) mod money;
+pub mod tid;
 
 /// Which of them. Those before `Xid` have an order; those from `Point` on are geometric.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -29,13 +33,29 @@ pub enum Packed {
     Tid,
     /// xid8
     Xid8,
+    /// ltree
+Ltree,
+/// vector. It casts implicitly to the next two, and so does the first of them.
+    Vector,
+    /// halfvec
+    Halfvec,
+    /// sparsevec
+    Sparsevec,
     /// hstore
     Hstore,
+/// tsvector
+Tsvector,
+/// tsquery
+Tsquery,
     /// xid
     Xid,
     /// cid
     Cid,
-    /// jsonpath
+    /// lquery
+Lquery,
+/// ltxtquery
+Ltxtquery,
+/// jsonpath
     Jsonpath,
     /// point
     Point,
@@ -53,7 +73,7 @@ pub enum Packed {
     Circle,
 }
 
-const JSONPATH_VERSION: u8 = 1;
+const TEXT_VERSION: u8 = 1;
 
 pub(crate) fn bytes(d: &Datum) -> &[u8] {
     if let Datum::Packed(_, bytes) = d { bytes } else { &[] }
@@ -65,17 +85,38 @@ pub(crate) fn number(bytes: &[u8]) -> u64 {
 }
 
 impl Packed {
+    /// The cluster version from which its values may be stored or sent to other nodes.
+    pub(crate) fn since(self) -> u32 {
+        use Packed::*;
+        match self {
+            Macaddr | Macaddr8 | Money | PgLsn | Tid | Xid8 | Hstore | Xid | Cid | Jsonpath | Point
+            | Line | Lseg | Box | Path | Polygon | Circle => isochrone_base::version::CATALOG,
+            _ => isochrone_base::version::SCHEMA_FEATURES,
+        }
+    }
+
     pub(crate) fn value(self, bytes: impl Into<Arc<[u8]>>) -> Datum {
         Datum::Packed(self, bytes.into())
     }
 
-    /// Of a type of at most 8 bytes: the value that has the low bytes of this number.
+    /// Is its binary form a version byte and its canonical text?
+fn is_text(self) -> bool {
+matches!(self, Packed::Jsonpath | Packed::Ltree | Packed::Lquery | Packed::Ltxtquery)
+}
+
+/// The value of such a type with this canonical text.
+pub(crate) fn text_value(self, text: &str) -> Datum {
+self.value([&[TEXT_VERSION], text.as_bytes()].concat())
+}
+
+/// Of a type of at most 8 bytes: the value that has the low bytes of this number.
     pub fn numbered(self, n: u64) -> Datum {
         self.value(&n.to_be_bytes()[8usize.saturating_sub(Type::Packed(self).typlen() as usize)..])
     }
 
     /// Bytes that compare as the values do; of those, the value's again.
     pub(crate) fn sortable(self, bytes: &[u8]) -> Cow<'_, [u8]> {
+if self.has_dimensions() { return vector::order::sortable(Vector { kind: self, bytes }).into(); }
         if self == Packed::Money {
             (number(bytes) ^ 1 << 63).to_be_bytes().to_vec().into()
         } else {
@@ -103,14 +144,18 @@ impl Packed {
                     .map(|n| n as u64),
             },
             Packed::Money => return money::parse(text),
+_ if self.has_dimensions() => return vector::forms::parse(self, text),
+Packed::Ltree | Packed::Lquery | Packed::Ltxtquery => return ltree::parse(self, text, settings),
             Packed::Hstore => return hstore::parse(text, settings),
+Packed::Tsvector => return vector_forms::parse(text, settings),
+Packed::Tsquery => return query_parser::parse(text, None, settings),
             Packed::Jsonpath => {
                 let canonical = crate::json::path::Path::parse(text, settings)?.text(settings)?;
-                return Ok(self.value([&[JSONPATH_VERSION], canonical.as_str().as_bytes()].concat()));
+                return Ok(self.text_value(canonical.as_str()));
             }
             _ => return geometry::parse(self, text, settings),
         };
-        n.map(|n| self.numbered(n)).ok_or_else(|| Error::invalid_input(Type::Packed(self).name(), text))
+        n.map(|n| if self == Packed::Tid { tid::import(n, settings) } else { self.numbered(n) }).ok_or_else(|| Error::invalid_input(Type::Packed(self).name(), text))
     }
 
     pub(crate) fn receive(self, bytes: &[u8], settings: &Settings) -> Result<Datum> {
@@ -118,9 +163,13 @@ impl Packed {
         crate::text::check_input_length(&ty, bytes.len())?;
         match (self, bytes) {
             (Packed::Hstore, _) => hstore::receive(bytes, settings),
-            (Packed::Jsonpath, [JSONPATH_VERSION, text @ ..]) => {
+(Packed::Tsvector, _) => vector_forms::receive(bytes, settings),
+(Packed::Tsquery, _) => query_forms::receive(bytes, settings),
+_ if self.has_dimensions() => vector::forms::receive(self, bytes),
+            (_, [TEXT_VERSION, text @ ..]) if self.is_text() => {
                 self.parse(&settings.client_encoding.decode(text)?, settings)
             }
+            (Packed::Tid, _) if bytes.len() == 6 => Ok(tid::import(number(bytes), settings)),
             (Packed::Macaddr8, _) if bytes.len() == 6 => Ok(self.numbered(widened(number(bytes)))),
             _ if self >= Packed::Point => geometry::receive(self, bytes).ok_or_else(|| bad(&ty)),
             _ if bytes.len() == ty.typlen() as usize => Ok(self.value(bytes)),
@@ -130,12 +179,19 @@ impl Packed {
 
     /// Texts inside a value go in the client's encoding.
     pub(crate) fn send(self, bytes: &Arc<[u8]>, settings: &Settings, out: &mut Vec<u8>) -> Result<()> {
-        if self == Packed::Hstore {
-            return hstore::send(&self.value(bytes.clone()), settings, out);
+        match self {
+Packed::Hstore => return hstore::send(&self.value(bytes.clone()), settings, out),
+Packed::Tsvector => return vector_forms::send(bytes, settings, out),
+Packed::Tsquery => return query_forms::send(bytes, settings, out),
+_ => {}
+}
+        if self.has_dimensions() { vector::forms::send(Vector { kind: self, bytes }, out); return Ok(()); }
+if self == Packed::Tid {
+            return tid::export(bytes, settings).map(|n| out.extend_from_slice(&n.to_be_bytes()[2..]));
         }
         let from = out.len();
         out.extend_from_slice(bytes);
-        if self == Packed::Jsonpath {
+        if self.is_text() {
             settings.client_encoding.encode_tail(out, from)?;
         }
         Ok(())
@@ -148,11 +204,14 @@ impl Packed {
                 bytes.iter().map(|b| format!("{b:02x}")).collect::<Vec<_>>().join(":")
             }
             Packed::PgLsn => format!("{:X}/{:X}", n() >> 32, n() as u32),
-            Packed::Tid => format!("({},{})", n() >> 16, n() as u16),
+            Packed::Tid => tid::export(bytes, settings).map(|n| format!("({},{})", n >> 16, n as u16))?,
             Packed::Xid | Packed::Xid8 | Packed::Cid => n().to_string(),
             Packed::Money => money::text(n() as i64),
-            Packed::Jsonpath => String::from_utf8_lossy(bytes.get(1..).unwrap_or_default()).into_owned(),
-            Packed::Hstore => return hstore::write(&self.value(bytes.clone()), settings, out),
+_ if self.has_dimensions() => { vector::forms::write(Vector { kind: self, bytes }, out); return Ok(()); }
+            _ if self.is_text() => String::from_utf8_lossy(bytes.get(1..).unwrap_or_default()).into_owned(),
+            Packed::Tsvector => return vector_forms::write(bytes, settings, out),
+Packed::Tsquery => return query_forms::write(bytes, settings, out),
+Packed::Hstore => return hstore::write(&self.value(bytes.clone()), settings, out),
             _ => return geometry::write(self, bytes, settings, out),
         };
         out.extend(text.bytes());
@@ -226,6 +285,7 @@ pub(crate) fn conversion(from: Type, to: Type) -> Option<(CastKind, Convert)> {
         }),
         (Type::Array(Type::Text), P(Hstore)) => (Explicit, |d, _, s| hstore::from_array(d, s)),
         (P(Hstore), Type::Json | Type::Jsonb) => (Explicit, hstore::to_json),
+_ if let Some(kind) = vector::cast_kind(from, to) => (kind, vector::convert),
         _ => return None,
     })
 }

@@ -159,6 +159,8 @@ pub struct Settings {
     pub quote_all_identifiers: bool,
     /// `array_nulls`. If it is off, NULL without quotes in an array literal fails with 0A000.
     pub array_nulls: bool,
+/// `default_text_search_config`
+pub text_search_config: Arc<str>,
     /// `lc_monetary`, `lc_numeric` and `lc_time`.
     pub foreign_locales: ForeignLocales,
     /// `bytea_output`
@@ -170,6 +172,10 @@ pub struct Settings {
     pub transaction_time: i64,
     /// `pushdown_after_rows`: a scan reads so many rows of a range itself, before the shards compute. 0: all.
     pub pushdown_after_rows: u32,
+    /// The values of [`crate::trigram::Measure::SETTINGS`].
+    pub similarity_thresholds: [f64; 3],
+    /// What steers the searches of vector indexes.
+    pub vector_search: crate::vector::SearchSettings,
     /// What steers the planner.
     pub planner: crate::planner::PlannerSettings,
     /// Set when the running statement is to stop.
@@ -180,6 +186,8 @@ pub struct Settings {
     pub catalog: crate::catalog::CurrentCatalog,
     /// After `setseed`, the state of `random()`. Keys and UUIDs never come from it.
     pub seed: Arc<crate::random::Seeded>,
+    /// The keys behind the values of `ctid` that the session has shown.
+    pub tids: Arc<crate::packed::tid::Handles>,
 }
 
 impl Settings {
@@ -226,16 +234,20 @@ impl Default for Settings {
             extra_float_digits: 1,
             quote_all_identifiers: false,
             array_nulls: true,
+text_search_config: "pg_catalog.english".into(),
             foreign_locales: ForeignLocales::default(),
             bytea_output: ByteaOutput::Hex,
             interval_style: IntervalStyle::Postgres,
             transaction_time: 0,
             pushdown_after_rows: 128,
+            similarity_thresholds: [0.3, 0.6, 0.5],
+            vector_search: Default::default(),
             planner: Default::default(),
             interrupt: Interrupt::default(),
             memory: Budget::unlimited(),
             catalog: Default::default(),
             seed: Arc::default(),
+            tids: Arc::default(),
         }
     }
 }

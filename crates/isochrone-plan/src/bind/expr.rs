@@ -8,6 +8,7 @@ use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::{Span, compile};
 use isochrone_types::{Datum, Error, SqlState, Type, Volatility, common_type, text};
 
+use super::derivation::common;
 use super::{Binder, Scope};
 use crate::expr::{Expr, Function, Kind, Sub, SubKind};
 
@@ -56,7 +57,7 @@ impl Binder<'_> {
             }
             ExprKind::Quantified { left, op, all, right } => self.quantified(left, op, right, *all),
             ExprKind::Cast(operand, ty) => self.cast(operand, ty),
-            ExprKind::Collate(operand, name) => self.expr(operand).and_then(|e| self.collate(e, &name.name)),
+            ExprKind::Collate(operand, name) => self.collate(operand, name),
             ExprKind::Call(call) if self.was_column(call) => {
                 self.column(&[ast::Ident::at(&*call.name.name, e.span)])
             }
@@ -65,7 +66,7 @@ impl Binder<'_> {
                 self.case(operand.as_deref(), whens, otherwise.as_deref())
             }
             ExprKind::Subquery(query) | ExprKind::Exists(query) | ExprKind::ArrayQuery(query) => {
-                self.subquery(&e.kind, query)
+                self.collated_apart(|b| b.subquery(&e.kind, query))
             }
             ExprKind::Array(items) => self.array(items, None),
             // Earlier releases expanded `*` only after the word ROW.
@@ -77,8 +78,11 @@ impl Binder<'_> {
             }
             ExprKind::Unsupported(feature) => Err(feature.error()),
         };
-        self.collations.operands = bound.as_ref().ok().and_then(|value| self.derive_collation(e, value));
+        let bound = bound.and_then(|value| self.derive_collation(e, &value).map(|()| value));
         self.collations.add_operand(of_siblings);
+        if let (true, Ok(value)) = (self.is_defining(), &bound) {
+            self.check_type_version(value.ty)?;
+        }
         bound.map_err(|error| self.at_expr(error, e))
     }
 
@@ -118,7 +122,8 @@ impl Binder<'_> {
     /// Binds a condition. `clause` is named in the error.
     pub(crate) fn condition(&mut self, e: &ast::Expr, clause: &str) -> Result<Expr, Error> {
         let bound = self.expr(e)?;
-        self.boolean(bound, clause).map_err(|error| self.at(error, e.span))
+        let bound = self.boolean(bound, clause).map_err(|error| self.at(error, e.span))?;
+        Ok(if matches!(clause, "WHERE" | "JOIN/ON") { self.search_by_keys(bound) } else { bound })
     }
 
     /// A variable, a column, a whole row or a system column.
@@ -270,15 +275,16 @@ impl Binder<'_> {
         whens: &[(ast::Expr, ast::Expr)],
         other: Option<&ast::Expr>,
     ) -> Result<Expr, Error> {
-        let operand = operand.map(|o| self.collated_apart(|b| b.expr(o))).transpose()?;
+        let (operand, collation) = self.with_collation(|b| operand.map(|o| b.expr(o)).transpose());
+        let operand = operand?;
 
         let mut conditions = Vec::new();
         let mut results = Vec::new();
         for (when, then) in whens {
             conditions.push(match &operand {
                 Some(o) => {
-                    let v = self.collated_apart(|b| b.expr(when))?;
-                    self.operator("=", o.clone(), v)?
+                    let (value, own) = self.with_collation(|b| b.expr(when));
+                    self.under(common(collation.clone(), own), |b| b.operator("=", o.clone(), value?))?
                 }
                 None => self.condition(when, "CASE/WHEN")?,
             });
