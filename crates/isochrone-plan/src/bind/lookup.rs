@@ -24,24 +24,24 @@ use isochrone_catalog::types::no_type;
 use isochrone_catalog::{Names, SessionView, builtin};
 use isochrone_syntax::ast::{self, Meaning};
 use isochrone_syntax::name::Name;
-use isochrone_types::function::is_of_extension;
+use isochrone_types::function::extension_of;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, text};
 
 use super::formula::fixed_settings;
-use super::types::{built_in_element, declared_element, hides_built_in, with_bounds};
+use super::types::{built_in_element, declared_element, hides_built_in, is_new, with_bounds};
 use super::{Binder, Stored};
 
 /// Does the search path decide what a literal of this type means?
 pub(super) fn follows_path(ty: Type) -> bool {
-    matches!(ty.element().unwrap_or(ty), Type::Regclass | Type::Regtype | Type::Regproc | Type::Regprocedure)
+    matches!(ty.element().unwrap_or(ty), Type::Regclass | Type::Regtype | Type::Regproc | Type::Regprocedure | Type::Regconfig | Type::Regdictionary)
 }
 
-/// Can a call of this name do without a user's routine?
+/// Can a call of this name in a stored text do without a user's routine?
 pub(super) fn is_built_in(Name { schema, name, .. }: &Name) -> bool {
-    is_of_extension(name)
-        || schema.is_none()
-            && (builtin::is_function_name(name)
-                || ["coalesce", "nullif", "greatest", "least"].contains(&name.as_str()))
+    match extension_of(name) {
+Some(_) => builtin::was_function(name),
+None => schema.is_none() && builtin::is_function_name(name),
+}
 }
 
 /// Settings under which the `reg` types are read and written with these names.
@@ -185,9 +185,10 @@ impl Binder<'_> {
             (Err(_), Some(names)) => (&t.name, names),
             (_, Some(names))
                 if !self.is_earlier_text() && !self.views.system && hides_built_in(&t.name, names) =>
-            {
-                (&t.name, names)
-            }
+{
+(&t.name, names)
+}
+(Ok(ty), Some(names)) if is_new(ty) && self.is_earlier_text() && !self.views.system => (&t.name, names),
             (builtin, _) => return builtin,
         };
         if let Some(stored) = self.old_expression() {

@@ -88,12 +88,17 @@ pub(super) fn declared_element(t: &TypeName, names: &Names) -> Result<Type, Erro
     modified(ty, t)
 }
 
+/// Did cluster version 2 lack this built-in type? In its stored texts, the name means a user's type.
+pub(super) fn is_new(ty: Type) -> bool {
+    ty.since() >= isochrone_base::version::SCHEMA_FEATURES
+}
+
 /// Does a user's type go before a built-in one of this name? Those of extensions stand last on the path.
 pub(super) fn hides_built_in(name: &Name, names: &Names) -> bool {
     if names.origin.is_some() {
-        return false;
+return Type::from_sql_name(&name.name).is_some_and(is_new);
     }
-    if matches!(&*name.name, "citext" | "hstore") {
+    if Type::from_sql_name(&name.name).is_some_and(|ty| ty.extension().is_some()) {
         return names.find_type(name).is_some();
     }
     let may_be_later = names.snapshot.temporary.is_some() || names.path.iter().any(|s| s == SYSTEM);
@@ -111,9 +116,9 @@ pub(super) fn built_in_element(t: &TypeName) -> Result<Type, Error> {
         (Some("information_schema"), "character_data" | "yes_or_no") => Some(Type::Varchar(None)),
         (Some("information_schema"), "cardinal_number") => Some(Type::Int4),
         (None | Some(SYSTEM), "char") => Some(Type::InternalChar),
-        // What an extension brings may be named by any schema.
-        (None | Some(SYSTEM), name) | (_, name @ ("citext" | "hstore")) => Type::from_sql_name(name),
-        _ => None,
+        (None | Some(SYSTEM), name) => Type::from_sql_name(name),
+// What an extension brings may be named by any schema.
+(_, name) => Type::from_sql_name(name).filter(|ty| ty.extension().is_some()),
     };
     let missing = || match listed(&t.name) {
         Some(_) => Error::unsupported(format!("type {}", t.name.name)),
@@ -134,6 +139,7 @@ fn modified(ty: Type, t: &TypeName) -> Result<Type, Error> {
             Type::Interval(IntervalModifier::new(t.fields, numbers.first().copied().map(digits)))
         }
         (_, []) => ty,
+(Type::Packed(kind), _) if kind.has_dimensions() => isochrone_types::vector::with_modifiers(kind, &numbers)?,
         (Type::Numeric(_), &[precision]) => numeric(precision, 0)?,
         (Type::Numeric(_), &[precision, scale]) => numeric(precision, scale)?,
         (Type::Time(_) | Type::Timetz(_) | Type::Timestamp(_) | Type::Timestamptz(_), &[p @ (0..)]) => {

@@ -5,7 +5,8 @@
 //! killed, and a full and an incremental backup. They are never regenerated. Needs psql, tar and xz.
 //!
 //! `format_2/texts.tar.xz` has a node and a backup that were written with `texts/fill.sql`, and
-//! `format_2/malformed.tar.xz` a node that was written with `malformed/fill.sql`.
+//! `format_2/malformed.tar.xz` and `namesakes.tar.xz` each a node that was written with the `fill.sql` of
+//! that folder.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -150,15 +151,30 @@ async fn migrated(dir: &Path) -> String {
     log()
 }
 
+/// The node in this archive gives the recorded answers before and after the migration. Returns its log.
+async fn check_migration(name: &str) -> String {
+    let dir = unpack(2, name);
+    let (_process, node) = start_logged(dir.path()).await;
+    let recorded = std::fs::read_to_string(file(2, &format!("{name}/ask.txt"))).unwrap();
+    let check = || {
+        let [answers, errors] = psql(node, "isochrone", &["-f", &file(2, &format!("{name}/ask.sql"))]);
+        assert_eq!(answers, recorded, "{errors}");
+    };
+    check();
+    let log = migrated(dir.path()).await;
+    check();
+    log
+}
+
+#[tokio::test]
+async fn new_built_in_names_do_not_capture_those_of_users() {
+    let log = check_migration("namesakes").await;
+    assert!(!log.contains("cannot be migrated"), "{log}");
+}
+
 #[tokio::test]
 async fn malformed_texts_keep_their_meaning_and_a_broken_one_is_logged() {
-    let dir = unpack(2, "malformed");
-    let (_process, node) = start_logged(dir.path()).await;
-    let recorded = std::fs::read_to_string(file(2, "malformed/ask.txt")).unwrap();
-    let ask = || psql(node, "isochrone", &["-f", &file(2, "malformed/ask.sql")]);
-    assert_eq!(ask()[0], recorded);
-    let log = migrated(dir.path()).await;
-    assert_eq!(ask()[0], recorded);
+    let log = check_migration("malformed").await;
     let warnings = Vec::from_iter(log.lines().filter(|line| line.contains("cannot be migrated")));
     assert!(!warnings.is_empty() && warnings.iter().all(|line| line.contains("orphan")), "{log}");
 }
