@@ -84,14 +84,14 @@ counted() { "$@" 2>&1 | tee -a "$scratch/tests"; }
 
 nextest() { counted cargo nextest run --workspace --all-features --locked "$@"; }
 
-# Compares stored definitions with PostgreSQL's. Debian installs psycopg only for its own Python.
-fuzz_definitions() {
+# fuzz NAME OPTION..: runs a differential fuzzer. Debian installs psycopg only for its own Python.
+fuzz() {
   local python=python3
   need python3 "${POSTGRES_BINDIR:-/usr/lib/postgresql/15/bin}/initdb"
   python3 -c 'import psycopg' 2>/dev/null || python=/usr/bin/python3
   "$python" -c 'import psycopg' 2>/dev/null || need python3-psycopg
   ISOCHRONE_BIN=${ISOCHRONE_BIN:-$CARGO_TARGET_DIR/debug/isochrone} \
-    "$python" -B compat/sql/definitions.py "$@"
+    "$python" -B "compat/sql/$1.py" "${@:2}"
 }
 
 # Prints the steps, the skips and the count, and exits. With --filtered, tests that were not selected do not

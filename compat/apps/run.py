@@ -30,7 +30,7 @@ from scenario import Scenario, expect
 sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "sql"))
 import servers
 
-NAMES = "procrastinate", "graphile-worker", "dbos", "gitea", "prefect", "airflow", "workflows"
+NAMES = sorted(path.stem[4:].replace("_", "-") for path in pathlib.Path(__file__).parent.glob("app_*.py"))
 SERVERS = "postgres", "isochrone"
 # The namespace of process ids ends whatever an application leaves running.
 UNSHARE = "unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"

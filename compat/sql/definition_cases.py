@@ -202,9 +202,7 @@ OPERANDS = {
 class Object:
     kind: str
     name: str
-    parts: dict[str, str] = field(
-        default_factory=dict
-    )  # From first names to present ones.
+    parts: dict[str, str] = field(default_factory=dict)  # From first names to present ones.
     arguments: str = ""
     schema: str = "public"
 
@@ -247,9 +245,7 @@ class Catalog:
 
     def change(self, rng: random.Random) -> str:
         """Draws a change, and takes the names that result from it."""
-        o = rng.choice(
-            [*self.objects.values(), *(self.objects[name] for name in "ttuep")]
-        )
+        o = rng.choice([*self.objects.values(), *(self.objects[name] for name in "ttuep")])
         was, draw, cascade = str(o), rng.random(), rng.choice(["", "", " CASCADE"])
         if o.parts and rng.random() < 0.6:
             return change_part(rng, o, cascade)
@@ -277,9 +273,7 @@ class Catalog:
 
 
 def swap(rename: str, a: str, b: str) -> str:
-    return "; ".join(
-        rename.format(*names) for names in [(a, "spare"), (b, a), ("spare", b)]
-    )
+    return "; ".join(rename.format(*names) for names in [(a, "spare"), (b, a), ("spare", b)])
 
 
 def change_part(rng: random.Random, o: Object, cascade: str) -> str:
@@ -290,9 +284,7 @@ def change_part(rng: random.Random, o: Object, cascade: str) -> str:
         rng.random(),
     )
     word = "ATTRIBUTE" if o.kind == "TYPE" else "COLUMN"
-    rename = f"ALTER {o} RENAME " + (
-        "VALUE '{}' TO '{}'" if o.kind == "ENUM" else word + " {} TO {}"
-    )
+    rename = f"ALTER {o} RENAME " + ("VALUE '{}' TO '{}'" if o.kind == "ENUM" else word + " {} TO {}")
     if draw < 0.2:
         o.parts[first], o.parts[second] = o.parts[second], old
         return swap(rename, old, o.parts[first])

@@ -58,9 +58,7 @@ def tool(name: str, port: int, database: str, *args: str, script: str = "") -> s
         *args,
         f"postgres://root@127.0.0.1:{port}/{database}",
     ]
-    done = subprocess.run(
-        command, input=script, capture_output=True, text=True, check=False
-    )
+    done = subprocess.run(command, input=script, capture_output=True, text=True, check=False)
     if done.returncode:
         raise DifferenceError(f"{name}: {done.stderr}")
     return done.stdout
@@ -88,9 +86,7 @@ class Seed:
             for n in range(2)
         ]
         self.catalog = cases.Catalog()
-        self.probes: dict[
-            str, str
-        ] = {}  # Each with the statement that made its definition.
+        self.probes: dict[str, str] = {}  # Each with the statement that made its definition.
         self.history: list[str] = []
 
     def compare(self, want: Answer, got: Answer, what: str) -> None:
@@ -101,20 +97,14 @@ class Seed:
         """Runs statements on both servers, and says whether they took effect."""
         want, got = (client.ask(f"BEGIN; {sql}") for client in pair)
         if want.state != got.state and UNSUPPORTED in (want.state, got.state):
-            server, answer = (
-                ("Isochrone", got) if got.state == UNSUPPORTED else ("PostgreSQL", want)
-            )
-            self.counts[
-                f"refused by {server}: {' '.join(answer.message.split()[:5])} ..."
-            ] += 1
+            server, answer = ("Isochrone", got) if got.state == UNSUPPORTED else ("PostgreSQL", want)
+            self.counts[f"refused by {server}: {' '.join(answer.message.split()[:5])} ..."] += 1
         elif want.state in NAME_TAKEN and got.state in (None, *NAME_TAKEN):
             self.counts["names that are taken"] += 1
         else:
             self.compare(want, got, sql)
         took_effect = not want.state and not got.state
-        want, got = (
-            client.ask("COMMIT" if took_effect else "ROLLBACK") for client in pair
-        )
+        want, got = (client.ask("COMMIT" if took_effect else "ROLLBACK") for client in pair)
         self.compare(want, got, sql)
         if took_effect:
             self.history.append(f"/* session {self.sessions.index(pair)} */ {sql};")
@@ -128,22 +118,15 @@ class Seed:
         kind = rng.choice([*cases.KINDS, *["view"] * 6, "reader", "writer"])
         template, probe = cases.KINDS[kind]
         # PostgreSQL reads the literals of a prepared statement anew after any change of the catalog.
-        value = cases.value(
-            rng, cases.NAMED + ([] if kind == "prepared" else cases.DATED)
-        )
+        value = cases.value(rng, cases.NAMED + ([] if kind == "prepared" else cases.DATED))
         # A permanent definition cannot use a temporary object here.
         has_temporary = pair[0].ask("SELECT WHERE pg_my_temp_schema() <> 0").rows
         qualified = bool(has_temporary) or rng.random() < 0.3
-        first = pair[0].ask(
-            self.catalog.fill(f"SELECT ({value.replace('@x', '2')})::int", qualified)
-        )
+        first = pair[0].ask(self.catalog.fill(f"SELECT ({value.replace('@x', '2')})::int", qualified))
         if first.state or first.rows[0][0] is None:
             return
         value = value.replace("@x", cases.OPERANDS.get(kind, "2"))
-        query, write = (
-            rng.choice(all).replace("@x", f"({value})")
-            for all in (cases.QUERIES, cases.WRITES)
-        )
+        query, write = (rng.choice(all).replace("@x", f"({value})") for all in (cases.QUERIES, cases.WRITES))
         sql = template.format(
             n=name,
             v=value,
@@ -152,9 +135,7 @@ class Seed:
             write=write,
         )
         if "@h" in template:
-            self.catalog.objects[name] = cases.with_parts(
-                "TABLE", name, "k a b", "kept"
-            )
+            self.catalog.objects[name] = cases.with_parts("TABLE", name, "k a b", "kept")
             self.apply(pair, self.catalog.fill(cases.HOLDER.replace("@h", f"@{name}")))
         sql = self.catalog.fill(sql.replace("@h", f"@{name}"), qualified)
         # Earlier changes make some templates invalid, in ways that are for fuzz.py to compare.
@@ -205,9 +186,7 @@ class Seed:
                 script=dump,
             )
             pair = Client(self.ports[0], self.database), Client(port, database)
-            self.probe(
-                pair, list(self.probes), f"after loading the dump into {server}: "
-            )
+            self.probe(pair, list(self.probes), f"after loading the dump into {server}: ")
         self.counts["dumps"] += 1
 
     def run(self) -> None:
@@ -237,14 +216,10 @@ class Seed:
 
 
 def main() -> bool:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawTextHelpFormatter
-    )
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--seed", type=int, default=0, help="the first seed")
     parser.add_argument("--seeds", type=int, default=10, help="how many")
-    parser.add_argument(
-        "--nodes", type=int, default=1, help="each session has a gateway of its own"
-    )
+    parser.add_argument("--nodes", type=int, default=1, help="each session has a gateway of its own")
     parser.add_argument(
         "--history",
         action="store_true",
