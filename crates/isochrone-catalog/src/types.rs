@@ -8,6 +8,7 @@ use isochrone_types::catalog::Label;
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::Names;
+use crate::collations::Collation;
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
 
 /// An enum.
@@ -42,7 +43,7 @@ pub struct TypeDescriptor {
 /// Does the column have this type, or an array of it?
 pub fn is_of(column: &ColumnDescriptor, ty: Type) -> bool {
     let declared = column.declared();
-    declared.element().unwrap_or(declared) == ty
+    declared.element().unwrap_or(declared).base() == ty
 }
 
 /// 42704.
@@ -125,8 +126,8 @@ impl Names {
     }
 
     /// The collation of a domain, or of an array of one; `None` for the default.
-    pub fn domain_collation(&self, ty: Type) -> Option<&str> {
-        self.domain_value(ty.element().unwrap_or(ty))?.collation.as_deref()
+    pub fn domain_collation(&self, ty: Type) -> Option<&Collation> {
+        self.domain_value(ty.element().unwrap_or(ty))?.collation.as_ref()
     }
 
     /// The DEFAULT of a column, or else of its domain.

@@ -1,16 +1,28 @@
 //! Storage parameters of tables and indexes. They tune nothing here; they are kept so that dumps and schema tools find them.
 //!
-//! Failure: 22023 for a name or a kind of value that PostgreSQL would refuse in a dump. Of the ranges of numbers only that of
-//! `fillfactor` is checked. Those of the TOAST table are dropped.
+//! Failure: 22023 for a name or a kind of value that PostgreSQL would refuse in a dump. Of the ranges of numbers only those in
+//! `RANGES` are checked. Those of the TOAST table are dropped.
 
-use isochrone_catalog::collations::is_linguistic;
+use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{KeyOptions, TableDescriptor};
 use isochrone_catalog::settings::parse_bool;
 use isochrone_syntax::ast::{Parameter, ParameterChange};
 use isochrone_types::Error;
 
-/// An access method or `column`, its parameters that are numbers, and its switches.
-const KNOWN: [(&str, &str, &str); 5] = [
+/// Parameters with their smallest and largest values.
+const RANGES: &[(&str, f64, f64)] = &[
+    ("fillfactor", 10.0, 100.0),
+    ("pages_per_range", 1.0, 131_072.0),
+    ("siglen", 1.0, 2024.0),
+    ("m", 2.0, 100.0),
+    ("ef_construction", 4.0, 1_000.0),
+    ("lists", 1.0, 32_768.0),
+    ("false_positive_rate", 0.0001, 0.25),
+    ("values_per_range", 8.0, 256.0),
+];
+
+/// An access method, a kind of operator class or `column`, its parameters that are numbers, and its switches.
+const KNOWN: &[(&str, &str, &str)] = &[
     ("column", "n_distinct n_distinct_inherited", ""),
     (
         "heap",
@@ -24,6 +36,14 @@ const KNOWN: [(&str, &str, &str); 5] = [
     ("btree", "fillfactor vacuum_cleanup_index_scale_factor", "deduplicate_items"),
     ("hash", "fillfactor", ""),
     ("gin", "gin_pending_list_limit", "fastupdate"),
+    ("gist", "fillfactor", "buffering"),
+    ("spgist", "fillfactor", ""),
+    ("brin", "pages_per_range", "autosummarize"),
+    ("hnsw", "m ef_construction", ""),
+    ("ivfflat", "lists", ""),
+    ("signature", "siglen", ""),
+    ("bloom", "n_distinct_per_range false_positive_rate", ""),
+    ("minmax_multi", "values_per_range", ""),
 ];
 
 /// Names and values, in the order in which they were set.
@@ -49,7 +69,7 @@ pub(crate) fn new(method: &str, written: &[Parameter]) -> Result<Parameters, Err
 
 /// SET or RESET.
 pub(crate) fn change(method: &str, change: &ParameterChange, kept: &mut Parameters) -> Result<(), Error> {
-    let (_, numbers, switches) = KNOWN.into_iter().find(|known| known.0 == method).unwrap_or_default();
+    let (_, numbers, switches) = KNOWN.iter().copied().find(|known| known.0 == method).unwrap_or_default();
     for (name, value) in &read(&change.parameters, change.reset)? {
         kept.retain(|(other, _)| other != name);
         let Some(value) = value else { continue };
@@ -57,10 +77,15 @@ pub(crate) fn change(method: &str, change: &ParameterChange, kept: &mut Paramete
         let among = |names: &str| names.split_whitespace().any(|known| known == bare);
         let valid = match bare {
             "oids" if parse_bool(value) == Some(false) => continue,
-            "fillfactor" if among(numbers) => value.parse().is_ok_and(|n: f64| (10.0..=100.0).contains(&n)),
+            _ if let Some(&(_, low, high)) =
+                RANGES.iter().find(|range| range.0 == bare && among(numbers)) =>
+            {
+                value.parse().is_ok_and(|n: f64| (low..=high).contains(&n))
+            }
             _ if among(numbers) => value.parse().is_ok_and(|n: f64| (-1.0..=i32::MAX.into()).contains(&n)),
             _ if among(switches) => {
-                parse_bool(value).is_some() || (bare, &**value) == ("vacuum_index_cleanup", "auto")
+                parse_bool(value).is_some()
+                    || value == "auto" && matches!(bare, "vacuum_index_cleanup" | "buffering")
             }
             _ => return Err(Error::invalid_parameter(format!("unrecognized parameter \"{name}\""))),
         };
@@ -97,7 +122,8 @@ pub(crate) fn of_view(written: &[Parameter]) -> Result<Parameters, Error> {
 
 /// Before an upgrade is finished: drops what changes no answer, and what the older release accepted and cannot read.
 pub(crate) fn forget(table: &mut TableDescriptor) {
-    let plain = |collation: &mut Option<String>| _ = collation.take_if(|name| !is_linguistic(name));
+    let plain =
+        |collation: &mut Option<Collation>| _ = collation.take_if(|c| c.locale().collator().is_none());
     table.parameters.clear();
     table.columns.iter_mut().for_each(|c| plain(&mut c.collation));
     for index in table.named_indexes_mut() {

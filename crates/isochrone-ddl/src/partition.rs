@@ -14,7 +14,6 @@ use isochrone_catalog::descriptor::{
 use isochrone_catalog::store;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_syntax::ast::ListPartitions;
-use isochrone_types::key::encode_key;
 use isochrone_types::{Error, SqlState};
 
 use crate::DdlContext;
@@ -59,7 +58,7 @@ pub(crate) async fn set(
             format!("\"{}\" is not a permanent table", table.name),
         ));
     }
-    let Some(index) = table.named_indexes().find(|index| index.id == id && !index.inverted) else {
+    let Some(index) = table.named_indexes().find(|index| index.id == id && index.method.is_ordered()) else {
         return Err(invalid("only a primary key or an ordered index can have partitions".into()));
     };
     let columns = leading(&table, index, by.columns.len());
@@ -85,7 +84,7 @@ pub(crate) async fn set(
             if !row.is_empty() && row.len() != columns.len() {
                 return Err(invalid(format!("{text} does not have a value for each partition column")));
             }
-            let key = key_of(ctx, &table, &columns, row).await?;
+            let key = key_of(ctx, &table, index, &columns, row).await?;
             if !taken.insert(key.clone()) {
                 return Err(invalid(format!("{text} is listed twice")));
             }
@@ -108,17 +107,18 @@ pub(crate) async fn set(
 async fn key_of(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
+    index: &IndexDescriptor,
     columns: &[(&ColumnDescriptor, bool)],
     row: &[String],
 ) -> Result<Key, Error> {
     let mut key = Key::new();
-    for (text, (column, descending)) in row.iter().zip(columns) {
+    for (n, (text, (column, _))) in row.iter().zip(columns).enumerate() {
         let formula = ctx.formula(table, text, Yields::Column(column))?;
         if !formula.references.is_empty() {
             return Err(invalid(format!("the value {text} of a partition names a column")));
         }
         let value = ctx.query.eval(&formula, &[], &ctx.names(), ctx.settings).await?;
-        encode_key(&value, &column.ty, *descending, &mut key)?;
+        index.encode_key(n, &value, &column.ty, &mut key)?;
     }
     Ok(key)
 }

@@ -10,7 +10,6 @@ pub(crate) mod users;
 use std::sync::Arc;
 
 use isochrone_catalog::bound::Address;
-use isochrone_catalog::collations::{self, is_linguistic};
 use isochrone_catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::names::no_schema;
@@ -91,14 +90,6 @@ pub(crate) async fn drop_types(ctx: &mut DdlContext<'_>, statement: &DropObjects
     users::drop_named(ctx, going, statement.cascade).await
 }
 
-/// Takes the collations that sort by code points; others are 0A000.
-fn check_collation(name: &Name, ty: Type) -> Result<(), Error> {
-    if is_linguistic(&name.name) {
-        return Err(Error::unsupported(format!("collation \"{}\" in a type", name.name)));
-    }
-    collations::declared(&name.name, ty).map(drop)
-}
-
 /// [`find`], for a statement that needs to own the type.
 pub(crate) fn named(ctx: &DdlContext<'_>, name: &Name, is_domain: bool) -> Result<Type, Error> {
     ctx.require_type_owner(find(ctx, name, is_domain)?)
@@ -115,7 +106,7 @@ pub(crate) fn find(ctx: &DdlContext<'_>, name: &Name, is_domain: bool) -> Result
     }
 }
 
-fn descriptor(ctx: &DdlContext<'_>, ty: Type) -> Result<TypeDescriptor, Error> {
+pub(crate) fn descriptor(ctx: &DdlContext<'_>, ty: Type) -> Result<TypeDescriptor, Error> {
     let found = ctx.catalog().types.get(&ty.oid()).map(|t| TypeDescriptor::clone(t));
     found.ok_or_else(|| {
         Error::new(
@@ -210,8 +201,10 @@ fn declare(
     let names = ctx.names();
     column.declare(resolve_declared(ty, &names)?, &names)?;
     if let Some(name) = collation {
-        check_collation(name, column.ty)?;
-        column.collation = collations::declared(&name.name, column.ty)?;
+        column.collation = ctx.names().declared_collation(name, column.ty)?;
+        if ctx.catalog().collator(column.collation.as_ref(), column.ty).is_some() {
+            crate::objects::check_version(ctx, "the collation of a language in a type")?;
+        }
     }
     names.require_type(column.declared())
 }
@@ -370,7 +363,7 @@ fn attribute_at(parts: &TableDescriptor, of: &str, name: &str) -> Result<usize, 
     })
 }
 
-fn change_attributes(
+pub(crate) fn change_attributes(
     ctx: &mut DdlContext<'_>,
     mut t: TypeDescriptor,
     changes: &[AttributeChange],
@@ -450,13 +443,16 @@ async fn create_range(
         name: made[..made.floor_char_boundary(isochrone_syntax::IDENTIFIER_BYTES_MAX)].to_owned(),
         ..range.clone()
     };
+    let mut collation = None;
     for (option, value) in options.iter().filter(|o| o.0 != "subtype") {
         let value = match value {
             DefinitionValue::Type(ty) => ty.name.parts.clone(),
             DefinitionValue::Text(text) => Name::parse(text)?,
         };
         match option.as_str() {
-            "collation" if subtype.is_string() => check_collation(&value, subtype)?,
+            "collation" if subtype.is_string() => {
+                collation = ctx.names().declared_collation(&value.into(), subtype)?
+            }
             "collation" => {
                 return Err(Error::new(
                     SqlState::WRONG_OBJECT_TYPE,
@@ -473,6 +469,11 @@ async fn create_range(
             }
             _ => return Err(Error::syntax(format!("type attribute \"{option}\" not recognized"))),
         }
+    }
+    if ctx.catalog().collator(collation.as_ref(), subtype).is_some() {
+        return Err(
+            Error::unsupported("a range in the order of a language").with_hint("Add COLLATION = \"C\".")
+        );
     }
     if ctx.is_temporary(range.schema) != ctx.is_temporary(multirange.schema) {
         return Err(Error::unsupported("a range and its multirange of which only one is temporary"));

@@ -1,7 +1,7 @@
 //! Databases, schemas and extensions.
 
-use isochrone_catalog::builtin::{self, EXTENSIONS};
-use isochrone_catalog::collations;
+use isochrone_catalog::builtin::EXTENSIONS;
+use isochrone_catalog::collations::{DEFAULT_OID, Locale};
 use isochrone_catalog::oids::PG_DATABASE;
 use isochrone_catalog::snapshot::PLPGSQL_OID;
 
@@ -33,10 +33,14 @@ pub(crate) fn pg_database(s: &Source) -> Rows {
     const PG_DEFAULT: u32 = 1663;
     let rows = s.names.databases().into_iter().chain([("template0".into(), 4)]).map(|(name, oid)| {
         let catalog = s.names.catalog_of(oid);
+        let [collate, ctype] = catalog.locale().and_then(Locale::libc_names).unwrap_or(["C"; 2]);
+        let icu = catalog.locale().and_then(Locale::icu_name);
+        let version = catalog.objects.get(DEFAULT_OID).and_then(|c| c.as_collation()?.version.clone());
         row!(s; oid: oid, datname: &*name, datdba: catalog.owner(oid),
             datacl: catalog.shown_acl(oid, 0, s.names.alias.as_deref()),
-            encoding: UTF8, datlocprovider: "c", datcollate: "C",
-            datctype: "C", datistemplate: matches!(&*name, "template0" | "template1"),
+            encoding: UTF8, datlocprovider: icu.map_or("c", |_| "i"), datcollate: collate,
+            datctype: ctype, daticulocale: icu, datcollversion: version,
+            datistemplate: matches!(&*name, "template0" | "template1"),
             datallowconn: &*name != "template0", datconnlimit: -1, dattablespace: PG_DEFAULT)
     });
     Ok(rows.collect())
@@ -52,16 +56,4 @@ pub(crate) fn pg_shdescription(s: &Source) -> Rows {
         comment(s.names, oid).map(|text| row!(s; objoid: oid, classoid: PG_DATABASE, description: text))
     };
     Ok(s.names.databases().into_iter().filter_map(row).collect())
-}
-
-pub(crate) fn pg_collation(s: &Source) -> Rows {
-    let listed = collations::listed(&s.names.snapshot).into_iter();
-    let rows = listed.filter(|(oid, _)| builtin::entry("pg_collation", *oid).is_none()).map(|(oid, name)| {
-        let icu = name.strip_suffix("-x-icu");
-        let libc = icu.is_none().then_some(name);
-        row!(s; oid: oid, collname: name, collnamespace: s.schema_oid("pg_catalog"), collowner: ROLE_OID,
-                collprovider: icu.map_or("c", |_| "i"), collisdeterministic: true, collencoding: -1,
-                collcollate: libc, collctype: libc, colliculocale: icu)
-    });
-    Ok(rows.collect())
 }

@@ -1,5 +1,6 @@
 //! What the catalogs say of domains, composite types and ranges.
 
+use isochrone_catalog::descriptor::AccessMethod;
 use isochrone_catalog::oids::{PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE, PG_TYPE};
 use isochrone_catalog::stored::node;
 use isochrone_catalog::types::TypeDescriptor;
@@ -8,7 +9,7 @@ use isochrone_types::Type;
 
 use crate::constraints::constraints;
 use crate::depend::{dependency, made_type, of_definition};
-use crate::relations::{BTREE_AM, class, table_attribute};
+use crate::relations::{class, table_attribute};
 use crate::types::{collation, function, type_rows};
 use crate::{Rows, Source, opclass};
 
@@ -28,7 +29,7 @@ pub(crate) fn pg_type(s: &Source) -> Rows {
                     typmodin: 0_u32, typmodout: 0_u32, typsubscript: 0_u32,
                     typdefaultbin: default.map(|_| node("DEFAULT", t.parts.oid, value.id)),
                     typdefault: default.map(|text| deparse::shown(s.context.catalog, &t.parts, text, value.ty, false)));
-                if let Some(oid) = value.collation.as_deref().map(isochrone_catalog::collations::oid) {
+                if let Some(oid) = value.collation.as_ref().map(|collation| collation.oid()) {
                     set!(s, rows[0]; typcollation: oid);
                     set!(s, rows[1]; typcollation: oid);
                 }
@@ -87,7 +88,8 @@ pub(crate) fn pg_range(s: &Source) -> Rows {
     let row = |t: &TypeDescriptor| {
         let (range, multirange, subtype) = t.ty.range_family().filter(|family| family.0 == t.ty)?;
         Some(row!(s; rngtypid: range.oid(), rngsubtype: subtype.oid(), rngmultitypid: multirange.oid(),
-            rngcollation: collation(subtype), rngsubopc: opclass::oid(BTREE_AM, None, subtype),
+            rngcollation: range_collation(s, subtype),
+            rngsubopc: opclass::oid(AccessMethod::Btree, None, subtype),
             rngsubdiff: t.difference.as_deref().map_or(0, function)))
     };
     Ok(all(s).filter_map(row).collect())
@@ -110,8 +112,10 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
             _ => {}
         }
         for c in &parts.columns {
-            for on in
-                made_type(c.declared()).into_iter().chain(c.default.as_deref().into_iter().flat_map(named))
+            for on in made_type(c.declared())
+                .into_iter()
+                .chain(crate::collations::made(&c.collation))
+                .chain(c.default.as_deref().into_iter().flat_map(named))
             {
                 add(if t.ty.is_row() { (PG_CLASS, parts.oid, c.id) } else { this }, on, "n");
             }
@@ -122,4 +126,9 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
         }
     }
     Ok(out)
+}
+
+/// Ranges are in the order of code points. If the default is not, they have "C", like the type `name`.
+fn range_collation(s: &Source, subtype: Type) -> u32 {
+    collation(if s.names.snapshot.collator(None, subtype).is_some() { Type::Name } else { subtype })
 }

@@ -46,12 +46,13 @@ pub fn show(key: &[u8], catalog: &CatalogSnapshot, settings: &Settings) -> Strin
             };
             out.push_str(&if index_id == 0 { "/primary".to_string() } else { format!("/{}", i.name) });
             let columns = i.columns.iter().chain(t.primary.columns.iter().filter(|_| index_id != 0));
-            for (id, descending) in columns {
+            for (n, (id, descending)) in columns.enumerate() {
                 if rest.is_empty() {
                     break;
                 }
                 let Some(at) = t.position(*id) else { break };
-                let ty = t.columns[at].ty;
+                let (index, n) = n.checked_sub(i.columns.len()).map_or((i, n), |n| (&t.primary, n));
+                let ty = index.stored_type(n, t.columns[at].ty);
                 match decode_key(&ty, *descending, &mut rest) {
                     Ok(v) if v.is_null() => out.push_str("/NULL"),
                     Ok(v) => out.push_str(&format!("/{}", text::to_text(&v, &ty, settings))),

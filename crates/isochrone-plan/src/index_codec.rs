@@ -1,23 +1,34 @@
 //! Encodes the entries of secondary indexes, whose keys and predicates may be expressions.
 
+mod vector;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::keyspace::index_prefix;
-use isochrone_base::{Key, Value};
+use isochrone_base::{Key, KeyRange, Value};
 use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::{RowCodec, check_length, damage, refused, unique_violation};
 use isochrone_types::fit::{Misfit, misfit};
-use isochrone_types::key::encode_key;
+use isochrone_types::inverted::{Layout, Lookup, Probe, Query, Strategy};
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, Error, Settings, Type, inverted};
+use isochrone_types::{Datum, Error, Settings, Type};
 
 use crate::bind::formula::{Formula, Yields};
 
-/// What the entries of a term of the n-th key of an inverted index begin with.
-pub fn term_prefix(index: &[u8], n: usize, term: u64) -> Key {
-    [index, &[n as u8], &term.to_be_bytes()].concat()
+/// Spans that have an entry of every row that satisfies a query.
+fn cover(query: Query) -> Option<Vec<KeyRange>> {
+    match query {
+        Query::Always | Query::Leaf(Lookup::Absent(_)) => None,
+        Query::Leaf(Lookup::Term(term)) => Some(vec![KeyRange::prefix(&term)]),
+        Query::Leaf(Lookup::Spans(spans)) => Some(spans.ranges),
+        Query::AtLeast(needed, parts) => {
+            let enough = parts.len() + 1 - needed;
+            let covers = Vec::from_iter(parts.into_iter().filter_map(cover).take(enough));
+            (covers.len() == enough).then(|| covers.concat())
+        }
+    }
 }
 
 /// Where a key of an index comes from.
@@ -36,6 +47,8 @@ pub struct IndexCodec {
     prefix: Key,
     keys: Vec<(KeySource, Type, bool)>,
     predicate: Option<Formula>,
+    /// Of an inverted index.
+    layout: Option<Layout>,
 }
 
 impl IndexCodec {
@@ -60,6 +73,7 @@ impl IndexCodec {
             table: table.clone(),
             at,
             prefix: index_prefix(table.table_id, index.id),
+            layout: index.method.is_inverted().then(|| table.layout(index)),
             keys: index.columns.iter().enumerate().map(key).collect::<Result<_, _>>()?,
             predicate: index
                 .predicate
@@ -83,6 +97,30 @@ impl IndexCodec {
         &self.table.indexes[self.at]
     }
 
+    /// How the n-th key of an inverted index serves an operator.
+    pub fn strategy(&self, n: usize, operator: &str) -> Option<Strategy> {
+        let (kind, ty) = self.layout.as_ref()?.keys[n];
+        kind.strategy(ty, operator)
+    }
+
+    /// Spans of an inverted index that have an entry of every row whose keys satisfy all of some conditions.
+    /// Each is the position of a key, an operator and its operand. `None`: they rule out no row.
+    pub fn candidates(
+        &self,
+        conditions: &[(usize, Strategy, Datum)],
+        settings: &Settings,
+    ) -> Result<Option<Vec<KeyRange>>, Error> {
+        let Some(layout) = &self.layout else { return Ok(None) };
+        // Nearly all rows differ from a value, and such a key would hide those after it in a compound term.
+        let narrow = conditions.iter().filter(|(_, strategy, _)| *strategy != Strategy::NotEqual);
+        let probes = narrow.cloned().map(|(key, strategy, value)| Probe {
+            key,
+            strategy,
+            operands: Vec::from_iter((!value.is_null()).then_some(value)),
+        });
+        layout.query(&self.prefix, &Vec::from_iter(probes), settings).map(cover)
+    }
+
     /// The entries of a row, by key; the third says whether another row with this key is a violation.
     pub fn entries<'a>(
         &'a self,
@@ -91,24 +129,27 @@ impl IndexCodec {
         settings: &Settings,
     ) -> Result<impl Iterator<Item = (Key, Value, bool)> + use<'a>, Error> {
         let (mut entry, mut terms, mut primary) = (None, Vec::new(), Vec::new());
+        self.index().check_current()?;
         let listed =
             self.predicate.as_ref().map_or(Ok(true), |p| p.compute(row, settings).map(|v| v.is_true()))?;
-        if listed && !self.index().inverted {
+        if listed && self.index().method.is_ordered() {
             entry = Some(self.ordered_entry(rows, row, settings)?);
-        } else if listed {
+        } else if listed && self.index().method.is_vector() {
+            entry = Some(self.vector_entry(rows, row, settings)?);
+        } else if listed && let Some(layout) = &self.layout {
             rows.key_suffix(row, &mut primary)?;
-            check_length(&[&term_prefix(&self.prefix, 0, 0)[..], &primary].concat(), &self.index().name)?;
-            for (n, (source, ty, _)) in self.keys.iter().enumerate() {
-                let value = match source {
-                    KeySource::Column(at) => &row[*at],
-                    KeySource::Computed(formula) => &formula.compute(row, settings)?,
-                };
-                let own = inverted::terms(value, *ty, self.index().class(n).is_none(), settings)?;
-                terms.extend(own.into_iter().map(|term| (n, term)));
+            let values = self.keys.iter().map(|(source, ..)| match source {
+                KeySource::Column(at) => Ok(row[*at].clone()),
+                KeySource::Computed(formula) => formula.compute(row, settings),
+            });
+            terms = layout.terms(&values.collect::<Result<Vec<_>, _>>()?, settings)?;
+            if let Some((n, longest)) = terms.iter().max_by_key(|(_, term)| term.len()) {
+                check_length(&[&self.prefix[..], &[*n], longest, &primary].concat(), &self.index().name)?;
             }
         }
-        let posting = move |(n, term)| {
-            ([&term_prefix(&self.prefix, n, term)[..], &primary].concat(), primary.clone().into(), false)
+        let primary = Value::from(primary);
+        let posting = move |(n, term): (u8, Vec<u8>)| {
+            ([&self.prefix[..], &[n], &term, &primary].concat(), primary.clone(), false)
         };
         Ok(entry.into_iter().chain(terms.into_iter().map(posting)))
     }
@@ -137,7 +178,7 @@ impl IndexCodec {
         let mut key = Vec::with_capacity(self.prefix.len() + 16 * (self.keys.len() + 1));
         key.extend_from_slice(&self.prefix);
         let mut unique = index.is_always_unique();
-        for (source, ty, descending) in &self.keys {
+        for (n, (source, ty, _)) in self.keys.iter().enumerate() {
             let value = match source {
                 KeySource::Column(at) if misfit(&row[*at], ty) == Some(Misfit::Type) => {
                     let column = &rows.table().columns[*at];
@@ -147,7 +188,7 @@ impl IndexCodec {
                 KeySource::Computed(formula) => &formula.compute(row, settings)?,
             };
             unique &= index.nulls_equal || !value.is_null();
-            encode_key(value, ty, *descending, &mut key)?;
+            index.encode_key(n, value, ty, &mut key)?;
         }
         let columns_end = key.len();
         rows.key_suffix(row, &mut key)?;

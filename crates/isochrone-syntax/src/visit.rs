@@ -94,10 +94,11 @@ impl Walk for Expr {
             | ExprKind::Unsupported(_) => {}
             ExprKind::Column(parts) | ExprKind::Star(parts) => parts.walk(v),
             ExprKind::Indirection(base, steps) => walk!(v: base, steps),
-            ExprKind::Prefix(_, expr)
-            | ExprKind::Not(expr)
-            | ExprKind::Is { expr, .. }
-            | ExprKind::Collate(expr, _) => expr.walk(v),
+            ExprKind::Prefix(_, expr) | ExprKind::Not(expr) | ExprKind::Is { expr, .. } => expr.walk(v),
+            ExprKind::Collate(expr, name) => {
+                expr.walk(v);
+                v.name(name);
+            }
             ExprKind::Binary(left, _, right)
             | ExprKind::Distinct { left, right, .. }
             | ExprKind::Quantified { left, right, .. } => walk!(v: left, right),
@@ -221,6 +222,7 @@ impl Walk for FromItem {
                 for function in functions {
                     function.call.walk(v);
                     function.columns.iter_mut().for_each(|column| column.ty.walk(v));
+                    function.columns.iter_mut().flat_map(|c| &mut c.collation).for_each(|name| v.name(name));
                 }
             }
             Source::Join(join) => {
@@ -284,6 +286,7 @@ impl Walk for OnConflict {
     fn walk(&mut self, v: &mut dyn Visitor) {
         match &mut self.target {
             Some(ConflictTarget::Index { keys, predicate }) => {
+                keys.iter_mut().flat_map(|key| &mut key.collation).for_each(|name| v.name(name));
                 keys.iter_mut().for_each(|key| key.expr.walk(v));
                 predicate.walk(v);
             }

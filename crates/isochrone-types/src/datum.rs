@@ -286,7 +286,7 @@ impl Datum {
 }
 
 #[inline]
-fn compare_f64(a: f64, b: f64) -> Ordering {
+pub(crate) fn compare_f64(a: f64, b: f64) -> Ordering {
     match a.partial_cmp(&b) {
         Some(o) => o,
         None => a.is_nan().cmp(&b.is_nan()),
@@ -386,9 +386,11 @@ fn is_written_alike(pair: (&Datum, &Datum)) -> bool {
     match pair {
         (Datum::Float4(x), Datum::Float4(y)) => x.is_nan() || x.to_bits() == y.to_bits(),
         (Datum::Float8(x), Datum::Float8(y)) => x.is_nan() || x.to_bits() == y.to_bits(),
+        (Datum::Packed(_, x), Datum::Packed(_, y)) => x == y,
         (Datum::Numeric(x), Datum::Numeric(y)) => x.scale() == y.scale(),
         (Datum::Interval(x), Datum::Interval(y)) => (x.months, x.days) == (y.months, y.days),
-        (Datum::Bpchar(x), Datum::Bpchar(y))
+        (Datum::Text(x), Datum::Text(y))
+        | (Datum::Bpchar(x), Datum::Bpchar(y))
         | (Datum::Citext(x), Datum::Citext(y))
         | (Datum::Jsonb(x), Datum::Jsonb(y)) => x == y,
         (Datum::Array(x), Datum::Array(y)) => x.items.iter().zip(&y.items).all(is_written_alike),
@@ -430,6 +432,7 @@ pub fn hash(d: &Datum, h: &mut impl Hasher) {
         Datum::Record(r) => r.significant().hash(h),
         Datum::Ranges(r) => r.spans.hash(h),
         Datum::Bits(s) => s.hash(h),
+        Datum::Packed(kind, b) if kind.has_dimensions() => kind.sortable(b).hash(h),
         Datum::Packed(_, b) => b.hash(h),
         Datum::Oid(v) => h.write_i64(*v as i64),
         Datum::Array(a) => {

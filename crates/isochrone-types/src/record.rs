@@ -30,6 +30,8 @@ pub struct Record {
 enum Shape {
     Anonymous(Fields),
     Named(Type),
+    /// See [`keyed`].
+    Keyed,
 }
 
 fn too_deep() -> Error {
@@ -87,6 +89,19 @@ pub(crate) fn stored(ty: Type, values: Vec<Datum>) -> Result<Datum> {
     make(Shape::Named(ty), values)
 }
 
+/// A value that compares and hashes as its key does. It exists only while a statement runs.
+pub fn keyed(key: Datum, value: Datum) -> Result<Datum> {
+    make(Shape::Keyed, vec![key, value])
+}
+
+/// The value that was given a key; any other as it is.
+pub fn unkeyed(value: &Datum) -> &Datum {
+    match value {
+        Datum::Record(pair) if pair.is_keyed() => pair.get(1),
+        _ => value,
+    }
+}
+
 /// 42846 for a row with another number of fields than `to` has.
 pub fn check_width(given: usize, wanted: usize, to: Type, settings: &Settings) -> Result<()> {
     if given == wanted {
@@ -129,7 +144,7 @@ impl Record {
     /// `record`, or its composite type.
     pub fn ty(&self) -> Type {
         match self.shape {
-            Shape::Anonymous(_) => Type::Record,
+            Shape::Anonymous(_) | Shape::Keyed => Type::Record,
             Shape::Named(ty) => ty,
         }
     }
@@ -139,6 +154,7 @@ impl Record {
         match &self.shape {
             Shape::Anonymous(fields) => Ok(fields.clone()),
             Shape::Named(ty) => settings.catalog.fields(*ty),
+            Shape::Keyed => Err(Error::internal("a keyed value has no fields")),
         }
     }
 
@@ -152,12 +168,22 @@ impl Record {
         self.values.get(at).unwrap_or(&Datum::Null)
     }
 
+    pub(crate) fn is_keyed(&self) -> bool {
+        matches!(self.shape, Shape::Keyed)
+    }
+
     /// The values without the NULLs at their end: equal rows have equal ones.
     pub(crate) fn significant(&self) -> &[Datum] {
+        if self.is_keyed() {
+            return &self.values[..1];
+        }
         &self.values[..self.values.iter().rposition(|v| !v.is_null()).map_or(0, |last| last + 1)]
     }
 
     pub(crate) fn compare(&self, other: &Record) -> Ordering {
+        if self.is_keyed() {
+            return self.get(0).cmp(other.get(0));
+        }
         let mut orders =
             (0..self.values.len().max(other.values.len())).map(|at| self.get(at).cmp(other.get(at)));
         orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)

@@ -6,6 +6,7 @@ use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error, EvalContext, Type};
 
 use crate::Names;
+use crate::collations::Collation;
 use crate::opaque::Opaque;
 use crate::routines::{Declared, Routine};
 use crate::variables::Variables;
@@ -24,6 +25,8 @@ pub struct Call {
     pub fields: Option<Fields>,
     /// It is evaluated inside its expression, without a session (RT2).
     pub detached: bool,
+    /// The collation of its arguments, which its parameters and variables take.
+    pub collation: Option<Collation>,
     /// The catalog and search path under which the call was resolved.
     pub names: Opaque<Names>,
     compute: Compute,
@@ -63,6 +66,7 @@ impl Call {
             result,
             fields,
             detached: false,
+            collation: None,
             names: names.clone().into(),
             compute: names.db.interpreter().detached(),
         })

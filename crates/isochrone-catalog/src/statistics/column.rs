@@ -4,6 +4,7 @@
 
 use std::cmp::{Ordering, Reverse};
 
+use isochrone_types::collation::{Collator, key_type};
 use isochrone_types::{Datum, Type, compare};
 
 /// Most common values that are kept.
@@ -164,6 +165,15 @@ impl ColumnStatistics {
             common,
             histogram,
         }
+    }
+
+    /// The distribution of the sort keys of its values. The bounds of the histogram serve as a sample.
+    pub fn of_sort_keys(&self, collator: &Collator) -> ColumnStatistics {
+        let mut histogram = Vec::from_iter(self.histogram.iter().filter_map(|d| collator.key(d).ok()));
+        histogram.sort();
+        let common =
+            self.common.iter().filter_map(|(d, part)| Some((collator.key(d).ok()?, *part))).collect();
+        ColumnStatistics { ty: key_type(self.ty), common, histogram, ..*self }
     }
 
     pub(super) fn memory_bytes(&self) -> usize {

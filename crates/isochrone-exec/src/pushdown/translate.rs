@@ -7,6 +7,7 @@ use isochrone_plan::expr::{Comparison, Expr, Function, Kind, QuantOp};
 use isochrone_plan::node::{AggregateNode, SortNodeKey};
 use isochrone_types::pushdown::{self as program, CONSTANT_BYTES_MAX, DEPTH_MAX, Op, Output, SortKey};
 use isochrone_types::row::is_storable;
+use isochrone_types::vector::Metric;
 use isochrone_types::{Datum, Numeric, Type};
 
 /// A longer list is better searched by hash, at the gateway.
@@ -43,8 +44,15 @@ pub(super) fn expr(e: &Expr, cx: &EvalCx<'_>) -> Option<program::Expr> {
     within(e, DEPTH_MAX, cx)
 }
 
+/// A node of an earlier release could not read a value of a newer type (V1).
 fn constant(value: Datum) -> Option<program::Expr> {
-    (value.extent() <= CONSTANT_BYTES_MAX && is_storable(&value)).then_some(program::Expr::Const(value))
+    // A keyed value is stored only in temporary files.
+    if let Datum::Record(_) = value {
+        return None;
+    }
+    let is_known = value.natural_type().since() <= isochrone_base::version::PUSHDOWN;
+    (value.extent() <= CONSTANT_BYTES_MAX && is_storable(&value) && is_known)
+        .then_some(program::Expr::Const(value))
 }
 
 fn apply(op: Op, operands: impl IntoIterator<Item = Option<program::Expr>>) -> Option<program::Expr> {
@@ -56,6 +64,16 @@ fn fixed(e: &Expr, cx: &EvalCx<'_>) -> Option<Datum> {
     let is_routine = |e: &Expr| matches!(&e.kind, Kind::Call(f, _) | Kind::Quantified(QuantOp::Call(f), ..) if matches!(**f, Function::Routine(_)));
     let is_fixed = e.is_row_constant() && !e.any(&is_routine);
     is_fixed.then(|| eval(e, RowRef::NONE, cx).ok())?
+}
+
+fn distance(metric: Metric, column: &Expr, to: &Expr, cx: &EvalCx<'_>) -> Option<program::Expr> {
+    match &column.kind {
+        Kind::Cast(inner, _) if inner.ty.base() == column.ty => distance(metric, inner, to, cx),
+        Kind::Slot(slot) => {
+            Some(program::Expr::Distance(metric, *slot, fixed(to, cx).filter(|to| !to.is_null())?))
+        }
+        _ => None,
+    }
 }
 
 fn within(e: &Expr, depth: usize, cx: &EvalCx<'_>) -> Option<program::Expr> {
@@ -114,6 +132,9 @@ fn within(e: &Expr, depth: usize, cx: &EvalCx<'_>) -> Option<program::Expr> {
         },
         Kind::Call(function, args) => {
             let (Function::Builtin(function), [left, right]) = (&**function, &args[..]) else { return None };
+            if let Some(metric) = Metric::of_call(function.name, left.ty) {
+                return distance(metric, left, right, cx).or_else(|| distance(metric, right, left, cx));
+            }
             let is_exact = [e, left, right]
                 .iter()
                 .all(|e| matches!(e.ty, Type::Int2 | Type::Int4 | Type::Int8 | Type::Numeric(_)));

@@ -1,5 +1,6 @@
 //! Makes the scan for a way to read a table.
 
+use isochrone_catalog::collations::applies;
 use isochrone_kv::Lock;
 use isochrone_types::planner::Method;
 use isochrone_types::{Datum, Error};
@@ -9,6 +10,7 @@ use super::spans::Draft;
 use super::terms::Term;
 use super::{Access, TableRef};
 use crate::build::Planner;
+use crate::collated::{sort_key, sort_key_of};
 use crate::expr::{ColId, Expr};
 use crate::goal::Goal;
 use crate::node::{Bound, KeyPart, Node, NodeOp, Scan, Search, Span};
@@ -24,6 +26,9 @@ impl Planner<'_, '_> {
     ) -> Result<Node, Error> {
         self.estimates.note_read(&t.table, &t.cols, predicates);
         let conditions = Vec::from_iter(predicates);
+        if let Some(node) = self.plan_nearest(t, &conditions, goal)? {
+            return Ok(node);
+        }
         if let Some(node) = self.plan_spooled(t, predicates, goal)? {
             return Ok(node);
         }
@@ -100,8 +105,9 @@ impl Planner<'_, '_> {
         for draft in &keys.spans {
             spans.push(self.span(draft, &index.keys[usize::from(access.skips)..], outer)?);
         }
-        for (key, strategy, operand) in access.searches.iter().copied() {
-            searches.push(Search { key, strategy, operand: self.physical(operand.clone(), outer)? });
+        for search in &access.searches {
+            let operands = search.operands.iter().map(|e| self.physical(e.clone(), outer));
+            searches.push(Search { operands: operands.collect::<Result<_, _>>()?, ..*search });
         }
         for source in &access.sources {
             sources.push(self.unfiltered(t, source, Vec::new(), outer)?);
@@ -123,6 +129,7 @@ impl Planner<'_, '_> {
             skips: access.skips,
             searches,
             sources,
+            nearest: None,
             reverse: direction.reverse,
             is_ordered: access.order.groups >= 2.0,
             swaps_nulls: direction.swaps_nulls,
@@ -140,9 +147,12 @@ impl Planner<'_, '_> {
     }
 
     fn span(&mut self, draft: &Draft, keys: &[Key], outer: &[ColId]) -> Result<Span, Error> {
-        let mut value = |e: &Expr| self.physical(e.clone(), outer);
         let (mut parts, mut bounds) = (Vec::new(), Vec::new());
         for term in draft.parts.iter().chain(&draft.bounds) {
+            // An equality may give a text where the index has its sort key.
+            let order = keys.get(parts.len()).and_then(|key| sort_key_of(&key.expr)).map(|of| of.1);
+            let mut value =
+                |e: &Expr| self.physical(sort_key(e.clone(), order.filter(|_| applies(e.ty))), outer);
             match *term {
                 Term::Equal(e) => parts.push(KeyPart::One(value(e)?)),
                 Term::Is(truth) => parts.push(KeyPart::One(Expr::bool(truth))),
@@ -153,8 +163,11 @@ impl Planner<'_, '_> {
                 Term::List(list) => {
                     parts.push(KeyPart::Many(list.iter().map(&mut value).collect::<Result<_, _>>()?))
                 }
-                Term::Set(set, ty) => parts
-                    .push(KeyPart::Many(set.values.iter().map(|d| Expr::constant(d.clone(), ty)).collect())),
+                Term::Set(set, ty) => {
+                    let item =
+                        |d: &Datum| sort_key(Expr::constant(d.clone(), ty), order.filter(|_| applies(ty)));
+                    parts.push(KeyPart::Many(set.values.iter().map(item).collect()))
+                }
                 Term::Array(e) => parts.push(KeyPart::Array(value(e)?)),
                 Term::Compare(op, e) => bounds.push(Bound::Compare(op, value(e)?)),
                 Term::Converted(op, e) => bounds.push(Bound::Converted(op, value(e)?)),

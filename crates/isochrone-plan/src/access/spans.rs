@@ -13,6 +13,7 @@ use isochrone_syntax::compile;
 
 use super::terms::Term;
 use super::{Index, TableRef};
+use crate::collated::sort_key_of;
 use crate::estimate::Estimates;
 use crate::expr::{Expr, Kind};
 use crate::node::COMBINATIONS_MAX;
@@ -77,7 +78,12 @@ impl<'f> Finder<'f> {
     /// `open`: those of the conditions whose branches may be taken apart.
     fn with_ors<'e>(&self, conditions: &[&'e Expr], open: &[&'e Expr], depth: usize) -> Keys<'e> {
         let mut best = self.one_span(conditions);
-        let is_on_key = |e: &Expr| self.index.searched().iter().any(|key| e.is_same(&key.expr));
+        let is_on_key = |e: &Expr| {
+            self.index
+                .searched()
+                .iter()
+                .any(|key| e.is_same(sort_key_of(&key.expr).map_or(&key.expr, |of| of.0)))
+        };
         let is_useful = |e: &&Expr| matches!(e.kind, Kind::Or(_)) && e.any(&is_on_key);
         let ors = Vec::from_iter(open.iter().copied().filter(|_| !best.point && depth > 0).filter(is_useful));
         for (n, or) in ors.iter().enumerate() {

@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use isochrone_catalog::bound;
+use isochrone_catalog::collations::{Collation, DEFAULT_OID};
 use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use isochrone_catalog::routines::BodyNames;
 use isochrone_syntax::ast;
 use isochrone_syntax::compile::check_list;
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, SqlState, Type};
 
 use super::{Binder, Scope, Stored};
 use crate::expr::{ColId, Expr};
@@ -81,6 +82,13 @@ impl Binder<'_> {
         if let Some(predicate) = predicate {
             self.index_expr(predicate, table, cols, alias)?.into_conjuncts(&mut facts);
         }
+        let named = |key: &ast::IndexKey| {
+            key.collation
+                .as_ref()
+                .filter(|_| !self.is_earlier_text())
+                .map(|name| self.named_collation(name, Type::Text))
+        };
+        let collations = target.iter().map(|key| named(key).transpose()).collect::<Result<Vec<_>, _>>()?;
         let name = table.name.as_str().into();
         let mut indexes: Vec<_> = std::iter::once(&table.primary)
             .chain(&table.indexes)
@@ -88,7 +96,13 @@ impl Binder<'_> {
             .filter(|(_, i)| i.unique)
             .collect();
         // Of several, the one that finds the most conflicts.
-        indexes.sort_by_key(|(_, i)| (i.predicate.is_some(), !i.nulls_equal));
+        indexes.sort_by_key(|(_, i)| {
+            (
+                i.predicate.is_some(),
+                !i.nulls_equal,
+                (0..i.columns.len()).all(|n| i.nondeterministic_collator(n).is_none()),
+            )
+        });
         for (number, index) in indexes {
             let mut keys = Vec::new();
             for (n, (id, _)) in index.columns.iter().enumerate() {
@@ -100,13 +114,13 @@ impl Binder<'_> {
                 }
             }
             let predicate = index.predicate.as_ref().map(|text| bind(self, text, &name)).transpose()?;
-            let is_key = |(value, written): (&Expr, &ast::IndexKey)| {
+            let is_key = |(value, written): (&Expr, (&ast::IndexKey, &Option<Collation>))| {
                 (0..keys.len()).any(|n| {
                     keys[n] == *value && (self.is_earlier_text() || has_options(table, index, n, written))
                 })
             };
             if keys.iter().all(|k| wanted.contains(k))
-                && wanted.iter().zip(target).all(is_key)
+                && wanted.iter().zip(target.iter().zip(&collations)).all(is_key)
                 && predicate.is_none_or(|p| implies(&facts, &p))
             {
                 return Ok(number);
@@ -120,14 +134,19 @@ impl Binder<'_> {
 }
 
 /// Has the n-th key of the index the collation and the operator class that the clause names?
-fn has_options(table: &TableDescriptor, index: &IndexDescriptor, n: usize, key: &ast::IndexKey) -> bool {
-    let of_column = || table.column(index.columns[n].0)?.collation.as_deref();
-    let collation = index.keys.get(&n).and_then(|key| key.collation.as_deref()).or_else(of_column);
+fn has_options(
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
+    n: usize,
+    (key, named): (&ast::IndexKey, &Option<Collation>),
+) -> bool {
+    let of_column = || table.column(index.columns[n].0)?.collation.as_ref();
+    let collation = index.keys.get(&n).and_then(|key| key.collation.as_ref()).or_else(of_column);
     let is_default = |class: &str| {
         let mut classes = isochrone_catalog::builtin::entries("pg_opclass");
         !class.ends_with("_pattern_ops") && classes.any(|c| c.text("opcname") == class)
     };
     let has_class = |class: &str| index.class(n).map_or_else(|| is_default(class), |own| own == class);
-    key.collation.iter().all(|c| c.name == collation.unwrap_or("default"))
+    named.iter().all(|c| c.oid() == collation.map_or(DEFAULT_OID, Collation::oid))
         && key.opclass.iter().all(|class| has_class(&class.name))
 }

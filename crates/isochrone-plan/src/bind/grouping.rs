@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 
 use isochrone_syntax::ast::{self, ExprKind, Grouping};
 use isochrone_syntax::compile::{self, check_list};
+use isochrone_types::collation::Order;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
+use super::collation::Need;
+use super::derivation::Derived;
 use super::rows::computed;
 use super::{Binder, too_many};
 use crate::expr::{ColId, Expr, Kind};
@@ -21,11 +24,21 @@ type Sets = Vec<BTreeSet<usize>>;
 #[derive(Default)]
 pub(super) struct GroupBy {
     pub keys: Vec<Expr>,
+    /// What decides the equality of each key.
+    orders: Vec<Option<Order>>,
     sets: Sets,
 }
 
 /// A key. With grouping sets, also the item of the select list that it stands for.
 type Key = (Expr, Option<usize>);
+
+/// The keys of a clause that is being bound.
+struct Keys<'c> {
+    list: Vec<Key>,
+    orders: Vec<Option<Order>>,
+    /// The collations of the select list.
+    of_items: &'c [Option<Derived>],
+}
 
 /// Equal items that are both keys are made to differ, since a grouping set may have one without the other.
 fn separate_items(keys: Vec<Key>, items: &mut [(String, Expr)]) -> Vec<Expr> {
@@ -53,18 +66,20 @@ impl Binder<'_> {
         &mut self,
         select: &ast::Select,
         items: &mut [(String, Expr)],
+        of_items: &[Option<Derived>],
     ) -> Result<Option<GroupBy>, Error> {
         let (list, distinct) = (&select.group_by, select.group_distinct);
         if list.is_empty() {
             return Ok(None);
         }
         check_list(list.len())?;
-        let (mut keys, mut sets) = (Vec::new(), vec![BTreeSet::new()]);
+        let mut keys = Keys { list: Vec::new(), orders: Vec::new(), of_items };
+        let mut sets = vec![BTreeSet::new()];
         for e in list {
             let more = self.grouping_sets(e, items, &mut keys)?;
             sets = self.product(sets, &more)?;
         }
-        let keys = separate_items(keys, items);
+        let (keys, orders) = (separate_items(keys.list, items), keys.orders);
         let mut seen = BTreeSet::new();
         sets.retain(|set| !distinct || seen.insert(set.clone()));
         // A number or a name may stand for any item of the select list.
@@ -81,7 +96,7 @@ impl Binder<'_> {
                 return Err(Error::new(state, format!("{what} functions are not allowed in GROUP BY")));
             }
         }
-        Ok(Some(GroupBy { keys, sets }))
+        Ok(Some(GroupBy { keys, orders, sets }))
     }
 
     /// Two columns of a subquery that show the same one get ids of their own: a grouping set may have one without the other.
@@ -116,7 +131,7 @@ impl Binder<'_> {
         &mut self,
         item: &Grouping,
         items: &[(String, Expr)],
-        keys: &mut Vec<Key>,
+        keys: &mut Keys,
     ) -> Result<Sets, Error> {
         let (cube, elements) = match item {
             Grouping::Empty => return Ok(vec![BTreeSet::new()]),
@@ -154,7 +169,7 @@ impl Binder<'_> {
         &mut self,
         list: &[ast::Expr],
         items: &[(String, Expr)],
-        keys: &mut Vec<Key>,
+        keys: &mut Keys,
     ) -> Result<BTreeSet<usize>, Error> {
         let mut numbers = BTreeSet::new();
         for e in list {
@@ -162,15 +177,20 @@ impl Binder<'_> {
                 numbers.extend(self.key_numbers(list, items, keys)?);
                 continue;
             }
-            let (key, item) = self.group_key(e, items).map_err(|error| self.at(error, e.span))?;
+            let (key, own) = self.with_collation(|b| b.group_key(e, items));
+            let (key, item) = key.map_err(|error| self.at(error, e.span))?;
+            let order =
+                self.order(item.map_or(&own, |at| &keys.of_items[at]).as_ref(), key.ty, Need::Equality)?;
             let first = || items.iter().position(|(_, item)| item.is_written_like(&key));
             let item = if self.scope().has_grouping_sets { item.or_else(first) } else { None };
-            let known = keys.iter().position(|(k, of)| *of == item && k.is_written_like(&key));
+            let mut all = keys.list.iter().zip(&keys.orders);
+            let known = all.position(|((k, of), by)| *of == item && *by == order && k.is_written_like(&key));
             numbers.insert(known.unwrap_or_else(|| {
-                keys.push((key, item));
-                keys.len() - 1
+                keys.list.push((key, item));
+                keys.orders.push(order);
+                keys.list.len() - 1
             }));
-            check_list(keys.len())?;
+            check_list(keys.list.len())?;
         }
         Ok(numbers)
     }
@@ -198,7 +218,7 @@ impl Binder<'_> {
         &mut self,
         input: Rel,
         by: GroupBy,
-        above: Vec<&mut Expr>,
+        mut above: Vec<&mut Expr>,
         local: &BTreeSet<ColId>,
     ) -> Result<Rel, Error> {
         let mut keys: Vec<(ColId, Expr)> = Vec::new();
@@ -210,7 +230,7 @@ impl Binder<'_> {
             keys.push((col, e));
         }
         let written = keys.len();
-        for e in above {
+        for e in &mut above {
             self.regroup(e, &mut keys, local)?;
         }
         let zero = Expr::constant(Datum::Int4(0), Type::Int4);
@@ -247,6 +267,7 @@ impl Binder<'_> {
             }
             keys.push((col, zero.clone()));
         }
+        self.collate_group_keys(&mut keys, &by.orders, &mut above);
         let aggregates = std::mem::take(&mut self.scope().aggregates);
         Ok(Rel::Aggregate { input: Box::new(input), keys, aggregates, sets })
     }

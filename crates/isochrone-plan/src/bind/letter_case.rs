@@ -1,31 +1,22 @@
-//! `upper`, `lower`, `initcap`, ILIKE and regular expressions under a collation with only ASCII letters.
+//! `upper`, `lower`, `initcap`, ILIKE and regular expressions under a collation.
 //!
-//! Earlier releases knew all letters, and indexes store the results. So a collation has no such effect in
-//! their texts, or in an immutable routine, which such an index may call.
+//! Earlier releases mapped all letters alike under every collation, and indexes store the results. So a
+//! collation has no such effect in their texts. An immutable routine, which such an index may call, follows
+//! only the language that its call or its database has.
 
-use isochrone_catalog::collations::{applies, has_ascii_case};
-use isochrone_types::function::ascii_pattern;
-use isochrone_types::{Datum, Error, ScalarFn, Type, Volatility};
+use isochrone_catalog::collations::applies;
+use isochrone_types::collation::{Case, Letters};
+use isochrone_types::{Error, Type, Volatility};
 
 use super::Binder;
-use crate::expr::{Expr, Kind};
+use super::derivation::Derived;
+use crate::collated::{self, Collated};
+use crate::expr::Expr;
 
-/// The names of the calls that prepare the operands of ILIKE and a regular expression.
-const FOLD: &str = "ascii fold";
-const PATTERN: &str = "ascii pattern";
-
-/// An operand of such an ILIKE, as it was written.
+/// An operand of an ILIKE that knows only ASCII letters, as it was written.
 pub(crate) fn unfolded(e: &Expr) -> Option<&Expr> {
-    match &e.kind {
-        Kind::Call(f, args) if f.name() == FOLD => args.first(),
-        _ => None,
-    }
-}
-
-/// Such a regular expression, as it was written.
-pub(crate) fn written_pattern(e: &Expr) -> Option<&Expr> {
-    match &e.kind {
-        Kind::Call(f, args) if f.name() == PATTERN => args.first(),
+    match collated::parts(e)? {
+        (Collated::Case(Case::Lower, Letters::Ascii), text) => Some(text),
         _ => None,
     }
 }
@@ -36,58 +27,70 @@ pub(super) struct LetterCase {
     pub is_ignored: bool,
 }
 
-/// Changes a text, or each text of an array.
-fn mapped(value: &Datum, change: fn(&str) -> String) -> Datum {
-    match value {
-        Datum::Array(all) => Datum::array(Type::Text, all.items.iter().map(|v| mapped(v, change)).collect()),
-        _ => value.as_str().map_or(Datum::Null, |text| change(text).into()),
-    }
-}
-
-fn capitalized(text: &str) -> String {
-    let mut is_in_word = false;
-    let letter = |c: char| match std::mem::replace(&mut is_in_word, c.is_ascii_alphanumeric()) {
-        true => c.to_ascii_lowercase(),
-        false => c.to_ascii_uppercase(),
-    };
-    text.chars().map(letter).collect()
+/// `text`, or its array for an array.
+fn text_like(ty: Type) -> Type {
+    ty.element().and(Type::Text.array_of()).unwrap_or(Type::Text)
 }
 
 impl Binder<'_> {
-    /// Does the call or operator at hand, which has an operand of this type, map only ASCII letters?
-    pub(super) fn maps_only_ascii(&self, ty: Type) -> bool {
-        let is_ignored = self.letter_case.is_ignored && self.stored.is_none();
-        let Some(collation) = &self.collations.operands else { return false };
-        if !has_ascii_case(&collation.name) || is_ignored || !applies(ty) || ty.element().is_some() {
-            return false;
-        }
+    /// Must the call at hand do without the collation of its operands, as it did in earlier releases?
+    pub(super) fn disregards_collation(&self) -> bool {
         if self.is_earlier_text() {
-            self.note_unicode_case(collation.implied_by);
-            return false;
+            self.note_unicode_case(match self.collations.operands {
+                Some(Derived::Implicit(_, span)) => Some(span),
+                _ => None,
+            });
+            return true;
         }
-        let routine = self.inlined_routine().or_else(|| self.variables()?.routine.as_deref());
-        routine.is_none_or(|routine| routine.volatility != Volatility::Immutable)
+        self.letter_case.is_ignored && self.stored.is_none()
     }
 
-    /// `upper`, `lower` or `initcap` of a text or of an array's elements.
-    pub(super) fn ascii_case(&mut self, function: &str, value: Expr) -> Result<Expr, Error> {
-        let (name, code): (_, ScalarFn) = match function {
-            "upper" => ("ascii upper", |a, _| Ok(mapped(&a[0], str::to_ascii_uppercase))),
-            "lower" => ("ascii lower", |a, _| Ok(mapped(&a[0], str::to_ascii_lowercase))),
-            FOLD => (FOLD, |a, _| Ok(mapped(&a[0], str::to_ascii_lowercase))),
-            _ => ("ascii initcap", |a, _| Ok(mapped(&a[0], capitalized))),
+    /// The letters of the call or operator at hand, which has an operand of this type.
+    pub(super) fn letters(&self, ty: Type) -> Option<Letters> {
+        if !self.folds || !applies(ty) || ty.element().is_some() {
+            return None;
+        }
+        let operands = self.collations.operands.as_ref();
+        let Some(collation) = operands.and_then(Derived::first).filter(|c| !c.is_default()) else {
+            let letters = self.catalog.names()?.snapshot.locale()?.letters();
+            return letters.filter(|letters| *letters != Letters::Ascii);
         };
-        let value = self.known(value)?;
-        let ty = value.ty.element().and(Type::Text.array_of()).unwrap_or(Type::Text);
-        Ok(self.immutable(name, vec![value], ty, code))
+        let letters = collation.locale().letters().filter(|_| !self.disregards_collation())?;
+        let routine = self.inlined_routine().or_else(|| self.variables()?.routine.as_deref());
+        let is_inherited = || {
+            let mut variables = self.variables().into_iter().flat_map(|all| &all.visible);
+            letters != Letters::Ascii && variables.any(|v| v.collation.as_ref() == Some(collation))
+        };
+        let is_in_effect = routine.is_none_or(|routine| routine.volatility != Volatility::Immutable)
+            || collation.built_in_name().is_none()
+            || is_inherited();
+        is_in_effect.then_some(letters)
+    }
+
+    /// `upper`, `lower` or `initcap`.
+    pub(super) fn change_case(
+        &mut self,
+        function: &str,
+        letters: Letters,
+        text: Expr,
+    ) -> Result<Expr, Error> {
+        let case = match function {
+            "upper" => Case::Upper,
+            "lower" => Case::Lower,
+            _ => Case::Title,
+        };
+        Ok(Collated::Case(case, letters).of(self.coerce(text, Type::Text)?, Type::Text))
     }
 
     /// Applies the collation to a regular expression, or an array of them, that a `text` is matched with.
     pub(super) fn collate_pattern(&mut self, text: Type, pattern: &mut Expr) -> Result<(), Error> {
-        if applies(pattern.ty) && self.maps_only_ascii(text) {
-            let ty = pattern.ty.element().and(Type::Text.array_of()).unwrap_or(Type::Text);
-            let args = vec![self.coerce(pattern.clone(), ty)?];
-            *pattern = self.immutable(PATTERN, args, ty, |a, _| Ok(mapped(&a[0], ascii_pattern)));
+        if !applies(pattern.ty) || !applies(text) {
+            return Ok(());
+        }
+        self.require_deterministic(Type::Text, "regular expressions")?;
+        if self.letters(text) == Some(Letters::Ascii) {
+            let ty = text_like(pattern.ty);
+            *pattern = Collated::AsciiPattern.of(self.coerce(pattern.clone(), ty)?, ty);
         }
         Ok(())
     }
@@ -98,27 +101,38 @@ impl Binder<'_> {
         let has_pattern = function.starts_with("regexp_") || function == "substring" && args.len() == 2;
         match args {
             [text, pattern, ..] if has_pattern => self.collate_pattern(text.ty, pattern),
+            _ if function == "string_to_table" => {
+                self.require_deterministic(Type::Text, "substring searches")
+            }
             _ => Ok(()),
         }
     }
 
-    /// Applies the collation to an operator, and gives the one to use. ILIKE becomes LIKE in lower case.
-    pub(super) fn fold_ascii<'s>(
+    /// Applies the collation to a pattern's operator, and gives the one to use. ILIKE may become LIKE in
+    /// lower case.
+    pub(super) fn collate_match<'s>(
         &mut self,
         op: &'s str,
         text: &mut Expr,
         pattern: &mut Expr,
     ) -> Result<&'s str, Error> {
-        if matches!(op, "~" | "~*" | "!~" | "!~*") {
-            self.collate_pattern(text.ty, pattern)?;
+        match op {
+            "~" | "~*" | "!~" | "!~*" => return self.collate_pattern(text.ty, pattern).map(|()| op),
+            "~~" | "!~~" => return self.require_deterministic(Type::Text, "LIKE").map(|()| op),
+            "^@" => return self.require_deterministic(Type::Text, "substring searches").map(|()| op),
+            "~~*" | "!~~*" if applies(pattern.ty) => self.require_deterministic(Type::Text, "ILIKE")?,
+            _ => return Ok(op),
         }
-        if !matches!(op, "~~*" | "!~~*") || !applies(pattern.ty) || !self.maps_only_ascii(text.ty) {
-            return Ok(op);
-        }
-        let ty = pattern.ty.element().and(Type::Text.array_of()).unwrap_or(Type::Text);
-        let own = if matches!(text.ty, Type::Varchar(_)) { Type::Text } else { text.ty };
-        *text = self.coerce(text.clone(), own).and_then(|e| self.ascii_case(FOLD, e))?;
-        *pattern = self.coerce(pattern.clone(), ty).and_then(|e| self.ascii_case(FOLD, e))?;
+        let letters = match self.letters(text.ty) {
+            // The plain operator has the same pairs of letters, and trigram indexes serve it.
+            Some(Letters::Language(language)) if !language.has_dotless_i() => return Ok(op),
+            Some(letters) => letters,
+            None => return Ok(op),
+        };
+        let own = if matches!(text.ty, Type::Varchar(_) | Type::Unknown) { Type::Text } else { text.ty };
+        let (lower, ty) = (Collated::Case(Case::Lower, letters), text_like(pattern.ty));
+        *text = lower.clone().of(self.coerce(text.clone(), own)?, Type::Text);
+        *pattern = lower.of(self.coerce(pattern.clone(), ty)?, ty);
         Ok(op.trim_end_matches('*'))
     }
 }

@@ -433,7 +433,11 @@ impl Binder<'_> {
         }
         self.qualify_operands(op, &mut [&mut l, &mut r])?;
         if r.ty == Type::Unknown {
-            let element = if l.ty == Type::Unknown { Type::Text } else { l.ty };
+            let own = if l.ty == Type::Unknown { Type::Text } else { l.ty };
+            // Some operators, such as `@@`, take another type on their right.
+            let resolve = |right: Type| isochrone_types::resolve_operator(symbol, Some(&own), &right);
+            let other = resolve(own).err().and_then(|_| resolve(Type::Unknown).ok());
+            let element = other.map_or(own, |f| f.arg_types[1]);
             let array = element.base().array_of().ok_or_else(|| Error::unsupported("arrays of arrays"))?;
             r = self.coerce(r, array)?;
         }

@@ -5,8 +5,10 @@ use isochrone_syntax::compile::check_list;
 use isochrone_types::cast::can_cast;
 use isochrone_types::{Error, SqlState, Type, common_type};
 
+use super::derivation::{Derived, common};
 use super::locking::not_lockable;
 use super::{Binder, BoundQuery, Entry, Scope};
+use crate::collated::sort_key;
 use crate::expr::{ColId, Expr};
 use crate::rel::{OutCol, Rel, SortKey};
 
@@ -121,14 +123,14 @@ impl Binder<'_> {
         let mut keys = Vec::new();
         for o in &around.order_by {
             let (desc, nulls_first) = direction(o)?;
-            let expr = match output_column(&o.expr, &items, "ORDER BY")
+            let (expr, collation) = match output_column(&o.expr, &items, "ORDER BY")
                 .map_err(|e| self.at(e, o.expr.span))?
             {
-                Some(i) => Expr::col(out[i].col, out[i].ty),
+                Some(i) => (Expr::col(out[i].col, out[i].ty), self.collations.of_column(out[i].col)),
                 None => {
                     let entries = out.iter().map(|o| Entry::derived(None, &o.name, o.col)).collect();
                     self.scopes.push(Scope { entries, no_aggregates: Some("ORDER BY"), ..Scope::default() });
-                    let key = self.expr(&o.expr).and_then(|e| self.known(e));
+                    let (key, collation) = self.with_collation(|b| b.expr(&o.expr).and_then(|e| b.known(e)));
                     self.scopes.pop();
                     if key.is_ok() && !matches!(around.body, QueryBody::Values(_)) {
                         return Err(Error::new(
@@ -137,12 +139,12 @@ impl Binder<'_> {
                         )
                         .with_detail("Only result column names can be used, not expressions or functions."));
                     }
-                    key?
+                    (key?, collation)
                 }
             };
             check_comparable(expr.ty)?;
-            self.check_order([&expr])?;
-            keys.push(SortKey { expr, desc, nulls_first });
+            let order = self.sort_order(o, &expr, collation.as_ref())?;
+            keys.push(SortKey { expr: sort_key(expr, order.as_ref()), desc, nulls_first });
         }
         if !keys.is_empty() {
             rel = Rel::Sort { input: Box::new(rel), keys };
@@ -219,10 +221,10 @@ impl Binder<'_> {
             let mut row = Vec::with_capacity(written.len());
             for item in written.chunks(1) {
                 let (values, own) = self.with_collation(|b| b.row_items(item, expands_tables));
-                for value in values? {
-                    let (at, own) = (row.len(), own.clone().or_else(|| self.collations.implied(&value)));
+                for (n, value) in values?.into_iter().enumerate() {
+                    let (at, own) = (row.len(), Derived::field(own.as_ref(), n));
                     collations.resize(collations.len().max(at + 1), None);
-                    collations[at] = super::derivation::common([collations[at].take(), own]);
+                    collations[at] = common(collations[at].take(), own);
                     row.push(value);
                 }
                 check_list(row.len())?;

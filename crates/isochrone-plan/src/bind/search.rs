@@ -7,8 +7,10 @@ use isochrone_syntax::ast::{self, ExprKind, Ident, QueryBody, Source};
 use isochrone_syntax::compile::check_list;
 use isochrone_types::{Datum, Error, SqlState, Type, common_type};
 
+use super::collation::Need;
 use super::rows::{computed, construct};
 use super::{Binder, BoundQuery};
+use crate::collated::sort_key;
 use crate::expr::{Comparison, Expr, Kind, QuantOp};
 use crate::rel::{OutCol, Rel};
 
@@ -100,10 +102,11 @@ impl Binder<'_> {
             if let (Some(last_mark), Some(path)) = (last_mark, path.clone()) {
                 rel = Rel::Filter {
                     input: Box::new(rel),
-                    predicates: vec![self.operator("<>", last_mark, cycle.clone())?],
+                    predicates: vec![self.under(None, |b| b.operator("<>", last_mark, cycle.clone()))?],
                 };
-                let seen =
-                    Kind::Quantified(QuantOp::Compare(Comparison::Eq), false, Box::new([row.clone(), path]));
+                let order = self.order(self.collations.implied(&row).as_ref(), row.ty, Need::Equality)?;
+                let sides = [row.clone(), path].map(|side| sort_key(side, order.as_ref()));
+                let seen = Kind::Quantified(QuantOp::Compare(Comparison::Eq), false, Box::new(sides));
                 let ty = mark.ty;
                 mark = Expr::new(
                     Kind::Case(vec![(Expr::new(seen, Type::Bool), cycle)], Some(Box::new(mark))),

@@ -4,14 +4,17 @@ use std::collections::BTreeSet;
 
 use isochrone_syntax::ast;
 use isochrone_syntax::compile::check_list;
-use isochrone_types::{Error, SqlState};
+use isochrone_types::collation::Order;
+use isochrone_types::{Error, SqlState, Type};
 
-use super::derivation::Collation;
+use super::collation::Need;
+use super::derivation::Derived;
 use super::grouping::GroupBy;
 use super::locking::not_lockable;
 use super::query::{check_comparable, direction, output_column};
 use super::sets::{refuse_conditional, take_needed};
 use super::{Binder, BoundQuery, Scope};
+use crate::collated::sort_key;
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{OutCol, Rel, SetCall, SortKey};
 use crate::window::Window;
@@ -21,20 +24,22 @@ use crate::window::Window;
 struct Clauses {
     items: Vec<(String, Expr)>,
     /// One for each item.
-    collations: Vec<Collation>,
+    collations: Vec<Option<Derived>>,
     /// Also that of a query which only has aggregates or HAVING.
     group: Option<GroupBy>,
     having: Vec<Expr>,
     windows: Vec<Window>,
     set_functions: Vec<(Vec<ColId>, SetCall)>,
-    order: Vec<(SortKey, Option<usize>)>,
+    order: Vec<(SortKey, Option<usize>, Option<Order>)>,
     distinct: bool,
     distinct_on: Vec<(Expr, Option<usize>)>,
+    /// What decides the equality of each key of DISTINCT ON, or with DISTINCT of each item.
+    equalities: Vec<Option<Order>>,
 }
 
 impl Clauses {
     fn keys(&self) -> impl Iterator<Item = &Expr> {
-        self.order.iter().map(|(key, _)| &key.expr).chain(self.distinct_on.iter().map(|(key, _)| key))
+        self.order.iter().map(|(key, ..)| &key.expr).chain(self.distinct_on.iter().map(|(key, _)| key))
     }
 
     fn check_lockable(&self, s: &ast::Select, lock: &ast::LockingClause) -> Result<(), Error> {
@@ -117,8 +122,11 @@ impl Binder<'_> {
         rel = self.expand_sets(rel, clauses.set_functions)?;
         let Output { inside, mut exprs, out } = self.output(&rel, &clauses.items, &clauses.collations);
         if !clauses.order.is_empty() {
-            rel =
-                Rel::Sort { input: Box::new(rel), keys: clauses.order.into_iter().map(|(k, _)| k).collect() };
+            let keys = clauses
+                .order
+                .into_iter()
+                .map(|(key, _, order)| SortKey { expr: sort_key(key.expr, order.as_ref()), ..key });
+            rel = Rel::Sort { input: Box::new(rel), keys: keys.collect() };
         }
         if !around.locks.is_empty() {
             rel = self.lock_rows(rel, &around.locks)?;
@@ -148,16 +156,22 @@ impl Binder<'_> {
         self.scope().set_functions_allowed = true;
         self.window_clause(&s.windows)?;
         c.items = self.collated_items(&s.items, keep_unknown, &mut c.collations)?;
-        c.group = self.group_by(s, &mut c.items)?;
+        c.group = self.group_by(s, &mut c.items, &c.collations)?;
         check_list(order.len())?;
         for key in order {
             let (desc, nulls_first) = direction(key)?;
-            let (expr, item) = self.key(&key.expr, &c.items, "ORDER BY")?;
-            self.check_order([&expr])?;
-            c.order.push((SortKey { expr, desc, nulls_first }, item));
+            let (expr, item, collation) = self.key(&key.expr, &c, "ORDER BY")?;
+            let order = self.sort_order(key, &expr, collation.as_ref())?;
+            c.order.push((SortKey { expr, desc, nulls_first }, item, order));
         }
         for key in s.distinct.iter().flatten() {
-            c.distinct_on.push(self.key(key, &c.items, "DISTINCT ON")?);
+            let (expr, item, collation) = self.key(key, &c, "DISTINCT ON")?;
+            c.equalities.push(self.order(collation.as_ref(), expr.ty, Need::Equality)?);
+            c.distinct_on.push((expr, item));
+        }
+        for ((_, item), collation) in c.items.iter().zip(&c.collations).filter(|_| c.distinct) {
+            let ty = if item.ty == Type::Unknown { Type::Text } else { item.ty };
+            c.equalities.push(self.order(collation.as_ref(), ty, Need::Equality)?);
         }
         let (values, grouped) = (c.items.iter().map(|(_, e)| e), c.group.iter().flat_map(|g| &g.keys));
         grouped.chain(values.clone().filter(|_| c.distinct)).try_for_each(|e| check_comparable(e.ty))?;
@@ -170,23 +184,24 @@ impl Binder<'_> {
         Ok(c)
     }
 
-    /// A key of ORDER BY or DISTINCT ON, and the item that it names or repeats.
+    /// A key of ORDER BY or DISTINCT ON, the item that it names or repeats, and its collation.
     fn key(
         &mut self,
         e: &ast::Expr,
-        items: &[(String, Expr)],
+        Clauses { items, collations, .. }: &Clauses,
         clause: &str,
-    ) -> Result<(Expr, Option<usize>), Error> {
+    ) -> Result<(Expr, Option<usize>, Option<Derived>), Error> {
         let named = output_column(e, items, clause).map_err(|error| self.at(error, e.span))?;
-        let key = match named {
-            Some(at) => items[at].1.clone(),
-            None => self.expr(e).and_then(|key| self.known(key))?,
+        let (key, collation) = match named {
+            Some(at) => (Ok(items[at].1.clone()), collations[at].clone()),
+            None => self.with_collation(|b| b.expr(e).and_then(|key| b.known(key))),
         };
+        let key = key?;
         check_comparable(key.ty).map_err(|error| self.at(error, e.span))?;
         // Equal items are one key, unless each has a value of its own.
         let first = items.iter().position(|(_, item)| item.is_written_like(&key));
         let item = if key.is_volatile() { named.or(first) } else { first.or(named) };
-        Ok((key, item))
+        Ok((key, item, collation))
     }
 
     /// Adds the grouping and the windows, with the sets that they need. `own` are the columns of FROM.
@@ -198,7 +213,7 @@ impl Binder<'_> {
             let mut above = Vec::from_iter(&mut c.having);
             above.extend(c.distinct_on.iter_mut().map(|(e, _)| e));
             above.extend(c.items.iter_mut().map(|(_, e)| e));
-            above.extend(c.order.iter_mut().map(|(k, _)| &mut k.expr));
+            above.extend(c.order.iter_mut().map(|(k, ..)| &mut k.expr));
             above.extend(c.windows.iter_mut().flat_map(|w| w.exprs_mut()));
             above.extend(c.set_functions.iter_mut().flat_map(|(_, call)| &mut call.args));
             rel = self.group(rel, group, above, &local)?;
@@ -214,7 +229,7 @@ impl Binder<'_> {
         Ok(rel)
     }
 
-    fn output(&mut self, input: &Rel, items: &[(String, Expr)], collations: &[Collation]) -> Output {
+    fn output(&mut self, input: &Rel, items: &[(String, Expr)], collations: &[Option<Derived>]) -> Output {
         let mut output =
             Output { inside: input.output().into_iter().collect(), exprs: Vec::new(), out: Vec::new() };
         for ((name, e), collation) in items.iter().zip(collations) {
@@ -224,9 +239,9 @@ impl Binder<'_> {
         output
     }
 
-    fn output_col(&mut self, output: &mut Output, name: &str, e: Expr, collation: Collation) -> ColId {
+    fn output_col(&mut self, output: &mut Output, name: &str, e: Expr, collation: Option<Derived>) -> ColId {
         let col = match e.kind {
-            Kind::Col(col) if output.inside.contains(&col) && self.collations.of_column(col) == collation => {
+            Kind::Col(col) if output.inside.contains(&col) && self.collations.of_output(col) == collation => {
                 col
             }
             _ => self.col_for(name, &e),
@@ -254,15 +269,15 @@ impl Binder<'_> {
             rel = self.expand_sets(rel, std::mem::take(&mut c.set_functions))?;
         }
         let (mut output, mut keys) = (self.output(&rel, &c.items, &c.collations), Vec::new());
-        for (key, item) in c.order {
+        for (key, item, order) in c.order {
             let (ty, col) = (key.expr.ty, self.key_col(&mut output, key.expr, item));
             if c.distinct && !output.out.iter().any(|o| o.col == col) {
                 let message = "for SELECT DISTINCT, ORDER BY expressions must appear in select list";
                 return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
             }
-            keys.push(SortKey { expr: Expr::col(col, ty), ..key });
+            keys.push(SortKey { expr: sort_key(Expr::col(col, ty), order.as_ref()), ..key });
         }
-        let on =
+        let mut on =
             Vec::from_iter(c.distinct_on.into_iter().map(|(e, item)| self.key_col(&mut output, e, item)));
         let mut leading = keys.iter().take(BTreeSet::from_iter(&on).len());
         if !leading.all(|key| key.expr.refers_to(&on)) {
@@ -279,8 +294,11 @@ impl Binder<'_> {
         rel = Rel::Project { input: Box::new(rel), exprs };
         if c.distinct {
             let mut on: Vec<ColId> = out.iter().map(|o| o.col).collect();
+            rel = self.with_key_columns(rel, &mut on, &c.equalities);
             on.dedup();
             rel = Rel::Distinct { input: Box::new(rel), on };
+        } else {
+            rel = self.with_key_columns(rel, &mut on, &c.equalities);
         }
         if !keys.is_empty() {
             rel = Rel::Sort { input: Box::new(rel), keys };

@@ -5,7 +5,7 @@ use isochrone_syntax::ast::{self, ExprKind, QueryBody, Step};
 use isochrone_syntax::compile::check_list;
 use isochrone_types::{Error, SqlState};
 
-use super::derivation::Collation;
+use super::derivation::Derived;
 use super::expr::qualifiers;
 use super::{Binder, Entry};
 use crate::expr::{Expr, Kind, SubKind};
@@ -25,7 +25,7 @@ impl Binder<'_> {
         &mut self,
         list: &[ast::SelectItem],
         keep_unknown: bool,
-        collations: &mut Vec<Collation>,
+        collations: &mut Vec<Option<Derived>>,
     ) -> Result<Vec<(String, Expr)>, Error> {
         let mut items = Vec::with_capacity(list.len());
         for ast::SelectItem { expr, alias } in list {

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use isochrone_syntax::ast;
 use isochrone_types::{Error, Type, common_type};
 
+use super::collation::Need;
+use super::derivation::common;
 use super::{Binder, BoundQuery};
+use crate::collated::{Collated, keyed};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{OutCol, Rel, SetOpKind};
 
@@ -69,16 +72,25 @@ impl Binder<'_> {
             let of = |arm: &BoundQuery| self.domains.get(&arm.out[n].col).copied();
             of(&arms[0]).filter(|first| arms.iter().all(|arm| of(arm) == Some(*first)))
         }));
-        let collations = Vec::from_iter((0..types.len()).map(|n| {
-            super::derivation::common(arms.iter().map(|arm| self.collations.of_column(arm.out[n].col)))
-        }));
+        let collations =
+            Vec::from_iter((0..types.len()).map(|n| {
+                arms.iter().map(|arm| self.collations.of_output(arm.out[n].col)).fold(None, common)
+            }));
+        let mut orders = Vec::new();
+        for (collation, ty) in collations.iter().zip(&types).filter(|_| !all || op != SetOpKind::Union) {
+            self.check_conflict(collation.as_ref())?;
+            orders.push(self.order(collation.as_ref(), *ty, Need::Equality)?);
+        }
         let mut sides = Vec::with_capacity(arms.len());
         for (i, arm) in arms.into_iter().enumerate() {
             let first = &settled[i.saturating_sub(1)];
             let (rel, cols) = self.cast_columns(arm, first)?;
             let out = names.iter().zip(cols).zip(first);
             let out = out.map(|((name, col), ty)| OutCol { name: name.clone(), col, ty: *ty }).collect();
-            sides.push(self.cast_columns(BoundQuery { rel, out }, &types)?);
+            let (rel, mut cols) = self.cast_columns(BoundQuery { rel, out }, &types)?;
+            let rel =
+                self.with_collated_columns(rel, &mut cols, &orders, |value, order, _| keyed(value, order));
+            sides.push((rel, cols));
         }
         while sides.len() > 1 {
             let last = sides.len() == 2;
@@ -89,7 +101,9 @@ impl Binder<'_> {
                     pairs.push((left, left_cols));
                     break;
                 };
-                let cols: Vec<ColId> = names.iter().zip(&types).map(|(n, t)| self.new_col(n, *t)).collect();
+                let ty =
+                    |at: usize| if let Some(Some(_)) = orders.get(at) { Type::Record } else { types[at] };
+                let cols = Vec::from_iter((0..names.len()).map(|at| self.new_col(&names[at], ty(at))));
                 let (left, right) = (Box::new(left), Box::new(right));
                 // The last UNION finds what others leave twice.
                 let all = all || op == SetOpKind::Union && !last;
@@ -98,7 +112,9 @@ impl Binder<'_> {
             }
             sides = pairs;
         }
-        let (rel, cols) = sides.pop().ok_or_else(|| Error::internal("a set operation has arms"))?;
+        let (rel, mut cols) = sides.pop().ok_or_else(|| Error::internal("a set operation has arms"))?;
+        let rel = self
+            .with_collated_columns(rel, &mut cols, &orders, |e, _, at| Collated::Unkeyed.of(e, types[at]));
         self.domains.extend(cols.iter().zip(domains).filter_map(|(col, domain)| Some((*col, domain?))));
         cols.iter().zip(collations).for_each(|(col, collation)| self.collations.set_column(*col, collation));
         let out = names.into_iter().zip(cols).zip(types);

@@ -9,7 +9,7 @@ use isochrone_syntax::compile::check_list;
 use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
-use super::derivation::Collation;
+use super::derivation::Derived;
 use super::from::{Item, rename};
 use super::function::Callee;
 use super::json::{self, RecordFunction};
@@ -33,7 +33,7 @@ struct Functions {
     /// The positions of those that have a domain, and that domain.
     domains: Vec<(usize, Type)>,
     /// Their collations, as far as those are known.
-    collations: Vec<Collation>,
+    collations: Vec<Option<Derived>>,
     /// Those that are fields of a named type, by position.
     origins: BTreeMap<usize, ColumnOrigin>,
     /// A function gives rows rather than single values.
@@ -71,7 +71,10 @@ impl Binder<'_> {
             let (bound, collation) = self.with_collation(|b| b.table_function(&mut all, function, &unnamed));
             bound.map_err(|e| self.at(e, function.call.span))?;
             let collations = &mut all.collations;
-            collations.extend(function.columns.iter().map(|c| Some(Arc::from(&*c.collation.as_ref()?.name))));
+            for column in &function.columns {
+                let named = column.collation.as_ref().map(|name| self.named_collation(name, Type::Text));
+                collations.push(Derived::implicit(named.transpose()?.as_ref()));
+            }
             // The fields of a row do not take the collation of the arguments.
             let is_single = all.columns.len() == collations.len() + 1;
             collations.resize(all.columns.len(), collation.filter(|_| is_single));
@@ -101,7 +104,8 @@ impl Binder<'_> {
                 self.note_field_alias(alias, col, origin.address);
             }
             let collation = all.collations.get(entries.len()).filter(|_| applies(e.ty));
-            self.collations.set_column(col, collation.cloned().flatten());
+            self.collations
+                .set_column(col, collation.cloned().flatten().and_then(|c| c.implied_at(item.span)));
             entries.push(Entry::derived(Some(&shown), &name, col));
             exprs.push((col, e));
         }
@@ -185,7 +189,7 @@ impl Binder<'_> {
                 let message = format!("column name \"{name}\" specified more than once");
                 return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
             }
-            collation.iter().try_for_each(|collation| self.declare_collation(&collation.name, ty))?;
+            collation.iter().try_for_each(|collation| self.named_collation(collation, ty).map(drop))?;
             Ok((name, ty))
         };
         columns.iter().map(field).collect()

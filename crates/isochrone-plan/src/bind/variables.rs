@@ -4,6 +4,7 @@ use isochrone_catalog::variables::{Conflict, Use, Variable, Variables, fields_of
 use isochrone_types::{Error, SqlState};
 
 use super::Binder;
+use super::derivation::Derived;
 use crate::expr::{Expr, Kind};
 
 impl<'a> Binder<'a> {
@@ -19,14 +20,23 @@ impl<'a> Binder<'a> {
         variable: &Variable,
         field: Option<&str>,
     ) -> Result<Expr, Error> {
-        let mut used = Use { slot: variable.slot, ty: variable.value.1, field: None };
+        let mut used = Use {
+            slot: variable.slot,
+            ty: variable.value.1,
+            field: None,
+            field_collations: variable.field_collations.clone(),
+        };
         let mut ty = used.ty;
+        self.collations.operands = Derived::implicit(variable.collation.as_ref());
         if let Some(field) = field {
             let fields =
                 fields_of(&variable.value, self.settings)?.ok_or_else(|| unassigned(&variable.name))?;
             let at = position(&fields, &variable.name, field)?;
             ty = self.settings.catalog.plain(fields[at].1)?;
             used.field = Some((at, fields));
+            let of_query = || Derived::implicit(variable.field_collations.as_ref()?.get(at)?.as_ref());
+            let collation = self.field_collations(used.ty).nth(at).unwrap_or_else(of_query);
+            self.collations.operands = collation;
         }
         if all.constant {
             return Ok(Expr::constant(used.read(&variable.value.0), ty));

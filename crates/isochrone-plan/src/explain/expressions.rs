@@ -83,6 +83,9 @@ impl Namer<'_> {
             Kind::Slot(s) => names.get(*s).cloned().unwrap_or_else(|| format!("slot {s}")),
             Kind::Outer(k) => Namer { bare: None, ..*self }.column(self.labels.outers[*k]),
             Kind::Param(n) => format!("${}", n + 1),
+            Kind::Call(..) if let Some((f, value)) = crate::collated::parts(e) => {
+                f.shown(&self.expr(value, names))
+            }
             Kind::Call(f, args) => match list(args).as_slice() {
                 [a, b] if !f.name().chars().any(char::is_alphanumeric) => format!("({a} {} {b})", f.name()),
                 [a] if !f.name().chars().any(char::is_alphanumeric) => format!("({}{a})", f.name()),

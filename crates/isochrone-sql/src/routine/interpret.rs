@@ -265,7 +265,7 @@ impl<'a> Frame<'a> {
                 let (fetch, skip) = (direction(count), into.is_empty());
                 let mut answer =
                     self.on_cursor(*slot, |cursor| Utility::Fetch { cursor, fetch, skip }).await?;
-                self.assign_row(into, &answer.columns.unwrap_or_default(), answer.rows.pop()).await?;
+                self.assign_row(into, &answer.columns.unwrap_or_default(), None, answer.rows.pop()).await?;
                 self.counted(answer.count);
             }
         }
@@ -360,7 +360,7 @@ impl<'a> Frame<'a> {
             (_, 2..) if strict || is_static && answer.is_change() => {
                 Err(Error::new(SqlState::TOO_MANY_ROWS, "query returned more than one row"))
             }
-            (Some(columns), _) => self.assign_row(into, columns, row).await,
+            (Some(columns), _) => self.assign_row(into, columns, answer.collations(), row).await,
         }
     }
 
@@ -412,7 +412,7 @@ impl<'a> Frame<'a> {
                 let row = rows.next(&mut self.runner).await?;
                 let more = row.is_some();
                 if more || n == 0 {
-                    self.assign_row(targets, &rows.columns, row).await?;
+                    self.assign_row(targets, &rows.columns, rows.collations.clone(), row).await?;
                 }
                 return Ok(more);
             }

@@ -58,7 +58,15 @@ impl Interpreter for Languages {
         for binding in program.bindings.iter().rev() {
             let value = (Datum::Null, settings.catalog.plain(program.slots[binding.slot].ty)?);
             let (label, name) = (binding.label.clone(), binding.name.clone());
-            visible.push(Variable { label, name, slot: binding.slot, value });
+            let collation = program.slots[binding.slot].collation.clone();
+            visible.push(Variable {
+                label,
+                name,
+                slot: binding.slot,
+                value,
+                collation,
+                field_collations: None,
+            });
         }
         let (conflict, routine) = (program.conflict, Some(call.routine.clone()));
         Ok(Variables { visible, conflict, routine, ..Variables::default() })

@@ -5,10 +5,10 @@
 mod simple;
 mod sql;
 
+use isochrone_catalog::Names;
 use isochrone_catalog::routines::Declared;
 use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::variables::Conflict;
-use isochrone_catalog::{Names, collations};
 use isochrone_plan::bind::signature::{declared_type, row_type};
 use isochrone_plan::bind::too_many;
 use isochrone_syntax::lexer::{Kind, unquote};
@@ -195,6 +195,7 @@ impl Compiler<'_> {
             ty,
             constant: false,
             not_null: false,
+            collation: self.call.collation.as_ref().or_else(|| self.names.domain_collation(ty)).cloned(),
             cursor: None,
         });
         self.program.slots.len() - 1
@@ -363,15 +364,13 @@ impl Compiler<'_> {
             return Ok(());
         }
         let (constant, ty) = (self.t.eat("constant"), self.data_type()?);
-        if let Some(collation) = self.t.after("collate", Parser::collation)? {
-            let name = &collation.name;
-            collations::declared(name, self.settings.catalog.plain(ty)?)
-                .map_err(|e| self.t.locate(e, collation.span))?;
-            // All other collations order by code points, as a variable without one does.
-            if collations::is_linguistic(name) {
-                return Err(Error::unsupported(format!("collation \"{name}\" for a variable")));
+        let collation = match self.t.after("collate", Parser::collation)? {
+            Some(name) => {
+                let declared = self.names.declared_collation(&name, self.settings.catalog.plain(ty)?);
+                Some(declared.map_err(|e| self.t.locate(e, name.span))?)
             }
-        }
+            None => None,
+        };
         let not_null = self.t.eat("not null");
         let has_value = self.t.eat("default") || self.t.eat_any(&ASSIGNMENTS).is_some();
         let value = has_value.then(|| self.expression(&[])).transpose()?;
@@ -383,6 +382,9 @@ impl Compiler<'_> {
         }
         let slot = self.declare(label, name, ty);
         (self.program.slots[slot].constant, self.program.slots[slot].not_null) = (constant, not_null);
+        if let Some(collation) = collation {
+            self.program.slots[slot].collation = collation;
+        }
         self.emit(Op::Assign(slot.into(), value));
         Ok(())
     }

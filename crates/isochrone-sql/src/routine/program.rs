@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use isochrone_base::memory::Account;
 use isochrone_catalog::Names;
+use isochrone_catalog::collations::Collation;
 use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::variables::Conflict;
 use isochrone_syntax::ast::Fetch;
@@ -43,6 +44,7 @@ pub(crate) struct Slot {
     pub ty: Type,
     pub constant: bool,
     pub not_null: bool,
+    pub collation: Option<Collation>,
     /// Of a bound cursor: the query, and the slots of its arguments.
     pub cursor: Option<(Query, Vec<usize>)>,
 }
@@ -184,13 +186,15 @@ pub(crate) struct Programs(Mutex<Cache>);
 struct Cache {
     stamp: u64,
     bytes: usize,
-    programs: BTreeMap<(u32, Vec<Type>, Type), Arc<Program>>,
+    /// By the oids of the routine and of its call's collation, and by its types.
+    programs: BTreeMap<([u32; 2], Vec<Type>, Type), Arc<Program>>,
 }
 
 impl Programs {
     pub(super) fn get(&self, call: &Call, names: &Names, settings: &Settings) -> Result<Arc<Program>, Error> {
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (key, stamp) = ((call.routine.oid, call.types.clone(), call.result), call.names.snapshot.stamp);
+        let oids = [call.routine.oid, call.collation.as_ref().map_or(0, Collation::oid)];
+        let (key, stamp) = ((oids, call.types.clone(), call.result), call.names.snapshot.stamp);
         if let Some(program) =
             Some(lock()).filter(|c| c.stamp == stamp).and_then(|c| c.programs.get(&key).cloned())
         {

@@ -5,6 +5,7 @@
 //! of a loop which may end its transaction, is read at once.
 
 use isochrone_catalog::session_objects::Position;
+use isochrone_catalog::variables::FieldCollations;
 use isochrone_syntax::ast::{Dml, Utility};
 use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error};
@@ -20,6 +21,7 @@ const PREFETCH_ROWS: [usize; 2] = [10, 50];
 /// A loop that runs.
 pub(super) struct QueryLoop {
     pub columns: Fields,
+    pub collations: Option<FieldCollations>,
     answer: Answer,
     /// The next row of the answer.
     at: usize,
@@ -45,7 +47,14 @@ impl QueryLoop {
             }
             position = cursor.and_then(|name| Some(Position::new(&session.shared, name.as_str()?)));
         }
-        Ok(Box::new(QueryLoop { columns, answer, at: 0, portions, position }))
+        Ok(Box::new(QueryLoop {
+            columns,
+            collations: answer.collations(),
+            answer,
+            at: 0,
+            portions,
+            position,
+        }))
     }
 
     /// The next row, if there is one.

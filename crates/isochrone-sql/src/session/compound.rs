@@ -126,8 +126,10 @@ impl Session {
         for &(at, domain) in prepared.plan.iter().flat_map(|reference| &reference.plan.domains) {
             columns[at].ty = domain;
         }
-        let collation = |at: usize| prepared.plan.as_ref()?.plan.collations.get(at)?.clone();
-        let columns = columns.into_iter().enumerate().map(|(at, column)| (column, collation(at))).collect();
+        let collation = |at: usize| prepared.plan.as_ref()?.plan.collations.get(at)?.clone().transpose();
+        let columns =
+            columns.into_iter().enumerate().map(|(at, column)| Ok((column, collation(at).transpose()?)));
+        let columns = columns.collect::<Result<_, Error>>()?;
         let table = match (self.with_ddl(Job::CreateAs(create, columns)).await?, &create.source) {
             (Made::Table(Some(table)), _) if !create.no_data => table,
             (Made::Table(Some(_)), TableSource::Execute(_)) => return Ok("SELECT 0".to_owned()),

@@ -16,24 +16,43 @@ thread_local! {
     static CACHE: RefCell<Vec<(String, Options, Regex)>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Begins a pattern that has a collation like "C". No valid regular expression begins so.
-const ASCII_DIRECTOR: &str = "***COLLATE \"C\":";
+/// A pattern, or each of an array, as a row that also says that only ASCII characters have a case or belong
+/// to a class. The functions here take such a row in place of the text.
+pub fn ascii_pattern(pattern: &Datum) -> Result<Datum> {
+    match pattern {
+        Datum::Null => Ok(Datum::Null),
+        Datum::Array(all) => {
+            Ok(Datum::array(crate::Type::Record, all.items.iter().map(ascii_pattern).collect::<Result<_>>()?))
+        }
+        _ => crate::record::stored(crate::Type::Record, vec![pattern.clone(), Datum::Bool(true)]),
+    }
+}
 
-/// The same pattern, in which only ASCII characters have a case or belong to a class.
-pub fn ascii_pattern(pattern: &str) -> String {
-    [ASCII_DIRECTOR, pattern].concat()
+/// The text of a pattern, and the options with what [`ascii_pattern`] has added.
+fn unpacked(pattern: &Datum, options: Options) -> Result<(&str, Options)> {
+    Ok(match pattern {
+        Datum::Record(row) => (text(row.get(0))?, Options { ascii: row.get(1).is_true(), ..options }),
+        _ => (text(pattern)?, options),
+    })
+}
+
+/// See [`crate::regex::outline`].
+pub(crate) fn pattern_outlines(
+    pattern: &Datum,
+    insensitive: bool,
+    settings: &crate::Settings,
+) -> Result<Vec<Vec<crate::trigram::Piece>>> {
+    let (pattern, options) = unpacked(pattern, Options { insensitive, ..Options::default() })?;
+    crate::regex::outline::outlines(pattern, options, &settings.interrupt)
 }
 
 fn with_regex<R>(
-    pattern: &str,
+    pattern: &Datum,
     options: Options,
     ctx: &Ctx<'_>,
     f: impl FnOnce(&Regex) -> Result<R>,
 ) -> Result<R> {
-    let (pattern, options) = match pattern.strip_prefix(ASCII_DIRECTOR) {
-        Some(rest) => (rest, Options { ascii: true, ..options }),
-        None => (pattern, options),
-    };
+    let (pattern, options) = unpacked(pattern, options)?;
     // Out of the cache while it is used: other work may come by on this thread.
     let known = CACHE.with_borrow_mut(|c| {
         let i = c.iter().position(|c| c.1 == options && c.0 == pattern)?;
@@ -94,7 +113,7 @@ fn flags_of(a: &[Datum], at: usize, function: &str) -> Result<Options> {
 
 fn matches(a: &[Datum], insensitive: bool, c: &Ctx<'_>) -> Result<bool> {
     let options = Options { insensitive, ..Options::default() };
-    with_regex(text(&a[1])?, options, c, |r| r.is_match(text(&a[0])?, &c.settings.interrupt))
+    with_regex(&a[1], options, c, |r| r.is_match(text(&a[0])?, &c.settings.interrupt))
 }
 
 /// One match after the other.
@@ -150,7 +169,7 @@ fn number(a: &[Datum], at: usize, name: &str, least: i32, default: i32) -> Resul
 /// Replaces the `n`th match, or with 0 all of them.
 fn replace(a: &[Datum], options: Options, from: Option<usize>, n: i32, c: &Ctx<'_>) -> Result<Datum> {
     let (s, with) = (text(&a[0])?, text(&a[2])?);
-    with_regex(text(&a[1])?, options, c, |r| {
+    with_regex(&a[1], options, c, |r| {
         let mut out = Text::new(c.settings);
         let (mut at, mut count) = (0, 0);
         let mut matches = Matches::new(r, s, from, c);
@@ -211,7 +230,7 @@ fn texts(s: &str, groups: &Groups, c: &Ctx<'_>) -> Result<Datum> {
 fn regexp_match(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let s = text(&a[0])?;
     let options = flags_of(a, 2, "regexp_match")?;
-    with_regex(text(&a[1])?, options, c, |r| {
+    with_regex(&a[1], options, c, |r| {
         r.find(s, 0, &c.settings.interrupt)?.map_or(Ok(Datum::Null), |g| texts(s, &g, c))
     })
 }
@@ -223,7 +242,7 @@ pub fn regexp_matches(a: &[Datum], c: &EvalContext<'_>) -> Result<Vec<Datum>> {
     }
     let s = text(&a[0])?;
     let (options, global) = flags(a.get(2).map_or(Ok(""), short_text)?)?;
-    with_regex(text(&a[1])?, options, c, |r| {
+    with_regex(&a[1], options, c, |r| {
         let mut out = Items::new(c.settings);
         let mut matches = Matches::new(r, s, Some(0), c);
         while let Some((_, _, groups)) = matches.next()? {
@@ -239,7 +258,7 @@ pub fn regexp_matches(a: &[Datum], c: &EvalContext<'_>) -> Result<Vec<Datum>> {
 fn regexp_split(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let s = text(&a[0])?;
     let options = flags_of(a, 2, "regexp_split_to_array")?;
-    with_regex(text(&a[1])?, options, c, |r| {
+    with_regex(&a[1], options, c, |r| {
         let mut out = Items::new(c.settings);
         let (mut at, mut before) = (0, 0);
         let mut matches = Matches::new(r, s, Some(0), c);
@@ -258,7 +277,7 @@ fn regexp_split(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 
 fn regexp_like(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let options = flags_of(a, 2, "regexp_like")?;
-    let found = with_regex(text(&a[1])?, options, c, |r| r.is_match(text(&a[0])?, &c.settings.interrupt))?;
+    let found = with_regex(&a[1], options, c, |r| r.is_match(text(&a[0])?, &c.settings.interrupt))?;
     Ok(Datum::Bool(found))
 }
 
@@ -266,7 +285,7 @@ fn regexp_count(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let s = text(&a[0])?;
     let from = start_at(a, 2, s)?;
     let options = flags_of(a, 3, "regexp_count")?;
-    with_regex(text(&a[1])?, options, c, |r| {
+    with_regex(&a[1], options, c, |r| {
         let mut matches = Matches::new(r, s, from, c);
         let mut n = 0;
         while matches.next()?.is_some() {
@@ -280,7 +299,7 @@ fn regexp_count(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 fn nth(a: &[Datum], options: Options, n: i32, group: i32, c: &Ctx<'_>) -> Result<Option<(usize, usize)>> {
     let s = text(&a[0])?;
     let from = start_at(a, 2, s)?;
-    with_regex(text(&a[1])?, options, c, |r| {
+    with_regex(&a[1], options, c, |r| {
         let mut matches = Matches::new(r, s, from, c);
         for _ in 1..n {
             if matches.next()?.is_none() {
@@ -316,7 +335,7 @@ fn regexp_substr(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 }
 
 /// The first match, or its first group.
-fn substring_of(s: &str, pattern: &str, c: &Ctx<'_>) -> Result<Datum> {
+fn substring_of(s: &str, pattern: &Datum, c: &Ctx<'_>) -> Result<Datum> {
     with_regex(pattern, Options::default(), c, |r| {
         let found = r.find(s, 0, &c.settings.interrupt)?;
         Ok(found
@@ -427,9 +446,9 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("regexp_substr", &[TEXT, TEXT, I4, I4], TEXT, regexp_substr),
     sig("regexp_substr", &[TEXT, TEXT, I4, I4, TEXT], TEXT, regexp_substr),
     sig("regexp_substr", &[TEXT, TEXT, I4, I4, TEXT, I4], TEXT, regexp_substr),
-    sig("substring", &[TEXT, TEXT], TEXT, |a, c| substring_of(text(&a[0])?, text(&a[1])?, c)),
+    sig("substring", &[TEXT, TEXT], TEXT, |a, c| substring_of(text(&a[0])?, &a[1], c)),
     sig("substring", &[TEXT, TEXT, TEXT], TEXT, |a, c| {
-        substring_of(text(&a[0])?, &similar(text(&a[1])?, text(&a[2])?)?, c)
+        substring_of(text(&a[0])?, &Datum::from(similar(text(&a[1])?, text(&a[2])?)?), c)
     }),
     sig("similar_to_escape", &[TEXT], TEXT, |a, _| Ok(similar(text(&a[0])?, "\\")?.into())),
     sig("similar_to_escape", &[TEXT, TEXT], TEXT, |a, _| Ok(similar(text(&a[0])?, text(&a[1])?)?.into())),

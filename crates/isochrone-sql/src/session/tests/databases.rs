@@ -129,3 +129,21 @@ async fn a_copy_of_a_template_goes_its_own_way() {
     a.ok("drop database twin with (force)").await;
     assert_eq!(a.rows("select * from v order by k").await, ["1", "2", "3"]);
 }
+
+#[tokio::test]
+async fn the_locale_decides_the_order_of_texts_and_of_indexes() {
+    let db = database();
+    let mut first = Client::new(&db).await;
+    first.ok("CREATE DATABASE german LOCALE 'de_DE.UTF-8'").await;
+    let mut c = client(&db, "german").await;
+    assert_eq!(c.rows("SHOW lc_collate").await, ["de_DE.UTF-8"]);
+    c.ok("CREATE TABLE t (k text PRIMARY KEY); INSERT INTO t VALUES ('Z'), ('b'), ('ä')").await;
+    assert_eq!(c.rows("SELECT k FROM t WHERE k > 'a' ORDER BY k").await, ["ä", "b", "Z"]);
+    assert_eq!(c.rows("SELECT k::name FROM t ORDER BY 1").await, ["Z", "b", "ä"]);
+    for condition in ["k > 'a'", "k = 'b'"] {
+        let plan = c.run(&format!("EXPLAIN SELECT k FROM t WHERE {condition} ORDER BY k LIMIT 1")).await;
+        assert!(plan.contains("Index Cond") && !plan.contains("Sort"), "{plan}");
+    }
+    assert!(first.run("CREATE DATABASE plain TEMPLATE german LOCALE 'C'").await.starts_with("ERROR 22023"));
+    assert_eq!(first.rows("SELECT 'ä' < 'b'").await, ["f"]);
+}

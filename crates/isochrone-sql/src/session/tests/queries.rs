@@ -62,6 +62,16 @@ async fn errors_inside_other_statements_have_their_position_in_the_script() {
 }
 
 #[tokio::test]
+async fn types_and_functions_of_text_search() {
+    as_recorded("text_search_values").await;
+}
+
+#[tokio::test]
+async fn configurations_dictionaries_and_triggers_of_text_search() {
+    as_recorded("text_search_objects").await;
+}
+
+#[tokio::test]
 async fn windows_and_groups() {
     as_recorded("windows").await;
 }
@@ -181,23 +191,13 @@ async fn like_uses_indexes() {
 }
 
 #[tokio::test]
-async fn nothing_is_ordered_by_a_language() {
-    let mut c = Client::new(&database()).await;
-    c.ok("CREATE TABLE t (a text COLLATE \"sv-x-icu\", b text); CREATE VIEW v AS TABLE t").await;
-    for sql in [
-        "TABLE t ORDER BY 1",
-        "TABLE v ORDER BY lower(a)",
-        "TABLE t ORDER BY t",
-        "TABLE t ORDER BY b COLLATE \"en_US\"",
-        "TABLE t UNION TABLE t ORDER BY 1",
-        "WITH w AS MATERIALIZED (TABLE t) SELECT max(a) FROM w",
-        "SELECT rank() OVER (ORDER BY a) FROM t",
-        "SELECT least(a, b) FROM t",
-        "SELECT 'a' < ALL (SELECT a FROM t)",
-        "DELETE FROM t WHERE a BETWEEN 'a' AND 'b'",
-    ] {
-        assert!(c.run(sql).await.contains("ERROR 0A000"), "{sql}");
-    }
+async fn texts_are_ordered_by_their_language() {
+    as_recorded("languages").await;
+}
+
+#[tokio::test]
+async fn nondeterministic_collations_decide_equality() {
+    as_recorded("nondeterministic").await;
 }
 
 #[tokio::test]
@@ -222,8 +222,9 @@ async fn what_postgresql_has_and_we_lack_is_not_a_mistake_of_the_client() {
     for sql in [
         "ALTER TABLE t DETACH PARTITION p",
         "SELECT xmlelement(name a)",
-        "SELECT to_tsvector('a')",
-        "SELECT gen_salt('bf')",
+        "CREATE TEXT SEARCH DICTIONARY d (template = ispell, dictfile = a, afffile = a)",
+        "CREATE TEXT SEARCH DICTIONARY d (template = simple, stopwords = mine)",
+        "SELECT armor('a')",
     ] {
         assert!(c.run(sql).await.contains("ERROR 0A000"), "{sql}");
     }
