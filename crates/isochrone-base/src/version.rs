@@ -61,6 +61,9 @@ pub const BATCHED_LOOKUPS: u32 = 3;
 pub const JOURNALS: u32 = 3;
 /// Definitions in the catalog hold ids and typed constants.
 pub const BOUND_DEFINITIONS: u32 = 3;
+/// The catalog has text search, partitioned tables, exclusion constraints, the collations of languages, more
+/// index methods and types, and the aggregates, operators and casts of users.
+pub const SCHEMA_FEATURES: u32 = 3;
 
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

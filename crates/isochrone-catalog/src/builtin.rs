@@ -96,6 +96,11 @@ pub fn is_function_name(name: &str) -> bool {
     SPECIAL_FORMS.contains(&name) || function::function_exists(name) || !functions_named(name).is_empty()
 }
 
+/// Had cluster version 2 a function of this name? A later one must not capture the calls in its stored texts.
+pub fn was_function(name: &str) -> bool {
+    include_str!("data/functions_of_version_2.txt").split_ascii_whitespace().any(|known| known == name)
+}
+
 /// Is there a built-in function of this name with these input types (oids), or a special form?
 pub(crate) fn has_function(name: &str, inputs: impl Iterator<Item = u32>) -> bool {
     let inputs = Vec::from_iter(inputs);
@@ -115,5 +120,6 @@ pub fn equality(types: [u32; 2]) -> Option<u32> {
 }
 
 /// Extensions whose functions are built in, and their versions in PostgreSQL 15.
-pub const EXTENSIONS: [(&str, &str); 5] =
-    [("citext", "1.6"), ("hstore", "1.8"), ("pg_trgm", "1.6"), ("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];
+pub const EXTENSIONS: &[(&str, &str)] =
+&[("btree_gin", "1.3"), ("btree_gist", "1.7"), ("citext", "1.6"), ("fuzzystrmatch", "1.1"), ("hstore", "1.8"), ("ltree", "1.2"), ("pg_trgm", "1.6"), ("pgcrypto", "1.3"), ("unaccent", "1.1"),
+("uuid-ossp", "1.1"), ("vector", "0.8.1")];

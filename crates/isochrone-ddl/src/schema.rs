@@ -25,6 +25,11 @@ pub(crate) fn check_version(ctx: &DdlContext<'_>, what: &str) -> Result<(), Erro
     if ctx.store().has_version(version::CATALOG) { Ok(()) } else { Err(awaits_upgrade(what)) }
 }
 
+/// V1: older releases do not read a descriptor that has a type which they lack.
+pub(crate) fn check_type_version(ctx: &DdlContext<'_>, ty: Type) -> Result<(), Error> {
+    if ctx.store().has_version(ty.since()) { Ok(()) } else { Err(awaits_upgrade(&format!("type {ty}"))) }
+}
+
 /// The error for a change that the present cluster version cannot store.
 pub(crate) fn awaits_upgrade(what: &str) -> Error {
     let message = format!("{what} has to wait until the upgrade of the cluster is finished");
@@ -163,7 +168,7 @@ pub(crate) async fn create_extension(
             SqlState::FEATURE_NOT_SUPPORTED,
             format!("extension \"{name}\" is not available"),
         )
-        .with_hint("The extensions that there are: citext, hstore, pg_trgm, pgcrypto, plpgsql, uuid-ossp."));
+        .with_hint("pg_available_extensions lists the extensions that there are."));
     };
     ctx.require_on_database("C")?;
     let schema = match create.schema.clone() {
@@ -197,8 +202,9 @@ pub(crate) async fn drop_extension(
             format!("cannot drop extension {name} because it is required by the database system"),
         )),
         Ok(oid) => {
-            crate::types::remove(ctx, Type::from_sql_name(name).into_iter().collect(), statement.cascade)
+            crate::types::remove(ctx, Type::all_scalar().filter(|ty| ty.extension() == Some(name)).collect(), statement.cascade)
                 .await?;
+            crate::index_classes::drop_users(ctx, name, statement.cascade).await?;
             ctx.remove_extension_row(oid)
         }
         Err(missing) => ctx.skip_if(statement.if_exists, missing),

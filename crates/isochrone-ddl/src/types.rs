@@ -145,6 +145,7 @@ pub(crate) fn check_free(ctx: &DdlContext<'_>, ty: Type, schema: u32, name: &str
 
 fn put(ctx: &mut DdlContext<'_>, t: TypeDescriptor) -> Result<(), Error> {
     check_free(ctx, t.ty, t.schema, &t.name)?;
+    t.parts.columns.iter().try_for_each(|part| crate::schema::check_type_version(ctx, part.ty))?;
     let temporary = ctx.is_temporary(t.schema);
     if !temporary {
         check_uses(ctx, &t.parts)?;

@@ -9,7 +9,7 @@ use isochrone_catalog::settings::users::Definer;
 use isochrone_catalog::variables::Transition;
 use isochrone_kv::{BoxFuture, KvTxn};
 use isochrone_plan::Plan;
-use isochrone_types::{Datum, Error};
+use isochrone_types::{Datum, Error, Type};
 
 use crate::checks::Deferred;
 use crate::firing::Firing;
@@ -28,6 +28,9 @@ pub struct Running {
     pub plans: Vec<Arc<Plan>>,
 }
 
+/// Takes the rows of a query one by one.
+pub type EachRow<'a> = dyn FnMut(&[Datum]) -> Result<(), Error> + Send + 'a;
+
 /// What a plan that calls routines or fires triggers needs of its session.
 pub trait HostSession: Send {
     /// The session's transaction.
@@ -45,7 +48,10 @@ pub trait HostSession: Send {
         arguments: Vec<Datum>,
         tables: Vec<Arc<Transition>>,
     ) -> BoxFuture<'a, Result<Datum, Error>>;
-    /// Queues the firing if its trigger is deferred, and otherwise returns it.
+    /// Runs a query that only reads, and whose columns have these types.
+fn read_query<'a>(&'a mut self, text: &'a str, types: &'a [Type], each: &'a mut EachRow<'_>) -> BoxFuture<'a, Result<(), Error>>;
+
+/// Queues the firing if its trigger is deferred, and otherwise returns it.
     fn unless_deferred(&mut self, firing: Firing) -> Result<Option<Firing>, Error>;
     /// Makes the owner of a table the current role (AU2). Returns what to give [`HostSession::set_definer`]
     /// afterwards. A rollback to a savepoint, or the client's next statement, also restores the role.

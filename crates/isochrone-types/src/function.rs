@@ -17,7 +17,11 @@ mod catalog;
 mod compare;
 mod dates;
 mod digests;
+mod extensions;
+mod fuzzy;
 mod hstore;
+mod ltree;
+mod passwords;
 mod json;
 mod jsonpath;
 mod like;
@@ -33,12 +37,19 @@ pub mod sets;
 mod strings;
 #[cfg(test)]
 mod tests;
+mod text_analysis;
+mod text_search;
 mod to_char;
+mod trigrams;
 mod unicode;
+mod vector;
 
 pub use arrays::array_subscript;
+use extensions::EXTENSIONS;
+pub use extensions::extension_of;
 pub use like::like_range;
 pub(crate) use like::{like, literals};
+pub(crate) use regexp::pattern_outlines;
 pub use regexp::{ascii_pattern, regexp_matches};
 use registry::{P, Sig};
 pub use strings::RESERVED;
@@ -121,12 +132,14 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
         arrays::OPERATORS,
         network::OPERATORS,
         bits::OPERATORS,
-        hstore::OPERATORS,
         jsonpath::OPERATORS,
         packed::OPERATORS,
+text_analysis::OPERATORS,
+text_search::OPERATORS,
     ]
     .into_iter()
     .chain(json::OPERATORS.iter().copied())
+.chain(EXTENSIONS.iter().map(|(_, _, operators)| *operators))
     {
         for s in table {
             operators.entry(s.name).or_default().push(*s);
@@ -141,9 +154,7 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
         bytes::FUNCTIONS,
         octets::FUNCTIONS,
         digests::FUNCTIONS,
-        digests::OF_EXTENSIONS,
         unicode::FUNCTIONS,
-        unicode::OF_EXTENSIONS,
         dates::FUNCTIONS,
         like::FUNCTIONS,
         regexp::FUNCTIONS,
@@ -151,17 +162,19 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
         to_char::FUNCTIONS,
         network::FUNCTIONS,
         bits::FUNCTIONS,
-        hstore::FUNCTIONS,
         packed::FUNCTIONS,
+text_search::FUNCTIONS,
     ]
     .into_iter()
     .chain(json::FUNCTIONS.iter().copied())
+.chain(EXTENSIONS.iter().map(|(_, functions, _)| *functions))
     {
         for s in table {
             functions.entry(s.name).or_default().push(*s);
         }
     }
-    for s in ranges::functions().into_iter().chain(jsonpath::functions()) {
+    for s in ranges::functions().into_iter().chain(jsonpath::functions())
+.chain(text_analysis::functions()) {
         functions.entry(s.name).or_default().push(s);
     }
     Tables { operators, functions }
@@ -266,10 +279,18 @@ fn choose(sigs: &[Sig], args: &[Type]) -> Choice {
         left.retain(|(s, _)| count(s) == best);
     };
     // A literal is of the type of an extension only where nothing else fits.
-    if !args.iter().any(|a| exact(*a, hstore::H)) {
-        narrow(&mut left, &|s| usize::from(!s.args.contains(&hstore::H)));
-    }
-    if left.len() > 1 {
+    if !args.iter().any(|a| a.extension().is_some()) {
+narrow(&mut left, &|s| match s.extension() {
+None | Some("citext") => 2,
+// Releases that had no other extension chose hstore.
+Some(extension) => usize::from(extension == "hstore"),
+});
+}
+    // Between literals alone, `&&` and `<->` keep the meaning that they had without text search.
+if args.iter().all(|a| *a == Type::Unknown) {
+narrow(&mut left, &|s| usize::from(!s.args.contains(&text_search::QUERY)));
+}
+if left.len() > 1 {
         narrow(&mut left, &|s| args.iter().enumerate().filter(|(i, a)| exact(**a, s.arg(*i))).count());
     }
     if left.len() > 1 {
@@ -410,7 +431,7 @@ pub struct Signature {
     pub args: Vec<Type>,
 }
 
-/// All but those of extensions, sorted.
+/// All, sorted. Of the extensions, only citext and hstore are included.
 pub fn signatures() -> Vec<Signature> {
     let place = |p: &P| match p {
         P::T(t) => *t,
@@ -421,7 +442,8 @@ pub fn signatures() -> Vec<Signature> {
     };
     let mut all = Vec::new();
     for (table, operator) in [(&TABLES.operators, true), (&TABLES.functions, false)] {
-        for s in table.values().flatten().filter(|s| !is_of_extension(s.name)) {
+        let is_included = |s: &&Sig| matches!(s.extension().or(extension_of(s.name)), None | Some("citext" | "hstore"));
+for s in table.values().flatten().filter(is_included) {
             all.push(Signature { name: s.name, operator, args: s.args.iter().map(place).collect() });
         }
     }
@@ -441,7 +463,3 @@ pub fn function_names() -> Vec<&'static str> {
     names
 }
 
-/// Does PostgreSQL have the function in an extension, so that its name may follow any schema?
-pub fn is_of_extension(name: &str) -> bool {
-    digests::OF_EXTENSIONS.iter().chain(unicode::OF_EXTENSIONS).any(|s| s.name == name)
-}

@@ -81,6 +81,7 @@ pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
         Type::Record => return Err(Error::unsupported("input of anonymous composite types")),
         Type::Bit(_) | Type::Varbit(_) => crate::bits::parse(*ty, text)?,
         Type::Packed(kind) => kind.parse(text, settings)?,
+Type::Dimensioned(kind, _) => crate::vector::fit(kind.parse(text, settings)?, *ty)?,
         Type::Composite(_) => crate::record::parse(*ty, text, settings)?,
         Type::Range(_) | Type::Multirange(_) => crate::range::parse(*ty, text, settings)?,
         Type::Domain(_) => to_domain(*ty, settings, |ty| parse_text(ty, text, settings))?,
@@ -100,6 +101,7 @@ pub(crate) fn check_input_length(ty: &Type, bytes: usize) -> Result<()> {
     const BYTES_MAX: usize = 1 << 20;
     if bytes <= BYTES_MAX
         || (ty.is_string() && *ty != Type::Citext)
+|| matches!(ty, Type::Packed(crate::Packed::Tsvector | crate::Packed::Tsquery))
         || ty.element().is_some()
         || matches!(ty, Type::Composite(_) | Type::Domain(_) | Type::Range(_) | Type::Multirange(_))
         || matches!(
@@ -562,7 +564,7 @@ pub(crate) fn write_f64(v: f64, extra_digits: i32, out: &mut Vec<u8>) {
     }
 }
 
-fn write_f32(v: f32, extra_digits: i32, out: &mut Vec<u8>) {
+pub(crate) fn write_f32(v: f32, extra_digits: i32, out: &mut Vec<u8>) {
     if write_special(v as f64, out) {
     } else if extra_digits <= 0 {
         write_general(v as f64, 6 + extra_digits, out);

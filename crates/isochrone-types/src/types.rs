@@ -104,6 +104,8 @@ pub enum Type {
     Varbit(Option<u32>),
     /// One of the types whose values are kept in their binary form
     Packed(Packed),
+    /// vector(n), halfvec(n), sparsevec(n); without dimensions they are [`Type::Packed`]
+    Dimensioned(Packed, u32),
     /// record: a row of any fields
     Record,
     /// The enum with this oid; its name and labels are the catalog's
@@ -254,7 +256,15 @@ const TABLE: &[Row] = &[
     (Type::Packed(Packed::Tid), 27, 1010, 6, "tid", "tid"),
     (Type::Packed(Packed::Xid8), 5069, 271, 8, "xid8", "xid8"),
     (Type::Packed(Packed::Hstore), 13602, 13603, -1, "hstore", "hstore"),
-    (Type::Packed(Packed::Xid), 28, 1011, 4, "xid", "xid"),
+(Type::Packed(Packed::Tsvector), 3614, 3643, -1, "tsvector", "tsvector"),
+(Type::Packed(Packed::Tsquery), 3615, 3645, -1, "tsquery", "tsquery"),
+    (Type::Packed(Packed::Vector), 13610, 13611, -1, "vector", "vector"),
+    (Type::Packed(Packed::Halfvec), 13612, 13613, -1, "halfvec", "halfvec"),
+    (Type::Packed(Packed::Sparsevec), 13614, 13615, -1, "sparsevec", "sparsevec"),
+    (Type::Packed(Packed::Ltree), 13620, 13621, -1, "ltree", "ltree"),
+(Type::Packed(Packed::Lquery), 13622, 13623, -1, "lquery", "lquery"),
+(Type::Packed(Packed::Ltxtquery), 13624, 13625, -1, "ltxtquery", "ltxtquery"),
+(Type::Packed(Packed::Xid), 28, 1011, 4, "xid", "xid"),
     (Type::Packed(Packed::Cid), 29, 1012, 4, "cid", "cid"),
     (Type::Packed(Packed::Jsonpath), 4072, 4073, -1, "jsonpath", "jsonpath"),
     (Type::Packed(Packed::Point), 600, 1017, 16, "point", "point"),
@@ -294,6 +304,7 @@ impl Type {
             Type::Char(_) => Type::Char(None),
             Type::Bit(_) => Type::Bit(None),
             Type::Varbit(_) => Type::Varbit(None),
+            Type::Dimensioned(kind, _) => Type::Packed(kind),
             Type::Time(_) => Type::Time(None),
             Type::Timetz(_) => Type::Timetz(None),
             Type::ModifiedArray(oid, _) => {
@@ -331,7 +342,18 @@ impl Type {
         matches!(self, Type::UserArray(_)) || self.defined_oid().is_some()
     }
 
-    /// `pg_type.typdelim`: what parts its values in the text form of an array.
+    /// The extension that PostgreSQL has this type in, or the type of its elements.
+pub fn extension(self) -> Option<&'static str> {
+match self.element().unwrap_or(self) {
+Type::Citext => Some("citext"),
+Type::Packed(kind) | Type::Dimensioned(kind, _) if kind.has_dimensions() => Some("vector"),
+Type::Packed(Packed::Hstore) => Some("hstore"),
+Type::Packed(Packed::Ltree | Packed::Lquery | Packed::Ltxtquery) => Some("ltree"),
+_ => None,
+}
+}
+
+/// `pg_type.typdelim`: what parts its values in the text form of an array.
     pub fn delimiter(self) -> u8 {
         if self.element().unwrap_or(self) == Type::Packed(Packed::Box) { b';' } else { b',' }
     }
@@ -345,6 +367,8 @@ impl Type {
     pub fn since(self) -> u32 {
         match self {
             Type::Array(e) => e.since(),
+            Type::ModifiedArray(..) => self.base().since().max(isochrone_base::version::CATALOG),
+            Type::Packed(kind) | Type::Dimensioned(kind, _) => kind.since(),
             t if (Type::Regnamespace..Type::Unknown).contains(&t) => isochrone_base::version::CATALOG,
             _ => isochrone_base::version::OLDEST,
         }
@@ -452,7 +476,7 @@ impl Type {
             Type::Numeric(Some((p, s))) => format!("numeric({p},{s})"),
             Type::Varchar(Some(n)) => format!("character varying({n})"),
             Type::Char(Some(n)) => format!("character({n})"),
-            Type::Bit(Some(n)) | Type::Varbit(Some(n)) => format!("{}({n})", self.row().5),
+            Type::Bit(Some(n)) | Type::Varbit(Some(n)) | Type::Dimensioned(_, n) => format!("{}({n})", self.row().5),
             Type::Char(None) => "bpchar".to_owned(),
             Type::Time(Some(p)) => format!("time({p}) without time zone"),
             Type::Timestamp(Some(p)) => format!("timestamp({p}) without time zone"),
@@ -485,7 +509,7 @@ impl Type {
             | Type::Timetz(Some(p))
             | Type::Timestamp(Some(p))
             | Type::Timestamptz(Some(p)) => i32::from(p),
-            Type::Bit(Some(n)) | Type::Varbit(Some(n)) => n as i32,
+            Type::Bit(Some(n)) | Type::Varbit(Some(n)) | Type::Dimensioned(_, n) => n as i32,
             Type::Interval(Some(m)) => m.typmod(),
             Type::ModifiedArray(_, typmod) => typmod,
             _ => -1,
@@ -507,7 +531,8 @@ impl Type {
             Type::Char(_) => Type::Char(length),
             Type::Bit(_) => Type::Bit(typmod.try_into().ok()),
             Type::Varbit(_) => Type::Varbit(typmod.try_into().ok()),
-            Type::Time(_) => Type::Time(digits),
+            Type::Packed(kind) if kind.has_dimensions() && typmod > 0 => Type::Dimensioned(kind, typmod as u32),
+Type::Time(_) => Type::Time(digits),
             Type::Timetz(_) => Type::Timetz(digits),
             Type::Timestamp(_) => Type::Timestamp(digits),
             Type::Timestamptz(_) => Type::Timestamptz(digits),
@@ -563,7 +588,7 @@ impl Type {
             Type::Bit(_) | Type::Varbit(_) => Category::BitString,
             Type::Packed(Packed::Money) => Category::Numeric,
             Type::Packed(kind) if kind >= Packed::Point => Category::Geometric,
-            Type::Packed(_) => Category::User,
+            Type::Packed(_) | Type::Dimensioned(..) => Category::User,
             Type::Composite(_) => Category::Composite,
             Type::Domain(_) => Category::User,
             Type::Range(_) | Type::Multirange(_) => Category::Range,

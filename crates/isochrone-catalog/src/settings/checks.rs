@@ -1,6 +1,8 @@
 //! The rules of single settings. Each takes the old and the new value, and returns the value to show.
 
+use isochrone_syntax::name::Name;
 use isochrone_types::planner::Rule;
+use isochrone_types::text_search::built_in::configuration_named;
 use isochrone_types::{Encoding, Error, SqlState, TimeZone};
 
 use super::definition::Setting;
@@ -11,10 +13,6 @@ const NAME_BYTES_MAX: usize = 63;
 /// The largest keepalive options that Linux takes.
 const PROBES_MAX: u32 = 127;
 const KEEPALIVE_SECONDS_MAX: u32 = 32_767;
-/// The text search configurations that PostgreSQL comes with.
-const TEXT_SEARCH_CONFIGS: &str = "simple arabic armenian basque catalan danish dutch english finnish french \
-    german greek hindi hungarian indonesian irish italian lithuanian nepali norwegian portuguese romanian \
-    russian serbian spanish swedish tamil turkish yiddish";
 
 /// The name is cut as an identifier is, and keeps only printable ASCII.
 pub(super) fn application_name(_: &Setting, _: &str, value: &str) -> Result<String, Error> {
@@ -61,11 +59,11 @@ pub(super) fn tablespaces(_: &Setting, _: &str, value: &str) -> Result<String, E
     }
 }
 
+/// The session checks other names than the built-in ones, since that needs a catalog.
 pub(super) fn text_search_config(setting: &Setting, _: &str, value: &str) -> Result<String, Error> {
-    let name = split_path(value).join(",");
-    let name = name.strip_prefix("pg_catalog.").unwrap_or(&name);
-    let known = TEXT_SEARCH_CONFIGS.split(' ').find(|known| *known == name);
-    known.map(|name| format!("pg_catalog.{name}")).ok_or_else(|| setting.invalid(value))
+    let Name { schema, name, .. } = Name::parse(value).map_err(|_| setting.invalid(value))?;
+    let is_built_in = schema.is_none_or(|s| s == "pg_catalog") && configuration_named(&name).is_some();
+    Ok(if is_built_in { format!("pg_catalog.{name}") } else { value.to_owned() })
 }
 
 pub(super) fn relation_kinds(setting: &Setting, _: &str, value: &str) -> Result<String, Error> {

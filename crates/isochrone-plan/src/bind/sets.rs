@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use isochrone_syntax::compile::check_list;
 use isochrone_types::function::sets::{SetFunction, is_set_function, resolve_set_function};
+use isochrone_types::text_search::statistics;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::Binder;
@@ -14,7 +15,7 @@ use crate::rel::{JoinKind, Rel, SetCall};
 
 /// Does the built-in function of this name return a set?
 pub(super) fn gives_set(name: &str) -> bool {
-    is_set_function(name) || gives_rows(name)
+    is_set_function(name) || gives_rows(name) || name == "ts_stat"
 }
 
 /// Takes out the calls whose values the expressions need, directly or not.
@@ -70,7 +71,11 @@ impl Binder<'_> {
             let channels = self.call(name, args)?;
             return self.set_call("unnest", vec![channels]);
         }
-        if let Some(f) = log_functions::find(name) {
+        if name == "ts_stat" {
+let function = SetFunction::of_records("ts_stat", statistics::COLUMNS.to_vec());
+return Ok(SetCall { function: Some(function), args: vec![self.scalar_call(name, args)?] });
+}
+if let Some(f) = log_functions::find(name) {
             let function = SetFunction::of_records(f.name, f.columns.to_vec());
             return Ok(SetCall { function: Some(function), args: vec![self.log_rows(f, args)?] });
         }

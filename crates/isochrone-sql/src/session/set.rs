@@ -51,7 +51,8 @@ impl Session {
                 return Ok("RESET");
             }
         };
-        self.set(name, value.as_deref(), local).map(|()| "SET")
+        let value = self.names().qualified_setting(name, value.as_deref())?.or(value);
+self.set(name, value.as_deref(), local).map(|()| "SET")
     }
 
     fn set_transaction(&mut self, modes: Modes) -> Result<(), Error> {

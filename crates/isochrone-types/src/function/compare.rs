@@ -2,8 +2,11 @@
 
 use super::bits::{BIT, VARBIT};
 use super::packed::{LSN, MAC, MAC8, MONEY, TID, XID8};
+use super::ltree::LTREE;
 use super::registry::*;
+use super::vector::{HALFVEC, SPARSEVEC, VECTOR};
 use super::{ScalarFn, args};
+use crate::text_search::{TSQUERY, TSVECTOR};
 use crate::{Datum, EvalContext, Result, Type, compare};
 
 macro_rules! comparison {
@@ -77,7 +80,13 @@ const PAIRS: &[&[P]] = &[
     &[MONEY, MONEY],
     &[LSN, LSN],
     &[TID, TID],
+&[LTREE, LTREE],
     &[XID8, XID8],
+&[P::T(TSVECTOR), P::T(TSVECTOR)],
+&[P::T(TSQUERY), P::T(TSQUERY)],
+    &[VECTOR, VECTOR],
+    &[HALFVEC, HALFVEC],
+    &[SPARSEVEC, SPARSEVEC],
     &[P::Range, P::Range],
     &[P::Multirange, P::Multirange],
     &[P::T(Type::Oid), P::T(Type::Oid)],

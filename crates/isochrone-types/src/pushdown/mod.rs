@@ -13,10 +13,13 @@
 mod bloom;
 mod cell;
 mod codec;
+mod distance;
 mod reduce;
 #[cfg(test)]
 mod tests;
 mod vector;
+
+use isochrone_base::version;
 
 pub use self::bloom::Bloom;
 use self::vector::Chunk;
@@ -30,6 +33,8 @@ pub const DEPTH_MAX: usize = 16;
 pub const CONSTANT_BYTES_MAX: usize = 256;
 /// Bytes of all patterns of LIKE. A match takes as many passes over its text at worst.
 pub const PATTERN_BYTES_MAX: usize = 96;
+/// Bytes of all vectors that distances are taken to.
+pub const VECTOR_BYTES_MAX: usize = 256 << 10;
 /// Bytes of one answer.
 pub const OUTPUT_BYTES_MAX: usize = 4 << 20;
 /// Rows that are worked on together: their vectors stay in a processor's cache.
@@ -99,6 +104,8 @@ pub enum Expr {
     Apply(Op, Vec<Expr>),
     /// May this column's value be in the set?
     Among(usize, Bloom),
+    /// From this column to a vector or bit string. Since cluster version 3.
+    Distance(crate::vector::Metric, usize, Datum),
 }
 
 /// What is kept of the values of a group, beside how many were not NULL.
@@ -149,7 +156,27 @@ pub struct Program {
     pub output: Output,
 }
 
+impl Expr {
+    fn has_distance(&self) -> bool {
+        match self {
+            Expr::Apply(_, operands) => operands.iter().any(Expr::has_distance),
+            leaf => matches!(leaf, Expr::Distance(..)),
+        }
+    }
+}
+
 impl Program {
+    /// The cluster version from which it may be sent.
+    pub fn since(&self) -> u32 {
+        let mut exprs = Vec::from_iter(&self.filters);
+        match &self.output {
+            Output::Rows => {}
+            Output::First(keys, _) => exprs.extend(keys.iter().map(|key| &key.expr)),
+            Output::Groups(keys, folds) => exprs.extend(keys.iter().chain(folds.iter().map(|fold| &fold.1))),
+        }
+        if exprs.into_iter().any(Expr::has_distance) { version::SCHEMA_FEATURES } else { version::PUSHDOWN }
+    }
+
     /// Values in a row of its answer.
     pub fn width(&self) -> usize {
         match &self.output {

@@ -33,11 +33,10 @@ const LOCALE_AND_FORMATTING: &[Setting] = &[
         .reported(),
     string(
         "default_text_search_config",
-        "pg_catalog.simple",
+        "pg_catalog.english",
         "The configuration of text searches that name none.",
     )
-    .check(checks::text_search_config)
-    .no_effect(),
+    .check(checks::text_search_config),
     integer("extra_float_digits", "1", -15..=3, "How precisely floating-point values are printed."),
     choice(
         "IntervalStyle",

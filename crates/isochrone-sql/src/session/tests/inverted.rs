@@ -1,4 +1,4 @@
-//! GIN indexes find what a scan of the table finds, and read little for it.
+//! Inverted indexes find what a scan of the table finds, and read little for it.
 
 use super::*;
 
@@ -72,13 +72,49 @@ async fn an_index_finds_what_a_scan_finds() {
 async fn a_rare_term_beside_a_frequent_one_reads_little() {
     let mut c = Client::new(&database()).await;
     c.ok("create table t as select jsonb_build_object('all', 1, 'n', g % 600) as j from generate_series(1, 6000) g; create index on t using gin (j)").await;
-    let plan = c.run(r#"explain analyze select * from t where j @> '{"all": 1, "n": 7}'"#).await;
-    let read: Vec<u32> = plan
-        .lines()
-        .find(|l| l.contains("index entries"))
-        .expect(&plan)
-        .split(' ')
-        .filter_map(|w| w.parse().ok())
-        .collect();
-    assert!(read[0] < 90 && read[1] == 10, "{plan}");
+    let [entries, rows] = read_by(&mut c, r#"select * from t where j @> '{"all": 1, "n": 7}'"#).await;
+    assert!(entries < 90 && rows == 10, "{entries} {rows}");
+}
+
+/// The entries and the rows that a query reads through an inverted index.
+async fn read_by(c: &mut Client, query: &str) -> [u32; 2] {
+    let plan = c.run(&format!("explain analyze {query}")).await;
+    let line = plan.lines().find(|l| l.contains("index entries")).expect(&plan);
+    Vec::from_iter(line.split(' ').filter_map(|w| w.parse::<u32>().ok())).try_into().expect(&plan)
+}
+
+#[tokio::test]
+async fn a_search_reads_only_the_rows_that_match() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create extension btree_gist; create table t as select g / 200 as room, left(md5(n::text), 10) as s,
+            ('all w' || n || 'x' || repeat(' most', (n <> 77)::int))::tsvector as w,
+            int8range(n * 100, n * 100 + 1 + g % 97) as r, '10.0.0.0/24'::inet + 256 * n as net
+        from (select g, g % 200 as n from generate_series(0, 1999) g) x;
+        create index on t using gin (w, s gin_trgm_ops); create index on t using gist (r, room, net inet_ops)")
+        .await;
+    for (rest, entries_max) in [
+        ("where w @@ 'all <-> w77x'", 100),
+        ("where w @@ 'w77:* | missing'", 10),
+        ("where w @@ 'all & !most'", 4000),
+        ("where s ilike '%DD2C79%'", 200),
+        ("where s ~ '^28d(d2|ff)c'", 400),
+        ("where s % '28dd2c795'", 1000),
+        ("where r && '[7700,7750)'", 50),
+        ("where net >> '10.0.77.9'", 10),
+        ("join generate_series(0, 9) g on room = g and r @> (g * 100)::int8", 50),
+    ] {
+        let [entries, rows] = read_by(&mut c, &format!("select * from t {rest}")).await;
+        assert!(entries <= entries_max && rows == 10, "{rest}: {entries} entries, {rows} rows");
+    }
+    c.ok("set work_mem = 64").await;
+    assert_eq!(c.rows("select count(*) from t where w @@ 'w:* & a:* & !most'").await, ["10"]);
+}
+
+#[tokio::test]
+async fn an_index_says_what_it_does_not_speed_up() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create table t (p point, r int4range)").await;
+    assert_eq!(c.run("create index on t using gist (r)").await, "CREATE INDEX\n");
+    let out = c.run("create index i on t using gist (r, p)").await;
+    assert!(out.contains("index \"i\" does not speed up any operator on column \"p\""), "{out}");
 }
