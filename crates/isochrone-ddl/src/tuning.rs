@@ -81,7 +81,7 @@ pub(crate) fn cluster(
             };
             return Err(Error::new(state, format!("table \"{}\" has no index \"{name}\"", table.name)));
         };
-        if index.predicate.is_some() || index.method() != "btree" {
+        if index.predicate.is_some() || !matches!(index.method.name(), "btree" | "gist") {
             return Err(Error::unsupported("CLUSTER ON an index that is partial or no B-tree"));
         }
     }

@@ -19,7 +19,8 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::demand::{self, Ramp};
-use crate::postings::Postings;
+use crate::nearest::Nearest;
+use crate::postings::{self, Source};
 use crate::pushdown::{Next, Pushdown};
 use crate::spans::Spans;
 use crate::{BATCH_WORK, Exec, Host};
@@ -50,8 +51,11 @@ pub(crate) struct ScanRun {
     rows: std::vec::IntoIter<(Bytes, Value)>,
     /// Sizes its pages, if it may end early.
     ramp: Option<Ramp>,
-    /// Of an inverted index that rules out rows. Without them, its table is read.
-    postings: Option<Box<Postings>>,
+    /// Of an inverted index, and the entries that it has read in ranges.
+    source: Option<Box<Source>>,
+    /// The search of a vector index. Without one, its table is read.
+    nearest: Option<Box<Nearest>>,
+    entries: u64,
     /// Since it was opened: rows or entries in its pages, rows that were decoded, and those that passed the filter.
     paged: usize,
     read: u64,
@@ -80,7 +84,13 @@ pub(crate) async fn read_page(
         .map_err(kv_error)
 }
 
-async fn announce(scan: &Scan, keys: &[Key], ranges: &[KeyRange], rows_max: usize, x: &mut Exec<'_>) {
+pub(crate) async fn announce(
+    scan: &Scan,
+    keys: &[Key],
+    ranges: &[KeyRange],
+    rows_max: usize,
+    x: &mut Exec<'_>,
+) {
     if keys.len() + ranges.len() > 1 {
         x.txn.announce_reads(keys, ranges, ScanOptions { reverse: scan.reverse, rows_max }).await;
     }
@@ -112,7 +122,8 @@ pub(crate) async fn open_together(
         wanted.into_iter().for_each(|wanted| run.want(scan, wanted));
         run.open(scan, RowRef::Batch(batch, row), x).await?;
         let count = run.points.len() + run.ranges.len();
-        let shares = keys.len() + ranges.len() + count <= BATCH_ROWS && scan.searches.is_empty();
+        let has_spans = matches!(run.source.as_deref(), None | Some(Source::Entries(_)));
+        let shares = keys.len() + ranges.len() + count <= BATCH_ROWS && has_spans;
         if shares {
             page = run.page_rows(x);
             run.announced = (count, page);
@@ -146,7 +157,11 @@ impl ScanRun {
 
     /// Adds what it has done since the last call, beside giving batches.
     pub fn count(&mut self, stats: &mut NodeStats) {
-        stats.postings += self.postings.as_mut().map_or(0, |p| std::mem::take(&mut p.entries));
+        stats.postings += std::mem::take(match self.source.as_deref_mut() {
+            Some(Source::Merged(postings)) => &mut postings.entries,
+            _ => &mut self.entries,
+        });
+        stats.postings += self.nearest.as_mut().map_or(0, |n| std::mem::take(&mut n.entries));
         stats.rows += self.pushdown.as_mut().map_or(0, |p| std::mem::take(&mut p.reduced));
         let at_shards = self.pushdown.as_ref().map_or(0, |pushdown| pushdown.read);
         let now = [self.paged as u64 + at_shards, self.read + at_shards, at_shards];
@@ -165,7 +180,9 @@ impl ScanRun {
 
     /// Are its pages rows of the table?
     fn reads_table(&self, scan: &Scan) -> bool {
-        scan.index == 0 || !scan.searches.is_empty() && self.postings.is_none()
+        scan.index == 0
+            || scan.nearest.is_some() && self.nearest.is_none()
+            || matches!(self.source.as_deref(), Some(Source::Table))
     }
 
     /// Do its pages have all that it needs? Otherwise they are entries of an index that lead to the rows.
@@ -190,9 +207,16 @@ impl ScanRun {
         if !scan.sources.is_empty() {
             return Box::pin(self.read_sources(scan, row, x)).await;
         } else if !scan.searches.is_empty() {
-            self.postings = Postings::open(scan, row, x)?.map(Box::new);
-            self.ranges
-                .extend(self.postings.is_none().then(|| KeyRange::prefix(&scan.reader.primary_prefix)));
+            let mut source = Box::pin(postings::open(scan, row, x)).await?;
+            match &mut source {
+                Source::Table => self.ranges.push_back(KeyRange::prefix(&scan.reader.primary_prefix)),
+                Source::Entries(spans) => self.ranges = std::mem::take(&mut spans.ranges).into(),
+                Source::Merged(_) => {}
+            }
+            self.source = Some(Box::new(source));
+        } else if scan.nearest.is_some() {
+            self.nearest = Nearest::open(scan, row, x)?.map(Box::new);
+            self.ranges.extend(self.nearest.is_none().then(|| KeyRange::prefix(&scan.reader.primary_prefix)));
         } else if scan.skips {
             self.unseen = Some(KeyRange::prefix(prefix));
         } else if scan.point {
@@ -319,10 +343,15 @@ impl ScanRun {
             rows = self.read_points(scan, wanted, x).await?;
         } else if !self.ranges.is_empty() {
             rows = self.read_ranges(scan, wanted, x).await?;
+        } else if let Some(nearest) = &mut self.nearest {
+            let keys = Box::pin(nearest.next(scan, wanted, x)).await?;
+            rows.extend(keys.into_iter().map(|primary| (Bytes::new(), primary)));
+            goes_on = !rows.is_empty();
         } else if let Some(unseen) = self.unseen.take() {
             Box::pin(self.skip(scan, unseen, row, x)).await?;
         } else {
-            while let Some(postings) = self.postings.as_mut().filter(|_| rows.len() < wanted)
+            while let Some(Source::Merged(postings)) =
+                self.source.as_deref_mut().filter(|_| rows.len() < wanted)
                 && let Some(primary) = Box::pin(postings.next(scan, x)).await?
             {
                 rows.push((Bytes::new(), primary));
@@ -330,6 +359,10 @@ impl ScanRun {
             goes_on = !rows.is_empty();
         }
         self.paged += rows.len();
+        if let Some(Source::Entries(spans)) = self.source.as_deref() {
+            self.entries += rows.len() as u64;
+            rows.retain(|(key, primary)| postings::admits(spans.window.as_ref(), key, primary));
+        }
         let read = self.paged as f64 + self.pushdown.as_ref().map_or(0.0, |pushdown| pushdown.read as f64);
         if read > scan.table_rows * OUTGROWN_FACTOR + OUTGROWN_ROWS
             && let Some(names) = x.catalog.names()
@@ -449,7 +482,7 @@ impl ScanRun {
         match found.map_err(kv_error)? {
             Some(value) => self.take(scan, &primary, &value, out, &x.cx()),
             // The entry was read at another moment than the row.
-            None if scan.peek => Ok(0),
+            None if scan.peek || scan.nearest.is_some() => Ok(0),
             None => Err(Error::new(
                 SqlState::INDEX_CORRUPTED,
                 format!("an entry of an index of \"{}\" has no row", scan.table.name),

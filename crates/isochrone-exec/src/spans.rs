@@ -170,7 +170,7 @@ impl Spans<'_> {
 
 /// The first and last date or local time that can stand for a moment. They differ near a change of the zone's
 /// offset. `None`: it cannot be told.
-fn local_range(moment: &Datum, ty: Type, settings: &Settings) -> Option<[Datum; 2]> {
+pub(crate) fn local_range(moment: &Datum, ty: Type, settings: &Settings) -> Option<[Datum; 2]> {
     let (local, zoned) = (Type::Timestamp(None), Type::Timestamptz(None));
     let convert = |value, from, to| cast(value, &from, &to, CastContext::Explicit, settings).ok();
     let with_offset_at = |shift: i64| match *moment {

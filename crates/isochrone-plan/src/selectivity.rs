@@ -22,6 +22,11 @@ const BOUND_UNKNOWN: f64 = 0.33;
 const RANGE_UNSEEN: f64 = 0.001;
 /// Items of a list that are looked up. The others count like them.
 const LIST_ITEMS_MAX: usize = 100;
+/// Operators that few rows are expected to satisfy.
+const SEARCH_OPERATORS: &[&str] = &[
+    "~~", "~~*", "@>", "<@", "&&", "?", "?|", "?&", "@@", "@?", "%", "<%", "%>", "<<%", "%>>", "<<=", ">>=",
+    "-|-", "^@",
+];
 /// Elements of an array that is not known.
 pub(crate) const ELEMENTS_UNKNOWN: f64 = 10.0;
 
@@ -184,9 +189,7 @@ pub(crate) fn guess(e: &Expr) -> f64 {
         Kind::InList(_, list) => among(list.len() as f64),
         Kind::InSet(_, list) => among(list.values.len() as f64),
         Kind::Quantified(QuantOp::Compare(Comparison::Eq), false, _) => among(ELEMENTS_UNKNOWN),
-        Kind::Call(f, _) if matches!(f.name(), "~~" | "~~*" | "@>" | "<@" | "&&" | "?" | "?|" | "?&") => {
-            EQUAL_UNKNOWN
-        }
+        Kind::Call(f, _) if SEARCH_OPERATORS.contains(&f.name()) => EQUAL_UNKNOWN,
         Kind::And(items) => items.iter().map(guess).product(),
         Kind::Or(items) => items.iter().map(guess).sum::<f64>().min(0.9),
         Kind::Not(inner) => (1.0 - guess(inner)).max(0.05),

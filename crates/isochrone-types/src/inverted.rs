@@ -1,155 +1,194 @@
-//! The terms under which an inverted index lists a `jsonb`, an array or a text, and those that a search looks for.
+//! The terms under which a `gin`, `gist`, `spgist` or `brin` index lists a row, and those of a search.
 //!
-//! A term is a hash, so it has one size, and a row that is found must be checked again. Terms are stored: what goes into
-//! them is part of the format (`docs/formats/rows.md`).
+//! A term begins with the position of its key. Terms lose information, so a row that is found must be checked
+//! again. They are stored: what goes into them is part of the format (`docs/formats/rows.md`).
 //!
-//! Invariant
-//!   IV1  A value that satisfies a search has all its terms, or one of them where [`Strategy::needs_all`] says no.
+//! Invariants
+//!   IV1  The terms of a row that satisfies some probes satisfy their [`Query`].
+//!   IV2  No term is a prefix of another, so the entries of one term are in the order of their primary keys.
 //!
 //! Failure: 53200 when the terms of a value do not fit in memory.
 
-use isochrone_base::hash::Fnv64;
+mod interval;
+mod kind;
+mod query;
+mod scalar;
+mod search;
+mod terms;
 
-use crate::json::{Kind, Tokens, read};
-use crate::key::encode_key;
+use std::collections::BTreeSet;
+
+use isochrone_base::KeyRange;
+
+pub use interval::Window;
+pub use kind::{KeyKind, Strategy, commutator};
+pub use query::{Lookup, Query, Spans};
+
 use crate::work::Room;
-use crate::{Datum, Error, Result, Settings, Type};
+use crate::{Datum, Result, Settings, Type};
 
-/// What a term takes until its entry is written, in bytes, about.
-const TERM_BYTES: usize = 16;
+/// The scalars in a compound term.
+const COMPOUND_SCALARS_MAX: usize = 4;
+/// A further key of a compound term is not searched if that would give more spans.
+const SPANS_MAX: usize = 1024;
+/// The entries of up to so many scalars are merged by primary key. Those of more are read as spans.
+const MERGED_MAX: usize = 16;
 
-/// An operator that an inverted index serves, with the indexed value on its left.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Strategy {
-    /// `@>`.
-    Contains,
-    /// `<@` of arrays.
-    Within,
-    /// `&&`.
-    Overlaps,
-    /// `?` and `?&`.
-    AllKeys,
-    /// `?|`.
-    AnyKey,
-    /// LIKE and ILIKE.
-    Like,
+/// A condition on one key.
+#[derive(Debug)]
+pub struct Probe {
+    /// The position of the key.
+    pub key: usize,
+    /// The operator.
+    pub strategy: Strategy,
+    /// It holds with one of these on its right. None is NULL.
+    pub operands: Vec<Datum>,
 }
 
-impl Strategy {
-    /// See IV1.
-    pub fn needs_all(self) -> bool {
-        matches!(self, Strategy::Contains | Strategy::AllKeys | Strategy::Like)
-    }
+/// What the probes of a key with one term leave of its terms.
+enum Selection {
+    Points(BTreeSet<Vec<u8>>),
+    Spans(Vec<KeyRange>, Option<Window>),
 }
 
-fn hash(above: u64, kind: u8, bytes: &[u8]) -> u64 {
-    let mut hash = Fnv64::default();
-    hash.update(&above.to_be_bytes());
-    hash.update(&[kind]);
-    hash.update(bytes);
-    hash.finish()
+/// The keys of an inverted index.
+#[derive(Clone, Debug)]
+pub struct Layout {
+    /// The kind and type of each.
+    pub keys: Vec<(KeyKind, Type)>,
+    /// The term of the first of these keys continues with the terms of the others.
+    compound: Vec<usize>,
 }
 
-struct Terms<'a> {
-    list: Vec<u64>,
-    room: Room<'a>,
-    settings: &'a Settings,
-}
-
-impl<'a> Terms<'a> {
-    fn new(settings: &'a Settings) -> Terms<'a> {
-        Terms { list: Vec::new(), room: Room::new(settings), settings }
+impl Layout {
+    /// `is_compound`: one term has the first scalars and then the first interval, so that a search for all of
+    /// them reads little more than its matches.
+    pub fn new(keys: Vec<(KeyKind, Type)>, is_compound: bool) -> Layout {
+        let all = if is_compound { &keys[..] } else { &[] };
+        let of = |kind| (0..all.len()).filter(move |n| all[*n].0 == kind);
+        let compound =
+            of(KeyKind::Scalar).take(COMPOUND_SCALARS_MAX).chain(of(KeyKind::Interval).take(1)).collect();
+        Layout { keys, compound }
     }
 
-    fn add(&mut self, path: u64, kind: u8, bytes: &[u8]) -> Result<()> {
-        self.room.grow(TERM_BYTES)?;
-        self.list.push(hash(path, kind, bytes));
-        self.settings.interrupt.check()
+    /// The keys that make up the term of a key.
+    fn parts<'a>(&'a self, key: &'a usize) -> &'a [usize] {
+        if self.compound.first() == Some(key) { &self.compound } else { std::slice::from_ref(key) }
     }
 
-    fn value(&mut self, value: &Datum, ty: Type, keys: bool) -> Result<()> {
-        match (value, ty.element()) {
-            (Datum::Array(array), Some(element)) => array.items.iter().try_for_each(|item| {
-                let mut key = Vec::new();
-                encode_key(item, &element, false, &mut key)?;
-                self.add(0, b'e', &key)
-            }),
-            (Datum::Jsonb(text), _) => self.document(text, keys),
-            (Datum::Text(text) | Datum::Citext(text), _) => self.trigrams(text.chars().map(Some)),
-            (Datum::Null, _) => Ok(()),
-            _ => Err(Error::internal(format!("a value of type {ty} has no terms"))),
+    fn single_term(&self, key: usize, value: &Datum) -> Result<Vec<u8>> {
+        match self.keys[key] {
+            (KeyKind::Interval, ty) => interval::term(value, ty),
+            (_, ty) => scalar::term(value, ty),
         }
     }
 
-    /// Each three characters in a row, in lower case. `None` parts them.
-    fn trigrams(&mut self, chars: impl Iterator<Item = Option<char>>) -> Result<()> {
-        let mut last = [None; 3];
-        for next in chars {
-            self.settings.interrupt.check()?;
-            last = [last[1], last[2], next.map(|c| u32::from(crate::function::lower(c)).to_be_bytes())];
-            if let [Some(a), Some(b), Some(c)] = last {
-                self.add(0, b't', [a, b, c].as_flattened())?;
+    /// The terms of a row whose keys have these values, in order: the position of a key, and what follows it.
+    pub fn terms(&self, values: &[Datum], settings: &Settings) -> Result<Vec<(u8, Vec<u8>)>> {
+        let mut all = Vec::new();
+        for (n, &(kind, ty)) in self.keys.iter().enumerate() {
+            if kind.is_single() {
+                let parts = self.parts(&n).iter().map(|part| self.single_term(*part, &values[*part]));
+                all.push((n as u8, parts.collect::<Result<Vec<_>>>()?.concat()));
+            } else {
+                let mut terms = terms::Terms::new(settings);
+                terms.value(kind, &values[n], ty)?;
+                all.extend(terms.set.into_iter().map(|term| (n as u8, term)));
             }
         }
-        Ok(())
+        Ok(all)
     }
 
-    /// Each scalar with the keys that lead to it. Arrays leave no trace in a path.
-    fn document(&mut self, text: &str, keys: bool) -> Result<()> {
-        let (mut tokens, mut path, mut open) = (Tokens(text).peekable(), 0, Vec::new());
-        let object = Kind::of(text) == Kind::Object;
-        while let Some(token) = tokens.next() {
-            self.settings.interrupt.check()?;
-            let is_key = tokens.next_if_eq(&":").is_some();
-            if keys && open.len() <= 1 && is_key == object && Kind::of(token) == Kind::String {
-                self.add(0, b'k', read::string(token, self.settings)?.as_bytes())?;
+    /// What to read for the rows that satisfy all probes, in an index with this prefix. Unless it is
+    /// [`Query::Always`], no row without terms satisfies it.
+    pub fn query(&self, prefix: &[u8], probes: &[Probe], settings: &Settings) -> Result<Query> {
+        if probes.iter().any(|probe| probe.operands.is_empty() && probe.strategy != Strategy::IsNull) {
+            return Ok(Query::NEVER);
+        }
+        let (mut all, mut searched) = (Vec::new(), Vec::new());
+        for n in self.compound.first().copied().into_iter().chain(0..self.keys.len()) {
+            let prefix = [prefix, &[n as u8]].concat();
+            if searched.contains(&n) {
+                continue;
+            } else if self.keys[n].0.is_single() {
+                all.push(self.single_query(prefix, self.parts(&n), probes, &mut searched, settings)?);
+                continue;
             }
-            match token {
-                "{" | "[" => open.push(path),
-                "}" | "]" => _ = open.pop(),
-                "," => path = open.last().copied().unwrap_or(0),
-                _ if is_key => path = hash(path, b'p', token.as_bytes()),
-                // 1.0 equals 1.
-                _ if token.contains('.') => {
-                    self.add(path, b'v', token.trim_end_matches('0').trim_end_matches('.').as_bytes())?
+            for probe in probes.iter().filter(|probe| probe.key == n) {
+                let mut any = Query::NEVER;
+                for operand in &probe.operands {
+                    any = Query::any([any, search::query(self.keys[n], probe.strategy, operand, settings)?]);
                 }
-                _ => self.add(path, b'v', token.as_bytes())?,
+                all.push(any.substitute(&mut |lookup| Query::Leaf(lookup.under(&prefix))));
             }
         }
-        Ok(())
+        let query = Query::all(all);
+        Ok(if query.holds(&|lookup| matches!(lookup, Lookup::Absent(_))) { Query::Always } else { query })
     }
 
-    fn finish(mut self) -> Vec<u64> {
-        self.list.sort_unstable();
-        self.list.dedup();
-        self.list
+    /// Searches a term as an ordered index would: by values for its leading parts and spans for the next one.
+    fn single_query(
+        &self,
+        prefix: Vec<u8>,
+        parts: &[usize],
+        probes: &[Probe],
+        searched: &mut Vec<usize>,
+        settings: &Settings,
+    ) -> Result<Query> {
+        let spans = |ranges, window| Query::Leaf(Lookup::Spans(Spans { ranges, window, is_distinct: true }));
+        let mut heads = vec![prefix];
+        for part in parts {
+            let fits = |count: usize| heads.len() == 1 || heads.len() * count <= SPANS_MAX;
+            match self.selection(*part, probes, settings)? {
+                Some(Selection::Points(points)) if fits(points.len()) => {
+                    searched.push(*part);
+                    heads = heads
+                        .iter()
+                        .flat_map(|head| points.iter().map(move |p| [&head[..], p].concat()))
+                        .collect();
+                }
+                Some(Selection::Spans(ranges, window)) if fits(ranges.len()) => {
+                    searched.push(*part);
+                    let all = heads.iter().flat_map(|head| ranges.iter().map(move |r| query::under(head, r)));
+                    return Ok(spans(all.collect(), window));
+                }
+                _ if *part == parts[0] => return Ok(Query::Always),
+                _ => break,
+            }
+        }
+        Ok(match searched.ends_with(parts) && heads.len() <= MERGED_MAX {
+            true => Query::any(heads.into_iter().map(query::has)),
+            false => spans(heads.iter().map(|head| KeyRange::prefix(head)).collect(), None),
+        })
     }
-}
 
-/// The terms of a value of the type, in order. `keys`: with those that `?` needs.
-pub fn terms(value: &Datum, ty: Type, keys: bool, settings: &Settings) -> Result<Vec<u64>> {
-    let mut terms = Terms::new(settings);
-    terms.value(value, ty, keys)?;
-    if matches!(value, Datum::Array(array) if array.items.is_empty()) {
-        terms.add(0, b'e', &[])?;
+    fn selection(&self, key: usize, probes: &[Probe], settings: &Settings) -> Result<Option<Selection>> {
+        let (kind, ty) = self.keys[key];
+        let (mut windows, mut bounds, mut room) = (Vec::new(), Vec::new(), Room::new(settings));
+        for probe in probes.iter().filter(|probe| probe.key == key) {
+            match (probe.strategy, &probe.operands[..]) {
+                (Strategy::IsNull, _) => {
+                    return Ok(Some(Selection::Points([self.single_term(key, &Datum::Null)?].into())));
+                }
+                (Strategy::Equal, values) => {
+                    let term = |value| {
+                        room.grow(2 * query::TERM_BYTES_MAX).and_then(|()| self.single_term(key, value))
+                    };
+                    return Ok(Some(Selection::Points(values.iter().map(term).collect::<Result<_>>()?)));
+                }
+                (strategy, [value]) if kind == KeyKind::Interval => {
+                    windows.push(Window::new(strategy, value, ty)?)
+                }
+                (strategy, [value]) => bounds.push(scalar::spans(strategy, value, ty)?),
+                _ => {}
+            }
+        }
+        if let Some(window) = windows.into_iter().reduce(Window::intersect) {
+            return Ok(Some(Selection::Spans(window.spans(), Some(window))));
+        }
+        let common = bounds.into_iter().take(MERGED_MAX).reduce(|a, b| {
+            a.iter().flat_map(|x| b.iter().map(|y| x.intersect(y))).filter(|both| !both.is_empty()).collect()
+        });
+        Ok(common.map(|ranges| Selection::Spans(ranges, None)))
     }
-    Ok(terms.finish())
-}
-
-/// The terms of a search among values of the type, in order.
-pub fn search(strategy: Strategy, operand: &Datum, ty: Type, settings: &Settings) -> Result<Vec<u64>> {
-    let mut terms = Terms::new(settings);
-    if let Strategy::AllKeys | Strategy::AnyKey = strategy {
-        let keys =
-            if let Datum::Array(array) = operand { &array.items } else { std::slice::from_ref(operand) };
-        keys.iter().filter_map(Datum::as_str).try_for_each(|key| terms.add(0, b'k', key.as_bytes()))?;
-    } else if strategy == Strategy::Like {
-        terms.trigrams(crate::function::literals(operand.as_str().unwrap_or_default()))?;
-    } else {
-        terms.value(operand, ty, false)?;
-    }
-    if strategy == Strategy::Within {
-        terms.add(0, b'e', &[])?;
-    }
-    Ok(terms.finish())
 }

@@ -63,7 +63,8 @@ fn too_long(size: usize) -> Error {
     )
 }
 
-fn encode(datum: &Datum, ty: &Type, out: &mut Vec<u8>) -> Result<()> {
+/// The ascending encoding, without a check of its length.
+pub(crate) fn encode(datum: &Datum, ty: &Type, out: &mut Vec<u8>) -> Result<()> {
     if datum.is_null() {
         out.push(NULL);
         return Ok(());
@@ -259,7 +260,8 @@ fn decode(ty: &Type, input: &mut &[u8]) -> Result<Datum> {
         Type::Uuid => Datum::Uuid(take(input)?),
         Type::Oid | reg_types!() => Datum::Oid(u32::from_be_bytes(take(input)?)),
         Type::Bit(_) | Type::Varbit(_) => Datum::Bits(take_str(input)?.into()),
-        Type::Packed(kind) => kind.value(kind.sortable(&ordered::take_bytes(input)?)),
+        Type::Packed(kind @ (crate::Packed::Vector | crate::Packed::Halfvec | crate::Packed::Sparsevec)) | Type::Dimensioned(kind, _) => crate::vector::order::from_sortable(*kind, &ordered::take_bytes(input)?)?,
+Type::Packed(kind) => kind.value(kind.sortable(&ordered::take_bytes(input)?)),
         Type::Composite(_) => crate::record::stored(*ty, decode_parts(input)?)?,
         Type::Range(_) | Type::Multirange(_) => crate::range::from_parts(*ty, &decode_parts(input)?),
         Type::Jsonb => jsonb::decode(input)?,

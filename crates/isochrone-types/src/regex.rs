@@ -14,6 +14,7 @@ use crate::error::Result;
 use crate::{Error, Interrupt};
 
 mod machine;
+pub(crate) mod outline;
 mod parse;
 mod plan;
 mod set;

@@ -9,6 +9,8 @@ mod own;
 mod planner;
 mod resources;
 mod server;
+mod trigrams;
+mod vector;
 
 use std::sync::LazyLock;
 
@@ -35,6 +37,8 @@ pub(super) static ALL: LazyLock<Vec<(&Setting, &str)>> = LazyLock::new(|| {
         planner::CATEGORIES,
         resources::CATEGORIES,
         server::CATEGORIES,
+        trigrams::CATEGORIES,
+        vector::CATEGORIES,
     ];
     let mut all = Vec::new();
     for (category, settings) in parts.into_iter().flatten() {

@@ -90,7 +90,7 @@ impl TableStatistics {
 /// The indexes whose expressions get statistics. Those of a partial index may fail for other rows.
 pub fn expression_indexes(table: &TableDescriptor) -> impl Iterator<Item = &IndexDescriptor> {
     let is_whole = |i: &IndexDescriptor| i.state == IndexState::Public && i.predicate.is_none();
-    table.indexes.iter().filter(move |i| is_whole(i) && !i.inverted && !i.is_plain())
+    table.indexes.iter().filter(move |i| is_whole(i) && i.method.is_ordered() && !i.is_plain())
 }
 
 /// The highest id of the [`expression_indexes`], or 0. Ids only rise, so a higher one is a new index.

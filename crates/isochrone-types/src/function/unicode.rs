@@ -1,11 +1,9 @@
-//! Text as Unicode: escapes, normal forms, identifiers, and the similarity of pg_trgm.
+//! Text as Unicode: escapes, normal forms and identifiers.
 
-use rustc_hash::FxHashMap;
 use unicode_normalization::UnicodeNormalization;
 
 use super::args::*;
 use super::registry::*;
-use crate::work::Room;
 use crate::{Datum, Error, EvalContext, Result, Type};
 
 type Ctx<'a> = EvalContext<'a>;
@@ -99,22 +97,6 @@ fn parse_ident(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
     }
 }
 
-/// Of the trigrams of the words of two texts, the part that both have.
-fn similarity(a: &[Datum], c: &Ctx<'_>) -> Result<f32> {
-    let (mut seen, mut room) = (FxHashMap::<[char; 3], [bool; 2]>::default(), Room::new(c.settings));
-    for (side, value) in a.iter().enumerate() {
-        let mut last = [' '; 3];
-        for next in text(value)?.chars().chain([' ']) {
-            let letter = next.to_lowercase().next().filter(|c| c.is_alphanumeric()).unwrap_or(' ');
-            last = [if last[2] == ' ' { ' ' } else { last[1] }, last[2], letter];
-            room.grow(if seen.contains_key(&last) { 0 } else { 48 })?;
-            seen.entry(last).or_default()[side] = true;
-        }
-    }
-    seen.remove(&[' '; 3]);
-    Ok(seen.values().filter(|[x, y]| *x && *y).count() as f32 / seen.len().max(1) as f32)
-}
-
 pub(super) const FUNCTIONS: &[Sig] = &[
     sig("unistr", &[TEXT], TEXT, |a, c| collect(unescape_unicode(text(&a[0])?, '\\'), c)),
     sig("normalize", &[TEXT], TEXT, normalize),
@@ -123,9 +105,4 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("is_normalized", &[TEXT, TEXT], BOOL, |a, c| Ok((normalize(a, c)? == a[0]).into())),
     sig("parse_ident", &[TEXT], TEXTS, parse_ident),
     sig("parse_ident", &[TEXT, BOOL], TEXTS, parse_ident),
-];
-
-pub(super) const OF_EXTENSIONS: &[Sig] = &[
-    sig("similarity", &[TEXT, TEXT], F4, |a, c| similarity(a, c).map(Datum::Float4)),
-    sig("similarity_dist", &[TEXT, TEXT], F4, |a, c| Ok(Datum::Float4(1.0 - similarity(a, c)?))),
 ];

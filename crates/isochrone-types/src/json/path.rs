@@ -8,6 +8,7 @@ use crate::{Result, Settings};
 
 pub(crate) mod eval;
 mod parse;
+mod required;
 
 /// Most operators, filters and subscripts inside each other.
 const HEIGHT_MAX: usize = 100;

@@ -277,6 +277,8 @@ pub struct Truncate {
 pub struct Reindex {
     pub options: Vec<UtilityOption>,
     pub kind: ObjectKind,
+    /// SYSTEM: of a database, only the system catalogs.
+    pub system: bool,
     pub concurrently: bool,
     pub name: Name,
 }

@@ -229,7 +229,8 @@ impl Display for Truncate {
 
 impl Display for Reindex {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
-        write!(f, "REINDEX {}{} ", enclosed("(", &self.options, ") "), self.kind)?;
+        let kind: &dyn Display = if self.system { &"SYSTEM" } else { &self.kind };
+        write!(f, "REINDEX {}{kind} ", enclosed("(", &self.options, ") "))?;
         write!(f, "{}{}", when(self.concurrently, "CONCURRENTLY "), path(&self.name))
     }
 }
