@@ -28,6 +28,7 @@ use crate::sessions::Pids;
 use crate::statistics::Statistics;
 use crate::store::{CatalogCache, version_key};
 use crate::temporary::{LiveSchemas, keep_sweeping};
+use crate::vector_index::VectorCache;
 use crate::waits::Detector;
 
 /// How long a statement waits for a schema lease before it fails with 57P03.
@@ -56,6 +57,8 @@ pub struct Database {
     advisory: Arc<NodeAdvisory>,
     /// The samples of tables that the planner uses.
     pub statistics: Statistics,
+    /// The lists of vector indexes that searches have read.
+    pub vectors: VectorCache,
     processors: Arc<Processors>,
     jobs: Arc<Jobs>,
     /// The audit log, if there is one.
@@ -95,6 +98,7 @@ impl Database {
             advisory: Arc::new(NodeAdvisory::new(store.clone(), env.clone(), locks.wait_began().clone())),
             notifier: crate::notify::Notifier::new(store.clone(), env.timer.clone()),
             statistics: Statistics::new(env.memory.limit()),
+            vectors: VectorCache::new(env.memory.clone()),
             store,
             env,
             name: name.to_string(),

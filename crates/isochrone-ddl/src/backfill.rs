@@ -28,6 +28,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, Settings, SqlState};
 
 use crate::index::{OnlineIndex, gone};
+use crate::vector_index;
 
 /// Rows of the first transaction.
 const FIRST_ROWS: usize = 256;
@@ -60,6 +61,9 @@ pub fn build_index_online<'a>(
         if !builder.try_backfill(&rest).await? {
             builder.index_all(rest).await?;
         }
+        if let Some(target) = vector_index::Target::of(database, &table, &table.indexes[at]) {
+            vector_index::maintain(db, &target, pid, &settings.interrupt).await?;
+        }
         if !table.indexes[at].is_always_unique() || bank::has("unique-build-not-counted") {
             return Ok(());
         }
@@ -89,7 +93,7 @@ fn conflict(why: impl Into<String>) -> Error {
 }
 
 /// A batch is idempotent: an unknown outcome is tried again like a conflict.
-fn batch_error(error: kv::Error) -> Error {
+pub(crate) fn batch_error(error: kv::Error) -> Error {
     match error {
         kv::Error::Unknown(why) => conflict(why),
         error => kv_error(error),
@@ -108,9 +112,35 @@ struct Builder<'a> {
 }
 
 /// The shared lock on a table, for one batch.
-struct InUse<'a> {
+pub(crate) struct InUse<'a> {
     db: &'a Database,
     locks: TxnLocks,
+}
+
+impl InUse<'_> {
+    /// Locks a table under a fresh catalog. Gives also the timestamp up to which a batch may commit.
+    pub(crate) async fn acquire<'a>(
+        db: &'a Arc<Database>,
+        table: Relation,
+        pid: i32,
+        wait_max: std::time::Duration,
+        interrupt: &isochrone_types::Interrupt,
+    ) -> Result<(InUse<'a>, Timestamp), Error> {
+        for _ in 0..ATTEMPTS_MAX {
+            interrupt.check()?;
+            tokio::task::yield_now().await;
+            let losses = db.catalog().losses();
+            db.settle().await?;
+            let mut in_use = InUse { db, locks: TxnLocks::new(pid) };
+            in_use.locks.acquire(db, table, Mode::AccessShare, wait_max).await?;
+            match db.lease_of(losses).await {
+                Ok(max_ts) if !db.catalog().is_stale() => return Ok((in_use, max_ts)),
+                Err(e) if !e.is_retryable() => return Err(e),
+                _ => {}
+            }
+        }
+        Err(conflict("the catalog changes too fast for this statement"))
+    }
 }
 
 impl Drop for InUse<'_> {
@@ -131,26 +161,14 @@ impl Builder<'_> {
     /// `None` after TRUNCATE or a rewrite: whatever is under the new id was written with the index.
     async fn begin_batch(&self) -> Result<Option<Batch<'_>>, Error> {
         let (db, relation) = (self.db, Relation { database: self.database, oid: self.online.table_oid });
-        for _ in 0..ATTEMPTS_MAX {
-            self.settings.interrupt.check()?;
-            tokio::task::yield_now().await;
-            let losses = db.catalog().losses();
-            db.settle().await?;
-            let mut in_use = InUse { db, locks: TxnLocks::new(self.pid) };
-            in_use.locks.acquire(db, relation, Mode::AccessShare, kv::LOCK_WAIT_MAX).await?;
-            let max_ts = match db.lease_of(losses).await {
-                Ok(max_ts) if !db.catalog().is_stale() => max_ts,
-                Err(e) if !e.is_retryable() => return Err(e),
-                _ => continue,
-            };
-            let (table, at) = find(db, self.database, self.online)?;
-            if table.table_id != self.table_id {
-                return Ok(None);
-            }
-            let (rows, index) = (RowCodec::new(&table)?, IndexCodec::new(&table, at, self.catalog)?);
-            return Ok(Some(Batch { rows, index, max_ts, in_use }));
+        let (in_use, max_ts) =
+            InUse::acquire(db, relation, self.pid, kv::LOCK_WAIT_MAX, &self.settings.interrupt).await?;
+        let (table, at) = find(db, self.database, self.online)?;
+        if table.table_id != self.table_id {
+            return Ok(None);
         }
-        Err(conflict("the catalog changes too fast for this statement"))
+        let (rows, index) = (RowCodec::new(&table)?, IndexCodec::new(&table, at, self.catalog)?);
+        Ok(Some(Batch { rows, index, max_ts, in_use }))
     }
 
     /// Indexes some rows by transactions.

@@ -80,7 +80,9 @@ impl DdlContext<'_> {
                 format!("functions in {what} must be marked IMMUTABLE"),
             ));
         }
-        Ok((text, formula.expr.ty.base()))
+        // A vector index needs the dimensions of its key.
+        let ty = formula.expr.ty;
+        Ok((text, if matches!(ty, Type::Dimensioned(..) | Type::Bit(_)) { ty } else { ty.base() }))
     }
 }
 

@@ -5,6 +5,8 @@
 //!
 //! Failure: 40001 if a table that seems to have faults was changed by DDL meanwhile; XX001 for a row that cannot be read.
 
+mod vector;
+
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use isochrone_base::keyspace::index_prefix;
 use isochrone_base::{Bytes, Key, KeyRange, Value};
 use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
 use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, index_range};
+use isochrone_catalog::vector_index::VectorIndex;
 use isochrone_catalog::{Names, SessionView};
 use isochrone_kv::{Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_plan::index_codec::IndexCodec;
@@ -118,6 +121,10 @@ impl Check<'_> {
     }
 
     async fn is_balanced(&self, txn: &mut dyn KvTxn) -> Result<bool, Error> {
+        if self.index.index().method.is_vector() {
+            let mut faults = Vec::new();
+            return self.list(txn, &mut faults).await.map(|()| faults.is_empty());
+        }
         let ([mut table, mut index], mut wanted, mut found) = (self.ranges(), 0, 0);
         while let Some(rows) = self.page(txn, &mut table).await? {
             for (key, value) in rows {
@@ -131,6 +138,9 @@ impl Check<'_> {
     }
 
     async fn list(&self, txn: &mut dyn KvTxn, out: &mut Vec<Vec<Datum>>) -> Result<(), Error> {
+        if let Some(index) = VectorIndex::of(self.rows.table(), self.index.index()) {
+            return self.list_of_vectors(&index, txn, out).await;
+        }
         let [mut table, mut index] = self.ranges();
         while out.len() < FAULTS_MAX
             && let Some(rows) = self.page(txn, &mut table).await?

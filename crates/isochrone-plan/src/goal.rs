@@ -23,6 +23,8 @@ pub(crate) struct Goal {
     pub top: Option<Top>,
     /// The rows will be locked so: points may lock at once.
     pub lock: Lock,
+    /// The rows will be sorted again, so the order of a vector index will do (VX6).
+    pub is_approximate: bool,
 }
 
 impl Goal {
@@ -35,12 +37,18 @@ impl Goal {
             top: self.top.as_ref().filter(|_| order.len() == self.order.len()).cloned(),
             order,
             lock: Lock::None,
+            is_approximate: self.is_approximate,
         }
     }
 
     /// For an input of which about so many rows make one of the output.
     pub fn scaled(self, factor: f64) -> Goal {
         Goal { rows: self.rows.map(|rows| rows * factor), top: None, ..self }
+    }
+
+    /// For an operator whose result depends on the order of its input.
+    pub fn exact(self) -> Goal {
+        Goal { is_approximate: false, ..self }
     }
 
     /// How many of its keys these begin with.

@@ -8,7 +8,7 @@ use crate::build::Planner;
 use crate::expr::{ColId, Expr, Kind};
 
 /// Is it one uncorrelated subquery, in an expression that needs no row and always evaluates it?
-fn is_subquery_value(e: &Expr) -> bool {
+pub(crate) fn is_subquery_value(e: &Expr) -> bool {
     let (mut subqueries, mut suits) = (0, true);
     e.visit_own(&mut |e| {
         subqueries += usize::from(matches!(e.kind, Kind::Sub(_)));

@@ -15,11 +15,17 @@ const LIMIT_UNKNOWN: f64 = 20.0;
 
 impl Planner<'_, '_> {
     pub(crate) fn plan_sort(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
-        let Rel::Sort { input, mut keys } = rel else { unreachable!("it is called for sorts") };
+        let Rel::Sort { mut input, mut keys } = rel else { unreachable!("it is called for sorts") };
         keys.retain(|k| !matches!(k.expr.kind, Kind::Const(_)));
         let shared = goal.shared_keys(&keys);
         let own = if shared == goal.order.len() { goal.clone() } else { Goal::default() };
-        let node = self.sort(*input, predicates, &Goal { order: keys, ..own })?;
+        self.hoist_origin(&mut input, &mut keys)?;
+        let own = Goal { order: keys, ..own.exact() };
+        let node = match (self.sort_nearest(&input, &predicates, &own)?, self.sort(*input, predicates, &own)?)
+        {
+            (Some(approximate), exact) => own.better(exact, approximate),
+            (None, exact) => exact,
+        };
         Ok(Node { order: self.order(&goal.order[..shared], node.rows), ..node })
     }
 

@@ -139,7 +139,7 @@ fn is_operator(b: u8) -> bool {
 /// PostgreSQL would read one operator that it does not have, but earlier releases read two.
 fn before_prefix_operator(text: &[u8]) -> Option<usize> {
     match text {
-        [b'^', b'@', ..] | [b'@', b'@' | b'-', ..] => None,
+        [b'^', b'@', ..] | [b'@', b'@' | b'-', ..] | [b'<', b'+', b'>', ..] => None,
         [b'=' | b'+' | b'*' | b'/' | b'^' | b'@', b'+' | b'-' | b'~' | b'@' | b'|', ..] => Some(1),
         [b'<', b'+', ..] => Some(1),
         [b'<', b'=', b'+' | b'-', ..] => Some(2),

@@ -7,6 +7,7 @@ use isochrone_catalog::database::Database;
 use isochrone_catalog::login::Login;
 use isochrone_changes::publisher::Dial;
 use isochrone_env::Env;
+use isochrone_ddl::vector_index::VectorMaintenance;
 use isochrone_kv::{BoxFuture, KvStore};
 use isochrone_types::{Error, SqlState};
 
@@ -35,6 +36,7 @@ pub struct Frontend {
     subscriptions: Arc<Subscriptions>,
     index_builds: Arc<IndexBuilds>,
     migration: Arc<Migration>,
+    vector_maintenance: Arc<VectorMaintenance>,
 }
 
 /// A job's reference to the front end that owns it.
@@ -86,6 +88,7 @@ impl Frontend {
                 backups: Arc::new(Backups::new(db.clone(), this.clone().session_opener(), options.backups)),
                 subscriptions: Arc::new(Subscriptions(this.clone())),
                 migration: Arc::new(Migration::new(this.clone())),
+                vector_maintenance: Arc::new(VectorMaintenance::new(db.clone())),
                 index_builds: Arc::new(IndexBuilds(this)),
             }
         });
@@ -93,6 +96,7 @@ impl Frontend {
         db.jobs().register(&frontend.subscriptions);
         db.jobs().register(&frontend.index_builds);
         db.jobs().register(&frontend.migration);
+        db.jobs().register(&frontend.vector_maintenance);
         frontend
     }
 

@@ -18,6 +18,8 @@ pub(super) enum Cell<'a> {
     Int(u8, i64),
     /// Scale and mantissa.
     Decimal(u16, i64),
+    /// A distance.
+    Float(f64),
     Text(u8, &'a [u8]),
     /// Tag and payload.
     Stored(&'a [u8]),
@@ -102,6 +104,7 @@ impl<'a> Cell<'a> {
                 row::put_zigzag(out, mantissa);
             }
             Cell::Text(kind, text) => row::put_bytes(out, kind, text),
+            Cell::Float(v) => row::encode_value(&Datum::Float8(v), out),
             Cell::Stored(bytes) => out.extend_from_slice(bytes),
             Cell::Datum(datum) => row::encode_value(datum, out),
         }
@@ -128,6 +131,9 @@ impl<'a> Cell<'a> {
             (Cell::Text(tag::BPCHAR, a), Cell::Text(tag::BPCHAR, b)) => trim_blanks(a).cmp(trim_blanks(b)),
             (Cell::Text(_, a), Cell::Text(_, b)) => a.cmp(b),
             (Cell::Bool(a), Cell::Bool(b)) => a.cmp(&b),
+            (Cell::Float(a), Cell::Float(b) | Cell::Datum(&Datum::Float8(b))) => {
+                crate::datum::compare_f64(a, b)
+            }
             _ => return self.compare_as_datums(other),
         })
     }

@@ -2,7 +2,7 @@
 //!
 //!     program = version (1) | column.. | filter.. | output
 //!     column  = 0 id value | 1 part.. | 2 part..            part = oid, modifier, descending
-//!     expr    = 0 column | 1 value | 2 operator expr.. | 3 column bytes
+//!     expr    = 0 column | 1 value | 2 operator expr.. | 3 column bytes | 4 metric column value
 //!     output  = 0 | 1 (expr, descending, NULLs first).. count | 2 expr.. (fold, expr)..
 //!
 //! Other bytes, and programs beyond the bounds, are refused without a panic.
@@ -12,7 +12,7 @@ use isochrone_base::codec::{Reader, put_bytes, put_u64};
 
 use super::{
     Bloom, CONSTANT_BYTES_MAX, Column, DEPTH_MAX, Expr, Fold, NODES_MAX, Op, Output, PATTERN_BYTES_MAX,
-    Program, SortKey,
+    Program, SortKey, VECTOR_BYTES_MAX,
 };
 use crate::row::{decode_value, encode_value};
 use crate::{Datum, Type};
@@ -62,6 +62,11 @@ fn put_expr(out: &mut Vec<u8>, expr: &Expr) {
             out.extend([2, *op as u8]);
             put_list(out, operands, put_expr);
         }
+        Expr::Distance(metric, at, to) => {
+            out.extend([4, *metric as u8]);
+            put_u64(out, *at as u64);
+            put_value(out, to);
+        }
         Expr::Among(at, set) => {
             out.push(3);
             put_u64(out, *at as u64);
@@ -75,6 +80,7 @@ struct Input {
     /// Items of all lists that may still come.
     items_left: usize,
     pattern_bytes_left: usize,
+    vector_bytes_left: usize,
 }
 
 impl Input {
@@ -100,6 +106,12 @@ impl Input {
         decode_value(&mut &self.bytes.bytes().ok()?[..])
             .ok()
             .filter(|value| value.extent() <= CONSTANT_BYTES_MAX)
+    }
+
+    fn vector(&mut self) -> Option<Datum> {
+        let bytes = self.bytes.bytes().ok()?;
+        self.vector_bytes_left = self.vector_bytes_left.checked_sub(bytes.len())?;
+        decode_value(&mut &bytes[..]).ok()
     }
 
     fn column(&mut self) -> Option<Column> {
@@ -131,6 +143,7 @@ impl Input {
                 Expr::Apply(op, operands)
             }
             3 => Expr::Among(self.number()?, Bloom(self.bytes.bytes().ok().filter(|set| !set.is_empty())?)),
+            4 => Expr::Distance(self.one_of(&crate::vector::Metric::ALL)?, self.number()?, self.vector()?),
             _ => return None,
         })
     }
@@ -178,8 +191,12 @@ impl Program {
 
     /// `None`: these bytes are no program of this release.
     pub fn decode(bytes: Bytes) -> Option<Program> {
-        let mut r =
-            Input { bytes: Reader::new(bytes), items_left: NODES_MAX, pattern_bytes_left: PATTERN_BYTES_MAX };
+        let mut r = Input {
+            bytes: Reader::new(bytes),
+            items_left: NODES_MAX,
+            pattern_bytes_left: PATTERN_BYTES_MAX,
+            vector_bytes_left: VECTOR_BYTES_MAX,
+        };
         r.number().filter(|version: &u8| *version == VERSION)?;
         let program =
             Program { columns: r.list(Input::column)?, filters: r.list(|r| r.expr(0))?, output: r.output()? };

@@ -179,6 +179,9 @@ impl<'a> Selection<'a> {
             Expr::Among(at, set) => {
                 return map(self.column(*at)?, |cell| Some(Cell::Bool(set.admits_cell(cell))));
             }
+            Expr::Distance(metric, at, to) => {
+                return map(self.column(*at)?, super::distance::to(*metric, to));
+            }
             Expr::Apply(op, operands) => (*op, operands.first()?, &operands[1..]),
         };
         let mut cells = self.eval(first)?;

@@ -13,3 +13,4 @@ mod sequences;
 mod sessions;
 mod sql;
 mod upgrade;
+mod vectors;
