@@ -78,7 +78,8 @@ def statements(rng: Random) -> Iterator[str]:
         )
         for condition in "true", some:
             order = f"v {rng.choice([operator, operator, *CLASSES])} {origin}"
-            nearest = f"SELECT {order} AS d FROM t WHERE {condition} ORDER BY 1 LIMIT {rng.choice([1, 5, 900])}"
+            limit = rng.choice([1, 5, 900])
+            nearest = f"SELECT {order} AS d FROM t WHERE {condition} ORDER BY 1 LIMIT {limit}"
             yield f"SELECT round(d::numeric, 4) FROM ({nearest}) nearest"
         yield f"SELECT v FROM t WHERE v >= {origin} ORDER BY v LIMIT 5 -- ordered"
         yield f"SELECT sum(v), avg(v), count(DISTINCT v) FROM t WHERE {some}"

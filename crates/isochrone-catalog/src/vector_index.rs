@@ -1,4 +1,4 @@
-//! How `hnsw` and `ivfflat` indexes are stored: lists around centroids, and entries that are pending (ADR 57).
+//! How `hnsw` and `ivfflat` indexes are stored: lists around centroids, and pending entries (ADR 57).
 //!
 //!     writers ─► pending entries ─► maintenance ─► lists        a search reads all pending entries,
 //!                                                               and then lists, the nearest first

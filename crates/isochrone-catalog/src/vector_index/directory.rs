@@ -60,7 +60,7 @@ pub struct Header {
 }
 
 impl Header {
-    /// A retired list is still searched, but takes no entries. Its own move to others, and then it is deleted.
+    /// A retired list is still searched, but takes no entries. It is emptied into others, and deleted.
     pub fn is_retired(self) -> bool {
         self.rows_max == 0
     }

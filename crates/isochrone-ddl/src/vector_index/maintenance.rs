@@ -1,6 +1,6 @@
 //! Keeps a vector index quick to search while its table changes. A run has four steps:
 //!
-//! 1. If as many rows have changed as the centroids were trained on, it trains new ones, and retires all lists.
+//! 1. If as many rows have changed as the centroids were trained on, it trains new lists and retires the old.
 //! 2. It merges the pending entries into the nearest lists.
 //! 3. It splits each list that has grown too long: it trains centroids on that list alone, and retires it.
 //! 4. It moves the entries of retired lists.
