@@ -18,22 +18,7 @@ def value(rng: Random, ty: str, dimensions: int) -> str:
 
 
 def literal(rng: Random, ty: str) -> str:
-    odd = rng.choice(
-        [
-            "1",
-            " -0 ",
-            "+.5",
-            "1e-3",
-            "65519",
-            "7e4",
-            "4e38",
-            "1e-46",
-            "nan",
-            "-inf",
-            "",
-            "1 2",
-        ]
-    )
+    odd = rng.choice(["1", " -0 ", "+.5", "1e-3", "65519", "7e4", "4e38", "1e-46", "nan", "-inf", "", "1 2"])
     if ty == "sparsevec":
         return f"'{{3:2, {rng.choice([1, 2, 4])}:{odd}}}/4'"
     return f"'[2,{odd},3,4]'"
@@ -55,26 +40,16 @@ def expressions(rng: Random) -> Iterator[str]:
 
 
 def statements(rng: Random) -> Iterator[str]:
-    ty, dimensions, operator = (
-        rng.choice(TYPES),
-        rng.choice([3, 8, 20]),
-        rng.choice([*CLASSES]),
-    )
+    ty, dimensions, operator = (rng.choice(TYPES), rng.choice([3, 8, 20]), rng.choice([*CLASSES]))
     yield f"CREATE EXTENSION vector; CREATE TABLE t (id serial PRIMARY KEY, v {ty}({dimensions}))"
     yield "ALTER TABLE t SPLIT AT VALUES (150)"
     yield f"CREATE INDEX ON t USING ivfflat (v {ty}_{CLASSES[operator]}_ops) WITH (lists = 1)"
     yield "CREATE INDEX ON t (v); SET enable_seqscan = off"
     for _ in range(15):
         origin, some = value(rng, ty, dimensions), f"id % 9 = {rng.randrange(9)}"
-        yield "INSERT INTO t (v) VALUES " + ", ".join(
-            f"({value(rng, ty, dimensions)})" for _ in range(40)
-        )
+        yield "INSERT INTO t (v) VALUES " + ", ".join(f"({value(rng, ty, dimensions)})" for _ in range(40))
         yield rng.choice(
-            [
-                f"DELETE FROM t WHERE {some}",
-                f"UPDATE t SET v = {origin} WHERE {some}",
-                "VACUUM t",
-            ]
+            [f"DELETE FROM t WHERE {some}", f"UPDATE t SET v = {origin} WHERE {some}", "VACUUM t"]
         )
         for condition in "true", some:
             order = f"v {rng.choice([operator, operator, *CLASSES])} {origin}"
