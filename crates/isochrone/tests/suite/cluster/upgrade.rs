@@ -186,3 +186,33 @@ async fn both_releases_understand_each_others_definitions() {
         databases.into_iter().for_each(|(database, _, _, ask)| check_texts(node, database, ask));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "soak: needs a build of the previous release"]
+async fn new_types_are_not_stored_beside_the_previous_release() {
+    let Some(before) = std::env::var_os("ISOCHRONE_BEFORE").map(PathBuf::from) else {
+        skip("ISOCHRONE_BEFORE names no binary");
+        return;
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let (mut cluster, program) = cluster_of(&before, dir.path()).await;
+    install(&common::executable(), &program);
+    restart(&mut cluster, 2).await;
+
+    let client = cluster.connect(2).await;
+    client.batch_execute("CREATE TABLE notes (a text)").await.unwrap();
+    for sql in [
+        "CREATE TABLE other (v tsvector[])",
+        "CREATE TABLE other (v vector(3))",
+        "ALTER TABLE notes ADD v ltree",
+        "CREATE DOMAIN d AS tsquery",
+        "CREATE FUNCTION f(tsquery) RETURNS int LANGUAGE sql AS 'SELECT 1'",
+        "CREATE VIEW v AS SELECT to_tsvector('a')::text",
+        "CREATE INDEX ON notes (length(to_tsvector('english', a)))",
+        "CREATE TEXT SEARCH CONFIGURATION c (COPY = simple)",
+        "CREATE TRIGGER g BEFORE INSERT ON notes FOR ROW EXECUTE FUNCTION tsvector_update_trigger(v, c, a)",
+    ] {
+        let refused = client.batch_execute(sql).await.expect_err(sql);
+        assert_eq!(refused.code().map(|state| state.code()), Some("55000"), "{sql}");
+    }
+}
