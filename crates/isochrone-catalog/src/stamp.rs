@@ -16,9 +16,9 @@ pub const COLUMN: u32 = (1 << 21) - 1;
 /// The transaction ids below this have special meanings in PostgreSQL.
 const FIRST_NORMAL_XID: u32 = 3;
 
-/// A stamp from random bits. It fits an `integer`, so that clients can compare it with one.
+/// A stamp from an id or a hash. It fits an `integer`, so that clients can compare it with one.
 pub fn of_bits(bits: u64) -> u32 {
-    (bits as u32 >> 1).max(FIRST_NORMAL_XID)
+    FIRST_NORMAL_XID + (bits % u64::from(i32::MAX as u32 - FIRST_NORMAL_XID)) as u32
 }
 
 /// The stamp of a transaction's rows. NULL until the cluster's upgrade is finished.

@@ -13,6 +13,7 @@ use isochrone_base::Key;
 use isochrone_catalog::journal::Entry;
 use isochrone_catalog::routines::{Event, Timing};
 use isochrone_catalog::rows::check_room;
+use isochrone_catalog::stamp;
 use isochrone_kv::{Lock, Savepoint};
 use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::check::CheckKind;
@@ -31,21 +32,42 @@ use crate::{Exec, cascade, moves};
 
 /// Writes a new row and its index entries; the error says what it conflicts with.
 pub(crate) async fn insert_row(writer: &TableWriter, row: &[Datum], x: &mut Exec<'_>) -> Result<(), Error> {
+    store_row(writer, row, Event::Insert, x).await
+}
+
+/// The same for either `cause` of a new row: an UPDATE may bring one from another partition.
+pub(crate) async fn store_row(
+    writer: &TableWriter,
+    row: &[Datum],
+    cause: Event,
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
     let key = writer.rows.key(row)?;
     if !writer.table.has_row_id() {
         claims::take_key(writer, &key, row, x).await?;
     }
-    put_row(writer, key, row, x).await
+    put_row(writer, key, row, cause, x).await
 }
 
 /// The same, once its primary key is the transaction's.
-async fn put_row(writer: &TableWriter, key: Key, row: &[Datum], x: &mut Exec<'_>) -> Result<(), Error> {
+async fn put_row(
+    writer: &TableWriter,
+    key: Key,
+    row: &[Datum],
+    cause: Event,
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
     check_room(&**x.store)?;
     cascade::note_child(writer, None, (&key, row), x)?;
     for codec in &writer.indexes {
         crate::entries::replace(writer, codec, None, Some(row), x).await?;
     }
-    let value = writer.rows.value(row)?;
+    // Without a stamp, `xmin` is a hash of the columns, and a parent by INHERITS shows fewer than its child.
+    let inherits = !writer.table.inheritance.parents.is_empty() && writer.table.partition_of().is_none();
+    let value = match inherits || matches!(cause, Event::Update) {
+        true => writer.rows.stamped_value(row, &stamp::of(&*x.txn))?,
+        false => writer.rows.value(row)?,
+    };
     if let Some(journal) = x.journal(writer) {
         journal.append(&mut *x.txn, &Entry::Insert(writer.table.oid, [&key, &value]))?;
     }
@@ -230,11 +252,12 @@ impl Insertion<'_> {
         let p = self.plan;
         let Some(conflict) = &p.conflict else { return Ok(rows.iter().map(|_| None).collect()) };
         // An index entry that is locked ahead would be held during the wait for an earlier entry's row.
-        let only_primary = |row: &Vec<Datum>| match &mut conflict::arbiter_keys(&p.writer, conflict.index, row, x).ok()?[..]
-        {
-            [(0, key)] => Some(std::mem::take(key)),
-            _ => None,
-        };
+        let only_primary =
+            |row: &Vec<Datum>| match &mut conflict::arbiter_keys(&p.writer, conflict.index, row, x).ok()?[..]
+            {
+                [(0, key)] => Some(std::mem::take(key)),
+                _ => None,
+            };
         let keys = rows.iter().map_while(only_primary).collect();
         x.txn.announce_locks(keys, Lock::Delete);
         let mut found = Vec::with_capacity(rows.len());
@@ -284,7 +307,7 @@ impl Insertion<'_> {
             if p.conflict.as_ref().is_some_and(|conflict| conflict::locks_first(p, conflict, x)) {
                 let key = p.writer.rows.key(&row)?;
                 moves::note_arrival(&mut *x.txn, &**x.store, &key)?;
-                put_row(&p.writer, key, &row, x).await?;
+                put_row(&p.writer, key, &row, Event::Insert, x).await?;
             } else if !self.change.is_of_view() {
                 insert_row(&p.writer, &row, x).await?;
             }

@@ -152,15 +152,15 @@ impl<'p> Writer<'p> {
     }
 
     /// Stores a proposed row.
-    async fn store(&self, new: &Found, checks: &Checks, x: &mut Exec<'_>) -> Result<(), Error> {
-        insert::insert_row(&new.member.writer, &new.row, x).await?;
+    async fn store(&self, new: &Found, cause: Event, checks: &Checks, x: &mut Exec<'_>) -> Result<(), Error> {
+        insert::store_row(&new.member.writer, &new.row, cause, x).await?;
         new.check(checks, is_of_view, self.members, x).await?;
         after(new.change(Event::Insert, &[]), [None, Some(new)], x).await
     }
 
     /// Inserts a proposed row.
     pub(super) async fn insert(&self, new: &Found, checks: &Checks, x: &mut Exec<'_>) -> Result<(), Error> {
-        self.store(new, checks, x).await?;
+        self.store(new, Event::Insert, checks, x).await?;
         self.capture(Event::Insert, [None, Some(new)], x)
     }
 
@@ -230,7 +230,7 @@ impl<'p> Writer<'p> {
         after(change, [Some(old), None], x).await?;
         let new = self.propose(&old.member.root_row(row, &old.key), checks, x).await?;
         if let Some(new) = &new {
-            self.store(new, checks, x).await?;
+            self.store(new, Event::Update, checks, x).await?;
         }
         self.capture(Event::Update, [Some(old), new.as_ref()], x)?;
         Ok(new)

@@ -74,6 +74,38 @@ fn first_column_among(key: &[Expr], tids: Expr) -> Option<Expr> {
     Some(Expr::new(Kind::Quantified(QuantOp::Compare(Comparison::Eq), false, operands), Type::Bool))
 }
 
+/// A tid or an array of them, which fails with 55000 if the session does not know one.
+fn known(tids: Expr) -> Expr {
+    let ty = tids.ty;
+    computed("known", vec![tids], ty, |args, _| {
+        let tids = if let Datum::Array(array) = &args[0] { &array.items[..] } else { args };
+        tids.iter().filter(|tid| !tid.is_null()).try_for_each(|tid| tid::address(tid).map(drop))?;
+        Ok(args[0].clone())
+    })
+}
+
+/// Checks the constants and parameters that are compared with a `ctid`. An unknown handle equals no row's, so
+/// `DELETE .. WHERE ctid <> $1` would otherwise delete the row that it means to keep.
+fn refuse_unknown_handles(e: &mut Expr) {
+    e.children_mut(&mut refuse_unknown_handles);
+    let mut has_ctid = false;
+    e.children(&mut |operand| has_ctid |= key_of(operand).is_some());
+    if !has_ctid {
+        return;
+    }
+    if let Kind::InSet(_, tids) = &e.kind
+        && let Some(unknown) = tids.values.iter().find(|tid| tid::address(tid).is_err())
+    {
+        *e = known(Expr::constant(unknown.clone(), TID)).null_test();
+        return;
+    }
+    e.children_mut(&mut |operand| {
+        if operand.ty.element().unwrap_or(operand.ty) == TID && operand.is_row_constant() {
+            *operand = known(operand.clone());
+        }
+    });
+}
+
 impl Binder<'_> {
     /// `ctid` of the row with this key.
     pub(super) fn ctid(&self, key: Vec<Expr>) -> Expr {
@@ -101,8 +133,13 @@ impl Binder<'_> {
         }
         let (mut conjuncts, mut rewritten) = (Vec::new(), Vec::new());
         condition.into_conjuncts(&mut conjuncts);
-        for conjunct in conjuncts {
-            rewritten.extend(self.on_key(&conjunct).unwrap_or_else(|| vec![conjunct]));
+        for mut conjunct in conjuncts {
+            if let Some(on_key) = self.on_key(&conjunct) {
+                rewritten.extend(on_key);
+            } else {
+                refuse_unknown_handles(&mut conjunct);
+                rewritten.push(conjunct);
+            }
         }
         Expr::and(rewritten)
     }

@@ -25,8 +25,7 @@ fn hash(values: &[Datum]) -> u32 {
         hash.update(&bytes);
         hash.update(&at.to_be_bytes());
     }
-    let bits = hash.finish();
-    stamp::of_bits(bits ^ (bits >> 32))
+    stamp::of_bits(hash.finish())
 }
 
 impl Binder<'_> {

@@ -18,8 +18,8 @@ use crate::{Datum, Error, Result, Settings, SqlState};
 const INTEGERS: Range<i64> = -(1 << 46)..1 << 47;
 /// The numbers that they leave free.
 const HANDLES: Range<u64> = 1 << 47..3 << 46;
-/// What a wide tid begins with, so that it sorts among the handles.
-const WIDE: [u8; 6] = [0x80, 0, 0, 0, 0, 0];
+/// What a wide tid begins with. It sorts in the first page, so that a walk over ranges of pages finds it.
+const WIDE: [u8; 6] = [0, 0, 0, 0, 0, 1];
 /// A session keeps two generations of handles. When the newer one has this size, the older one is forgotten.
 const GENERATION_BYTES: usize = 8 << 20;
 /// What a handle takes in memory beside its key, about.

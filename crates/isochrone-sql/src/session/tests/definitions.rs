@@ -77,6 +77,12 @@ async fn a_ctid_finds_its_row_only_in_its_session() {
     let shown = a.rows("select ctid::text from t where k = 'b'").await.concat();
     let delete = format!("delete from t where ctid = '{shown}' returning k");
     assert!(b.run(&delete).await.contains("55000"));
+    let many = format!("not in ({}'?')", "'(9,9)', ".repeat(40));
+    for test in ["<> '?'", "< '?'", "not in ('?', '(9,9)')", "<> all (array['?'::tid])", many.as_str()] {
+        let others = format!("select k from t where ctid {}", test.replace('?', &shown));
+        assert!(b.run(&others).await.contains("55000"), "{others}");
+        assert_eq!(a.rows(&others).await, ["a"], "{others}");
+    }
     assert!(a.run(&format!("explain {delete}")).await.contains("t_pkey"));
     assert_eq!(a.rows(&delete).await, ["b"]);
 }
