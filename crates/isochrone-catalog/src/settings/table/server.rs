@@ -2,7 +2,7 @@
 //! are left out, unless clients depend on them.
 
 use crate::settings::definition::Context::{Internal, Postmaster, Sighup};
-use crate::settings::definition::{Category, Setting, boolean, choice, integer, string};
+use crate::settings::definition::{Category, Setting, boolean, choice, integer, real, string};
 use crate::settings::units::Unit;
 
 /// What `server_version` says. Clients parse the number in front.
@@ -11,6 +11,7 @@ pub const SERVER_VERSION: &str = "15.0 (Isochrone 0.1.0)";
 pub const SERVER_VERSION_NUM: &str = "150000";
 
 pub(super) const CATEGORIES: &[Category] = &[
+    ("Autovacuum", AUTOVACUUM),
     ("Client Connection Defaults / Shared Library Preloading", SHARED_LIBRARY_PRELOADING),
     ("Connections and Authentication / Authentication", AUTHENTICATION),
     ("Connections and Authentication / Connection Settings", CONNECTION_SETTINGS),
@@ -27,6 +28,31 @@ pub(super) const CATEGORIES: &[Category] = &[
     ("Statistics / Cumulative Query and Index Statistics", CUMULATIVE_QUERY_AND_INDEX_STATISTICS),
     ("Write-Ahead Log / Archiving", ARCHIVING),
     ("Write-Ahead Log / Settings", WRITE_AHEAD_LOG),
+];
+
+/// Job queues and monitors compute with these.
+const AUTOVACUUM: &[Setting] = &[
+    boolean("autovacuum", "on", "Whether old row versions are removed without VACUUM.").context(Sighup),
+    integer("autovacuum_naptime", "1min", 1..=2_147_483, "A nominal time between two vacuums.")
+        .unit(Unit::SECONDS)
+        .context(Sighup)
+        .no_effect(),
+    real(
+        "autovacuum_vacuum_scale_factor",
+        "0.2",
+        0.0..=100.0,
+        "A nominal share of dead rows before a vacuum.",
+    )
+    .context(Sighup)
+    .no_effect(),
+    integer(
+        "autovacuum_vacuum_threshold",
+        "50",
+        0..=2_147_483_647,
+        "A nominal number of dead rows before a vacuum.",
+    )
+    .context(Sighup)
+    .no_effect(),
 ];
 
 const SHARED_LIBRARY_PRELOADING: &[Setting] =
