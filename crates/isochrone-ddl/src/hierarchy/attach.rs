@@ -104,6 +104,8 @@ pub(super) async fn add_partition(
 async fn verify_rows(ctx: &mut DdlContext<'_>, partition: u32) -> Result<(), Error> {
     let leaves = Vec::from_iter(ctx.catalog().leaves(partition).into_iter().cloned());
     for leaf in leaves {
+        // By its new version, a running statement of this session notices that its bounds are outdated.
+        ctx.write_table(leaf.as_ref().clone())?;
         let Some(check) = PartitionCheck::of(&ctx.query.view(ctx.names()), &leaf)? else { continue };
         let mut reader = Reader::new(ctx, &leaf).await?;
         while let Some(rows) = reader.next(ctx).await? {

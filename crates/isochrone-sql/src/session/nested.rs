@@ -8,7 +8,9 @@
 
 use std::sync::Arc;
 
+use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::Names;
+use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::settings::{self, Definer, parse_bool};
 use isochrone_catalog::variables::Variables;
@@ -415,7 +417,10 @@ impl Session {
             match used.find(|e| {
                 let [now, of_others] = [view.snapshot(), &committed]
                     .map(|catalog| catalog.table_by_oid(e.table.oid).map(|now| now.table.version));
-                now.is_none() || now != Some(e.table.version) && now > of_others
+                now.is_none()
+                    || now != Some(e.table.version)
+                        && now > of_others
+                        && !is_as_planned(&e.table, view.snapshot())
             }) {
                 Some(e) => Err(Error::new(
                     SqlState::OBJECT_IN_USE,
@@ -428,4 +433,13 @@ impl Session {
             }
         })
     }
+}
+
+/// Whether a table has only got a new version, as when a trigger gives it a child by INHERITS. Among
+/// partitions, a new version may stand for other bounds.
+fn is_as_planned(old: &TableDescriptor, catalog: &CatalogSnapshot) -> bool {
+    let Some(now) = catalog.table_by_oid(old.oid).map(|entry| &*entry.table) else { return false };
+    !old.is_partitioned()
+        && old.partition_of().is_none()
+        && *now == TableDescriptor { version: now.version, ..old.clone() }
 }

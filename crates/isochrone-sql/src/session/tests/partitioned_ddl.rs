@@ -75,3 +75,15 @@ async fn a_hierarchy_has_a_bounded_depth() {
         assert!(c.run(&deeper).await.contains("54000"), "{deeper}");
     }
 }
+
+/// HI2: the statement would go on with the bounds that it was planned with.
+#[tokio::test]
+async fn a_running_statement_cannot_narrow_its_own_partition() {
+    let mut c = Client::new(&database()).await;
+    c.ok(SETUP).await;
+    c.ok(&format!("create function f() returns int language plpgsql as 'begin {ATTACH}; return 2; end'"))
+        .await;
+    for table in ["t", "rest"] {
+        assert!(c.run(&format!("insert into {table} values (f(), 0)")).await.contains("55006"), "{table}");
+    }
+}
