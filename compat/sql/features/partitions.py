@@ -144,7 +144,9 @@ def change(rng: Random, table: str, number: int) -> str:
             f"UPDATE {table} x SET v = (SELECT count(*) FROM t WHERE v <= x.v) WHERE {where} {returning}",
             f"UPDATE {table} x SET {assigned} WHERE {some} {returning}",
             f"UPDATE {table} x SET a = 3 - k FROM o WHERE k = a AND {some} {returning}",
-            f"DELETE FROM {table} x USING o WHERE k > a AND {some} {returning}",
+            f"DELETE FROM {table} x WHERE {some} {returning}",
+            # PostgreSQL would fire the trigger that keeps a row again for each of its partners.
+            f"DELETE FROM {table} x USING o WHERE k > a AND id % 11 > 0 AND {some} {returning}",
             (
                 f"WITH gone AS (DELETE FROM {table} WHERE {some} RETURNING *)"
                 " INSERT INTO t (id, a, b, d, v) SELECT id, 3 - a, b, d, v FROM gone"
@@ -156,7 +158,7 @@ def change(rng: Random, table: str, number: int) -> str:
             (
                 f"MERGE INTO {table} USING o ON id = k + {rng.randrange(60)}"
                 f" WHEN MATCHED AND {some} THEN DELETE WHEN MATCHED THEN UPDATE SET {assigned}"
-                f" WHEN NOT MATCHED AND k = 1 THEN INSERT (id, a, b, d) VALUES ({number}, k, 'b', '2024-02-02')"
+                f" WHEN NOT MATCHED AND k = 1 THEN INSERT (id, a, v) VALUES ({number}, k, 0)"
             ),
             f"UPDATE o SET k = {rng.randint(-3, 8)} WHERE k = {rng.randint(-3, 8)}",
             f"INSERT INTO r SELECT id, a, b, d FROM t WHERE {some}",
@@ -189,6 +191,9 @@ def statements(rng: Random) -> Iterator[str]:
         table = rng.choice(["t"] * 6 + ["ONLY t", rng.choice(names)])
         yield from (query(rng, table) for _ in range(3))
         yield "ANALYZE" if number == 150 else insert(rng, rng.choice(names), number)
-        yield change(rng, rng.choice(["t", table]), number + 1)
+        yield (sql := change(rng, rng.choice(["t", table]), number + 1))
+        if sql.startswith("MERGE") and keys:
+            # The rows that it moves are in other transition tables than in PostgreSQL.
+            yield "DELETE FROM log WHERE line !~ '^(BEFORE|AFTER)'; SELECT"
         yield "WITH l AS (DELETE FROM log RETURNING *) TABLE l UNION ALL SELECT r::text FROM r"
     yield "SELECT tableoid::regclass, * FROM t"

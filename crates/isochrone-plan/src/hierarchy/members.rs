@@ -15,7 +15,7 @@ use isochrone_syntax::compile;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::{Datum, Error, Settings, SqlState};
 
-use super::routing::Router;
+use super::routing::{PartitionCheck, Router};
 use super::{derived_row_id, like_root, table_in};
 use crate::bind::Binder;
 use crate::build::Planner;
@@ -75,6 +75,8 @@ pub struct Members {
     pub root: Arc<TableDescriptor>,
     /// What is done to them, by the root's columns. A row that moves is deleted and inserted.
     changes: Changes,
+    /// The root's own constraint, if it is a partition that gets new rows.
+    bound: Option<PartitionCheck>,
     /// By the oid of each partitioned table.
     routers: BTreeMap<u32, Router>,
     tables: BTreeMap<u32, (Arc<TableDescriptor>, OnceLock<Arc<Member>>)>,
@@ -89,6 +91,11 @@ fn needs_statement(table: &TableDescriptor) -> bool {
 impl Members {
     /// The oid of the member that takes a new row of the root. A parent by INHERITS takes it itself.
     pub fn route(&self, row: &[Datum], settings: &Settings) -> Result<u32, Error> {
+        if let Some(bound) = &self.bound
+            && !bound.admits(row, settings)?
+        {
+            return Err(PartitionCheck::violation(&self.root));
+        }
         let mut oid = self.root.oid;
         while let Some(router) = self.routers.get(&oid) {
             oid = router.route(row, settings)?;
@@ -170,6 +177,7 @@ impl Planner<'_, '_> {
         Ok(Members {
             root: like_root(table_in(self.binder.hierarchies()?, root.oid)?, root),
             changes: Changes::default(),
+            bound: None,
             routers: BTreeMap::new(),
             tables: read.map(|table| (table.oid, (like_root(table, root), OnceLock::new()))).collect(),
         })
@@ -184,7 +192,7 @@ impl Planner<'_, '_> {
     ) -> Result<Arc<Members>, Error> {
         let (catalog, view) = (self.binder.hierarchies()?, self.binder.catalog);
         let mut members = Members { changes: changes.clone(), ..self.scanned_members(root)? };
-        let Members { root, changes, routers, tables } = &mut members;
+        let Members { root, changes, bound, routers, tables } = &mut members;
         let rewrites = |table: &TableDescriptor| table.triggers.has(Timing::Before, Event::Update);
         let all = if changes.inserts || !changes.updates.is_empty() {
             catalog.subtree(root.oid)
@@ -201,6 +209,7 @@ impl Planner<'_, '_> {
             (changes.inserts, changes.deletes) = (true, true);
         }
         if changes.inserts {
+            *bound = PartitionCheck::of(view, root)?;
             self.members.levels.extend(routers.keys());
             let takers = all
                 .into_iter()
