@@ -139,7 +139,11 @@ fn metaphone(a: &[Datum], _: &EvalContext<'_>) -> Result<Datum> {
 fn double_metaphone(word: &Datum) -> Result<rphonetic::DoubleMetaphoneResult> {
     // PostgreSQL reads bytes, of which only ASCII letters and inner spaces have a meaning.
     let known = |byte: u8| if byte.is_ascii_alphabetic() || byte == b' ' { char::from(byte) } else { '?' };
-    let word = String::from_iter(short_text(word)?.bytes().map(known));
+    let mut word = String::from_iter(short_text(word)?.bytes().map(known));
+    // The library would trim it, and take the next letter for the first.
+    if word.starts_with(' ') {
+        word.replace_range(..1, "?");
+    }
     Ok(rphonetic::DoubleMetaphone::default().double_metaphone(&word))
 }
 

@@ -126,6 +126,14 @@ pub(super) const OPERATORS: &[Sig] = &[
 ];
 
 pub(super) const FUNCTIONS: &[Sig] = &[
+    // Query languages that cannot write the operators, such as JPQL, call these.
+    sig("ltree_isparent", &[LTREE, LTREE], BOOL, any::<1>),
+    sig("ltree_risparent", &[LTREE, LTREE], BOOL, any::<0>),
+    sig("ltq_regex", &[LTREE, LQUERY], BOOL, any::<0>),
+    sig("lt_q_regex", &[LTREE, LQUERIES], BOOL, any::<0>),
+    sig("ltxtq_exec", &[LTREE, LTXTQUERY], BOOL, any::<0>),
+    sig("ltree_addltree", &[LTREE, LTREE], LTREE, concat),
+    sig("ltree_addtext", &[LTREE, TEXT], LTREE, concat),
     sig("text2ltree", &[TEXT], LTREE, concat),
     sig("ltree2text", &[LTREE], TEXT, |a, _| Ok(text(&a[0]).into())),
     sig("nlevel", &[LTREE], I4, |a, _| Ok(Datum::Int4(labels(&a[0]).len() as i32))),

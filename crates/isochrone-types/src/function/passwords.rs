@@ -68,11 +68,13 @@ fn check_limit(what: &str, value: usize, max: usize) -> Result<()> {
 #[allow(deprecated, reason = "stored hashes of these algorithms must still be checked")]
 fn older_hash(password: &str, setting: &str) -> Result<String> {
     check_limit("bytes of password with this algorithm", password.len(), PASSWORD_BYTES_MAX)?;
+    // `pwhash` overflows on a control character in a salt.
+    let is_printable = |salt: &&str| salt.bytes().all(|byte| byte.is_ascii_graphic());
     let hash = if let Some(rest) = setting.strip_prefix("$1$") {
-        let salt = rest.split('$').next().filter(|s| s.is_ascii()).ok_or_else(invalid_salt)?;
+        let salt = rest.split('$').next().filter(is_printable).ok_or_else(invalid_salt)?;
         pwhash::md5_crypt::hash_with(pwhash::HashSetup { salt: Some(salt), rounds: None }, password)
     } else if setting.starts_with('_') {
-        let setting = setting.get(..9).filter(|s| s.is_ascii()).ok_or_else(invalid_salt)?;
+        let setting = setting.get(..9).filter(is_printable).ok_or_else(invalid_salt)?;
         let rounds = setting[1..5].chars().rev().fold(0, |n, digit| n * 64 + digit_value(digit));
         check_limit("rounds of DES", rounds, DES_ROUNDS_MAX)?;
         pwhash::bsdi_crypt::hash_with(setting, password)

@@ -36,6 +36,19 @@ async fn properties_of_built_in_and_copied_objects() {
 }
 
 #[tokio::test]
+async fn ltree_fuzzystrmatch_and_crypt() {
+    as_recorded("small_extensions").await;
+}
+
+#[tokio::test]
+async fn a_control_character_in_a_salt_is_an_error() {
+    let mut c = Client::new(&database()).await;
+    for salt in ["$1$\n", "_\n9..salt", "_J9..sal\n"] {
+        assert!(c.run(&format!("select crypt('a', '{salt}')")).await.contains("ERROR 22023"), "{salt}");
+    }
+}
+
+#[tokio::test]
 async fn explain_shows_changed_settings() {
     as_recorded("explain_settings").await;
 }
