@@ -7,7 +7,7 @@ use isochrone_catalog::routines::{Declared, Routine, Shape};
 use isochrone_pgwire::face::Notice;
 use isochrone_syntax::ast::DefinedAttribute;
 use isochrone_syntax::name::Name;
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::{Error, SqlState, Type, function};
 
 use crate::DdlContext;
 
@@ -48,6 +48,16 @@ impl<'a> Attributes<'a> {
 
 /// 42883.
 pub(crate) fn no_function(ctx: &DdlContext<'_>, name: &Name, types: &[Declared]) -> Error {
+    // The functions of extensions have no oids to store.
+    let given = Vec::from_iter(types.iter().map(|ty| ty.or(Type::Void)));
+    if let Some(extension) = function::extension_of(&name.name)
+        && function::resolve_function(&name.name, &given).is_ok()
+    {
+        return Error::unsupported(format!(
+            "function {name} of {extension} in an aggregate, operator or cast"
+        ))
+        .with_hint("Name an SQL function that calls it.");
+    }
     let types = Vec::from_iter(types.iter().map(|ty| ctx.names().declared_name(*ty))).join(", ");
     Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {name}({types}) does not exist"))
 }

@@ -2,6 +2,7 @@
 
 mod aggregates;
 mod casts;
+mod equality;
 mod operators;
 
 use std::sync::Arc;

@@ -147,7 +147,7 @@ impl Binder<'_> {
                     let (le, re) = (self.col_expr(l), self.col_expr(r));
                     let both =
                         super::derivation::common(self.collations.of_column(l), self.collations.of_column(r));
-                    on.push(self.under(both, |b| b.operator("=", le.clone(), re.clone()))?);
+                    on.push(self.under(both, |b| b.implied_equality("JOIN/USING", le.clone(), re.clone()))?);
                     let value = self.merged_value(join.kind, le, re)?;
                     let same = value.as_column().filter(|col| self.cols[*col as usize].ty == value.ty);
                     let col = same.unwrap_or_else(|| self.col_for(name, &value));

@@ -206,6 +206,10 @@ impl Binder<'_> {
     }
 
     fn null_if(&mut self, a: Expr, b: Expr) -> Result<Expr, Error> {
+        if let Some(value) = self.defined_null_if(&a, &b)? {
+            return Ok(value);
+        }
+        let [a, b] = self.cast_operands("=", [a, b])?;
         if a.is_volatile() {
             let (a, b) = self.equal_operands(a, b)?;
             let ty = a.ty;

@@ -99,11 +99,7 @@ impl Binder<'_> {
             ));
         }
         self.check_remainder(op, [l.ty, r.ty])?;
-        let mut operands = [l, r];
-        self.cast_for_built_in(&mut operands, |t| {
-            Some(resolve_operator(op, t.first(), &t[1]).ok()?.arg_types)
-        })?;
-        let [l, r] = operands;
+        let [l, r] = self.cast_operands(op, [l, r])?;
         let mut f = resolve_operator(op, Some(&l.ty), &r.ty)?;
         if op == "||" && f.result == Type::Text && has_fixed_text(l.ty) && has_fixed_text(r.ty) {
             f.volatility = Volatility::Immutable;
@@ -130,8 +126,17 @@ impl Binder<'_> {
         Ok(self.make_call(Function::Builtin(f), vec![l, r], ty))
     }
 
+    /// Applies the implicit casts of users that a built-in operator needs.
+    pub(super) fn cast_operands(&mut self, op: &str, mut operands: [Expr; 2]) -> Result<[Expr; 2], Error> {
+        self.cast_for_built_in(&mut operands, |t| {
+            Some(resolve_operator(op, t.first(), &t[1]).ok()?.arg_types)
+        })?;
+        Ok(operands)
+    }
+
     /// Compares one field of the two rows at hand.
     fn field_operator(&mut self, at: usize, op: &str, l: Expr, r: Expr) -> Result<Expr, Error> {
+        self.check_field_operator(op, &l, &r)?;
         self.under(Derived::field(self.collations.operands.as_ref(), at), |b| b.operator(op, l, r))
     }
 
@@ -193,6 +198,7 @@ impl Binder<'_> {
 
     /// Brings the two sides of an equality to one type.
     pub(crate) fn equal_operands(&mut self, l: Expr, r: Expr) -> Result<(Expr, Expr), Error> {
+        let [l, r] = self.cast_operands("=", [l, r])?;
         let f = resolve_operator("=", Some(&l.ty), &r.ty)?;
         let l = self.coerce(l, f.arg_types[0])?;
         let r = self.coerce(r, f.arg_types[1])?;
@@ -236,7 +242,10 @@ impl Binder<'_> {
     ) -> Result<Expr, Error> {
         let (a, b) = (self.expr(a)?, self.expr(b)?);
         let collation = self.collations.operands.clone();
-        let mut distinct = |a, b, collation| {
+        let mut distinct = |a: Expr, b: Expr, collation| {
+            if let Some(value) = self.defined_distinct(&a, &b)? {
+                return Ok(value);
+            }
             let keys = self.under(collation, |binder| binder.equality_keys(a, b))?;
             Ok::<_, Error>(Expr::new(Kind::Distinct(Box::new(keys.into())), Type::Bool))
         };
@@ -267,8 +276,8 @@ impl Binder<'_> {
     ) -> Result<Expr, Error> {
         let x = self.expr(expr)?;
         let mut items = self.exprs(list)?;
-        if let Some(any) = self.defined_in_list(expr, &x, &items)? {
-            return Ok(any.negated(negated));
+        if let Some(value) = self.defined_in_list(expr, &x, &items, negated)? {
+            return Ok(value);
         }
         // Only items without columns are brought to a common type. That shows where the types differ.
         let is_alike = |item: &Expr| item.ty == Type::Unknown || comparable(item.ty, x.ty);
@@ -355,21 +364,33 @@ impl Binder<'_> {
             let how = if query.out.len() > values.len() { "many" } else { "few" };
             return Err(Error::syntax(format!("subquery has too {how} columns")));
         }
-        let (mut left, mut exprs) = (Vec::new(), Vec::new());
+        let (mut left, mut exprs, mut kind) = (Vec::new(), Vec::new(), SubKind::In);
         for (l, out) in values.into_iter().zip(&query.out) {
             let own = if is_row { Derived::field(collation.as_ref(), left.len()) } else { collation.clone() };
             let both = common(own, self.collations.of_column(out.col));
-            let (l, r) = self.under(both, |b| b.equality_keys(l, Expr::col(out.col, out.ty)))?;
+            let r = Expr::col(out.col, out.ty);
+            let (l, r) = if query.out.len() == 1
+                && self.has_defined_equality("IN", &l, &r)?
+                && let Some((op, l, ty)) =
+                    self.defined_quantifier(&ast::Operator::new("="), &l, self.declared(&r))?
+            {
+                kind = SubKind::Quantified(op, false);
+                (l, self.coerce(r, ty)?)
+            } else {
+                self.check_field_operator("=", &l, &r)?;
+                self.under(both, |b| b.equality_keys(l, r))?
+            };
             exprs.push((self.new_col(&out.name, r.ty), r));
             left.push(l);
         }
         let cols = exprs.iter().map(|(col, _)| *col).collect();
         let rel = Rel::Project { input: Box::new(query.rel), exprs };
-        Ok(Expr::new(Kind::Sub(Box::new(Sub { kind: SubKind::In, left, rel, cols })), Type::Bool))
+        Ok(Expr::new(Kind::Sub(Box::new(Sub { kind, left, rel, cols })), Type::Bool))
     }
 
     fn quant_op(&mut self, symbol: &str, l: Expr, element: Type) -> Result<(QuantOp, Expr, Type), Error> {
-        let f = resolve_operator(symbol, Some(&l.ty), &element)?;
+        let [l, r] = self.cast_operands(symbol, [l, Expr::new(Kind::Slot(0), element)])?;
+        let f = resolve_operator(symbol, Some(&l.ty), &r.ty)?;
         if f.result != Type::Bool {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
@@ -405,7 +426,7 @@ impl Binder<'_> {
             // A clause that overrides this collation can stand only on the left.
             self.collations
                 .add_operand(self.collations.of_column(out.col).and_then(|c| c.implied_at(left.span)));
-            let (op, l, rt) = match self.defined_quantifier(op, &l, value.ty)? {
+            let (op, l, rt) = match self.defined_quantifier(op, &l, self.declared(&value))? {
                 Some(defined) => defined,
                 None => {
                     self.qualify_operands(op, &mut [&mut l, &mut value])?;
@@ -422,7 +443,8 @@ impl Binder<'_> {
             return Ok(Expr::new(Kind::Sub(Box::new(sub)), Type::Bool));
         }
         let mut r = self.expr(right)?;
-        if let Some(element) = r.ty.element().or((r.ty == Type::Unknown).then_some(r.ty))
+        let element = self.declared(&r).element().or(r.ty.element());
+        if let Some(element) = element.or((r.ty == Type::Unknown).then_some(r.ty))
             && let Some((op, l, element)) = self.defined_quantifier(op, &l, element)?
         {
             let array = element.array_of().ok_or_else(|| Error::unsupported("arrays of arrays"))?;

@@ -115,6 +115,11 @@ impl SpellOut<'_> {
             ExprKind::Between { low, high, .. } => {
                 ExprKind::Or(vec![within(low, high).into(), within(high, low).into()])
             }
+            ExprKind::InList { list, .. }
+                if *negated && self.0.implied_operators.contains(&expr.span.end) =>
+            {
+                return Some(ExprKind::And(list.iter().map(|item| compare("<>", item)).collect()));
+            }
             ExprKind::InList { list, .. } => {
                 ExprKind::Or(list.iter().map(|item| compare("=", item)).collect())
             }

@@ -16,6 +16,7 @@ use isochrone_syntax::compile;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type, resolve_operator};
 
+use super::equality::repeated;
 use crate::bind::Binder;
 use crate::bind::overloads::{Argument, Candidate, Fit, best};
 use crate::bind::resolution::{agree, wanted_by};
@@ -125,6 +126,12 @@ impl Binder<'_> {
         }
     }
 
+    /// Whether `l symbol r` means a user's operator.
+    pub(super) fn is_defined_operator(&self, symbol: &str, l: &Expr, r: &Expr) -> Result<bool, Error> {
+        Ok(self.names_with_objects().is_some()
+            && self.best_operator(&ast::Operator::new(symbol), &[l, r])?.is_some())
+    }
+
     /// The value of an operator, if it is a user's. Then the operands are taken.
     pub(in crate::bind) fn defined_operator<const N: usize>(
         &mut self,
@@ -154,23 +161,28 @@ impl Binder<'_> {
         self.operator(symbol, l, r)
     }
 
-    /// `x IN (items)`, if a user's `=` is meant for one of them.
+    /// `x [NOT] IN (items)`, if a user's `=` or `<>` is meant for one of them.
     pub(in crate::bind) fn defined_in_list(
         &mut self,
         subject: &ast::Expr,
         x: &Expr,
         items: &[Expr],
+        negated: bool,
     ) -> Result<Option<Expr>, Error> {
-        if self.names_with_objects().is_none() {
-            return Ok(None);
-        }
+        let symbol = if negated { "<>" } else { "=" };
         for alike in items.chunk_by(|a, b| a.ty == b.ty) {
             // Several literals take the type of the left side.
             let item = if alike[0].ty == Type::Unknown && items.len() > 1 { x } else { &alike[0] };
-            if self.best_operator(&ast::Operator::new("="), &[x, item])?.is_some() {
+            if self.is_defined_operator(symbol, x, item)? {
+                let x = if items.len() > 1 { repeated(x, "IN")? } else { x.clone() };
                 let each =
-                    items.iter().map(|item| self.implied_operator(subject, "=", x.clone(), item.clone()));
-                return Ok(Some(Expr::new(Kind::Or(each.collect::<Result<_, _>>()?), Type::Bool)));
+                    items.iter().map(|item| self.implied_operator(subject, symbol, x.clone(), item.clone()));
+                let each: Vec<Expr> = each.collect::<Result<_, _>>()?;
+                return Ok(Some(if negated {
+                    Expr::and(each)
+                } else {
+                    Expr::new(Kind::Or(each), Type::Bool)
+                }));
             }
         }
         Ok(None)
@@ -183,7 +195,13 @@ impl Binder<'_> {
         left: &Expr,
         element: Type,
     ) -> Result<Option<(QuantOp, Expr, Type)>, Error> {
-        let right = Expr::constant(isochrone_types::Datum::Null, element);
+        let mut right = Expr::constant(isochrone_types::Datum::Null, self.plain(element)?);
+        if element.has_domain() {
+            // A constant cannot stand for a value of a domain.
+            let col = self.new_col("", right.ty);
+            self.domains.insert(col, element);
+            right.kind = Kind::Col(col);
+        }
         let Some(function) = self.choose_operator(op, &[left, &right])? else { return Ok(None) };
         let folds = std::mem::replace(&mut self.folds, false);
         let call = self.call_part(function, vec![left.clone(), right]);

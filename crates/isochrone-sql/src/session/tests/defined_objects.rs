@@ -2,6 +2,7 @@
 
 use super::queries::as_recorded;
 use super::table_locks::{Waiting, cluster};
+use super::{Client, database};
 
 #[tokio::test]
 async fn aggregates() {
@@ -11,6 +12,26 @@ async fn aggregates() {
 #[tokio::test]
 async fn operators_casts_and_statistics() {
     as_recorded("defined_operators").await;
+}
+
+#[tokio::test]
+async fn implied_comparisons() {
+    as_recorded("defined_equality").await;
+}
+
+#[tokio::test]
+async fn an_operator_that_cannot_be_applied_is_refused_and_not_passed_over() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create domain d as text; create table t (a d); create function f(d, d) returns bool return true")
+        .await;
+    c.ok("create operator = (function = f, leftarg = d, rightarg = d)").await;
+    for sql in [
+        "create view v as select nullif(a, a) from t",
+        "select random()::d in (a, a) from t",
+        "create cast (varchar as ltree) with function text2ltree(text)",
+    ] {
+        assert!(c.run(sql).await.contains("ERROR 0A000"), "{sql}");
+    }
 }
 
 #[tokio::test]
