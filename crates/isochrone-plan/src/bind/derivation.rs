@@ -56,6 +56,18 @@ impl Derived {
         }
     }
 
+    fn candidates(&self) -> &[Collation] {
+        match self {
+            Derived::Implicit(c, _) | Derived::Explicit(c) => std::slice::from_ref(c),
+            Derived::Conflict { both, .. } => both,
+            Derived::Fields(_) => &[],
+        }
+    }
+
+    fn is_explicit(&self) -> bool {
+        matches!(self, Derived::Explicit(_) | Derived::Conflict { is_explicit: true, .. })
+    }
+
     fn strength(&self) -> u8 {
         match self {
             Derived::Fields(_) => 0,
@@ -95,6 +107,10 @@ pub(super) fn common(a: Option<Derived>, b: Option<Derived>) -> Option<Derived> 
     }
 }
 
+fn has_language(collation: &Collation) -> bool {
+    collation.locale().collator().is_some()
+}
+
 fn merged(a: Derived, b: Derived) -> Derived {
     compile::build(1);
     match (&a, &b) {
@@ -109,6 +125,15 @@ fn merged(a: Derived, b: Derived) -> Derived {
             let mut both = [x.clone(), y.clone()];
             both.sort_by_key(|c| c.locale().letters().is_some());
             Derived::Conflict { both, is_explicit: matches!(a, Derived::Explicit(_)) }
+        }
+        // A conflict without a language is tolerated, so it must not hide a third collation that has one.
+        (Derived::Conflict { both, is_explicit }, other)
+        | (other, Derived::Conflict { both, is_explicit })
+            if other.is_explicit() == *is_explicit
+                && !both.iter().any(has_language)
+                && let Some(third) = other.candidates().iter().find(|c| has_language(c)) =>
+        {
+            Derived::Conflict { both: [both[0].clone(), third.clone()], is_explicit: *is_explicit }
         }
         _ if a.strength() >= b.strength() => a,
         _ => b,
@@ -208,9 +233,10 @@ impl Binder<'_> {
 
     /// Replaces the collation of the operands of `written`, which has just been bound, with its own.
     pub(super) fn derive_collation(&mut self, written: &ast::Expr, value: &Expr) -> Result<(), Error> {
-        let operands = self.collations.operands.take();
+        let mut operands = self.collations.operands.take();
         if let Some(Derived::Conflict { is_explicit: true, .. }) = operands {
             self.check_conflict(operands.as_ref())?;
+            operands = operands.as_ref().and_then(Derived::first).cloned().map(Derived::Explicit);
         }
         if !applies(value.ty) && !is_anonymous_row(value.ty) {
             return Ok(());
@@ -309,13 +335,21 @@ impl Binder<'_> {
             && (self.source.is_empty() || self.is_defining() || self.standard_body().is_some())
     }
 
+    /// Two collations that order by code points agree, and earlier releases let statements mix them.
+    fn tolerates_conflict_of(&self, both: &[Collation; 2]) -> bool {
+        let by_code_points = |c: &Collation| {
+            self.catalog.names().is_some_and(|names| names.snapshot.collator(Some(c), Type::Text).is_none())
+        };
+        self.tolerates_conflicts() || both.iter().all(by_code_points)
+    }
+
     /// 42P21 for a conflict.
     pub(super) fn check_conflict(&self, collation: Option<&Derived>) -> Result<(), Error> {
         let (Some(Derived::Conflict { both, is_explicit }), Some(names)) = (collation, self.catalog.names())
         else {
             return Ok(());
         };
-        if self.tolerates_conflicts() {
+        if self.tolerates_conflict_of(both) {
             return Ok(());
         }
         let [a, b] = both.each_ref().map(|c| names.collation_name(c));
@@ -331,7 +365,7 @@ impl Binder<'_> {
         user: &str,
     ) -> Result<Option<&'d Collation>, Error> {
         match collation {
-            Some(Derived::Conflict { is_explicit: false, .. }) if !self.tolerates_conflicts() => {
+            Some(Derived::Conflict { is_explicit: false, both }) if !self.tolerates_conflict_of(both) => {
                 let message = format!("could not determine which collation to use for {user}");
                 Err(Error::new(SqlState::INDETERMINATE_COLLATION, message).with_hint("Add a COLLATE clause."))
             }

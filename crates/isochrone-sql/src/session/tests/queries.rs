@@ -130,6 +130,11 @@ async fn values_take_the_collation_of_their_columns() {
 }
 
 #[tokio::test]
+async fn collations_that_order_by_code_points_can_be_mixed() {
+    as_recorded("mixed_collations").await;
+}
+
+#[tokio::test]
 async fn declared_types_in_calls_and_results() {
     as_recorded("declared_types").await;
 }
