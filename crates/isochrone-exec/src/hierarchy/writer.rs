@@ -76,6 +76,19 @@ fn stays(member: &Member, row: &[Datum], x: &Exec<'_>) -> Result<bool, Error> {
     member.writer.bound.as_ref().map_or(Ok(true), |bound| bound.admits(row, x.eval.settings))
 }
 
+/// Refuses to move a row out of a partitioned table that a foreign key refers to (FK1).
+fn check_stays_referenced(from: &Member, to: &Member, x: &Exec<'_>) -> Result<(), Error> {
+    let Some(names) = x.catalog.names() else { return Ok(()) };
+    for link in from.writer.children.iter().filter(|link| link.parent.is_partitioned()) {
+        if !names.snapshot.partition_ancestors(&to.writer.table).any(|above| above.oid == link.parent.oid) {
+            let (table, key) = (&link.parent.name, &link.key.name);
+            let message = format!("a row cannot move out of \"{table}\": foreign key \"{key}\" refers to it");
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+    }
+    Ok(())
+}
+
 /// The members that one execution has written to.
 pub(crate) struct Writer<'p> {
     pub(super) members: &'p Members,
@@ -220,15 +233,18 @@ impl<'p> Writer<'p> {
         if !before(change, old, None, x).await? {
             return Ok(None);
         }
+        let root_row = old.member.root_row(row, &old.key);
+        let destination = self.open(self.members.route(&root_row, x.eval.settings)?, x).await?;
+        check_stays_referenced(&old.member, &destination, x)?;
         for link in &change.writer.children {
-            // The row stays in each table above the partition, which sees an update.
+            // The row stays in each referenced table above the partition, which sees an update.
             let successor = link.parent.is_partitioned().then_some(row);
             cascade::note_losses(std::slice::from_ref(link), &old.key, &old.row, successor, x).await?;
         }
         dml::erase_row(change.writer, old.key.clone(), &old.row, x).await?;
         moves::note_departure(&mut *x.txn, &**x.store, &old.key)?;
         after(change, [Some(old), None], x).await?;
-        let new = self.propose(&old.member.root_row(row, &old.key), checks, x).await?;
+        let new = self.propose(&root_row, checks, x).await?;
         if let Some(new) = &new {
             self.store(new, Event::Update, checks, x).await?;
         }

@@ -100,3 +100,18 @@ async fn copy_routes_rows_and_checks_bounds() {
         assert!(out.contains("23514") && out.contains("line 2"), "{out}");
     }
 }
+
+/// FK1: the referenced key keeps its value, but would no longer be in the referenced table.
+#[tokio::test]
+async fn a_row_cannot_move_out_of_a_referenced_level() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create table t (a int, b int) partition by list (a); create table rest partition of t default;
+        create table m partition of t (unique (b)) for values in (1) partition by list (b);
+        create table m1 partition of m for values in (5); create table m2 partition of m default;
+        create table r (b int references m (b) on update cascade);
+        insert into t values (1, 5); insert into r values (5)")
+        .await;
+    assert!(c.run("update t set a = 2").await.contains("0A000"));
+    c.ok("update m set b = 6").await;
+    assert_eq!(c.rows("table r").await, ["6"]);
+}
