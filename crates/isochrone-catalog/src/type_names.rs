@@ -12,7 +12,7 @@ pub fn extension_of(names: &Names, ty: Type) -> Option<&ExtensionDescriptor> {
 }
 
 /// The name of a type that is not built in nor made by CREATE TYPE, qualified where the search path does not find it.
-pub(crate) fn shown(names: &Names, oid: u32, typmod: i32) -> Option<String> {
+pub fn shown(names: &Names, oid: u32, typmod: i32) -> Option<String> {
     let Some(ty) = Type::from_oid_typmod(oid, typmod) else {
         return builtin::entry("pg_type", oid).map(|e| isochrone_syntax::quote_ident(e.text("typname")));
     };

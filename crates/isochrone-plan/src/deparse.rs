@@ -10,7 +10,7 @@ use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::roles::SUPERUSER;
 use isochrone_catalog::routines::Mode;
-use isochrone_catalog::type_names::format_builtin;
+use isochrone_catalog::type_names::{self, format_builtin};
 use isochrone_catalog::{Names, SessionView};
 use isochrone_syntax::quote_ident;
 use isochrone_syntax::stack::Depth;
@@ -103,8 +103,9 @@ impl Printer<'_> {
     }
 
     fn type_name(&self, ty: Type) -> String {
-        self.names
-            .name(Type::Regtype, ty.oid())
+        // The text of a `regtype` has no modifier, which a type such as `halfvec(3)` must keep.
+        type_names::shown(&self.names.0, ty.oid(), ty.typmod())
+            .or_else(|| self.names.name(Type::Regtype, ty.oid()))
             .unwrap_or_else(|| format_builtin(ty.oid(), Some(ty.typmod())))
     }
 
