@@ -379,6 +379,7 @@ pub const BUGS: &[Bug] = &[
     bug("locks-stay-behind", "a leader hands its shard over without the row locks", &["SIM70"]),
     bug("returning-leader-forgets-locks", "a leader that returns at once drops its new locks", &["SIM70"]),
     bug("split-aborts-the-commit", "a commit that meets a split is not tried again", &["SIM70"]),
+    bug("fixes-crowd-each-other-out", "a large commit overloads a leader at every attempt", &["SIM70"]),
     bug("window-cut-anew", "an observed snapshot still moves when it meets a later write", &["SIM70"]),
     bug(
         "silent-node-counts-as-observed",

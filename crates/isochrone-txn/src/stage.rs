@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt, iter};
-use isochrone_base::{Bytes, Key, Timestamp, TxnId};
+use isochrone_base::{Bytes, Key, Timestamp, TxnId, bank};
 use isochrone_kv::Error;
 use isochrone_shard::api::{
     self, AnchorReply, Decision, Fix, Mode, Piece, PieceId, PieceRef, Prepared, ReadAs, ReadSpan, Write,
@@ -281,18 +281,30 @@ async fn fix(
 ) -> Result<Timestamp, Error> {
     let all: Vec<PieceRef> = ids.iter().map(|id| PieceRef { piece: id.piece, key: id.key.clone() }).collect();
     let client = &coordinator.client;
-    let fixes = (0..ids.len()).map(|i| {
+    let send = |i: usize| {
         let pieces = if i == 0 { all.clone() } else { Vec::new() };
         let fix = Fix { id: ids[i].clone(), candidate, max_ts, pieces };
-        async move { coordinator.answer(|| client.fix(fix.clone()), || false).await }
-    });
-    let mut answers = iter(fixes).buffer_unordered(FIXES_MAX);
-    let mut c = candidate;
-    while let Some(answer) = answers.next().await {
+        async move { (i, coordinator.answer(|| client.fix(fix.clone()), || false).await) }
+    };
+    let (mut c, mut left) = (candidate, BTreeSet::from_iter(0..ids.len()));
+    let mut answers = iter(left.clone()).map(send).buffer_unordered(FIXES_MAX);
+    let mut slower =
+        (!bank::has("fixes-crowd-each-other-out")).then_some(coordinator.config.staging.parallel);
+    while let Some((i, answer)) = answers.next().await {
         match answer {
-            Ok(Prepared::At(p)) if p >= candidate => c = c.max(p),
+            Ok(Prepared::At(p)) if p >= candidate => {
+                c = c.max(p);
+                left.remove(&i);
+            }
             Ok(Prepared::Refused(why)) => return Err(Error::Serialization(why)),
             Ok(other) => return Err(Error::Internal(format!("a staged piece was answered with {other:?}"))),
+            // The requests may have crowded each other out of a leader's queue, as they would in every retry of
+            // the transaction. The rest goes at the pace at which it was staged.
+            Err(api::Error::NotServed(_) | api::Error::Ambiguous(_))
+                if let Some(parallel) = slower.take().filter(|parallel| ids.len() > *parallel) =>
+            {
+                answers = iter(left.clone()).map(send).buffer_unordered(parallel);
+            }
             Err(e) => return Err(not_committed(e)),
         }
     }

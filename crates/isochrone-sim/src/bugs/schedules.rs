@@ -55,6 +55,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("returning-leader-forgets-locks", concurrency::locks_of_a_returning_leader),
     ("locks-stay-behind", concurrency::locks_across_transfers),
     ("split-aborts-the-commit", concurrency::commit_across_a_split),
+    ("fixes-crowd-each-other-out", concurrency::large_commit_through_a_short_queue),
     ("window-cut-anew", concurrency::reader_beside_a_writer),
     ("snapshot-is-not-announced", concurrency::commit_after_a_snapshot),
     ("raised-snapshot-is-not-announced", concurrency::commit_after_a_raised_snapshot),

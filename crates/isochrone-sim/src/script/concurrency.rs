@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::calls::Action::{Hold, Pass};
 use super::{ACCOUNTS, Part, START_BALANCE, Stage, account_key, bytes, ledger_key, number};
 use crate::time::sleep;
-use crate::{Fault, Options, SETTLE_MAX};
+use crate::{Fault, Options, SETTLE_MAX, Tuning};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 /// Enough for a few round trips.
@@ -375,4 +375,22 @@ pub fn contention_while_shards_change(seed: u64) -> Result<(), String> {
     } else {
         Err(format!("SIM70: {ROUNDS} keys were inserted {inserted} times"))
     }
+}
+
+/// A staged transaction has far more pieces than its leader's queue has room for proposals (R28).
+pub fn large_commit_through_a_short_queue(seed: u64) -> Result<(), String> {
+    let tuning = Tuning {
+        proposals_max: 1,
+        staged_rows: 1,
+        deadline_ms: 1_000,
+        answer_wait_permille: 600,
+        ..Tuning::USUAL
+    };
+    let mut stage = super::commits::open(seed, tuning)?;
+    let writer = stage.spawn(NODES[2], |node| async move {
+        let mut txn = begin(&node, Isolation::ReadCommitted);
+        (0..500).try_for_each(|id| txn.put(ledger_key(id), Some(bytes(1))))?;
+        txn.commit().await
+    });
+    stage.succeeds("the writer", writer).map(drop)
 }
