@@ -11,6 +11,8 @@ type Selection = BTreeMap<String, BTreeSet<BTreeSet<String>>>;
 fn selection(args: &[&str]) -> Selection {
     let out = Command::new(env!("CARGO"))
         .args(["tree", "--offline", "--locked", "--color=never", "--prefix=none", "--format={p}|{f}"])
+        // Without a target, Cargo merges a package that both sides use, and hides one side of what is below it.
+        .arg("--target=host-tuple")
         .args(args)
         .current_dir(root())
         .output()
