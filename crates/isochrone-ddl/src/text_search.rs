@@ -180,12 +180,30 @@ async fn replace(ctx: &mut DdlContext<'_>, object: SchemaObject) -> Result<(), E
     ctx.settings.catalog.set((ctx.catalog().stamp, 0), || SessionNames(ctx.names()));
     let users =
         catalog.objects.all().filter(|other| other.definition.uses().iter().any(|used| used.oid == oid));
-    let changed = BTreeSet::from_iter(users.map(|user| user.oid).chain([oid]));
+    let mut changed = BTreeSet::from_iter(users.map(|user| user.oid).chain([oid]));
+    add_routines_using(&catalog, &mut changed);
     let tables = catalog.tables().filter(|table| !table.is_partitioned() && has_index_using(table, &changed));
     for table in Vec::from_iter(tables.map(|table| table.oid)) {
         relation::reindex_table(ctx, table).await?;
     }
     Ok(())
+}
+
+/// Adds the routines that may use one of the objects, also through other routines. A quoted body records
+/// nothing, so it counts if the name occurs in it.
+fn add_routines_using(catalog: &isochrone_catalog::CatalogSnapshot, objects: &mut BTreeSet<u32>) {
+    let mut pending =
+        Vec::from_iter(objects.iter().filter_map(|oid| Some((*oid, &catalog.objects.get(*oid)?.name))));
+    while let Some((oid, name)) = pending.pop() {
+        let name = name.to_lowercase();
+        for routine in catalog.routines.all() {
+            let uses =
+                objects_in(&routine.body).contains(&oid) || routine.body.to_lowercase().contains(&name);
+            if uses && objects.insert(routine.oid) {
+                pending.push((routine.oid, &routine.name));
+            }
+        }
+    }
 }
 
 /// A column of type `regconfig` may name any configuration.
