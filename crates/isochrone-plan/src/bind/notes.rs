@@ -34,6 +34,8 @@ pub(crate) struct Notes {
     pub mixed: BTreeSet<u32>,
     /// The ends of the expressions whose LIKE, BETWEEN or IN stands for a user's operator.
     pub implied_operators: BTreeSet<u32>,
+    /// By the start of an operator: the built-in type that its untyped left operand is to be cast to.
+    pub left_types: BTreeMap<u32, &'static str>,
     /// By the start of a name: what its call or column stands for.
     pub notations: BTreeMap<u32, Notation>,
     /// The text maps the case of all letters despite a COLLATE clause, as earlier releases did.
@@ -69,6 +71,7 @@ impl Notes {
         self.parameters.extend(more.parameters);
         self.mixed.extend(more.mixed);
         self.implied_operators.extend(more.implied_operators);
+        self.left_types.extend(more.left_types);
         self.notations.extend(more.notations);
         self.has_unicode_case |= more.has_unicode_case;
         self.unicode_values.extend(more.unicode_values);
@@ -124,6 +127,12 @@ impl Binder<'_> {
 
     pub(super) fn note_implied_operator(&self, subject: Span) {
         self.notes().into_iter().for_each(|mut notes| _ = notes.implied_operators.insert(subject.end));
+    }
+
+    pub(super) fn note_left_type(&self, operator: Span, name: &'static str) {
+        if let Some(mut notes) = self.notes().filter(|_| operator.is_known()) {
+            notes.left_types.insert(operator.start, name);
+        }
     }
 
     pub(super) fn note_notation(&self, name: Span, notation: Notation) {

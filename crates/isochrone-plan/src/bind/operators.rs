@@ -79,6 +79,13 @@ impl Binder<'_> {
         if let Some(value) = self.defined_operator(op, [&mut left, &mut right])? {
             return Ok(value);
         }
+        if op.symbol == "@@" && left.ty == Type::Unknown && right.ty == Type::Unknown {
+            // Earlier releases had this operator only for `jsonb`.
+            let (ty, name) =
+                if self.is_earlier_text() { (Type::Jsonb, "jsonb") } else { (Type::Text, "text") };
+            self.note_left_type(op.span, name);
+            left = self.coerce(left, ty)?;
+        }
         self.qualify_operands(op, &mut [&mut left, &mut right])?;
         let symbol = self.collate_match(&op.symbol, &mut left, &mut right)?;
         self.operator(symbol, left, right)

@@ -5,7 +5,7 @@ use isochrone_catalog::bound::Binding;
 use isochrone_catalog::collations::Collation;
 use isochrone_syntax::ast::{
     Call, Expr, ExprKind, FromItem, Ident, JoinCondition, LikeKind, Literal, ObjectName, Operator,
-    PG_CATALOG, Query, QueryBody, SelectItem, Source, Step,
+    PG_CATALOG, Query, QueryBody, SelectItem, Source, Step, TypeName,
 };
 use isochrone_syntax::compile;
 use isochrone_syntax::name::Name;
@@ -177,6 +177,12 @@ impl Visitor for SpellOut<'_> {
     }
 
     fn expr(&mut self, expr: &mut Expr) {
+        if let ExprKind::Binary(left, op, _) = &mut expr.kind
+            && let Some(name) = self.0.left_types.get(&op.span.start)
+        {
+            let value = Box::new(Expr::clone(left));
+            **left = ExprKind::Cast(value, Box::new(TypeName::built_in(name))).into();
+        }
         let operators = self.comparisons(expr).or_else(|| self.pattern_operator(expr));
         if let Some(kind) = operators.or_else(|| self.usual_notation(expr)) {
             expr.kind = kind;

@@ -3,3 +3,4 @@ INSERT INTO t VALUES ('Dogs'), ('cats') ON CONFLICT DO NOTHING RETURNING *;
 SELECT * FROM v ORDER BY 1;
 SELECT standard(), quoted(), soundex('a'), unaccent('a'), '{5}'::vector AS a, 'g/h'::ltree AS b;
 ROLLBACK;
+SELECT * FROM untyped;

@@ -17,3 +17,4 @@ CREATE VIEW v (a, b, c, d, e) AS
 CREATE FUNCTION standard() RETURNS text RETURN dmetaphone('b a'::tsvector) || soundex('e/f'::ltree);
 CREATE FUNCTION quoted() RETURNS vector LANGUAGE plpgsql AS $$DECLARE x vector = '{4}'; BEGIN RETURN x; END$$;
 INSERT INTO t VALUES ('dogs');
+CREATE VIEW untyped AS SELECT '{"a": 2}' @@ '$.a > 1' AS holds;
