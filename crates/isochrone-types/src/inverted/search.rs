@@ -65,6 +65,15 @@ pub(super) fn query(
         Strategy::Similar(measure) => {
             (0..=count).take_while(|n| !measure.accepts(ratio(*n, count), settings)).count()
         }
+        _ if kind == KeyKind::WordTrigrams => {
+            // The trigram of a word's first two letters implies the far more frequent one of its first letter.
+            let initials = terms.set.iter().filter_map(|term| match term[..] {
+                [b' ', first, ..] => Some(vec![b' ', b' ', first]),
+                _ => None,
+            });
+            Vec::from_iter(initials).iter().for_each(|implied| _ = terms.set.remove(implied));
+            return Ok(all_of(terms));
+        }
         _ => return Ok(all_of(terms)),
     };
     Ok(Query::at_least(needed, terms.set.into_iter().map(has)))
