@@ -120,6 +120,16 @@ pub fn equality(types: [u32; 2]) -> Option<u32> {
 }
 
 /// Extensions whose functions are built in, and their versions in PostgreSQL 15.
-pub const EXTENSIONS: &[(&str, &str)] =
-&[("btree_gin", "1.3"), ("btree_gist", "1.7"), ("citext", "1.6"), ("fuzzystrmatch", "1.1"), ("hstore", "1.8"), ("ltree", "1.2"), ("pg_trgm", "1.6"), ("pgcrypto", "1.3"), ("unaccent", "1.1"),
-("uuid-ossp", "1.1"), ("vector", "0.8.1")];
+pub const EXTENSIONS: &[(&str, &str)] = &[
+    ("btree_gin", "1.3"),
+    ("btree_gist", "1.7"),
+    ("citext", "1.6"),
+    ("fuzzystrmatch", "1.1"),
+    ("hstore", "1.8"),
+    ("ltree", "1.2"),
+    ("pg_trgm", "1.6"),
+    ("pgcrypto", "1.3"),
+    ("unaccent", "1.1"),
+    ("uuid-ossp", "1.1"),
+    ("vector", "0.8.1"),
+];

@@ -168,8 +168,8 @@ impl SessionShared {
 
     /// `set_config`. It is checked at once, because the rest of the statement can read the value.
     pub fn set(&self, names: &Names, name: &str, value: Option<&str>, local: bool) -> Result<String, Error> {
-let qualified = names.qualified_setting(name, value)?;
-let value = qualified.as_deref().or(value);
+        let qualified = names.qualified_setting(name, value)?;
+        let value = qualified.as_deref().or(value);
         let transaction = *lock(&self.transaction);
         let mut settings = self.settings.lock().expect("no panic while the lock is held");
         settings.follow_roles(&names.snapshot.roles);

@@ -204,8 +204,8 @@ impl Loader {
         let (may_collide, is_row) = (self.may_collide(&entries[0].0), self.index_of(&entries[0].0).is_none());
         // An entry with a NULL ends in its row's key, so nobody else takes it; claiming it does no harm.
         let claims = may_collide && self.is_shared;
-// A pending entry is also written by maintenance, which holds no lock on its row (VX3).
-let is_pending = self.index_of(&entries[0].0).is_some_and(|codec| codec.index().method.is_vector());
+        // A pending entry is also written by maintenance, which holds no lock on its row (VX3).
+        let is_pending = self.index_of(&entries[0].0).is_some_and(|codec| codec.index().method.is_vector());
         for some in entries.chunks(ANNOUNCED_KEYS_MAX) {
             if claims {
                 txn.announce_locks(some.iter().map(|(key, _)| key.clone()).collect(), Lock::Delete);

@@ -202,8 +202,12 @@ pub(crate) async fn drop_extension(
             format!("cannot drop extension {name} because it is required by the database system"),
         )),
         Ok(oid) => {
-            crate::types::remove(ctx, Type::all_scalar().filter(|ty| ty.extension() == Some(name)).collect(), statement.cascade)
-                .await?;
+            crate::types::remove(
+                ctx,
+                Type::all_scalar().filter(|ty| ty.extension() == Some(name)).collect(),
+                statement.cascade,
+            )
+            .await?;
             crate::index_classes::drop_users(ctx, name, statement.cascade).await?;
             ctx.remove_extension_row(oid)
         }

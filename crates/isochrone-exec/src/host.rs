@@ -49,9 +49,14 @@ pub trait HostSession: Send {
         tables: Vec<Arc<Transition>>,
     ) -> BoxFuture<'a, Result<Datum, Error>>;
     /// Runs a query that only reads, and whose columns have these types.
-fn read_query<'a>(&'a mut self, text: &'a str, types: &'a [Type], each: &'a mut EachRow<'_>) -> BoxFuture<'a, Result<(), Error>>;
+    fn read_query<'a>(
+        &'a mut self,
+        text: &'a str,
+        types: &'a [Type],
+        each: &'a mut EachRow<'_>,
+    ) -> BoxFuture<'a, Result<(), Error>>;
 
-/// Queues the firing if its trigger is deferred, and otherwise returns it.
+    /// Queues the firing if its trigger is deferred, and otherwise returns it.
     fn unless_deferred(&mut self, firing: Firing) -> Result<Option<Firing>, Error>;
     /// Makes the owner of a table the current role (AU2). Returns what to give [`HostSession::set_definer`]
     /// afterwards. A rollback to a savepoint, or the client's next statement, also restores the role.

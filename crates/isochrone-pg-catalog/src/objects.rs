@@ -112,6 +112,11 @@ fn describe(
             let mut methods = isochrone_catalog::descriptor::AccessMethod::ALL.into_iter();
             format!("access method {}", methods.find(|method| method.oid() == object)?.name())
         }
+        table @ ("pg_opclass" | "pg_opfamily") => {
+            let kind = table.trim_start_matches("pg_op");
+            let class = isochrone_catalog::opclass::all().iter().find(|class| class.oid == object)?;
+            format!("operator {kind} {} for access method {}", class.name, class.method.name())
+        }
         table if table.starts_with("pg_ts_") => crate::text_search::describe(names, table, object)?,
         "pg_language" => format!("language {}", builtin_rows::LANGUAGES.iter().find(|l| l.0 == object)?.1),
         other => return Some(Err(Error::unsupported(format!("describing an object of {other}")))),

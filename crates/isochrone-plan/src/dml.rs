@@ -167,8 +167,7 @@ fn reads(rel: &Rel, table: &TableDescriptor) -> bool {
     };
     let mut found = false;
     rel.visit_rels(&mut |r| {
-        found |=
-            matches!(r, Rel::Table { table: t, .. } if may_include(t)) || matches!(r, Rel::Cte { .. });
+        found |= matches!(r, Rel::Table { table: t, .. } if may_include(t)) || matches!(r, Rel::Cte { .. });
     });
     found
 }

@@ -343,10 +343,10 @@ impl Printer<'_> {
         let step = &mut self.out.steps[at];
         step.detail("Index Cond", conjunction(scan.condition.iter().map(text).collect()));
         if let Some(nearest) = &scan.nearest {
-step.detail("Order By", Value::Text(text(&nearest.distance)));
-}
-if scan.skips {
-step.detail("Skipped Columns", Value::Count(1));
+            step.detail("Order By", Value::Text(text(&nearest.distance)));
+        }
+        if scan.skips {
+            step.detail("Skipped Columns", Value::Count(1));
         }
         let filters = scan.filter.iter().flat_map(Expr::conjuncts).map(text).chain(above);
         step.filter(conjunction(filters.collect()), stats.map_or(0, |stats| stats.examined));

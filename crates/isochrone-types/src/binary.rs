@@ -108,7 +108,7 @@ pub fn parse_binary(ty: &Type, bytes: &[u8], settings: &Settings) -> Result<Datu
 
         Type::Bit(_) | Type::Varbit(_) => crate::bits::receive(*ty, bytes)?,
         Type::Packed(kind) => kind.receive(bytes, settings)?,
-Type::Dimensioned(kind, _) => crate::vector::fit(kind.receive(bytes, settings)?, *ty)?,
+        Type::Dimensioned(kind, _) => crate::vector::fit(kind.receive(bytes, settings)?, *ty)?,
         Type::Composite(_) => crate::record::nested(|| parse_record(ty, bytes, settings))?,
         Type::Range(_) | Type::Multirange(_) => crate::range::receive(*ty, bytes, settings)?,
         Type::Domain(_) => to_domain(*ty, settings, |ty| parse_binary(ty, bytes, settings))?,

@@ -52,8 +52,10 @@ pub fn misfit(datum: &Datum, ty: &Type) -> Option<Misfit> {
         {
             None
         }
-        (Datum::Packed(own, _), Type::Dimensioned(kind, n)) if own == kind => modifier(crate::vector::Vector::of(datum).dimensions() == *n as usize),
-(Datum::Bits(s), Type::Bit(n)) => modifier(n.is_none_or(|n| s.len() == n as usize)),
+        (Datum::Packed(own, _), Type::Dimensioned(kind, n)) if own == kind => {
+            modifier(crate::vector::Vector::of(datum).dimensions() == *n as usize)
+        }
+        (Datum::Bits(s), Type::Bit(n)) => modifier(n.is_none_or(|n| s.len() == n as usize)),
         (Datum::Bits(s), Type::Varbit(n)) => modifier(n.is_none_or(|n| s.len() <= n as usize)),
         (Datum::Citext(s), Type::Citext) => range(!s.contains('\0')),
         (Datum::Text(s), Type::Text | Type::Varchar(None) | Type::Unknown) => range(!s.contains('\0')),

@@ -20,16 +20,16 @@ mod digests;
 mod extensions;
 mod fuzzy;
 mod hstore;
-mod ltree;
-mod passwords;
 mod json;
 mod jsonpath;
 mod like;
+mod ltree;
 mod math;
 mod network;
 mod numbers;
 mod octets;
 mod packed;
+mod passwords;
 mod ranges;
 mod regexp;
 mod registry;
@@ -134,12 +134,12 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
         bits::OPERATORS,
         jsonpath::OPERATORS,
         packed::OPERATORS,
-text_analysis::OPERATORS,
-text_search::OPERATORS,
+        text_analysis::OPERATORS,
+        text_search::OPERATORS,
     ]
     .into_iter()
     .chain(json::OPERATORS.iter().copied())
-.chain(EXTENSIONS.iter().map(|(_, _, operators)| *operators))
+    .chain(EXTENSIONS.iter().map(|(_, _, operators)| *operators))
     {
         for s in table {
             operators.entry(s.name).or_default().push(*s);
@@ -163,18 +163,17 @@ text_search::OPERATORS,
         network::FUNCTIONS,
         bits::FUNCTIONS,
         packed::FUNCTIONS,
-text_search::FUNCTIONS,
+        text_search::FUNCTIONS,
     ]
     .into_iter()
     .chain(json::FUNCTIONS.iter().copied())
-.chain(EXTENSIONS.iter().map(|(_, functions, _)| *functions))
+    .chain(EXTENSIONS.iter().map(|(_, functions, _)| *functions))
     {
         for s in table {
             functions.entry(s.name).or_default().push(*s);
         }
     }
-    for s in ranges::functions().into_iter().chain(jsonpath::functions())
-.chain(text_analysis::functions()) {
+    for s in ranges::functions().into_iter().chain(jsonpath::functions()).chain(text_analysis::functions()) {
         functions.entry(s.name).or_default().push(s);
     }
     Tables { operators, functions }
@@ -280,17 +279,17 @@ fn choose(sigs: &[Sig], args: &[Type]) -> Choice {
     };
     // A literal is of the type of an extension only where nothing else fits.
     if !args.iter().any(|a| a.extension().is_some()) {
-narrow(&mut left, &|s| match s.extension() {
-None | Some("citext") => 2,
-// Releases that had no other extension chose hstore.
-Some(extension) => usize::from(extension == "hstore"),
-});
-}
+        narrow(&mut left, &|s| match s.extension() {
+            None | Some("citext") => 2,
+            // Releases that had no other extension chose hstore.
+            Some(extension) => usize::from(extension == "hstore"),
+        });
+    }
     // Between literals alone, `&&` and `<->` keep the meaning that they had without text search.
-if args.iter().all(|a| *a == Type::Unknown) {
-narrow(&mut left, &|s| usize::from(!s.args.contains(&text_search::QUERY)));
-}
-if left.len() > 1 {
+    if args.iter().all(|a| *a == Type::Unknown) {
+        narrow(&mut left, &|s| usize::from(!s.args.contains(&text_search::QUERY)));
+    }
+    if left.len() > 1 {
         narrow(&mut left, &|s| args.iter().enumerate().filter(|(i, a)| exact(**a, s.arg(*i))).count());
     }
     if left.len() > 1 {
@@ -442,8 +441,8 @@ pub fn signatures() -> Vec<Signature> {
     };
     let mut all = Vec::new();
     for (table, operator) in [(&TABLES.operators, true), (&TABLES.functions, false)] {
-        let is_included = |s: &&Sig| matches!(s.extension().or(extension_of(s.name)), None | Some("citext" | "hstore"));
-for s in table.values().flatten().filter(is_included) {
+        let is_included = |s: &&Sig| matches!(extensions::owner(s), None | Some("citext" | "hstore"));
+        for s in table.values().flatten().filter(is_included) {
             all.push(Signature { name: s.name, operator, args: s.args.iter().map(place).collect() });
         }
     }
@@ -462,4 +461,3 @@ pub fn function_names() -> Vec<&'static str> {
     names.sort_unstable();
     names
 }
-

@@ -260,8 +260,11 @@ fn decode(ty: &Type, input: &mut &[u8]) -> Result<Datum> {
         Type::Uuid => Datum::Uuid(take(input)?),
         Type::Oid | reg_types!() => Datum::Oid(u32::from_be_bytes(take(input)?)),
         Type::Bit(_) | Type::Varbit(_) => Datum::Bits(take_str(input)?.into()),
-        Type::Packed(kind @ (crate::Packed::Vector | crate::Packed::Halfvec | crate::Packed::Sparsevec)) | Type::Dimensioned(kind, _) => crate::vector::order::from_sortable(*kind, &ordered::take_bytes(input)?)?,
-Type::Packed(kind) => kind.value(kind.sortable(&ordered::take_bytes(input)?)),
+        Type::Packed(kind @ (crate::Packed::Vector | crate::Packed::Halfvec | crate::Packed::Sparsevec))
+        | Type::Dimensioned(kind, _) => {
+            crate::vector::order::from_sortable(*kind, &ordered::take_bytes(input)?)?
+        }
+        Type::Packed(kind) => kind.value(kind.sortable(&ordered::take_bytes(input)?)),
         Type::Composite(_) => crate::record::stored(*ty, decode_parts(input)?)?,
         Type::Range(_) | Type::Multirange(_) => crate::range::from_parts(*ty, &decode_parts(input)?),
         Type::Jsonb => jsonb::decode(input)?,

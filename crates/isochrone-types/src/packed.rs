@@ -34,8 +34,8 @@ pub enum Packed {
     /// xid8
     Xid8,
     /// ltree
-Ltree,
-/// vector. It casts implicitly to the next two, and so does the first of them.
+    Ltree,
+    /// vector. It casts implicitly to the next two, and so does the first of them.
     Vector,
     /// halfvec
     Halfvec,
@@ -43,19 +43,19 @@ Ltree,
     Sparsevec,
     /// hstore
     Hstore,
-/// tsvector
-Tsvector,
-/// tsquery
-Tsquery,
+    /// tsvector
+    Tsvector,
+    /// tsquery
+    Tsquery,
     /// xid
     Xid,
     /// cid
     Cid,
     /// lquery
-Lquery,
-/// ltxtquery
-Ltxtquery,
-/// jsonpath
+    Lquery,
+    /// ltxtquery
+    Ltxtquery,
+    /// jsonpath
     Jsonpath,
     /// point
     Point,
@@ -100,23 +100,25 @@ impl Packed {
     }
 
     /// Is its binary form a version byte and its canonical text?
-fn is_text(self) -> bool {
-matches!(self, Packed::Jsonpath | Packed::Ltree | Packed::Lquery | Packed::Ltxtquery)
-}
+    fn is_text(self) -> bool {
+        matches!(self, Packed::Jsonpath | Packed::Ltree | Packed::Lquery | Packed::Ltxtquery)
+    }
 
-/// The value of such a type with this canonical text.
-pub(crate) fn text_value(self, text: &str) -> Datum {
-self.value([&[TEXT_VERSION], text.as_bytes()].concat())
-}
+    /// The value of such a type with this canonical text.
+    pub(crate) fn text_value(self, text: &str) -> Datum {
+        self.value([&[TEXT_VERSION], text.as_bytes()].concat())
+    }
 
-/// Of a type of at most 8 bytes: the value that has the low bytes of this number.
+    /// Of a type of at most 8 bytes: the value that has the low bytes of this number.
     pub fn numbered(self, n: u64) -> Datum {
         self.value(&n.to_be_bytes()[8usize.saturating_sub(Type::Packed(self).typlen() as usize)..])
     }
 
     /// Bytes that compare as the values do; of those, the value's again.
     pub(crate) fn sortable(self, bytes: &[u8]) -> Cow<'_, [u8]> {
-if self.has_dimensions() { return vector::order::sortable(Vector { kind: self, bytes }).into(); }
+        if self.has_dimensions() {
+            return vector::order::sortable(Vector { kind: self, bytes }).into();
+        }
         if self == Packed::Money {
             (number(bytes) ^ 1 << 63).to_be_bytes().to_vec().into()
         } else {
@@ -144,18 +146,19 @@ if self.has_dimensions() { return vector::order::sortable(Vector { kind: self, b
                     .map(|n| n as u64),
             },
             Packed::Money => return money::parse(text),
-_ if self.has_dimensions() => return vector::forms::parse(self, text),
-Packed::Ltree | Packed::Lquery | Packed::Ltxtquery => return ltree::parse(self, text, settings),
+            _ if self.has_dimensions() => return vector::forms::parse(self, text),
+            Packed::Ltree | Packed::Lquery | Packed::Ltxtquery => return ltree::parse(self, text, settings),
             Packed::Hstore => return hstore::parse(text, settings),
-Packed::Tsvector => return vector_forms::parse(text, settings),
-Packed::Tsquery => return query_parser::parse(text, None, settings),
+            Packed::Tsvector => return vector_forms::parse(text, settings),
+            Packed::Tsquery => return query_parser::parse(text, None, settings),
             Packed::Jsonpath => {
                 let canonical = crate::json::path::Path::parse(text, settings)?.text(settings)?;
                 return Ok(self.text_value(canonical.as_str()));
             }
             _ => return geometry::parse(self, text, settings),
         };
-        n.map(|n| if self == Packed::Tid { tid::import(n, settings) } else { self.numbered(n) }).ok_or_else(|| Error::invalid_input(Type::Packed(self).name(), text))
+        n.map(|n| if self == Packed::Tid { tid::import(n, settings) } else { self.numbered(n) })
+            .ok_or_else(|| Error::invalid_input(Type::Packed(self).name(), text))
     }
 
     pub(crate) fn receive(self, bytes: &[u8], settings: &Settings) -> Result<Datum> {
@@ -163,9 +166,9 @@ Packed::Tsquery => return query_parser::parse(text, None, settings),
         crate::text::check_input_length(&ty, bytes.len())?;
         match (self, bytes) {
             (Packed::Hstore, _) => hstore::receive(bytes, settings),
-(Packed::Tsvector, _) => vector_forms::receive(bytes, settings),
-(Packed::Tsquery, _) => query_forms::receive(bytes, settings),
-_ if self.has_dimensions() => vector::forms::receive(self, bytes),
+            (Packed::Tsvector, _) => vector_forms::receive(bytes, settings),
+            (Packed::Tsquery, _) => query_forms::receive(bytes, settings),
+            _ if self.has_dimensions() => vector::forms::receive(self, bytes),
             (_, [TEXT_VERSION, text @ ..]) if self.is_text() => {
                 self.parse(&settings.client_encoding.decode(text)?, settings)
             }
@@ -180,13 +183,16 @@ _ if self.has_dimensions() => vector::forms::receive(self, bytes),
     /// Texts inside a value go in the client's encoding.
     pub(crate) fn send(self, bytes: &Arc<[u8]>, settings: &Settings, out: &mut Vec<u8>) -> Result<()> {
         match self {
-Packed::Hstore => return hstore::send(&self.value(bytes.clone()), settings, out),
-Packed::Tsvector => return vector_forms::send(bytes, settings, out),
-Packed::Tsquery => return query_forms::send(bytes, settings, out),
-_ => {}
-}
-        if self.has_dimensions() { vector::forms::send(Vector { kind: self, bytes }, out); return Ok(()); }
-if self == Packed::Tid {
+            Packed::Hstore => return hstore::send(&self.value(bytes.clone()), settings, out),
+            Packed::Tsvector => return vector_forms::send(bytes, settings, out),
+            Packed::Tsquery => return query_forms::send(bytes, settings, out),
+            _ => {}
+        }
+        if self.has_dimensions() {
+            vector::forms::send(Vector { kind: self, bytes }, out);
+            return Ok(());
+        }
+        if self == Packed::Tid {
             return tid::export(bytes, settings).map(|n| out.extend_from_slice(&n.to_be_bytes()[2..]));
         }
         let from = out.len();
@@ -207,11 +213,14 @@ if self == Packed::Tid {
             Packed::Tid => tid::export(bytes, settings).map(|n| format!("({},{})", n >> 16, n as u16))?,
             Packed::Xid | Packed::Xid8 | Packed::Cid => n().to_string(),
             Packed::Money => money::text(n() as i64),
-_ if self.has_dimensions() => { vector::forms::write(Vector { kind: self, bytes }, out); return Ok(()); }
+            _ if self.has_dimensions() => {
+                vector::forms::write(Vector { kind: self, bytes }, out);
+                return Ok(());
+            }
             _ if self.is_text() => String::from_utf8_lossy(bytes.get(1..).unwrap_or_default()).into_owned(),
             Packed::Tsvector => return vector_forms::write(bytes, settings, out),
-Packed::Tsquery => return query_forms::write(bytes, settings, out),
-Packed::Hstore => return hstore::write(&self.value(bytes.clone()), settings, out),
+            Packed::Tsquery => return query_forms::write(bytes, settings, out),
+            Packed::Hstore => return hstore::write(&self.value(bytes.clone()), settings, out),
             _ => return geometry::write(self, bytes, settings, out),
         };
         out.extend(text.bytes());
@@ -285,7 +294,7 @@ pub(crate) fn conversion(from: Type, to: Type) -> Option<(CastKind, Convert)> {
         }),
         (Type::Array(Type::Text), P(Hstore)) => (Explicit, |d, _, s| hstore::from_array(d, s)),
         (P(Hstore), Type::Json | Type::Jsonb) => (Explicit, hstore::to_json),
-_ if let Some(kind) = vector::cast_kind(from, to) => (kind, vector::convert),
+        _ if let Some(kind) = vector::cast_kind(from, to) => (kind, vector::convert),
         _ => return None,
     })
 }

@@ -72,13 +72,13 @@ fn other_value(t: Type) -> BoxedStrategy<Datum> {
         (_, Some((range, ..))) => proptest::collection::vec(other_value(range), 0..4).prop_map(made).boxed(),
         (Type::Bit(_) | Type::Varbit(_), _) => written("[01]{0,10}"),
         (Type::Packed(Packed::Vector | Packed::Halfvec), _) => written(r"\[(-?[12],){0,3}(0|1\.5)\]"),
-(Type::Packed(Packed::Sparsevec), _) => written(r"\{(1:-?[12],)?[23]:-?[01]\}/[34]"),
-(Type::Packed(Packed::Hstore), _) => written(r#"([abé]{1,2}=>(1|null|"\\""),){0,3}"#),
+        (Type::Packed(Packed::Sparsevec), _) => written(r"\{(1:-?[12],)?[23]:-?[01]\}/[34]"),
+        (Type::Packed(Packed::Hstore), _) => written(r#"([abé]{1,2}=>(1|null|"\\""),){0,3}"#),
         (Type::Packed(Packed::Ltree), _) => written(r"([a0_é]{1,2}(\.[a0_é]{1,2}){0,3})?"),
-(Type::Packed(Packed::Lquery | Packed::Ltxtquery), _) => written(r"!?a[@*%]?(\|b)?"),
-(Type::Packed(Packed::Tsvector), _) => written(r"([abé]{1,2}(:[1-3][AB]?(,[1-9])?)? ){0,3}"),
-(Type::Packed(Packed::Tsquery), _) => written(r"(!?[aé](:\*?A?)?(&|\||<->|<2>)){0,3}b"),
-(Type::Packed(Packed::Jsonpath), _) => {
+        (Type::Packed(Packed::Lquery | Packed::Ltxtquery), _) => written(r"!?a[@*%]?(\|b)?"),
+        (Type::Packed(Packed::Tsvector), _) => written(r"([abé]{1,2}(:[1-3][AB]?(,[1-9])?)? ){0,3}"),
+        (Type::Packed(Packed::Tsquery), _) => written(r"(!?[aé](:\*?A?)?(&|\||<->|<2>)){0,3}b"),
+        (Type::Packed(Packed::Jsonpath), _) => {
             written(r"(strict )?\$(\.a|\[\*\]|\[last\]|\.\*\*|\.size\(\)|\?\(@ > 0\)){0,3}")
         }
         (Type::Packed(kind), _) if kind < Packed::Point => {

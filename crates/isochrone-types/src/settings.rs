@@ -159,8 +159,8 @@ pub struct Settings {
     pub quote_all_identifiers: bool,
     /// `array_nulls`. If it is off, NULL without quotes in an array literal fails with 0A000.
     pub array_nulls: bool,
-/// `default_text_search_config`
-pub text_search_config: Arc<str>,
+    /// `default_text_search_config`
+    pub text_search_config: Arc<str>,
     /// `lc_monetary`, `lc_numeric` and `lc_time`.
     pub foreign_locales: ForeignLocales,
     /// `bytea_output`
@@ -173,7 +173,7 @@ pub text_search_config: Arc<str>,
     /// `pushdown_after_rows`: a scan reads so many rows of a range itself, before the shards compute. 0: all.
     pub pushdown_after_rows: u32,
     /// The values of [`crate::trigram::Measure::SETTINGS`].
-    pub similarity_thresholds: [f64; 3],
+    pub similarity_thresholds: Arc<[f64; 3]>,
     /// What steers the searches of vector indexes.
     pub vector_search: crate::vector::SearchSettings,
     /// What steers the planner.
@@ -234,13 +234,13 @@ impl Default for Settings {
             extra_float_digits: 1,
             quote_all_identifiers: false,
             array_nulls: true,
-text_search_config: "pg_catalog.english".into(),
+            text_search_config: "pg_catalog.english".into(),
             foreign_locales: ForeignLocales::default(),
             bytea_output: ByteaOutput::Hex,
             interval_style: IntervalStyle::Postgres,
             transaction_time: 0,
             pushdown_after_rows: 128,
-            similarity_thresholds: [0.3, 0.6, 0.5],
+            similarity_thresholds: [0.3, 0.6, 0.5].into(),
             vector_search: Default::default(),
             planner: Default::default(),
             interrupt: Interrupt::default(),

@@ -81,7 +81,7 @@ pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
         Type::Record => return Err(Error::unsupported("input of anonymous composite types")),
         Type::Bit(_) | Type::Varbit(_) => crate::bits::parse(*ty, text)?,
         Type::Packed(kind) => kind.parse(text, settings)?,
-Type::Dimensioned(kind, _) => crate::vector::fit(kind.parse(text, settings)?, *ty)?,
+        Type::Dimensioned(kind, _) => crate::vector::fit(kind.parse(text, settings)?, *ty)?,
         Type::Composite(_) => crate::record::parse(*ty, text, settings)?,
         Type::Range(_) | Type::Multirange(_) => crate::range::parse(*ty, text, settings)?,
         Type::Domain(_) => to_domain(*ty, settings, |ty| parse_text(ty, text, settings))?,
@@ -101,7 +101,7 @@ pub(crate) fn check_input_length(ty: &Type, bytes: usize) -> Result<()> {
     const BYTES_MAX: usize = 1 << 20;
     if bytes <= BYTES_MAX
         || (ty.is_string() && *ty != Type::Citext)
-|| matches!(ty, Type::Packed(crate::Packed::Tsvector | crate::Packed::Tsquery))
+        || matches!(ty, Type::Packed(crate::Packed::Tsvector | crate::Packed::Tsquery))
         || ty.element().is_some()
         || matches!(ty, Type::Composite(_) | Type::Domain(_) | Type::Range(_) | Type::Multirange(_))
         || matches!(

@@ -256,15 +256,15 @@ const TABLE: &[Row] = &[
     (Type::Packed(Packed::Tid), 27, 1010, 6, "tid", "tid"),
     (Type::Packed(Packed::Xid8), 5069, 271, 8, "xid8", "xid8"),
     (Type::Packed(Packed::Hstore), 13602, 13603, -1, "hstore", "hstore"),
-(Type::Packed(Packed::Tsvector), 3614, 3643, -1, "tsvector", "tsvector"),
-(Type::Packed(Packed::Tsquery), 3615, 3645, -1, "tsquery", "tsquery"),
+    (Type::Packed(Packed::Tsvector), 3614, 3643, -1, "tsvector", "tsvector"),
+    (Type::Packed(Packed::Tsquery), 3615, 3645, -1, "tsquery", "tsquery"),
     (Type::Packed(Packed::Vector), 13610, 13611, -1, "vector", "vector"),
     (Type::Packed(Packed::Halfvec), 13612, 13613, -1, "halfvec", "halfvec"),
     (Type::Packed(Packed::Sparsevec), 13614, 13615, -1, "sparsevec", "sparsevec"),
     (Type::Packed(Packed::Ltree), 13620, 13621, -1, "ltree", "ltree"),
-(Type::Packed(Packed::Lquery), 13622, 13623, -1, "lquery", "lquery"),
-(Type::Packed(Packed::Ltxtquery), 13624, 13625, -1, "ltxtquery", "ltxtquery"),
-(Type::Packed(Packed::Xid), 28, 1011, 4, "xid", "xid"),
+    (Type::Packed(Packed::Lquery), 13622, 13623, -1, "lquery", "lquery"),
+    (Type::Packed(Packed::Ltxtquery), 13624, 13625, -1, "ltxtquery", "ltxtquery"),
+    (Type::Packed(Packed::Xid), 28, 1011, 4, "xid", "xid"),
     (Type::Packed(Packed::Cid), 29, 1012, 4, "cid", "cid"),
     (Type::Packed(Packed::Jsonpath), 4072, 4073, -1, "jsonpath", "jsonpath"),
     (Type::Packed(Packed::Point), 600, 1017, 16, "point", "point"),
@@ -343,17 +343,17 @@ impl Type {
     }
 
     /// The extension that PostgreSQL has this type in, or the type of its elements.
-pub fn extension(self) -> Option<&'static str> {
-match self.element().unwrap_or(self) {
-Type::Citext => Some("citext"),
-Type::Packed(kind) | Type::Dimensioned(kind, _) if kind.has_dimensions() => Some("vector"),
-Type::Packed(Packed::Hstore) => Some("hstore"),
-Type::Packed(Packed::Ltree | Packed::Lquery | Packed::Ltxtquery) => Some("ltree"),
-_ => None,
-}
-}
+    pub fn extension(self) -> Option<&'static str> {
+        match self.element().unwrap_or(self) {
+            Type::Citext => Some("citext"),
+            Type::Packed(kind) | Type::Dimensioned(kind, _) if kind.has_dimensions() => Some("vector"),
+            Type::Packed(Packed::Hstore) => Some("hstore"),
+            Type::Packed(Packed::Ltree | Packed::Lquery | Packed::Ltxtquery) => Some("ltree"),
+            _ => None,
+        }
+    }
 
-/// `pg_type.typdelim`: what parts its values in the text form of an array.
+    /// `pg_type.typdelim`: what parts its values in the text form of an array.
     pub fn delimiter(self) -> u8 {
         if self.element().unwrap_or(self) == Type::Packed(Packed::Box) { b';' } else { b',' }
     }
@@ -476,7 +476,9 @@ _ => None,
             Type::Numeric(Some((p, s))) => format!("numeric({p},{s})"),
             Type::Varchar(Some(n)) => format!("character varying({n})"),
             Type::Char(Some(n)) => format!("character({n})"),
-            Type::Bit(Some(n)) | Type::Varbit(Some(n)) | Type::Dimensioned(_, n) => format!("{}({n})", self.row().5),
+            Type::Bit(Some(n)) | Type::Varbit(Some(n)) | Type::Dimensioned(_, n) => {
+                format!("{}({n})", self.row().5)
+            }
             Type::Char(None) => "bpchar".to_owned(),
             Type::Time(Some(p)) => format!("time({p}) without time zone"),
             Type::Timestamp(Some(p)) => format!("timestamp({p}) without time zone"),
@@ -531,8 +533,10 @@ _ => None,
             Type::Char(_) => Type::Char(length),
             Type::Bit(_) => Type::Bit(typmod.try_into().ok()),
             Type::Varbit(_) => Type::Varbit(typmod.try_into().ok()),
-            Type::Packed(kind) if kind.has_dimensions() && typmod > 0 => Type::Dimensioned(kind, typmod as u32),
-Type::Time(_) => Type::Time(digits),
+            Type::Packed(kind) if kind.has_dimensions() && typmod > 0 => {
+                Type::Dimensioned(kind, typmod as u32)
+            }
+            Type::Time(_) => Type::Time(digits),
             Type::Timetz(_) => Type::Timetz(digits),
             Type::Timestamp(_) => Type::Timestamp(digits),
             Type::Timestamptz(_) => Type::Timestamptz(digits),

@@ -265,6 +265,7 @@ impl Db {
             replication: Default::default(),
             triggers: Default::default(),
             row_security: Default::default(),
+            inheritance: Default::default(),
             parameters: Vec::new(),
         };
         self.catalog.tables.insert(name, Arc::new(table));

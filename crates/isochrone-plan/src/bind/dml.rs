@@ -384,7 +384,11 @@ impl Binder<'_> {
                 let found = if table.primary.name == name && !table.has_row_id() {
                     Some(0)
                 } else {
-                    table.indexes.iter().position(|i| (i.unique || i.constraint) && i.name == name).map(|i| i + 1)
+                    table
+                        .indexes
+                        .iter()
+                        .position(|i| (i.unique || i.constraint) && i.name == name)
+                        .map(|i| i + 1)
                 };
                 Some(found.ok_or_else(|| {
                     Error::new(

@@ -284,7 +284,9 @@ impl Binder<'_> {
             conditions.push(match &operand {
                 Some(o) => {
                     let (value, own) = self.with_collation(|b| b.expr(when));
-                    self.under(common(collation.clone(), own), |b| b.implied_equality("CASE", o.clone(), value?))?
+                    self.under(common(collation.clone(), own), |b| {
+                        b.implied_equality("CASE", o.clone(), value?)
+                    })?
                 }
                 None => self.condition(when, "CASE/WHEN")?,
             });

@@ -33,15 +33,23 @@ use super::{Binder, Stored};
 
 /// Does the search path decide what a literal of this type means?
 pub(super) fn follows_path(ty: Type) -> bool {
-    matches!(ty.element().unwrap_or(ty), Type::Regclass | Type::Regtype | Type::Regproc | Type::Regprocedure | Type::Regconfig | Type::Regdictionary)
+    matches!(
+        ty.element().unwrap_or(ty),
+        Type::Regclass
+            | Type::Regtype
+            | Type::Regproc
+            | Type::Regprocedure
+            | Type::Regconfig
+            | Type::Regdictionary
+    )
 }
 
 /// Can a call of this name in a stored text do without a user's routine?
 pub(super) fn is_built_in(Name { schema, name, .. }: &Name) -> bool {
     match extension_of(name) {
-Some(_) => builtin::was_function(name),
-None => schema.is_none() && builtin::is_function_name(name),
-}
+        Some(_) => builtin::was_function(name),
+        None => schema.is_none() && builtin::is_function_name(name),
+    }
 }
 
 /// Settings under which the `reg` types are read and written with these names.
@@ -185,10 +193,12 @@ impl Binder<'_> {
             (Err(_), Some(names)) => (&t.name, names),
             (_, Some(names))
                 if !self.is_earlier_text() && !self.views.system && hides_built_in(&t.name, names) =>
-{
-(&t.name, names)
-}
-(Ok(ty), Some(names)) if is_new(ty) && self.is_earlier_text() && !self.views.system => (&t.name, names),
+            {
+                (&t.name, names)
+            }
+            (Ok(ty), Some(names)) if is_new(ty) && self.is_earlier_text() && !self.views.system => {
+                (&t.name, names)
+            }
             (builtin, _) => return builtin,
         };
         if let Some(stored) = self.old_expression() {

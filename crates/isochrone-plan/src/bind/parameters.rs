@@ -37,7 +37,7 @@ fn listed(function: &str) -> &'static str {
         ("pg_replication_slot_advance", _) => "slot_name upto_lsn",
         ("pg_sequence_parameters", _) => "sequence_oid",
         ("pg_terminate_backend", _) => "pid timeout=0",
-("ts_stat", _) => "query weights",
+        ("ts_stat", _) => "query weights",
         _ if function.starts_with("pg_logical_slot_") => "slot_name upto_lsn upto_nchanges",
         _ => "",
     }

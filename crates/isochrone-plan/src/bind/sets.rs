@@ -72,10 +72,10 @@ impl Binder<'_> {
             return self.set_call("unnest", vec![channels]);
         }
         if name == "ts_stat" {
-let function = SetFunction::of_records("ts_stat", statistics::COLUMNS.to_vec());
-return Ok(SetCall { function: Some(function), args: vec![self.scalar_call(name, args)?] });
-}
-if let Some(f) = log_functions::find(name) {
+            let function = SetFunction::of_records("ts_stat", statistics::COLUMNS.to_vec());
+            return Ok(SetCall { function: Some(function), args: vec![self.scalar_call(name, args)?] });
+        }
+        if let Some(f) = log_functions::find(name) {
             let function = SetFunction::of_records(f.name, f.columns.to_vec());
             return Ok(SetCall { function: Some(function), args: vec![self.log_rows(f, args)?] });
         }

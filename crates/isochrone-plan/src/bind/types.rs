@@ -96,7 +96,7 @@ pub(super) fn is_new(ty: Type) -> bool {
 /// Does a user's type go before a built-in one of this name? Those of extensions stand last on the path.
 pub(super) fn hides_built_in(name: &Name, names: &Names) -> bool {
     if names.origin.is_some() {
-return Type::from_sql_name(&name.name).is_some_and(is_new);
+        return Type::from_sql_name(&name.name).is_some_and(is_new);
     }
     if Type::from_sql_name(&name.name).is_some_and(|ty| ty.extension().is_some()) {
         return names.find_type(name).is_some();
@@ -117,8 +117,8 @@ pub(super) fn built_in_element(t: &TypeName) -> Result<Type, Error> {
         (Some("information_schema"), "cardinal_number") => Some(Type::Int4),
         (None | Some(SYSTEM), "char") => Some(Type::InternalChar),
         (None | Some(SYSTEM), name) => Type::from_sql_name(name),
-// What an extension brings may be named by any schema.
-(_, name) => Type::from_sql_name(name).filter(|ty| ty.extension().is_some()),
+        // What an extension brings may be named by any schema.
+        (_, name) => Type::from_sql_name(name).filter(|ty| ty.extension().is_some()),
     };
     let missing = || match listed(&t.name) {
         Some(_) => Error::unsupported(format!("type {}", t.name.name)),
@@ -139,7 +139,9 @@ fn modified(ty: Type, t: &TypeName) -> Result<Type, Error> {
             Type::Interval(IntervalModifier::new(t.fields, numbers.first().copied().map(digits)))
         }
         (_, []) => ty,
-(Type::Packed(kind), _) if kind.has_dimensions() => isochrone_types::vector::with_modifiers(kind, &numbers)?,
+        (Type::Packed(kind), _) if kind.has_dimensions() => {
+            isochrone_types::vector::with_modifiers(kind, &numbers)?
+        }
         (Type::Numeric(_), &[precision]) => numeric(precision, 0)?,
         (Type::Numeric(_), &[precision, scale]) => numeric(precision, scale)?,
         (Type::Time(_) | Type::Timetz(_) | Type::Timestamp(_) | Type::Timestamptz(_), &[p @ (0..)]) => {

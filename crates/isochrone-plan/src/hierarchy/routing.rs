@@ -26,11 +26,11 @@ pub(super) fn find(map: &PartitionMap, key: &[Datum], settings: &Settings) -> Re
 }
 
 /// The leaf below `root` that would store a unique key, whose values `column` gives by their names (HI3).
-pub(crate) fn partition_with<'c>(
-    catalog: &'c CatalogSnapshot,
+pub(crate) fn partition_with(
+    catalog: &CatalogSnapshot,
     root: u32,
     column: impl Fn(&str) -> Option<Datum>,
-) -> Result<Option<&'c Arc<TableDescriptor>>, Error> {
+) -> Result<Option<&Arc<TableDescriptor>>, Error> {
     static SETTINGS: std::sync::LazyLock<Settings> = std::sync::LazyLock::new(Settings::default);
     let mut table = table_in(catalog, root)?;
     while let Some(map) = catalog.partition_map(table.oid) {

@@ -6,8 +6,8 @@ use isochrone_backup::{BackupOptions, Backups, OpenSession};
 use isochrone_catalog::database::Database;
 use isochrone_catalog::login::Login;
 use isochrone_changes::publisher::Dial;
-use isochrone_env::Env;
 use isochrone_ddl::vector_index::VectorMaintenance;
+use isochrone_env::Env;
 use isochrone_kv::{BoxFuture, KvStore};
 use isochrone_types::{Error, SqlState};
 

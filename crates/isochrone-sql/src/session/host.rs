@@ -10,9 +10,9 @@ use isochrone_exec::HostSession;
 use isochrone_exec::checks::Deferred;
 use isochrone_exec::firing::Firing;
 use isochrone_exec::host::{EachRow, Running};
-use isochrone_syntax::stack::Roomy;
 use isochrone_exec::link_locks::LinkLocks;
 use isochrone_kv::{BoxFuture, KvTxn};
+use isochrone_syntax::stack::Roomy;
 use isochrone_types::{Datum, Error, Type};
 
 use crate::session::Session;
@@ -58,11 +58,16 @@ impl HostSession for Session {
         crate::routine::invoke(self, call, arguments, tables)
     }
 
-    fn read_query<'a>(&'a mut self, text: &'a str, types: &'a [Type], each: &'a mut EachRow<'_>) -> BoxFuture<'a, Result<(), Error>> {
-Box::pin(Roomy::new(super::read_query::run(self, text, types, each)))
-}
+    fn read_query<'a>(
+        &'a mut self,
+        text: &'a str,
+        types: &'a [Type],
+        each: &'a mut EachRow<'_>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(Roomy::new(super::read_query::run(self, text, types, each)))
+    }
 
-fn unless_deferred(&mut self, firing: Firing) -> Result<Option<Firing>, Error> {
+    fn unless_deferred(&mut self, firing: Firing) -> Result<Option<Firing>, Error> {
         match &mut self.txn {
             Some(txn) if txn.ddl.deferred.defers_trigger(&firing.bound.trigger) => {
                 txn.ddl.triggers.push(firing, &self.activity).map(|()| None)

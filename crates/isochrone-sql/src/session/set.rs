@@ -52,7 +52,7 @@ impl Session {
             }
         };
         let value = self.names().qualified_setting(name, value.as_deref())?.or(value);
-self.set(name, value.as_deref(), local).map(|()| "SET")
+        self.set(name, value.as_deref(), local).map(|()| "SET")
     }
 
     fn set_transaction(&mut self, modes: Modes) -> Result<(), Error> {

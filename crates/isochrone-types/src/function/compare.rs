@@ -1,8 +1,8 @@
 //! The comparison operators, for every ordered type, and across widths of integers and floats.
 
 use super::bits::{BIT, VARBIT};
-use super::packed::{LSN, MAC, MAC8, MONEY, TID, XID8};
 use super::ltree::LTREE;
+use super::packed::{LSN, MAC, MAC8, MONEY, TID, XID8};
 use super::registry::*;
 use super::vector::{HALFVEC, SPARSEVEC, VECTOR};
 use super::{ScalarFn, args};
@@ -80,10 +80,10 @@ const PAIRS: &[&[P]] = &[
     &[MONEY, MONEY],
     &[LSN, LSN],
     &[TID, TID],
-&[LTREE, LTREE],
+    &[LTREE, LTREE],
     &[XID8, XID8],
-&[P::T(TSVECTOR), P::T(TSVECTOR)],
-&[P::T(TSQUERY), P::T(TSQUERY)],
+    &[P::T(TSVECTOR), P::T(TSVECTOR)],
+    &[P::T(TSQUERY), P::T(TSQUERY)],
     &[VECTOR, VECTOR],
     &[HALFVEC, HALFVEC],
     &[SPARSEVEC, SPARSEVEC],

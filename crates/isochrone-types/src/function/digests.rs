@@ -117,10 +117,10 @@ pub(super) const OF_PGCRYPTO: &[Sig] = &[
     sig("hmac", &[BYTEA, BYTEA, TEXT], BYTEA, hmac),
     sig("gen_random_bytes", &[I4], BYTEA, random_bytes).volatile(),
     sig("gen_random_uuid", &[], UUID, random_uuid).volatile(),
-    ];
+];
 
 pub(super) const OF_UUID_OSSP: &[Sig] = &[
-sig("uuid_generate_v1", &[], UUID, time_uuid).volatile(),
+    sig("uuid_generate_v1", &[], UUID, time_uuid).volatile(),
     sig("uuid_generate_v1mc", &[], UUID, time_uuid).volatile(),
     sig("uuid_generate_v3", &[UUID, TEXT], UUID, name_uuid::<md5::Md5, 3>),
     sig("uuid_generate_v4", &[], UUID, random_uuid).volatile(),

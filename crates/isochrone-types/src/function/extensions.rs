@@ -24,3 +24,10 @@ pub fn extension_of(function: &str) -> Option<&'static str> {
     let scalar = EXTENSIONS.iter().find(|(_, functions, _)| functions.iter().any(|f| f.name == function));
     scalar.map(|row| row.0).or_else(|| hstore::SETS.iter().any(|set| set.0 == function).then_some("hstore"))
 }
+
+/// The extension that has this function or operator.
+pub(super) fn owner(sig: &Sig) -> Option<&'static str> {
+    let has = |sigs: &[Sig]| sigs.iter().any(|s| (s.name, s.args) == (sig.name, sig.args));
+    let row = EXTENSIONS.iter().find(|(_, functions, operators)| has(functions) || has(operators));
+    row.map(|row| row.0).or(sig.extension())
+}

@@ -89,6 +89,11 @@ impl Sig {
         self
     }
 
+    /// The extension that has one of its argument types.
+    pub fn extension(&self) -> Option<&'static str> {
+        self.args.iter().find_map(|p| if let P::T(ty) = p { ty.extension() } else { None })
+    }
+
     pub fn takes(&self, n: usize) -> bool {
         n == self.args.len() || (self.variadic && n >= self.args.len())
     }

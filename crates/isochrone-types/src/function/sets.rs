@@ -83,8 +83,8 @@ const TABLES: &[&[SetSig]] = &[
     super::ranges::SETS,
     super::hstore::SETS,
     super::jsonpath::SETS,
-super::text_analysis::SETS,
-super::text_search::SETS,
+    super::text_analysis::SETS,
+    super::text_search::SETS,
     FUNCTIONS,
 ];
 
@@ -154,9 +154,9 @@ pub fn is_set_function(name: &str) -> bool {
 /// The set-returning function that a call means; of several that fit equally well, the first. 42883 when there is none.
 pub fn resolve_set_function(name: &str, args: &[Type]) -> Result<SetFunction> {
     if name == "unnest" && args == [Type::Unknown] {
-return Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, "function unnest(unknown) is not unique"));
-}
-let scalars: Vec<Sig> = named(name).map(|s| s.scalar(BOOL)).collect();
+        return Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, "function unnest(unknown) is not unique"));
+    }
+    let scalars: Vec<Sig> = named(name).map(|s| s.scalar(BOOL)).collect();
     let mut fitting = named(name).filter_map(|s| s.resolve(args));
     let found = match choose(&scalars, args) {
         Choice::One(best) => fitting.find(|f| f.arg_types == best.arg_types),

@@ -55,6 +55,7 @@ fn no_function_panics_and_every_result_is_of_its_type() {
                     let alone = args.iter().any(Datum::is_null) && matches!(d, Datum::Array(_));
                     let same = natural == want
                         || (natural == Type::Text && want == Type::Name)
+                        || (natural == Type::Oid && want.is_reg())
                         || (natural == Type::Varbit(None) && want == Type::Bit(None))
                         || (want == Type::Void && d == Datum::text(""))
                         || alone;

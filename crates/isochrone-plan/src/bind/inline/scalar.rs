@@ -119,11 +119,14 @@ fn split_conjunctions(predicates: &mut Vec<Expr>) {
     }
 }
 
+/// The oids of a routine and of its call's collation, and the types of its parameters.
+type TemplateKey = ([u32; 2], Vec<Type>);
+
 /// One walk over a statement.
 pub(super) struct Inliner<'b, 'a> {
     binder: &'b mut Binder<'a>,
     /// Bodies by routine and parameter types. `None`: the call stays.
-    templates: BTreeMap<([u32; 2], Vec<Type>), Option<Arc<Template>>>,
+    templates: BTreeMap<TemplateKey, Option<Arc<Template>>>,
     /// The routines that indexes name (INL3).
     indexed: BTreeSet<u32>,
     /// A volatile routine may change settings between two calls.

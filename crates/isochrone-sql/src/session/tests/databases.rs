@@ -144,6 +144,7 @@ async fn the_locale_decides_the_order_of_texts_and_of_indexes() {
         let plan = c.run(&format!("EXPLAIN SELECT k FROM t WHERE {condition} ORDER BY k LIMIT 1")).await;
         assert!(plan.contains("Index Cond") && !plan.contains("Sort"), "{plan}");
     }
+    drop(c);
     assert!(first.run("CREATE DATABASE plain TEMPLATE german LOCALE 'C'").await.starts_with("ERROR 22023"));
     assert_eq!(first.rows("SELECT 'ä' < 'b'").await, ["f"]);
 }

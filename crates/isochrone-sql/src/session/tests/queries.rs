@@ -238,7 +238,7 @@ async fn what_postgresql_has_and_we_lack_is_not_a_mistake_of_the_client() {
     let mut c = Client::new(&database()).await;
     c.ok("CREATE TABLE t (a int)").await;
     for sql in [
-        "ALTER TABLE t DETACH PARTITION p",
+        "ALTER TABLE t ENABLE RULE r",
         "SELECT xmlelement(name a)",
         "CREATE TEXT SEARCH DICTIONARY d (template = ispell, dictfile = a, afffile = a)",
         "CREATE TEXT SEARCH DICTIONARY d (template = simple, stopwords = mine)",
