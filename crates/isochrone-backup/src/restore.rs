@@ -201,6 +201,13 @@ impl Attempt {
             }
         }
         let whole = self.job.tables.is_empty();
+        // V1: only backups of cluster version 3 have the marker, and they may hold any form of that version.
+        if system.contains_key(crate::settings::MARKER)
+            && !kv.has_version(isochrone_base::version::SCHEMA_FEATURES)
+        {
+            let message = "the backup has a newer cluster version: run `isochrone upgrade finish` first";
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
         if whole {
             // Objects keep their oids, which rows hold too.
             store::skip_oids(kv, counter_value(system.get(&store::oid_counter())).map_err(kv_error)?).await?;

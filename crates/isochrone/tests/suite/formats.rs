@@ -207,6 +207,15 @@ fn refused_named_arguments(node: SocketAddr) -> usize {
     errors.lines().count()
 }
 
+async fn check_newer_backup_is_refused(node: SocketAddr) {
+    let dir = tempfile::tempdir().unwrap();
+    let (place, (_process, newer)) = (dir.path().display(), start_logged(dir.path()).await);
+    psql(newer, "isochrone", &["-c", &format!("BACKUP INTO '{place}/backup'")]);
+    let restore = format!("RESTORE DATABASE newer FROM '{place}/backup'");
+    let [_, errors] = psql(node, "isochrone", &["-c", &restore, "-c", "SELECT"]);
+    assert!(errors.contains("newer cluster version"), "{errors}");
+}
+
 async fn check_cluster(format: u32, dir: &Path, addresses: &[String]) {
     let check_all = |gateways: &[SocketAddr], version| {
         for (n, gateway) in (1..).zip(gateways) {
@@ -229,6 +238,7 @@ async fn check_cluster(format: u32, dir: &Path, addresses: &[String]) {
     check_all(&gateways, format);
     if format == 2 {
         assert_eq!(refused_named_arguments(gateways[0]), 5);
+        check_newer_backup_is_refused(gateways[0]).await;
     }
     let finish =
         common::isochrone().args(["upgrade", "finish", "--cluster", &addresses[0]]).output().unwrap();
