@@ -163,8 +163,15 @@ pub(crate) async fn run(
         }
         Box::pin(recursion::hand_down(ctx, &named, action, only)).await?;
         let types_are_done = steps.get(n + 1).is_none_or(|(next, _)| *next > Pass::Type);
-        for (oid, name) in detached.extract_if(.., |(_, name)| types_are_done || !read.contains(name)) {
-            column::erase(ctx, oid, &name)?;
+        let erased =
+            Vec::from_iter(detached.extract_if(.., |(_, name)| types_are_done || !read.contains(name)));
+        erased.iter().try_for_each(|(oid, name)| column::erase(ctx, *oid, name))?;
+        // CASCADE may have reached a generated column that a parent still has.
+        for (oid, name) in erased {
+            if ctx.catalog().parents(&*ctx.table(oid)?).any(|parent| parent.position_of(&name).is_some()) {
+                let message = format!("cannot drop inherited column \"{name}\"");
+                return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+            }
         }
     }
     Ok(())

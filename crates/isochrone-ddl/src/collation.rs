@@ -140,7 +140,8 @@ async fn drop_one_use(
 ) -> Result<(), Error> {
     let (oid, column) = (user.oid, user.columns.iter().find(|c| c.collation == *collation));
     let index = user.indexes.iter().find(|i| i.keys.values().any(|key| key.collation == *collation));
-    let is_in_key = user.inheritance.key.iter().flat_map(|key| &key.parts).any(|p| p.collation == *collation);
+    let is_in_key = user.inheritance.key.iter().flat_map(|key| &key.parts).any(|p| p.collation == *collation)
+        || column.map_or(Ok(false), |c| crate::hierarchy::rules::is_in_key(user, &c.name))?;
     let ty = ctx.catalog().types.values().find(|t| t.parts.oid == oid).map(|t| (t.ty, t.name.clone()));
     match (ty, column, index) {
         (Some((ty @ Type::Composite(_), name)), Some(column), _) => {

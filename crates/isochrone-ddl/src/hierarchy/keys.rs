@@ -78,6 +78,10 @@ fn key_part(ctx: &DdlContext<'_>, table: &Table, written: &IndexKey) -> Result<P
         None => table.column(column).and_then(|column| column.collation.clone()),
     };
     let collation = options.collation.or(implied).filter(|collation| !collation.is_default());
+    let compares_bytes = options.class.as_ref().is_some_and(|class| class.ends_with("_pattern_ops"));
+    if compares_bytes && collation.as_ref().is_some_and(|c| !c.locale().is_deterministic()) {
+        return Err(Error::unsupported("a pattern operator class with a nondeterministic collation"));
+    }
     let expression = options.expression.map(|(text, _)| text);
     Ok(PartitionKeyPart { column, expression, ty, collation, class: options.class })
 }

@@ -115,3 +115,23 @@ async fn a_row_cannot_move_out_of_a_referenced_level() {
     c.ok("update m set b = 6").await;
     assert_eq!(c.rows("table r").await, ["6"]);
 }
+
+#[tokio::test]
+async fn equal_keys_cannot_be_routed_apart() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create collation ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false)").await;
+    let table = "create table t (k text collate ci primary key) partition by list (k text_pattern_ops)";
+    assert!(c.run(table).await.contains("0A000"));
+}
+
+#[tokio::test]
+async fn a_cascade_leaves_no_table_without_a_column_that_it_needs() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create collation de (provider = icu, locale = 'de');
+        create table t (k text collate de) partition by range (k collate \"C\");
+        create table rest partition of t default; drop collation de cascade;
+        create table p (g int); create table c (x int, g int generated always as (x) stored) inherits (p)")
+        .await;
+    assert!(c.run("table t").await.contains("42P01"));
+    assert!(c.run("alter table c drop x cascade").await.contains("42P16"));
+}
