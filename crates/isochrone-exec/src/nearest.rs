@@ -256,7 +256,7 @@ impl Nearest {
             x.txn.announce_reads(&[], &ranges, PAGE).await;
         }
         for (head, cached) in heads {
-            let list = match cached {
+            let mut list = match cached {
                 Some(list) => list,
                 None => {
                     let (list, memory) = self.load(head, x).await?;
@@ -267,6 +267,11 @@ impl Nearest {
                 }
             };
             let distances = list.0.distances(&self.query);
+            if let Some((uncached, memory)) = Arc::get_mut(&mut list) {
+                uncached.keep_only_keys();
+                memory.set(0)?;
+                pass.memory.grow(uncached.bytes())?;
+            }
             self.entries += head.header.rows;
             pass.add(Keys::Listed(list), distances)?;
         }

@@ -111,10 +111,12 @@ impl Planner<'_, '_> {
             return Ok(None);
         };
         let (rows, limit) = (candidates(rows as i64) as f64, candidate_limit(top.clone()));
+        // Further keys choose among all the rows that are as far away as the last candidate.
+        let mut ties = Vec::from_iter((goal.order.len() > 1).then(|| key.expr.clone()));
         let inner = Goal {
             order: vec![key.clone()],
             rows: Some(rows),
-            top: Some((limit.clone(), None)),
+            top: ties.is_empty().then(|| (limit.clone(), None)),
             is_approximate: true,
             ..Goal::default()
         };
@@ -123,12 +125,8 @@ impl Planner<'_, '_> {
             return Ok(None);
         }
         let (cost, rows) = (node.cost.part(rows / node.rows), rows.min(node.rows));
-        let node = self.over(node, |input| NodeOp::Limit {
-            input,
-            limit: Some(limit),
-            offset: None,
-            ties: Vec::new(),
-        });
+        let node = self.attach(node, &mut ties)?;
+        let node = self.over(node, |input| NodeOp::Limit { input, limit: Some(limit), offset: None, ties });
         self.sorted(Node { rows, cost, order: Order::NONE, ..node }, goal).map(Some)
     }
 }

@@ -37,6 +37,7 @@ impl Planner<'_, '_> {
             _ => Goal::default(),
         };
         inner = inner.through(|key| (may_merge && matches!(key.kind, Kind::Col(_))).then(|| key.clone()));
+        inner.is_approximate &= is_append;
         inner.top.take_if(|_| !is_append || !self.applies(Rule::PushLimits));
         let left = self.plan_side(*left, left_cols, &cols, &below, &inner)?;
         let right = self.plan_side(*right, right_cols, &cols, &below, &inner)?;

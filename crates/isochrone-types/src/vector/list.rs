@@ -87,6 +87,11 @@ impl List {
         self.entries.bytes.shrink_to_fit();
     }
 
+    /// Frees what only [`List::distances`] needs.
+    pub fn keep_only_keys(&mut self) {
+        (self.entries, self.scales) = Default::default();
+    }
+
     /// The primary key of an entry.
     pub fn key(&self, at: usize) -> &[u8] {
         self.keys.get(at)

@@ -90,9 +90,15 @@ impl Space {
     /// Feature hashing: the signs make collisions cancel out on average.
     fn hashed(self, elements: impl Iterator<Item = (u32, f32)>) -> Vec<f32> {
         let (mut point, width) = (vec![0.0; self.width()], self.width());
+        let mut elements = elements.peekable();
+        let needs_direction = self.is_spherical() && elements.peek().is_some();
         for (at, element) in elements {
             let hash = if (at as usize) < width { at.into() } else { scramble(at.into()) };
             point[hash as u32 as usize % width] += if hash >> 63 == 0 { element } else { -element };
+        }
+        // Elements can cancel each other, but the value still has distances.
+        if needs_direction && point.iter().all(|x| *x == 0.0) {
+            point[0] = 1.0;
         }
         point
     }

@@ -62,6 +62,24 @@ async fn lists_split_where_new_rows_gather() {
 }
 
 #[tokio::test]
+async fn further_keys_break_ties() {
+    let mut c = with_empty_index(&database()).await;
+    c.ok(&format!("{}; update t set v = {ORIGIN} where id <= 100", insert(1, 500))).await;
+    let query = format!("select id from t order by v <-> {ORIGIN}, id desc limit 2");
+    assert!(c.run(&format!("explain {query}")).await.contains("Order By"));
+    assert_eq!(c.rows(&query).await, ["100", "99"]);
+}
+
+#[tokio::test]
+async fn sparse_elements_that_cancel_in_their_hash_are_found() {
+    let mut c = with_empty_index(&database()).await;
+    c.ok("create table s (id int primary key, v sparsevec(3000))").await;
+    c.ok("insert into s select g, format('{%s:1,2053:1}/3000', 301 - g)::sparsevec from generate_series(1, 300) g").await;
+    c.ok("create index on s using hnsw (v sparsevec_cosine_ops)").await;
+    assert_eq!(c.rows("select id from s order by v <=> '{2:1,2053:1}/3000' limit 1").await, ["299"]);
+}
+
+#[tokio::test]
 async fn equal_vectors_do_not_split_for_ever() {
     let mut c = with_empty_index(&database()).await;
     for first in [0, 1_000, 2_000] {
