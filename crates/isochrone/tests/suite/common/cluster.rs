@@ -117,10 +117,22 @@ impl Cluster {
         }
     }
 
-    /// The node has a replica of every shard, at most so many entries behind.
+    /// The node has a replica of every shard, at most so many entries behind, and its vote counts.
     pub async fn caught_up(&self, node: u32, lag_max: u64) {
         let client = self.connect(node).await;
         self.expect(inspect::caught_up(&client, node, lag_max, PATIENCE).await);
+        self.votes(node).await;
+    }
+
+    /// A kill can tear a write. Until that node's vote recovery is over, no other node may be lost (C9).
+    pub async fn votes(&self, node: u32) {
+        let flag = self.local.node(node).data.join("isochrone.doubt");
+        let recovered = async {
+            while flag.exists() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(PATIENCE, recovered).await.expect("vote recovery ends");
     }
 
     /// Stops all in order and lets `isochrone wal verify` look at what they leave.

@@ -102,6 +102,7 @@ async fn no_two_bookings_overlap() {
         cluster.kill(node);
         told.progress().await;
         cluster.restart(node).await;
+        cluster.votes(node).await;
     }
     told.is_over.store(true, Relaxed);
     for session in sessions {
