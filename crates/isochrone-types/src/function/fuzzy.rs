@@ -136,7 +136,7 @@ fn metaphone(a: &[Datum], _: &EvalContext<'_>) -> Result<Datum> {
     Ok(Datum::text(String::from_iter(code.into_iter().take(length).map(char::from))))
 }
 
-fn double_metaphone(word: &Datum) -> Result<rphonetic::DoubleMetaphoneResult> {
+fn double_metaphone(word: &Datum, is_alternate: bool) -> Result<Datum> {
     // PostgreSQL reads bytes, of which only ASCII letters and inner spaces have a meaning.
     let known = |byte: u8| if byte.is_ascii_alphabetic() || byte == b' ' { char::from(byte) } else { '?' };
     let mut word = String::from_iter(short_text(word)?.bytes().map(known));
@@ -144,7 +144,14 @@ fn double_metaphone(word: &Datum) -> Result<rphonetic::DoubleMetaphoneResult> {
     if word.starts_with(' ') {
         word.replace_range(..1, "?");
     }
-    Ok(rphonetic::DoubleMetaphone::default().double_metaphone(&word))
+    word.make_ascii_uppercase();
+    let codes = rphonetic::DoubleMetaphone::default().double_metaphone(&word);
+    let mut code = if is_alternate { codes.alternate() } else { codes.primary() };
+    // The library knows the silent R of a French ending only in longer words.
+    if !is_alternate && word.len() <= 4 && word.ends_with("IER") && !word.starts_with(['K', 'W']) {
+        code.pop();
+    }
+    Ok(Datum::text(code.trim_end()))
 }
 
 pub(super) const FUNCTIONS: &[Sig] = &[
@@ -156,8 +163,6 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("text_soundex", &[TEXT], TEXT, |a, _| soundex(&a[0]).map(Datum::text)),
     sig("difference", &[TEXT, TEXT], I4, difference),
     sig("metaphone", &[TEXT, I4], TEXT, metaphone),
-    sig("dmetaphone", &[TEXT], TEXT, |a, _| Ok(Datum::text(double_metaphone(&a[0])?.primary().trim_end()))),
-    sig("dmetaphone_alt", &[TEXT], TEXT, |a, _| {
-        Ok(Datum::text(double_metaphone(&a[0])?.alternate().trim_end()))
-    }),
+    sig("dmetaphone", &[TEXT], TEXT, |a, _| double_metaphone(&a[0], false)),
+    sig("dmetaphone_alt", &[TEXT], TEXT, |a, _| double_metaphone(&a[0], true)),
 ];

@@ -268,9 +268,14 @@ impl<'a> Document<'a> {
     /// Adds up to half of the spare words in front, and the others behind.
     fn widened(&self, Fragment { tokens, totals }: Fragment, free: Range<usize>) -> Range<usize> {
         let spare = self.options.words_max - totals.words;
-        let earliest = self.start_before(tokens.start, spare / 2).max(free.start);
+        // The repeats at the edges of the neighbours are not shown, so it may reach over them.
+        let is_repeat = |token: &&Token| token.role == Role::Repeat;
+        let reach = free.start - self.tokens[..free.start].iter().rev().take_while(is_repeat).count()
+            ..free.end + self.tokens[free.end..].iter().take_while(is_repeat).count();
+        let earliest = self.start_before(tokens.start, spare / 2).max(reach.start);
         let start = (earliest..tokens.start).find(|at| self.is_good_edge(*at)).unwrap_or(tokens.start);
-        let latest = self.end_after(tokens.end, spare - self.count(start..tokens.start).words).min(free.end);
-        start..(tokens.end..latest).rfind(|at| self.is_good_edge(*at)).map_or(tokens.end, |at| at + 1)
+        let latest = self.end_after(tokens.end, spare - self.count(start..tokens.start).words).min(reach.end);
+        let end = (tokens.end..latest).rfind(|at| self.is_good_edge(*at)).map_or(tokens.end, |at| at + 1);
+        start.max(free.start)..end.min(free.end)
     }
 }

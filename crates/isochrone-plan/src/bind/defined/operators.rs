@@ -14,7 +14,7 @@ use isochrone_catalog::routines::Routine;
 use isochrone_syntax::ast::{self, Meaning, ObjectKind};
 use isochrone_syntax::compile;
 use isochrone_syntax::name::Name;
-use isochrone_types::{Error, SqlState, Type, resolve_operator};
+use isochrone_types::{Category, Error, SqlState, Type, resolve_operator};
 
 use super::equality::repeated;
 use crate::bind::Binder;
@@ -41,6 +41,15 @@ fn built_in_candidates(symbol: &str, given: &[Type], rank: usize) -> Vec<Candida
         .chain(of_extension.map(|f| f.arg_types.iter().map(|ty| ty.oid()).collect()))
         .filter_map(candidate)
         .collect()
+}
+
+/// Does a candidate have, for each untyped operand, a string type or the category that all have there?
+fn suit_literals(all: &[Candidate]) -> bool {
+    all.iter().any(|candidate| {
+        candidate.wanted.iter().map(|ty| ty.category()).enumerate().all(|(n, own)| {
+            own == Category::String || all.iter().all(|other| other.wanted[n].category() == own)
+        })
+    })
 }
 
 impl Binder<'_> {
@@ -116,7 +125,8 @@ impl Binder<'_> {
                 all.retain(|c| c.declared == exact);
             }
         }
-        let left = best(all, &arguments);
+        let is_undecided = operands.iter().all(|e| e.ty == Type::Unknown) && !suit_literals(&all);
+        let left = if is_undecided { all } else { best(all, &arguments) };
         match left.iter().find_map(|c| c.fit.as_ref()) {
             Some(_) if left.len() > 1 => {
                 Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("operator {name} is not unique"))
