@@ -130,6 +130,9 @@ def statements(rng: Random) -> Iterator[str]:
     # Only Isochrone has the second setting. It is made to use its indexes.
     yield """SELECT FROM set_config('enable_seqscan',
         (current_setting('pushdown_after_rows', true) IS NULL)::text, false)"""
+    # PostgreSQL is made to avoid them, because its `gist` misses some multiranges under `<@`.
+    yield """SELECT FROM unnest('{enable_indexscan,enable_bitmapscan}'::text[]) name,
+        set_config(name, (current_setting('pushdown_after_rows', true) IS NOT NULL)::text, false)"""
     for method in "gin", "gin", "gist", "gist", "gist", "spgist", "brin":
         names = [name for name, column in COLUMNS.items() if method in column.methods.split()]
         yield from table(rng, method, rng.sample(names, 1 if method == "spgist" else rng.randint(1, 4)))
