@@ -22,10 +22,11 @@ const TAG: u8 = 1;
 /// The tag, the mark's place among those of its transaction, and its kind.
 const HEAD_BYTES: usize = 10;
 /// Kinds of marks: the key is filled again; the row has the key that follows; it has a key that is too long
-/// to tell, or is in another partition.
+/// to tell; it is in another partition.
 const REFILLED: u8 = 0;
 const MOVED: u8 = 1;
 const MOVED_UNTOLD: u8 = 2;
+const LEFT_PARTITION: u8 = 3;
 
 /// A commit timestamp, and a place among the marks of that commit.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -85,7 +86,7 @@ pub(crate) fn note_departure(txn: &mut dyn KvTxn, store: &dyn KvStore, from: &[u
     if from.len() + HEAD_BYTES > KEY_BYTES_MAX {
         return Err(Error::unsupported("moving a row with such a long primary key to another partition"));
     }
-    mark(txn, store, from, MOVED_UNTOLD, &[])
+    mark(txn, store, from, LEFT_PARTITION, &[])
 }
 
 /// What other transactions have done to the row that had this key at that moment.
@@ -106,6 +107,12 @@ pub(crate) async fn fate(txn: &mut dyn KvTxn, key: &[u8], since: Moment) -> Resu
         Some((moment, [MOVED, columns @ ..])) => {
             Ok(Fate::Moved([&key[..INDEX_PREFIX_BYTES], columns].concat(), moment))
         }
-        Some(_) => Err(kv_error(kv::Error::Serialization(Conflict::Updated(key.to_vec())))),
+        Some((_, kind)) => {
+            let mut error = kv_error(kv::Error::Serialization(Conflict::Updated(key.to_vec())));
+            if kind == [LEFT_PARTITION] {
+                error.routine = Some(Error::ROW_MOVED);
+            }
+            Err(error)
+        }
     }
 }

@@ -398,6 +398,9 @@ impl Error {
             + texts.into_iter().flatten().map(String::len).sum::<usize>()
     }
 
+    /// The [`ErrorFields::routine`] of the 40001 for a row that has moved to another partition.
+    pub const ROW_MOVED: &str = "heapam_tuple_lock";
+
     /// The [`ErrorFields::routine`] of what a user's RAISE made.
     pub const RAISED: &str = "exec_stmt_raise";
 

@@ -256,19 +256,16 @@ impl Session {
         Ok(())
     }
 
-    /// VACUUM and ANALYZE lock those of the named tables that the role owns. Outside a block they only wait.
-    pub(super) async fn lock_for_maintenance(&mut self, names: &[Name]) -> Result<(), Error> {
-        let lock = Request { mode: Mode::ShareUpdateExclusive, nowait: false };
-        let (tables, known, mark) = (self.tables_named(names)?, self.names(), self.locks.mark());
+    /// VACUUM and ANALYZE lock a table if the role owns it. Outside a block they only wait.
+    pub(super) async fn lock_for_maintenance(&mut self, table: u32, nowait: bool) -> Result<(), Error> {
+        let (known, mark) = (self.names(), self.locks.mark());
         let is_owned =
-            |oid| [oid, known.snapshot.database].iter().any(|oid| known.snapshot.owns(known.role, *oid));
-        for table in tables.iter().filter(|table| is_owned(table.oid)) {
-            if self.db.store().has_version(CONCURRENCY) {
-                self.lock_one(&known, table.oid, &lock).await?;
-            }
-            if self.block.status == TxnStatus::Idle {
-                self.locks.rollback_to(&self.db, mark);
-            }
+            [table, known.snapshot.database].iter().any(|oid| known.snapshot.owns(known.role, *oid));
+        if is_owned && self.db.store().has_version(CONCURRENCY) {
+            self.lock_one(&known, table, &Request { mode: Mode::ShareUpdateExclusive, nowait }).await?;
+        }
+        if self.block.status == TxnStatus::Idle {
+            self.locks.rollback_to(&self.db, mark);
         }
         self.next_txn.has_locked |= self.locks.mark() > mark;
         Ok(())

@@ -1,6 +1,8 @@
 //! VACUUM and ANALYZE. Old row versions are removed in the background, so VACUUM only takes its locks and
 //! brings vector indexes up to date.
 
+use std::sync::Arc;
+
 use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
 use isochrone_ddl::vector_index::{self, Target};
 use isochrone_pgwire::face::TxnStatus;
@@ -11,7 +13,7 @@ use isochrone_types::{Error, SqlState};
 use super::Session;
 use super::utility::is_on;
 
-/// Checks the options, and tells whether statistics are wanted. No other option has an effect.
+/// Checks the options, and tells whether statistics are wanted.
 fn analyzes(statement: &Maintenance, tag: &str) -> Result<bool, Error> {
     let mut analyzes = !statement.vacuum;
     for option in &statement.options {
@@ -43,17 +45,10 @@ impl Session {
             ));
         }
         let is_alone = statement.vacuum || ends_here && self.txn.is_none();
-        let names = Vec::from_iter(statement.tables.iter().map(|(name, _)| name.parts.clone()));
-        self.lock_for_maintenance(&names).await?;
+        let tables = self.tables_to_maintain(statement).await?;
         for (name, columns) in statement.tables.iter().filter(|(_, columns)| !columns.is_empty()) {
             self.check_analyzed_columns(name, columns)?;
         }
-        let tables: Vec<_> = if names.is_empty() {
-            self.snapshot().tables().cloned().collect()
-        } else {
-            let (catalog, named) = (self.snapshot(), self.tables_named(&names)?);
-            named.iter().flat_map(|table| catalog.leaves(table.oid)).cloned().collect()
-        };
         if statement.vacuum {
             for table in &tables {
                 self.maintain_vector_indexes(table).await?;
@@ -63,6 +58,40 @@ impl Session {
             self.analyze_tables(tables, is_alone).await?;
         }
         Ok(tag)
+    }
+
+    /// Locks the named tables and their partitions, and gives those that hold rows. The tables of a whole
+    /// database are locked only to see which SKIP_LOCKED leaves out.
+    async fn tables_to_maintain(
+        &mut self,
+        statement: &Maintenance,
+    ) -> Result<Vec<Arc<TableDescriptor>>, Error> {
+        let skips = statement.options.iter().rfind(|option| &*option.name == "skip_locked");
+        let (skips, catalog) = (skips.map_or(Ok(false), is_on)?, self.snapshot());
+        let names = Vec::from_iter(statement.tables.iter().map(|(name, _)| name.parts.clone()));
+        let mut wanted = self.tables_named(&names)?;
+        let parents = wanted.iter().filter(|table| table.is_partitioned());
+        let partitions = Vec::from_iter(parents.flat_map(|table| catalog.leaves(table.oid)).cloned());
+        wanted.extend(partitions);
+        if names.is_empty() {
+            wanted.extend(catalog.tables().cloned());
+            if !skips {
+                return Ok(wanted);
+            }
+        }
+        let mut locked = Vec::new();
+        for table in wanted {
+            match self.lock_for_maintenance(table.oid, skips).await {
+                Err(error) if skips && error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => self
+                    .warn(error.sqlstate, &format!("skipping \"{}\": its lock is not available", table.name)),
+                result => locked.push(result.map(|()| table.oid)?),
+            }
+        }
+        // Some may have been dropped meanwhile.
+        self.db.settle().await?;
+        let catalog = self.snapshot();
+        let present = locked.into_iter().filter_map(|oid| Some(catalog.table_by_oid(oid)?.table.clone()));
+        Ok(present.filter(|table| !table.is_partitioned()).collect())
     }
 
     /// Does now what the background job would do, if the role owns the table or the database.

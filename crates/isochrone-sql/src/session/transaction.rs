@@ -598,7 +598,10 @@ impl Session {
     pub(super) fn may_retry(&self, e: &Error, attempt: u32, sent: bool, first: bool) -> bool {
         // PostgreSQL reports these even for the first statement of a block.
         let is_reported = self.block.status != TxnStatus::Idle
-            && self.block.isolation(&self.settings) == Isolation::RepeatableRead
+            && match self.block.isolation(&self.settings) {
+                Isolation::ReadCommitted => e.routine == Some(Error::ROW_MOVED),
+                level => level == Isolation::RepeatableRead,
+            }
             && matches!(e.conflict, Some(kv::Conflict::Updated(_) | kv::Conflict::Deleted(_)));
         first
             && !is_reported

@@ -34,13 +34,31 @@ async fn a_waiter_follows_what_happened_to_its_row_or_partition() {
         let (mut holder, mut waiter) = (cluster.client(0).await, cluster.client(1).await);
         holder.ok(TABLES).await;
         holder.ok(&format!("begin; {first}")).await;
-        // The first statement of a transaction would be run again after a conflict.
-        waiter.ok("begin isolation level read committed; select from other").await;
+        // After another conflict than a moved row, the first statement of a transaction would be run again.
+        waiter.ok("begin isolation level read committed").await;
+        if !(first.starts_with("update") && answer.contains("40001")) {
+            waiter.ok("select from other").await;
+        }
         let waiting = start(waiter, second).await;
         holder.ok("commit").await;
         let out = waiting.await.unwrap().1;
         assert!(out.contains(answer), "{line}: {out}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn maintenance_skips_or_waits_for_a_locked_partition() {
+    let cluster = Cluster::new();
+    let (mut holder, mut other) = (cluster.client(0).await, cluster.client(1).await);
+    holder.ok(TABLES).await;
+    holder.ok("begin; lock p1 in share mode").await;
+    for sql in ["analyze (skip_locked) p", "vacuum (skip_locked) p1", "vacuum (skip_locked, analyze)"] {
+        let out = other.run(sql).await;
+        assert!(out.contains("skipping \"p1\"") && !out.contains("ERROR"), "{sql}: {out}");
+    }
+    let waiting = start(other, "analyze p").await;
+    holder.ok("drop table p1; commit").await;
+    assert!(waiting.await.unwrap().1.contains("ANALYZE"));
 }
 
 #[tokio::test(start_paused = true)]
