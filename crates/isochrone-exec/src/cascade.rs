@@ -69,6 +69,13 @@ pub(crate) struct Noted {
     shared: BTreeMap<u32, (Arc<TableDescriptor>, IndexDescriptor, BTreeSet<Values>)>,
 }
 
+impl Noted {
+    /// Does the statement still know each child that it has written for this deferrable foreign key?
+    pub fn knows_children(&self, oid: u32) -> bool {
+        matches!(self.children.get(&oid), Some(Children::Rows(_)))
+    }
+}
+
 /// What pays for the notes. A queue's account outlasts the rows of a COPY.
 fn memory<'x>(x: &'x mut Exec<'_>) -> &'x mut Account {
     match &mut x.state.queue {
@@ -96,20 +103,16 @@ fn queue_child(link: &Arc<Link>, values: &Values, row: &[u8], x: &mut Exec<'_>) 
             x.state.charge(row.len() + ROW_BYTES)?;
         }
     }
-    if !x.txn.deferred().defers(&link.key) {
-        let is_repeat = x.state.noted.checks.get(&(Side::Child, oid)).is_some_and(|c| c.1.contains(values));
-        x.queue().stage(Task::Child {
-            link: link.clone(),
-            values: values.clone(),
-            row: row.to_vec(),
-            is_repeat,
-        });
-    }
+    // A deferred check needs all of its rows or none.
+    let is_repeat = !x.state.noted.knows_children(oid)
+        && x.state.noted.checks.get(&(Side::Child, oid)).is_some_and(|c| c.1.contains(values));
+    x.queue().stage(Task::Child { link: link.clone(), values: values.clone(), row: row.to_vec(), is_repeat });
     Ok(())
 }
 
 fn queue_loss(link: &Arc<Link>, loss: Loss, x: &mut Exec<'_>) -> Result<(), Error> {
-    if link.is_unindexed() {
+    let is_check = link.key.action(loss.1.is_none()) == ReferentialAction::NoAction;
+    if link.is_unindexed() && !(is_check && x.txn.deferred().defers(&link.key)) {
         x.state.charge(weight(&loss.0))?;
         x.state
             .noted
@@ -180,7 +183,7 @@ pub(crate) fn note_shared(
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
     let oid = index_oid(table.oid, index.id);
-    if x.state.queue.is_some() && !x.txn.deferred().defers_unique(oid, index) {
+    if x.state.queue.is_some() {
         x.queue().stage(Task::Unique { table: table.clone(), index: Box::new(index.clone()), values });
         return Ok(());
     }
@@ -228,7 +231,7 @@ pub(crate) async fn note_losses(
         if kept.is_none() {
             x.txn.put_entry(guard(&key), None).map_err(kv_error)?; // FK2
         }
-        if x.state.queue.is_some() && (has_action || !x.txn.deferred().defers(&link.key)) {
+        if x.state.queue.is_some() {
             queue_loss(link, (old, new), x)?;
             continue;
         }

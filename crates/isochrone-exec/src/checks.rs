@@ -10,7 +10,7 @@
 //! takes such a parent away later, in this transaction too, has a check of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
@@ -472,6 +472,11 @@ impl Deferred {
         self.waiting.is_empty() && self.copying.is_none()
     }
 
+    /// The position of the next check that will be put off.
+    pub fn position(&self) -> usize {
+        self.waiting.len()
+    }
+
     /// Is a COPY running?
     pub fn is_copying(&self) -> bool {
         self.copying.is_some()
@@ -559,17 +564,18 @@ impl Deferred {
         Ok(())
     }
 
-    /// Runs the checks that need not wait any more, or `all`.
+    /// Of the checks at these positions, runs those that need not wait any more, or `all`.
     pub async fn check(
         &mut self,
         checker: &mut Checker<'_>,
         catalog: &Arc<CatalogSnapshot>,
+        positions: Range<usize>,
         all: bool,
     ) -> Result<(), Error> {
         self.copying = None;
         self.rounds += 1;
         let mut due = BTreeMap::new();
-        for waiting in self.waiting.iter_mut().filter(|w| w.checked.is_none()) {
+        for waiting in self.waiting[positions].iter_mut().filter(|w| w.checked.is_none()) {
             checker.pause(1).await?;
             // The constraint may have been dropped.
             if let Some(child) = catalog.table_by_oid(waiting.child).map(|e| &e.table)

@@ -20,11 +20,20 @@ use crate::queue::{Loss, Task};
 
 pub(crate) async fn run(x: &mut Exec<'_>) -> Result<(), Error> {
     let mut unproven = Checks::new();
+    while let Some(later) = x.state.queue.as_mut().and_then(|queue| queue.begin_round(x.txn.deferred())) {
+        if !later.is_empty() {
+            Box::pin(crate::deferral::defer(later, x)).await?;
+        }
+        run_round(&mut unproven, x).await?;
+    }
+    Box::pin(check_rest(unproven, x)).await
+}
+
+async fn run_round(unproven: &mut Checks, x: &mut Exec<'_>) -> Result<(), Error> {
     while let Some(task) = x.queue().pop() {
         x.pause(1).await?;
         match task {
             Task::Fire { firing, group, .. } => {
-                let Some(firing) = x.txn.session()?.unless_deferred(firing)? else { continue };
                 let (tables, outer) = (x.queue().transitions(&firing, group), x.before_call()?);
                 let result = firing.run(x.txn.session()?, tables).await;
                 x.after_call(outer)?;
@@ -32,20 +41,20 @@ pub(crate) async fn run(x: &mut Exec<'_>) -> Result<(), Error> {
             }
             Task::Parent { link, loss, part } => {
                 x.queue().part = part;
-                Box::pin(lose_key(&link, loss, &mut unproven, x)).await?;
+                Box::pin(lose_key(&link, loss, unproven, x)).await?;
             }
             Task::Child { link, values, row, .. } => {
-                Box::pin(check_child(&link, values, &row, &mut unproven, x)).await?;
+                Box::pin(check_child(&link, values, &row, unproven, x)).await?;
             }
             Task::Unique { table, index, values } => {
                 Box::pin(cascade::check_shared(&table, &index, [values].into(), x)).await?;
             }
         }
     }
-    Box::pin(check_rest(unproven, x)).await
+    Ok(())
 }
 
-fn keys_of<'c>(checks: &'c mut Checks, link: &Arc<Link>, side: Side) -> &'c mut BTreeSet<Values> {
+pub(crate) fn keys_of<'c>(checks: &'c mut Checks, link: &Arc<Link>, side: Side) -> &'c mut BTreeSet<Values> {
     &mut checks.entry((side, link.key.oid)).or_insert_with(|| (link.clone(), BTreeSet::new())).1
 }
 

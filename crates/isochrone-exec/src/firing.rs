@@ -84,11 +84,18 @@ impl Firing {
     }
 }
 
+struct DeferredFiring {
+    firing: Firing,
+    /// The [`crate::checks::Deferred::position`] at which it was queued.
+    position: usize,
+    /// The count of firings after this one, once it has run.
+    fired: Option<usize>,
+}
+
 /// Firings of constraint triggers that wait for COMMIT or SET CONSTRAINTS. They are charged (53200).
 #[derive(Default)]
 pub struct DeferredTriggers {
-    /// Each with the count of `fired` after it, once it has.
-    queue: Vec<(Firing, Option<usize>)>,
+    queue: Vec<DeferredFiring>,
     fired: usize,
     memory: Option<Account>,
 }
@@ -100,25 +107,26 @@ impl std::fmt::Debug for DeferredTriggers {
 }
 
 impl DeferredTriggers {
-    /// Queues a firing, and charges it to the session.
-    pub fn push(&mut self, firing: Firing, activity: &Activity) -> Result<(), Error> {
+    /// Queues a firing at this position among the deferred checks, and charges it to the session.
+    pub fn push(&mut self, firing: Firing, position: usize, activity: &Activity) -> Result<(), Error> {
         self.memory.get_or_insert_with(|| activity.account()).grow(firing.bytes())?;
-        self.queue.push((firing, None));
+        self.queue.push(DeferredFiring { firing, position, fired: None });
         Ok(())
     }
 
-    /// Takes the next one from `at` on that is due.
-    pub fn take(&mut self, at: &mut usize, due: impl Fn(&Trigger) -> bool) -> Option<Firing> {
+    /// Takes the next one from `at` on that is due, with its position among the checks.
+    pub fn take(&mut self, at: &mut usize, due: impl Fn(&Trigger) -> bool) -> Option<(Firing, usize)> {
         *at +=
-            self.queue.get(*at..)?.iter().position(|(f, fired)| fired.is_none() && due(&f.bound.trigger))?;
+            self.queue.get(*at..)?.iter().position(|e| e.fired.is_none() && due(&e.firing.bound.trigger))?;
         self.fired += 1;
-        self.queue[*at].1 = Some(self.fired);
-        Some(self.queue[*at].0.clone())
+        let entry = &mut self.queue[*at];
+        entry.fired = Some(self.fired);
+        Some((entry.firing.clone(), entry.position))
     }
 
     /// Oids of the tables of those that wait.
     pub fn tables(&self) -> impl Iterator<Item = u32> {
-        self.queue.iter().filter(|entry| entry.1.is_none()).map(|entry| entry.0.bound.table.oid)
+        self.queue.iter().filter(|entry| entry.fired.is_none()).map(|entry| entry.firing.bound.table.oid)
     }
 
     /// For savepoints.
@@ -128,10 +136,10 @@ impl DeferredTriggers {
 
     /// Rolls back to a mark. Firings that ran after it wait again.
     pub fn restore(&mut self, [length, fired]: [usize; 2]) {
-        let bytes = self.queue.drain(length.min(self.queue.len())..).map(|entry| entry.0.bytes()).sum();
+        let bytes = self.queue.drain(length.min(self.queue.len())..).map(|entry| entry.firing.bytes()).sum();
         self.memory.iter_mut().for_each(|m| m.shrink(bytes));
         if std::mem::replace(&mut self.fired, fired) > fired {
-            self.queue.iter_mut().for_each(|entry| _ = entry.1.take_if(|n| *n > fired));
+            self.queue.iter_mut().for_each(|entry| _ = entry.fired.take_if(|n| *n > fired));
         }
     }
 }

@@ -56,8 +56,8 @@ pub trait HostSession: Send {
         each: &'a mut EachRow<'_>,
     ) -> BoxFuture<'a, Result<(), Error>>;
 
-    /// Queues the firing if its trigger is deferred, and otherwise returns it.
-    fn unless_deferred(&mut self, firing: Firing) -> Result<Option<Firing>, Error>;
+    /// Queues the firing of a deferred trigger, behind the checks that were deferred so far.
+    fn defer(&mut self, firing: Firing) -> Result<(), Error>;
     /// Makes the owner of a table the current role (AU2). Returns what to give [`HostSession::set_definer`]
     /// afterwards. A rollback to a savepoint, or the client's next statement, also restores the role.
     fn act_as_owner(&mut self, oid: u32) -> Definer;

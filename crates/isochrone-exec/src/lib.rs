@@ -39,6 +39,7 @@ pub mod claims;
 mod computed;
 mod conflict;
 pub mod copy;
+mod deferral;
 mod demand;
 mod distinct;
 mod dml;

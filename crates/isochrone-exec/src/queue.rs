@@ -2,20 +2,23 @@
 //!
 //! They share one queue, which is ordered by row and then by name. An action or a check has the name of the
 //! internal trigger that does its work in PostgreSQL. The queue is charged to the statement (53200).
+//!
+//! It runs in rounds. Deferred tasks leave at the start of theirs, so they precede what its triggers defer.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use isochrone_base::Key;
 use isochrone_base::memory::Account;
-use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use isochrone_catalog::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
 use isochrone_catalog::routines::Event;
+use isochrone_catalog::snapshot::index_oid;
 use isochrone_catalog::variables::Transition;
 use isochrone_plan::batch::ROW_BYTES;
 use isochrone_plan::references::{Link, Side, Values, weight};
 use isochrone_types::{Datum, Error};
 
-use crate::checks::Checks;
+use crate::checks::{Checks, Deferred};
 use crate::firing::Firing;
 
 /// A key that the parent has lost, and the one that took its place; `None`: the row was deleted.
@@ -48,6 +51,19 @@ impl Task {
         }
     }
 
+    fn is_deferred(&self, deferred: &Deferred) -> bool {
+        match self {
+            Task::Fire { firing, .. } => deferred.defers_trigger(&firing.bound.trigger),
+            Task::Parent { link, loss: (_, new), .. } => {
+                link.key.action(new.is_none()) == ReferentialAction::NoAction && deferred.defers(&link.key)
+            }
+            Task::Child { link, .. } => deferred.defers(&link.key),
+            Task::Unique { table, index, .. } => {
+                deferred.defers_unique(index_oid(table.oid, index.id), index)
+            }
+        }
+    }
+
     fn bytes(&self) -> usize {
         match self {
             Task::Fire { firing, .. } => firing.bytes(),
@@ -70,7 +86,10 @@ struct Group {
 
 /// See the module.
 pub(crate) struct Queue {
-    tasks: VecDeque<Task>,
+    /// What is left of the running round.
+    round: VecDeque<Task>,
+    /// The tasks of the next one.
+    tasks: Vec<Task>,
     /// The tasks of the row that is being written.
     staged: Vec<Task>,
     groups: Vec<Group>,
@@ -83,8 +102,8 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub fn new(memory: Account) -> Box<Queue> {
-        let (tasks, staged, groups, open) = Default::default();
-        Box::new(Queue { tasks, staged, groups, open, part: 0, memory })
+        let (round, tasks, staged, groups, open) = Default::default();
+        Box::new(Queue { round, tasks, staged, groups, open, part: 0, memory })
     }
 
     fn group(&mut self, subject: Subject) -> usize {
@@ -151,7 +170,7 @@ impl Queue {
         }
         self.staged.sort_by(|a, b| a.rank().cmp(&b.rank()));
         self.memory.grow(self.staged.iter().map(Task::bytes).sum())?;
-        self.tasks.extend(self.staged.drain(..));
+        self.tasks.append(&mut self.staged);
         Ok(())
     }
 
@@ -167,10 +186,21 @@ impl Queue {
         });
     }
 
-    /// Takes the next task that was not cancelled.
+    /// Begins a round, unless no task waits. Returns those that are left to the transaction.
+    pub fn begin_round(&mut self, deferred: &Deferred) -> Option<Vec<Task>> {
+        if self.tasks.is_empty() {
+            return None;
+        }
+        let later = Vec::from_iter(self.tasks.extract_if(.., |task| task.is_deferred(deferred)));
+        self.memory.shrink(later.iter().map(Task::bytes).sum());
+        self.round = std::mem::take(&mut self.tasks).into();
+        Some(later)
+    }
+
+    /// Takes the round's next task that was not cancelled.
     pub fn pop(&mut self) -> Option<Task> {
         loop {
-            let task = self.tasks.pop_front()?;
+            let task = self.round.pop_front()?;
             self.memory.shrink(task.bytes());
             match &task {
                 Task::Fire { firing, group, ended }

@@ -67,13 +67,9 @@ impl HostSession for Session {
         Box::pin(Roomy::new(super::read_query::run(self, text, types, each)))
     }
 
-    fn unless_deferred(&mut self, firing: Firing) -> Result<Option<Firing>, Error> {
-        match &mut self.txn {
-            Some(txn) if txn.ddl.deferred.defers_trigger(&firing.bound.trigger) => {
-                txn.ddl.triggers.push(firing, &self.activity).map(|()| None)
-            }
-            _ => Ok(Some(firing)),
-        }
+    fn defer(&mut self, firing: Firing) -> Result<(), Error> {
+        let ddl = &mut self.txn.as_mut().expect("no transaction ends while a plan runs").ddl;
+        ddl.triggers.push(firing, ddl.deferred.position(), &self.activity)
     }
 
     fn act_as_owner(&mut self, oid: u32) -> Definer {

@@ -127,14 +127,19 @@ impl Session {
         })
     }
 
-    /// Fires the triggers that need not wait any more, or `all`.
+    /// Fires the triggers that need not wait any more, or `all`. Each follows the checks deferred before it.
     pub(super) fn fire_deferred(&mut self, all: bool) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let (mut at, cancel) = (0, self.cancel.clone());
+            let (mut at, mut checked, cancel) = (0, 0, self.cancel.clone());
             let mut start = Start::new(self);
             while let Some(ddl) = self.txn.as_mut().map(|txn| &mut txn.ddl)
-                && let Some(firing) = ddl.triggers.take(&mut at, |t| all || !ddl.deferred.defers_trigger(t))
+                && let Some((firing, position)) =
+                    ddl.triggers.take(&mut at, |t| all || !ddl.deferred.defers_trigger(t))
             {
+                if checked < position {
+                    self.check_keys(checked..position, all).await?;
+                    checked = position;
+                }
                 cancel.guard_always(start.fire(firing, self)).await?;
             }
             Ok(())

@@ -1,5 +1,7 @@
 //! What a transaction says about its tables: SET CONSTRAINTS with the checks that it defers.
 
+use std::ops::Range;
+
 use isochrone_catalog::Names;
 use isochrone_catalog::snapshot::index_oid;
 use isochrone_ddl::temporary;
@@ -86,18 +88,23 @@ impl Session {
         self.check_deferred(false).await
     }
 
-    /// Runs the checks of foreign keys that need not wait any more, or `all`.
+    /// Runs the deferred triggers and checks that need not wait any more, or `all`.
     pub(super) async fn check_deferred(&mut self, all: bool) -> Result<(), Error> {
         if self.txn.as_ref().is_some_and(|txn| txn.ddl.triggers.tables().next().is_some()) {
             self.fire_deferred(all).await?;
         }
-        if self.txn.as_ref().is_none_or(|txn| txn.ddl.deferred.is_empty()) {
-            return Ok(());
+        match self.txn.as_ref().map(|txn| &txn.ddl.deferred) {
+            Some(deferred) if !deferred.is_empty() => self.check_keys(0..deferred.position(), all).await,
+            _ => Ok(()),
         }
+    }
+
+    /// The same for the checks at these positions alone.
+    pub(super) async fn check_keys(&mut self, positions: Range<usize>, all: bool) -> Result<(), Error> {
         let (catalog, locks) = (self.snapshot(), super::host::link_locks!(self));
         let Some(txn) = &mut self.txn else { return Ok(()) };
         let mut checker = Checker::new(&mut *txn.kv, Some(locks), self.settings.eval(), &self.activity);
-        let work: BoxFuture<'_, _> = Box::pin(txn.ddl.deferred.check(&mut checker, &catalog, all));
+        let work: BoxFuture<'_, _> = Box::pin(txn.ddl.deferred.check(&mut checker, &catalog, positions, all));
         self.cancel.guard_always(work).await
     }
 
