@@ -2,7 +2,8 @@
 
 use isochrone_kv::BoxFuture;
 use isochrone_plan::branches::{Branch, Branching};
-use isochrone_plan::eval::{RowRef, eval};
+use isochrone_plan::eval::{RowRef, SubAnswer, eval};
+use isochrone_plan::expr::{Expr, Kind, SubKind};
 use isochrone_types::{Datum, Error};
 
 use crate::Exec;
@@ -24,6 +25,35 @@ async fn value(branch: &Branch, row: RowRef<'_>, x: &mut Exec<'_>) -> Result<Dat
     Ok(x.with_items(&branch.value.items, &branch.value.exprs, &branch.value.reserve, row)
         .await?
         .swap_remove(0))
+}
+
+/// Marks and returns the subqueries of a join's condition that have not run. Its evaluation cannot wait.
+pub(crate) fn mark_pending(condition: &Expr, x: &mut Exec<'_>) -> Vec<(usize, SubKind)> {
+    let mut pending = Vec::new();
+    condition.visit_own(&mut |e| {
+        if let Kind::SubValue(n, kind, _) = &e.kind
+            && x.state.subs[*n].is_none()
+        {
+            x.state.subs[*n] = Some(SubAnswer::Pending(false.into()));
+            pending.push((*n, kind.clone()));
+        }
+    });
+    pending
+}
+
+/// Removes those marks, and runs the subquery that the condition has reached.
+pub(crate) fn run_awaited<'a>(
+    pending: Vec<(usize, SubKind)>,
+    x: &'a mut Exec<'_>,
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        for (n, kind) in pending {
+            if x.state.subs[n].take().is_some_and(|answer| answer.is_awaited()) {
+                x.ensure_sub(n, &kind).await?;
+            }
+        }
+        Ok(())
+    })
 }
 
 pub(crate) fn run<'a>(

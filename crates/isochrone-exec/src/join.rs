@@ -16,7 +16,7 @@ use rustc_hash::{FxHashMap, FxHasher};
 use self::parts::{Parts, Side};
 use crate::ops::Op;
 use crate::sorter::{Sorted, Sorter};
-use crate::{BATCH_WORK, Exec, demand};
+use crate::{BATCH_WORK, Exec, branches, demand};
 
 /// No further row in a chain.
 const NONE: u32 = u32::MAX;
@@ -356,7 +356,11 @@ impl JoinRun {
                 }
             }
             x.pause(BATCH_WORK).await?;
+            let pending = residual.map(|condition| branches::mark_pending(condition, x)).unwrap_or_default();
             let pairs = self.probe(kind, residual, BATCH_ROWS - out.len(), x)?;
+            if !pending.is_empty() {
+                branches::run_awaited(pending, x).await?;
+            }
             let (batch, all) =
                 self.batch.as_ref().zip(self.right.as_ref()).expect("both sides have rows at hand");
             out.push_pairs(batch, all, &pairs);
@@ -412,7 +416,13 @@ impl JoinRun {
                 if candidate
                     && match residual {
                         None => true,
-                        Some(e) => eval_true(e, RowRef::Pair(batch, row, all, r), &cx)?,
+                        Some(e) => match eval_true(e, RowRef::Pair(batch, row, all, r), &cx) {
+                            Err(_) if cx.subs.iter().flatten().any(|answer| answer.is_awaited()) => {
+                                self.at = Some(at);
+                                return Ok(pairs);
+                            }
+                            result => result?,
+                        },
                     }
                 {
                     self.matched = true;

@@ -5,6 +5,8 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_catalog::relation::Sequences;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, Type, cast, compare};
@@ -27,6 +29,15 @@ pub enum SubAnswer {
         /// Has some row a NULL?
         has_null: bool,
     },
+    /// It has not run. An evaluation that reaches it sets the flag and fails, and is repeated after the run.
+    Pending(AtomicBool),
+}
+
+impl SubAnswer {
+    /// Has an evaluation failed for want of it?
+    pub fn is_awaited(&self) -> bool {
+        matches!(self, SubAnswer::Pending(is_reached) if is_reached.load(Relaxed))
+    }
 }
 
 /// What expressions see besides their row.
@@ -144,6 +155,10 @@ pub fn sub_value(
     let (rows, set, has_null) = match answer {
         SubAnswer::Value(d) => return Ok(d.clone()),
         SubAnswer::Rows { rows, set, has_null } => (rows, set, *has_null),
+        SubAnswer::Pending(is_reached) => {
+            is_reached.store(true, Relaxed);
+            return Err(Error::internal("a subquery is pending"));
+        }
     };
     match kind {
         SubKind::Quantified(op, all) => quantified(op, *all, &left[0], rows.iter().map(|r| &r[0]), cx),

@@ -116,8 +116,15 @@ impl Planner<'_, '_> {
                 None => residual.push(p),
             }
         }
-        let cols = [&left.cols[..], &right.cols].concat();
+        let (cols, planned) = ([&left.cols[..], &right.cols].concat(), self.subs.len());
         let (residual, keeps_order) = (self.conjunction(residual, &cols)?, left.order.keys > 0);
+        if let Some(condition) = &residual {
+            // The join runs a subquery when the first pair of rows reaches it.
+            condition.visit_own(&mut |e| match e.kind {
+                Kind::SubValue(n, ..) if n >= planned => self.subs[n].lazy = true,
+                _ => {}
+            });
+        }
         let (left, right) = (Box::new(left), Box::new(right));
         let op = match hashes {
             true => NodeOp::HashJoin { kind, left, right, left_keys, right_keys, keeps_order, residual },
