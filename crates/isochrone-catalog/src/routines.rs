@@ -202,6 +202,8 @@ pub struct Routine {
     pub definer: bool,
     /// LEAKPROOF.
     pub leakproof: bool,
+    /// It maps case by all collations even if it is immutable. Routines of cluster version 2 do not.
+    pub follows_collations: bool,
     /// The first letter of the word after PARALLEL.
     pub parallel: u8,
     /// COST.
@@ -232,12 +234,18 @@ impl Routine {
             strict: false,
             definer: false,
             leakproof: false,
+            follows_collations: false,
             parallel: b'u',
             cost: 100.0,
             rows: 0.0,
             config: Vec::new(),
             aggregate: None,
         }
+    }
+
+    /// May an index hold its results from a release whose case mapping ignored collations?
+    pub fn keeps_earlier_case(&self) -> bool {
+        self.volatility == Volatility::Immutable && !self.follows_collations
     }
 
     /// `function` or `procedure`.

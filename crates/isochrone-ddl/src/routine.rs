@@ -75,6 +75,8 @@ pub fn create<'a>(
             crate::objects::check_version(ctx, "a polymorphic range")?;
         }
         let oid = oid_for(ctx, &routine, statement.replace).await?;
+        routine.follows_collations = ctx.store().has_version(version::SCHEMA_FEATURES)
+            && !ctx.catalog().routines.get(oid).is_some_and(|old| old.keeps_earlier_case());
         match &statement.body {
             Some(body) => put_standard(
                 ctx,

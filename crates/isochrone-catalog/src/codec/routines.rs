@@ -24,7 +24,10 @@ const AGGREGATE: u8 = 3;
 /// The bytes of a function or a procedure.
 pub fn encode_routine(r: &Routine) -> Vec<u8> {
     let mut out = vec![VERSION, ROUTINE];
-    put_flags(&mut out, [r.procedure, r.set, r.plpgsql, r.strict, r.definer, r.leakproof]);
+    put_flags(
+        &mut out,
+        [r.procedure, r.set, r.plpgsql, r.strict, r.definer, r.leakproof, r.follows_collations],
+    );
     put_choice(&mut out, &VOLATILITIES, r.volatility);
     out.push(r.parallel);
     for number in [r.oid, r.schema, r.result.oid(), r.cost.to_bits(), r.rows.to_bits()] {
@@ -98,7 +101,7 @@ fn get_declared(r: &mut Reader) -> Result<Declared, DecodeError> {
 }
 
 pub(super) fn get_routine(r: &mut Reader) -> Result<Routine, DecodeError> {
-    let [procedure, set, plpgsql, strict, definer, leakproof] = get_flags(r)?;
+    let [procedure, set, plpgsql, strict, definer, leakproof, follows_collations] = get_flags(r)?;
     let routine = Routine {
         procedure,
         set,
@@ -106,6 +109,7 @@ pub(super) fn get_routine(r: &mut Reader) -> Result<Routine, DecodeError> {
         strict,
         definer,
         leakproof,
+        follows_collations,
         volatility: get_choice(r, &VOLATILITIES)?,
         parallel: r.u8()?,
         oid: r.u32()?,

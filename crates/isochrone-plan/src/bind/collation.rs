@@ -252,15 +252,15 @@ impl Binder<'_> {
     }
 
     /// The collation that a call gives the parameters and variables of a routine.
-    pub(super) fn call_collation(&self, is_immutable: bool) -> Option<Collation> {
+    pub(super) fn call_collation(&self, keeps_earlier_case: bool) -> Option<Collation> {
         let (Derived::Implicit(collation, _) | Derived::Explicit(collation)) =
             self.collations.operands.as_ref()?
         else {
             return None;
         };
         let catalog = &self.catalog.names()?.snapshot;
-        // An immutable routine knows all letters, so only another order can change its result.
-        let has_effect = !is_immutable
+        // Such a routine knows all letters, so only another order can change its result.
+        let has_effect = !keeps_earlier_case
             || catalog.collator(Some(collation), Type::Text) != catalog.collator(None, Type::Text);
         (has_effect && !collation.is_default() && !self.disregards_collation()).then(|| collation.clone())
     }

@@ -1,12 +1,12 @@
 //! `upper`, `lower`, `initcap`, ILIKE and regular expressions under a collation.
 //!
 //! Earlier releases mapped all letters alike under every collation, and indexes store the results. So a
-//! collation has no such effect in their texts. An immutable routine, which such an index may call, follows
-//! only the language that its call or its database has.
+//! collation has no such effect in their texts. Their immutable routines, which such an index may call,
+//! follow only the language of the call or the database.
 
 use isochrone_catalog::collations::applies;
 use isochrone_types::collation::{Case, Letters};
-use isochrone_types::{Error, Type, Volatility};
+use isochrone_types::{Error, Type};
 
 use super::Binder;
 use super::derivation::Derived;
@@ -61,7 +61,7 @@ impl Binder<'_> {
             let mut variables = self.variables().into_iter().flat_map(|all| &all.visible);
             letters != Letters::Ascii && variables.any(|v| v.collation.as_ref() == Some(collation))
         };
-        let is_in_effect = routine.is_none_or(|routine| routine.volatility != Volatility::Immutable)
+        let is_in_effect = routine.is_none_or(|routine| !routine.keeps_earlier_case())
             || collation.built_in_name().is_none()
             || is_inherited();
         is_in_effect.then_some(letters)
