@@ -58,6 +58,9 @@ pub enum Binding {
     Row(u32, Vec<u32>),
     /// A value.
     Constant(Type, Datum),
+    /// An operator or an aggregate of this extension. That of LIKE, BETWEEN or IN is keyed by the end of the
+    /// left operand.
+    Extension(String),
 }
 
 /// See the module.
@@ -126,6 +129,7 @@ impl BoundText {
         for (at, binding) in &self.bindings {
             let written = match binding {
                 Binding::Object(oid) => write!(out, " {at}=o{oid}"),
+                Binding::Extension(name) => write!(out, " {at}=e{name}"),
                 Binding::Column(Address { oid, column }) => write!(out, " {at}=c{oid}.{column}"),
                 Binding::Input(Address { oid, column }) => write!(out, " {at}=i{oid}.{column}"),
                 Binding::Unused(Address { oid, column }) => write!(out, " {at}=u{oid}.{column}"),
@@ -154,7 +158,7 @@ impl BoundText {
         for binding in self.bindings.values() {
             match binding {
                 Binding::Object(oid) => _ = all.insert(Address::of(*oid)),
-                Binding::Unused(_) | Binding::Row(..) => {}
+                Binding::Unused(_) | Binding::Row(..) | Binding::Extension(_) => {}
                 Binding::Column(address) | Binding::Input(address) => {
                     let oid = if address.oid == OWN_TABLE { own_table } else { address.oid };
                     all.insert(Address { oid, ..*address });
@@ -182,6 +186,9 @@ impl BoundText {
 fn decode_binding(item: &str) -> Option<(u32, Binding)> {
     let (at, rest) = item.split_once('=')?;
     let (kind, rest) = rest.split_at_checked(1)?;
+    if kind == "e" {
+        return Some((at.parse().ok()?, Binding::Extension(rest.to_owned())));
+    }
     let (oid, rest) = rest.split_once('.').unwrap_or((rest, ""));
     let oid = oid.parse().ok()?;
     let binding = match kind {
@@ -234,6 +241,7 @@ mod tests {
             (9, Binding::Unused(Address { oid: 16_390, column: 3 })),
             (10, Binding::Row(16_390, vec![1, 3])),
             (11, Binding::Row(16_392, Vec::new())),
+            (12, Binding::Extension("pg_trgm".to_owned())),
         ];
         let text = BoundText { sql: "f(a, b, '} ')".into(), bindings: bindings.into(), sources: Vec::new() };
         assert!(text.encode().starts_with("{bound 0=o16391 2=c0.2 5=i16390.1 8=v1082."));

@@ -2,6 +2,8 @@
 //!
 //! `crates/isochrone-pg-catalog/src/data/generate.sql` writes the list.
 
+mod extensions;
+
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -60,10 +62,11 @@ pub fn entries(catalog: &str) -> impl Iterator<Item = Entry> + use<> {
     list.rows.values().map(|row| Entry(&list.columns, row))
 }
 
-/// The entry of a catalog with this oid.
+/// The entry of a catalog with this oid. It may be a function of an extension.
 pub fn entry(catalog: &str, oid: u32) -> Option<Entry> {
     let list = LISTS.get(catalog)?;
-    list.rows.get(&oid).map(|row| Entry(&list.columns, row))
+    let listed = list.rows.get(&oid).map(|row| Entry(&list.columns, row));
+    listed.or_else(|| (catalog == "pg_proc").then(|| extensions::function(oid))?)
 }
 
 /// The oids of the built-in functions of a name.

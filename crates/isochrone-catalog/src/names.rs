@@ -130,11 +130,17 @@ impl Names {
         self.find(name)?.ok_or_else(|| self.missing(name))
     }
 
+    /// The value of a `regclass`, which may also name a composite type.
+    pub fn class_oid(&self, name: &Name) -> Result<u32, Error> {
+        let found = self.find(name)?.map(|found| found.oid());
+        found.or_else(|| self.composite_named(name)).ok_or_else(|| self.missing(name))
+    }
+
     /// The error for a relation that is not there.
     pub fn missing(&self, name: &Name) -> Error {
         match &name.schema {
             Some(schema) if !self.has_schema(schema) => no_schema(schema),
-            _ => Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")),
+            _ => no_relation(Some(self), name),
         }
     }
 
@@ -185,6 +191,14 @@ impl Names {
         let (schema, name) = self.name_of(oid)?;
         let bare = quote_ident(&name);
         Some(if self.is_visible(&name, oid) { bare } else { format!("{}.{bare}", quote_ident(&schema)) })
+    }
+}
+
+/// 42P01, or 42809 if a composite type has the name.
+pub fn no_relation(names: Option<&Names>, name: &Name) -> Error {
+    match names.and_then(|names| names.composite_named(name)) {
+        Some(_) => Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is a composite type", name.name)),
+        None => Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")),
     }
 }
 

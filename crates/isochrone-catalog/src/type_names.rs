@@ -64,7 +64,9 @@ pub fn signature(ty: Type, oid: u32) -> Option<(&'static str, Vec<u32>)> {
 /// The text of a value of a `reg` type, such as `regclass`; `None` if no object has that oid.
 pub fn object_name(names: &Names, ty: Type, oid: u32) -> Option<String> {
     match ty {
-        Type::Regclass => names.shown(oid),
+        Type::Regclass => {
+            names.shown(oid).or_else(|| object_name(names, Type::Regtype, names.composite_at(oid)?.oid()))
+        }
         Type::Regcollation => {
             crate::collations::listed(&names.snapshot).get(&oid).map(|c| names.shown_collation(c))
         }
@@ -75,7 +77,7 @@ pub fn object_name(names: &Names, ty: Type, oid: u32) -> Option<String> {
         Type::Regproc if let Some(routine) = names.snapshot.routines.get(oid) => {
             Some(names.routine_name(routine))
         }
-        Type::Regproc => builtin::entry("pg_proc", oid).map(|f| f.text("proname").to_owned()),
+        Type::Regproc => builtin::entry("pg_proc", oid).map(|f| names.function_shown(f)),
         Type::Regoper | Type::Regoperator if let Some(operator) = names.snapshot.objects.get(oid) => {
             let ([left, right], name) = (
                 operator.definition.operands().map(|oid| names.operand_name(oid)),
@@ -89,6 +91,10 @@ pub fn object_name(names: &Names, ty: Type, oid: u32) -> Option<String> {
         }
         Type::Regprocedure | Type::Regoperator => {
             let (name, args) = signature(ty, oid)?;
+            let name = match ty {
+                Type::Regprocedure => object_name(names, Type::Regproc, oid)?,
+                _ => name.to_owned(),
+            };
             let shown = |oid| {
                 object_name(names, Type::Regtype, oid)
                     .or_else(|| Type::from_oid(oid).map(Type::base_sql_name))

@@ -118,7 +118,7 @@ impl CatalogView for SessionView {
     }
 
     fn oid(&self, name: &Name) -> Result<u32, Error> {
-        self.names.get(name).map(|found| found.oid())
+        self.names.class_oid(name)
     }
 
     fn sequence(&self, oid: u32) -> Option<Arc<SequenceDescriptor>> {

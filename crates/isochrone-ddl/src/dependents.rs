@@ -195,7 +195,7 @@ pub(crate) fn check_layout(ctx: &DdlContext<'_>, types: &BTreeSet<Type>) -> Resu
             Binding::Object(oid) => {
                 matches!(definition.site, Site::Row(..)) && Type::from_oid(*oid).is_some_and(is_among)
             }
-            Binding::Column(_) | Binding::Input(_) | Binding::Unused(_) => false,
+            Binding::Column(_) | Binding::Input(_) | Binding::Unused(_) | Binding::Extension(_) => false,
             // An index would keep the values of the old layout.
             Binding::Row(oid, _) => {
                 matches!(definition.part, Part::Index(..)) && is_among(Type::row_of(*oid))

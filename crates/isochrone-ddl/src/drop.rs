@@ -29,6 +29,8 @@ use crate::{Action, DdlContext, foreign_key, wrong_kind};
 fn missing(ctx: &DdlContext<'_>, kind: &str, name: &Name) -> Error {
     if let Some(schema) = name.schema.as_ref().filter(|s| !ctx.names().has_schema(s)) {
         return no_schema(schema);
+    } else if ctx.names().composite_named(name).is_some() {
+        return ctx.names().missing(name);
     }
     let name = &name.name;
     let (code, what) = match kind {

@@ -6,7 +6,9 @@ use isochrone_catalog::Object;
 use isochrone_catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
-use isochrone_syntax::ast::{AlterRelation, ObjectChange, ObjectKind, Reindex, RelationAction};
+use isochrone_syntax::ast::{
+    AlterRelation, AttributeChange, ObjectChange, ObjectKind, Reindex, RelationAction, TypeChange,
+};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 
@@ -15,9 +17,16 @@ use crate::rewrite::rewrite_table;
 use crate::sequence::{self, SequenceChange};
 use crate::{DdlContext, access, bare_name, parameters, partition, tuning, wrong_kind};
 
-/// ALTER of a relation. ALTER TABLE takes one of any kind.
+/// ALTER of a relation. ALTER TABLE takes one of any kind, and so does the renaming of a column.
 pub(crate) async fn alter(ctx: &mut DdlContext<'_>, statement: &AlterRelation) -> Result<(), Error> {
     let (name, kind, actions) = (&statement.relation.name, statement.kind, &statement.actions);
+    if let [RelationAction::RenameColumn(old, new)] = &actions[..]
+        && ctx.names().find(name)?.is_none()
+        && ctx.names().composite_named(name).is_some()
+    {
+        let change = TypeChange::Attributes(vec![AttributeChange::Rename(old.clone(), new.clone())]);
+        return Box::pin(crate::types::alter(ctx, name, &change)).await;
+    }
     ctx.begin_on(name).await?;
     let Some(object) = ctx.find(name)? else {
         if !statement.if_exists {
@@ -27,6 +36,7 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, statement: &AlterRelation) -
         return Ok(());
     };
     let takes_any = kind == ObjectKind::Table
+        || matches!(actions[..], [RelationAction::RenameColumn(..)])
         || kind == ObjectKind::Index && matches!(actions[..], [RelationAction::Rename(_)]);
     match object {
         Object::Table(oid) if takes_any || kind.word() == ctx.table(oid)?.kind() => {

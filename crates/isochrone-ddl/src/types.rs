@@ -15,13 +15,14 @@ use isochrone_catalog::locks::Mode;
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::opclass::default_of;
 use isochrone_catalog::types::{EnumDescriptor, TypeDescriptor, no_type};
-use isochrone_catalog::{codec, store};
+use isochrone_catalog::{Object, codec, store};
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::bind::types::{resolve_declared, type_from_text};
 use isochrone_plan::definition::Site;
 use isochrone_syntax::ast::{
     AttributeChange, Constraint, ConstraintKind, CreateDomain, DefinitionValue, DomainChange, DropObjects,
-    Ident, ObjectChange, ObjectKind, ObjectName, TypeChange, TypeDefinition, TypeName, TypedColumn,
+    Ident, ObjectChange, ObjectKind, ObjectName, RelationAction, TypeChange, TypeDefinition, TypeName,
+    TypedColumn,
 };
 use isochrone_syntax::name::{Name, made_name};
 use isochrone_types::{Error, SqlState, Type};
@@ -53,6 +54,12 @@ pub(crate) async fn create(
 
 /// ALTER TYPE of labels or attributes.
 pub(crate) async fn alter(ctx: &mut DdlContext<'_>, name: &Name, change: &TypeChange) -> Result<(), Error> {
+    if let TypeChange::Attributes(changes) = change
+        && ctx.names().composite_named(name).is_none()
+        && ctx.names().find(name)?.is_some()
+    {
+        return Box::pin(alter_relation(ctx, name, changes)).await;
+    }
     ctx.begin().await?;
     match change {
         TypeChange::Label(change) => crate::enums::alter(ctx, name, change).await,
@@ -60,6 +67,24 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, name: &Name, change: &TypeCh
             let old = composite(ctx, name)?;
             lock_users(ctx, old.ty, Mode::AccessExclusive).await?;
             change_attributes(ctx, old, changes)
+        }
+    }
+}
+
+/// As in PostgreSQL, ALTER TYPE can rename the column of a table or a view, and change nothing else of it.
+async fn alter_relation(
+    ctx: &mut DdlContext<'_>,
+    name: &Name,
+    changes: &[AttributeChange],
+) -> Result<(), Error> {
+    ctx.begin_on(name).await?;
+    match (ctx.find(name)?, changes) {
+        (Some(Object::Table(oid)), [AttributeChange::Rename(old, new)]) => {
+            crate::alter::run(ctx, oid, &[RelationAction::RenameColumn(old.clone(), new.clone())], false)
+                .await
+        }
+        _ => {
+            Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a composite type", name.name)))
         }
     }
 }

@@ -16,10 +16,11 @@ use crate::{ROLE_OID, Rows, SYSTEM_OID, Source};
 
 /// Oids of languages.
 pub(crate) const INTERNAL: u32 = 12;
+const C: u32 = 13;
 pub(crate) const SQL: u32 = 14;
 pub(crate) const PLPGSQL: u32 = 13_504;
 pub(crate) const LANGUAGES: [(u32, &str); 4] =
-    [(INTERNAL, "internal"), (13, "c"), (SQL, "sql"), (PLPGSQL, "plpgsql")];
+    [(INTERNAL, "internal"), (C, "c"), (SQL, "sql"), (PLPGSQL, "plpgsql")];
 
 /// A type that a parameter of this type, which may be polymorphic, takes.
 fn example(oid: u32) -> Option<Type> {
@@ -59,6 +60,7 @@ fn support_functions(s: &Source) -> BTreeSet<u32> {
         ("pg_cast", "castfunc"),
         ("pg_range", "rngcanonical rngsubdiff"),
         ("pg_am", "amhandler"),
+        ("pg_conversion", "conproc"),
     ];
     let named = naming.into_iter().flat_map(|(catalog, columns)| {
         offered(s, catalog).iter().flat_map(move |e| columns.split(' ').map(|c| e.oid(c)))
@@ -129,6 +131,16 @@ pub(crate) fn rows(s: &Source) -> Vec<Vec<Datum>> {
         .filter(|e| asked.as_ref().is_none_or(|oids| oids.contains(&e.oid("oid"))))
         .map(|e| row(*e, s))
         .collect()
+}
+
+/// The rows of `pg_proc` for the extensions that the database has.
+pub(crate) fn extension_functions(s: &Source) -> Rows {
+    let rows = s.names.extension_functions().map(|(function, extension)| {
+        let mut row = row(function, s);
+        set!(s, row; pronamespace: s.schema_oid(&extension.schema), prolang: C);
+        row
+    });
+    Ok(rows.collect())
 }
 
 pub(crate) fn pg_language(s: &Source) -> Rows {

@@ -104,11 +104,15 @@ fn index_body(
             .map(|(c, names)| format!(" COLLATE {}", names.shown_collation(&c)))
             .unwrap_or_default();
         let nulls = when(options.nulls_flipped, if *descending { " NULLS LAST" } else { " NULLS FIRST" });
+        let with = |symbol: &String| {
+            let ty = table.key_types(index).into_iter().nth(n)?;
+            Some(format!(" WITH {}", view.names()?.operator_shown(symbol, Some(ty), ty)))
+        };
         format!(
             "{}{collation}{class}{}{nulls}{}",
             index_column(view, table, index, n, pretty),
             when(*descending, " DESC"),
-            operators.get(n).map(|operator| format!(" WITH {operator}")).unwrap_or_default()
+            operators.get(n).and_then(with).unwrap_or_default()
         )
     };
     let parameter = |(name, value): &(String, String)| {
@@ -157,6 +161,12 @@ pub(crate) fn action_names(action: ReferentialAction) -> (&'static str, &'static
         ReferentialAction::SetNull => ("n", "SET NULL"),
         ReferentialAction::SetDefault => ("d", "SET DEFAULT"),
     }
+}
+
+fn trigger_constraint(view: &dyn CatalogView, oid: u32) -> Option<String> {
+    let mut triggers = view.names()?.snapshot.tables().flat_map(|table| &table.triggers.list);
+    let t = triggers.find(|t| t.constraint && t.oid == oid)?;
+    Some(format!("TRIGGER{}{}", when(t.deferrable, " DEFERRABLE"), when(t.deferred, " INITIALLY DEFERRED")))
 }
 
 fn constraint_definition(
@@ -246,7 +256,10 @@ pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
                             .map(|c| (c.oid, c.table.clone()))
                             .collect()
                     });
-                    constraint_definition(view, tables.get(&oid(&a[0]))?, oid(&a[0]), pretty(a))
+                    match tables.get(&oid(&a[0])) {
+                        Some(table) => constraint_definition(view, table, oid(&a[0]), pretty(a)),
+                        None => trigger_constraint(view, oid(&a[0])),
+                    }
                 }),
             )
         }

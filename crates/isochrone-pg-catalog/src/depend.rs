@@ -170,6 +170,9 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
         add((PG_TYPE, ty.oid(), 0), (PG_EXTENSION, e.oid, 0), "e");
         add((PG_TYPE, ty.array_oid(), 0), (PG_TYPE, ty.oid(), 0), "i");
     }
+    for (function, e) in s.names.extension_functions() {
+        add((PG_PROC, function.oid("oid"), 0), (PG_EXTENSION, e.oid, 0), "e");
+    }
     for e in catalog.enums.values() {
         add((PG_TYPE, e.oid, 0), (PG_NAMESPACE, e.schema, 0), "n");
         add((PG_TYPE, e.oid + 1, 0), (PG_TYPE, e.oid, 0), "i");

@@ -160,10 +160,8 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             let names = names.clone();
             let call = move |a: &[Datum], _: &EvalContext| {
                 let oid = oid(&a[0]);
-                if let Some(t) =
-                    names.snapshot.types.get(&Type::row_of(oid).oid()).filter(|t| t.parts.oid == oid)
-                {
-                    return Ok(names.is_type_visible(t.ty).into());
+                if let Some(ty) = names.composite_at(oid) {
+                    return Ok(names.is_type_visible(ty).into());
                 }
                 let name = names.name_of(oid);
                 Ok(name.map_or(Datum::Null, |(_, name)| Datum::Bool(names.is_visible(&name, oid))))
@@ -186,7 +184,10 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             )
         }
         ("pg_function_is_visible", 1) => {
-            crate::standard::simple(&[Oid], Bool, |a, _| builtin::entry("pg_proc", oid(&a[0])).map(|_| true))
+            let names = names.clone();
+            crate::standard::simple(&[Oid], Bool, move |a, _| {
+                builtin::entry("pg_proc", oid(&a[0])).map(|f| names.function_qualifier(f).is_none())
+            })
         }
         ("pg_get_userbyid", 1) => found(
             vec![Oid],
@@ -285,8 +286,9 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 true,
                 false,
                 Arc::new(move |a, _| {
-                    let found = names.find(&NameOf::parse(a[0].as_str().unwrap_or_default())?)?;
-                    Ok(found.map_or(Datum::Null, |f| Datum::Oid(f.oid())))
+                    let name = NameOf::parse(a[0].as_str().unwrap_or_default())?;
+                    let found = names.find(&name)?.map(|f| f.oid()).or_else(|| names.composite_named(&name));
+                    Ok(found.map_or(Datum::Null, Datum::Oid))
                 }),
             )
         }

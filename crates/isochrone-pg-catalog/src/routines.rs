@@ -92,11 +92,22 @@ fn triggers<'s>(s: &'s Source) -> impl Iterator<Item = (&'s Arc<TableDescriptor>
     s.tables().flat_map(|table| table.triggers.list.iter().map(move |t| (table, t)))
 }
 
+/// The constraint of a constraint trigger has that trigger's oid.
+pub(crate) fn pg_constraint(s: &Source) -> Rows {
+    let rows = triggers(s).filter(|(_, t)| t.constraint).map(|(table, t)| {
+        row!(s; oid: t.oid, conname: &t.name, connamespace: s.schema_oid(&table.schema), contype: "t",
+            condeferrable: t.deferrable, condeferred: t.deferred, convalidated: true, conrelid: table.oid,
+            conislocal: true, connoinherit: true, confupdtype: " ", confdeltype: " ", confmatchtype: " ")
+    });
+    Ok(rows.collect())
+}
+
 pub(crate) fn pg_trigger(s: &Source) -> Rows {
     let row = |(table, t): (&Arc<TableDescriptor>, &Trigger)| {
         row!(s; oid: t.oid, tgrelid: table.oid, tgname: &t.name, tgfoid: t.function,
             tgparentid: table.inheritance.clones.get(&t.oid).copied().unwrap_or(0),
             tgtype: i16::from(t.events | t.timing as u8 | u8::from(t.row)), tgenabled: letter(t.enabled),
+            tgconstraint: if t.constraint { t.oid } else { 0 },
             tgdeferrable: t.deferrable, tginitdeferred: t.deferred, tgnargs: t.arguments.len() as i16,
             tgattr: array(Type::Int2, t.columns.iter().map(|id| *id as i16)),
             tgargs: Datum::bytes(t.arguments.iter().flat_map(|a| [a, "\0"]).collect::<String>()),

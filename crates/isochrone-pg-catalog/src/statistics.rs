@@ -1,4 +1,4 @@
-//! `pg_stats`: the statistics of columns.
+//! `pg_stats` and `pg_statistic`: the statistics of columns.
 //!
 //! They hold values of rows. So a role sees only the columns that it may read, and none of a table whose policies bind it.
 
@@ -11,12 +11,18 @@ use crate::{Rows, Source};
 /// Distinct values are shown as a negative part of the rows from this part on, as in PostgreSQL.
 const SCALING_PART: f64 = 0.1;
 
+/// The kinds of slots in `pg_statistic`.
+const COMMON_VALUES: i16 = 1;
+const HISTOGRAM: i16 = 2;
+
 /// How long a query spends on loading statistics. It then shows those that the gateway has.
 const LOAD_TIME_MAX_NS: u64 = 2_000_000_000;
 
 /// Loads the stored statistics of the tables that a query asks about, if it shows any.
 pub(crate) async fn load(s: &Source<'_>) -> Result<(), Error> {
-    if s.table.name != "pg_stats" && s.place("reltuples").or(s.place("n_live_tup")).is_none() {
+    if !matches!(s.table.name, "pg_stats" | "pg_statistic")
+        && s.place("reltuples").or(s.place("n_live_tup")).is_none()
+    {
         return Ok(());
     }
     let (db, clock) = (&s.names.db, &s.names.db.env().clock);
@@ -53,12 +59,22 @@ pub(crate) fn pg_stats(s: &Source) -> Rows {
                 })
             };
             let part = c.distinct / statistics.rows;
-            rows.push(row!(s; schemaname: &table.schema, tablename: &table.name, attname: &column.name, inherited: false,
-                null_frac: c.null_fraction as f32, avg_width: c.width as i32,
-                n_distinct: (if part > SCALING_PART { -part } else { c.distinct }) as f32,
-                most_common_vals: list(c.common.iter().map(|(value, _)| value).collect()),
-                most_common_freqs: (!c.common.is_empty()).then(|| array(Type::Float4, c.common.iter().map(|(_, part)| *part as f32))),
-                histogram_bounds: list(c.histogram.iter().collect())));
+            let distinct = (if part > SCALING_PART { -part } else { c.distinct }) as f32;
+            let common = || list(c.common.iter().map(|(value, _)| value).collect());
+            let parts = || c.common.first().map(|_| array(Type::Float4, c.common.iter().map(|c| c.1 as f32)));
+            let histogram = || list(c.histogram.iter().collect());
+            rows.push(if s.table.name == "pg_stats" {
+                row!(s; schemaname: &table.schema, tablename: &table.name, attname: &column.name,
+                    inherited: false, null_frac: c.null_fraction as f32, avg_width: c.width as i32,
+                    n_distinct: distinct, most_common_vals: common(), most_common_freqs: parts(),
+                    histogram_bounds: histogram())
+            } else {
+                row!(s; starelid: table.oid, staattnum: column.id as i16, stanullfrac: c.null_fraction as f32,
+                    stawidth: c.width as i32, stadistinct: distinct,
+                    stakind1: c.common.first().map_or(0, |_| COMMON_VALUES), stanumbers1: parts(),
+                    stavalues1: common(), stakind2: c.histogram.first().map_or(0, |_| HISTOGRAM),
+                    stavalues2: histogram())
+            });
         }
     }
     Ok(rows)

@@ -10,6 +10,7 @@
 //! bindings of that spelling. Until the upgrade to cluster version 3 is finished, the catalog gets the printed
 //! SQL instead, and [`bound`] binds that again by the rules of earlier releases (ADR 51).
 
+pub(crate) mod extensions;
 mod printing;
 mod spelling;
 
@@ -19,7 +20,7 @@ use std::fmt::{self, Display, Formatter};
 use std::sync::Arc;
 
 use isochrone_base::version::BOUND_DEFINITIONS;
-use isochrone_catalog::bound::{Address, BoundText, is_bound, sql_of};
+use isochrone_catalog::bound::{Address, Binding, BoundText, is_bound, sql_of};
 use isochrone_catalog::descriptor::{TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::roles::SUPERUSER;
@@ -299,7 +300,9 @@ impl Binds<'_> {
                 Ok(tree.to_string())
             })?;
             let Found { notes, sources, columns } = self.pass(&Node::parse(self.site, &sql)?, &sql)?;
-            Ok((BoundText { sql, bindings: notes.bindings, sources }, columns))
+            let extensions =
+                notes.extensions.into_iter().map(|(at, name)| (at, Binding::Extension(name.into())));
+            Ok((BoundText { sql, bindings: extensions.chain(notes.bindings).collect(), sources }, columns))
         };
         // A position would be one in a text that the user has not written.
         second_pass().map_err(without_position)

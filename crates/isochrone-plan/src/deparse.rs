@@ -145,7 +145,8 @@ impl Printer<'_> {
 
     /// The text, and the tightest place where it needs no brackets.
     fn binary(&self, left: &Expr, op: &str, right: &Expr) -> Option<(String, Place)> {
-        let (own, before, after) = match op {
+        let op = self.names.0.operator_shown(op, Some(left.ty), right.ty);
+        let (own, before, after) = match &*op {
             "+" | "-" => (Place::InSum, Place::InSum, Place::InProduct),
             "*" | "/" | "%" => (Place::InProduct, Place::InProduct, Place::Operand),
             _ => (Place::InNot, Place::Operand, Place::Operand),
@@ -154,7 +155,8 @@ impl Printer<'_> {
     }
 
     /// IN and NOT IN. PostgreSQL compares `varchar` as `text`.
-    fn among(&self, left: &Expr, op: &str, list: &[Expr]) -> Option<(String, Place)> {
+    fn among(&self, left: &Expr, [op, quantifier]: [&str; 2], list: &[Expr]) -> Option<(String, Place)> {
+        let op = format!("{} {quantifier}", self.names.0.operator_shown(op, Some(left.ty), left.ty));
         let mut sides =
             [self.expr(left, Place::Operand)?, format!("ARRAY[{}]", self.list(list, ", ", Place::Alone)?)];
         if let Type::Varchar(_) = left.ty {
@@ -176,7 +178,9 @@ impl Printer<'_> {
             ("btrim", [text]) if !called => format!("TRIM(BOTH FROM {})", alone(text)?),
             (_, []) if !called && quote_ident(name) != name => name.to_uppercase(),
             _ if called && (quote_ident(name) == name || matches!(name, "left" | "right")) => {
-                format!("{}({})", quote_ident(name), self.list(args, ", ", Place::Alone)?)
+                let schema = definition::extensions::function_qualifier(&self.names.0, name, args.len());
+                let schema = schema.map(|schema| quote_ident(schema) + ".").unwrap_or_default();
+                format!("{schema}{}({})", quote_ident(name), self.list(args, ", ", Place::Alone)?)
             }
             // It stands for another special syntax.
             _ => return None,
@@ -251,7 +255,10 @@ impl Printer<'_> {
             }
             Kind::Call(f, args) => match &args[..] {
                 [left, right] => self.binary(left, f.name(), right)?,
-                [only] => (format!("{} {}", f.name(), operand(only)?), Place::InNot),
+                [only] => (
+                    format!("{} {}", self.names.0.operator_shown(f.name(), None, only.ty), operand(only)?),
+                    Place::InNot,
+                ),
                 _ => return None,
             },
             Kind::Compare(op, two) => self.binary(&two[0], op.symbol(), &two[1])?,
@@ -263,16 +270,14 @@ impl Printer<'_> {
             Kind::Not(inner) => match &inner.kind {
                 Kind::IsNull(inner) => test(inner, "NOT NULL")?,
                 Kind::Is(inner, value) => test(inner, &format!("NOT {}", truth(value)))?,
-                Kind::InList(left, list) => self.among(left, "<> ALL", list)?,
+                Kind::InList(left, list) => self.among(left, ["<>", "ALL"], list)?,
                 _ => (format!("NOT {}", self.expr(inner, Place::InNot)?), Place::InAnd),
             },
-            Kind::InList(left, list) => self.among(left, "= ANY", list)?,
+            Kind::InList(left, list) => self.among(left, ["=", "ANY"], list)?,
             Kind::Quantified(QuantOp::Compare(op), all, two) => {
                 let quantifier = if *all { "ALL" } else { "ANY" };
-                (
-                    format!("{} {} {quantifier} ({})", operand(&two[0])?, op.symbol(), items(&two[1..])?),
-                    Place::Alone,
-                )
+                let op = self.names.0.operator_shown(op.symbol(), Some(two[0].ty), two[1].ty.element()?);
+                (format!("{} {op} {quantifier} ({})", operand(&two[0])?, items(&two[1..])?), Place::Alone)
             }
             _ => return None,
         };

@@ -67,6 +67,7 @@ use isochrone_catalog::bound::{Binding, BoundText};
 use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
+use isochrone_catalog::variables::FieldCollations;
 use isochrone_pgwire::face::OutputColumn;
 use isochrone_syntax::ast;
 use isochrone_syntax::compile;
@@ -170,6 +171,10 @@ pub struct Plan {
     pub domains: Vec<(usize, Type)>,
     /// The collation of each column of a query; `None` for the default, and 42P22 where two conflict.
     pub collations: Vec<Result<Option<Collation>, Error>>,
+    /// The collations of a `record` variable that takes one of its rows, unless all are the default.
+    pub row_collations: Option<FieldCollations>,
+    /// The same for one that takes the value of its first column.
+    pub value_collations: Option<FieldCollations>,
     /// How many columns of enclosing queries subqueries refer to.
     pub outers: usize,
     /// How many nodes there are.
@@ -362,6 +367,7 @@ fn prepare_here<'a>(
     let out = if let Bound::Query(q) = &bound { &q.out[..] } else { &[] };
     let domains = planner.binder.domains_of(out);
     let collations = out.iter().map(|o| planner.binder.stored_collation(o.col)).collect();
+    let [row_collations, value_collations] = planner.binder.record_collations(out);
     let (kind, mut columns) = plan_part(&mut planner, bound)?;
     if positioned {
         columns.as_mut().and_then(Vec::pop);
@@ -417,6 +423,8 @@ fn prepare_here<'a>(
         columns,
         domains,
         collations,
+        row_collations,
+        value_collations,
         outers: outers.len(),
         nodes,
         extra_bytes: compile::bytes().saturating_sub(discarded_bytes),

@@ -46,7 +46,9 @@ mod vector;
 
 pub use arrays::array_subscript;
 use extensions::EXTENSIONS;
-pub use extensions::extension_of;
+pub use extensions::{
+    ExtensionFunction, extension_functions, extension_of, extension_of_aggregate, extension_of_operator,
+};
 pub use like::like_range;
 pub(crate) use like::{like, literals};
 pub(crate) use regexp::pattern_outlines;

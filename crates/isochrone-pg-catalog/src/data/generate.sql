@@ -15,6 +15,8 @@ WHERE c.oid < 16384 AND relkind IN ('r', 'v') AND relname !~ '^_' GROUP BY c.oid
 \pset footer off
 CREATE TEMP VIEW types AS SELECT * FROM pg_type t WHERE oid < 10000 AND typrelid = 0
     AND NOT EXISTS (SELECT FROM pg_type e WHERE e.oid IN (t.oid, t.typelem) AND e.typrelid <> 0);
+CREATE TEMP VIEW conversions AS SELECT * FROM pg_conversion
+WHERE conname ~ 'utf8' AND conname !~ '2004|euc_tw|johab';
 \qecho '\npg_type'
 SELECT oid, typname, typlen, typbyval, typtype, typcategory, typispreferred, typsubscript::oid, typelem, typarray, typinput::oid,
     typoutput::oid, typreceive::oid, typsend::oid, typmodin::oid, typmodout::oid, typanalyze::oid, typalign, typstorage, typcollation
@@ -26,7 +28,7 @@ SELECT oid, proname, prokind, proisstrict, proretset, provolatile, provariadic, 
 FROM pg_proc p
 WHERE oid < 10000 AND proargtypes::oid[] || prorettype <@ ARRAY(SELECT oid FROM types) AND proname !~ '^(binary_upgrade|pg_stat_get)'
     AND ('internal'::regtype <> ALL (proargtypes::oid[] || prorettype) OR proname ~ '(recv|_in|_out|handler|typanalyze|sel)$'
-        OR proname ~ '^(prsd|dsimple)_'
+        OR proname ~ '^(prsd|dsimple)_' OR oid IN (SELECT conproc FROM conversions)
         OR oid IN (SELECT unnest(ARRAY[aggtransfn, aggfinalfn, aggcombinefn, aggserialfn, aggdeserialfn]) FROM pg_aggregate))
 ORDER BY 1;
 \qecho '\npg_aggregate'
@@ -50,10 +52,12 @@ SELECT oid, opfmethod, opfname FROM pg_opfamily ORDER BY 1;
 SELECT * FROM pg_amop ORDER BY 1;
 \qecho '\npg_collation'
 SELECT oid, collname, collprovider, collisdeterministic, collencoding, collcollate, collctype FROM pg_collation WHERE oid < 10000 ORDER BY 1;
+\qecho '\npg_conversion'
+SELECT oid, conname, conforencoding, contoencoding, conproc::oid, condefault FROM conversions ORDER BY 1;
 \qecho '\npg_tablespace'
 SELECT oid, spcname FROM pg_tablespace ORDER BY 1;
 
 \pset tuples_only on
-\o ../../../../isochrone-types/src/function/keywords.txt
+\o ../../../isochrone-types/src/function/keywords.txt
 \qecho '# Key words, from pg_catalog/data/generate.sql: their category, whether they can be bare labels, and the words.'
 SELECT concat_ws(' ', catcode, barelabel, string_agg(word, ' ')) FROM pg_get_keywords() GROUP BY catcode, barelabel ORDER BY 1;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use isochrone_catalog::bound::Binding;
 use isochrone_catalog::collations::{Collation, applies, check_applies};
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use isochrone_catalog::variables::FieldCollations;
 use isochrone_syntax::ast::{self, ExprKind};
 use isochrone_syntax::{Span, compile};
 use isochrone_types::{Datum, Error, SqlState, Type};
@@ -19,6 +20,7 @@ use super::domains::conversion;
 use super::routine::called;
 use super::{Binder, FIELD_OF};
 use crate::expr::{ColId, Expr, Kind};
+use crate::rel::OutCol;
 
 /// The collation of an expression. `None` in its place stands for the default.
 #[derive(Clone, PartialEq, Debug)]
@@ -145,6 +147,8 @@ fn merged(a: Derived, b: Derived) -> Derived {
 pub(super) struct Collations {
     /// That of the operands of the expression at hand, as far as they are bound.
     pub operands: Option<Derived>,
+    /// Those of the RETURNING list that was bound last, which is that of the main statement.
+    pub returned: Vec<Option<Derived>>,
     columns: BTreeMap<ColId, Derived>,
     composites: RefCell<BTreeMap<Type, Option<Derived>>>,
 }
@@ -378,6 +382,21 @@ impl Binder<'_> {
         let Some(collation) = self.collations.of_column(col) else { return Ok(None) };
         let user = format!("column \"{}\"", self.cols[col as usize].name);
         self.determined(Some(&collation), &user).map(|collation| collation.cloned())
+    }
+
+    /// The collations in the rows of a query with these columns, or else of RETURNING; and those in the first
+    /// column, if that is a row. Each is `None` where all are the default.
+    pub(crate) fn record_collations(&self, out: &[OutCol]) -> [Option<FieldCollations>; 2] {
+        if self.collations.columns.is_empty() && self.collations.returned.is_empty() {
+            return [None, None];
+        }
+        let of_query = Vec::from_iter(out.iter().map(|o| self.collations.of_column(o.col)));
+        let row = if out.is_empty() { &self.collations.returned } else { &of_query };
+        let first = if let Some(Some(Derived::Fields(fields))) = row.first() { &fields[..] } else { &[] };
+        [&row[..], first].map(|fields| {
+            let all = fields.iter().map(|field| self.determined(field.as_ref(), "a field").ok()?.cloned());
+            all.clone().any(|collation| collation.is_some()).then(|| all.collect())
+        })
     }
 
     /// `COLLATION FOR (value)`.

@@ -118,14 +118,15 @@ impl Binder<'_> {
                 self.note(name.span, Binding::Object(t.oid));
                 self.target_for(t, event)
             }
+            Some(_) if self.catalog.oid(&table).is_ok_and(|oid| self.catalog.sequence(oid).is_some()) => {
+                Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot change sequence \"{table}\"")))
+            }
             Some(Relation::Virtual(_)) => Err(Error::new(
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 format!("permission denied: \"{table}\" is a system catalog"),
             )),
             None => {
-                let error =
-                    Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{table}\" does not exist"));
-                Err(self.at(error, name.span))
+                Err(self.at(isochrone_catalog::names::no_relation(self.catalog.names(), &table), name.span))
             }
         }
     }
@@ -169,7 +170,9 @@ impl Binder<'_> {
             return Ok(None);
         }
         self.scopes.push(Scope { entries, no_aggregates: Some("RETURNING"), ..Scope::default() });
-        let bound = self.select_items(items, false);
+        let mut collations = Vec::new();
+        let bound = self.collated_items(items, false, &mut collations);
+        self.collations.returned = collations;
         self.scopes.pop();
         bound.map(Some)
     }

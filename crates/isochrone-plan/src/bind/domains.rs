@@ -150,11 +150,15 @@ impl Binder<'_> {
         domain.unwrap_or(e.ty)
     }
 
-    /// The domain, or array of one, that a built-in function of arrays passes on to its result of type `ty`.
+    /// The domain, or array of one, that a built-in function passes on to its result of type `ty`.
     pub(super) fn result_domain(&self, function: &str, args: &[Expr], ty: Type) -> Option<Type> {
         let sources = match function {
             "||" | "array_cat" | "array_append" | "array_prepend" | "array_remove" | "array_replace" => args,
             "array_agg" | "array_fill" | "trim_array" | "unnest" | "array_slice" => args.get(..1)?,
+            "first_value" | "last_value" | "nth_value" | "lag" | "lead" => {
+                let default = args.get(2).filter(|e| !matches!(e.kind, Kind::Const(Datum::Null)));
+                return self.common_domain(args.first().into_iter().chain(default));
+            }
             _ => return None,
         };
         let mut elements = sources.iter().map(|e| self.declared(e)).map(|ty| ty.element().unwrap_or(ty));

@@ -325,9 +325,7 @@ impl Binder<'_> {
                 Ok((rel, entries))
             }
             None => {
-                let error =
-                    Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{table}\" does not exist"));
-                Err(self.at(error, name.span))
+                Err(self.at(isochrone_catalog::names::no_relation(self.catalog.names(), &table), name.span))
             }
         }
     }

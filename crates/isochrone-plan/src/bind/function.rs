@@ -312,8 +312,16 @@ impl Binder<'_> {
         }
         match self.sequence_argument(e) {
             Err(e) if e.sqlstate == SqlState::FEATURE_NOT_SUPPORTED && self.stored.is_none() => Ok(None),
+            // Another kind of relation is an error only when the call runs.
+            Err(e) if e.sqlstate == SqlState::WRONG_OBJECT_TYPE && self.stored.is_none() => Ok(None),
+            Ok(oid) if self.stored.is_none() && self.is_other_relation(oid) => Ok(None),
             found => found.map(Some),
         }
+    }
+
+    fn is_other_relation(&self, oid: u32) -> bool {
+        self.catalog.sequence(oid).is_none()
+            && self.catalog.names().is_some_and(|names| names.name_of(oid).is_some())
     }
 
     /// The sequence that a literal names, `::regclass` or not.
@@ -424,6 +432,7 @@ impl Binder<'_> {
         let types: Vec<Type> = bound.iter().map(|a| a.ty).collect();
         let spec = aggregate::aggregate(name, &types)?
             .ok_or_else(|| Error::internal(format!("aggregate {name} is not in the registry")))?;
+        self.note_aggregate(&call.name, &types);
         self.aggregate_clauses(spec, bound, call)
     }
 

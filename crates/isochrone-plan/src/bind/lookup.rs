@@ -140,8 +140,15 @@ impl Binder<'_> {
     /// The oid of the relation that a `regclass` literal names.
     pub(crate) fn relation_oid(&mut self, literal: &str) -> Result<u32, Error> {
         let oid = self.find_relation(Name::parse(literal)?)?;
+        if self.is_new_text() && self.is_composite(oid) {
+            return Err(Error::unsupported("a composite type as a regclass constant in a definition"));
+        }
         self.note_literal(literal, &Datum::Oid(oid), Type::Regclass);
         Ok(oid)
+    }
+
+    fn is_composite(&self, relation: u32) -> bool {
+        self.catalog.names().is_some_and(|names| names.composite_at(relation).is_some())
     }
 
     fn find_relation(&self, name: Name) -> Result<u32, Error> {
@@ -150,6 +157,7 @@ impl Binder<'_> {
         };
         if name.schema.is_none()
             && let Ok(oid) = self.catalog.oid(&Name::qualified(&stored.schema, &name.name))
+            && !self.is_composite(oid)
         {
             return Ok(oid);
         }

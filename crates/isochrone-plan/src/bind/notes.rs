@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use isochrone_catalog::bound::{Address, Binding, OWN_TABLE};
 use isochrone_syntax::Span;
-use isochrone_syntax::ast::Ident;
+use isochrone_syntax::ast::{Ident, ObjectName};
+use isochrone_types::function::{extension_of_aggregate, extension_of_operator};
 use isochrone_types::{Category, Datum, Error, Type};
 
 use super::notation::Notation;
@@ -20,6 +21,8 @@ pub(crate) struct Notes {
     /// The session is creating the definition, so its search path and its settings count.
     pub is_new: bool,
     pub bindings: BTreeMap<u32, Binding>,
+    /// What becomes [`Binding::Extension`].
+    pub extensions: BTreeMap<u32, &'static str>,
     /// By the start of a column's own name: the qualifier that it is to have.
     pub qualifiers: BTreeMap<u32, Option<Arc<str>>>,
     /// By the end of a `*`: the qualifiers and names that it stands for.
@@ -65,6 +68,7 @@ impl Notes {
         self.bindings.extend(more.bindings);
         self.bindings.extend(more.unused.into_values().map(|(at, field)| (at, Binding::Unused(field))));
         self.qualifiers.extend(more.qualifiers);
+        self.extensions.extend(more.extensions);
         self.stars.extend(more.stars);
         self.aliases.extend(more.aliases);
         self.joined.extend(more.joined);
@@ -122,6 +126,31 @@ impl Binder<'_> {
     pub(super) fn note(&self, span: Span, binding: Binding) {
         if let Some(mut notes) = self.notes().filter(|_| span.is_known()) {
             notes.bindings.insert(span.start, binding);
+        }
+    }
+
+    /// Notes the extension that has a built-in operator for each of these right operands, if one does.
+    pub(super) fn note_operator(
+        &self,
+        at: u32,
+        symbol: &str,
+        left: Option<Type>,
+        right: impl IntoIterator<Item = Type>,
+    ) {
+        let Some(mut notes) = self.notes() else { return };
+        let mut each = right.into_iter().map(|right| extension_of_operator(symbol, left, right));
+        let shared = each.next().flatten().filter(|first| each.all(|other| other == Some(first)));
+        notes.extensions.extend(shared.map(|extension| (at, extension)));
+    }
+
+    /// The same for a built-in aggregate.
+    pub(super) fn note_aggregate(&self, name: &ObjectName, arguments: &[Type]) {
+        if let (Some(mut notes), [ty]) = (self.notes(), arguments)
+            && let Some(extension) = extension_of_aggregate(&name.name)
+            && ty.element().is_none()
+            && ty.extension() == Some(extension)
+        {
+            notes.extensions.insert(name.span.start, extension);
         }
     }
 

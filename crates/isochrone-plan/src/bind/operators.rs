@@ -47,6 +47,7 @@ impl Binder<'_> {
             return Ok(value);
         }
         self.qualify_operands(op, &mut [&mut e])?;
+        self.note_operator(op.span.start, &op.symbol, None, [e.ty]);
         let f = resolve_operator(&op.symbol, None, &e.ty)?;
         let (arg, ty) = (self.coerce(e, f.arg_types[0])?, f.result);
         Ok(self.make_call(Function::Builtin(f), vec![arg], ty))
@@ -87,6 +88,7 @@ impl Binder<'_> {
             left = self.coerce(left, ty)?;
         }
         self.qualify_operands(op, &mut [&mut left, &mut right])?;
+        self.note_operator(op.span.start, &op.symbol, Some(left.ty), [right.ty]);
         let symbol = self.collate_match(&op.symbol, &mut left, &mut right)?;
         self.operator(symbol, left, right)
     }
@@ -232,11 +234,13 @@ impl Binder<'_> {
             (LikeKind::ILike, true) => "!~~*",
             (LikeKind::Similar, _) => {
                 let mut pattern = self.call("similar_to_escape", args)?;
+                self.note_operator(expr.span.end, "~", Some(x.ty), [pattern.ty]);
                 self.collate_pattern(x.ty, &mut pattern)?;
                 return Ok(self.operator("~", x, pattern)?.negated(negated));
             }
         };
         let mut pattern = if escape.is_some() { self.call("like_escape", args)? } else { args.remove(0) };
+        self.note_operator(expr.span.end, symbol, Some(x.ty), [pattern.ty]);
         let symbol = self.collate_match(symbol, &mut x, &mut pattern)?;
         self.implied_operator(expr, symbol, x, pattern)
     }
@@ -286,6 +290,7 @@ impl Binder<'_> {
         if let Some(value) = self.defined_in_list(expr, &x, &items, negated)? {
             return Ok(value);
         }
+        self.note_operator(expr.span.end, "=", Some(x.ty), items.iter().map(|item| item.ty));
         // Only items without columns are brought to a common type. That shows where the types differ.
         let is_alike = |item: &Expr| item.ty == Type::Unknown || comparable(item.ty, x.ty);
         let has_column = |item: &Expr| item.any(&|e| matches!(e.kind, Kind::Col(_)));
@@ -371,6 +376,9 @@ impl Binder<'_> {
             let how = if query.out.len() > values.len() { "many" } else { "few" };
             return Err(Error::syntax(format!("subquery has too {how} columns")));
         }
+        if !is_row {
+            self.note_operator(expr.span.end, "=", Some(values[0].ty), [query.out[0].ty]);
+        }
         let (mut left, mut exprs, mut kind) = (Vec::new(), Vec::new(), SubKind::In);
         for (l, out) in values.into_iter().zip(&query.out) {
             let own = if is_row { Derived::field(collation.as_ref(), left.len()) } else { collation.clone() };
@@ -437,6 +445,7 @@ impl Binder<'_> {
                 Some(defined) => defined,
                 None => {
                     self.qualify_operands(op, &mut [&mut l, &mut value])?;
+                    self.note_operator(op.span.start, symbol, Some(l.ty), [value.ty]);
                     let symbol = self.collate_match(symbol, &mut l, &mut value)?;
                     self.quant_op(symbol, l, value.ty)?
                 }
@@ -470,6 +479,7 @@ impl Binder<'_> {
             let array = element.base().array_of().ok_or_else(|| Error::unsupported("arrays of arrays"))?;
             r = self.coerce(r, array)?;
         }
+        self.note_operator(op.span.start, symbol, Some(l.ty), r.ty.element());
         let symbol = self.collate_match(symbol, &mut l, &mut r)?;
         let Some(element) = r.ty.element() else {
             return Err(Error::new(

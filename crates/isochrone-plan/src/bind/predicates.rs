@@ -21,6 +21,7 @@ impl Binder<'_> {
         symmetric: bool,
     ) -> Result<Expr, Error> {
         let (x, low, high) = (self.expr(subject)?, self.expr(low)?, self.expr(high)?);
+        self.note_operator(subject.span.end, "<=", Some(x.ty), [low.ty, high.ty]);
         let mut within = |x: Expr, low, high| {
             let from = self.implied_operator(subject, ">=", x.clone(), low)?;
             Ok(Expr::and(vec![from, self.implied_operator(subject, "<=", x, high)?]))

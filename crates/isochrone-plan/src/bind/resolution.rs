@@ -18,8 +18,8 @@ use isochrone_catalog::routines::Routine;
 use isochrone_syntax::ast;
 use isochrone_syntax::compile::{self, check_list};
 use isochrone_syntax::name::Name;
-use isochrone_types::function::extension_of;
 use isochrone_types::function::sets::resolve_set_function;
+use isochrone_types::function::{extension_of, extension_of_aggregate};
 use isochrone_types::text::parse_text;
 use isochrone_types::{CastContext, Category, Error, SqlState, Type, aggregate, can_cast, resolve_function};
 
@@ -98,12 +98,17 @@ impl Binder<'_> {
             None | Some(SYSTEM) => Ok(Some(name.clone())),
             Some("information_schema") if name.starts_with("_pg_") => Ok(Some(name.clone())),
             _ if extension_of(name).is_some() => Ok(Some(name.clone())),
+            Some(schema) if self.is_schema_of(extension_of_aggregate(name), schema) => Ok(Some(name.clone())),
             Some(schema) if let Some(f) = log_functions::find(&format!("{schema}.{name}")) => {
                 Ok(Some(f.name.to_owned()))
             }
             Some(schema) if !self.catalog.has_schema(schema) => Err(no_schema(schema)),
             Some(_) => Ok(None),
         }
+    }
+
+    fn is_schema_of(&self, extension: Option<&str>, schema: &str) -> bool {
+        extension.and_then(|extension| self.catalog.names()?.extension_schema(extension)) == Some(schema)
     }
 
     /// The routine that a call means; `None` if none fits, or a built-in function fits better.
@@ -178,9 +183,9 @@ impl Binder<'_> {
         rank: usize,
     ) -> Vec<Candidate> {
         let listed = builtin::functions_named(name);
-        if schema.is_some() {
+        if schema.as_ref().is_some_and(|schema| !self.is_schema_of(extension_of(name), schema)) {
             return Vec::new();
-        } else if !listed.is_empty() {
+        } else if schema.is_none() && !listed.is_empty() {
             let functions = listed.iter().filter_map(|oid| builtin::entry("pg_proc", *oid));
             return functions.filter_map(|f| listed_candidate(f, arguments, rank)).collect();
         }

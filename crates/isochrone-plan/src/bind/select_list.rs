@@ -11,16 +11,7 @@ use super::{Binder, Entry};
 use crate::expr::{Expr, Kind, SubKind};
 
 impl Binder<'_> {
-    /// Names and expressions of a select list.
-    pub(crate) fn select_items(
-        &mut self,
-        list: &[ast::SelectItem],
-        keep_unknown: bool,
-    ) -> Result<Vec<(String, Expr)>, Error> {
-        self.collated_items(list, keep_unknown, &mut Vec::new())
-    }
-
-    /// The same. It adds the collation of each item to `collations`.
+    /// Names and expressions of a select list. It adds the collation of each item to `collations`.
     pub(super) fn collated_items(
         &mut self,
         list: &[ast::SelectItem],

@@ -50,6 +50,9 @@ fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
     if !may_be_built_in(schema.as_deref(), names)? {
         found.clear();
     }
+    if ty == Type::Regprocedure && found.is_empty() {
+        found = names.extension_functions_named(schema.as_deref(), &name);
+    }
     found.retain(|oid| {
         signature(ty, *oid).is_some_and(|s| s.0 == name && (ty == Type::Regoper || s.1 == args))
     });
@@ -119,22 +122,18 @@ impl Catalog for SessionNames {
             },
             Type::Regconfig => names.text_search_oid(CONFIGURATION, &name),
             Type::Regdictionary => names.text_search_oid(DICTIONARY, &name),
-            Type::Regclass => names.get(&name).map(|found| found.oid()),
+            Type::Regclass => names.class_oid(&name),
             Type::Regnamespace => names.snapshot.schema_oid(&name.name).ok_or_else(|| no_schema(&name.name)),
             Type::Regrole => names.role_oid(&name.name),
             _ => {
-                match &names
-                    .routines(&name)
-                    .iter()
-                    .map(|r| &r.oid)
-                    .chain(
-                        builtin::functions_named(&name.name)
-                            .iter()
-                            .filter(|_| name.schema.as_ref().is_none_or(|s| s == SYSTEM)),
-                    )
-                    .copied()
-                    .collect::<Vec<_>>()[..]
-                {
+                let mut found = Vec::from_iter(names.routines(&name).iter().map(|r| r.oid));
+                if name.schema.as_ref().is_none_or(|s| s == SYSTEM) {
+                    found.extend(builtin::functions_named(&name.name));
+                }
+                if found.is_empty() {
+                    found = names.extension_functions_named(name.schema.as_deref(), &name.name);
+                }
+                match &found[..] {
                     [] => Err(missing(SqlState::UNDEFINED_FUNCTION, "function")),
                     [oid] => Ok(*oid),
                     _ => Err(Error::new(

@@ -37,6 +37,9 @@ impl<'a> Binder<'a> {
             let of_query = || Derived::implicit(variable.field_collations.as_ref()?.get(at)?.as_ref());
             let collation = self.field_collations(used.ty).nth(at).unwrap_or_else(of_query);
             self.collations.operands = collation;
+        } else if let Some(fields) = &variable.field_collations {
+            self.collations.operands =
+                Derived::row(fields.iter().map(|c| Derived::implicit(c.as_ref())).collect());
         }
         if all.constant {
             return Ok(Expr::constant(used.read(&variable.value.0), ty));

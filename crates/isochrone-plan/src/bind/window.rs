@@ -174,6 +174,9 @@ impl Binder<'_> {
         };
         let col = calls.iter().find(same).map(|c| c.col).unwrap_or_else(|| {
             let col = self.new_col(name, ty);
+            if own_oid == 0 {
+                self.note_result_domain(col, name, &args);
+            }
             calls.push(WindowCall { col, function, args, filter, frame });
             col
         });

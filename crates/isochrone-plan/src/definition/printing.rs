@@ -50,6 +50,9 @@ pub fn print(text: &BoundText, site: Site, names: &Names, purpose: Purpose) -> R
         tree.walk(&mut survey);
         let changed = text.sources.iter().filter(|source| survey.is_changed_by(source, names));
         let frozen = changed.map(|source| source.oid).collect();
+        if matches!(purpose, Purpose::Showing | Purpose::ShowingPretty) {
+            tree.walk(&mut super::extensions::Qualifier { text, names });
+        }
         tree.walk(&mut Renamer { text, site, names, settings, purpose, survey: &survey, frozen });
         if let (Node::Statements { list, .. }, Site::View(Some(view)), Purpose::Showing) =
             (&mut *tree, site, purpose)

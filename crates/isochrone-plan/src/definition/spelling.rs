@@ -79,54 +79,69 @@ impl SpellOut<'_> {
         notation.usual(&written.kind)
     }
 
-    /// The user's operator that a LIKE stands for.
-    fn pattern_operator(&self, whole: &Expr) -> Option<ExprKind> {
-        let ExprKind::Like { expr, negated, kind, pattern, escape } = &whole.kind else { return None };
-        self.0.implied_operators.get(&expr.span.end)?;
-        compile::build(whole.span.range().len());
-        let escaped = |escape: &Expr| {
-            let call = Call::new(
-                Name::qualified(PG_CATALOG, "like_escape").into(),
-                vec![Expr::clone(pattern), escape.clone()],
-            );
-            Box::new(ExprKind::Call(Box::new(call)).into())
-        };
-        let symbol = &(if *kind == LikeKind::Like { "!~~" } else { "!~~*" })[usize::from(!negated)..];
-        let pattern = escape.as_deref().map_or_else(|| pattern.clone(), escaped);
-        Some(ExprKind::Binary(expr.clone(), Box::new(Operator::new(symbol)), pattern))
+    /// The operators of LIKE, BETWEEN or IN, if one is a user's, or if they read one string as several types.
+    fn operators(&self, whole: &Expr) -> Option<ExprKind> {
+        let left = left_operand(whole)?;
+        let is_mixed = matches!(whole.kind, ExprKind::Between { .. } | ExprKind::InList { .. })
+            && left.as_string().is_some()
+            && self.0.mixed.contains(&left.span.start);
+        (is_mixed || self.0.implied_operators.contains(&left.span.end))
+            .then(|| with_operators(whole, None))?
     }
+}
 
-    /// The single comparisons of BETWEEN or IN, if they read one string as several types, or one of them is a
-    /// user's operator. Each gets a copy.
-    fn comparisons(&self, whole: &Expr) -> Option<ExprKind> {
-        let (ExprKind::Between { expr, negated, .. } | ExprKind::InList { expr, negated, .. }) = &whole.kind
-        else {
-            return None;
-        };
-        let is_mixed = expr.as_string().is_some() && self.0.mixed.contains(&expr.span.start);
-        (is_mixed || self.0.implied_operators.contains(&expr.span.end)).then_some(())?;
-        let compare = |op, other: &Expr| {
-            compile::build(expr.span.range().len() + other.span.range().len());
-            Expr::from(ExprKind::Binary(expr.clone(), Box::new(Operator::new(op)), Box::new(other.clone())))
-        };
-        let within = |low: &Expr, high: &Expr| ExprKind::And(vec![compare(">=", low), compare("<=", high)]);
-        let kind = match &whole.kind {
-            ExprKind::Between { low, high, symmetric: false, .. } => within(low, high),
-            ExprKind::Between { low, high, .. } => {
-                ExprKind::Or(vec![within(low, high).into(), within(high, low).into()])
-            }
-            ExprKind::InList { list, .. }
-                if *negated && self.0.implied_operators.contains(&expr.span.end) =>
-            {
-                return Some(ExprKind::And(list.iter().map(|item| compare("<>", item)).collect()));
-            }
-            ExprKind::InList { list, .. } => {
-                ExprKind::Or(list.iter().map(|item| compare("=", item)).collect())
-            }
-            _ => return None,
-        };
-        Some(if *negated { ExprKind::Not(Box::new(kind.into())) } else { kind })
+/// What stands before LIKE, BETWEEN or IN.
+pub(super) fn left_operand(whole: &Expr) -> Option<&Expr> {
+    match &whole.kind {
+        ExprKind::Like { expr, .. }
+        | ExprKind::Between { expr, .. }
+        | ExprKind::InList { expr, .. }
+        | ExprKind::InQuery { expr, .. } => Some(expr),
+        _ => None,
     }
+}
+
+/// Such a form as the operators that it stands for. Each gets a copy of the left operand.
+pub(super) fn with_operators(whole: &Expr, schema: Option<&str>) -> Option<ExprKind> {
+    let left = left_operand(whole)?;
+    compile::build(whole.span.range().len());
+    let operator =
+        |symbol: &str| Box::new(Operator { schema: schema.map(str::to_owned), ..Operator::new(symbol) });
+    let apply = |symbol: &str, right: &Expr| {
+        compile::build(left.span.range().len());
+        ExprKind::Binary(Box::new(left.clone()), operator(symbol), Box::new(right.clone()))
+    };
+    let each = |symbol, list: &[Expr]| list.iter().map(|item| apply(symbol, item).into()).collect();
+    let within = |low, high| ExprKind::And(vec![apply(">=", low).into(), apply("<=", high).into()]);
+    let negate =
+        |kind: ExprKind, negated: &bool| if *negated { ExprKind::Not(Box::new(kind.into())) } else { kind };
+    Some(match &whole.kind {
+        ExprKind::Like { negated, kind, pattern, escape, .. } => {
+            let (symbol, function) = match kind {
+                LikeKind::Like => ("!~~", "like_escape"),
+                LikeKind::ILike => ("!~~*", "like_escape"),
+                LikeKind::Similar => ("!~", "similar_to_escape"),
+            };
+            let mut pattern = Expr::clone(pattern);
+            if escape.is_some() || *kind == LikeKind::Similar {
+                let arguments = [pattern].into_iter().chain(escape.as_deref().cloned()).collect();
+                let call = Call::new(Name::qualified(PG_CATALOG, function).into(), arguments);
+                pattern = ExprKind::Call(Box::new(call)).into();
+            }
+            apply(&symbol[usize::from(!negated)..], &pattern)
+        }
+        ExprKind::Between { low, high, negated, symmetric: false, .. } => negate(within(low, high), negated),
+        ExprKind::Between { low, high, negated, .. } => {
+            negate(ExprKind::Or(vec![within(low, high).into(), within(high, low).into()]), negated)
+        }
+        ExprKind::InList { list, negated: true, .. } => ExprKind::And(each("<>", list)),
+        ExprKind::InList { list, .. } => ExprKind::Or(each("=", list)),
+        ExprKind::InQuery { expr, negated, query } => {
+            let right = Box::new(ExprKind::Subquery(query.clone()).into());
+            negate(ExprKind::Quantified { left: expr.clone(), op: operator("="), all: false, right }, negated)
+        }
+        _ => return None,
+    })
 }
 
 impl Visitor for SpellOut<'_> {
@@ -183,8 +198,7 @@ impl Visitor for SpellOut<'_> {
             let value = Box::new(Expr::clone(left));
             **left = ExprKind::Cast(value, Box::new(TypeName::built_in(name))).into();
         }
-        let operators = self.comparisons(expr).or_else(|| self.pattern_operator(expr));
-        if let Some(kind) = operators.or_else(|| self.usual_notation(expr)) {
+        if let Some(kind) = self.operators(expr).or_else(|| self.usual_notation(expr)) {
             expr.kind = kind;
         }
         match &mut expr.kind {

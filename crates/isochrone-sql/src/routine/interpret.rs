@@ -178,10 +178,14 @@ impl<'a> Frame<'a> {
     async fn step(&mut self, op: &'a Op, c: &mut Control<'a>) -> Result<(), Error> {
         self.runner.settings().interrupt.check()?;
         match op {
-            Op::Assign(target, value) => {
-                let value =
-                    if let Some(sql) = value { self.value(sql).await? } else { (Datum::Null, Type::Record) };
+            Op::Assign(target, None) => self.assign(target, (Datum::Null, Type::Record)).await?,
+            Op::Assign(target, Some(sql)) => {
+                let value = self.value(sql).await?;
+                let is_record = target.path.is_empty()
+                    && [value.1, self.program.slots[target.slot].ty] == [Type::Record; 2];
+                let collations = if is_record { self.value_collations(sql)? } else { None };
                 self.assign(target, value).await?;
+                self.field_collations.extend(collations.map(|all| (target.slot, all)));
             }
             Op::NameCursor(slot) => self.put(*slot, Datum::text(&self.program.slots[*slot].name))?,
             Op::Jump(to) => c.next = *to,
@@ -265,7 +269,10 @@ impl<'a> Frame<'a> {
                 let (fetch, skip) = (direction(count), into.is_empty());
                 let mut answer =
                     self.on_cursor(*slot, |cursor| Utility::Fetch { cursor, fetch, skip }).await?;
-                self.assign_row(into, &answer.columns.unwrap_or_default(), None, answer.rows.pop()).await?;
+                let name = self.values[*slot].0.as_str().unwrap_or_default();
+                let collations = self.runner.session()?.cursor_collations(name);
+                self.assign_row(into, &answer.columns.unwrap_or_default(), collations, answer.rows.pop())
+                    .await?;
                 self.counted(answer.count);
             }
         }

@@ -121,9 +121,8 @@ impl Answer {
     }
 
     /// The collations of its columns, unless all have the default.
-    pub(super) fn collations(&self) -> Option<FieldCollations> {
-        let all = self.compiled.as_ref()?.planned.collations.iter().map(|c| c.clone().ok().flatten());
-        all.clone().any(|c| c.is_some()).then(|| all.collect())
+    pub(crate) fn collations(&self) -> Option<FieldCollations> {
+        self.compiled.as_ref()?.planned.row_collations.clone()
     }
 
     /// Was it an INSERT, UPDATE or DELETE?
@@ -369,6 +368,11 @@ impl Frame<'_> {
             answer = self.statement(&sql, Some(&using), wanted).await?;
         }
         Ok(answer)
+    }
+
+    /// The collations of the fields of an expression that is a row.
+    pub fn value_collations(&mut self, sql: &Sql) -> Result<Option<FieldCollations>, Error> {
+        Ok(self.compile(sql, None)?.and_then(|compiled| compiled.planned.value_collations.clone()))
     }
 
     /// The value of an expression.

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use isochrone_base::memory::Account;
 use isochrone_catalog::session_objects::{CursorEntry, CursorOptions, Position};
 use isochrone_catalog::session_state::{NAMED_MAX, SessionShared};
+use isochrone_catalog::variables::FieldCollations;
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Formats, Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_plan::batch::ROW_BYTES;
@@ -39,6 +40,8 @@ pub(super) struct Cursor {
     portal: Portal,
     options: CursorOptions,
     formats: Formats,
+    /// Those of its columns, unless all have the default.
+    collations: Option<FieldCollations>,
     /// Which of the session's, counted as they are made.
     number: u64,
     window: Window,
@@ -225,6 +228,7 @@ impl Session {
             table_oid: 0,
             attnum: 0,
         };
+        let collations = answer.collations();
         let columns = answer.columns.map(|all| all.iter().map(column).collect());
         let prepared = Prepared {
             text: "".into(),
@@ -246,8 +250,14 @@ impl Session {
             "".into(),
         )?;
         (cursor.window.rows, cursor.window.memory, cursor.tag) = (answer.rows.into(), answer.memory, tag);
+        cursor.collations = collations;
         self.cursors.open.insert(name.clone(), cursor);
         Ok(name)
+    }
+
+    /// The collations of a `record` that is fetched from this cursor.
+    pub(crate) fn cursor_collations(&self, name: &str) -> Option<FieldCollations> {
+        self.cursors.open.get(name)?.collations.clone()
     }
 
     /// Keeps the result of [`Session::bind`] under a name. 42P03 for a name in use, 54000 past [`PORTALS_MAX`].
@@ -283,6 +293,7 @@ impl Session {
         let width = portal.columns().map_or(0, <[_]>::len);
         Ok(Box::new(Cursor {
             shown: Position::new(&self.shared, name),
+            collations: portal.prepared.plan.as_ref().and_then(|cached| cached.plan.row_collations.clone()),
             portal,
             options,
             formats: Formats::All(false),

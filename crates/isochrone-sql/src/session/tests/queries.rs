@@ -36,6 +36,21 @@ async fn properties_of_built_in_and_copied_objects() {
 }
 
 #[tokio::test]
+async fn catalogs_list_extensions_conversions_and_statistics() {
+    as_recorded("listed_objects").await;
+}
+
+#[tokio::test]
+async fn a_join_runs_only_the_subqueries_that_its_condition_reaches() {
+    as_recorded("join_conditions").await;
+}
+
+#[tokio::test]
+async fn composite_types_have_names_among_the_relations() {
+    as_recorded("relation_kinds").await;
+}
+
+#[tokio::test]
 async fn ltree_fuzzystrmatch_and_crypt() {
     as_recorded("small_extensions").await;
 }

@@ -18,6 +18,16 @@ async fn triggers_take_turns_with_foreign_keys() {
     as_recorded("trigger_order").await;
 }
 
+#[tokio::test]
+async fn deferred_triggers_take_turns_with_deferred_keys() {
+    as_recorded("deferred_order").await;
+}
+
+#[tokio::test]
+async fn immutable_routines_and_records_follow_collations() {
+    as_recorded("routine_collations").await;
+}
+
 const COUNTED: &str = "CREATE TABLE t (a int); CREATE TABLE total (id int PRIMARY KEY, n int);
     INSERT INTO total VALUES (1, 0);
     CREATE FUNCTION add() RETURNS trigger LANGUAGE plpgsql AS $$

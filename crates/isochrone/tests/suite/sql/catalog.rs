@@ -210,6 +210,23 @@ fn psql_and_other_tools_see_the_same() {
 }
 
 #[test]
+fn dumped_definitions_keep_the_meaning_of_extensions() {
+    let Some(servers) = Servers::start() else { return };
+    let path = servers.dir.path().join("dump");
+    let path = path.to_str().unwrap();
+    let answers = |database: &Config| tool(database, "psql", &["-XAx", "-c", "TABLE answers"]);
+    let originals = servers.databases("original");
+    for original in &originals {
+        psql(original, "extensions.sql");
+        tool(original, "pg_dump", &["-f", path]);
+        for copy in servers.databases("copied") {
+            psql(&copy, path);
+            assert_eq!(answers(&copy), answers(&originals[0]));
+        }
+    }
+}
+
+#[test]
 fn a_dump_loads_into_postgresql_and_back() {
     let Some(servers) = Servers::start() else { return };
     let path = servers.dir.path().join("dump");
