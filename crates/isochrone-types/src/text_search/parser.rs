@@ -89,9 +89,13 @@ enum Mode {
 pub(crate) struct Parser {
     offset: usize,
     mode: Mode,
+    /// What recognisers have learnt by reading far ahead in vain, so that they do not read it again.
+    no_address_before: usize,
+    no_path_before: usize,
+    has_no_comment_end: bool,
 }
 
-/// The tokens of a document. Each takes at most a few passes over the rest of it.
+/// The tokens of a document, in a time that is linear in its length.
 pub(crate) fn tokens(document: &str) -> impl Iterator<Item = (TokenType, &str)> {
     let mut parser = Parser::default();
     std::iter::from_fn(move || parser.next_token(document))
@@ -141,23 +145,62 @@ impl Parser {
                 (Unsigned, rest) => (Signed, rest),
                 other => other,
             }),
-            '/' => path(&text[1..]),
             '.' if text[1..].starts_with(is_file_character) => None,
-            '.' | '~' => path(text),
-            '0'..='9' => address(text).or_else(|| match number(text)? {
+            '/' | '.' | '~' => self.path(text),
+            '0'..='9' => self.address(text).or_else(|| match number(text)? {
                 (Unsigned, rest) => {
                     from_word(text).or_else(|| path(rest.strip_prefix('/')?)).or(Some((Unsigned, rest)))
                 }
                 other => Some(other),
             }),
-            _ => from_letter(text),
+            _ => match run(text, |c| c.is_ascii_alphabetic()) {
+                // Most words are of this kind.
+                Some(rest) if rest.starts_with(' ') => Some((AsciiWord, rest)),
+                Some(_) => self.address(text).or_else(|| from_word(text)),
+                None => from_word(text),
+            },
         }
+    }
+
+    /// An email address, a URL or a host. If some labels are none, then neither are the last of them.
+    fn address<'a>(&mut self, text: &'a str) -> Found<'a> {
+        if self.offset < self.no_address_before {
+            return None;
+        }
+        let Labels { all, host } = labels(text);
+        let url_or_host = |host| url_path(host).map_or((Host, host), |rest| (Url, rest));
+        let found = mail_domain(all?).or_else(|| host.map(url_or_host));
+        if found.is_none() {
+            self.no_address_before = self.offset + before(text, all?).len();
+        }
+        found
+    }
+
+    /// A path that does not begin with a name.
+    fn path<'a>(&mut self, text: &'a str) -> Found<'a> {
+        if self.offset < self.no_path_before {
+            return None;
+        }
+        let segments = text.strip_prefix('/').unwrap_or(text);
+        let found = path(segments);
+        if found.is_none() {
+            let rest = repeated(segments, |more| more.strip_prefix(['.', '~'])?.strip_prefix('/'));
+            self.no_path_before = self.offset + before(text, rest).len();
+        }
+        found
+    }
+
+    /// From behind the `<!--`.
+    fn comment<'a>(&mut self, text: &'a str) -> Option<&'a str> {
+        let parts = if self.has_no_comment_end { None } else { text.split_once("-->") };
+        self.has_no_comment_end = parts.is_none();
+        parts.map(|(_, rest)| rest)
     }
 
     /// From behind the `<`.
     fn tag<'a>(&mut self, text: &'a str) -> Option<&'a str> {
         let name = match text.as_bytes() {
-            [b'!', b'-', b'-', ..] => return text[3..].split_once("-->").map(|(_, rest)| rest),
+            [b'!', b'-', b'-', ..] => return self.comment(&text[3..]),
             [b'!', b'D' | b'd', ..] | [b'?', b'x', ..] => return attributes(&text[2..]),
             [b'/', letter, ..] if letter.is_ascii_alphabetic() => &text[1..],
             _ => text,
@@ -224,15 +267,6 @@ fn classify(text: &str, rest: &str, [ascii, letters, with_digits]: [TokenType; 3
     }
 }
 
-fn from_letter(text: &str) -> Found<'_> {
-    match run(text, |c| c.is_ascii_alphabetic()) {
-        // Most words are of this kind.
-        Some(rest) if rest.starts_with(' ') => Some((AsciiWord, rest)),
-        Some(_) => address(text).or_else(|| from_word(text)),
-        None => from_word(text),
-    }
-}
-
 /// A word, or a longer token that begins with one.
 fn from_word(text: &str) -> Found<'_> {
     let rest = word(text)?;
@@ -281,12 +315,6 @@ fn mail_domain(text: &str) -> Found<'_> {
 
 fn url_path(text: &str) -> Option<&str> {
     run(text.strip_prefix('/')?, |c| c.is_ascii_graphic() && !"\"<>\\^`{|}".contains(c))
-}
-
-/// An email address, a URL or a host.
-fn address(text: &str) -> Found<'_> {
-    let Labels { all, host } = labels(text);
-    mail_domain(all?).or_else(|| host.map(|host| url_path(host).map_or((Host, host), |rest| (Url, rest))))
 }
 
 fn is_file_character(c: char) -> bool {
@@ -345,6 +373,35 @@ fn quoted(text: &str) -> Option<&str> {
         };
         if next == quote {
             return Some(chars.as_str());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn remembered_failures_change_no_token(text in r"([ae1./_@~ -]|\.org|\./|~/|<!--|-->){0,60}") {
+            let mut parser = Parser::default();
+            let forgetful = std::iter::from_fn(|| {
+                parser = Parser { offset: parser.offset, mode: parser.mode, ..Parser::default() };
+                parser.next_token(&text)
+            });
+            prop_assert_eq!(Vec::from_iter(tokens(&text)), Vec::from_iter(forgetful));
+        }
+    }
+
+    /// In quadratic time, this would outlast the limit of the test runner.
+    #[test]
+    fn long_repetitions_are_parsed() {
+        const TIMES: usize = 200_000;
+        for (unit, each) in [("a_", 2), ("-1", 1), ("1_", 2), ("<!--", 3), ("/.", 1), ("/~", 1), ("<a '", 3)]
+        {
+            assert_eq!(tokens(&unit.repeat(TIMES)).count(), each * TIMES, "{unit}");
         }
     }
 }
