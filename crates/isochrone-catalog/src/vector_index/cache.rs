@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
-use isochrone_base::Key;
 use isochrone_base::memory::{Account, Budget};
 use isochrone_base::sync::lock;
+use isochrone_base::{Key, Timestamp};
 use isochrone_kv::KvTxn;
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
@@ -27,9 +27,47 @@ pub type CachedList = Arc<(List, Account)>;
 
 #[derive(Default)]
 struct CachedIndex {
-    /// The one that was read last.
-    directory: Mutex<Option<Arc<Directory>>>,
+    directories: Mutex<Directories>,
     needs_maintenance: AtomicBool,
+}
+
+#[derive(Default)]
+struct Directories {
+    /// That of the latest snapshot at which one was read.
+    newest: Option<(Timestamp, Arc<Directory>)>,
+    /// The last one that an earlier snapshot needed. It stays while it is used between sweeps.
+    older: Option<Arc<Directory>>,
+    was_older_used: bool,
+}
+
+impl Directories {
+    fn newest(&self) -> Option<Arc<Directory>> {
+        self.newest.as_ref().map(|(_, directory)| directory.clone())
+    }
+
+    /// The one with this root, or else the newest.
+    fn closest(&mut self, root: Root) -> Option<Arc<Directory>> {
+        let older = self.older.clone().filter(|older| older.root == root);
+        self.was_older_used |= older.is_some();
+        older.or_else(|| self.newest())
+    }
+
+    fn keep(&mut self, snapshot: Timestamp, directory: Directory) -> Arc<Directory> {
+        match &self.newest {
+            Some((_, same)) if same.root == directory.root => same.clone(),
+            Some((latest, _)) if *latest > snapshot => {
+                self.was_older_used = true;
+                self.older.insert(Arc::new(directory)).clone()
+            }
+            _ => self.newest.insert((snapshot, Arc::new(directory))).1.clone(),
+        }
+    }
+
+    fn sweep(&mut self) {
+        if !std::mem::take(&mut self.was_older_used) {
+            self.older = None;
+        }
+    }
 }
 
 /// See the module.
@@ -69,7 +107,7 @@ impl VectorCache {
         // A snapshot moves only within its uncertainty window, so this ends.
         loop {
             let root = Root::decode(txn.peek(&index.key(Part::Root, &[])).await.map_err(kv_error)?)?;
-            let (snapshot, mut known) = (txn.read_ts(), lock(&cached.directory).clone());
+            let (snapshot, mut known) = (txn.read_ts(), lock(&cached.directories).closest(root));
             if let Some(same) = known.take_if(|known| known.root == root) {
                 return Ok(same);
             }
@@ -77,7 +115,7 @@ impl VectorCache {
                 Directory::read(index, root, known.as_deref(), txn, self.memory.account()).await?;
             if txn.read_ts() == snapshot {
                 directory.check(index)?;
-                return Ok(lock(&cached.directory).insert(Arc::new(directory)).clone());
+                return Ok(lock(&cached.directories).keep(snapshot, directory));
             }
         }
     }
@@ -108,10 +146,12 @@ impl VectorCache {
     pub fn sweep(&self, exists: impl Fn(&Key) -> bool) {
         let mut indexes = self.indexes.write().unwrap_or_else(PoisonError::into_inner);
         indexes.retain(|prefix, _| exists(prefix));
+        indexes.values().for_each(|index| lock(&index.directories).sweep());
         if !self.was_full.swap(false, Relaxed) {
             return;
         }
-        let directories = Vec::from_iter(indexes.values().filter_map(|index| lock(&index.directory).clone()));
+        let directories =
+            Vec::from_iter(indexes.values().filter_map(|index| lock(&index.directories).newest()));
         drop(indexes);
         for head in directories.iter().flat_map(|directory| &directory.lists) {
             if !head.slot.was_used.swap(false, Relaxed) {

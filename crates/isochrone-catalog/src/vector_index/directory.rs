@@ -60,6 +60,16 @@ pub struct Header {
 }
 
 impl Header {
+    /// From the value of its key.
+    pub fn decode(stored: &[u8]) -> Result<Header, Error> {
+        numbers(stored).map(|[stamp, rows, rows_max]| Header { stamp, rows, rows_max })
+    }
+
+    /// Is its list due to be emptied or split?
+    pub fn is_overfull(self) -> bool {
+        self.rows > self.rows_max
+    }
+
     /// A retired list is still searched, but takes no entries. It is emptied into others, and deleted.
     pub fn is_retired(self) -> bool {
         self.rows_max == 0
@@ -130,15 +140,15 @@ impl Directory {
             memory.grow(page.len() * (size_of::<ListHead>() + size_of::<f32>() * index.space.width()))?;
             let mut missing = BTreeMap::new();
             for (key, value) in page {
-                let ([id], [stamp, rows, rows_max]) = (numbers(&key)?, numbers(&value)?);
+                let ([id], header) = (numbers(&key)?, Header::decode(&value)?);
                 let known = other.and_then(|other| other.list(id));
                 if known.is_none() && id != NULL_LIST {
                     missing.insert(index.key(Part::Centroid, &key), lists.len());
                 }
-                let same = known.filter(|known| known.header.stamp == stamp);
+                let same = known.filter(|known| known.header.stamp == header.stamp);
                 lists.push(ListHead {
                     id,
-                    header: Header { stamp, rows, rows_max },
+                    header,
                     centroid: known.map(|known| known.centroid.clone()).unwrap_or_default(),
                     slot: same.map(|same| same.slot.clone()).unwrap_or_default(),
                 });

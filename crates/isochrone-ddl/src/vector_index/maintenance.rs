@@ -16,7 +16,7 @@ use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use isochrone_catalog::locks::Relation;
 use isochrone_catalog::rows::BATCH_ROWS;
-use isochrone_catalog::vector_index::{Directory, ListHead, PENDING_MIN, Pages, Part, Root, VectorIndex};
+use isochrone_catalog::vector_index::{Directory, Header, PENDING_MIN, Pages, Part, Root, VectorIndex};
 use isochrone_jobs::claims::Claim;
 use isochrone_kv::{BoxFuture, KvTxn, TxnOptions};
 use isochrone_types::vector::centroids::{Sample, Training};
@@ -83,11 +83,6 @@ fn list_rows(index_rows: u64) -> u64 {
     (index_rows.isqrt() / 2).max(LIST_ROWS_MIN)
 }
 
-/// Is it retired, or due to be split?
-fn is_overfull(list: &ListHead) -> bool {
-    list.header.rows > list.header.rows_max
-}
-
 struct Run<'a> {
     db: &'a Arc<Database>,
     target: &'a Target,
@@ -99,7 +94,7 @@ struct Run<'a> {
 impl<'a> Run<'a> {
     async fn all(&self) -> Result<bool, Error> {
         let is_due = self.count_pending(PENDING_MIN as u64).await? >= PENDING_MIN as u64
-            || self.directory().await?.lists.iter().any(is_overfull);
+            || self.has_overfull_list().await?;
         if !is_due || !self.target.exists(self.db) {
             return Ok(false);
         }
@@ -111,13 +106,26 @@ impl<'a> Run<'a> {
         self.merge().await?;
         self.empty_retired().await?;
         let directory = self.directory().await?;
-        for list in directory.lists.iter().filter(|list| list.is_open() && is_overfull(list)) {
+        for list in directory.lists.iter().filter(|list| list.is_open() && list.header.is_overfull()) {
             let sample = self.sample(vec![self.index.members(list.id)], list.header.rows).await?;
             let mut edit = self.add_lists(sample, list_rows(directory.rows())).await?;
             edit.retire(list.id);
             edit.commit().await?;
         }
         self.empty_retired().await.map(|()| true)
+    }
+
+    /// Every gateway asks this, also one that never searches. So it reads no centroid and caches nothing.
+    async fn has_overfull_list(&self) -> Result<bool, Error> {
+        let mut pages = self.index.pages(Part::Header);
+        while let Some(page) = pages.next(&mut *self.reader()).await? {
+            for (_, header) in page {
+                if Header::decode(&header)?.is_overfull() {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     async fn claim(&self) -> Result<Claim, Error> {

@@ -1,5 +1,8 @@
 //! Vectors against what pgvector answers, and vector indexes against exact searches.
 
+use isochrone_catalog::vector_index::VectorIndex;
+use isochrone_kv::TxnOptions;
+
 use super::*;
 
 const ORIGIN: &str = "'[0.3,-0.2,0.6]'";
@@ -103,6 +106,26 @@ async fn maintenance_aborts_no_transaction_and_changes_no_snapshot() {
         c.ok("commit").await;
         assert_exact(&mut c, "true", 500).await;
     }
+}
+
+#[tokio::test]
+async fn an_old_snapshot_does_not_evict_the_newest_lists() {
+    let db = database();
+    let mut c = with_empty_index(&db).await;
+    let catalog = db.catalog().current();
+    let index = catalog.tables().find_map(|table| VectorIndex::of(table, table.indexes.first()?)).unwrap();
+    let mut readers = Vec::new();
+    for first in [1, 401] {
+        c.ok(&insert(first, first + 399)).await;
+        c.ok("vacuum t").await;
+        readers.push(db.store().begin(TxnOptions::default()));
+    }
+    let mut read = async |n: usize| db.vectors.directory(&index, &mut *readers[n]).await.unwrap();
+    let (new, old) = (read(1).await, read(0).await);
+    assert_eq!((old.rows(), new.rows()), (400, 800));
+    assert!(Arc::ptr_eq(&new, &read(1).await) && Arc::ptr_eq(&old, &read(0).await));
+    (0..2).for_each(|_| db.vectors.sweep(|_| true));
+    assert_eq!([&old, &new].map(Arc::strong_count), [1, 2]);
 }
 
 #[tokio::test]
