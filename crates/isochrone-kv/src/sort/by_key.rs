@@ -34,6 +34,26 @@ fn row_bytes((key, value): &Row) -> usize {
     2 * size_of::<Row>() + key.len() + value.len()
 }
 
+/// The positions of rows in key order. Most comparisons need only the 16 bytes behind the prefix that all
+/// keys share, which lie side by side as numbers.
+fn order(rows: &[Row]) -> impl Iterator<Item = usize> + use<> {
+    let mut shared = rows.first().map_or(&[][..], |row| &row.0);
+    for (key, _) in rows {
+        shared = &shared[..shared.iter().zip(key).take_while(|(a, b)| a == b).count()];
+    }
+    let head = |(key, _): &Row| {
+        let mut head = [0; 16];
+        head.iter_mut().zip(&key[shared.len()..]).for_each(|(to, byte)| *to = *byte);
+        u128::from_be_bytes(head)
+    };
+    let mut heads = Vec::from_iter(rows.iter().map(head).zip(0usize..));
+    heads.sort_unstable_by_key(|(head, _)| *head);
+    for alike in heads.chunk_by_mut(|a, b| a.0 == b.0) {
+        alike.sort_unstable_by_key(|(_, at)| (&rows[*at].0, *at));
+    }
+    heads.into_iter().map(|(_, at)| at)
+}
+
 /// Sorts keys with their values, through a temporary file if they do not fit in memory.
 pub struct Sorter {
     space: Option<Arc<TempSpace>>,
@@ -81,9 +101,8 @@ impl Sorter {
         {
             return None;
         }
-        self.rows.sort_by(|a, b| a.0.cmp(&b.0));
         let (mut run, mut block) = (self.runs.start(space).ok()?, Vec::new());
-        for (at, (key, value)) in self.rows.iter().enumerate() {
+        for (at, (key, value)) in order(&self.rows).map(|at| &self.rows[at]).enumerate() {
             put_bytes(&mut block, key);
             put_bytes(&mut block, value);
             if block.len() >= BLOCK_BYTES || at + 1 == self.rows.len() {
@@ -207,6 +226,15 @@ mod tests {
         assert!(matches!(drains(scattered(30_000), u64::MAX), (2..=5, _)), "the merge has a bound");
         assert!(matches!(drains(scattered(5_000), 40_000), (2.., ..15_000)));
         assert!(matches!(drains(scattered(5_000), 100), (30.., 0)), "no run fits");
+    }
+
+    #[test]
+    fn keys_with_equal_heads_are_ordered_by_their_rest() {
+        let key = |n: u8| [vec![7; 3], vec![n % 2; usize::from(n % 20)], vec![n % 3]].concat();
+        let rows = Vec::from_iter((0..200).map(|n| (key(n), Value::new())));
+        let mut expected = Vec::from_iter(0..rows.len());
+        expected.sort_by_key(|at| &rows[*at].0);
+        assert_eq!(Vec::from_iter(order(&rows)), expected);
     }
 
     #[test]
