@@ -21,6 +21,7 @@ mod lexeme;
 pub(crate) mod matching;
 pub mod parser;
 pub(crate) mod query;
+pub(crate) mod query_cache;
 pub(crate) mod query_forms;
 pub(crate) mod query_parser;
 pub(crate) mod rank;

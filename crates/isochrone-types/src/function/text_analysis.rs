@@ -10,7 +10,8 @@ use crate::text_search::dictionary::{Dictionary, Lookup, unaccent};
 use crate::text_search::headline::Highlighter;
 use crate::text_search::matching::matches;
 use crate::text_search::parser::{Parser, TokenType};
-use crate::text_search::{Operator, Query, Vector, built_in, query_parser};
+use crate::text_search::query_cache::{self, Syntax};
+use crate::text_search::{Operator, Query, Vector, built_in};
 use crate::{Datum, Error, EvalContext, Result, Settings, SqlState, Type};
 
 type Ctx<'a> = EvalContext<'a>;
@@ -81,17 +82,13 @@ fn to_vector(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     document.finish()
 }
 
-fn to_query(
-    a: &[Datum],
-    c: &Ctx<'_>,
-    parse: fn(&str, &Configuration, &Settings) -> Result<Datum>,
-) -> Result<Datum> {
+fn to_query(a: &[Datum], c: &Ctx<'_>, syntax: Syntax) -> Result<Datum> {
     let (oid, a) = configured(a, c)?;
-    parse(text(&a[0])?, &*Configuration::get(oid, c.settings)?, c.settings)
+    query_cache::parse(text(&a[0])?, syntax, &*Configuration::get(oid, c.settings)?, c.settings)
 }
 
 fn plain_query(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
-    to_query(a, c, |text, configuration, s| query_parser::of_words(text, configuration, Operator::And, s))
+    to_query(a, c, Syntax::Words(Operator::And))
 }
 
 fn text_matches(document: &[Datum], query: &Datum, c: &Ctx<'_>) -> Result<Datum> {
@@ -192,16 +189,12 @@ const CONFIGURED: &[Sig] = &[
     sig("to_tsvector", &[CONFIG, JSONB], VECTOR, to_vector),
     sig("json_to_tsvector", &[CONFIG, JSON, JSONB], VECTOR, to_vector),
     sig("jsonb_to_tsvector", &[CONFIG, JSONB, JSONB], VECTOR, to_vector),
-    sig("to_tsquery", &[CONFIG, TEXT], QUERY, |a, c| {
-        to_query(a, c, |text, configuration, s| query_parser::parse(text, Some(configuration), s))
-    }),
+    sig("to_tsquery", &[CONFIG, TEXT], QUERY, |a, c| to_query(a, c, Syntax::Operators)),
     sig("plainto_tsquery", &[CONFIG, TEXT], QUERY, plain_query),
     sig("phraseto_tsquery", &[CONFIG, TEXT], QUERY, |a, c| {
-        to_query(a, c, |text, configuration, s| {
-            query_parser::of_words(text, configuration, Operator::Phrase(1), s)
-        })
+        to_query(a, c, Syntax::Words(Operator::Phrase(1)))
     }),
-    sig("websearch_to_tsquery", &[CONFIG, TEXT], QUERY, |a, c| to_query(a, c, query_parser::web_search)),
+    sig("websearch_to_tsquery", &[CONFIG, TEXT], QUERY, |a, c| to_query(a, c, Syntax::WebSearch)),
     sig("ts_headline", &[CONFIG, TEXT, QUERY], TEXT, headline),
     sig("ts_headline", &[CONFIG, TEXT, QUERY, TEXT], TEXT, headline),
     sig("ts_headline", &[CONFIG, JSON, QUERY], JSON, headline),

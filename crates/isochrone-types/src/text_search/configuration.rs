@@ -60,6 +60,11 @@ impl Configuration {
         }
     }
 
+    /// Is one a clone of the other? A configuration that was altered is a new one.
+    pub fn is_same(&self, other: &Configuration) -> bool {
+        std::sync::Arc::ptr_eq(&self.0, &other.0)
+    }
+
     pub fn dictionaries(&self, kind: TokenType) -> &[(u32, Dictionary)] {
         &self.0[kind as usize]
     }
