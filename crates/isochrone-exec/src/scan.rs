@@ -11,6 +11,7 @@ use isochrone_kv::{Lock, Page, ScanOptions};
 use isochrone_plan::NodeStats;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch, LOOKUP_ROWS, ROW_BYTES};
 use isochrone_plan::eval::{EvalCx, RowRef, eval_true};
+use isochrone_plan::expr::Expr;
 use isochrone_plan::node::Scan;
 use isochrone_plan::table::TableReader;
 use isochrone_types::key::decode_key;
@@ -53,6 +54,8 @@ pub(crate) struct ScanRun {
     ramp: Option<Ramp>,
     /// Of an inverted index, and the entries that it has read in ranges.
     source: Option<Box<Source>>,
+    /// That source has decided [`Scan::text_matches`].
+    is_exact: bool,
     /// The search of a vector index. Without one, its table is read.
     nearest: Option<Box<Nearest>>,
     entries: u64,
@@ -82,6 +85,11 @@ pub(crate) async fn read_page(
     if scan.peek { x.txn.peek_scan(range, options) } else { x.txn.scan(range, options) }
         .await
         .map_err(kv_error)
+}
+
+/// The value of a key, without a lock.
+pub(crate) async fn read_key(scan: &Scan, key: &[u8], x: &mut Exec<'_>) -> Result<Option<Value>, Error> {
+    if scan.peek { x.txn.peek(key) } else { x.txn.get(key, Lock::None) }.await.map_err(kv_error)
 }
 
 pub(crate) async fn announce(
@@ -207,13 +215,13 @@ impl ScanRun {
         if !scan.sources.is_empty() {
             return Box::pin(self.read_sources(scan, row, x)).await;
         } else if !scan.searches.is_empty() {
-            let mut source = Box::pin(postings::open(scan, row, x)).await?;
+            let (mut source, is_exact) = Box::pin(postings::open(scan, row, x)).await?;
             match &mut source {
                 Source::Table => self.ranges.push_back(KeyRange::prefix(&scan.reader.primary_prefix)),
                 Source::Entries(spans) => self.ranges = std::mem::take(&mut spans.ranges).into(),
                 Source::Merged(_) => {}
             }
-            self.source = Some(Box::new(source));
+            (self.source, self.is_exact) = (Some(Box::new(source)), is_exact);
         } else if scan.nearest.is_some() {
             self.nearest = Nearest::open(scan, row, x)?.map(Box::new);
             self.ranges.extend(self.nearest.is_none().then(|| KeyRange::prefix(&scan.reader.primary_prefix)));
@@ -306,6 +314,10 @@ impl ScanRun {
                 return Ok(None);
             }
             match is_direct {
+                _ if self.is_exact && scan.is_only_counted => {
+                    let entries = std::mem::take(&mut self.rows);
+                    entries.for_each(|_| out.push_row(scan.columns.iter().map(|_| Datum::Null)));
+                }
                 true => self.offer_to_shards(scan, x),
                 false if self.rows.len() > 1 => announce_rows(scan, std::slice::from_ref(self), x).await,
                 false => {}
@@ -349,14 +361,15 @@ impl ScanRun {
             goes_on = !rows.is_empty();
         } else if let Some(unseen) = self.unseen.take() {
             Box::pin(self.skip(scan, unseen, row, x)).await?;
-        } else {
-            while let Some(Source::Merged(postings)) =
-                self.source.as_deref_mut().filter(|_| rows.len() < wanted)
-                && let Some(primary) = Box::pin(postings.next(scan, x)).await?
-            {
-                rows.push((Bytes::new(), primary));
-            }
+        } else if let Some(Source::Merged(postings)) = self.source.as_deref_mut() {
+            // A search for a value of a join's other side is checked by that join.
+            let is_checked = scan.searches.iter().flat_map(|s| &s.operands).all(|e| e.is_row_constant());
+            let passed = if is_checked { self.passed } else { 0 };
+            let keys = Box::pin(postings.next(scan, wanted, passed, x)).await?;
+            rows.extend(keys.into_iter().map(|primary| (Bytes::new(), primary)));
             goes_on = !rows.is_empty();
+        } else {
+            goes_on = false;
         }
         self.paged += rows.len();
         if let Some(Source::Entries(spans)) = self.source.as_deref() {
@@ -475,11 +488,7 @@ impl ScanRun {
         x: &mut Exec<'_>,
     ) -> Result<usize, Error> {
         let primary = primary_key(scan, entry);
-        let found = match scan.peek {
-            true => x.txn.peek(&primary).await,
-            false => x.txn.get(&primary, Lock::None).await,
-        };
-        match found.map_err(kv_error)? {
+        match read_key(scan, &primary, x).await? {
             Some(value) => self.take(scan, &primary, &value, out, &x.cx()),
             // The entry was read at another moment than the row.
             None if scan.peek || scan.nearest.is_some() => Ok(0),
@@ -488,6 +497,17 @@ impl ScanRun {
                 format!("an entry of an index of \"{}\" has no row", scan.table.name),
             )),
         }
+    }
+
+    /// Evaluates the filter, without what the index has decided.
+    #[inline]
+    fn satisfies(&self, scan: &Scan, filter: &Expr, cx: &EvalCx<'_>) -> Result<bool, Error> {
+        let row = RowRef::Slice(&self.row);
+        if !self.is_exact {
+            return eval_true(filter, row, cx);
+        }
+        let mut open = filter.conjuncts().iter().enumerate().filter(|(n, _)| !scan.text_matches.contains(n));
+        open.try_fold(true, |holds, (_, condition)| Ok(holds && eval_true(condition, row, cx)?))
     }
 
     /// Decodes a row of the key space and keeps it if it satisfies the filter. Gives its bytes, if so.
@@ -508,7 +528,7 @@ impl ScanRun {
             return Ok(0);
         }
         if let Some(f) = &scan.filter
-            && !eval_true(f, RowRef::Slice(&self.row), cx)?
+            && !self.satisfies(scan, f, cx)?
         {
             return Ok(0);
         }

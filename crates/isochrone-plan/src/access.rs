@@ -85,6 +85,10 @@ impl<'e> Access<'e> {
         !self.keys.conditions.is_empty() || self.index.predicate.is_some()
     }
 
+    fn key_kind(&self, t: &TableRef, search: &Search) -> KeyKind {
+        t.table.indexes[self.index.number - 1].key_kind(search.key, self.index.keys[search.key].expr.ty)
+    }
+
     /// Do its keys come from a condition of this kind?
     pub fn uses(&self, kind: impl Fn(&Expr) -> bool) -> bool {
         self.keys.conditions.iter().any(|(e, _)| kind(e))
@@ -243,7 +247,7 @@ impl Planner<'_, '_> {
 
     /// Finds how much of the goal's order it can give.
     fn arrange(&self, way: &mut Access, t: &TableRef, conditions: &[&Expr], goal: &Goal) {
-        if goal.order.is_empty() || way.index.is_inverted {
+        if goal.order.is_empty() || !way.searches.iter().all(|s| way.key_kind(t, s).keeps_row_order()) {
             return;
         }
         let open = match &way.keys.spans[..] {
@@ -253,7 +257,10 @@ impl Planner<'_, '_> {
             }
             _ => None,
         };
-        way.direction = way.index.direction(t, conditions, &goal.order, open.filter(|_| !way.skips));
+        way.direction = match way.index.is_inverted {
+            true => t.indexes[0].direction(t, conditions, &goal.order, None),
+            false => way.index.direction(t, conditions, &goal.order, open.filter(|_| !way.skips)),
+        };
         let varying =
             goal.order[..way.direction.keys].iter().map(|k| &k.expr).filter(|e| !t.is_fixed(e, conditions));
         way.order = Order { keys: way.direction.keys, groups: self.estimates.groups(varying, way.rows) };

@@ -356,7 +356,7 @@ impl Expr {
     }
 
     /// The operands of a conjunction; the expression itself if it is none.
-    pub(crate) fn conjuncts(&self) -> &[Expr] {
+    pub fn conjuncts(&self) -> &[Expr] {
         if let Kind::And(items) = &self.kind { items } else { std::slice::from_ref(self) }
     }
 

@@ -27,6 +27,21 @@ struct Grouping {
     sets: Vec<GroupingSet>,
 }
 
+/// Tells the scan at or just below a node that no value of the node's rows is used.
+fn note_only_counted(node: &mut Node) {
+    let computes_nothing = |e: &Expr| matches!(e.kind, Kind::Slot(_)) || e.is_row_constant();
+    match &mut node.op {
+        NodeOp::Project { input, exprs, .. } if exprs.iter().all(computes_nothing) => {
+            note_only_counted(input)
+        }
+        NodeOp::Scan(scan) => {
+            scan.is_only_counted =
+                scan.filter.as_ref().is_some_and(|f| f.conjuncts().len() == scan.text_matches.len());
+        }
+        _ => {}
+    }
+}
+
 impl Planner<'_, '_> {
     pub(crate) fn plan_aggregate(
         &mut self,
@@ -121,7 +136,10 @@ impl Planner<'_, '_> {
             list.extend(a.exprs().skip(a.args.len()).cloned());
         }
         list.extend(asked[..input.order.keys].iter().map(|k| k.expr.clone()));
-        let input = self.attach(input, &mut list)?;
+        let mut input = self.attach(input, &mut list)?;
+        if list.is_empty() {
+            note_only_counted(&mut input);
+        }
         let mut rest = list.into_iter();
         let key_exprs = rest.by_ref().take(keys.len()).collect();
         let physical = |(_, a): &(ColId, Aggregate)| AggregateNode {

@@ -154,6 +154,10 @@ pub struct Scan {
     pub skips: bool,
     /// In place of spans, for an inverted index.
     pub searches: Vec<Search>,
+    /// The positions of its searches in a `tsvector` among the filter's conjuncts. The index may decide them.
+    pub text_matches: Vec<usize>,
+    /// Those are the whole filter, and no value of its output is used.
+    pub is_only_counted: bool,
     /// In place of spans: the rows are those whose primary keys any of these scans finds.
     pub sources: Vec<Scan>,
     /// In place of spans, for a vector index.

@@ -4,8 +4,8 @@
 //! tree small, whatever it is made from.
 
 /// The most leaves and levels of a tree.
-const LEAVES_MAX: usize = 1024;
-const HEIGHT_MAX: usize = 16;
+pub(crate) const LEAVES_MAX: usize = 1024;
+pub(crate) const HEIGHT_MAX: usize = 16;
 
 /// A condition over leaves.
 #[derive(Clone, Debug)]

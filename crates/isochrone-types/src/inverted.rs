@@ -1,7 +1,8 @@
 //! The terms under which a `gin`, `gist`, `spgist` or `brin` index lists a row, and those of a search.
 //!
 //! A term begins with the position of its key. Terms lose information, so a row that is found must be checked
-//! again. They are stored: what goes into them is part of the format (`docs/formats/rows.md`).
+//! again, but see [`Layout::decides_text_matches`]. They are stored: what goes into them is part of the format
+//! (`docs/formats/rows.md`).
 //!
 //! Invariants
 //!   IV1  The terms of a row that satisfies some probes satisfy their [`Query`].
@@ -24,6 +25,7 @@ pub use interval::Window;
 pub use kind::{KeyKind, Strategy, commutator};
 pub use query::{Lookup, Query, Spans};
 
+use crate::condition::{HEIGHT_MAX, LEAVES_MAX};
 use crate::work::Room;
 use crate::{Datum, Result, Settings, Type};
 
@@ -124,6 +126,16 @@ impl Layout {
         }
         let query = Query::all(all);
         Ok(if query.holds(&|lookup| matches!(lookup, Lookup::Absent(_))) { Query::Always } else { query })
+    }
+
+    /// Does every row whose terms satisfy the query of these probes also satisfy those that search a `tsvector`?
+    pub fn decides_text_matches(&self, probes: &[Probe]) -> bool {
+        // No part of the query is left out if its tree is as small as this.
+        probes.len() * HEIGHT_MAX.max(MERGED_MAX) < LEAVES_MAX
+            && probes.iter().all(|probe| match (self.keys[probe.key].0, &probe.operands[..]) {
+                (KeyKind::Lexemes, [query]) => search::is_exact(query),
+                (kind, _) => kind.is_single(),
+            })
     }
 
     /// Searches a term as an ordered index would: by values for its leading parts and spans for the next one.

@@ -2,6 +2,7 @@
 
 use isochrone_catalog::collations::applies;
 use isochrone_kv::Lock;
+use isochrone_types::inverted::KeyKind;
 use isochrone_types::planner::Method;
 use isochrone_types::{Datum, Error};
 
@@ -88,6 +89,16 @@ impl Planner<'_, '_> {
         let (filters, residual): (Vec<Expr>, _) = rest.partition(|e| e.is_over(&cols));
         let mut scan = self.unfiltered(t, access, columns, outer)?;
         scan.filter = self.conjunction(filters, &cols)?;
+        for (search, (condition, _)) in access.searches.iter().zip(&access.keys.conditions) {
+            if access.key_kind(t, search) == KeyKind::Lexemes
+                && condition.is_over(&cols)
+                && condition.is_plain()
+            {
+                let condition = self.physical(Expr::clone(condition), &cols)?;
+                let at = scan.filter.iter().flat_map(Expr::conjuncts).position(|e| e.is_same(&condition));
+                scan.text_matches.extend(at.filter(|at| !scan.text_matches.contains(at)));
+            }
+        }
         scan.stages =
             scan.filter.as_ref().filter(|_| !scan.point).map(|f| scan.reader.in_stages(Some(f), None));
         Ok((scan, cols, residual))
@@ -128,6 +139,8 @@ impl Planner<'_, '_> {
             point: keys.point,
             skips: access.skips,
             searches,
+            text_matches: Vec::new(),
+            is_only_counted: false,
             sources,
             nearest: None,
             reverse: direction.reverse,

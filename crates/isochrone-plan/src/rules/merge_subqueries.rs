@@ -3,11 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use isochrone_types::{Packed, Type};
+
 use super::push::substituted;
 use crate::bind::ColInfo;
 use crate::bind::routine::called;
-use crate::expr::{ColId, Expr, Kind};
-use crate::rel::{JoinKind, Rel};
+use crate::expr::{ColId, Expr, Function, Kind};
+use crate::rel::{JoinKind, Rel, SetCall};
 
 /// Each join that a list passes copies it, so it stops where a join has more relations.
 const RELATIONS_MAX: usize = 16;
@@ -15,6 +17,7 @@ const RELATIONS_MAX: usize = 16;
 /// The inputs have been merged.
 pub(super) fn merge(rel: &mut Rel, cols: &[ColInfo]) {
     decorrelate(rel);
+    inline_text_query(rel, cols);
     if let Some(exprs) = lift(rel, false, cols).or_else(|| lift(rel, true, cols)) {
         merge(rel, cols);
         *rel = Rel::Project { input: Box::new(rel.take()), exprs };
@@ -32,6 +35,38 @@ fn decorrelate(rel: &mut Rel) {
         let on = predicates.drain(..).chain(on.drain(..)).collect();
         *rel = Rel::Join { kind: *kind, left: Box::new(left.take()), right: Box::new(input.take()), on };
     }
+}
+
+/// In `FROM t, to_tsquery($1) q`, the call takes the place of `q`. A search is then a condition on `t` alone.
+fn inline_text_query(rel: &mut Rel, cols: &[ColInfo]) {
+    let Rel::Join { kind: JoinKind::Inner, left, right, on } = rel else { return };
+    let (mut exprs, other) = match (text_query(left), text_query(right)) {
+        (_, Some(query)) if has_tables(left) => (vec![query], left),
+        (Some(query), _) if has_tables(right) => (vec![query], right),
+        _ => return,
+    };
+    let Some(predicates) = on.iter().map(|p| substituted(p, &exprs)).collect::<Option<Vec<_>>>() else {
+        return;
+    };
+    exprs.extend(other.output().into_iter().map(|c| (c, Expr::col(c, cols[c as usize].ty))));
+    let mut input = Box::new(other.take());
+    if !predicates.is_empty() {
+        input = Box::new(Rel::Filter { input, predicates });
+    }
+    *rel = Rel::Project { input, exprs };
+}
+
+/// The column and value of a single `tsquery` that is cheap to repeat. Its parsers cache their results.
+fn text_query(rel: &Rel) -> Option<(ColId, Expr)> {
+    let Rel::Function { calls, cols } = rel else { return None };
+    let ([SetCall { function: None, args }], [col]) = (&calls[..], &cols[..]) else { return None };
+    let is_costly = |e: &Expr| match &e.kind {
+        Kind::Call(f, _) => !matches!(&**f, Function::Builtin(f) if f.name.ends_with("to_tsquery")),
+        Kind::Cast(from, _) => !from.ty.is_string() || !e.ty.is_string(),
+        kind => !matches!(kind, Kind::Const(_) | Kind::Param(_)),
+    };
+    let query = args.first().filter(|e| e.ty == Type::Packed(Packed::Tsquery) && !e.any(&is_costly))?;
+    Some((*col, query.clone()))
 }
 
 /// Is it made of stored tables that a join around it could take apart?

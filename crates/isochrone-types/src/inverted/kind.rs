@@ -101,6 +101,11 @@ impl KeyKind {
         matches!(self, KeyKind::Scalar | KeyKind::Interval)
     }
 
+    /// Does every search give its rows in the order of the primary key? One that is a distinct span does not.
+    pub fn keeps_row_order(self) -> bool {
+        !self.is_single() && self != KeyKind::Paths
+    }
+
     /// How a key of this kind and type serves an operator that has the key on its left.
     pub fn strategy(self, ty: Type, operator: &str) -> Option<Strategy> {
         use KeyKind::*;

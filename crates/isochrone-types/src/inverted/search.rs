@@ -3,6 +3,7 @@
 use super::kind::{KeyKind, Strategy};
 use super::query::{Lookup, Query, Spans, TERM_BYTES_MAX, has};
 use super::terms::{Terms, cut, dotted, hash, items, json_scalar, word};
+use crate::condition::HEIGHT_MAX;
 use crate::function::{literals, pattern_outlines};
 use crate::json::path::Path;
 use crate::packed::{self, ltree};
@@ -106,6 +107,22 @@ fn lexemes(operand: &Datum, settings: &Settings) -> Result<Query> {
     });
     settings.interrupt.check()?;
     Ok(both.map_or(Query::NEVER, |[matches, _]| matches))
+}
+
+/// Does [`lexemes`] admit only the vectors that match a query? It must also rule out NULL, which has no terms.
+pub(super) fn is_exact(operand: &Datum) -> bool {
+    let query = text_search::Query::of(operand);
+    // For each node: whether it has a prefix, and whether it holds without terms.
+    let root = query.try_fold(|node: Node<(bool, bool)>| match node {
+        Node::Term(term) if term.weights == 0 && term.lexeme.len() < TERM_BYTES_MAX => {
+            Ok((term.prefix, false))
+        }
+        Node::Not((false, holds)) => Ok((false, !holds)),
+        Node::Binary(Operator::And, a, b) => Ok((a.0 || b.0, a.1 && b.1)),
+        Node::Binary(Operator::Or, a, b) => Ok((a.0 || b.0, a.1 || b.1)),
+        _ => Err(()),
+    });
+    matches!(root, Ok(Some((_, false)))) && query.terms().count() < HEIGHT_MAX
 }
 
 fn unless_absent(lookup: Lookup) -> Query {

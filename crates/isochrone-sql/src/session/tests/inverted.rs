@@ -110,6 +110,68 @@ async fn a_search_reads_only_the_rows_that_match() {
     assert_eq!(c.rows("select count(*) from t where w @@ 'w:* & a:* & !most'").await, ["10"]);
 }
 
+fn text_query(random: &SplitMix64, depth: u64) -> String {
+    const TERMS: [&str; 12] =
+        ["m2", "m3", "m7", "m50", "m701", "early", "late", "none", "m7:*", "m2:A", "m2", "m3"];
+    let operand = || text_query(random, depth - 1);
+    match random.below(if depth == 0 { 1 } else { 9 }) {
+        0 | 1 => TERMS[random.below(TERMS.len() as u64) as usize].to_owned(),
+        2 => format!("!{}", operand()),
+        n => format!("({} {} {})", operand(), ["&", "&", "&", "|", "|", "<->"][n as usize - 3], operand()),
+    }
+}
+
+#[tokio::test]
+async fn long_lists_are_merged_in_both_directions() {
+    let (mut c, random) = (Client::new(&database()).await, SplitMix64::new(9));
+    c.ok("create extension btree_gin; create table t (k text primary key, n int, w tsvector);
+        insert into t select (1000 + g / 9) || repeat('x', g % 9 * 3), g % 2, to_tsvector('simple',
+            (select string_agg('m' || m, ' ') from unnest('{2,3,7,50,701}'::int[]) m where g % m = 0)
+            || case when g < 700 then ' early' when g > 1500 then ' late' else '' end)
+        from generate_series(1, 2500) g; create index on t using gin (n, w)")
+        .await;
+    for round in 0..90 {
+        let condition = format!("w @@ '{}'{}", text_query(&random, 3), ["", "", " and n = 1"][round % 3]);
+        let mut all = c.rows(&format!("select k from t where ({condition})::int = 1 order by k")).await;
+        let count = c.rows(&format!("select count(*) from t where {condition}")).await;
+        assert_eq!(count, [all.len().to_string()], "{condition}");
+        for direction in ["asc", "desc"] {
+            let limit = [3, 40, 3000][random.below(3) as usize];
+            let query = format!("select k from t where {condition} order by k {direction} limit {limit}");
+            assert!(c.run(&format!("explain {query}")).await.contains("_idx"), "{query}");
+            assert_eq!(c.rows(&query).await, all[..limit.min(all.len())], "{query}");
+            all.reverse();
+        }
+    }
+}
+
+#[tokio::test]
+async fn many_matches_are_counted_and_paged_without_their_rows() {
+    let mut c = Client::new(&database()).await;
+    c.ok(
+        "create table t (k int primary key, s text); create index on t using gin (to_tsvector('simple', s));
+        insert into t select g, 'all m' || g % 2 from generate_series(1, 2000) g; analyze t",
+    )
+    .await;
+    let search = "from t, plainto_tsquery('all m1') q where to_tsvector('simple', s) @@ q";
+    assert_eq!(read_by(&mut c, &format!("select count(*) {search}")).await[1], 0);
+    assert_eq!(c.rows(&format!("select count(*) {search} and s < 'a'")).await, ["0"]);
+    let newest = format!("select k, q {search} order by k desc limit 2");
+    let [entries, rows] = read_by(&mut c, &newest).await;
+    assert!(entries < 100 && rows == 2, "{entries} {rows}");
+    assert_eq!(c.rows(&format!("{newest} for update of t")).await, ["1999|'m1'", "1997|'m1'"]);
+}
+
+#[tokio::test]
+async fn a_repeated_query_follows_its_syntax_and_configuration() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create text search configuration own (copy = english)").await;
+    let both = "select plainto_tsquery('own', 'red cats'), phraseto_tsquery('own', 'red cats')";
+    assert_eq!(c.rows(both).await, ["'red' & 'cat'|'red' <-> 'cat'"]);
+    c.ok("alter text search configuration own alter mapping for asciiword with simple").await;
+    assert_eq!(c.rows(both).await, ["'red' & 'cats'|'red' <-> 'cats'"]);
+}
+
 #[tokio::test]
 async fn an_index_says_what_it_does_not_speed_up() {
     let mut c = Client::new(&database()).await;
