@@ -64,6 +64,8 @@ pub const BOUND_DEFINITIONS: u32 = 3;
 /// The catalog has text search, partitioned tables, exclusion constraints, the collations of languages, more
 /// index methods and types, and the aggregates, operators and casts of users.
 pub const SCHEMA_FEATURES: u32 = 3;
+/// Leaseholders take commit notices, and log entries carry the follow-ups of other transactions.
+pub const PIGGYBACKING: u32 = 3;
 
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -108,16 +108,26 @@ fn ls(dir: &Path) -> Result<i32> {
 
 const HEADER: &str = "shard      index  term  file                      offset  kind         keys     bytes  txn                               commit_ts";
 
-/// The word for a record: what the entry does, or what the log itself noted.
-fn describe(record: &RecordInfo) -> command::Shown {
-    match record.kind {
-        Kind::Entry | Kind::MovedEntry => command::show(&record.payload),
+/// Prints what an entry does, after a line for each follow-up that it carries, or what the log itself noted.
+fn print(out: &mut impl Write, record: &RecordInfo) -> io::Result<()> {
+    let shown = match record.kind {
+        Kind::Entry | Kind::MovedEntry => {
+            for carried in command::show_piggybacked(&record.payload) {
+                print_line(out, record, carried, 0)?;
+            }
+            command::show(&record.payload)
+        }
         kind => command::Shown { kind: kind.name(), txn: None, commit_ts: None, keys: 0 },
-    }
+    };
+    print_line(out, record, shown, record.payload.len())
 }
 
-fn print(out: &mut impl Write, record: &RecordInfo) -> io::Result<()> {
-    let shown = describe(record);
+fn print_line(
+    out: &mut impl Write,
+    record: &RecordInfo,
+    shown: command::Shown,
+    bytes: usize,
+) -> io::Result<()> {
     writeln!(
         out,
         "{:>5} {:>10} {:>5}  {:<22} {:>9}  {:<11} {:>5} {:>9}  {:<32}  {}",
@@ -128,7 +138,7 @@ fn print(out: &mut impl Write, record: &RecordInfo) -> io::Result<()> {
         record.at.offset,
         shown.kind,
         shown.keys,
-        record.payload.len(),
+        bytes,
         shown.txn.map(|t| t.to_string()).unwrap_or_default(),
         shown.commit_ts.map(|t| t.to_string()).unwrap_or_default(),
     )

@@ -178,26 +178,6 @@ impl Handle {
         term: Term,
         payload: Bytes,
     ) -> oneshot::Receiver<Result<LogIndex, ProposeError>> {
-        let receiver = self.defer(shard, term, payload);
-        (self.inbox.wake)();
-        receiver
-    }
-
-    /// Wakes the loop if anything waits for it.
-    pub fn hurry(&self) {
-        if !self.inbox.lock().events.is_empty() {
-            (self.inbox.wake)();
-        }
-    }
-
-    /// As [`Handle::propose`], without waking the loop: the entry shares a sync with whatever wakes it next, or waits for
-    /// [`Handle::hurry`].
-    pub fn defer(
-        &self,
-        shard: ShardId,
-        term: Term,
-        payload: Bytes,
-    ) -> oneshot::Receiver<Result<LogIndex, ProposeError>> {
         let (reply, receiver) = oneshot::channel();
         let refused = {
             let mut s = self.inbox.lock();
@@ -215,6 +195,7 @@ impl Handle {
                 s.events.push(Event::propose(Proposal { shard, term, payload, reply }));
                 return {
                     drop(s);
+                    (self.inbox.wake)();
                     ::metrics::counter!(metrics::PROPOSALS).increment(1);
                     receiver
                 };

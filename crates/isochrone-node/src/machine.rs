@@ -215,12 +215,4 @@ impl Proposer for ToConsensus {
     fn propose(&self, shard: ShardId, term: Term, payload: Bytes) -> Fate {
         fate(self.0.propose(shard, term, payload))
     }
-
-    fn defer(&self, shard: ShardId, term: Term, payload: Bytes) -> Fate {
-        fate(self.0.defer(shard, term, payload))
-    }
-
-    fn hurry(&self) {
-        self.0.hurry();
-    }
 }

@@ -467,14 +467,14 @@ fn newest_records(log: &LogReader, node: NodeId, max: usize) -> Result<Vec<WalRo
     let mut rows: VecDeque<WalRow> = VecDeque::new();
     for record in log.scan() {
         let record = record.map_err(|e| Error::Stopped(e.to_string()))?;
-        let shown = match record.kind {
-            Kind::Entry | Kind::MovedEntry => command::show(&record.payload),
-            kind => command::Shown { kind: kind.name(), txn: None, commit_ts: None, keys: 0 },
+        let (carried, shown) = match record.kind {
+            Kind::Entry | Kind::MovedEntry => {
+                (command::show_piggybacked(&record.payload), command::show(&record.payload))
+            }
+            kind => (Vec::new(), command::Shown { kind: kind.name(), txn: None, commit_ts: None, keys: 0 }),
         };
-        if rows.len() == max {
-            rows.pop_front();
-        }
-        rows.push_back(WalRow {
+        let parts = carried.into_iter().map(|shown| (shown, 0)).chain([(shown, record.payload.len() as u64)]);
+        rows.extend(parts.map(|(shown, bytes)| WalRow {
             node,
             shard: record.shard,
             log_index: record.index,
@@ -485,8 +485,9 @@ fn newest_records(log: &LogReader, node: NodeId, max: usize) -> Result<Vec<WalRo
             txn: shown.txn,
             commit_ts: shown.commit_ts,
             keys: shown.keys,
-            bytes: record.payload.len() as u64,
-        });
+            bytes,
+        }));
+        rows.drain(..rows.len().saturating_sub(max));
     }
     Ok(rows.into())
 }

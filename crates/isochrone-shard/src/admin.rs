@@ -95,6 +95,9 @@ impl LocalShards {
     /// `Conflict`: its conditions do not hold. Others as for every request.
     pub async fn administer(&self, key: &[u8], admin: Admin) -> Result<(), Error> {
         let shard = self.shard_of(key)?;
+        if let Admin::Merge(MergeStep::Freeze, _) = admin {
+            self.resolve_early(&shard);
+        }
         let proposal = {
             let mut g = shard.lock();
             if self.heard(shard.led(&g))?.is_none() {

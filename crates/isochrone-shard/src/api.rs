@@ -188,6 +188,15 @@ pub struct PieceId {
     pub deadline: Timestamp,
 }
 
+/// A step that follows the answer to a commit (R36).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FollowUp {
+    /// The decision at the anchor (R16). After that, the resolution of another piece (R17).
+    Commit(Timestamp),
+    /// All pieces have acknowledged (R21).
+    Acked,
+}
+
 /// How a lock request ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Locked {
@@ -418,6 +427,14 @@ pub trait ShardClient: Send + Sync {
 
     /// R21: all pieces acknowledged; the anchor's tombstone may go when the floor passes.
     fn acked<'a>(&'a self, anchor: PieceId) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// R34: the transaction of these pieces has committed at `c`. The notice may be lost.
+    fn notify_commit(&self, _pieces: &[PieceId], _c: Timestamp) {}
+
+    /// R36: logs these steps with their shards' next entries, in one attempt. Says of each whether it is done.
+    fn follow_up(&self, all: Vec<(PieceId, FollowUp)>) -> BoxFuture<'_, Vec<bool>> {
+        Box::pin(std::future::ready(vec![false; all.len()]))
+    }
 
     /// The shards of a key range, in key order: the ranges to cut pieces by.
     fn route(&self, range: &KeyRange) -> Vec<KeyRange>;

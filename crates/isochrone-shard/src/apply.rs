@@ -19,7 +19,7 @@ use isochrone_storage::{WriteBatch, mvcc};
 
 use crate::api::{Decision, Mode, PieceId, Record};
 use crate::body::Body;
-use crate::command::{self, Command, Entry, LoggedPiece, find_key};
+use crate::command::{self, Command, Entry, LoggedPiece, Piggybacked, Transition, find_key};
 use crate::outcome::{ApplyError, ApplyResult, Outcome};
 use crate::pending_writes::PendingWrite;
 use crate::record::{APPLIED, PreparedPiece, RecordKey, Replicated, SHARD, Tombstone};
@@ -71,6 +71,24 @@ impl Replicated {
     fn forget(&mut self, batch: &mut WriteBatch, key: RecordKey) {
         batch.delete(key.physical(self.shard));
         self.tombstones.remove(&key);
+    }
+
+    /// R21, R35: from now on the tombstone goes with the floor.
+    fn release(&mut self, batch: &mut WriteBatch, key: RecordKey) {
+        let Some(tombstone) = self.tombstones.get_mut(&key).filter(|t| t.keep.is_some()) else { return };
+        tombstone.keep = None;
+        if key.deadline <= self.floor || bank::has("anchor-forgets-on-acks") {
+            self.forget(batch, key);
+        } else {
+            batch.put(key.physical(self.shard), tombstone.encode());
+        }
+    }
+
+    /// R35: the anchor of a piece that may have been resolved early has decided.
+    fn anchor_decided(&mut self, batch: &mut WriteBatch, key: RecordKey) {
+        if self.tombstones.get(&key).is_some_and(|tombstone| tombstone.awaits_anchor(key.piece)) {
+            self.release(batch, key);
+        }
     }
 
     /// R2: is what the evaluation of a piece assumed still so?
@@ -204,6 +222,17 @@ impl Shard {
         if entry.as_ref().is_some_and(scans) && !g.pending.is_empty() {
             return Ok(ApplyResult::Cut);
         }
+        if let Some(entry) = &entry
+            && !entry.piggybacked.is_empty()
+            && entry.term == term
+            && !g.repl.is_frozen()
+        {
+            drop(guard);
+            let mut items = entry.piggybacked.iter();
+            items.try_for_each(|item| self.apply_piggybacked(index, term, item, batch)).map_err(fail)?;
+            guard = self.lock();
+        }
+        let g = &mut *guard;
         let proposal = entry.as_ref().map(|e| (e.term, e.seq));
         let mut effect = Effect { proposal, ..Effect::plain(index, term, Timestamp::MIN) };
         if entry.as_ref().is_some_and(|e| e.command.txn().is_some()) {
@@ -284,6 +313,34 @@ impl Shard {
         let created = effect.created.as_ref().map(|s| s.id);
         self.lock().pending.push_back(effect);
         Ok(ApplyResult::Applied { created, led_here })
+    }
+
+    /// R36. Its effect becomes visible together with that of the entry's command.
+    fn apply_piggybacked(
+        &self,
+        index: LogIndex,
+        term: Term,
+        item: &Piggybacked,
+        batch: &mut WriteBatch,
+    ) -> Result<(), String> {
+        let mut g = self.lock();
+        let prepared = g.repl.prepared.get(&item.record).filter(|p| p.piece.mode != Mode::Staged).cloned();
+        let Some((prepared, c)) = prepared.zip(item.commit_ts()) else {
+            match item.transition {
+                Transition::Commit(_) => g.repl.anchor_decided(batch, item.record),
+                Transition::CommitEarly(_) => {}
+                Transition::Acked => g.repl.release(batch, item.record),
+            }
+            return Ok(());
+        };
+        let is_early =
+            item.transition == Transition::CommitEarly(c) && !bank::has("early-tombstone-not-kept");
+        g.commit(batch, &prepared, c, is_early)?;
+        let effect = Effect { changes_from: c, ..Effect::plain(index, term, g.repl.closed) };
+        drop(g);
+        write_versions(self, batch, &prepared.piece, None, c)?;
+        self.lock().pending.push_back(Effect { resolved: Some(prepared), ..effect });
+        Ok(())
     }
 
     #[expect(clippy::too_many_arguments, reason = "the parts of one application, borrowed apart")]
@@ -436,25 +493,16 @@ impl Shard {
                             Outcome::Illegal("R17: commit of a piece that is not prepared")
                         }
                         Record::None => Outcome::PastDeadline,
-                        record => Outcome::Record(record),
+                        record => {
+                            g.repl.anchor_decided(batch, RecordKey::of(&id));
+                            Outcome::Record(record)
+                        }
                     },
                 }
             }
             // R21.
             Command::Acked { id } => {
-                let key = RecordKey::of(&id);
-                let floor = g.repl.floor;
-                let shard = g.repl.shard;
-                if let Some(t) = g.repl.tombstones.get_mut(&key)
-                    && t.keep.take().is_some()
-                {
-                    if key.deadline <= floor || bank::has("anchor-forgets-on-acks") {
-                        g.repl.forget(batch, key);
-                    } else {
-                        let bytes = t.encode();
-                        batch.put(key.physical(shard), bytes);
-                    }
-                }
+                g.repl.release(batch, RecordKey::of(&id));
                 Outcome::Done
             }
             // R20.
@@ -641,32 +689,44 @@ impl Inner {
         effect: &mut Effect,
         versions: &mut Versions,
     ) -> Result<Outcome, String> {
-        let committed = match decision {
-            Decision::Commit(c) if c < prepared.p() => {
-                return Err(format!(
-                    "T4: {} is committed at {c}, prepared at {}",
-                    prepared.piece.txn,
-                    prepared.p()
-                ));
-            }
-            Decision::Commit(c) => {
-                self.repl.newest = self.repl.newest.max(c);
-                if self.term != 0 {
-                    self.overtaken.note(prepared.p(), c);
-                }
-                *versions = Versions::OfPrepared(prepared.clone(), c);
-                Some(c)
-            }
-            Decision::Abort => {
-                if let Some(parts) = prepared.parts() {
-                    parts.delete(batch, prepared.first_key());
-                }
-                None
-            }
-        };
-        self.repl.bury(batch, prepared.key(), Tombstone { committed, keep: prepared.keep() });
         effect.resolved = Some(prepared.clone());
-        Ok(Outcome::Record(committed.map_or(Record::Aborted, Record::Committed)))
+        if let Decision::Commit(c) = decision {
+            self.commit(batch, prepared, c, false)?;
+            *versions = Versions::OfPrepared(prepared.clone(), c);
+            return Ok(Outcome::Record(Record::Committed(c)));
+        }
+        if let Some(parts) = prepared.parts() {
+            parts.delete(batch, prepared.first_key());
+        }
+        self.repl.bury(batch, prepared.key(), Tombstone { committed: None, keep: prepared.keep(false) });
+        Ok(Outcome::Record(Record::Aborted))
+    }
+
+    /// Records that a prepared piece has committed. The caller writes its versions.
+    fn commit(
+        &mut self,
+        batch: &mut WriteBatch,
+        prepared: &PreparedPiece,
+        c: Timestamp,
+        is_early: bool,
+    ) -> Result<(), String> {
+        if c < prepared.p() {
+            return Err(format!(
+                "T4: {} is committed at {c}, prepared at {}",
+                prepared.piece.txn,
+                prepared.p()
+            ));
+        }
+        self.repl.newest = self.repl.newest.max(c);
+        if self.term != 0 && prepared.noticed().is_none() {
+            self.overtaken.note(prepared.p(), c);
+        }
+        self.repl.bury(
+            batch,
+            prepared.key(),
+            Tombstone { committed: Some(c), keep: prepared.keep(is_early) },
+        );
+        Ok(())
     }
 }
 

@@ -2,6 +2,10 @@
 //!
 //!     version u8 | kind u8 | term varint | seq varint | closed 8 | read limit 8 | fields of the command
 //!
+//! An entry of version 3 ends with a list of follow-ups of other transactions (R36), which are applied first:
+//!
+//!     count varint | (deadline 8 | txn 16 | piece varint | transition u8 | commit timestamp 8, if it commits) ...
+//!
 //! An empty payload is the first entry of a leader's term and has no command ([`Entry::decode`] answers `None`).
 //!
 //! Invariants
@@ -19,15 +23,22 @@ use isochrone_base::{
 
 use crate::admin::Admin;
 use crate::api::{Decision, Mode, Piece, PieceId, PieceRef};
+use crate::record::RecordKey;
 
 /// The version of the encoding.
 pub const VERSION: u8 = 1;
 /// That of entries which builds before staged transactions cannot read: they stop there, and say so.
 pub const VERSION_STAGED: u8 = 2;
+/// That of entries that carry follow-ups.
+pub const VERSION_PIGGYBACKED: u8 = 3;
 
 /// The cluster version that an entry needs.
 pub(crate) fn cluster_version(payload: &[u8]) -> u32 {
-    if payload.first() == Some(&VERSION_STAGED) { version::STAGING } else { version::OLDEST }
+    match payload.first() {
+        Some(&VERSION_PIGGYBACKED) => version::PIGGYBACKING,
+        Some(&VERSION_STAGED) => version::STAGING,
+        _ => version::OLDEST,
+    }
 }
 
 /// The kind of [`Command::Admin`], an entry's second byte.
@@ -325,7 +336,7 @@ pub enum Command {
         /// The leaseholder.
         holder: NodeId,
     },
-    /// Nothing but the header: an idle shard's closed timestamp.
+    /// No change: the entry is for its closed timestamp, or for the follow-ups that it carries.
     Close,
     /// Cuts the shard in two.
     Split {
@@ -361,6 +372,57 @@ pub enum Command {
     Release,
 }
 
+/// A change of one record that another command's entry carries. Where the record is absent it does nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Piggybacked {
+    pub(crate) record: RecordKey,
+    pub(crate) transition: Transition,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Transition {
+    /// R16 at the anchor, and R17 at another piece.
+    Commit(Timestamp),
+    /// R35.
+    CommitEarly(Timestamp),
+    /// R21.
+    Acked,
+}
+
+impl Piggybacked {
+    pub(crate) fn commit_ts(&self) -> Option<Timestamp> {
+        match self.transition {
+            Transition::Commit(c) | Transition::CommitEarly(c) => Some(c),
+            Transition::Acked => None,
+        }
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_ts(out, self.record.deadline);
+        put_txn(out, self.record.txn);
+        put_u64(out, u64::from(self.record.piece));
+        out.push(match self.transition {
+            Transition::Commit(_) => 1,
+            Transition::CommitEarly(_) => 2,
+            Transition::Acked => 3,
+        });
+        if let Some(c) = self.commit_ts() {
+            put_ts(out, c);
+        }
+    }
+
+    fn decode(r: &mut Reader) -> Result<Piggybacked, DecodeError> {
+        let record = RecordKey { deadline: r.ts()?, txn: r.txn()?, piece: r.u32()? };
+        let transition = match r.u8()? {
+            1 => Transition::Commit(r.ts()?),
+            2 => Transition::CommitEarly(r.ts()?),
+            3 => Transition::Acked,
+            _ => return Err(DecodeError::Invalid("kind of a follow-up")),
+        };
+        Ok(Piggybacked { record, transition })
+    }
+}
+
 /// One entry: header and command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
@@ -374,6 +436,8 @@ pub struct Entry {
     pub read_limit: Timestamp,
     /// The command.
     pub command: Command,
+    /// Applied before the command, whatever becomes of that.
+    pub piggybacked: Vec<Piggybacked>,
 }
 
 impl Command {
@@ -417,6 +481,14 @@ impl Command {
             | Command::Acked { id } => Some(id.txn),
             _ => None,
         }
+    }
+
+    /// May its entry carry follow-ups?
+    pub(crate) fn may_carry(&self) -> bool {
+        matches!(
+            self,
+            Command::Commit1 { .. } | Command::Prepare { .. } | Command::Close | Command::Lease { .. }
+        )
     }
 
     /// The lowest version of the encoding that has it.
@@ -481,6 +553,10 @@ fn take_decision(r: &mut Reader) -> Result<Decision, DecodeError> {
 }
 
 impl Entry {
+    fn version(&self) -> u8 {
+        if self.piggybacked.is_empty() { self.command.version() } else { VERSION_PIGGYBACKED }
+    }
+
     /// The entry as the log has it.
     pub fn encode(&self) -> Bytes {
         let room = match &self.command {
@@ -516,7 +592,7 @@ impl Entry {
             Command::Stage { .. } => 0x40,
             Command::Append { .. } => 0x41,
         };
-        out.extend_from_slice(&[c.version(), kind]);
+        out.extend_from_slice(&[self.version(), kind]);
         put_u64(&mut out, self.term);
         put_u64(&mut out, self.seq);
         put_ts(&mut out, self.closed);
@@ -563,6 +639,10 @@ impl Entry {
                 put_bytes(&mut out, &range.end);
             }
         }
+        if !self.piggybacked.is_empty() {
+            put_u64(&mut out, self.piggybacked.len() as u64);
+            self.piggybacked.iter().for_each(|item| item.encode(&mut out));
+        }
         out.into()
     }
 
@@ -576,7 +656,7 @@ impl Entry {
         }
         let mut r = Reader::new(payload.clone());
         let version = r.u8()?;
-        if !matches!(version, VERSION | VERSION_STAGED) {
+        if !matches!(version, VERSION | VERSION_STAGED | VERSION_PIGGYBACKED) {
             return Err(DecodeError::Invalid("version of a shard's log entry"));
         }
         let kind = r.u8()?;
@@ -612,11 +692,14 @@ impl Entry {
             17 => Command::Fix { id: take_id(&mut r)?, p: r.ts()?, pieces: take_pieces(&mut r)? },
             _ => return Err(DecodeError::Invalid("kind of a shard's log entry")),
         };
+        let count = if version == VERSION_PIGGYBACKED && command.may_carry() { r.count(26)? } else { 0 };
+        let piggybacked = (0..count).map(|_| Piggybacked::decode(&mut r)).collect::<Result<_, _>>()?;
         r.finish()?;
-        if command.version() != version {
+        let entry = Entry { term, seq, closed, read_limit, command, piggybacked };
+        if entry.version() != version {
             return Err(DecodeError::Invalid("version of a shard's log entry"));
         }
-        Ok(Some(Entry { term, seq, closed, read_limit, command }))
+        Ok(Some(entry))
     }
 }
 
@@ -633,7 +716,20 @@ pub struct Shown {
     pub keys: u32,
 }
 
-/// Describes a payload for inspection. Never fails.
+/// Describes the follow-ups that a payload carries.
+pub fn show_piggybacked(payload: &Bytes) -> Vec<Shown> {
+    let entry =
+        (payload.first() == Some(&VERSION_PIGGYBACKED)).then(|| Entry::decode(payload).ok()?).flatten();
+    let show = |item: &Piggybacked| Shown {
+        kind: if item.transition == Transition::Acked { "acked" } else { "commit" },
+        txn: Some(item.record.txn),
+        commit_ts: item.commit_ts(),
+        keys: 0,
+    };
+    entry.iter().flat_map(|entry| &entry.piggybacked).map(show).collect()
+}
+
+/// Describes a payload's command for inspection. Never fails.
 pub fn show(payload: &Bytes) -> Shown {
     match Entry::decode(payload) {
         Ok(None) => Shown { kind: "noop", txn: None, commit_ts: None, keys: 0 },
@@ -736,11 +832,29 @@ mod tests {
         ]
     }
 
+    fn entry() -> impl Strategy<Value = Entry> {
+        let transition = prop_oneof![
+            ts().prop_map(Transition::Commit),
+            ts().prop_map(Transition::CommitEarly),
+            Just(Transition::Acked)
+        ];
+        let item =
+            (ts(), any::<(u128, u32)>(), transition).prop_map(|(deadline, (txn, piece), transition)| {
+                Piggybacked { record: RecordKey { deadline, txn: TxnId(txn), piece }, transition }
+            });
+        (any::<(u64, u64)>(), ts(), ts(), command(), prop::collection::vec(item, 0..3)).prop_map(
+            |((term, seq), closed, read_limit, command, mut piggybacked)| {
+                piggybacked.retain(|_| command.may_carry());
+                Entry { term, seq, closed, read_limit, command, piggybacked }
+            },
+        )
+    }
+
     proptest! {
         #[test]
-        fn roundtrip(command in command(), h: (u64, u64, u64, u64), cut: prop::sample::Index) {
-            let e = Entry { term: h.0, seq: h.1, closed: Timestamp(h.2), read_limit: Timestamp(h.3), command };
+        fn roundtrip(e in entry(), cut: prop::sample::Index) {
             let bytes = e.encode();
+            prop_assert_eq!(show_piggybacked(&bytes).len(), e.piggybacked.len());
             prop_assert_eq!(show(&bytes).kind, e.command.kind());
             prop_assert_eq!(Entry::decode(&bytes), Ok(Some(e)));
             let cut = cut.index(bytes.len());
@@ -760,8 +874,8 @@ mod tests {
         }
 
         #[test]
-        fn damage_never_panics(command in command(), at: prop::sample::Index, flip in 1u8..) {
-            let mut b = Entry { term: 1, seq: 2, closed: Timestamp(3), read_limit: Timestamp(4), command }.encode().to_vec();
+        fn damage_never_panics(entry in entry(), at: prop::sample::Index, flip in 1u8..) {
+            let mut b = entry.encode().to_vec();
             let at = at.index(b.len());
             b[at] ^= flip;
             let _ = show(&b.into());

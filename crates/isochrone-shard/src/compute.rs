@@ -41,7 +41,7 @@ impl LocalShards {
             let newest = rows.newest_seen.max(view.newest_skipped()).min(who.ts);
             Ok(Page { rows: Vec::new(), rest, newest })
         };
-        let page = match shard.scan_by(who, range, false, &mut read) {
+        let page = match shard.scan_by(who, range, false, &mut read, None) {
             Ok(Step::Done(page)) => page,
             Ok(Step::Blocked(_) | Step::Limit(_)) => return Err(declined()),
             Err(e @ Error::NotLeader { .. }) => {

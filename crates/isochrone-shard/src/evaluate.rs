@@ -20,6 +20,8 @@ use crate::api::{AnchorReply, Conflict, Decision, Error, Fix, Mode, Piece, Piece
 use crate::body;
 use crate::command::{BodySize, Command, LoggedPiece, find_key};
 use crate::config::us;
+use crate::pending_writes::PendingWrite;
+use crate::piggyback::{can_carry, early_resolution};
 use crate::read::storage;
 use crate::record::RecordKey;
 use crate::shard::{INFLIGHT_MAX, Inner, Proposal, Shard};
@@ -151,6 +153,9 @@ impl Shard {
         let find = find_key(piece.piece, &piece.pieces, piece.writes.first().map(|w| w.key.as_slice()));
         let body = (piece.mode == Mode::Staged).then(|| body::encode(&piece.writes, &self.config)).flatten();
         let mut logged = if body.is_some() { LoggedPiece::outline(piece) } else { LoggedPiece::of(piece) };
+        // The noticed pieces on its keys are resolved by its own entry (R35), and count as versions.
+        let carries = piece.mode != Mode::Staged && can_carry(&logged);
+        let (mut resolutions, mut newest, mut refused) = (Vec::new(), Timestamp::MIN, None);
         let latched = {
             let mut g = self.lock();
             let g = &mut *g;
@@ -199,13 +204,21 @@ impl Shard {
                 if w.seen.is_some_and(|s| s < g.repl.gc_threshold) {
                     return Ok(self.refuse(g, piece, "what was read may have been collected".into()));
                 }
-                if !alone && let Some(by) = g.pending_write_on(&w.key, piece.txn, |_| true) {
-                    let by = by.clone();
+                let pending = if alone { None } else { g.pending_write_on(&w.key, piece.txn, |_| true) };
+                let Some(by) = pending else { continue };
+                let by =
+                    g.pending_write_on(&w.key, piece.txn, PendingWrite::is_undecided).unwrap_or(by).clone();
+                let Some((noticed, c)) = by.noticed().filter(|_| carries) else {
                     if patient {
                         return Ok(Evaluated::Blocked(g.blocked_by(key_hash(&w.key), Some(&by))));
                     }
                     return Ok(self.refuse(g, piece, Conflict::Pending(w.key.clone())));
+                };
+                if w.seen.is_some_and(|seen| c > seen) && !bank::has("writer-ignores-notices") {
+                    refused.get_or_insert_with(|| Conflict::Updated(w.key.clone()));
                 }
+                newest = newest.max(c);
+                resolutions.push(early_resolution(noticed, c));
             }
             let keys = piece.writes.iter().map(|w| w.key.clone()).collect();
             let seq = g.register(piece.txn, Some((piece.txn, piece.piece)), keys);
@@ -213,8 +226,6 @@ impl Shard {
         };
 
         // R11.5, and the newest version for R11.6: stable, because the keys are latched.
-        let mut newest = Timestamp::MIN;
-        let mut refused = None;
         let mut versions = mvcc::Newest::of(&*self.engine, piece.writes.iter().map(|w| w.key.as_slice()));
         for w in &piece.writes {
             let at = versions.ts(&w.key).map_err(storage)?.unwrap_or(Timestamp::MIN);
@@ -285,10 +296,8 @@ impl Shard {
             for v in &piece.validate {
                 if v.seen < g.repl.gc_threshold {
                     refused.get_or_insert_with(|| "what was read may have been collected".into());
-                } else if !bank::has("validation-ignores-prepares")
-                    && let Some((key, _)) = g.pending_write_in(&v.range, piece.txn, |by| by.p() <= upto)
-                {
-                    refused.get_or_insert_with(|| Conflict::Pending(key.to_vec()));
+                } else if let Some(conflict) = g.pending_conflict(v, piece.txn, upto) {
+                    refused.get_or_insert(conflict);
                 }
             }
             let refused = refused.map(Prepared::Refused).or(pushed.then_some(Prepared::Pushed(p)));
@@ -330,7 +339,9 @@ impl Shard {
             true => Command::Commit1 { piece: logged, p },
             false => Command::Prepare { piece: logged, p },
         };
-        let proposal = self.proposal(g, latched.seq, command, limit);
+        let mut proposal = self.proposal(g, latched.seq, command, limit);
+        resolutions.dedup();
+        proposal.entry.piggybacked.append(&mut resolutions);
         latched.disarm();
         Ok(Evaluated::Propose(proposal, None))
     }
@@ -467,6 +478,8 @@ impl Shard {
             Ok(record) => record,
             Err(blocked) => return Ok(Evaluated::Blocked(blocked)),
         };
+        // R35: the piece was resolved early, and its tombstone has yet to be released.
+        let is_kept = g.repl.tombstones.get(&RecordKey::of(id)).is_some_and(|t| t.awaits_anchor(id.piece));
         let broken = match (record, d) {
             (Record::Committed(c), Decision::Commit(d)) if c != d => {
                 format!("T1: {} committed at {c} and at {d}", id.txn)
@@ -477,7 +490,7 @@ impl Shard {
             (Record::Prepared(p), Decision::Commit(d)) if d < p => {
                 format!("T4: commit at {d} of {}, prepared at {p}", id.txn)
             }
-            (Record::Committed(_) | Record::Aborted, _) => return Ok(Evaluated::Answer(())),
+            (Record::Committed(_) | Record::Aborted, _) if !is_kept => return Ok(Evaluated::Answer(())),
             (Record::None, _) if id.deadline <= g.repl.floor => return Ok(Evaluated::Answer(())),
             (Record::None | Record::Staged, Decision::Commit(d)) => {
                 return Err(Error::Invalid(format!("R17: commit at {d} of {}, not prepared here", id.txn)));
@@ -490,7 +503,7 @@ impl Shard {
                     id.txn
                 )));
             }
-            (Record::Prepared(_) | Record::Staged | Record::None, _) => {
+            _ => {
                 let command = Command::Resolve { id: id.clone(), decision: d };
                 return Ok(Evaluated::Propose(self.propose_plain(g, command, Timestamp::MIN), None));
             }

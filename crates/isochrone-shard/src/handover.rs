@@ -67,6 +67,8 @@ impl LocalShards {
         if s.lock().awaited_fence().is_some() {
             return Ok(()); // nothing was served, and the next leader may be able to fence where this one is not
         }
+        // The next leader has no commit notices.
+        self.resolve_early(&s);
         let term = self.heard(s.refuse_all())?;
         let mut refusing = Refusing { shard: &s, term, armed: true };
         let mut patience = self.patience(IDLE_WAIT_MAX);

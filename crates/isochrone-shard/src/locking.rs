@@ -75,7 +75,7 @@ impl LocalShards {
                         })
                     },
                 )),
-                Ok(Step::Blocked(_)) if shard.lock().pending_write_on(key, txn, |_| true).is_some() => None,
+                Ok(Step::Blocked(_)) if shard.has_undecided_write(txn, key) => None,
                 Ok(Step::Blocked(_)) if bank::has("lease-wait-taken-for-a-writer") => None,
                 // The shard has been idle, or its lease is new. A read of its own waits until it can serve.
                 Ok(Step::Limit(_) | Step::Blocked(_)) => Some(Box::pin(async move {
@@ -191,13 +191,17 @@ impl Shard {
     /// it may be of a commit that was answered before the reader began.
     fn written_by_other(&self, txn: TxnId, key: &[u8], read_ts: Timestamp) -> bool {
         let is_past = |by: &PendingWrite| matches!(by, PendingWrite::Prepared(_)) && by.p() <= read_ts;
-        self.lock().pending_write_on(key, txn, |by| !is_past(by)).is_some()
+        self.lock().pending_write_on(key, txn, |by| by.is_undecided() && !is_past(by)).is_some()
+    }
+
+    fn has_undecided_write(&self, txn: TxnId, key: &[u8]) -> bool {
+        self.lock().pending_write_on(key, txn, PendingWrite::is_undecided).is_some()
     }
 
     /// A read whose window has no end, so that any newer version refuses it (R5, S6). `None`: a lock and a read of their own say why.
     fn get_if_newest(&self, txn: TxnId, key: &[u8], ts: Timestamp) -> Option<Option<Seen>> {
         // A reader would pass a staged write.
-        if self.lock().pending_write_on(key, txn, |_| true).is_some() {
+        if self.has_undecided_write(txn, key) {
             return None;
         }
         match self.get(ReadAs { txn, ts, uncertain_to: Timestamp::MAX, observed: Timestamp::MIN }, key) {
@@ -211,7 +215,7 @@ impl Shard {
         {
             let g = self.lock();
             self.served(&g)?;
-            if g.pending_write_on(key, txn, |_| true).is_some() {
+            if g.pending_write_on(key, txn, |by| !by.is_visible_at(read_ts)).is_some() {
                 return Ok(true);
             }
         }
@@ -223,8 +227,9 @@ impl Shard {
         let mut all: Vec<Locked> = {
             let g = self.lock();
             self.served(&g)?;
+            let is_newer = |by: &PendingWrite| !by.is_visible_at(read_ts);
             keys.iter()
-                .map(|key| Locked { waited: g.pending_write_on(key, txn, |_| true).is_some() })
+                .map(|key| Locked { waited: g.pending_write_on(key, txn, is_newer).is_some() })
                 .collect()
         };
         let mut versions = mvcc::Newest::of(&*self.engine, keys.iter().map(Vec::as_slice));

@@ -189,17 +189,28 @@ impl PendingWrites {
         range: &KeyRange,
         counts: impl Fn(&PendingWrite) -> bool,
     ) -> Option<(&[u8], &PendingWrite)> {
+        self.all_within(range, &counts).next()
+    }
+
+    /// All of them: a run once, and any other piece once for each of its keys.
+    pub(crate) fn all_within<'a>(
+        &'a self,
+        range: &KeyRange,
+        counts: &impl Fn(&PendingWrite) -> bool,
+    ) -> impl Iterator<Item = (&'a [u8], &'a PendingWrite)> {
         let points = self.points.range(range).flat_map(|(key, list)| list.iter().map(move |s| (key, s)));
         let begins_before_end =
             |run: &&PendingWrite| range.end.is_empty() || run.keys().next() < Some(&range.end[..]);
-        let runs =
-            self.levels.iter().flat_map(|level| runs_from(level, &range.start).take_while(begins_before_end));
+        let runs = self
+            .levels
+            .iter()
+            .flat_map(move |level| runs_from(level, &range.start).take_while(begins_before_end));
         let runs = runs.filter(|run| counts(run)).filter_map(|run| {
             let key = run.key_from(&range.start)?;
             let in_body = |p: &PreparedPiece| p.body_touches(&*self.engine, range);
             (range.contains(key) || run.with_keys_in_body().is_some_and(in_body)).then_some((key, run))
         });
-        points.filter(|(_, s)| counts(s)).chain(runs).next()
+        points.filter(|(_, s)| counts(s)).chain(runs)
     }
 }
 

@@ -44,17 +44,4 @@ pub trait Proposer: Send + Sync {
         term: Term,
         payload: Bytes,
     ) -> BoxFuture<'static, Result<Applied, ProposeError>>;
-
-    /// The same, but the entry may lie until the log has other work, or [`Proposer::hurry`] is called.
-    fn defer(
-        &self,
-        shard: ShardId,
-        term: Term,
-        payload: Bytes,
-    ) -> BoxFuture<'static, Result<Applied, ProposeError>> {
-        self.propose(shard, term, payload)
-    }
-
-    /// What was deferred is logged now. Cheap when there is nothing.
-    fn hurry(&self) {}
 }

@@ -22,6 +22,7 @@ use isochrone_storage::mvcc::{self, Skipping};
 use isochrone_storage::{Counted, Reader, Snapshot};
 
 use crate::api::{Conflict, Error, Page, ReadAs, ReadSpan, Seen};
+use crate::notices::NoticedRows;
 use crate::pending_writes::PendingWrite;
 use crate::shard::{Inner, Shard};
 use crate::tscache::key_hash;
@@ -59,6 +60,11 @@ pub(crate) fn stops(who: ReadAs) -> impl Fn(&PendingWrite) -> bool {
         _ if bank::has("uncertainty-ignores-prepares") => s.p() <= who.ts,
         _ => s.p() <= who.uncertain_to,
     }
+}
+
+/// The same for a reader that takes rows from noticed pieces (R34).
+fn stops_unless_visible(who: ReadAs) -> impl Fn(&PendingWrite) -> bool {
+    move |by| stops(who)(by) && !by.is_visible_at(who.ts)
 }
 
 impl Shard {
@@ -123,7 +129,7 @@ impl Shard {
     /// R4, R5 for one key.
     pub(crate) fn get(&self, who: ReadAs, key: &[u8]) -> Result<Step<Option<Seen>>, Error> {
         let hash = key_hash(key);
-        let (who, term) = {
+        let (who, term, noticed) = {
             let mut g = self.lock();
             let g = &mut *g;
             let who = self.window(g, who);
@@ -136,20 +142,26 @@ impl Shard {
                 Err(step) => return Ok(step.retype()),
             };
             g.meter.count(key, None);
-            if let Some(by) = g.pending_write_on(key, who.txn, stops(who)) {
+            let pending = g.pending_write_on(key, who.txn, stops(who)).map(|by| by.row(key));
+            if pending.is_some()
+                && let Some(by) = g.pending_write_on(key, who.txn, stops_unless_visible(who))
+            {
                 let by = by.clone();
                 return Ok(Step::Blocked(met(g, who, hash, &by)?));
             }
             if !bank::has("read-not-remembered") {
                 g.cache.record_point(hash, who.ts, who.txn);
             }
-            (who, term)
+            (who, term, pending)
         };
-        let version = self.version_for(who, key)?;
+        let row = match noticed {
+            Some(row) => row,
+            None => self.version_for(who, key)?.and_then(|v| Some(Seen { value: v.value?, ts: v.ts })),
+        };
         if let Some(blocked) = self.still_serving(term, who.ts)? {
             return Ok(Step::Blocked(blocked));
         }
-        Ok(Step::Done(version.and_then(|v| v.value.map(|value| Seen { value, ts: v.ts }))))
+        Ok(Step::Done(row))
     }
 
     /// R5: the version of a recorded key that a reader sees.
@@ -176,16 +188,27 @@ impl Shard {
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<Step<Page>, Error> {
-        self.scan_by(who, range, reverse, &mut |who, part| self.page(who, part, reverse, rows_max, bytes_max))
+        let mut noticed = NoticedRows::default();
+        let mut read = |who, part: &KeyRange| self.page(who, part, reverse, rows_max, bytes_max);
+        let mut step = self.scan_by(who, range, reverse, &mut read, Some(&mut noticed))?;
+        if let Step::Done(page) = &mut step
+            && !noticed.is_empty()
+        {
+            noticed.merge_into(page, &without(range, page.rest.as_ref(), reverse), reverse);
+            truncate(page, range, ScanOptions { reverse, rows_max }, bytes_max);
+        }
+        Ok(step)
     }
 
-    /// The same, however the rows are read. What the last call of `read` saw is what counts.
+    /// The same, however the rows are read. What the last call of `read` saw is what counts. A caller that
+    /// does not take the rows of noticed pieces waits for their resolution.
     pub(crate) fn scan_by(
         &self,
         who: ReadAs,
         range: &KeyRange,
         reverse: bool,
         read: &mut ReadPage<'_>,
+        noticed: Option<&mut NoticedRows>,
     ) -> Result<Step<Page>, Error> {
         let (here, visible, window) = {
             let mut g = self.lock();
@@ -218,7 +241,14 @@ impl Shard {
             if !g.repl.range.contains_range(&here) {
                 return Err(self.not_here(&range.start));
             }
-            if let Some((key, by)) = g.pending_write_in(&looked_at, who.txn, stops(who)) {
+            let mut pending = g.pending_write_in(&looked_at, who.txn, stops(who));
+            if let Some(noticed) = noticed.filter(|_| pending.is_some()) {
+                pending = g.pending_write_in(&looked_at, who.txn, stops_unless_visible(who));
+                if pending.is_none() {
+                    *noticed = NoticedRows::of(g, who, &looked_at);
+                }
+            }
+            if let Some((key, by)) = pending {
                 let (hash, by) = (key_hash(key), by.clone());
                 return Ok(Step::Blocked(met(g, who, hash, &by)?));
             }
@@ -287,14 +317,7 @@ impl Shard {
         self.certain(who, rows.newest_seen())?;
         page.newest = rows.newest_seen().max(view.newest_skipped()).min(who.ts);
         let last = rows.stopped_at().or(page.rows.last().map(|row| &row.0)).expect("a key was looked at");
-        let rest = if reverse {
-            KeyRange { start: here.start.clone(), end: last.to_vec() }
-        } else {
-            KeyRange { start: KeyRange::point(last).end, end: here.end.clone() }
-        };
-        // An empty `end` is the end of the key space: a reverse scan that returned the empty key is finished.
-        let finished = rest.is_empty() || (reverse && last.is_empty());
-        page.rest = (!finished).then_some(rest);
+        page.rest = rest_after(here, last, reverse);
         Ok(page)
     }
 
@@ -323,9 +346,8 @@ impl Shard {
                 if s.seen < g.repl.gc_threshold {
                     return Err(collected(s));
                 }
-                let ignored = bank::has("validation-ignores-prepares");
-                if let Some((key, _)) = g.pending_write_in(&s.range, txn, |by| by.p() <= ts && !ignored) {
-                    return Err(Error::Conflict(Conflict::Pending(key.to_vec())));
+                if let Some(conflict) = g.pending_conflict(s, txn, ts) {
+                    return Err(Error::Conflict(conflict));
                 }
             }
             for s in spans.iter().filter(|_| !bank::has("validation-not-remembered")) {
@@ -357,6 +379,31 @@ impl Step<()> {
             Step::Blocked(b) => Step::Blocked(b),
             Step::Limit(ts) => Step::Limit(ts),
         }
+    }
+}
+
+/// What is left of a range after this key, in the direction of the scan.
+fn rest_after(range: &KeyRange, last: &[u8], reverse: bool) -> Option<KeyRange> {
+    let rest = if reverse {
+        KeyRange { start: range.start.clone(), end: last.to_vec() }
+    } else {
+        KeyRange { start: KeyRange::point(last).end, end: range.end.clone() }
+    };
+    // An empty `end` is the end of the key space: a reverse scan that returned the empty key is finished.
+    let finished = rest.is_empty() || (reverse && last.is_empty());
+    (!finished).then_some(rest)
+}
+
+/// Brings a page of this range back within its bounds.
+fn truncate(page: &mut Page, range: &KeyRange, options: ScanOptions, bytes_max: usize) {
+    let mut bytes = 0;
+    let last = page.rows.iter().enumerate().position(|(at, (key, value))| {
+        bytes += key.len() + value.len();
+        at + 1 >= options.rows_max || bytes >= bytes_max
+    });
+    if let Some(last) = last.filter(|last| last + 1 < page.rows.len()) {
+        page.rows.truncate(last + 1);
+        page.rest = rest_after(range, &page.rows[last].0, options.reverse);
     }
 }
 

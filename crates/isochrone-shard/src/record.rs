@@ -20,9 +20,11 @@
 //!   list). After the floor the anchor answers "gone", which resolves prepares as abort, and nothing can be prepared or
 //!   decided there any more (R11.2, R16): what was aborted stays so. Only the answer to a late question changes, from
 //!   ABORT to 40003, as R22 allows.
+//!
+//! A piece that was resolved early keeps the list too, until it hears that its anchor has decided (R35).
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
@@ -118,6 +120,10 @@ pub(crate) struct PreparedPiece {
     p: AtomicU64,
     /// The p of a [`crate::command::Command::Fix`] in flight; `MAX`: there is none.
     promised: AtomicU64,
+    /// Its commit timestamp, by a notice to this node (R34).
+    noticed: OnceLock<Timestamp>,
+    /// This node has queued its early resolution (R35).
+    is_resolving: AtomicBool,
     /// What a staged anchor was told: all pieces (R28).
     listed: OnceLock<Vec<PieceRef>>,
     /// With a body, its writes are only the first and the last key.
@@ -129,7 +135,8 @@ impl PreparedPiece {
     /// `p` is `MAX` for a piece that is staged.
     pub(crate) fn new(p: Timestamp, piece: LoggedPiece) -> PreparedPiece {
         let (p, promised) = (AtomicU64::new(p.0), AtomicU64::new(u64::MAX));
-        PreparedPiece { p, promised, listed: OnceLock::new(), piece, body: None }
+        let (noticed, is_resolving) = Default::default();
+        PreparedPiece { p, promised, noticed, is_resolving, listed: OnceLock::new(), piece, body: None }
     }
 
     /// A staged piece with a body.
@@ -148,7 +155,21 @@ impl PreparedPiece {
 
     /// The lowest timestamp at which its writes may become visible, as far as this node knows.
     pub(crate) fn stands_at(&self) -> Timestamp {
-        self.p().min(Timestamp(self.promised.load(Ordering::Relaxed)))
+        self.noticed().unwrap_or_else(|| self.p().min(Timestamp(self.promised.load(Ordering::Relaxed))))
+    }
+
+    /// Its commit timestamp, if a notice has come.
+    pub(crate) fn noticed(&self) -> Option<Timestamp> {
+        self.noticed.get().copied()
+    }
+
+    pub(crate) fn set_noticed(&self, c: Timestamp) {
+        let _first = self.noticed.set(c);
+    }
+
+    /// True for the first caller only.
+    pub(crate) fn begin_resolving(&self) -> bool {
+        !self.is_resolving.swap(true, Ordering::Relaxed)
     }
 
     /// An entry with this p is in flight; `MAX`: it is not any more.
@@ -175,9 +196,10 @@ impl PreparedPiece {
         self.listed.get().unwrap_or(&self.piece.pieces)
     }
 
-    /// The list that a tombstone keeps, if this is the anchor and others have to acknowledge (R21).
-    pub(crate) fn keep(&self) -> Option<Arc<Suspect>> {
-        (self.piece.anchor == self.piece.piece && self.pieces().len() > 1).then(|| Arc::new(self.suspect()))
+    /// The list that its tombstone keeps: the anchor's (R21), or that of a piece that is resolved early (R35).
+    pub(crate) fn keep(&self, is_early: bool) -> Option<Arc<Suspect>> {
+        let waits = is_early || self.piece.anchor == self.piece.piece;
+        (waits && self.pieces().len() > 1).then(|| Arc::new(self.suspect()))
     }
 
     pub(crate) fn suspect(&self) -> Suspect {
@@ -232,11 +254,16 @@ impl PreparedPiece {
 pub(crate) struct Tombstone {
     /// When it was committed; `None`: aborted, or blocked.
     pub(crate) committed: Option<Timestamp>,
-    /// An anchor's tombstone that waits for acknowledgements: whom to ask (R21).
+    /// Whom to ask, while it waits for acknowledgements (R21) or for its anchor's decision (R35).
     pub(crate) keep: Option<Arc<Suspect>>,
 }
 
 impl Tombstone {
+    /// Was this piece resolved early, and has it yet to hear of its anchor's decision (R35)?
+    pub(crate) fn awaits_anchor(&self, piece: PieceNo) -> bool {
+        self.keep.as_ref().is_some_and(|keep| keep.anchor != piece)
+    }
+
     pub(crate) fn record(&self) -> Record {
         self.committed.map_or(Record::Aborted, Record::Committed)
     }

@@ -21,13 +21,12 @@ use isochrone_base::{Key, KeyRange, LogIndex, ShardId, Timestamp, TxnId};
 use isochrone_env::Timer;
 
 use crate::api::{
-    AnchorReply, Answers, BoxFuture, Decision, Error, Fix, LockIf, LockMode, Locked, LockedRow, Lookups,
-    Mode, Page, Piece, PieceId, Prepared, ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
+    AnchorReply, Answers, BoxFuture, Decision, Error, Fix, FollowUp, LockIf, LockMode, Locked, LockedRow,
+    Lookups, Mode, Page, Piece, PieceId, Prepared, ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
 };
 use crate::changes::{ChangePage, ChangeRequest};
 use crate::command::{Command, LoggedPiece, find_key};
 use crate::config::us;
-use crate::deferral::Deferral;
 use crate::evaluate::Evaluated;
 use crate::heartbeat::Heartbeats;
 use crate::locks::{LockManager, Owner};
@@ -69,7 +68,6 @@ pub enum Routing {
 pub struct LocalShards {
     pub(crate) shards: Arc<Shards>,
     pub(crate) proposer: Arc<dyn Proposer>,
-    deferral: Deferral,
     /// [`Routing::Alone`].
     alone: AtomicBool,
     pub(crate) timer: Arc<dyn Timer>,
@@ -82,7 +80,6 @@ pub struct LocalShards {
 /// after it.
 struct Awaited<'a> {
     shard: &'a Shard,
-    proposer: &'a dyn Proposer,
     left: Option<LeftAlone>,
 }
 
@@ -100,8 +97,6 @@ impl Drop for Awaited<'_> {
     fn drop(&mut self) {
         if let Some(left) = self.left.take() {
             self.shard.left_alone(left);
-            // S8: nobody keeps its time any more.
-            self.proposer.hurry();
         }
     }
 }
@@ -117,8 +112,7 @@ impl LocalShards {
         let locks = LockManager::new(timer.clone());
         let heartbeats = Heartbeats::default();
         let alone = AtomicBool::new(routing == Routing::Alone);
-        let deferral = Deferral::new(proposer.clone(), timer.clone());
-        LocalShards { shards, proposer, deferral, alone, timer, locks, heartbeats, recover: OnceLock::new() }
+        LocalShards { shards, proposer, alone, timer, locks, heartbeats, recover: OnceLock::new() }
     }
 
     /// Who recovers suspected transactions (R18). Until it is set, nobody does. The second call is ignored. (It keeps
@@ -185,14 +179,18 @@ impl LocalShards {
         if patience.left.is_zero() || now >= patience.until {
             return false;
         }
-        let Blocked { gone, suspect, .. } = blocked;
+        let Blocked { gone, suspect, what } = blocked;
+        if let Obstacle::Noticed(shard) = what
+            && let Some(shard) = self.shards.get(shard)
+        {
+            self.resolve_early(&shard);
+        }
         // R18: a prepare that is old already is suspected at once, a young one when it has been waited for.
         let mut suspect = suspect;
         if let Some(s) = suspect.take_if(|s| s.candidate.plus_micros(us(recover_after)) <= now) {
             self.recover(s);
         }
         let slice = patience.left.min(recover_after);
-        let _waiting = self.deferral.waiting();
         tokio::select! {
             biased;
             _ = gone => {}
@@ -230,12 +228,8 @@ impl LocalShards {
     ) -> impl Future<Output = Result<Outcome, Error>> + Send + 'a {
         let Proposal { entry, mut outcome } = proposal;
         let (term, seq) = (entry.term, entry.seq);
-        let fate = match self.may_defer(shard, &entry.command) {
-            true => self.deferral.defer(shard.id(), &entry),
-            false => self.proposer.propose(shard.id(), term, entry.encode()),
-        };
-        let mut logged =
-            Awaited { shard, proposer: &*self.proposer, left: Some(LeftAlone { term, seq, fate }) };
+        let fate = self.proposer.propose(shard.id(), term, entry.encode());
+        let mut logged = Awaited { shard, left: Some(LeftAlone { term, seq, fate }) };
         async move {
             let result = tokio::select! {
                 biased;
@@ -800,6 +794,20 @@ impl ShardClient for LocalShards {
 
     fn acked<'a>(&'a self, anchor: PieceId) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move { self.logged(&anchor.key, |s| s.evaluate_acked(&anchor), |_| Ok(())).await })
+    }
+
+    fn notify_commit(&self, pieces: &[PieceId], c: Timestamp) {
+        for id in pieces {
+            let Some(shard) = self.shards.of_key(&id.key) else { continue };
+            let g = &mut *shard.lock();
+            if shard.hears_of(g, id) {
+                shard.notice(g, id, c);
+            }
+        }
+    }
+
+    fn follow_up(&self, all: Vec<(PieceId, FollowUp)>) -> BoxFuture<'_, Vec<bool>> {
+        Box::pin(async move { self.piggyback(&all).await })
     }
 
     fn route(&self, range: &KeyRange) -> Vec<KeyRange> {

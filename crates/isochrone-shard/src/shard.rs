@@ -50,6 +50,7 @@ use crate::follower::Following;
 use crate::outcome::Outcome;
 use crate::overtaken::Overtaken;
 use crate::pending_writes::{Latch, PendingWrite, PendingWrites};
+use crate::piggyback::Queue;
 use crate::proposer::{Applied, ProposeError};
 use crate::quiet::Quiet;
 use crate::record::{PreparedPiece, RecordKey, Replicated};
@@ -74,6 +75,8 @@ pub(crate) struct InFlight {
     /// The staged piece that it gives a timestamp to (R28).
     pub(crate) fixes: Option<Arc<PreparedPiece>>,
     done: Option<oneshot::Sender<Outcome>>,
+    /// Who waits for the follow-ups that it carries.
+    follow_ups: Vec<oneshot::Sender<()>>,
 }
 
 /// An evaluated command, ready to be proposed.
@@ -154,6 +157,7 @@ pub(crate) struct Inner {
     pub(crate) inflight: BTreeMap<u64, InFlight>,
     /// Of these, those that nobody waits for.
     left_alone: Vec<LeftAlone>,
+    pub(crate) queue: Queue,
     pub(crate) by_piece: FxHashMap<(TxnId, PieceNo), u64>,
     /// The highest closed timestamp proposed, or told to others, in this term: every p chosen lies above it (F1).
     pub(crate) closed_proposed: Timestamp,
@@ -267,7 +271,7 @@ impl Inner {
         if let Some(id) = piece {
             self.by_piece.insert(id, seq);
         }
-        self.inflight.insert(seq, InFlight { latch, piece, fixes: None, done: None });
+        self.inflight.insert(seq, InFlight { latch, piece, fixes: None, done: None, follow_ups: Vec::new() });
         seq
     }
 
@@ -318,6 +322,7 @@ impl Inner {
             drop(self.unregister(seq));
         }
         self.by_piece.clear();
+        self.queue = Queue::default();
         self.closed_proposed = Timestamp::MIN;
         self.closed_logged = Timestamp::MIN;
         self.limit_proposed = Timestamp::MIN;
@@ -352,6 +357,7 @@ impl Shard {
             next_seq: 0,
             inflight: BTreeMap::new(),
             left_alone: Vec::new(),
+            queue: Queue::default(),
             by_piece: FxHashMap::default(),
             closed_proposed: Timestamp::MIN,
             closed_logged: Timestamp::MIN,
@@ -629,9 +635,11 @@ impl Shard {
         g.closed_logged = g.closed_logged.max(closed);
         g.limit_proposed = g.limit_proposed.max(read_limit);
         let (tx, outcome) = oneshot::channel();
-        g.inflight.get_mut(&seq).expect("registered before it is proposed").done = Some(tx);
+        let Queue { items: piggybacked, waiters } = g.queue.take_for(&command);
+        let flight = g.inflight.get_mut(&seq).expect("registered before it is proposed");
+        (flight.done, flight.follow_ups) = (Some(tx), waiters);
         let term = g.term;
-        Proposal { entry: Entry { term, seq, closed, read_limit, command }, outcome }
+        Proposal { entry: Entry { term, seq, closed, read_limit, command, piggybacked }, outcome }
     }
 
     /// Registers and proposes a command that latches no keys.

@@ -31,6 +31,7 @@ impl LocalShards {
             if self.shards.get(right).is_some_and(|s| s.range().start != at) {
                 return Err(Error::Invalid(format!("a shard {right} exists")));
             }
+            self.resolve_early(&shard);
             let proposal = match self.heard(shard.evaluate_split(at, right, sticky))? {
                 Evaluated::Answer(Some(suspect)) => {
                     self.recover(suspect);
@@ -70,7 +71,8 @@ impl Shard {
         if g.repl.range.start == at {
             return Ok(Evaluated::Answer(None));
         }
-        let across = g.repl.prepared.values().find(|p| {
+        // The resolution of noticed pieces was proposed just before.
+        let across = g.repl.prepared.values().filter(|p| p.noticed().is_none()).find(|p| {
             let keys = || p.piece.writes.iter().map(|w| w.key.as_slice()).chain([p.piece.find_key()]);
             keys().any(|k| k < at) && keys().any(|k| k >= at)
         });

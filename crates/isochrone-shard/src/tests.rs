@@ -4,7 +4,6 @@ mod backfill;
 mod between;
 mod cluster;
 mod dead_spans;
-mod deferral;
 mod follower;
 mod harness;
 mod locking;

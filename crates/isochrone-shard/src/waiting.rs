@@ -3,7 +3,7 @@
 //! A request waits under a hash: of a key, of a piece, or one of the constants here. Hashes may collide, so being woken only means
 //! "look again". Whoever waits bounds its own time; a waiter that has left is dropped when the next one comes.
 
-use isochrone_base::{PieceNo, TxnId};
+use isochrone_base::{PieceNo, ShardId, TxnId};
 use tokio::sync::oneshot;
 
 use crate::api::Suspect;
@@ -21,6 +21,8 @@ pub(crate) const IDLE: u64 = u64::MAX - 3;
 pub(crate) enum Obstacle {
     /// A prepared write of another transaction on a key.
     Prepared,
+    /// The same, but it is known to have committed, so this shard can resolve it by itself (R35).
+    Noticed(ShardId),
     /// A write of another transaction in flight on a key.
     InFlight,
     /// A copy of the same request.
@@ -41,7 +43,7 @@ impl Obstacle {
     /// For messages.
     pub(crate) fn words(self) -> &'static str {
         match self {
-            Obstacle::Prepared => "a prepared write",
+            Obstacle::Prepared | Obstacle::Noticed(_) => "a prepared write",
             Obstacle::InFlight => "a write in flight",
             Obstacle::Copy => "a copy of the same request",
             Obstacle::FirstEntry => "the first entry of the leader's term",
@@ -54,7 +56,7 @@ impl Obstacle {
 
     /// A write of another transaction on a key; otherwise the shard itself, or a copy of the same request.
     pub(crate) fn on_key(self) -> bool {
-        matches!(self, Obstacle::Prepared | Obstacle::InFlight)
+        matches!(self, Obstacle::Prepared | Obstacle::Noticed(_) | Obstacle::InFlight)
     }
 }
 
@@ -85,6 +87,9 @@ impl Inner {
 
     pub(crate) fn blocked_by(&mut self, hash: u64, by: Option<&PendingWrite>) -> Blocked {
         let (suspect, what) = match by {
+            Some(PendingWrite::Prepared(p)) if p.noticed().is_some() => {
+                (Some(p.suspect()), Obstacle::Noticed(self.repl.shard))
+            }
             Some(PendingWrite::Prepared(p)) => (Some(p.suspect()), Obstacle::Prepared),
             Some(PendingWrite::InFlight(_)) => (None, Obstacle::InFlight),
             None => (None, Obstacle::Copy),

@@ -20,8 +20,8 @@ use isochrone_kv::ScanOptions;
 
 pub use self::response::Response;
 use crate::api::{
-    BoxFuture, Decision, Error, Fix, LockIf, LockMode, Lookups, Mode, Piece, PieceId, ReadAs, ReadSpan,
-    ShardClient, Write,
+    BoxFuture, Decision, Error, Fix, FollowUp, LockIf, LockMode, Lookups, Mode, Piece, PieceId, ReadAs,
+    ReadSpan, ShardClient, Write,
 };
 use crate::changes::{Change, ChangeKind, ChangeRequest, Position};
 use crate::command::{mode_byte, mode_of, put_pieces, take_pieces};
@@ -151,6 +151,10 @@ pub enum Request {
     Fix(Fix),
     /// [`ShardClient::alive`].
     Alive(PieceId),
+    /// [`ShardClient::notify_commit`].
+    Notice(Vec<PieceId>, Timestamp),
+    /// [`ShardClient::follow_up`].
+    FollowUps(Vec<(PieceId, FollowUp)>),
 }
 
 fn put_bool(out: &mut Vec<u8>, b: bool) {
@@ -330,6 +334,19 @@ fn take_decision(r: &mut Reader) -> Result<Decision, DecodeError> {
     Ok(take_option(r, Reader::ts)?.map_or(Decision::Abort, Decision::Commit))
 }
 
+fn put_follow_up(out: &mut Vec<u8>, (id, follow_up): &(PieceId, FollowUp)) {
+    put_id(out, id);
+    let commit = match follow_up {
+        FollowUp::Commit(c) => Some(c),
+        FollowUp::Acked => None,
+    };
+    put_option(out, commit, |out, c| put_ts(out, *c));
+}
+
+fn take_follow_up(r: &mut Reader) -> Result<(PieceId, FollowUp), DecodeError> {
+    Ok((take_id(r)?, take_option(r, Reader::ts)?.map_or(FollowUp::Acked, FollowUp::Commit)))
+}
+
 fn put_piece(out: &mut Vec<u8>, p: &Piece) {
     put_txn(out, p.txn);
     put_piece_no(out, p.piece);
@@ -399,6 +416,8 @@ impl Request {
             | Request::Changes(ChangeRequest { only_deletions: true, .. })
             | Request::LookUp(..)
             | Request::LockAndList(..)
+            | Request::Notice(..)
+            | Request::FollowUps(_)
             | Request::Downgrade(..) => VERSION_OBSERVED,
             Request::Fix(_) | Request::Alive(_) | Request::LockMany { .. } => VERSION_STAGED,
             Request::Compute(..) | Request::Changes(_) | Request::Lock { reads: true, .. } => VERSION_STAGED,
@@ -529,6 +548,15 @@ impl Request {
                 out.push(mode.code());
                 put_ts(&mut out, *read_ts);
             }
+            Request::Notice(pieces, c) => {
+                out.push(0x74);
+                put_list(&mut out, pieces, put_id);
+                put_ts(&mut out, *c);
+            }
+            Request::FollowUps(all) => {
+                out.push(0x75);
+                put_list(&mut out, all, put_follow_up);
+            }
             Request::Alive(anchor) => {
                 out.push(14);
                 put_id(&mut out, anchor);
@@ -569,6 +597,8 @@ impl Request {
             0x61 => Request::Downgrade(r.txn()?, r.key()?, take_lock_mode(r)?),
             0x62 => Request::LookUp(take_who(r, version)?, take_lookups(r)?),
             0x73 => Request::LockAndList(r.txn()?, r.key()?, take_range(r)?),
+            0x74 => Request::Notice(take_list(r, 26, take_id)?, r.ts()?),
+            0x75 => Request::FollowUps(take_list(r, 27, take_follow_up)?),
             4 => Request::Unlock { txn: r.txn()?, keys: take_list(r, 1, Reader::key)? },
             5 => Request::Validate { txn: r.txn()?, spans: take_list(r, 10, take_span)?, ts: r.ts()? },
             0x50 | 0x5f => Request::Changes(ChangeRequest {
@@ -615,6 +645,8 @@ impl Request {
             Request::LockIf { key, .. } | Request::Downgrade(_, key, _) => key,
             Request::Compute(_, range, _) | Request::Scan { range, .. } => &range.start,
             Request::Changes(request) => request.key(),
+            Request::Notice(pieces, _) => pieces.first().map_or(&[], |id| &id.key),
+            Request::FollowUps(all) => all.first().map_or(&[], |(id, _)| &id.key),
             Request::LookUp(_, lookups) => lookups.key(),
             Request::Unlock { keys, .. } | Request::LockMany { keys, .. } => {
                 keys.first().map_or(&[], Vec::as_slice)
@@ -703,6 +735,11 @@ impl Request {
                 Request::LockAndList(txn, key, range) => {
                     answer(client.lock_and_list(txn, &key, &range).await, Response::Keys)
                 }
+                Request::Notice(pieces, c) => {
+                    client.notify_commit(&pieces, c);
+                    Response::Done
+                }
+                Request::FollowUps(all) => Response::EachDone(client.follow_up(all).await),
                 Request::Fix(fix) => answer(client.fix(fix).await, Response::Prepared),
                 Request::Alive(anchor) => answer(client.alive(anchor).await, done),
             }

@@ -28,6 +28,7 @@
 //! Failure: a dropped future goes on in the background (R19). What a background part cannot finish within its
 //! bounds is left to recovery (R18). Locks are given back in any case: they are memory and prove nothing.
 
+mod follow_ups;
 mod plan;
 
 use std::collections::BTreeSet;
@@ -47,10 +48,12 @@ use isochrone_shard::api::{
     self, AnchorReply, BoxFuture, Decision, Mode, Piece, PieceId, PieceRef, Prepared, ReadAs, ReadSpan,
     ShardClient, Write,
 };
-use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::{debug, warn};
 
+pub(crate) use self::follow_ups::FollowUps;
+use self::follow_ups::Unfinished;
 use self::plan::{Plan, plan};
 use crate::coordinator::{Coordinator, not_committed};
 use crate::heartbeat::Heartbeat;
@@ -607,7 +610,7 @@ async fn commit_many(
     let written = pieces.iter().map(|p| (first_key(p).clone(), last_key(p).clone())).collect();
     // The locks go to it only when it has committed (CM7).
     let none = Locks::none(coordinator.client.clone(), txn);
-    let finish = Finish { _permit: Some(permit), ..Finish::new(coordinator.clone(), ids, written, none) };
+    let finish = Finish { permit: Some(permit), ..Finish::new(coordinator.clone(), ids, written, none) };
     let mut committed = |finish, c, decided| Finish { locks: locks.take(), ..finish }.committed(c, decided);
     let answers = match answers {
         Ok(answers) => answers,
@@ -689,7 +692,8 @@ pub(crate) struct Finish {
     parallel: usize,
     /// Nobody else begins to resolve what this one is resolving.
     _heartbeat: Option<Heartbeat>,
-    _permit: Option<OwnedSemaphorePermit>,
+    /// Of a commit whose pieces were prepared without staging.
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Finish {
@@ -699,7 +703,7 @@ impl Finish {
         written: Vec<(Key, Key)>,
         locks: Locks,
     ) -> Finish {
-        Finish { coordinator, ids, written, locks, parallel: PARALLEL_MAX, _heartbeat: None, _permit: None }
+        Finish { coordinator, ids, written, locks, parallel: PARALLEL_MAX, _heartbeat: None, permit: None }
     }
 
     /// For large transactions: a few pieces at a time, so that small commits beside them are not starved.
@@ -723,19 +727,20 @@ impl Finish {
     pub(crate) async fn committed(mut self, c: Timestamp, decided: bool) -> Result<Timestamp, Error> {
         let coordinator = self.coordinator.clone();
         coordinator.clock.update_written(c); // CM5
-        if !decided {
-            // The next holder waits for the prepare instead (R4), which hurries its resolution.
-            self.locks.release_all();
-        }
         coordinator.metrics.commits_many.increment(1);
         coordinator.commits.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        // Behind an implicit commit (R14) this thread goes on when it has sent the answer, and no other is
-        // woken. If its runtime ends first, recovery does the rest (R18). One without threads of its own may
-        // not be run again.
-        let here = Handle::try_current()
-            .ok()
-            .filter(|here| !decided && here.runtime_flavor() == RuntimeFlavor::MultiThread);
-        let _goes_on = here.as_ref().unwrap_or(&coordinator.runtime).spawn(self.apply_commit(c, decided));
+        if let Some(permit) = self.permit.take_if(|_| coordinator.config.version.has(version::PIGGYBACKING)) {
+            // The notice goes first, so that the next holder of a lock can read its row.
+            coordinator.client.notify_commit(&self.ids, c);
+            self.locks.release_all();
+            follow_ups::finish(&coordinator, Unfinished { ids: self.ids, c, permit }, decided);
+            return Ok(c);
+        }
+        if !decided {
+            // The next holder waits for the prepare instead (R4).
+            self.locks.release_all();
+        }
+        let _goes_on = coordinator.runtime.spawn(self.apply_commit(c, decided));
         Ok(c)
     }
 

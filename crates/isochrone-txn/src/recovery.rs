@@ -4,7 +4,7 @@
 //!        │ │ no decision └─gone: abort, for prepares only ─┤
 //!        │ ▼                                               ▼
 //!        │ 2 probe every piece ─▶ 3 verdict to the anchor ─▶ 4 resolve every piece
-//!        │    └─ committed: back to 1   what it answers is the outcome
+//!        │                              what it answers is the outcome
 //!        └─ alive: its coordinator is at work (R26), and the flight ends
 //!
 //! A staged transaction without a heartbeat is aborted without probes: nobody but its coordinator commits it
@@ -28,8 +28,6 @@ use tracing::{debug, info};
 
 use crate::coordinator::Coordinator;
 
-/// How often a flight goes back to step 1 before it ends.
-const ROUNDS_MAX: u32 = 8;
 /// Probes and resolves under way at once in one flight.
 const PARALLEL_MAX: usize = 64;
 
@@ -118,47 +116,42 @@ impl Recoverer {
         let anchor =
             anchor.ok_or_else(|| api::Error::Invalid(format!("piece {} is no anchor", suspect.anchor)))?;
 
-        for _ in 0..ROUNDS_MAX {
-            // 1. An anchor without a record says nothing while its floor is below the deadline: a prepare may
-            // be under way. Only a probe turns absence into an abort.
-            match coordinator.answer(|| client.ask(anchor.clone()), || false).await? {
-                AnchorReply::Decided(d) => return self.resolve(suspect, &pieces, Outcome::Decided(d)).await,
-                AnchorReply::Gone => return self.resolve(suspect, &pieces, Outcome::Gone).await,
-                AnchorReply::Alive => return Ok(Outcome::Left),
-                AnchorReply::Unknown if bank::has("no-record-is-abort") => {
-                    return self.resolve(suspect, &pieces, Outcome::Gone).await;
-                }
-                AnchorReply::Undecided | AnchorReply::Unknown => {}
+        // 1. An anchor without a record says nothing while its floor is below the deadline: a prepare may
+        // be under way. Only a probe turns absence into an abort.
+        match coordinator.answer(|| client.ask(anchor.clone()), || false).await? {
+            AnchorReply::Decided(d) => return self.resolve(suspect, &pieces, Outcome::Decided(d)).await,
+            AnchorReply::Gone => return self.resolve(suspect, &pieces, Outcome::Gone).await,
+            AnchorReply::Alive => return Ok(Outcome::Left),
+            AnchorReply::Unknown if bank::has("no-record-is-abort") => {
+                return self.resolve(suspect, &pieces, Outcome::Gone).await;
             }
-            let verdict = match suspect.mode {
-                Mode::Staged => Decision::Abort, // R30
-                mode => {
-                    // 2.
-                    let probes =
-                        pieces.iter().map(|p| coordinator.answer(|| client.probe(p.clone()), || false));
-                    let probes: Vec<_> =
-                        iter(probes.collect::<Vec<_>>()).buffer_unordered(PARALLEL_MAX).collect().await;
-                    let records = probes.into_iter().collect::<Result<Vec<Record>, api::Error>>()?;
-                    // 3.
-                    let Some(verdict) = verdict(mode, suspect.candidate, &records) else { continue };
-                    verdict
-                }
-            };
-            let outcome = coordinator.answer(|| client.decide(anchor.clone(), verdict), || false).await?;
-            if bank::has("recovery-trusts-its-verdict") {
-                return self.resolve(suspect, &pieces, Outcome::Decided(verdict)).await;
+            AnchorReply::Undecided | AnchorReply::Unknown => {}
+        }
+        let verdict = match suspect.mode {
+            Mode::Staged => Decision::Abort, // R30
+            mode => {
+                // 2.
+                let probes = pieces.iter().map(|p| coordinator.answer(|| client.probe(p.clone()), || false));
+                let probes: Vec<_> =
+                    iter(probes.collect::<Vec<_>>()).buffer_unordered(PARALLEL_MAX).collect().await;
+                let records = probes.into_iter().collect::<Result<Vec<Record>, api::Error>>()?;
+                // 3.
+                verdict(mode, suspect.candidate, &records)
             }
-            match outcome {
-                // What the anchor answers is the outcome, not the verdict.
-                AnchorReply::Decided(d) => return self.resolve(suspect, &pieces, Outcome::Decided(d)).await,
-                AnchorReply::Gone => return self.resolve(suspect, &pieces, Outcome::Gone).await,
-                reply @ (AnchorReply::Undecided | AnchorReply::Unknown | AnchorReply::Alive) => {
-                    coordinator.found_broken(suspect.txn, "R16", &format!("the anchor answers {reply:?}"));
-                    return Err(api::Error::Invalid(format!("the anchor answers a decision with {reply:?}")));
-                }
+        };
+        let outcome = coordinator.answer(|| client.decide(anchor.clone(), verdict), || false).await?;
+        if bank::has("recovery-trusts-its-verdict") {
+            return self.resolve(suspect, &pieces, Outcome::Decided(verdict)).await;
+        }
+        match outcome {
+            // What the anchor answers is the outcome, not the verdict.
+            AnchorReply::Decided(d) => self.resolve(suspect, &pieces, Outcome::Decided(d)).await,
+            AnchorReply::Gone => self.resolve(suspect, &pieces, Outcome::Gone).await,
+            reply @ (AnchorReply::Undecided | AnchorReply::Unknown | AnchorReply::Alive) => {
+                coordinator.found_broken(suspect.txn, "R16", &format!("the anchor answers {reply:?}"));
+                Err(api::Error::Invalid(format!("the anchor answers a decision with {reply:?}")))
             }
         }
-        Err(api::Error::Ambiguous("pieces are committed, and the anchor does not say so".to_string()))
     }
 
     /// 4.
@@ -198,14 +191,15 @@ impl Recoverer {
     }
 }
 
-/// R18.3 from what the probes found; `None`: it was decided meanwhile, ask again.
-fn verdict(mode: Mode, candidate: Timestamp, records: &[Record]) -> Option<Decision> {
+/// R18.3 from what the probes found.
+fn verdict(mode: Mode, candidate: Timestamp, records: &[Record]) -> Decision {
     let mut max = Timestamp::MIN;
     let mut all_at_candidate = true;
     let mut abort = false;
     for record in records {
         match record {
-            Record::Committed(_) => return None,
+            // It was decided meanwhile, or this piece was resolved early (R35).
+            Record::Committed(c) => return Decision::Commit(*c),
             // `None` after a probe: the floor has passed the deadline, and it can never be prepared (R18.2,
             // T10). Nobody but its coordinator commits what is staged.
             Record::Aborted | Record::None | Record::Staged => abort = true,
@@ -221,7 +215,7 @@ fn verdict(mode: Mode, candidate: Timestamp, records: &[Record]) -> Option<Decis
     }
     let certain = mode == Mode::AtMax || all_at_candidate || bank::has("recovery-commits-pushed");
     let committed = !abort && !records.is_empty() && certain;
-    Some(if committed { Decision::Commit(max) } else { Decision::Abort })
+    if committed { Decision::Commit(max) } else { Decision::Abort }
 }
 
 /// Ends a flight however it ends, a panic included.

@@ -200,7 +200,14 @@ impl<'a> World<'a> {
     fn log_command(&self, shard: usize, command: Command, closed: Timestamp) {
         let id = shard_id(shard);
         let term = self.log.0.lock().unwrap().terms[&id];
-        let entry = Entry { term, seq: u64::MAX, closed, read_limit: Timestamp::MIN, command };
+        let entry = Entry {
+            term,
+            seq: u64::MAX,
+            closed,
+            read_limit: Timestamp::MIN,
+            command,
+            piggybacked: Vec::new(),
+        };
         self.log.append(id, term, entry.encode());
     }
 
@@ -333,7 +340,14 @@ impl<'a> World<'a> {
                 } else {
                     let mut s = self.log.0.lock().unwrap();
                     let (term, min) = (s.terms[&id], Timestamp::MIN);
-                    let entry = Entry { term, seq: u64::MAX, closed: min, read_limit: min, command };
+                    let entry = Entry {
+                        term,
+                        seq: u64::MAX,
+                        closed: min,
+                        read_limit: min,
+                        command,
+                        piggybacked: Vec::new(),
+                    };
                     s.held.push((id, term, entry));
                 }
             }

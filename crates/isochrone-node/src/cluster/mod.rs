@@ -411,6 +411,11 @@ impl Cluster {
             Ok((Kind::Unlock, body)) => match Request::decode(body) {
                 Ok(Request::Unlock { txn, keys }) => self.unlock(from, txn, &keys),
                 Ok(Request::Downgrade(txn, key, mode)) => self.local.downgrade(txn, &key, mode),
+                Ok(Request::Notice(pieces, c)) => {
+                    if hear_clock(&self.clock, c).is_ok() {
+                        self.local.notify_commit(&pieces, c);
+                    }
+                }
                 _ => tracing::warn!(%from, "an unlock that cannot be read was dropped"),
             },
             Ok((Kind::Closed, body)) => match ClosedNews::decode(body) {

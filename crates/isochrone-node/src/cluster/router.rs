@@ -15,6 +15,8 @@
 //! One call here is one attempt. It answers `NotServed` (nothing was done) or `Ambiguous` (no answer to something that
 //! may have been done), and the coordinator above repeats it within its bounds.
 
+mod follow_ups;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -28,8 +30,9 @@ use isochrone_net::{CallError, Lane, Network};
 use isochrone_placement::Descriptor;
 use isochrone_shard::LocalShards;
 use isochrone_shard::api::{
-    AnchorReply, Answers, BoxFuture, Computed, Decision, Error, Fix, LockIf, LockMode, Locked, LockedRow,
-    Lookups, Observation, Page, Piece, PieceId, Prepared, ReadAs, ReadSpan, Record, Seen, ShardClient,
+    AnchorReply, Answers, BoxFuture, Computed, Decision, Error, Fix, FollowUp, LockIf, LockMode, Locked,
+    LockedRow, Lookups, Observation, Page, Piece, PieceId, Prepared, ReadAs, ReadSpan, Record, Seen,
+    ShardClient,
 };
 use isochrone_shard::changes::{ChangePage, ChangeRequest};
 use isochrone_shard::wire::{Request, Response};
@@ -755,6 +758,14 @@ impl ShardClient for Router {
             })
             .await
         })
+    }
+
+    fn notify_commit(&self, pieces: &[PieceId], c: Timestamp) {
+        self.send_notices(pieces, c);
+    }
+
+    fn follow_up(&self, all: Vec<(PieceId, FollowUp)>) -> BoxFuture<'_, Vec<bool>> {
+        Box::pin(self.send_follow_ups(all))
     }
 
     fn route(&self, range: &KeyRange) -> Vec<KeyRange> {

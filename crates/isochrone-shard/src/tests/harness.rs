@@ -59,8 +59,6 @@ pub(super) struct LogState {
     /// Proposals are held instead of applied at once.
     pub(super) hold: bool,
     pub(super) held: Vec<DelayedProposal>,
-    /// Something was deferred, and not hurried since.
-    pub(super) deferred: bool,
 }
 
 /// The log under test: see [`LogState`].
@@ -105,20 +103,6 @@ impl Proposer for Log {
         drop(s);
         let index = self.append(shard, term, payload);
         Box::pin(std::future::ready(Ok(Applied { index })))
-    }
-
-    fn defer(
-        &self,
-        shard: ShardId,
-        term: Term,
-        payload: Bytes,
-    ) -> BoxFuture<'static, Result<Applied, ProposeError>> {
-        self.state().deferred = true;
-        self.propose(shard, term, payload)
-    }
-
-    fn hurry(&self) {
-        self.state().deferred = false;
     }
 }
 
@@ -475,7 +459,14 @@ impl World {
         closed: Timestamp,
     ) {
         let term = self.log.state().terms[&shard];
-        let e = Entry { term: evaluated, seq: u64::MAX, closed, read_limit: Timestamp::MIN, command };
+        let e = Entry {
+            term: evaluated,
+            seq: u64::MAX,
+            closed,
+            read_limit: Timestamp::MIN,
+            command,
+            piggybacked: Vec::new(),
+        };
         self.log.append(shard, term, e.encode());
     }
 

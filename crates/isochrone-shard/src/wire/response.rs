@@ -37,6 +37,8 @@ pub enum Response {
     EachLocked(Vec<Locked>),
     /// To `Unlock`, `Validate`, `Resolve`, `Acked` and `Alive`.
     Done,
+    /// To `FollowUps`.
+    EachDone(Vec<bool>),
     /// To `Prepare`, `Commit1` and `Fix`.
     Prepared(Prepared),
     /// To `Decide` and `Ask`.
@@ -201,7 +203,9 @@ impl Response {
             {
                 VERSION_OBSERVED
             }
-            Response::Answers(_) | Response::Awaited | Response::Keys(_) => VERSION_OBSERVED,
+            Response::Answers(_) | Response::Awaited | Response::Keys(_) | Response::EachDone(_) => {
+                VERSION_OBSERVED
+            }
             Response::Prepared(Prepared::Staged)
             | Response::EachLocked(_)
             | Response::Changes(_)
@@ -263,6 +267,10 @@ impl Response {
             Response::Keys(keys) => {
                 out.push(0x73);
                 put_list(&mut out, keys, |out, key| put_bytes(out, key));
+            }
+            Response::EachDone(all) => {
+                out.push(0x75);
+                put_list(&mut out, all, |out, done| put_bool(out, *done));
             }
             Response::Done => out.push(4),
             Response::Awaited => out.push(0x60),
@@ -341,6 +349,7 @@ impl Response {
             3 => Response::Locked(Locked { waited: take_bool(r)? }),
             9 => Response::EachLocked(take_list(r, 1, |r| Ok(Locked { waited: take_bool(r)? }))?),
             0x73 => Response::Keys(take_list(r, 1, Reader::key)?),
+            0x75 => Response::EachDone(take_list(r, 1, take_bool)?),
             4 => Response::Done,
             0x60 => Response::Awaited,
             0x50 => Response::Changes(ChangePage {

@@ -75,7 +75,8 @@ async fn reads_of_the_past_take_no_hop() {
         validated_elsewhere: false,
     };
     let command = Command::Commit1 { piece: LoggedPiece::of(&piece), p };
-    let entry = Entry { term: 6, seq: 1, closed: Timestamp::MIN, read_limit: p, command };
+    let entry =
+        Entry { term: 6, seq: 1, closed: Timestamp::MIN, read_limit: p, command, piggybacked: Vec::new() };
     shards.apply_entries(ShardId(1), &[(11, 6, entry.encode())]).unwrap();
     let local = Arc::new(LocalShards::new(shards, Arc::new(Never), Arc::new(NoWait), Routing::Cluster));
     let network = Arc::new(Counting::default());
