@@ -116,15 +116,21 @@ impl Shard {
     /// R33: the ordinary piece that is left of a backfill. It needs no latches: a key that has changed stays so, and R11.5 finds one
     /// that changes after this.
     fn without_changed(&self, piece: &Piece) -> Result<Piece, Error> {
-        let threshold = self.lock().repl.gc_threshold;
+        // Notices are looked at first, so that a piece which is resolved meanwhile is found in the engine.
+        let (threshold, noticed) = {
+            let g = self.lock();
+            let noticed_at =
+                |key: &[u8]| Some(g.pending_write_on(key, piece.txn, |by| !by.is_undecided())?.p());
+            (g.repl.gc_threshold, Vec::from_iter(piece.writes.iter().map(|w| noticed_at(&w.key))))
+        };
         let mut versions = mvcc::Newest::of(&*self.engine, piece.writes.iter().map(|w| w.key.as_slice()));
         let mut writes = Vec::with_capacity(piece.writes.len());
-        for w in &piece.writes {
+        for (w, noticed) in piece.writes.iter().zip(noticed) {
             let seen = w.seen.unwrap_or(Timestamp::MAX);
             if seen < threshold {
                 return Err(Error::BelowThreshold { ts: seen, threshold });
             }
-            if versions.ts(&w.key).map_err(storage)? <= Some(seen) {
+            if versions.ts(&w.key).map_err(storage)?.max(noticed) <= Some(seen) {
                 writes.push(w.clone());
             }
         }
