@@ -185,6 +185,8 @@ pub struct Config {
     pub merge: bool,
     /// R26: coordinators that are at work are heard from, always and in time.
     pub heartbeats: bool,
+    /// R34, R35: coordinators send commit notices, and leaseholders resolve early.
+    pub notices: bool,
     /// Recoverers know at once what asking would tell them: probes of what is prepared, and that an anchor is gone. Facts
     /// only ever allow steps, never forbid one; so every violation that there is stays, with a shorter trace, and there are
     /// fewer states. For larger bounds.
@@ -211,6 +213,7 @@ impl Config {
             stale_reads: false,
             merge: false,
             heartbeats: false,
+            notices: false,
             eager: false,
         }
     }
@@ -327,6 +330,12 @@ impl Config {
     /// See [`Config::heartbeats`].
     pub fn heartbeats(mut self) -> Config {
         self.heartbeats = true;
+        self
+    }
+
+    /// Commit notices and early resolution.
+    pub fn notices(mut self) -> Config {
+        self.notices = true;
         self
     }
 

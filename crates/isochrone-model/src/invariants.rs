@@ -33,7 +33,7 @@ pub enum Invariant {
     T9,
     /// What is over is never prepared again.
     T10,
-    /// One recoverer with working links removes every prepare.
+    /// One recoverer with working links removes every prepare, and releases the tombstones of R35.
     T11,
     /// Anchor gone, floor past, a piece prepared: it can never commit.
     T12,
@@ -100,7 +100,7 @@ impl Model {
 
     fn t1(&self, s: &State, t: usize) -> bool {
         let pieces = || self.pieces_of(t).map(|i| &s.pieces[t][i]);
-        let mut c = pieces().map(|p| p.c).filter(|c| *c != 0);
+        let mut c = pieces().flat_map(|p| [p.c, p.visible_at]).filter(|c| *c != 0);
         match c.next() {
             None => true,
             Some(first) => c.all(|c| c == first) && pieces().all(|p| !p.is(piece::ABORTED)),
@@ -131,7 +131,7 @@ impl Model {
 
     fn t11(&self, s: &State, t: usize) -> bool {
         let left = |s: &State, i: usize| matches!(s.record(t, i), Record::Prepared(_) | Record::Staged);
-        let prepared = |s: &State| self.pieces_of(t).any(|i| left(s, i));
+        let prepared = |s: &State| self.pieces_of(t).any(|i| left(s, i) || self.awaits_anchor(s, t, i));
         if !prepared(s) {
             return true;
         }
@@ -142,5 +142,5 @@ impl Model {
 }
 
 fn committed(s: &State, t: usize) -> bool {
-    s.pieces[t].iter().any(|p| p.c != 0)
+    s.pieces[t].iter().any(|p| p.c != 0 || p.visible_at != 0)
 }

@@ -8,6 +8,7 @@
 //! * [`rules`] R12, R14, R16 to R18: what a record becomes and what follows from answers, as pure functions over the real
 //!   state machine's own types;
 //! * `shard` R1 to R4, R6, R10 to R13, R16, R17, R20, R21; `coordinator` R9, R14, R15, R19, R22; `recovery` R18;
+//! * `notices` R34, R35;
 //! * [`invariants`] T1 to T12; [`mistake`] section 13; [`config`] the bounds; [`suite`] those that CI and the command search;
 //! * [`model`] the steps; [`state`] what a state holds; [`mod@search`] the search;
 //! * [`quiet`] R32, as a small model of its own.
@@ -23,6 +24,7 @@ mod coordinator;
 pub mod invariants;
 pub mod mistake;
 pub mod model;
+mod notices;
 pub mod observation;
 pub mod quiet;
 mod recovery;

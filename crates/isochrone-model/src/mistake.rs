@@ -110,6 +110,20 @@ pub enum Mistake {
     AckedByFew,
     /// Recovery does not ask whether the coordinator was heard from.
     HeartbeatIgnored,
+    /// A pushed transaction's notice is sent before the anchor's reply.
+    NoticeBeforeCertain,
+    /// A noticed piece is visible from its p on.
+    NoticeVisibleAtP,
+    /// A writer passes a noticed piece without counting it as a version.
+    WriterIgnoresNotice,
+    /// A validation does.
+    ValidationIgnoresNotice,
+    /// The tombstone of an early resolution goes with the floor.
+    EarlyTombstoneNotKept,
+    /// An early resolution counts as the piece's acknowledgement.
+    EarlyResolutionAcknowledges,
+    /// A recoverer whose probe finds a committed piece only asks the anchor again.
+    CommittedProbeAsksAgain,
 }
 
 impl Mistake {
@@ -145,6 +159,10 @@ impl Mistake {
             ReaderIgnoresPrepare => "reader-ignores-prepares",
             OwnP => "commit-at-own-p",
             StagedIgnoresReads => "staged-ignores-reads",
+            NoticeVisibleAtP => "notice-visible-at-p",
+            WriterIgnoresNotice => "writer-ignores-notices",
+            ValidationIgnoresNotice => "validation-ignores-notices",
+            EarlyTombstoneNotKept => "early-tombstone-not-kept",
             _ => return None,
         })
     }
@@ -192,7 +210,7 @@ pub fn findings() -> Vec<Finding> {
         steps,
         config,
     };
-    vec![
+    let mut all = vec![
         f(
             NoTombstone,
             "late prepare is prepared again (on the page also applied twice; here its p lies above its own version)",
@@ -471,7 +489,39 @@ pub fn findings() -> Vec<Finding> {
                 .txn(Txn::at(3).writes(X.and(Y)).staged())
                 .heartbeats(),
         ),
+    ];
+    all.extend(of_notices());
+    all
+}
+
+/// The mistakes of R34 and R35.
+fn of_notices() -> [Finding; 7] {
+    use Invariant::*;
+    use Mistake::*;
+    let writer = || Txn::at(3).writes(X.and(Y));
+    let shards = |name| Config::new(name, "two pieces with commit notices", &[0, 1, 0]).notices();
+    let two = |name| shards(name).txn(writer());
+    let pushed = shards("noticed-pushed").txn(writer().validates(Z)).read(Y, 4);
+    let updated = two("noticed-updated").txn(Txn::at(4).updates(Y));
+    let validated = two("noticed-validated").txn(Txn::at(4).writes(Z).validates(Y));
+    let floors = || two("noticed-floors").floors();
+    [
+        (NoticeBeforeCertain, "aborted writes are visible", T1, 8, pushed),
+        (NoticeVisibleAtP, "two commit timestamps", T1, 7, two("noticed-read").read(Y, 4)),
+        (WriterIgnoresNotice, "lost update", T6, 7, updated),
+        (ValidationIgnoresNotice, "write skew", T6, 9, validated),
+        (EarlyTombstoneNotKept, "half committed", T1, 9, floors()),
+        (EarlyResolutionAcknowledges, "a tombstone stays for ever", T11, 9, floors()),
+        (CommittedProbeAsksAgain, "the anchor is never decided", T11, 6, floors()),
     ]
+    .map(|(mistake, breaks, invariant, steps, config)| Finding {
+        mistake,
+        breaks,
+        table_steps: 0,
+        invariant,
+        steps,
+        config,
+    })
 }
 
 /// Two staged pieces that have read a row on a third shard, which another writes.

@@ -63,6 +63,10 @@ pub enum Step {
     HearCommit(usize),
     /// R22: the anchor answered `aborted`: ABORT.
     HearAbort(usize),
+    /// R34: a commit notice arrives.
+    Notice(usize, usize),
+    /// R35: a leaseholder resolves a noticed piece in an entry of its own.
+    ResolveEarly(usize, usize),
     /// R18.1.
     Ask(usize),
     /// R18.2.
@@ -189,6 +193,9 @@ impl Model {
                     all.extend([Step::ResolveCommit(t, i), Step::ResolveAbort(t, i)]);
                 }
                 all.push(Step::Acked(t));
+                if c.notices && !staged {
+                    all.extend(pieces().flat_map(|i| [Step::Notice(t, i), Step::ResolveEarly(t, i)]));
+                }
             }
             all.extend([Step::GiveUp(t), Step::DecideAbort(t, false)]);
             all.extend([Step::HearPiece(t), Step::HearRefusal(t), Step::HearCommit(t), Step::HearAbort(t)]);
@@ -244,6 +251,8 @@ impl Model {
             Step::HearRefusal(t) => self.hear_refusal(&mut n, t),
             Step::HearCommit(t) => self.hear_commit(&mut n, t),
             Step::HearAbort(t) => self.hear_abort(&mut n, t),
+            Step::Notice(t, i) => self.notice(&mut n, t, i),
+            Step::ResolveEarly(t, i) => self.resolve_early(&mut n, t, i),
             Step::Ask(t) => self.ask(&mut n, t),
             Step::SendFixes(t) => self.send_fixes(&mut n, t),
             Step::Fix(t, i) => s.txns[t].is(txn::FIXES_SENT) && self.fix(&mut n, t, i),
@@ -384,6 +393,8 @@ impl Model {
                 format!("{}'s coordinator hears `committed` from the anchor (R22)", name(t))
             }
             Step::HearAbort(t) => format!("{}'s coordinator hears from the anchor (R22)", name(t)),
+            Step::Notice(t, i) => format!("{} gets a commit notice (R34)", piece(t, i)),
+            Step::ResolveEarly(t, i) => format!("{} is resolved early (R35)", piece(t, i)),
             Step::Ask(t) => format!("a recoverer asks {}'s anchor (R18.1)", name(t)),
             Step::Probe(t, i) => format!("a recoverer probes {} (R18.2)", piece(t, i)),
             Step::DecideCommit(t, r) => format!("{}'s anchor gets {} decide(commit) (R16)", name(t), who(r)),
@@ -413,6 +424,9 @@ impl Model {
                 if p.answer != q.answer && q.answer.get() != Record::None {
                     out.push(format!("answers {}", record(q.answer.get())));
                 }
+                if q.noticed > p.noticed {
+                    out.push(format!("visible at {}", q.noticed));
+                }
                 if p.probed != q.probed {
                     out.push(format!("answers prepared at {}", q.probed));
                 }
@@ -432,8 +446,8 @@ impl Model {
             if x.phase != y.phase && y.phase == Phase::Failed {
                 out.push("it has changed".to_string());
             }
-            if x.told != y.told {
-                out.push(format!("answers committed at {}", y.told));
+            if (x.told, x.probed_commit) != (y.told, y.probed_commit) {
+                out.push(format!("answers committed at {}", y.told.max(y.probed_commit)));
             }
             let new = y.flags & !x.flags;
             for (flag, words) in [

@@ -35,8 +35,16 @@ impl Model {
         self.suspected(n, t) && self.probe_arrives(n, t, i)
     }
 
-    /// What the probes answered, once all that R14 needs have.
+    /// What the probes answered, once that is enough for a verdict.
     fn probes(&self, s: &State, t: usize) -> Option<Vec<Record>> {
+        if s.txns[t].probed_commit != 0 {
+            return Some(vec![Record::Committed(real(s.txns[t].probed_commit))]);
+        }
+        self.prepared_probes(s, t)
+    }
+
+    /// The same for a recoverer that found every piece prepared.
+    fn prepared_probes(&self, s: &State, t: usize) -> Option<Vec<Record>> {
         self.participants(t)
             .map(|i| match s.pieces[t][i].probed {
                 0 => None,
@@ -46,6 +54,11 @@ impl Model {
     }
 
     fn verdict(&self, t: usize, probes: &[Record]) -> Option<Decision> {
+        if self.makes(Mistake::CommittedProbeAsksAgain)
+            && probes.iter().any(|r| matches!(r, Record::Committed(_)))
+        {
+            return None;
+        }
         let at_max = match self.mode(t) {
             Mode::Staged => self.makes(Mistake::RecoveryCommitsStaged),
             _ => self.makes(Mistake::RecoveryCommitsPushed),
@@ -53,10 +66,10 @@ impl Model {
         let mode = if at_max { Mode::AtMax } else { self.mode(t) };
         let verdict = rules::verdict(mode, real(self.spec(t).candidate), probes);
         match (verdict, probes.first()) {
-            (Some(Decision::Commit(_)), Some(Record::Prepared(p))) if self.makes(Mistake::FirstP) => {
+            (Decision::Commit(_), Some(Record::Prepared(p))) if self.makes(Mistake::FirstP) => {
                 Some(Decision::Commit(*p))
             }
-            (verdict, _) => verdict,
+            (verdict, _) => Some(verdict),
         }
     }
 
@@ -73,7 +86,7 @@ impl Model {
         // R30: without probes.
         self.is_staged(t) && self.suspected(s, t) && !self.makes(Mistake::RecoveryCommitsStaged)
             || self.pieces_of(t).any(|i| s.pieces[t][i].is(piece::PROBED_ABORT))
-            || self.probes(s, t).is_some_and(|p| self.verdict(t, &p) == Some(Decision::Abort))
+            || self.prepared_probes(s, t).is_some_and(|p| self.verdict(t, &p) == Some(Decision::Abort))
     }
 
     /// R18.4, R17: what the anchor has answered is the outcome, nothing else.

@@ -87,19 +87,19 @@ pub fn implicit(
     max.filter(|_| mode == Mode::AtMax || mode == Mode::AtCandidate && at_candidate)
 }
 
-/// R18.3: what a recoverer proposes after its probes. `None`: it was decided meanwhile; ask the anchor again.
-pub fn verdict(mode: Mode, candidate: Timestamp, probes: &[Record]) -> Option<Decision> {
+/// R18.3: what a recoverer proposes after its probes.
+pub fn verdict(mode: Mode, candidate: Timestamp, probes: &[Record]) -> Decision {
     let mut prepared = Vec::with_capacity(probes.len());
     let mut abort = false;
     for record in probes {
         match record {
-            Record::Committed(_) => return None,
+            Record::Committed(c) => return Decision::Commit(*c),
             Record::Aborted | Record::None | Record::Staged => abort = true,
             Record::Prepared(p) => prepared.push(*p),
         }
     }
     let c = if abort { None } else { implicit(mode, candidate, prepared) };
-    Some(c.map_or(Decision::Abort, Decision::Commit))
+    c.map_or(Decision::Abort, Decision::Commit)
 }
 
 #[cfg(test)]
@@ -170,13 +170,13 @@ mod tests {
         use Record::{Aborted, Committed, None as Absent, Prepared};
         let t = Timestamp;
         let v = |mode, records: &[Record]| verdict(mode, t(5), records);
-        assert_eq!(v(Mode::AtMax, &[Prepared(t(5)), Prepared(t(9))]), Some(Commit(t(9))));
-        assert_eq!(v(Mode::AtCandidate, &[Prepared(t(5)), Prepared(t(5))]), Some(Commit(t(5))));
-        assert_eq!(v(Mode::AtCandidate, &[Prepared(t(5)), Prepared(t(9))]), Some(Abort));
-        assert_eq!(v(Mode::Staged, &[Prepared(t(5)), Prepared(t(5))]), Some(Abort), "R30");
-        assert_eq!(v(Mode::AtMax, &[Prepared(t(5)), Aborted]), Some(Abort));
-        assert_eq!(v(Mode::AtMax, &[Prepared(t(5)), Absent]), Some(Abort));
-        assert_eq!(v(Mode::AtMax, &[Aborted, Committed(t(6))]), None);
-        assert_eq!(v(Mode::AtMax, &[]), Some(Abort));
+        assert_eq!(v(Mode::AtMax, &[Prepared(t(5)), Prepared(t(9))]), Commit(t(9)));
+        assert_eq!(v(Mode::AtCandidate, &[Prepared(t(5)), Prepared(t(5))]), Commit(t(5)));
+        assert_eq!(v(Mode::AtCandidate, &[Prepared(t(5)), Prepared(t(9))]), Abort);
+        assert_eq!(v(Mode::Staged, &[Prepared(t(5)), Prepared(t(5))]), Abort, "R30");
+        assert_eq!(v(Mode::AtMax, &[Prepared(t(5)), Aborted]), Abort);
+        assert_eq!(v(Mode::AtMax, &[Prepared(t(5)), Absent]), Abort);
+        assert_eq!(v(Mode::AtMax, &[Aborted, Committed(t(6))]), Commit(t(6)));
+        assert_eq!(v(Mode::AtMax, &[]), Abort);
     }
 }

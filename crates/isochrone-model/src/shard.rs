@@ -16,9 +16,14 @@ use crate::state::{
 struct PendingKinds {
     prepared: bool,
     in_flight: bool,
+    /// Prepared pieces count even with a commit notice (R34).
+    noticed: bool,
 }
 
-const ALL_PENDING: PendingKinds = PendingKinds { prepared: true, in_flight: true };
+/// What the leaseholder does not know the outcome of.
+const UNDECIDED: PendingKinds = PendingKinds { prepared: true, in_flight: true, noticed: false };
+/// What another replica knows of.
+const APPLIED: PendingKinds = PendingKinds { prepared: true, in_flight: false, noticed: true };
 
 impl Model {
     /// The shard that a piece lives on now.
@@ -36,6 +41,7 @@ impl Model {
         let writes = |t: usize, i: usize| self.spec(t).pieces[i].writes.has(k);
         let prepared = |other: usize| {
             self.pieces_of(other).any(|i| match s.record(other, i) {
+                Record::Prepared(_) if s.pieces[other][i].noticed != 0 && !which.noticed => false,
                 Record::Prepared(p) => small(p) <= upto && writes(other, i),
                 // R27: in the way of writers only.
                 Record::Staged => upto == TS_MAX && writes(other, i),
@@ -87,6 +93,7 @@ impl Model {
         let which = PendingKinds {
             prepared: !self.makes(Mistake::ReaderIgnoresPrepare),
             in_flight: !self.makes(Mistake::ReadsIgnoreInFlight),
+            noticed: false,
         };
         !self.has_pending_write(s, k, t, ts, which)
     }
@@ -103,9 +110,8 @@ impl Model {
     /// R1: a predecessor of the present leaseholder serves nothing above the limit that its successor began with. It knows
     /// every prepare that was there when it was replaced; later ones lie above that limit. Nobody else hears of it.
     pub(crate) fn stale_read(&self, n: &mut State, k: usize, ts: Ts) -> bool {
-        let applied = PendingKinds { prepared: true, in_flight: false };
         let ok =
-            ts <= n.shards[self.shard_of_key(n, k)].low && !self.has_pending_write(n, k, READER, ts, applied);
+            ts <= n.shards[self.shard_of_key(n, k)].low && !self.has_pending_write(n, k, READER, ts, APPLIED);
         if ok {
             self.relied_on(n, k, ts, READER);
         }
@@ -124,9 +130,8 @@ impl Model {
 
     /// R6. A follower knows what is applied, nothing else, and nobody at the leaseholder knows of its reads.
     pub(crate) fn follower_read(&self, n: &mut State, k: usize, ts: Ts) -> bool {
-        let applied = PendingKinds { prepared: true, in_flight: false };
         let ok = ts <= n.shards[self.shard_of_key(n, k)].closed
-            && !self.has_pending_write(n, k, READER, ts, applied);
+            && !self.has_pending_write(n, k, READER, ts, APPLIED);
         if ok {
             self.relied_on(n, k, ts, READER);
         }
@@ -137,9 +142,9 @@ impl Model {
     fn changed(&self, s: &State, t: usize, k: usize, upto: Ts) -> bool {
         let seen = self.spec(t).read_ts;
         let version = |(other, v): (usize, &Ts)| other != t && *v > seen && *v <= upto;
-        s.keys[k].versions.iter().enumerate().any(version)
+        self.with_notices(s, k, Mistake::ValidationIgnoresNotice).versions.iter().enumerate().any(version)
             || !self.makes(Mistake::ValidationIgnoresPrepares)
-                && self.has_pending_write(s, k, t, upto, ALL_PENDING)
+                && self.has_pending_write(s, k, t, upto, UNDECIDED)
     }
 
     /// R10, one key.
@@ -181,7 +186,8 @@ impl Model {
         }
         // 8
         let kind = if spec.one_step { Kind::Commit1 } else { Kind::Prepare };
-        self.submit(n, Proposal { kind, txn: t as u8, piece: i as u8, ts: p, old: false })
+        let resolves_at = self.overlapping(t, i).map_or(0, |(other, j)| n.pieces[other][j].noticed);
+        self.submit(n, Proposal { kind, txn: t as u8, piece: i as u8, ts: p, resolves_at, old: false })
     }
 
     /// R27.
@@ -194,7 +200,10 @@ impl Model {
         if self.spec(t).pieces[i].writes.iter().any(|k| self.may_not_write(n, t, k)) {
             return self.refuse(n, t, i);
         }
-        self.submit(n, Proposal { kind: Kind::Stage, txn: t as u8, piece: i as u8, ts: TS_MAX, old: false })
+        self.submit(
+            n,
+            Proposal { kind: Kind::Stage, txn: t as u8, piece: i as u8, ts: TS_MAX, ..Proposal::default() },
+        )
     }
 
     /// R28: a copy of the request arrives at the leaseholder.
@@ -210,7 +219,10 @@ impl Model {
             self.answer(n, t, i, Record::Aborted);
             return true;
         }
-        self.submit(n, Proposal { kind: Kind::Fix, txn: t as u8, piece: i as u8, ts: p, old: false })
+        self.submit(
+            n,
+            Proposal { kind: Kind::Fix, txn: t as u8, piece: i as u8, ts: p, ..Proposal::default() },
+        )
     }
 
     /// What is not there any more was aborted: nobody else commits a staged transaction.
@@ -235,13 +247,16 @@ impl Model {
             _ => TS_MAX,
         };
         let newer = |v: &Ts| *v > spec.read_ts && *v <= checked_upto;
-        self.has_pending_write(s, k, t, TS_MAX, ALL_PENDING)
-            || spec.known().has(k) && s.keys[k].versions.iter().any(newer)
+        let key = self.with_notices(s, k, Mistake::WriterIgnoresNotice);
+        // R35: the entry of a staged piece resolves no other.
+        self.has_pending_write(s, k, t, TS_MAX, PendingKinds { noticed: self.is_staged(t), ..UNDECIDED })
+            || spec.known().has(k) && key.versions.iter().any(newer)
     }
 
     /// R11.6: the lowest p of a piece that writes this key.
     fn above(&self, s: &State, t: usize, i: usize, k: usize) -> Ts {
-        let (key, shard) = (&s.keys[k], &s.shards[self.shard_of(s, t, i)]);
+        let key = self.with_notices(s, k, Mistake::WriterIgnoresNotice);
+        let shard = &s.shards[self.shard_of(s, t, i)];
         // Own entries do not push: below one of its own there may be foreign ones (as in `tscache`).
         let cache = if usize::from(key.owner) == t { key.cache.saturating_sub(1) } else { key.cache };
         let cache = if self.makes(Mistake::StagedIgnoresReads) { 0 } else { cache };
@@ -280,8 +295,10 @@ impl Model {
     /// R12: a refusal becomes final by its record.
     pub(crate) fn refuse(&self, n: &mut State, t: usize, i: usize) -> bool {
         n.record(t, i) == Record::None
-            && self
-                .submit(n, Proposal { kind: Kind::Refuse, txn: t as u8, piece: i as u8, ts: 0, old: false })
+            && self.submit(
+                n,
+                Proposal { kind: Kind::Refuse, txn: t as u8, piece: i as u8, ts: 0, ..Proposal::default() },
+            )
     }
 
     /// R12: a refusal without a record says nothing, and nothing of it is remembered but for those who think that it does.
@@ -321,23 +338,35 @@ impl Model {
         let ts = decided_at(d);
         self.submit(
             n,
-            Proposal { kind: Kind::Decide, txn: t as u8, piece: self.spec(t).anchor as u8, ts, old: false },
+            Proposal {
+                kind: Kind::Decide,
+                txn: t as u8,
+                piece: self.spec(t).anchor as u8,
+                ts,
+                ..Proposal::default()
+            },
         )
     }
 
     /// R17: `resolve(piece, d)` arrives.
     pub(crate) fn resolve(&self, n: &mut State, t: usize, i: usize, d: Decision) -> bool {
         let ts = decided_at(d);
-        self.submit(n, Proposal { kind: Kind::Resolve, txn: t as u8, piece: i as u8, ts, old: false })
+        self.submit(
+            n,
+            Proposal { kind: Kind::Resolve, txn: t as u8, piece: i as u8, ts, ..Proposal::default() },
+        )
     }
 
     /// R18.2: a probe arrives.
     pub(crate) fn probe_arrives(&self, n: &mut State, t: usize, i: usize) -> bool {
-        self.submit(n, Proposal { kind: Kind::Probe, txn: t as u8, piece: i as u8, ts: 0, old: false })
+        self.submit(
+            n,
+            Proposal { kind: Kind::Probe, txn: t as u8, piece: i as u8, ts: 0, ..Proposal::default() },
+        )
     }
 
     /// Proposes; where evaluation and application are one step, or nothing would change, applies at once.
-    fn submit(&self, n: &mut State, p: Proposal) -> bool {
+    pub(crate) fn submit(&self, n: &mut State, p: Proposal) -> bool {
         let (t, i) = (p.txn.into(), p.piece.into());
         let final_already = match (p.kind, n.record(t, i)) {
             (Kind::Prepare | Kind::Commit1 | Kind::Stage | Kind::Fix, _) => false,
@@ -346,6 +375,7 @@ impl Model {
             (Kind::Probe, Record::Prepared(_)) => !self.makes(Mistake::BlockRemovesPrepare),
             (_, Record::Prepared(_)) => false,
             (Kind::Decide, _) if self.makes(Mistake::LaterDecisionWins) => false,
+            (Kind::Resolve, _) if self.awaits_anchor(n, t, i) => false,
             (_, Record::None) => self.past(n, t, i),
             (_, Record::Committed(_) | Record::Aborted) => true,
         };
@@ -378,8 +408,14 @@ impl Model {
     fn apply(&self, n: &mut State, p: Proposal) {
         let (t, i) = (p.txn.into(), p.piece.into());
         let d = if p.ts == 0 { Decision::Abort } else { Decision::Commit(real(p.ts)) };
+        if p.resolves_at != 0
+            && let Some((other, j)) = self.overlapping(t, i)
+        {
+            self.apply_early(n, other, j, p.resolves_at);
+        }
         match p.kind {
             Kind::Empty => {}
+            Kind::ResolveEarly => self.apply_early(n, t, i, p.ts),
             Kind::Prepare | Kind::Commit1 => self.apply_prepare(n, t, i, p),
             Kind::Stage => {
                 if rules::may_prepare(n.record(t, i), self.past(n, t, i), real(TS_MAX), real(0)) {
@@ -403,6 +439,8 @@ impl Model {
             Kind::Probe => match self.apply_probe(n, t, i) {
                 Record::Prepared(at) if n.pieces[t][i].probed == 0 => n.pieces[t][i].probed = small(at),
                 Record::Aborted => n.pieces[t][i].flags |= piece::PROBED_ABORT,
+                // Any other committed piece has a decided anchor, which answers a verdict as it answers R18.1.
+                Record::Committed(c) if self.awaits_anchor(n, t, i) => n.txns[t].probed_commit = small(c),
                 _ => {}
             },
             Kind::Decide => {
@@ -550,6 +588,10 @@ impl Model {
             None => self
                 .breaks(n, if matches!(record, Record::Prepared(_)) { Invariant::T4 } else { Invariant::T1 }),
         }
+        if d != Decision::Abort && self.awaits_anchor(n, t, i) {
+            n.pieces[t][i].flags &= !piece::KEEP;
+            self.forget(n, t, i);
+        }
         let no_tombstone = self.makes(Mistake::NoTombstone) || self.makes(Mistake::NoTombstoneAnchorForgets);
         if no_tombstone && matches!(record, Record::Prepared(_)) {
             n.pieces[t][i].record = Packed::default();
@@ -557,7 +599,7 @@ impl Model {
     }
 
     /// A record changes; with the ghosts that T1, T4, T8, T9 and T10 look at.
-    fn set_record(&self, n: &mut State, t: usize, i: usize, becomes: Record) {
+    pub(crate) fn set_record(&self, n: &mut State, t: usize, i: usize, becomes: Record) {
         if n.record(t, i) == becomes {
             return;
         }
@@ -565,7 +607,7 @@ impl Model {
         let staged = self.spec(t).mode == Mode::Staged;
         let undecided = n.pieces[t][self.spec(t).anchor].c == 0;
         let this = &mut n.pieces[t][i];
-        this.record = Packed::of(becomes);
+        (this.record, this.noticed) = (Packed::of(becomes), 0);
         let mut broken = [None; 4];
         match becomes {
             Record::None => {}
@@ -599,19 +641,24 @@ impl Model {
         self.forget(n, t, i);
     }
 
+    /// T5, as the writes of a piece become visible at c. Reads that followed a notice have seen them.
+    pub(crate) fn check_unread(&self, n: &mut State, t: usize, i: usize, c: Ts) {
+        let served = |k: usize| n.keys[k].served.iter().enumerate().any(|(who, at)| who != t && c <= *at);
+        if n.pieces[t][i].visible_at != c && self.spec(t).pieces[i].writes.iter().any(served) {
+            self.breaks(n, Invariant::T5);
+        }
+    }
+
     /// The versions of a piece appear.
     fn write(&self, n: &mut State, t: usize, i: usize, c: Ts) {
         let this = &self.spec(t).pieces[i];
+        self.check_unread(n, t, i, c);
+        if n.pieces[t][i].visible_at == c {
+            n.pieces[t][i].visible_at = 0;
+        }
         for k in this.writes.iter() {
-            let key = &mut n.keys[k];
-            let twice = key.versions[t] != 0;
-            let served = key.served.iter().enumerate().any(|(who, at)| who != t && c <= *at);
-            key.versions[t] = c;
-            if twice {
+            if std::mem::replace(&mut n.keys[k].versions[t], c) != 0 {
                 self.breaks(n, Invariant::T8);
-            }
-            if served {
-                self.breaks(n, Invariant::T5);
             }
             // What is published is about keys: each half of a merged shard goes on from its own.
             if c <= n.shards[this.shard].published {
@@ -620,8 +667,8 @@ impl Model {
         }
     }
 
-    /// R20, R21: a tombstone goes when the floor has passed its deadline, unless it is an anchor's that waits.
-    fn forget(&self, n: &mut State, t: usize, i: usize) {
+    /// R20, R21: a tombstone goes when the floor has passed its deadline, unless it is kept.
+    pub(crate) fn forget(&self, n: &mut State, t: usize, i: usize) {
         let decided = matches!(n.record(t, i), Record::Committed(_) | Record::Aborted);
         if decided && self.past(n, t, i) && !n.pieces[t][i].is(piece::KEEP) {
             n.pieces[t][i].record = Packed::default();
@@ -712,6 +759,7 @@ impl Model {
 
     /// A leaseholder goes: its cache and what it had in flight are lost.
     fn lose_memory(&self, n: &mut State, shard: usize) {
+        self.lose_notices(n, shard);
         for k in 0..self.config.shard_of.len() {
             if self.shard_of_key(n, k) == shard {
                 (n.keys[k].cache, n.keys[k].owner) = (0, 0);

@@ -113,7 +113,7 @@ pub mod piece {
     pub const PROBED_ABORT: u8 = 8;
     /// Fact: a resolve was acknowledged (R17).
     pub const ACKED: u8 = 16;
-    /// Replicated: an anchor's tombstone that waits for acknowledgements (R21).
+    /// Replicated: a tombstone that waits for acknowledgements (R21), or for its anchor's decision (R35).
     pub const KEEP: u8 = 32;
     /// Ghost: its record was `aborted` once.
     pub const ABORTED: u8 = 64;
@@ -130,6 +130,10 @@ pub struct PieceState {
     pub answer: Packed,
     /// Fact: the p that a probe answered; 0: none did.
     pub probed: Ts,
+    /// Volatile: the c of a commit notice (R34); 0: the leaseholder has none.
+    pub noticed: Ts,
+    /// Ghost: the c at which a notice has made its writes visible, until they are versions there.
+    pub visible_at: Ts,
     /// Ghost: the p of its first prepare.
     pub p: Ts,
     /// Ghost: the c at which it was committed first.
@@ -196,6 +200,8 @@ pub struct TxnState {
     pub c: Ts,
     /// Fact: the anchor answered `committed` at this; 0: it did not.
     pub told: Ts,
+    /// Fact: a probe found a piece that was resolved early at this (R35); 0: none did.
+    pub probed_commit: Ts,
     /// What the client heard: nothing, COMMIT at c, or ABORT. (40003 promises nothing: it is as hearing nothing.)
     pub heard: Packed,
     /// Bits of [`txn`].
@@ -266,6 +272,8 @@ pub enum Kind {
     Stage,
     /// R28, at `ts`.
     Fix,
+    /// R35, at `ts`.
+    ResolveEarly,
 }
 
 /// A proposal: evaluated at the leaseholder, not applied yet.
@@ -279,6 +287,8 @@ pub struct Proposal {
     pub piece: u8,
     /// See [`Kind`].
     pub ts: Ts,
+    /// R35: it first commits the noticed piece on its keys at this; 0: there is none.
+    pub resolves_at: Ts,
     /// Evaluated by a predecessor of the present leaseholder (only a mistake lets it live that long).
     pub old: bool,
 }

@@ -174,7 +174,40 @@ pub fn small() -> Vec<Config> {
             .named("one-against-two+floors", "floors, refusals"),
         pair("retry").leases(1).named("retry+leases", "another attempt, a lease change"),
     ]);
+    all.extend(noticed());
     all
+}
+
+/// The small configurations with commit notices (R34, R35).
+fn noticed() -> [Config; 4] {
+    let writer = || Txn::at(3).writes(X.and(Y));
+    [
+        Config::new("noticed", "two noticed pieces; a reader, leases, floors, proposals in flight", &[0, 1])
+            .txn(writer())
+            .read(Y, 4)
+            .floors()
+            .leases(1)
+            .in_flight(1),
+        Config::new(
+            "noticed+closed",
+            "two noticed pieces, pushed; reads of leaders and followers",
+            &[0, 1, 0],
+        )
+        .txn(writer().validates(Z))
+        .closes(&[4])
+        .read(X, 4)
+        .follower_read(X, 4),
+        Config::new("noticed+writer", "the next writer of a row reads and resolves a noticed piece", &[0, 1])
+            .txn(writer())
+            .txn(Txn::at(5).reads_at(4).updates(Y))
+            .leases(1)
+            .in_flight(1),
+        Config::new("noticed+floors", "the next writer resolves a noticed piece; floors", &[0, 1])
+            .txn(writer())
+            .txn(Txn::at(3).writes(Y))
+            .floors(),
+    ]
+    .map(|c| c.notices().eager())
 }
 
 /// What the command searches besides: larger bounds, most of them complete in minutes.
@@ -280,7 +313,7 @@ pub fn large() -> Vec<Config> {
         if small.contains(&c.name) {
             c.name += "-more";
         }
-        c.eager = true;
+        (c.eager, c.notices) = (true, true);
     }
     all
 }

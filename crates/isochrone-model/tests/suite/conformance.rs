@@ -11,6 +11,9 @@
 //! leaseholder that was replaced (there is one node), answers of what was in
 //! flight (only what it did), and second copies of a prepare that is in flight (the real leaseholder lets them wait). A walk ends where a validation fails: the real leaseholder may have raised its cache before it found that out,
 //! the model's has not; both are right.
+//!
+//! Early resolutions are compared where a writer carries them. A walk also ends where a lease change loses a
+//! commit notice, because the one node here keeps it.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -260,19 +263,24 @@ impl<'a> World<'a> {
         }
     }
 
-    fn read(&self, who: TxnId, k: usize, ts: Ts) {
-        let who = ReadAs::exactly(who, real(ts));
-        now(self.client.get(who, &self.key(k))).unwrap();
+    /// A read returns the newest version at or below its timestamp, noticed ones included.
+    fn read(&self, s: &State, who: TxnId, k: usize, ts: Ts) {
+        let found = now(self.client.get(ReadAs::exactly(who, real(ts)), &self.key(k))).unwrap();
+        let txns = self.model.config.txns.iter().zip(&s.pieces);
+        let pieces = txns.flat_map(|(spec, pieces)| spec.pieces.iter().zip(pieces));
+        let noticed = pieces.filter(|(spec, _)| spec.writes.has(k)).map(|(_, piece)| piece.noticed);
+        let newest = noticed.chain(s.keys[k].versions).filter(|at| (1..=ts).contains(at)).max();
+        assert_eq!(found.map(|row| row.ts), newest.map(real), "a read of key {k} at {ts}");
     }
 
     /// Takes the model's step on the real shards; compares the answer. False: the walk ends here.
     fn take(&self, step: Step, before: &State, after: &State) -> bool {
         let spec = |t: usize| &self.model.config.txns[t];
         match step {
-            Step::Read(k, ts) => self.read(READER, k, ts),
+            Step::Read(k, ts) => self.read(before, READER, k, ts),
             Step::Begin(t) => {
                 let keys = spec(t).validated().and(spec(t).known());
-                keys.iter().for_each(|k| self.read(TxnId(t as u128 + 1), k, spec(t).read_ts));
+                keys.iter().for_each(|k| self.read(before, TxnId(t as u128 + 1), k, spec(t).read_ts));
             }
             Step::Validate(t, k) | Step::Revalidate(t, k) => {
                 let answered = |p: &PieceState| match p.answer.get() {
@@ -365,12 +373,7 @@ impl<'a> World<'a> {
             }
             Step::DecideCommit(t, recoverer) => {
                 let c = if recoverer {
-                    self.model.config.txns[t]
-                        .pieces
-                        .iter()
-                        .enumerate()
-                        .map(|(i, _)| before.pieces[t][i].probed)
-                        .max()
+                    before.pieces[t].iter().map(|p| p.probed).chain([before.txns[t].probed_commit]).max()
                 } else {
                     Some(before.txns[t].c)
                 };
@@ -380,6 +383,10 @@ impl<'a> World<'a> {
             Step::ResolveCommit(t, i) => self.resolve(t, i, Decision::Commit(real(before.txns[t].told))),
             Step::ResolveAbort(t, i) => self.resolve(t, i, Decision::Abort),
             Step::Acked(t) => now(self.client.acked(self.anchor(t))).unwrap(),
+            Step::Notice(t, i) => {
+                self.client.notify_commit(&[self.id(t, i)], real(after.pieces[t][i].noticed))
+            }
+            Step::Lease(_) if before.pieces != after.pieces => return false,
             Step::Lease(shard) => self.new_term(shard),
             Step::RaiseFloor(shard) => {
                 let to = Timestamp(DEADLINES + u64::from(after.shards[shard].floor));
@@ -387,7 +394,9 @@ impl<'a> World<'a> {
             }
             Step::Close(shard, ts) => self.log_command(shard, Command::Close, real(ts)),
             Step::Apply(place) => self.land(&before.in_flight[place]),
-            Step::FollowerRead(..) | Step::StaleRead(..) | Step::Merge => panic!("{step:?} is not compared"),
+            Step::FollowerRead(..) | Step::StaleRead(..) | Step::Merge | Step::ResolveEarly(..) => {
+                panic!("{step:?} is not compared")
+            }
             // Nothing happens at a shard.
             Step::Send(_)
             | Step::SendFixes(_)
@@ -431,7 +440,7 @@ impl<'a> World<'a> {
         let prepared = |t: usize, i: usize| matches!(s.record(t, i), Record::Prepared(p) if p <= real(ts));
         let txns = self.model.config.txns.iter().enumerate();
         txns.flat_map(|(t, spec)| (0..spec.pieces.len()).map(move |i| (t, i)))
-            .any(|(t, i)| writes(t, i) && prepared(t, i))
+            .any(|(t, i)| writes(t, i) && prepared(t, i) && s.pieces[t][i].noticed == 0)
             || s.in_flight.iter().any(|p| {
                 let writer = matches!(p.kind, Kind::Prepare | Kind::Commit1 | Kind::Fix);
                 writer && p.ts <= ts && writes(p.txn.into(), p.piece.into())
@@ -504,7 +513,15 @@ impl<'a> World<'a> {
 /// What the walks go through: every configuration whose steps are single, and some with every fault.
 fn configs() -> Vec<Config> {
     let xy = X.and(Y);
-    let mut all: Vec<Config> = suite::small().into_iter().chain(suite::large()).collect();
+    let mut all = suite::small();
+    all.push(
+        Config::new("noticed-unseen", "reads, validations and writes of a noticed row", &[0, 1, 0])
+            .txn(Txn::at(3).writes(xy))
+            .txn(Txn::at(6).updates(X).validates(Y))
+            .read(xy, 4)
+            .notices(),
+    );
+    all.extend(suite::large());
     all.push(
         Config::new("everything", "every fault at once", &[0, 1, 2, 0])
             .txn(Txn::at(4).updates(xy).validates(Z.and(W)))
@@ -514,7 +531,8 @@ fn configs() -> Vec<Config> {
             .leases(3)
             .floors()
             .refusals()
-            .unrecorded(),
+            .unrecorded()
+            .notices(),
     );
     let single = all.clone().into_iter().filter(|c| c.in_flight > 0).map(|mut c| {
         c.name += " (single steps)";
@@ -529,6 +547,15 @@ fn configs() -> Vec<Config> {
     all
 }
 
+/// Does the step lead towards an implicit commit whose pieces are still prepared?
+fn is_calm(step: Step) -> bool {
+    use Step::*;
+    matches!(
+        step,
+        Read(..) | Begin(_) | Validate(..) | Send(_) | Prepare(..) | Apply(_) | Implicit(_) | Notice(..)
+    )
+}
+
 /// One walk, the real shards beside it; panics where they differ. Counts the steps by kind.
 fn walk(model: &Model, seed: u64, taken: &mut BTreeMap<String, u64>) {
     const STEPS_MAX: usize = 80;
@@ -537,7 +564,9 @@ fn walk(model: &Model, seed: u64, taken: &mut BTreeMap<String, u64>) {
     let mut state = model.initial();
     let mut story = Story { model, seed, trace: Vec::new() };
     let mut successors = Vec::new();
-    for _ in 0..STEPS_MAX {
+    // Few walks would get as far as a notice, so some begin without aborts and decisions.
+    let calm_steps = if model.config.notices && seed.is_multiple_of(4) { 14 } else { 0 };
+    for step_no in 0..STEPS_MAX {
         model.successors(&state, &mut successors);
         // The real leaseholder lets second copies wait.
         let proposes = |p: &Proposal| {
@@ -549,8 +578,12 @@ fn walk(model: &Model, seed: u64, taken: &mut BTreeMap<String, u64>) {
         };
         successors.retain(|(step, _)| match step {
             Step::Prepare(t, i) | Step::Refuse(t, i) | Step::Fix(t, i) => !copy(*t, *i),
+            Step::ResolveEarly(..) => false,
             _ => true,
         });
+        if step_no < calm_steps && successors.iter().any(|(step, _)| is_calm(*step)) {
+            successors.retain(|(step, _)| is_calm(*step));
+        }
         if successors.is_empty() {
             return;
         }
@@ -575,7 +608,7 @@ fn the_real_state_machine_does_the_same() {
     }
     println!("{taken:?}");
     let kinds = "Acked Apply Ask Begin Close DecideAbort DecideCommit Fix Lease Prepare Probe RaiseFloor Read Refuse ResolveAbort \
-                 ResolveCommit Revalidate Validate";
+                 ResolveCommit Revalidate Validate Notice";
     for kind in kinds.split_whitespace() {
         assert!(taken.get(kind).is_some_and(|n| *n >= 100), "{kind}: {taken:?}");
     }
@@ -646,10 +679,16 @@ fn a_bug_makes_a_difference() {
         "reader-ignores-prepares",
         "reader-ignores-in-flight",
         "read-not-remembered",
+        "notice-visible-at-p",
+        "writer-ignores-notices",
+        "validation-ignores-notices",
+        "early-tombstone-not-kept",
     ];
     let differs = |name: &str| {
         bank::inject(Some(bank::find(name).unwrap()));
-        let found = configs().into_iter().any(|config| {
+        let mut configs = configs();
+        configs.retain(|c| c.notices || !(name.contains("notice") || name.contains("early")));
+        let found = configs.into_iter().any(|config| {
             let model = Model::new(config, None);
             (0..300)
                 .any(|seed| std::panic::catch_unwind(|| walk(&model, seed, &mut BTreeMap::new())).is_err())

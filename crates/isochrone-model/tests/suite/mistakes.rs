@@ -88,7 +88,9 @@ fn a_trace_reads_as_a_story() {
 #[test]
 fn every_invariant_can_break() {
     for invariant in isochrone_model::invariants::ALL {
-        let by = findings().into_iter().find(|f| {
+        let mut likeliest_first = findings();
+        likeliest_first.sort_by_key(|f| f.invariant != invariant);
+        let by = likeliest_first.into_iter().find(|f| {
             let model = Model::new(f.config.clone(), Some(f.mistake));
             search(&model, Set::one(invariant), STATES_MAX, &mut |_, _| {}).broken.is_some()
         });

@@ -52,8 +52,8 @@ fn small_configurations_reach_everything() {
         }
     }
     let all = "Acked Apply Ask Begin Close Conclude DecideAbort DecideCommit Fix FollowerRead GiveUp HearAbort \
-               HearCommit HearPiece HearRefusal Implicit Lease Merge Prepare Probe RaiseFloor Read Refuse \
-               ResolveAbort ResolveCommit Revalidate Send SendFixes StaleRead Validate";
+               HearCommit HearPiece HearRefusal Implicit Lease Merge Notice Prepare Probe RaiseFloor Read Refuse \
+               ResolveAbort ResolveCommit ResolveEarly Revalidate Send SendFixes StaleRead Validate";
     assert_eq!(kinds, all.split_whitespace().map(String::from).collect());
     assert!(heard.len() >= 4, "{heard:?}");
 }
