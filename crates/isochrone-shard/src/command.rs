@@ -833,6 +833,7 @@ mod tests {
     }
 
     fn entry() -> impl Strategy<Value = Entry> {
+        let ts = || any::<u64>().prop_map(Timestamp);
         let transition = prop_oneof![
             ts().prop_map(Transition::Commit),
             ts().prop_map(Transition::CommitEarly),

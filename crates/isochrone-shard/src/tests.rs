@@ -10,6 +10,8 @@ mod locking;
 mod lookups;
 mod merge;
 mod mistakes;
+mod notices;
+mod piggyback;
 mod quiet;
 mod random;
 mod rules;

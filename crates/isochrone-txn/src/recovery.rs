@@ -267,13 +267,13 @@ mod tests {
         use Record::{Aborted, Committed, None as Absent, Prepared};
         let t = |n| Timestamp(n);
         let v = |mode, records: &[Record]| verdict(mode, t(5), records);
-        assert_eq!(v(Mode::AtMax, &[Prepared(t(5)), Prepared(t(9))]), Some(Commit(t(9))));
-        assert_eq!(v(Mode::AtCandidate, &[Prepared(t(5)), Prepared(t(5))]), Some(Commit(t(5))));
+        assert_eq!(v(Mode::AtMax, &[Prepared(t(5)), Prepared(t(9))]), Commit(t(9)));
+        assert_eq!(v(Mode::AtCandidate, &[Prepared(t(5)), Prepared(t(5))]), Commit(t(5)));
         // "Recovery commits a pushed at-candidate transaction at the maximum".
-        assert_eq!(v(Mode::AtCandidate, &[Prepared(t(5)), Prepared(t(9))]), Some(Abort));
-        assert_eq!(v(Mode::AtMax, &[Prepared(t(5)), Aborted]), Some(Abort));
-        assert_eq!(v(Mode::AtMax, &[Prepared(t(5)), Absent]), Some(Abort));
-        assert_eq!(v(Mode::AtMax, &[Aborted, Committed(t(6))]), None);
-        assert_eq!(v(Mode::AtMax, &[]), Some(Abort));
+        assert_eq!(v(Mode::AtCandidate, &[Prepared(t(5)), Prepared(t(9))]), Abort);
+        assert_eq!(v(Mode::AtMax, &[Prepared(t(5)), Aborted]), Abort);
+        assert_eq!(v(Mode::AtMax, &[Prepared(t(5)), Absent]), Abort);
+        assert_eq!(v(Mode::AtMax, &[Aborted, Committed(t(6))]), Commit(t(6)));
+        assert_eq!(v(Mode::AtMax, &[]), Abort);
     }
 }

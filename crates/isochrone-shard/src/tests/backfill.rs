@@ -47,3 +47,13 @@ fn r33_a_prepare_is_waited_for() {
         assert_eq!(values(&w), ["old", expected, "old"]);
     }
 }
+
+#[test]
+fn r33_a_noticed_write_stays_too() {
+    let w = World::new();
+    let (since, writer) = (w.now(), one(1, &[("b", "new")], None, w.now()));
+    let Prepared::At(p) = w.prepare(&writer) else { panic!("not prepared") };
+    w.notify(&writer, p);
+    assert!(matches!(w.commit1(&backfill(&w, 2, since)), Prepared::Committed(_)));
+    assert_eq!(values(&w), ["old", "new", "old"]);
+}

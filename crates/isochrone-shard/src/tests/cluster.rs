@@ -609,6 +609,7 @@ fn splits_look_the_same_on_every_replica() {
         closed: Timestamp::MIN,
         read_limit: Timestamp::MIN,
         command: bad,
+        piggybacked: Vec::new(),
     };
     assert!(f.shards.apply_entries(LEFT, &[(INIT_INDEX + 1, 1, entry.encode())]).is_err());
 }
@@ -637,6 +638,7 @@ fn shards_of_the_first_builds_split_as_they_did() {
         closed: Timestamp::MIN,
         read_limit: Timestamp::MIN,
         command: old,
+        piggybacked: Vec::new(),
     };
     let created = f.shards.apply_entries(LEFT, &[(INIT_INDEX + 1, 1, entry.encode())]).unwrap();
     assert_eq!((created[0].applied, created[0].truncate_to), (0, 0));

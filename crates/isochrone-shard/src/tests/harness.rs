@@ -13,8 +13,8 @@ use isochrone_base::{
     Bytes, ClusterVersion, Key, KeyRange, LogIndex, NodeId, PieceNo, ShardId, Term, Timestamp, TxnId,
 };
 use isochrone_clock::Hlc;
-use isochrone_env::Timer;
 use isochrone_env::fake::{ManualClock, NoWait};
+use isochrone_env::{Clock, Timer};
 use isochrone_storage::{
     Engine, EngineStats, FlushCallback, MemEngine, Reader, ScanIter, Snapshot, WriteBatch, mvcc,
 };
@@ -34,6 +34,18 @@ struct Silent;
 impl Timer for Silent {
     fn sleep(&self, _: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(std::future::pending())
+    }
+}
+
+/// Sleeps until the hand-set clock has moved on; the executor polls everything again and again.
+pub(super) struct ClockTimer(pub(super) Arc<ManualClock>);
+impl Timer for ClockTimer {
+    fn sleep(&self, d: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let (clock, due) = (self.0.clone(), self.0.monotonic_ns() + d.as_nanos() as u64);
+        Box::pin(std::future::poll_fn(move |_| match clock.monotonic_ns() >= due {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }))
     }
 }
 
@@ -343,6 +355,14 @@ impl World {
         self.log.state().held.iter().map(DelayedProposal::kind).collect()
     }
 
+    /// The follow-ups that each held proposal carries.
+    pub(super) fn carried(&self) -> Vec<Vec<&'static str>> {
+        let kinds =
+            |payload| crate::command::show_piggybacked(payload).iter().map(|item| item.kind).collect();
+        let state = self.log.state();
+        state.held.iter().map(|held| &held.payload).map(kinds).collect()
+    }
+
     /// Applies one of the held proposals.
     pub(super) fn land(&self, at: usize) {
         let held = self.log.state().held.remove(at);
@@ -426,6 +446,10 @@ impl World {
 
     pub(super) fn resolve(&self, p: &Piece, d: Decision) -> Result<(), Error> {
         now(self.client.resolve(id(p, p.piece), d))
+    }
+
+    pub(super) fn notify(&self, p: &Piece, c: Timestamp) {
+        self.client.notify_commit(&[id(p, p.piece)], c);
     }
 
     pub(super) fn probe(&self, p: &Piece) -> Result<Record, Error> {

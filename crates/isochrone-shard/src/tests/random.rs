@@ -17,30 +17,18 @@ use std::time::Duration;
 use isochrone_base::ids::INIT_INDEX;
 use isochrone_base::{Bytes, Key, KeyRange, PieceNo, ShardId, Timestamp, TxnId};
 use isochrone_clock::Hlc;
-use isochrone_env::fake::ManualClock;
-use isochrone_env::{Clock, SplitMix64, Timer};
+use isochrone_env::{Clock, SplitMix64};
 
 use super::harness::*;
 use super::snapshot::{open_staged, rows};
 use crate::api::*;
+use crate::command::{Entry, Transition};
 use crate::{Config, LocalShards, SnapshotError};
 
 const SEEDS: u64 = 200;
 const STEPS: usize = 2_500;
 const TRANSACTIONS: u128 = 40;
 const KEYS: [&str; 6] = ["a", "b", "c", "x", "y", "z"];
-
-/// Sleeps until the hand-set clock has moved on; the executor polls everything again and again.
-struct ClockTimer(Arc<ManualClock>);
-impl Timer for ClockTimer {
-    fn sleep(&self, d: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        let (clock, due) = (self.0.clone(), self.0.monotonic_ns() + d.as_nanos() as u64);
-        Box::pin(std::future::poll_fn(move |_| match clock.monotonic_ns() >= due {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
-        }))
-    }
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Heard {
@@ -193,6 +181,25 @@ impl Ctx {
         }
     }
 
+    /// R34, and sometimes R36. True: every round was confirmed.
+    async fn follow_up(&self, piece: &Piece, c: Timestamp) -> bool {
+        let [anchor, other] = [piece.anchor, 1 - piece.anchor].map(|no| id(piece, no));
+        for id in [&anchor, &other].into_iter().filter(|_| self.chance(80)) {
+            self.client().notify_commit(std::slice::from_ref(id), c);
+        }
+        if self.chance(40) {
+            return false;
+        }
+        for round in
+            [(anchor.clone(), FollowUp::Commit(c)), (other, FollowUp::Commit(c)), (anchor, FollowUp::Acked)]
+        {
+            if self.client().follow_up(vec![round]).await != [true] {
+                return false;
+            }
+        }
+        true
+    }
+
     async fn transaction(self, txn: u128) {
         let txn = TxnId(txn);
         let client = self.client();
@@ -335,6 +342,9 @@ impl Ctx {
         } else if mode == Mode::AtMax || top == c {
             // R14.
             hear(Heard::Commit(top));
+            if self.follow_up(&ps[0], top).await {
+                return;
+            }
             Decision::Commit(top)
         } else if client.validate(txn, v.clone(), top).await.is_ok() {
             // R15.
@@ -436,44 +446,39 @@ impl Ctx {
         let id =
             |r: &PieceRef| PieceId { txn: s.txn, piece: r.piece, key: r.key.clone(), deadline: s.deadline };
         let anchor = id(s.pieces.iter().find(|r| r.piece == s.anchor).unwrap());
-        for _ in 0..3 {
-            let d = match self.client().ask(anchor.clone()).await {
-                Ok(AnchorReply::Decided(d)) => d,
-                Ok(AnchorReply::Gone) => Decision::Abort,
-                Ok(AnchorReply::Alive) => return,
-                // R30.
-                Ok(_) if s.mode == Mode::Staged => match self.decide(&anchor, Decision::Abort).await {
-                    Some(AnchorReply::Decided(d)) => d,
-                    Some(AnchorReply::Gone) => Decision::Abort,
-                    _ => return,
-                },
-                Ok(_) => {
-                    let mut at = Vec::new();
-                    let (mut abort, mut again) = (false, false);
-                    for r in &s.pieces {
-                        match self.client().probe(id(r)).await {
-                            Ok(Record::Prepared(p)) => at.push(p),
-                            Ok(Record::Aborted) => abort = true,
-                            Ok(Record::Committed(_)) => again = true,
-                            _ => return,
-                        }
-                    }
-                    if again {
-                        continue;
-                    }
-                    let top = at.iter().copied().max().unwrap_or(s.candidate);
-                    let commit = !abort && (s.mode == Mode::AtMax || top == s.candidate);
-                    let verdict = if commit { Decision::Commit(top) } else { Decision::Abort };
-                    match self.decide(&anchor, verdict).await {
-                        Some(AnchorReply::Decided(d)) => d,
-                        Some(AnchorReply::Gone) => Decision::Abort,
+        let d = match self.client().ask(anchor.clone()).await {
+            Ok(AnchorReply::Decided(d)) => d,
+            Ok(AnchorReply::Gone) => Decision::Abort,
+            Ok(AnchorReply::Alive) => return,
+            // R30.
+            Ok(_) if s.mode == Mode::Staged => match self.decide(&anchor, Decision::Abort).await {
+                Some(AnchorReply::Decided(d)) => d,
+                Some(AnchorReply::Gone) => Decision::Abort,
+                _ => return,
+            },
+            Ok(_) => {
+                let mut at = Vec::new();
+                let (mut abort, mut committed) = (false, None);
+                for r in &s.pieces {
+                    match self.client().probe(id(r)).await {
+                        Ok(Record::Prepared(p)) => at.push(p),
+                        Ok(Record::Aborted) => abort = true,
+                        Ok(Record::Committed(c)) => committed = Some(c),
                         _ => return,
                     }
                 }
-                Err(_) => return,
-            };
-            return self.finish(&s.pieces, s.is_whole, &anchor, d).await;
-        }
+                let top = at.iter().copied().max().unwrap_or(s.candidate);
+                let commit = !abort && (s.mode == Mode::AtMax || top == s.candidate);
+                let verdict = committed.or(commit.then_some(top)).map_or(Decision::Abort, Decision::Commit);
+                match self.decide(&anchor, verdict).await {
+                    Some(AnchorReply::Decided(d)) => d,
+                    Some(AnchorReply::Gone) => Decision::Abort,
+                    _ => return,
+                }
+            }
+            Err(_) => return,
+        };
+        self.finish(&s.pieces, s.is_whole, &anchor, d).await;
     }
 }
 
@@ -536,6 +541,8 @@ fn count_upto(w: &World, range: &KeyRange, ts: Timestamp) -> usize {
 /// What happened in the runs: the checks show nothing about what never occurred.
 #[derive(Default, Debug)]
 struct Seen {
+    resolved_early: usize,
+    piggybacked: usize,
     one_step: usize,
     two_pieces: usize,
     staged: usize,
@@ -869,6 +876,12 @@ fn run(seed: u64, seen: &mut Seen) -> u64 {
     for (shard, log) in &w.log.state().logs {
         hash.update(&shard.0.to_be_bytes());
         log.iter().for_each(|e| hash.update(&e.2));
+        for item in log.iter().filter_map(|e| Entry::decode(&e.2).unwrap()).flat_map(|e| e.piggybacked) {
+            match item.transition {
+                Transition::CommitEarly(_) => seen.resolved_early += 1,
+                _ => seen.piggybacked += 1,
+            }
+        }
     }
     hash.finish()
 }
@@ -883,6 +896,8 @@ fn histories_keep_the_invariants() {
     }
     println!("{seen:?}");
     let each = [
+        seen.resolved_early,
+        seen.piggybacked,
         seen.one_step,
         seen.two_pieces,
         seen.staged,

@@ -596,6 +596,7 @@ fn r17_impossible_entries_stop_the_shard() {
         closed: Timestamp::MIN,
         read_limit: Timestamp::MIN,
         command: bad,
+        piggybacked: Vec::new(),
     };
     let next = isochrone_base::ids::INIT_INDEX + w.log.state().logs[&RIGHT].len() as u64 + 1;
     let err = w.shards.apply_entries(RIGHT, &[(next, 1, e.encode())]).unwrap_err();

@@ -143,6 +143,9 @@ fn request() -> impl Strategy<Value = Request> {
             pieces
         })),
         id().prop_map(Request::Alive),
+        (vec(id(), 0..4), ts()).prop_map(|(pieces, c)| Request::Notice(pieces, c)),
+        vec((id(), prop_oneof![ts().prop_map(FollowUp::Commit), Just(FollowUp::Acked)]), 0..4)
+            .prop_map(Request::FollowUps),
     ]
 }
 
@@ -192,6 +195,7 @@ fn response() -> impl Strategy<Value = Response> {
         vec(any::<bool>().prop_map(|waited| Locked { waited }), 0..4).prop_map(Response::EachLocked),
         any::<bool>().prop_map(|waited| Response::Locked(Locked { waited })),
         Just(Response::Done),
+        vec(any::<bool>(), 0..4).prop_map(Response::EachDone),
         vec(key(), 0..4).prop_map(Response::Keys),
         Just(Response::Awaited),
         ts().prop_map(|p| Response::Prepared(Prepared::At(p))),
@@ -254,6 +258,15 @@ proptest! {
         let i = at.index(b.len());
         b[i] ^= flip;
         let _ = Response::decode(b.into());
+    }
+}
+
+#[test]
+fn the_shortest_items_pass_the_check_of_their_count() {
+    let id = PieceId { txn: TxnId(0), piece: 0, key: Key::new(), deadline: Timestamp::MIN };
+    let notice = Request::Notice(vec![id.clone(); 99], Timestamp::MIN);
+    for request in [notice, Request::FollowUps(vec![(id, FollowUp::Acked); 99])] {
+        assert_eq!(Request::decode(request.encode()), Ok(request));
     }
 }
 

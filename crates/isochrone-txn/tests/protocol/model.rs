@@ -43,6 +43,8 @@ pub struct State {
     pub decided: BTreeMap<TxnId, Decision>,
     /// Coordinators that were heard from, and until when that counts.
     pub alive: BTreeMap<TxnId, Instant>,
+    /// Commit notices, until the ordinary resolution. Only writers use them here (R35).
+    pub noticed: BTreeMap<(TxnId, PieceNo), Timestamp>,
     pub violations: Vec<String>,
     /// Refuse without a record, as Err (the shortcut of section 11).
     pub unrecorded_refusals: bool,
@@ -254,6 +256,16 @@ impl State {
         Ok(Prepared::Refused(why.into()))
     }
 
+    /// R35 for the noticed piece on this key, if there is one.
+    fn resolve_early(&mut self, key: &[u8]) {
+        let Some(&(txn, piece, _)) = self.prepares.get(key) else { return };
+        let Some(&c) = self.noticed.get(&(txn, piece)) else { return };
+        if self.records[&(txn, piece)].anchor {
+            self.decided.insert(txn, Decision::Commit(c));
+        }
+        self.apply((txn, piece), Decision::Commit(c));
+    }
+
     /// R11 and R13.
     pub fn prepare(&mut self, piece: Piece, one: bool) -> Result<Prepared, Error> {
         let id = (piece.txn, piece.piece);
@@ -278,6 +290,7 @@ impl State {
         }
         let mut p = piece.candidate.max(self.closed_of(first).next());
         for w in &piece.writes {
+            self.resolve_early(&w.key);
             if self.prepares.get(&w.key).is_some_and(|(t, _, _)| *t != piece.txn) {
                 return self.refuse(&piece, Conflict::Pending(w.key.clone()));
             }
@@ -375,7 +388,7 @@ impl State {
         }
     }
 
-    fn apply(&mut self, id: (TxnId, PieceNo), d: Decision) {
+    pub fn apply(&mut self, id: (TxnId, PieceNo), d: Decision) {
         let rec = self.records.get_mut(&id).expect("applied to a record");
         let p = match rec.state {
             Record::Prepared(p) => p,
@@ -442,6 +455,7 @@ impl State {
     /// R17.
     pub fn resolve(&mut self, piece: &PieceId, d: Decision) {
         let id = (piece.txn, piece.piece);
+        self.noticed.remove(&id);
         if let Decision::Commit(_) = d
             && self.decided.get(&piece.txn) != Some(&d)
         {
@@ -499,9 +513,10 @@ impl State {
     fn forget(&mut self) {
         let floors: BTreeMap<Key, Timestamp> =
             self.records.values().map(|r| (r.key.clone(), self.floor_of(&r.key))).collect();
-        self.records.retain(|_, r| {
+        self.records.retain(|id, r| {
             let prepared = matches!(r.state, Record::Prepared(_) | Record::Staged);
             prepared
+                || (!r.anchor && self.noticed.contains_key(id))
                 || r.deadline > floors[&r.key]
                 || (r.anchor && !r.acked && r.piece.as_ref().is_none_or(|p| p.pieces.len() > 1))
         });

@@ -13,8 +13,8 @@ use isochrone_env::fake::TokioClock;
 use isochrone_env::os::TokioTimer;
 use isochrone_env::{Clock, SplitMix64};
 use isochrone_shard::api::{
-    AnchorReply, Answers, BoxFuture, Decision, Error, Fix, LockMode, Locked, Lookups, Page, Piece, PieceId,
-    Prepared, ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
+    AnchorReply, Answers, BoxFuture, Decision, Error, Fix, FollowUp, LockMode, Locked, Lookups, Page, Piece,
+    PieceId, Prepared, ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
 };
 use isochrone_txn::{Config, Coordinator, RecoverInBackground, Recoverer};
 use tokio::sync::Notify;
@@ -37,6 +37,17 @@ pub enum Kind {
     Acked,
     Fix,
     Alive,
+    /// A batch. Scripts catch its items as `Decide`, `Resolve` and `Acked`.
+    FollowUps,
+}
+
+/// A commit notice. Under [`Chaos`] they are all lost, as R34 allows.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Notice {
+    pub piece: PieceNo,
+    pub c: Timestamp,
+    /// The transaction still held the lock on the piece's first key.
+    pub is_locked: bool,
 }
 
 /// One message as the trace shows it.
@@ -88,6 +99,7 @@ pub struct World {
     changed: Notify,
     scripts: Mutex<Vec<Script>>,
     trace: Mutex<Vec<Sent>>,
+    notices: Mutex<Vec<Notice>>,
     recover: Mutex<Option<Arc<dyn Recover>>>,
     pub chaos: Mutex<Option<Chaos>>,
     pub unlocks: Mutex<Vec<Key>>,
@@ -108,6 +120,7 @@ impl World {
             changed: Notify::new(),
             scripts: Mutex::default(),
             trace: Mutex::default(),
+            notices: Mutex::default(),
             recover: Mutex::default(),
             chaos: Mutex::default(),
             unlocks: Mutex::default(),
@@ -133,6 +146,10 @@ impl World {
 
     pub fn sent(&self, kind: Kind) -> Vec<Sent> {
         self.trace.lock().unwrap().iter().filter(|s| s.kind == kind).cloned().collect()
+    }
+
+    pub fn notices(&self) -> Vec<Notice> {
+        self.notices.lock().unwrap().clone()
     }
 
     pub fn kinds(&self) -> Vec<Kind> {
@@ -593,6 +610,42 @@ impl ShardClient for Net {
             };
             self.message(Kind::Alive, 0, Arc::new(op), fail).await
         })
+    }
+
+    fn notify_commit(&self, pieces: &[PieceId], c: Timestamp) {
+        for id in pieces {
+            if self.world.chaos.lock().unwrap().is_none() {
+                self.world.state().noticed.insert((id.txn, id.piece), c);
+            }
+            let is_locked = self.world.state().locks.get(&id.key) == Some(&id.txn);
+            self.world.notices.lock().unwrap().push(Notice { piece: id.piece, c, is_locked });
+        }
+    }
+
+    fn follow_up(&self, all: Vec<(PieceId, FollowUp)>) -> BoxFuture<'_, Vec<bool>> {
+        self.trace(Kind::FollowUps, 0, None);
+        let send = |(id, step): (PieceId, FollowUp)| async move {
+            let (no, record) = (id.piece, (id.txn, id.piece));
+            let kind = match step {
+                FollowUp::Acked => Kind::Acked,
+                _ if self.world.state().records.get(&record).is_some_and(|r| r.anchor) => Kind::Decide,
+                _ => Kind::Resolve,
+            };
+            let op = move |s: &mut State| {
+                match step {
+                    FollowUp::Acked => s.acked(&id),
+                    FollowUp::Commit(c) if kind == Kind::Resolve => s.resolve(&id, Decision::Commit(c)),
+                    FollowUp::Commit(c) => {
+                        return Ok(
+                            s.decide(&id, Decision::Commit(c))? == AnchorReply::Decided(Decision::Commit(c))
+                        );
+                    }
+                }
+                Ok(true)
+            };
+            self.message(kind, no, Arc::new(op), fail).await == Ok(true)
+        };
+        Box::pin(futures_util::future::join_all(all.into_iter().map(send)))
     }
 
     fn route(&self, range: &KeyRange) -> Vec<KeyRange> {

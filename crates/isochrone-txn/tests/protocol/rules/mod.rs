@@ -3,6 +3,7 @@
 
 mod answering;
 mod committing;
+mod follow_ups;
 mod locking;
 mod preparing;
 mod reading;
@@ -20,7 +21,7 @@ use isochrone_txn::Config;
 use isochrone_txn::recovery::Outcome;
 use tokio::sync::Notify;
 
-use crate::net::{Action, Kind, Node, Reply, WALL_US, World, node, node_with_clock};
+use crate::net::{Action, Kind, Node, Notice, Reply, WALL_US, World, node, node_with_clock};
 
 const FORWARD: ScanOptions = ScanOptions { reverse: false, rows_max: 100 };
 

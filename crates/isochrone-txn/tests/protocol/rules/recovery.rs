@@ -128,18 +128,24 @@ async fn r18_the_anchors_answer_is_the_outcome() {
     world.assert_clean();
 }
 
-/// R18.2: a piece found committed sends the recoverer back to the anchor. Mistake: recovery at the first p seen.
+/// R18.3: a piece found committed makes the verdict, whether it was decided meanwhile or resolved early (R35).
+/// Mistakes: recovery at the first p seen; a committed piece only sends the recoverer back to the anchor.
 #[tokio::test(start_paused = true)]
-async fn r18_a_committed_piece_sends_back_to_the_anchor() {
-    let (world, n) = dead(Kind::Decide, None, false).await;
-    let suspect = suspect_of(&world);
-    // The first question finds nothing decided, the probes find both pieces committed.
-    world.script(Kind::Ask, None, 1, Action::Answer(Reply::Anchor(Ok(AnchorReply::Undecided))));
-    let c = world.state().prepares.values().map(|p| p.2).max().unwrap();
-    world.state().decide(&id_of(&suspect, 0), Decision::Commit(c)).unwrap();
-    assert_eq!(n.recoverer.run(&suspect).await, Ok(Outcome::Decided(Decision::Commit(c))));
-    assert_eq!(world.sent(Kind::Ask).len(), 2);
-    world.assert_clean();
+async fn r18_a_committed_piece_makes_the_verdict() {
+    for is_early in [false, true] {
+        let (world, n) = dead(Kind::Decide, None, false).await;
+        let suspect = suspect_of(&world);
+        world.script(Kind::Ask, None, 1, Action::Answer(Reply::Anchor(Ok(AnchorReply::Undecided))));
+        let commit = Decision::Commit(suspect.candidate.plus_micros(5));
+        if is_early {
+            world.state().apply((suspect.txn, 1), commit);
+        } else {
+            world.state().decide(&id_of(&suspect, 0), commit).unwrap();
+        }
+        assert_eq!(n.recoverer.run(&suspect).await, Ok(Outcome::Decided(commit)));
+        assert!(world.state().prepares.is_empty());
+        world.assert_clean();
+    }
 }
 
 /// R18, gone: prepares are dropped, nothing is said of the outcome, the anchor is not acknowledged.
