@@ -427,6 +427,7 @@ fn version_of(payload: &Bytes) -> u32 {
         Ok((Kind::News, news)) => news.first().copied(),
         Ok((Kind::Call, call)) if call.first() > Some(&LAST_CALL_OF_VERSION_2) => return GUARDS,
         Ok((Kind::Call | Kind::Routes | Kind::Quiet, _)) => Some(2),
+        Ok((Kind::Unlock, request)) => request.first().copied(),
         // Behind the sender's clock.
         Ok((Kind::Shard, request)) => request.get(8).copied(),
         _ => None,

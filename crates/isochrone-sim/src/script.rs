@@ -19,9 +19,11 @@ pub mod clock_steps;
 pub mod commits;
 pub mod concurrency;
 pub mod deadlocks;
+pub mod entries;
 pub mod exclusion;
 mod filter;
 pub mod lost_writes;
+pub mod notices;
 pub mod placement;
 pub mod queues;
 pub mod races;
@@ -42,7 +44,7 @@ use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, TxnId, keyspace, ord
 use isochrone_env::fake::Fault;
 use isochrone_kv::{Error, KvStore, TxnOptions};
 use isochrone_node::Node;
-use isochrone_shard::api::Record;
+use isochrone_shard::api::{FollowUp, PieceId, Record};
 use isochrone_shard::wire::Request;
 
 use crate::checks::{self, Checks};
@@ -89,6 +91,19 @@ pub enum Step {
     ProbeAnchor,
     /// R18.2 at the other piece.
     ProbeOther,
+    /// R36: a round of a busy gateway's batch.
+    Batch(Round),
+}
+
+/// A round of a batch of follow-ups.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Round {
+    /// R16 at the anchor.
+    Decide,
+    /// R17 at the other piece.
+    Resolve,
+    /// R21 at the anchor.
+    Acked,
 }
 
 /// A moment of a call.
@@ -261,6 +276,14 @@ impl Watching {
             | Request::Ask(id)
             | Request::Probe(id)
             | Request::Acked(id) => id.txn,
+            Request::FollowUps(all) => {
+                let round = |(id, follow_up): &(PieceId, FollowUp)| match follow_up {
+                    FollowUp::Commit(_) if id.key == watched.anchor => Round::Decide,
+                    FollowUp::Commit(_) => Round::Resolve,
+                    FollowUp::Acked => Round::Acked,
+                };
+                return all.iter().any(|item| item.0.txn == watched.txn && step == Step::Batch(round(item)));
+            }
             _ => return false,
         };
         let at_anchor = request.key() == watched.anchor;
@@ -610,6 +633,12 @@ impl Stage {
         let of =
             |l: &Life| -> usize { l.node.local.shards().states_light().iter().map(|s| s.prepared).sum() };
         self.fleet.moving().map(of).sum()
+    }
+
+    /// Are all pieces resolved, and all tombstones free to go with the floor (R21, R35)?
+    pub(crate) fn is_finished(&self) -> bool {
+        let keeps = |l: &Life| l.node.local.shards().records(usize::MAX).iter().any(|r| r.anchor.is_some());
+        self.prepared() == 0 && !self.fleet.moving().any(keeps)
     }
 
     /// Has a node that runs a prepare of this transaction?

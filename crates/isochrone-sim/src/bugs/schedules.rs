@@ -3,8 +3,8 @@
 use isochrone_base::bank::{self, Bug};
 
 use crate::script::{
-    clock_steps, commits, concurrency, exclusion, lost_writes, queues, races, sequences, sessions, slots,
-    write_skew,
+    clock_steps, commits, concurrency, exclusion, lost_writes, notices, queues, races, sequences, sessions,
+    slots, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -43,6 +43,16 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("recovery-commits-at-first-p", commits::recovery_of_unequal_prepares),
     ("pushed-answered-early", commits::recovery_decides_first),
     ("recovery-trusts-its-verdict", commits::coordinator_decides_first),
+    ("notice-visible-at-p", notices::snapshot_below_the_commit),
+    ("commit-at-own-p", notices::snapshot_below_the_commit),
+    ("scan-ignores-notices", notices::scan_of_noticed_pieces),
+    ("reader-ignores-prepares", notices::read_without_a_notice),
+    ("validation-ignores-notices", notices::validation_meets_a_notice),
+    ("validation-ignores-prepares", notices::validation_without_a_notice),
+    ("writer-ignores-notices", notices::write_meets_a_notice),
+    ("resolved-before-decided", notices::undecided_past_the_floor),
+    ("early-tombstone-not-kept", notices::early_resolution_past_the_floor),
+    ("follow-up-assumed-done", notices::follow_up_to_a_former_leader),
     ("validated-to-candidate", write_skew::in_one_shard),
     ("one-step-pushed-after-validation", write_skew::with_one_piece),
     ("validation-not-remembered", write_skew::with_one_piece),
@@ -54,6 +64,9 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("claim-takes-no-lock", concurrency::inserts_of_one_key),
     ("returning-leader-forgets-locks", concurrency::locks_of_a_returning_leader),
     ("locks-stay-behind", concurrency::locks_across_transfers),
+    ("split-during-a-transfer", concurrency::split_during_a_transfer),
+    ("merge-commits-elsewhere", concurrency::transfer_during_a_merge),
+    ("next-holder-misses-a-pushed-commit", concurrency::waiter_behind_a_pushed_commit),
     ("split-aborts-the-commit", concurrency::commit_across_a_split),
     ("fixes-crowd-each-other-out", concurrency::large_commit_through_a_short_queue),
     ("window-cut-anew", concurrency::reader_beside_a_writer),

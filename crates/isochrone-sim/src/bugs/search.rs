@@ -39,7 +39,6 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("at-max-despite-reads", Scenario::Contention),
     ("one-step-pushed-after-validation", Scenario::Contention),
     ("pushed-not-validated-again", Scenario::Contention),
-    ("resolved-before-decided", Scenario::Contention),
     ("fsync-retried", Scenario::Disks),
     ("torn-middle-is-a-tail", Scenario::Disks),
     ("floor-drops-prepares", Scenario::EagerRecovery),

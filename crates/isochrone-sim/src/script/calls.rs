@@ -3,6 +3,7 @@
 //! Only calls between nodes can be held: what a node asks of its own shards does not cross the network.
 //! A rule sees only requests about the script's rows. Once there is a rule, coordinators' heartbeats for
 //! those rows are lost, because they would keep recovery away from a delayed commit (R26).
+//! A commit notice has no answer: a rule can pass, hold or lose it.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
@@ -54,7 +55,7 @@ impl Calls {
         let state = &mut *self.state();
         let action = match (&body, state.rule) {
             (Body::Call(_, payload), _) if state.holds_publish && is_publish(payload) => Action::Hold,
-            (Body::Call(_, payload), Some(rule)) => {
+            (Body::Call(_, payload) | Body::Message(payload), Some(rule)) => {
                 match request(payload).filter(|r| r.key() >= account_key(0).as_slice()) {
                     None => Action::Pass,
                     Some(Request::Alive(_)) => Action::Lose,
@@ -80,10 +81,14 @@ impl Calls {
     }
 }
 
-/// Decodes a request to a shard. It follows the message's kind and eight bytes of the sender's clock.
+/// Decodes a request to a shard, or a commit notice.
 pub(super) fn request(payload: &Bytes) -> Option<Request> {
-    let Ok((Kind::Shard, body)) = Kind::split(payload) else { return None };
-    body.get(8..).and_then(|_| Request::decode(body.slice(8..)).ok())
+    match Kind::split(payload).ok()? {
+        // It follows eight bytes of the sender's clock.
+        (Kind::Shard, body) if body.len() >= 8 => Request::decode(body.slice(8..)).ok(),
+        (Kind::Unlock, body) => Request::decode(body).ok().filter(|r| matches!(r, Request::Notice(..))),
+        _ => None,
+    }
 }
 
 /// Whether a gateway tells another of a committed schema change: encoding 1, kind 2.

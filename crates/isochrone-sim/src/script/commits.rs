@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use isochrone_base::{Key, NodeId};
 use isochrone_kv::{Error, KvStore, Lock, Snapshot, TxnOptions};
-use isochrone_shard::wire::Request::{Ask, Commit1, Decide, Prepare, Resolve};
+use isochrone_shard::wire::Request::{Ask, Commit1, Decide, FollowUps, Notice, Prepare, Resolve};
 
 use super::calls::Action::{Duplicate, Hold, HoldAnswer, Lose, Pass};
 use super::calls::Rule;
@@ -24,14 +24,16 @@ pub(super) const GATEWAY: NodeId = NodeId(3);
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Within this time the checkers have seen every record.
-const CHECKED: Duration = Duration::from_millis(LOOK_CLOSELY_EVERY_MS as u64 + 50);
+pub(super) const CHECKED: Duration = Duration::from_millis(LOOK_CLOSELY_EVERY_MS as u64 + 50);
 /// Shards forget a transaction 4 s after its commit began. A request times out after 3.8 s.
-const EARLY_FLOOR: Tuning =
+pub(super) const EARLY_FLOOR: Tuning =
     Tuning { deadline_ms: 4_000, answer_wait_permille: 950, floor_lag_ms: 20, ..Tuning::USUAL };
 /// The floor has passed under [`EARLY_FLOOR`], and the coordinator's second request has not timed out.
-const FORGOTTEN: Duration = Duration::from_secs(7);
+pub(super) const FORGOTTEN: Duration = Duration::from_secs(7);
 /// The anchor commits, and the other piece does not hear of it.
-const UNRESOLVED: Rule = |_, _, request| if matches!(request, Resolve { .. } | Ask(_)) { Lose } else { Pass };
+const UNRESOLVED: Rule = |_, _, request| {
+    if matches!(request, Notice(..) | Resolve { .. } | FollowUps(_) | Ask(_)) { Lose } else { Pass }
+};
 
 /// Starts a cluster whose leaders are placed as [`ANCHOR`] and [`OTHER`] say.
 pub(super) fn open(seed: u64, tuning: Tuning) -> Result<Stage, String> {

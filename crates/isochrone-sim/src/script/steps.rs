@@ -222,6 +222,15 @@ impl Rows {
     }
 }
 
+/// Commits two other rows of both shards, so that a commit which follows at once goes into a batch (R36).
+pub(super) async fn make_busy(gateway: &Node) -> Result<(), Error> {
+    let mut txn = gateway.store.begin(TxnOptions::default());
+    for account in [3, 7] {
+        txn.put(account_key(account), Some(bytes(START_BALANCE)))?;
+    }
+    txn.commit().await.map(drop)
+}
+
 fn told(result: &Result<(), Error>) -> Result<Told, String> {
     match result {
         Ok(()) => Ok(Told::Committed),
@@ -424,6 +433,7 @@ impl Play {
     /// Calls COMMIT on the gateway, with the deaths to come under watch.
     fn commit_under_watch(&mut self) -> Result<Part<Result<(), Error>>, String> {
         let (shape, rows) = (self.case.shape, self.rows.clone());
+        let is_batched = matches!(self.case.at, At::Step(Step::Batch(_), _));
         let (has_read, reads) = oneshot::channel();
         let (go, may_commit) = oneshot::channel::<()>();
         let answer = self.stage.spawn(self.gateway, |node| async move {
@@ -440,6 +450,9 @@ impl Play {
             rows.write(&mut *txn, balances, AMOUNT)?;
             let _listens = has_read.send(txn.id());
             let _never_dropped = may_commit.await;
+            if is_batched {
+                make_busy(&node).await?;
+            }
             txn.commit().await.map(drop)
         });
         let mut reads = reads;

@@ -8,7 +8,7 @@ use isochrone_base::version::{NEWEST, OLDEST};
 use isochrone_sim::bugs::{SCENARIOS, SCHEDULES, Scenario, prove, prove_by, schedule_of};
 use isochrone_sim::{Fault, Options, run};
 
-use crate::soak_seeds;
+use crate::{seeds, soak_seeds};
 
 #[test]
 fn each_table_names_bugs_of_the_bank_once() {
@@ -22,9 +22,15 @@ fn each_table_names_bugs_of_the_bank_once() {
 }
 
 /// Plays every schedule with its bug, where it must fail, and without it, where it must pass.
+/// `ISOCHRONE_BUG=name` plays only that bug's.
 fn play_schedules(seeds: Range<u64>) {
+    let mut chosen = SCHEDULES.to_vec();
+    if let Ok(only) = std::env::var("ISOCHRONE_BUG") {
+        chosen.retain(|(name, _)| *name == only);
+        assert!(!chosen.is_empty(), "ISOCHRONE_BUG={only} has no schedule");
+    }
     let mut failed = Vec::new();
-    for (name, schedule) in SCHEDULES {
+    for (name, schedule) in &chosen {
         for seed in seeds.clone() {
             if let Err(why) = prove_by(*schedule, bank::find(name).unwrap(), seed) {
                 failed.push(format!("{name}, seed {seed}: {why}"));
@@ -37,7 +43,7 @@ fn play_schedules(seeds: Range<u64>) {
 #[test]
 #[cfg_attr(not(debug_assertions), ignore = "a release build cannot inject bugs")]
 fn schedules_find_their_bugs() {
-    play_schedules(1..4);
+    play_schedules(1..1 + seeds(3));
 }
 
 #[test]

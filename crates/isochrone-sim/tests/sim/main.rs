@@ -6,6 +6,7 @@ mod bank;
 mod concurrency;
 mod deadlocks;
 mod faults;
+mod notices;
 mod placement;
 mod reads;
 mod round_trips;

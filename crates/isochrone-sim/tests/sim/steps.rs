@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use isochrone_sim::script::steps::{At, Back, Case, Outcome, Second, Shape, Told, VICTIMS, Victim, play};
-use isochrone_sim::script::{MOMENTS, Moment, Step, registers};
+use isochrone_sim::script::{MOMENTS, Moment, Round, Step, registers};
 
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -164,6 +164,21 @@ fn resolve() {
 #[test]
 fn acked() {
     all_there(each_victim_and_moment(Shape::TwoPieces, Step::Acked));
+}
+
+#[test]
+fn decide_in_a_batch() {
+    all_there(each_victim_and_moment(Shape::TwoPieces, Step::Batch(Round::Decide)));
+}
+
+#[test]
+fn resolve_in_a_batch() {
+    all_there(each_victim_and_moment(Shape::TwoPieces, Step::Batch(Round::Resolve)));
+}
+
+#[test]
+fn acked_in_a_batch() {
+    all_there(each_victim_and_moment(Shape::TwoPieces, Step::Batch(Round::Acked)));
 }
 
 #[test]
