@@ -1,6 +1,6 @@
 //! Commit notices (R34) and early resolution (R35).
 //!
-//! Piggybacking (R36) needs no step: a carried follow-up is a decide, resolve or acknowledgement that is late.
+//! Piggybacking (R36) needs no step: a carried follow-up is a late decide, resolve or acknowledgement.
 
 use isochrone_shard::api::{Decision, Record};
 

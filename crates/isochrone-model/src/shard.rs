@@ -439,7 +439,7 @@ impl Model {
             Kind::Probe => match self.apply_probe(n, t, i) {
                 Record::Prepared(at) if n.pieces[t][i].probed == 0 => n.pieces[t][i].probed = small(at),
                 Record::Aborted => n.pieces[t][i].flags |= piece::PROBED_ABORT,
-                // Any other committed piece has a decided anchor, which answers a verdict as it answers R18.1.
+                // Any other committed piece has a decided anchor, which R18.1 tells of as well.
                 Record::Committed(c) if self.awaits_anchor(n, t, i) => n.txns[t].probed_commit = small(c),
                 _ => {}
             },

@@ -11,7 +11,7 @@ async fn burst(n: &Node, count: u8) {
     }
 }
 
-/// Waits until all is finished. Counts the batches, and the single decisions, resolutions and acknowledgements.
+/// Waits for the end. Counts batches, and single decisions, resolutions and acknowledgements.
 async fn calls(world: &World) -> [usize; 4] {
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(world.state().prepares.is_empty());

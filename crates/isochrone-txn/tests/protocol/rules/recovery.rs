@@ -128,7 +128,7 @@ async fn r18_the_anchors_answer_is_the_outcome() {
     world.assert_clean();
 }
 
-/// R18.3: a piece found committed makes the verdict, whether it was decided meanwhile or resolved early (R35).
+/// R18.3: a committed piece makes the verdict, whether it was decided meanwhile or resolved early (R35).
 /// Mistakes: recovery at the first p seen; a committed piece only sends the recoverer back to the anchor.
 #[tokio::test(start_paused = true)]
 async fn r18_a_committed_piece_makes_the_verdict() {
