@@ -378,6 +378,7 @@ pub const BUGS: &[Bug] = &[
     bug("new-labels-not-told", "a gateway meets an enum label before it has heard of it", &["SIM71"]),
     bug("locks-stay-behind", "a leader hands its shard over without the row locks", &["SIM70"]),
     bug("split-during-a-transfer", "a shard that splits while it is handed over loses row locks", &["SIM70"]),
+    bug("next-holder-misses-a-pushed-commit", "a lock's next holder reads only up to its window", &["SIM70"]),
     bug("merge-commits-elsewhere", "a merge commits under a leader that lacks its row locks", &["SIM70"]),
     bug("notice-visible-at-p", "a noticed piece is visible from its prepare timestamp on", &["SIM1"]),
     bug("scan-ignores-notices", "a scan passes a noticed piece without taking its rows", &["T2"]),

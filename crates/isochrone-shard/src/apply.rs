@@ -272,7 +272,8 @@ impl Shard {
         if !bank::has("applied-index-apart") || index.is_multiple_of(8) {
             g.repl.put_applied(batch);
         }
-        let led_here = g.term == term && g.handing_over.is_none();
+        // A hand-over takes only the left half of a split away, so the right half's locks stay here (LH1).
+        let led_here = g.term == term && !(g.handing_over.is_some() && bank::has("split-during-a-transfer"));
         drop(guard);
 
         // The engine is read outside the mutex (S1); only this thread applies.

@@ -6,9 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::{Key, KeyRange, NodeId};
+use isochrone_base::{Key, KeyRange, NodeId, TxnId};
+use isochrone_consensus::RaftMessageType::{MsgAppend, MsgRequestPreVote};
 use isochrone_kv::{Claim, Error, Isolation, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_node::Node;
+use isochrone_shard::ShardMeta;
+use isochrone_shard::api::{ReadAs, ShardClient};
 use isochrone_shard::wire::Request::Commit1;
 use tokio::sync::oneshot;
 
@@ -170,18 +173,66 @@ pub fn absent_row_without_a_lease(seed: u64) -> Result<(), String> {
     updates.into_iter().try_for_each(|update| stage.succeeds("an update", update).map(drop))
 }
 
+/// A split is applied while its shard is handed over. The right half must be led where its locks are.
+pub fn split_during_a_transfer(seed: u64) -> Result<(), String> {
+    locks_outlast(Stage::open(seed, false, [0; 3])?, |stage| {
+        let left = stage.shard_of(&account_key(4))?;
+        stage.watch().filter.withhold(left, |(_, _, kind)| kind == MsgAppend);
+        let split =
+            stage.spawn(NODES[0], |node| async move { node.store.split_at(vec![account_key(5)]).await });
+        stage.wait(10 * MOMENT)?;
+        let transfer = stage
+            .spawn(NODES[0], move |node| async move { node.store.transfer_leader(left, NODES[1]).await });
+        stage.wait(2 * MOMENT)?;
+        stage.watch().filter.open();
+        stage.succeeds("the transfer", transfer)?;
+        stage.wait(2 * MOMENT)?;
+        // If it is left to an election, another node wins.
+        let right = stage.shard_of(&account_key(5))?;
+        stage.watch().filter.withhold(right, |(from, _, kind)| from == NODES[0] && kind == MsgRequestPreVote);
+        stage.succeeds("the split", split)?;
+        // Placement must not move it to its locks by chance.
+        let leader = |stage: &Stage| NODES.into_iter().find(|node| stage.leads(*node, &account_key(5)));
+        stage.until(SETTLE_MAX, "the right half is led", |stage| leader(stage).is_some())?;
+        stage.place(&[(account_key(5), leader(stage).ok_or("its leader is gone")?)])
+    })
+}
+
+fn open_with_merges(seed: u64) -> Result<Stage, String> {
+    let options = Options { nodes: 3, faults: [(Fault::Merge, 1)].into(), ..Options::quiet(seed) };
+    Stage::open_with(options, false, &[0; 3])
+}
+
+/// Steps until the shard of account 4 meets a condition.
+fn until_shard(stage: &mut Stage, what: &str, holds: fn(ShardMeta) -> bool) -> Result<(), String> {
+    let meta = |node: &Arc<Node>| Some(node.local.shards().of_key(&account_key(4))?.meta());
+    stage.until(SETTLE_MAX, what, |stage| stage.node(NODES[1]).and_then(meta).is_some_and(holds))
+}
+
 /// Row locks follow a merge into a shard that another node leads.
 pub fn locks_across_a_merge(seed: u64) -> Result<(), String> {
-    let options = Options { nodes: 3, faults: [(Fault::Merge, 1)].into(), ..Options::quiet(seed) };
-    locks_outlast(Stage::open_with(options, false, &[0; 3])?, |stage| {
+    locks_outlast(open_with_merges(seed)?, |stage| {
         stage.play(NODES[0], "a boundary is given up", |node| async move { unsplit(&node, 4).await })?;
-        let is_merged = |node: &Arc<Node>| {
-            node.local
-                .shards()
-                .of_key(&account_key(4))
-                .is_some_and(|shard| shard.range().start < account_key(4))
-        };
-        stage.until(SETTLE_MAX, "the shards merge", |stage| stage.node(NODES[1]).is_some_and(is_merged))
+        until_shard(stage, "the shards merge", |shard| shard.range.start < account_key(4))
+    })
+}
+
+/// The left half of a merge gets another leader while its old leader waits for the right half to freeze.
+pub fn transfer_during_a_merge(seed: u64) -> Result<(), String> {
+    locks_outlast(open_with_merges(seed)?, |stage| {
+        let (left, right) = (stage.shard_of(&account_key(2))?, stage.shard_of(&account_key(4))?);
+        stage.play(NODES[0], "a boundary is given up", |node| async move { unsplit(&node, 4).await })?;
+        stage.watch().filter.withhold(right, |(_, to, kind)| to == NODES[2] && kind == MsgAppend);
+        until_shard(stage, "the right half freezes", |shard| shard.merge.is_some())?;
+        // The new leader is too slow to fetch the locks itself.
+        stage.watch().filter.mute(Some(NODES[2]));
+        let transfer = stage
+            .spawn(NODES[1], move |node| async move { node.store.transfer_leader(left, NODES[2]).await });
+        stage.succeeds("the transfer", transfer)?;
+        stage.watch().filter.open();
+        stage.wait(15 * MOMENT)?;
+        stage.watch().filter.mute(None);
+        until_shard(stage, "the merge ends", |shard| shard.merge.is_none())
     })
 }
 
@@ -211,6 +262,32 @@ pub fn commit_across_a_split(seed: u64) -> Result<(), String> {
         (Some(a), Some(b)) if (a, b) == (START_BALANCE + 1, START_BALANCE - 1) => Ok(()),
         other => Err(format!("SIM2: after one transfer, the balances are {other:?}")),
     }
+}
+
+/// A commit is pushed above the read limit of the fastest clock. Its lock passes on at the node with the
+/// slowest clock, where that timestamp lies beyond the uncertainty window.
+pub fn waiter_behind_a_pushed_commit(seed: u64) -> Result<(), String> {
+    let [fastest, _, slowest] = NODES;
+    let mut stage = Stage::open(seed, false, SKEWED)?;
+    stage.place(&[(account_key(2), slowest), (account_key(4), fastest)])?;
+    // The slowest node must not learn the timestamp from its replica of the pushed piece.
+    let pushed = stage.shard_of(&account_key(4))?;
+    stage.watch().filter.withhold(pushed, |(_, to, kind)| to == NODES[2] && kind == MsgAppend);
+    let holder = stage.spawn(fastest, |node| async move {
+        let mut txn = begin(&node, Isolation::ReadCommitted);
+        add(&mut *txn, 2, 1).await?;
+        add(&mut *txn, 4, -1).await?;
+        sleep(5 * MOMENT).await;
+        // The right half of a split counts as read that far (R1).
+        let limit = node.clock.latest().plus_micros(300_000);
+        let read = node.local.get(ReadAs::exactly(TxnId(1), limit), &account_key(4)).await;
+        read.map_err(|e| Error::Internal(e.to_string()))?;
+        txn.commit().await
+    });
+    stage.wait(3 * MOMENT)?;
+    let waiter = stage.hold_account(slowest, 2).1;
+    stage.succeeds("the holder", holder)?;
+    stage.succeeds("the waiter", waiter)
 }
 
 /// A reader reads one row, another transaction changes it and a second one, and the reader reads the second.

@@ -148,7 +148,10 @@ impl Txn {
         Ok((newest, at))
     }
 
-    /// Runs one read above all that was acknowledged before, and gives the timestamp that it ran at.
+    /// Runs one read above all that was committed before, and gives the timestamp that it ran at.
+    ///
+    /// A lock passes on before its holder's commit is acknowledged (R23), so that commit may lie beyond the
+    /// uncertainty window. Only the last attempt therefore has a window with an end.
     pub(super) async fn at_present<'a, T>(
         &self,
         read: impl Fn(ReadAs) -> BoxFuture<'a, Result<T, api::Error>>,
@@ -157,12 +160,13 @@ impl Txn {
         let mut moves = 0;
         loop {
             moves += 1;
-            let who = self.who(ts, uncertain_to);
+            let is_last = moves > MOVES_MAX || bank::has("next-holder-misses-a-pushed-commit");
+            let who = self.who(ts, if is_last { uncertain_to } else { Timestamp::MAX });
             match self.coordinator.attempts(|| read(who), || false).await {
                 Ok(answer) => return Ok((answer, ts)),
                 // Nothing is uncertain at the end of the window, however often the rows change.
                 Err(api::Error::Uncertain(at)) if moves <= MOVES_MAX => {
-                    ts = if moves == MOVES_MAX { uncertain_to } else { at.max(self.coordinator.clock.now()) };
+                    ts = at.max(if moves == MOVES_MAX { uncertain_to } else { self.coordinator.clock.now() });
                     self.coordinator.wait_for(ts).await;
                     self.coordinator.clock.update(ts);
                 }

@@ -193,7 +193,13 @@ impl Cluster {
                         let call = Call::SendLocks(left.range.end.clone());
                         tried("fetching locks", self.order::<()>(leader, &call, STEP_WAIT_MAX).await);
                     }
-                    at_left(MergeStep::Commit).await
+                    if bank::has("merge-commits-elsewhere") {
+                        return at_left(MergeStep::Commit).await;
+                    }
+                    // Only this node has fetched the locks, so no other leader may commit for it (LH1).
+                    let commit =
+                        Call::Administer(left.range.start.clone(), Admin::Merge(MergeStep::Commit, id));
+                    self.order(self.identity.node, &commit, STEP_WAIT_MAX).await
                 };
                 match tried("a merge", committed.await) {
                     Some(()) => Ok(()),
