@@ -1,0 +1,276 @@
+#!/usr/bin/env python3
+"""The headline benchmark: three nodes with many shards, against PostgreSQL with two synchronous standbys.
+
+    cargo build --release && bench/headline.py
+    bench/headline.py --before OTHER-BINARY --runs 1 pgbench
+
+The parts are pgbench, sysbench and tpcc on one cluster, and single: pgbench on one node with eight clients.
+Leaders stay where the cluster puts them, each node has ten clients, and statements are prepared. Both systems
+run at their default isolation level, except that TPC-C names its own. The systems take turns, and a row shows
+the run with the median rate. Costs are per transaction, over all servers. System calls are counted in a run
+of their own, if `perf` may trace them. Needs PostgreSQL 15's server, pgbench and sysbench.
+"""
+
+import argparse
+import contextlib
+import dataclasses
+import functools
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from systems import System, isochrone, number, postgres, run, until
+
+SHARDS = 10
+CLIENTS_PER_NODE = 10
+SYSBENCH_ROWS = 100_000
+TPCC = Path(__file__).resolve().parent / "tpcc"
+TPCC_TABLES = [
+    "warehouse",
+    "district",
+    "customer",
+    "history",
+    "orders",
+    "new_order",
+    "order_line",
+    "item",
+    "stock",
+]
+TPCC_MIX = [
+    "new_order@4455",
+    "unused_item@45",
+    "payment@4300",
+    "order_status@400",
+    "delivery@400",
+    "stock_level@400",
+]
+COLUMNS = "Workload|System|Per second|Ratio|Retries|CPU, µs|Log entries|Messages|System calls|Bytes written"
+
+# The command that puts load on one port.
+Driver = Callable[[System, int], list[str]]
+
+
+@dataclasses.dataclass
+class Run:
+    rate: float
+    transactions: int
+    costs: Counter[str]
+
+
+def drive(system: System, driver: Driver) -> Run:
+    before = system.counters()
+    with ThreadPoolExecutor() as pool:
+        report = "\n".join(pool.map(lambda port: run(driver(system, port)), system.ports))
+    if not system.is_isochrone:
+        clients = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'"
+        until("PostgreSQL's backends to end", lambda: system.sql(clients) == "1")
+    costs = system.counters() - before
+    costs["retries"] = number(r"(?:^total number of retries|ignored errors): +(\d+)", report)
+    rates = re.findall(r"^(?:tps = | +transactions: +\d+ +\()([\d.]+)", report, re.MULTILINE)
+    count = number(r"^(?:number of transactions actually processed| +transactions): +(\d+)", report)
+    return Run(sum(map(float, rates)), count, costs)
+
+
+def traced(system: System, driver: Driver) -> Run:
+    """A run that counts the system calls, which slows them down."""
+    perf = ["perf", "stat", "-x,", "-e", "raw_syscalls:sys_enter"]
+    pids = ",".join(map(str, system.processes()))
+    with subprocess.Popen([*perf, "-p", pids], stderr=subprocess.PIPE, text=True) as tracer:
+        try:
+            result = drive(system, driver)
+        finally:
+            tracer.send_signal(signal.SIGINT)
+        result.costs["calls"] = number(r"^(\d+),", tracer.communicate()[1])
+    return result
+
+
+def print_row(workload: str, system: System, result: Run, base: Run, calls: Run | None = None) -> None:
+    def cost(name: str, digits: int, of: Run | None = result) -> str:
+        return f"{of.costs[name] / of.transactions:.{digits}f}" if of and of.costs[name] else ""
+
+    cells = [
+        workload,
+        system.name,
+        f"{result.rate:.0f}",
+        f"{result.rate / base.rate:.2f}",
+        cost("retries", 2),
+    ]
+    cells += [cost("cpu_us", 0), cost("entries", 2), cost("messages", 1), cost("calls", 1, calls)]
+    print("|", " | ".join([*cells, cost("bytes", 0)]), "|", flush=True)
+
+
+def split(system: System, table: str, keys: Iterable[int]) -> None:
+    if system.is_isochrone and len(system.ports) > 1:
+        system.sql(f"ALTER TABLE {table} SPLIT AT VALUES " + ", ".join(f"({key})" for key in keys))
+
+
+def require(system: System, condition: str) -> None:
+    if system.sql(f"SELECT {condition}") != "t":
+        sys.exit(f"{system.name}: this does not hold: {condition}")
+
+
+@dataclasses.dataclass
+class Benchmark:
+    systems: list[System]
+    options: argparse.Namespace
+
+    def compare(self, workload: str, driver: Driver) -> Counter[str]:
+        """Prints a row for each system, and gives the number of transactions that each has committed."""
+        for system in self.systems:
+            system.settle()
+        turns = [[drive(system, driver) for system in self.systems] for _ in range(self.options.runs)]
+        medians = [sorted(runs, key=lambda each: each.rate)[len(runs) // 2] for runs in zip(*turns)]
+        committed: Counter[str] = Counter()
+        for system, runs, median in zip(self.systems, zip(*turns), medians):
+            calls = traced(system, driver) if shutil.which("perf") else None
+            committed[system.name] = sum(each.transactions for each in (*runs, calls) if each)
+            print_row(workload, system, median, medians[0], calls)
+        return committed
+
+    def pgbench_driver(self, scripts: list[str], clients: int = CLIENTS_PER_NODE) -> Driver:
+        command = [
+            "pgbench",
+            "-n",
+            "-Mprepared",
+            f"-T{self.options.seconds}",
+            f"-c{clients}",
+            "--max-tries=0",
+        ]
+        return lambda system, port: [*command, *scripts, system.address(port)]
+
+    def pgbench(self, prefix: str = "", clients: int = CLIENTS_PER_NODE) -> None:
+        rows, loads = 100_000 * self.options.scale, []
+        for system in self.systems:
+            before, began = system.counters(), time.monotonic()
+            run(["pgbench", "-iq", f"-s{self.options.scale}", system.address()])
+            require(system, f"count(*) = {rows} FROM pgbench_accounts")
+            loads.append(Run(rows / (time.monotonic() - began), rows, system.counters() - before))
+            print_row(f"{prefix}load and first scan, in rows", system, loads[-1], loads[0])
+            split(system, "pgbench_accounts", range(0, rows, rows // SHARDS))
+            split(system, "pgbench_tellers", [0])
+            split(system, "pgbench_branches", [0])
+            system.settle()
+        # Adding the keys has rewritten the tables. Isochrone removes the old rows after a minute.
+        time.sleep(self.options.pause)
+        _, update, tpcb = (
+            self.compare(prefix + script, self.pgbench_driver([f"-b{script}"], clients))
+            for script in ("select-only", "simple-update", "tpcb-like")
+        )
+        for system in self.systems:
+            total = "(SELECT sum({}) FROM pgbench_{})".format
+            require(system, f"{total('abalance', 'accounts')} = {total('delta', 'history')}")
+            require(system, f"{total('tbalance', 'tellers')} = {total('bbalance', 'branches')}")
+            require(system, f"{total(1, 'history')} = {(update + tpcb)[system.name]}")
+
+    def sysbench(self) -> None:
+        def command(script: str, action: str, system: System, port: int) -> list[str]:
+            server = (
+                f"--pgsql-host=127.0.0.1 --pgsql-port={port} --pgsql-user=root --pgsql-db={system.database}"
+            )
+            load = f"--table-size={SYSBENCH_ROWS} --threads={CLIENTS_PER_NODE} --time={self.options.seconds}"
+            # Drivers that start in the same second would otherwise draw the same keys.
+            seed = time.monotonic_ns() % 2**31
+            return f"sysbench oltp_{script} --db-driver=pgsql {server} {load} --rand-seed={seed} {action}".split()
+
+        for system in self.systems:
+            run(command("read_write", "prepare", system, system.ports[0]))
+            split(system, "sbtest1", range(0, SYSBENCH_ROWS, SYSBENCH_ROWS // SHARDS))
+        for script in "read_only", "write_only", "read_write":
+            self.compare(f"sysbench {script}", functools.partial(command, script, "run"))
+        for system in self.systems:
+            require(system, f"count(*) = {SYSBENCH_ROWS} FROM sbtest1")
+
+    def tpcc(self) -> None:
+        warehouses, source = self.options.warehouses, self.systems[0]
+        sizes = {
+            "warehouses": warehouses,
+            "items": 100_000,
+            "customers": 3000,
+            "names": 1000,
+            "delivered": 2100,
+        }
+
+        def shell(function: str, *arguments: str) -> str:
+            variables = [f"{name.upper()}={value}" for name, value in sizes.items()]
+            script = f'. "$0" && {function}'
+            return run(["env", *variables, "bash", "-c", script, str(TPCC / "transactions.sh"), *arguments])
+
+        def run_file(system: System, file: str) -> str:
+            variables = {**sizes, "last_name": shell("last_name name")}
+            return run(
+                system.psql(*(f"-v{name}={value}" for name, value in variables.items()), f"-f{TPCC / file}")
+            )
+
+        for system in self.systems:
+            run_file(system, "schema.sql")
+        run_file(source, "load.sql")
+        # PostgreSQL would scan the small tables, which at SERIALIZABLE makes unrelated transactions conflict.
+        source.sql("ALTER ROLE root SET enable_seqscan = off")
+        with tempfile.TemporaryDirectory() as work:
+            for table in TPCC_TABLES:
+                source.sql(rf"\copy {table} TO '{work}/rows'")
+                for system in self.systems[1:]:
+                    if table not in ("history", "item"):
+                        split(system, table, range(1, warehouses + 1))
+                    system.sql(rf"\copy {table} FROM '{work}/rows'")
+            for system in self.systems:
+                system.sql("VACUUM ANALYZE")
+            for level in "read committed", "serializable":
+                shell('cd "$1" && write_scripts "$2"', work, level)
+                self.compare(
+                    f"TPC-C, {level}", self.pgbench_driver([f"-f{work}/{each}" for each in TPCC_MIX])
+                )
+        source.sql("ALTER ROLE root RESET enable_seqscan")
+        for system in self.systems:
+            if faults := run_file(system, "check.sql"):
+                sys.exit(f"{system.name} is not consistent:\n{faults}")
+
+
+def start(stack: contextlib.ExitStack, options: argparse.Namespace, size: int) -> Benchmark:
+    builds = {"Before": options.before, "Isochrone": options.binary}
+    systems = [
+        postgres(size),
+        *(isochrone(name, path.resolve(), size) for name, path in builds.items() if path),
+    ]
+    return Benchmark([stack.enter_context(system) for system in systems], options)
+
+
+def main() -> None:
+    sharded: dict[str, Callable[[Benchmark], None]] = {
+        "pgbench": Benchmark.pgbench,
+        "sysbench": Benchmark.sysbench,
+        "tpcc": Benchmark.tpcc,
+    }
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("parts", nargs="*", default=[*sharded, "single"])
+    parser.add_argument("--binary", type=Path, default="target/release/isochrone")
+    parser.add_argument("--before", type=Path, help="another build of Isochrone to compare with")
+    parser.add_argument("--seconds", type=int, default=10, help="length of a run")
+    parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--scale", type=int, default=10, help="pgbench's scale factor")
+    parser.add_argument("--warehouses", type=int, default=5)
+    parser.add_argument("--pause", type=int, default=65, help="seconds between pgbench's load and its runs")
+    options = parser.parse_args()
+    if unknown := set(options.parts) - {*sharded, "single"}:
+        parser.error(f"there is no part named {unknown.pop()}")
+    print("|", COLUMNS.replace("|", " | "), "|\n" + "|---" * len(COLUMNS.split("|")) + "|")
+    if parts := [sharded[name] for name in options.parts if name in sharded]:
+        with contextlib.ExitStack() as stack:
+            benchmark = start(stack, options, 3)
+            for part in parts:
+                part(benchmark)
+    if "single" in options.parts:
+        with contextlib.ExitStack() as stack:
+            start(stack, options, 1).pgbench("one node, ", clients=8)
+
+
+if __name__ == "__main__":
+    main()
