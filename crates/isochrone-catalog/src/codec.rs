@@ -251,7 +251,7 @@ fn get_enum(r: &mut Reader) -> Result<EnumDescriptor, DecodeError> {
 pub fn encode_extension(e: &ExtensionDescriptor) -> Vec<u8> {
     let mut out = vec![VERSION, EXTENSION];
     put_u64(&mut out, u64::from(e.oid));
-    for s in [&e.name, &e.schema, &e.version] {
+    for s in [&e.name, &e.schema, &e.version].into_iter().chain(&e.immutable) {
         put_str(&mut out, s);
     }
     out
@@ -426,6 +426,8 @@ pub fn decode(bytes: Bytes) -> Result<Descriptor, Error> {
             name: get_str(&mut r)?,
             schema: get_str(&mut r)?,
             version: get_str(&mut r)?,
+            immutable: std::iter::from_fn(|| (r.remaining() > 0).then(|| get_str(&mut r)))
+                .collect::<Result<_, _>>()?,
         }),
         other => return Err(Error::corrupted(format!("descriptor of unknown kind {other}"))),
     };
@@ -549,6 +551,7 @@ mod tests {
             name: "uuid-ossp".into(),
             schema: "app".into(),
             version: "1.1".into(),
+            immutable: vec!["f 25".into()],
         };
         assert_eq!(decode(encode_extension(&e).into()).unwrap(), Descriptor::Extension(e));
         let bytes = encode_table(&t);

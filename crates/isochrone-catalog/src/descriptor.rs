@@ -471,6 +471,8 @@ pub struct ExtensionDescriptor {
     pub schema: String,
     /// Version.
     pub version: String,
+    /// The stable functions that ALTER FUNCTION has declared IMMUTABLE.
+    pub immutable: Vec<String>,
 }
 
 /// A sequence: a counter outside transactions, cached per node.

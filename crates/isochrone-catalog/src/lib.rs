@@ -19,6 +19,7 @@ pub mod commits;
 pub mod database;
 pub mod defaults;
 pub mod descriptor;
+pub mod extensions;
 pub mod gateways;
 pub mod grants;
 pub mod hierarchy;

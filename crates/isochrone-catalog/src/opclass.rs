@@ -70,6 +70,9 @@ const OF_EXTENSIONS: &[(&str, AccessMethod, &str)] = &[
         "vector_l2_ops:vector vector_ip_ops:vector? vector_cosine_ops:vector? halfvec_l2_ops:halfvec? \
          halfvec_ip_ops:halfvec? halfvec_cosine_ops:halfvec? bit_hamming_ops:bit?",
     ),
+    ("cube", Gist, "gist_cube_ops:cube"),
+    ("intarray", Gin, "gin__int_ops:_int4?"),
+    ("intarray", Gist, "gist__int_ops:_int4 gist__intbig_ops:_int4?"),
 ];
 
 /// An operator class.

@@ -152,10 +152,14 @@ pub enum WaitingCall {
     TriggerDepth,
     /// `ts_stat`, whose rows come as an array of records.
     LexemeStatistics,
+    /// `crosstab`, whose rows come in the same way.
+    Crosstab,
     /// `ts_rewrite` with a query that gives the rules.
     RewriteByRules,
     /// `nextval`, `currval` or `setval`, by its name, of a sequence that is known only when it runs.
     Sequence(&'static str),
+    /// `pg_sequence_last_value`.
+    SequencePosition,
 }
 
 /// A call of a function on advisory locks.
@@ -215,6 +219,8 @@ impl WaitingCall {
             WaitingCall::UserName { of_session: false } => "current_user",
             WaitingCall::TriggerDepth => "pg_trigger_depth",
             WaitingCall::LexemeStatistics => "ts_stat",
+            WaitingCall::SequencePosition => "pg_sequence_last_value",
+            WaitingCall::Crosstab => "crosstab",
             WaitingCall::RewriteByRules => "ts_rewrite",
             WaitingCall::Sequence(name)
             | WaitingCall::Log(name)

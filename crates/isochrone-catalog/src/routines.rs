@@ -349,6 +349,10 @@ impl Names {
 
     /// Does its bare name find it?
     pub fn is_routine_visible(&self, routine: &Routine) -> bool {
+        // A function of an extension.
+        if routine.oid < crate::store::FIRST_USER_OID {
+            return self.schemas(true).contains(&self.routine_schema(routine));
+        }
         self.routines(&Name { name: routine.name.clone(), ..Name::default() })
             .iter()
             .any(|r| r.oid == routine.oid)

@@ -150,6 +150,7 @@ fn plpgsql() -> ExtensionDescriptor {
         name: "plpgsql".to_string(),
         schema: VIRTUAL_SCHEMAS[0].to_string(),
         version: "1.0".to_string(),
+        immutable: Vec::new(),
     }
 }
 

@@ -1,6 +1,4 @@
-//! The names of text search configurations and dictionaries, and the built-in trigger functions.
-
-use std::sync::Arc;
+//! The names of text search configurations and dictionaries.
 
 use isochrone_syntax::ast::ObjectKind;
 use isochrone_syntax::name::Name;
@@ -12,24 +10,12 @@ use isochrone_types::{Error, SqlState};
 use crate::descriptor::ExtensionDescriptor;
 use crate::names::{SYSTEM, no_schema};
 use crate::objects::Definition;
-use crate::routines::{Declared, Routine};
 use crate::{CatalogSnapshot, Names};
 
 /// The kind of what `regconfig` names.
 pub const CONFIGURATION: ObjectKind = ObjectKind::TextSearchConfiguration;
 /// The kind of what `regdictionary` names.
 pub const DICTIONARY: ObjectKind = ObjectKind::TextSearchDictionary;
-
-/// The oid of the trigger function that takes its configuration from a column.
-pub const UPDATE_TRIGGER_BY_COLUMN: u32 = 3753;
-/// The trigger functions that keep a `tsvector` column up to date.
-pub const UPDATE_TRIGGERS: [(u32, &str); 2] =
-    [(3752, "tsvector_update_trigger"), (UPDATE_TRIGGER_BY_COLUMN, "tsvector_update_trigger_column")];
-
-/// The name of the one of [`UPDATE_TRIGGERS`] that has this oid.
-pub fn update_trigger(oid: u32) -> Option<&'static str> {
-    UPDATE_TRIGGERS.iter().find(|function| function.0 == oid).map(|function| function.1)
-}
 
 /// The oid of the configuration or dictionary that has this name in `pg_catalog`.
 pub(crate) fn in_system_schema(kind: ObjectKind, name: &str) -> Option<u32> {
@@ -59,13 +45,6 @@ impl CatalogSnapshot {
             Some(Definition::Dictionary(definition)) => Some(definition),
             _ => DICTIONARIES.get(&oid).map(|(_, definition)| definition),
         }
-    }
-
-    /// The function of a trigger. A built-in one has no body, since the executor runs it.
-    pub fn trigger_function(&self, oid: u32) -> Option<Arc<Routine>> {
-        let Some(name) = update_trigger(oid) else { return self.routines.get(oid).cloned() };
-        let block = Routine::block(String::new());
-        Some(Routine { name: name.to_owned(), procedure: false, result: Declared::Trigger, ..block }.into())
     }
 }
 

@@ -74,8 +74,8 @@ pub fn object_name(names: &Names, ty: Type, oid: u32) -> Option<String> {
         Type::Regdictionary => names.text_search_shown(crate::text_search::DICTIONARY, oid),
         Type::Regnamespace => names.schema_name(oid).map(quote_ident),
         Type::Regrole => names.role_name(oid).map(quote_ident),
-        Type::Regproc if let Some(routine) = names.snapshot.routines.get(oid) => {
-            Some(names.routine_name(routine))
+        Type::Regproc if let Some(routine) = names.snapshot.routine_or_member(oid) => {
+            Some(names.routine_name(&routine))
         }
         Type::Regproc => builtin::entry("pg_proc", oid).map(|f| names.function_shown(f)),
         Type::Regoper | Type::Regoperator if let Some(operator) = names.snapshot.objects.get(oid) => {
@@ -86,8 +86,8 @@ pub fn object_name(names: &Names, ty: Type, oid: u32) -> Option<String> {
             Some(if ty == Type::Regoper { name } else { format!("{name}({left},{right})") })
         }
         Type::Regoper => signature(ty, oid).map(|(name, _)| name.to_owned()),
-        Type::Regprocedure if let Some(routine) = names.snapshot.routines.get(oid) => {
-            Some(names.signature(routine))
+        Type::Regprocedure if let Some(routine) = names.snapshot.routine_or_member(oid) => {
+            Some(names.signature(&routine))
         }
         Type::Regprocedure | Type::Regoperator => {
             let (name, args) = signature(ty, oid)?;

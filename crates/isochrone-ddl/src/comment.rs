@@ -56,7 +56,7 @@ pub(crate) async fn run(
         (_, ObjectKind::LargeObject) => {
             return crate::access::large_objects::comment(ctx, object, text).await;
         }
-        (_, ObjectKind::Extension) => (PG_EXTENSION, schema::extension_oid(ctx, &name.name)?),
+        (_, ObjectKind::Extension) => (PG_EXTENSION, crate::extension::named(ctx, &name.name)?.oid),
         (_, ObjectKind::Publication) => (PG_PUBLICATION, ctx.catalog().publication(&name.name)?.oid),
         _ if kind.is_defined() => {
             crate::objects::owned(ctx, object).map(|o| (o.definition.class(), o.oid))?

@@ -8,8 +8,8 @@ use isochrone_types::Error;
 use crate::access::policies;
 use crate::trigger::TriggerChange;
 use crate::{
-    DdlContext, access, comment, create_table, database, drop, index, objects, publication, relation,
-    routine, schema, sequence, text_search, trigger, types,
+    DdlContext, access, comment, create_table, database, drop, extension, index, objects, publication,
+    relation, routine, schema, sequence, text_search, trigger, types,
 };
 
 /// Runs one statement in the session's transaction. Those that also run or check a query have functions of
@@ -27,7 +27,9 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, statement: &'a Ddl) -> BoxFuture<'a,
         Ddl::RefreshCollation(name) => Box::pin(crate::collation::refresh(ctx, name)),
         Ddl::Reindex(reindex) => Box::pin(relation::reindex(ctx, reindex)),
         Ddl::CreateSchema(create) => Box::pin(schema::create(ctx, create)),
-        Ddl::CreateExtension(create) => Box::pin(schema::create_extension(ctx, create)),
+        Ddl::CreateExtension(create) => Box::pin(extension::create(ctx, create)),
+        Ddl::UpdateExtension(name, version) => Box::pin(extension::update(ctx, name, version.as_deref())),
+        Ddl::Cluster(table, index) => Box::pin(crate::tuning::cluster_table(ctx, table, index.as_deref())),
         Ddl::Database(name, action) => Box::pin(database::run(ctx, name, action)),
         Ddl::Publication(name, action) => Box::pin(publication::run(ctx, name, action)),
         Ddl::CreateType(name, definition) => Box::pin(types::create(ctx, name, definition)),
@@ -104,7 +106,12 @@ async fn alter_object(
         }
         (Routine(kind, name), _) => routine::relocate(ctx, *kind, name, change).await,
         (Named(kind @ (Type | Domain), name), _) => {
-            types::relocate(ctx, types::named(ctx, name, *kind == Domain)?, change)
+            let ty = types::named(ctx, name, *kind == Domain)?;
+            extension::check_independent(ctx, ty)?;
+            types::relocate(ctx, ty, change)
+        }
+        (Named(ObjectKind::Extension, name), ObjectChange::SetSchema(new)) => {
+            extension::relocate(ctx, &name.name, new)
         }
         (Named(Schema, name), Rename(new)) => schema::alter(ctx, &name.name, new).await,
         (Named(Database, name), Rename(new)) => database::rename(ctx, &name.name, new).await,
@@ -125,6 +132,7 @@ async fn drop_objects(ctx: &mut DdlContext<'_>, statement: &DropObjects) -> Resu
     let names = Vec::from_iter(objects.iter().map(|object| object.name().name.as_str()));
     match kind {
         ObjectKind::Schema => return schema::drop(ctx, if_exists, &names, cascade).await,
+        ObjectKind::Extension => return extension::drop(ctx, statement).await,
         ObjectKind::Type | ObjectKind::Domain => return types::drop_types(ctx, statement).await,
         _ => {}
     }
@@ -137,9 +145,6 @@ async fn drop_objects(ctx: &mut DdlContext<'_>, statement: &DropObjects) -> Resu
             }
             ObjectRef::Part(ObjectKind::Policy, table, name) => {
                 policies::remove(ctx, table, name, if_exists).await?
-            }
-            ObjectRef::Named(ObjectKind::Extension, name) => {
-                schema::drop_extension(ctx, &name.name, statement).await?
             }
             ObjectRef::Named(ObjectKind::Publication, name) => {
                 publication::remove(ctx, &name.name, if_exists)?

@@ -24,6 +24,7 @@ fn operators(class: &Class, ty: Type) -> &'static [&'static str] {
         Type::Citext => &[],
         _ if class.extension == Some("btree_gist") => &["=", "<>"],
         Type::Range(_) | Type::Multirange(_) => &["=", "&&", "-|-"],
+        Type::Packed(Packed::Cube) => &["=", "&&"],
         Type::Inet | Type::Cidr => &["=", "<>", "&&"],
         Type::Packed(Packed::Point | Packed::Box | Packed::Circle | Packed::Polygon) => &["&&", "~="],
         Type::Text | Type::Varchar(_) | Type::Packed(Packed::Ltree) => &["="],
@@ -37,7 +38,10 @@ pub(crate) fn check(table: &TableDescriptor, index: &IndexDescriptor) -> Result<
         return Err(on_partitioned_table());
     }
     for (n, (symbol, ty)) in index.exclusion.iter().zip(table.key_types(index)).enumerate() {
-        if symbol == "%" && ty.is_string() || ty == Type::Packed(Packed::Polygon) {
+        if symbol == "%" && ty.is_string()
+            || ty == Type::Packed(Packed::Polygon)
+            || !index.method.is_ordered() && ty == Type::Array(&Type::Int4)
+        {
             return Err(Error::unsupported(format!("an exclusion constraint with {symbol} on type {ty}")));
         }
         resolve_operator(symbol, Some(&ty), &ty)?;

@@ -5,7 +5,7 @@ use isochrone_catalog::descriptor::{AccessMethod, IndexDescriptor, TableDescript
 use isochrone_catalog::opclass::{self, Class, TRIGRAMS, default_of};
 use isochrone_syntax::ast::{CreateIndex, IndexKey, Parameter};
 use isochrone_types::inverted::KeyKind;
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::{Error, Packed, SqlState, Type};
 
 use crate::create_table::check_ordered;
 use crate::drop::{depended_on, remove_index};
@@ -80,11 +80,18 @@ pub(crate) fn parameters(
     class: &str,
     key: &IndexKey,
 ) -> Result<Vec<(String, String)>, Error> {
-    const SIGNED: [&str; 5] =
-        ["tsvector_ops", "gist_trgm_ops", "gist_hstore_ops", "gist_ltree_ops", "gist__ltree_ops"];
+    const SIGNED: [&str; 6] = [
+        "tsvector_ops",
+        "gist__intbig_ops",
+        "gist_trgm_ops",
+        "gist_hstore_ops",
+        "gist_ltree_ops",
+        "gist__ltree_ops",
+    ];
     let kind = match method {
         _ if key.parameters.is_empty() => return Ok(Vec::new()),
         AccessMethod::Gist if SIGNED.contains(&class) => "signature",
+        AccessMethod::Gist if class == "gist__int_ops" => "ranges",
         AccessMethod::Brin if class.ends_with("_bloom_ops") => "bloom",
         AccessMethod::Brin if class.ends_with("_minmax_multi_ops") => "minmax_multi",
         _ => return Err(Error::invalid_parameter(format!("operator class {class} has no options"))),
@@ -112,6 +119,7 @@ fn unserved(method: AccessMethod, kind: KeyKind, ty: Type) -> Option<&'static st
         (KeyKind::WordTrigrams, _) if method == AccessMethod::Gist => "ordering by <->, <->> and <->>>",
         (KeyKind::Paths, _) if ty.element().is_some() => "the operator @",
         (KeyKind::Paths, _) => "the operators @, <, <=, > and >=",
+        (KeyKind::Interval, Type::Packed(Packed::Cube)) => "ordering by <->, <#>, <=> and ~>",
         (KeyKind::Interval, Type::Packed(_)) => "operators other than && and ~=",
         (KeyKind::Interval, _) if ty.subtype().is_some() == (method == AccessMethod::Brin) => {
             "the operators <>, <, <=, > and >="

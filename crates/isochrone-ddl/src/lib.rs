@@ -37,6 +37,7 @@ mod enums;
 pub mod evaluator;
 mod exclusion;
 pub mod expressions;
+mod extension;
 mod footprint;
 mod foreign_key;
 mod hierarchy;
@@ -246,6 +247,25 @@ pub struct DdlContext<'a> {
 }
 
 impl DdlContext<'_> {
+    /// The context for a statement of our own.
+    pub(crate) fn with_text<'b>(&'b mut self, text: &'b str) -> DdlContext<'b> {
+        DdlContext {
+            txn: &mut *self.txn,
+            state: &mut *self.state,
+            locks: &mut *self.locks,
+            notices: &mut *self.notices,
+            database: self.database.clone(),
+            text,
+            db: self.db,
+            activity: self.activity,
+            lock_wait: self.lock_wait,
+            path: self.path,
+            settings: self.settings,
+            session_settings: self.session_settings,
+            query: self.query,
+        }
+    }
+
     /// A part of the statement as it was written.
     pub(crate) fn source(&self, span: Span) -> &str {
         self.text.get(span.range()).unwrap_or_default()

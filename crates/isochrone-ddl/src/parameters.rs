@@ -14,6 +14,7 @@ const RANGES: &[(&str, f64, f64)] = &[
     ("fillfactor", 10.0, 100.0),
     ("pages_per_range", 1.0, 131_072.0),
     ("siglen", 1.0, 2024.0),
+    ("numranges", 1.0, 252.0),
     ("m", 2.0, 100.0),
     ("ef_construction", 4.0, 1_000.0),
     ("lists", 1.0, 32_768.0),
@@ -42,6 +43,7 @@ const KNOWN: &[(&str, &str, &str)] = &[
     ("hnsw", "m ef_construction", ""),
     ("ivfflat", "lists", ""),
     ("signature", "siglen", ""),
+    ("ranges", "numranges", ""),
     ("bloom", "n_distinct_per_range false_positive_rate", ""),
     ("minmax_multi", "values_per_range", ""),
 ];

@@ -4,11 +4,12 @@
 //! and a SQL-standard one on all that it names ([`crate::dependents`]).
 //! Triggers and definitions depend on the routines that they call (2BP01).
 
+mod aliases;
+
 use std::sync::Arc;
 
 use isochrone_base::version;
 use isochrone_catalog::defaults::Change;
-use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
@@ -30,7 +31,7 @@ use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::{Error, SqlState, Type};
 
-use crate::drop::{depended_on, described};
+use crate::drop::depended_on;
 use crate::{DdlContext, check_distinct, schema};
 
 /// Every gateway keeps all routines and triggers in memory; a larger definition is 54000.
@@ -69,7 +70,8 @@ pub fn create<'a>(
         ctx.begin_create(&statement.head.name, false).await?;
         schema::check_version(ctx, &format!("CREATE {}", statement.kind))?;
         let mut routine = define(ctx, statement)?;
-        apply(ctx, &mut routine, &statement.options)?;
+        let translated = aliases::in_sql(ctx, &routine, &statement.options)?;
+        apply(ctx, &mut routine, translated.as_ref().unwrap_or(&statement.options))?;
         check(&routine, statement)?;
         if routine.types().any(Declared::is_any_range) {
             crate::objects::check_version(ctx, "a polymorphic range")?;
@@ -136,7 +138,12 @@ pub(crate) async fn alter(
     options: &[RoutineOption],
 ) -> Result<(), Error> {
     ctx.begin().await?;
-    let mut routine = Routine::clone(&*named(ctx, kind, name)?);
+    let found = named(ctx, kind, name);
+    let is_missing = found.as_ref().is_err_and(|error| error.sqlstate == SqlState::UNDEFINED_FUNCTION);
+    if is_missing && kind != ObjectKind::Procedure && crate::extension::alter_function(ctx, name, options)? {
+        return Ok(());
+    }
+    let mut routine = Routine::clone(&*found?);
     if routine.aggregate.is_some() {
         return Err(is_aggregate(&routine));
     }
@@ -512,18 +519,8 @@ pub(crate) fn remove<'a>(
     cascade: bool,
 ) -> BoxFuture<'a, Result<(), Error>> {
     Box::pin(async move {
-        let (oid, names) = (routine.oid, ctx.names());
-        for table in
-            names.snapshot.tables().filter(|table| table.triggers.list.iter().any(|t| t.function == oid))
-        {
-            let mut next = TableDescriptor::clone(table);
-            for trigger in next.triggers.list.extract_if(.., |t| t.function == oid) {
-                let dependent = format!("trigger {} on {}", trigger.name, described(ctx, table.oid));
-                depended_on(ctx, &format!("function {}", names.signature(&routine)), &dependent, cascade)?;
-            }
-            ctx.lock(table.oid).await?;
-            ctx.put_table(next)?;
-        }
+        let (oid, signature) = (routine.oid, ctx.names().signature(&routine));
+        crate::trigger::drop_callers(ctx, oid, &signature, cascade).await?;
         ctx.remove_row(oid, |c| c.routines.put(oid, None))
     })
 }

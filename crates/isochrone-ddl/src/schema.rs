@@ -1,24 +1,19 @@
-//! Schemas and extensions.
-//!
-//! `public` is there without a row in the catalog, until it is renamed or dropped. An extension is a name: what it brings is
-//! built in, and can be called with or without it.
+//! Schemas. `public` is there without a row in the catalog, until it is renamed or dropped.
 
 use isochrone_base::version;
-use isochrone_catalog::builtin::EXTENSIONS;
 use isochrone_catalog::descriptor::{ExtensionDescriptor, SchemaDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::snapshot::VIRTUAL_SCHEMAS;
 use isochrone_catalog::store;
-use isochrone_syntax::ast::{CreateExtension, CreateSchema, DropObjects, Role};
-use isochrone_syntax::name::Name;
+use isochrone_syntax::ast::{CreateSchema, Role};
 use isochrone_types::{Error, SessionInfo, SqlState, Type};
 
 use crate::access;
 use crate::relation::relocate;
 use crate::routine::drop_dependents;
 use crate::types::drop_in_schema;
-use crate::{DdlContext, drop};
+use crate::{DdlContext, drop, extension};
 
 /// V1: older releases do not read what these statements write.
 pub(crate) fn check_version(ctx: &DdlContext<'_>, what: &str) -> Result<(), Error> {
@@ -104,7 +99,7 @@ pub(crate) async fn drop(
             return Err(drop::restricted(&format!("schema {name}"), &drop::described(ctx, *first)));
         }
         relations.extend(within);
-        schemas.push(oid);
+        schemas.push((oid, name));
     }
     if schemas.is_empty() {
         return Ok(());
@@ -116,7 +111,12 @@ pub(crate) async fn drop(
         many => ctx.notice("00000", format!("drop cascades to {} other objects", many.len())),
     }
     drop::drop_relations(ctx, &relations, cascade).await?;
-    for oid in schemas {
+    for (oid, name) in schemas {
+        let within = extension::within(ctx, name);
+        for one in &within {
+            drop::depended_on(ctx, &format!("schema {name}"), &format!("extension {}", one.name), cascade)?;
+        }
+        extension::remove(ctx, within, cascade).await?;
         drop_dependents(ctx, "the schema", |r| r.schema == oid, cascade).await?;
         drop_in_schema(ctx, oid, cascade).await?;
         ctx.put_schema(SchemaDescriptor { oid, name: None })?;
@@ -145,72 +145,8 @@ async fn rename(ctx: &mut DdlContext<'_>, oid: u32, old: &str, new: String) -> R
     let sequences = catalog.sequences().filter(|s| s.schema == old).map(|s| (s.oid, s.name.clone()));
     let moved = tables.chain(sequences).map(|(oid, name)| (oid, (new.clone(), name))).collect();
     relocate(ctx, moved).await?;
-    ctx.put_schema(SchemaDescriptor { oid, name: Some(new.clone()) })
-}
-
-/// CREATE EXTENSION.
-pub(crate) async fn create_extension(
-    ctx: &mut DdlContext<'_>,
-    create: &CreateExtension,
-) -> Result<(), Error> {
-    let name = create.name.clone();
-    ctx.begin().await?;
-    if ctx.catalog().extensions().any(|e| e.name == name) {
-        let message = format!("extension \"{name}\" already exists");
-        if create.if_not_exists {
-            ctx.notice("42710", format!("{message}, skipping"));
-            return Ok(());
-        }
-        return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
+    for within in extension::within(ctx, old) {
+        ctx.put_extension(ExtensionDescriptor { schema: new.clone(), ..within })?;
     }
-    let Some((_, known)) = EXTENSIONS.iter().find(|(n, _)| *n == name) else {
-        return Err(Error::new(
-            SqlState::FEATURE_NOT_SUPPORTED,
-            format!("extension \"{name}\" is not available"),
-        )
-        .with_hint("pg_available_extensions lists the extensions that there are."));
-    };
-    ctx.require_on_database("C")?;
-    let schema = match create.schema.clone() {
-        Some(schema) if ctx.names().has_schema(&schema) => schema,
-        Some(schema) => return Err(no_schema(&schema)),
-        None => ctx.names().schema_for(&Name { name: name.clone(), ..Name::default() })?,
-    };
-    check_version(ctx, "CREATE EXTENSION")?;
-    let version = create.version.as_deref().unwrap_or(known).to_owned();
-    let oid = store::new_oid(ctx.store()).await?;
-    ctx.put_extension(ExtensionDescriptor { oid, name, schema, version })?;
-    Ok(())
-}
-
-/// 42704 if the extension was not created.
-pub(crate) fn extension_oid(ctx: &DdlContext<'_>, name: &str) -> Result<u32, Error> {
-    let found = ctx.catalog().extensions().find(|e| e.name == name).map(|e| e.oid);
-    found
-        .ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist")))
-}
-
-/// Drops one of the extensions that the statement names.
-pub(crate) async fn drop_extension(
-    ctx: &mut DdlContext<'_>,
-    name: &str,
-    statement: &DropObjects,
-) -> Result<(), Error> {
-    match extension_oid(ctx, name) {
-        Ok(oid) if oid < store::FIRST_USER_OID => Err(Error::new(
-            SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
-            format!("cannot drop extension {name} because it is required by the database system"),
-        )),
-        Ok(oid) => {
-            crate::types::remove(
-                ctx,
-                Type::all_scalar().filter(|ty| ty.extension() == Some(name)).collect(),
-                statement.cascade,
-            )
-            .await?;
-            crate::index_classes::drop_users(ctx, name, statement.cascade).await?;
-            ctx.remove_extension_row(oid)
-        }
-        Err(missing) => ctx.skip_if(statement.if_exists, missing),
-    }
+    ctx.put_schema(SchemaDescriptor { oid, name: Some(new) })
 }

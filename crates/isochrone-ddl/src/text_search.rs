@@ -10,8 +10,7 @@ use isochrone_catalog::bound::objects_in;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::names::SYSTEM;
 use isochrone_catalog::objects::{Definition, SchemaObject};
-use isochrone_catalog::routines::{Event, Timing, Trigger};
-use isochrone_catalog::text_search::{CONFIGURATION, DICTIONARY, UPDATE_TRIGGERS};
+use isochrone_catalog::text_search::{CONFIGURATION, DICTIONARY};
 use isochrone_plan::bind::session_names::SessionNames;
 use isochrone_syntax::ast::{AlterMapping, Define, DefinedAttribute, MappingChange, ObjectRef};
 use isochrone_syntax::name::Name;
@@ -214,25 +213,4 @@ fn has_index_using(table: &TableDescriptor, objects: &BTreeSet<u32>) -> bool {
         keys.chain(index.predicate.as_deref())
             .any(|text| may_use_any || !objects_in(text).is_disjoint(objects))
     })
-}
-
-/// The oid of the built-in function that a trigger names, if it names one. A user's function of that name
-/// goes first for a trigger without arguments, as in earlier releases.
-pub(crate) fn update_function(
-    ctx: &DdlContext<'_>,
-    name: &Name,
-    trigger: &Trigger,
-) -> Result<Option<u32>, Error> {
-    let found = UPDATE_TRIGGERS.iter().find(|function| function.1 == name.name && may_be_in(name, SYSTEM));
-    let is_hidden = || trigger.arguments.is_empty() && !ctx.names().routines(name).is_empty();
-    let Some((oid, name)) = found.filter(|_| !is_hidden()) else { return Ok(None) };
-    objects::check_version(ctx, name)?;
-    let fault = if trigger.timing != Timing::Before || !trigger.row || trigger.is_on(Event::Delete) {
-        "must be fired BEFORE INSERT or UPDATE, for each row"
-    } else if trigger.arguments.len() < 3 {
-        "takes a tsvector column, a configuration, and text columns"
-    } else {
-        return Ok(Some(*oid));
-    };
-    Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, format!("{name} {fault}")))
 }

@@ -1,5 +1,7 @@
 //! CREATE, ALTER and DROP TRIGGER, and ENABLE or DISABLE. A trigger depends on the columns that UPDATE OF and WHEN name.
 
+mod built_in;
+
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{Generated, TableDescriptor};
@@ -92,7 +94,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, create: &CreateTrigger) -> 
     trigger.when =
         when.as_ref().map(|when| ctx.define(Site::Trigger(&table), ctx.source(when.span))).transpose()?;
     check(ctx, &table, &trigger)?;
-    let function = match crate::text_search::update_function(ctx, function, &trigger)? {
+    let function = match built_in::find(ctx, function, &trigger)? {
         Some(built_in) => built_in,
         None => find_function(ctx, function)?,
     };
@@ -105,6 +107,27 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, create: &CreateTrigger) -> 
     next.triggers.list.push(trigger.clone());
     put(ctx, next)?;
     clones::complete_trigger(ctx, &table, &trigger, replace).await
+}
+
+/// Drops the triggers that run the function with this oid and name, or refuses (2BP01).
+pub(crate) async fn drop_callers(
+    ctx: &mut DdlContext<'_>,
+    oid: u32,
+    name: &str,
+    cascade: bool,
+) -> Result<(), Error> {
+    let names = ctx.names();
+    for table in names.snapshot.tables().filter(|table| table.triggers.list.iter().any(|t| t.function == oid))
+    {
+        let mut next = TableDescriptor::clone(table);
+        for trigger in next.triggers.list.extract_if(.., |t| t.function == oid) {
+            let dependent = format!("trigger {} on {}", trigger.name, described(ctx, table.oid));
+            depended_on(ctx, &format!("function {name}"), &dependent, cascade)?;
+        }
+        ctx.lock(table.oid).await?;
+        ctx.put_table(next)?;
+    }
+    Ok(())
 }
 
 /// Fails with this state for the clone of a partitioned table's trigger.

@@ -3,6 +3,7 @@
 
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::locks::Mode;
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::DdlContext;
@@ -65,6 +66,29 @@ pub(crate) fn forget(table: &mut TableDescriptor) {
     table.columns.iter_mut().for_each(|column| column.tuning = Default::default());
     table.checks.iter_mut().for_each(|check| check.no_inherit = false);
     table.named_indexes_mut().for_each(|index| (index.clustered, index.statistics) = Default::default());
+}
+
+/// CLUSTER. Rows are always stored in the order of the primary key, so it only marks the index.
+pub(crate) async fn cluster_table(
+    ctx: &mut DdlContext<'_>,
+    name: &Name,
+    index: Option<&str>,
+) -> Result<(), Error> {
+    ctx.begin_on(name).await?;
+    let table = ctx.lock_named(name, Mode::AccessExclusive).await?;
+    let marked = table.named_indexes().find(|index| index.clustered).map(|index| index.name.as_str());
+    let Some(index) = index.or(marked) else {
+        let message = format!("there is no previously clustered index for table \"{}\"", table.name);
+        return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
+    };
+    if table.is_partitioned() {
+        return Err(Error::unsupported("CLUSTER of a partitioned table"));
+    }
+    cluster(ctx, &table, Some(index))?;
+    if index != table.primary.name {
+        ctx.notice("00000", format!("the rows of \"{}\" stay in the order of its primary key", table.name));
+    }
+    Ok(())
 }
 
 /// CLUSTER ON, or SET WITHOUT CLUSTER.

@@ -112,6 +112,7 @@ pub(crate) async fn drop_types(ctx: &mut DdlContext<'_>, statement: &DropObjects
             Err(e) => ctx.skip_if(statement.if_exists && e.sqlstate != SqlState::WRONG_OBJECT_TYPE, e)?,
         }
     }
+    going.iter().try_for_each(|ty| crate::extension::check_independent(ctx, *ty))?;
     users::drop_named(ctx, going, statement.cascade).await
 }
 

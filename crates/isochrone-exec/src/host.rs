@@ -48,11 +48,11 @@ pub trait HostSession: Send {
         arguments: Vec<Datum>,
         tables: Vec<Arc<Transition>>,
     ) -> BoxFuture<'a, Result<Datum, Error>>;
-    /// Runs a query that only reads, and whose columns have these types.
+    /// Runs a query that only reads. Its columns must have these types; without any, they come as text.
     fn read_query<'a>(
         &'a mut self,
         text: &'a str,
-        types: &'a [Type],
+        types: Option<&'a [Type]>,
         each: &'a mut EachRow<'_>,
     ) -> BoxFuture<'a, Result<(), Error>>;
 

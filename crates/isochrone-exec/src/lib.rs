@@ -31,6 +31,7 @@
 mod append;
 mod backends;
 mod branches;
+mod built_in_triggers;
 mod cascade;
 mod changes;
 pub mod checks;
@@ -39,6 +40,7 @@ pub mod claims;
 mod computed;
 mod conflict;
 pub mod copy;
+mod crosstab;
 mod deferral;
 mod demand;
 mod distinct;

@@ -8,7 +8,12 @@ use isochrone_types::{Datum, Error, Type};
 use crate::Exec;
 use crate::host::EachRow;
 
-async fn read(query: &Datum, types: &[Type], each: &mut EachRow<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
+pub(crate) async fn read(
+    query: &Datum,
+    types: Option<&[Type]>,
+    each: &mut EachRow<'_>,
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
     let outer = x.before_call()?;
     let result = x.txn.session()?.read_query(query.as_str().unwrap_or_default(), types, each).await;
     x.after_call(outer).and(result)
@@ -19,7 +24,7 @@ pub(crate) async fn lexeme_statistics(args: &[Datum], x: &mut Exec<'_>) -> Resul
     let mut statistics =
         Statistics::new(args.get(1).and_then(Datum::as_str).unwrap_or_default(), x.eval.settings);
     if !args.iter().any(Datum::is_null) {
-        read(&args[0], &[TSVECTOR], &mut |row| statistics.add(&row[0]), x).await?;
+        read(&args[0], Some(&[TSVECTOR]), &mut |row| statistics.add(&row[0]), x).await?;
     }
     statistics.finish()
 }
@@ -36,6 +41,6 @@ pub(crate) async fn rewrite_by_rules(args: &[Datum], x: &mut Exec<'_>) -> Result
         }
         Ok(())
     };
-    read(&args[1], &[TSQUERY, TSQUERY], &mut apply, x).await?;
+    read(&args[1], Some(&[TSQUERY, TSQUERY]), &mut apply, x).await?;
     normalize(&value, settings)
 }

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::extensions::BuiltInTrigger;
 use isochrone_catalog::routines::{Event, Timing, Trigger};
-use isochrone_catalog::text_search::update_trigger;
 use isochrone_plan::table::TableWriter;
 use isochrone_types::{Datum, Error};
 
@@ -100,9 +100,13 @@ impl Change<'_> {
     ) -> Result<bool, Error> {
         let mut at = 0;
         while let Some(firing) = self.next(&mut at, false, [old, new.as_deref()], x).await? {
-            if let (Some(_), Some(new)) = (update_trigger(firing.bound.trigger.function), &mut new) {
-                let set = (self.event == Event::Update).then_some(self.set);
-                crate::tsvector_trigger::run(&firing.bound, new, set, x.eval.settings)?;
+            if let Some(function) = BuiltInTrigger::from_oid(firing.bound.trigger.function)
+                && let Some(new) = &mut new
+            {
+                let update = old.map(|old| (old, self.set));
+                if !crate::built_in_triggers::run(function, &firing.bound, update, new, x.eval.settings)? {
+                    return Ok(false);
+                }
                 continue;
             }
             let (is_row, outer) = (firing.bound.trigger.row, x.before_call()?);

@@ -1,6 +1,6 @@
 //! `tsvector_update_trigger` and `tsvector_update_trigger_column`, which compute a column from text columns.
 
-use isochrone_catalog::text_search::UPDATE_TRIGGER_BY_COLUMN;
+use isochrone_catalog::extensions::BuiltInTrigger;
 use isochrone_plan::triggers::BoundTrigger;
 use isochrone_syntax::name::Name;
 use isochrone_types::text::parse_text;
@@ -28,7 +28,7 @@ pub(crate) fn run(
         None => Err(Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"))),
     };
     let target = column(target, &[TSVECTOR])?;
-    let oid = if trigger.function == UPDATE_TRIGGER_BY_COLUMN {
+    let oid = if trigger.function == BuiltInTrigger::TsvectorByColumn as u32 {
         row[column(configuration, &[Type::Regconfig])?].clone()
     } else if Name::parse(configuration)?.schema.is_some() {
         parse_text(&Type::Regconfig, configuration, settings)?

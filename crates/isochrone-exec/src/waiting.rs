@@ -30,9 +30,11 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
             }
             return functions::call(name, &args, names, shared.clone(), x.eval, &mut *x.txn).await;
         }
+        WaitingCall::Crosstab => return Box::pin(crate::crosstab::run(&args, x)).await,
         WaitingCall::LexemeStatistics => return Box::pin(lexeme_statistics(&args, x)).await,
         WaitingCall::RewriteByRules => return Box::pin(rewrite_by_rules(&args, x)).await,
         WaitingCall::Sequence(name) => return sequence(name, &args, x).await,
+        WaitingCall::SequencePosition => return Box::pin(sequence_position(&args, x)).await,
         WaitingCall::LargeObject(name) => return Box::pin(crate::large_objects::call(name, &args, x)).await,
         WaitingCall::Size(name) => return Box::pin(crate::size::call(name, &args, x)).await,
         WaitingCall::Backend(call) => {
@@ -59,9 +61,10 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
     Ok(Datum::text(""))
 }
 
-async fn sequence(function: &str, args: &[Datum], x: &mut Exec<'_>) -> Result<Datum, Error> {
+/// The sequence of a call, if no argument is NULL. The role must be allowed to call this function on it.
+fn named_sequence(function: &str, args: &[Datum], x: &Exec<'_>) -> Result<Option<u32>, Error> {
     let (&Datum::Oid(oid), false) = (&args[0], args.iter().any(Datum::is_null)) else {
-        return Ok(Datum::Null);
+        return Ok(None);
     };
     if x.catalog.sequence(oid).is_none() {
         let name = x.eval.settings.catalog.name(isochrone_types::Type::Regclass, oid);
@@ -70,6 +73,18 @@ async fn sequence(function: &str, args: &[Datum], x: &mut Exec<'_>) -> Result<Da
     if let (Some(names), Some(session)) = (x.catalog.names(), x.catalog.session()) {
         isochrone_catalog::Names { role: session.role(), ..names.clone() }.require_sequence(oid, function)?;
     }
+    Ok(Some(oid))
+}
+
+async fn sequence_position(args: &[Datum], x: &mut Exec<'_>) -> Result<Datum, Error> {
+    let sequence = named_sequence("currval", args, x)?.and_then(|oid| x.catalog.sequence(oid));
+    let Some((sequence, names)) = sequence.zip(x.catalog.names()) else { return Ok(Datum::Null) };
+    let (last, is_called) = names.db.sequences().positions(&[&*sequence]).await?[0];
+    Ok(if is_called { Datum::Int8(last) } else { Datum::Null })
+}
+
+async fn sequence(function: &str, args: &[Datum], x: &mut Exec<'_>) -> Result<Datum, Error> {
+    let Some(oid) = named_sequence(function, args, x)? else { return Ok(Datum::Null) };
     let value = match args.get(1).and_then(Datum::as_i64) {
         Some(value) => {
             x.sequences.set(oid, value, args.get(2).is_none_or(Datum::is_true)).await.map(|()| value)

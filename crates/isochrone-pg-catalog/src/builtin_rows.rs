@@ -42,7 +42,7 @@ fn is_callable(s: &Source, f: Entry) -> bool {
             || entry("pg_aggregate", f.oid("oid"))
                 .is_some_and(|a| a.text("aggkind") != "n" || args.is_empty())
             || ["ts_stat", "ts_rewrite"].contains(&name)
-            || isochrone_catalog::text_search::update_trigger(f.oid("oid")).is_some()
+            || isochrone_catalog::extensions::BuiltInTrigger::from_oid(f.oid("oid")).is_some()
             || ["nextval", "currval", "setval", "lastval"].contains(&name)
             || ["pg_advisory", "pg_try_advisory", "pg_sleep"].iter().any(|waits| name.starts_with(waits))
             || isochrone_catalog::large_objects::functions::find(name, args.len()).is_some()

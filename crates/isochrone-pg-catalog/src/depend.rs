@@ -165,6 +165,9 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
     }
     for e in catalog.extensions().filter(|e| e.oid != PLPGSQL_OID) {
         add((PG_EXTENSION, e.oid, 0), schema(s, &e.schema), "n");
+        if let Some(domain) = s.names.extension_domain(e) {
+            add((PG_TYPE, domain.oid(), 0), (PG_EXTENSION, e.oid, 0), "e");
+        }
     }
     for (ty, e) in Type::all_scalar().filter_map(|ty| Some((ty, extension_of(s.names, ty)?))) {
         add((PG_TYPE, ty.oid(), 0), (PG_EXTENSION, e.oid, 0), "e");

@@ -15,11 +15,15 @@ mod bits;
 mod bytes;
 mod catalog;
 mod compare;
+mod cube;
 mod dates;
 mod digests;
+mod distances;
+mod earth;
 mod extensions;
 mod fuzzy;
 mod hstore;
+mod intarray;
 mod json;
 mod jsonpath;
 mod like;
@@ -282,9 +286,12 @@ fn choose(sigs: &[Sig], args: &[Type]) -> Choice {
     // A literal is of the type of an extension only where nothing else fits.
     if !args.iter().any(|a| a.extension().is_some()) {
         narrow(&mut left, &|s| match s.extension() {
-            None | Some("citext") => 2,
+            None | Some("citext") => 3,
             // Releases that had no other extension chose hstore.
-            Some(extension) => usize::from(extension == "hstore"),
+            Some("hstore") => 2,
+            // Its distances have the symbols of those of vectors, which are far more common.
+            Some("cube") => 0,
+            Some(_) => 1,
         });
     }
     // Between literals alone, `&&` and `<->` keep the meaning that they had without text search.

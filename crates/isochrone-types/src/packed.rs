@@ -12,6 +12,7 @@ use crate::text_search::{query_forms, query_parser, vector_forms};
 use crate::vector::{self, Vector};
 use crate::{CastContext, CastKind, Datum, Error, Numeric, Result, Settings, Type};
 
+pub(crate) mod cube;
 pub(crate) mod geometry;
 pub(crate) mod hstore;
 pub(crate) mod ltree;
@@ -55,6 +56,8 @@ pub enum Packed {
     Lquery,
     /// ltxtquery
     Ltxtquery,
+    /// cube
+    Cube,
     /// jsonpath
     Jsonpath,
     /// point
@@ -119,10 +122,10 @@ impl Packed {
         if self.has_dimensions() {
             return vector::order::sortable(Vector { kind: self, bytes }).into();
         }
-        if self == Packed::Money {
-            (number(bytes) ^ 1 << 63).to_be_bytes().to_vec().into()
-        } else {
-            bytes.into()
+        match self {
+            Packed::Money => (number(bytes) ^ 1 << 63).to_be_bytes().to_vec().into(),
+            Packed::Cube => cube::canonical(bytes).into(),
+            _ => bytes.into(),
         }
     }
 
@@ -146,6 +149,7 @@ impl Packed {
                     .map(|n| n as u64),
             },
             Packed::Money => return money::parse(text),
+            Packed::Cube => return cube::parse(text, settings),
             _ if self.has_dimensions() => return vector::forms::parse(self, text),
             Packed::Ltree | Packed::Lquery | Packed::Ltxtquery => return ltree::parse(self, text, settings),
             Packed::Hstore => return hstore::parse(text, settings),
@@ -165,6 +169,7 @@ impl Packed {
         let ty = Type::Packed(self);
         crate::text::check_input_length(&ty, bytes.len())?;
         match (self, bytes) {
+            (Packed::Cube, _) => cube::receive(bytes).ok_or_else(|| bad(&ty)),
             (Packed::Hstore, _) => hstore::receive(bytes, settings),
             (Packed::Tsvector, _) => vector_forms::receive(bytes, settings),
             (Packed::Tsquery, _) => query_forms::receive(bytes, settings),
@@ -213,6 +218,10 @@ impl Packed {
             Packed::Tid => tid::export(bytes, settings).map(|n| format!("({},{})", n >> 16, n as u16))?,
             Packed::Xid | Packed::Xid8 | Packed::Cid => n().to_string(),
             Packed::Money => money::text(n() as i64),
+            Packed::Cube => {
+                cube::write(bytes, settings, out);
+                return Ok(());
+            }
             _ if self.has_dimensions() => {
                 vector::forms::write(Vector { kind: self, bytes }, out);
                 return Ok(());

@@ -41,6 +41,11 @@ pub(crate) fn lookup3(input: &[u8], seed: u64, interrupt: &Interrupt) -> Result<
     Ok(u64::from(v[0]) << 32 | u64::from(v[1]))
 }
 
+/// Equal integers of all widths hash alike.
+pub(crate) fn of_integer(n: i64, seed: u64, interrupt: &Interrupt) -> Result<u64> {
+    lookup3(&((n ^ (n >> 32) ^ (n >> 63)) as u32).to_le_bytes(), seed, interrupt)
+}
+
 /// The hash of a partition key. NULLs add nothing to it.
 pub fn of_key<'d>(parts: impl Iterator<Item = (&'d Datum, Type)>, settings: &Settings) -> Result<u64> {
     parts.filter(|(value, _)| !value.is_null()).try_fold(0, |all: u64, (value, ty)| {
@@ -65,10 +70,8 @@ impl Hasher<'_> {
         lookup3(bytes, SEED, &self.0.interrupt)
     }
 
-    /// Equal integers of all widths hash alike.
     fn integer(self, n: impl Into<i64>) -> Result<u64> {
-        let n: i64 = n.into();
-        self.bytes(&((n ^ (n >> 32) ^ (n >> 63)) as u32).to_le_bytes())
+        of_integer(n.into(), SEED, &self.0.interrupt)
     }
 
     fn float(self, x: f64) -> Result<u64> {

@@ -74,6 +74,7 @@ fn other_value(t: Type) -> BoxedStrategy<Datum> {
         (Type::Packed(Packed::Vector | Packed::Halfvec), _) => written(r"\[(-?[12],){0,3}(0|1\.5)\]"),
         (Type::Packed(Packed::Sparsevec), _) => written(r"\{(1:-?[12],)?[23]:-?[01]\}/[34]"),
         (Type::Packed(Packed::Hstore), _) => written(r#"([abé]{1,2}=>(1|null|"\\""),){0,3}"#),
+        (Type::Packed(Packed::Cube), _) => written(r"\([01],-?2\)(,\([01],-?2\))?"),
         (Type::Packed(Packed::Ltree), _) => written(r"([a0_é]{1,2}(\.[a0_é]{1,2}){0,3})?"),
         (Type::Packed(Packed::Lquery | Packed::Ltxtquery), _) => written(r"!?a[@*%]?(\|b)?"),
         (Type::Packed(Packed::Tsvector), _) => written(r"([abé]{1,2}(:[1-3][AB]?(,[1-9])?)? ){0,3}"),

@@ -264,6 +264,7 @@ const TABLE: &[Row] = &[
     (Type::Packed(Packed::Ltree), 13620, 13621, -1, "ltree", "ltree"),
     (Type::Packed(Packed::Lquery), 13622, 13623, -1, "lquery", "lquery"),
     (Type::Packed(Packed::Ltxtquery), 13624, 13625, -1, "ltxtquery", "ltxtquery"),
+    (Type::Packed(Packed::Cube), 13630, 13631, -1, "cube", "cube"),
     (Type::Packed(Packed::Xid), 28, 1011, 4, "xid", "xid"),
     (Type::Packed(Packed::Cid), 29, 1012, 4, "cid", "cid"),
     (Type::Packed(Packed::Jsonpath), 4072, 4073, -1, "jsonpath", "jsonpath"),
@@ -347,6 +348,7 @@ impl Type {
         match self.element().unwrap_or(self) {
             Type::Citext => Some("citext"),
             Type::Packed(kind) | Type::Dimensioned(kind, _) if kind.has_dimensions() => Some("vector"),
+            Type::Packed(Packed::Cube) => Some("cube"),
             Type::Packed(Packed::Hstore) => Some("hstore"),
             Type::Packed(Packed::Ltree | Packed::Lquery | Packed::Ltxtquery) => Some("ltree"),
             _ => None,

@@ -15,7 +15,7 @@ impl IndexDescriptor {
             (_, Some("gin_trgm_ops" | "gist_trgm_ops")) => KeyKind::WordTrigrams,
             (_, Some("jsonb_path_ops")) => KeyKind::DocumentPaths,
             (Gist, Some("inet_ops")) | (Spgist | Brin, None) if is_network => KeyKind::Interval,
-            (Gist, _) if ty.element().is_some() => KeyKind::Paths,
+            (Gist, _) if matches!(ty.element(), Some(Type::Packed(_))) => KeyKind::Paths,
             _ => KeyKind::usual(ty),
         }
     }

@@ -95,7 +95,7 @@ impl Names {
     /// A routine, or the signature of a plain built-in function.
     pub fn function_by_oid(&self, oid: u32) -> Option<Arc<Routine>> {
         let Some(f) = builtin::entry("pg_proc", oid).filter(|f| f.text("prokind") == "f") else {
-            return self.snapshot.routines.get(oid).cloned();
+            return self.snapshot.routine_or_member(oid);
         };
         Some(Arc::new(Routine {
             result: Declared::from_oid(f.oid("prorettype")).unwrap_or(Declared::Type(Type::Unknown)),
@@ -114,6 +114,8 @@ impl Names {
                 builtin::functions_named(&name.name).iter().filter_map(|oid| self.function_by_oid(*oid)),
             );
         }
+        let members = crate::extensions::COMBINERS.iter().filter(|function| function.1 == name.name);
+        all.extend(members.filter_map(|function| self.function_by_oid(function.0)));
         all
     }
 }

@@ -98,7 +98,12 @@ impl Routines {
                 let Ok(word) = tokens.label() else { return false };
                 if WORDS.contains(&&*word)
                     || word.starts_with("pg_")
-                    || matches!(&*word, "lo_get" | "lo_open")
+                    || word.starts_with("has_") && word.ends_with("_privilege")
+                    || word.starts_with("txid_")
+                    || matches!(
+                        &*word,
+                        "lo_get" | "lo_open" | "row_security_active" | "ts_rewrite" | "ts_stat"
+                    )
                 {
                     return false;
                 }

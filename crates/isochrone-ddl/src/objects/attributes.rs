@@ -48,7 +48,7 @@ impl<'a> Attributes<'a> {
 
 /// 42883.
 pub(crate) fn no_function(ctx: &DdlContext<'_>, name: &Name, types: &[Declared]) -> Error {
-    // The functions of extensions have no oids to store.
+    // Most functions of extensions have no oids to store.
     let given = Vec::from_iter(types.iter().map(|ty| ty.or(Type::Void)));
     if let Some(extension) = function::extension_of(&name.name)
         && function::resolve_function(&name.name, &given).is_ok()

@@ -17,6 +17,16 @@ use crate::collated::sort_key;
 use crate::expr::{Expr, Function, Kind};
 use crate::rel::{Aggregate, SortKey};
 
+/// A sequence that is named so need not exist until the call runs. Old dumps rely on that.
+fn is_cast_to_text(e: &ast::Expr) -> bool {
+    matches!(&e.kind, ExprKind::Cast(operand, ty) if ty.name.name == "text" || is_cast_to_text(operand))
+}
+
+/// A call that fails only when it is evaluated.
+fn failing(name: &str, args: Vec<Expr>, ty: Type, error: Error) -> Expr {
+    super::rows::computed(name, args, ty, move |_, _| Err(error.clone()))
+}
+
 /// What a call means.
 pub(super) enum Callee {
     Routine(Box<Resolved>),
@@ -145,8 +155,17 @@ impl Binder<'_> {
         }
         check_plain(call)?;
         let sequence = &call.args[0].value;
-        let Some(oid) = self.known_sequence(sequence).map_err(|error| self.at(error, sequence.span))? else {
-            return Ok(None);
+        let oid = match self.known_sequence(sequence) {
+            Ok(Some(oid)) => oid,
+            Ok(None) => return Ok(None),
+            Err(error)
+                if error.sqlstate == SqlState::UNDEFINED_TABLE
+                    && call.args.len() == 1
+                    && is_cast_to_text(sequence) =>
+            {
+                return Ok(Some(failing(name, Vec::new(), Type::Int8, error)));
+            }
+            Err(error) => return Err(self.at(error, sequence.span)),
         };
         self.sequences.push(oid);
         self.require(|names| names.require_sequence(oid, name));
@@ -173,6 +192,11 @@ impl Binder<'_> {
                     return Ok(Expr::new(Kind::Coalesce(items), ty));
                 }
                 self.extreme(name == "greatest", items, ty)
+            }
+            // A migration that orders rows by it still runs on an empty table.
+            ("age", 1) if args[0].ty == Type::Packed(isochrone_types::Packed::Xid) => {
+                let error = Error::unsupported("age(xid)").with_detail("Transaction ids have no order here.");
+                Ok(failing(name, args, Type::Int4, error))
             }
             ("nullif", 2) => self.null_if(args.remove(0), args.remove(0)),
             ("grouping", 1..) => self.grouping_call(args),
@@ -259,7 +283,10 @@ impl Binder<'_> {
         let builtin = function::function_exists(name);
         if builtin {
             match resolve_function(name, &types) {
-                Ok(f) => {
+                Ok(mut f) => {
+                    if self.catalog.names().is_some_and(|names| names.snapshot.is_declared_immutable(&f)) {
+                        f.volatility = function::Volatility::Immutable;
+                    }
                     let mut coerced = Vec::with_capacity(args.len());
                     for (a, t) in args.into_iter().zip(&f.arg_types) {
                         coerced.push(self.coerce(a, *t)?);

@@ -3,7 +3,7 @@
 
 use isochrone_types::json::populate;
 use isochrone_types::record::Fields;
-use isochrone_types::{Datum, Error, SqlState, Type};
+use isochrone_types::{Datum, Error, Packed, SqlState, Type};
 
 use super::Binder;
 use super::rows::computed;
@@ -18,7 +18,14 @@ pub(super) struct RecordFunction {
     pub many: bool,
 }
 
+/// `populate_record` of `hstore`, which is also its operator `#=`.
+pub(super) const FROM_HSTORE: RecordFunction =
+    RecordFunction { document: Type::Packed(Packed::Hstore), has_base: true, many: false };
+
 pub(super) fn record_function(name: &str) -> Option<RecordFunction> {
+    if name == "populate_record" {
+        return Some(FROM_HSTORE);
+    }
     match name.strip_prefix("json")?.split('_').collect::<Vec<_>>()[..] {
         [binary @ ("" | "b"), verb @ ("to" | "populate"), result @ ("record" | "recordset")] => {
             Some(RecordFunction {
@@ -75,6 +82,7 @@ impl Binder<'_> {
             }
             match &a[1] {
                 Datum::Json(s) | Datum::Jsonb(s) => populate::row(s, ty, &fields, &a[0], c.settings),
+                store @ Datum::Packed(..) => populate::from_hstore(store, ty, &fields, &a[0], c.settings),
                 _ => Ok(a[0].clone()),
             }
         });

@@ -80,6 +80,11 @@ impl Binder<'_> {
         if let Some(value) = self.defined_operator(op, [&mut left, &mut right])? {
             return Ok(value);
         }
+        if op.symbol == "#=" && left.ty.is_row() {
+            right = self.coerce(right, super::json::FROM_HSTORE.document)?;
+            self.qualify_operands(op, &mut [&mut left, &mut right])?;
+            return self.json_record(super::json::FROM_HSTORE, vec![left, right]);
+        }
         if op.symbol == "@@" && left.ty == Type::Unknown && right.ty == Type::Unknown {
             // Earlier releases had this operator only for `jsonb`.
             let (ty, name) =

@@ -19,7 +19,7 @@ use isochrone_syntax::ast;
 use isochrone_syntax::compile::{self, check_list};
 use isochrone_syntax::name::Name;
 use isochrone_types::function::sets::resolve_set_function;
-use isochrone_types::function::{extension_of, extension_of_aggregate};
+use isochrone_types::function::{extension_of, extension_of_aggregate, extension_of_operator};
 use isochrone_types::text::parse_text;
 use isochrone_types::{CastContext, Category, Error, SqlState, Type, aggregate, can_cast, resolve_function};
 
@@ -263,7 +263,12 @@ impl Binder<'_> {
             return Err(no_schema(schema));
         }
         let types = Vec::from_iter(operands.iter().map(|e| element(e)));
+        let (left, right) = ((operands.len() > 1).then(|| operands[0].ty), operands[operands.len() - 1].ty);
+        // `intarray` has its own of these.
+        let compares_integers = matches!(&*op.symbol, "&&" | "@>" | "<@") && types.contains(&Type::Int4);
         if types.iter().any(|ty| ty.extension().is_some())
+            || extension_of_operator(&op.symbol, left, right).is_some()
+            || compares_integers && self.is_schema_of(Some("intarray"), schema)
             || matches!(types[..], [l, r] if Self::is_trigram_operation(&op.symbol, [l, r]))
         {
             return Ok(());

@@ -1,5 +1,5 @@
-//! Calls of PostgreSQL's functions that are in no registry here. Those behind operators and binary output run as these do;
-//! any other is 0A000, so that it is not taken for a misspelt name.
+//! Calls of PostgreSQL's functions that are in no registry here. Those behind operators, input and output run
+//! as these do; any other is 0A000, so that it is not taken for a misspelt name.
 
 use isochrone_catalog::builtin::{entries, entry, functions_named};
 use isochrone_types::cast::can_cast;
@@ -11,16 +11,27 @@ use crate::expr::{Expr, Function};
 /// Of the extensions that can be created.
 const MISSING: &[&str] = &[
     "armor",
+    "connectby",
+    "crosstab",
+    "crosstab2",
+    "crosstab3",
+    "crosstab4",
     "dearmor",
     "decrypt",
     "decrypt_iv",
     "encrypt",
     "encrypt_iv",
+    "normal_rand",
     "pgp_pub_decrypt",
     "pgp_pub_encrypt",
     "pgp_sym_decrypt",
     "pgp_sym_encrypt",
 ];
+
+/// A type that has this function in this column of `pg_type`.
+fn served_by(column: &str, function: u32) -> Option<Type> {
+    entries("pg_type").filter(|ty| ty.oid(column) == function).find_map(|ty| Type::from_oid(ty.oid("oid")))
+}
 
 impl Binder<'_> {
     /// `None` if PostgreSQL has no such function either.
@@ -60,6 +71,17 @@ impl Binder<'_> {
                     }
                     binary::write_binary(&a[0], &ty, c.settings, &mut out).map(|()| Datum::bytes(out))
                 })
+            }
+            // Text stands for `cstring`. The casts of these three types to text differ from their output.
+            (None, [x])
+                if served_by("typoutput", oid).is_some()
+                    && !matches!(x.ty, Type::Bool | Type::Inet | Type::Char(_)) =>
+            {
+                self.cast_to(x.clone(), Type::Text, CastContext::Explicit)?
+            }
+            (None, [x]) if let Some(ty) = served_by("typinput", oid) => {
+                let text = self.coerce(x.clone(), Type::Text)?;
+                self.cast_to(text, ty, CastContext::Explicit)?
             }
             _ => return Err(missing()),
         }))

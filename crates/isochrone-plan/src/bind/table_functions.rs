@@ -6,7 +6,9 @@ use std::sync::Arc;
 use isochrone_catalog::collations::applies;
 use isochrone_syntax::ast::{self, ExprKind};
 use isochrone_syntax::compile::check_list;
+use isochrone_types::function::sets::SetFunction;
 use isochrone_types::record::Fields;
+use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::derivation::Derived;
@@ -162,6 +164,9 @@ impl Binder<'_> {
             Callee::BuiltIn(name, args) if let Some(f) = json::record_function(&name) => {
                 return self.add_json_records(all, f, args, defined);
             }
+            Callee::BuiltIn(name, args) if name == "crosstab" && matches!(args.len(), 1 | 2) => {
+                return self.add_crosstab(all, args, &defined);
+            }
             Callee::BuiltIn(name, args) if name == "unnest" && args.len() > 1 => {
                 check_list(args.len()).and(check_definitions(false, &defined))?;
                 return args.into_iter().try_for_each(|array| {
@@ -256,6 +261,35 @@ impl Binder<'_> {
                 Some(fields) => self.add_fields(all, &value, &fields)?,
                 None => all.columns.push((name.into(), value)),
             }
+        }
+        Ok(())
+    }
+
+    fn add_crosstab(
+        &mut self,
+        all: &mut Functions,
+        mut args: Vec<Expr>,
+        defined: &Fields,
+    ) -> Result<(), Error> {
+        check_definitions(true, defined)?;
+        // An obsolete form has a number of categories, which means nothing.
+        if args.get(1).is_some_and(|second| second.ty.is_integer()) {
+            args.pop();
+        }
+        let mut values = vec![Expr::constant(Datum::Int2(defined.len() as i16), Type::Int2)];
+        for query in args {
+            values.push(self.coerce(query, Type::Text)?);
+        }
+        let rows = self.laterally(|b| b.scalar_call(super::waiting::CROSSTAB_ROWS, values))?;
+        let function = SetFunction::of_records("crosstab", vec![("", Type::Text); defined.len()]);
+        all.calls.push(SetCall { function: Some(function), args: vec![rows] });
+        all.gives_rows = true;
+        for (name, declared) in defined.iter() {
+            let (text, ty) = (self.result_column(all, name, Type::Text), self.plain(*declared)?);
+            let value = computed("crosstab value", vec![text], ty, move |a, c| {
+                a[0].as_str().map_or(Ok(Datum::Null), |text| parse_text(&ty, text, c.settings))
+            });
+            all.columns.push((name.clone(), self.coerce(value, *declared)?));
         }
         Ok(())
     }

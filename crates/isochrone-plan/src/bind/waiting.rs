@@ -14,6 +14,9 @@ use crate::expr::{Expr, Kind};
 /// The call, its argument types and its result type.
 type Signature = (WaitingCall, &'static [Type], Type);
 
+/// `crosstab` with the number of its columns as a first argument. No identifier can spell this name.
+pub(super) const CROSSTAB_ROWS: &str = "crosstab\0";
+
 const PIDS: Type = Type::Array(&Type::Int4);
 
 /// The waiting function of this name with so many arguments.
@@ -26,8 +29,12 @@ pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
         ("ts_stat", 1 | 2) => {
             (WaitingCall::LexemeStatistics, &[Type::Text; 2][..args], Type::Array(&Type::Record))
         }
+        (CROSSTAB_ROWS, 2 | 3) => {
+            (WaitingCall::Crosstab, &[Type::Int2, Type::Text, Type::Text][..args], Type::Array(&Type::Record))
+        }
         ("nextval", 1) => (WaitingCall::Sequence("nextval"), &[Type::Regclass], Type::Int8),
         ("currval", 1) => (WaitingCall::Sequence("currval"), &[Type::Regclass], Type::Int8),
+        ("pg_sequence_last_value", 1) => (WaitingCall::SequencePosition, &[Type::Regclass], Type::Int8),
         ("setval", 2 | 3) => {
             (WaitingCall::Sequence("setval"), &[Type::Regclass, Type::Int8, Type::Bool][..args], Type::Int8)
         }
@@ -113,7 +120,8 @@ impl Binder<'_> {
         let args =
             args.into_iter().zip(types).map(|(a, ty)| self.coerce(a, *ty)).collect::<Result<_, _>>()?;
         // These run a query, as a stable routine does.
-        if matches!(call, WaitingCall::LexemeStatistics | WaitingCall::RewriteByRules) {
+        if matches!(call, WaitingCall::LexemeStatistics | WaitingCall::RewriteByRules | WaitingCall::Crosstab)
+        {
             (self.calls.need_session, self.calls.stable) = (true, true);
         }
         if let WaitingCall::LargeObject(_) = call {

@@ -241,6 +241,14 @@ impl<'a> Frame<'a> {
         collations: Option<FieldCollations>,
         row: Option<Vec<Datum>>,
     ) -> Result<(), Error> {
+        // As in PostgreSQL, the domains of a row's fields do not check these NULLs.
+        if let (None, [Target { slot, path }]) = (&row, targets)
+            && let (ty @ Type::Composite(_), true) = (self.program.slots[*slot].ty, path.is_empty())
+        {
+            let settings = self.runner.settings();
+            let nulls = record::of_type(ty, vec![Datum::Null; settings.catalog.fields(ty)?.len()], settings)?;
+            return self.put(*slot, nulls);
+        }
         let row = row.unwrap_or_else(|| vec![Datum::Null; fields.len()]);
         if let [target] = targets
             && target.path.is_empty()

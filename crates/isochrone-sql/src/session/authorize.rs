@@ -53,7 +53,7 @@ fn checks_itself(statement: &Ddl) -> bool {
         }
         AlterObject(object, _) => !matches!(object.kind(), ObjectKind::Extension | ObjectKind::Publication),
         Drop(drop) => !matches!(drop.kind, ObjectKind::Extension | ObjectKind::Publication),
-        AlterMapping(_) => true,
+        AlterMapping(_) | UpdateExtension(..) | Cluster(..) => true,
         CreateAggregate(_) | CreateCast(_) | CreateStatistics(_) | StatisticsTarget { .. } => true,
         Define(_) | Redefine(..) | RefreshCollation(_) => true,
         Publication(..) => false,

@@ -61,7 +61,7 @@ impl HostSession for Session {
     fn read_query<'a>(
         &'a mut self,
         text: &'a str,
-        types: &'a [Type],
+        types: Option<&'a [Type]>,
         each: &'a mut EachRow<'_>,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(Roomy::new(super::read_query::run(self, text, types, each)))

@@ -9,6 +9,7 @@ use isochrone_exec::host::EachRow;
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::RowSink;
 use isochrone_syntax::{compile, script};
+use isochrone_types::text::try_to_text;
 use isochrone_types::{Datum, Error, SqlState, Type, Volatility};
 
 use super::utility::{Statement, parse_statement};
@@ -18,7 +19,7 @@ use super::{Session, statement_bytes};
 pub(super) async fn run(
     session: &mut Session,
     text: &str,
-    types: &[Type],
+    types: Option<&[Type]>,
     each: &mut EachRow<'_>,
 ) -> Result<(), Error> {
     let routine =
@@ -37,7 +38,7 @@ pub(super) async fn run(
 async fn plan_and_run(
     session: &mut Session,
     text: &str,
-    types: &[Type],
+    types: Option<&[Type]>,
     each: &mut EachRow<'_>,
 ) -> Result<(), Error> {
     let no_query = || Error::new(SqlState::INVALID_CURSOR_DEFINITION, "the text must be one query");
@@ -59,14 +60,24 @@ async fn plan_and_run(
             break planned;
         }
     };
-    if !planned.columns().ok_or_else(no_query)?.iter().map(|column| &column.ty).eq(types) {
+    let found = Vec::from_iter(planned.columns().ok_or_else(no_query)?.iter().map(|column| column.ty));
+    if let Some(types) = types.filter(|types| found != *types) {
         let names = Vec::from_iter(types.iter().map(Type::to_string)).join(", ");
         return Err(Error::invalid_parameter(format!("the query must return the columns ({names})")));
     }
     memory.grow(planned.extra_bytes)?;
     session.admit(&planned, false).await?;
     let mut cursor = Cursor::new(planned.plan.clone(), Vec::new(), session.activity().account());
-    session.run_lent(&mut cursor, &mut Sink(each), 0).await.map(drop)
+    let settings = isochrone_types::Settings::clone(session.eval_settings());
+    let as_text = |(value, ty): (&Datum, &Type)| match value {
+        Datum::Null => Ok(Datum::Null),
+        _ => try_to_text(value, ty, &settings).map(Datum::text),
+    };
+    let mut pass_on = |row: &[Datum]| match types {
+        Some(_) => each(row),
+        None => each(&row.iter().zip(&found).map(as_text).collect::<Result<Vec<_>, _>>()?),
+    };
+    session.run_lent(&mut cursor, &mut Sink(&mut pass_on), 0).await.map(drop)
 }
 
 struct Sink<'a, 'f>(&'a mut EachRow<'f>);

@@ -46,6 +46,10 @@ pub enum Ddl {
         target: i32,
     },
     Define(Define),
+    /// ALTER EXTENSION .. UPDATE, with the version after TO.
+    UpdateExtension(String, Option<String>),
+    /// CLUSTER of a table, with the index after USING.
+    Cluster(Name, Option<String>),
     /// ALTER COLLATION .. REFRESH VERSION.
     RefreshCollation(Name),
     /// Changes attributes of an operator or a text search dictionary.
@@ -91,6 +95,8 @@ impl Ddl {
             Ddl::CreateCast(_) => ("CREATE", ObjectKind::Cast),
             Ddl::CreateStatistics(_) => ("CREATE", ObjectKind::Statistics),
             Ddl::StatisticsTarget { .. } => ("ALTER", ObjectKind::Statistics),
+            Ddl::UpdateExtension(..) => ("ALTER", ObjectKind::Extension),
+            Ddl::Cluster(..) => return "CLUSTER".to_owned(),
             Ddl::RefreshCollation(_) => ("ALTER", ObjectKind::Collation),
             Ddl::Define(define) => ("CREATE", define.kind),
             Ddl::AlterMapping(_) => ("ALTER", ObjectKind::TextSearchConfiguration),

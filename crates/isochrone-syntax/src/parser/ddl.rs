@@ -77,7 +77,6 @@ impl Parser<'_> {
             }
             "alter" => &[
                 "user mapping",
-                "extension",
                 "table all in tablespace",
                 "index all in tablespace",
                 "materialized view all in tablespace",
@@ -185,6 +184,13 @@ impl Parser<'_> {
             return self.qualified().and_then(|name| self.statistics_target(name, true)).map(Statement::from);
         }
         let object = self.object(kind)?;
+        if kind == ObjectKind::Extension && !self.is("set schema") {
+            if self.expect_any(&["update", "add", "drop"])? != "update" {
+                return self.unbuilt(start, "alter extension .. add or drop");
+            }
+            let version = self.after("to", Self::word_or_text)?;
+            return Ok(Ddl::UpdateExtension(object.name().name.clone(), version).into());
+        }
         if let Some(change) = self.object_change(kind)? {
             return Ok(Ddl::AlterObject(object, change).into());
         }

@@ -11,7 +11,7 @@ use isochrone_types::Error;
 
 use super::{LEVEL_BYTES, Parser, Result};
 use crate::ast::{
-    Execute, Explain, Ident, LockTables, Maintenance, Prepare, Statement, TableLockMode, Utility,
+    Ddl, Execute, Explain, Ident, LockTables, Maintenance, Prepare, Statement, TableLockMode, Utility,
     UtilityOption,
 };
 use crate::compile;
@@ -39,6 +39,7 @@ impl Parser<'_> {
             }
             "set" | "reset" | "show" => self.setting_statement()?,
             "execute" => Utility::Execute(self.execute()?),
+            "cluster" => return self.cluster(start).map(Some),
             "copy" => return self.copy().map(Some),
             "create" | "alter" | "drop" if self.key_at(1) == "subscription" => {
                 return self.subscription().map(Some);
@@ -113,23 +114,28 @@ impl Parser<'_> {
             ("rollback", "prepared") => "ROLLBACK PREPARED",
             ("load", _) => "LOAD",
             ("alter", "system") => "ALTER SYSTEM",
-            ("cluster", _) => "CLUSTER",
             _ => return Ok(None),
         };
         self.expect(feature)?;
         match feature {
             "ALTER SYSTEM" => drop(self.setting_change()?),
-            "CLUSTER" => {
-                let needs_table = self.key() == "(";
-                self.options_or_flags(&["verbose"])?;
-                if needs_table || !self.is_statement_end() {
-                    self.object_name()?;
-                    self.eat_any(&["using", "on"]).map(|_| self.object_name()).transpose()?;
-                }
-            }
             _ => drop(self.string()?),
         }
         Ok(Some(feature))
+    }
+
+    fn cluster(&mut self, start: usize) -> Result<Statement> {
+        self.expect("cluster")?;
+        let needs_table = self.key() == "(";
+        self.options_or_flags(&["verbose"])?;
+        if !needs_table && self.is_statement_end() {
+            return Ok(Statement::Unsupported(self.unsupported_from(start, "CLUSTER without a table")));
+        }
+        let before = if self.key_at(1) == "on" { Some(self.ident()?) } else { None };
+        self.eat("on");
+        let table = self.object_name()?.parts;
+        let index = if before.is_some() { before } else { self.after("using", Self::ident)? };
+        Ok(Ddl::Cluster(table, index.map(|index| index.value)).into())
     }
 
     /// Takes an optional word, unless it is the statement's last and so a name.

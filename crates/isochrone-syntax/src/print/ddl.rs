@@ -52,6 +52,13 @@ impl Display for Ddl {
                 let if_exists = when(*if_exists, "IF EXISTS ");
                 write!(f, "ALTER STATISTICS {if_exists}{} SET STATISTICS {target}", path(name))
             }
+            Ddl::UpdateExtension(name, version) => {
+                let version = clause(" TO ", version.as_deref().map(quote_literal));
+                write!(f, "ALTER EXTENSION {} UPDATE{version}", quote_ident(name))
+            }
+            Ddl::Cluster(table, index) => {
+                write!(f, "CLUSTER {}{}", path(table), clause(" USING ", index.as_deref().map(quote_ident)))
+            }
             Ddl::RefreshCollation(name) => write!(f, "ALTER COLLATION {} REFRESH VERSION", path(name)),
             Ddl::Define(define) => define.fmt(f),
             Ddl::AlterMapping(alter) => alter.fmt(f),

@@ -105,13 +105,27 @@ fn convert_to(a: &[Datum], ctx: &Ctx<'_>) -> Result<Datum> {
 }
 
 /// It equals PostgreSQL's, because applications derive the keys of advisory locks from it.
-fn hashtext(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
-    let hash = crate::partition_hash::lookup3(text(&a[0])?.as_bytes(), 0, &c.settings.interrupt)?;
-    Ok(Datum::Int4(hash as i32))
+/// With a seed, the result has 64 bits.
+fn hash(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    use crate::partition_hash::{lookup3, of_integer};
+    let (seed, interrupt) = (a.get(1).and_then(Datum::as_i64).unwrap_or(0) as u64, &c.settings.interrupt);
+    let hash = match (&a[0], a[0].as_i64()) {
+        (_, Some(n)) => of_integer(n, seed, interrupt)?,
+        (Datum::Uuid(bytes), _) => lookup3(bytes, seed, interrupt)?,
+        (other, _) => lookup3(text(other)?.as_bytes(), seed, interrupt)?,
+    };
+    Ok(if a.len() > 1 { Datum::Int8(hash as i64) } else { Datum::Int4(hash as i32) })
 }
 
 pub(super) const FUNCTIONS: &[Sig] = &[
-    sig("hashtext", &[TEXT], I4, hashtext),
+    sig("hashtext", &[TEXT], I4, hash),
+    sig("hashint4", &[I4], I4, hash),
+    sig("hashint8", &[I8], I4, hash),
+    sig("uuid_hash", &[UUID], I4, hash),
+    sig("hashtextextended", &[TEXT, I8], I8, hash),
+    sig("hashint4extended", &[I4, I8], I8, hash),
+    sig("hashint8extended", &[I8, I8], I8, hash),
+    sig("uuid_hash_extended", &[UUID, I8], I8, hash),
     sig("encode", &[BYTEA, TEXT], TEXT, encode),
     sig("decode", &[TEXT, TEXT], BYTEA, decode),
     sig("convert_from", &[BYTEA, TEXT], TEXT, convert_from),

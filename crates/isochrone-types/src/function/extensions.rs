@@ -2,13 +2,20 @@
 
 use super::Volatility;
 use super::registry::{P, Sig};
-use super::{digests, fuzzy, hstore, ltree, passwords, text_analysis, trigrams, vector};
+use super::{
+    cube, digests, distances, earth, fuzzy, hstore, intarray, ltree, passwords, text_analysis, trigrams,
+    vector,
+};
 use crate::Type;
 
 /// The name of an extension, some of its functions, and some of its operators.
 pub(super) const EXTENSIONS: &[(&str, &[Sig], &[Sig])] = &[
+    ("btree_gist", &[], distances::OPERATORS),
+    ("cube", cube::FUNCTIONS, cube::OPERATORS),
+    ("earthdistance", earth::FUNCTIONS, earth::OPERATORS),
     ("fuzzystrmatch", fuzzy::FUNCTIONS, &[]),
     ("hstore", hstore::FUNCTIONS, hstore::OPERATORS),
+    ("intarray", intarray::FUNCTIONS, intarray::OPERATORS),
     ("ltree", ltree::FUNCTIONS, ltree::OPERATORS),
     ("pg_trgm", trigrams::FUNCTIONS, trigrams::OPERATORS),
     ("pgcrypto", digests::OF_PGCRYPTO, &[]),
@@ -66,8 +73,12 @@ pub fn extension_functions() -> impl Iterator<Item = ExtensionFunction> {
 
 /// The extension that has a function of this name. Such a name may follow any schema.
 pub fn extension_of(function: &str) -> Option<&'static str> {
-    if function == "set_limit" {
-        return Some("pg_trgm");
+    // The binder makes these.
+    match function {
+        "crosstab" => return Some("tablefunc"),
+        "populate_record" => return Some("hstore"),
+        "set_limit" => return Some("pg_trgm"),
+        _ => {}
     }
     let scalar = EXTENSIONS.iter().find(|(_, functions, _)| functions.iter().any(|f| f.name == function));
     scalar.map(|row| row.0).or_else(|| hstore::SETS.iter().any(|set| set.0 == function).then_some("hstore"))

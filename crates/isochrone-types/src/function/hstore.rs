@@ -2,12 +2,13 @@
 
 use rustc_hash::FxHashMap;
 
-use super::args::{Items, array};
+use super::args::{Items, Text, array};
 use super::registry::*;
 use super::sets::{SetRows, SetSig};
 use crate::array::{Dimension, subscript_error};
+use crate::json::write;
 use crate::packed::hstore::{Pair, from_array, from_items, of, pair, pairs, to_json};
-use crate::text::try_to_text;
+use crate::text::{parse_text, try_to_text};
 use crate::{Datum, EvalContext, Packed, Result, Type};
 
 type Ctx<'a> = EvalContext<'a>;
@@ -41,6 +42,10 @@ fn select<const KEEP: bool>(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 
 fn contains(x: &Datum, y: &Datum, c: &Ctx<'_>) -> Result<Datum> {
     index(x, c).map(|x| pairs(y).all(|(key, value)| x.get(key) == Some(&value)).into())
+}
+
+fn concat(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    of(pairs(&a[1]).chain(pairs(&a[0])).map(Ok), c.settings)
 }
 
 fn exists<const ALL: bool>(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
@@ -95,10 +100,37 @@ fn from_row(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     from_items(&items.items, c.settings)
 }
 
+/// `t`, `f` and numbers lose their quotes.
+fn loose_json<const BINARY: bool>(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let is_number = |text: &str| {
+        text.starts_with(|c: char| c == '-' || c.is_ascii_digit())
+            && text.ends_with(|c: char| c.is_ascii_digit())
+            && parse_text(&Type::Json, text, c.settings).is_ok()
+    };
+    let mut out = Text::new(c.settings);
+    out.push("{")?;
+    for (n, (key, value)) in pairs(&a[0]).enumerate() {
+        out.push(if n > 0 { ", " } else { "" })?;
+        write::string(key, &mut out)?;
+        out.push(": ")?;
+        match value {
+            None => out.push("null")?,
+            Some("t") => out.push("true")?,
+            Some("f") => out.push("false")?,
+            Some(text) if is_number(text) => out.push(text)?,
+            Some(text) => write::string(text, &mut out)?,
+        }
+    }
+    out.push("}")?;
+    write::finish(out, BINARY)
+}
+
 pub(super) const OPERATORS: &[Sig] = &[
     sig("->", &[H, TEXT], TEXT, |a, _| Ok(get(&a[0], &a[1]).into())),
     sig("->", &[H, TEXTS], TEXTS, values),
-    sig("||", &[H, H], H, |a, c| of(pairs(&a[1]).chain(pairs(&a[0])).map(Ok), c.settings)),
+    sig("||", &[H, H], H, concat),
+    sig("%%", &[H], TEXTS, listed::<0, 2>),
+    sig("%#", &[H], TEXTS, matrix),
     sig("?", &[H, TEXT], BOOL, |a, _| Ok(get(&a[0], &a[1]).is_some().into())),
     sig("?|", &[H, TEXTS], BOOL, exists::<false>),
     sig("?&", &[H, TEXTS], BOOL, exists::<true>),
@@ -126,6 +158,15 @@ pub(super) const FUNCTIONS: &[Sig] =
         sig("hstore_to_matrix", &[H], TEXTS, matrix),
         sig("hstore_to_json", &[H], P::T(Type::Json), |a, c| to_json(&a[0], Type::Json, c.settings)),
         sig("hstore_to_jsonb", &[H], JSONB, |a, c| to_json(&a[0], Type::Jsonb, c.settings)),
+        sig("hstore_to_json_loose", &[H], P::T(Type::Json), loose_json::<false>),
+        sig("hstore_to_jsonb_loose", &[H], JSONB, loose_json::<true>),
+        sig("hs_concat", &[H, H], H, concat),
+        sig("hs_contains", &[H, H], BOOL, |a, c| contains(&a[0], &a[1], c)),
+        sig("hs_contained", &[H, H], BOOL, |a, c| contains(&a[1], &a[0], c)),
+        sig("fetchval", &[H, TEXT], TEXT, |a, _| Ok(get(&a[0], &a[1]).into())),
+        sig("exists_any", &[H, TEXTS], BOOL, exists::<false>),
+        sig("exists_all", &[H, TEXTS], BOOL, exists::<true>),
+        sig("slice_array", &[H, TEXTS], TEXTS, values),
         sig("slice", &[H, TEXTS], H, select::<true>),
         sig("exist", &[H, TEXT], BOOL, exists::<false>),
         sig("defined", &[H, TEXT], BOOL, |a, _| Ok(get(&a[0], &a[1]).flatten().is_some().into())),

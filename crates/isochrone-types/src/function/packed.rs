@@ -16,7 +16,7 @@ pub(super) const TID: P = P::T(Type::Packed(Packed::Tid));
 pub(super) const XID8: P = P::T(Type::Packed(Packed::Xid8));
 const XID: P = P::T(Type::Packed(Packed::Xid));
 const CID: P = P::T(Type::Packed(Packed::Cid));
-const POINT: P = P::T(Type::Packed(Packed::Point));
+pub(super) const POINT: P = P::T(Type::Packed(Packed::Point));
 const BOX: P = P::T(Type::Packed(Packed::Box));
 const LSEG: P = P::T(Type::Packed(Packed::Lseg));
 const CIRCLE: P = P::T(Type::Packed(Packed::Circle));
@@ -64,7 +64,7 @@ fn same_id<const EQUAL: bool>(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
 }
 
 /// The coordinates of all arguments in turn.
-fn flat<const N: usize>(a: &[Datum]) -> [f64; N] {
+pub(super) fn flat<const N: usize>(a: &[Datum]) -> [f64; N] {
     let mut all = a.iter().flat_map(|d| coordinates(bytes(d)).into_iter().chain(d.as_f64()));
     std::array::from_fn(|_| all.next().unwrap_or(f64::NAN))
 }

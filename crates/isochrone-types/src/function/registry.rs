@@ -54,6 +54,7 @@ pub(super) const TS: P = P::T(Type::Timestamp(None));
 pub(super) const TZ: P = P::T(Type::Timestamptz(None));
 pub(super) const INTERVAL: P = P::T(Type::Interval(None));
 pub(super) const UUID: P = P::T(Type::Uuid);
+pub(super) const INTEGERS: P = P::T(Type::Array(&Type::Int4));
 pub(super) const TEXTS: P = P::T(Type::Array(&Type::Text));
 
 pub(super) const JSONB: P = P::T(Type::Jsonb);

@@ -1,4 +1,4 @@
-//! The terms of ranges, multiranges, networks, boxes and circles.
+//! The terms of ranges, multiranges, networks, boxes, circles and cubes.
 //!
 //! A monotonic map takes the outermost bounds of a value to two unsigned numbers of 4, 8 or 16 bytes. The
 //! class of the value is the count of hexadecimal digits of their difference.
@@ -33,10 +33,14 @@ fn number(bytes: &[u8]) -> u128 {
     bytes.iter().fold(0, |n, byte| (n << 8) | u128::from(*byte))
 }
 
-/// The left and right edge of a box or a circle, widened by more than the tolerance of their operators.
+/// The left and right edge of a figure, widened by more than the tolerance of their operators.
 fn horizontal_extent(kind: Packed, bytes: &[u8]) -> [u128; 2] {
     let field = |n: usize| bytes.as_chunks().0.get(n).map_or(f64::NAN, |eight| f64::from_be_bytes(*eight));
-    let (x, other) = (field(0), field(2));
+    let [other, x] = match kind {
+        // A cube without dimensions lies within all others.
+        Packed::Cube => crate::packed::cube::extents(bytes).first().copied().unwrap_or([f64::NAN; 2]),
+        _ => [field(2), field(0)],
+    };
     let margin = 1e-6 + 1e-12 * (x.abs() + other.abs());
     if !margin.is_finite() {
         return [0, u64::MAX.into()];
@@ -55,7 +59,7 @@ fn extent(value: &Datum, ty: Type) -> Result<(u8, Option<[u128; 2]>)> {
         let ends = [net.bits() & net.mask(), net.bits() | !net.mask()];
         return Ok((net.width / 8, Some(ends.map(|address| address >> (128 - net.width)))));
     }
-    if let Datum::Packed(kind @ (Packed::Box | Packed::Circle), bytes) = value {
+    if let Datum::Packed(kind @ (Packed::Box | Packed::Circle | Packed::Cube), bytes) = value {
         return Ok((8, Some(horizontal_extent(*kind, bytes))));
     }
     let width: u8 = match ty.subtype() {

@@ -8,7 +8,7 @@ use crate::{Packed, Type};
 pub enum KeyKind {
     /// The value itself, in its order.
     Scalar,
-    /// The bounds of a range, a multirange or a network, or the horizontal extent of a box or a circle.
+    /// The bounds of a range, a multirange or a network, or the first dimension of a box, a circle or a cube.
     Interval,
     /// The elements of an array.
     Elements,
@@ -84,9 +84,9 @@ impl KeyKind {
     pub fn usual(ty: Type) -> KeyKind {
         match ty {
             _ if ty.element().is_some() => KeyKind::Elements,
-            Type::Range(_) | Type::Multirange(_) | Type::Packed(Packed::Box | Packed::Circle) => {
-                KeyKind::Interval
-            }
+            Type::Range(_)
+            | Type::Multirange(_)
+            | Type::Packed(Packed::Box | Packed::Circle | Packed::Cube) => KeyKind::Interval,
             Type::Jsonb => KeyKind::Document,
             Type::Packed(Packed::Hstore) => KeyKind::Pairs,
             Type::Packed(Packed::Tsvector) => KeyKind::Lexemes,
@@ -113,6 +113,8 @@ impl KeyKind {
         let is_text = matches!(ty, Type::Text | Type::Varchar(_));
         if matches!(ty, Type::Packed(Packed::Box | Packed::Circle)) {
             return matches!(operator, "&&" | "~=").then_some(Strategy::Overlaps);
+        } else if ty == Type::Packed(Packed::Cube) {
+            return matches!(operator, "&&" | "@>" | "<@" | "=").then_some(Strategy::Overlaps);
         }
         Some(match (self, operator) {
             (Scalar | Interval | Elements | WordTrigrams | TextTrigrams, "=") => Strategy::Equal,

@@ -26,7 +26,29 @@ pub fn row(document: &str, ty: Type, fields: &Fields, base: &Datum, settings: &S
         (Some(json), Datum::Record(r)) => value(json, fields[at].1, r.get(at), settings),
         (json, _) => value(json.unwrap_or("null"), fields[at].1, base, settings),
     });
-    let values = Items::of(values, settings)?.items;
+    assemble(Items::of(values, settings)?.items, ty, fields, settings)
+}
+
+/// As [`row`], from the pairs of an `hstore`.
+pub fn from_hstore(
+    store: &Datum,
+    ty: Type,
+    fields: &Fields,
+    base: &Datum,
+    settings: &Settings,
+) -> Result<Datum> {
+    let values = fields.iter().enumerate().map(|(at, (name, declared))| {
+        match (crate::packed::hstore::pairs(store).find(|pair| *pair.0 == **name), base) {
+            (None, Datum::Record(r)) => Ok(r.get(at).clone()),
+            (pair, _) => crate::catalog::to_domain(*declared, settings, |ty| {
+                pair.and_then(|pair| pair.1).map_or(Ok(Datum::Null), |text| parse_text(ty, text, settings))
+            }),
+        }
+    });
+    assemble(Items::of(values, settings)?.items, ty, fields, settings)
+}
+
+fn assemble(values: Vec<Datum>, ty: Type, fields: &Fields, settings: &Settings) -> Result<Datum> {
     if ty == Type::Record {
         record::construct(fields.clone(), values, settings)
     } else {

@@ -51,6 +51,11 @@ async fn composite_types_have_names_among_the_relations() {
 }
 
 #[tokio::test]
+async fn extensions_as_schemas_use_them() {
+    as_recorded("schema_extensions").await;
+}
+
+#[tokio::test]
 async fn ltree_fuzzystrmatch_and_crypt() {
     as_recorded("small_extensions").await;
 }
