@@ -27,6 +27,9 @@ const SEEK_ROWS: usize = 32;
 /// A scan that neighbouring ranges share is tried while so many are left, and reads at most so many rows.
 const SHARED_RANGES_MIN: usize = 8;
 const SHARED_ROWS_MAX: usize = 1_024;
+/// After an empty range, a scan for the next row may show that the following ones are empty too. A batch gives
+/// that up when it has not paid so many times.
+const GAP_MISSES_MAX: usize = 2;
 
 /// Reads without locks, for the shard of [`Lookups::key`]. They are fastest in ascending order.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -183,12 +186,17 @@ impl Batch<'_> {
         let Lookups { ranges, options, .. } = self.lookups;
         let ranges = &ranges[..ranges.len().min(Lookups::COUNT_MAX)];
         let mut pages = Vec::with_capacity(ranges.len());
-        let (mut share_from, mut backoff, mut rows_max) = (0, 1, SEEK_ROWS);
+        let (mut share_from, mut backoff, mut rows_max, mut gap_misses) = (0, 1, SEEK_ROWS, 0);
         while let left @ [range, ..] = &ranges[pages.len()..] {
             if range.is_empty() || !here.contains_range(range) {
                 pages.push(None);
             } else if pages.len() < share_from || left.len() < SHARED_RANGES_MIN {
                 pages.push(self.page(range, *options).and_then(|page| self.keep(page)));
+                if gap_misses < GAP_MISSES_MAX && matches!(pages.last(), Some(Some(p)) if p.rows.is_empty()) {
+                    let gap = self.share_a_scan(&left[1..], here, 1);
+                    gap_misses += usize::from(gap.is_empty());
+                    pages.extend(gap.into_iter().map(Some));
+                }
             } else {
                 let shared = self.share_a_scan(left, here, rows_max);
                 if shared.len() * SEEK_ROWS > rows_max {
