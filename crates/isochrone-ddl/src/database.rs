@@ -93,6 +93,12 @@ async fn create(ctx: &mut DdlContext<'_>, name: &str, options: &[DatabaseOption]
     ctx.names().require_attribute("createdb", "create database")?;
     check_free(ctx, name)?;
     check_version(ctx, "CREATE DATABASE")?;
+    if given("is_template").and_then(parse_bool) == Some(true) {
+        ctx.notice(
+            "00000",
+            "IS_TEMPLATE has no effect: only the owner and superusers can copy a database".into(),
+        );
+    }
     let template = given("template").unwrap_or("template1");
     let source = find(ctx, template);
     if let Some(source) = source.filter(|_| template != "template1") {

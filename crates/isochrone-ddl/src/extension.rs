@@ -11,7 +11,6 @@ use isochrone_syntax::ast::{
 };
 use isochrone_syntax::name::Name;
 use isochrone_syntax::parser::parse_statement;
-use isochrone_syntax::quote_ident;
 use isochrone_types::function::extension_of;
 use isochrone_types::{Error, SqlState, Type, Volatility, resolve_function};
 
@@ -80,18 +79,16 @@ async fn install(ctx: &mut DdlContext<'_>, name: &str, schema: &str, version: &s
 
 async fn create_earth(ctx: &mut DdlContext<'_>, schema: &str) -> Result<(), Error> {
     // Every name is qualified, so that it cannot mean an object of a user.
-    let text = format!(
-        "CREATE DOMAIN {}.earth AS pg_catalog.cube
-           CONSTRAINT not_point CHECK (pg_catalog.cube_is_point(VALUE))
-           CONSTRAINT not_3d CHECK (pg_catalog.cube_dim(VALUE) OPERATOR(pg_catalog.<) 4)
-           CONSTRAINT on_surface CHECK (VALUE IS NULL OR pg_catalog.latitude(VALUE) IS NOT NULL)",
-        quote_ident(schema)
-    );
-    let domain = match &*parse_statement(&text)? {
+    const DEFINITION: &str = "CREATE DOMAIN earth AS pg_catalog.cube
+        CONSTRAINT not_point CHECK (pg_catalog.cube_is_point(VALUE))
+        CONSTRAINT not_3d CHECK (pg_catalog.cube_dim(VALUE) OPERATOR(pg_catalog.<) 4)
+        CONSTRAINT on_surface CHECK (VALUE IS NULL OR pg_catalog.latitude(VALUE) IS NOT NULL)";
+    let mut domain = match &*parse_statement(DEFINITION)? {
         Statement::Ddl(ddl) if let Ddl::CreateDomain(domain) = &**ddl => domain.clone(),
         _ => return Err(Error::internal("the definition of earth is no domain")),
     };
-    types::create_domain(&mut ctx.with_text(&text), &domain).await
+    domain.name.schema = Some(schema.to_owned());
+    types::create_domain(&mut ctx.with_text(DEFINITION), &domain).await
 }
 
 /// 2BP01 for a type that was created with an extension. It keeps its name, and goes only with the extension.

@@ -78,7 +78,7 @@ pub fn create<'a>(
         }
         let oid = oid_for(ctx, &routine, statement.replace).await?;
         routine.follows_collations = ctx.store().has_version(version::SCHEMA_FEATURES)
-            && !ctx.catalog().routines.get(oid).is_some_and(|old| old.keeps_earlier_case());
+            && ctx.catalog().routines.get(oid).is_none_or(|old| old.follows_collations);
         match &statement.body {
             Some(body) => put_standard(
                 ctx,

@@ -116,7 +116,12 @@ pub(crate) async fn drop(
         for one in &within {
             drop::depended_on(ctx, &format!("schema {name}"), &format!("extension {}", one.name), cascade)?;
         }
-        extension::remove(ctx, within, cascade).await?;
+        if ctx.names().is_superuser() {
+            extension::remove(ctx, within, cascade).await?;
+        } else {
+            // Its types work without it, so others may have used them before this role created it.
+            within.iter().try_for_each(|one| ctx.remove_extension_row(one.oid))?;
+        }
         drop_dependents(ctx, "the schema", |r| r.schema == oid, cascade).await?;
         drop_in_schema(ctx, oid, cascade).await?;
         ctx.put_schema(SchemaDescriptor { oid, name: None })?;

@@ -105,7 +105,7 @@ fn index_body(
             .unwrap_or_default();
         let nulls = when(options.nulls_flipped, if *descending { " NULLS LAST" } else { " NULLS FIRST" });
         let with = |symbol: &String| {
-            let ty = table.key_types(index).into_iter().nth(n)?;
+            let ty = table.key_types(index).nth(n)?;
             Some(format!(" WITH {}", view.names()?.operator_shown(symbol, Some(ty), ty)))
         };
         format!(

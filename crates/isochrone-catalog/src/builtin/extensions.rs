@@ -58,9 +58,9 @@ pub(super) fn function(oid: u32) -> Option<Entry> {
 }
 
 impl Names {
-    /// The schema of an extension that was created.
+    /// The schema of an extension that was created. Earlier releases let that schema go without it.
     pub fn extension_schema(&self, extension: &str) -> Option<&str> {
-        self.snapshot.extensions().find(|e| e.name == extension).map(|e| &*e.schema)
+        self.snapshot.extension_named(extension).map(|e| &*e.schema).filter(|schema| self.has_schema(schema))
     }
 
     /// The same, unless it is on the search path.

@@ -50,6 +50,9 @@ impl Binder<'_> {
         let Some((oid, types)) = fitting else {
             return if MISSING.contains(&name) { Err(missing()) } else { Ok(None) };
         };
+        let is_polymorphic = types.contains(&None);
+        let has_other_output =
+            |ty: Type| entry("pg_type", ty.oid()).is_some_and(|ty| ty.oid("typoutput") != oid);
         let args = args
             .iter()
             .zip(types)
@@ -75,6 +78,7 @@ impl Binder<'_> {
             // Text stands for `cstring`. The casts of these three types to text differ from their output.
             (None, [x])
                 if served_by("typoutput", oid).is_some()
+                    && !(is_polymorphic && has_other_output(x.ty))
                     && !matches!(x.ty, Type::Bool | Type::Inet | Type::Char(_)) =>
             {
                 self.cast_to(x.clone(), Type::Text, CastContext::Explicit)?

@@ -64,7 +64,12 @@ impl Visitor for Qualifier<'_> {
             }
             _ => return,
         };
-        call.name.parts.schema = schema.map(str::to_owned);
+        // Without this qualifier the call could mean a user's function.
+        let is_needed = call.name.parts.schema.as_deref() == Some("pg_catalog")
+            && !self.names.routines(&Name::bare(&call.name.name)).is_empty();
+        if schema.is_some() || !is_needed {
+            call.name.parts.schema = schema.map(str::to_owned);
+        }
     }
 
     fn type_name(&mut self, TypeName { name, .. }: &mut TypeName) {

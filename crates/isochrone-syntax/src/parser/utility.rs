@@ -132,7 +132,9 @@ impl Parser<'_> {
             return Ok(Statement::Unsupported(self.unsupported_from(start, "CLUSTER without a table")));
         }
         let before = if self.key_at(1) == "on" { Some(self.ident()?) } else { None };
-        self.eat("on");
+        if before.is_some() {
+            self.expect("on")?;
+        }
         let table = self.object_name()?.parts;
         let index = if before.is_some() { before } else { self.after("using", Self::ident)? };
         Ok(Ddl::Cluster(table, index.map(|index| index.value)).into())

@@ -245,3 +245,20 @@ async fn a_revoke_that_has_returned_holds_at_every_gateway() {
         ann.execute(&select, &[]).await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn dropping_the_schema_of_an_extension_leaves_the_columns_of_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path());
+    let root = server.connect().await;
+    for sql in [
+        "create table people (name citext); insert into people values ('Ann')",
+        "create role guest; grant create on database isochrone to guest",
+        "set role guest; create schema own; create extension citext schema own",
+        "drop schema own cascade; reset role",
+    ] {
+        root.batch_execute(sql).await.unwrap();
+    }
+    let row = root.query_one("select count(*) from people where name = 'ann'", &[]).await.unwrap();
+    assert_eq!(row.get::<_, i64>(0), 1);
+}
