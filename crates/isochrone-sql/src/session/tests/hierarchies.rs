@@ -57,7 +57,7 @@ async fn maintenance_skips_or_waits_for_a_locked_partition() {
         assert!(out.contains("skipping \"p1\"") && !out.contains("ERROR"), "{sql}: {out}");
     }
     let waiting = start(other, "analyze p").await;
-    holder.ok("drop table p1; commit").await;
+    holder.ok("drop table r, p1; commit").await;
     assert!(waiting.await.unwrap().1.contains("ANALYZE"));
 }
 

@@ -121,7 +121,6 @@ async fn what_a_schema_does_not_have() {
         ("create index on nosuch.t (a)", "3F000"),
         ("select 'nosuch.t'::regclass", "3F000"),
         ("select nextval('nosuch.s')", "3F000"),
-        ("select nextval('t')", "42809"),
         ("select nosuch.now()", "3F000"),
         ("select public.now()", "42883"),
         ("select 1::public.int4", "42704"),
@@ -138,5 +137,7 @@ async fn what_a_schema_does_not_have() {
         let out = c.run(sql).await;
         assert!(out.starts_with(&format!("ERROR {code} ")), "{sql}\n{out}");
     }
+    // As in PostgreSQL, the kind of the relation is checked when the call runs.
+    assert!(c.run("select nextval('t')").await.starts_with("columns: nextval\nERROR 42809 "));
     c.ok("select * from isochrone.public.t; select pg_catalog.now(), public.gen_random_uuid(), 1::pg_catalog.int4").await;
 }
