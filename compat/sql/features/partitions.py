@@ -14,7 +14,8 @@ VALUES = {
 TRIGGERS = """
 CREATE FUNCTION of_row() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
     INSERT INTO log VALUES (concat_ws(' ', TG_WHEN, TG_OP, TG_TABLE_NAME, OLD, NEW));
-    IF TG_OP = 'DELETE' THEN RETURN CASE WHEN OLD.id % 11 > 0 THEN OLD END; END IF;
+    -- A cascade must be able to move its rows. PostgreSQL would leave an orphan, where Isochrone gives 23503.
+    IF TG_OP = 'DELETE' THEN RETURN CASE WHEN OLD.id % 11 > 0 OR OLD.a NOT IN (TABLE o) THEN OLD END; END IF;
     NEW.v = NEW.v + 1;
     RETURN NEW;
 END $$;
@@ -169,6 +170,8 @@ def change(rng: Random, table: str, number: int) -> str:
 def statements(rng: Random) -> Iterator[str]:
     names: list[str] = []
     keys = rng.choice([[], [*VALUES], [*"abd"], [*"abd"]])
+    # PostgreSQL's pruning loses rows under some conditions. Isochrone prunes whatever this setting says.
+    yield "SET enable_partition_pruning = off"
     yield from create(rng, "t", keys, names)
     yield "CREATE TABLE o (k int PRIMARY KEY); INSERT INTO o SELECT generate_series(-3, 6)"
     yield "CREATE TABLE log (line text); CREATE TABLE r (id int, a int, b text, d date)"
