@@ -397,14 +397,19 @@ pub(crate) fn lost_contact(db: &Database) -> Error {
     )
 }
 
-/// A timestamp at or above all that any node has acknowledged. Waits out the uncertainty window (R5).
-/// Fails as [`Database::settle`] does.
-pub async fn settled_now(db: &Database) -> Result<Timestamp, Error> {
+/// A timestamp at or above all that any node has acknowledged. Fails as [`Database::settle`] does.
+pub(crate) async fn settled_window_end(db: &Database) -> Result<Timestamp, Error> {
     // H8: until other clocks have judged a leap, the window is as wide as the leap.
     if db.store().time_may_be_behind() {
         Box::pin(db.settle()).await?;
     }
-    let end = db.store().begin(TxnOptions::default()).uncertain_to();
+    Ok(db.store().begin(TxnOptions::default()).uncertain_to())
+}
+
+/// A timestamp at or above all that any node has acknowledged. Waits out the uncertainty window (R5).
+/// Fails as [`Database::settle`] does.
+pub async fn settled_now(db: &Database) -> Result<Timestamp, Error> {
+    let end = settled_window_end(db).await?;
     if let Some(ahead) = end.0.checked_sub(db.store().now().0) {
         db.timer().sleep(Duration::from_micros(Timestamp(ahead).micros() + 1)).await;
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use isochrone_base::{KeyRange, Timestamp, bank, ordered, version};
 use isochrone_jobs::schedule::Schedule;
 use isochrone_jobs::state;
-use isochrone_kv::{BoxFuture, KvTxn, TxnOptions};
+use isochrone_kv::{BoxFuture, KvTxn};
 use isochrone_log::journal;
 use isochrone_log::slots::Slot;
 use isochrone_sched::Activity;
@@ -26,7 +26,7 @@ use isochrone_types::{Datum, Error};
 
 pub use self::entry::Entry;
 pub(crate) use self::switch::Switches;
-use crate::database::Database;
+use crate::database::{Database, settled_window_end};
 use crate::descriptor::TableDescriptor;
 use crate::locks::{Mode, Relation, TxnLocks, deadlock};
 use crate::publication::Identity;
@@ -154,7 +154,7 @@ async fn check_for_deadlock(db: &Database, session: &Activity, mut writers: Vec<
 /// read further. With the `waiter`'s pid, it waits for open transactions as PostgreSQL does.
 pub async fn start(db: &Database, slot: &mut Slot, waiter: Option<i32>) -> Result<(), Error> {
     if slot.lacks_journals() && turn_on(db, slot, waiter).await? {
-        let above_all_commits = db.store().begin(TxnOptions::default()).uncertain_to().next();
+        let above_all_commits = settled_window_end(db).await?.next();
         slot.read_journals_from(&**db.store(), above_all_commits).await?;
     }
     Ok(())
