@@ -1,7 +1,7 @@
 //! The pieces of a commit, and which of them is the anchor (R9.1).
 //!
-//! The anchor's rows are free one round before the others (R16, R17). So it is the piece with a contended
-//! row, or else the first.
+//! Without a commit notice (R34), the anchor's rows are free one round before the others (R16, R17). So it is
+//! the piece with a contended row, or else the first.
 
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, bank};
 use isochrone_shard::api::{Mode, Piece, PieceRef, ReadSpan, Write};
