@@ -22,6 +22,7 @@
 //! How it fails: the first error of a flush or compaction is kept and repeated (`Poisoned`); data written after the
 //! last flush stays readable until the engine is closed. A read error is returned to its reader only.
 
+mod blocks;
 mod dir;
 mod memtable;
 mod scan;
@@ -40,6 +41,7 @@ use lsm_tree::config::{
 };
 use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, SequenceNumberCounter, Tree};
 
+pub use self::blocks::{DiskWait, set_disk_wait};
 use self::view::View;
 use crate::engine::Visitor;
 use crate::{Engine, EngineStats, Error, FlushCallback, Reader, Result, ScanIter, Snapshot, WriteBatch};

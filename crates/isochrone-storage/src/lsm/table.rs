@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use isochrone_base::{Bytes, KeyRange, Timestamp};
-use lsm_tree::file_accessor::FileAccessor;
 use lsm_tree::table::block::BlockType;
-use lsm_tree::table::util::{SliceIndexes, load_block};
-use lsm_tree::table::{Block, BlockHandle, DataBlock, GlobalTableId, IndexBlock};
+use lsm_tree::table::util::SliceIndexes;
+use lsm_tree::table::{Block, BlockHandle, DataBlock, IndexBlock};
 use lsm_tree::{CompressionType, Result, SeqNo, Tree};
 
+use super::blocks::Blocks;
 use super::scan::{Chunk, Source};
 
 /// A block ends with the row that passes this, before compression.
@@ -24,8 +24,7 @@ pub(super) const BLOCK_BYTES: u32 = 4 << 10;
 /// A table, and its index in memory.
 pub(super) struct Table {
     file: lsm_tree::Table,
-    id: GlobalTableId,
-    files: FileAccessor,
+    data: Blocks,
     /// Each block, with the place of its last key in `last_keys`.
     blocks: Box<[(Range<u32>, BlockHandle)]>,
     last_keys: Box<[u8]>,
@@ -67,14 +66,12 @@ impl Table {
             put_key(&mut last_keys, index.as_slice(), block.prefix, block.end_key);
             (start..last_keys.len() as u32, BlockHandle::new(block.offset, block.size))
         });
-        let files = tree.config.descriptor_table.clone().expect("the tree is opened with one");
         let (blocks, keys): (Box<[_]>, _) = (blocks.collect(), &file.metadata.key_range);
         let shared = keys.min().iter().zip(keys.max().iter()).take_while(|(a, b)| a == b).count();
         let heads = blocks.iter().map(|(at, _)| head(&last_keys[at.start as usize..at.end as usize], shared));
         Ok(Table {
             file: file.clone(),
-            id: (tree.id, file.id()).into(),
-            files: FileAccessor::DescriptorTable(files),
+            data: Blocks::of(tree, file),
             shared,
             heads: heads.collect(),
             newest: blocks.iter().map(|_| AtomicU64::new(u64::MAX)).collect(),
@@ -125,9 +122,7 @@ impl Table {
     }
 
     fn load(&self, block: &BlockHandle) -> Result<DataBlock> {
-        let (file, compression) = (&self.file, self.file.metadata.data_block_compression);
-        load_block(self.id, &file.path, &self.files, &file.cache, block, BlockType::Data, compression)
-            .map(DataBlock::new)
+        self.data.load(&self.file, block)
     }
 
     /// The newest row of a key with this hash; `Some(None)` is a deletion.

@@ -30,6 +30,34 @@ fn refused(path: &Path) -> Error {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn reads_that_miss_the_page_cache_wait_through_the_hook() {
+    thread_local! {
+        static WAITS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
+    }
+    // Beside the build: a file system in memory has no page cache to drop.
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let engine = LsmEngine::open(dir.path(), LsmConfig { cache_bytes: 1, ..LsmConfig::default() }).unwrap();
+    write(&engine, 2_000, 1_000).unwrap();
+    engine.flush().unwrap();
+    isochrone_storage::set_disk_wait(|read| {
+        WAITS.set(WAITS.get() + 1);
+        read();
+    });
+    let waits_of_a_scan = || {
+        let rows = engine.scan(&KeyRange::all(), false).map(Result::unwrap);
+        assert!(rows.map(|(_, value)| value[999]).eq((0..2_000).map(|n| n as u8)));
+        WAITS.take()
+    };
+    waits_of_a_scan();
+    for table in fs::read_dir(LsmEngine::tree_path(dir.path()).join("tables")).unwrap() {
+        let table = fs::File::open(table.unwrap().path()).unwrap();
+        rustix::fs::fadvise(&table, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    }
+    assert!(waits_of_a_scan() > 0);
+}
+
+#[test]
 fn directories_that_are_not_ours() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path();
