@@ -66,6 +66,12 @@ pub const BOUND_DEFINITIONS: u32 = 3;
 pub const SCHEMA_FEATURES: u32 = 3;
 /// Leaseholders take commit notices, and log entries carry the follow-ups of other transactions.
 pub const PIGGYBACKING: u32 = 3;
+/// Sessions send their requests to other nodes on streams of their own.
+pub const SESSION_LANE: u32 = 3;
+/// The answer to a lock that was waited for carries the row.
+pub const LATEST_ROWS: u32 = 3;
+/// A leaseholder reads a row, changes it by a program and commits it, all in one call.
+pub const EDITS: u32 = 3;
 
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

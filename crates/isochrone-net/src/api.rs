@@ -83,9 +83,12 @@ pub enum Lane {
     Main,
     /// Large transfers, which must not hold up the others.
     Bulk,
+    /// Requests to shards. Those of sessions have a stream that runs on the sessions' runtime at both ends, so no
+    /// other thread is woken for them. Other senders get [`Lane::Main`], as all do while that stream is not open.
+    Session,
 }
 
-/// What is known of a peer. Counts are since the peer was set, over both lanes.
+/// What is known of a peer. Counts are since the peer was set, over all lanes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerStatus {
     /// Its id.
@@ -109,6 +112,10 @@ pub trait Network: Send + Sync {
     /// Sends a one-way message on the main lane. False: dropped (unknown peer, no stream, full outbox). True promises
     /// nothing: the stream may end before it arrives.
     fn send(&self, to: NodeId, payload: Bytes) -> bool;
+    /// The same on this lane, in order with its calls.
+    fn send_on(&self, to: NodeId, _lane: Lane, payload: Bytes) -> bool {
+        self.send(to, payload)
+    }
     /// Asks a node. The request takes its place in the stream's order now, not when the future is first polled. Without an
     /// open stream it answers NotSent at once. After `wait_max` without an answer: Lost.
     fn call(

@@ -232,6 +232,8 @@ pub(crate) enum Purpose {
     Bulk = 1,
     /// A single call.
     Once = 2,
+    /// Since cluster version 3.
+    Session = 3,
 }
 
 impl Purpose {
@@ -240,6 +242,7 @@ impl Purpose {
             Purpose::Main => "main",
             Purpose::Bulk => "bulk",
             Purpose::Once => "once",
+            Purpose::Session => "session",
         }
     }
 }
@@ -289,6 +292,7 @@ impl Greeting {
             0 => Purpose::Main,
             1 => Purpose::Bulk,
             2 => Purpose::Once,
+            3 => Purpose::Session,
             _ => return Err(DecodeError::Invalid("purpose of a stream")),
         };
         let expects = NodeId(r.u32()?);

@@ -24,7 +24,7 @@ pub const CALLS_IN_MAX: usize = 4 << 10;
 /// Calls that run for all incoming streams, those of streams that have ended included. Further ones are refused ("busy").
 pub const CALLS_IN_TOTAL_MAX: usize = 16 << 10;
 /// Incoming streams that are past their handshake. Further ones are told so and closed.
-pub const INCOMING_MAX: usize = 256;
+pub const INCOMING_MAX: usize = 384;
 /// Incoming streams in their handshake. A further one evicts one of these ([`crate::admission`]).
 pub const HANDSHAKES_MAX: usize = 64;
 /// Peers that can be set. Further ones are ignored, and logged.
@@ -63,6 +63,8 @@ const _: () = assert!(KEEPALIVE.as_millis() * 3 < SILENCE_MAX.as_millis());
 pub struct Config {
     /// Who is let in. Default: this machine.
     pub security: std::sync::Arc<crate::Security>,
+    /// The runtime of [`crate::Lane::Session`]. Default: none, so that lane is the main one.
+    pub sessions: Option<tokio::runtime::Handle>,
     /// Default [`OUTBOX_BYTES_MAX`].
     pub outbox_bytes_max: usize,
     /// Default [`OUTBOX_FRAMES_MAX`].
@@ -89,6 +91,7 @@ impl Default for Config {
     fn default() -> Config {
         Config {
             security: Default::default(),
+            sessions: None,
             outbox_bytes_max: OUTBOX_BYTES_MAX,
             outbox_frames_max: OUTBOX_FRAMES_MAX,
             calls_in_max: CALLS_IN_MAX,

@@ -4,6 +4,9 @@
 //! Whoever sends appends whole frames under a short lock; the stream's writer takes everything that waits and hands it to
 //! the kernel in one write. Positions in the stream tell which calls left: a call whose frame ends behind what was
 //! written when the stream ended was never sent (NET3).
+//!
+//! An idle writer leaves its socket here. A thread outside the runtime, such as a Raft loop, then writes a small
+//! message itself, which saves waking the writer's thread.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -11,7 +14,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use isochrone_base::NodeId;
@@ -65,8 +68,31 @@ struct Waiting {
     answer: oneshot::Sender<Result<Bytes, CallError>>,
 }
 
+/// The sending half of a socket, and where its traffic is counted.
+pub(crate) struct Sink {
+    pub socket: Box<dyn AsyncWrite + Send + Sync + Unpin>,
+    pub metrics: Metrics,
+    pub counts: Arc<Counts>,
+}
+
+impl Sink {
+    fn count_write(&self, bytes: usize, written: &AtomicU64) {
+        written.fetch_add(bytes as u64, Ordering::AcqRel);
+        self.metrics.writes.increment(1);
+        self.metrics.bytes_out.increment(bytes as u64);
+        self.counts.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    fn count_frames(&self, frames: usize) {
+        self.metrics.frames_out.increment(frames as u64);
+        self.counts.frames_out.fetch_add(frames as u64, Ordering::Relaxed);
+    }
+}
+
 #[derive(Default)]
 struct State {
+    /// While the writer has nothing to do.
+    idle: Option<Box<Sink>>,
     /// Large payloads and what stood in front of them, in order; `tail` comes behind all of these.
     parts: Vec<Bytes>,
     tail: Vec<u8>,
@@ -115,7 +141,7 @@ impl Link {
         }
     }
 
-    /// Locked for a few instructions and a copy of at most [`COPY_BYTES_MAX`]; never across a wait.
+    /// Locked for a copy or a write of at most [`COPY_BYTES_MAX`]; never across a wait.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("nothing panics while it is held")
     }
@@ -137,7 +163,42 @@ impl Link {
         }
         // The checksum is computed before the lock.
         let head = Head::new(kind, call, &payload);
-        self.append(&mut self.lock(), head, payload)
+        let mut state = self.lock();
+        self.append(&mut state, head, payload)?;
+        self.wake_writer(state);
+        Ok(())
+    }
+
+    /// The same, but a small message is written by the caller if nothing else is on its way.
+    pub(crate) fn push_and_write(&self, payload: Bytes) -> Result<(), NotTaken> {
+        if payload.len() > COPY_BYTES_MAX {
+            return self.push(Kind::Message, 0, payload);
+        }
+        let head = Head::new(Kind::Message, 0, &payload);
+        let mut state = self.lock();
+        self.append(&mut state, head, payload)?;
+        if let State { idle: Some(sink), tail, waiting: waiting @ 1, .. } = &mut *state {
+            // Whatever does not succeed at once is left to the writer, which then meets the error too.
+            let cx = &mut Context::from_waker(Waker::noop());
+            if let Poll::Ready(Ok(bytes)) = Pin::new(&mut sink.socket).poll_write(cx, tail) {
+                sink.count_write(bytes, &self.written);
+                tail.drain(..bytes);
+            }
+            if tail.is_empty() && matches!(Pin::new(&mut sink.socket).poll_flush(cx), Poll::Ready(Ok(()))) {
+                sink.count_frames(std::mem::take(waiting));
+            }
+        }
+        self.wake_writer(state);
+        Ok(())
+    }
+
+    /// After a frame was appended: the first one that waits wakes the writer.
+    fn wake_writer(&self, state: MutexGuard<'_, State>) {
+        let is_first = state.waiting == 1;
+        drop(state);
+        if is_first {
+            self.wake.notify_one();
+        }
     }
 
     fn append(&self, state: &mut State, head: Head, payload: Bytes) -> Result<(), NotTaken> {
@@ -159,9 +220,6 @@ impl Link {
         }
         state.pushed += bytes;
         state.waiting += 1;
-        if state.waiting == 1 {
-            self.wake.notify_one();
-        }
         Ok(())
     }
 
@@ -180,6 +238,7 @@ impl Link {
         self.append(&mut state, head, payload)?;
         let end = state.pushed;
         state.calls.insert(id, Waiting { end, answer });
+        self.wake_writer(state);
         Ok(Asked { link: self.clone(), id, answered, done: false })
     }
 
@@ -214,6 +273,7 @@ impl Link {
         let calls = {
             let mut state = self.lock();
             state.ended = Some(why.into());
+            state.idle = None;
             state.parts = Vec::new();
             state.tail = Vec::new();
             std::mem::take(&mut state.calls)
@@ -232,35 +292,25 @@ impl Link {
     }
 
     /// The writer: until the socket fails, or for ever.
-    pub(crate) async fn write<W: AsyncWrite + Unpin>(
-        &self,
-        mut socket: W,
-        metrics: Metrics,
-        counts: Arc<Counts>,
-    ) -> io::Error {
-        let mut batch = Batch::default();
+    pub(crate) async fn write(&self, sink: Sink) -> io::Error {
+        let (mut sink, mut batch) = (Box::new(sink), Batch::default());
         loop {
-            self.take(&mut batch).await;
-            let before = self.written();
-            let result = self.write_batch(&mut socket, &batch, &metrics).await;
-            let bytes = self.written() - before;
-            metrics.bytes_out.increment(bytes);
-            counts.bytes_out.fetch_add(bytes, Ordering::Relaxed);
-            if let Err(e) = result {
+            sink = self.take(sink, &mut batch).await;
+            if let Err(e) = self.write_batch(&mut sink, &batch).await {
                 return e;
             }
-            metrics.frames_out.increment(batch.frames as u64);
-            counts.frames_out.fetch_add(batch.frames as u64, Ordering::Relaxed);
+            sink.count_frames(batch.frames);
         }
     }
 
     /// Waits until something waits, and takes all of it. The batch handed in has been written.
-    async fn take(&self, batch: &mut Batch) {
+    async fn take(&self, sink: Box<Sink>, batch: &mut Batch) -> Box<Sink> {
         batch.parts.clear();
         batch.tail.clear();
         if batch.tail.capacity() > KEEP_BYTES {
             batch.tail = Vec::new();
         }
+        let mut sink = Some(sink);
         loop {
             {
                 let mut state = self.lock();
@@ -268,11 +318,13 @@ impl Link {
                 std::mem::swap(&mut state.tail, &mut batch.tail);
                 batch.frames = std::mem::take(&mut state.waiting);
                 state.writing = batch.frames;
+                state.idle = state.idle.take().or(sink.take());
+                sink = state.idle.take_if(|_| batch.frames > 0);
             }
             // What was written has left the outbox.
             self.room.notify_waiters();
-            if batch.frames > 0 {
-                return;
+            if let Some(sink) = sink {
+                return sink;
             }
             self.wake.notified().await;
             // Tasks that are ready now may have frames too; one turn for them costs less than a write for each.
@@ -280,15 +332,9 @@ impl Link {
         }
     }
 
-    async fn write_batch<W: AsyncWrite + Unpin>(
-        &self,
-        socket: &mut W,
-        batch: &Batch,
-        metrics: &Metrics,
-    ) -> io::Result<()> {
-        let wrote = |n: usize| {
-            metrics.writes.increment(1);
-            self.written.fetch_add(n as u64, Ordering::AcqRel);
+    async fn write_batch(&self, sink: &mut Sink, batch: &Batch) -> io::Result<()> {
+        let wrote = |sink: &Sink, n: usize| {
+            sink.count_write(n, &self.written);
             if n == 0 { Err(io::Error::from(io::ErrorKind::WriteZero)) } else { Ok(()) }
         };
         if !batch.parts.is_empty() {
@@ -298,19 +344,19 @@ impl Link {
             // Drops empty slices in front.
             IoSlice::advance_slices(&mut rest, 0);
             while !rest.is_empty() {
-                let n = socket.write_vectored(&rest[..rest.len().min(SLICES_MAX)]).await?;
-                wrote(n)?;
+                let n = sink.socket.write_vectored(&rest[..rest.len().min(SLICES_MAX)]).await?;
+                wrote(sink, n)?;
                 IoSlice::advance_slices(&mut rest, n);
             }
-            return socket.flush().await;
+            return sink.socket.flush().await;
         }
         let mut rest = &batch.tail[..];
         while !rest.is_empty() {
-            let n = socket.write(rest).await?;
-            wrote(n)?;
+            let n = sink.socket.write(rest).await?;
+            wrote(sink, n)?;
             rest = &rest[n..];
         }
-        socket.flush().await
+        sink.socket.flush().await
     }
 }
 
@@ -364,5 +410,6 @@ pub(crate) struct Peer {
     pub node: NodeId,
     pub main: Slot,
     pub bulk: Slot,
+    pub session: Slot,
     pub counts: Arc<Counts>,
 }

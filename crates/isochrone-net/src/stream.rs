@@ -18,7 +18,7 @@ use tokio::time::MissedTickBehavior;
 use crate::api::{CallError, Hello, Service};
 use crate::frame::{self, Fault, Frame, Input, Kind};
 use crate::limits::Config;
-use crate::link::{Counts, Link};
+use crate::link::{Counts, Link, Sink};
 use crate::metrics::Metrics;
 
 /// Which side of the stream we are.
@@ -61,8 +61,8 @@ pub(crate) async fn run(
 ) -> Ended {
     let (reader, writer) = socket.into_inner();
     let mut writer = Aborted(tokio::spawn({
-        let (link, metrics) = (link.clone(), metrics.clone());
-        async move { link.write(writer, metrics, counts).await }
+        let (link, sink) = (link.clone(), Sink { socket: writer, metrics: metrics.clone(), counts });
+        async move { link.write(sink).await }
     }));
     let mut stream = Stream { link, role, metrics, calls: JoinSet::new(), ticks: 0 };
     let fault = stream.read(reader, &mut writer, config, until).await;
@@ -97,6 +97,10 @@ impl Stream<'_> {
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut watch = Watch::new(config);
         loop {
+            // Not awaited: every call that ends would wake this task.
+            while let Some(joined) = self.calls.try_join_next() {
+                report(joined);
+            }
             input.reserve();
             let read = tokio::select! {
                 biased;
@@ -105,13 +109,6 @@ impl Stream<'_> {
                     Ok(e) => e.into(),
                     Err(e) => std::io::Error::other(e).into(),
                 },
-                Some(joined) = self.calls.join_next(), if !self.calls.is_empty() => {
-                    report(joined);
-                    while let Some(joined) = self.calls.try_join_next() {
-                        report(joined);
-                    }
-                    continue;
-                }
                 _ = tick.tick() => {
                     self.ticks = self.ticks.saturating_add(1);
                     if self.ticks.is_multiple_of(2) {

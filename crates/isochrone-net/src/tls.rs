@@ -92,8 +92,12 @@ fn established(stream: TlsStream<impl Stream>, end_point: Option<Vec<u8>>) -> io
     let (_, state) = stream.get_ref();
     let subject = state.peer_certificates().and_then(<[_]>::first).map(Subject::of).transpose()?;
     let channel = Channel { subject, has_protocol: state.alpn_protocol().is_some(), end_point };
+    Ok((socket(stream), channel))
+}
+
+pub(crate) fn socket(stream: impl Stream) -> Socket {
     let (reader, writer) = tokio::io::split(stream);
-    Ok((tokio::io::join(Box::new(reader), Box::new(writer)), channel))
+    tokio::io::join(Box::new(reader), Box::new(writer))
 }
 
 fn name(host: &str) -> io::Result<ServerName<'static>> {

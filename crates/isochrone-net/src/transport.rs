@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use isochrone_base::NodeId;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -24,8 +25,9 @@ use crate::limits::{
 };
 use crate::link::{Counts, Link, NotTaken, Peer, Slot};
 use crate::metrics::Metrics;
+use crate::movable::Mover;
 use crate::security::{NEEDS_CERTIFICATE, Proof};
-use crate::stream::{Ended, Role, Serving, report, run};
+use crate::stream::{Aborted, Ended, Role, Serving, report, run};
 use crate::tls::{self, Port, Socket};
 
 /// See the crate. Dropping it stops everything as [`Transport::shutdown`] does, without waiting.
@@ -33,6 +35,8 @@ pub struct Transport {
     shared: Arc<Shared>,
     peers: RwLock<BTreeMap<NodeId, Entry>>,
     stop: watch::Sender<bool>,
+    /// Carries all lanes but that of sessions.
+    runtime: Handle,
 }
 
 struct Entry {
@@ -46,6 +50,8 @@ struct Shared {
     metrics: Metrics,
     calls_of_all: Arc<Semaphore>,
     complaints: Complaints,
+    /// May streams of [`Lane::Session`] be dialled?
+    has_session_lane: watch::Sender<bool>,
 }
 
 impl Transport {
@@ -63,10 +69,11 @@ impl Transport {
             metrics: Metrics::new(),
             calls_of_all: Arc::new(Semaphore::new(CALLS_IN_TOTAL_MAX)),
             complaints: Complaints::default(),
+            has_session_lane: watch::Sender::new(false),
         });
         let (stop, stopping) = watch::channel(false);
         tokio::spawn(accept(shared.clone(), listener, stopping));
-        Ok(Arc::new(Transport { shared, peers: RwLock::default(), stop }))
+        Ok(Arc::new(Transport { shared, peers: RwLock::default(), stop, runtime: Handle::current() }))
     }
 
     /// Closes every stream and ends every call that runs for others; afterwards the service is not called any more (NET5).
@@ -76,17 +83,28 @@ impl Transport {
         self.stop.closed().await;
     }
 
+    /// Dials the streams of [`Lane::Session`] from now on. Every peer must know that lane.
+    pub fn open_session_lane(&self) {
+        self.shared.has_session_lane.send_replace(true);
+    }
+
+    fn is_on_session_thread(&self) -> bool {
+        let sessions = self.shared.config.sessions.as_ref().map(Handle::id);
+        Handle::try_current().is_ok_and(|current| Some(current.id()) == sessions)
+    }
+
     fn link(&self, to: NodeId, lane: Lane) -> Result<(Arc<Link>, Arc<Counts>), CallError> {
         let unknown = || CallError::NotSent(format!("node {to} is not known here"));
         let peer = {
             let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
             peers.get(&to).ok_or_else(unknown)?.peer.clone()
         };
-        let slot = match lane {
-            Lane::Main => &peer.main,
-            Lane::Bulk => &peer.bulk,
+        let of = |slot: &Slot| slot.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let link = match lane {
+            Lane::Session if self.is_on_session_thread() => of(&peer.session).or_else(|_| of(&peer.main)),
+            Lane::Main | Lane::Session => of(&peer.main),
+            Lane::Bulk => of(&peer.bulk),
         };
-        let link = slot.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match link {
             Ok(link) => Ok((link, peer.counts.clone())),
             Err(why) => {
@@ -101,15 +119,24 @@ impl Transport {
         CallError::NotSent(why.text())
     }
 
-    fn try_send(&self, to: NodeId, payload: Bytes) -> Result<(), CallError> {
-        let (link, counts) = self.link(to, Lane::Main)?;
-        link.push(Kind::Message, 0, payload).map_err(|why| self.dropped(&counts, &why))
+    fn try_send(&self, to: NodeId, lane: Lane, payload: Bytes) -> Result<(), CallError> {
+        let (link, counts) = self.link(to, lane)?;
+        // A task leaves the write to the stream's writer, so that other tasks can add to it.
+        let pushed = match Handle::try_current().is_ok() {
+            true => link.push(Kind::Message, 0, payload),
+            false => link.push_and_write(payload),
+        };
+        pushed.map_err(|why| self.dropped(&counts, &why))
     }
 }
 
 impl Network for Transport {
     fn send(&self, to: NodeId, payload: Bytes) -> bool {
-        let sent = self.try_send(to, payload).is_ok();
+        self.send_on(to, Lane::Main, payload)
+    }
+
+    fn send_on(&self, to: NodeId, lane: Lane, payload: Bytes) -> bool {
+        let sent = self.try_send(to, lane, payload).is_ok();
         if !sent {
             self.shared.metrics.dropped.increment(1);
         }
@@ -162,9 +189,13 @@ impl Network for Transport {
             return;
         }
         let not_yet = || -> Slot { Mutex::new(Err(format!("no stream to node {node} yet").into())) };
-        let peer = Arc::new(Peer { node, main: not_yet(), bulk: not_yet(), counts: Arc::default() });
+        let [main, bulk, session] = [(); 3].map(|()| not_yet());
+        let peer = Arc::new(Peer { node, main, bulk, session, counts: Arc::default() });
         let (address, watched) = watch::channel(address.to_string());
-        for purpose in [Purpose::Main, Purpose::Bulk] {
+        let sessions = self.shared.config.sessions.as_ref().map(|runtime| (Purpose::Session, runtime));
+        for (purpose, runtime) in
+            [(Purpose::Main, &self.runtime), (Purpose::Bulk, &self.runtime)].into_iter().chain(sessions)
+        {
             let dialler = Dialler {
                 shared: self.shared.clone(),
                 peer: peer.clone(),
@@ -173,7 +204,7 @@ impl Network for Transport {
                 stop: self.stop.subscribe(),
                 logged: None,
             };
-            tokio::spawn(dialler.keep());
+            runtime.spawn(dialler.keep());
         }
         peers.insert(node, Entry { peer, address });
     }
@@ -225,6 +256,14 @@ impl Dialler {
     async fn keep(mut self) {
         let (min, max) = (self.shared.config.backoff_min, self.shared.config.backoff_max);
         let mut pause = min;
+        if self.purpose == Purpose::Session {
+            let mut is_open = self.shared.has_session_lane.subscribe();
+            tokio::select! {
+                biased;
+                _ = stopped(&mut self.stop) => return,
+                _ = is_open.wait_for(|is_open| *is_open) => {}
+            }
+        }
         loop {
             let address = self.address.borrow_and_update().clone();
             let tried = tokio::select! {
@@ -262,7 +301,11 @@ impl Dialler {
     }
 
     fn slot(&self) -> &Slot {
-        if self.purpose == Purpose::Bulk { &self.peer.bulk } else { &self.peer.main }
+        match self.purpose {
+            Purpose::Bulk => &self.peer.bulk,
+            Purpose::Session => &self.peer.session,
+            Purpose::Main | Purpose::Once => &self.peer.main,
+        }
     }
 
     fn set(&self, link: Result<Arc<Link>, Arc<str>>) {
@@ -274,8 +317,8 @@ impl Dialler {
         self.set(Err(format!("no stream to node {node} at {address}: {fault}").into()));
         let lane = self.purpose.name();
         let text = fault.to_string();
-        // The bulk lane meets what the main lane meets.
-        if self.logged.as_ref() == Some(&text) || self.purpose == Purpose::Bulk {
+        // The other lanes meet what the main lane meets.
+        if self.logged.as_ref() == Some(&text) || self.purpose != Purpose::Main {
             tracing::debug!(%node, address, lane, error = text, "cannot open a stream");
         } else if !matches!(fault, Fault::Stopping | Fault::Moved) {
             tracing::warn!(%node, address, lane, error = text, "cannot open a stream; it is tried again");
@@ -394,6 +437,8 @@ struct Incoming {
 /// Who was let in.
 struct Greeted {
     peer: Hello,
+    purpose: Purpose,
+    mover: Mover,
     proof: Proof,
     _permit: Option<tokio::sync::OwnedSemaphorePermit>,
 }
@@ -404,7 +449,9 @@ impl Incoming {
         let (service, security) = (&self.shared.service, &self.shared.config.security);
         stream.set_nodelay(true)?;
         let origin = security.origin(&stream)?;
-        let (socket, proof) = if tls::begins(&stream).await? {
+        let (is_encrypted, mover) = (tls::begins(&stream).await?, Mover::default());
+        let stream = mover.wrap(stream);
+        let (socket, proof) = if is_encrypted {
             let (encrypted, channel) = security.accept(Port::Cluster, stream).await?;
             let socket = socket.insert(encrypted);
             if channel.has_protocol {
@@ -417,7 +464,7 @@ impl Incoming {
                 _ => return Err(handshake::refuse(socket, "the certificate is not a node's").await),
             }
         } else {
-            (socket.insert(tls::plain(stream)), security.plain_peer(origin))
+            (socket.insert(tls::socket(stream)), security.plain_peer(origin))
         };
         let Some(proof) = proof else { return Err(handshake::refuse(socket, NEEDS_CERTIFICATE).await) };
         let mut permit = None;
@@ -428,10 +475,10 @@ impl Incoming {
         };
         let (peer, purpose) = handshake::accept(socket, || service.hello(), accept).await?;
         tracing::debug!(peer = %self.remote, node = %peer.node, lane = purpose.name(), "stream accepted");
-        Ok(Some(Greeted { peer, proof, _permit: permit }))
+        Ok(Some(Greeted { peer, purpose, mover, proof, _permit: permit }))
     }
 
-    async fn serve(mut self, stream: TcpStream, mut ticket: Ticket) {
+    async fn serve(self, stream: TcpStream, mut ticket: Ticket) {
         let (mut socket, mut stop, limit) = (None, self.stop.clone(), self.shared.config.handshake_max);
         let greeted = tokio::select! {
             biased;
@@ -454,6 +501,16 @@ impl Incoming {
             return;
         };
         drop(ticket);
+        match self.shared.config.sessions.clone().filter(|_| greeted.purpose == Purpose::Session) {
+            None => self.serve_calls(socket, greeted).await,
+            Some(sessions) => {
+                greeted.mover.move_at_next_poll();
+                report((&mut Aborted(sessions.spawn(self.serve_calls(socket, greeted))).0).await);
+            }
+        }
+    }
+
+    async fn serve_calls(mut self, socket: Socket, greeted: Greeted) {
         let mut calls = self.run(socket, greeted).await;
         // A call that has begun is finished although nobody hears of it, unless the node goes down.
         loop {

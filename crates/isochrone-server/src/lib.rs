@@ -2,6 +2,7 @@
 //!
 //!     server    sockets, drain                     (this is what `isochrone start` runs)
 //!     running   a node with its threads            (what the embedded library opens)
+//!     runtimes  the async runtimes of a server
 //!     readiness what a node answers before it serves
 //!     disk_watch   detects a slow disk
 //!     console   the live page
@@ -28,10 +29,12 @@ pub mod publisher;
 mod readiness;
 mod reload;
 pub mod running;
+mod runtimes;
 mod s3;
 pub mod security;
 mod server;
 
 pub use config::{NodeConfig, ServerConfig, Storage};
 pub use running::Running;
+pub use runtimes::main_runtime;
 pub use server::run;

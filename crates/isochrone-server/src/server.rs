@@ -36,11 +36,15 @@ use crate::http;
 use crate::memory::Parts;
 use crate::readiness::Readiness;
 use crate::running::{Place, Running};
+use crate::runtimes::SessionThreads;
 
 /// How long leaderships may take to go to other nodes when the server drains.
 const LEADERS_DRAIN: std::time::Duration = std::time::Duration::from_secs(5);
 /// How often samples of histograms are folded into their summaries.
 const METRICS_FOLD_EVERY: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// How often a node looks whether the upgrade of its cluster is finished.
+const VERSION_POLL: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// The one database of a cluster.
 pub const DATABASE: &str = "isochrone";
@@ -87,37 +91,12 @@ fn clock(config: &ServerConfig) -> Result<Arc<dyn Clock>, String> {
     }
 }
 
-/// Threads of the sessions' runtime beyond those that may compute for long: they serve everybody else.
-const SPARE_THREADS: usize = 2;
-
-/// A runtime for sessions alone: whatever statements compute, leases, consensus and health go on beside them.
-struct SessionThreads(Option<tokio::runtime::Runtime>);
-
-impl SessionThreads {
-    fn start(processors: usize) -> std::io::Result<SessionThreads> {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .enable_all()
-            .worker_threads(processors + SPARE_THREADS)
-            // Each session may be in a function call that goes on for long, on a thread that was replaced.
-            .max_blocking_threads(pgwire::Config::default().connections_max + SPARE_THREADS)
-            .thread_name("session")
-            .thread_stack_size(isochrone_syntax::stack::STACK_BYTES_MIN)
-            .build()?;
-        Ok(SessionThreads(Some(runtime)))
+/// Lets sessions use streams of their own, as soon as the cluster's version has them.
+async fn open_session_lane(node: Arc<isochrone_node::Node>, transport: Arc<Transport>) {
+    while !node.engine.version().has(isochrone_base::version::SESSION_LANE) {
+        tokio::time::sleep(VERSION_POLL).await;
     }
-
-    fn handle(&self) -> &tokio::runtime::Handle {
-        self.0.as_ref().expect("it is taken by drop only").handle()
-    }
-}
-
-impl Drop for SessionThreads {
-    fn drop(&mut self) {
-        // Waiting for it is not possible here: the caller is a task itself.
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
-    }
+    transport.open_session_lane();
 }
 
 /// Replaces the process by a new one with the same arguments, when healing asks for it. Like a kill, it loses nothing.
@@ -204,7 +183,10 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         isolation: isolation.clone(),
         last_admin: Arc::default(),
     };
+    let processors = std::thread::available_parallelism().map_or(1, |n| n.get());
+    let sessions = SessionThreads::start(processors).context("cannot start the threads of sessions")?;
     let net = isochrone_net::Config {
+        sessions: Some(sessions.handle().clone()),
         security: security.clone(),
         handshakes_max: files.handshakes,
         ..Default::default()
@@ -276,6 +258,8 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let opened = Running::prepare(&config.node, env, lock, place).await?;
     admission.open(opened.node().cluster.clone());
     tokio::spawn(restart_to_heal(opened.node().cluster.clone()));
+    let _opening_lane =
+        tokio::task::JoinSet::from_iter([open_session_lane(opened.node().clone(), transport.clone())]);
     readiness.takes_part(opened.node().clone());
     let finding = tokio::spawn(addresses::keep(bootstrap.clone(), opened.node().cluster.clone()));
     let adopting = tokio::spawn({
@@ -316,8 +300,6 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         database.log().set_disk_bytes(total);
     }
     audit.into_iter().for_each(|audit| database.set_audit(audit));
-    let processors = std::thread::available_parallelism().map_or(1, |n| n.get());
-    let sessions = SessionThreads::start(processors).context("cannot start the threads of sessions")?;
     let scheduled =
         database.processors().share(processors, sessions.handle().clone(), node.env.memory.clone());
     scheduled.context("cannot start the scheduler's thread")?;

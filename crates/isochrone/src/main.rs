@@ -287,11 +287,7 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
     if let Some(bytes) = args.wal_bytes_max {
         config.node.wal_bytes_max = bytes;
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .thread_name("gateway")
-        .thread_stack_size(isochrone_syntax::stack::STACK_BYTES_MIN)
-        .build()?;
+    let runtime = isochrone_server::main_runtime()?;
     // A key command may take long, and SIGHUP must not end the node meanwhile.
     let _hangup = runtime.block_on(async { signal(SignalKind::hangup()) })?;
     let unlocked = key.map(|key| isochrone_node::encryption::unlock(&args.data, &key, true)).transpose()?;

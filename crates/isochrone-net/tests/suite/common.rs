@@ -92,6 +92,7 @@ impl Service for TestService {
             let _running = running;
             match &payload[..] {
                 b"who" => Ok(format!("{} {}", from.node, from.address).into()),
+                b"thread" => Ok(std::thread::current().name().unwrap_or_default().to_owned().into()),
                 b"no" => Err("will not\ndo".into()),
                 b"panic" => panic!("a panic that the test wants"),
                 b"large" => Ok(vec![7; isochrone_net::limits::FRAME_BYTES_MAX].into()),

@@ -103,6 +103,9 @@ impl Service for ConnectionAdmission {
             // Who only wants the handshake.
             return Box::pin(std::future::ready(Ok(Bytes::new())));
         }
+        if let Some(cluster) = self.cluster.get().filter(|_| payload[0] == Kind::Shard as u8) {
+            return cluster.call(from, payload);
+        }
         let (bootstrap, cluster) = (self.bootstrap.clone(), self.cluster.get().cloned());
         let not_yet = self.not_yet();
         Box::pin(async move {

@@ -170,7 +170,7 @@ impl Observer {
     /// Tells one node of a snapshot, and this node's clock of the answer.
     async fn ask(&self, node: NodeId, snapshot: Timestamp) -> Option<Heard> {
         let call = Kind::Call.wrap(&Call::Observe(snapshot).encode());
-        let answer = self.network.call(node, Lane::Main, call, ANSWER_WAIT_MAX).await.ok()?;
+        let answer = self.network.call(node, Lane::Session, call, ANSWER_WAIT_MAX).await.ok()?;
         let reading = Answer::<Reading>::decode(answer).ok()?.0.ok()?;
         hear_clock(&self.clock, reading.acknowledged).ok().filter(|()| self.clock.is_set())?;
         self.raise_highest(reading.clock);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use isochrone_base::{NodeId, Timestamp};
+use isochrone_net::Lane;
 use isochrone_shard::api::{FollowUp, PieceId, ShardClient};
 use isochrone_shard::wire::{Request, Response};
 
@@ -37,7 +38,8 @@ impl Router {
             if node == self.node {
                 self.local.notify_commit(&pieces, c);
             } else {
-                let _sent = self.network.send(node, Kind::Unlock.wrap(&Request::Notice(pieces, c).encode()));
+                let notice = Kind::Unlock.wrap(&Request::Notice(pieces, c).encode());
+                let _sent = self.network.send_on(node, Lane::Session, notice);
             }
         }
     }
