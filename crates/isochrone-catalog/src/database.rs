@@ -400,7 +400,7 @@ pub(crate) fn lost_contact(db: &Database) -> Error {
 /// A timestamp at or above all that any node has acknowledged. Fails as [`Database::settle`] does.
 pub(crate) async fn settled_window_end(db: &Database) -> Result<Timestamp, Error> {
     // H8: until other clocks have judged a leap, the window is as wide as the leap.
-    if db.store().time_may_be_behind() {
+    if db.store().time_may_be_behind() && !bank::has("slot-begins-during-a-leap") {
         Box::pin(db.settle()).await?;
     }
     Ok(db.store().begin(TxnOptions::default()).uncertain_to())

@@ -8,8 +8,9 @@ use isochrone_kv::{KvStore, TxnOptions};
 use isochrone_log::journal;
 use isochrone_types::Error;
 
-use super::Stage;
-use super::sessions::{SET_UP, Timetable, play, run};
+use super::sessions::{SET_UP, Timetable, play, run, start};
+use super::{SET_UP_MAX, Stage};
+use crate::life::EPOCH_US;
 
 const CREATE: &str = "SELECT pg_create_logical_replication_slot('s', 'test_decoding')";
 /// One row for each position, those of BEGIN and COMMIT included.
@@ -66,6 +67,37 @@ pub fn slot_beside_an_open_writer(seed: u64) -> Result<(), String> {
         (0, "COMMIT", "0"),
     ];
     play(seed, "SIM45", &[writer, &[(4, CREATE, "1"), (20, POSITIONS, "0")]])
+}
+
+/// All clocks leap ahead while a slot waits for a writer. It must not wait out the leap, and must read
+/// journals from its start on (JN3).
+pub fn slot_during_a_leap(seed: u64) -> Result<(), String> {
+    let mut stage = Stage::open(seed, false, [0; 3])?;
+    run(&mut stage, "SIM45", &[SET_UP])?;
+    let writer: Timetable = &[(0, "BEGIN", "0"), (0, "INSERT INTO u VALUES (9)", "0"), (15, "ROLLBACK", "0")];
+    let (_writer, slot) = (start(&stage, NodeId(2), writer)?, start(&stage, NodeId(1), &[(4, CREATE, "1")])?);
+    stage.wait(Duration::from_secs(2))?;
+    // Again and again, so that one leap is still being judged when the writer ends.
+    for minutes in 1..=60 {
+        for node in stage.up() {
+            let now_us = EPOCH_US + stage.now().as_micros() as u64;
+            stage.world.skew(node).set_for(now_us, minutes * 60_000_000, Duration::from_secs(3_600));
+        }
+        stage.wait(Duration::from_millis(10))?;
+    }
+    stage
+        .until(SET_UP_MAX, "the slot is created", |_| slot.is_done())
+        .map_err(|why| format!("SIM45: {why}"))?;
+    slot.take().expect("it is done")?;
+    stage.wait(Duration::from_secs(5))?;
+    let changes: Timetable = &[
+        (0, "BEGIN", "0"),
+        (0, "INSERT INTO u VALUES (1)", "0"),
+        (0, "DELETE FROM u", "0"),
+        (0, "COMMIT", "0"),
+        (0, POSITIONS, "4"),
+    ];
+    run(&mut stage, "SIM45", &[changes])
 }
 
 /// A follower waits at each node while nothing is written. Gives the replicas that are awake then, and the
