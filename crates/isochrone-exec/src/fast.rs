@@ -21,7 +21,7 @@ pub(crate) fn point(scan: &Scan) -> bool {
     scan.index == 0 && scan.point && span.parts.iter().all(|p| matches!(p, KeyPart::One(_)))
 }
 
-fn scan_of(node: &Node) -> Option<&Scan> {
+pub(crate) fn scan_of(node: &Node) -> Option<&Scan> {
     match &node.op {
         NodeOp::Scan(s) if point(s) => Some(s),
         _ => None,
@@ -53,7 +53,7 @@ pub fn reads_one_key_at_most(plan: &Plan) -> bool {
 }
 
 /// The key; `None` when a part is NULL or not of the column's type: the long way decides.
-fn key_of(scan: &Scan, x: &Exec<'_>) -> Result<Option<Key>, Error> {
+pub(crate) fn key_of(scan: &Scan, x: &Exec<'_>) -> Result<Option<Key>, Error> {
     let cx = x.cx();
     let mut key = scan.reader.index_prefix.clone();
     for (part, (ty, desc)) in scan.spans[0].parts.iter().zip(&scan.reader.key_types) {
@@ -68,7 +68,7 @@ fn key_of(scan: &Scan, x: &Exec<'_>) -> Result<Option<Key>, Error> {
 }
 
 /// Does it insert one row of VALUES, with no subquery, ON CONFLICT or RETURNING?
-fn is_one_plain_row(insert: &InsertPlan) -> bool {
+pub(crate) fn is_one_plain_row(insert: &InsertPlan) -> bool {
     let NodeOp::Values { rows, reserve, items, .. } = &insert.source.op else { return false };
     rows.len() == 1
         && items.is_empty()
@@ -80,7 +80,7 @@ fn is_one_plain_row(insert: &InsertPlan) -> bool {
 }
 
 /// Makes that row, and checks it unless its partition will.
-async fn plain_row(insert: &InsertPlan, x: &mut Exec<'_>) -> Result<Vec<Datum>, Error> {
+pub(crate) async fn plain_row(insert: &InsertPlan, x: &mut Exec<'_>) -> Result<Vec<Datum>, Error> {
     let NodeOp::Values { rows, reserve, .. } = &insert.source.op else {
         return Err(Error::internal("a plain row comes from VALUES"));
     };

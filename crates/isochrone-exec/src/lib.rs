@@ -46,6 +46,7 @@ mod demand;
 mod distinct;
 mod dml;
 mod drain;
+mod edit;
 mod entries;
 pub mod exclusion;
 mod fast;
@@ -113,6 +114,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use ops::Op;
 
 pub use changes::{CopyBacklog, CopyStep};
+pub use edit::put_edit;
 pub use fast::{insert_each, reads_one_key_at_most};
 pub use host::{Host, HostSession, Running};
 

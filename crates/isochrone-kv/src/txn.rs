@@ -230,6 +230,15 @@ pub trait KvTxn: Send {
     /// As [`KvTxn::put`], for a key that belongs to a row which this transaction has locked or claimed, such
     /// as an index entry. Below SERIALIZABLE, what was read of the key before does not count.
     fn put_entry(&mut self, key: Key, value: Option<Value>) -> Result<(), Error>;
+    /// Would [`KvTxn::put_edit`] save a round trip for this key? Only if another node leads it.
+    fn takes_edit(&self, _key: &[u8]) -> bool {
+        false
+    }
+    /// Buffers a program that the key's leaseholder turns into a write when it commits (R46). COMMIT is a
+    /// conflict if the leaseholder declines, or if the transaction has read, locked or written anything else.
+    fn put_edit(&mut self, _key: Key, _edit: Bytes) -> Result<(), Error> {
+        Err(Error::Internal("this store takes no edits".into()))
+    }
     /// Appends an entry, which is not empty, to the transaction's journal. That is a list which commits with the
     /// writes, under the key that the first call gives. A rollback to a savepoint shortens it.
     fn journal(&mut self, _key: &dyn Fn() -> Key, _entry: &[u8]) -> Result<(), Error> {

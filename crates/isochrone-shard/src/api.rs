@@ -65,6 +65,9 @@ pub enum Mode {
     Staged,
     /// As [`Mode::AtMax`], but writes whose keys have changed since `seen` are left out (R33). Only for a commit in one step.
     Backfill,
+    /// Its one write holds a program in place of a value, which the leaseholder applies to the row (R46). Only for a
+    /// commit in one step, from cluster version 3.
+    Edit,
 }
 
 /// One piece of a transaction in the list that every prepare carries.
@@ -238,6 +241,19 @@ pub enum LockedRow {
     /// The same for [`LockIf::Present`], after a wait for a holder of [`LockMode::Delete`]. When that began,
     /// the reader's snapshot had the row, and its uncertainty window had no version of it.
     Awaited,
+    /// In place of the last two, from cluster version 3: the row was waited for or has changed, and was read anew.
+    Latest(Latest),
+}
+
+/// The newest version of a row that has just been locked.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Latest {
+    /// The row.
+    pub row: Option<Seen>,
+    /// It was read at this timestamp of the leaseholder's clock, which is not below the reader's (R4).
+    pub at: Timestamp,
+    /// As [`LockedRow::Awaited`].
+    pub awaited_deleter: bool,
 }
 
 /// Why a shard did not answer a request. Each kind says what the caller does.
@@ -349,8 +365,8 @@ pub trait ShardClient: Send + Sync {
         wait_max: Duration,
     ) -> BoxFuture<'a, Result<Locked, Error>>;
 
-    /// As [`ShardClient::lock`]. It also reads the row, if nothing has to be waited for and the row has not changed since the
-    /// reader's timestamp. Only then is `only_if` sure to be heeded.
+    /// As [`ShardClient::lock`]. It also reads the row, unless that read would have to wait. `only_if` is
+    /// sure to be heeded only if nothing was waited for, and the row has not changed since the reader's timestamp.
     fn lock_and_read<'a>(
         &'a self,
         who: ReadAs,
@@ -434,6 +450,11 @@ pub trait ShardClient: Send + Sync {
     /// R36: logs these steps with their shards' next entries, in one attempt. Says of each whether it is done.
     fn follow_up(&self, all: Vec<(PieceId, FollowUp)>) -> BoxFuture<'_, Vec<bool>> {
         Box::pin(std::future::ready(vec![false; all.len()]))
+    }
+
+    /// Is another node known to lead the key's shard? Not during an election.
+    fn is_remote(&self, _key: &[u8]) -> bool {
+        false
     }
 
     /// The shards of a key range, in key order: the ranges to cut pieces by.

@@ -135,6 +135,7 @@ pub(crate) fn mode_byte(mode: Mode) -> u8 {
         Mode::AtCandidate => 1,
         Mode::Staged => 4,
         Mode::Backfill => 5,
+        Mode::Edit => 6,
     }
 }
 
@@ -145,6 +146,7 @@ pub(crate) fn mode_of(byte: u8) -> Result<Mode, DecodeError> {
         1 => Ok(Mode::AtCandidate),
         4 => Ok(Mode::Staged),
         5 => Ok(Mode::Backfill),
+        6 => Ok(Mode::Edit),
         _ => Err(DecodeError::Invalid("mode")),
     }
 }

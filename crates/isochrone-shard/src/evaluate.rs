@@ -85,6 +85,9 @@ fn check(piece: &Piece) -> Result<(), Error> {
     {
         return Err(Error::Invalid("a piece and its anchor must stand in the list of pieces".into()));
     }
+    if piece.mode == Mode::Edit {
+        return Err(Error::Invalid("an edit is applied before it is evaluated".into()));
+    }
     if piece.mode == Mode::Staged && !piece.validate.is_empty() {
         return Err(Error::Invalid("a staged piece validates nothing".into()));
     }

@@ -23,6 +23,7 @@ pub mod changes;
 pub mod command;
 mod compute;
 mod config;
+mod edits;
 mod evaluate;
 pub mod follower;
 mod handover;

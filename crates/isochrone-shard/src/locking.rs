@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use isochrone_base::{Key, KeyRange, NodeId, Timestamp, TxnId, bank};
+use isochrone_base::{Key, KeyRange, NodeId, Timestamp, TxnId, bank, version};
 use isochrone_storage::mvcc;
 
-use crate::api::{BoxFuture, Error, LockIf, LockMode, Locked, LockedRow, ReadAs, Seen, ShardClient};
+use crate::api::{BoxFuture, Error, Latest, LockIf, LockMode, Locked, LockedRow, ReadAs, Seen, ShardClient};
 use crate::locks::{MovedLock, Owner, TryLock};
 use crate::pending_writes::PendingWrite;
 use crate::read::{Step, storage};
@@ -69,10 +69,7 @@ impl LocalShards {
                     |_| None,
                     move |shard, _, _| {
                         shard.served(&shard.lock())?;
-                        Ok(match self.locks().had_deleter(key) {
-                            true => LockedRow::Awaited,
-                            false => LockedRow::Unread(Locked { waited: true }),
-                        })
+                        Ok(shard.latest(who, key, self.locks().had_deleter(key)))
                     },
                 )),
                 Ok(Step::Blocked(_)) if shard.has_undecided_write(txn, key) => None,
@@ -98,7 +95,10 @@ impl LocalShards {
                     }
                     return Ok(LockedRow::Newest(row));
                 }
-                Ok(LockedRow::Unread(Locked { waited: shard.moved_since(txn, key, who.ts)? || waited }))
+                Ok(match shard.moved_since(txn, key, who.ts)? || waited {
+                    true => shard.latest(who, key, false),
+                    false => LockedRow::Unread(Locked { waited: false }),
+                })
             },
         )
     }
@@ -208,6 +208,18 @@ impl Shard {
             Ok(Step::Done(row)) => Some(row),
             _ => None,
         }
+    }
+
+    /// The answer for a row that was waited for or has changed. With the row in it, the holder of a hot row saves
+    /// a round trip.
+    fn latest(&self, who: ReadAs, key: &[u8], awaited_deleter: bool) -> LockedRow {
+        if self.engine.version().has(version::LATEST_ROWS)
+            && let at = self.clock.now().max(who.ts)
+            && let Some(row) = self.get_if_newest(who.txn, key, at)
+        {
+            return LockedRow::Latest(Latest { row, at, awaited_deleter });
+        }
+        if awaited_deleter { LockedRow::Awaited } else { LockedRow::Unread(Locked { waited: true }) }
     }
 
     /// Has a lock's reader to look again: is something newer there, or about to be? (R5, last sentence.)

@@ -72,6 +72,8 @@ pub struct LocalShards {
     alone: AtomicBool,
     pub(crate) timer: Arc<dyn Timer>,
     locks: LockManager,
+    /// Edits of one row wait for each other here.
+    pub(crate) edit_queues: LockManager,
     pub(crate) heartbeats: Heartbeats,
     recover: OnceLock<Arc<dyn Recover>>,
 }
@@ -109,10 +111,19 @@ impl LocalShards {
         timer: Arc<dyn Timer>,
         routing: Routing,
     ) -> LocalShards {
-        let locks = LockManager::new(timer.clone());
+        let [locks, edit_queues] = [(); 2].map(|()| LockManager::new(timer.clone()));
         let heartbeats = Heartbeats::default();
         let alone = AtomicBool::new(routing == Routing::Alone);
-        LocalShards { shards, proposer, alone, timer, locks, heartbeats, recover: OnceLock::new() }
+        LocalShards {
+            shards,
+            proposer,
+            alone,
+            timer,
+            locks,
+            edit_queues,
+            heartbeats,
+            recover: OnceLock::new(),
+        }
     }
 
     /// Who recovers suspected transactions (R18). Until it is set, nobody does. The second call is ignored. (It keeps

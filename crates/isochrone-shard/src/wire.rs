@@ -413,6 +413,7 @@ impl Request {
                 VERSION_OBSERVED
             }
             Request::LockIf { .. }
+            | Request::Commit1(Piece { mode: Mode::Edit, .. })
             | Request::Changes(ChangeRequest { only_deletions: true, .. })
             | Request::LookUp(..)
             | Request::LockAndList(..)

@@ -19,6 +19,7 @@ pub mod clock_steps;
 pub mod commits;
 pub mod concurrency;
 pub mod deadlocks;
+pub mod edits;
 pub mod entries;
 pub mod exclusion;
 mod filter;

@@ -182,8 +182,8 @@ pub(crate) struct Request {
     locks: BTreeSet<Key>,
     /// A row that others may wait for.
     contended: Option<Key>,
-    /// R33.
-    is_backfill: bool,
+    /// The mode of its one piece, if that is a backfill (R33) or an edit (R46).
+    special: Option<Mode>,
     /// Rows that must only stay (X11). They are not in `validate`.
     key_shared: Vec<ReadSpan>,
     /// The level, if CM7 applies.
@@ -209,7 +209,7 @@ impl Request {
             committed: Committed::default(),
             locks: BTreeSet::new(),
             contended: None,
-            is_backfill: backfill.is_some(),
+            special: backfill.map(|_| Mode::Backfill),
             key_shared: Vec::new(),
             retried_at: None,
         }
@@ -261,7 +261,7 @@ fn is_large(txn: &Txn) -> bool {
     let config = &txn.coordinator.config;
     let exceeds =
         txn.buffer.bytes() > config.staging.bytes_min || txn.buffer.rows() > config.staging.rows_min;
-    exceeds && config.version.has(version::STAGING) || !txn.spilled.is_empty()
+    !txn.has_edit && (exceeds && config.version.has(version::STAGING) || !txn.spilled.is_empty())
 }
 
 /// Stages the writes of a large transaction; see [`isochrone_kv::KvTxn::stage`].
@@ -328,10 +328,11 @@ pub(crate) fn commit(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, 
         committed: txn.options.committed.clone(),
         locks: txn.take_locks().collect(),
         contended: txn.contended.take(),
-        is_backfill: false,
+        special: txn.has_edit.then_some(Mode::Edit),
         key_shared,
         retried_at: (interactive || !is_repeatable || isolation == Isolation::ReadCommitted)
-            .then_some(isolation),
+            .then_some(isolation)
+            .filter(|_| !txn.has_edit),
     };
     commit_request(coordinator, request)
 }
@@ -465,9 +466,7 @@ async fn attempt(
         // R9.2: nothing has left yet, so a failure is an ABORT at once.
         coordinator.validate(txn, elsewhere, candidate).await.map_err(not_committed)?;
         if let ([piece], false) = (&mut pieces[..], prepares) {
-            if request.is_backfill {
-                piece.mode = Mode::Backfill;
-            }
+            piece.mode = request.special.unwrap_or(piece.mode);
             return commit_one(coordinator.clone(), piece, locks).await;
         }
         let ids = piece_ids(&pieces[0]);

@@ -84,6 +84,8 @@ pub(crate) struct ReadSet {
     pins: BTreeMap<(Key, Key), Timestamp>,
     pin_bytes: usize,
     base: Timestamp,
+    /// Written rows whose `seen` does not rise with `base` (X12).
+    kept: KeyMap<Timestamp>,
     pending: Option<KeyRange>,
     bytes: usize,
     bytes_max: usize,
@@ -123,6 +125,7 @@ impl ReadSet {
             pins: BTreeMap::new(),
             pin_bytes: 0,
             base: Timestamp::MIN,
+            kept: KeyMap::default(),
             pending: None,
             bytes: 0,
             bytes_max,
@@ -271,6 +274,18 @@ impl ReadSet {
         }
     }
 
+    /// A written row stays known only as far as it is now, whatever is validated later.
+    pub fn keep_seen(&mut self, key: &[u8]) {
+        if let Some(seen) = self.seen(key) {
+            self.kept.insert(key, seen);
+        }
+    }
+
+    /// Has nothing been read or pinned?
+    pub fn is_empty(&self) -> bool {
+        self.bytes + self.pin_bytes == 0
+    }
+
     /// A range was read. Newer reads replace older ones where they overlap.
     pub fn span(&mut self, range: KeyRange, seen: Timestamp) {
         self.pending = None;
@@ -386,6 +401,9 @@ impl ReadSet {
     }
 
     fn seen_with(&self, key: &[u8], point: Option<&Point>) -> Option<Timestamp> {
+        if let Some(seen) = self.kept.get(key) {
+            return Some(*seen);
+        }
         if let Some(p) = point
             && (p.locked || p.written)
         {

@@ -14,7 +14,7 @@
 //!
 //! Invariants
 //!   X1  A read is in the read set before its request leaves; abandoned, it stays there (R7).
-//!   X2  Above READ COMMITTED everything in the read set is unchanged up to `read_ts`.
+//!   X2  Above READ COMMITTED everything in the read set is unchanged up to `read_ts` (but see X12).
 //!   X3  A key is in `locks` before its lock is asked for, and every key in `locks` is unlocked once: by the
 //!       commit, or when the transaction is dropped. Rows that a span holds are not there (LA3).
 //!   X4  After an error that breaks X2 or leaves the transaction half read, COMMIT answers that error.
@@ -138,6 +138,8 @@ pub(crate) struct Txn {
     pub(crate) staged_bytes: usize,
     /// Of a block that may have to queue.
     pub(crate) permits: Option<Permits>,
+    /// Its first write is an edit (R46).
+    pub(crate) has_edit: bool,
     /// X7.
     memory: Account,
 }
@@ -213,6 +215,7 @@ impl Txn {
             reads: empty_read_set(&coordinator),
             staged: None,
             staged_bytes: 0,
+            has_edit: false,
             uncertain_to,
             observed: Timestamp::MIN,
             is_unused: true,
@@ -445,6 +448,7 @@ impl Txn {
         let from = if self.above_read_committed() { Timestamp::MIN } else { self.statement_ts };
         let mut spans = self.reads.stale(from, to);
         spans.retain(|_| !bank::has("moved-up-without-validation"));
+        self.skip_written_rows(&mut spans);
         if let Err(e) = self.coordinator.validate_steps(self.id, self.reads.in_steps(spans), to).await {
             self.coordinator.metrics.moved_up_failed.increment(1);
             return Err(not_committed(e));
@@ -901,6 +905,15 @@ impl KvTxn for Txn {
         self.put(key, value)
     }
 
+    fn takes_edit(&self, key: &[u8]) -> bool {
+        self.has_version(version::EDITS) && self.coordinator.client.is_remote(key)
+    }
+
+    fn put_edit(&mut self, key: Key, edit: Bytes) -> Result<(), Error> {
+        self.has_edit = true;
+        self.put(key, Some(edit))
+    }
+
     fn has_written(&mut self, key: &[u8], since: Savepoint) -> Result<bool, Error> {
         match self.buffer.last_write(key) {
             Some(number) => Ok(number > since.writes),
@@ -972,6 +985,11 @@ impl KvTxn for Txn {
         }
         self.fold_abandoned();
         if let Some(error) = self.failure() {
+            return Box::pin(std::future::ready(Err(error)));
+        }
+        let has_one_write = self.buffer.visible() == 1 && self.buffer.rows() == 1;
+        if self.has_edit && !(has_one_write && self.reads.is_empty() && self.locks.is_empty()) {
+            let error = Error::Serialization("an edit is not all that its transaction does".into());
             return Box::pin(std::future::ready(Err(error)));
         }
         if self.reads.joins() > 0 {

@@ -208,7 +208,7 @@ fn to_f32(v: f64) -> Result<f32> {
     Ok(r)
 }
 
-fn cast_number(datum: &Datum, to: Type) -> Result<Option<Datum>> {
+pub(crate) fn cast_number(datum: &Datum, to: Type) -> Result<Option<Datum>> {
     let int = int_bounds(to);
     Ok(Some(match (datum, to) {
         (Datum::Numeric(n), Type::Numeric(m)) => Datum::Numeric(with_modifier(n.clone(), m)?),

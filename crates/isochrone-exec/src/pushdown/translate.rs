@@ -40,7 +40,7 @@ pub(crate) fn first(keys: &[SortNodeKey], count: usize, cx: &EvalCx<'_>) -> Opti
     Some(Output::First(keys.iter().map(key).collect::<Option<_>>()?, count))
 }
 
-pub(super) fn expr(e: &Expr, cx: &EvalCx<'_>) -> Option<program::Expr> {
+pub(crate) fn expr(e: &Expr, cx: &EvalCx<'_>) -> Option<program::Expr> {
     within(e, DEPTH_MAX, cx)
 }
 
@@ -60,7 +60,7 @@ fn apply(op: Op, operands: impl IntoIterator<Item = Option<program::Expr>>) -> O
 }
 
 /// Its value, if that is the same for all rows and computing it has no effects.
-fn fixed(e: &Expr, cx: &EvalCx<'_>) -> Option<Datum> {
+pub(crate) fn fixed(e: &Expr, cx: &EvalCx<'_>) -> Option<Datum> {
     let is_routine = |e: &Expr| matches!(&e.kind, Kind::Call(f, _) | Kind::Quantified(QuantOp::Call(f), ..) if matches!(**f, Function::Routine(_)));
     let is_fixed = e.is_row_constant() && !e.any(&is_routine);
     is_fixed.then(|| eval(e, RowRef::NONE, cx).ok())?

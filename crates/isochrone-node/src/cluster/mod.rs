@@ -41,6 +41,7 @@ mod lock_transfer;
 pub mod members;
 pub mod message;
 pub mod observer;
+mod one_step;
 pub(crate) mod placement;
 mod pushdown;
 mod quiet;
@@ -63,7 +64,7 @@ use isochrone_env::Env;
 use isochrone_kv::{Error, KvStore, NodeInfo};
 use isochrone_net::{BoxFuture, Hello, Network};
 use isochrone_placement::{Health, Locality};
-use isochrone_shard::api::{Error as ShardError, LockIf, LockMode, Prepared, ReadAs, ShardClient};
+use isochrone_shard::api::{Error as ShardError, LockIf, LockMode, Piece, Prepared, ReadAs, ShardClient};
 use isochrone_shard::locks::Owner;
 use isochrone_shard::wire::{Request, Response};
 use isochrone_shard::{ClosedNews, LocalShards};
@@ -102,6 +103,8 @@ const LOCKS_KEPT: Duration = Duration::from_millis(300);
 const LOCKS_ASKED_AFTER: Duration = Duration::from_secs(1);
 /// Locks asked about in one round and node; the others follow.
 const LOCKS_ASKED_MAX: usize = 1_000;
+/// Locks that the leaseholder gives back by itself after a commit in one step.
+const EARLY_UNLOCKS_MAX: usize = 16;
 /// Counter of node ids beyond the first.
 const NODE_COUNTER: &[u8] = b"node";
 
@@ -538,7 +541,21 @@ impl Cluster {
         Ok(out.into())
     }
 
+    /// The locks of a small commit pass on at once, a round trip before its gateway would give them back.
+    async fn commit_and_unlock(&self, from: NodeId, piece: Piece) -> Response {
+        let txn = piece.txn;
+        let keys = Vec::from_iter(piece.writes.iter().take(EARLY_UNLOCKS_MAX).map(|write| write.key.clone()));
+        let answer = one_step::commit(&self.local, piece).await;
+        if matches!(answer, Ok(Prepared::Committed(_))) {
+            self.unlock(from, txn, &keys);
+        }
+        answer.map_or_else(Response::Error, Response::Prepared)
+    }
+
     async fn serve(&self, from: NodeId, request: Request) -> Response {
+        if let Request::Commit1(piece) = request {
+            return self.commit_and_unlock(from, piece).await;
+        }
         match &request {
             Request::Lock { txn, key, mode, read_ts, wait_max, reads: false } => {
                 let owner = Owner { txn: *txn, gateway: from };

@@ -411,7 +411,7 @@ impl Router {
         self.hops.fetch_add(1, Ordering::Relaxed);
         put_ts(&mut payload, self.clock.last());
         payload.extend_from_slice(body);
-        let answer = self.network.call(node, Lane::Main, payload.into(), wait_max).await?;
+        let answer = self.network.call(node, Lane::Session, payload.into(), wait_max).await?;
         let (now, response) = super::take_stamp(answer).map_err(CallError::Lost)?;
         super::hear_clock(&self.clock, now).map_err(CallError::Lost)?;
         self.decode(response).map_err(|e| CallError::Lost(format!("an answer that cannot be read: {e}")))
@@ -572,6 +572,7 @@ impl ShardClient for Router {
             Response::Seen(seen) => Some(LockedRow::Newest(seen)),
             Response::Locked(locked) => Some(LockedRow::Unread(locked)),
             Response::Awaited => Some(LockedRow::Awaited),
+            Response::Latest(latest) => Some(LockedRow::Latest(latest)),
             _ => None,
         }))
     }
@@ -623,7 +624,7 @@ impl ShardClient for Router {
         for (node, keys) in remote {
             let body = Request::Unlock { txn, keys }.encode();
             // Lost: the leaseholder asks.
-            let _sent = self.network.send(node, Kind::Unlock.wrap(&body));
+            let _sent = self.network.send_on(node, Lane::Session, Kind::Unlock.wrap(&body));
         }
     }
 
@@ -632,7 +633,7 @@ impl ShardClient for Router {
         let nodes = self.asked().get(&HeldLock { txn, key: key.to_vec() }).cloned().unwrap_or_default();
         for node in nodes.into_iter().filter(|node| *node != self.node) {
             let body = Request::Downgrade(txn, key.to_vec(), mode).encode();
-            let _sent = self.network.send(node, Kind::Unlock.wrap(&body));
+            let _sent = self.network.send_on(node, Lane::Session, Kind::Unlock.wrap(&body));
         }
     }
 
@@ -673,7 +674,7 @@ impl ShardClient for Router {
         let key = request.key().to_vec();
         if self.leads(&key) {
             let Request::Commit1(piece) = request else { unreachable!("made just now") };
-            return self.local.commit1(piece);
+            return super::one_step::commit(&self.local, piece);
         }
         Box::pin(async move { self.ask(&key, request, ANSWER_WAIT_MAX, expect!(Response::Prepared)).await })
     }
@@ -766,6 +767,10 @@ impl ShardClient for Router {
 
     fn follow_up(&self, all: Vec<(PieceId, FollowUp)>) -> BoxFuture<'_, Vec<bool>> {
         Box::pin(self.send_follow_ups(all))
+    }
+
+    fn is_remote(&self, key: &[u8]) -> bool {
+        !self.leads(key) && self.descriptor(key).is_some_and(|shard| shard.leader.is_some())
     }
 
     fn route(&self, range: &KeyRange) -> Vec<KeyRange> {

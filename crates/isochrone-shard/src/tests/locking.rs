@@ -27,13 +27,14 @@ fn only_the_newest_version_comes_with_the_lock() {
     w.get(9, "b", before).unwrap();
     assert_eq!(now(ask(&w, 2, before)), Ok(LockedRow::Newest(None)));
     let ts = w.put(1, "a", "x");
-    assert_eq!(now(ask(&w, 2, before)), Ok(CHANGED));
-    assert_eq!(now(ask(&w, 2, w.now())), Ok(LockedRow::Newest(Some(Seen { value: "x".into(), ts }))));
+    let row = Some(Seen { value: "x".into(), ts });
+    assert!(matches!(now(ask(&w, 2, before)), Ok(LockedRow::Latest(latest)) if latest.row == row));
+    assert_eq!(now(ask(&w, 2, w.now())), Ok(LockedRow::Newest(row.clone())));
 
     let mut next = ask(&w, 3, w.now());
     assert!(poll(&mut next).is_pending());
     w.client.unlock(TxnId(2), &[Key::from("a")]);
-    assert_eq!(poll(&mut next), Poll::Ready(Ok(CHANGED)));
+    assert!(matches!(poll(&mut next), Poll::Ready(Ok(LockedRow::Latest(latest))) if latest.row == row));
 }
 
 #[test]

@@ -225,8 +225,9 @@ fn a_lock_comes_with_the_noticed_row() {
     let (_, c) = noticed(&w, &[("z", "1")]);
     let wait = Duration::from_secs(1);
     let lock = |ts| now(w.client.lock_and_read(as_of(2, ts), b"z", LockMode::Update, LockIf::Always, wait));
-    assert_eq!(lock(c.prev()), Ok(LockedRow::Unread(Locked { waited: true })));
-    assert_eq!(lock(c), Ok(LockedRow::Newest(Some(Seen { value: "1".into(), ts: c }))));
+    let row = Some(Seen { value: "1".into(), ts: c });
+    assert!(matches!(lock(c.prev()), Ok(LockedRow::Latest(latest)) if latest.row == row));
+    assert_eq!(lock(c), Ok(LockedRow::Newest(row)));
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::{
     take_decision, take_duration, take_list, take_option, take_range, take_text,
 };
 use crate::api::{
-    AnchorReply, Answers, Computed, Conflict, Error, Locked, LockedRow, Page, Prepared, Record, Seen,
+    AnchorReply, Answers, Computed, Conflict, Error, Latest, Locked, LockedRow, Page, Prepared, Record, Seen,
 };
 use crate::changes::ChangePage;
 
@@ -31,6 +31,8 @@ pub enum Response {
     Locked(Locked),
     /// To a `LockIf`: see [`LockedRow::Awaited`].
     Awaited,
+    /// To a lock that reads: see [`LockedRow::Latest`].
+    Latest(Latest),
     /// To `LockAndList`.
     Keys(Vec<Key>),
     /// To `LockMany`.
@@ -55,6 +57,7 @@ impl From<LockedRow> for Response {
             LockedRow::Newest(seen) => Response::Seen(seen),
             LockedRow::Unread(locked) => Response::Locked(locked),
             LockedRow::Awaited => Response::Awaited,
+            LockedRow::Latest(latest) => Response::Latest(latest),
         }
     }
 }
@@ -203,9 +206,11 @@ impl Response {
             {
                 VERSION_OBSERVED
             }
-            Response::Answers(_) | Response::Awaited | Response::Keys(_) | Response::EachDone(_) => {
-                VERSION_OBSERVED
-            }
+            Response::Answers(_)
+            | Response::Awaited
+            | Response::Latest(_)
+            | Response::Keys(_)
+            | Response::EachDone(_) => VERSION_OBSERVED,
             Response::Prepared(Prepared::Staged)
             | Response::EachLocked(_)
             | Response::Changes(_)
@@ -274,6 +279,12 @@ impl Response {
             }
             Response::Done => out.push(4),
             Response::Awaited => out.push(0x60),
+            Response::Latest(latest) => {
+                out.push(0x61);
+                put_row(&mut out, &latest.row);
+                put_ts(&mut out, latest.at);
+                put_bool(&mut out, latest.awaited_deleter);
+            }
             Response::Prepared(prepared) => {
                 out.push(5);
                 match prepared {
@@ -352,6 +363,9 @@ impl Response {
             0x75 => Response::EachDone(take_list(r, 1, take_bool)?),
             4 => Response::Done,
             0x60 => Response::Awaited,
+            0x61 => {
+                Response::Latest(Latest { row: take_row(r)?, at: r.ts()?, awaited_deleter: take_bool(r)? })
+            }
             0x50 => Response::Changes(ChangePage {
                 shard: ShardId(r.u64()?),
                 changes: take_list(r, 13, take_change)?,

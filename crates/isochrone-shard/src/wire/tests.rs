@@ -61,8 +61,8 @@ fn refs() -> impl Strategy<Value = Vec<PieceRef>> {
 }
 
 fn piece() -> impl Strategy<Value = Piece> {
-    let mode =
-        prop_oneof![Just(Mode::AtMax), Just(Mode::AtCandidate), Just(Mode::Staged), Just(Mode::Backfill)];
+    let modes = [Mode::AtMax, Mode::AtCandidate, Mode::Staged, Mode::Backfill, Mode::Edit];
+    let mode = prop::sample::select(modes.to_vec());
     let write = (key(), option::of(value()), option::of(ts())).prop_map(|(key, value, seen)| Write {
         key,
         value,
@@ -198,11 +198,8 @@ fn response() -> impl Strategy<Value = Response> {
         vec(any::<bool>(), 0..4).prop_map(Response::EachDone),
         vec(key(), 0..4).prop_map(Response::Keys),
         Just(Response::Awaited),
-        (row(), ts(), any::<bool>()).prop_map(|(row, at, awaited_deleter)| Response::Latest(Latest {
-            row,
-            at,
-            awaited_deleter
-        })),
+        (row(), ts(), any::<bool>())
+            .prop_map(|(row, at, awaited_deleter)| Response::Latest(Latest { row, at, awaited_deleter })),
         ts().prop_map(|p| Response::Prepared(Prepared::At(p))),
         ts().prop_map(|c| Response::Prepared(Prepared::Committed(c))),
         conflict().prop_map(|why| Response::Prepared(Prepared::Refused(why))),

@@ -3,8 +3,8 @@
 use isochrone_base::bank::{self, Bug};
 
 use crate::script::{
-    clock_steps, commits, concurrency, exclusion, lost_writes, notices, queues, races, sequences, sessions,
-    slots, write_skew,
+    clock_steps, commits, concurrency, edits, exclusion, lost_writes, notices, queues, races, sequences,
+    sessions, slots, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -78,6 +78,9 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("journal-survives-a-rollback", slots::rollback_to_a_savepoint),
     ("slot-ignores-open-writers", slots::slot_beside_an_open_writer),
     ("new-gateway-keeps-no-journal", slots::writer_after_a_restart),
+    ("slot-begins-during-a-leap", slots::slot_during_a_leap),
+    ("declined-edit-leaves-no-record", edits::copy_of_a_declined_edit),
+    ("skipped-row-counts-as-validated", concurrency::snapshot_moves_after_a_lost_lock),
     ("silent-node-counts-as-observed", concurrency::reader_that_observes_nobody),
     ("wait-graph-lacks-rows", sessions::deadlock_of_three_kinds),
     ("locker-counts-as-writer", sessions::insert_beside_a_locker),

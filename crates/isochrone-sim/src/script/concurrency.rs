@@ -290,6 +290,35 @@ pub fn waiter_behind_a_pushed_commit(seed: u64) -> Result<(), String> {
     stage.succeeds("the waiter", waiter)
 }
 
+/// A transaction loses the lock of a row that it has written, and another changes that row and a second one.
+/// When the first locks the second row, its snapshot moves without a look at the written one (X12).
+pub fn snapshot_moves_after_a_lost_lock(seed: u64) -> Result<(), String> {
+    let mut stage = Stage::open(seed, false, [0; 3])?;
+    stage.place(&[(account_key(2), NODES[1]), (account_key(4), NODES[2])])?;
+    let first = stage.spawn(NODES[0], |node| async move {
+        let mut txn = begin(&node, Isolation::Serializable);
+        add(&mut *txn, 2, 1).await.map(|()| txn)
+    });
+    let mut txn = stage.succeeds("the first write", first)?;
+    let leader = stage.node(NODES[1]).ok_or("a node is down")?;
+    leader.local.unlock(txn.id(), &[account_key(2)]);
+    let other = stage.spawn(NODES[2], |node| async move {
+        let mut txn = begin(&node, Isolation::Serializable);
+        add(&mut *txn, 2, 1).await?;
+        add(&mut *txn, 4, 1).await?;
+        txn.commit().await
+    });
+    stage.succeeds("the other writer", other)?;
+    let rest = stage.play(NODES[0], "the first goes on", |_| async move {
+        add(&mut *txn, 4, 1).await?;
+        txn.commit().await
+    })?;
+    match rest {
+        Err(Error::Serialization(_)) => Ok(()),
+        other => Err(format!("T6: a write over a version that it has not seen ends with {other:?}")),
+    }
+}
+
 /// A reader reads one row, another transaction changes it and a second one, and the reader reads the second.
 fn read_around_a_write(mut stage: Stage) -> Result<(), String> {
     stage.place(&[(account_key(2), NODES[0]), (account_key(4), NODES[2])])?;

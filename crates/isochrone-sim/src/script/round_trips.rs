@@ -15,6 +15,7 @@ use isochrone_node::Node;
 
 use super::{LEDGER_TABLE, Stage, account_key, bytes};
 use crate::time::sleep;
+use crate::workload::sql::Client;
 
 /// From node to node and back. Disks take up to 2 ms beside it.
 pub const ROUND_TRIP: Duration = Duration::from_millis(50);
@@ -90,6 +91,45 @@ pub fn external_commit(seed: u64) -> Result<Duration, String> {
         txn.commit().await.map_err(|e| e.to_string())
     })??;
     Ok(stage.now() - began)
+}
+
+/// The round trips of SQL statements outside a block, on a table `t (id, n)` that another node leads.
+pub fn of_sql(seed: u64, statements: &'static [&'static str]) -> Result<Vec<u64>, String> {
+    let mut stage = stage(seed, true)?;
+    let gateway = stage.fleet.life(GATEWAY).ok_or("a node is down")?.gateway()?;
+    let took = stage.play(GATEWAY, "statements", |node| async move {
+        let (mut client, mut took) = (Client::connect(&gateway.database).await?, Vec::new());
+        client.run("CREATE TABLE t (id int8 PRIMARY KEY, n int8)", &[]).await?;
+        for statement in statements {
+            for _ in 0..WARM_READS {
+                client.run("SELECT n FROM t WHERE id = 0", &[]).await?;
+            }
+            let began_ns = node.clock.monotonic_ns();
+            client.run(statement, &[]).await?;
+            took.push(Duration::from_nanos(node.clock.monotonic_ns() - began_ns));
+        }
+        Ok::<_, isochrone_types::Error>(took)
+    })?;
+    took.map_err(|e| e.to_string())?.into_iter().map(trips).collect()
+}
+
+/// The round trips in which a SERIALIZABLE transaction that has written one row locks a second, which has
+/// changed since its snapshot. Another node leads both.
+pub fn lock_of_a_changed_row(seed: u64) -> Result<u64, String> {
+    let mut stage = stage(seed, true)?;
+    let took = stage.play(GATEWAY, "two writers", |node| async move {
+        let mut txn = statements(&node, Statement::OneShard).await?;
+        let mut other = node.store.begin(TxnOptions::default());
+        other.put(account_key(4), Some(bytes(1)))?;
+        other.commit().await?;
+        for _ in 0..WARM_READS {
+            node.store.begin(TxnOptions::default()).get(&account_key(5), Lock::None).await?;
+        }
+        let began_ns = node.clock.monotonic_ns();
+        txn.lock_row(&account_key(4), Lock::Write).await?;
+        Ok::<_, Error>(Duration::from_nanos(node.clock.monotonic_ns() - began_ns))
+    })?;
+    trips(took.map_err(|e| e.to_string())?)
 }
 
 /// Measures all statements.

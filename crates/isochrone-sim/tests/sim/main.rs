@@ -5,6 +5,7 @@
 mod bank;
 mod concurrency;
 mod deadlocks;
+mod edits;
 mod faults;
 mod notices;
 mod placement;

@@ -2,12 +2,13 @@
 //! session's transaction.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use isochrone_catalog::SessionView;
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::store::table_at_snapshot;
-use isochrone_exec::{Cursor, ExecContext, run_to_sink};
+use isochrone_exec::{Cursor, ExecContext, put_edit, run_to_sink};
 use isochrone_kv::{Isolation, StatementSnapshot};
 use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_plan::{Plan, PlanKind};
@@ -30,6 +31,9 @@ pub(super) const REPLANS_MAX: usize = 100;
 /// A scan may pass over each of the transaction's later writes, so a cursor reads one row ahead for so many of them.
 const WRITES_PER_ROW_AHEAD: usize = 64;
 
+/// After a statement had to be run again, its plan is run so many times without an edit.
+const EDIT_PAUSE: u32 = 16;
+
 /// A plan, and what the session wants to know of it.
 pub struct Planned {
     pub plan: Arc<Plan>,
@@ -45,6 +49,18 @@ pub struct Planned {
     pub(super) successor: std::sync::Mutex<Option<Arc<Planned>>>,
     /// Its plans for other values of its parameters.
     pub(super) variants: super::variants::Variants,
+    /// What is left of an [`EDIT_PAUSE`].
+    edit_pause: AtomicU32,
+}
+
+impl Planned {
+    /// Is an edit worth trying (R46)? One that is declined costs a log entry, and is followed by a retry.
+    fn tries_edit(&self, is_retry: bool) -> bool {
+        if is_retry {
+            self.edit_pause.store(EDIT_PAUSE, Relaxed);
+        }
+        self.edit_pause.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err() && !is_retry
+    }
 }
 
 impl std::ops::Deref for Planned {
@@ -107,6 +123,7 @@ pub fn make_plan(
         as_of,
         successor: Default::default(),
         variants: Default::default(),
+        edit_pause: AtomicU32::new(0),
     }))
 }
 
@@ -392,9 +409,13 @@ impl Session {
         let mut running = match std::mem::replace(&mut portal.state, PortalState::Done) {
             PortalState::Start => {
                 let planned = self.lock_plan(&prepared, &portal.params).await?;
+                let may_edit = planned.writes.is_some()
+                    && self.nesting.is_alone()
+                    && self.is_first_statement()
+                    && planned.tries_edit(self.current.window_end.is_some());
                 self.admit(&planned, false).await?;
                 if rows_max == 0 {
-                    let ran = self.run_whole(&planned, portal.params.to_vec(), sink).await?;
+                    let ran = self.run_whole(&planned, portal.params.to_vec(), may_edit, sink).await?;
                     self.count_statement();
                     return Ok(run::outcome(ran));
                 }
@@ -445,7 +466,7 @@ impl Session {
         }
         txn.kv.restart(Isolation::ReadCommitted);
         self.nesting.running.dry_run = true;
-        let dry_run = self.run_whole(&planned, portal.params.to_vec(), &mut Nothing).await;
+        let dry_run = self.run_whole(&planned, portal.params.to_vec(), false, &mut Nothing).await;
         self.nesting.running.dry_run = false;
         self.transaction().kv.restart(level);
         self.shared.objects.channels().rollback();
@@ -467,6 +488,7 @@ impl Session {
         &mut self,
         planned: &Planned,
         params: Vec<Datum>,
+        may_edit: bool,
         sink: &mut dyn RowSink,
     ) -> Result<Ran, Error> {
         if planned.calls || self.nesting.depth > 0 {
@@ -495,6 +517,9 @@ impl Session {
             cancel: cancel.flag(),
             activity: &self.activity,
         };
+        if may_edit && put_edit(&planned.plan, &params, &mut context).await? {
+            return Ok(Ran::Complete(planned.command_tag(1)));
+        }
         let outcome = run_to_sink(&planned.plan, params, &mut context, sink).await?;
         self.after_query()?;
         Ok(Ran::Complete(planned.command_tag(outcome.rows)))

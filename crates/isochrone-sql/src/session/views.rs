@@ -70,7 +70,7 @@ impl Session {
             let planned =
                 self.lock_refresh(&Tree::new(Depth::Shallow, || statement), [&table, &query]).await?;
             self.admit(&planned, false).await?;
-            let ran = self.run_whole(&planned, Vec::new(), &mut cursor::Rows::default()).await?;
+            let ran = self.run_whole(&planned, Vec::new(), false, &mut cursor::Rows::default()).await?;
             if let Ran::Complete(tag) = ran {
                 rows = tag.rsplit(' ').next().map(str::to_owned);
             }

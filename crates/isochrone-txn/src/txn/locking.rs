@@ -1,7 +1,7 @@
 //! A transaction's row locks (X3), its reads under them, and its claims of unique keys.
 //!
-//! A row that has not changed since the snapshot comes with its lock (LA2). Any other is read by a second
-//! request, and the level decides what follows:
+//! A row that has not changed since the snapshot comes with its lock (LA2). For any other the lock brings
+//! the newest version, or a second request reads it. The level decides what follows:
 //!
 //! | level | the row has changed since the snapshot |
 //! |---|---|
@@ -15,15 +15,20 @@
 //!        validated from that read, in case the lock is lost (T13). A transaction with very many locks
 //!        (LA3) takes no more for claims, and has only that validation.
 //!   X11  Below SERIALIZABLE, KEY SHARE promises only that the row stays. COMMIT reads the row again.
+//!   X12  At SERIALIZABLE, a snapshot that moves skips the rows that the transaction has locked and written for
+//!        good. Their writes keep the `seen` that they had, so COMMIT fails if such a lock was lost (R11.5).
 
 use std::time::Duration;
 
 use isochrone_base::{Key, KeyRange, Timestamp, Value, bank, version};
 use isochrone_kv::{Claim, Conflict, Error, Isolation, Lock};
-use isochrone_shard::api::{self, BoxFuture, LockIf, LockMode, LockedRow, ReadAs, Seen};
+use isochrone_shard::api::{self, BoxFuture, LockIf, LockMode, LockedRow, ReadAs, ReadSpan, Seen};
 
 use super::{LOCKS_MAX, MOVES_MAX, Txn};
 use crate::coordinator::not_committed;
+
+/// X12 is for transactions with at most so many reads to validate.
+const SKIPPING_READS_MAX: usize = 256;
 
 /// A row, and the timestamp at which it was read.
 type Read = (Option<Seen>, Timestamp);
@@ -34,8 +39,8 @@ enum Granted {
     Row(Option<Seen>),
     /// It has no version above that timestamp.
     Unchanged,
-    /// Somebody else held it or has changed it.
-    Waited,
+    /// Somebody else held it or has changed it. Its newest version may have come with the lock.
+    Waited(Option<Read>),
     /// No request was needed.
     Already,
 }
@@ -100,7 +105,7 @@ impl Txn {
             match self.request_lock(who, key, mode, reads, Duration::ZERO).await {
                 // A row that has changed already is a conflict, and its holder is not waited for.
                 Err(Error::LockTimeout(_)) => {
-                    Box::pin(self.read_changed(key, mode, only_if)).await?;
+                    Box::pin(self.read_changed(key, mode, only_if, None)).await?;
                     self.request_lock(self.at_snapshot(), key, mode, reads, wait_max).await?
                 }
                 granted => granted?,
@@ -110,18 +115,33 @@ impl Txn {
         };
         match (granted, self.options.isolation) {
             (Granted::Row(seen), _) => return Ok((seen, self.read_ts)),
-            (Granted::Waited, Isolation::Serializable) => self.move_up_after_wait(key, mode).await?,
-            (Granted::Unchanged, _) | (Granted::Already, Isolation::Serializable) => {}
-            (Granted::Waited | Granted::Already, _) => {
-                return Box::pin(self.read_changed(key, mode, only_if)).await;
+            (Granted::Waited(latest), Isolation::Serializable) => {
+                self.move_up_after_wait(key, mode, latest.as_ref().map(|(_, at)| *at)).await?;
+                if let Some(read) = latest.filter(|(_, at)| *at == self.read_ts) {
+                    return Ok(read);
+                }
             }
+            (Granted::Unchanged, _) | (Granted::Already, Isolation::Serializable) => {}
+            (Granted::Waited(latest), _) => {
+                return Box::pin(self.read_changed(key, mode, only_if, latest)).await;
+            }
+            (Granted::Already, _) => return Box::pin(self.read_changed(key, mode, only_if, None)).await,
         }
         self.read_at_snapshot(key).await
     }
 
     /// Below SERIALIZABLE: a locked row that may have changed since the snapshot.
-    async fn read_changed(&mut self, key: &[u8], mode: LockMode, only_if: LockIf) -> Result<Read, Error> {
-        let (newest, at) = self.read_newest(key).await?;
+    async fn read_changed(
+        &mut self,
+        key: &[u8],
+        mode: LockMode,
+        only_if: LockIf,
+        latest: Option<Read>,
+    ) -> Result<Read, Error> {
+        let (newest, at) = match latest {
+            Some(read) => self.note_newest(read),
+            None => self.read_newest(key).await?,
+        };
         let is_in_snapshot = |txn: &Txn| newest.as_ref().is_some_and(|seen| seen.ts <= txn.read_ts);
         let takes_newest = !self.above_read_committed();
         let minds_changes = mode > LockMode::KeyShare || self.awaited_deleter;
@@ -143,9 +163,13 @@ impl Txn {
 
     /// The newest version, at a timestamp of its own.
     async fn read_newest(&mut self, key: &[u8]) -> Result<Read, Error> {
-        let (newest, at) = self.at_present(|who| self.coordinator.client.get(who, key)).await?;
-        self.found_newer = newest.as_ref().is_none_or(|seen| seen.ts > self.read_ts);
-        Ok((newest, at))
+        let read = self.at_present(|who| self.coordinator.client.get(who, key)).await?;
+        Ok(self.note_newest(read))
+    }
+
+    fn note_newest(&mut self, read: Read) -> Read {
+        self.found_newer = read.0.as_ref().is_none_or(|seen| seen.ts > self.read_ts);
+        read
     }
 
     /// Runs one read above all that was committed before, and gives the timestamp that it ran at.
@@ -188,10 +212,8 @@ impl Txn {
         }
         let (ts, uncertain_to) = self.now();
         match self.request_lock(self.who(ts, uncertain_to), key, mode, Some(only_if), wait_max).await? {
-            Granted::Row(seen) => {
-                self.found_newer = seen.as_ref().is_none_or(|seen| seen.ts > self.read_ts);
-                Ok((seen, ts))
-            }
+            Granted::Row(seen) => Ok(self.note_newest((seen, ts))),
+            Granted::Waited(Some(latest)) => Ok(self.note_newest(latest)),
             _ => self.read_newest(key).await,
         }
     }
@@ -303,20 +325,43 @@ impl Txn {
         wait_max: Duration,
     ) -> Result<(), Error> {
         match self.request_lock(self.at_snapshot(), key, mode, None, wait_max).await? {
-            Granted::Waited if self.is_serializable() => self.move_up_after_wait(key, mode).await,
+            Granted::Waited(_) if self.is_serializable() => self.move_up_after_wait(key, mode, None).await,
             _ => Ok(()),
         }
     }
 
-    /// R5, last sentence.
-    async fn move_up_after_wait(&mut self, key: &[u8], mode: LockMode) -> Result<(), Error> {
+    /// X12: takes those rows out of what a moving snapshot validates.
+    pub(super) fn skip_written_rows(&mut self, stale: &mut Vec<ReadSpan>) {
+        if !self.is_serializable() || self.buffer.is_marked() || stale.len() > SKIPPING_READS_MAX {
+            return;
+        }
+        let is_written = |span: &mut ReadSpan| {
+            let key = &span.range.start;
+            span.range.is_point()
+                && self.buffer.last_write(key).is_some()
+                && self.locks.get(key) >= Some(&Some(LockMode::NoKeyUpdate))
+        };
+        for span in stale.extract_if(.., is_written) {
+            if !bank::has("skipped-row-counts-as-validated") {
+                self.reads.keep_seen(&span.range.start);
+            }
+        }
+    }
+
+    /// R5, last sentence. The snapshot moves to `to`, or else to the present.
+    async fn move_up_after_wait(
+        &mut self,
+        key: &[u8],
+        mode: LockMode,
+        to: Option<Timestamp>,
+    ) -> Result<(), Error> {
         // A load would validate all its rows again for each parent that somebody has changed. COMMIT
         // validates what it reads.
         if mode == LockMode::KeyShare && !self.spilled.is_empty() {
             return Ok(());
         }
-        let (now, _) = self.now();
-        self.move_up(now).await.inspect_err(|_| {
+        let to = to.unwrap_or_else(|| self.now().0);
+        self.move_up(to).await.inspect_err(|_| {
             if let Some(permits) = self.permits.as_mut().filter(|_| self.reads.has_point(key)) {
                 permits.lost(key);
             }
@@ -360,9 +405,13 @@ impl Txn {
             Ok(LockedRow::Newest(seen)) => Granted::Row(seen),
             Ok(LockedRow::Unread(locked)) if !locked.waited => Granted::Unchanged,
             Ok(waited) => {
-                self.awaited_deleter = waited == LockedRow::Awaited;
                 self.contended = Some(key.to_vec());
-                Granted::Waited
+                let latest;
+                (latest, self.awaited_deleter) = match waited {
+                    LockedRow::Latest(latest) => (Some((latest.row, latest.at)), latest.awaited_deleter),
+                    unread => (None, unread == LockedRow::Awaited),
+                };
+                Granted::Waited(latest)
             }
             Err(e) => {
                 if matches!(e, api::Error::LockTimeout(_)) {

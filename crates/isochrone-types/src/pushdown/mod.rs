@@ -14,6 +14,7 @@ mod bloom;
 mod cell;
 mod codec;
 mod distance;
+mod edit;
 mod reduce;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ mod vector;
 use isochrone_base::version;
 
 pub use self::bloom::Bloom;
+pub use self::edit::{EDIT_BYTES_MAX, Edit, Source};
 use self::vector::Chunk;
 use crate::{Datum, Type};
 
