@@ -11,6 +11,8 @@
 //!        goes ahead of those that wait for a lock of its own owner.
 //!   TL3  A request that yields is never granted, and nobody waits behind it. It is free when the transactions
 //!        that held a conflicting lock at its arrival have ended, and nobody holds a strong one.
+//!   TL4  A weak lock that met no strong request is only noted in its owner's stripe, as on PostgreSQL's fast
+//!        path. Whoever looks at the holders first moves all such locks into their queues.
 //!
 //! Failure: a wait ends with 55P03 at its bound. Two owners who each wait for the other's lock on one
 //! relation get 40P01 at once. Other cycles are for the wait graph, which reads [`TableLocks::waits`].
@@ -22,10 +24,11 @@ mod txn;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
 use isochrone_base::Timestamp;
+use isochrone_base::sync::{Striped, read, write};
 use isochrone_env::Timer;
 use isochrone_types::{Error, SqlState};
 use tokio::sync::Notify;
@@ -227,32 +230,38 @@ fn held(relation: Relation, mode: Mode, pid: i32) -> LockEntry {
 /// The lock table.
 #[derive(Default, Debug)]
 pub struct TableLocks {
-    queues: Mutex<BTreeMap<u32, Queue>>,
+    queues: RwLock<BTreeMap<u32, Queue>>,
+    /// By owner, with its pid (TL4). Added to only under the shared lock of `queues`.
+    fast: Striped<BTreeMap<(Owner, Relation, Mode), i32>>,
     tickets: AtomicU64,
     changed: Notify,
     wait_began: Arc<Notify>,
 }
 
 impl TableLocks {
-    fn queues(&self) -> MutexGuard<'_, BTreeMap<u32, Queue>> {
-        // Never held across an await.
-        self.queues.lock().expect("no panic while the lock is held")
+    /// The queues with all their holders (TL4). Never held across an await.
+    fn queues(&self) -> RwLockWriteGuard<'_, BTreeMap<u32, Queue>> {
+        let mut queues = write(&self.queues);
+        for ((owner, relation, mode), pid) in self.fast.each().flat_map(|mut part| std::mem::take(&mut *part))
+        {
+            queues.entry(relation.number()).or_default().grant_weak(owner, pid, relation, mode);
+        }
+        queues
     }
 
-    /// Takes a weak lock if nobody has or wants a strong one.
+    /// Takes a weak lock that its owner does not hold yet, if nobody has or wants a strong one.
     fn try_weak(&self, owner: Owner, pid: i32, relation: Relation, mode: Mode) -> bool {
-        let mut queues = self.queues();
-        let queue = queues.entry(relation.number()).or_default();
-        let is_free = !queue.is_contended();
+        let queues = read(&self.queues);
+        let is_free = !queues.get(&relation.number()).is_some_and(Queue::is_contended);
         if is_free {
-            queue.grant_weak(owner, pid, relation, mode);
+            self.fast.of(owner).insert((owner, relation, mode), pid);
         }
         is_free
     }
 
     /// Whether somebody has or wants a strong lock on the relation.
     pub fn is_contended(&self, relation: Relation) -> bool {
-        self.queues().get(&relation.number()).is_some_and(Queue::is_contended)
+        read(&self.queues).get(&relation.number()).is_some_and(Queue::is_contended)
     }
 
     /// Whether the request would wait for somebody who waits for its own transaction, on this relation.
@@ -334,8 +343,17 @@ impl TableLocks {
 
     /// Releases locks of an owner, or withdraws its requests for them.
     pub(crate) fn release(&self, owner: Owner, locks: impl IntoIterator<Item = (Relation, Mode)>) {
-        let (mut queues, mut wake) = (self.queues(), false);
-        for (relation, mode) in locks {
+        let mut fast = self.fast.of(owner);
+        let is_queued =
+            |(relation, mode): &(Relation, Mode)| fast.remove(&(owner, *relation, *mode)).is_none();
+        let queued = Vec::from_iter(locks.into_iter().filter(is_queued));
+        drop(fast);
+        if queued.is_empty() {
+            return;
+        }
+        // The other fast locks stay where they are. At worst, a waiter is woken in vain.
+        let (mut queues, mut wake) = (write(&self.queues), false);
+        for (relation, mode) in queued {
             let Some(queue) = queues.get_mut(&relation.number()) else { continue };
             if let Some(at) = queue.position(owner, relation, mode) {
                 queue.entries.remove(at);
@@ -385,7 +403,7 @@ impl TableLocks {
 
     /// When each of those waits began.
     pub fn waiting_since(&self) -> Vec<Timestamp> {
-        let queues = self.queues();
+        let queues = read(&self.queues);
         let waiters = queues.values().flat_map(|queue| &queue.entries).filter(|e| !e.granted && !e.aborted);
         waiters.map(|e| e.request.since).collect()
     }

@@ -10,9 +10,10 @@
 //!   AD3  Only a transaction that has written nothing is refused: when its timeout is over, or at once if the first in the queue
 //!        has waited for half of that.
 //!
-//! A queue holds one entry a session, and those of abandoned waits until they reach its head.
+//! While nobody waits, tickets are taken and given back without the lane's mutex. A queue holds one entry a session, and those of abandoned waits until they reach its head.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ pub(super) struct Admission {
 
 impl Admission {
     pub fn new(processors: usize) -> Admission {
-        let lane = || Arc::new(Lane { least_us: processors as u64 * CAPACITY_US, state: Mutex::default() });
+        let lane = || Arc::new(Lane { least_us: processors as u64 * CAPACITY_US, ..Lane::default() });
         Admission { cheap: lane(), costly: lane() }
     }
 
@@ -51,18 +52,45 @@ impl Admission {
     }
 }
 
+#[derive(Default)]
 pub(super) struct Lane {
     least_us: u64,
+    /// Capacity beyond the least.
+    extra_us: AtomicU64,
+    /// A [`Running`].
+    running: AtomicU64,
+    /// Set before a waiter looks for room, so that whoever makes room afterwards finds the waiter.
+    has_waiters: AtomicBool,
     state: Mutex<State>,
+}
+
+/// The costs of a lane's tickets, which fit one word.
+#[derive(Clone, Copy)]
+struct Running {
+    /// It wraps around after some hours. A ticket of that age then gives back a little too much.
+    generation: u16,
+    /// Of this generation, and of the one before.
+    us: [u64; 2],
+}
+
+impl Running {
+    const US_MAX: u64 = (1 << 24) - 1;
+
+    fn from_word(word: u64) -> Running {
+        Running { generation: (word >> 48) as u16, us: [word >> 24, word].map(|us| us & Running::US_MAX) }
+    }
+
+    fn word(self) -> u64 {
+        u64::from(self.generation) << 48 | self.us[0] << 24 | self.us[1]
+    }
+
+    fn sum(self) -> u64 {
+        self.us[0] + self.us[1]
+    }
 }
 
 #[derive(Default)]
 struct State {
-    /// Capacity beyond the least.
-    extra_us: u64,
-    /// Costs of the tickets of this generation, and of the one before.
-    running_us: [u64; 2],
-    generation: usize,
     age: Duration,
     waiting: VecDeque<Waiter>,
 }
@@ -76,24 +104,28 @@ struct Waiter {
 /// A transaction that was admitted; dropped when it ends.
 pub(super) struct Ticket {
     lane: Option<Arc<Lane>>,
-    generation: usize,
+    generation: u16,
     cost_us: u64,
 }
 
 impl Ticket {
-    fn give_back(&self, state: &mut State) {
-        if let Some(running) = state.running_us.get_mut(state.generation - self.generation) {
-            *running -= self.cost_us;
-        }
+    /// Gives its lane, the first time.
+    fn give_back(&mut self) -> Option<Arc<Lane>> {
+        let lane = self.lane.take()?;
+        lane.change(|mut running| {
+            let us = running.us.get_mut(usize::from(running.generation.wrapping_sub(self.generation)))?;
+            *us = us.saturating_sub(self.cost_us);
+            Some(running)
+        });
+        Some(lane)
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let Some(lane) = self.lane.take() else { return };
-        let mut state = lane.state();
-        self.give_back(&mut state);
-        lane.admit_waiting(state);
+        if let Some(lane) = self.give_back().filter(|lane| lane.has_waiters.load(SeqCst)) {
+            lane.admit_waiting(lane.state());
+        }
     }
 }
 
@@ -102,17 +134,25 @@ impl Lane {
         self.state.lock().expect("no panic while the lock is held")
     }
 
-    fn ticket(self: &Arc<Lane>, state: &mut State, cost_us: u64) -> Option<Ticket> {
-        (state.running_us[0] + state.running_us[1] < self.least_us + state.extra_us).then(|| {
-            state.running_us[0] += cost_us;
-            Ticket { lane: Some(self.clone()), generation: state.generation, cost_us }
-        })
+    /// Gives what was running before, unless `change` refuses.
+    fn change(&self, change: impl Fn(Running) -> Option<Running>) -> Option<Running> {
+        let changed =
+            self.running.fetch_update(SeqCst, SeqCst, |word| Some(change(Running::from_word(word))?.word()));
+        changed.ok().map(Running::from_word)
+    }
+
+    fn ticket(self: &Arc<Lane>, cost_us: u64) -> Option<Ticket> {
+        let capacity_us = (self.least_us + self.extra_us.load(SeqCst)).min(Running::US_MAX - cost_us);
+        let Running { generation, .. } = self.change(|running| {
+            let us = [running.us[0] + cost_us, running.us[1]];
+            (running.sum() < capacity_us).then_some(Running { us, ..running })
+        })?;
+        Some(Ticket { lane: Some(self.clone()), generation, cost_us })
     }
 
     /// Admits at once, if there is room and nobody waits.
     pub fn try_admit(self: &Arc<Lane>, cost_us: u64) -> Option<Ticket> {
-        let mut state = self.state();
-        state.waiting.is_empty().then(|| self.ticket(&mut state, cost_us))?
+        (!self.has_waiters.load(SeqCst)).then(|| self.ticket(cost_us))?
     }
 
     /// Queues, unless AD3 refuses at once.
@@ -131,6 +171,7 @@ impl Lane {
             return None;
         }
         let (admitted, receiver) = oneshot::channel();
+        self.has_waiters.store(true, SeqCst);
         state.waiting.push_back(Waiter { cost_us, since_ns: now_ns, admitted });
         self.admit_waiting(state);
         Some(receiver)
@@ -138,7 +179,7 @@ impl Lane {
 
     fn admit_waiting<'a>(self: &'a Arc<Lane>, mut state: MutexGuard<'a, State>) {
         while let Some(cost_us) = state.waiting.front().map(|first| first.cost_us)
-            && let Some(ticket) = self.ticket(&mut state, cost_us)
+            && let Some(ticket) = self.ticket(cost_us)
         {
             let first = state.waiting.pop_front().expect("it has a first");
             // Sending may drop the ticket, which takes the lock.
@@ -147,10 +188,10 @@ impl Lane {
             state = self.state();
             if let Some(mut ticket) = unwanted {
                 // Not by its drop, which would recurse once for each abandoned wait.
-                ticket.lane = None;
-                ticket.give_back(&mut state);
+                ticket.give_back();
             }
         }
+        self.has_waiters.store(!state.waiting.is_empty(), SeqCst);
     }
 
     /// `period` has passed, and so many processors were found idle at its end.
@@ -158,16 +199,18 @@ impl Lane {
         let (mut state, period_us) = (self.state(), period.as_micros() as u64);
         state.age += period;
         if state.age >= GENERATION {
-            (state.age, state.generation, state.running_us) =
-                (Duration::ZERO, state.generation + 1, [0, state.running_us[0]]);
+            state.age = Duration::ZERO;
+            self.change(|old| {
+                Some(Running { generation: old.generation.wrapping_add(1), us: [0, old.us[0]] })
+            });
         }
-        if idle == 0 {
-            state.extra_us -= state.extra_us * period_us.min(DECAY_US) / DECAY_US;
-        } else if state.waiting.is_empty() {
-            state.extra_us = state.extra_us.min(2 * (state.running_us[0] + state.running_us[1]));
-        } else {
-            state.extra_us += idle as u64 * period_us;
-        }
+        let extra_us = self.extra_us.load(SeqCst);
+        let extra_us = match (idle, state.waiting.is_empty()) {
+            (0, _) => extra_us - extra_us * period_us.min(DECAY_US) / DECAY_US,
+            (_, true) => extra_us.min(2 * Running::from_word(self.running.load(SeqCst)).sum()),
+            (_, false) => extra_us + idle as u64 * period_us,
+        };
+        self.extra_us.store(extra_us, SeqCst);
         self.admit_waiting(state);
     }
 }

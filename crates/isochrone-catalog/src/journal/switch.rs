@@ -1,10 +1,10 @@
 //! The databases whose transactions keep a journal at this gateway.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
+use std::sync::RwLock;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-use isochrone_base::sync::lock;
+use isochrone_base::sync::{read, write};
 use isochrone_kv::KvStore;
 use isochrone_log::slots::Slot;
 use isochrone_types::Error;
@@ -26,18 +26,18 @@ struct State {
 pub(crate) struct Switches {
     /// Spares writers the lock where no database has a slot.
     is_any_on: AtomicBool,
-    state: Mutex<State>,
+    state: RwLock<State>,
 }
 
 impl Switches {
     #[inline]
     pub fn is_on(&self, database: u32) -> bool {
-        self.is_any_on.load(SeqCst) && lock(&self.state).on.contains_key(&database)
+        self.is_any_on.load(SeqCst) && read(&self.state).on.contains_key(&database)
     }
 
     /// Gives the first transaction whose journal is certainly complete.
     pub fn turn_on(&self, database: u32, next_owner: impl Fn() -> Owner) -> Owner {
-        let mut state = lock(&self.state);
+        let mut state = write(&self.state);
         self.is_any_on.store(true, SeqCst);
         state.turns += 1;
         *state.on.entry(database).or_insert_with(next_owner)
@@ -49,14 +49,14 @@ impl Switches {
         store: &dyn KvStore,
         next_owner: impl Fn() -> Owner,
     ) -> Result<Vec<Slot>, Error> {
-        let turns = lock(&self.state).turns;
+        let turns = read(&self.state).turns;
         let slots = Slot::all(store).await?;
         let wanted = BTreeSet::from_iter(
             slots.iter().filter(|slot| slot.journals_since.is_some()).map(|slot| slot.database),
         );
         {
             // One that was turned on meanwhile may have a slot that the read has missed.
-            let mut state = lock(&self.state);
+            let mut state = write(&self.state);
             if state.turns == turns {
                 state.on.retain(|database, _| wanted.contains(database));
                 self.is_any_on.store(!state.on.is_empty(), SeqCst);
@@ -68,11 +68,11 @@ impl Switches {
 
     /// A long transaction can commit its journal at any time after the last slot is gone.
     pub fn may_have_journals(&self) -> bool {
-        let state = lock(&self.state);
+        let state = read(&self.state);
         state.turns > 0 || !state.has_trimmed
     }
 
     pub fn note_trimmed(&self) {
-        lock(&self.state).has_trimmed = true;
+        write(&self.state).has_trimmed = true;
     }
 }

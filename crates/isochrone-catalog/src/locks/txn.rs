@@ -103,6 +103,9 @@ impl TxnLocks {
 
     /// Takes a weak lock if that needs no wait.
     pub fn try_acquire(&mut self, db: &Database, relation: Relation, mode: Mode) -> bool {
+        if mode.is_weak() && self.holds_in(relation, mode) {
+            return true;
+        }
         let granted = mode.is_weak() && db.locks().try_weak(self.owner(db), self.pid, relation, mode);
         if granted {
             self.note(relation, mode, false);

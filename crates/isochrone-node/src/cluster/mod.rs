@@ -56,6 +56,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use isochrone_base::codec::{Reader, put_ts};
+use isochrone_base::sync::Striped;
 use isochrone_base::version::Speaks;
 use isochrone_base::{Bytes, Key, NodeId, Timestamp, TxnId, keyspace};
 use isochrone_clock::Hlc;
@@ -179,7 +180,7 @@ pub struct Cluster {
     programs: Arc<tokio::sync::Semaphore>,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     /// Locks that other nodes' transactions hold here, and since when.
-    remote_locks: Mutex<BTreeMap<NodeId, BTreeMap<HeldLock, u64>>>,
+    remote_locks: Striped<BTreeMap<NodeId, BTreeMap<HeldLock, u64>>>,
 }
 
 /// What a [`Cluster`] is made of.
@@ -226,7 +227,7 @@ impl Cluster {
             programs: Arc::new(tokio::sync::Semaphore::new(pushdown::RUNNING_MAX)),
             started_ns,
             peers: Mutex::new(BTreeMap::new()),
-            remote_locks: Mutex::new(BTreeMap::new()),
+            remote_locks: Striped::default(),
         }
     }
 
@@ -613,15 +614,11 @@ impl Cluster {
     fn note_granted(&self, Owner { txn, gateway }: Owner, keys: &[Key]) {
         let now = self.env.clock.monotonic_ns();
         let locks = keys.iter().map(|key| (HeldLock { txn, key: key.clone() }, now));
-        self.remote_locks().entry(gateway).or_default().extend(locks);
-    }
-
-    fn remote_locks(&self) -> MutexGuard<'_, BTreeMap<NodeId, BTreeMap<HeldLock, u64>>> {
-        self.remote_locks.lock().expect("nothing panics while it is held")
+        self.remote_locks.of(txn.0).entry(gateway).or_default().extend(locks);
     }
 
     fn unlock(&self, from: NodeId, txn: TxnId, keys: &[Key]) {
-        if let Some(held) = self.remote_locks().get_mut(&from) {
+        if let Some(held) = self.remote_locks.of(txn.0).get_mut(&from) {
             for key in keys {
                 held.remove(&HeldLock { txn, key: key.clone() });
             }
@@ -646,8 +643,8 @@ impl Cluster {
             this.env.timer.sleep(LOCKS_KEPT).await;
             if !this.is_connected(node) {
                 this.local.locks().leave(node);
-                let held = this.remote_locks().remove(&node).unwrap_or_default();
-                for HeldLock { txn, key } in held.into_keys() {
+                let held = Vec::from_iter(this.remote_locks.each().filter_map(|mut part| part.remove(&node)));
+                for HeldLock { txn, key } in held.into_iter().flat_map(BTreeMap::into_keys) {
                     this.local.unlock(txn, &[key]);
                     // There may be millions.
                     tokio::task::coop::consume_budget().await;
@@ -665,14 +662,14 @@ impl Cluster {
     async fn release_orphans(&self) {
         let now = self.env.clock.monotonic_ns();
         let old = |since: &u64| now.saturating_sub(*since) > LOCKS_ASKED_AFTER.as_nanos() as u64;
-        let suspects: Vec<(NodeId, Vec<HeldLock>)> = self
-            .remote_locks()
-            .iter()
-            .map(|(node, held)| {
+        let mut suspects: BTreeMap<NodeId, Vec<HeldLock>> = BTreeMap::new();
+        for part in self.remote_locks.each() {
+            for (node, held) in part.iter() {
+                let found = suspects.entry(*node).or_default();
                 let locks = held.iter().filter(|(_, since)| old(since)).map(|(lock, _)| lock.clone());
-                (*node, locks.take(LOCKS_ASKED_MAX).collect())
-            })
-            .collect();
+                found.extend(locks.take(LOCKS_ASKED_MAX - found.len()));
+            }
+        }
         for (node, locks) in suspects.into_iter().filter(|(_, locks)| !locks.is_empty()) {
             // Its request may have waited in a queue and been granted after the stream had ended, and what it held gone.
             let orphans = if self.is_connected(node) {

@@ -19,11 +19,12 @@ mod follow_ups;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
 use isochrone_base::memory_usage::MemoryUsage;
+use isochrone_base::sync::{Striped, read, write};
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId};
 use isochrone_clock::Hlc;
 use isochrone_net::{CallError, Lane, Network};
@@ -59,14 +60,14 @@ pub struct Router {
     clock: Arc<Hlc>,
     network: Arc<dyn Network>,
     /// Of shards without a replica here.
-    routes: Mutex<Routes>,
+    routes: RwLock<Routes>,
     /// Who was heard to lead a shard, where the replica here knows it less well.
-    leaders: Mutex<BTreeMap<ShardId, NodeId>>,
+    leaders: RwLock<BTreeMap<ShardId, NodeId>>,
     /// Locks of this node's transactions that were asked of others, and of whom. Bounded by the transactions' own bound.
-    asked: Mutex<BTreeMap<HeldLock, Vec<NodeId>>>,
+    asked: Striped<BTreeMap<HeldLock, Vec<NodeId>>>,
     hops: AtomicU64,
     /// Requests for locks that are under way to others, with their number. A transaction waits for one lock at a time.
-    waiting: Mutex<BTreeMap<TxnId, (u64, Wait)>>,
+    waiting: Striped<BTreeMap<TxnId, (u64, Wait)>>,
     waits: AtomicU64,
     /// Shards that are known to wait for a missing voter.
     pub(super) stalls: Stalls,
@@ -82,7 +83,7 @@ struct Waiting<'a> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        let mut waiting = self.router.waiting();
+        let mut waiting = self.router.waiting.of(self.txn.0);
         if waiting.get(&self.txn).is_some_and(|(n, _)| *n == self.number) {
             waiting.remove(&self.txn);
         }
@@ -115,9 +116,9 @@ fn unanswered(request: &Request, why: String) -> Error {
 impl Router {
     /// What it remembers of shards elsewhere, and of locks asked of others.
     pub fn memory_usage(&self) -> [MemoryUsage; 3] {
-        let routes = self.routes().len();
-        let asked = self.asked().len();
-        let waiting = self.waiting().len();
+        let routes = read(&self.routes).len();
+        let asked = self.asked.each().map(|part| part.len()).sum();
+        let waiting = self.waiting.each().map(|part| part.len()).sum();
         [
             MemoryUsage::counted("router.routes", routes, ROUTES_MAX, size_of::<(Key, Descriptor)>()),
             MemoryUsage::counted(
@@ -143,25 +144,21 @@ impl Router {
             local,
             clock,
             network,
-            routes: Mutex::new(Routes::default()),
-            leaders: Mutex::new(BTreeMap::new()),
-            asked: Mutex::new(BTreeMap::new()),
+            routes: RwLock::default(),
+            leaders: RwLock::default(),
+            asked: Striped::default(),
             hops: AtomicU64::new(0),
-            waiting: Mutex::new(BTreeMap::new()),
+            waiting: Striped::default(),
             waits: AtomicU64::new(0),
             stalls: Stalls::default(),
             observer,
         }
     }
 
-    fn waiting(&self) -> MutexGuard<'_, BTreeMap<TxnId, (u64, Wait)>> {
-        self.waiting.lock().expect("nothing panics while it is held")
-    }
-
     fn begins_to_wait(&self, lock: HeldLock, node: NodeId) -> Waiting<'_> {
         let number = self.waits.fetch_add(1, Ordering::Relaxed);
         let txn = lock.txn;
-        self.waiting().insert(txn, (number, Wait { lock, node }));
+        self.waiting.of(txn.0).insert(txn, (number, Wait { lock, node }));
         Waiting { router: self, txn, number }
     }
 
@@ -169,20 +166,16 @@ impl Router {
     pub fn waits(&self, txns: &[TxnId]) -> Vec<Wait> {
         let mut out = Vec::new();
         for txn in txns {
-            out.extend(self.waiting().get(txn).map(|(_, wait)| wait.clone()));
+            out.extend(self.waiting.of(txn.0).get(txn).map(|(_, wait)| wait.clone()));
             let here = self.local.locks().waits_of(*txn).into_iter();
             out.extend(here.map(|key| Wait { lock: HeldLock { txn: *txn, key }, node: self.node }));
         }
         out
     }
 
-    fn asked(&self) -> MutexGuard<'_, BTreeMap<HeldLock, Vec<NodeId>>> {
-        self.asked.lock().expect("nothing panics while it is held")
-    }
-
     /// These locks are given back to this node in the end, whatever it answers.
     fn note_asked(&self, txn: TxnId, keys: &[Key], node: NodeId) {
-        let mut asked = self.asked();
+        let mut asked = self.asked.of(txn.0);
         for key in keys {
             let nodes = asked.entry(HeldLock { txn, key: key.clone() }).or_default();
             if !nodes.contains(&node) {
@@ -193,9 +186,9 @@ impl Router {
 
     /// LH2: a node has taken over these locks of this node's transactions. Gives those that are not held any more.
     pub(super) fn locks_moved(&self, to: NodeId, mut locks: Vec<HeldLock>) -> Vec<HeldLock> {
-        // Held throughout: `unlock` comes here after it has released the lock in this node's table.
-        let mut asked = self.asked();
         locks.retain(|lock| {
+            // Held throughout: `unlock` comes here after it has released the lock in this node's table.
+            let mut asked = self.asked.of(lock.txn.0);
             let is_held =
                 asked.contains_key(lock) || to != self.node && self.local.locks().holds(lock.txn, &lock.key);
             if is_held {
@@ -210,45 +203,36 @@ impl Router {
 
     /// Those of these locks that no transaction of this node holds or waits for.
     pub fn orphans(&self, locks: Vec<HeldLock>) -> Vec<HeldLock> {
-        let asked = self.asked();
-        locks.into_iter().filter(|l| !asked.contains_key(l)).collect()
-    }
-
-    fn routes(&self) -> MutexGuard<'_, Routes> {
-        self.routes.lock().expect("nothing panics while it is held")
-    }
-
-    fn leaders(&self) -> MutexGuard<'_, BTreeMap<ShardId, NodeId>> {
-        self.leaders.lock().expect("nothing panics while it is held")
+        locks.into_iter().filter(|lock| !self.asked.of(lock.txn.0).contains_key(lock)).collect()
     }
 
     /// What others said of shards.
     pub fn hear(&self, heard: Vec<Descriptor>) {
         for descriptor in heard {
             let shard = descriptor.shard;
-            if self.routes().hear(descriptor) {
-                self.leaders().remove(&shard);
+            if write(&self.routes).hear(descriptor) {
+                write(&self.leaders).remove(&shard);
             }
         }
     }
 
     /// The keys whose routes have led nowhere since the last call.
     pub(super) fn take_stale_keys(&self) -> Vec<Key> {
-        std::mem::take(&mut self.routes().stale).into_iter().collect()
+        std::mem::take(&mut write(&self.routes).stale).into_iter().collect()
     }
 
     /// The shard of a key: by the replica here, or by what was heard if that is newer.
     pub fn descriptor(&self, key: &[u8]) -> Option<Descriptor> {
         let here =
             self.local.shards().of_key(key).map(|s| descriptor(s.meta())).filter(|d| d.range.contains(key));
-        let routes = self.routes();
+        let routes = read(&self.routes);
         let is_newer = |heard: &&Descriptor| here.as_ref().is_none_or(|here| heard.epoch > here.epoch);
         routes.at(key).filter(is_newer).cloned().or(here)
     }
 
     /// Does this node know where every key lives, as far as it can tell?
     pub fn knows_everything(&self) -> bool {
-        if !self.routes().stale.is_empty() {
+        if !read(&self.routes).stale.is_empty() {
             return false;
         }
         let mut at = Key::new();
@@ -268,7 +252,7 @@ impl Router {
     fn shard_at(&self, key: &[u8]) -> Option<(ShardId, Vec<NodeId>)> {
         let Descriptor { shard, leader, members, .. } = self.descriptor(key)?;
         let mut voters = members.voting();
-        let likely = self.leaders().get(&shard).copied().or(leader);
+        let likely = read(&self.leaders).get(&shard).copied().or(leader);
         if let Some(leader) = likely {
             voters.retain(|n| *n != leader);
             voters.insert(0, leader);
@@ -290,7 +274,7 @@ impl Router {
 
     /// Where the request goes when it is not for this node; see the module.
     async fn remote(&self, key: &[u8], mut request: Request, wait_max: Duration) -> Result<Response, Error> {
-        let Some((shard, _)) = self.shard_at(key) else {
+        let Some((shard, nodes)) = self.shard_at(key) else {
             self.mark_stale(key);
             return Err(Error::NotServed(format!("where key {key:02x?} lives is not known")));
         };
@@ -299,8 +283,7 @@ impl Router {
             self.shard_at(key)?.1.into_iter().find(|n| *n != self.node && !asked.contains(n))
         };
         let mut asked = Vec::new();
-        let mut next = untried(&asked);
-        let mut last = Error::NotServed(format!("no node of shard {shard} can be asked"));
+        let (mut next, mut last) = (nodes.into_iter().find(|node| *node != self.node), None);
         while let Some(node) = next.take().filter(|_| asked.len() < HOPS_MAX) {
             asked.push(node);
             if node == self.node {
@@ -329,10 +312,10 @@ impl Router {
             };
             match self.call(node, &body, wait_max).await {
                 Ok(Response::Error(Error::NotLeader { shard, leader })) => {
-                    last = Error::NotServed(format!("node {node} does not lead shard {shard}"));
+                    last = Some(Error::NotServed(format!("node {node} does not lead shard {shard}")));
                     match leader {
-                        Some(leader) => _ = self.leaders().insert(shard, leader),
-                        None => _ = self.leaders().remove(&shard),
+                        Some(leader) => _ = write(&self.leaders).insert(shard, leader),
+                        None => _ = write(&self.leaders).remove(&shard),
                     }
                     next = leader.filter(|n| !asked.contains(n));
                     if next.is_none() && leader.is_none() {
@@ -341,13 +324,13 @@ impl Router {
                 }
                 // It has no such replica, or not of this key: what was heard of the shard is old.
                 Ok(Response::Error(error @ Error::NotServed(_))) => {
-                    self.leaders().remove(&shard);
-                    last = error;
+                    write(&self.leaders).remove(&shard);
+                    last = Some(error);
                     next = untried(&asked);
                 }
                 // That node's storage has failed, not this one's: another replica leads soon.
                 Ok(Response::Error(Error::Stopped(why))) => {
-                    self.leaders().remove(&shard);
+                    write(&self.leaders).remove(&shard);
                     return Err(unanswered(&request, format!("node {node} has stopped: {why}")));
                 }
                 Ok(Response::Error(error)) => return Err(error),
@@ -357,41 +340,42 @@ impl Router {
                         self.mark_stale(key);
                     }
                     if asked.len() > 1 {
-                        self.leaders().insert(shard, node);
+                        write(&self.leaders).insert(shard, node);
                     }
                     return Ok(answer);
                 }
                 Err(CallError::NotSent(why)) => {
-                    self.leaders().remove(&shard);
-                    last = Error::NotServed(format!("node {node}: {why}"));
+                    write(&self.leaders).remove(&shard);
+                    last = Some(Error::NotServed(format!("node {node}: {why}")));
                     next = untried(&asked);
                 }
                 Err(CallError::Refused(why)) => return Err(Error::NotServed(format!("node {node}: {why}"))),
                 Err(CallError::Lost(why)) => {
-                    self.leaders().remove(&shard);
+                    write(&self.leaders).remove(&shard);
                     return Err(unanswered(&request, format!("node {node}: {why}")));
                 }
             }
         }
         self.mark_stale(key);
+        let last = last.unwrap_or_else(|| Error::NotServed(format!("no node of shard {shard} can be asked")));
         Err(self.stalls.explain(Some(shard), self.clock.monotonic_ns()).map_or(last, Error::NotServed))
     }
 
     /// What is known of a key's shard led nowhere: others are asked soon.
     pub(crate) fn mark_stale(&self, key: &[u8]) {
-        self.routes().mark_stale(key);
+        write(&self.routes).mark_stale(key);
     }
 
     /// R6: what the replica here answers by itself to a read of the past.
     fn here<'a, T: Send + 'a>(
         &self,
         who: ReadAs,
-        read: impl FnOnce(&LocalShards) -> Result<T, Error>,
+        ask: impl FnOnce(&LocalShards) -> Result<T, Error>,
     ) -> Option<BoxFuture<'a, Result<T, Error>>> {
         if who.uncertain_to > who.ts || who.observed != Timestamp::MIN || self.local.is_alone() {
             return None;
         }
-        match read(&self.local) {
+        match ask(&self.local) {
             Err(Error::NotLeader { .. } | Error::NotServed(_) | Error::Stopped(_)) => None,
             answer => {
                 metrics::counter!("isochrone_reads_at_replica_total").increment(1);
@@ -609,7 +593,7 @@ impl ShardClient for Router {
         self.local.unlock(txn, keys);
         let mut remote: BTreeMap<NodeId, Vec<Key>> = BTreeMap::new();
         {
-            let mut asked = self.asked();
+            let mut asked = self.asked.of(txn.0);
             let keys = if asked.is_empty() { &[] } else { keys };
             for key in keys {
                 for node in asked.remove(&HeldLock { txn, key: key.clone() }).unwrap_or_default() {
@@ -630,7 +614,8 @@ impl ShardClient for Router {
 
     fn downgrade(&self, txn: TxnId, key: &[u8], mode: LockMode) {
         self.local.downgrade(txn, key, mode);
-        let nodes = self.asked().get(&HeldLock { txn, key: key.to_vec() }).cloned().unwrap_or_default();
+        let nodes =
+            self.asked.of(txn.0).get(&HeldLock { txn, key: key.to_vec() }).cloned().unwrap_or_default();
         for node in nodes.into_iter().filter(|node| *node != self.node) {
             let body = Request::Downgrade(txn, key.to_vec(), mode).encode();
             let _sent = self.network.send_on(node, Lane::Session, Kind::Unlock.wrap(&body));

@@ -46,7 +46,7 @@ pub struct Planned {
     /// The time that it asks for.
     pub as_of: Option<AsOf>,
     /// The plan that has taken its place, under newer statistics.
-    pub(super) successor: std::sync::Mutex<Option<Arc<Planned>>>,
+    pub(super) successor: std::sync::RwLock<Option<Arc<Planned>>>,
     /// Its plans for other values of its parameters.
     pub(super) variants: super::variants::Variants,
     /// What is left of an [`EDIT_PAUSE`].

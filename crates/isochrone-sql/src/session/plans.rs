@@ -9,9 +9,10 @@
 
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, RwLock};
 
 use isochrone_base::memory::{Account, Budget, OutOfMemory};
+use isochrone_base::sync::{read, write};
 use isochrone_pgwire::face::OutputColumn;
 use isochrone_syntax::ast::Utility;
 use isochrone_syntax::lexer::{Lexer, Token};
@@ -103,13 +104,13 @@ impl Prepared {
 
 struct Entry {
     prepared: Arc<Prepared>,
-    used: u64,
+    used: AtomicU64,
 }
 
 /// See the file's head.
 #[derive(Default)]
 pub struct PlanCache {
-    entries: Mutex<Entries>,
+    entries: RwLock<Entries>,
     clock: AtomicU64,
 }
 
@@ -123,13 +124,13 @@ struct Entries {
 impl Entries {
     /// The least recently used eighth goes, up to [`EVICTED_MAX`], and at least one.
     fn evict(&mut self) {
-        let mut ages: Vec<u64> = self.map.values().map(|e| e.used).collect();
+        let mut ages: Vec<u64> = self.map.values().map(|e| e.used.load(Ordering::Relaxed)).collect();
         if ages.is_empty() {
             return;
         }
         let at = EVICTED_MAX.min(ages.len() / 8);
         let limit = *ages.select_nth_unstable(at).1;
-        for (_, evicted) in self.map.extract_if(|_, e| e.used <= limit) {
+        for (_, evicted) in self.map.extract_if(|_, e| *e.used.get_mut() <= limit) {
             self.bytes -= evicted.prepared.memory.held();
         }
     }
@@ -155,8 +156,8 @@ impl PlanCache {
             return None;
         }
         let key = key(text, declared, stamp, fingerprint);
-        let mut entries = self.entries.lock().expect("no panic while the lock is held");
-        let entry = entries.map.get_mut(&key)?;
+        let entries = read(&self.entries);
+        let entry = entries.map.get(&key)?;
         let p = &entry.prepared;
         let same = *p.text == *text
             && p.declared == declared
@@ -164,7 +165,7 @@ impl PlanCache {
         if !same {
             return None;
         }
-        entry.used = self.clock.fetch_add(1, Ordering::Relaxed);
+        entry.used.store(self.clock.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);
         Some(entry.prepared.clone())
     }
 
@@ -176,8 +177,8 @@ impl PlanCache {
             return;
         }
         let key = key(&prepared.text, &prepared.declared, plan.stamp, plan.fingerprint);
-        let used = self.clock.fetch_add(1, Ordering::Relaxed);
-        let mut entries = self.entries.lock().expect("no panic while the lock is held");
+        let used = AtomicU64::new(self.clock.fetch_add(1, Ordering::Relaxed));
+        let mut entries = write(&self.entries);
         let own = prepared.memory.held();
         let most = prepared.memory.budget().limit() / CACHE_PART;
         if own > most {
@@ -194,7 +195,7 @@ impl PlanCache {
 
     /// How many there are.
     pub fn len(&self) -> usize {
-        self.entries.lock().expect("no panic while the lock is held").map.len()
+        read(&self.entries).map.len()
     }
 
     /// None at all?
@@ -204,6 +205,6 @@ impl PlanCache {
 
     /// DISCARD PLANS.
     pub fn clear(&self) {
-        *self.entries.lock().expect("no panic while the lock is held") = Entries::default();
+        *write(&self.entries) = Entries::default();
     }
 }

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::sync::lock;
+use isochrone_base::sync::{read, write};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::statistics::Due;
 use isochrone_catalog::statistics::stored::{self, Cause};
@@ -116,12 +116,12 @@ impl Session {
         first: Arc<Planned>,
         stamp: u64,
     ) -> Result<Arc<Planned>, Error> {
-        let latest = lock(&first.successor).clone().unwrap_or_else(|| first.clone());
+        let latest = read(&first.successor).clone().unwrap_or_else(|| first.clone());
         if !self.has_newer_statistics(&latest).await {
             return Ok(latest);
         }
         let Some(next) = self.plan_again(prepared, &first, &[], stamp)? else { return Ok(latest) };
-        *lock(&first.successor) = Some(next.clone());
+        *write(&first.successor) = Some(next.clone());
         Ok(next)
     }
 

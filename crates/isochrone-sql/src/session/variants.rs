@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use isochrone_base::memory::Account;
-use isochrone_base::sync::lock;
+use isochrone_base::sync::{read, write};
 use isochrone_types::fit::misfit;
 use isochrone_types::planner::PlanCacheMode;
 use isochrone_types::{Datum, Error};
@@ -23,7 +23,7 @@ const NODE_BYTES: usize = 1 << 10;
 const MEMORY_PART: usize = 2;
 
 /// The newest first, each with its memory.
-pub(super) type Variants = std::sync::Mutex<VecDeque<(Arc<Planned>, Account)>>;
+pub(super) type Variants = std::sync::RwLock<VecDeque<(Arc<Planned>, Account)>>;
 
 impl Session {
     /// The plan to run with these values. `plan` makes one for them, unless the catalog has changed.
@@ -43,7 +43,7 @@ impl Session {
         {
             return Ok(shared);
         }
-        let known = Vec::from_iter(lock(&shared.variants).iter().map(|(plan, _)| plan.clone()));
+        let known = Vec::from_iter(read(&shared.variants).iter().map(|(plan, _)| plan.clone()));
         if let Some(found) =
             known.into_iter().find(|plan| mode == PlanCacheMode::Auto && plan.suits(params, settings))
         {
@@ -57,7 +57,7 @@ impl Session {
             && budget.used() < budget.limit() / MEMORY_PART
             && memory.grow(new.extra_bytes + new.nodes * NODE_BYTES).is_ok()
         {
-            let mut variants = lock(&shared.variants);
+            let mut variants = write(&shared.variants);
             variants.truncate(VARIANTS_MAX - 1);
             variants.push_front((new.clone(), memory));
         }

@@ -20,8 +20,9 @@ mod survey;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, RwLock};
 
+use isochrone_base::sync::{read, write};
 use isochrone_base::{ShardId, keyspace, version};
 use isochrone_kv::{Error, KvTxn, Lock, TxnOptions};
 use isochrone_placement::{Locality, Policy, Settings, Target, TargetReplicas};
@@ -52,7 +53,7 @@ pub(crate) struct Placing {
     is_on: AtomicBool,
     /// While the cluster has no other node, nobody else writes it: an idle node does not read it again.
     stored: tokio::sync::Mutex<Option<Stored>>,
-    policy: Mutex<Option<Arc<Policy>>>,
+    policy: RwLock<Option<Arc<Policy>>>,
     /// Held while a membership change is proposed, and while the node finds that it is alone.
     pub(super) growing: tokio::sync::Mutex<()>,
 }
@@ -64,7 +65,7 @@ impl Placing {
 
     /// The policy as it was read last, at most seconds ago while the meta range can be reached.
     pub(crate) fn known(&self) -> Option<Arc<Policy>> {
-        self.policy.lock().expect("nothing panics while it is held").clone()
+        read(&self.policy).clone()
     }
 
     pub(super) fn has_locality(&self) -> bool {
@@ -166,7 +167,7 @@ impl Cluster {
             None => return Err(Error::Unavailable("the catalog is not open yet".into())),
         };
         let policy = Arc::new(Policy::new(settings.or(&self.placing.defaults), &spans));
-        *self.placing.policy.lock().expect("nothing panics while it is held") = Some(policy.clone());
+        *write(&self.placing.policy) = Some(policy.clone());
         Ok(policy)
     }
 }
