@@ -382,6 +382,8 @@ pub const BUGS: &[Bug] = &[
     bug("merge-commits-elsewhere", "a merge commits under a leader that lacks its row locks", &["SIM70"]),
     bug("notice-visible-at-p", "a noticed piece is visible from its prepare timestamp on", &["SIM1"]),
     bug("scan-ignores-notices", "a scan passes a noticed piece without taking its rows", &["T2"]),
+    bug("scan-ignores-bodies", "a scan passes a noticed piece whose rows are in its body", &["T2"]),
+    bug("staged-notice-before-decision", "a staged transaction is noticed once it is fixed", &["T3"]),
     bug("validation-ignores-notices", "validation passes a noticed piece that it has not seen", &["T6"]),
     bug("writer-ignores-notices", "a write replaces a noticed piece that it has not seen", &["T6"]),
     bug("early-tombstone-not-kept", "a piece that was resolved early goes with the floor", &["T1", "T2"]),

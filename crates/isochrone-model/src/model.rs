@@ -193,7 +193,9 @@ impl Model {
                     all.extend([Step::ResolveCommit(t, i), Step::ResolveAbort(t, i)]);
                 }
                 all.push(Step::Acked(t));
-                if c.notices && !staged {
+                if c.notices && staged {
+                    all.extend(pieces().map(|i| Step::Notice(t, i)));
+                } else if c.notices {
                     all.extend(pieces().flat_map(|i| [Step::Notice(t, i), Step::ResolveEarly(t, i)]));
                 }
             }

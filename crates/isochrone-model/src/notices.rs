@@ -1,5 +1,7 @@
 //! Commit notices (R34) and early resolution (R35).
 //!
+//! A staged piece is noticed too (R37), but never resolved early: a writer waits for it (R38).
+//!
 //! Piggybacking (R36) needs no step: a carried follow-up is a late decide, resolve or acknowledgement.
 
 use isochrone_shard::api::{Decision, Record};

@@ -248,8 +248,9 @@ impl Model {
         };
         let newer = |v: &Ts| *v > spec.read_ts && *v <= checked_upto;
         let key = self.with_notices(s, k, Mistake::WriterIgnoresNotice);
-        // R35: the entry of a staged piece resolves no other.
-        self.has_pending_write(s, k, t, TS_MAX, PendingKinds { noticed: self.is_staged(t), ..UNDECIDED })
+        // R35, R38: the entry of a staged piece resolves no other, and no other resolves a staged piece.
+        let noticed = (0..self.config.txns.len()).any(|t| self.is_staged(t));
+        self.has_pending_write(s, k, t, TS_MAX, PendingKinds { noticed, ..UNDECIDED })
             || spec.known().has(k) && key.versions.iter().any(newer)
     }
 

@@ -178,8 +178,8 @@ pub fn small() -> Vec<Config> {
     all
 }
 
-/// The small configurations with commit notices (R34, R35).
-fn noticed() -> [Config; 4] {
+/// The small configurations with commit notices (R34, R35, R37).
+fn noticed() -> [Config; 5] {
     let writer = || Txn::at(3).writes(X.and(Y));
     [
         Config::new("noticed", "two noticed pieces; a reader, leases, floors, proposals in flight", &[0, 1])
@@ -206,6 +206,14 @@ fn noticed() -> [Config; 4] {
             .txn(writer())
             .txn(Txn::at(3).writes(Y))
             .floors(),
+        Config::new(
+            "noticed+staged",
+            "two staged pieces are noticed; a reader, the next writer, leases",
+            &[0, 1],
+        )
+        .txn(writer().staged())
+        .txn(Txn::at(5).reads_at(4).updates(Y))
+        .leases(1),
     ]
     .map(|c| c.notices().eager())
 }

@@ -719,6 +719,7 @@ impl Inner {
             ));
         }
         self.repl.newest = self.repl.newest.max(c);
+        prepared.set_resolved();
         if self.term != 0 && prepared.noticed().is_none() {
             self.overtaken.note(prepared.p(), c);
         }

@@ -102,16 +102,20 @@ fn has_key_in(body: &[u8], rows: usize, range: &KeyRange) -> Option<bool> {
     Some(low < rows && range.contains(key_of(body, rows, low)?))
 }
 
-fn decode(body: &Bytes, rows: usize) -> Result<Vec<Change>, DecodeError> {
+/// Visits the keys and values of a body of several rows, ascending.
+pub(crate) fn visit_rows(
+    body: &Bytes,
+    rows: usize,
+    mut visit: impl FnMut(&[u8], Option<Bytes>),
+) -> Result<(), DecodeError> {
     const DAMAGED: DecodeError = DecodeError::Invalid("key of a staged piece");
     let mut values = codec::Reader::new(body.clone());
     values.take(key_start(body, rows, rows).ok_or(DAMAGED)?)?;
-    let mut out = Vec::with_capacity(rows);
     for row in 0..rows {
         let value = values.u32()?.checked_sub(1).map(|length| values.take(length as usize)).transpose()?;
-        out.push(Change { key: key_of(body, rows, row).ok_or(DAMAGED)?.to_vec(), value });
+        visit(key_of(body, rows, row).ok_or(DAMAGED)?, value);
     }
-    values.finish().map(|()| out)
+    values.finish()
 }
 
 impl PreparedPiece {
@@ -155,6 +159,18 @@ impl PreparedPiece {
         }
     }
 
+    /// Its body, from the rows of its parts. `None`: one is missing.
+    pub(crate) fn read_body(
+        &self,
+        parts: Overflow,
+        get: impl Fn(&[u8]) -> isochrone_storage::Result<Option<Bytes>>,
+    ) -> isochrone_storage::Result<Option<Bytes>> {
+        let part = |number: u64| get(&parts.part_key(self.first_key(), number as u32));
+        let all: Option<Vec<Bytes>> =
+            (0..parts.bytes.div_ceil(PART_BYTES as u64)).map(part).collect::<Result<_, _>>()?;
+        Ok(all.map(|all| if let [only] = &all[..] { only.clone() } else { all.concat().into() }))
+    }
+
     /// The piece with all writes of its body of several rows, which is removed (BD3).
     pub(crate) fn take_body(
         &self,
@@ -162,19 +178,13 @@ impl PreparedPiece {
         engine: &dyn Engine,
         batch: &mut WriteBatch,
     ) -> Result<LoggedPiece, String> {
-        let mut body = Vec::new();
-        for number in 0..parts.bytes.div_ceil(PART_BYTES as u64) {
-            let key = parts.part_key(self.first_key(), number as u32);
-            let part = match batch.get(&key) {
-                Some(part) => part.cloned(),
-                None => engine.get(&key).map_err(|e| e.to_string())?,
-            };
-            body.extend_from_slice(
-                &part.ok_or_else(|| format!("T16: writes of {} are missing", self.piece.txn))?,
-            );
-        }
+        let get = |key: &[u8]| batch.get(key).map_or_else(|| engine.get(key), |part| Ok(part.cloned()));
+        let body = self.read_body(parts, get).map_err(|e| e.to_string())?;
+        let body = body.ok_or_else(|| format!("T16: writes of {} are missing", self.piece.txn))?;
         parts.delete(batch, self.first_key());
-        let writes = decode(&body.into(), self.rows()).map_err(|e| e.to_string())?;
+        let mut writes = Vec::with_capacity(self.rows());
+        visit_rows(&body, self.rows(), |key, value| writes.push(Change { key: key.to_vec(), value }))
+            .map_err(|e| e.to_string())?;
         Ok(LoggedPiece { writes, ..self.piece.clone() })
     }
 }

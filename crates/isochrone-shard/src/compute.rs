@@ -12,6 +12,10 @@ use isochrone_storage::mvcc::{self, CopiedRows, Space};
 use crate::api::{Computed, Error, Page, ReadAs};
 use crate::read::{Step, storage};
 use crate::service::LocalShards;
+use crate::view::View;
+
+/// Noticed pieces that make a part of some thousand rows.
+const BODIES_A_PART: usize = 8;
 
 impl LocalShards {
     /// [`crate::api::ShardClient::compute`] on the caller's thread, for some milliseconds.
@@ -29,19 +33,20 @@ impl LocalShards {
             return Err(declined());
         }
         let (shard, mut rows) = (self.shard_of(&range.start)?, CopiedRows::default());
-        let mut read = |who: ReadAs, part: &KeyRange| {
+        let mut bodies = Vec::new();
+        let mut read = |view: &View, who: ReadAs, part: &KeyRange| {
             let ts = if bank::has("computed-at-another-snapshot") { Timestamp::MAX } else { who.ts };
-            let view = shard.view(ts);
-            rows = CopiedRows::read(&view, part, ts).map_err(storage)?;
+            rows = CopiedRows::read(&*view.rows, part, ts).map_err(storage)?;
             shard.certain(who, rows.newest_seen)?;
             if rows.next.as_ref() == Some(&part.start) {
                 return Err(declined());
             }
+            bodies = view.noticed.starts_of_bodies().step_by(BODIES_A_PART).map(<[u8]>::to_vec).collect();
             let rest = rows.next.take().map(|start| KeyRange { start, end: part.end.clone() });
-            let newest = rows.newest_seen.max(view.newest_skipped()).min(who.ts);
+            let newest = rows.newest_seen.max(view.stored.newest_skipped()).min(who.ts);
             Ok(Page { rows: Vec::new(), rest, newest })
         };
-        let page = match shard.scan_by(who, range, false, &mut read, None) {
+        let page = match shard.scan_by(who, range, false, &mut read) {
             Ok(Step::Done(page)) => page,
             Ok(Step::Blocked(_) | Step::Limit(_)) => return Err(declined()),
             Err(e @ Error::NotLeader { .. }) => {
@@ -57,6 +62,11 @@ impl LocalShards {
             if !here.is_empty() {
                 let physical = shard.engine.cuts(&Space::Data.range(&here), Computed::CUTS_MAX - 1);
                 cuts.extend(physical.iter().map(|key| mvcc::user_key(key).to_vec()));
+                // The engine knows nothing of rows that are still in bodies.
+                cuts.extend(bodies.into_iter().filter(|key| here.contains(key)));
+                cuts.sort_unstable();
+                cuts.dedup();
+                cuts.truncate(Computed::CUTS_MAX);
             }
         }
         Ok(Computed { output, rows: rows.iter().len() as u32, cuts, newest: page.newest })

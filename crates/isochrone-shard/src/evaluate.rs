@@ -122,8 +122,9 @@ impl Shard {
         // Notices are looked at first, so that a piece which is resolved meanwhile is found in the engine.
         let (threshold, noticed) = {
             let g = self.lock();
-            let noticed_at =
-                |key: &[u8]| Some(g.pending_write_on(key, piece.txn, |by| !by.is_undecided())?.p());
+            // A staged piece is waited for instead, and then found by R11.5.
+            let is_noticed = |by: &PendingWrite| by.resolvable_early().is_some();
+            let noticed_at = |key: &[u8]| Some(g.pending_write_on(key, piece.txn, is_noticed)?.p());
             (g.repl.gc_threshold, Vec::from_iter(piece.writes.iter().map(|w| noticed_at(&w.key))))
         };
         let mut versions = mvcc::Newest::of(&*self.engine, piece.writes.iter().map(|w| w.key.as_slice()));
@@ -215,9 +216,9 @@ impl Shard {
                 }
                 let pending = if alone { None } else { g.pending_write_on(&w.key, piece.txn, |_| true) };
                 let Some(by) = pending else { continue };
-                let by =
-                    g.pending_write_on(&w.key, piece.txn, PendingWrite::is_undecided).unwrap_or(by).clone();
-                let Some((noticed, c)) = by.noticed().filter(|_| carries) else {
+                let is_awaited = |by: &PendingWrite| by.resolvable_early().is_none();
+                let by = g.pending_write_on(&w.key, piece.txn, is_awaited).unwrap_or(by).clone();
+                let Some((noticed, c)) = by.resolvable_early().filter(|_| carries) else {
                     if patient {
                         return Ok(Evaluated::Blocked(g.blocked_by(key_hash(&w.key), Some(&by))));
                     }
@@ -513,6 +514,12 @@ impl Shard {
                 )));
             }
             _ => {
+                // R37: it makes up for a lost notice.
+                let is_staged =
+                    g.repl.prepared.get(&RecordKey::of(id)).is_some_and(|p| p.piece.mode == Mode::Staged);
+                if let (Decision::Commit(c), true) = (d, is_staged) {
+                    self.notice(g, id, c);
+                }
                 let command = Command::Resolve { id: id.clone(), decision: d };
                 return Ok(Evaluated::Propose(self.propose_plain(g, command, Timestamp::MIN), None));
             }

@@ -31,6 +31,7 @@
 use std::collections::BTreeMap;
 
 use isochrone_base::{KeyRange, LogIndex, NodeId, ShardId, Timestamp, bank};
+use isochrone_kv::ScanOptions;
 use isochrone_storage::mvcc;
 
 use crate::api::{Error, Page, ReadAs, Seen};
@@ -39,6 +40,7 @@ use crate::pending_writes::PendingWrite;
 use crate::read::{ReadPage, join, last_key_side, outside, storage};
 use crate::service::LocalShards;
 use crate::shard::{Inner, Shard};
+use crate::view::NoticedPieces;
 
 /// A closed timestamp is told again when it has risen by this much.
 const TELL_STEP_US: u64 = 100_000;
@@ -248,8 +250,8 @@ impl Shard {
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<Page, Error> {
-        self.scan_as_replica_by(who, range, reverse, &mut |who, part| {
-            self.page(who, part, reverse, rows_max, bytes_max)
+        self.scan_as_replica_by(who, range, reverse, &mut |view, who, part| {
+            self.page(view, who, part, ScanOptions { reverse, rows_max }, bytes_max)
         })
     }
 
@@ -274,7 +276,7 @@ impl Shard {
             self.may_follow(&mut g, who, &here)?;
             here
         };
-        let mut page = read(who, &here)?;
+        let mut page = read(&self.view_with(NoticedPieces::default(), who.ts), who, &here)?;
         page.rest = join(page.rest, outside(range, &here, reverse), reverse);
         self.followed(who)?;
         Ok(page)

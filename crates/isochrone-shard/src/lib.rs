@@ -53,6 +53,7 @@ mod state;
 mod tests;
 pub mod tscache;
 mod usage;
+mod view;
 mod waiting;
 pub mod wire;
 

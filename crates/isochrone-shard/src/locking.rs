@@ -115,11 +115,16 @@ impl LocalShards {
         answer: impl FnOnce(&Shard, bool, Option<LockMode>) -> Result<T, Error> + Send + 'a,
     ) -> BoxFuture<'a, Result<T, Error>> {
         let txn = owner.txn;
-        let shard = match self.heard(self.shard_of(key).and_then(|s| s.served(&s.lock()).map(|_| s.clone())))
-        {
-            Ok(shard) => shard,
-            Err(e) => return ready(Err(e)), // what stands in the lock table belongs to an earlier leadership
+        let is_unresolved = |s: &Shard| {
+            let g = s.lock();
+            s.served(&g).map(|_| g.awaited_by_lock(key, mode).is_some())
         };
+        let (is_unresolved, shard) =
+            match self.heard(self.shard_of(key).and_then(|s| Ok((is_unresolved(&s)?, s)))) {
+                Ok(found) => found,
+                // What stands in the lock table belongs to an earlier leadership.
+                Err(e) => return ready(Err(e)),
+            };
         let (tried, before) = self.locks().try_lock_from(owner, key, mode);
         let after = move |waited| {
             self.heard(self.shard_of(key).and_then(|shard| answer(&shard, waited, before)))
@@ -130,6 +135,10 @@ impl LocalShards {
                 self.locks().restore(txn, key, before);
                 ready(Err(Error::LockTimeout(Duration::ZERO)))
             }
+            TryLock::Granted | TryLock::AlreadyGranted if is_unresolved => Box::pin(async move {
+                self.await_resolution(key, mode).await;
+                after(false)
+            }),
             TryLock::Granted | TryLock::AlreadyGranted => ready(after(false)),
             TryLock::Busy => match instead(&shard) {
                 Some(answer) => answer,
@@ -154,8 +163,11 @@ impl LocalShards {
         let Some(first) = keys.first() else { return Ok(Vec::new()) };
         let shard = self.shard_of(first)?;
         self.heard(shard.served(&shard.lock()))?;
-        let range = shard.range();
-        let keys = &keys[..keys.iter().take_while(|key| range.contains(key)).count()];
+        let keys = {
+            let g = shard.lock();
+            let is_ready = |key: &&Key| g.repl.range.contains(key) && g.awaited_by_lock(key, mode).is_none();
+            &keys[..keys.iter().take_while(is_ready).count()]
+        };
         let granted = match escalate {
             true => self.locks().try_lock_span(owner, keys, mode),
             false => {

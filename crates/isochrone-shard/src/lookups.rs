@@ -4,19 +4,18 @@
 //!   RD3  Each answer in a batch is one that a single read could have given, and is recorded as that read
 //!        would be (RD1, RD2).
 //!
-//! A batch waits only for the lease. It leaves out each lookup that is not wholly in the shard, meets a
-//! pending write, is uncertain, fails, or does not fit. The caller then reads that one by itself.
-
-use std::sync::Arc;
+//! A batch waits only for the lease. It leaves out each lookup that is not wholly in the shard, meets an
+//! undecided write, is uncertain, fails, or does not fit. The caller then reads that one by itself.
 
 use isochrone_base::{Bytes, Key, KeyRange};
 use isochrone_kv::ScanOptions;
-use isochrone_storage::mvcc::{Newest, Skipping};
+use isochrone_storage::mvcc::Newest;
 
 use crate::api::{Error, Page, ReadAs, Seen};
-use crate::read::{Step, join, stops, without};
-use crate::shard::Shard;
+use crate::read::{Step, join, row_for, stops_unless_visible, without};
+use crate::shard::{Inner, Shard};
 use crate::tscache::key_hash;
+use crate::view::{NoticedPieces, View};
 
 /// What a row takes in memory beside its key and value.
 const ROW_BYTES: usize = size_of::<(Bytes, Bytes)>();
@@ -78,49 +77,65 @@ impl Shard {
             Err(step) => return Ok(step.retype()),
         };
         g.meter.count(lookups.key(), None);
+        let (mut noticed, stops) = (NoticedPieces::default(), stops_unless_visible(window));
+        let mut list = |g: &Inner, range: &KeyRange| noticed.list(g, who, range, lookups.options.reverse);
+        let unlisted =
+            Vec::from_iter(lookups.ranges.iter().take(Lookups::COUNT_MAX).map(|range| list(g, range)));
         let recorded = Vec::from_iter(lookups.keys.iter().take(Lookups::COUNT_MAX).map(|key| {
-            let is_free = here.contains(key) && g.pending_write_on(key, who.txn, stops(window)).is_none();
+            let is_free = here.contains(key) && g.pending_write_on(key, who.txn, &stops).is_none();
             if is_free {
                 g.cache.record_point(key_hash(key), who.ts, who.txn);
+                if !g.pending_writes.is_empty() {
+                    list(g, &KeyRange::point(key));
+                }
             }
             is_free
         }));
         drop(guard);
 
-        let view = Arc::new(self.view(who.ts));
+        let view = &self.view_with(noticed, who.ts);
         let mut batch = Batch { shard: self, view, who: window, lookups, bytes_left: lookups.bytes_max };
         let mut answers = Answers { rows: batch.rows(&recorded), pages: batch.pages(&here) };
         if !answers.pages.is_empty() {
-            self.record_pages(who, lookups, visible, &mut answers.pages)?;
+            self.record_pages(who, lookups, visible, &unlisted, &mut answers.pages)?;
         }
         Ok(self.still_serving(term, who.ts)?.map_or(Step::Done(answers), Step::Blocked))
     }
 
-    /// RD1 for pages that were read after `visible` entries had been applied.
+    /// RD1 for pages that were read after `visible` changes, without the noticed pieces in `unlisted`.
     fn record_pages(
         &self,
         who: ReadAs,
         lookups: &Lookups,
         visible: u64,
+        unlisted: &[Option<KeyRange>],
         pages: &mut [Option<Page>],
     ) -> Result<(), Error> {
         let reverse = lookups.options.reverse;
         let mut g = self.lock();
         let (who, is_served) = (self.window(&g, who), self.may_read(&mut g, who.ts)?.is_ok());
-        for (range, slot) in lookups.ranges.iter().zip(&mut *pages) {
+        let (is_unchanged, mut noticed) = (g.unchanged_since(visible, who), NoticedPieces::default());
+        for ((range, unlisted), slot) in lookups.ranges.iter().zip(unlisted).zip(&mut *pages) {
             let Some(page) = slot else { continue };
             let part = without(range, page.rest.as_ref(), reverse);
             let is_here = is_served && g.repl.range.contains_range(&part);
-            match is_here && g.pending_write_in(&part, who.txn, stops(who)).is_none() {
+            let is_listed = match is_unchanged {
+                true => unlisted.as_ref().is_none_or(|rest| !rest.overlaps(&part)),
+                false => noticed.list(&g, who, &part, reverse).is_none(),
+            };
+            match is_here
+                && is_listed
+                && g.pending_write_in(&part, who.txn, stops_unless_visible(who)).is_none()
+            {
                 true => g.cache.record_span(&part, who.ts, who.txn),
                 false => *slot = None,
             }
         }
-        if g.unchanged_since(visible, who.uncertain_to.max(who.ts)) {
+        if is_unchanged {
             return Ok(());
         }
         drop(g);
-        let view = Arc::new(self.view(who.ts));
+        let view = &self.view_with(noticed, who.ts);
         let mut batch = Batch { shard: self, view, who, lookups, bytes_left: lookups.bytes_max };
         for (range, slot) in lookups.ranges.iter().zip(pages) {
             *slot = slot.take().and_then(|Page { rest, .. }| {
@@ -135,7 +150,7 @@ impl Shard {
 /// Reads one snapshot within a bound on bytes.
 struct Batch<'a> {
     shard: &'a Shard,
-    view: Arc<Skipping>,
+    view: &'a View,
     who: ReadAs,
     lookups: &'a Lookups,
     bytes_left: usize,
@@ -154,18 +169,17 @@ impl Batch<'_> {
     }
 
     fn rows(&mut self, recorded: &[bool]) -> Vec<Option<Option<Seen>>> {
-        let (view, keys) = (self.view.clone(), &self.lookups.keys);
-        let mut newest = Newest::of(&*view, keys.iter().map(Vec::as_slice));
+        let (view, keys) = (self.view, &self.lookups.keys);
+        let mut newest = Newest::of(&*view.rows, keys.iter().map(Vec::as_slice));
         let mut rows = Vec::with_capacity(recorded.len());
         for (key, is_recorded) in keys.iter().zip(recorded) {
-            let version = match is_recorded.then(|| newest.version(key)) {
+            let row = match is_recorded.then(|| newest.version(key)) {
                 None => None,
                 // A scan that has failed would report the other keys as absent.
                 Some(Err(_)) => break,
-                Some(Ok(Some(v))) if v.ts > self.who.ts => self.shard.version_for(self.who, key).ok(),
-                Some(Ok(version)) => Some(version),
+                Some(Ok(Some(v))) if v.ts > self.who.ts => row_for(&self.shard.reader(), self.who, key).ok(),
+                Some(Ok(version)) => Some(version.and_then(|v| Some(Seen { value: v.value?, ts: v.ts }))),
             };
-            let row = version.map(|v| v.and_then(|v| Some(Seen { value: v.value?, ts: v.ts })));
             if !self.spend(row.iter().flatten().map(|seen| seen.value.len()).sum()) {
                 break;
             }
@@ -175,10 +189,10 @@ impl Batch<'_> {
     }
 
     fn page(&self, range: &KeyRange, options: ScanOptions) -> Option<Page> {
-        if self.bytes_left == 0 || self.view.stepped_over() > DELETIONS_MAX {
+        if self.bytes_left == 0 || self.view.stored.stepped_over() > DELETIONS_MAX {
             return None;
         }
-        self.shard.page_in(&self.view, self.who, range, options, self.bytes_left).ok()
+        self.shard.page(self.view, self.who, range, options, self.bytes_left).ok()
     }
 
     /// Ranges that lie close together share a scan. Where that does not pay, it is tried ever more rarely.

@@ -1,8 +1,11 @@
 //! Commit notices (R34): the leaseholder hears that a prepared piece has committed before its log says so.
 //!
-//! From then on the piece's writes count as versions at its commit timestamp, so nobody waits for its
-//! resolution. Point reads and scans take their rows from the piece. A writer of one of its keys resolves it
-//! in the writer's own entry. Any other request resolves it early and waits for that one entry (R35).
+//! From then on the piece's writes count as versions at its commit timestamp, so no reader waits for its
+//! resolution: reads take their rows from the piece (see `view`). A writer of one of its keys resolves it in
+//! the writer's own entry. Any other request resolves it early and waits for that one entry (R35).
+//!
+//! A staged piece is noticed only after its anchor has decided (R37). It is too large to ride on another
+//! entry, so whoever must wait for it has it resolved in the ordinary way.
 //!
 //! Invariant
 //!   S8  A noticed piece holds the newest committed version of each of its keys. The next write of such a key
@@ -10,14 +13,15 @@
 //!
 //! Failure: a notice is volatile. If it is lost, requests wait for the ordinary resolution (R17).
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use isochrone_base::{Bytes, KeyRange, Timestamp, TxnId, Value, bank, version};
+use isochrone_base::{PieceNo, Timestamp, TxnId, bank, version};
 
-use crate::api::{Conflict, Mode, Page, PieceId, ReadAs, ReadSpan, Seen};
+use crate::api::{Conflict, LockMode, Mode, PieceId, ReadSpan, Seen};
 use crate::command::Change;
 use crate::pending_writes::PendingWrite;
 use crate::record::{PreparedPiece, RecordKey};
+use crate::service::LocalShards;
 use crate::shard::{Inner, Shard};
 use crate::tscache::key_hash;
 
@@ -29,22 +33,65 @@ impl Shard {
             && g.repl.range.contains(&id.key)
     }
 
-    /// R34. False: the piece is not prepared here, or cannot have committed at `c`.
+    /// R34, and R37 for all pieces of a staged transaction. True: a follow-up can resolve the piece at `c`.
     pub(crate) fn notice(&self, g: &mut Inner, id: &PieceId, c: Timestamp) -> bool {
-        let Some(prepared) = g.repl.prepared.get(&RecordKey::of(id)).cloned() else { return false };
-        if let Some(noticed) = prepared.noticed() {
-            return noticed == c;
+        let key = RecordKey::of(id);
+        let named = g.repl.prepared.get(&key).cloned();
+        if let Some(noticed) = named.as_ref().and_then(|piece| piece.noticed()) {
+            return noticed == c && named.is_some_and(|piece| piece.piece.mode != Mode::Staged);
         }
-        if prepared.piece.mode == Mode::Staged || !(prepared.p()..=prepared.piece.max_ts).contains(&c) {
+        if named.as_ref().is_none_or(|piece| piece.piece.mode == Mode::Staged) {
+            // The named piece may be resolved already, as the anchor is.
+            let all = g
+                .repl
+                .prepared
+                .range(RecordKey { piece: 0, ..key }..=RecordKey { piece: PieceNo::MAX, ..key });
+            let staged =
+                all.map(|(_, piece)| piece).filter(|p| p.piece.mode == Mode::Staged && p.noticed().is_none());
+            for piece in Vec::from_iter(staged.cloned()) {
+                self.notice_piece(g, &piece, c);
+            }
+            return false;
+        }
+        named.is_some_and(|piece| self.notice_piece(g, &piece, c))
+    }
+
+    fn notice_piece(&self, g: &mut Inner, prepared: &Arc<PreparedPiece>, c: Timestamp) -> bool {
+        if prepared.is_staged() || !(prepared.p()..=prepared.piece.max_ts).contains(&c) {
             return false;
         }
         self.clock.update_written(c); // S6
         g.overtaken.note(prepared.p(), c);
-        prepared.set_noticed(if bank::has("notice-visible-at-p") { prepared.p() } else { c });
-        if !g.waiters.is_empty() {
-            prepared.piece.writes.iter().for_each(|write| g.wake(key_hash(&write.key)));
-        }
+        let c = if bank::has("notice-visible-at-p") { prepared.p() } else { c };
+        prepared.set_noticed(c);
+        g.count_change(c, false);
+        g.wake_on_keys(&PendingWrite::Prepared(prepared.clone()));
         true
+    }
+}
+
+impl Inner {
+    /// R38: the noticed piece of a staged transaction that a lock in this mode waits for.
+    pub(crate) fn awaited_by_lock(&self, key: &[u8], mode: LockMode) -> Option<&PendingWrite> {
+        let is_for_writing = mode >= LockMode::NoKeyUpdate;
+        is_for_writing.then(|| self.pending_writes.on(key, PendingWrite::is_noticed_and_staged))?
+    }
+}
+
+impl LocalShards {
+    /// R38. After a failure or a long wait it just ends, because the commit checks again.
+    pub(crate) async fn await_resolution(&self, key: &[u8], mode: LockMode) {
+        let mut patience = self.patience(self.shards.config.recover_after);
+        while let Ok(shard) = self.shard_of(key) {
+            let blocked = {
+                let mut g = shard.lock();
+                let Some(by) = g.awaited_by_lock(key, mode).filter(|_| g.serving).cloned() else { return };
+                g.blocked_by(key_hash(key), Some(&by))
+            };
+            if !self.wait(blocked, &mut patience).await {
+                return;
+            }
+        }
     }
 }
 
@@ -64,6 +111,16 @@ impl PendingWrite {
         }
     }
 
+    /// The same, if another entry can carry its resolution (R35).
+    pub(crate) fn resolvable_early(&self) -> Option<(&PreparedPiece, Timestamp)> {
+        self.noticed().filter(|(piece, _)| piece.piece.mode != Mode::Staged)
+    }
+
+    /// Is it a staged piece that is known to have committed (R37)?
+    pub(crate) fn is_noticed_and_staged(&self) -> bool {
+        self.noticed().is_some_and(|(piece, _)| piece.piece.mode == Mode::Staged)
+    }
+
     /// Is its outcome unknown here?
     pub(crate) fn is_undecided(&self) -> bool {
         self.noticed().is_none()
@@ -74,10 +131,10 @@ impl PendingWrite {
         self.noticed().is_some_and(|(_, c)| c <= ts)
     }
 
-    /// The row that a noticed piece has written under one of its keys; `None` for a deletion.
-    pub(crate) fn row(&self, key: &[u8]) -> Option<Seen> {
-        let (piece, ts) = self.noticed()?;
-        Some(Seen { value: piece.writes_from(key).first()?.value.clone()?, ts })
+    /// The row that a noticed piece without a body has under one of its keys; `Some(None)` for a deletion.
+    pub(crate) fn row(&self, key: &[u8]) -> Option<Option<Seen>> {
+        let (piece, ts) = self.noticed().filter(|(piece, _)| piece.body.is_none())?;
+        Some(piece.writes_from(key).first()?.value.clone().map(|value| Seen { value, ts }))
     }
 }
 
@@ -89,44 +146,10 @@ impl Inner {
             by.p() <= upto && !by.is_visible_at(seen) && !bank::has("validation-ignores-prepares")
         };
         let (key, by) = self.pending_write_in(&span.range, txn, counts)?;
-        Some(match by.is_undecided() {
+        // A body that is gone seems to have every key.
+        Some(match by.is_undecided() || by.with_keys_in_body().is_some_and(PreparedPiece::is_resolved) {
             true => Conflict::Pending(key.to_vec()),
             false => Conflict::ReadChanged(span.range.start.clone()),
         })
-    }
-}
-
-/// The writes of noticed pieces that a scan sees, and that the engine may not show yet.
-#[derive(Default)]
-pub(crate) struct NoticedRows {
-    rows: BTreeMap<Bytes, Option<Value>>,
-    newest: Timestamp,
-}
-
-impl NoticedRows {
-    pub(crate) fn of(g: &Inner, who: ReadAs, range: &KeyRange) -> NoticedRows {
-        let mut out = NoticedRows::default();
-        let is_visible = |by: &PendingWrite| by.is_visible_at(who.ts) && !bank::has("scan-ignores-notices");
-        for (key, by) in g.pending_writes.all_within(range, &is_visible) {
-            // A piece that is indexed key by key comes up once for each.
-            let Some((piece, c)) = by.noticed().filter(|_| !out.rows.contains_key(key)) else { continue };
-            let writes = piece.writes_from(key).iter().take_while(|write| range.contains(&write.key));
-            out.rows.extend(writes.map(|write| (Bytes::copy_from_slice(&write.key), write.value.clone())));
-            out.newest = out.newest.max(c);
-        }
-        out
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.rows.is_empty()
-    }
-
-    /// Lays them over a page of the engine's rows, which covers the keys `covered`.
-    pub(crate) fn merge_into(mut self, page: &mut Page, covered: &KeyRange, reverse: bool) {
-        self.rows.retain(|key, _| covered.contains(key));
-        page.newest = page.newest.max(self.newest);
-        page.rows.retain(|(key, _)| !self.rows.contains_key(key));
-        page.rows.extend(self.rows.into_iter().filter_map(|(key, value)| Some((key, value?))));
-        page.rows.sort_by(|(a, _), (b, _)| if reverse { b.cmp(a) } else { a.cmp(b) });
     }
 }

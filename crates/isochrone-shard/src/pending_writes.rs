@@ -124,6 +124,20 @@ fn runs_from<'a>(level: &'a Level, key: &[u8]) -> impl Iterator<Item = &'a Pendi
     level.range::<[u8], _>((Bound::Included(key), Bound::Unbounded)).map(|(_, run)| run)
 }
 
+/// Visits the first items, each of which has its first and last key. Returns the nearer key of the next one.
+fn visit_nearest<'a>(
+    mut items: impl DoubleEndedIterator<Item = ((&'a [u8], &'a [u8]), &'a [PendingWrite])>,
+    reverse: bool,
+    max: usize,
+    visit: &mut impl FnMut(&PendingWrite),
+) -> Option<&'a [u8]> {
+    let mut next = || if reverse { items.next_back() } else { items.next() };
+    for _ in 0..max {
+        next()?.1.iter().for_each(&mut *visit);
+    }
+    next().map(|((first, last), _)| if reverse { last } else { first })
+}
+
 /// See the module.
 pub(crate) struct PendingWrites {
     points: KeyMap<Vec<PendingWrite>>,
@@ -134,6 +148,10 @@ pub(crate) struct PendingWrites {
 impl PendingWrites {
     pub(crate) fn new(engine: Arc<dyn Engine>) -> PendingWrites {
         PendingWrites { points: KeyMap::default(), levels: Vec::new(), engine }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.points.is_empty() && self.levels.iter().all(Level::is_empty)
     }
 
     pub(crate) fn insert(&mut self, what: &PendingWrite) {
@@ -192,8 +210,39 @@ impl PendingWrites {
         self.all_within(range, &counts).next()
     }
 
+    /// Visits those whose first and last key enclose some of a range, from its front or its end: at most
+    /// `max` keys of small pieces, and as many runs of each level. Returns the rest of the range, if it has
+    /// more.
+    pub(crate) fn nearest(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        max: usize,
+        visit: &mut impl FnMut(&PendingWrite),
+    ) -> Option<KeyRange> {
+        if range.is_empty() {
+            return None;
+        }
+        let points = self.points.range(range).map(|(key, list)| ((key, key), list.as_slice()));
+        let mut left_out = visit_nearest(points, reverse, max, visit);
+        for level in self.levels.iter().filter(|level| !level.is_empty()) {
+            let across_end = runs_from(level, &range.end).next().filter(|_| !range.end.is_empty());
+            let end =
+                across_end.and_then(|run| run.keys().next_back()).map_or(Bound::Unbounded, Bound::Included);
+            let runs = level.range::<[u8], _>((Bound::Included(&range.start[..]), end));
+            let runs = runs.filter_map(|(_, run)| Some((run.as_run()?, std::slice::from_ref(run))));
+            let runs = runs.filter(|((first, _), _)| range.end.is_empty() || **first < *range.end);
+            let both = left_out.into_iter().chain(visit_nearest(runs, reverse, max, visit));
+            left_out = if reverse { both.max() } else { both.min() };
+        }
+        left_out.map(|key| match reverse {
+            true => KeyRange::new(range.start.clone(), KeyRange::point(key).end),
+            false => KeyRange::new(key, range.end.clone()),
+        })
+    }
+
     /// All of them: a run once, and any other piece once for each of its keys.
-    pub(crate) fn all_within<'a>(
+    fn all_within<'a>(
         &'a self,
         range: &KeyRange,
         counts: &impl Fn(&PendingWrite) -> bool,
@@ -240,10 +289,17 @@ mod tests {
                     prop_assert_eq!(index.on(&[k], counts).is_some(), any(&KeyRange::point(&[k])));
                     let range = KeyRange { start: vec![k], end: vec![k + base / 4] };
                     prop_assert_eq!(index.within(&range, counts).is_some(), any(&range));
+                    for reverse in [false, true].into_iter().filter(|_| !range.is_empty()) {
+                        let mut near = Vec::new();
+                        let rest = index.nearest(&range, reverse, 2, &mut |s| near.push(s.txn()));
+                        let part = crate::read::without(&range, rest.as_ref(), reverse);
+                        let mut inside = list.iter().filter(|s| s.keys().any(|k| part.contains(k)));
+                        prop_assert!(!part.is_empty() && inside.all(|s| near.contains(&s.txn())));
+                    }
                 }
             }
             list.iter().for_each(|s| index.remove(s));
-            prop_assert!(index.points.is_empty() && index.levels.iter().all(Level::is_empty));
+            prop_assert!(index.is_empty());
         }
     }
 }

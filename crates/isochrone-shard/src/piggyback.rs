@@ -13,7 +13,7 @@ use std::time::Duration;
 use isochrone_base::{Timestamp, bank};
 use tokio::sync::oneshot;
 
-use crate::api::{FollowUp, PieceId};
+use crate::api::{FollowUp, Mode, PieceId};
 use crate::command::{Command, LoggedPiece, Piggybacked, Transition};
 use crate::record::{PreparedPiece, RecordKey};
 use crate::service::LocalShards;
@@ -34,6 +34,23 @@ pub(crate) struct Queue {
     pub(crate) items: Vec<Piggybacked>,
     /// Dropped when the entry that carries the items is no longer in flight.
     pub(crate) waiters: Vec<oneshot::Sender<()>>,
+    /// Likewise.
+    pub(crate) resolving: Vec<Resolving>,
+}
+
+/// A piece whose early resolution is under way. If that is lost, the next waiter queues it again.
+pub(crate) struct Resolving(pub(crate) Arc<PreparedPiece>);
+
+impl Resolving {
+    fn begin(piece: &Arc<PreparedPiece>) -> Option<Resolving> {
+        (!piece.set_resolving(true)).then(|| Resolving(piece.clone()))
+    }
+}
+
+impl Drop for Resolving {
+    fn drop(&mut self) {
+        self.0.set_resolving(false);
+    }
 }
 
 impl Queue {
@@ -96,14 +113,17 @@ impl LocalShards {
         waiting.retain_mut(|(applied, _)| applied.try_recv() == Err(oneshot::error::TryRecvError::Empty));
     }
 
-    /// R35: proposes the resolution of all noticed pieces, and does not wait for it.
+    /// R35: proposes the resolution of all noticed pieces that are not staged, and does not wait for it.
     pub(crate) fn resolve_early(&self, shard: &Shard) {
         {
             let g = &mut *shard.lock();
             let room = if g.serving { QUEUE_MAX.saturating_sub(g.queue.items.len()) } else { 0 };
-            let noticed = g.repl.prepared.values().filter_map(|piece| Some((piece, piece.noticed()?)));
-            let due = noticed.filter(|(piece, _)| piece.begin_resolving()).take(room);
-            g.queue.items.extend(due.map(|(piece, c)| early_resolution(piece, c)));
+            let small = g.repl.prepared.values().filter(|piece| piece.piece.mode != Mode::Staged);
+            let due = small.filter_map(|piece| Some((piece.noticed()?, Resolving::begin(piece)?)));
+            for (c, resolving) in due.take(room) {
+                g.queue.items.push(early_resolution(&resolving.0, c));
+                g.queue.resolving.push(resolving);
+            }
         }
         self.flush_queue(shard);
     }

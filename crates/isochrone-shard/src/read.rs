@@ -14,18 +14,16 @@
 //! prepare that the reader meets first and waits for. The clock is looked at under the mutex, after what was resolved
 //! meanwhile has moved it. So where clocks agree the window costs nothing, however wide their error bounds are.
 
-use std::sync::Arc;
-
 use isochrone_base::{KeyRange, Timestamp, TxnId, bank};
 use isochrone_kv::ScanOptions;
 use isochrone_storage::mvcc::{self, Skipping};
-use isochrone_storage::{Counted, Reader, Snapshot};
+use isochrone_storage::{Counted, Reader};
 
 use crate::api::{Conflict, Error, Page, ReadAs, ReadSpan, Seen};
-use crate::notices::NoticedRows;
 use crate::pending_writes::PendingWrite;
 use crate::shard::{Inner, Shard};
 use crate::tscache::key_hash;
+use crate::view::{NoticedPieces, View};
 use crate::waiting::Blocked;
 
 /// What an attempt came to.
@@ -40,7 +38,7 @@ pub(crate) enum Step<T> {
 }
 
 /// Reads the first rows of a range within one shard.
-pub(crate) type ReadPage<'a> = dyn FnMut(ReadAs, &KeyRange) -> Result<Page, Error> + 'a;
+pub(crate) type ReadPage<'a> = dyn FnMut(&View, ReadAs, &KeyRange) -> Result<Page, Error> + 'a;
 
 pub(crate) fn storage(e: isochrone_storage::Error) -> Error {
     match e {
@@ -53,7 +51,7 @@ fn collected(span: &ReadSpan) -> Error {
     Error::Conflict(format!("what was read at {} may have been collected", span.seen).into())
 }
 
-pub(crate) fn stops(who: ReadAs) -> impl Fn(&PendingWrite) -> bool {
+fn stops(who: ReadAs) -> impl Fn(&PendingWrite) -> bool {
     move |s| match s {
         PendingWrite::Prepared(_) if bank::has("reader-ignores-prepares") => false,
         PendingWrite::InFlight(_) if bank::has("reader-ignores-in-flight") => false,
@@ -63,7 +61,7 @@ pub(crate) fn stops(who: ReadAs) -> impl Fn(&PendingWrite) -> bool {
 }
 
 /// The same for a reader that takes rows from noticed pieces (R34).
-fn stops_unless_visible(who: ReadAs) -> impl Fn(&PendingWrite) -> bool {
+pub(crate) fn stops_unless_visible(who: ReadAs) -> impl Fn(&PendingWrite) -> bool {
     move |by| stops(who)(by) && !by.is_visible_at(who.ts)
 }
 
@@ -129,6 +127,7 @@ impl Shard {
     /// R4, R5 for one key.
     pub(crate) fn get(&self, who: ReadAs, key: &[u8]) -> Result<Step<Option<Seen>>, Error> {
         let hash = key_hash(key);
+        let mut in_bodies = NoticedPieces::default();
         let (who, term, noticed) = {
             let mut g = self.lock();
             let g = &mut *g;
@@ -149,34 +148,23 @@ impl Shard {
                 let by = by.clone();
                 return Ok(Step::Blocked(met(g, who, hash, &by)?));
             }
+            if pending == Some(None) {
+                in_bodies.list(g, who, &KeyRange::point(key), false);
+            }
             if !bank::has("read-not-remembered") {
                 g.cache.record_point(hash, who.ts, who.txn);
             }
             (who, term, pending)
         };
         let row = match noticed {
-            Some(row) => row,
-            None => self.version_for(who, key)?.and_then(|v| Some(Seen { value: v.value?, ts: v.ts })),
+            Some(Some(row)) => row,
+            Some(None) => row_for(&*self.view_with(in_bodies, who.ts).rows, who, key)?,
+            None => row_for(&self.reader(), who, key)?,
         };
         if let Some(blocked) = self.still_serving(term, who.ts)? {
             return Ok(Step::Blocked(blocked));
         }
         Ok(Step::Done(row))
-    }
-
-    /// R5: the version of a recorded key that a reader sees.
-    pub(crate) fn version_for(&self, who: ReadAs, key: &[u8]) -> Result<Option<mvcc::Version>, Error> {
-        if who.uncertain_to > who.ts {
-            match mvcc::get_newest(&self.reader(), key).map_err(storage)? {
-                Some(v) if v.ts > who.ts => {
-                    if mvcc::changed_in(&*self.engine, key, who.ts, who.uncertain_to).map_err(storage)? {
-                        return Err(Error::Uncertain(v.ts.min(who.uncertain_to)));
-                    }
-                }
-                newest => return Ok(newest),
-            }
-        }
-        mvcc::get_at(&self.reader(), key, who.ts).map_err(storage)
     }
 
     /// R4, R5 for the part of a range that lies in this shard.
@@ -188,29 +176,31 @@ impl Shard {
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<Step<Page>, Error> {
-        let mut noticed = NoticedRows::default();
-        let mut read = |who, part: &KeyRange| self.page(who, part, reverse, rows_max, bytes_max);
-        let mut step = self.scan_by(who, range, reverse, &mut read, Some(&mut noticed))?;
-        if let Step::Done(page) = &mut step
-            && !noticed.is_empty()
-        {
-            noticed.merge_into(page, &without(range, page.rest.as_ref(), reverse), reverse);
-            truncate(page, range, ScanOptions { reverse, rows_max }, bytes_max);
-        }
-        Ok(step)
+        let options = ScanOptions { reverse, rows_max };
+        self.scan_by(who, range, reverse, &mut |view, who, part| {
+            self.page(view, who, part, options, bytes_max)
+        })
     }
 
-    /// The same, however the rows are read. What the last call of `read` saw is what counts. A caller that
-    /// does not take the rows of noticed pieces waits for their resolution.
+    /// The same, however the rows are read. What the last call of `read` saw is what counts.
     pub(crate) fn scan_by(
         &self,
         who: ReadAs,
         range: &KeyRange,
         reverse: bool,
         read: &mut ReadPage<'_>,
-        noticed: Option<&mut NoticedRows>,
     ) -> Result<Step<Page>, Error> {
-        let (here, visible, window) = {
+        let list = |g: &Inner, part: &KeyRange| {
+            let mut noticed = NoticedPieces::default();
+            (noticed.list(g, who, part, reverse), noticed)
+        };
+        let mut read =
+            |who: ReadAs, part: &KeyRange, (unlisted, noticed): (Option<KeyRange>, NoticedPieces)| {
+                let listed = unlisted.as_ref().map(|rest| without(part, Some(rest), reverse));
+                let page = read(&self.view_with(noticed, who.ts), who, listed.as_ref().unwrap_or(part))?;
+                Ok::<_, Error>(Page { rest: join(page.rest, unlisted, reverse), ..page })
+            };
+        let (listing, here, visible, window) = {
             let mut g = self.lock();
             let g = &mut *g;
             let first = if reverse {
@@ -226,11 +216,12 @@ impl Shard {
                 return Ok(step.retype());
             }
             g.meter.count(&range.start, None);
-            (g.repl.range.intersect(range), g.visible, self.window(g, who))
+            let here = g.repl.range.intersect(range);
+            (list(g, &here), here, g.visible, self.window(g, who))
         };
-        let mut page = read(window, &here)?;
+        let mut page = read(window, &here, listing)?;
         let looked_at = without(&here, page.rest.as_ref(), reverse);
-        let (who, term, unchanged) = {
+        let (who, term, changed) = {
             let mut g = self.lock();
             let g = &mut *g;
             let who = self.window(g, who);
@@ -241,27 +232,20 @@ impl Shard {
             if !g.repl.range.contains_range(&here) {
                 return Err(self.not_here(&range.start));
             }
-            let mut pending = g.pending_write_in(&looked_at, who.txn, stops(who));
-            if let Some(noticed) = noticed.filter(|_| pending.is_some()) {
-                pending = g.pending_write_in(&looked_at, who.txn, stops_unless_visible(who));
-                if pending.is_none() {
-                    *noticed = NoticedRows::of(g, who, &looked_at);
-                }
-            }
-            if let Some((key, by)) = pending {
+            if let Some((key, by)) = g.pending_write_in(&looked_at, who.txn, stops_unless_visible(who)) {
                 let (hash, by) = (key_hash(key), by.clone());
                 return Ok(Step::Blocked(met(g, who, hash, &by)?));
             }
             if !bank::has("read-not-remembered") {
                 g.cache.record_span(&looked_at, who.ts, who.txn);
             }
-            (who, term, g.unchanged_since(visible, who.uncertain_to.max(who.ts)))
+            (who, term, (!g.unchanged_since(visible, who)).then(|| list(g, &looked_at)))
         };
-        if !unchanged {
+        if let Some(listing) = changed {
             // Something became visible since: the span is recorded now, so that what is read now stays. (What is
             // in the engine and not yet counted in `visible` still stands on its keys, S2.)
             let rest = std::mem::take(&mut page).rest;
-            page = read(who, &looked_at)?;
+            page = read(who, &looked_at, listing)?;
             page.rest = join(page.rest, rest, reverse);
         }
         if let Some(blocked) = self.still_serving(term, who.ts)? {
@@ -273,18 +257,7 @@ impl Shard {
 
     pub(crate) fn page(
         &self,
-        who: ReadAs,
-        here: &KeyRange,
-        reverse: bool,
-        rows_max: usize,
-        bytes_max: usize,
-    ) -> Result<Page, Error> {
-        self.page_in(&Arc::new(self.view(who.ts)), who, here, ScanOptions { reverse, rows_max }, bytes_max)
-    }
-
-    pub(crate) fn page_in(
-        &self,
-        view: &Arc<Skipping>,
+        view: &View,
         who: ReadAs,
         here: &KeyRange,
         ScanOptions { reverse, rows_max }: ScanOptions,
@@ -294,8 +267,7 @@ impl Shard {
         const SKIPS_MAX: usize = 4_096;
         /// Rows that a page has room for at first: most ranges are short.
         const FIRST_ROWS: usize = 8;
-        let snapshot: Arc<dyn Snapshot> = view.clone();
-        let mut rows = mvcc::scan_at(&snapshot, here, who.ts, reverse).skipping_at_most(SKIPS_MAX);
+        let mut rows = mvcc::scan_at(&view.rows, here, who.ts, reverse).skipping_at_most(SKIPS_MAX);
         let mut page = Page { rows: Vec::with_capacity(rows_max.min(FIRST_ROWS)), ..Page::default() };
         let mut bytes = 0;
         while page.rows.len() < rows_max.max(1) && bytes < bytes_max.max(1) {
@@ -304,7 +276,7 @@ impl Shard {
                     break;
                 }
                 self.certain(who, rows.newest_seen())?;
-                page.newest = rows.newest_seen().max(view.newest_skipped()).min(who.ts);
+                page.newest = rows.newest_seen().max(view.stored.newest_skipped()).min(who.ts);
                 return Ok(page);
             };
             let row = row.map_err(storage)?;
@@ -315,7 +287,7 @@ impl Shard {
             page.rows.push((row.key, row.value));
         }
         self.certain(who, rows.newest_seen())?;
-        page.newest = rows.newest_seen().max(view.newest_skipped()).min(who.ts);
+        page.newest = rows.newest_seen().max(view.stored.newest_skipped()).min(who.ts);
         let last = rows.stopped_at().or(page.rows.last().map(|row| &row.0)).expect("a key was looked at");
         page.rest = rest_after(here, last, reverse);
         Ok(page)
@@ -394,17 +366,24 @@ fn rest_after(range: &KeyRange, last: &[u8], reverse: bool) -> Option<KeyRange> 
     (!finished).then_some(rest)
 }
 
-/// Brings a page of this range back within its bounds.
-fn truncate(page: &mut Page, range: &KeyRange, options: ScanOptions, bytes_max: usize) {
-    let mut bytes = 0;
-    let last = page.rows.iter().enumerate().position(|(at, (key, value))| {
-        bytes += key.len() + value.len();
-        at + 1 >= options.rows_max || bytes >= bytes_max
-    });
-    if let Some(last) = last.filter(|last| last + 1 < page.rows.len()) {
-        page.rows.truncate(last + 1);
-        page.rest = rest_after(range, &page.rows[last].0, options.reverse);
+/// R5: the row that a reader sees under a recorded key.
+pub(crate) fn row_for<R: Reader + ?Sized>(
+    reader: &R,
+    who: ReadAs,
+    key: &[u8],
+) -> Result<Option<Seen>, Error> {
+    let row = |version: Option<mvcc::Version>| version.and_then(|v| Some(Seen { value: v.value?, ts: v.ts }));
+    if who.uncertain_to > who.ts {
+        match mvcc::get_newest(reader, key).map_err(storage)? {
+            Some(v) if v.ts > who.ts => {
+                if mvcc::changed_in(reader, key, who.ts, who.uncertain_to).map_err(storage)? {
+                    return Err(Error::Uncertain(v.ts.min(who.uncertain_to)));
+                }
+            }
+            newest => return Ok(row(newest)),
+        }
     }
+    mvcc::get_at(reader, key, who.ts).map(row).map_err(storage)
 }
 
 /// Does the shard hold the upper end of the range?

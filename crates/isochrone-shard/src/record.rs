@@ -122,8 +122,10 @@ pub(crate) struct PreparedPiece {
     promised: AtomicU64,
     /// Its commit timestamp, by a notice to this node (R34).
     noticed: OnceLock<Timestamp>,
-    /// This node has queued its early resolution (R35).
+    /// Its early resolution is queued or in flight (R35).
     is_resolving: AtomicBool,
+    /// Its commit is applied, whether or not the engine shows that yet.
+    is_resolved: AtomicBool,
     /// What a staged anchor was told: all pieces (R28).
     listed: OnceLock<Vec<PieceRef>>,
     /// With a body, its writes are only the first and the last key.
@@ -135,8 +137,8 @@ impl PreparedPiece {
     /// `p` is `MAX` for a piece that is staged.
     pub(crate) fn new(p: Timestamp, piece: LoggedPiece) -> PreparedPiece {
         let (p, promised) = (AtomicU64::new(p.0), AtomicU64::new(u64::MAX));
-        let (noticed, is_resolving) = Default::default();
-        PreparedPiece { p, promised, noticed, is_resolving, listed: OnceLock::new(), piece, body: None }
+        let (noticed, is_resolving, is_resolved, listed) = Default::default();
+        PreparedPiece { p, promised, noticed, is_resolving, is_resolved, listed, piece, body: None }
     }
 
     /// A staged piece with a body.
@@ -167,9 +169,17 @@ impl PreparedPiece {
         let _first = self.noticed.set(c);
     }
 
-    /// True for the first caller only.
-    pub(crate) fn begin_resolving(&self) -> bool {
-        !self.is_resolving.swap(true, Ordering::Relaxed)
+    /// Returns what it was before.
+    pub(crate) fn set_resolving(&self, is_resolving: bool) -> bool {
+        self.is_resolving.swap(is_resolving, Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_resolved(&self) -> bool {
+        self.is_resolved.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_resolved(&self) {
+        self.is_resolved.store(true, Ordering::Release);
     }
 
     /// An entry with this p is in flight; `MAX`: it is not any more.

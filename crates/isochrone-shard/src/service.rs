@@ -198,7 +198,10 @@ impl LocalShards {
         }
         // R18: a prepare that is old already is suspected at once, a young one when it has been waited for.
         let mut suspect = suspect;
-        if let Some(s) = suspect.take_if(|s| s.candidate.plus_micros(us(recover_after)) <= now) {
+        let is_committed = what == Obstacle::Committed; // R38
+        if let Some(s) =
+            suspect.take_if(|s| is_committed || s.candidate.plus_micros(us(recover_after)) <= now)
+        {
             self.recover(s);
         }
         let slice = patience.left.min(recover_after);

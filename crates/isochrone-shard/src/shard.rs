@@ -43,14 +43,14 @@ use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 
 use crate::admin::Checkpoint;
-use crate::api::{BoxFuture, Error, Suspect};
+use crate::api::{BoxFuture, Error, ReadAs, Suspect};
 use crate::command::{Command, Entry, LoggedPiece};
 use crate::config::{Config, us};
 use crate::follower::Following;
 use crate::outcome::Outcome;
 use crate::overtaken::Overtaken;
 use crate::pending_writes::{Latch, PendingWrite, PendingWrites};
-use crate::piggyback::Queue;
+use crate::piggyback::{Queue, Resolving};
 use crate::proposer::{Applied, ProposeError};
 use crate::quiet::Quiet;
 use crate::record::{PreparedPiece, RecordKey, Replicated};
@@ -77,6 +77,7 @@ pub(crate) struct InFlight {
     done: Option<oneshot::Sender<Outcome>>,
     /// Who waits for the follow-ups that it carries.
     follow_ups: Vec<oneshot::Sender<()>>,
+    resolving: Vec<Resolving>,
 }
 
 /// An evaluated command, ready to be proposed.
@@ -179,10 +180,11 @@ pub(crate) struct Inner {
     /// Somebody read since the last look: the lease is worth renewing.
     pub(crate) read_lately: bool,
     pub(crate) stopped: Option<String>,
-    /// Counts entries whose effects became visible.
+    /// Counts entries whose effects became visible, and commit notices.
     pub(crate) visible: u64,
-    /// [`Effect::changes_from`] of the last of them, newest first.
-    recent: VecDeque<Timestamp>,
+    /// [`Effect::changes_from`] of the last of them, newest first, and whether it only resolved a noticed
+    /// piece.
+    recent: VecDeque<(Timestamp, bool)>,
     /// The last index that the engine is known to hold.
     pub(crate) written: LogIndex,
 }
@@ -208,10 +210,21 @@ pub struct Shard {
 }
 
 impl Inner {
-    /// Do reads up to `ts` certainly see what they saw when [`Inner::visible`] was this?
-    pub(crate) fn unchanged_since(&self, visible: u64, ts: Timestamp) -> bool {
+    /// Does this reader certainly see what it saw when [`Inner::visible`] was this, with the pieces that were
+    /// noticed then?
+    pub(crate) fn unchanged_since(&self, visible: u64, who: ReadAs) -> bool {
         let entries = (self.visible - visible) as usize;
-        entries <= self.recent.len() && self.recent.iter().take(entries).all(|from| *from > ts)
+        let is_unseen = |&(from, was_noticed): &(Timestamp, bool)| {
+            from > who.uncertain_to.max(who.ts) || was_noticed && from <= who.ts
+        };
+        entries <= self.recent.len() && self.recent.iter().take(entries).all(is_unseen)
+    }
+
+    /// Reads at `from` and above see something new, unless they had it from a notice.
+    pub(crate) fn count_change(&mut self, from: Timestamp, was_noticed: bool) {
+        self.visible += 1;
+        self.recent.truncate(RECENT_MAX - 1);
+        self.recent.push_front((from, was_noticed));
     }
 
     /// Gives back the memory that empty tables keep.
@@ -250,9 +263,26 @@ impl Inner {
         self.pending_writes.within(range, |s| s.txn() != txn && stops(s))
     }
 
+    /// Is there none from the first to the last of many ascending keys? Mostly nobody else writes anywhere
+    /// near a large piece, and this spares it a lookup for each key. Few keys get no answer but false.
+    pub(crate) fn is_clear_span<'a>(
+        &self,
+        mut keys: impl DoubleEndedIterator<Item = &'a Key> + ExactSizeIterator,
+        txn: TxnId,
+        stops: impl Fn(&PendingWrite) -> bool,
+    ) -> bool {
+        let ends = (keys.len() >= SPAN_KEYS_MIN).then(|| keys.next().zip(keys.next_back())).flatten();
+        let span = ends.map(|(first, last)| KeyRange::new(first.clone(), KeyRange::point(last).end));
+        span.is_some_and(|span| self.pending_write_in(&span, txn, stops).is_none())
+    }
+
     /// Takes it off its keys, and wakes who waits for them.
     fn remove_pending_write(&mut self, what: &PendingWrite) {
         self.pending_writes.remove(what);
+        self.wake_on_keys(what);
+    }
+
+    pub(crate) fn wake_on_keys(&mut self, what: &PendingWrite) {
         if !self.waiters.is_empty() {
             what.keys().for_each(|key| self.wake(key_hash(key)));
             if let Some(p) = what.with_keys_in_body() {
@@ -271,7 +301,8 @@ impl Inner {
         if let Some(id) = piece {
             self.by_piece.insert(id, seq);
         }
-        self.inflight.insert(seq, InFlight { latch, piece, fixes: None, done: None, follow_ups: Vec::new() });
+        let (fixes, done, follow_ups, resolving) = Default::default();
+        self.inflight.insert(seq, InFlight { latch, piece, fixes, done, follow_ups, resolving });
         seq
     }
 
@@ -291,6 +322,9 @@ impl Inner {
                     self.wake(key_hash(&w.key));
                 }
             }
+        }
+        for lost in gone.resolving.into_iter().filter(|resolving| !resolving.0.is_resolved()) {
+            self.wake_on_keys(&PendingWrite::Prepared(lost.0.clone()));
         }
         if self.inflight.is_empty() {
             self.wake(IDLE);
@@ -635,9 +669,9 @@ impl Shard {
         g.closed_logged = g.closed_logged.max(closed);
         g.limit_proposed = g.limit_proposed.max(read_limit);
         let (tx, outcome) = oneshot::channel();
-        let Queue { items: piggybacked, waiters } = g.queue.take_for(&command);
+        let Queue { items: piggybacked, waiters, resolving } = g.queue.take_for(&command);
         let flight = g.inflight.get_mut(&seq).expect("registered before it is proposed");
-        (flight.done, flight.follow_ups) = (Some(tx), waiters);
+        (flight.done, flight.follow_ups, flight.resolving) = (Some(tx), waiters, resolving);
         let term = g.term;
         Proposal { entry: Entry { term, seq, closed, read_limit, command, piggybacked }, outcome }
     }
@@ -697,9 +731,10 @@ impl Shard {
             if let Some(piece) = effect.committed.as_ref().or(effect.resolved.as_ref().map(|p| &p.piece)) {
                 self.dead_spans.cut(piece.writes.iter().map(|w| w.key.as_slice()));
             }
-            g.visible += 1;
-            g.recent.truncate(RECENT_MAX - 1);
-            g.recent.push_front(effect.changes_from);
+            g.count_change(
+                effect.changes_from,
+                effect.resolved.as_ref().is_some_and(|p| p.noticed().is_some()),
+            );
             g.written = effect.index;
             g.following.visible_to(effect.index, effect.closed);
             if let Some(p) = &effect.resolved {

@@ -1,11 +1,14 @@
 //! Splits, as the leaseholder evaluates and proposes them. What each half gets is in `apply`.
 
+use std::sync::Arc;
+
 use isochrone_base::{ShardId, Timestamp};
 
-use crate::api::Error;
+use crate::api::{Error, Mode};
 use crate::command::Command;
 use crate::evaluate::Evaluated;
 use crate::outcome::Outcome;
+use crate::record::PreparedPiece;
 use crate::service::LocalShards;
 use crate::shard::Shard;
 
@@ -71,8 +74,9 @@ impl Shard {
         if g.repl.range.start == at {
             return Ok(Evaluated::Answer(None));
         }
-        // The resolution of noticed pieces was proposed just before.
-        let across = g.repl.prepared.values().filter(|p| p.noticed().is_none()).find(|p| {
+        // The resolution of the others was proposed just before.
+        let stays = |p: &&Arc<PreparedPiece>| p.noticed().is_none() || p.piece.mode == Mode::Staged;
+        let across = g.repl.prepared.values().filter(stays).find(|p| {
             let keys = || p.piece.writes.iter().map(|w| w.key.as_slice()).chain([p.piece.find_key()]);
             keys().any(|k| k < at) && keys().any(|k| k >= at)
         });

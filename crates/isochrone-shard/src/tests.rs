@@ -16,4 +16,5 @@ mod quiet;
 mod random;
 mod rules;
 mod snapshot;
+mod staged_notices;
 mod staging;

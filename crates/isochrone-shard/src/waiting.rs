@@ -23,6 +23,8 @@ pub(crate) enum Obstacle {
     Prepared,
     /// The same, but it is known to have committed, so this shard can resolve it by itself (R35).
     Noticed(ShardId),
+    /// The same for a staged piece, which needs an ordinary resolution (R38).
+    Committed,
     /// A write of another transaction in flight on a key.
     InFlight,
     /// A copy of the same request.
@@ -44,6 +46,7 @@ impl Obstacle {
     pub(crate) fn words(self) -> &'static str {
         match self {
             Obstacle::Prepared | Obstacle::Noticed(_) => "a prepared write",
+            Obstacle::Committed => "the resolution of a large transaction",
             Obstacle::InFlight => "a write in flight",
             Obstacle::Copy => "a copy of the same request",
             Obstacle::FirstEntry => "the first entry of the leader's term",
@@ -54,7 +57,7 @@ impl Obstacle {
         }
     }
 
-    /// A write of another transaction on a key; otherwise the shard itself, or a copy of the same request.
+    /// A write of another transaction that a prepare waits for only briefly (R11.4).
     pub(crate) fn on_key(self) -> bool {
         matches!(self, Obstacle::Prepared | Obstacle::Noticed(_) | Obstacle::InFlight)
     }
@@ -87,6 +90,9 @@ impl Inner {
 
     pub(crate) fn blocked_by(&mut self, hash: u64, by: Option<&PendingWrite>) -> Blocked {
         let (suspect, what) = match by {
+            Some(by @ PendingWrite::Prepared(p)) if by.is_noticed_and_staged() => {
+                (Some(p.suspect()), Obstacle::Committed)
+            }
             Some(PendingWrite::Prepared(p)) if p.noticed().is_some() => {
                 (Some(p.suspect()), Obstacle::Noticed(self.repl.shard))
             }

@@ -3,7 +3,7 @@
 //!     COMMIT ──▶ stage: piece after piece, some at a time ──▶ fix: each gets its p ──▶ validate all of V at c = max p
 //!                 takes as long as it takes;                   one small entry a piece        │
 //!                 readers do not notice                                                       ▼
-//!                                             answer, then resolve ◀── the anchor records commit(c)
+//!                                     notice, answer, then resolve ◀── the anchor records commit(c)
 //!
 //! So a transaction may be of any size, small commits beside it wait for one small piece at most, and the
 //! time in which readers wait for its outcome does not grow with its values.
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt, iter};
-use isochrone_base::{Bytes, Key, Timestamp, TxnId, bank};
+use isochrone_base::{Bytes, Key, Timestamp, TxnId, bank, version};
 use isochrone_kv::Error;
 use isochrone_shard::api::{
     self, AnchorReply, Decision, Fix, Mode, Piece, PieceId, PieceRef, Prepared, ReadAs, ReadSpan, Write,
@@ -41,6 +41,8 @@ use crate::spill::STEP_ENTRIES;
 const TIME_PER_PIECE: Duration = Duration::from_millis(500);
 /// Pieces that get their timestamps at a time: all must have them before the schema lease ends.
 const FIXES_MAX: usize = 512;
+/// Shards that one commit notice names.
+const NOTICED_SHARDS_MAX: usize = 64;
 /// For so many bytes a piece may take once more the time in which an answer is due: it is logged in steps
 /// (R31).
 const BYTES_PER_WAIT: usize = 4 << 20;
@@ -252,6 +254,9 @@ pub(crate) async fn conclude(
         Ok(c) => c,
         Err(error) => return finish.give_up(GiveUp { error, certain: true }).await,
     };
+    if bank::has("staged-notice-before-decision") {
+        notify(&coordinator, finish.ids(), c);
+    }
     // As R15: everything is prepared, so what is unchanged up to c now stays so.
     if let Err(e) = coordinator.validate_steps(finish.ids()[0].txn, validate, c).await {
         return finish.give_up(GiveUp { error: not_committed(e), certain: true }).await;
@@ -262,13 +267,26 @@ pub(crate) async fn conclude(
         return finish.give_up(GiveUp { error, certain: true }).await;
     }
     match finish.decide(Decision::Commit(c)).await {
-        Ok(AnchorReply::Decided(Decision::Commit(c))) => finish.committed(c, true).await,
+        Ok(AnchorReply::Decided(Decision::Commit(c))) => {
+            notify(&coordinator, finish.ids(), c);
+            finish.committed(c, true).await
+        }
         Ok(AnchorReply::Decided(Decision::Abort)) => {
             let why = "recovered and aborted by another transaction".to_string();
             finish.aborted(Error::Serialization(why.into())).await
         }
         Ok(reply) => finish.unknown(format!("the anchor answers {reply:?}")).await,
         Err(e) => finish.give_up(GiveUp { error: not_committed(e), certain: false }).await,
+    }
+}
+
+/// R37: one piece stands for all in its shard.
+fn notify(coordinator: &Coordinator, ids: &[PieceId], c: Timestamp) {
+    if coordinator.config.version.has(version::PIGGYBACKING) {
+        let mut named = ids.to_vec();
+        named.dedup_by_key(|id| coordinator.client.route_key(&id.key).start);
+        coordinator.clock.update_written(c); // CM5
+        named.chunks(NOTICED_SHARDS_MAX).for_each(|some| coordinator.client.notify_commit(some, c));
     }
 }
 

@@ -72,8 +72,9 @@ fn r34_a_notice_that_cannot_be_true_is_ignored() {
     let w = World::new();
     let (_, staged) = pair(1, w.now(), Mode::Staged);
     w.prepare(&staged);
+    w.notify(&staged, w.now());
     let Prepared::At(p) = w.fix(&staged, w.now(), &[]) else { panic!("not fixed") };
-    w.notify(&staged, p);
+    w.notify(&staged, p.prev());
     assert!(read_waits(&w));
 }
 
@@ -101,7 +102,7 @@ fn r5_a_noticed_commit_in_the_window_is_uncertain() {
 }
 
 /// All rows of a range, read in pages that keep their bounds.
-fn scan(
+pub(super) fn scan(
     w: &World,
     range: &KeyRange,
     ts: Timestamp,
@@ -291,6 +292,22 @@ fn r35_a_large_or_staged_writer_waits_for_one_entry() {
         assert!(matches!(now(next), Ok(Prepared::At(_) | Prepared::Staged)));
         assert_resolved_early(&w, &piece, c);
     }
+}
+
+#[test]
+fn r35_an_early_resolution_whose_entry_is_lost_is_proposed_again() {
+    let w = World::with(Config::default(), false);
+    let (piece, c) = noticed(&w, &[("z", "1")]);
+    w.hold();
+    let mut next = w.client.prepare(Piece { mode: Mode::Staged, ..one(3, &[("z", "3")], Some(c), w.now()) });
+    assert!(poll(&mut next).is_pending());
+    w.refuse(0);
+    w.shards.get(RIGHT).unwrap().look_after_left_alone();
+    assert!(poll(&mut next).is_pending());
+    assert_eq!(w.carried(), [["commit"]]);
+    w.unhold();
+    assert_eq!(now(next), Ok(Prepared::Staged));
+    assert_resolved_early(&w, &piece, c);
 }
 
 #[test]

@@ -11,7 +11,11 @@ use crate::api::*;
 use crate::{Config, Shards};
 
 /// The pieces of a staged transaction: each knows itself and the anchor. And all of them, for the anchor.
-fn staged(txn: u128, writes: &[&[(&str, &str)]], candidate: Timestamp) -> (Vec<Piece>, Vec<PieceRef>) {
+pub(super) fn staged(
+    txn: u128,
+    writes: &[&[(&str, &str)]],
+    candidate: Timestamp,
+) -> (Vec<Piece>, Vec<PieceRef>) {
     let mut all = pieces(txn, writes, None, candidate, Mode::Staged);
     let refs = all[0].pieces.clone();
     for p in &mut all {
@@ -20,7 +24,7 @@ fn staged(txn: u128, writes: &[&[(&str, &str)]], candidate: Timestamp) -> (Vec<P
     (all, refs)
 }
 
-fn commit(w: &World, all: &[Piece], refs: &[PieceRef]) -> Timestamp {
+pub(super) fn commit(w: &World, all: &[Piece], refs: &[PieceRef]) -> Timestamp {
     let c = w.now();
     let list = |p: &Piece| if p.piece == 0 { refs.to_vec() } else { Vec::new() };
     let ps = all.iter().map(|p| match w.fix(p, c, &list(p)) {

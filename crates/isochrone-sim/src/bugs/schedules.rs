@@ -46,6 +46,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("notice-visible-at-p", notices::snapshot_below_the_commit),
     ("commit-at-own-p", notices::snapshot_below_the_commit),
     ("scan-ignores-notices", notices::scan_of_noticed_pieces),
+    ("scan-ignores-bodies", notices::scan_of_noticed_bodies),
+    ("staged-notice-before-decision", notices::staged_transfer_that_fails_validation),
     ("reader-ignores-prepares", notices::read_without_a_notice),
     ("validation-ignores-notices", notices::validation_meets_a_notice),
     ("validation-ignores-prepares", notices::validation_without_a_notice),

@@ -1,5 +1,5 @@
-//! Schedules of a transfer that is acknowledged and not yet resolved: commit notices (R34), early resolution
-//! (R35) and batches of follow-ups (R36).
+//! Schedules of a transfer that is acknowledged and not yet resolved: commit notices (R34, R37), early
+//! resolution (R35) and batches of follow-ups (R36).
 //!
 //! The nodes are placed as in [`super::commits`]. Most schedules keep the decision and recovery away, so that
 //! the notice is all that a leaseholder knows. The final balances are read when no prepare is left.
@@ -90,6 +90,58 @@ pub fn snapshot_below_the_commit(seed: u64) -> Result<(), String> {
 pub fn scan_of_noticed_pieces(seed: u64) -> Result<(), String> {
     let mut stage = open(seed, Tuning::USUAL)?;
     commit_under(&mut stage, UNDECIDED)?;
+    require_scanned(&mut stage)?;
+    require_prepared(&stage, &PIECES)?;
+    finish(stage, &[TRANSFERRED])
+}
+
+/// The same for a staged transfer, whose second piece has a body and cannot be resolved (R37).
+pub fn scan_of_noticed_bodies(seed: u64) -> Result<(), String> {
+    let mut stage = open(seed, Tuning { staged_rows: 2, ..Tuning::USUAL })?;
+    stage.intercept_calls(|_, _, request| match request {
+        Resolve { .. } => Hold,
+        Ask(_) => Lose,
+        _ => Pass,
+    });
+    let answer = stage.spawn(GATEWAY, |node| async move {
+        let mut txn = begin_transfer(&node).await?;
+        [4, 6].into_iter().try_for_each(|id| txn.put(account_key(id), Some(bytes(START_BALANCE))))?;
+        txn.commit().await
+    });
+    success(&mut stage, &answer)?;
+    require_scanned(&mut stage)?;
+    require_prepared(&stage, &[Piece::Other])?;
+    finish(stage, &[TRANSFERRED])
+}
+
+/// A staged transfer gets its timestamps and then fails its validation. Its abort is late, and a reader who
+/// comes before must not see its rows (R37).
+pub fn staged_transfer_that_fails_validation(seed: u64) -> Result<(), String> {
+    let mut stage = open(seed, Tuning { staged_rows: 1, ..Tuning::USUAL })?;
+    let txn = stage.insist(GATEWAY, |node| async move {
+        let mut txn = begin_transfer(&node).await?;
+        txn.get(&ledger_key(1), Lock::None).await.map(|_| txn)
+    })?;
+    stage.timed(GATEWAY, TxnOptions::default(), ledger_key(1), Some(1))?;
+    stage.intercept_calls(|_, _, request| if matches!(request, Decide { .. }) { Hold } else { Pass });
+    let answer = stage.spawn(GATEWAY, |_| async { txn.commit().await });
+    stage.until_held_from(GATEWAY)?;
+    let reader = stage.spawn(GATEWAY, |node| changes(node, Snapshot::Now));
+    stage.wait(2 * MOMENT)?;
+    require_prepared(&stage, &PIECES)?;
+    stage.release_calls();
+    stage.until(SETTLE_MAX, "the transfer is answered", |_| answer.is_done())?;
+    match (answer.take(), success(&mut stage, &reader)?) {
+        (Some(Err(Error::Serialization(_))), [0, 0]) => finish(stage, &[[0, 0]]),
+        (Some(Err(Error::Serialization(_))), found) => {
+            Err(format!("T3: an aborted transfer shows as {found:?}"))
+        }
+        (other, _) => Err(format!("the schedule needs a conflict, and the transfer ends with {other:?}")),
+    }
+}
+
+/// Fails unless scans show the transfer.
+fn require_scanned(stage: &mut Stage) -> Result<(), String> {
     for (reverse, rows_max) in [(false, 100), (true, 100), (false, 1), (true, 1)] {
         let mut found = stage.insist(GATEWAY, move |node| async move {
             let mut txn = node.store.begin(TxnOptions::default());
@@ -110,8 +162,7 @@ pub fn scan_of_noticed_pieces(seed: u64) -> Result<(), String> {
             return Err(format!("T2: a scan after an acknowledged transfer finds the changes {found:?}"));
         }
     }
-    require_prepared(&stage, &PIECES)?;
-    finish(stage, &[TRANSFERRED])
+    Ok(())
 }
 
 /// The anchor commits, and the other piece gets neither notice nor resolution. Its reader must wait (R4).

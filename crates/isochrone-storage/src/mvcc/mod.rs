@@ -31,6 +31,7 @@ mod gc;
 mod keys;
 mod newest;
 mod overflow;
+mod overlay;
 mod read;
 mod skipping;
 
@@ -44,6 +45,7 @@ pub use keys::{
 };
 pub use newest::Newest;
 pub use overflow::{Overflow, PART_BYTES, overflow_range, parse_overflow_key};
+pub use overlay::{Overlay, OverlayPiece, Versions};
 pub use read::{
     MvccScan, Row, approximate_bytes, changed_between, changed_in, get_at, get_newest, newest_ts, scan_at,
 };

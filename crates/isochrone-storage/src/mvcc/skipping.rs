@@ -16,7 +16,7 @@ use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
 use super::dead_spans::LEARN_KEYS_MAX;
 use super::{DeadSpans, Space, deleted_at};
 use crate::engine::Visitor;
-use crate::{Reader, Result, ScanIter, Snapshot};
+use crate::{Counted, Reader, Result, ScanIter, Snapshot};
 
 /// A longer run of deletions is reported in parts.
 const RUN_KEYS_MAX: usize = LEARN_KEYS_MAX / 2;
@@ -44,6 +44,15 @@ impl Skipping {
             newest_skipped: AtomicU64::new(Timestamp::MIN.0),
             stepped_over: AtomicUsize::new(0),
         }))
+    }
+
+    /// The same state, whose scans skip nothing.
+    pub fn unskipped(&self) -> Arc<dyn Snapshot> {
+        let snapshot = self.0.snapshot.clone();
+        match self.0.budget.clone() {
+            Some(budget) => Arc::new(Counted(snapshot, budget)),
+            None => snapshot,
+        }
     }
 
     /// No deletion that its scans have left out is above this.

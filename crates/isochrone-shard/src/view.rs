@@ -1,0 +1,114 @@
+//! What a read sees: the engine's latest state, with the writes of noticed pieces laid over it (R34, R37).
+//!
+//! A reader lists the pieces under the shard's mutex, and takes its snapshot afterwards. So the snapshot has
+//! each piece either as it was prepared or as versions.
+//!
+//! Invariant
+//!   S10  A view shows every write of its listed pieces, or a later version of that key, however far their
+//!        resolution has come. Dead spans are not used while a body is gone and its keys are not cut out
+//!        (DD1).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use isochrone_base::{KeyRange, Timestamp, bank};
+use isochrone_storage::mvcc::{self, Overlay, OverlayPiece, Skipping, Versions};
+use isochrone_storage::{Error, Snapshot};
+
+use crate::api::ReadAs;
+use crate::body;
+use crate::pending_writes::PendingWrite;
+use crate::record::{PreparedPiece, RecordKey};
+use crate::shard::{Inner, Shard};
+
+/// Pending writes that a read looks at in each level of their index. It ends before the next one.
+const LISTED_MAX: usize = 128;
+
+/// The noticed pieces that a reader sees.
+#[derive(Default)]
+pub(crate) struct NoticedPieces(BTreeMap<RecordKey, Arc<PreparedPiece>>);
+
+impl NoticedPieces {
+    /// Adds those at the front of a range, or at its end. Returns the rest of the range, for which some may
+    /// be missing.
+    pub(crate) fn list(
+        &mut self,
+        g: &Inner,
+        who: ReadAs,
+        range: &KeyRange,
+        reverse: bool,
+    ) -> Option<KeyRange> {
+        g.pending_writes.nearest(range, reverse, LISTED_MAX, &mut |by| {
+            if let PendingWrite::Prepared(piece) = by
+                && by.is_visible_at(who.ts)
+                && !bank::has("scan-ignores-notices")
+            {
+                self.0.insert(piece.key(), piece.clone());
+            }
+        })
+    }
+
+    /// The first keys of the large ones.
+    pub(crate) fn starts_of_bodies(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.values().filter(|piece| piece.has_keys_in_body()).map(|piece| piece.first_key())
+    }
+}
+
+/// See the module.
+pub(crate) struct View {
+    pub(crate) rows: Arc<dyn Snapshot>,
+    /// The engine's part, which counts what scans have skipped.
+    pub(crate) stored: Arc<Skipping>,
+    pub(crate) noticed: NoticedPieces,
+}
+
+impl Shard {
+    /// S10, for reads at `ts`.
+    pub(crate) fn view_with(&self, noticed: NoticedPieces, ts: Timestamp) -> View {
+        let stored = Arc::new(self.view(ts));
+        if noticed.0.is_empty() {
+            return View { rows: stored.clone(), stored, noticed };
+        }
+        // The flag is set before the engine is written, and read after the snapshot was taken.
+        let may_lack_a_body = noticed.0.values().any(|piece| piece.has_keys_in_body() && piece.is_resolved());
+        let below = if may_lack_a_body { stored.unskipped() } else { stored.clone() };
+        let pieces = noticed.0.values().map(|piece| piece.clone() as _).collect();
+        View { rows: Arc::new(Overlay::new(below, pieces)), stored, noticed }
+    }
+}
+
+impl OverlayPiece for PreparedPiece {
+    fn bounds(&self) -> (&[u8], &[u8]) {
+        (self.first_key(), self.piece.writes.last().map_or(&[], |write| &write.key))
+    }
+
+    fn load(&self, snapshot: &dyn Snapshot) -> Result<Versions, Error> {
+        let (c, mut versions) =
+            (self.noticed().expect("only noticed pieces are listed"), Versions::default());
+        let Some(parts) = self.parts() else {
+            self.piece.writes.iter().for_each(|write| versions.push(&write.key, c, write.value.as_deref()));
+            return Ok(versions);
+        };
+        // One batch writes all versions and removes the body (BD3), whose place a large value may have taken.
+        let may_be_stored = self.is_resolved();
+        if may_be_stored && mvcc::newest_ts(snapshot, self.first_key())? >= Some(c)
+            || bank::has("scan-ignores-bodies")
+        {
+            return Ok(versions);
+        }
+        if self.rows() == 1 {
+            versions.push_parts(self.first_key(), c, parts);
+            return Ok(versions);
+        }
+        match self.read_body(parts, |key| snapshot.get(key))? {
+            Some(bytes) => {
+                versions = Versions::with_capacity(self.rows(), bytes.len());
+                body::visit_rows(&bytes, self.rows(), |key, value| versions.push(key, c, value.as_deref()))?;
+            }
+            // Its first version has been collected or cleared since.
+            None if may_be_stored => {}
+            None => return Err(Error::Corruption(format!("T16: writes of {} are missing", self.piece.txn))),
+        }
+        Ok(versions)
+    }
+}
