@@ -61,7 +61,8 @@ impl KeyRange {
 
     /// Do both hold some key?
     pub fn overlaps(&self, other: &KeyRange) -> bool {
-        !self.intersect(other).is_empty()
+        let first = self.start.as_slice().max(other.start.as_slice());
+        self.contains(first) && other.contains(first)
     }
 
     /// The keys that both hold.

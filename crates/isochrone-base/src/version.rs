@@ -72,6 +72,8 @@ pub const SESSION_LANE: u32 = 3;
 pub const LATEST_ROWS: u32 = 3;
 /// A leaseholder reads a row, changes it by a program and commits it, all in one call.
 pub const EDITS: u32 = 3;
+/// One log entry drops a range of keys, and the storage directory has range tombstones.
+pub const RANGE_DELETIONS: u32 = 3;
 
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -14,7 +14,9 @@
 use std::sync::Arc;
 
 use isochrone_base::ids::INIT_TERM;
-use isochrone_base::{Bytes, KeyRange, LogIndex, Members, NodeId, ShardId, Term, Timestamp, bank, version};
+use isochrone_base::{
+    Bytes, Key, KeyRange, LogIndex, Members, NodeId, ShardId, Term, Timestamp, bank, version,
+};
 use isochrone_storage::{WriteBatch, mvcc};
 
 use crate::api::{Decision, Mode, PieceId, Record};
@@ -29,6 +31,13 @@ use crate::shard::{Effect, Inner, Shard};
 /// Keys one `clear` entry removes, about; the rest needs another entry. Few, because commits of every shard of the
 /// node wait while it is applied: 10,000 keys held them up for 150 ms, these for a few.
 pub const CLEAR_KEYS_MAX: usize = 512;
+
+/// Keys that an entry removes.
+struct Clear {
+    range: KeyRange,
+    /// All of them, and not only [`CLEAR_KEYS_MAX`].
+    at_once: bool,
+}
 
 /// Why a staged piece is not committed.
 const STAGED_ONLY: &str = "R29: commit of a piece that is staged and has no timestamp";
@@ -218,7 +227,12 @@ impl Shard {
         if index <= g.repl.applied {
             return Ok(ApplyResult::Applied { created: None, led_here: false });
         }
-        let scans = |e: &Entry| matches!(e.command, Command::Split { .. } | Command::ClearRange { .. });
+        let scans = |e: &Entry| {
+            matches!(
+                e.command,
+                Command::Split { .. } | Command::ClearRange { .. } | Command::DropRange { .. }
+            )
+        };
         if entry.as_ref().is_some_and(scans) && !g.pending.is_empty() {
             return Ok(ApplyResult::Cut);
         }
@@ -294,26 +308,38 @@ impl Shard {
             },
         }
         .map_err(fail)?;
-        if let Some(range) = clear {
-            let staged = |key: &[u8]| {
-                let begins_here =
-                    |s: &PendingWrite| matches!(s, PendingWrite::Prepared(p) if p.first_key() == key);
-                match self.lock().pending_writes.on(key, begins_here)? {
-                    PendingWrite::Prepared(p) => p.parts(),
-                    PendingWrite::InFlight(_) => None,
-                }
-            };
-            let rest = mvcc::clear_range_but(batch, engine, &range, CLEAR_KEYS_MAX, staged)
-                .map_err(|e| fail(e.to_string()))?;
-            if rest.is_none() {
-                // Only now: measuring reads the whole shard.
-                self.lock().meter.usage.measured = None;
-            }
-            effect.outcome = Outcome::Cleared { rest };
+        if let Some(clear) = clear {
+            effect.outcome =
+                Outcome::Cleared { rest: self.clear(clear, batch).map_err(|e| fail(e.to_string()))? };
         }
         let created = effect.created.as_ref().map(|s| s.id);
         self.lock().pending.push_back(effect);
         Ok(ApplyResult::Applied { created, led_here })
+    }
+
+    /// Returns the first key that is left. The bodies of staged pieces stay.
+    fn clear(
+        &self,
+        Clear { range, at_once }: Clear,
+        batch: &mut WriteBatch,
+    ) -> Result<Option<Key>, isochrone_storage::Error> {
+        let staged = |key: &[u8]| {
+            let begins_here =
+                |s: &PendingWrite| matches!(s, PendingWrite::Prepared(p) if p.first_key() == key);
+            match self.lock().pending_writes.on(key, begins_here)? {
+                PendingWrite::Prepared(p) => p.parts(),
+                PendingWrite::InFlight(_) => None,
+            }
+        };
+        let rest = match at_once {
+            true => mvcc::drop_range(batch, &*self.engine, &range, CLEAR_KEYS_MAX).map(|()| None)?,
+            false => mvcc::clear_range_but(batch, &*self.engine, &range, CLEAR_KEYS_MAX, staged)?,
+        };
+        if rest.is_none() {
+            // Only now: measuring reads the whole shard.
+            self.lock().meter.usage.measured = None;
+        }
+        Ok(rest)
     }
 
     /// R36. Its effect becomes visible together with that of the entry's command.
@@ -352,7 +378,7 @@ impl Shard {
         batch: &mut WriteBatch,
         effect: &mut Effect,
         versions: &mut Versions,
-        clear: &mut Option<KeyRange>,
+        clear: &mut Option<Clear>,
         right_here: Option<KeyRange>,
     ) -> Result<Outcome, String> {
         Ok(match command {
@@ -587,7 +613,13 @@ impl Shard {
                 Outcome::Done
             }
             Command::ClearRange { range } => {
-                *clear = Some(g.repl.range.intersect(&range));
+                *clear = Some(Clear { range: g.repl.range.intersect(&range), at_once: false });
+                Outcome::Cleared { rest: None }
+            }
+            Command::DropRange { range } => {
+                let has_body =
+                    g.repl.prepared.values().any(|p| p.body.is_some() && range.contains(p.first_key()));
+                *clear = Some(Clear { range: g.repl.range.intersect(&range), at_once: !has_body });
                 Outcome::Cleared { rest: None }
             }
             Command::RaiseGcThreshold { to } => {

@@ -29,7 +29,7 @@ use crate::record::RecordKey;
 pub const VERSION: u8 = 1;
 /// That of entries which builds before staged transactions cannot read: they stop there, and say so.
 pub const VERSION_STAGED: u8 = 2;
-/// That of entries that carry follow-ups.
+/// That of entries that carry follow-ups, or drop a range.
 pub const VERSION_PIGGYBACKED: u8 = 3;
 
 /// The cluster version that an entry needs.
@@ -359,6 +359,12 @@ pub enum Command {
         /// The range.
         range: KeyRange,
     },
+    /// The same in one step, by range deletions. While a body lies in the range, it is a
+    /// [`Command::ClearRange`].
+    DropRange {
+        /// The range.
+        range: KeyRange,
+    },
     /// Nothing below is readable any more.
     RaiseGcThreshold {
         /// The new threshold; a lower one changes nothing.
@@ -462,7 +468,7 @@ impl Command {
             Command::Close => "closed",
             Command::Split { .. } => "split",
             Command::Admin(admin) => admin.kind(),
-            Command::ClearRange { .. } => "clear",
+            Command::ClearRange { .. } | Command::DropRange { .. } => "clear",
             Command::RaiseGcThreshold { .. } => "gc",
             Command::Truncate { .. } => "truncate",
         }
@@ -498,6 +504,7 @@ impl Command {
         match self {
             Command::Fix { .. } | Command::Stage { .. } | Command::Append { .. } => VERSION_STAGED,
             Command::Admin(_) | Command::Split { sticky: false, .. } => VERSION_STAGED,
+            Command::DropRange { .. } => VERSION_PIGGYBACKED,
             Command::Commit1 { piece, .. } | Command::Prepare { piece, .. } if piece.mode == Mode::Staged => {
                 VERSION_STAGED
             }
@@ -593,6 +600,7 @@ impl Entry {
             Command::Fix { .. } => 17,
             Command::Stage { .. } => 0x40,
             Command::Append { .. } => 0x41,
+            Command::DropRange { .. } => 0x42,
         };
         out.extend_from_slice(&[self.version(), kind]);
         put_u64(&mut out, self.term);
@@ -636,7 +644,7 @@ impl Entry {
                 }
             }
             Command::Truncate { upto } => put_u64(&mut out, *upto),
-            Command::ClearRange { range } => {
+            Command::ClearRange { range } | Command::DropRange { range } => {
                 put_bytes(&mut out, &range.start);
                 put_bytes(&mut out, &range.end);
             }
@@ -691,6 +699,7 @@ impl Entry {
                 bytes: r.bytes()?,
             },
             0x41 => Command::Append { id: take_id(&mut r)?, offset: r.u64()?, bytes: r.bytes()? },
+            0x42 => Command::DropRange { range: KeyRange { start: r.key()?, end: r.key()? } },
             17 => Command::Fix { id: take_id(&mut r)?, p: r.ts()?, pieces: take_pieces(&mut r)? },
             _ => return Err(DecodeError::Invalid("kind of a shard's log entry")),
         };
@@ -828,6 +837,7 @@ mod tests {
                 born_at
             }),
             (key(), key()).prop_map(|(a, b)| Command::ClearRange { range: KeyRange::new(a, b) }),
+            (key(), key()).prop_map(|(a, b)| Command::DropRange { range: KeyRange::new(a, b) }),
             ts().prop_map(|to| Command::RaiseGcThreshold { to }),
             any::<u64>().prop_map(|upto| Command::Truncate { upto }),
             Just(Command::Release),

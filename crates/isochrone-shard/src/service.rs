@@ -470,14 +470,18 @@ impl LocalShards {
         Err(Error::NotServed("the request was evaluated too often".into()))
     }
 
-    /// Removes every version of a range that nobody can see any more, in bounded steps. Prepared writes stay.
+    /// Removes every version of a range that nobody can see any more, by one entry in each shard or in
+    /// bounded steps. Prepared writes stay.
     ///
     /// # Errors
     /// As for every request; what was removed stays removed, and asking again goes on.
     pub async fn clear_range(&self, range: &KeyRange) -> Result<(), Error> {
         for mut part in self.cut(range)? {
             loop {
-                let command = Command::ClearRange { range: part.clone() };
+                let command = match self.shards.deletes_ranges() {
+                    true => Command::DropRange { range: part.clone() },
+                    false => Command::ClearRange { range: part.clone() },
+                };
                 let rest = self
                     .logged(
                         &part.start,

@@ -14,7 +14,7 @@ use isochrone_base::codec::DecodeError;
 use isochrone_base::ids::{INIT_INDEX, INIT_TERM};
 use isochrone_base::{
     Bytes, ClusterVersion, Key, KeyRange, LogIndex, Members, NodeId, PieceNo, ShardId, Term, Timestamp,
-    TxnId, keyspace,
+    TxnId, keyspace, version,
 };
 use isochrone_clock::Hlc;
 use isochrone_storage::mvcc::{self, Space};
@@ -31,6 +31,9 @@ use crate::snapshot::decode_mark;
 
 /// [`Shards::apply_entries`] writes a batch when it holds this much.
 const BATCH_BYTES_MAX: usize = 4 << 20;
+/// With so many that are not purged, a node adds none. Its engine would let writes wait at four times as
+/// many.
+const RANGE_TOMBSTONES_MAX: usize = 256;
 
 /// What the log layer needs to know of a shard that was opened.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -279,6 +282,11 @@ impl Shards {
     /// The cluster version, as this node has stored it.
     pub fn version(&self) -> &Arc<ClusterVersion> {
         self.engine.version()
+    }
+
+    /// May ranges be removed by range deletions now? Otherwise they go key by key.
+    pub(crate) fn deletes_ranges(&self) -> bool {
+        self.version().has(version::RANGE_DELETIONS) && self.engine.range_tombstones() < RANGE_TOMBSTONES_MAX
     }
 
     /// Stores that the cluster version is `to` (V3). Blocks.

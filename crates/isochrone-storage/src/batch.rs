@@ -1,8 +1,17 @@
 //! A set of writes that become visible, and durable, together.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
-use isochrone_base::{Bytes, Key};
+use isochrone_base::{Bytes, Key, KeyRange};
+
+/// What the keys begin with that an engine keeps for itself.
+pub(crate) const RESERVED_PREFIX: &[u8] = b"\0range";
+
+pub(crate) fn bounds(range: &KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    let end = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(&range.end[..]) };
+    (Bound::Included(&range.start[..]), end)
+}
 
 /// Puts and deletes of physical keys; the last write to a key wins.
 ///
@@ -11,6 +20,8 @@ use isochrone_base::{Bytes, Key};
 #[derive(Clone, Debug, Default)]
 pub struct WriteBatch {
     ops: BTreeMap<Key, Option<Bytes>>,
+    /// None is empty. They count before `ops`.
+    ranges: Vec<KeyRange>,
     bytes: usize,
     keeps_whole: bool,
     pub(crate) writer: u64,
@@ -47,6 +58,28 @@ impl WriteBatch {
         self.push(key.into(), None);
     }
 
+    /// Removes all keys of a range. On disk that needs format [`isochrone_base::version::RANGE_DELETIONS`].
+    pub fn delete_range(&mut self, range: KeyRange) {
+        if !range.is_empty() {
+            self.ops.retain(|key, _| !range.contains(key));
+            self.bytes += range.start.len() + range.end.len();
+            self.ranges.push(range);
+        }
+    }
+
+    pub(crate) fn deleted_ranges(&self) -> &[KeyRange] {
+        &self.ranges
+    }
+
+    pub(crate) fn take_ranges(&mut self) -> Vec<KeyRange> {
+        std::mem::take(&mut self.ranges)
+    }
+
+    /// Does it set a key of this range, which is not empty?
+    pub(crate) fn puts_in(&self, range: &KeyRange) -> bool {
+        self.ops.range::<[u8], _>(bounds(range)).any(|(_, value)| value.is_some())
+    }
+
     fn push(&mut self, key: Key, value: Option<Bytes>) {
         self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
         self.ops.insert(key, value);
@@ -54,12 +87,15 @@ impl WriteBatch {
 
     /// What this batch does to a key: `None` if nothing, `Some(None)` if it removes it.
     pub fn get(&self, key: &[u8]) -> Option<Option<&Bytes>> {
-        self.ops.get(key).map(Option::as_ref)
+        let is_in_range = || self.ranges.iter().any(|range| range.contains(key));
+        self.ops.get(key).map(Option::as_ref).or_else(|| is_in_range().then_some(None))
     }
 
     /// Takes over the writes of another batch; they win over the ones already here.
     pub fn append(&mut self, mut other: WriteBatch) {
         self.bytes += other.bytes;
+        self.ops.retain(|key, _| !other.ranges.iter().any(|range| range.contains(key)));
+        self.ranges.append(&mut other.ranges);
         self.ops.append(&mut other.ops);
     }
 
@@ -70,7 +106,7 @@ impl WriteBatch {
 
     /// Nothing to write?
     pub fn is_empty(&self) -> bool {
-        self.ops.is_empty()
+        self.ops.is_empty() && self.ranges.is_empty()
     }
 
     /// Bytes of keys and values put in (overwritten ones are counted too).
@@ -78,7 +114,7 @@ impl WriteBatch {
         self.bytes
     }
 
-    /// The writes in key order; `None` removes.
+    /// The writes of single keys, in key order; `None` removes.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&Bytes>)> + Clone {
         self.ops.iter().map(|(k, v)| (k.as_slice(), v.as_ref()))
     }
@@ -89,7 +125,16 @@ impl WriteBatch {
 
     /// Refuses keys an engine cannot hold. An engine calls this before it writes anything.
     pub(crate) fn check(&self) -> crate::Result<()> {
-        match self.ops.keys().find(|k| k.is_empty() || k.len() > crate::ENGINE_KEY_BYTES_MAX) {
+        let is_reserved = |key: &Key| key.starts_with(RESERVED_PREFIX);
+        if self.ranges.iter().any(|range| range.contains(RESERVED_PREFIX) || is_reserved(&range.start)) {
+            return Err(crate::Error::ReservedKey);
+        }
+        match self
+            .ops
+            .keys()
+            .find(|k| k.is_empty() || k.len() > crate::ENGINE_KEY_BYTES_MAX || is_reserved(k))
+        {
+            Some(k) if is_reserved(k) => Err(crate::Error::ReservedKey),
             Some(k) => Err(crate::Error::KeyLength(k.len())),
             None => Ok(()),
         }

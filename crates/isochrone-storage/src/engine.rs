@@ -110,7 +110,8 @@ pub trait Engine: Reader {
     /// too far behind (bounded debt; counted in [`EngineStats::stalls`]). An empty batch does nothing.
     ///
     /// # Errors
-    /// `KeyLength`: nothing was written. `Poisoned`: there is no room and there will never be; nothing was written.
+    /// `KeyLength`, `ReservedKey`: nothing was written. `Poisoned`: there is no room and there will never be;
+    /// nothing was written.
     fn write(&self, batch: WriteBatch) -> Result<()>;
 
     /// The number of the last batch written; 0 if none since the engine was opened.
@@ -143,6 +144,11 @@ pub trait Engine: Reader {
     /// Reads no row. An engine need not know any.
     fn cuts(&self, _range: &KeyRange, _count: usize) -> Vec<isochrone_base::Key> {
         Vec::new()
+    }
+
+    /// Range deletions whose rows may still take space. Each makes reads and writes a little slower.
+    fn range_tombstones(&self) -> usize {
+        0
     }
 
     /// The cluster version that the engine knows of, and its forms are of.

@@ -58,6 +58,9 @@ pub enum Error {
     /// A key is empty or longer than an engine can hold; nothing of the batch was written.
     #[error("key of {0} bytes, an engine holds keys of 1 to 65535 bytes")]
     KeyLength(usize),
+    /// A batch writes or deletes keys that an engine keeps for itself; nothing of it was written.
+    #[error("a batch touches the reserved keys of the engine")]
+    ReservedKey,
     /// A version was added to a key that already has a version at that time or later; nothing was added.
     #[error("version at {given} of a key whose newest version is at {newest}")]
     OutOfOrder {

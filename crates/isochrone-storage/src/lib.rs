@@ -9,8 +9,7 @@
 //! Invariants: see [`engine`] and [`mvcc`]. Failure: an engine never retries a failed flush; it is poisoned and says
 //! why.
 //!
-//! Missing: range tombstones (a range is removed key by key), a compaction filter for old versions
-//! ([`mvcc::gc`] removes them by ordinary batches), compression.
+//! Missing: a compaction filter for old versions ([`mvcc::gc`] removes them by ordinary batches).
 #![forbid(unsafe_code)]
 
 mod batch;

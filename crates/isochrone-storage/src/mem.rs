@@ -321,7 +321,7 @@ impl Engine for MemEngine {
         Arc::new(self.pin())
     }
 
-    fn write(&self, batch: WriteBatch) -> Result<()> {
+    fn write(&self, mut batch: WriteBatch) -> Result<()> {
         batch.check()?;
         if batch.is_empty() {
             return Ok(());
@@ -331,6 +331,13 @@ impl Engine for MemEngine {
         let pins = self.0.pins();
         let state = &mut *state;
         let seq = state.written + 1;
+        for range in batch.take_ranges() {
+            for (key, _) in state.map.range::<[u8], _>(crate::batch::bounds(&range)) {
+                if batch.get(key).is_none() {
+                    batch.delete(key.to_vec());
+                }
+            }
+        }
         for (key, value) in batch.into_ops() {
             let removal = value.is_none();
             match state.map.get_mut(key.as_slice()) {

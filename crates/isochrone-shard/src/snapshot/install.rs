@@ -137,6 +137,9 @@ impl Shards {
         batch.delete(mvcc::state_key(shard, APPLIED));
         batch.put(mvcc::state_key(shard, REMOVED), vec![VERSION]);
         batch.put(mvcc::state_key(shard, INSTALLING), encode_mark(&doomed));
+        for range in doomed.iter().filter(|_| self.deletes_ranges()) {
+            mvcc::drop_range(&mut batch, &*self.engine, range, CLEAR_BATCH_KEYS)?;
+        }
         self.engine.write(batch)?;
         self.clear(shard, &doomed, CLEAR_BATCH_KEYS)?;
         let mut batch = WriteBatch::new();

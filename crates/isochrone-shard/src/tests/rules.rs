@@ -780,6 +780,28 @@ fn clearing_and_collecting() {
 }
 
 #[test]
+fn one_entry_drops_a_range_of_any_size_and_later_writes_stay() {
+    let mut w = World::new();
+    let (keys, large) = (Vec::from_iter((0..2_000).map(|n| format!("b{n:04}"))), "x".repeat(70_000));
+    for (txn, value) in [(1, "1"), (2, "2")] {
+        let writes = Vec::from_iter(keys.iter().map(|key| (key.as_str(), value)));
+        assert!(matches!(w.commit1(&one(txn, &writes, None, w.now())), Prepared::Committed(_)));
+    }
+    (3..).zip(["a", "b", "c"]).for_each(|(txn, key)| _ = w.put(txn, key, &large));
+    let before = state(&w, LEFT).applied;
+    now(w.client.clear_range(&KeyRange::new("b", "c"))).unwrap();
+    assert_eq!(state(&w, LEFT).applied, before + 1);
+    w.put(6, "b0007", "again");
+    // The second time, all entries are replayed, and the last two share a batch.
+    for _ in 0..2 {
+        assert_eq!(["a", "b", "b0007", "b1999", "c"].map(|key| w.versions(key).len()), [1, 0, 1, 0, 1]);
+        let count = |space: u8| everything(&w.engine).iter().filter(|(key, _)| key[0] == space).count();
+        assert_eq!((*b"dho").map(count), [3, 0, 4]);
+        w.restart(true, &[]);
+    }
+}
+
+#[test]
 fn locks_say_when_the_reader_must_look_again() {
     let w = World::new();
     let t = w.now();

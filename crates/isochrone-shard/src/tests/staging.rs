@@ -250,6 +250,7 @@ fn r31_a_body_is_as_good_as_writes_in_memory() {
     assert_eq!(now(w.client.split(b"c", ShardId(9))), Ok(true));
     w.lead_new();
     w.log_command(ShardId(9), crate::command::Command::ClearRange { range: KeyRange::new("c", "d") });
+    w.log_command(ShardId(9), crate::command::Command::DropRange { range: KeyRange::new("c", "d") });
     w.engine.flush().unwrap();
     w.restart(true, &[]);
     assert_eq!(parts(&w), 1);

@@ -12,7 +12,7 @@
 //!    newest row of a key, whoever reads.
 //! 3. `flushed <= sealed <= written`, in batches.
 //!
-//! Threads: `storage-flush` and `storage-compact`, one each per engine. Lock order: gate, then the tree's locks, then
+//! Threads: `storage-flush`, `storage-compact` and `storage-purge`, one each per engine. Lock order: gate, then the tree's locks, then
 //! view, then a memtable.
 //!
 //! Bounds: a flush begins by itself at [`LsmConfig::memtable_bytes`] times 1.5; at 3 times, or with
@@ -25,6 +25,8 @@
 mod blocks;
 mod dir;
 mod memtable;
+mod purge;
+mod range_tombstones;
 mod scan;
 mod table;
 mod view;
@@ -48,6 +50,8 @@ use crate::{Engine, EngineStats, Error, FlushCallback, Reader, Result, ScanIter,
 
 /// Runs in level 0 at which writes wait for the compaction. Compaction begins at 4.
 pub const L0_RUNS_MAX: u64 = 16;
+/// Range tombstones at which a batch with another one waits for the purge.
+const RANGE_TOMBSTONES_MAX: usize = 1_024;
 /// Smallest [`LsmConfig::memtable_bytes`]; smaller ones are raised to it, so that a write never waits for ever.
 pub const MEMTABLE_BYTES_MIN: u64 = 4 << 10;
 
@@ -114,6 +118,7 @@ struct Shared {
     callbacks: Mutex<Vec<FlushCallback>>,
     stopping: Arc<AtomicBool>,
     l0_runs: AtomicU64,
+    dead_ranges: purge::DeadRanges,
     version: Arc<ClusterVersion>,
     /// Held while the version is raised.
     raising: Mutex<()>,
@@ -132,11 +137,17 @@ struct Gate {
     compact_wanted: bool,
     active_bytes: u64,
     sealed_bytes: u64,
+    /// The range whose files are being unlinked (RG3).
+    unlinking: Option<KeyRange>,
     poison: Option<Arc<Error>>,
     stats: EngineStats,
 }
 
 impl Gate {
+    fn changes_of_files(&self) -> u64 {
+        self.stats.flushes + self.stats.compactions
+    }
+
     fn check(&self) -> Result<()> {
         match &self.poison {
             Some(e) => Err(Error::Poisoned(e.clone())),
@@ -184,6 +195,52 @@ impl Shared {
             std::mem::replace(&mut *view, new)
         };
         // Dropped here, after the lock: it may hold the last reference to much.
+    }
+
+    /// Waits until the bounds of the module allow this batch.
+    fn wait_for_room<'a>(
+        &'a self,
+        mut gate: MutexGuard<'a, Gate>,
+        batch: &WriteBatch,
+    ) -> Result<MutexGuard<'a, Gate>> {
+        let mut waited = false;
+        while gate.active_bytes >= self.config.stall_bytes()
+            || self.l0_runs.load(Ordering::Acquire) >= L0_RUNS_MAX
+            || gate.unlinking.as_ref().is_some_and(|range| batch.puts_in(range))
+            || !batch.deleted_ranges().is_empty() && self.view().tombstones.0.len() >= RANGE_TOMBSTONES_MAX
+        {
+            gate.check()?;
+            if self.stopping.load(Ordering::Acquire) {
+                return Err(Error::Closed);
+            }
+            gate.stats.stalls += u64::from(!waited);
+            waited = true;
+            gate.wanted = gate.written;
+            self.flush_work.notify_one();
+            gate = self.progress.wait(gate).expect("no panic while the gate is held");
+        }
+        Ok(gate)
+    }
+
+    /// Writes and publishes a batch.
+    fn insert(&self, gate: &mut Gate, batch: &mut WriteBatch) {
+        let (seqno, view) = (self.seq.next(), self.view());
+        gate.written += 1;
+        let mut is_crowded = false;
+        if let Some(tombstones) = view.tombstones.after(batch, seqno, gate.written) {
+            // Only durable ones are purged.
+            is_crowded = tombstones.0.iter().filter(|t| t.batch > gate.sealed).count() > purge::KEPT_MAX;
+            self.set_tombstones(gate, tombstones);
+        }
+        // Rotation needs the gate, so this stays the active memtable for the whole batch.
+        gate.active_bytes = view.active.insert(batch, seqno);
+        gate.stats.batches += 1;
+        gate.stats.bytes_written += batch.bytes() as u64;
+        self.published.store(seqno + 1, Ordering::Release);
+        if (is_crowded || gate.active_bytes >= self.config.flush_bytes()) && gate.wanted <= gate.sealed {
+            gate.wanted = gate.written;
+            self.flush_work.notify_one();
+        }
     }
 
     fn pin(self: &Arc<Shared>) -> Arc<Pin> {
@@ -262,6 +319,8 @@ impl LsmEngine {
         // V1. An open tree keeps its settings, so a version that is raised counts from the next opening.
         let compression =
             if format >= version::COMPRESSION { CompressionType::Lz4 } else { CompressionType::None };
+        let dead_ranges = purge::DeadRanges::default();
+        let filters = purge::PurgeFilters(worker::StopFilter(stopping.clone()), dead_ranges.clone());
         // The tree's "visible" counter is its own: see invariant 1.
         let tree = lsm_tree::Config::new(dir::tree_path(path), seq.clone(), SequenceNumberCounter::default())
             .use_cache(Arc::new(Cache::with_capacity_bytes(config.cache_bytes)))
@@ -275,7 +334,7 @@ impl LsmEngine {
             .data_block_compression_policy(CompressionPolicy::new([CompressionType::None, compression]))
             .filter_block_partitioning_policy(PinningPolicy::all(false))
             .index_block_partitioning_policy(PinningPolicy::all(false))
-            .with_compaction_filter_factory(Some(Arc::new(worker::StopFilter(stopping.clone()))))
+            .with_compaction_filter_factory(Some(Arc::new(filters)))
             .open()
             .map_err(|e| map_error("open", e))?;
         let AnyTree::Standard(tree) = tree else {
@@ -288,6 +347,7 @@ impl LsmEngine {
             l0_runs: AtomicU64::new(tree.l0_run_count() as u64),
             view: RwLock::new(Arc::new(View::of(&tree, config.memtable_bytes)?)),
             tables: Mutex::new(()),
+            dead_ranges,
             tree,
             config,
             published: AtomicU64::new(seq.get()),
@@ -307,6 +367,7 @@ impl LsmEngine {
         let mut engine = LsmEngine { shared, threads: Vec::new() };
         engine.start("storage-flush", worker::flush_loop)?;
         engine.start("storage-compact", worker::compact_loop)?;
+        engine.start("storage-purge", purge::purge_loop)?;
         Ok(engine)
     }
 
@@ -330,7 +391,10 @@ impl LsmEngine {
         let shared = &self.shared;
         let res = shared.tree.major_compact(64 << 20, shared.watermark());
         res.map_err(|e| map_error("compact", e))?;
-        worker::publish_and_tidy(shared, false)
+        worker::publish_and_tidy(shared, false)?;
+        shared.gate().stats.compactions += 1;
+        shared.progress.notify_all();
+        Ok(())
     }
 }
 
@@ -377,38 +441,14 @@ impl Engine for LsmEngine {
         Arc::new(LsmSnapshot(self.shared.pin()))
     }
 
-    fn write(&self, batch: WriteBatch) -> Result<()> {
+    fn write(&self, mut batch: WriteBatch) -> Result<()> {
         batch.check()?;
         if batch.is_empty() {
             return Ok(());
         }
         let shared = &*self.shared;
-        let mut gate = shared.gate();
-        let mut waited = false;
-        while gate.active_bytes >= shared.config.stall_bytes()
-            || shared.l0_runs.load(Ordering::Acquire) >= L0_RUNS_MAX
-        {
-            gate.check()?;
-            if shared.stopping.load(Ordering::Acquire) {
-                return Err(Error::Closed);
-            }
-            gate.stats.stalls += u64::from(!waited);
-            waited = true;
-            gate.wanted = gate.written;
-            shared.flush_work.notify_one();
-            gate = shared.progress.wait(gate).expect("no panic while the gate is held");
-        }
-        let seqno = shared.seq.next();
-        // Rotation needs the gate, so this stays the active memtable for the whole batch.
-        gate.active_bytes = shared.view().active.insert(&batch, seqno);
-        gate.written += 1;
-        gate.stats.batches += 1;
-        gate.stats.bytes_written += batch.bytes() as u64;
-        shared.published.store(seqno + 1, Ordering::Release);
-        if gate.active_bytes >= shared.config.flush_bytes() && gate.wanted <= gate.sealed {
-            gate.wanted = gate.written;
-            shared.flush_work.notify_one();
-        }
+        let mut gate = shared.wait_for_room(shared.gate(), &batch)?;
+        shared.insert(&mut gate, &mut batch);
         Ok(())
     }
 
@@ -461,6 +501,10 @@ impl Engine for LsmEngine {
 
     fn cuts(&self, range: &KeyRange, count: usize) -> Vec<Key> {
         self.shared.view().cuts(range, count)
+    }
+
+    fn range_tombstones(&self) -> usize {
+        self.shared.view().tombstones.0.len()
     }
 
     fn version(&self) -> &Arc<ClusterVersion> {

@@ -55,6 +55,11 @@ impl Chunk {
         self.rows.iter().filter_map(move |row| bytes.get(row.value.clone()?))
     }
 
+    /// Drops the rows below a sequence number.
+    pub(super) fn retain_from(&mut self, seqno: u64) {
+        self.rows.retain(|row| row.seqno >= seqno);
+    }
+
     pub(super) fn reverse(&mut self) {
         self.rows.reverse();
     }

@@ -19,8 +19,10 @@ use lsm_tree::{AbstractTree, Tree};
 
 use super::map_error;
 use super::memtable::{self, Memtable};
+use super::range_tombstones::{Masked, RangeTombstone, RangeTombstones, VisiblePart};
 use super::scan::{Merge, Source};
 use super::table::{self, Run, Table};
+use crate::batch::RESERVED_PREFIX;
 use crate::{ENGINE_KEY_BYTES_MAX, Result};
 
 /// Memtables and tables of one moment.
@@ -30,6 +32,7 @@ pub(super) struct View {
     /// The one that is being flushed.
     pub(super) sealed: Option<Arc<Memtable>>,
     pub(super) runs: Runs,
+    pub(super) tombstones: Arc<RangeTombstones>,
 }
 
 /// In the order to look at them.
@@ -50,7 +53,14 @@ pub(super) fn runs_of(tree: &Tree, before: &[Run]) -> Result<Runs> {
 impl View {
     /// The view of a tree that was just opened.
     pub(super) fn of(tree: &Tree, memtable_bytes: u64) -> Result<View> {
-        Ok(View { active: Memtable::new(memtable_bytes), sealed: None, runs: runs_of(tree, &[])? })
+        let (active, runs) = (Memtable::new(memtable_bytes), runs_of(tree, &[])?);
+        let view = View { active, sealed: None, runs, tombstones: Arc::default() };
+        let mut tombstones = Vec::new();
+        for row in view.scan_all(&KeyRange::prefix(RESERVED_PREFIX), false, u64::MAX, Timestamp::MIN) {
+            let row = row.map_err(|e| map_error("open", e))?;
+            tombstones.extend(row.value.map(|value| RangeTombstone::decode(&row.key, value)).transpose()?);
+        }
+        Ok(View { tombstones: Arc::new(RangeTombstones(tombstones)), ..view })
     }
 
     /// Newest first.
@@ -62,6 +72,10 @@ impl View {
     pub(super) fn get(&self, key: &[u8], seqno: u64) -> Result<Option<Bytes>> {
         if key.len() > ENGINE_KEY_BYTES_MAX {
             return Ok(None);
+        }
+        if self.tombstones.may_hide(key) {
+            let row = self.scan(&KeyRange::point(key), false, seqno, Timestamp::MIN).next().transpose();
+            return Ok(row.map_err(|e| map_error("read", e))?.and_then(|row| row.value));
         }
         let hash = memtable::hash(key);
         if let Some(written) = self.memtables().find_map(|memtable| memtable.get(key, hash, seqno)) {
@@ -79,6 +93,23 @@ impl View {
 
     /// The same for the keys of a range. See [`crate::Reader::scan_since`].
     pub(super) fn scan(&self, range: &KeyRange, reverse: bool, seqno: u64, since: Timestamp) -> Merge {
+        let parts =
+            Some(range).filter(|r| !r.is_empty()).and_then(|r| self.tombstones.visible_parts(r, seqno));
+        let Some(parts) = parts else { return self.scan_all(range, reverse, seqno, since) };
+        let mut sources: Vec<Box<dyn Source>> = Vec::new();
+        for VisiblePart { range, from } in parts {
+            let masked = |source| Masked { source, part: VisiblePart { range: range.clone(), from } };
+            sources.extend(self.sources(&range, seqno, since).into_iter().map(|s| Box::new(masked(s)) as _));
+        }
+        Merge::new(sources, range, reverse)
+    }
+
+    /// The same with the rows that range tombstones hide.
+    pub(super) fn scan_all(&self, range: &KeyRange, reverse: bool, seqno: u64, since: Timestamp) -> Merge {
+        Merge::new(self.sources(range, seqno, since), range, reverse)
+    }
+
+    fn sources(&self, range: &KeyRange, seqno: u64, since: Timestamp) -> Vec<Box<dyn Source>> {
         let mut sources: Vec<Box<dyn Source>> = Vec::new();
         if !range.is_empty() {
             sources.extend(self.memtables().map(|memtable| memtable.source(seqno)));
@@ -86,7 +117,7 @@ impl View {
                 self.runs.iter().filter_map(|run| Some(Box::new(table::Scan::new(run, range, since)?) as _)),
             );
         }
-        Merge::new(sources, range, reverse)
+        sources
     }
 
     /// The first ones of all memtables and runs together: no part is too large in any of them.
@@ -108,6 +139,13 @@ impl View {
         if range.is_empty() {
             return 0;
         }
+        match self.tombstones.visible_parts(range, u64::MAX) {
+            Some(parts) => parts.iter().map(|part| self.stored_bytes(&part.range)).sum(),
+            None => self.stored_bytes(range),
+        }
+    }
+
+    fn stored_bytes(&self, range: &KeyRange) -> u64 {
         let tables = self.runs.iter().flat_map(|run| &run[table::overlapping(run, range)]);
         let tables = tables.map(|table| table.approximate_bytes(range));
         tables.chain(self.memtables().map(|memtable| memtable.approximate_bytes(range))).sum()

@@ -257,6 +257,28 @@ pub fn clear_range<R: Reader + ?Sized>(
     clear_range_but(batch, reader, range, keys, |_| None)
 }
 
+/// Removes all that [`clear_range`] does, in one step: by range deletions, unless about `keys` deletions of
+/// keys do it. Needs format [`isochrone_base::version::RANGE_DELETIONS`].
+pub fn drop_range<R: Reader + ?Sized>(
+    batch: &mut WriteBatch,
+    reader: &R,
+    range: &KeyRange,
+    keys: usize,
+) -> Result<()> {
+    let mut few = WriteBatch::new();
+    if range.is_empty() || clear_range(&mut few, reader, range, keys)?.is_none() {
+        batch.append(few);
+        return Ok(());
+    }
+    for physical in [Space::Data.range(range), history_range(range), lock_range(range), overflow_range(range)]
+    {
+        if reader.scan(&physical, false).next().transpose()?.is_some() {
+            batch.delete_range(physical);
+        }
+    }
+    Ok(())
+}
+
 /// [`clear_range`], but the parts stay that `staged` names for a key.
 pub fn clear_range_but<R: Reader + ?Sized>(
     batch: &mut WriteBatch,

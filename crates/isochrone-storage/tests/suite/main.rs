@@ -4,3 +4,4 @@ mod common;
 mod engine;
 mod lsm;
 mod mvcc;
+mod ranges;
