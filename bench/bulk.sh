@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # INSERT .. SELECT, UPDATE, DELETE and COPY of a million rows, each in one statement, on PostgreSQL and on Isochrone in one run.
-# The table has a second index and a foreign key. A scan after each statement waits until its rows are resolved, and is timed apart.
+# The table has a second index and a foreign key. Each statement is followed by two scans of table and index.
+# The first should take at most three times the second, although the rows are still being resolved.
 # Meanwhile 8 other clients run pgbench's simple-update, 200 transactions a second in all. Any error ends the run.
 #
 #   cargo build --release && bench/bulk.sh       one node
 #   ROWS=10000000 MEMORY=1GB bench/bulk.sh       needs about 15 GB of disk
 #   STEPS="copy scan new insert" bench/bulk.sh   other steps; `new` goes on with a new table
+#   STEPS="copy scan pause scan" bench/bulk.sh   `pause` waits PAUSE seconds, for scans of rows that are resolved
 #   NODES=3 bench/bulk.sh                        three nodes, against two synchronous standbys
 #   NODES=3 GATEWAY=via bench/bulk.sh            through a node that does not lead the shard
 set -euo pipefail
@@ -24,7 +26,11 @@ statements() {
       delete) echo "DELETE FROM $t;" ;;
       copy) echo "\copy $t FROM rows" ;;
       # Divides by zero if table and index differ.
-      scan) echo "SELECT repeat('scan', 1 / (count(pad) = (SELECT count(*) FROM $t WHERE g BETWEEN 0 AND 1000))::int) FROM $t;" ;;
+      scan)
+        for name in scan rescan; do
+          echo "SELECT repeat('$name', 1 / (count(pad) = (SELECT count(*) FROM $t WHERE g BETWEEN 0 AND 1000))::int) FROM $t;"
+        done ;;
+      pause) printf '%s\n' '\timing off' "SELECT pg_sleep(${PAUSE:-60}) WHERE current_database() = 'isochrone';" '\timing on' ;;
       *) echo "no such step: $step" >&2; exit 2 ;;
     esac
   done
@@ -40,6 +46,9 @@ for server in pg "$GATEWAY"; do
   psql -XAt -v ON_ERROR_STOP=1 -f steps.sql | tee "$server.out" | awk '/^Time:/ { print tag, $2 / 1000 } { tag = $1 }' >"$server.times"
   kill "$others"
 done
-echo "| $ROWS rows | PostgreSQL s | Isochrone s | times as long |"; echo "|---|---|---|---|"
-paste pg.times "$GATEWAY.times" | awk '{ printf "| %s | %.1f | %.1f | %.1f |\n", $1, $2, $4, $4 / $2 }'
+echo "| $ROWS rows | PostgreSQL s | Isochrone s | times as long | first scan to second |"; echo "|---|---|---|---|---|"
+paste pg.times "$GATEWAY.times" | awk '{
+  printf "| %s | %.2f | %.2f | %.1f | %s |\n", $1, $2, $4, $4 / $2, $1 == "rescan" ? sprintf("%.1f", first / $4) : ""
+  first = $4
+}'
 [ "$NODES" != 1 ] || awk '/^VmHWM/ { printf "\nIsochrone held at most %d MiB.\n", $2 / 1024 }' "/proc/$iso/status"
