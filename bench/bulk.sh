@@ -7,7 +7,7 @@
 #   cargo build --release && bench/bulk.sh       one node
 #   ROWS=10000000 MEMORY=1GB bench/bulk.sh       needs about 15 GB of disk
 #   STEPS="copy scan new insert" bench/bulk.sh   other steps; `new` goes on with a new table
-#   STEPS="copy scan pause scan" bench/bulk.sh   `pause` waits PAUSE seconds, for scans of rows that are resolved
+#   STEPS="copy scan pause scan" bench/bulk.sh   `pause` waits PAUSE seconds, for the resolution
 #   NODES=3 bench/bulk.sh                        three nodes, against two synchronous standbys
 #   NODES=3 GATEWAY=via bench/bulk.sh            through a node that does not lead the shard
 set -euo pipefail
@@ -30,7 +30,9 @@ statements() {
         for name in scan rescan; do
           echo "SELECT repeat('$name', 1 / (count(pad) = (SELECT count(*) FROM $t WHERE g BETWEEN 0 AND 1000))::int) FROM $t;"
         done ;;
-      pause) printf '%s\n' '\timing off' "SELECT pg_sleep(${PAUSE:-60}) WHERE current_database() = 'isochrone';" '\timing on' ;;
+      pause)
+        printf '%s\n' '\timing off' "SELECT pg_sleep(${PAUSE:-60}) WHERE current_database() = 'isochrone';"
+        printf '%s\n' '\timing on' ;;
       *) echo "no such step: $step" >&2; exit 2 ;;
     esac
   done

@@ -164,6 +164,7 @@ fn delete(engine: &LsmEngine, range: KeyRange) {
 }
 
 /// The engine announces no purge, so this polls.
+#[expect(clippy::disallowed_methods, reason = "the engine on disk has real threads")]
 fn await_tombstones(engine: &LsmEngine, count: usize) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while engine.range_tombstones() != count {
