@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use isochrone_syntax::name::Name;
 use isochrone_syntax::quote_ident;
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, SqlState, Type};
 
 use crate::database::Database;
 use crate::registry::SystemTable;
@@ -113,6 +113,26 @@ impl Names {
         }
     }
 
+    /// A composite type hides the relations after it (NA1), but not from the definitions of earlier releases.
+    fn find_on_path(&self, name: &str) -> Option<Found> {
+        let is_open = |schema: &&str| self.origin.is_some() || self.composite_in(schema, name).is_none();
+        self.schemas(true).into_iter().take_while(is_open).find_map(|schema| self.find_in(schema, name))
+    }
+
+    fn composite_in(&self, schema: &str, name: &str) -> Option<u32> {
+        let mut named =
+            self.snapshot.types.values().filter(|t| matches!(t.ty, Type::Composite(_)) && t.name == name);
+        let found = named.find(|t| self.snapshot.schema_oid(schema) == Some(t.schema))?;
+        self.admits(schema, found.ty.oid()).then_some(found.parts.oid)
+    }
+
+    /// The oid in `pg_class` of the composite type of this name, unless another relation hides it.
+    pub fn composite_named(&self, name: &Name) -> Option<u32> {
+        let schemas = name.schema.as_deref().map_or_else(|| self.schemas(true), |s| vec![s]);
+        let mut open = schemas.into_iter().take_while(|schema| self.find_in(schema, &name.name).is_none());
+        open.find_map(|schema| self.composite_in(schema, &name.name))
+    }
+
     /// What the name stands for, if anything. 0A000 when it names another database.
     pub fn find(&self, name: &Name) -> Result<Option<Found>, Error> {
         if name.database.as_ref().is_some_and(|d| **d != *self.database) {
@@ -121,7 +141,7 @@ impl Names {
         }
         Ok(match &name.schema {
             Some(schema) => self.find_in(schema, &name.name),
-            None => self.schemas(true).into_iter().find_map(|s| self.find_in(s, &name.name)),
+            None => self.find_on_path(&name.name),
         })
     }
 
@@ -174,7 +194,7 @@ impl Names {
 
     /// Does the bare name stand for this object?
     pub fn is_visible(&self, name: &str, oid: u32) -> bool {
-        self.schemas(true).into_iter().find_map(|s| self.find_in(s, name)).is_some_and(|f| f.oid() == oid)
+        self.find_on_path(name).is_some_and(|f| f.oid() == oid)
     }
 
     /// Schema and name of a relation.

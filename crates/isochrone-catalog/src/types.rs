@@ -78,13 +78,7 @@ impl Names {
         })
     }
 
-    /// The oid in `pg_class` of the composite type of this name, unless that is a table's.
-    pub fn composite_named(&self, name: &Name) -> Option<u32> {
-        let ty = self.find_type(name).filter(|ty| matches!(ty, Type::Composite(_)))?;
-        Some(self.snapshot.types.get(&ty.oid())?.parts.oid)
-    }
-
-    /// The type that has such an oid.
+    /// The composite type that has this oid in `pg_class`.
     pub fn composite_at(&self, oid: u32) -> Option<Type> {
         self.snapshot.types.get(&Type::row_of(oid).oid()).filter(|t| t.parts.oid == oid).map(|t| t.ty)
     }
