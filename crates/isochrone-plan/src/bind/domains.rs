@@ -17,6 +17,14 @@ use crate::rel::OutCol;
 /// The name of that call. Its arguments are the value and the domain's oid.
 const CHECK: &str = "domain check";
 
+/// What a parameter of a polymorphic function takes.
+#[derive(PartialEq)]
+enum Place {
+    Element,
+    Array,
+    Other,
+}
+
 fn type_of(oid: &Datum) -> Option<Type> {
     Type::from_oid(oid.as_i64()? as u32)
 }
@@ -150,14 +158,46 @@ impl Binder<'_> {
         domain.unwrap_or(e.ty)
     }
 
+    /// Gives the untyped arguments of a polymorphic built-in function the domain that all the others have.
+    pub(super) fn share_domain(&mut self, function: &str, args: &mut [Expr]) -> Result<(), Error> {
+        use Place::{Array, Element, Other};
+        let places: &[Place] = match function {
+            "||" | "array_cat" => &[Array, Array],
+            "array_append" | "array_remove" | "array_position" | "array_positions" => &[Array, Element],
+            "array_prepend" => &[Element, Array],
+            "array_replace" => &[Array, Element, Element],
+            "lag" | "lead" => &[Element, Other, Element],
+            _ => return Ok(()),
+        };
+        let typed = args.iter().zip(places).filter(|(e, place)| e.ty != Type::Unknown && **place != Other);
+        let mut elements = typed.map(|(e, place)| match place {
+            Array => self.declared(e).element(),
+            _ => Some(self.declared(e)),
+        });
+        let shared =
+            elements.next().flatten().filter(|ty| ty.has_domain() && elements.all(|e| e == Some(*ty)));
+        // Earlier releases did not check such a value, and their definitions keep working.
+        let Some(domain) = shared.filter(|_| !self.is_earlier_text()) else { return Ok(()) };
+        for (e, place) in args.iter_mut().zip(places).filter(|(e, _)| e.ty == Type::Unknown) {
+            let ty = match place {
+                Array if self.plain(domain)?.element().is_none() => domain.array_of(),
+                Element => Some(domain),
+                Array | Other => None,
+            };
+            if let Some(ty) = ty {
+                *e = self.coerce(e.clone(), ty)?;
+            }
+        }
+        Ok(())
+    }
+
     /// The domain, or array of one, that a built-in function passes on to its result of type `ty`.
     pub(super) fn result_domain(&self, function: &str, args: &[Expr], ty: Type) -> Option<Type> {
         let sources = match function {
             "||" | "array_cat" | "array_append" | "array_prepend" | "array_remove" | "array_replace" => args,
             "array_agg" | "array_fill" | "trim_array" | "unnest" | "array_slice" => args.get(..1)?,
             "first_value" | "last_value" | "nth_value" | "lag" | "lead" => {
-                let default = args.get(2).filter(|e| !matches!(e.kind, Kind::Const(Datum::Null)));
-                return self.common_domain(args.first().into_iter().chain(default));
+                return self.common_domain(args.iter().step_by(2));
             }
             _ => return None,
         };

@@ -277,6 +277,7 @@ impl Binder<'_> {
 
     /// A call of a scalar function by name.
     pub(crate) fn call(&mut self, name: &str, mut args: Vec<Expr>) -> Result<Expr, Error> {
+        self.share_domain(name, &mut args)?;
         self.cast_for_built_in(&mut args, |types| Some(resolve_function(name, types).ok()?.arg_types))?;
         let types: Vec<Type> = args.iter().map(|a| a.ty).collect();
         self.note_session_call(name)?;

@@ -113,7 +113,9 @@ impl Binder<'_> {
             ));
         }
         self.check_remainder(op, [l.ty, r.ty])?;
-        let [l, r] = self.cast_operands(op, [l, r])?;
+        let mut operands = [l, r];
+        self.share_domain(op, &mut operands)?;
+        let [l, r] = self.cast_operands(op, operands)?;
         let mut f = resolve_operator(op, Some(&l.ty), &r.ty)?;
         if op == "||" && f.result == Type::Text && has_fixed_text(l.ty) && has_fixed_text(r.ty) {
             f.volatility = Volatility::Immutable;

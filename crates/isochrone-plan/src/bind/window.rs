@@ -175,7 +175,7 @@ impl Binder<'_> {
         let col = calls.iter().find(same).map(|c| c.col).unwrap_or_else(|| {
             let col = self.new_col(name, ty);
             if own_oid == 0 {
-                self.note_result_domain(col, name, &args);
+                self.note_result_domain(col, name, args.get(..call.args.len()).unwrap_or(&args));
             }
             calls.push(WindowCall { col, function, args, filter, frame });
             col
@@ -200,6 +200,7 @@ impl Binder<'_> {
         let Some((function, _)) = by_name(name).filter(|(_, takes)| takes.contains(&args.len())) else {
             return Err(no_function(name, &args));
         };
+        self.share_domain(name, &mut args)?;
         let ty = match function {
             RowNumber | Rank | DenseRank => Type::Int8,
             PercentRank | CumeDist => Type::Float8,
