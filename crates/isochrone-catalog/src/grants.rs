@@ -145,6 +145,15 @@ pub struct Grants {
 }
 
 impl Grants {
+    /// What holds for an object before any GRANT or REVOKE.
+    pub fn initial(oid: u32, kind: Kind, owner: u32) -> Grants {
+        let mut grants = Grants { oid, kind, owner, defaults_in: None, acls: BTreeMap::new() };
+        if oid < FIRST_USER_OID && matches!(kind, Kind::Schema | Kind::Table) && !is_restricted(oid) {
+            grants.acls.entry(0).or_insert(kind.usual(SUPERUSER)).grant(PUBLIC, kind.all() & bits("rU"), 0);
+        }
+        grants
+    }
+
     /// The privileges on the object (0) or on one of its columns.
     pub fn acl(&self, column: u32) -> Acl {
         let usual = || {
@@ -207,15 +216,10 @@ impl CatalogSnapshot {
 
     /// What holds for an object.
     pub fn grants_on(&self, oid: u32, kind: Kind) -> Grants {
-        if let Some(grants) = self.grants.get(&oid) {
-            return Grants::clone(grants);
+        match self.grants.get(&oid) {
+            Some(grants) => Grants::clone(grants),
+            None => Grants::initial(oid, kind, self.owner(oid)),
         }
-        let mut grants =
-            Grants { oid, kind, owner: self.owner(oid), defaults_in: None, acls: BTreeMap::new() };
-        if oid < FIRST_USER_OID && matches!(kind, Kind::Schema | Kind::Table) && !is_restricted(oid) {
-            grants.acls.entry(0).or_insert(kind.usual(SUPERUSER)).grant(PUBLIC, kind.all() & bits("rU"), 0);
-        }
-        grants
     }
 
     /// The owner of an object. That of an index is its table's, and so is that of a column's new sequence.

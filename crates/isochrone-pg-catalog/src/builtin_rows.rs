@@ -60,6 +60,7 @@ fn support_functions(s: &Source) -> BTreeSet<u32> {
         ("pg_cast", "castfunc"),
         ("pg_range", "rngcanonical rngsubdiff"),
         ("pg_am", "amhandler"),
+        ("pg_amproc", "amproc"),
         ("pg_conversion", "conproc"),
     ];
     let named = naming.into_iter().flat_map(|(catalog, columns)| {
@@ -106,6 +107,10 @@ fn offered(s: &Source, catalog: &str) -> &'static [Entry] {
                 "pg_amop" => {
                     is_offered(s, "pg_operator", e.oid("amopopr"))
                         && is_offered(s, "pg_opfamily", e.oid("amopfamily"))
+                }
+                "pg_amproc" => {
+                    ty("amproclefttype").and(ty("amprocrighttype")).is_some()
+                        && is_offered(s, "pg_opfamily", e.oid("amprocfamily"))
                 }
                 "pg_cast" => ty("castsource").and(ty("casttarget")).is_some(),
                 "pg_range" => ty("rngtypid").is_some(),

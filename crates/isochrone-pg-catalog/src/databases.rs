@@ -2,13 +2,17 @@
 
 use isochrone_catalog::builtin::EXTENSIONS;
 use isochrone_catalog::collations::{DEFAULT_OID, Locale};
+use isochrone_catalog::grants::Kind;
 use isochrone_catalog::oids::PG_DATABASE;
 use isochrone_catalog::snapshot::PLPGSQL_OID;
 
-use crate::{ROLE_OID, Rows, Source};
+use crate::{ROLE_OID, Rows, Source, initial_privileges};
 
 pub(crate) fn pg_namespace(s: &Source) -> Rows {
-    let row = |(name, oid)| row!(s; oid: oid, nspname: name, nspowner: s.owner(oid), nspacl: s.acl(oid, 0));
+    let row = |(name, oid)| {
+        row!(s; oid: oid, nspname: name, nspowner: s.owner(oid),
+            nspacl: s.acl(oid, 0).or_else(|| initial_privileges::of(s, name, oid, Kind::Schema)))
+    };
     Ok(s.names.snapshot.schemas().map(row).collect())
 }
 

@@ -2,6 +2,7 @@
 
 use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{Generated, IndexDescriptor, IndexState, TableDescriptor};
+use isochrone_catalog::grants::Kind;
 use isochrone_catalog::publication::Identity;
 use isochrone_catalog::sequence_table::COLUMNS;
 use isochrone_catalog::snapshot::index_oid;
@@ -14,7 +15,7 @@ use isochrone_types::text::{NAME_BYTES_MAX, to_text};
 
 use crate::source::array;
 use crate::types::{collation, layout, row_type_oid};
-use crate::{Row, Rows, Source, opclass};
+use crate::{Row, Rows, Source, initial_privileges, opclass};
 
 const HEAP_AM: u32 = 2;
 
@@ -23,7 +24,8 @@ pub(crate) fn class(s: &Source, oid: u32, schema: &str, name: &str, kind: &str, 
     let heap = matches!(kind, "r" | "m");
     row!(s; oid: oid, relname: name, relnamespace: s.schema_oid(schema), relkind: kind, relnatts: columns as i16,
         relpersistence: if is_temporary(schema) { "t" } else { "p" },
-        relowner: s.owner(oid), relacl: s.acl(oid, 0), relispopulated: true, reltuples: -1.0,
+        relowner: s.owner(oid), relispopulated: true, reltuples: -1.0,
+        relacl: s.acl(oid, 0).or_else(|| initial_privileges::of(s, schema, oid, Kind::Table)),
         relam: if heap { HEAP_AM } else { 0 }, relreplident: "n",
         relfilenode: if matches!(kind, "v" | "c" | "I") { 0 } else { oid }, relhasrules: matches!(kind, "v" | "m"))
 }

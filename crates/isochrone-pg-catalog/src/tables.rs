@@ -35,7 +35,7 @@ macro_rules! later {
     }};
 }
 
-/// Relations of `pg_catalog`, and functions that make rows of them.
+/// System relations, and functions that make rows of them.
 const PARTS: &[(&str, MakeRows)] = &[
     ("pg_attrdef", now!(relations::pg_attrdef)),
     ("pg_attribute", now!(relations::pg_attribute)),
@@ -64,6 +64,7 @@ const PARTS: &[(&str, MakeRows)] = &[
     ("pg_partitioned_table", now!(crate::hierarchy::pg_partitioned_table)),
     ("pg_depend", now!(crate::hierarchy::pg_depend)),
     ("pg_index", now!(relations::pg_index)),
+    ("pg_init_privs", now!(crate::initial_privileges::pg_init_privs)),
     ("pg_language", now!(builtin_rows::pg_language)),
     ("pg_locks", later!(crate::locks::pg_locks)),
     ("pg_namespace", now!(databases::pg_namespace)),
@@ -102,6 +103,10 @@ const PARTS: &[(&str, MakeRows)] = &[
     ("pg_stat_activity", later!(activity::pg_stat_activity)),
     ("pg_stat_all_indexes", now!(activity::index_statistics)),
     ("pg_stat_all_tables", now!(activity::table_statistics)),
+    ("pg_stat_archiver", now!(no_counters)),
+    ("pg_stat_bgwriter", now!(no_counters)),
+    ("pg_stat_recovery_prefetch", now!(no_counters)),
+    ("pg_stat_wal", now!(no_counters)),
     ("pg_stat_database", later!(activity::database_statistics)),
     ("pg_stat_user_indexes", now!(activity::index_statistics)),
     ("pg_stat_user_tables", now!(activity::table_statistics)),
@@ -126,7 +131,16 @@ const PARTS: &[(&str, MakeRows)] = &[
     ("pg_constraint", now!(crate::defined_types::pg_constraint)),
     ("pg_range", now!(crate::defined_types::pg_range)),
     ("pg_depend", now!(crate::defined_types::pg_depend)),
+    ("sql_features", now!(crate::conformance::sql_features)),
+    ("sql_implementation_info", now!(crate::conformance::sql_implementation_info)),
+    ("sql_parts", now!(crate::conformance::sql_parts)),
+    ("sql_sizing", now!(crate::conformance::sql_sizing)),
 ];
+
+/// A view of statistics that always has one row.
+fn no_counters(s: &Source) -> Rows {
+    Ok(vec![s.blank()])
+}
 
 /// The schema of our own tables, and the first of their oids.
 pub(crate) const OWN: &str = "isochrone";

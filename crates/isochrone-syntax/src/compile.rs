@@ -94,7 +94,7 @@ pub fn bytes() -> usize {
 }
 
 /// Columns of a select list, of a row, of GROUP BY and of ORDER BY, as in PostgreSQL; more are 54011.
-const TARGETS_MAX: usize = 1_664;
+pub const TARGETS_MAX: usize = 1_664;
 
 /// Refuses lists that are longer than PostgreSQL's lists of targets.
 pub fn check_list(length: usize) -> Result<(), Error> {

@@ -29,6 +29,7 @@ FROM pg_proc p
 WHERE oid < 10000 AND proargtypes::oid[] || prorettype <@ ARRAY(SELECT oid FROM types) AND proname !~ '^(binary_upgrade|pg_stat_get)'
     AND ('internal'::regtype <> ALL (proargtypes::oid[] || prorettype) OR proname ~ '(recv|_in|_out|handler|typanalyze|sel)$'
         OR proname ~ '^(prsd|dsimple)_' OR oid IN (SELECT conproc FROM conversions)
+        OR oid IN (SELECT amproc FROM pg_amproc)
         OR oid IN (SELECT unnest(ARRAY[aggtransfn, aggfinalfn, aggcombinefn, aggserialfn, aggdeserialfn]) FROM pg_aggregate))
 ORDER BY 1;
 \qecho '\npg_aggregate'
@@ -50,6 +51,8 @@ SELECT oid, opcmethod, opcname, opcfamily, opcintype, opcdefault, opckeytype FRO
 SELECT oid, opfmethod, opfname FROM pg_opfamily ORDER BY 1;
 \qecho '\npg_amop'
 SELECT * FROM pg_amop ORDER BY 1;
+\qecho '\npg_amproc'
+SELECT oid, amprocfamily, amproclefttype, amprocrighttype, amprocnum, amproc::oid FROM pg_amproc ORDER BY 1;
 \qecho '\npg_collation'
 SELECT oid, collname, collprovider, collisdeterministic, collencoding, collcollate, collctype FROM pg_collation WHERE oid < 10000 ORDER BY 1;
 \qecho '\npg_conversion'

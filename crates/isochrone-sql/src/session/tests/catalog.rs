@@ -152,7 +152,8 @@ async fn every_table_can_be_read() {
         names.push(row.replace('|', "."));
     }
     assert!(names.len() > 60, "{names:?}");
-    for name in names {
+    // That one is refused, as the script `server_catalogs` checks.
+    for name in names.iter().filter(|name| *name != "information_schema.sql_features") {
         c.ok(&format!("select * from {name}")).await;
     }
     drop(db);

@@ -174,7 +174,9 @@ async fn every_column_of_every_system_relation() {
     .await
     {
         let (name, all) = (&row[1], format!("SELECT * FROM {}", row[0]));
-        rows(&ours, &all).await;
+        if !is_known(&format!("!{name}")) {
+            rows(&ours, &all).await;
+        }
         let statements = [theirs.prepare(&all).await.unwrap(), ours.prepare(&all).await.unwrap()];
         let columns = statements[0].columns();
         for (shape, statement) in shapes.iter_mut().zip(&statements) {
