@@ -148,7 +148,7 @@ impl Packed {
                     .ok()
                     .map(|n| n as u64),
             },
-            Packed::Money => return money::parse(text),
+            Packed::Money => return money::check_locale(settings).and_then(|()| money::parse(text)),
             Packed::Cube => return cube::parse(text, settings),
             _ if self.has_dimensions() => return vector::forms::parse(self, text),
             Packed::Ltree | Packed::Lquery | Packed::Ltxtquery => return ltree::parse(self, text, settings),
@@ -217,7 +217,7 @@ impl Packed {
             Packed::PgLsn => format!("{:X}/{:X}", n() >> 32, n() as u32),
             Packed::Tid => tid::export(bytes, settings).map(|n| format!("({},{})", n >> 16, n as u16))?,
             Packed::Xid | Packed::Xid8 | Packed::Cid => n().to_string(),
-            Packed::Money => money::text(n() as i64),
+            Packed::Money => money::check_locale(settings).map(|()| money::text(n() as i64))?,
             Packed::Cube => {
                 cube::write(bytes, settings, out);
                 return Ok(());

@@ -202,6 +202,8 @@ impl Settings {
 pub struct ForeignLocales {
     /// Currency symbols.
     pub monetary: bool,
+    /// The text of `money`, which is that of the United States under C.
+    pub money: bool,
     /// The separators in numbers.
     pub numeric: bool,
     /// The names of days and months.
@@ -218,6 +220,7 @@ impl ForeignLocales {
         };
         ForeignLocales {
             monetary: is_foreign("lc_monetary", &[]),
+            money: is_foreign("lc_monetary", &["en_US"]),
             numeric: is_foreign("lc_numeric", &["en_US"]),
             time: is_foreign("lc_time", &["en_US"]),
         }

@@ -2,7 +2,7 @@
 
 use super::{Packed, bytes, number};
 use crate::text::is_space;
-use crate::{Datum, Error, Numeric, Result};
+use crate::{Datum, Error, Numeric, Result, Settings};
 
 pub(crate) fn cents(d: &Datum) -> i64 {
     number(bytes(d)) as i64
@@ -18,6 +18,15 @@ pub(super) fn from_number(d: &Datum) -> Result<Datum> {
         Datum::Numeric(n) => checked(n.mul(&100i64.into())?.to_i64()),
         d => checked(d.as_i64().and_then(|n| n.checked_mul(100))),
     }
+}
+
+/// 0A000 if the session's locale may write amounts otherwise.
+pub(super) fn check_locale(settings: &Settings) -> Result<()> {
+    if settings.foreign_locales.money {
+        return Err(Error::unsupported("the text of money with this value of lc_monetary")
+            .with_hint("Set lc_monetary to 'C'."));
+    }
+    Ok(())
 }
 
 pub(super) fn parse(text: &str) -> Result<Datum> {

@@ -46,7 +46,11 @@ const LOCALE_AND_FORMATTING: &[Setting] = &[
     )
     .reported(),
     string("lc_messages", "C", "The language of messages. They are always in English.").no_effect(),
-    string("lc_monetary", "C", "The locale of currency symbols. The pattern L needs C."),
+    string(
+        "lc_monetary",
+        "C",
+        "The locale of currency symbols. The pattern L needs C, and money C or en_US.",
+    ),
     string("lc_numeric", "C", "The locale of separators in numbers. The patterns D and G need C or en_US."),
     string("lc_time", "C", "The locale of day and month names. The pattern TM needs C or en_US."),
     string("TimeZone", "UTC", "The zone in which times are read and printed.")
