@@ -10,6 +10,7 @@
 //! bindings of that spelling. Until the upgrade to cluster version 3 is finished, the catalog gets the printed
 //! SQL instead, and [`bound`] binds that again by the rules of earlier releases (ADR 51).
 
+mod citext;
 pub(crate) mod extensions;
 mod printing;
 mod spelling;

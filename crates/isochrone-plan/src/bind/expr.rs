@@ -82,6 +82,7 @@ impl Binder<'_> {
         self.collations.add_operand(of_siblings);
         if let (true, Ok(value)) = (self.is_defining(), &bound) {
             self.check_type_version(value.ty)?;
+            self.note_operand(e.span, value.ty);
         }
         bound.map_err(|error| self.at_expr(error, e))
     }

@@ -151,6 +151,7 @@ impl Binder<'_> {
                     let value = self.merged_value(join.kind, le, re)?;
                     let same = value.as_column().filter(|col| self.cols[*col as usize].ty == value.ty);
                     let col = same.unwrap_or_else(|| self.col_for(name, &value));
+                    self.note_merged(join, name, [(&left_entries, l), (&right_entries, r)], col);
                     projected.extend(same.is_none().then_some((col, value)));
                     if !hidden.insert(name.into()) {
                         return Err(Error::new(

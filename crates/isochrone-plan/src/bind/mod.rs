@@ -47,6 +47,7 @@ mod merge;
 mod notation;
 pub(crate) mod notes;
 pub mod opening;
+pub(crate) mod operands;
 mod operators;
 mod ordered_set;
 mod overloads;

@@ -12,6 +12,7 @@ use isochrone_types::function::{extension_of_aggregate, extension_of_operator};
 use isochrone_types::{Category, Datum, Error, Type};
 
 use super::notation::Notation;
+use super::operands::Operands;
 use super::{Binder, ColumnOrigin, Entry};
 use crate::expr::{ColId, Expr, Function, Kind};
 
@@ -45,6 +46,7 @@ pub(crate) struct Notes {
     pub has_unicode_case: bool,
     /// The start and end of each column or subquery whose collation it disregards in that way.
     pub unicode_values: BTreeSet<(u32, u32)>,
+    pub operands: Operands,
     /// The fields of functions' rows that have no use yet, each with the start of its alias.
     unused: BTreeMap<ColId, (u32, Address)>,
     /// The starts of the row constructors, by the address of their function.
@@ -79,6 +81,7 @@ impl Notes {
         self.notations.extend(more.notations);
         self.has_unicode_case |= more.has_unicode_case;
         self.unicode_values.extend(more.unicode_values);
+        self.operands.extend(more.operands);
     }
 
     /// Whether the same string could be read as another value on another day.
@@ -97,7 +100,7 @@ impl Notes {
 
 impl Binder<'_> {
     /// The notes, unless the text at hand is that of another definition.
-    fn notes(&self) -> Option<RefMut<'_, Notes>> {
+    pub(super) fn notes(&self) -> Option<RefMut<'_, Notes>> {
         self.notes.as_ref().filter(|_| !self.source.is_empty()).map(RefCell::borrow_mut)
     }
 
@@ -242,6 +245,7 @@ impl Binder<'_> {
         let Some(entry) = self.scopes.iter().rev().flat_map(|scope| &scope.entries).find(is_meant) else {
             return;
         };
+        self.note_merged_use(name.span, entry);
         let origin = entry.origin.map(|origin| self.as_own(origin));
         let is_own = origin.is_some_and(|origin| origin.address.oid == OWN_TABLE);
         let stands_alone =

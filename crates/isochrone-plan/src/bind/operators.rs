@@ -378,7 +378,8 @@ impl Binder<'_> {
         let values = self.expr(expr)?;
         let (collation, is_row) = (self.collations.operands.take(), constructed(&values).is_some());
         let values = constructed(&values).map(<[_]>::to_vec).unwrap_or_else(|| vec![values]);
-        let query = self.collated_apart(|b| b.query(query, false))?;
+        let (span, query) = (query.span, self.collated_apart(|b| b.query(query, false))?);
+        self.note_outputs(span, &query.out);
         if query.out.len() != values.len() {
             let how = if query.out.len() > values.len() { "many" } else { "few" };
             return Err(Error::syntax(format!("subquery has too {how} columns")));

@@ -80,6 +80,7 @@ impl Binder<'_> {
             return Err(Error::unsupported("comparing a volatile row with a subquery"));
         }
         let BoundQuery { rel, out } = self.collated_apart(|b| b.query(query, false))?;
+        self.note_outputs(query.span, &out);
         let row = construct(out.iter().map(|o| Expr::col(o.col, o.ty)).collect())?;
         self.collations.add_operand(self.collations.implied(&row));
         let holds = self.operator(&op.symbol, left, row)?;

@@ -22,7 +22,7 @@ use isochrone_syntax::visit::{Visitor, Walk};
 use isochrone_syntax::{compile, quote_ident};
 use isochrone_types::{Error, Settings, Type, text};
 
-use super::{Node, Site};
+use super::{Node, Site, citext};
 use crate::bind::formula::fixed_settings;
 use crate::bind::opening::whole_row;
 use crate::bind::{is_expanded, positional};
@@ -44,13 +44,17 @@ pub enum Purpose {
 pub fn print(text: &BoundText, site: Site, names: &Names, purpose: Purpose) -> Result<String, Error> {
     let (mut tree, settings) =
         (Node::parse(site, &text.sql)?, &fixed_settings(&SessionView::detached(names)));
-    let depth = tree.depth();
+    let (depth, is_shown) = (tree.depth(), matches!(purpose, Purpose::Showing | Purpose::ShowingPretty));
+    let finish = |node: &mut Node| {
+        node.walk(&mut NeedlessAliases);
+        if purpose == Purpose::Showing { laid_out(node, site) } else { node.to_string() }
+    };
     let print = || {
         let mut survey = Survey::default();
         tree.walk(&mut survey);
         let changed = text.sources.iter().filter(|source| survey.is_changed_by(source, names));
         let frozen = changed.map(|source| source.oid).collect();
-        if matches!(purpose, Purpose::Showing | Purpose::ShowingPretty) {
+        if is_shown {
             tree.walk(&mut super::extensions::Qualifier { text, names });
         }
         tree.walk(&mut Renamer { text, site, names, settings, purpose, survey: &survey, frozen });
@@ -60,10 +64,15 @@ pub fn print(text: &BoundText, site: Site, names: &Names, purpose: Purpose) -> R
         {
             name_outputs(query, view);
         }
-        tree.walk(&mut NeedlessAliases);
-        Ok(if purpose == Purpose::Showing { laid_out(&tree, site) } else { Node::to_string(&tree) })
+        let implying = (is_shown && citext::may_be_implied(&mut tree, names)).then(|| Node::to_string(&tree));
+        Ok((finish(&mut tree), implying))
     };
-    depth.run(|| compile::bounded(&text.sql, settings, print))
+    let (printed, implying) = depth.run(|| compile::bounded(&text.sql, settings, print))?;
+    let Some(sql) = implying else { return Ok(printed) };
+    match citext::spell_out(&sql, site, names, settings)? {
+        Some(mut tree) => tree.depth().run(|| compile::bounded(&sql, settings, || Ok(finish(&mut tree)))),
+        None => Ok(printed),
+    }
 }
 
 /// An expression with brackets around each of its conditions, as PostgreSQL shows it.

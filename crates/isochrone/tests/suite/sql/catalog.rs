@@ -229,6 +229,22 @@ fn dumped_definitions_keep_the_meaning_of_extensions() {
 }
 
 #[test]
+fn a_dump_keeps_the_comparisons_of_citext_that_name_no_operator() {
+    let Some(servers) = Servers::start() else { return };
+    let path = servers.dir.path().join("dump");
+    let path = path.to_str().unwrap();
+    let answers = |database: &Config| tool(database, "psql", &["-XAx", "-c", "TABLE answers"]);
+    let [reference, original] = servers.databases("original");
+    psql(&reference, "citext.sql");
+    psql(&original, "citext.sql");
+    tool(&original, "pg_dump", &["-f", path]);
+    for copy in servers.databases("copied") {
+        psql(&copy, path);
+        assert_eq!(answers(&copy), answers(&reference));
+    }
+}
+
+#[test]
 fn a_dump_loads_into_postgresql_and_back() {
     let Some(servers) = Servers::start() else { return };
     let path = servers.dir.path().join("dump");
