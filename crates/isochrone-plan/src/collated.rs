@@ -38,7 +38,7 @@ impl Collated {
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Collated::Case(Case::Upper, _) => "upper",
-            Collated::Case(Case::Lower, _) => "lower",
+            Collated::Case(Case::Lower | Case::Matched, _) => "lower",
             Collated::Case(Case::Title, _) => "initcap",
             _ => "COLLATE",
         }

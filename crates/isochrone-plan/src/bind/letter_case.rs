@@ -13,10 +13,10 @@ use super::derivation::Derived;
 use crate::collated::{self, Collated};
 use crate::expr::Expr;
 
-/// An operand of an ILIKE that knows only ASCII letters, as it was written.
+/// An operand of an ILIKE as it was written, if its trigrams can stand for those of its lower case.
 pub(crate) fn unfolded(e: &Expr) -> Option<&Expr> {
     match collated::parts(e)? {
-        (Collated::Case(Case::Lower, Letters::Ascii), text) => Some(text),
+        (Collated::Case(Case::Lower, Letters::Ascii) | Collated::Case(Case::Matched, _), text) => Some(text),
         _ => None,
     }
 }
@@ -123,14 +123,13 @@ impl Binder<'_> {
             "~~*" | "!~~*" if applies(pattern.ty) => self.require_deterministic(Type::Text, "ILIKE")?,
             _ => return Ok(op),
         }
-        let letters = match self.letters(text.ty) {
-            // The plain operator has the same pairs of letters, and trigram indexes serve it.
-            Some(Letters::Language(language)) if !language.has_dotless_i() => return Ok(op),
-            Some(letters) => letters,
-            None => return Ok(op),
+        let Some(letters) = self.letters(text.ty) else { return Ok(op) };
+        let case = match &letters {
+            Letters::Language(language) if language.has_usual_i() => Case::Matched,
+            _ => Case::Lower,
         };
         let own = if matches!(text.ty, Type::Varchar(_) | Type::Unknown) { Type::Text } else { text.ty };
-        let (lower, ty) = (Collated::Case(Case::Lower, letters), text_like(pattern.ty));
+        let (lower, ty) = (Collated::Case(case, letters), text_like(pattern.ty));
         *text = lower.clone().of(self.coerce(text.clone(), own)?, Type::Text);
         *pattern = lower.of(self.coerce(pattern.clone(), ty)?, ty);
         Ok(op.trim_end_matches('*'))

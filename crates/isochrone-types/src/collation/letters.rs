@@ -22,6 +22,8 @@ pub enum Case {
     Upper,
     /// `lower`
     Lower,
+    /// `lower`, of an operand of ILIKE whose trigrams an index can still find.
+    Matched,
     /// `initcap`
     Title,
 }
@@ -30,6 +32,11 @@ impl Collator {
     /// Does its language pair `I` with a dotless `ı`?
     pub fn has_dotless_i(&self) -> bool {
         matches!(self.0.language.language.as_str(), "tr" | "az")
+    }
+
+    /// Has its language the usual lower case of `I`, also with accents?
+    pub fn has_usual_i(&self) -> bool {
+        !self.has_dotless_i() && self.0.language.language.as_str() != "lt"
     }
 }
 
@@ -65,7 +72,7 @@ impl Letters {
         let Letters::Language(collator) = self else {
             return Ok(Datum::from(match case {
                 Case::Upper => text.to_ascii_uppercase(),
-                Case::Lower => text.to_ascii_lowercase(),
+                Case::Lower | Case::Matched => text.to_ascii_lowercase(),
                 Case::Title => ascii_title(text),
             }));
         };
@@ -81,7 +88,7 @@ impl Letters {
             |word| icu.titlecase_segment_with_only_case_data_to_string(word, language, Default::default());
         Ok(match case {
             Case::Upper => Datum::text(icu.uppercase_to_string(text, language)),
-            Case::Lower => Datum::text(icu.lowercase_to_string(text, language)),
+            Case::Lower | Case::Matched => Datum::text(icu.lowercase_to_string(text, language)),
             Case::Title => {
                 Datum::from(String::from_iter(words(text).map(
                     |word| match word.starts_with(char::is_numeric) {

@@ -45,7 +45,11 @@ pub(super) fn query(
             }
             return Ok(Query::any(branches));
         }
-        (_, Strategy::Like) => terms.trigrams(kind, anchored(literals(text)))?,
+        (_, Strategy::Like) => {
+            // A language's lower case makes these of `Σ` and `İ`, which the index has as `σ` and `i`.
+            let is_certain = |c: &char| !matches!(c, 'ς' | '\u{307}');
+            terms.trigrams(kind, anchored(literals(text).map(|c| c.filter(is_certain))))?
+        }
         (_, Strategy::AllKeys | Strategy::AnyKey) => {
             items(operand)
                 .iter()
