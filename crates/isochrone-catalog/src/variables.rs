@@ -2,12 +2,14 @@
 //!
 //! The binder makes a parameter of each variable or field that it meets. The plan holds while these keep their types.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use isochrone_kv::BoxFuture;
-use isochrone_types::record::Fields;
+use isochrone_types::record::{Collations, Fields};
 use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
+use crate::CatalogSnapshot;
 use crate::collations::Collation;
 use crate::descriptor::ColumnDescriptor;
 use crate::relation::{VirtualContext, VirtualTable};
@@ -51,6 +53,30 @@ pub fn position(fields: &Fields, variable: &str, field: &str) -> Result<usize, E
 
 /// The collations of the fields of a `record`, which it has from the query that filled it.
 pub type FieldCollations = Arc<[Option<Collation>]>;
+
+/// A value with the collations that it takes out of a routine, if it is a `record`.
+pub fn with_collations(
+    value: Datum,
+    collations: Option<FieldCollations>,
+    catalog: &CatalogSnapshot,
+) -> Datum {
+    let (Datum::Record(row), Some(collations)) = (&value, collations) else { return value };
+    let (each, usual) = (|| collations.iter().flatten(), catalog.collator(None, Type::Text));
+    let collations = Collations {
+        change_order: each().any(|c| catalog.collator(Some(c), Type::Text) != usual),
+        change_equality: each().any(|c| !c.locale().is_deterministic()),
+        of_fields: AssertUnwindSafe(Box::new(collations.clone())),
+    };
+    row.with_collations(Some(collations)).unwrap_or(value)
+}
+
+/// Takes those off a value again.
+pub fn take_collations(value: &mut Datum) -> Option<FieldCollations> {
+    let Datum::Record(row) = &*value else { return None };
+    let collations = row.collations()?.of_fields.0.downcast_ref::<FieldCollations>()?.clone();
+    *value = row.with_collations(None)?;
+    Some(collations)
+}
 
 /// A variable that a statement can name.
 pub struct Variable {

@@ -20,7 +20,7 @@ use unicode_normalization::char::is_combining_mark;
 
 pub use self::letters::{Case, Letters};
 use crate::array::{Array, Items};
-use crate::{Datum, Result, Settings, Type, record};
+use crate::{Datum, Error, Result, Settings, Type, record};
 
 /// Names the code and the data that make sort keys. It must change whenever a key could.
 pub const VERSION: &str = "icu4x-2.4.1";
@@ -85,28 +85,38 @@ impl Collator {
         self.0.is_deterministic
     }
 
-    /// The sort key of a text, or an array of the keys of an array. Other values stay as they are.
+    /// The sort key of a text or a `jsonb`, or an array of the keys of an array. Other values stay the same.
     pub fn key(&self, value: &Datum) -> Result<Datum> {
         let text: Cow<str> = match value {
             Datum::Text(text) => Cow::Borrowed(&**text),
             Datum::Bpchar(text) => text.trim_end_matches(' ').into(),
             Datum::Citext(text) => crate::datum::folded(text).collect(),
+            Datum::Jsonb(document) => {
+                return Ok(Datum::Bytes(
+                    crate::key::jsonb::sort_key(document, |s| self.key_of(s, true)).into(),
+                ));
+            }
             Datum::Array(array) => {
                 let keys = array.items.iter().map(|item| self.key(item)).collect::<Result<_>>()?;
                 return Array::new(key_type(array.element), keys).shaped(array.dimensions().to_vec());
             }
             other => return Ok(other.clone()),
         };
+        // The equality of `citext` ignores collations.
+        let is_exact = self.is_deterministic() || matches!(value, Datum::Citext(_));
+        Ok(Datum::Bytes(self.key_of(&text, is_exact).into()))
+    }
+
+    /// `is_exact`: no other text has the same key.
+    fn key_of(&self, text: &str, is_exact: bool) -> Vec<u8> {
         let (head, tail) = text.split_at(text.floor_char_boundary(TEXT_BYTES_MAX));
         let mut key = Vec::with_capacity(2 * text.len() + 16);
         let Ok(()) = self.0.icu.write_sort_key_to(&with_short_runs(head), &mut key);
-        // The equality of `citext` ignores collations.
-        let is_exact = self.is_deterministic() || matches!(value, Datum::Citext(_));
         if is_exact || !tail.is_empty() {
             key.push(0);
             key.extend_from_slice(if is_exact { text.as_bytes() } else { tail.as_bytes() });
         }
-        Ok(Datum::Bytes(key.into()))
+        key
     }
 
     /// The order of two values.
@@ -119,7 +129,7 @@ impl Collator {
 pub fn key_type(ty: Type) -> Type {
     match ty.element() {
         Some(element) => key_type(element).array_of().unwrap_or(ty),
-        None if ty.is_string() || ty == Type::Unknown => Type::Bytea,
+        None if ty.is_string() || matches!(ty, Type::Unknown | Type::Jsonb) => Type::Bytea,
         None if ty.is_row() => Type::Record,
         None => ty,
     }
@@ -132,6 +142,27 @@ pub enum Order {
     Text(Collator),
     /// Each field of a row in its own way; `None` is by code points.
     Fields(Arc<[Option<Order>]>),
+    /// A row that may come from a routine. It fails if it has collations that were not foreseen.
+    Checked {
+        /// The order of the statement.
+        expected: Option<Arc<Order>>,
+        /// Only equality matters.
+        is_for_equality: bool,
+    },
+}
+
+/// Is there a record in the value whose own collations change how it compares?
+fn has_own_order(value: &Datum, is_for_equality: bool) -> bool {
+    let any = |values: &[Datum]| values.iter().any(|value| has_own_order(value, is_for_equality));
+    match value {
+        Datum::Array(array) => any(&array.items),
+        Datum::Record(row) => {
+            let matters =
+                |own: &record::Collations| own.change_equality || own.change_order && !is_for_equality;
+            row.collations().is_some_and(matters) || any(row.values())
+        }
+        _ => false,
+    }
 }
 
 impl Order {
@@ -140,6 +171,15 @@ impl Order {
         settings.interrupt.check()?;
         crate::work::admit(value.extent().saturating_mul(4), settings)?;
         match (value, self) {
+            (_, Order::Checked { expected, is_for_equality }) => {
+                if has_own_order(value, *is_for_equality) {
+                    return Err(Error::unsupported(
+                        "comparing a routine's record whose fields have collations",
+                    )
+                    .with_hint("Assign it to a variable, or return a composite type."));
+                }
+                expected.as_ref().map_or_else(|| Ok(value.clone()), |order| order.key(value, settings))
+            }
             (Datum::Array(array), _) => {
                 Items::of(array.items.iter().map(|item| self.key(item, settings)), settings)?
                     .shaped(key_type(array.element), array.dimensions().to_vec())
@@ -160,6 +200,7 @@ impl Order {
         match self {
             Order::Text(_) => Some(self),
             Order::Fields(fields) => fields.get(at)?.as_ref(),
+            Order::Checked { expected, .. } => expected.as_ref()?.of_field(at),
         }
     }
 }

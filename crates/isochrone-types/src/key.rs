@@ -18,7 +18,7 @@
 //!
 //! Floats of 4 bytes are stored as 8. Integers of different widths have different encodings: cast first.
 
-mod jsonb;
+pub(crate) mod jsonb;
 
 use crate::datetime::DAY_MICROS;
 use crate::error::{Error, Result, SqlState};

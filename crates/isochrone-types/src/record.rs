@@ -3,8 +3,10 @@
 //!
 //! Failure: 54001 past [`DEPTH_MAX`], so that whatever walks over a value may recurse; 22P02 for malformed text.
 
+use std::any::Any;
 use std::cell::Cell;
 use std::cmp::Ordering;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use crate::text::{is_space, parse_text, read_quoted, write_quoted, write_text};
@@ -29,9 +31,22 @@ pub struct Record {
 #[derive(Debug)]
 enum Shape {
     Anonymous(Fields),
+    /// See [`Record::with_collations`].
+    Collated(Box<(Fields, Collations)>),
     Named(Type),
     /// See [`keyed`].
     Keyed,
+}
+
+/// The collations of the fields of a `record` that a routine returns. Its caller was planned without them.
+#[derive(Debug)]
+pub struct Collations {
+    /// The collations themselves, as the catalog has them.
+    pub of_fields: AssertUnwindSafe<Box<dyn Any + Send + Sync>>,
+    /// One of them orders otherwise than the default.
+    pub change_order: bool,
+    /// One of them is nondeterministic.
+    pub change_equality: bool,
 }
 
 fn too_deep() -> Error {
@@ -144,7 +159,7 @@ impl Record {
     /// `record`, or its composite type.
     pub fn ty(&self) -> Type {
         match self.shape {
-            Shape::Anonymous(_) | Shape::Keyed => Type::Record,
+            Shape::Anonymous(_) | Shape::Collated(_) | Shape::Keyed => Type::Record,
             Shape::Named(ty) => ty,
         }
     }
@@ -153,6 +168,7 @@ impl Record {
     pub fn fields(&self, settings: &Settings) -> Result<Fields> {
         match &self.shape {
             Shape::Anonymous(fields) => Ok(fields.clone()),
+            Shape::Collated(both) => Ok(both.0.clone()),
             Shape::Named(ty) => settings.catalog.fields(*ty),
             Shape::Keyed => Err(Error::internal("a keyed value has no fields")),
         }
@@ -166,6 +182,25 @@ impl Record {
     /// The value of a field, counted from 0.
     pub fn get(&self, at: usize) -> &Datum {
         self.values.get(at).unwrap_or(&Datum::Null)
+    }
+
+    /// A copy with these collations or none. `None` for a composite type, whose fields have their own.
+    pub fn with_collations(&self, collations: Option<Collations>) -> Option<Datum> {
+        let fields = match &self.shape {
+            Shape::Anonymous(fields) => fields.clone(),
+            Shape::Collated(both) => both.0.clone(),
+            Shape::Named(_) | Shape::Keyed => return None,
+        };
+        let shape = match collations {
+            Some(collations) => Shape::Collated(Box::new((fields, collations))),
+            None => Shape::Anonymous(fields),
+        };
+        Some(Datum::Record(Arc::new(Record { shape, values: self.values.clone(), ..*self })))
+    }
+
+    /// Those that it was given.
+    pub fn collations(&self) -> Option<&Collations> {
+        if let Shape::Collated(both) = &self.shape { Some(&both.1) } else { None }
     }
 
     pub(crate) fn is_keyed(&self) -> bool {

@@ -9,7 +9,7 @@ use crate::Names;
 use crate::collations::Collation;
 use crate::opaque::Opaque;
 use crate::routines::{Declared, Routine};
-use crate::variables::Variables;
+use crate::variables::{FieldCollations, Variables};
 
 /// A routine with the types of one call. It takes the values of the input parameters. A set comes back as an array of rows.
 pub struct Call {
@@ -27,6 +27,8 @@ pub struct Call {
     pub detached: bool,
     /// The collation of its arguments, which its parameters and variables take.
     pub collation: Option<Collation>,
+    /// The collations in the arguments of type `record`, each with the position of its parameter.
+    pub field_collations: Vec<(usize, FieldCollations)>,
     /// The catalog and search path under which the call was resolved.
     pub names: Opaque<Names>,
     compute: Compute,
@@ -67,6 +69,7 @@ impl Call {
             fields,
             detached: false,
             collation: None,
+            field_collations: Vec::new(),
             names: names.clone().into(),
             compute: names.db.interpreter().detached(),
         })
@@ -80,6 +83,11 @@ impl Call {
     /// The routine's owner in the catalog that its body comes from. It may have been dropped since.
     pub fn owner(&self) -> u32 {
         self.names.snapshot.owner(self.routine.oid)
+    }
+
+    /// Is the result a `record` whose fields only the body knows?
+    pub fn gives_open_record(&self) -> bool {
+        self.fields.is_none() && self.result == Type::Record
     }
 
     /// Is the result, or each member of the set, a row?

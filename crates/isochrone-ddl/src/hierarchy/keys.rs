@@ -38,7 +38,14 @@ pub(super) fn key(
         return Err(invalid_object("PARTITION BY LIST takes one column"));
     }
     let parts = parts.iter().map(|part| key_part(ctx, table, part)).collect::<Result<_, _>>()?;
-    Ok(PartitionKey { strategy, parts })
+    let key = PartitionKey { strategy, parts };
+    if strategy == PartitionStrategy::Range
+        && key.parts.iter().any(|part| part.ty.element().unwrap_or(part.ty) == Type::Jsonb)
+        && ctx.catalog().collator(None, Type::Text).is_some()
+    {
+        return Err(Error::unsupported("a range partition key of type jsonb under the locale of a language"));
+    }
+    Ok(key)
 }
 
 fn key_part(ctx: &DdlContext<'_>, table: &Table, written: &IndexKey) -> Result<PartitionKeyPart, Error> {

@@ -54,10 +54,27 @@ impl Binder<'_> {
         let element = ty.element().unwrap_or(ty);
         match element {
             Type::Composite(_) => self.text_order(self.composite_collation(ty).as_ref(), Type::Text, need),
-            Type::Record => self.text_order(of, Type::Text, need),
+            Type::Record => Ok(self.record_order(self.text_order(of, Type::Text, need)?, need)),
+            // Its strings have the default collation.
+            Type::Jsonb => self.text_order(None, Type::Text, need),
             _ if element.is_string() => self.text_order(of, element, need),
             _ => Ok(None),
         }
+    }
+
+    /// Adds a check to the order of a `record`, if that may come from a routine.
+    fn record_order(&self, expected: Option<Order>, need: Need) -> Option<Order> {
+        let has_nondeterministic = || {
+            let mut objects = self.catalog.names().into_iter().flat_map(|names| names.snapshot.objects.all());
+            objects.any(|object| object.as_collation().is_some_and(|c| !c.locale.is_deterministic()))
+        };
+        if !self.collations.has_open_record
+            || !self.folds
+            || need == Need::Equality && !has_nondeterministic()
+        {
+            return expected;
+        }
+        Some(Order::Checked { expected: expected.map(Into::into), is_for_equality: need == Need::Equality })
     }
 
     fn text_order(&self, of: Option<&Derived>, ty: Type, need: Need) -> Result<Option<Order>, Error> {

@@ -35,7 +35,13 @@ impl<'a> Binder<'a> {
 
     /// Values as arguments, one for each parameter.
     fn as_arguments(&self, values: Vec<Expr>) -> Vec<Argument> {
-        let argument = |value| Argument { name: None, spread: true, declared: self.declared(&value), value };
+        let argument = |value| Argument {
+            name: None,
+            spread: true,
+            declared: self.declared(&value),
+            field_collations: None,
+            value,
+        };
         values.into_iter().map(argument).collect()
     }
 

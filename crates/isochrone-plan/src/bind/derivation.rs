@@ -149,6 +149,8 @@ pub(super) struct Collations {
     pub operands: Option<Derived>,
     /// Those of the RETURNING list that was bound last, which is that of the main statement.
     pub returned: Vec<Option<Derived>>,
+    /// A routine is called whose result may have collations that show only when it runs.
+    pub has_open_record: bool,
     columns: BTreeMap<ColId, Derived>,
     composites: RefCell<BTreeMap<Type, Option<Derived>>>,
 }
@@ -392,11 +394,17 @@ impl Binder<'_> {
         }
         let of_query = Vec::from_iter(out.iter().map(|o| self.collations.of_column(o.col)));
         let row = if out.is_empty() { &self.collations.returned } else { &of_query };
-        let first = if let Some(Some(Derived::Fields(fields))) = row.first() { &fields[..] } else { &[] };
-        [&row[..], first].map(|fields| {
-            let all = fields.iter().map(|field| self.determined(field.as_ref(), "a field").ok()?.cloned());
-            all.clone().any(|collation| collation.is_some()).then(|| all.collect())
-        })
+        [self.of_fields(row), self.record_fields(row.first().and_then(Option::as_ref))]
+    }
+
+    /// Those in a value that has this collation, if it is a `record`.
+    pub(super) fn record_fields(&self, record: Option<&Derived>) -> Option<FieldCollations> {
+        if let Derived::Fields(fields) = record? { self.of_fields(fields) } else { None }
+    }
+
+    fn of_fields(&self, fields: &[Option<Derived>]) -> Option<FieldCollations> {
+        let all = fields.iter().map(|field| self.determined(field.as_ref(), "a field").ok()?.cloned());
+        all.clone().any(|collation| collation.is_some()).then(|| all.collect())
     }
 
     /// `COLLATION FOR (value)`.

@@ -8,7 +8,7 @@ use isochrone_types::{
 
 use super::Binder;
 use super::collation::{Need, keyed_result, unkeyed};
-use super::derivation::Derived;
+use super::derivation::{Derived, common};
 use super::overloads::{Argument, no_match};
 use super::parameters::by_position;
 use super::routine::Resolved;
@@ -115,8 +115,10 @@ impl Binder<'_> {
             }
             let spread = call.variadic && bound.len() + 1 == call.args.len();
             let name = name.as_ref().map(|name| name.value.clone());
-            let value = self.expr(value)?;
-            bound.push(Argument { name, spread, declared: self.declared(&value), value });
+            let (value, collation) = self.with_collation(|b| b.expr(value));
+            let (value, field_collations) = (value?, self.record_fields(collation.as_ref()));
+            self.collations.operands = common(self.collations.operands.take(), collation);
+            bound.push(Argument { name, spread, declared: self.declared(&value), field_collations, value });
         }
         Ok(bound)
     }

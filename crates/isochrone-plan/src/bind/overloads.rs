@@ -17,6 +17,8 @@ pub(super) struct Argument {
     pub value: Expr,
     /// The type of the value, with its domain.
     pub declared: Type,
+    /// Those of its fields, if it is a `record`.
+    pub field_collations: Option<isochrone_catalog::variables::FieldCollations>,
 }
 
 /// 42883.

@@ -11,6 +11,7 @@ use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type};
 
+use super::derivation::Derived;
 use super::function::check_plain;
 use super::overloads::{Argument, Fit};
 use super::rows::computed;
@@ -163,6 +164,9 @@ impl Binder<'_> {
         self.infer_immutable(&mut call);
         let mut given: Vec<Vec<Expr>> = vec![Vec::new(); call.types.len()];
         for (argument, (at, ty)) in arguments.into_iter().zip(&fit.places) {
+            let is_record = call.types[*at] == Type::Record;
+            call.field_collations
+                .extend(argument.field_collations.filter(|_| is_record).map(|all| (*at, all)));
             given[*at].push(self.cast_to(argument.value, fit.concrete(*ty)?, CastContext::Implicit)?);
         }
         let mut values = Vec::new();
@@ -186,6 +190,11 @@ impl Binder<'_> {
         } else {
             self.settings.catalog.plain(call.result)?
         };
+        if call.result == Type::Record {
+            // Its fields are not those of its arguments.
+            self.collations.operands.take_if(|operands| matches!(operands, Derived::Fields(_)));
+        }
+        self.collations.has_open_record |= call.gives_open_record();
         let call = Arc::new(call);
         self.note_call(&call);
         let kind =

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use isochrone_base::memory::Account;
 use isochrone_catalog::routines::Declared;
 use isochrone_catalog::routines::call::Call;
-use isochrone_catalog::variables::{FieldCollations, Transition, Value, fields_of, position, unassigned};
+use isochrone_catalog::variables::{
+    FieldCollations, Transition, Value, fields_of, position, take_collations, unassigned, with_collations,
+};
 use isochrone_types::array::check_dimensions;
 use isochrone_types::assign::{Step, assign};
 use isochrone_types::record::{self, Fields};
@@ -169,7 +171,7 @@ impl<'a> Frame<'a> {
             program,
             tables: Vec::new(),
             values,
-            field_collations: BTreeMap::new(),
+            field_collations: call.field_collations.iter().cloned().collect(),
             at: 0,
             row_count: 0,
             memory,
@@ -193,7 +195,7 @@ impl<'a> Frame<'a> {
     }
 
     /// Sets a variable to a value of its type.
-    pub fn put(&mut self, slot: usize, value: Datum) -> Result<(), Error> {
+    pub fn put(&mut self, slot: usize, mut value: Datum) -> Result<(), Error> {
         let (declared, place) = (&self.program.slots[slot], &mut self.values[slot]);
         if declared.not_null && value.is_null() {
             return Err(null(&format!("variable \"{}\"", declared.name)));
@@ -202,6 +204,7 @@ impl<'a> Frame<'a> {
             .set((self.memory.held() + value.memory_bytes()).saturating_sub(place.0.memory_bytes()))?;
         if let Datum::Record(row) = &value {
             place.1 = row.ty();
+            self.field_collations.extend(take_collations(&mut value).map(|all| (slot, all)));
         }
         place.0 = value;
         Ok(())
@@ -321,7 +324,11 @@ impl<'a> Frame<'a> {
                 Some(fields) if call.routine.returns_outputs() => {
                     build(call.result, fields, outputs, settings)
                 }
-                _ => Ok(outputs.pop().map_or_else(|| Datum::text(""), |v| v.0)),
+                _ => {
+                    let own = call.routine.outputs().next().and_then(|at| self.field_collations.get(&at));
+                    let value = outputs.pop().map_or_else(|| Datum::text(""), |v| v.0);
+                    Ok(with_collations(value, own.cloned(), &call.names.snapshot))
+                }
             };
         };
         match (&value.0, &call.fields) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use isochrone_base::memory::Account;
 use isochrone_catalog::routines::Declared;
 use isochrone_catalog::routines::call::Call;
-use isochrone_catalog::variables::Transition;
+use isochrone_catalog::variables::{Transition, with_collations};
 use isochrone_kv::BoxFuture;
 use isochrone_plan::batch::ROW_BYTES;
 use isochrone_syntax::ast::{Ident, Utility};
@@ -214,16 +214,24 @@ impl<'a> Frame<'a> {
             Op::Run { query, into, strict } => self.run_into(query, into, *strict).await?,
             Op::Return(None) => c.next = usize::MAX,
             Op::Return(value) | Op::ReturnNext(value) => {
-                let value = if let Some(sql) = value { Some(self.value(sql).await?) } else { None };
-                self.give(self.result(value)?, c)?;
+                let (mut result, mut collations) = (None, None);
+                if let Some(sql) = value {
+                    result = Some(self.value(sql).await?);
+                    if self.call.gives_open_record() {
+                        collations = self.value_collations(sql)?;
+                    }
+                }
+                self.give(with_collations(self.result(result)?, collations, &self.call.names.snapshot), c)?;
                 if let Op::Return(_) = op {
                     c.next = usize::MAX;
                 }
             }
             Op::ReturnQuery(query) => {
                 let answer = self.query(query, if self.call.routine.set { usize::MAX } else { 1 }).await?;
-                let (single, columns) =
-                    (self.check_columns(answer.columns.as_ref())?, answer.columns.unwrap_or_default());
+                let single = self.check_columns(answer.columns.as_ref())?;
+                let collations = if single { answer.value_collations() } else { answer.collations() };
+                let collations = collations.filter(|_| self.call.gives_open_record());
+                let columns = answer.columns.unwrap_or_default();
                 for mut row in answer.rows {
                     let settings = self.runner.settings();
                     settings.interrupt.check()?;
@@ -232,7 +240,8 @@ impl<'a> Frame<'a> {
                     } else {
                         (record::construct(columns.clone(), row, settings)?, Type::Record)
                     };
-                    self.give(self.result(Some(value))?, c)?;
+                    let value = self.result(Some(value))?;
+                    self.give(with_collations(value, collations.clone(), &self.call.names.snapshot), c)?;
                 }
                 self.counted(answer.count);
             }

@@ -125,6 +125,11 @@ impl Answer {
         self.compiled.as_ref()?.planned.row_collations.clone()
     }
 
+    /// The same for the fields of its first column.
+    pub(super) fn value_collations(&self) -> Option<FieldCollations> {
+        self.compiled.as_ref()?.planned.value_collations.clone()
+    }
+
     /// Was it an INSERT, UPDATE or DELETE?
     pub(super) fn is_change(&self) -> bool {
         self.compiled.as_ref().is_some_and(|c| c.planned.kind.target().is_some())

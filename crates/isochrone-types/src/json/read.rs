@@ -28,7 +28,7 @@ pub(crate) fn jsonb(text: &str, settings: &Settings) -> Result<Datum> {
 }
 
 /// The characters that a string token stands for.
-pub(super) fn characters(token: &str) -> impl Iterator<Item = Result<char>> {
+pub(crate) fn characters(token: &str) -> impl Iterator<Item = Result<char>> {
     let mut chars = inside(token).chars();
     let unit = |chars: &mut std::str::Chars| {
         (0..4).try_fold(0, |n, _| Some(n << 4 | chars.next()?.to_digit(16)? as u16))

@@ -47,6 +47,39 @@ fn put(value: &str, settings: &Settings, out: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
+/// Bytes that compare as a document of any length does, if its strings compare as `key_of` them. A count has
+/// 4 bytes here, and includes the keys of an object.
+pub(crate) fn sort_key(document: &str, key_of: impl Fn(&str) -> Vec<u8>) -> Vec<u8> {
+    if document == "[]" {
+        return vec![EMPTY];
+    }
+    // For each open container, the place of its count and that count so far.
+    let (mut out, mut open) = (Vec::new(), Vec::<(usize, u32)>::new());
+    for token in json::Tokens(document).filter(|token| !matches!(*token, "," | ":")) {
+        if let Some((at, count)) = open.pop_if(|_| json::nesting(token) < 0) {
+            out[at..at + 4].copy_from_slice(&count.to_be_bytes());
+            continue;
+        }
+        open.last_mut().into_iter().for_each(|(_, count)| *count += 1);
+        let kind = Kind::of(token);
+        out.push(kind as u8 + 1);
+        match kind {
+            Kind::Null => {}
+            Kind::String => ordered::put_bytes(
+                &mut out,
+                &key_of(&String::from_iter(json::read::characters(token).flatten())),
+            ),
+            Kind::Number => Numeric::parse(token).iter().for_each(|number| encode_numeric(number, &mut out)),
+            Kind::Boolean => out.push(u8::from(token == "true")),
+            Kind::Array | Kind::Object => {
+                open.push((out.len(), 0));
+                out.extend([0; 4]);
+            }
+        }
+    }
+    out
+}
+
 pub(super) fn decode(input: &mut &[u8]) -> Result<Datum> {
     let settings = Settings::default();
     let mut out = Text::new(&settings);

@@ -97,6 +97,7 @@ impl Binder<'_> {
             name: None,
             spread: true,
             declared: self.declared(e),
+            field_collations: self.record_fields(self.collations.implied(e).as_ref()),
             value: Expr::new(Kind::Slot(0), e.ty),
         };
         let (arguments, path) = (Vec::from_iter(operands.iter().map(stand_in)), names.schemas(true));

@@ -100,8 +100,9 @@ impl Binder<'_> {
         // Neither a view nor WHERE CURRENT OF may write through a function.
         let may_be_target = self.views.layers.is_some() || self.catalog.is_for_cursor();
         // The body must not meet the caller's transition tables or collations.
-        let is_apart =
-            self.catalog.variables().is_none_or(|v| v.tables.is_empty()) && call.collation.is_none();
+        let is_apart = self.catalog.variables().is_none_or(|v| v.tables.is_empty())
+            && call.collation.is_none()
+            && call.field_collations.is_empty();
         if !self.inlining.is_active || !is_query || is_too_deep || may_be_target || !is_apart {
             return Ok(None);
         }
