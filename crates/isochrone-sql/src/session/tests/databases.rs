@@ -148,3 +148,10 @@ async fn the_locale_decides_the_order_of_texts_and_of_indexes() {
     assert!(first.run("CREATE DATABASE plain TEMPLATE german LOCALE 'C'").await.starts_with("ERROR 22023"));
     assert_eq!(first.rows("SELECT 'ä' < 'b'").await, ["f"]);
 }
+
+#[tokio::test]
+async fn the_locale_decides_the_order_of_jsonb() {
+    let db = database();
+    Client::new(&db).await.ok("CREATE DATABASE german LOCALE_PROVIDER icu ICU_LOCALE 'de'").await;
+    queries::as_recorded_for(&mut client(&db, "german").await, "german_database").await;
+}

@@ -5,8 +5,11 @@
 use super::*;
 
 pub(super) async fn as_recorded(file: &str) {
+    as_recorded_for(&mut Client::new(&database()).await, file).await;
+}
+
+pub(super) async fn as_recorded_for(c: &mut Client, file: &str) {
     let script = read_script(&format!("queries/{file}"));
-    let mut c = Client::new(&database()).await;
     let mut wrong = String::new();
     for case in script.split("\n> ").skip(1) {
         let (sql, want) = case.split_once('\n').unwrap_or((case, ""));
@@ -48,6 +51,39 @@ async fn a_join_runs_only_the_subqueries_that_its_condition_reaches() {
 #[tokio::test]
 async fn composite_types_have_names_among_the_relations() {
     as_recorded("relation_kinds").await;
+}
+
+#[tokio::test]
+async fn a_composite_type_hides_later_relations() {
+    as_recorded("hidden_relations").await;
+}
+
+#[tokio::test]
+async fn records_keep_their_collations_between_routines() {
+    as_recorded("record_collations").await;
+}
+
+#[tokio::test]
+async fn an_untyped_literal_takes_the_domain_of_the_other_arguments() {
+    as_recorded("untyped_literals").await;
+}
+
+#[tokio::test]
+async fn catalogs_that_describe_the_server() {
+    as_recorded("server_catalogs").await;
+}
+
+#[tokio::test]
+async fn ilike_follows_the_language_with_and_without_an_index() {
+    let mut c = Client::new(&database()).await;
+    as_recorded_for(&mut c, "language_patterns").await;
+    let plan = c.run("explain select id from t where s ilike '%stanbul'").await;
+    assert!(plan.contains("t_s_idx"), "{plan}");
+}
+
+#[tokio::test]
+async fn a_dump_names_the_operators_of_citext_or_fails() {
+    as_recorded("dumped_citext").await;
 }
 
 #[tokio::test]
