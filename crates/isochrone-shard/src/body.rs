@@ -178,7 +178,7 @@ impl PreparedPiece {
         engine: &dyn Engine,
         batch: &mut WriteBatch,
     ) -> Result<LoggedPiece, String> {
-        let get = |key: &[u8]| batch.get(key).map_or_else(|| engine.get(key), |part| Ok(part.cloned()));
+        let get = |key: &[u8]| batch.get(key).map_or_else(|| engine.get(key), Ok);
         let body = self.read_body(parts, get).map_err(|e| e.to_string())?;
         let body = body.ok_or_else(|| format!("T16: writes of {} are missing", self.piece.txn))?;
         parts.delete(batch, self.first_key());

@@ -19,6 +19,7 @@ mod lsm;
 mod mem;
 pub mod metrics;
 pub mod mvcc;
+mod sorted_run;
 
 pub use batch::WriteBatch;
 pub use engine::{

@@ -175,15 +175,19 @@ impl Rows {
         })
     }
 
-    fn append(&mut self, key: &[u8], value: Option<&Bytes>, seqno: u64, older: Address) -> Address {
+    /// Returns what stands in place of its length.
+    fn keep_large(&mut self, value: Bytes) -> u32 {
+        self.bytes += value.len() as u64;
+        self.large.push(value);
+        (INLINE_BYTES_MAX + self.large.len()) as u32
+    }
+
+    fn append(&mut self, key: &[u8], value: Value<'_>, seqno: u64, older: Address) -> Address {
         let (length, inline) = match value {
-            None => (DELETED, &[][..]),
-            Some(value) if value.len() <= INLINE_BYTES_MAX => (value.len() as u32, &value[..]),
-            Some(value) => {
-                self.large.push(value.clone());
-                self.bytes += value.len() as u64;
-                ((INLINE_BYTES_MAX + self.large.len()) as u32, &[][..])
-            }
+            Value::Deleted => (DELETED, &[][..]),
+            Value::Inline(value) if value.len() <= INLINE_BYTES_MAX => (value.len() as u32, value),
+            Value::Inline(value) => (self.keep_large(Bytes::copy_from_slice(value)), &[][..]),
+            Value::Large(value) => (self.keep_large(value.clone()), &[][..]),
         };
         let bytes = HEADER_BYTES + key.len() + inline.len();
         if self.chunks.last().is_none_or(|chunk| chunk.len() + bytes > CHUNK_BYTES) {
@@ -205,7 +209,7 @@ impl Rows {
     }
 
     /// Returns where to look for the next greater key.
-    fn insert(&mut self, key: &[u8], value: Option<&Bytes>, seqno: u64, hint: Position) -> Position {
+    fn insert(&mut self, key: &[u8], value: Value<'_>, seqno: u64, hint: Position) -> Position {
         let (mut leaf, mut at) = self.seek(key, hint);
         let older = self.found((leaf, at), key);
         let row = self.append(key, value, seqno, older.unwrap_or(NONE));
@@ -250,7 +254,19 @@ impl Memtable {
 
     /// Adds a batch with a number above all earlier ones. Returns the bytes of memory that the memtable takes.
     pub(super) fn insert(&self, batch: &WriteBatch, seqno: u64) -> u64 {
-        let (mut writes, mut hint) = (batch.iter().peekable(), (0, 0));
+        for run in batch.runs() {
+            self.insert_sorted(run.iter().map(|(key, value)| (key, Value::Inline(value))), seqno);
+        }
+        let writes = batch.iter().map(|(key, value)| match value {
+            None => (key, Value::Deleted),
+            Some(value) if value.len() <= INLINE_BYTES_MAX => (key, Value::Inline(value)),
+            Some(value) => (key, Value::Large(value)),
+        });
+        self.insert_sorted(writes, seqno)
+    }
+
+    fn insert_sorted<'a>(&self, writes: impl Iterator<Item = (&'a [u8], Value<'a>)>, seqno: u64) -> u64 {
+        let (mut writes, mut hint) = (writes.peekable(), (0, 0));
         loop {
             let mut rows = self.0.write().expect("no panic while rows are written");
             for (key, value) in writes.by_ref().take(STEP_ROWS) {

@@ -24,6 +24,7 @@
 //!
 //! Missing: a read far in the past over keys that changed since costs one seek per such key.
 
+mod bulk;
 mod changes;
 mod copy;
 mod dead_spans;
@@ -85,6 +86,12 @@ enum StoredValue {
 /// Timestamp (of the commit in the data space, of the supersession in the history), flags, value or where it is.
 fn row(ts: Timestamp, flags: u8, writer: u64, rest: &[u8]) -> Bytes {
     let mut out = Vec::with_capacity(HEADER_BYTES + size_of::<u64>() + rest.len());
+    put_row(&mut out, ts, flags, writer, rest);
+    out.into()
+}
+
+#[inline]
+fn put_row(out: &mut Vec<u8>, ts: Timestamp, flags: u8, writer: u64, rest: &[u8]) {
     out.extend_from_slice(&ts.0.to_be_bytes());
     if writer == 0 {
         out.push(flags);
@@ -93,7 +100,6 @@ fn row(ts: Timestamp, flags: u8, writer: u64, rest: &[u8]) -> Bytes {
         out.extend_from_slice(&writer.to_be_bytes());
     }
     out.extend_from_slice(rest);
-    out.into()
 }
 
 impl StoredValue {
@@ -168,13 +174,16 @@ pub fn put_version<R: Reader + ?Sized>(
 /// [`put_version`] for many keys, fastest if they ascend. Large values are not copied.
 ///
 /// # Errors
-/// `OutOfOrder`; the versions of earlier keys are in the batch then.
+/// `OutOfOrder`; the versions of earlier keys may be in the batch then.
 pub fn put_versions<'a, R: Reader + ?Sized>(
     batch: &mut WriteBatch,
     reader: &R,
     writes: impl ExactSizeIterator<Item = (&'a [u8], Option<&'a Bytes>)> + Clone,
     ts: Timestamp,
 ) -> Result<()> {
+    if bulk::put_as_runs(batch, reader, writes.clone(), ts)? {
+        return Ok(());
+    }
     let mut newest = Newest::of(reader, writes.clone().map(|(key, _)| key));
     for (key, value) in writes {
         supersede(batch, || newest.row(key), key, ts, value)?;
@@ -204,7 +213,7 @@ fn supersede(
 ) -> Result<Option<Timestamp>> {
     let physical = data_key(key);
     let newest = match batch.get(&physical) {
-        Some(bytes) => bytes.cloned().map(decode).transpose()?,
+        Some(bytes) => bytes.map(decode).transpose()?,
         None => stored()?,
     };
     if let Some((newest, held)) = &newest {

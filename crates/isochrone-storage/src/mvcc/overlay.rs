@@ -18,8 +18,9 @@ use std::sync::{Arc, Mutex};
 use isochrone_base::memory::Budget;
 use isochrone_base::{Bytes, KeyRange, Timestamp};
 
-use super::{FLAG_OVERFLOW, FLAG_TOMBSTONE, FLAG_VALUE, HEADER_BYTES, Overflow, Space, user_key};
+use super::{FLAG_OVERFLOW, FLAG_TOMBSTONE, FLAG_VALUE, HEADER_BYTES, Overflow, Space, put_row, user_key};
 use crate::engine::Visitor;
+use crate::sorted_run::SortedRun;
 use crate::{Reader, Result, ScanIter, Snapshot};
 
 /// Past this, an overlay forgets the pieces that it has loaded.
@@ -36,51 +37,25 @@ pub trait OverlayPiece: Send + Sync {
 
 /// Rows of the data space, in key order.
 #[derive(Default)]
-pub struct Versions {
-    bytes: Vec<u8>,
-    /// Where each key begins, where its version does, and where that ends.
-    places: Vec<[usize; 3]>,
-}
+pub struct Versions(SortedRun);
 
 impl Versions {
     /// With room for so many rows, whose keys and values take so many bytes.
     pub fn with_capacity(rows: usize, bytes: usize) -> Versions {
-        let bytes = Vec::with_capacity(bytes + rows * (1 + HEADER_BYTES));
-        Versions { bytes, places: Vec::with_capacity(rows) }
+        Versions(SortedRun::with_capacity(rows, bytes + rows * (1 + HEADER_BYTES)))
     }
 
     /// Adds the version of a key above all earlier ones. Without a value it is a deletion.
     #[inline]
     pub fn push(&mut self, key: &[u8], ts: Timestamp, value: Option<&[u8]>) {
         let flags = if value.is_some() { FLAG_VALUE } else { FLAG_TOMBSTONE };
-        self.push_row(key, ts, flags, value.unwrap_or_default());
+        self.0
+            .push([&[Space::Data.byte()], key], |out| put_row(out, ts, flags, 0, value.unwrap_or_default()));
     }
 
     /// The same for a large value whose parts are stored already.
     pub fn push_parts(&mut self, key: &[u8], ts: Timestamp, parts: Overflow) {
-        self.push_row(key, ts, FLAG_OVERFLOW, &parts.encode());
-    }
-
-    #[inline]
-    fn push_row(&mut self, key: &[u8], ts: Timestamp, flags: u8, rest: &[u8]) {
-        let start = self.bytes.len();
-        self.bytes.push(Space::Data.byte());
-        self.bytes.extend_from_slice(key);
-        self.bytes.extend_from_slice(&ts.0.to_be_bytes());
-        self.bytes.push(flags);
-        self.bytes.extend_from_slice(rest);
-        self.places.push([start, start + 1 + key.len(), self.bytes.len()]);
-    }
-
-    #[inline]
-    fn row(&self, at: usize) -> (&[u8], &[u8]) {
-        let [key, version, end] = self.places[at];
-        (&self.bytes[key..version], &self.bytes[version..end])
-    }
-
-    /// The number of rows below a physical key.
-    fn below(&self, key: &[u8]) -> usize {
-        self.places.partition_point(|&[start, end, _]| self.bytes[start..end] < *key)
+        self.0.push([&[Space::Data.byte()], key], |out| put_row(out, ts, FLAG_OVERFLOW, 0, &parts.encode()));
     }
 }
 
@@ -91,7 +66,7 @@ struct Shared {
     stored: Arc<dyn Snapshot>,
     pieces: Vec<Arc<dyn OverlayPiece>>,
     /// By their place in `pieces`, and the bytes of them all.
-    loaded: Mutex<(BTreeMap<usize, Arc<Versions>>, usize)>,
+    loaded: Mutex<(BTreeMap<usize, Arc<SortedRun>>, usize)>,
 }
 
 impl Overlay {
@@ -102,16 +77,16 @@ impl Overlay {
 }
 
 impl Shared {
-    fn load(&self, piece: usize) -> Result<Arc<Versions>> {
+    fn load(&self, piece: usize) -> Result<Arc<SortedRun>> {
         let (loaded, bytes) = &mut *self.loaded.lock().expect("nothing panics while a piece is loaded");
         if let Some(versions) = loaded.get(&piece) {
             return Ok(versions.clone());
         }
-        let versions = Arc::new(self.pieces[piece].load(&*self.stored)?);
+        let versions = Arc::new(self.pieces[piece].load(&*self.stored)?.0);
         if *bytes > LOADED_BYTES_MAX {
             (*loaded, *bytes) = Default::default();
         }
-        *bytes += versions.bytes.len();
+        *bytes += versions.bytes();
         loaded.insert(piece, versions.clone());
         Ok(versions)
     }
@@ -171,7 +146,7 @@ impl Reader for Overlay {
 
 /// The rows of a loaded piece that a scan has yet to pass; at least one.
 struct Head {
-    versions: Arc<Versions>,
+    versions: Arc<SortedRun>,
     left: Range<usize>,
 }
 
