@@ -142,14 +142,15 @@ impl Replicated {
 impl Inner {
     /// T8: nobody else has an unresolved prepare on a key of this piece.
     fn assert_free(&self, piece: &LoggedPiece) -> Result<(), String> {
+        let unresolved = |s: &PendingWrite| match s {
+            // What the engine shows of a body depends on how this replica cuts its batches.
+            PendingWrite::Prepared(p) => !p.has_keys_in_body() && self.repl.prepared.contains_key(&p.key()),
+            PendingWrite::InFlight(_) => false,
+        };
+        if self.is_clear_span(piece.writes.iter().map(|w| &w.key), piece.txn, unresolved) {
+            return Ok(());
+        }
         for w in &piece.writes {
-            let unresolved = |s: &PendingWrite| match s {
-                // What the engine shows of a body depends on how this replica cuts its batches.
-                PendingWrite::Prepared(p) => {
-                    !p.has_keys_in_body() && self.repl.prepared.contains_key(&p.key())
-                }
-                PendingWrite::InFlight(_) => false,
-            };
             if let Some(other) = self.pending_write_on(&w.key, piece.txn, unresolved) {
                 return Err(format!(
                     "T8: {} and {} are both prepared on {:02x?}",

@@ -13,7 +13,7 @@
 //! everything else goes through the log, and the answer is what application found (R2).
 
 use isochrone_base::limits::LOG_ENTRY_BYTES_MAX;
-use isochrone_base::{KeyRange, Term, Timestamp, bank};
+use isochrone_base::{Term, Timestamp, bank};
 use isochrone_storage::mvcc;
 
 use crate::api::{AnchorReply, Conflict, Decision, Error, Fix, Mode, Piece, PieceId, Prepared, Record};
@@ -206,10 +206,8 @@ impl Shard {
                 return Ok(self.refuse_with(g, piece, Prepared::OutOfRange));
             }
             g.meter.count(find, piece.writes.last().map(|w| w.key.as_slice()));
-            // R11.4. Mostly nobody else writes anywhere near a large piece.
-            let ends = piece.writes.first().zip(piece.writes.last()).filter(|_| body.is_some());
-            let span = ends.map(|(first, last)| KeyRange::new(&*first.key, KeyRange::point(&last.key).end));
-            let alone = span.is_some_and(|span| g.pending_write_in(&span, piece.txn, |_| true).is_none());
+            // R11.4
+            let alone = g.is_clear_span(piece.writes.iter().map(|w| &w.key), piece.txn, |_| true);
             for w in &piece.writes {
                 if w.seen.is_some_and(|s| s < g.repl.gc_threshold) {
                     return Ok(self.refuse(g, piece, "what was read may have been collected".into()));

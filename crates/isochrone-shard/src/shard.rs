@@ -65,6 +65,9 @@ pub const INFLIGHT_MAX: usize = 65_536;
 /// Pieces of a staged transaction that one look for suspects names; the others follow when these are gone.
 const SUSPECT_PIECES_MAX: usize = 1_024;
 
+/// Keys from which one look at their whole span is tried first.
+const SPAN_KEYS_MIN: usize = 16;
+
 /// Entries that may be applied during a scan; after more it is read again, whatever they wrote.
 const RECENT_MAX: usize = 128;
 
@@ -263,8 +266,8 @@ impl Inner {
         self.pending_writes.within(range, |s| s.txn() != txn && stops(s))
     }
 
-    /// Is there none from the first to the last of many ascending keys? Mostly nobody else writes anywhere
-    /// near a large piece, and this spares it a lookup for each key. Few keys get no answer but false.
+    /// Is there none from the first to the last of many ascending keys? Mostly nobody else writes anywhere near
+    /// a large piece, and this spares it a lookup for each key. Few keys get no answer but false.
     pub(crate) fn is_clear_span<'a>(
         &self,
         mut keys: impl DoubleEndedIterator<Item = &'a Key> + ExactSizeIterator,
