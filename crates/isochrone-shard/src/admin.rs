@@ -122,6 +122,13 @@ impl LocalShards {
 }
 
 impl Shards {
+    /// The replica that this entry would merge into the shard.
+    fn right_half(&self, left: &Shard, admin: Admin) -> Option<Arc<Shard>> {
+        let Admin::Merge(MergeStep::Commit, id) = admin else { return None };
+        self.pinned_by(id.right.0).filter(|of| *of == id && id.left.0 == left.id && id.right.0 != left.id)?;
+        self.get(id.right.0)
+    }
+
     /// Applies such an entry and makes it visible. All entries before it are.
     pub(crate) fn apply_admin(
         &self,
@@ -135,8 +142,11 @@ impl Shards {
         };
         self.engine.raise_version(version::PLACEMENT).map_err(|e| e.to_string())?; // V3
         let rows = self.engine.snapshot();
+        // TH8.
+        let right = self.right_half(shard, admin);
+        let right_waits = right.as_ref().map(|s| s.applying.lock().expect("nothing panics while applying"));
         // Held until the batch is written: no snapshot or removal finds a merge half done.
-        let mut map = self.write_map();
+        let turn = self.map_turn();
         let mut g = shard.lock();
         if let Some(why) = g.stopped.clone().or(g.retired.then(|| "a snapshot is taking its place".into())) {
             return Err(why);
@@ -154,7 +164,7 @@ impl Shards {
         let outcome = match admin {
             _ if entry.term != term => Outcome::StaleTerm,
             Admin::Merge(MergeStep::Commit, id) if g.repl.merge == Some((MergeStep::Begin, id)) => {
-                absorbed = g.absorb(id, &map, &mut batch)?;
+                absorbed = g.absorb(id, right.as_ref(), &mut batch)?;
                 if absorbed.is_some() {
                     g.overtaken = Overtaken::since(self.clock.last());
                     Outcome::Done
@@ -193,11 +203,15 @@ impl Shards {
         drop(g);
         self.engine.write(batch).map_err(|e| e.to_string())?;
         if let Some(right) = &absorbed {
+            let mut map = turn.write();
             map.absorbed.insert(right.id);
             map.remove(right.id);
             map.insert(shard.clone());
+            right.lock().retired = true;
+        } else {
+            drop(turn);
         }
-        drop(map);
+        drop(right_waits);
         if let Some(right) = absorbed {
             right.retire();
         }

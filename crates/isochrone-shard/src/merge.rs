@@ -14,6 +14,7 @@
 //!       A replica that was no member then takes a snapshot instead (C12).
 //!   M3  Floor, closed timestamp, read limit and GC threshold become the maximum of both, and the records of both are kept (T5, T7, T10).
 //!   M4  The epoch of the shard that holds a key only rises.
+//!   TH8  Nothing of the right shard is applied during or after Commit. It would store its descriptor again.
 //!
 //! How it fails: while a member is away the merge is aborted, and the right shard was unavailable until then. A replica that has lost
 //! its right half by damage cannot apply Commit ([`RIGHT_HALF_LOST`]).
@@ -127,10 +128,10 @@ impl Inner {
     pub(crate) fn absorb(
         &mut self,
         id: MergeId,
-        map: &Map,
+        right: Option<&Arc<Shard>>,
         batch: &mut WriteBatch,
     ) -> Result<Option<Arc<Shard>>, String> {
-        let shard = map.by_id.get(&id.right.0).filter(|s| s.id != self.repl.shard).ok_or(RIGHT_HALF_LOST)?;
+        let shard = right.ok_or(RIGHT_HALF_LOST)?;
         let (left, right) = (&mut self.repl, &shard.lock().repl);
         if right.merge != Some((MergeStep::Freeze, id)) || right.range.start != left.range.end {
             return Err(RIGHT_HALF_LOST.into());
@@ -194,6 +195,7 @@ impl Shards {
     /// # Errors
     /// The engine failed.
     pub fn flush(&self) -> Result<(), isochrone_storage::Error> {
+        drop(self.map_turn()); // a step of a merge shows in memory before it is written
         self.engine.flush()
     }
 }

@@ -1,14 +1,17 @@
 //! The shards of a node: opening, routing by key, application.
 //!
-//! How the consensus layer drives it, for entries of one shard in log order, from one thread per shard:
+//! How the consensus layer drives it, for entries of one shard in log order, from one thread at a time:
 //! [`Shards::apply_entries`] does everything. Who wants batches over several shards calls [`Shards::apply`] for each entry
 //! (on [`ApplyResult::Cut`]: writes the batch, calls [`Shards::after_write`], applies the entry again), writes the batch
 //! to the engine, then calls [`Shards::after_write`] for each shard in it; in that time it holds off
-//! [`Shards::collect_garbage`].
+//! [`Shards::collect_garbage`]. Different shards are applied at the same time.
+//!
+//! Invariant TH7: the map of shards is never locked over a call of the engine, because Raft loops and
+//! statements read it. Who changes it takes turns at a mutex of its own, which may be held for longer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
-use std::sync::{Arc, Mutex, RwLock};
+use std::ops::{Bound, Deref, DerefMut};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 
 use isochrone_base::codec::DecodeError;
 use isochrone_base::ids::{INIT_INDEX, INIT_TERM};
@@ -133,6 +136,38 @@ impl Map {
     }
 }
 
+/// The right to change the map, while others may still read it (TH7).
+pub(crate) struct MapTurn<'a> {
+    map: &'a RwLock<Map>,
+    _turn: MutexGuard<'a, ()>,
+}
+
+impl<'a> MapTurn<'a> {
+    pub(crate) fn write(self) -> MapGuard<'a> {
+        MapGuard { map: self.map.write().expect("nothing panics while the shard map is held"), _turn: self }
+    }
+}
+
+/// The map, locked for a change.
+pub(crate) struct MapGuard<'a> {
+    map: RwLockWriteGuard<'a, Map>,
+    _turn: MapTurn<'a>,
+}
+
+impl Deref for MapGuard<'_> {
+    type Target = Map;
+
+    fn deref(&self) -> &Map {
+        &self.map
+    }
+}
+
+impl DerefMut for MapGuard<'_> {
+    fn deref_mut(&mut self) -> &mut Map {
+        &mut self.map
+    }
+}
+
 impl Shard {
     /// Its descriptor and progress.
     pub fn meta(&self) -> ShardMeta {
@@ -175,6 +210,7 @@ pub struct Shards {
     pub(crate) clock: Arc<Hlc>,
     pub(crate) config: Arc<Config>,
     map: RwLock<Map>,
+    map_turn: Mutex<()>,
     /// Held while a snapshot is installed: one at a time.
     pub(crate) installs: Mutex<()>,
 }
@@ -263,15 +299,27 @@ impl Shards {
             map.insert(Arc::new(Shard::new(repl, engine.clone(), clock.clone(), node, config.clone())));
         }
         let map = RwLock::new(map);
-        Ok(Arc::new(Shards { engine, node, clock, config, map, installs: Mutex::new(()) }))
+        Ok(Arc::new(Shards {
+            engine,
+            node,
+            clock,
+            config,
+            map,
+            map_turn: Mutex::new(()),
+            installs: Mutex::new(()),
+        }))
     }
 
     pub(crate) fn read_map(&self) -> std::sync::RwLockReadGuard<'_, Map> {
         self.map.read().expect("nothing panics while the shard map is held")
     }
 
-    pub(crate) fn write_map(&self) -> std::sync::RwLockWriteGuard<'_, Map> {
-        self.map.write().expect("nothing panics while the shard map is held")
+    pub(crate) fn map_turn(&self) -> MapTurn<'_> {
+        MapTurn { map: &self.map, _turn: self.map_turn.lock().expect("nothing panics while the map changes") }
+    }
+
+    pub(crate) fn write_map(&self) -> MapGuard<'_> {
+        self.map_turn().write()
     }
 
     /// This node.

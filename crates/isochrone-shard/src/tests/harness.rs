@@ -135,11 +135,13 @@ pub(super) struct Hooked {
     inner: MemEngine,
     armed: Arc<AtomicU64>,
     hook: Arc<Mutex<Option<Hook>>>,
+    /// Runs before the next write.
+    pub(super) at_write: Arc<Mutex<Option<Hook>>>,
 }
 
 impl Hooked {
     fn new(inner: MemEngine) -> Hooked {
-        Hooked { inner, armed: Arc::default(), hook: Arc::default() }
+        Hooked { inner, armed: Arc::default(), hook: Arc::default(), at_write: Arc::default() }
     }
 
     /// Runs `hook` after the `nth` read (get, scan or snapshot) from now, counted from 1.
@@ -180,6 +182,8 @@ impl Engine for Hooked {
         r
     }
     fn write(&self, batch: WriteBatch) -> isochrone_storage::Result<()> {
+        let hook = self.at_write.lock().unwrap().take();
+        hook.into_iter().for_each(|hook| hook());
         self.inner.write(batch)
     }
     fn written_seq(&self) -> u64 {

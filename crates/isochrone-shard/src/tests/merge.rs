@@ -52,6 +52,20 @@ fn m3_rows_records_and_bounds_of_both_are_kept() {
 }
 
 #[test]
+fn th7_th8_while_a_commit_is_written_the_map_is_read_and_the_right_half_is_not_applied() {
+    let w = begun();
+    assert!(step(&w, Freeze));
+    let (shards, right) = (w.shards.clone(), w.shards.get(RIGHT).unwrap());
+    *w.hooked.at_write.lock().unwrap() = Some(Box::new(move || {
+        assert!(shards.get(RIGHT).unwrap().applying.try_lock().is_err());
+    }));
+    assert!(step(&w, Commit) && w.hooked.at_write.lock().unwrap().is_none());
+    // A job that had found the shard before.
+    let (meta, mut batch) = (right.meta(), isochrone_storage::WriteBatch::new());
+    assert!(right.apply_members(meta.applied + 1, 1, &meta.members, &mut batch).is_err() && batch.is_empty());
+}
+
+#[test]
 fn m1_a_frozen_shard_serves_and_changes_nothing_until_it_is_thawed() {
     let w = begun();
     assert!(step(&w, Freeze));
