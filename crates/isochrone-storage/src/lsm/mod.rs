@@ -12,7 +12,7 @@
 //!    newest row of a key, whoever reads.
 //! 3. `flushed <= sealed <= written`, in batches.
 //!
-//! Threads: `storage-flush`, `storage-compact` and `storage-purge`, one each per engine. Lock order: gate, then the tree's locks, then
+//! Threads: `storage-flush`, `storage-purge`, and `compact-0` and so on. Lock order: gate, then the tree's locks, then
 //! view, then a memtable.
 //!
 //! Bounds: a flush begins by itself at [`LsmConfig::memtable_bytes`] times 1.5; at 3 times, or with
@@ -27,6 +27,7 @@ mod dir;
 mod memtable;
 mod purge;
 mod range_tombstones;
+mod rounds;
 mod scan;
 mod table;
 mod view;
@@ -67,6 +68,10 @@ pub struct LsmConfig {
     pub bloom_bits_per_key: f32,
     /// Table files that are kept open; others are opened when they are read. Default 256.
     pub open_files_max: usize,
+    /// Size of the tables that compactions write, in bytes. The first level holds four. Default 64 MiB.
+    pub table_bytes: u64,
+    /// Threads that compact; at least one is started. Default 1.
+    pub compaction_threads: usize,
 }
 
 impl Default for LsmConfig {
@@ -76,6 +81,8 @@ impl Default for LsmConfig {
             memtable_bytes: 32 << 20,
             bloom_bits_per_key: 10.0,
             open_files_max: 256,
+            table_bytes: 64 << 20,
+            compaction_threads: 1,
         }
     }
 }
@@ -111,8 +118,8 @@ struct Shared {
     gate: Mutex<Gate>,
     /// Work for the flush thread.
     flush_work: Condvar,
-    /// Work for the compaction thread.
-    compact_work: Condvar,
+    /// Work for the compaction threads.
+    rounds: Arc<rounds::Rounds>,
     /// A flush or compaction ended: waiting writers and flushers look again.
     progress: Condvar,
     callbacks: Mutex<Vec<FlushCallback>>,
@@ -134,7 +141,6 @@ struct Gate {
     flushed: u64,
     /// Flush at least up to this batch.
     wanted: u64,
-    compact_wanted: bool,
     active_bytes: u64,
     sealed_bytes: u64,
     /// The range whose files are being unlinked (RG3).
@@ -316,6 +322,7 @@ impl LsmEngine {
         let seq = SequenceNumberCounter::default();
         let bloom = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(config.bloom_bits_per_key));
         let stopping = Arc::new(AtomicBool::new(false));
+        let rounds = Arc::new(rounds::Rounds::default());
         // V1. An open tree keeps its settings, so a version that is raised counts from the next opening.
         let compression =
             if format >= version::COMPRESSION { CompressionType::Lz4 } else { CompressionType::None };
@@ -334,7 +341,7 @@ impl LsmEngine {
             .data_block_compression_policy(CompressionPolicy::new([CompressionType::None, compression]))
             .filter_block_partitioning_policy(PinningPolicy::all(false))
             .index_block_partitioning_policy(PinningPolicy::all(false))
-            .with_compaction_filter_factory(Some(Arc::new(filters)))
+            .with_compaction_filter_factory(Some(Arc::new(rounds::RoundFilters(filters, rounds.clone()))))
             .open()
             .map_err(|e| map_error("open", e))?;
         let AnyTree::Standard(tree) = tree else {
@@ -353,9 +360,9 @@ impl LsmEngine {
             published: AtomicU64::new(seq.get()),
             seq,
             pins: AtomicU64::new(0),
-            gate: Mutex::new(Gate { compact_wanted: true, ..Gate::default() }),
+            gate: Mutex::default(),
             flush_work: Condvar::new(),
-            compact_work: Condvar::new(),
+            rounds,
             progress: Condvar::new(),
             callbacks: Mutex::default(),
             stopping,
@@ -366,16 +373,19 @@ impl LsmEngine {
         });
         let mut engine = LsmEngine { shared, threads: Vec::new() };
         engine.start("storage-flush", worker::flush_loop)?;
-        engine.start("storage-compact", worker::compact_loop)?;
+        for number in 0..engine.shared.config.compaction_threads.max(1) {
+            engine.start(&format!("compact-{number}"), worker::compact_loop)?;
+        }
+        engine.shared.rounds.request();
         engine.start("storage-purge", purge::purge_loop)?;
         Ok(engine)
     }
 
-    fn start(&mut self, name: &'static str, body: fn(&Shared) -> Result<()>) -> Result<()> {
-        let shared = self.shared.clone();
+    fn start(&mut self, name: &str, body: fn(&Shared) -> Result<()>) -> Result<()> {
+        let (shared, name) = (self.shared.clone(), name.to_string());
         let thread = std::thread::Builder::new()
-            .name(name.into())
-            .spawn(move || worker::guarded(&shared, name, body))
+            .name(name.clone())
+            .spawn(move || worker::guarded(&shared, &name, body))
             .map_err(|e| Error::io("start a thread", e))?;
         self.threads.push(thread);
         Ok(())
@@ -389,7 +399,8 @@ impl LsmEngine {
     /// Merges everything into the last level, and waits for it: for tests and tools.
     pub fn compact(&self) -> Result<()> {
         let shared = &self.shared;
-        let res = shared.tree.major_compact(64 << 20, shared.watermark());
+        let res =
+            shared.rounds.alone(|| shared.tree.major_compact(shared.config.table_bytes, shared.watermark()));
         res.map_err(|e| map_error("compact", e))?;
         worker::publish_and_tidy(shared, false)?;
         shared.gate().stats.compactions += 1;
@@ -414,7 +425,7 @@ impl Drop for LsmEngine {
             // Under the gate, so that no thread is between its look at `stopping` and its wait.
             let _gate = self.shared.gate();
             self.shared.flush_work.notify_all();
-            self.shared.compact_work.notify_all();
+            self.shared.rounds.stop();
             self.shared.progress.notify_all();
         }
         for thread in self.threads.drain(..) {

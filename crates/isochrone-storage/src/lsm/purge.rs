@@ -97,7 +97,9 @@ fn drop_files(shared: &Shared, RangeTombstone { range, id, .. }: &RangeTombstone
         gate.unlinking = Some(range.clone());
     }
     let end = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(range.end.clone()) };
-    let dropped = shared.tree.drop_range::<Vec<u8>, _>((Bound::Included(range.start.clone()), end));
+    let dropped = shared
+        .rounds
+        .alone(|| shared.tree.drop_range::<Vec<u8>, _>((Bound::Included(range.start.clone()), end)));
     // After a failure the range stays closed to writers, who get the error.
     dropped.map_err(|e| map_error("drop a range", e))?;
     worker::publish_and_tidy(shared, false)?;

@@ -1,4 +1,5 @@
-//! The two threads of an engine on disk: one flushes, one compacts.
+//! The threads of an engine on disk: one flushes, and one or more compact (see `rounds`). One is enough for
+//! flushes, because a memtable is written by one thread at a time too, and that costs more for each row.
 //!
 //! Each loop returns when the engine is closed, or with the error that poisons it. A panic inside the tree poisons
 //! too, rather than leaving writers waiting for ever.
@@ -19,7 +20,7 @@ use super::{Shared, map_error};
 use crate::{Error, Result};
 
 /// Runs a thread's body and keeps its error.
-pub(super) fn guarded(shared: &Shared, name: &'static str, body: fn(&Shared) -> Result<()>) {
+pub(super) fn guarded(shared: &Shared, name: &str, body: fn(&Shared) -> Result<()>) {
     let error = match std::panic::catch_unwind(AssertUnwindSafe(|| body(shared))) {
         Ok(Ok(())) => return,
         Ok(Err(e)) => e,
@@ -75,10 +76,9 @@ pub(super) fn flush_loop(shared: &Shared) -> Result<()> {
             gate.flushed = sealed;
             gate.stats.flushes += 1;
             gate.stats.flushed_bytes += std::mem::take(&mut gate.sealed_bytes);
-            gate.compact_wanted = true;
-            shared.compact_work.notify_one();
             shared.progress.notify_all();
         }
+        shared.rounds.request();
         for callback in shared.callbacks.lock().expect("no panic in a callback").iter() {
             callback(sealed);
         }
@@ -86,38 +86,27 @@ pub(super) fn flush_loop(shared: &Shared) -> Result<()> {
 }
 
 pub(super) fn compact_loop(shared: &Shared) -> Result<()> {
-    let strategy = Arc::new(Leveled::default());
-    loop {
-        {
-            let mut gate = shared.gate();
-            loop {
-                if shared.stopping.load(Ordering::Acquire) || gate.poison.is_some() {
-                    return Ok(());
-                }
-                if std::mem::take(&mut gate.compact_wanted) {
-                    break;
-                }
-                gate = shared.compact_work.wait(gate).expect("no panic while the gate is held");
-            }
+    let strategy = Arc::new(Leveled::default().with_table_target_size(shared.config.table_bytes));
+    while let Some(member) = shared.rounds.join() {
+        if shared.gate().poison.is_some() {
+            break;
         }
-        loop {
-            let before = shared.tree.current_version().id();
-            if let Err(e) = shared.tree.compact(strategy.clone(), shared.watermark()) {
-                if shared.stopping.load(Ordering::Acquire) {
-                    return Ok(());
-                }
-                return Err(map_error("compact", e));
-            }
-            // A flush may have made the new version; then one more look does no harm.
-            if shared.tree.current_version().id() == before {
+        let before = shared.tree.current_version().id();
+        if let Err(e) = shared.tree.compact(strategy.clone(), shared.watermark()) {
+            if shared.stopping.load(Ordering::Acquire) {
                 break;
             }
+            return Err(map_error("compact", e));
+        }
+        // Another thread may have made the new version; then one more look does no harm.
+        if shared.tree.current_version().id() != before {
+            member.has_compacted();
             publish_and_tidy(shared, false)?;
-            let mut gate = shared.gate();
-            gate.stats.compactions += 1;
+            shared.gate().stats.compactions += 1;
             shared.progress.notify_all();
         }
     }
+    Ok(())
 }
 
 /// Lets readers use the tree's newest version (which holds the sealed memtable, after a flush), and drops the older ones.
@@ -126,8 +115,9 @@ pub(super) fn publish_and_tidy(shared: &Shared, flushed: bool) -> Result<()> {
         let _tables = shared.tables.lock().expect("no panic while tables are exchanged");
         let runs = runs_of(&shared.tree, &shared.view().runs)?;
         shared.change_view(|view| View { runs, sealed: view.sealed.filter(|_| !flushed), ..view });
+        // Under the lock: a stale count could make writers wait for a compaction that has ended.
+        shared.l0_runs.store(shared.tree.l0_run_count() as u64, Ordering::Release);
     }
-    shared.l0_runs.store(shared.tree.l0_run_count() as u64, Ordering::Release);
     let watermark = shared.watermark();
     let path = shared.tree.tree_config().path.clone();
     let mut versions = shared.tree.get_version_history_lock();
