@@ -5,7 +5,7 @@
 //! answered; a log that was reset knows that term by itself.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -13,6 +13,7 @@ use isochrone_base::{INIT_INDEX, INIT_TERM, LogIndex, Members, NodeId, ShardId, 
 use raft::eraftpb::{Entry, EntryType, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
+use crate::births::PendingCount;
 use crate::log::{CONF_CHANGE, GroupLog, HardState, LogEntry};
 use crate::membership::{conf_of, members_of};
 use crate::{NewGroup, SnapshotMeta, SnapshotSource, StateMachine};
@@ -170,11 +171,8 @@ pub(crate) struct Slot(Arc<AtomicUsize>);
 
 impl Slot {
     fn take(taken: &Arc<AtomicUsize>) -> Option<Slot> {
-        // One thread takes: the store loop.
-        (taken.load(Ordering::Relaxed) < SNAPSHOTS_OUT_MAX).then(|| {
-            taken.fetch_add(1, Ordering::Relaxed);
-            Slot(taken.clone())
-        })
+        let one_more = |count: usize| (count < SNAPSHOTS_OUT_MAX).then_some(count + 1);
+        taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).ok().map(|_| Slot(taken.clone()))
     }
 }
 
@@ -192,12 +190,19 @@ pub(crate) struct Begun {
     pub(crate) slot: Slot,
 }
 
-/// What all groups of a store share.
+/// A snapshot that raft-rs has asked for. A job takes it, and raft-rs is then made to ask again.
+struct Wanted {
+    slot: Slot,
+    source: Option<Box<dyn SnapshotSource>>,
+}
+
+/// What all groups of a node share.
 #[derive(Clone)]
 pub(crate) struct Shared {
     pub(crate) log: Arc<dyn GroupLog>,
     pub(crate) machine: Arc<dyn StateMachine>,
     pub(crate) snapshots_out: Arc<AtomicUsize>,
+    pub(crate) pending: PendingCount,
 }
 
 /// raft-rs's view of a group's log.
@@ -214,6 +219,8 @@ pub(crate) struct GroupStorage {
     /// A tail of the log: contiguous, ends at `last`.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
+    /// By follower.
+    wanted: RefCell<BTreeMap<u64, Wanted>>,
     begun: RefCell<Vec<Begun>>,
 }
 
@@ -261,6 +268,7 @@ impl GroupStorage {
             applied,
             cache: VecDeque::new(),
             cache_bytes: 0,
+            wanted: RefCell::default(),
             begun: RefCell::default(),
         }
     }
@@ -283,6 +291,30 @@ impl GroupStorage {
 
     pub(crate) fn set_applied(&mut self, applied: LogIndex) {
         self.applied = applied;
+    }
+
+    pub(crate) fn wants_snapshots(&self) -> bool {
+        !self.wanted.borrow().is_empty()
+    }
+
+    /// The followers that wait for a snapshot to be taken.
+    pub(crate) fn wanted_snapshots(&self) -> Vec<u64> {
+        self.wanted.borrow().keys().copied().collect()
+    }
+
+    /// A snapshot of everything applied so far. It must be forgotten before more is applied.
+    pub(crate) fn offer_snapshot(&mut self, to: u64, source: Box<dyn SnapshotSource>) {
+        if let Some(wanted) = self.wanted.get_mut().get_mut(&to) {
+            wanted.source = Some(source);
+        }
+    }
+
+    pub(crate) fn forget_wanted_snapshot(&mut self, to: u64) {
+        self.wanted.get_mut().remove(&to);
+    }
+
+    pub(crate) fn forget_wanted_snapshots(&mut self) {
+        self.wanted.get_mut().clear();
     }
 
     /// The snapshot that goes with a message to this peer.
@@ -448,18 +480,23 @@ impl Storage for GroupStorage {
         Ok(self.last)
     }
 
-    /// Of everything applied so far: called on the store loop, between applications.
+    /// Taking a snapshot reads the disk, so it is only noted here that one is wanted, until a job offers it.
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
         const LATER: raft::Error = raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable);
         if self.applied == 0 {
             return Err(LATER);
         }
+        let mut wanted = self.wanted.borrow_mut();
+        let Some(Wanted { slot, source }) = wanted.remove(&to) else {
+            let slot = Slot::take(&self.shared.snapshots_out).ok_or(LATER)?;
+            wanted.insert(to, Wanted { slot, source: None });
+            return Err(LATER);
+        };
+        let Some(source) = source else {
+            wanted.insert(to, Wanted { slot, source: None });
+            return Err(LATER);
+        };
         let term = Storage::term(self, self.applied)?;
-        let slot = Slot::take(&self.shared.snapshots_out).ok_or(LATER)?;
-        let source = self.shared.machine.snapshot(self.shard).map_err(|reason| {
-            tracing::warn!(shard = %self.shard, to, reason, "no snapshot for a follower; it is tried again");
-            LATER
-        })?;
         let meta = SnapshotMeta { index: self.applied, term, members: self.members.clone() };
         let snapshot = meta.to_raft();
         let mut begun = self.begun.borrow_mut();

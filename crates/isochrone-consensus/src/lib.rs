@@ -1,15 +1,16 @@
 //! Shards as Raft groups. raft-rs lives here and nowhere else; so does the drive loop around it.
 //!
-//!     gateways ── propose ──▶ inbox ──▶ Store::step ──▶ one log batch for all groups ──▶ log writer (fsync)
+//!     gateways ── propose ──▶ inbox ──▶ Store::step ──▶ one log batch for its groups ──▶ log writer (fsync)
 //!     peers ──── messages ──▶   │            │  ▲                                             │
 //!     snapshots ─ received ─▶   │            │  └───────────────── durable ──────────────────┘
 //!                               │            ├──▶ messages to peers, one batch each (leaders send before their own fsync)
 //!                               │            ├──▶ snapshots to followers that fell behind; installs, in the background
-//!                               │            └──▶ StateMachine::apply, then the proposer's answer
+//!                               └─ finished ─┴──▶ jobs: StateMachine::apply, then the proposer's answer
 //!
 //! [`Store`] is the core: a state machine without I/O of its own. `step(now, events, out)` takes what happened and
-//! says what to write and send. [`shell`] runs it on a thread with a log writer beside it; a simulation runs the same
-//! core as a task.
+//! says what to write, send and apply. A node divides its groups among one or more stores, which share its
+//! log. [`shell`] runs each on a thread, the Raft loop, with workers for the jobs. A simulation runs the same
+//! as tasks.
 //!
 //! Invariants
 //!   C1  An entry is applied only when it is durable here and committed (raft-rs: committed and persisted).
@@ -36,6 +37,8 @@
 //!        replica in its place would refuse its vote to shorter logs, and could not lead.
 //!
 //! Other modules define further invariants:
+//! - `apply`: jobs keep the order of a shard, and are bounded (TH1 to TH4).
+//! - `births`: a split may cross from one loop to another (TH5, TH6).
 //! - `membership`: members change one step at a time (C10, L4, L5).
 //! - `replica::hibernation`: hibernation only withholds ticks (C11).
 //! - `outbox`: merging and delaying appends changes no log (C14).
@@ -49,6 +52,8 @@
 //! (crates net, server), who wants which voters (crate server).
 #![forbid(unsafe_code)]
 
+mod apply;
+mod births;
 mod early_messages;
 mod group;
 mod inbox;
@@ -59,7 +64,9 @@ pub mod metrics;
 mod outbox;
 mod pace;
 mod replica;
+mod round_robin;
 pub mod shell;
+mod status;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -67,13 +74,15 @@ mod vote_recovery;
 pub mod wal_log;
 pub mod wire;
 
+pub use apply::{Applied, Finished, Job};
+pub use births::Birth;
 pub use group::{GroupStatus, Progress};
 pub use inbox::{Handle, Inbox, PROPOSALS_MAX, ProposeError};
 pub use log::{GroupLog, HardState, LogBatch, LogEntry, Record};
 pub use membership::Step;
 pub use raft::eraftpb::{Message as RaftMessage, MessageType as RaftMessageType};
 pub use replica::LogEnd;
-pub use store::{Event, Install, Output, Removal, Store, StoreConfig};
+pub use store::{BACKLOG_BYTES_MAX, Event, Install, Output, Removal, Store, StoreConfig};
 
 use isochrone_base::{Bytes, LogIndex, Members, NodeId, ShardId, Term};
 
@@ -166,10 +175,18 @@ pub enum Role {
 }
 
 /// What the groups replicate. One object for all shards of a node, so that it can share an engine and create shards.
+///
+/// Jobs call `apply` and `snapshot`, for several shards at once. Raft loops call the rest, also while a job
+/// of the same shard runs; those calls must not wait for the engine.
 pub trait StateMachine: Send + Sync {
     /// Applies entries of one shard, in order; each atomically with the applied index. What they did is visible to
     /// readers when this returns. Returns groups that these entries created (splits).
     fn apply(&self, shard: ShardId, entries: &[CommittedEntry]) -> Result<Vec<NewGroup>, ApplyError>;
+
+    /// Is the state still there that a split has created for this shard?
+    fn holds(&self, _shard: ShardId) -> bool {
+        true
+    }
 
     /// C12: does this entry need state that only the members at its index are known to hold?
     fn is_for_members_only(&self, _payload: &Bytes) -> bool {
@@ -184,7 +201,7 @@ pub trait StateMachine: Send + Sync {
     /// looks again after this call must not be answered.
     fn lease(&self, shard: ShardId, term: Term, until_ns: u64);
 
-    /// A snapshot of everything applied so far, for a follower. Called on the store loop between applications; quick.
+    /// A snapshot of everything applied so far, for a follower.
     fn snapshot(&self, shard: ShardId) -> Result<Box<dyn SnapshotSource>, String>;
 
     /// Begins to replace the shard's state by a received snapshot, in the background; the log is reset already. Nothing

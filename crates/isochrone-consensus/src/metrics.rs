@@ -15,12 +15,15 @@ pub const SNAPSHOTS_OUT: &str = "isochrone_consensus_snapshots_out_total";
 /// Snapshots accepted from leaders.
 pub const SNAPSHOTS_IN: &str = "isochrone_consensus_snapshots_in_total";
 
-/// Time in which the store loop proposed, replicated and applied, without writing the log.
+/// Time in which Raft loops and apply workers proposed, replicated and applied, without writing the log.
 pub const STEP_TIME: &str = "isochrone_consensus_step_microseconds_total";
 
 /// Tells the recorder what the names mean.
 pub fn describe() {
-    metrics::describe_counter!(STEP_TIME, "time of the store loop for proposing, replicating and applying");
+    metrics::describe_counter!(
+        STEP_TIME,
+        "time of Raft loops and apply workers for proposing, replicating and applying"
+    );
     metrics::describe_counter!(PROPOSALS, "proposals accepted into a shard's log");
     metrics::describe_counter!(OVERLOADED, "proposals refused because the store's inbox was full");
     metrics::describe_counter!(APPLIED, "log entries applied");

@@ -30,6 +30,11 @@ fn is_large(bytes: usize) -> bool {
     bytes >= LARGE_BYTES_MIN
 }
 
+/// What an entry of this length counts while it is in flight.
+pub(crate) fn paced(bytes: usize) -> usize {
+    if is_large(bytes) { bytes } else { 0 }
+}
+
 impl Pace {
     /// May an entry of this length be proposed at once?
     pub(crate) fn has_room(&self, bytes: usize) -> bool {
@@ -62,12 +67,12 @@ impl Pace {
 
     /// An entry of this length was proposed.
     pub(crate) fn began(&mut self, bytes: usize) {
-        self.in_flight += if is_large(bytes) { bytes } else { 0 };
+        self.in_flight += paced(bytes);
     }
 
-    /// It was applied, or another one in its place.
-    pub(crate) fn ended(&mut self, bytes: usize) {
-        self.in_flight = self.in_flight.saturating_sub(if is_large(bytes) { bytes } else { 0 });
+    /// Entries of so many [`paced`] bytes were applied, or others in their place.
+    pub(crate) fn ended(&mut self, paced_bytes: usize) {
+        self.in_flight = self.in_flight.saturating_sub(paced_bytes);
     }
 
     /// The leadership is over: what waits will be in no log.

@@ -1,6 +1,7 @@
 //! One replica of a group: raft-rs's node with what it does not know about: leases, vote recovery,
 //! snapshots that are being installed, transfers.
 
+mod apply;
 mod election;
 mod hibernation;
 mod members;
@@ -17,10 +18,12 @@ use raft::eraftpb::{Message, MessageType};
 use raft::{CAMPAIGN_TRANSFER, INVALID_ID, RawNode, StateRole};
 use tokio::sync::oneshot;
 
+use self::apply::Applying;
 use self::election::HURRY_MAX;
 use self::hibernation::Hibernation;
 use self::ready::{Installing, Unpersisted};
 use self::transfer::Transfer;
+use crate::births::Pending;
 use crate::group::{GroupStatus, GroupStorage, Progress, Shared};
 use crate::inbox::ProposeError;
 use crate::lease::{self, Lease, Terms};
@@ -94,7 +97,7 @@ pub(crate) struct Replica {
     shard: ShardId,
     pub(crate) raft: RawNode<GroupStorage>,
     role: Role,
-    /// Proposals in the log and not yet applied, by index.
+    /// Proposals in the log and not yet in a job, by index.
     waiting: BTreeMap<LogIndex, Waiting>,
     /// Ticks for which they have waited since this replica led.
     deposed_ticks: usize,
@@ -104,8 +107,11 @@ pub(crate) struct Replica {
     applied: LogIndex,
     /// The commit index that it was opened with.
     replays_upto: LogIndex,
-    /// Bytes of entries applied since the last [`Replica::take_applied_bytes`].
-    applied_bytes: usize,
+    /// Held until that is applied (TH6).
+    replay: Option<Pending>,
+    applying: Option<Applying>,
+    /// Bytes of entries that were appended in this life and are not applied, about.
+    backlog_bytes: usize,
     hibernation: Hibernation,
     /// The hard state's term that is durable.
     durable_term: Term,
@@ -179,7 +185,10 @@ impl Replica {
             unpersisted: VecDeque::new(),
             applied,
             replays_upto: hs.commit,
-            applied_bytes: 0,
+            replay: (applied < hs.commit && !bank::has("removal-ignores-replays"))
+                .then(|| env.shared.pending.add()),
+            applying: None,
+            backlog_bytes: 0,
             hibernation: Hibernation::default(),
             durable_term,
             fresh,
@@ -299,6 +308,9 @@ impl Replica {
         // While a snapshot is installed nothing is heard, as if the network had lost it. Snapshots come by themselves.
         if m.to != env.me() || self.installing.is_some() || m.msg_type == MsgSnapshot {
             return;
+        }
+        if m.msg_type == MsgAppend && !m.entries.is_empty() && self.has_backlog(env) {
+            return; // TH4: the leader sends them again
         }
         self.hear_idle(&m, env);
         let asks_for_vote = matches!(m.msg_type, MsgRequestVote | MsgRequestPreVote);
@@ -444,6 +456,7 @@ impl Replica {
             || self.installing.is_some()
             || self.needs_snapshot
             || self.is_replaying()
+            || (self.is_applying() && !bank::has("snapshot-overtakes-a-job")) // TH2
             || self.raft.snap().is_some()
             || !meta.members.contains(env.config.node)
         {

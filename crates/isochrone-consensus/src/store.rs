@@ -1,25 +1,28 @@
-//! The core of the store loop: all Raft groups of a node, stepped together.
+//! The core of a Raft loop: its share of a node's groups, stepped together.
 //!
 //! One step takes every event that is waiting, lets each group that has work produce its entries, and hands them out
 //! as one log batch. Groups that have no work are not touched: their number costs memory, not time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::{INIT_INDEX, LogIndex, NodeId, ShardId};
+use isochrone_base::{INIT_INDEX, LogIndex, NodeId, ShardId, bank};
 use isochrone_env::Random;
 use raft::eraftpb::Message;
 use tokio::sync::oneshot;
 
+use crate::apply::{Applied, JOBS_BYTES_MAX, Job};
+use crate::births::{Birth, PendingCount};
 use crate::early_messages::EarlyMessages;
-use crate::group::{Extent, GroupStatus, GroupStorage, Shared, Slot};
+use crate::group::{Extent, GroupStorage, Shared, Slot};
 use crate::inbox::{Inbox, Proposal, ProposeError};
 use crate::lease::Terms;
 use crate::log::{CONF_CHANGE, GroupLog, LogBatch};
 use crate::membership::Step;
 use crate::replica::{Env, LogEnd, Past, Replica, Waiting};
+use crate::round_robin::RoundRobin;
+use crate::status::StatusReply;
 use crate::{ApplyError, NewGroup, OutgoingSnapshot, SnapshotMeta, StateMachine};
 
 /// For so many election timeouts a leader or candidate speaks to a group that is not here before a blank replica is
@@ -31,9 +34,8 @@ const BLANK_OVER_LOG_AFTER_TIMEOUTS: u64 = 10;
 /// A missing group is forgotten when nobody has spoken to it for so many election timeouts.
 const FORGOTTEN_AFTER_TIMEOUTS: u64 = 3;
 
-/// Bytes of entries that one step applies, about, or one entry. Then what was written leaves for the disk, and what came
-/// meanwhile is looked at: a small commit does not wait for all that a large transaction, or a restart, has to apply.
-const STEP_APPLIES_BYTES_MAX: usize = 1 << 20;
+/// The default of [`StoreConfig::backlog_bytes_max`].
+pub const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
 /// How a store runs.
 #[derive(Clone, Debug)]
@@ -52,6 +54,9 @@ pub struct StoreConfig {
     pub promise_ticks: usize,
     /// Log batches written but not yet durable; at the bound a group's further entries wait in memory. Default 8.
     pub batches_in_flight_max: usize,
+    /// Bytes of a group's entries that wait to be applied; at the bound a follower takes no more (TH4).
+    /// Default 64 MiB.
+    pub backlog_bytes_max: usize,
     /// The log was truncated at recovery: it may lack what was acknowledged (C9). Default no.
     pub recovering: bool,
     /// The node has once lost more than the end of its log: a blank replica may have acknowledged anything (C9). Default no.
@@ -70,6 +75,7 @@ impl StoreConfig {
             heartbeat_ticks: 2,
             promise_ticks: 9,
             batches_in_flight_max: 8,
+            backlog_bytes_max: BACKLOG_BYTES_MAX,
             recovering: false,
             amnesic: false,
             hibernate_ticks: None,
@@ -119,6 +125,10 @@ pub enum Event {
     Durable(Result<u64, String>),
     /// Messages from peers' groups.
     Messages(Vec<(ShardId, Message)>),
+    /// See [`crate::Finished::report`].
+    Applied(Box<Applied>),
+    /// See [`crate::Handle::bear`].
+    Birth(Box<Birth>),
     /// A tick has passed.
     Tick,
     /// See [`crate::Handle::snapshot_received`].
@@ -143,9 +153,9 @@ pub enum Event {
     /// See [`crate::Handle::truncate`].
     Truncate(Vec<(ShardId, LogIndex)>),
     /// See [`crate::Handle::status`].
-    Status(oneshot::Sender<BTreeMap<ShardId, GroupStatus>>),
+    Status(StatusReply),
     /// See [`crate::Handle::status_of`]; `None`: [`crate::Handle::status_of_awake`].
-    StatusOf(Option<Vec<ShardId>>, oneshot::Sender<BTreeMap<ShardId, GroupStatus>>),
+    StatusOf(Option<Vec<ShardId>>, StatusReply),
     /// See [`crate::Handle::wake`].
     Wake(ShardId),
     /// See [`crate::Handle::wake_with`].
@@ -223,6 +233,10 @@ pub struct Output {
     pub log: Option<(u64, LogBatch)>,
     /// To be sent, to peers' groups.
     pub messages: BTreeMap<NodeId, Vec<(ShardId, Message)>>,
+    /// To be run, in any order and on any thread.
+    pub jobs: Vec<Job>,
+    /// To be passed to [`crate::Handle::bear`].
+    pub births: Vec<Birth>,
     /// To be sent, each by itself.
     pub snapshots: Vec<OutgoingSnapshot>,
     /// To be started.
@@ -235,7 +249,7 @@ pub struct Output {
     pub(crate) slots: Vec<(ShardId, NodeId, Slot)>,
 }
 
-/// All groups of a node.
+/// The groups of one Raft loop.
 pub struct Store {
     env: Env,
     /// Boxed: the nodes of the map are half empty, and a replica is large.
@@ -245,16 +259,25 @@ pub struct Store {
     durable_batch: u64,
     /// Groups that may have something to do.
     active: BTreeSet<ShardId>,
-    /// The last one that did; the others come first.
-    turn: ShardId,
+    /// Bytes of the jobs that are under way.
+    jobs_bytes: usize,
+    /// Groups whose committed entries wait for room among the jobs.
+    needing_room: RoundRobin,
+    /// Groups that go on when their job has finished (TH3).
+    awaiting_jobs: BTreeSet<ShardId>,
+    /// Those of them that are to go on at once.
+    impatient: BTreeSet<ShardId>,
+    /// By the batch that holds their parents' commit index (TH5).
+    unborn: BTreeMap<u64, Vec<Birth>>,
     /// Which groups have readies that wait for a batch: the others are not touched when it is durable.
     persisting: BTreeMap<u64, BTreeSet<ShardId>>,
     /// What groups that were just born want in the log.
-    births: LogBatch,
+    first_records: LogBatch,
     /// Groups that need ticks.
     awake: BTreeSet<ShardId>,
-    /// Replicas whose state is being removed: no blank one takes their place before that is done.
-    removing: BTreeSet<ShardId>,
+    /// Replicas whose state is being removed: no blank one takes their place before that is done, and a
+    /// birth waits here.
+    removing: BTreeMap<ShardId, Option<Birth>>,
     ticks: u64,
     /// Snapshots on their way out.
     sending: BTreeMap<(ShardId, NodeId), Slot>,
@@ -270,12 +293,23 @@ impl Store {
         random: Arc<dyn Random>,
     ) -> Result<Store, String> {
         config.validate()?;
-        Ok(Store {
+        let shared = Shared { log, machine, snapshots_out: Arc::default(), pending: PendingCount::default() };
+        Ok(Store::over(config, shared, random))
+    }
+
+    /// A store without groups for another loop of the same node. [`crate::Handle::loop_of`] says which groups
+    /// belong to which.
+    pub fn sibling(&self) -> Store {
+        Store::over(self.config().clone(), self.env.shared.clone(), self.env.random.clone())
+    }
+
+    fn over(config: StoreConfig, shared: Shared, random: Arc<dyn Random>) -> Store {
+        Store {
             env: Env {
                 terms: config.terms(),
                 config,
                 random,
-                shared: Shared { log, machine, snapshots_out: Arc::default() },
+                shared,
                 logger: slog::Logger::root(slog::Discard, slog::o!()),
                 now: 0,
                 started: 0,
@@ -285,15 +319,19 @@ impl Store {
             next_batch: 1,
             durable_batch: 0,
             active: BTreeSet::new(),
-            turn: ShardId(0),
+            jobs_bytes: 0,
+            needing_room: RoundRobin::new(),
+            awaiting_jobs: BTreeSet::new(),
+            impatient: BTreeSet::new(),
+            unborn: BTreeMap::new(),
             persisting: BTreeMap::new(),
-            births: LogBatch::default(),
+            first_records: LogBatch::default(),
             awake: BTreeSet::new(),
-            removing: BTreeSet::new(),
+            removing: BTreeMap::new(),
             ticks: 0,
             sending: BTreeMap::new(),
             failed: None,
-        })
+        }
     }
 
     /// Opens a group over what the log holds for it. A group of one campaigns at once: there is nobody to wait for.
@@ -317,8 +355,8 @@ impl Store {
         let whole = Past { recovering, ..Past::default() };
         let (storage, applied, past) = if extent.is_unborn(&new) {
             let storage = GroupStorage::born(shard, &new.members, shared);
-            self.births.resets.push((shard, INIT_INDEX + 1, storage.base().1));
-            self.births.hard_states.push((shard, storage.hard_state()));
+            self.first_records.resets.push((shard, INIT_INDEX + 1, storage.base().1));
+            self.first_records.hard_states.push((shard, storage.hard_state()));
             (storage, new.applied, whole)
         } else if new.applied <= extent.last
             && extent.first <= new.applied + 1
@@ -373,7 +411,7 @@ impl Store {
     }
 
     fn create_blank(&mut self, shard: ShardId, recovering: bool) {
-        if self.removing.contains(&shard) && !self.groups.contains_key(&shard) {
+        if self.removing.contains_key(&shard) && !self.groups.contains_key(&shard) {
             return;
         }
         let shared = self.env.shared.clone();
@@ -393,6 +431,11 @@ impl Store {
         self.groups.values().any(|group| group.is_recovering())
     }
 
+    #[cfg(test)]
+    pub(crate) fn groups(&self) -> usize {
+        self.groups.len()
+    }
+
     /// The length of a tick.
     pub fn tick(&self) -> Duration {
         Duration::from_nanos(self.env.terms.tick_ns)
@@ -406,7 +449,18 @@ impl Store {
     /// Has something to do even without an event. While too many batches wait for the disk it has not: the next
     /// durable mark is the event that lets it go on.
     pub fn has_work(&self) -> bool {
-        (!self.active.is_empty() && !self.is_held_back()) || !self.births.is_empty()
+        let can_apply = !self.needing_room.is_empty() && self.jobs_bytes < JOBS_BYTES_MAX;
+        ((!self.active.is_empty() || can_apply) && !self.is_held_back()) || !self.first_records.is_empty()
+    }
+
+    /// TH3: does anything wait for a job to finish? To be passed to [`Inbox::await_jobs`] after each step.
+    pub fn awaits_jobs(&self) -> bool {
+        !self.awaiting_jobs.is_empty() || !self.needing_room.is_empty()
+    }
+
+    /// Is any of that more than a few entries of a follower?
+    pub(crate) fn is_impatient(&self) -> bool {
+        !self.impatient.is_empty() || !self.needing_room.is_empty()
     }
 
     /// Is this batch all that the store has to do, with no group that needs ticks?
@@ -432,7 +486,7 @@ impl Store {
         }
         let mut batch = LogBatch::default();
         for event in events.drain(..) {
-            self.take(event, &mut batch, out);
+            self.take(event, &mut batch, out)?;
         }
         self.ready(&mut batch, out)?;
         for (shard, to, slot) in out.slots.drain(..) {
@@ -448,8 +502,10 @@ impl Store {
         Ok(())
     }
 
-    fn take(&mut self, event: Event, batch: &mut LogBatch, out: &mut Output) {
+    fn take(&mut self, event: Event, batch: &mut LogBatch, out: &mut Output) -> Result<(), ApplyError> {
         match event {
+            Event::Applied(done) => self.finish_job(*done, batch, out)?,
+            Event::Birth(birth) => self.take_birth(*birth)?,
             Event::Propose(ProposalEvent(proposal)) => self.propose(proposal),
             // C6: behind a batch that failed nothing counts, whatever a log says of a later one.
             Event::Durable(Ok(upto)) if self.failed.is_none() => self.durable(upto, out),
@@ -517,12 +573,12 @@ impl Store {
             Event::Expect(shard) => self.create_missing(shard),
             Event::StatusOf(shards, reply) => {
                 let shards = shards.unwrap_or_else(|| self.awake.iter().copied().collect());
-                let _ = reply.send(
-                    shards.into_iter().filter_map(|s| Some((s, self.groups.get(&s)?.status()))).collect(),
-                );
+                reply.send(shards.into_iter().filter_map(|s| Some((s, self.groups.get(&s)?.status()))));
             }
             Event::Removed(RemovedEvent { gone, result }) => {
-                self.removing.remove(&gone.shard);
+                if let Some(birth) = self.removing.remove(&gone.shard).flatten() {
+                    self.take_birth(birth)?;
+                }
                 if result.is_ok() {
                     self.forget_entries(&gone, batch);
                 }
@@ -543,11 +599,48 @@ impl Store {
                     batch.truncate.extend(keep.map(|keep| (shard, keep)));
                 }
             }
-            Event::Status(reply) => {
-                let _ = reply.send(self.groups.iter().map(|(s, g)| (*s, g.status())).collect());
-            }
+            Event::Status(reply) => reply.send(self.groups.iter().map(|(s, g)| (*s, g.status()))),
             Event::Stop => out.stop = true,
         }
+        Ok(())
+    }
+
+    fn finish_job(
+        &mut self,
+        done: Applied,
+        batch: &mut LogBatch,
+        out: &mut Output,
+    ) -> Result<(), ApplyError> {
+        if self.failed.is_some() {
+            return Ok(());
+        }
+        let (shard, number) = (done.shard, self.next_batch);
+        let group = self.groups.get_mut(&shard).expect("TH2: a replica outlives its job");
+        self.jobs_bytes -= group.applying_bytes();
+        let births = group.finish_job(done, &self.env, batch)?;
+        if bank::has("birth-before-the-commit-index") {
+            out.births.extend(births);
+        } else if !births.is_empty() {
+            self.unborn.entry(number).or_default().extend(births);
+        }
+        if group.end_recovery(&self.env, number, batch) {
+            self.persisting.entry(number).or_default().insert(shard);
+        }
+        self.awaiting_jobs.remove(&shard);
+        self.impatient.remove(&shard);
+        self.active.insert(shard);
+        Ok(())
+    }
+
+    fn take_birth(&mut self, birth: Birth) -> Result<(), ApplyError> {
+        let shard = birth.group.shard;
+        if let Some(waiting) = self.removing.get_mut(&shard) {
+            *waiting = Some(birth);
+        } else if self.env.shared.machine.holds(shard) {
+            let created = self.create(birth.group, birth.recovering);
+            created.map_err(|reason| ApplyError { shard, index: 0, reason })?;
+        }
+        Ok(())
     }
 
     fn wake_with(&mut self, nodes: &[NodeId]) {
@@ -592,8 +685,8 @@ impl Store {
         out: &mut Output,
     ) {
         let refusal = |why: &str| Err(format!("the replica of shard {shard} is not removed now: {why}"));
-        if self.active.iter().any(|active| self.groups[active].is_replaying()) {
-            let _ = reply.send(refusal("logs are replayed")); // C13
+        if !self.env.shared.pending.is_zero() {
+            let _ = reply.send(refusal("logs are replayed")); // TH6
             return;
         }
         // A log that waits for whatever would make its group again: a split, a snapshot, its leader.
@@ -609,13 +702,16 @@ impl Store {
             Some(g) if g.is_installing() => "a snapshot is being installed",
             Some(g) if g.leads() && upto.is_some() => "it leads",
             Some(g) if g.waits_for_disk() => "its last entries are on their way to the disk",
+            Some(g) if g.is_applying() && !bank::has("removal-overtakes-a-job") => {
+                "entries are being applied" // TH2
+            }
             // A leader of a later time sent them: the node belongs to the group again.
             Some(_) if end > upto.unwrap_or(end) => "its log goes on behind the word that it left",
             Some(_) => {
                 let mut old = self.groups.remove(&shard).expect("it was there");
                 self.awake.remove(&shard);
                 self.active.remove(&shard);
-                self.removing.insert(shard);
+                self.removing.insert(shard, None);
                 old.abandon("the replica is removed from this node");
                 tracing::info!(%shard, "the replica is no part of its group any more, and is removed");
                 let gone = Gone { shard, upto: upto.unwrap_or(end), recovering: old.is_recovering(), reply };
@@ -690,6 +786,7 @@ impl Store {
         self.durable_batch = self.durable_batch.max(upto);
         let later = self.persisting.split_off(&(upto + 1));
         let done = std::mem::replace(&mut self.persisting, later);
+        out.births.extend(self.unborn.extract_if(..=upto, |_, _| true).flat_map(|(_, births)| births));
         let shards: BTreeSet<ShardId> = done.into_values().flatten().collect();
         for shard in shards {
             if let Some(group) = self.groups.get_mut(&shard) {
@@ -699,73 +796,63 @@ impl Store {
         }
     }
 
-    /// The next active group, taking turns.
-    fn next_active(&mut self) -> Option<ShardId> {
-        let behind = self.active.range((Bound::Excluded(self.turn), Bound::Unbounded)).next();
-        let next = behind.or(self.active.first()).copied()?;
-        self.active.remove(&next);
-        self.turn = next;
-        Some(next)
+    /// Lets every active group go on. While too many batches wait for the disk, they all wait for the next
+    /// durable mark, which is on its way.
+    fn ready(&mut self, batch: &mut LogBatch, out: &mut Output) -> Result<(), ApplyError> {
+        self.add_first_records(batch);
+        if self.failed.is_some() {
+            (self.active, self.needing_room) = (BTreeSet::new(), RoundRobin::new());
+            self.awaiting_jobs.clear();
+        }
+        if self.is_held_back() {
+            return Ok(());
+        }
+        while self.jobs_bytes < JOBS_BYTES_MAX
+            && let Some(shard) = self.needing_room.take()
+        {
+            self.advance(shard, batch, out)?;
+        }
+        while let Some(shard) = self.active.pop_first() {
+            self.advance(shard, batch, out)?;
+        }
+        Ok(())
     }
 
-    /// Lets every active group go on: entries to the batch, messages out, committed entries to the state machine. Stops when
-    /// [`STEP_APPLIES_BYTES_MAX`] are applied: the groups that are left stay active.
-    fn ready(&mut self, batch: &mut LogBatch, out: &mut Output) -> Result<(), ApplyError> {
-        let mut held_back = BTreeSet::new();
-        let mut applied_bytes = 0;
-        while applied_bytes < STEP_APPLIES_BYTES_MAX {
-            self.bear(batch);
-            let Some(shard) = self.next_active() else { break };
-            if self.failed.is_some() {
-                continue;
-            }
-            if self.is_held_back() {
-                // Too many batches wait for the disk. Committed entries wait with them: the next durable mark, which
-                // is on its way, lets everything go on.
-                held_back.insert(shard);
-                continue;
-            }
-            let mut created = Vec::new();
-            let group = self.groups.get_mut(&shard).expect("active groups exist");
-            while group.has_ready() && applied_bytes < STEP_APPLIES_BYTES_MAX {
-                // What a recovering replica applies may be from before its log was truncated, and so may the
-                // groups that it creates: their logs were truncated with its own. Asked first: what it
-                // applies now may end its recovery.
-                let recovering = group.applies_in_recovery();
-                let (new, waits) = group.ready(&self.env, self.next_batch, batch, out)?;
-                created.extend(new.into_iter().map(|new| (new, recovering)));
-                if waits {
-                    self.persisting.entry(self.next_batch).or_default().insert(shard);
-                }
-                applied_bytes += group.take_applied_bytes();
-            }
-            match group.needs_ticks() {
-                true => self.awake.insert(shard),
-                false => self.awake.remove(&shard),
-            };
-            if group.has_ready() {
-                self.active.insert(shard);
-            }
-            if group.needs_snapshot && !group.waits_for_disk() {
-                let recovering = group.is_recovering();
-                self.create_blank(shard, recovering);
-            }
-            for (new, recovering) in created {
-                let shard = new.shard;
-                self.create(new, recovering).map_err(|reason| ApplyError { shard, index: 0, reason })?;
+    /// Lets one group go on: entries to the batch, messages out, committed entries to a job.
+    fn advance(&mut self, shard: ShardId, batch: &mut LogBatch, out: &mut Output) -> Result<(), ApplyError> {
+        // It may have been removed while it waited for room.
+        let Some(group) = self.groups.get_mut(&shard) else { return Ok(()) };
+        let (has_room, bytes_before) = (self.jobs_bytes < JOBS_BYTES_MAX, group.applying_bytes());
+        while group.has_ready(has_room) {
+            if group.ready(&self.env, has_room, self.next_batch, batch, out)? {
+                self.persisting.entry(self.next_batch).or_default().insert(shard);
             }
         }
-        self.bear(batch);
-        self.active.append(&mut held_back);
+        out.jobs.extend(group.snapshot_job(&self.env)?);
+        self.jobs_bytes += group.applying_bytes() - bytes_before;
+        if group.awaits_job() {
+            self.awaiting_jobs.insert(shard);
+            self.impatient.extend((!group.is_patient()).then_some(shard));
+        } else if group.has_unapplied() {
+            self.needing_room.insert(shard);
+        }
+        match group.needs_ticks() {
+            true => self.awake.insert(shard),
+            false => self.awake.remove(&shard),
+        };
+        if group.needs_snapshot && !group.waits_for_disk() && !group.is_applying() {
+            let recovering = group.is_recovering();
+            self.create_blank(shard, recovering);
+        }
         Ok(())
     }
 
     /// What new groups want in the log, before any of their entries.
-    fn bear(&mut self, batch: &mut LogBatch) {
-        if !self.births.is_empty() {
-            let births = std::mem::take(&mut self.births);
-            batch.resets.extend(births.resets);
-            batch.hard_states.extend(births.hard_states);
+    fn add_first_records(&mut self, batch: &mut LogBatch) {
+        if !self.first_records.is_empty() {
+            let records = std::mem::take(&mut self.first_records);
+            batch.resets.extend(records.resets);
+            batch.hard_states.extend(records.hard_states);
         }
     }
 

@@ -13,6 +13,7 @@ use crate::*;
 
 mod cluster;
 mod few;
+mod jobs;
 mod pace;
 
 const SHARD: ShardId = ShardId(7);
@@ -214,16 +215,31 @@ impl Node {
         Node::open(NodeId(1), &[NodeId(1)], log, applied, 1)
     }
 
+    /// Steps, and runs the jobs at once, until there are none.
     fn step(&mut self) -> BTreeMap<NodeId, Vec<(ShardId, RaftMessage)>> {
+        let mut messages: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        loop {
+            let mut out = self.step_once().unwrap();
+            out.messages.iter_mut().for_each(|(to, more)| messages.entry(*to).or_default().append(more));
+            if out.jobs.is_empty() && out.births.is_empty() {
+                return messages;
+            }
+            out.jobs.into_iter().for_each(|job| job.run().report(&self.inbox));
+            out.births.into_iter().for_each(|birth| self.handle.bear(birth));
+        }
+    }
+
+    /// Leaves messages, jobs and births to the caller.
+    fn step_once(&mut self) -> Result<Output, ApplyError> {
         let mut events = Vec::new();
         self.inbox.drain(&mut events);
         let mut out = Output::default();
-        self.store.step(self.now, &mut events, &mut out).unwrap();
-        self.pending.extend(out.log);
-        self.snapshots.extend(out.snapshots);
-        out.installs.into_iter().for_each(|i| i.start(&self.inbox));
-        out.removals.into_iter().for_each(|r| r.start(&self.inbox));
-        out.messages
+        self.store.step(self.now, &mut events, &mut out)?;
+        self.pending.extend(out.log.take());
+        self.snapshots.append(&mut out.snapshots);
+        out.installs.drain(..).for_each(|i| i.start(&self.inbox));
+        out.removals.drain(..).for_each(|r| r.start(&self.inbox));
+        Ok(out)
     }
 
     /// The disk finishes everything that waits.
@@ -445,9 +461,8 @@ fn a_state_machine_that_cannot_apply_stops_the_node() {
     let mut answer = node.propose(b"poison");
     node.step();
     node.sync();
-    let mut events = Vec::new();
-    node.inbox.drain(&mut events);
-    assert_eq!(node.store.step(1, &mut events, &mut Output::default()).unwrap_err().reason, "poison");
+    node.step_once().unwrap().jobs.remove(0).run().report(&node.inbox);
+    assert_eq!(node.step_once().err().unwrap().reason, "poison");
     drop(node);
     assert!(answer.try_recv().is_err(), "never acknowledged");
 }

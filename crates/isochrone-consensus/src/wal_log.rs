@@ -69,7 +69,7 @@ pub fn to_wal_batch(batch: LogBatch) -> Batch {
 pub struct WalSink(pub Arc<LogWriter>);
 
 impl LogSink for WalSink {
-    fn submit(&mut self, batch: LogBatch, idle: bool, done: Box<dyn FnOnce(Result<(), String>) + Send>) {
+    fn submit(&self, batch: LogBatch, idle: bool, done: Box<dyn FnOnce(Result<(), String>) + Send>) {
         let batch = to_wal_batch(batch);
         match idle {
             true => done(self.0.append_durable(batch).map_err(|e| e.to_string())),

@@ -124,6 +124,11 @@ impl consensus::StateMachine for Machine {
         }
     }
 
+    fn holds(&self, shard: ShardId) -> bool {
+        // The group of an absorbed shard is needed to end it.
+        self.shards.get(shard).is_some() || self.shards.is_absorbed(shard)
+    }
+
     fn is_for_members_only(&self, payload: &Bytes) -> bool {
         isochrone_shard::merge::is_commit(payload) && !bank::has("former-member-merges")
     }

@@ -3,8 +3,8 @@
 //!
 //! Starting a node
 //!   1. [`Node::assemble`] finishes installs that a crash interrupted, opens the shards that the engine's last flush holds
-//!      (an empty engine of one of the first voters gets the first two) and makes the store with a group for each.
-//!   2. The caller runs the store ([`isochrone_consensus::shell`], or a task), and lets the network's messages in
+//!      (an empty engine of one of the first voters gets the first two) and makes a group for each, in the store of its loop.
+//!   2. The caller runs the stores ([`isochrone_consensus::shell`], or tasks), and lets the network's messages in
 //!      ([`Node::cluster`]). Groups elect leaders and apply the rest of their logs; splits in it create their shards again.
 //!   3. [`Node::serve`] waits until this node can be of use: alone, when every shard serves; among others, when its lease has
 //!      begun, for which the system keys must be reached.
@@ -72,7 +72,7 @@ pub struct Node {
     pub local: Arc<LocalShards>,
     /// Transactions and services: what the query layer sees.
     pub store: Arc<Store>,
-    /// The store loop.
+    /// The Raft loops.
     pub groups: Handle,
     /// Its place among others: where what they send goes.
     pub cluster: Arc<Cluster>,
@@ -102,6 +102,8 @@ pub struct Tuning {
     pub keep_for_absent: u64,
     /// Log batches written but not yet durable ([`StoreConfig::batches_in_flight_max`]).
     pub batches_in_flight_max: usize,
+    /// See [`StoreConfig::backlog_bytes_max`].
+    pub backlog_bytes_max: usize,
     /// The times that shards live by.
     pub shard: isochrone_shard::Config,
     /// The largest error bound of this node's clock with which it serves; at most [`cluster::CLOCK_ERROR_MAX`].
@@ -122,6 +124,7 @@ impl Default for Tuning {
             temp_files_max: isochrone_kv::TempSpace::FILES_MAX,
             keep_for_absent: 100_000,
             batches_in_flight_max: 8,
+            backlog_bytes_max: isochrone_consensus::BACKLOG_BYTES_MAX,
             clock_error_max: cluster::CLOCK_ERROR_MAX,
             shard: isochrone_shard::Config::default(),
             txn: isochrone_txn::Config::default(),
@@ -153,7 +156,7 @@ pub struct NodeParts {
     pub locality: Locality,
     /// What the engine flushes does not outlive the process.
     pub volatile: bool,
-    /// The store loop's inbox.
+    /// The inboxes of the Raft loops.
     pub groups: Handle,
     /// The way to other nodes.
     pub network: Arc<dyn Network>,
@@ -182,8 +185,8 @@ impl Recover for WeakRecover {
 pub struct Assembled {
     /// The node.
     pub node: Arc<Node>,
-    /// Its groups, to be run by the caller.
-    pub groups: Groups,
+    /// The store of each Raft loop, to be run by the caller.
+    pub groups: Vec<Groups>,
     /// Recovery goes on while this is held.
     pub recoverer: Arc<Recoverer>,
 }
@@ -297,13 +300,14 @@ impl Node {
             hibernate_ticks: Some(tuning.hibernate_ticks),
             recovering: in_vote_recovery && !bank::has("cut-log-not-doubted"),
             batches_in_flight_max: tuning.batches_in_flight_max,
+            backlog_bytes_max: tuning.backlog_bytes_max,
             ..StoreConfig::new(id)
         };
-        let mut store =
-            Groups::new(config, Arc::new(WalLog(log.clone())), machine.clone(), env.random.clone())
-                .map_err(anyhow::Error::msg)?;
+        let first = Groups::new(config, Arc::new(WalLog(log.clone())), machine.clone(), env.random.clone())
+            .map_err(anyhow::Error::msg)?;
+        let mut stores: Vec<Groups> = (0..groups.loops()).map(|_| first.sibling()).collect();
         for meta in shards.list() {
-            store.create_group(group(meta)).map_err(anyhow::Error::msg)?;
+            stores[groups.loop_of(meta.shard)].create_group(group(meta)).map_err(anyhow::Error::msg)?;
         }
         let waker = groups.clone();
         shards.on_lease_wanted(move |shard| waker.wake(shard));
@@ -381,7 +385,7 @@ impl Node {
             flushes: Mutex::new(Flushes::default()),
             collector: Collector::default(),
         });
-        Ok(Assembled { node, groups: store, recoverer })
+        Ok(Assembled { node, groups: stores, recoverer })
     }
 
     /// Waits until this node can be of use (see the module). Returns the number of
@@ -535,7 +539,9 @@ impl Node {
             // What left its group has nothing to catch up with.
             let removed = self.local.shards().removed();
             let known = |shard: &ShardId| status.contains_key(shard) || removed.contains(shard);
-            let known = self.log.shards().iter().all(known);
+            // Listed after the status: the group of a split that it covers may still be on its way (TH5).
+            let are_born = self.local.shards().all().iter().all(|shard| status.contains_key(&shard.id()));
+            let known = are_born && self.log.shards().iter().all(known);
             Some(known && !status.values().any(|s| s.recovering) && self.cluster.is_refilled().await)
         })
     }

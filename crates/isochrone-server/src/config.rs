@@ -14,6 +14,7 @@ pub use isochrone_env::memory::parse_size as size;
 use isochrone_node::cluster::{CLOCK_ERROR_MAX, OFFSET_MAX};
 
 pub use crate::memory::MEMORY_BYTES_MIN;
+pub use crate::threads::{CORES_MAX, Threads};
 
 /// Where rows live.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -42,6 +43,8 @@ pub struct NodeConfig {
     pub memory_bytes: u64,
     /// Of that, the block cache of the LSM tree, in bytes. Default 0: a quarter.
     pub cache_bytes: u64,
+    /// The cores to start [`Threads`] for; at most [`CORES_MAX`]. Default 0: those that the node may use.
+    pub cores: usize,
     /// Old versions are kept this long. Default 25 h.
     pub gc_ttl: Duration,
     /// A log whose end was cut counts as whole (C9 of the crate consensus does not hold). Default no.
@@ -64,6 +67,9 @@ impl NodeConfig {
                 MEMORY_BYTES_MIN >> 20
             ));
         }
+        if self.cores > CORES_MAX {
+            return Err(format!("--cores {}: expected at most {CORES_MAX}", self.cores));
+        }
         Ok(())
     }
 
@@ -76,6 +82,7 @@ impl NodeConfig {
             wal_bytes_max: 512 << 20,
             memory_bytes: 0,
             cache_bytes: 0,
+            cores: 0,
             gc_ttl: Duration::from_secs(25 * 3600),
             trust_cut_log: false,
             tick: Duration::from_millis(100),
@@ -241,6 +248,7 @@ mod tests {
         assert!(
             refused(|c| c.node.memory_bytes = 1 << 20).contains("--memory 1048576: a node needs at least")
         );
+        assert!(refused(|c| c.node.cores = CORES_MAX + 1).contains("--cores 1025"));
         let unspecified = refused(|c| {
             (c.cluster, c.insecure, c.join) = (open, true, join.clone());
         });

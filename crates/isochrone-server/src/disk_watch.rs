@@ -24,7 +24,7 @@ struct Counts {
 struct Counting<S>(S, Arc<Counts>);
 
 impl<S: LogSink> LogSink for Counting<S> {
-    fn submit(&mut self, batch: LogBatch, idle: bool, done: Box<dyn FnOnce(Result<(), String>) + Send>) {
+    fn submit(&self, batch: LogBatch, idle: bool, done: Box<dyn FnOnce(Result<(), String>) + Send>) {
         let counts = self.1.clone();
         counts.submitted.fetch_add(1, Ordering::Relaxed);
         let counted = move |result| {

@@ -10,6 +10,7 @@
 //!     security, http_access, audit   certificates, logins over HTTP, the audit log
 //!     http_origin   which requests a web page may have caused
 //!     reload    what SIGHUP does
+//!     threads   how many there are of each kind
 //!     memory, file_budget   what each part of a node may hold
 #![forbid(unsafe_code)]
 
@@ -33,6 +34,7 @@ mod runtimes;
 mod s3;
 pub mod security;
 mod server;
+mod threads;
 
 pub use config::{NodeConfig, ServerConfig, Storage};
 pub use running::Running;

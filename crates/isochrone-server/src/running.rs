@@ -1,6 +1,6 @@
 //! A node with its threads: what the embedded library opens, and the server serves.
 //!
-//! Opening takes the directory's lock, opens log and engine, starts the store loop and the log writer, and returns
+//! Opening takes the directory's lock, opens log and engine, starts the Raft loops and the log writer, and returns
 //! when every shard serves. Closing flushes, stops the loop, and writes a last durable-end mark, so that the next
 //! start has nothing to replay.
 //!
@@ -39,6 +39,7 @@ use crate::disk_watch::{self, DiskWatch, Pace};
 use crate::file_budget::FileBudget;
 use crate::http::Health;
 use crate::memory::Parts;
+use crate::threads::Threads;
 
 /// A node's place in the world.
 pub struct Place {
@@ -157,7 +158,8 @@ impl Running {
         if datadir::has_flag(&env, dir, Flag::Damaged)? {
             quarantine::set_aside(&env, dir)?;
         }
-        let (wiring, handle) = Wiring::new();
+        let threads = Threads::for_cores(config.cores);
+        let (wiring, handle) = Wiring::new(threads.raft);
         let (log, Assembled { node, groups, recoverer }) =
             match assemble(config, &env, &place, &handle, several).await {
                 Err(error) if several && quarantine::is_damage(&error) => {
@@ -178,14 +180,16 @@ impl Running {
                 if reason.ends_with(isochrone_shard::merge::RIGHT_HALF_LOST) {
                     cluster.found_damage(reason.clone());
                 }
-                *failure.lock().expect("nothing panics while it is held") = Some(reason);
+                // Other loops may fail because of the first.
+                failure.lock().expect("nothing panics while it is held").get_or_insert(reason);
             })
         };
         let watch = DiskWatch::default();
         let sink = watch.watch(WalSink(writer.clone()));
-        let to_peers = Box::new(ToPeers::new(&node.cluster));
-        let loop_thread = shell::run(groups, wiring, sink, to_peers, env.clock.clone(), on_fatal)
-            .context("cannot start the store loop")?;
+        let transport = Box::new(ToPeers::new(&node.cluster));
+        let parts = shell::Parts { sink, transport, clock: env.clock.clone(), fatal: on_fatal };
+        let loop_thread =
+            shell::run(groups, wiring, threads.apply, parts).context("cannot start the Raft loops")?;
         let (stop, stopping) = watch::channel(false);
         let durable_engine = config.storage == Storage::Lsm;
         let running_node = node.clone();
@@ -471,6 +475,7 @@ async fn open_engine(
             cache_bytes: cache,
             memtable_bytes: memtable,
             open_files_max,
+            compaction_threads: Threads::for_cores(config.cores).compaction,
             ..LsmConfig::default()
         };
         match LsmEngine::open(path, lsm) {

@@ -21,8 +21,8 @@ fn builder(name: &str) -> Builder {
 }
 
 /// The runtime on which [`crate::run`] is to be called. It carries leases, consensus and health checks.
-pub fn main_runtime() -> io::Result<Runtime> {
-    builder("gateway").max_blocking_threads(DISK_THREADS_MAX).build()
+pub fn main_runtime(workers: usize) -> io::Result<Runtime> {
+    builder("gateway").worker_threads(workers).max_blocking_threads(DISK_THREADS_MAX).build()
 }
 
 /// A runtime for sessions and their requests at other nodes: whatever they compute, the main one goes on.

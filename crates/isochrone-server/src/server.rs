@@ -183,7 +183,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         isolation: isolation.clone(),
         last_admin: Arc::default(),
     };
-    let processors = std::thread::available_parallelism().map_or(1, |n| n.get());
+    let processors = crate::threads::Threads::for_cores(config.node.cores).cores;
     let sessions = SessionThreads::start(processors).context("cannot start the threads of sessions")?;
     let net = isochrone_net::Config {
         sessions: Some(sessions.handle().clone()),

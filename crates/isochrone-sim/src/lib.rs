@@ -65,6 +65,7 @@ mod checks;
 pub mod command;
 mod fleet;
 mod life;
+mod loops;
 mod nemesis;
 mod net;
 mod operator;

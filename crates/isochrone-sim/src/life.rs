@@ -8,18 +8,14 @@ use std::time::Duration;
 
 use isochrone_base::memory::Budget;
 use isochrone_base::{NodeId, ShardId};
-use isochrone_consensus::shell::Transport;
-use isochrone_consensus::wal_log::to_wal_batch;
-use isochrone_consensus::{Event, Handle, Inbox, LogBatch, Output, Store};
 use isochrone_env::{Clock, Env, SplitMix64};
 use isochrone_node::cluster::liveness::RENEW_EVERY;
-use isochrone_node::cluster::snapshots::ToPeers;
-use isochrone_node::cluster::{CLOCK_ERROR_MAX, Cluster, NEWS_EVERY};
+use isochrone_node::cluster::{CLOCK_ERROR_MAX, NEWS_EVERY};
 use isochrone_node::datadir::{self, Flag, Identity};
 use isochrone_node::{Assembled, Node, NodeParts};
 use isochrone_wal::{Log, Tail};
-use tokio::sync::{Notify, mpsc};
 
+use crate::loops::Wiring;
 use crate::net::{Mailbox, Port, receive, region};
 use crate::operator::operator;
 use crate::options::{Fault, Tuning};
@@ -31,8 +27,6 @@ use crate::{CLUSTER, STEP};
 
 /// Wall time at which every run begins: 2024-01-01.
 pub(crate) const EPOCH_US: u64 = 1_704_067_200_000_000;
-/// Log batches on their way to the disk; the store holds back more by itself.
-const BATCHES_MAX: usize = 64;
 /// What a node keeps beside its log.
 pub(crate) const DIR: &str = "/data";
 /// How often a node looks whether its log holds everything again.
@@ -99,7 +93,7 @@ impl Life {
         let clock: Arc<dyn Clock> = Arc::new(clock);
         let env = Env {
             disk: Arc::new(machine.disk.clone()),
-            clock: clock.clone(),
+            clock,
             random: Arc::new(SplitMix64::split(seed, &format!("node {id}.{life}"))),
             timer: Arc::new(tasks.time.clone()),
             memory: Budget::new(1 << 30, 256 << 20),
@@ -125,10 +119,7 @@ impl Life {
         let recovering = has_flag(Flag::VoteRecovery)?;
         let log_was_truncated = several && (log_was_truncated || recovering);
 
-        let notify = Arc::new(Notify::new());
-        let wake = notify.clone();
-        let inbox = Inbox::with_room(Box::new(move || wake.notify_one()), tuning.proposals_max);
-        let handle = Handle::new(inbox.clone());
+        let (wiring, handle) = Wiring::new(world, id, life);
         let mailbox = Arc::new(Mailbox::default());
         let port = Arc::new(Port { world: world.clone(), node: id, mailbox: mailbox.clone() });
         let Assembled { node, groups, recoverer } = Node::assemble(NodeParts {
@@ -157,11 +148,7 @@ impl Life {
         // The node may have found that its log is behind its rows.
         let log_was_truncated = several && has_flag(Flag::VoteRecovery)?;
         let new_replicas_recover_votes = log_was_truncated || has_flag(Flag::Amnesic)?;
-        let (to_disk, batches) = mpsc::channel(BATCHES_MAX);
-        let latency = SplitMix64::split(seed, &format!("disk {id}.{life}"));
-        let slowest_us = if world.options.rate(Fault::SlowDisk) > 0 { 50_000 } else { 1_000 };
-        tokio::spawn(disk_task(log, batches, inbox.clone(), latency, slowest_us));
-        tokio::spawn(store_task(world.clone(), groups, inbox, notify, to_disk, node.cluster.clone(), clock));
+        wiring.run(world, &node, groups, log);
         tokio::spawn(receive(world.clone(), id, mailbox.clone(), node.cluster.clone()));
         let state = Arc::new(State { whole: AtomicBool::new(!log_was_truncated), ..State::default() });
         for task in [
@@ -396,91 +383,4 @@ async fn work(world: &Arc<World>, node: &Arc<Node>, life: u64, state: &State) ->
     workload::last_checks(world, gateway).await?;
     state.checked.store(true, Ordering::Relaxed);
     Ok(())
-}
-
-/// The store loop, as `isochrone_consensus::shell` runs it on a thread.
-async fn store_task(
-    world: Arc<World>,
-    mut groups: Store,
-    inbox: Arc<Inbox>,
-    notify: Arc<Notify>,
-    to_disk: mpsc::Sender<(u64, LogBatch)>,
-    cluster: Arc<Cluster>,
-    clock: Arc<dyn Clock>,
-) {
-    let mut to_peers = ToPeers::new(&cluster);
-    let mut events = Vec::new();
-    let mut tick = sleep(Duration::ZERO);
-    loop {
-        if !groups.has_work() {
-            tokio::select! {
-                biased;
-                () = notify.notified() => {}
-                () = &mut tick, if groups.needs_ticks() => {
-                    tick = sleep(groups.tick());
-                    events.push(Event::Tick);
-                }
-            }
-        }
-        inbox.drain(&mut events);
-        let mut out = Output::default();
-        if let Err(e) = groups.step(clock.monotonic_ns(), &mut events, &mut out) {
-            assert_eq!(
-                e.reason,
-                isochrone_shard::merge::RIGHT_HALF_LOST,
-                "a state machine could not apply: {e}"
-            );
-            return drop(cluster.restart().set(e.reason));
-        }
-        for (to, messages) in out.messages {
-            to_peers.send(to, messages);
-        }
-        if let Some((number, batch)) = out.log {
-            world.note("batch", &[number, batch.entries.len() as u64]);
-            if to_disk.send((number, batch)).await.is_err() {
-                return;
-            }
-        }
-        for snapshot in out.snapshots {
-            to_peers.send_snapshot(snapshot);
-        }
-        for install in out.installs {
-            install.start(&inbox);
-        }
-        for removal in out.removals {
-            removal.start(&inbox);
-        }
-        if out.stop {
-            return;
-        }
-        tokio::task::yield_now().await;
-    }
-}
-
-/// The log writer, as `isochrone_wal::writer` runs it on a thread: everything that waits, one write, one
-/// sync.
-async fn disk_task(
-    mut log: Log,
-    mut batches: mpsc::Receiver<(u64, LogBatch)>,
-    inbox: Arc<Inbox>,
-    latency: SplitMix64,
-    slowest_us: u64,
-) {
-    while let Some((mut number, batch)) = batches.recv().await {
-        let mut all = vec![to_wal_batch(batch)];
-        while let Ok((next, batch)) = batches.try_recv() {
-            number = next;
-            all.push(to_wal_batch(batch));
-        }
-        sleep(Duration::from_micros(100 + latency.below(slowest_us - 100))).await;
-        let result = log.append(&all).and_then(|()| log.sync());
-        match result {
-            Ok(()) => inbox.push(Event::Durable(Ok(number))),
-            Err(e) => {
-                inbox.close(&e.to_string());
-                inbox.push(Event::Durable(Err(e.to_string())));
-                return;
-            }
-        }
-    }
 }

@@ -346,11 +346,15 @@ pub struct Tuning {
     pub closed_lag_ms: u64,
     /// Versions older than this are collected, in milliseconds.
     pub ttl_ms: u64,
-    /// Proposals that may wait for the store loop.
+    /// Proposals that may wait for a Raft loop.
     pub proposals_max: usize,
     /// Transactions that write more rows than this stage them ahead (R27), in pieces of so many rows at most.
     /// With 2, everything else that only very large transactions meet begins at a few rows too.
     pub staged_rows: usize,
+    /// Bytes of entries that may wait to be applied at a follower (TH4).
+    pub backlog_bytes_max: usize,
+    /// Longest delay of an apply job, in milliseconds.
+    pub job_delay_ms_max: u64,
 }
 
 impl Tuning {
@@ -368,6 +372,8 @@ impl Tuning {
         ttl_ms: 5_000,
         proposals_max: isochrone_consensus::PROPOSALS_MAX,
         staged_rows: 4_096,
+        backlog_bytes_max: isochrone_consensus::BACKLOG_BYTES_MAX,
+        job_delay_ms_max: 0,
     };
 
     fn draw(random: &SplitMix64) -> Tuning {
@@ -385,6 +391,8 @@ impl Tuning {
             ttl_ms: pick(&[1_000, 5_000, 60_000]),
             proposals_max: pick(&[1, 8, 16_384]) as usize,
             staged_rows: pick(&[1, 2, 4_096, 4_096]) as usize,
+            backlog_bytes_max: pick(&[4 << 10, 64 << 20]) as usize,
+            job_delay_ms_max: pick(&[2, 20, 200]),
         }
     }
 
@@ -395,6 +403,7 @@ impl Tuning {
         let mut tuning = isochrone_node::Tuning {
             keep_for_absent: self.keep_for_absent,
             batches_in_flight_max: self.batches_in_flight_max,
+            backlog_bytes_max: self.backlog_bytes_max,
             clock_error_max: usual.clock_error_max,
             hibernate_ticks: usual.hibernate_ticks,
             settings: usual.settings,

@@ -23,6 +23,7 @@ pub mod edits;
 pub mod entries;
 pub mod exclusion;
 mod filter;
+pub mod jobs;
 pub mod lost_writes;
 pub mod notices;
 pub mod placement;

@@ -14,6 +14,7 @@ use isochrone_env::fake::MemDisk;
 use isochrone_net::Hello;
 use isochrone_storage::{Engine, MemEngine};
 
+use crate::loops::Holds;
 use crate::net::SimNet;
 use crate::skew::Skew;
 use crate::workload::Books;
@@ -105,6 +106,7 @@ pub(crate) struct World {
     pub(crate) machines: BTreeMap<NodeId, Machine>,
     pub(crate) net: SimNet,
     pub(crate) books: Books,
+    pub(crate) holds: Holds,
     roster: Mutex<Roster>,
     trace: Mutex<Trace>,
     phase: AtomicU8,
@@ -138,6 +140,7 @@ impl World {
             roster: Mutex::new(roster),
             net: SimNet::new(&options),
             books: Books::new(&options),
+            holds: Holds::default(),
             trace: Mutex::new(Trace { sink, ..Trace::default() }),
             phase: AtomicU8::new(0),
             now_us: AtomicU64::new(0),

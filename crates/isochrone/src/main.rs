@@ -13,7 +13,7 @@ use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use isochrone_cli::terminal::{self, LogWriter};
 use isochrone_cli::{demo, eprintln, init, node, placement, println, sql, upgrade, wal};
 use isochrone_env::memory::Allocator;
-use isochrone_server::config::{DefaultIsolation, ISOLATION_LEVELS};
+use isochrone_server::config::{CORES_MAX, DefaultIsolation, ISOLATION_LEVELS, Threads};
 use isochrone_server::{ServerConfig, Storage};
 use isochrone_sim::command::SimArgs;
 use tokio::signal::unix::{SignalKind, signal};
@@ -159,6 +159,10 @@ struct StartArgs {
     /// refused. [default: half of what the machine or the control group has]
     #[arg(long, value_name = "SIZE", value_parser = isochrone_server::config::size)]
     memory: Option<u64>,
+    /// Cores that this node starts threads for. It does not bind them to cores. [default: those that the
+    /// machine or the control group has]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=CORES_MAX as i64))]
+    cores: Option<u16>,
     /// Where rows live.
     #[arg(long, value_enum, default_value = "lsm")]
     storage: StorageArg,
@@ -284,10 +288,11 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
         StorageArg::Memory => Storage::Memory,
     };
     config.node.memory_bytes = args.memory.unwrap_or(0);
+    config.node.cores = args.cores.map_or(0, usize::from);
     if let Some(bytes) = args.wal_bytes_max {
         config.node.wal_bytes_max = bytes;
     }
-    let runtime = isochrone_server::main_runtime()?;
+    let runtime = isochrone_server::main_runtime(Threads::for_cores(config.node.cores).cores)?;
     // A key command may take long, and SIGHUP must not end the node meanwhile.
     let _hangup = runtime.block_on(async { signal(SignalKind::hangup()) })?;
     let unlocked = key.map(|key| isochrone_node::encryption::unlock(&args.data, &key, true)).transpose()?;

@@ -1,16 +1,15 @@
-//! What raft-rs has ready goes to the log, to peers and to the state machine. A message that speaks of the log leaves only when that is durable.
+//! What raft-rs has ready goes to the log, to peers and to apply jobs. A message that speaks of the log leaves only when that is durable.
 
 use isochrone_base::{LogIndex, Term, bank};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
-use raft::{INVALID_ID, StateRole};
 
 use super::{Env, Replica};
+use crate::apply::weight;
 use crate::group::to_log_entry;
-use crate::inbox::ProposeError;
-use crate::log::{HardState, LogBatch};
+use crate::log::LogBatch;
 use crate::store::Output;
 use crate::vote_recovery::VoteRecovery;
-use crate::{ApplyError, CommittedEntry, Install, NewGroup, Role, SnapshotMeta, membership, metrics};
+use crate::{ApplyError, Install, NewGroup, Role, SnapshotMeta, metrics};
 
 /// A ready that is in a log batch.
 pub(super) struct Unpersisted {
@@ -36,8 +35,9 @@ pub(super) struct Installing {
 }
 
 impl Replica {
-    pub(crate) fn has_ready(&self) -> bool {
-        self.installing.is_none() && !self.needs_snapshot && self.raft.has_ready()
+    /// `has_room`: the store can take another job.
+    pub(crate) fn has_ready(&mut self, has_room: bool) -> bool {
+        self.installing.is_none() && !self.needs_snapshot && self.offering(has_room, |raft| raft.has_ready())
     }
 
     /// Log batches up to this one are durable.
@@ -74,7 +74,7 @@ impl Replica {
         if new.applied != index || new.shard != self.shard {
             return Err(format!("shard {} was installed up to {}, not {index}", new.shard, new.applied));
         }
-        self.applied = index;
+        (self.applied, self.backlog_bytes) = (index, 0);
         self.raft.mut_store().set_applied(index);
         self.raft.advance_apply_to(index);
         self.send(installing.messages, env, out);
@@ -97,17 +97,18 @@ impl Replica {
         !self.unpersisted.is_empty() || self.abstention_batch.is_some()
     }
 
-    /// Takes what Raft has ready: entries to the batch, messages out, committed entries to the state machine, at most about
-    /// [`COMMITTED_BYTES_MAX`] of them. Returns the groups that these created, and whether something waits for the batch.
+    /// Takes what Raft has ready: entries to the batch, messages out, committed entries to a job. Returns
+    /// whether something waits for the batch.
     pub(crate) fn ready(
         &mut self,
         env: &Env,
+        has_room: bool,
         number: u64,
         batch: &mut LogBatch,
         out: &mut Output,
-    ) -> Result<(Vec<NewGroup>, bool), ApplyError> {
+    ) -> Result<bool, ApplyError> {
         self.tell_role(env);
-        let mut ready = self.raft.ready();
+        let mut ready = self.offering(has_room, |raft| raft.ready());
         self.send(ready.take_messages(), env, out);
         let (must_sync, ready_number) = (ready.must_sync(), ready.number());
         let mut messages = ready.take_persisted_messages();
@@ -148,6 +149,7 @@ impl Replica {
         }
         let entries = ready.take_entries();
         self.raft.mut_store().append(&entries);
+        self.backlog_bytes += entries.iter().map(|e| weight(e.data.len())).sum::<usize>();
         let new = self.not_kept(&entries, env);
         if new < entries.len() {
             batch.entries.extend(entries[new..].iter().map(|e| (self.shard, to_log_entry(e))));
@@ -190,30 +192,26 @@ impl Replica {
             self.raft.on_persist_ready(ready_number);
             self.send(messages, env, out);
         }
-        let created = if committed.is_empty() { Vec::new() } else { self.apply(committed, env)? };
-        if !created.is_empty() {
-            batch.hard_states.push((self.shard, hs)); // C13
+        if !committed.is_empty() {
+            out.jobs.extend(self.job(committed, env)?);
         }
-        if let Some(VoteRecovery { target: Some(upto), .. }) = self.recovery
-            && self.applied >= upto
-        {
-            let term = self.raft.raft.term;
-            tracing::info!(shard = %self.shard, term, upto, "the log holds again what it may have lost");
-            // C15: a vote may have been lost with it, at most in the next term.
-            self.voted_term_max = self.voted_term_max.max(term + 1);
-            self.recovery = None;
-            batch
-                .hard_states
-                .push((self.shard, HardState { commit: hs.commit, ..self.hard_state_to_store(env) }));
-            self.abstention_batch = Some(number);
-            return Ok((created, true));
-        }
-        Ok((created, must_sync))
+        Ok(self.end_recovery(env, number, batch) || must_sync)
     }
 
-    /// Bytes of entries applied since the last call.
-    pub(crate) fn take_applied_bytes(&mut self) -> usize {
-        std::mem::take(&mut self.applied_bytes)
+    /// Ends vote recovery if enough is applied. Returns whether it did, and now waits for the batch.
+    pub(crate) fn end_recovery(&mut self, env: &Env, number: u64, batch: &mut LogBatch) -> bool {
+        let Some(VoteRecovery { target: Some(upto), .. }) = self.recovery else { return false };
+        if self.applied < upto {
+            return false;
+        }
+        let term = self.raft.raft.term;
+        tracing::info!(shard = %self.shard, term, upto, "the log holds again what it may have lost");
+        // C15: a vote may have been lost with it, at most in the next term.
+        self.voted_term_max = self.voted_term_max.max(term + 1);
+        self.recovery = None;
+        batch.hard_states.push((self.shard, self.hard_state_between_readies(env)));
+        self.abstention_batch = Some(number);
+        true
     }
 
     /// How many of these the log holds already: a replica that was filled keeps the end of its log, and is sent it once more.
@@ -226,88 +224,5 @@ impl Replica {
             self.kept_upto = 0;
         }
         kept
-    }
-
-    fn apply(&mut self, committed: Vec<Entry>, env: &Env) -> Result<Vec<NewGroup>, ApplyError> {
-        let shard = self.shard;
-        let mut members = None;
-        let mut changes = Vec::new();
-        let mut entries = Vec::with_capacity(committed.len());
-        for e in committed {
-            let now = members.as_ref().unwrap_or(self.raft.store().members());
-            let payload = to_log_entry(&e).payload;
-            if !now.contains(env.config.node) && env.shared.machine.is_for_members_only(&payload) {
-                self.needs_snapshot = true;
-                break;
-            }
-            let change = self.change_in(&e, now)?;
-            let changed = change.map(|(change, new)| {
-                changes.extend(change);
-                members = Some(new.clone());
-                new
-            });
-            entries.push(CommittedEntry { index: e.index, term: e.term, payload, members: changed });
-        }
-        if entries.is_empty() {
-            return Ok(Vec::new());
-        }
-        let (first, last) = (entries[0].index, entries[entries.len() - 1].index);
-        assert_eq!(
-            first,
-            self.applied + 1,
-            "C5: entries of shard {shard} reach the state machine without gaps"
-        );
-        ::metrics::counter!(metrics::APPLIED).increment(entries.len() as u64);
-        self.applied_bytes += entries.iter().map(|e| e.payload.len()).sum::<usize>();
-        let created = env.shared.machine.apply(shard, &entries)?;
-        self.applied = last;
-        self.raft.mut_store().set_applied(last);
-        // Behind the state machine: what Raft says because of it may need a snapshot, which shall know it.
-        if let Some(members) = members {
-            self.raft.mut_store().set_members(members);
-        }
-        let mut in_raft = None;
-        for change in &changes {
-            let conf = self.raft.apply_conf_change(change);
-            let conf = conf.map_err(|e| ApplyError { shard, index: last, reason: e.to_string() })?;
-            in_raft = membership::members_of(&conf);
-        }
-        assert!(
-            changes.is_empty() || in_raft.as_ref() == Some(self.raft.store().members()),
-            "raft-rs makes {in_raft:?} of a change of members to {:?}",
-            self.raft.store().members()
-        );
-        self.raft.advance_apply_to(last);
-        let outside = !changes.is_empty() && !self.raft.store().members().voting().contains(&env.config.node);
-        if outside && self.raft.raft.state != StateRole::Follower {
-            // It leads, or asks for votes, with the entry in its log by which it leaves: its part is done.
-            let shape = self.shape();
-            let term = self.raft.raft.term;
-            self.raft.raft.become_follower(term, INVALID_ID);
-            self.drawn_again(shape, env);
-            self.tell_role(env);
-        }
-        if let Role::Leader(term) = self.role
-            && !changes.is_empty()
-            && self.is_leader()
-        {
-            self.fit_lease(term, env);
-        }
-        for entry in &entries {
-            if let Some(waiting) = self.waiting.remove(&entry.index) {
-                self.pace.ended(waiting.bytes);
-                // C2: what was applied at that index is the proposer's own entry only if the term is the same.
-                let answer = if waiting.term == entry.term {
-                    Ok(entry.index)
-                } else {
-                    Err(ProposeError::NotLeader(shard))
-                };
-                let _ = waiting.reply.send(answer);
-            }
-        }
-        while let Some((payload, waiting)) = self.pace.next() {
-            self.propose_now(payload, waiting);
-        }
-        Ok(created)
     }
 }

@@ -41,6 +41,12 @@ impl Replica {
         HardState { term: raft.term, vote, commit: raft.raft_log.committed }
     }
 
+    /// The same with the commit index of the last ready. Raft's own may speak of entries that are in no log
+    /// batch yet.
+    pub(super) fn hard_state_between_readies(&self, env: &Env) -> HardState {
+        HardState { commit: self.raft.store().hard_state().commit, ..self.hard_state_to_store(env) }
+    }
+
     /// Takes the term of a pre-candidate, if the messages from position `sent` on grant its request for the
     /// term `asked`. The grant leaves when that term is durable (C16).
     pub(super) fn take_term_of_pre_candidate(&mut self, asked: Term, sent: usize) {

@@ -1,5 +1,5 @@
 //! Three nodes, or five of which three vote, under a seed. Clocks run fast and slow within the bound, processes pause, messages are lost, repeated, late
-//! and out of order, disks are slow, nodes crash and come back with what was durable (sometimes without their log's
+//! and out of order, disks and apply jobs are slow, nodes crash and come back with what was durable (sometimes without their log's
 //! last batch), links break; logs are truncated, so that followers need snapshots, whose installing is interrupted by
 //! crashes; leadership is handed over under load; a shard splits; with five nodes, the voters change all the time. In the end
 //! everything heals.
@@ -155,6 +155,10 @@ impl StateMachine for Machine {
         Ok(created)
     }
 
+    fn holds(&self, shard: ShardId) -> bool {
+        self.engine.lock().unwrap().state.contains_key(&shard)
+    }
+
     fn role(&self, shard: ShardId, role: Role) {
         if let Role::Leader(term) = role {
             let mut truth = self.truth.lock().unwrap();
@@ -255,6 +259,9 @@ struct Peer {
     log: Arc<MemLog>,
     engine: Arc<Mutex<Engine>>,
     pending: Vec<(u64, LogBatch)>,
+    /// Apply jobs that have not run, and those that are not reported yet.
+    unstarted: Vec<crate::Job>,
+    finished: Vec<Finished>,
     /// The log before its last batch.
     before: MemLogState,
     /// Of 1,000: how fast its clock is.
@@ -388,6 +395,8 @@ impl World {
             log,
             engine,
             pending: Vec::new(),
+            unstarted: Vec::new(),
+            finished: Vec::new(),
             before,
             // The bound on drift is 20 %.
             rate: 900 + self.random.below(200),
@@ -561,6 +570,11 @@ impl World {
         let mut out = Output::default();
         peer.store.step(now, &mut events, &mut out).unwrap();
         peer.pending.extend(out.log);
+        peer.unstarted.extend(out.jobs);
+        let is_due = || !chaos || self.random.below(3) > 0;
+        peer.finished.extend(peer.unstarted.extract_if(.., |_| is_due()).map(crate::Job::run));
+        peer.finished.extract_if(.., |_| is_due()).for_each(|job| job.report(&peer.inbox));
+        out.births.into_iter().for_each(|birth| peer.handle.bear(birth));
         self.counts.installed += out.installs.len() as u64;
         out.installs.into_iter().for_each(|install| install.start(&peer.inbox));
         self.counts.removed += out.removals.len() as u64;
@@ -583,7 +597,8 @@ impl World {
         let here = peer.engine.lock().unwrap().state.len();
         // With changing voters it cannot know what it should hold.
         let lacks = self.wanted.len() == 3 && nodes == 3 && here < 1 + usize::from(split);
-        peer.still_recovering &= peer.store.is_recovering() || lacks;
+        let unborn = here > peer.store.groups();
+        peer.still_recovering &= peer.store.is_recovering() || lacks || unborn;
         self.check_leases();
     }
 

@@ -67,7 +67,8 @@ fn a_step_applies_a_bounded_part_of_a_long_log() {
     let mut again = Node::single(node.log.clone(), 0);
     let mut before = 0;
     while before < 6 {
-        again.step();
+        let jobs = again.step_once().unwrap().jobs;
+        jobs.into_iter().for_each(|job| job.run().report(&again.inbox));
         let now = again.applied().len();
         assert!(now <= before + 2, "{now} behind {before}");
         assert!(now > before || !again.pending.is_empty() || again.store.has_work());

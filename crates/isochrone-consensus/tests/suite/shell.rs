@@ -1,4 +1,4 @@
-//! The loop's thread: however it ends, nobody who asked it something waits for ever.
+//! The threads of loops and workers: however one ends, nobody who asked them something waits for ever.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, channel};
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use isochrone_base::{Bytes, LogIndex, NodeId, ShardId, Term};
-use isochrone_consensus::shell::{self, LogSink, NoPeers, Running, Wiring};
+use isochrone_consensus::shell::{self, LogSink, NoPeers, Parts, Running, Wiring};
 use isochrone_consensus::{
     ApplyError, CommittedEntry, GroupLog, Handle, HardState, InstallDone, LogBatch, LogEntry, NewGroup,
     ProposeError, Role, SnapshotMeta, SnapshotSource, StateMachine, Store, StoreConfig,
@@ -40,7 +40,7 @@ impl GroupLog for MemLog {
 
 /// Everything is durable at once.
 impl LogSink for MemLog {
-    fn submit(&mut self, batch: LogBatch, _idle: bool, done: Box<dyn FnOnce(Result<(), String>) + Send>) {
+    fn submit(&self, batch: LogBatch, _idle: bool, done: Box<dyn FnOnce(Result<(), String>) + Send>) {
         self.0.lock().unwrap().extend(batch.entries.into_iter().map(|(_, entry)| (entry.index, entry)));
         done(Ok(()));
     }
@@ -97,10 +97,12 @@ fn start() -> (Handle, Running, Term, Receiver<String>) {
             campaign: false,
         })
         .unwrap();
-    let (wiring, handle) = Wiring::new();
+    let (wiring, handle) = Wiring::new(2);
+    assert_eq!(handle.loop_of(SHARD), 1);
     let env = isochrone_env::os::env(0).unwrap();
     let fatal = Box::new(move |reason: String| drop(fatal.send(reason)));
-    let running = shell::run(store, wiring, Box::new(log), Box::new(NoPeers), env.clock, fatal).unwrap();
+    let parts = Parts { sink: Box::new(log), transport: Box::new(NoPeers), clock: env.clock, fatal };
+    let running = shell::run(vec![store.sibling(), store], wiring, 2, parts).unwrap();
     // The role is told when there is something to look at.
     let _status = handle.status();
     (handle, running, term.recv_timeout(PATIENCE).unwrap(), reasons)
@@ -138,6 +140,8 @@ async fn ends_with(payload: &'static [u8], expected: &str) {
     for a in asking {
         let _gone_or_answered = within("a status", a).await;
     }
+    let other = within("a proposal to another loop", handle.propose(ShardId(8), term, Bytes::new())).await;
+    assert!(matches!(other, Ok(Err(ProposeError::Stopped(_)))), "{other:?}");
     running.stop();
     let answer = within("a proposal at the end", handle.propose(SHARD, term, Bytes::new())).await;
     assert!(matches!(answer, Ok(Err(ProposeError::Stopped(_)))), "{answer:?}");

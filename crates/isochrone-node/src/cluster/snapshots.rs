@@ -173,7 +173,7 @@ impl ToPeers {
 }
 
 impl shell::Transport for ToPeers {
-    fn send(&mut self, to: NodeId, messages: Vec<(ShardId, RaftMessage)>) {
+    fn send(&self, to: NodeId, messages: Vec<(ShardId, RaftMessage)>) {
         let size = |(_, m): &(ShardId, RaftMessage)| m.entries.iter().map(|e| e.data.len()).sum::<usize>();
         let mut bytes = 0;
         let fits = |last: &_, next: &_| {
@@ -190,7 +190,7 @@ impl shell::Transport for ToPeers {
         }
     }
 
-    fn send_snapshot(&mut self, out: OutgoingSnapshot) {
+    fn send_snapshot(&self, out: OutgoingSnapshot) {
         let Some(cluster) = self.cluster.upgrade() else { return };
         let groups = self.groups.clone();
         let place = self.sending.clone().try_acquire_owned();

@@ -3,8 +3,8 @@
 use isochrone_base::bank::{self, Bug};
 
 use crate::script::{
-    clock_steps, commits, concurrency, edits, exclusion, lost_writes, notices, queues, races, sequences,
-    sessions, slots, write_skew,
+    clock_steps, commits, concurrency, edits, exclusion, jobs, lost_writes, notices, queues, races,
+    sequences, sessions, slots, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -91,6 +91,13 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("observation-never-made-up", sessions::reader_that_began_with_a_write),
     ("new-labels-not-told", sessions::label_ahead_of_its_catalog),
     ("published-ddl-not-read", sessions::catalog_read_after_ddl),
+    ("jobs-overtake", jobs::commits_behind_a_held_job),
+    ("finished-job-wakes-nobody", jobs::commits_behind_a_held_job),
+    ("snapshot-overtakes-a-job", jobs::snapshot_beside_a_held_job),
+    ("removal-overtakes-a-job", jobs::removal_beside_a_held_job),
+    ("backlog-has-no-bound", jobs::writes_past_a_held_follower),
+    ("birth-before-the-commit-index", jobs::split_beside_a_held_disk),
+    ("removal-ignores-replays", jobs::removal_beside_a_held_replay),
     ("dead-span-not-cut", queues::job_among_deleted_rows),
     ("dead-span-hides-the-past", queues::job_among_deleted_rows),
 ];

@@ -40,7 +40,7 @@ struct Image {
 }
 
 impl Stage {
-    fn filter(&self) -> &Filter {
+    pub(super) fn filter(&self) -> &Filter {
         &self.watch().filter
     }
 
@@ -137,7 +137,7 @@ impl Stage {
     }
 
     /// Lets the other nodes drop a shard's entries, so that only a snapshot can bring the victim up to date.
-    fn compact(&mut self, shard: ShardId) -> Result<(), String> {
+    pub(super) fn compact(&mut self, shard: ShardId) -> Result<(), String> {
         for node in [LEADER, CANDIDATE].into_iter().filter_map(|node| self.node(node)) {
             node.flush_and_truncate().map_err(|e| e.to_string())?;
             let applied = node.local.shards().get(shard).ok_or("a replica is missing")?.meta().applied;

@@ -44,6 +44,7 @@ fn c13_a_split_is_applied_again_after_a_restart_before_its_replica_is_removed() 
     let mut removed = node.handle.remove(SHARD, (7, INIT_INDEX + 9));
     node.step();
     assert!(removed.try_recv().unwrap().unwrap_err().ends_with("logs are replayed"));
+    node.settle();
     let mut status = node.handle.status();
     node.step();
     assert!(status.try_recv().unwrap().contains_key(&ShardId(8)));

@@ -1,0 +1,201 @@
+//! A node's Raft loops, apply jobs and log writer, as tasks. In a real node they are the threads of
+//! `isochrone_consensus::shell` and `isochrone_wal::writer`.
+//!
+//! The seed draws the number of loops for each life, and delays each job before it runs and before it is
+//! reported. A script can hold a shard's jobs, or a node's disk, for as long as it likes.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use isochrone_base::{NodeId, ShardId};
+use isochrone_consensus::shell::Transport;
+use isochrone_consensus::wal_log::to_wal_batch;
+use isochrone_consensus::{Event, Handle, Inbox, Job, LogBatch, Output, Store};
+use isochrone_env::SplitMix64;
+use isochrone_node::Node;
+use isochrone_node::cluster::snapshots::ToPeers;
+use isochrone_wal::Log;
+use tokio::sync::{Notify, mpsc};
+
+use crate::STEP;
+use crate::options::Fault;
+use crate::time::sleep;
+use crate::world::World;
+
+/// Most loops of a node.
+const LOOPS_MAX: u64 = 4;
+/// Log batches on their way to the disk; the stores hold back more by themselves.
+const BATCHES_MAX: usize = 64;
+/// The longest write of a slow disk, and of an ordinary one, in microseconds.
+const SLOW_DISK_US: u64 = 50_000;
+const DISK_US: u64 = 1_000;
+/// One of so many jobs waits for the disk.
+const SLOW_JOB_EVERY: u64 = 8;
+
+/// What a script can hold up on a node.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Hold {
+    Jobs(ShardId),
+    Disk,
+}
+
+/// What is held up now. It outlasts restarts.
+#[derive(Default)]
+pub(crate) struct Holds(Mutex<BTreeSet<(NodeId, Hold)>>);
+
+impl Holds {
+    fn all(&self) -> MutexGuard<'_, BTreeSet<(NodeId, Hold)>> {
+        self.0.lock().expect("one thread")
+    }
+
+    pub(crate) fn hold(&self, node: NodeId, what: Hold) {
+        self.all().insert((node, what));
+    }
+
+    pub(crate) fn release(&self, node: NodeId, what: Hold) {
+        self.all().remove(&(node, what));
+    }
+
+    async fn pass(&self, node: NodeId, what: Hold) {
+        while self.all().contains(&(node, what)) {
+            sleep(STEP).await;
+        }
+    }
+}
+
+/// The inboxes of one life, each with what wakes its loop.
+pub(crate) struct Wiring {
+    loops: Vec<(Arc<Inbox>, Arc<Notify>)>,
+    draw: SplitMix64,
+}
+
+/// A batch, its number, and the inbox of its store.
+type Write = (LogBatch, u64, Arc<Inbox>);
+
+/// What the tasks of a life share.
+struct Shared {
+    world: Arc<World>,
+    node: Arc<Node>,
+    to_peers: ToPeers,
+    draw: SplitMix64,
+}
+
+impl Wiring {
+    pub(crate) fn new(world: &World, node: NodeId, life: u64) -> (Wiring, Handle) {
+        let draw = SplitMix64::split(world.options.seed, &format!("loops {node}.{life}"));
+        let one = |_| {
+            let notify = Arc::new(Notify::new());
+            let wake = notify.clone();
+            (
+                Inbox::with_room(Box::new(move || wake.notify_one()), world.options.tuning.proposals_max),
+                notify,
+            )
+        };
+        let loops: Vec<_> = (0..=draw.below(LOOPS_MAX)).map(one).collect();
+        let handle = Handle::of_loops(loops.iter().map(|(inbox, _)| inbox.clone()).collect());
+        (Wiring { loops, draw }, handle)
+    }
+
+    /// Starts the tasks, in the runtime that was entered.
+    pub(crate) fn run(self, world: &Arc<World>, node: &Arc<Node>, stores: Vec<Store>, log: Log) {
+        let to_peers = ToPeers::new(&node.cluster);
+        let shared = Arc::new(Shared { world: world.clone(), node: node.clone(), to_peers, draw: self.draw });
+        let (to_disk, writes) = mpsc::channel(BATCHES_MAX);
+        tokio::spawn(shared.clone().write_log(log, writes));
+        for (store, (inbox, notify)) in stores.into_iter().zip(self.loops) {
+            tokio::spawn(shared.clone().raft_loop(store, inbox, notify, to_disk.clone()));
+        }
+    }
+}
+
+impl Shared {
+    fn has_slow_disk(&self) -> bool {
+        self.world.options.rate(Fault::SlowDisk) > 0
+    }
+
+    async fn raft_loop(
+        self: Arc<Self>,
+        mut store: Store,
+        inbox: Arc<Inbox>,
+        notify: Arc<Notify>,
+        to_disk: mpsc::Sender<Write>,
+    ) {
+        let mut events = Vec::new();
+        let mut tick = sleep(Duration::ZERO);
+        loop {
+            if !store.has_work() {
+                tokio::select! {
+                    biased;
+                    () = notify.notified() => {}
+                    () = &mut tick, if store.needs_ticks() => {
+                        tick = sleep(store.tick());
+                        events.push(Event::Tick);
+                    }
+                }
+            }
+            inbox.drain(&mut events);
+            let mut out = Output::default();
+            if let Err(e) = store.step(self.node.env.clock.monotonic_ns(), &mut events, &mut out) {
+                let lost = isochrone_shard::merge::RIGHT_HALF_LOST;
+                assert_eq!(e.reason, lost, "a state machine could not apply: {e}");
+                self.node.groups.stop();
+                return drop(self.node.cluster.restart().set(e.reason));
+            }
+            out.messages.into_iter().for_each(|(to, messages)| self.to_peers.send(to, messages));
+            inbox.await_jobs(store.awaits_jobs());
+            for job in out.jobs {
+                tokio::spawn(self.clone().run_job(job, inbox.clone()));
+            }
+            out.births.into_iter().for_each(|birth| self.node.groups.bear(birth));
+            if let Some((number, batch)) = out.log {
+                self.world.note("batch", &[number, batch.entries.len() as u64]);
+                if to_disk.send((batch, number, inbox.clone())).await.is_err() {
+                    return;
+                }
+            }
+            out.snapshots.into_iter().for_each(|snapshot| self.to_peers.send_snapshot(snapshot));
+            out.installs.into_iter().for_each(|install| install.start(&inbox));
+            out.removals.into_iter().for_each(|removal| removal.start(&inbox));
+            if out.stop {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn run_job(self: Arc<Self>, job: Job, inbox: Arc<Inbox>) {
+        self.world.holds.pass(self.node.id, Hold::Jobs(job.shard())).await;
+        self.delay_job().await;
+        let finished = job.run();
+        self.delay_job().await;
+        finished.report(&inbox);
+    }
+
+    /// Lets other tasks go first, and sometimes time pass.
+    async fn delay_job(&self) {
+        let of_disk = if self.has_slow_disk() { SLOW_DISK_US } else { 0 };
+        let longest_us = of_disk.max(self.world.options.tuning.job_delay_ms_max * 1_000);
+        match self.draw.below(2 * SLOW_JOB_EVERY) {
+            0 if longest_us > 0 => sleep(Duration::from_micros(self.draw.below(longest_us))).await,
+            1..4 => tokio::task::yield_now().await,
+            _ => {}
+        }
+    }
+
+    /// Everything that waits, one write, one sync.
+    async fn write_log(self: Arc<Self>, mut log: Log, mut writes: mpsc::Receiver<Write>) {
+        let slowest_us = if self.has_slow_disk() { SLOW_DISK_US } else { DISK_US };
+        let mut group = Vec::new();
+        while writes.recv_many(&mut group, BATCHES_MAX).await > 0 {
+            let (batches, marks): (Vec<_>, Vec<_>) =
+                group.drain(..).map(|(batch, number, inbox)| (to_wal_batch(batch), (number, inbox))).unzip();
+            sleep(Duration::from_micros(100 + self.draw.below(slowest_us - 100))).await;
+            self.world.holds.pass(self.node.id, Hold::Disk).await;
+            if let Err(e) = log.append(&batches).and_then(|()| log.sync()) {
+                return self.node.groups.log_failed(&e.to_string());
+            }
+            marks.into_iter().for_each(|(number, inbox)| inbox.push(Event::Durable(Ok(number))));
+        }
+    }
+}
