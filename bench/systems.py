@@ -12,7 +12,7 @@ import tempfile
 import time
 import urllib.request
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 POSTGRES = os.environ.get("POSTGRES_BINDIR", "/usr/lib/postgresql/15/bin")
@@ -125,14 +125,14 @@ def postgres(size: int) -> Iterator[System]:
 
 
 @contextlib.contextmanager
-def isochrone(name: str, binary: Path, size: int) -> Iterator[System]:
-    """Nodes with default settings."""
+def isochrone(name: str, binary: Path, size: int, flags: Sequence[str] = ()) -> Iterator[System]:
+    """Nodes with default settings, but for `flags`."""
     ports, pids = free_ports(3 * size), []
     sql, peers, http = ([f"127.0.0.1:{port}" for port in ports[kind::3]] for kind in range(3))
     with tempfile.TemporaryDirectory() as work, contextlib.ExitStack() as nodes:
         logs = [Path(work, f"{n}.log") for n in range(size)]
         for n, log in enumerate(logs):
-            command = [str(binary), "start", "--data", f"{work}/{n}"]
+            command = [str(binary), "start", "--data", f"{work}/{n}", *flags]
             command += ["--sql", sql[n], "--cluster", peers[n], "--http", http[n]]
             command += ["--join", ",".join(peers)] if size > 1 else []
             output = nodes.enter_context(log.open("w"))
