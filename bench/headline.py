@@ -3,6 +3,7 @@
 
     cargo build --release && bench/headline.py
     bench/headline.py --before OTHER-BINARY --runs 1 pgbench
+    bench/headline.py --runs 1 --seconds 3 --warehouses 2 --items 1000 --customers 30 tpcc     a quick look
 
 The parts are pgbench, sysbench and tpcc on one cluster, and single: pgbench on one node with eight clients.
 Leaders stay where the cluster puts them, each node has ten clients, and statements are prepared. Both systems
@@ -31,7 +32,6 @@ from systems import System, isochrone, number, postgres, run, until
 
 SHARDS = 10
 CLIENTS_PER_NODE = 10
-SYSBENCH_ROWS = 100_000
 TPCC = Path(__file__).resolve().parent / "tpcc"
 TPCC_TABLES = [
     "warehouse",
@@ -171,31 +171,33 @@ class Benchmark:
             require(system, f"{total(1, 'history')} = {(update + tpcb)[system.name]}")
 
     def sysbench(self) -> None:
+        rows = self.options.rows
+
         def command(script: str, action: str, system: System, port: int) -> list[str]:
             server = (
                 f"--pgsql-host=127.0.0.1 --pgsql-port={port} --pgsql-user=root --pgsql-db={system.database}"
             )
-            load = f"--table-size={SYSBENCH_ROWS} --threads={CLIENTS_PER_NODE} --time={self.options.seconds}"
+            load = f"--table-size={rows} --threads={CLIENTS_PER_NODE} --time={self.options.seconds}"
             # Drivers that start in the same second would otherwise draw the same keys.
             seed = time.monotonic_ns() % 2**31
             return f"sysbench oltp_{script} --db-driver=pgsql {server} {load} --rand-seed={seed} {action}".split()
 
         for system in self.systems:
             run(command("read_write", "prepare", system, system.ports[0]))
-            split(system, "sbtest1", range(0, SYSBENCH_ROWS, SYSBENCH_ROWS // SHARDS))
+            split(system, "sbtest1", range(0, rows, rows // SHARDS))
         for script in "read_only", "write_only", "read_write":
             self.compare(f"sysbench {script}", functools.partial(command, script, "run"))
         for system in self.systems:
-            require(system, f"count(*) = {SYSBENCH_ROWS} FROM sbtest1")
+            require(system, f"count(*) = {rows} FROM sbtest1")
 
     def tpcc(self) -> None:
-        warehouses, source = self.options.warehouses, self.systems[0]
+        warehouses, customers, source = self.options.warehouses, self.options.customers, self.systems[0]
         sizes = {
             "warehouses": warehouses,
-            "items": 100_000,
-            "customers": 3000,
-            "names": 1000,
-            "delivered": 2100,
+            "items": self.options.items,
+            "customers": customers,
+            "names": min(customers // 3, 1000),
+            "delivered": customers * 7 // 10,
         }
 
         def shell(function: str, *arguments: str) -> str:
@@ -256,7 +258,10 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=10, help="length of a run")
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--scale", type=int, default=10, help="pgbench's scale factor")
+    parser.add_argument("--rows", type=int, default=100_000, help="of sysbench's table")
     parser.add_argument("--warehouses", type=int, default=5)
+    parser.add_argument("--items", type=int, default=100_000, help="of TPC-C")
+    parser.add_argument("--customers", type=int, default=3000, help="of a district in TPC-C")
     parser.add_argument("--pause", type=int, default=65, help="seconds between pgbench's load and its runs")
     options = parser.parse_args()
     if unknown := set(options.parts) - {*sharded, "single"}:
