@@ -71,7 +71,7 @@ impl Permits {
             && let Some(index) = self.index.take()
         {
             let clock = &self.coordinator.clock;
-            self.coordinator.hot_indexes.count(index, error.is_none(), || clock.monotonic_ns());
+            self.coordinator.hot_indexes.count(index, error.is_none(), || clock.physical().micros() * 1_000);
         }
     }
 

@@ -125,6 +125,19 @@ async fn an_idle_block_delays_one_reader_for_a_moment_and_no_writer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_index_queue_outlasts_one_idle_block_but_not_many() {
+    let Ran { node, .. } = RANGES.run(true).await;
+    let (mut idle, mut waits_ms) = (Vec::new(), Vec::new());
+    for _ in 0..11 {
+        let (mut txn, began) = (begin(&node, true), Instant::now());
+        read(&mut *txn, 0, Lock::None).await.unwrap();
+        waits_ms.push(began.elapsed().as_millis());
+        idle.push(txn);
+    }
+    assert_eq!(waits_ms, [0, 100, 100, 100, 100, 100, 100, 100, 100, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_turn_does_not_move_a_snapshot_past_a_change_of_what_was_read() {
     let Ran { world, node, .. } = ONE_ROW.run(true).await;
     let (mut reader, before) = (begin(&node, true), world.value(&row(0)));
