@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_base::Key;
-use isochrone_kv::{BoxFuture, Lock};
+use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::RowSink;
 use isochrone_plan::eval::{RowRef, eval, eval_true};
 use isochrone_plan::node::{KeyPart, Node, NodeOp, Scan};
@@ -175,7 +175,9 @@ pub(crate) async fn run(
             if scan.peek {
                 return Ok(None);
             }
-            let Some(value) = x.txn.get(&key, Lock::None).await.map_err(kv_error)? else { return done(0) };
+            let Some(value) = x.txn.get_columns(&key, scan.reader.stored).await.map_err(kv_error)? else {
+                return done(0);
+            };
             let row = scan.reader.decode(&key, &value)?;
             let cx = x.cx();
             let row_ref = RowRef::Slice(&row);

@@ -25,6 +25,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
 use tokio::task::JoinHandle;
 
+use crate::scan::columns_at;
 use crate::{BATCH_WORK, Exec};
 
 /// Parts under way for each processor, and in all.
@@ -230,6 +231,7 @@ impl Pushdown {
                 return Ok(Next::Scan(None));
             };
             let (rest, end) = (KeyRange::new(&*first.range.start, &*last.range.end), first.range.end.clone());
+            let columns = columns_at(scan, &rest.start);
             x.pause(BATCH_WORK).await?;
             match self.first_answer(scan, keys, x).await {
                 Some(answer)
@@ -238,7 +240,7 @@ impl Pushdown {
                 {
                     self.set_output(Output::Rows)
                 }
-                Some(answer) if x.txn.accept(&answer.offer).await.map_err(kv_error)? => {
+                Some(answer) if x.txn.accept(&answer.offer, columns).await.map_err(kv_error)? => {
                     self.advance(answer, end)
                 }
                 _ => {

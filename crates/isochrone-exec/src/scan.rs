@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use isochrone_base::memory::Account;
 use isochrone_base::range::prefix_end;
 use isochrone_base::{Bytes, Key, KeyRange, Value};
-use isochrone_kv::{Lock, Page, ScanOptions};
+use isochrone_kv::{BoxFuture, Columns, KvTxn, Lock, Page, ScanOptions};
 use isochrone_plan::NodeStats;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch, LOOKUP_ROWS, ROW_BYTES};
 use isochrone_plan::eval::{EvalCx, RowRef, eval_true};
@@ -74,6 +74,14 @@ pub(crate) struct ScanRun {
     pub(crate) pushdown: Option<Box<Pushdown>>,
 }
 
+/// What a scan uses of the value under a key (R45). `None`: all of it, since it is an entry of an index.
+///
+/// A statement sees a scanned row only through the scan's reader. It reads a row again, and whole, when it
+/// locks it.
+pub(crate) fn columns_at(scan: &Scan, key: &[u8]) -> Option<Columns> {
+    key.starts_with(&scan.reader.primary_prefix).then_some(scan.reader.stored)
+}
+
 /// Some keys of a range.
 pub(crate) async fn read_page(
     scan: &Scan,
@@ -82,14 +90,29 @@ pub(crate) async fn read_page(
     x: &mut Exec<'_>,
 ) -> Result<Page, Error> {
     let options = ScanOptions { reverse: scan.reverse, rows_max };
-    if scan.peek { x.txn.peek_scan(range, options) } else { x.txn.scan(range, options) }
-        .await
-        .map_err(kv_error)
+    let page = match columns_at(scan, &range.start) {
+        _ if scan.peek => x.txn.peek_scan(range, options),
+        Some(columns) => x.txn.scan_columns(range, options, columns),
+        None => x.txn.scan(range, options),
+    };
+    page.await.map_err(kv_error)
 }
 
 /// The value of a key, without a lock.
 pub(crate) async fn read_key(scan: &Scan, key: &[u8], x: &mut Exec<'_>) -> Result<Option<Value>, Error> {
-    if scan.peek { x.txn.peek(key) } else { x.txn.get(key, Lock::None) }.await.map_err(kv_error)
+    get(scan, key, &mut *x.txn).await.map_err(kv_error)
+}
+
+fn get<'a>(
+    scan: &Scan,
+    key: &'a [u8],
+    txn: &'a mut dyn KvTxn,
+) -> BoxFuture<'a, Result<Option<Value>, isochrone_kv::Error>> {
+    match columns_at(scan, key) {
+        _ if scan.peek => txn.peek(key),
+        Some(columns) => txn.get_columns(key, columns),
+        None => txn.get(key, Lock::None),
+    }
 }
 
 pub(crate) async fn announce(
@@ -405,10 +428,9 @@ impl ScanRun {
             && let Some(key) = self.points.pop_front()
         {
             self.announced.0 -= 1;
-            let found = match scan.peek {
-                true => x.txn.peek(&key).await,
-                false if locks => Ok(Box::pin(crate::row_locks::lock_by_key(&key, scan, x)).await?),
-                false => x.txn.get(&key, Lock::None).await,
+            let found = match locks && !scan.peek {
+                true => Ok(Box::pin(crate::row_locks::lock_by_key(&key, scan, x)).await?),
+                false => get(scan, &key, &mut *x.txn).await,
             };
             if let Some(value) = found.map_err(kv_error)? {
                 bytes += value.len();

@@ -8,6 +8,7 @@
 
 pub mod buffer;
 pub mod changes;
+mod columns;
 mod counter;
 mod error;
 pub mod fake;
@@ -24,6 +25,7 @@ mod txn;
 
 use std::pin::Pin;
 
+pub use columns::{ColumnRead, ColumnReads, Columns};
 pub use counter::{counter_bytes, counter_value};
 pub use error::{Conflict, Error};
 pub use lock::{Lock, LockMode};

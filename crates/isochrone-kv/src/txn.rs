@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, Value};
 
-use crate::{BoxFuture, Error, Isolation, Lock, LockMode, Offer, Page, ScanOptions};
+use crate::{BoxFuture, Columns, Error, Isolation, Lock, LockMode, Offer, Page, ScanOptions};
 #[cfg(doc)]
 use crate::{Snapshot, TxnOptions};
 
@@ -90,6 +90,16 @@ pub trait KvTxn: Send {
     fn set_max_ts(&mut self, max_ts: Timestamp);
     /// The value of a key. A lock is waited for and kept whether the key exists or not.
     fn get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>>;
+    /// As [`KvTxn::get`] without a lock, for a caller that uses only these columns of the value. At
+    /// SERIALIZABLE, changes of the others are no conflict (R45), unless the transaction then writes the row
+    /// without reading all of it.
+    fn get_columns<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        _columns: Columns,
+    ) -> BoxFuture<'a, Result<Option<Value>, Error>> {
+        self.get(key, Lock::None)
+    }
     /// Locks a row as UPDATE, DELETE and SELECT FOR UPDATE do. It differs from [`KvTxn::get`] below
     /// SERIALIZABLE: a row that the snapshot lacks is not waited for, and an absent row is not kept locked.
     fn lock_row<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>>;
@@ -127,6 +137,15 @@ pub trait KvTxn: Send {
         range: &'a KeyRange,
         options: ScanOptions,
     ) -> BoxFuture<'a, Result<Page, Error>>;
+    /// As [`KvTxn::scan`], for a caller that uses only these columns; see [`KvTxn::get_columns`].
+    fn scan_columns<'a>(
+        &'a mut self,
+        range: &'a KeyRange,
+        options: ScanOptions,
+        _columns: Columns,
+    ) -> BoxFuture<'a, Result<Page, Error>> {
+        self.scan(range, options)
+    }
     /// As [`KvTxn::scan`], and not validated at any level.
     fn peek_scan<'a>(
         &'a mut self,
@@ -163,9 +182,13 @@ pub trait KvTxn: Send {
         Box::pin(std::future::ready(None))
     }
 
-    /// Takes an answer as if its rows had been scanned now. False: the snapshot has moved, or the transaction
-    /// has written there.
-    fn accept<'a>(&'a mut self, _offer: &'a Offer) -> BoxFuture<'a, Result<bool, Error>> {
+    /// Takes an answer as if its rows, or these columns of them, had been scanned now. False: the snapshot
+    /// has moved, or the transaction has written there.
+    fn accept<'a>(
+        &'a mut self,
+        _offer: &'a Offer,
+        _columns: Option<Columns>,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(std::future::ready(Ok(false)))
     }
 

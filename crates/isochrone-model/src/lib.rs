@@ -13,12 +13,14 @@
 //! * [`model`] the steps; [`state`] what a state holds; [`mod@search`] the search;
 //! * [`quiet`] R32, as a small model of its own.
 //! * [`observation`] and [`claims`]: observed snapshots, and locks that follow their leader, likewise.
+//! * [`columns`] R45, likewise.
 //!
 //! Messages are lost, duplicated and late; coordinator and recoverers crash at any step; leases move; floors pass. What is
 //! not modelled is listed in `docs/model.md`.
 #![forbid(unsafe_code)]
 
 pub mod claims;
+pub mod columns;
 pub mod config;
 mod coordinator;
 pub mod invariants;

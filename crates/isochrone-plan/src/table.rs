@@ -7,9 +7,10 @@ use isochrone_base::keyspace::index_prefix;
 use isochrone_catalog::descriptor::{Generated, IndexDescriptor, TableDescriptor};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::{RowCodec, key_loses};
+use isochrone_kv::Columns;
 use isochrone_types::key::decode_key;
 use isochrone_types::pushdown::Column;
-use isochrone_types::row::{decode_row_or, is_storable};
+use isochrone_types::row::{column_set, decode_row_or, is_storable};
 use isochrone_types::{Datum, Error, Type};
 
 use crate::Cascade;
@@ -33,6 +34,8 @@ pub struct TableReader {
     pub index_prefix: Vec<u8>,
     /// Types and directions of the read index's columns, and then of the primary key's.
     pub key_types: Vec<(Type, bool)>,
+    /// All that it takes from the value of a row.
+    pub stored: Columns,
     key: Vec<KeyColumn>,
     /// Primary key columns in the value of a covering index's entry.
     entry: Vec<KeyColumn>,
@@ -99,6 +102,7 @@ impl TableReader {
             key_types: own.iter().chain(&primary).map(|(t, d, _)| (*t, *d)).collect(),
             key: until_last(if covering { own } else { primary.clone() }),
             entry: if covering { until_last(primary) } else { Vec::new() },
+            stored: column_set(wanted.iter().map(|(id, _)| *id)),
             wanted,
             absent: columns.iter().map(|p| table.columns[*p].missing.clone().unwrap_or_default()).collect(),
             covering,

@@ -16,6 +16,7 @@
 
 mod calls;
 pub mod clock_steps;
+pub mod columns;
 pub mod commits;
 pub mod concurrency;
 pub mod deadlocks;

@@ -24,6 +24,8 @@
 //!        has caused: a split, a recovery, another commit in the way. It keeps its locks meanwhile. Once
 //!        pushed, it prepares before it validates (R15), so readers cannot starve it. Excepted are those above
 //!        READ COMMITTED that their callers can run again.
+//!   CM8  An attempt that fails on a read by column is followed at once by a new one, which compares that
+//!        read at its own C before any prepare leaves (R45). Such an attempt is at-candidate.
 //!
 //! Failure: a dropped future goes on in the background (R19). What a background part cannot finish within its
 //! bounds is left to recovery (R18). Locks are given back in any case: they are memory and prove nothing.
@@ -37,7 +39,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures_util::future::try_join_all;
+use futures_util::future::{try_join, try_join_all};
 use futures_util::stream::{StreamExt, TryStreamExt, iter};
 use isochrone_base::limits::LOG_ENTRY_BYTES_MAX;
 use isochrone_base::{Key, KeyRange, Timestamp, TxnId, Value, bank, version};
@@ -55,6 +57,7 @@ use tracing::{debug, warn};
 pub(crate) use self::follow_ups::FollowUps;
 use self::follow_ups::Unfinished;
 use self::plan::{Plan, plan};
+use crate::comparison::Comparison;
 use crate::coordinator::{Coordinator, not_committed};
 use crate::heartbeat::Heartbeat;
 use crate::stage;
@@ -186,6 +189,8 @@ pub(crate) struct Request {
     special: Option<Mode>,
     /// Rows that must only stay (X11). They are not in `validate`.
     key_shared: Vec<ReadSpan>,
+    /// The reads by column (CM8). They are not in `validate` either.
+    columns: Option<Box<Comparison>>,
     /// The level, if CM7 applies.
     retried_at: Option<Isolation>,
 }
@@ -211,6 +216,7 @@ impl Request {
             contended: None,
             special: backfill.map(|_| Mode::Backfill),
             key_shared: Vec::new(),
+            columns: None,
             retried_at: None,
         }
     }
@@ -314,7 +320,13 @@ pub(crate) fn commit(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, 
         return Box::pin(ready(Err(Error::TooLarge(why))));
     }
     let written = txn.buffer.take();
-    let validate = to_validate(&txn, &written, !written.is_empty());
+    let (validate, columns) = if txn.reads.has_columns() && !written.is_empty() {
+        let is_written = |k: &[u8]| written.contains_key(k);
+        let columns = Comparison::new(&coordinator, txn.reads.columns_but(is_written));
+        (txn.reads.whole_but(is_written), Some(Box::new(columns)))
+    } else {
+        (to_validate(&txn, &written, !written.is_empty()), None)
+    };
     let key_shared = key_shared(&mut txn, &written);
     let writes = writes(&txn, written).collect();
     let TxnOptions { isolation, interactive, is_repeatable, .. } = txn.options;
@@ -330,6 +342,7 @@ pub(crate) fn commit(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, 
         contended: txn.contended.take(),
         special: txn.has_edit.then_some(Mode::Edit),
         key_shared,
+        columns,
         retried_at: (interactive || !is_repeatable || isolation == Isolation::ReadCommitted)
             .then_some(isolation)
             .filter(|_| !txn.has_edit),
@@ -387,6 +400,7 @@ async fn run(coordinator: Arc<Coordinator>, mut request: Request) -> Result<Time
                 coordinator.clock.update(to); // CM6
                 pushes += 1;
             }
+            Err(Failed::Error(Error::Serialization(conflict))) if request.suspects(&conflict) => {}
             Err(Failed::Error(e)) if aborts < ABORTED_MAX && request.may_succeed_after(&e, &coordinator) => {
                 coordinator.backoff.wait(aborts).await;
                 aborts += 1;
@@ -403,6 +417,24 @@ async fn run(coordinator: Arc<Coordinator>, mut request: Request) -> Result<Time
 }
 
 impl Request {
+    /// CM8.
+    fn suspects(&mut self, conflict: &Conflict) -> bool {
+        self.columns.as_mut().is_some_and(|columns| columns.suspect(conflict))
+    }
+
+    /// R15: all of V at the timestamp that the pieces were pushed to.
+    async fn validate_again(&mut self, coordinator: &Coordinator, ts: Timestamp) -> Result<(), api::Error> {
+        let whole = [&self.validate[..], &self.key_shared].concat();
+        match &mut self.columns {
+            _ if bank::has("pushed-not-validated-again") => Ok(()),
+            Some(columns) => {
+                let steps = |more: Vec<ReadSpan>| vec![[&whole[..], &more].concat()];
+                columns.validate(coordinator, (self.txn, ts), steps, true).await
+            }
+            None => coordinator.validate(self.txn, whole, ts).await,
+        }
+    }
+
     /// CM7, and X11.
     fn may_succeed_after(&self, error: &Error, coordinator: &Coordinator) -> bool {
         let Error::Serialization(conflict) = error else { return false };
@@ -448,7 +480,10 @@ async fn attempt(
         Box::pin(require_rows(coordinator, ReadAs::exactly(txn, candidate), rows)).await?;
         request.key_shared.iter_mut().for_each(|span| span.seen = candidate);
     }
-    let validate = [&request.validate[..], &request.key_shared].concat();
+    let mut validate = [&request.validate[..], &request.key_shared].concat();
+    if let Some(columns) = &request.columns {
+        validate.extend(columns.plain());
+    }
     if request.writes.is_empty() {
         // R8: only locked rows are left to validate.
         coordinator.validate(txn, validate, candidate).await.map_err(not_committed)?;
@@ -464,7 +499,16 @@ async fn attempt(
         plan(coordinator, txn, candidate, max_ts, writes, validate, request.contended.as_ref());
     let result = async {
         // R9.2: nothing has left yet, so a failure is an ABORT at once.
-        coordinator.validate(txn, elsewhere, candidate).await.map_err(not_committed)?;
+        let validated = coordinator.validate(txn, elsewhere, candidate);
+        if let Some(columns) = request.columns.as_ref().filter(|columns| columns.has_suspects()) {
+            let compared = columns.compare(coordinator, ReadAs::exactly(txn, candidate));
+            Box::pin(try_join(validated, compared)).await.map_err(not_committed)?;
+            for piece in pieces.iter_mut().filter(|_| !bank::has("compared-commit-is-pushed")) {
+                (piece.mode, piece.validated_elsewhere) = (Mode::AtCandidate, true);
+            }
+        } else {
+            validated.await.map_err(not_committed)?;
+        }
         if let ([piece], false) = (&mut pieces[..], prepares) {
             piece.mode = request.special.unwrap_or(piece.mode);
             return commit_one(coordinator.clone(), piece, locks).await;
@@ -597,7 +641,7 @@ async fn commit_many(
     coordinator: Arc<Coordinator>,
     pieces: &[Piece],
     ids: Vec<PieceId>,
-    request: &Request,
+    request: &mut Request,
     locks: &mut Locks,
 ) -> Result<Timestamp, Error> {
     let permit = coordinator.unfinished.clone().acquire_owned().await;
@@ -632,9 +676,7 @@ async fn commit_many(
     }
     // R15: pushed.
     coordinator.metrics.pushed.increment(1);
-    let mut validate = [&request.validate[..], &request.key_shared].concat();
-    validate.retain(|_| !bank::has("pushed-not-validated-again"));
-    if let Err(e) = coordinator.validate(txn, validate, max).await {
+    if let Err(e) = Box::pin(request.validate_again(&coordinator, max)).await {
         return finish.give_up(GiveUp { error: not_committed(e), certain: false }).await;
     }
     if bank::has("pushed-answered-early") {

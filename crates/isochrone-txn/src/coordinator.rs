@@ -67,6 +67,8 @@ pub struct Coordinator {
     pub(crate) backlogs: crate::changes::Backlogs,
     pub(crate) hot_rows: HotRows,
     pub(crate) hot_indexes: HotIndexes,
+    /// Rows that comparisons mostly find changed, in columns that were not read.
+    pub(crate) changing: HotRows,
 }
 
 impl Coordinator {
@@ -96,6 +98,7 @@ impl Coordinator {
             backlogs: Default::default(),
             hot_rows: HotRows::default(),
             hot_indexes: HotIndexes::default(),
+            changing: HotRows::default(),
             config,
         }))
     }

@@ -5,6 +5,7 @@
 //!     contention  blocks that keep aborting each other wait in a queue instead
 //!     spill       the writes of a large transaction, in temporary files
 //!     commit      COMMIT: pieces, prepares, decision, what the client hears
+//!     comparison  validation by column, of rows that have changed
 //!     stage       COMMIT of large transactions, whose writes go ahead of it
 //!     heartbeat   keeps recovery away from a commit in progress
 //!     recovery    R18, for transactions whose coordinator is silent
@@ -18,6 +19,7 @@
 
 mod changes;
 mod commit;
+mod comparison;
 pub mod config;
 mod contention;
 pub mod coordinator;

@@ -13,6 +13,7 @@ pub(crate) struct Metrics {
     pub unknown: Counter,
     pub moved_up: Counter,
     pub moved_up_failed: Counter,
+    pub compared: Counter,
     pub queued: Counter,
     pub resent: Counter,
     pub recoveries: Counter,
@@ -47,6 +48,10 @@ impl Metrics {
         describe_counter!(
             "isochrone_txn_moved_up_failed_total",
             "of these, how many had read something that changed"
+        );
+        describe_counter!(
+            "isochrone_txn_compared_total",
+            "rows and ranges that were read again to be validated by column (R45)"
         );
         describe_counter!("isochrone_txn_queued_total", "reads that took their turn at a hot row or index");
         describe_counter!("isochrone_txn_resent_total", "requests to shards sent again");
@@ -83,6 +88,7 @@ impl Metrics {
             unknown: counter!("isochrone_txn_unknown_total"),
             moved_up: counter!("isochrone_txn_moved_up_total"),
             moved_up_failed: counter!("isochrone_txn_moved_up_failed_total"),
+            compared: counter!("isochrone_txn_compared_total"),
             queued: counter!("isochrone_txn_queued_total"),
             resent: counter!("isochrone_txn_resent_total"),
             recoveries: counter!("isochrone_txn_recoveries_total"),

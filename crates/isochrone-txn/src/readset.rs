@@ -2,6 +2,7 @@
 //!
 //!     points   a row by its key                    k ─ seen, locked?
 //!     spans    ranges that do not overlap          [start, end) ─ seen
+//!     columns  rows and ranges of which only some columns were used (R45)
 //!     pending  the read that is under way          becomes a span if it is abandoned (R7)
 //!
 //! Above READ COMMITTED a transaction has one snapshot: whenever it moves up, everything is validated up to
@@ -20,6 +21,8 @@
 //!        the write.
 //!   RS5  A pinned range is in V at every level, with the `seen` of its first pin. It gives no write a
 //!        `seen`.
+//!   RS6  A row that was read only by column is known, as a whole, up to its first read. A write of it has
+//!        that `seen`, also after the snapshot has moved.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +30,7 @@ use std::ops::Bound;
 
 use isochrone_base::{Key, KeyRange, Timestamp};
 use isochrone_kv::key_map::KeyMap;
+use isochrone_kv::{ColumnReads, Columns};
 use isochrone_shard::api::ReadSpan;
 
 /// Bytes of keys (and a constant for each item) a read set may hold; see RS3. Wider spans are in the way of
@@ -80,6 +84,8 @@ pub(crate) struct ReadSet {
     spans: BTreeMap<Key, Span>,
     /// Locked points that were joined (RS3). They do not overlap.
     locked_spans: BTreeMap<Key, Span>,
+    /// At SERIALIZABLE only. They take an eighth of `bytes_max` at most.
+    by_column: ColumnReads,
     /// RS5: by start and end.
     pins: BTreeMap<(Key, Key), Timestamp>,
     pin_bytes: usize,
@@ -122,6 +128,7 @@ impl ReadSet {
             points: KeyMap::default(),
             spans: BTreeMap::new(),
             locked_spans: BTreeMap::new(),
+            by_column: ColumnReads::default(),
             pins: BTreeMap::new(),
             pin_bytes: 0,
             base: Timestamp::MIN,
@@ -143,7 +150,7 @@ impl ReadSet {
 
     /// Its approximate memory usage.
     pub fn memory_bytes(&self) -> usize {
-        self.bytes + self.pin_bytes + self.cut_bytes
+        self.bytes + self.pin_bytes + self.cut_bytes + self.by_column.memory_bytes()
     }
 
     /// RS5. False: the range was pinned before.
@@ -203,7 +210,47 @@ impl ReadSet {
 
     /// Was this row read by its key?
     pub fn has_point(&self, key: &[u8]) -> bool {
-        self.points.contains_key(key)
+        self.points.contains_key(key) || self.by_column.has_point(key)
+    }
+
+    fn has_room_for_columns(&self) -> bool {
+        self.by_column.memory_bytes() < self.bytes_max / 8
+    }
+
+    /// Some columns of a row were read.
+    pub fn columns_of_point(&mut self, key: &[u8], seen: Timestamp, columns: Columns) {
+        self.pending = None;
+        if !(self.has_room_for_columns() && self.by_column.add_point(key, seen, columns)) {
+            self.point(key, seen, false);
+        }
+    }
+
+    /// So many rows of a range were read: these columns of them, or all.
+    pub fn columns_of_span(
+        &mut self,
+        range: KeyRange,
+        rows: usize,
+        seen: Timestamp,
+        columns: Option<Columns>,
+    ) {
+        self.pending = None;
+        let whole = match columns.filter(|_| self.has_room_for_columns()) {
+            Some(columns) => self.by_column.add_span(range, rows, seen, columns),
+            None => Some(range),
+        };
+        if let Some(range) = whole {
+            self.span(range, seen);
+        }
+    }
+
+    pub fn has_columns(&self) -> bool {
+        !self.by_column.is_empty()
+    }
+
+    /// The reads by column, without rows that are written.
+    pub fn columns_but(&self, written: impl Fn(&[u8]) -> bool) -> impl Iterator<Item = (ReadSpan, Columns)> {
+        let reads = self.by_column.all_but(written);
+        reads.map(|(range, read)| (ReadSpan { range, seen: read.since.max(self.base) }, read.columns))
     }
 
     /// A row was read. True: it was not locked before.
@@ -283,7 +330,7 @@ impl ReadSet {
 
     /// Has nothing been read or pinned?
     pub fn is_empty(&self) -> bool {
-        self.bytes + self.pin_bytes == 0
+        self.bytes + self.pin_bytes == 0 && !self.has_columns()
     }
 
     /// A range was read. Newer reads replace older ones where they overlap.
@@ -413,10 +460,14 @@ impl ReadSet {
             return Some(span.seen.max(self.base));
         }
         let span = span_at(&self.spans, key).map(|s| s.seen);
-        point.map(|p| p.seen).into_iter().chain(span).max().map(|seen| seen.max(self.base))
+        match point.map(|p| p.seen).max(span) {
+            Some(seen) => Some(seen.max(self.base)),
+            None if self.has_columns() => self.by_column.first_read(key), // RS6
+            None => None,
+        }
     }
 
-    /// Everything that was read and is known only below `ts`, at or above `from` (READ COMMITTED: the
+    /// The whole rows that were read and are known only below `ts`, at or above `from` (READ COMMITTED: the
     /// statement's).
     pub fn stale(&self, from: Timestamp, ts: Timestamp) -> Vec<ReadSpan> {
         let mut out = self.items(|seen, _| seen >= from && seen < ts);
@@ -426,6 +477,15 @@ impl ReadSet {
 
     /// V for SERIALIZABLE, without rows that are written: their `seen` travels with the write (R11.5).
     pub fn all_but(&self, written: impl Fn(&[u8]) -> bool) -> Vec<ReadSpan> {
+        let mut out = self.whole_but(&written);
+        if self.has_columns() {
+            out.extend(self.columns_but(written).map(|(span, _)| span));
+        }
+        out
+    }
+
+    /// The same without the reads by column.
+    pub fn whole_but(&self, written: impl Fn(&[u8]) -> bool) -> Vec<ReadSpan> {
         let mut out = self.items(|_, key| key.is_none_or(|k| !written(k)));
         out.extend(self.joined_locked().chain(self.pinned()));
         out

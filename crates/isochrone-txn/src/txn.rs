@@ -10,11 +10,12 @@
 //! |---|---|---|---|
 //! | READ COMMITTED | each statement | the newest read of the row, or the one under its lock | locked rows, pins |
 //! | REPEATABLE READ | one | the snapshot, where the row was read | locked rows, pins |
-//! | SERIALIZABLE | one | the same | everything read, pins |
+//! | SERIALIZABLE | one | the same | everything read, by column where the reader says so (R45); pins |
 //!
 //! Invariants
 //!   X1  A read is in the read set before its request leaves; abandoned, it stays there (R7).
-//!   X2  Above READ COMMITTED everything in the read set is unchanged up to `read_ts` (but see X12).
+//!   X2  Above READ COMMITTED everything in the read set is unchanged up to `read_ts` (but see X12). Of a read
+//!       by column, those columns have the same values there.
 //!   X3  A key is in `locks` before its lock is asked for, and every key in `locks` is unlocked once: by the
 //!       commit, or when the transaction is dropped. Rows that a span holds are not there (LA3).
 //!   X4  After an error that breaks X2 or leaves the transaction half read, COMMIT answers that error.
@@ -63,13 +64,14 @@ use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, Value, bank, versio
 use isochrone_kv::buffer::WriteBuffer;
 use isochrone_kv::key_map::KeyMap;
 use isochrone_kv::{
-    Claim, Error, Isolation, KvTxn, Lock, Offer, Page, Savepoint, ScanOptions, Snapshot, StatementSnapshot,
-    TxnOptions,
+    Claim, Columns, Error, Isolation, KvTxn, Lock, Offer, Page, Savepoint, ScanOptions, Snapshot,
+    StatementSnapshot, TxnOptions,
 };
-use isochrone_shard::api::{self, BoxFuture, LockIf, LockMode, ReadAs, Seen};
+use isochrone_shard::api::{self, BoxFuture, LockIf, LockMode, ReadAs, ReadSpan, Seen};
 
 use self::undo::UndoLog;
 use crate::commit::{stage_if_large, unlock};
+use crate::comparison::Comparison;
 use crate::contention::Permits;
 use crate::coordinator::{Coordinator, not_committed};
 use crate::lock_ahead::LockAhead;
@@ -330,6 +332,11 @@ impl Txn {
         !self.options.read_only || self.uncertain_to > self.read_ts
     }
 
+    /// R45.
+    fn validates_columns(&self) -> bool {
+        self.options.isolation == Isolation::Serializable && self.tracks_reads()
+    }
+
     fn who(&self, ts: Timestamp, uncertain_to: Timestamp) -> ReadAs {
         ReadAs { txn: self.id, ts, uncertain_to: uncertain_to.max(ts), observed: Timestamp::MIN }
     }
@@ -449,7 +456,11 @@ impl Txn {
         let mut spans = self.reads.stale(from, to);
         spans.retain(|_| !bank::has("moved-up-without-validation"));
         self.skip_written_rows(&mut spans);
-        if let Err(e) = self.coordinator.validate_steps(self.id, self.reads.in_steps(spans), to).await {
+        let validated = match self.reads.has_columns() && !bank::has("moved-up-without-validation") {
+            true => Box::pin(self.validate_with_columns(spans, to)).await,
+            false => self.coordinator.validate_steps(self.id, self.reads.in_steps(spans), to).await,
+        };
+        if let Err(e) = validated {
             self.coordinator.metrics.moved_up_failed.increment(1);
             return Err(not_committed(e));
         }
@@ -463,6 +474,41 @@ impl Txn {
         }
         self.read_ts = to;
         Ok(())
+    }
+
+    /// Validates these spans and the reads by column. If it fails, all are known as far as before (X2).
+    async fn validate_with_columns(&self, spans: Vec<ReadSpan>, to: Timestamp) -> Result<(), api::Error> {
+        let mut comparison = Comparison::new(&self.coordinator, self.reads.columns_but(|_| false));
+        let steps = |mut more: Vec<ReadSpan>| {
+            more.extend_from_slice(&spans);
+            self.reads.in_steps(more)
+        };
+        comparison.validate(&self.coordinator, (self.id, to), steps, false).await
+    }
+
+    async fn get_columns_at(&mut self, key: &[u8], columns: Columns) -> Result<Option<Value>, Error> {
+        if let Some(own) = self.own(key)? {
+            return Ok(own);
+        }
+        self.reads.begin(KeyRange::point(key)); // X1
+        let (seen, at) = self.read_at_snapshot(key).await?;
+        self.reads.columns_of_point(key, at, columns);
+        // When an absent row was deleted is not told.
+        self.seen(seen.as_ref().map_or(at, |s| s.ts)).await?;
+        Ok(seen.map(|s| s.value))
+    }
+
+    fn scan_validated<'a>(
+        &'a mut self,
+        range: &'a KeyRange,
+        options: ScanOptions,
+        columns: Option<Columns>,
+    ) -> BoxFuture<'a, Result<Page, Error>> {
+        Box::pin(async move {
+            self.start().await?;
+            self.wait_for_permit(&range.start, false).await;
+            self.scan_at(range, options, true, columns).await.map_err(|e| self.fail(e))
+        })
     }
 
     async fn get_at(
@@ -715,6 +761,21 @@ impl KvTxn for Txn {
         self.get_if(key, lock, LockIf::Always)
     }
 
+    fn get_columns<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        columns: Columns,
+    ) -> BoxFuture<'a, Result<Option<Value>, Error>> {
+        if !self.validates_columns() {
+            return self.get_if(key, Lock::None, LockIf::Always);
+        }
+        Box::pin(async move {
+            self.start_on_key(Lock::None).await?;
+            self.wait_for_permit(key, true).await;
+            self.get_columns_at(key, columns).await.map_err(|e| self.fail(e))
+        })
+    }
+
     fn lock_row<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>> {
         // At SERIALIZABLE the absence is validated, and waiting for who inserts the row saves a conflict.
         let is_serializable = self.options.isolation == Isolation::Serializable;
@@ -770,11 +831,17 @@ impl KvTxn for Txn {
         range: &'a KeyRange,
         options: ScanOptions,
     ) -> BoxFuture<'a, Result<Page, Error>> {
-        Box::pin(async move {
-            self.start().await?;
-            self.wait_for_permit(&range.start, false).await;
-            self.scan_at(range, options, true).await.map_err(|e| self.fail(e))
-        })
+        self.scan_validated(range, options, None)
+    }
+
+    fn scan_columns<'a>(
+        &'a mut self,
+        range: &'a KeyRange,
+        options: ScanOptions,
+        columns: Columns,
+    ) -> BoxFuture<'a, Result<Page, Error>> {
+        let columns = self.validates_columns().then_some(columns);
+        self.scan_validated(range, options, columns)
     }
 
     fn peek_scan<'a>(
@@ -784,7 +851,7 @@ impl KvTxn for Txn {
     ) -> BoxFuture<'a, Result<Page, Error>> {
         Box::pin(async move {
             self.start().await?;
-            self.scan_at(range, options, false).await.map_err(|e| self.fail(e))
+            self.scan_at(range, options, false, None).await.map_err(|e| self.fail(e))
         })
     }
 
@@ -819,8 +886,13 @@ impl KvTxn for Txn {
         Box::pin(self.offer(range, program))
     }
 
-    fn accept<'a>(&'a mut self, offer: &'a Offer) -> BoxFuture<'a, Result<bool, Error>> {
-        Box::pin(self.take_offer(offer))
+    fn accept<'a>(
+        &'a mut self,
+        offer: &'a Offer,
+        columns: Option<Columns>,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        let columns = columns.filter(|_| self.validates_columns());
+        Box::pin(self.take_offer(offer, columns))
     }
 
     fn announce_reads<'a>(

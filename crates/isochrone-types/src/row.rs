@@ -13,6 +13,7 @@ use crate::array::Dimension;
 use crate::error::{Error, Result};
 use crate::{Array, Datum, Interval, Numeric, Type};
 use isochrone_base::codec::DecodeError;
+use isochrone_kv::Columns;
 
 pub(crate) const VERSION: u8 = 1;
 
@@ -447,6 +448,47 @@ pub(crate) fn seek_column<'a>(input: &mut &'a [u8], id: u32) -> Result<Option<&'
     Ok(None)
 }
 
+/// The columns with these ids, for a transaction that validates by column (R45).
+pub fn column_set(ids: impl IntoIterator<Item = u32>) -> Columns {
+    let bits = ids.into_iter().fold(0, |bits, id| bits | column_bit(id.into()));
+    // Bytes that are no row differ in every column.
+    Columns::new(bits, |old, new| differences(old, new).unwrap_or(u64::MAX))
+}
+
+/// Columns whose ids are a multiple of 63 apart share a bit. The last bit is for ids that no user's column
+/// has, as that of the row's stamp, which every update changes.
+fn column_bit(id: u64) -> u64 {
+    const RESERVED_IDS: u64 = 1 << 20;
+    1 << if id < RESERVED_IDS { id % 63 } else { 63 }
+}
+
+/// The bits of the columns whose bytes differ, or that only one of the rows has.
+fn differences<'r>(mut old: &'r [u8], mut new: &'r [u8]) -> Result<u64, DecodeError> {
+    fn next<'a>(input: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8])>, DecodeError> {
+        if input.is_empty() {
+            return Ok(None);
+        }
+        let id = take_varint(input)?;
+        let value = *input;
+        skip_value(input)?;
+        Ok(Some((id, &value[..value.len() - input.len()])))
+    }
+    take_version(&mut old)?;
+    take_version(&mut new)?;
+    let (mut a, mut b, mut bits) = (next(&mut old)?, next(&mut new)?, 0);
+    while let Some(id) = a.iter().chain(&b).map(|(id, _)| *id).min() {
+        if a != b {
+            bits |= column_bit(id);
+        }
+        for (column, rest) in [(&mut a, &mut old), (&mut b, &mut new)] {
+            if column.is_some_and(|(at, _)| at == id) {
+                *column = next(rest)?;
+            }
+        }
+    }
+    Ok(bits)
+}
+
 /// Decodes every column of a row, for readers without a schema. XX001 for bytes that are no row.
 pub fn decode_row_all(bytes: &[u8]) -> Result<Vec<(u32, Datum)>> {
     let mut input = bytes;
@@ -469,6 +511,21 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(500))]
+
+        #[test]
+        fn a_column_set_sees_the_changes_of_its_columns(
+            rows in proptest::array::uniform2(proptest::collection::btree_map(1u32..7, 0..2i32, 0..7)),
+            ids in proptest::collection::vec(1u32..7, 0..3),
+        ) {
+            let [old, new] = rows.each_ref().map(|row| {
+                let mut bytes = vec![VERSION];
+                row.iter().for_each(|(id, n)| append_column(*id, &Datum::Int4(*n), &mut bytes));
+                bytes
+            });
+            let are_equal = ids.iter().all(|id| rows[0].get(id) == rows[1].get(id));
+            prop_assert_eq!(column_set(ids).are_equal(&old, &new), are_equal);
+            prop_assert!(!column_set([1]).are_equal(&old, &[]));
+        }
 
         #[test]
         fn rows_come_back(values in proptest::collection::btree_map(1u32..400, scalar_types().prop_flat_map(value), 0..8)) {

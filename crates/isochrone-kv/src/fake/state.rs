@@ -7,7 +7,7 @@ use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, Va
 use isochrone_env::Clock;
 
 use crate::buffer::{range_of, rest_after};
-use crate::{LockMode, Page, ScanOptions, WalRow};
+use crate::{Columns, LockMode, Page, ScanOptions, WalRow};
 
 /// Log rows the fake keeps; the oldest go first.
 const WAL_ROWS_MAX: usize = 10_000;
@@ -65,6 +65,17 @@ impl State {
 
     pub fn changed(&self, range: &KeyRange, seen: Timestamp) -> bool {
         range_of(&self.rows, range).any(|(_, v)| v.last().is_some_and(|(at, _)| *at > seen))
+    }
+
+    /// R45: has a row of the range come or gone, or got other values in these columns?
+    pub fn columns_changed(&self, range: &KeyRange, seen: Timestamp, columns: Columns) -> bool {
+        range_of(&self.rows, range).any(|(key, versions)| match versions.last() {
+            Some((at, new)) if *at > seen => match (self.get(key, seen), new) {
+                (Some(old), Some(new)) => !columns.are_equal(&old, new),
+                (old, new) => old != *new,
+            },
+            _ => false,
+        })
     }
 
     pub fn scan(&self, range: &KeyRange, ts: Timestamp, options: ScanOptions) -> Page {

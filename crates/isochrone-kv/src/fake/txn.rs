@@ -10,8 +10,8 @@ use super::Shared;
 use super::state::State;
 use crate::buffer::{WriteBuffer, covered, range_of};
 use crate::{
-    BoxFuture, Claim, Conflict, Error, Isolation, KvTxn, Lock, LockMode, Page, Savepoint, ScanOptions,
-    Snapshot, StatementSnapshot, TxnOptions,
+    BoxFuture, Claim, ColumnReads, Columns, Conflict, Error, Isolation, KvTxn, Lock, LockMode, Page,
+    Savepoint, ScanOptions, Snapshot, StatementSnapshot, TxnOptions,
 };
 
 pub(super) struct FakeTxn {
@@ -22,6 +22,7 @@ pub(super) struct FakeTxn {
     buffer: WriteBuffer,
     points: BTreeMap<Key, Timestamp>,
     spans: Vec<(KeyRange, Timestamp)>,
+    by_column: ColumnReads,
     locked: BTreeSet<Key>,
     pins: Vec<(KeyRange, Timestamp)>,
     /// What a rollback undoes, in order: a lock with the mode that was held before, or else a pin.
@@ -40,6 +41,7 @@ impl FakeTxn {
             buffer: WriteBuffer::default(),
             points: BTreeMap::new(),
             spans: Vec::new(),
+            by_column: ColumnReads::default(),
             locked: BTreeSet::new(),
             pins: Vec::new(),
             taken: Vec::new(),
@@ -50,7 +52,48 @@ impl FakeTxn {
 
     fn seen(&self, key: &[u8]) -> Option<Timestamp> {
         let spans = self.spans.iter().filter(|(r, _)| r.contains(key)).map(|(_, ts)| *ts);
-        self.points.get(key).copied().into_iter().chain(spans).max()
+        self.points
+            .get(key)
+            .copied()
+            .into_iter()
+            .chain(spans)
+            .max()
+            .or_else(|| self.by_column.first_read(key))
+    }
+
+    /// R45.
+    fn compare(&self, state: &State) -> Result<(), Error> {
+        let mut reads = self.by_column.all_but(|_| false);
+        match reads.find(|(range, read)| state.columns_changed(range, self.read_ts, read.columns)) {
+            Some((range, _)) => Err(Error::Serialization(Conflict::ReadChanged(range.start))),
+            None => Ok(()),
+        }
+    }
+
+    fn scan_page(&mut self, range: &KeyRange, options: ScanOptions, columns: Option<Columns>) -> Page {
+        let mut range = range.clone();
+        loop {
+            let page = self.shared.lock().scan(&range, self.read_ts, options);
+            let page = self.buffer.overlay(&range, page, options);
+            let read = covered(&range, page.rest.as_ref(), options.reverse);
+            let whole = match columns.filter(|_| self.options.isolation == Isolation::Serializable) {
+                Some(columns) => self.by_column.add_span(read, page.rows.len(), self.read_ts, columns),
+                None => Some(read),
+            };
+            match (whole, self.spans.last_mut()) {
+                (None, _) => {}
+                (Some(read), Some((last, ts)))
+                    if *ts == self.read_ts && !last.end.is_empty() && last.end == read.start =>
+                {
+                    last.end = read.end;
+                }
+                (Some(read), _) => self.spans.push((read, self.read_ts)),
+            }
+            match (page.rows.is_empty(), &page.rest) {
+                (true, Some(rest)) => range = rest.clone(),
+                _ => return page,
+            }
+        }
     }
 
     fn validate(&self, state: &State) -> Result<(), Error> {
@@ -75,7 +118,7 @@ impl FakeTxn {
                 }
             }
         }
-        Ok(())
+        self.compare(state)
     }
 
     /// The mode in which it holds a key.
@@ -109,6 +152,7 @@ impl FakeTxn {
         if let Some(key) = points.chain(spans.map(|(range, _)| &range.start)).next() {
             return Err(Error::Serialization(Conflict::ReadChanged(key.clone())));
         }
+        self.compare(&state)?;
         self.read_ts = state.tick();
         Ok(())
     }
@@ -275,7 +319,7 @@ impl KvTxn for FakeTxn {
     }
 
     fn restart(&mut self, isolation: Isolation) {
-        (self.buffer, self.points, self.spans) = Default::default();
+        (self.buffer, self.points, self.spans, self.by_column) = Default::default();
         self.options.isolation = isolation;
         self.read_ts = self.shared.lock().tick();
     }
@@ -286,6 +330,17 @@ impl KvTxn for FakeTxn {
 
     fn get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>> {
         Box::pin(self.get_locked(key, lock, self.options.lock_wait_max, false))
+    }
+
+    fn get_columns<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        columns: Columns,
+    ) -> BoxFuture<'a, Result<Option<Value>, Error>> {
+        let by_column = self.options.isolation == Isolation::Serializable
+            && self.buffer.get(key).is_none()
+            && self.by_column.add_point(key, self.read_ts, columns);
+        if by_column { self.peek(key) } else { self.get(key, Lock::None) }
     }
 
     fn lock_row<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>> {
@@ -419,26 +474,16 @@ impl KvTxn for FakeTxn {
         range: &'a KeyRange,
         options: ScanOptions,
     ) -> BoxFuture<'a, Result<Page, Error>> {
-        Box::pin(async move {
-            let mut range = range.clone();
-            loop {
-                let page = self.shared.lock().scan(&range, self.read_ts, options);
-                let page = self.buffer.overlay(&range, page, options);
-                let read = covered(&range, page.rest.as_ref(), options.reverse);
-                match self.spans.last_mut() {
-                    Some((last, ts))
-                        if *ts == self.read_ts && !last.end.is_empty() && last.end == read.start =>
-                    {
-                        last.end = read.end;
-                    }
-                    _ => self.spans.push((read, self.read_ts)),
-                }
-                match (page.rows.is_empty(), &page.rest) {
-                    (true, Some(rest)) => range = rest.clone(),
-                    _ => return Ok(page),
-                }
-            }
-        })
+        Box::pin(async move { Ok(self.scan_page(range, options, None)) })
+    }
+
+    fn scan_columns<'a>(
+        &'a mut self,
+        range: &'a KeyRange,
+        options: ScanOptions,
+        columns: Columns,
+    ) -> BoxFuture<'a, Result<Page, Error>> {
+        Box::pin(async move { Ok(self.scan_page(range, options, Some(columns))) })
     }
 
     fn put(&mut self, key: Key, value: Option<Value>) -> Result<(), Error> {

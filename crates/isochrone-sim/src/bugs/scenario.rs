@@ -59,6 +59,8 @@ pub enum Scenario {
     Sums,
     /// Indexes are built and dropped while their rows change, and leaders move and die.
     IndexBuilds,
+    /// Transactions read one column of a few rows and write another, while leaders move.
+    Columns,
     /// One node that loses power ([`Options::one_node`]).
     OneNode,
     /// Tiny log segments and queues, on nodes that lose power.
@@ -68,7 +70,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    pub(super) const ALL: [Scenario; 28] = [
+    pub(super) const ALL: [Scenario; 29] = [
         Scenario::Cluster,
         Scenario::Contention,
         Scenario::Registers,
@@ -95,6 +97,7 @@ impl Scenario {
         Scenario::Quiet,
         Scenario::Sums,
         Scenario::IndexBuilds,
+        Scenario::Columns,
         Scenario::SmallLimits,
         Scenario::Restarts,
     ];
@@ -130,6 +133,24 @@ impl Scenario {
                     (Fault::CallAgain, 100),
                     (Fault::Transfer, 2_000),
                     (Fault::Split, 2_000),
+                    (Fault::Kill, 20_000),
+                    (Fault::Drift, 1),
+                ]),
+                ..cluster
+            },
+            Scenario::Columns => Options {
+                seconds: 10,
+                clients: 3,
+                pause_us_max: 20_000,
+                workloads: BTreeSet::new(),
+                custom: Some(
+                    Script::parse(include_str!("../workload/on_call.sql")).expect("it is a workload").into(),
+                ),
+                faults: with(&[
+                    (Fault::Delay, 10),
+                    (Fault::CallAgain, 100),
+                    (Fault::Transfer, 2_000),
+                    (Fault::Split, 500),
                     (Fault::Kill, 20_000),
                     (Fault::Drift, 1),
                 ]),

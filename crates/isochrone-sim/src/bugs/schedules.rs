@@ -3,7 +3,7 @@
 use isochrone_base::bank::{self, Bug};
 
 use crate::script::{
-    clock_steps, commits, concurrency, edits, exclusion, jobs, lost_writes, notices, queues, races,
+    clock_steps, columns, commits, concurrency, edits, exclusion, jobs, lost_writes, notices, queues, races,
     sequences, sessions, slots, write_skew,
 };
 
@@ -61,6 +61,10 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("at-max-despite-reads", write_skew::with_two_pieces),
     ("pushed-not-validated-again", write_skew::with_two_pieces),
     ("no-low-water-mark", write_skew::across_a_lease_transfer),
+    ("columns-not-compared", columns::second_column_changes),
+    ("later-columns-forgotten", columns::second_column_changes),
+    ("compared-commit-is-pushed", columns::skew_after_a_comparison),
+    ("rows-never-compared", columns::readers_of_a_hot_row),
     ("exclusion-trusts-locks", exclusion::lost_reservation),
     ("exclusion-takes-no-lock", exclusion::rival_and_neighbour),
     ("claim-takes-no-lock", concurrency::inserts_of_one_key),

@@ -16,6 +16,7 @@ const RUNS_MAX: usize = 300;
 pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("wrong-clock-serves", Scenario::Clocks),
     ("acked-before-fsync", Scenario::Cluster),
+    ("columns-not-compared", Scenario::Columns),
     ("anchor-forgets-on-acks", Scenario::Cluster),
     ("append-acked-before-fsync", Scenario::Cluster),
     ("appends-merged-across-shards", Scenario::Cluster),

@@ -109,6 +109,15 @@ fn indexes_are_built_beside_writers() {
     }
 }
 
+/// R45: validation by column admits no write skew and no lost update.
+#[test]
+fn columns_are_validated_under_faults() {
+    for seed in 1..=seeds(2) {
+        let report = run(Scenario::Columns.options(seed)).unwrap_or_else(|failure| panic!("{failure}"));
+        assert!(report.committed > 100, "{report:?}");
+    }
+}
+
 /// Consecutive seeds begin at each of the older cluster versions.
 #[test]
 fn clusters_of_every_older_version_are_upgraded() {

@@ -53,9 +53,14 @@ impl HotRows {
         (&self.0[hash as usize % SLOTS], (hash >> 32) as u16)
     }
 
-    pub(super) fn is_hot(&self, row: &[u8]) -> bool {
+    pub(crate) fn is_hot(&self, row: &[u8]) -> bool {
         let (slot, tag) = self.slot(row);
         matches!(unpack(slot), (holder, HOT..) if holder == tag)
+    }
+
+    /// For the scores of rows that are worth a comparison (R45): a change counts as a conflict.
+    pub(crate) fn note_comparison(&self, row: &[u8], has_changed: bool) {
+        self.note(row, if has_changed { Event::Lost } else { Event::OnlyRead });
     }
 
     /// Of two events at once, one may be lost.

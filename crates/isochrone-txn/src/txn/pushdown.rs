@@ -6,7 +6,7 @@
 //!        dropped.
 
 use isochrone_base::{Bytes, KeyRange, version};
-use isochrone_kv::{Error, Offer};
+use isochrone_kv::{Columns, Error, Offer};
 
 use super::Txn;
 
@@ -33,6 +33,7 @@ impl Txn {
     pub(super) async fn take_offer(
         &mut self,
         Offer { who, covered, computed }: &Offer,
+        columns: Option<Columns>,
     ) -> Result<bool, Error> {
         self.start().await?;
         let has_written = !self.spilled.is_empty() || self.buffer.range(covered).next().is_some();
@@ -41,7 +42,7 @@ impl Txn {
         }
         if self.tracks_reads() {
             self.reads.scanned(computed.rows as usize, &covered.start);
-            self.reads.span(covered.clone(), self.read_ts);
+            self.reads.columns_of_span(covered.clone(), computed.rows as usize, self.read_ts, columns);
         }
         self.seen(computed.newest).await.map_err(|e| self.fail(e))?;
         Ok(true)

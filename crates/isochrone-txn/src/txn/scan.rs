@@ -3,7 +3,7 @@
 
 use isochrone_base::{KeyRange, Timestamp, version};
 use isochrone_kv::buffer::covered;
-use isochrone_kv::{Error, Page, ScanOptions};
+use isochrone_kv::{Columns, Error, Page, ScanOptions};
 use isochrone_shard::api;
 
 use super::{MOVES_MAX, SCAN_BYTES_MAX, Txn, new_account};
@@ -18,6 +18,7 @@ impl Txn {
         range: &KeyRange,
         options: ScanOptions,
         validated: bool,
+        columns: Option<Columns>,
     ) -> Result<Page, Error> {
         let rows_max = options.rows_max.max(1);
         let mut range = range.clone();
@@ -45,7 +46,7 @@ impl Txn {
                         self.reads.keep_as_known(key);
                     }
                 }
-                self.reads.span(covered, self.read_ts);
+                self.reads.columns_of_span(covered, page.rows.len(), self.read_ts, columns);
             }
             let who = self.at_snapshot();
             self.prefetch = Prefetch::after(&page, who, options, &self.coordinator).or(self.prefetch.take());

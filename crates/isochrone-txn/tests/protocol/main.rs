@@ -7,6 +7,7 @@
 //! Time is virtual: a paused tokio runtime.
 
 mod bank;
+mod columns;
 mod contention;
 mod lookups;
 mod model;

@@ -1,4 +1,5 @@
-//! Transactions that meet on rows and keys. The scripts in `races/` hold PostgreSQL 15's answers.
+//! Transactions that meet on rows and keys. The scripts in `races/` hold PostgreSQL 15's answers,
+//! unless they say otherwise.
 //!
 //! A script begins with a sentence and the statements that make its tables. Each schedule has a title, `#
 //! LEVEL: what`, and then steps, `session: statement => answer`. The answer `waits` is followed, after the
@@ -92,6 +93,11 @@ async fn only_conflicting_rows_wait_under_an_exclusion_constraint() {
 #[tokio::test(start_paused = true)]
 async fn system_columns_tell_what_a_writer_has_read() {
     check("system_columns").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn serializable_minds_the_columns_that_were_read() {
+    check("columns").await;
 }
 
 #[tokio::test(start_paused = true)]
