@@ -100,7 +100,7 @@ def free_ports(count: int) -> list[int]:
 
 
 @contextlib.contextmanager
-def postgres(size: int) -> Iterator[System]:
+def postgres(size: int, shared_buffers: str = "1GB") -> Iterator[System]:
     """A primary and `size` - 1 synchronous standbys, of which any one must have stored a commit."""
     user, ports, pids = "postgres" if os.getuid() == 0 else None, free_ports(size), []
     with tempfile.TemporaryDirectory() as work, contextlib.ExitStack() as servers:
@@ -112,7 +112,7 @@ def postgres(size: int) -> Iterator[System]:
             copy = ["pg_basebackup", "-R", "-c", "fast", "-h", "127.0.0.1", "-p", str(ports[0])]
             tool, *arguments = copy if n else create
             run([f"{POSTGRES}/{tool}", "-D", data, "-U", "root", *arguments], user)
-            options = f"-p {port} -h 127.0.0.1 -k '' -c shared_buffers=1GB -c max_wal_size=4GB"
+            options = f"-p {port} -h 127.0.0.1 -k '' -c shared_buffers={shared_buffers} -c max_wal_size=4GB"
             options += " -c synchronous_standby_names='ANY 1 (*)'" if size > 1 else ""
             control = [f"{POSTGRES}/pg_ctl", "-D", data, "-l", f"{data}.log", "-w"]
             run([*control, "-o", options, "start"], user)

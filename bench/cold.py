@@ -1,0 +1,145 @@
+#!/usr/bin/env python3
+"""Reads of a table that is ten times a server's memory, on three nodes and on PostgreSQL.
+
+    cargo build --release && sudo bench/cold.py
+
+Each server runs in a cgroup of its own below --cgroup, which caps its memory and its page cache together.
+Isochrone gets its default share of the cap as --memory, a half, and PostgreSQL a quarter as shared_buffers.
+Cold clients read any row by key. The warm client reads one of a hundred rows, alone and beside the cold
+clients. The run fails if a shard elects a leader meanwhile. Needs PostgreSQL 15's server and pgbench.
+"""
+
+import argparse
+import base64
+import contextlib
+import random
+import re
+import subprocess
+import sys
+import tempfile
+import urllib.request
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from headline import CLIENTS_PER_NODE, SHARDS, split
+from systems import System, isochrone, number, postgres, run
+
+# Small enough for PostgreSQL to keep it in the row.
+ROW_BYTES = 1600
+WARM_ROWS = 100
+SCRIPT = "\\set id random(0, {last})\nSELECT body FROM items WHERE id = :id;"
+COLUMNS = "System|Cold, 1 client|Cold, 30 clients|Read from disk, kB|Warm, ms|Warm beside cold, ms|Elections"
+
+
+def own_cgroup() -> Path:
+    """The memory cgroup of this process, in version 1 or 2."""
+    lines = Path("/proc/self/cgroup").read_text()
+    if found := re.search(r"^\d+:memory:(.*)", lines, re.MULTILINE):
+        return Path(f"/sys/fs/cgroup/memory{found[1]}")
+    return Path("/sys/fs/cgroup" + lines.rpartition("0::")[2].strip())
+
+
+@contextlib.contextmanager
+def cgroups(parent: Path, count: int, cap_bytes: int) -> Iterator[list[Path]]:
+    with contextlib.ExitStack() as stack:
+        groups = [Path(tempfile.mkdtemp(prefix="cold-", dir=parent)) for _ in range(count)]
+        for group in groups:
+            stack.callback(group.rmdir)
+            limits = [group / name for name in ("memory.max", "memory.limit_in_bytes")]
+            limit = next(filter(Path.exists, limits), None)
+            if not limit:
+                sys.exit(f"{parent} does not delegate the memory controller; name another with --cgroup")
+            limit.write_text(str(cap_bytes))
+        yield groups
+
+
+def confine(system: System, groups: list[Path]) -> None:
+    for pid, group in zip(system.pids, groups):
+        for each in [pid, *Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]:
+            with contextlib.suppress(ProcessLookupError):
+                (group / "cgroup.procs").write_text(str(each))
+
+
+def load(system: System, rows: int) -> None:
+    """Fills the table with text that does not compress."""
+    system.sql("CREATE TABLE items (id int PRIMARY KEY, body text)")
+    split(system, "items", range(0, rows, rows // SHARDS))
+    rng = random.Random(1)
+    for first in range(0, rows, 2000):
+        lines = (
+            b"%d\t%s\n" % (key, base64.b64encode(rng.randbytes(ROW_BYTES * 3 // 4)))
+            for key in range(first, min(first + 2000, rows))
+        )
+        subprocess.run(system.psql("-c", "COPY items FROM STDIN"), input=b"".join(lines), check=True)
+    system.sql("VACUUM ANALYZE items")
+    system.settle()
+
+
+def read(system: System, port: int, rows: int, clients: int, seconds: int, pace: int = 0) -> float:
+    """The reads a second. With a pace, the mean time of a read in milliseconds."""
+    with tempfile.NamedTemporaryFile("w") as script:
+        print(SCRIPT.format(last=rows - 1), file=script, flush=True)
+        command = ["pgbench", "-nr", "-Mprepared", f"-T{seconds}", f"-c{clients}", f"-f{script.name}"]
+        report = run([*command, *([f"-R{pace}"] if pace else []), system.address(port)])
+    return float(re.findall(r"([\d.]+) +\d+ +SELECT" if pace else r"tps = ([\d.]+)", report)[0])
+
+
+def elections(system: System) -> int:
+    total = 0
+    for port in system.http_ports:
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics") as answer:
+            total += number(r"^isochrone_consensus_elections_won_total (\d+)", answer.read().decode())
+    return total
+
+
+def bytes_read(system: System) -> int:
+    return sum(number(r"^read_bytes: (\d+)", Path(f"/proc/{pid}/io").read_text()) for pid in system.pids)
+
+
+def measure(system: System, rows: int, seconds: int) -> int:
+    """Prints a row of the table, and gives the number of elections."""
+    first, won = system.ports[0], elections(system)
+    read(system, first, WARM_ROWS, 1, 1)
+    warm = read(system, first, WARM_ROWS, 1, seconds, pace=200)
+    one = read(system, first, rows, 1, seconds)
+    before = bytes_read(system)
+    with ThreadPoolExecutor(len(system.ports) + 1) as pool:
+        beside = pool.submit(read, system, first, WARM_ROWS, 1, seconds, pace=200)
+        many = sum(pool.map(lambda port: read(system, port, rows, CLIENTS_PER_NODE, seconds), system.ports))
+    system.settle()
+    disk = (bytes_read(system) - before) / (many * seconds) / 1000
+    won = elections(system) - won
+    cells = f"{one:.0f} | {many:.0f} | {disk:.1f} | {warm:.2f} | {beside.result():.2f}"
+    print(f"| {system.name} | {cells} | {won if system.is_isochrone else ''} |", flush=True)
+    return won
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--binary", type=Path, default="target/release/isochrone")
+    parser.add_argument("--before", type=Path, help="another build of Isochrone to compare with")
+    parser.add_argument("--cap", type=int, default=256, help="memory of a server, in MiB")
+    parser.add_argument("--times", type=float, default=10, help="size of the table, as a multiple of the cap")
+    parser.add_argument("--seconds", type=int, default=10, help="length of a run")
+    parser.add_argument("--cgroup", type=Path, default=own_cgroup())
+    options = parser.parse_args()
+    rows = int(options.times * options.cap * 2**20 / ROW_BYTES)
+    flags = ["--memory", f"{options.cap // 2}MB"]
+    builds = {"Before": options.before, "Isochrone": options.binary}
+    starts = [postgres(1, shared_buffers=f"{options.cap // 4}MB")]
+    starts += [isochrone(name, path.resolve(), 3, flags) for name, path in builds.items() if path]
+    print("|", COLUMNS.replace("|", " | "), "|\n" + "|---" * len(COLUMNS.split("|")) + "|")
+    for start in starts:
+        with cgroups(options.cgroup, 3, options.cap * 2**20) as groups, start as system:
+            confine(system, groups)
+            if not system.is_isochrone:
+                system.ports *= 3
+            load(system, rows)
+            won = measure(system, rows, options.seconds)
+    if won:
+        sys.exit("a shard has lost its leader")
+
+
+if __name__ == "__main__":
+    main()
