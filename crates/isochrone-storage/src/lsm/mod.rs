@@ -28,6 +28,7 @@ mod memtable;
 mod purge;
 mod range_tombstones;
 mod rounds;
+mod row_cache;
 mod scan;
 mod table;
 mod view;
@@ -40,7 +41,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, RwLock};
 use isochrone_base::{Bytes, ClusterVersion, Key, KeyRange, Timestamp, version};
 use lsm_tree::config::{
     BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry,
-    PinningPolicy,
+    PinningPolicy, RestartIntervalPolicy,
 };
 use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, SequenceNumberCounter, Tree};
 
@@ -339,6 +340,7 @@ impl LsmEngine {
             .data_block_size_policy(BlockSizePolicy::all(table::BLOCK_BYTES))
             // Level 0 is soon written again.
             .data_block_compression_policy(CompressionPolicy::new([CompressionType::None, compression]))
+            .data_block_restart_interval_policy(RestartIntervalPolicy::all(table::RESTART_ROWS))
             .filter_block_partitioning_policy(PinningPolicy::all(false))
             .index_block_partitioning_policy(PinningPolicy::all(false))
             .with_compaction_filter_factory(Some(Arc::new(rounds::RoundFilters(filters, rounds.clone()))))

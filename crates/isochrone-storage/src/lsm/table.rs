@@ -16,10 +16,13 @@ use lsm_tree::table::{Block, BlockHandle, DataBlock, IndexBlock};
 use lsm_tree::{CompressionType, Result, SeqNo, Tree};
 
 use super::blocks::Blocks;
+use super::row_cache::RowCache;
 use super::scan::{Chunk, Source};
 
 /// A block ends with the row that passes this, before compression.
 pub(super) const BLOCK_BYTES: u32 = 4 << 10;
+/// Every so many rows of a block have their whole key. A point read decodes the rows from the last such one.
+pub(super) const RESTART_ROWS: u8 = 8;
 
 /// A table, and its index in memory.
 pub(super) struct Table {
@@ -126,15 +129,26 @@ impl Table {
     }
 
     /// The newest row of a key with this hash; `Some(None)` is a deletion.
-    pub(super) fn get(&self, key: &[u8], hash: u64) -> Result<Option<Option<Bytes>>> {
+    pub(super) fn get(&self, key: &[u8], hash: u64, cache: &RowCache) -> Result<Option<Option<Bytes>>> {
         if let Some(filter) = &self.file.pinned_filter_block
             && !filter.maybe_contains_hash(hash)?
         {
             return Ok(None);
         }
-        let Some((_, block)) = self.blocks.get(self.block_of(key)) else { return Ok(None) };
-        let row = self.load(block)?.point_read(key, SeqNo::MAX);
-        Ok(row.map(|row| (!row.is_tombstone()).then(|| row.value.into())))
+        if let Some(value) = cache.get(self.id(), key, hash) {
+            return Ok(Some(Some(value)));
+        }
+        let Some((_, place)) = self.blocks.get(self.block_of(key)) else { return Ok(None) };
+        let block = self.load(place)?;
+        let Some(row) = block.point_read(key, SeqNo::MAX) else { return Ok(None) };
+        if row.is_tombstone() {
+            return Ok(Some(None));
+        }
+        let value = Bytes::from(row.value);
+        if block.as_slice().len() <= 2 * BLOCK_BYTES as usize {
+            cache.insert(self.id(), row.key.user_key.into(), hash, value.clone());
+        }
+        Ok(Some(Some(value)))
     }
 
     /// The rows that one of [`Table::blocks_of`] has in that range.

@@ -20,6 +20,7 @@ use lsm_tree::{AbstractTree, Tree};
 use super::map_error;
 use super::memtable::{self, Memtable};
 use super::range_tombstones::{Masked, RangeTombstone, RangeTombstones, VisiblePart};
+use super::row_cache::RowCache;
 use super::scan::{Merge, Source};
 use super::table::{self, Run, Table};
 use crate::batch::RESERVED_PREFIX;
@@ -33,6 +34,8 @@ pub(super) struct View {
     pub(super) sealed: Option<Arc<Memtable>>,
     pub(super) runs: Runs,
     pub(super) tombstones: Arc<RangeTombstones>,
+    /// All views of an engine share it.
+    pub(super) row_cache: Arc<RowCache>,
 }
 
 /// In the order to look at them.
@@ -54,7 +57,8 @@ impl View {
     /// The view of a tree that was just opened.
     pub(super) fn of(tree: &Tree, memtable_bytes: u64) -> Result<View> {
         let (active, runs) = (Memtable::new(memtable_bytes), runs_of(tree, &[])?);
-        let view = View { active, sealed: None, runs, tombstones: Arc::default() };
+        let row_cache = Arc::new(RowCache::new());
+        let view = View { active, sealed: None, runs, tombstones: Arc::default(), row_cache };
         let mut tombstones = Vec::new();
         for row in view.scan_all(&KeyRange::prefix(RESERVED_PREFIX), false, u64::MAX, Timestamp::MIN) {
             let row = row.map_err(|e| map_error("open", e))?;
@@ -84,7 +88,7 @@ impl View {
         for run in self.runs.iter() {
             let at = run.partition_point(|table| table.last_key() < key);
             let Some(table) = run.get(at).filter(|table| table.first_key() <= key) else { continue };
-            if let Some(written) = table.get(key, hash).map_err(|e| map_error("read", e))? {
+            if let Some(written) = table.get(key, hash, &self.row_cache).map_err(|e| map_error("read", e))? {
                 return Ok(written);
             }
         }
