@@ -524,7 +524,8 @@ impl Numeric {
     pub(crate) fn fits_typmod(&self, precision: u16, scale: i16) -> bool {
         let digits = precision as i64 - scale as i64;
         let shown = self.scale() as i32 == scale.max(0) as i32;
-        self.is_nan() || (self.is_finite() && shown && (self.is_zero() || self.exponent() < digits))
+        let is_rounded = || shown && (scale >= 0 || self.round(scale.into()) == *self);
+        self.is_nan() || (self.is_finite() && is_rounded() && (self.is_zero() || self.exponent() < digits))
     }
 
     /// The power of ten of the first digit of a finite value that is not zero.

@@ -243,6 +243,20 @@ mod tests {
         assert_eq!(edit.apply(&[], None), None);
     }
 
+    #[test]
+    fn a_computed_number_is_rounded_to_a_negative_scale() {
+        let number = |n: i64| Datum::Numeric(n.into());
+        let assigned = |n| {
+            let source = Source::Computed { ty: Type::Numeric(Some((3, -1))), not_null: false };
+            let (mut computed, mut row) = (Vec::new(), vec![row::VERSION]);
+            encode_value(&number(n), &mut computed);
+            put_assigned(&mut row, &(1, source), &mut &computed[..]).map(|()| decode_row_all(&row).unwrap())
+        };
+        assert_eq!(assigned(17), Some(vec![(1, number(20))]));
+        assert_eq!(assigned(9_990), Some(vec![(1, number(9_990))]));
+        assert_eq!(assigned(9_997), None);
+    }
+
     proptest::proptest! {
         #[test]
         fn garbage_never_panics(at: proptest::sample::Index, byte: u8, row: Vec<u8>) {
