@@ -266,8 +266,8 @@ impl Inner {
         self.pending_writes.within(range, |s| s.txn() != txn && stops(s))
     }
 
-    /// Is there none from the first to the last of many ascending keys? Mostly nobody else writes anywhere near
-    /// a large piece, and this spares it a lookup for each key. Few keys get no answer but false.
+    /// Is there none from the first to the last of many ascending keys? Mostly nobody else writes anywhere
+    /// near a large piece, and this spares it a lookup for each key. Few keys get no answer but false.
     pub(crate) fn is_clear_span<'a>(
         &self,
         mut keys: impl DoubleEndedIterator<Item = &'a Key> + ExactSizeIterator,

@@ -198,8 +198,11 @@ fn response() -> impl Strategy<Value = Response> {
         vec(any::<bool>(), 0..4).prop_map(Response::EachDone),
         vec(key(), 0..4).prop_map(Response::Keys),
         Just(Response::Awaited),
-        (row(), ts(), any::<bool>())
-            .prop_map(|(row, at, awaited_deleter)| Response::Latest(Latest { row, at, awaited_deleter })),
+        (row(), ts(), any::<bool>()).prop_map(|(row, at, awaited_deleter)| Response::Latest(Latest {
+            row,
+            at,
+            awaited_deleter
+        })),
         ts().prop_map(|p| Response::Prepared(Prepared::At(p))),
         ts().prop_map(|c| Response::Prepared(Prepared::Committed(c))),
         conflict().prop_map(|why| Response::Prepared(Prepared::Refused(why))),
