@@ -1,12 +1,15 @@
 //! Client encodings. Text is UTF-8 inside the server and is converted where it enters and leaves.
 //!
 //! Failure: 22021 for bytes that are no text in their encoding, 22P05 for a character that the other side lacks.
-//! The tables are those of the WHATWG Encoding Standard.
+//! The tables are those of the WHATWG Encoding Standard, with [`corrections`] where PostgreSQL's differ.
+
+mod corrections;
 
 use std::borrow::Cow;
 
 use encoding_rs as rs;
 
+use self::corrections::{Corrections, code_of};
 use crate::{Error, Result, SqlState};
 
 /// An encoding; the default is UTF8.
@@ -19,8 +22,9 @@ enum Conversion {
     /// A part of ISO 8859: a byte below 0xa0 is its own code point, and the table has the rest.
     Iso(&'static rs::Encoding),
     Table(&'static rs::Encoding),
+    Corrected(&'static rs::Encoding, &'static Corrections),
 }
-use Conversion::{Iso, Table, Utf8};
+use Conversion::{Corrected, Iso, Table, Utf8};
 
 /// PostgreSQL's name, number and aliases. SQL_ASCII converts nothing, so its input must be UTF-8.
 static ENCODINGS: &[(&str, i32, &str, Conversion)] = &[
@@ -52,15 +56,15 @@ static ENCODINGS: &[(&str, i32, &str, Conversion)] = &[
     ("WIN1258", 19, "windows1258", Table(&rs::WINDOWS_1258_INIT)),
     ("WIN866", 20, "windows866 alt", Table(&rs::IBM866_INIT)),
     ("KOI8R", 22, "koi8", Table(&rs::KOI8_R_INIT)),
-    ("KOI8U", 34, "", Table(&rs::KOI8_U_INIT)),
-    ("EUC_JP", 1, "", Table(&rs::EUC_JP_INIT)),
-    ("EUC_CN", 2, "", Table(&rs::GBK_INIT)),
-    ("EUC_KR", 3, "", Table(&rs::EUC_KR_INIT)),
-    ("SJIS", 35, "shiftjis mskanji win932 windows932", Table(&rs::SHIFT_JIS_INIT)),
-    ("BIG5", 36, "win950 windows950", Table(&rs::BIG5_INIT)),
+    ("KOI8U", 34, "", Corrected(&rs::KOI8_U_INIT, &corrections::KOI8U)),
+    ("EUC_JP", 1, "", Corrected(&rs::EUC_JP_INIT, &corrections::EUC_JP)),
+    ("EUC_CN", 2, "", Corrected(&rs::GBK_INIT, &corrections::EUC_CN)),
+    ("EUC_KR", 3, "", Corrected(&rs::EUC_KR_INIT, &corrections::EUC_KR)),
+    ("SJIS", 35, "shiftjis mskanji win932 windows932", Corrected(&rs::SHIFT_JIS_INIT, &corrections::SJIS)),
+    ("BIG5", 36, "win950 windows950", Corrected(&rs::BIG5_INIT, &corrections::BIG5)),
     ("GBK", 37, "win936 windows936", Table(&rs::GBK_INIT)),
     ("UHC", 38, "win949 windows949", Table(&rs::EUC_KR_INIT)),
-    ("GB18030", 39, "", Table(&rs::GB18030_INIT)),
+    ("GB18030", 39, "", Corrected(&rs::GB18030_INIT, &corrections::GB18030)),
 ];
 /// PostgreSQL's other encodings.
 const MISSING: [&str; 5] = ["euctw", "eucjis2004", "shiftjis2004", "johab", "muleinternal"];
@@ -76,6 +80,18 @@ fn hex(bytes: &[u8]) -> String {
 /// The tables fill the gaps of Windows code pages with these.
 fn is_c1(c: char) -> bool {
     ('\u{80}'..'\u{a0}').contains(&c)
+}
+
+/// The length of the character that these bytes begin with, if they are valid.
+fn character_bytes(table: &'static rs::Encoding, bytes: &[u8]) -> usize {
+    match bytes {
+        _ if table.is_single_byte() => 1,
+        [..=0x80, ..] => 1,
+        [0xa1..=0xdf, ..] if table == rs::SHIFT_JIS => 1,
+        [0x8f, ..] if table == rs::EUC_JP => 3,
+        [_, b'0'..=b'9', ..] => 4,
+        _ => 2,
+    }
 }
 
 impl Encoding {
@@ -121,11 +137,29 @@ impl Encoding {
         if bytes.contains(&0) {
             return Err(self.invalid(&[0]));
         }
-        let (table, iso) = match ENCODINGS[usize::from(self.0)].3 {
+        let (table, corrections) = match ENCODINGS[usize::from(self.0)].3 {
             Utf8 => return utf8(bytes).map(Cow::Borrowed),
-            Iso(table) => (table, true),
-            Table(table) => (table, false),
+            Iso(table) => return self.look_up(table, true, bytes),
+            Table(table) => return self.look_up(table, false, bytes),
+            Corrected(table, corrections) => (table, corrections),
         };
+        // The bytes before `done` are in the text.
+        let (mut text, mut done, mut at) = (Cow::default(), 0, 0);
+        while let Some(code) = bytes.get(at..at + character_bytes(table, &bytes[at..])) {
+            if let Some(c) = corrections.read(code_of(code)) {
+                if c == char::REPLACEMENT_CHARACTER {
+                    return Err(self.untranslatable(code, Encoding::UTF8));
+                }
+                text += self.look_up(table, false, &bytes[done..at])?;
+                text.to_mut().push(c);
+                done = at + code.len();
+            }
+            at += code.len();
+        }
+        Ok(text + self.look_up(table, false, &bytes[done..])?)
+    }
+
+    fn look_up<'a>(self, table: &'static rs::Encoding, iso: bool, bytes: &'a [u8]) -> Result<Cow<'a, str>> {
         if !table.is_single_byte() || bytes.is_ascii() {
             return table.decode_without_bom_handling_and_without_replacement(bytes).ok_or_else(|| {
                 let text = format!("invalid byte sequence for encoding \"{}\"", self.name());
@@ -154,11 +188,12 @@ impl Encoding {
     }
 
     fn convert(self, out: &mut Vec<u8>, from: usize, lossy: bool) -> Result<()> {
-        let (table, iso) = match ENCODINGS[usize::from(self.0)].3 {
+        let (table, iso, corrections) = match ENCODINGS[usize::from(self.0)].3 {
             Utf8 => return Ok(()),
             _ if out[from..].is_ascii() => return Ok(()),
-            Iso(table) => (table, true),
-            Table(table) => (table, false),
+            Iso(table) => (table, true, &corrections::NONE),
+            Table(table) => (table, false, &corrections::NONE),
+            Corrected(table, corrections) => (table, false, corrections),
         };
         let (text, mut encoder) = (out.split_off(from), table.new_encoder());
         let (mut source, mut target) = ([0; 4], [0; 8]);
@@ -170,8 +205,9 @@ impl Encoding {
             let source = c.encode_utf8(&mut source);
             let (_, _, n) = encoder.encode_from_utf8_without_replacement(source, &mut target, false);
             // No character may turn into ASCII, as the yen sign would into a backslash.
-            if n > 0 && target[0] >= if iso { 0xa0 } else { 0x80 } && !(n == 1 && is_c1(c)) {
-                out.extend_from_slice(&target[..n]);
+            let is_known = n > 0 && target[0] >= if iso { 0xa0 } else { 0x80 } && !(n == 1 && is_c1(c));
+            if let Some(code) = corrections.write(c, is_known.then(|| code_of(&target[..n]))) {
+                out.extend(code.to_be_bytes().into_iter().skip_while(|byte| *byte == 0));
             } else if lossy {
                 out.push(b'?');
             } else {
