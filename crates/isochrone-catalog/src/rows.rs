@@ -19,6 +19,7 @@ use isochrone_types::fit::{Misfit, misfit};
 use isochrone_types::key::decode_key;
 use isochrone_types::row::{append_column, decode_row, encode_row};
 use isochrone_types::text::to_text;
+use isochrone_types::text_search::TSQUERY;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
 use crate::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
@@ -32,7 +33,7 @@ pub fn key_loses(ty: Type) -> bool {
     match ty {
         Type::Numeric(_) | Type::Char(_) | Type::Interval(_) | Type::Float4 | Type::Float8 => true,
         ty if let Some(e) = ty.element() => key_loses(e),
-        Type::Citext | Type::Composite(_) | Type::Jsonb => true,
+        Type::Citext | Type::Composite(_) | Type::Jsonb | TSQUERY => true,
         Type::Packed(kind) | Type::Dimensioned(kind, _) if kind.has_dimensions() => true,
         ty if let Some(subtype) = ty.subtype() => key_loses(subtype),
         _ => false,

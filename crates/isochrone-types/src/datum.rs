@@ -432,10 +432,7 @@ pub fn hash(d: &Datum, h: &mut impl Hasher) {
         Datum::Record(r) => r.significant().hash(h),
         Datum::Ranges(r) => r.spans.hash(h),
         Datum::Bits(s) => s.hash(h),
-        Datum::Packed(kind, b) if kind.has_dimensions() || *kind == crate::Packed::Cube => {
-            kind.sortable(b).hash(h)
-        }
-        Datum::Packed(_, b) => b.hash(h),
+        Datum::Packed(kind, b) => kind.sortable(b).hash(h),
         Datum::Oid(v) => h.write_i64(*v as i64),
         Datum::Array(a) => {
             h.write_usize(a.items.len());

@@ -264,6 +264,9 @@ fn decode(ty: &Type, input: &mut &[u8]) -> Result<Datum> {
         | Type::Dimensioned(kind, _) => {
             crate::vector::order::from_sortable(*kind, &ordered::take_bytes(input)?)?
         }
+        Type::Packed(crate::Packed::Tsquery) => {
+            crate::text_search::query::from_sort_key(&ordered::take_bytes(input)?)
+        }
         Type::Packed(kind) => kind.value(kind.sortable(&ordered::take_bytes(input)?)),
         Type::Composite(_) => crate::record::stored(*ty, decode_parts(input)?)?,
         Type::Range(_) | Type::Multirange(_) => crate::range::from_parts(*ty, &decode_parts(input)?),

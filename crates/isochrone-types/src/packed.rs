@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::binary::bad;
 use crate::text::is_space;
-use crate::text_search::{query_forms, query_parser, vector_forms};
+use crate::text_search::{query, query_forms, query_parser, vector_forms};
 use crate::vector::{self, Vector};
 use crate::{CastContext, CastKind, Datum, Error, Numeric, Result, Settings, Type};
 
@@ -125,6 +125,7 @@ impl Packed {
         match self {
             Packed::Money => (number(bytes) ^ 1 << 63).to_be_bytes().to_vec().into(),
             Packed::Cube => cube::canonical(bytes).into(),
+            Packed::Tsquery => query::sort_key(bytes).into(),
             _ => bytes.into(),
         }
     }

@@ -3,7 +3,7 @@
 //!     text --[parser]--> tokens --[configuration, dictionary]--> lexemes --> tsvector, tsquery
 //!
 //! [`Vector`] and [`Query`] read stored values in place; `docs/formats/rows.md` has their layouts. The bytes
-//! of both compare as their values do, so keys and sorts need nothing from here.
+//! of a vector compare as its value does. A query begins with its sort key.
 //!
 //! Lexemes are stored in rows and indexes. So the parser, the stemmers and the word lists must give the same
 //! results in every release (ADR 52).

@@ -197,6 +197,17 @@ impl<'a> Query<'a> {
     }
 }
 
+/// What queries are compared by. As in PostgreSQL, it has neither weights nor prefix marks.
+pub(crate) fn sort_key(bytes: &[u8]) -> &[u8] {
+    let key = bytes.split_last_chunk().and_then(|(all, n)| all.get(..u32::from_be_bytes(*n) as usize));
+    key.unwrap_or_default()
+}
+
+/// A query that is equal to those with this sort key. It has no items.
+pub(crate) fn from_sort_key(key: &[u8]) -> Datum {
+    Packed::Tsquery.value([key, &(key.len() as u32).to_be_bytes()].concat())
+}
+
 /// PostgreSQL orders terms by this number: a CRC-32 that shifts left, over the table of one that shifts
 /// right, as a signed number and descending.
 pub(super) fn term_order(lexeme: &[u8]) -> u32 {
