@@ -28,6 +28,9 @@ pub(crate) struct Like {
 
 impl Like {
     pub fn new(ctx: &DdlContext<'_>, name: &Name, options: &[(LikeOption, bool)]) -> Result<Like, Error> {
+        if ctx.names().composite_named(name).is_some() {
+            return Err(Error::unsupported("LIKE with a composite type"));
+        }
         let table = ctx.named(name)?;
         ctx.names().require(table.oid, Kind::Table, "r")?;
         Ok(Like { source: table, options: options.to_vec() })

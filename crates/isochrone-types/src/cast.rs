@@ -471,6 +471,12 @@ const _: () = assert!(DATE_INFINITY == i32::MAX && DATE_NEG_INFINITY == i32::MIN
 /// and preference). All unknown: text. A modifier survives when all have the same. `what` names the construct for the
 /// message (42804), such as `CASE`.
 pub fn common_type(types: &[Type], what: &str) -> Result<Type> {
+    common_type_with(types, what, &|_, _| false)
+}
+
+/// [`common_type`] where users have defined implicit casts, from the first type to the second.
+pub fn common_type_with(types: &[Type], what: &str, is_defined: &dyn Fn(Type, Type) -> bool) -> Result<Type> {
+    let converts = |from, to| can_cast(&from, &to, CastContext::Implicit) || is_defined(from, to);
     let Some(&first) = types.first() else { return Ok(Type::Text) };
     if first != Type::Unknown && types.iter().all(|t| *t == first) {
         return Ok(first);
@@ -484,7 +490,9 @@ pub fn common_type(types: &[Type], what: &str) -> Result<Type> {
         match chosen {
             None => chosen = Some(t),
             Some(c) if c == t => {}
-            Some(c) if c.is_row() && t.is_row() => chosen = Some(c.max(t)),
+            Some(c) if c.is_row() && t.is_row() && !is_defined(c, t) && !is_defined(t, c) => {
+                chosen = Some(c.max(t))
+            }
             Some(c) if c.category() != t.category() => {
                 return Err(Error::new(
                     SqlState::DATATYPE_MISMATCH,
@@ -492,10 +500,7 @@ pub fn common_type(types: &[Type], what: &str) -> Result<Type> {
                 ));
             }
             Some(c) => {
-                if !c.is_preferred()
-                    && can_cast(&c, &t, CastContext::Implicit)
-                    && !can_cast(&t, &c, CastContext::Implicit)
-                {
+                if !c.is_preferred() && converts(c, t) && !converts(t, c) {
                     chosen = Some(t);
                 }
             }
@@ -503,7 +508,7 @@ pub fn common_type(types: &[Type], what: &str) -> Result<Type> {
     }
     let Some(chosen) = chosen else { return Ok(Type::Text) };
     for t in types {
-        if !can_cast(t, &chosen, CastContext::Implicit) {
+        if !converts(*t, chosen) {
             return Err(Error::new(
                 SqlState::CANNOT_COERCE,
                 format!("{what} could not convert type {} to {}", t.base_sql_name(), chosen.base_sql_name()),

@@ -76,7 +76,7 @@ mod work;
 
 pub use aggregate::{AggState, AggregateSpec};
 pub use array::Array;
-pub use cast::{CastContext, CastKind, can_cast, cast, cast_kind, common_type};
+pub use cast::{CastContext, CastKind, can_cast, cast, cast_kind, common_type, common_type_with};
 pub use datum::{Datum, Interval, compare, hash, is_distinct};
 pub use encoding::Encoding;
 pub use error::{Error, Result, SqlState};

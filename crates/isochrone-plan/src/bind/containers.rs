@@ -1,7 +1,7 @@
 //! Binding of values that hold others: constructors of arrays, subscripts and slices.
 
 use isochrone_syntax::ast::{self, Step};
-use isochrone_types::{CastContext, Datum, Error, SqlState, Type, array, common_type, function};
+use isochrone_types::{CastContext, Datum, Error, SqlState, Type, array, function};
 
 use super::Binder;
 use crate::expr::{Expr, Function, Kind};
@@ -27,7 +27,7 @@ impl Binder<'_> {
                 )
                 .with_hint("Explicitly cast to the desired type, for example ARRAY[]::integer[]."));
             }
-            None => (common_type(&types, "ARRAY")?.base(), CastContext::Implicit),
+            None => (self.common_type(&types, "ARRAY")?.base(), CastContext::Implicit),
         };
         let items = items.into_iter().map(|i| self.cast_to(i, ty, context)).collect::<Result<Vec<_>, _>>()?;
         let constant = |e: &Expr| if let Kind::Const(d) = &e.kind { Some(Ok(d.clone())) } else { None };

@@ -165,6 +165,7 @@ impl Binder<'_> {
             "||" | "array_cat" => &[Array, Array],
             "array_append" | "array_remove" | "array_position" | "array_positions" => &[Array, Element],
             "array_prepend" => &[Element, Array],
+            "width_bucket" if args.len() == 2 => &[Element, Array],
             "array_replace" => &[Array, Element, Element],
             "lag" | "lead" => &[Element, Other, Element],
             _ => return Ok(()),

@@ -6,7 +6,7 @@ use isochrone_base::limits::PARAMETERS_MAX;
 use isochrone_syntax::ast::{self, ExprKind, IsTest, Literal};
 use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::{Span, compile};
-use isochrone_types::{Datum, Error, SqlState, Type, Volatility, common_type, text};
+use isochrone_types::{Datum, Error, SqlState, Type, Volatility, text};
 
 use super::derivation::common;
 use super::{Binder, Scope};
@@ -297,7 +297,7 @@ impl Binder<'_> {
         // PostgreSQL looks at ELSE first.
         let mut types: Vec<Type> = other.iter().map(|e| e.ty).collect();
         types.extend(results.iter().map(|e| e.ty));
-        let ty = common_type(&types, "CASE")?;
+        let ty = self.common_type(&types, "CASE")?;
         let mut branches = Vec::new();
         for (c, r) in conditions.into_iter().zip(results) {
             let r = self.coerce(r, ty)?;

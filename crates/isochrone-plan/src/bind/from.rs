@@ -6,7 +6,7 @@ use std::sync::Arc;
 use isochrone_catalog::bound::Binding;
 use isochrone_catalog::relation::Relation;
 use isochrone_syntax::ast::{self, JoinCondition, Source};
-use isochrone_types::{Error, SqlState, common_type};
+use isochrone_types::{Error, SqlState};
 
 use super::{Binder, Entry, too_many};
 use crate::expr::{ColId, Expr, Kind};
@@ -196,7 +196,7 @@ impl Binder<'_> {
 
     /// The value of a column of USING.
     fn merged_value(&mut self, kind: ast::JoinKind, left: Expr, right: Expr) -> Result<Expr, Error> {
-        let ty = common_type(&[left.ty, right.ty], "JOIN/USING")?;
+        let ty = self.common_type(&[left.ty, right.ty], "JOIN/USING")?;
         match kind {
             ast::JoinKind::Full => {
                 Ok(Expr::new(Kind::Coalesce(vec![self.coerce(left, ty)?, self.coerce(right, ty)?]), ty))

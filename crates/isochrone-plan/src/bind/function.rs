@@ -2,9 +2,7 @@
 
 use isochrone_syntax::ast::{self, ExprKind};
 use isochrone_syntax::compile::check_list;
-use isochrone_types::{
-    CastContext, Datum, Error, SqlState, Type, aggregate, common_type, function, resolve_function,
-};
+use isochrone_types::{CastContext, Datum, Error, SqlState, Type, aggregate, function, resolve_function};
 
 use super::Binder;
 use super::collation::{Need, keyed_result, unkeyed};
@@ -188,7 +186,8 @@ impl Binder<'_> {
     pub(super) fn scalar_call(&mut self, name: &str, mut args: Vec<Expr>) -> Result<Expr, Error> {
         match (name, args.len()) {
             ("coalesce" | "greatest" | "least", 1..) => {
-                let ty = common_type(&Vec::from_iter(args.iter().map(|a| a.ty)), &name.to_uppercase())?;
+                let ty =
+                    self.common_type(&Vec::from_iter(args.iter().map(|a| a.ty)), &name.to_uppercase())?;
                 let items = args.into_iter().map(|a| self.coerce(a, ty)).collect::<Result<Vec<_>, _>>()?;
                 if name == "coalesce" {
                     return Ok(Expr::new(Kind::Coalesce(items), ty));

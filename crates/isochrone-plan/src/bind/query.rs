@@ -3,7 +3,7 @@
 use isochrone_syntax::ast::{self, Direction, ExprKind, Literal, LockWait, QueryBody};
 use isochrone_syntax::compile::check_list;
 use isochrone_types::cast::can_cast;
-use isochrone_types::{Error, SqlState, Type, common_type};
+use isochrone_types::{Error, SqlState, Type};
 
 use super::derivation::{Derived, common};
 use super::locking::not_lockable;
@@ -239,7 +239,8 @@ impl Binder<'_> {
         for i in 0..width {
             let column: Vec<Type> = rows.iter().map(|r| r[i].ty).collect();
             let unknown = column.iter().all(|t| *t == Type::Unknown);
-            let ty = if unknown && keep_unknown { Type::Unknown } else { common_type(&column, "VALUES")? };
+            let ty =
+                if unknown && keep_unknown { Type::Unknown } else { self.common_type(&column, "VALUES")? };
             types.push(ty);
         }
         for r in &mut rows {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use isochrone_syntax::ast;
-use isochrone_types::{Error, Type, common_type};
+use isochrone_types::{Error, Type};
 
 use super::collation::Need;
 use super::derivation::common;
@@ -61,7 +61,7 @@ impl Binder<'_> {
                 return Err(Error::syntax(format!("each {name} query must have the same number of columns")));
             }
             for (t, o) in types.iter_mut().zip(&arm.out) {
-                *t = common_type(&[*t, o.ty], name)?;
+                *t = self.common_type(&[*t, o.ty], name)?;
             }
             settled.push(types.clone());
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use isochrone_syntax::ast::{self, QueryBody, SetOperator};
 use isochrone_syntax::compile;
-use isochrone_types::{Error, SqlState, Type, common_type};
+use isochrone_types::{Error, SqlState, Type};
 
 use super::{Binder, BoundQuery, CteDef, search, too_many};
 use crate::expr::{ColId, Expr};
@@ -296,7 +296,7 @@ impl Binder<'_> {
         }
         for ((first, later), n) in out.iter().zip(&right.out).zip(1..) {
             self.check_recursive_collation(first, later, all)?;
-            let (ty, overall) = (first.ty, common_type(&[first.ty, later.ty], "UNION")?);
+            let (ty, overall) = (first.ty, self.common_type(&[first.ty, later.ty], "UNION")?);
             if ty != later.ty && ty != overall.base() {
                 let message = format!(
                     "recursive query \"{name}\" column {n} has type {ty} in non-recursive term but type {overall} overall"

@@ -60,6 +60,13 @@ impl<'a> Binder<'a> {
             .map_or_else(|| can_cast(&from, &to, context), |(_, cast)| cast.applies(context))
     }
 
+    /// [`isochrone_types::common_type`] with the casts of users.
+    pub(in crate::bind) fn common_type(&self, types: &[Type], what: &str) -> Result<Type, Error> {
+        isochrone_types::common_type_with(types, what, &|from, to| {
+            self.defined_cast(from, to).is_some_and(|(_, cast)| cast.applies(CastContext::Implicit))
+        })
+    }
+
     /// Converts by what [`Binder::defined_cast`] has found.
     pub(in crate::bind) fn apply_cast(
         &mut self,
