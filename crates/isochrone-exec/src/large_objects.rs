@@ -10,7 +10,7 @@ use isochrone_catalog::large_objects::descriptors::Descriptor;
 use isochrone_catalog::large_objects::functions::DESCRIPTION;
 use isochrone_catalog::large_objects::{Header, LargeObjects, Part, SIZE_MAX};
 use isochrone_catalog::session_state::SessionShared;
-use isochrone_kv::{KvTxn, Lock};
+use isochrone_kv::{KvTxn, Lock, Savepoint};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Settings, SqlState};
 
@@ -20,7 +20,7 @@ use crate::Exec;
 const WRITE: i64 = 0x2_0000;
 const READ: i64 = 0x4_0000;
 
-/// Runs one of them. Like a routine, it sees what its own statement has written.
+/// Runs one of them. As in PostgreSQL, only a writer sees what its own statement has written.
 pub(crate) async fn call(name: &str, args: &[Datum], x: &mut Exec<'_>) -> Result<Datum, Error> {
     let unsupported = || Error::unsupported(format!("{name} in this place"));
     let (names, session) = x.catalog.names().zip(x.catalog.session()).ok_or_else(unsupported)?;
@@ -32,8 +32,11 @@ pub(crate) async fn call(name: &str, args: &[Datum], x: &mut Exec<'_>) -> Result
     session.objects.large_objects().enter(x.txn.id());
     let (outer, objects) = (x.before_call()?, LargeObjects(names.snapshot.database));
     let names = Names { role: session.role(), ..names.clone() };
-    let mut call = Call { name, args, objects, txn: &mut *x.txn, names, session, settings: x.eval.settings };
+    let before = x.state.changes.as_ref().map_or_else(|| x.txn.mark(), |changes| changes.before);
+    let (txn, settings) = (&mut *x.txn, x.eval.settings);
+    let mut call = Call { name, args, objects, txn, before, names, session, settings };
     let value = call.run().await;
+    x.txn.show();
     x.after_call(outer).and(value)
 }
 
@@ -48,6 +51,8 @@ struct Call<'a> {
     args: &'a [Datum],
     objects: LargeObjects,
     txn: &'a mut dyn KvTxn,
+    /// Marks the writes before the statement.
+    before: Savepoint,
     names: Names,
     session: &'a SessionShared,
     settings: &'a Settings,
@@ -121,6 +126,7 @@ impl<'a> Call<'a> {
             }
             "lo_get" => {
                 let length = if self.args.len() == 1 { SIZE_MAX } else { position(self.number(2))? };
+                self.txn.hide(self.before);
                 let header = objects.header(self.txn, oid, Lock::None).await?;
                 header.require(&self.names, "r")?;
                 self.read(&header, position(self.number(1))?, length).await.map(Datum::bytes)
@@ -153,9 +159,12 @@ impl<'a> Call<'a> {
                 "invalid flags for opening a large object: {mode}"
             )));
         }
+        let as_of = (mode & WRITE == 0).then(|| (self.txn.statement(), self.before));
+        if as_of.is_some() {
+            self.txn.hide(self.before);
+        }
         let header = self.objects.header(self.txn, oid, Lock::None).await?;
-        header.require(&self.names, if mode & WRITE == 0 { "r" } else { "rw" })?;
-        let as_of = (mode & WRITE == 0).then(|| (self.txn.statement(), self.txn.mark()));
+        header.require(&self.names, if as_of.is_some() { "r" } else { "rw" })?;
         let number = self.session.objects.large_objects().open(Descriptor { oid, position: 0, as_of })?;
         Ok(Datum::Int4(number as i32))
     }

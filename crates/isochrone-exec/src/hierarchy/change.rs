@@ -125,6 +125,7 @@ pub(super) async fn run(
 /// MERGE, by the rules of [`crate::merge`]. Gives the number of rows that were written.
 pub(super) async fn merge(p: &MergePlan, writer: &mut Writer<'_>, x: &mut Exec<'_>) -> Result<u64, Error> {
     let (mut op, mut changed) = (Op::new(&p.input), 0);
+    writer.is_merge = true;
     while let Some(batch) = op.next(&p.input, x).await? {
         for r in 0..batch.len() {
             x.pause(1).await?;

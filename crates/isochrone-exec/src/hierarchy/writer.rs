@@ -94,12 +94,14 @@ pub(crate) struct Writer<'p> {
     pub(super) members: &'p Members,
     /// It updates for ON CONFLICT, which may not move a row.
     pub(super) is_upsert: bool,
+    /// It updates for MERGE. As in PostgreSQL, transition tables then show a moved row as deleted and inserted.
+    pub(super) is_merge: bool,
     open: FxHashMap<u32, Arc<Member>>,
 }
 
 impl<'p> Writer<'p> {
     pub fn new(members: &'p Members) -> Writer<'p> {
-        Writer { members, is_upsert: false, open: FxHashMap::default() }
+        Writer { members, is_upsert: false, is_merge: false, open: FxHashMap::default() }
     }
 
     /// Locks a member for writing, and gives the plan for what it is now.
@@ -248,7 +250,9 @@ impl<'p> Writer<'p> {
         if let Some(new) = &new {
             self.store(new, Event::Update, checks, x).await?;
         }
-        self.capture(Event::Update, [Some(old), new.as_ref()], x)?;
+        let events = if self.is_merge { [Event::Delete, Event::Insert] } else { [Event::Update; 2] };
+        self.capture(events[0], [Some(old), None], x)?;
+        self.capture(events[1], [None, new.as_ref()], x)?;
         Ok(new)
     }
 

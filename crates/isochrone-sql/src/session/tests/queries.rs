@@ -407,3 +407,13 @@ async fn views_of_views_are_bounded() {
 async fn branches_that_are_not_taken_do_not_run() {
     as_recorded("branches").await;
 }
+
+#[tokio::test]
+async fn rare_characters_convert_as_in_postgresql() {
+    as_recorded("rare_characters").await;
+}
+
+#[tokio::test]
+async fn fine_points_of_equality_snapshots_and_casts() {
+    as_recorded("fine_points").await;
+}
