@@ -426,6 +426,15 @@ pub const BUGS: &[Bug] = &[
     bug("dead-span-not-cut", "scans still skip a deleted range after a row was written into it", &["DD3"]),
     bug("dead-span-hides-the-past", "a scan skips rows that were deleted after its snapshot", &["DD3"]),
     bug("setval-repeated", "a statement that is retried sets its sequence again", &["SIM60"]),
+    bug("map-locked-over-a-write", "a merge keeps the map of shards locked while it writes", &["TH7"]),
+    bug("merge-overtakes-a-job", "a merge does not wait for the job of its right half", &["TH8"]),
+    bug("round-stays-open", "a compaction is chosen after another has changed the levels", &["TH9"]),
+    bug("point-read-ignores-ranges", "a read by key finds a row of a deleted range", &["RG1"]),
+    bug("rewritten-range-not-marked", "a range still counts as empty after a key was put into it", &["RG2"]),
+    bug("purge-before-the-flush", "rows leave the files before their deletion is durable", &["RG3"]),
+    bug("range-tombstone-removed-early", "a range tombstone goes while it still hides rows", &["RG4"]),
+    bug("ingestion-skips-the-flush", "files are ingested before earlier batches are durable", &["IG1"]),
+    bug("ingestion-ignores-tombstones", "rows are ingested into a range that counts as empty", &["IG2"]),
 ];
 
 thread_local! {
@@ -446,6 +455,21 @@ pub fn has(name: &'static str) -> bool {
 /// The bug of that name.
 pub fn find(name: &str) -> Option<&'static Bug> {
     BUGS.iter().find(|b| b.name == name)
+}
+
+/// The bug of this thread, for one that it starts.
+pub fn injected() -> Option<&'static Bug> {
+    ON.get().and_then(find)
+}
+
+/// For the tests of what the simulator cannot run: `test` must pass, and must panic with this bug injected.
+/// A build that cannot inject bugs runs only the first half.
+pub fn assert_finds(name: &str, test: impl Fn() + std::panic::RefUnwindSafe) {
+    test();
+    inject(Some(find(name).expect("the bug is in the bank")));
+    let is_found = !IN_THIS_BUILD || std::panic::catch_unwind(&test).is_err();
+    inject(None);
+    assert!(is_found, "the bug {name} is not found");
 }
 
 /// Injects a bug on this thread, or none. No effect in a build without debug assertions.

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
-use isochrone_base::{Bytes, KeyRange, LogIndex, Term, Timestamp, version};
+use isochrone_base::{Bytes, KeyRange, LogIndex, Term, Timestamp, bank, version};
 use isochrone_storage::{Snapshot, WriteBatch, mvcc};
 
 use crate::api::Error;
@@ -144,7 +144,10 @@ impl Shards {
         let rows = self.engine.snapshot();
         // TH8.
         let right = self.right_half(shard, admin);
-        let right_waits = right.as_ref().map(|s| s.applying.lock().expect("nothing panics while applying"));
+        let right_waits = right
+            .as_ref()
+            .filter(|_| !bank::has("merge-overtakes-a-job"))
+            .map(|s| s.applying.lock().expect("nothing panics while applying"));
         // Held until the batch is written: no snapshot or removal finds a merge half done.
         let turn = self.map_turn();
         let mut g = shard.lock();
@@ -201,7 +204,9 @@ impl Shards {
         }
         g.pending.push_back(effect);
         drop(g);
+        let locked = bank::has("map-locked-over-a-write").then(|| self.read_map());
         self.engine.write(batch).map_err(|e| e.to_string())?;
+        drop(locked);
         if let Some(right) = &absorbed {
             let mut map = turn.write();
             map.absorbed.insert(right.id);

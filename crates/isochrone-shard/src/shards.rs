@@ -209,7 +209,7 @@ pub struct Shards {
     pub(crate) node: NodeId,
     pub(crate) clock: Arc<Hlc>,
     pub(crate) config: Arc<Config>,
-    map: RwLock<Map>,
+    pub(crate) map: RwLock<Map>,
     map_turn: Mutex<()>,
     /// Held while a snapshot is installed: one at a time.
     pub(crate) installs: Mutex<()>,

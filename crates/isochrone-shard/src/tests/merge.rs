@@ -1,6 +1,6 @@
 //! Merges, step by step (M1 to M4).
 
-use isochrone_base::{KeyRange, ShardId};
+use isochrone_base::{KeyRange, ShardId, bank};
 use isochrone_storage::mvcc::DeadSpanLimits;
 
 use super::harness::*;
@@ -53,10 +53,16 @@ fn m3_rows_records_and_bounds_of_both_are_kept() {
 
 #[test]
 fn th7_th8_while_a_commit_is_written_the_map_is_read_and_the_right_half_is_not_applied() {
+    bank::assert_finds("map-locked-over-a-write", look_at_a_commit);
+    bank::assert_finds("merge-overtakes-a-job", look_at_a_commit);
+}
+
+fn look_at_a_commit() {
     let w = begun();
     assert!(step(&w, Freeze));
     let (shards, right) = (w.shards.clone(), w.shards.get(RIGHT).unwrap());
     *w.hooked.at_write.lock().unwrap() = Some(Box::new(move || {
+        assert!(shards.map.try_write().is_ok());
         assert!(shards.get(RIGHT).unwrap().applying.try_lock().is_err());
     }));
     assert!(step(&w, Commit) && w.hooked.at_write.lock().unwrap().is_none());

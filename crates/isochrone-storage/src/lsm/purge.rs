@@ -19,7 +19,7 @@ use std::ops::Bound;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use isochrone_base::{KeyRange, Timestamp};
+use isochrone_base::{KeyRange, Timestamp, bank};
 use lsm_tree::AbstractTree;
 use lsm_tree::compaction::filter::Context;
 use lsm_tree::compaction::{CompactionFilter, Factory, ItemAccessor, Verdict};
@@ -53,7 +53,8 @@ impl Shared {
     }
 
     fn note_dead_ranges(&self, gate: &Gate, tombstones: &RangeTombstones) {
-        let dead = tombstones.0.iter().filter(|t| !t.is_rewritten && t.batch <= gate.flushed);
+        let flushed = if bank::has("purge-before-the-flush") { u64::MAX } else { gate.flushed };
+        let dead = tombstones.0.iter().filter(|t| !t.is_rewritten && t.batch <= flushed);
         *self.dead_ranges.lock() = dead.map(|t| t.range.clone()).collect();
     }
 }
@@ -130,7 +131,7 @@ fn remove(shared: &Shared, tombstone: &RangeTombstone, deletes_rows: bool) -> Re
         if shared.stopping.load(Ordering::Acquire) {
             return Err(Error::Closed);
         }
-        if hidden.is_empty() {
+        if hidden.is_empty() || bank::has("range-tombstone-removed-early") {
             continue;
         }
         let mut gate = shared.wait_for_room(shared.gate(), &WriteBatch::new())?;

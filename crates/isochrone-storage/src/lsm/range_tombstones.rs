@@ -15,7 +15,7 @@
 //!        range of any other holds no live row.
 
 use isochrone_base::codec::{self, put_bytes};
-use isochrone_base::{Bytes, Key, KeyRange};
+use isochrone_base::{Bytes, Key, KeyRange, bank};
 
 use super::scan::{Chunk, Source};
 use crate::batch::RESERVED_PREFIX;
@@ -82,7 +82,8 @@ impl RangeTombstones {
         });
         let mut all = Vec::from_iter(self.0.iter().cloned().chain(new));
         for tombstone in all.iter_mut().filter(|t| !t.is_rewritten) {
-            tombstone.is_rewritten = batch.puts_in(&tombstone.range);
+            tombstone.is_rewritten =
+                batch.puts_in(&tombstone.range) && !bank::has("rewritten-range-not-marked");
             if tombstone.is_rewritten || tombstone.id.0 == seqno {
                 tombstone.store(batch);
             }

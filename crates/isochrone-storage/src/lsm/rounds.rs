@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::ThreadId;
 
+use isochrone_base::bank;
 use lsm_tree::compaction::filter::Context;
 use lsm_tree::compaction::{CompactionFilter, Factory, ItemAccessor, Verdict};
 
@@ -39,7 +40,8 @@ struct State {
 
 impl State {
     fn admits(&self) -> bool {
-        self.is_wanted && !self.is_choosing && !self.is_closed && self.loners == 0
+        let is_open = !self.is_closed || bank::has("round-stays-open");
+        self.is_wanted && !self.is_choosing && is_open && self.loners == 0
     }
 }
 
@@ -191,6 +193,10 @@ mod tests {
 
     #[test]
     fn th9_a_merge_ends_behind_the_last_choice_and_nobody_joins_until_all_have_left() {
+        bank::assert_finds("round-stays-open", end_a_merge_during_a_choice);
+    }
+
+    fn end_a_merge_during_a_choice() {
         let rounds = Arc::new(Rounds::default());
         rounds.request();
         let chooser = rounds.join().unwrap();

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp, bank};
 use lsm_tree::{AbstractTree, Tree};
 
 use super::map_error;
@@ -77,7 +77,7 @@ impl View {
         if key.len() > ENGINE_KEY_BYTES_MAX {
             return Ok(None);
         }
-        if self.tombstones.may_hide(key) {
+        if self.tombstones.may_hide(key) && !bank::has("point-read-ignores-ranges") {
             let row = self.scan(&KeyRange::point(key), false, seqno, Timestamp::MIN).next().transpose();
             return Ok(row.map_err(|e| map_error("read", e))?.and_then(|row| row.value));
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use isochrone_base::KeyRange;
+use isochrone_base::bank::assert_finds;
 use isochrone_storage::{Engine, Error, LsmConfig, LsmEngine, Reader, WriteBatch};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -139,6 +140,24 @@ proptest! {
     }
 }
 
+fn write(writes: &[Write]) -> Op {
+    Op::Batch(writes.to_vec(), true)
+}
+
+#[test]
+fn rg1_a_read_by_key_finds_no_row_of_a_deleted_range() {
+    assert_finds("point-read-ignores-ranges", || {
+        run(&mut LsmRig::new(), vec![write(&[Write::Put(3)]), write(&[Write::DeleteRange(2, 9)])]);
+    });
+}
+
+#[test]
+fn rg2_a_key_that_is_put_into_a_deleted_range_is_read() {
+    assert_finds("rewritten-range-not-marked", || {
+        run(&mut LsmRig::new(), vec![write(&[Write::DeleteRange(2, 9)]), write(&[Write::Put(3)])]);
+    });
+}
+
 fn key(table: u8, row: u32) -> Vec<u8> {
     [&[b't', table][..], &row.to_be_bytes()].concat()
 }
@@ -203,13 +222,15 @@ fn files_and_compactions_give_the_space_back_without_deletions_of_keys() {
 
 #[test]
 fn rg3_a_deletion_that_is_not_durable_removes_no_row() {
-    let dir = tempfile::tempdir().unwrap();
-    let engine = open(&dir);
-    load(&engine, 1..=1, 100);
-    delete(&engine, table(1));
-    engine.compact().unwrap();
-    drop(engine);
-    assert_eq!(rows(&open(&dir), &table(1), false).len(), 100);
+    assert_finds("purge-before-the-flush", || {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = open(&dir);
+        load(&engine, 1..=1, 100);
+        delete(&engine, table(1));
+        engine.compact().unwrap();
+        drop(engine);
+        assert_eq!(rows(&open(&dir), &table(1), false).len(), 100);
+    });
 }
 
 #[test]
@@ -234,6 +255,19 @@ fn rg2_rows_of_a_rewritten_range_stay_through_restarts_and_the_purge() {
     drop(engine);
     let engine = open(&dir);
     assert_eq!((rows(&engine, &table(1), false).len(), engine.range_tombstones()), (10 + late.len(), 0));
+}
+
+#[test]
+fn rg4_the_old_rows_of_a_rewritten_range_go_before_its_tombstone() {
+    assert_finds("range-tombstone-removed-early", || {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = open(&dir);
+        load(&engine, 1..=1, 100);
+        delete(&engine, table(1));
+        load(&engine, 1..=1, 10);
+        await_tombstones(&engine, 0);
+        assert_eq!(rows(&engine, &table(1), false).len(), 10);
+    });
 }
 
 #[test]
