@@ -12,7 +12,7 @@
 //!
 //! Installing: (1) one batch removes the descriptor and sets the mark "installing", which lists the keys that are
 //! doomed: the replica's old range, and the new one; (2) those keys and the records are cleared, in bounded batches;
-//! (3) the rows are written; (4) one batch removes the mark and sets descriptor and progress; (5) the engine is
+//! (3) the rows are ingested; (4) one batch removes the mark and sets descriptor and progress; (5) the engine is
 //! flushed. Only then may the file go.
 //!
 //! Invariants

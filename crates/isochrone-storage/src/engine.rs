@@ -30,6 +30,9 @@ pub type ScanIter = Box<dyn Iterator<Item = Result<(Bytes, Bytes)>> + Send>;
 /// See [`Reader::visit`].
 pub(crate) type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
 
+/// Keys with their values, for [`Engine::ingest`].
+pub type Rows<'a> = dyn Iterator<Item = (Bytes, Bytes)> + 'a;
+
 /// Called on the engine's flush thread with the new [`Engine::flushed_seq`]. Must be quick and must not call the
 /// engine's `flush`.
 pub type FlushCallback = Box<dyn Fn(u64) + Send + Sync>;
@@ -114,6 +117,15 @@ pub trait Engine: Reader {
     /// nothing was written.
     fn write(&self, batch: WriteBatch) -> Result<()>;
 
+    /// Writes many rows as a sequence of batches of about `batch_bytes` would. Their keys are distinct and
+    /// absent, and nobody else writes or deletes them meanwhile. It costs least if they ascend. Blocks.
+    ///
+    /// # Errors
+    /// As [`Engine::write`] and [`Engine::flush`]; some of the rows may have been written.
+    fn ingest(&self, rows: &mut Rows<'_>, batch_bytes: usize) -> Result<()> {
+        write_in_batches(self, rows, batch_bytes)
+    }
+
     /// The number of the last batch written; 0 if none since the engine was opened.
     fn written_seq(&self) -> u64;
 
@@ -165,6 +177,22 @@ pub trait Engine: Reader {
     fn stats(&self) -> EngineStats;
 }
 
+pub(crate) fn write_in_batches<E: Engine + ?Sized>(
+    engine: &E,
+    rows: &mut Rows<'_>,
+    bytes: usize,
+) -> Result<()> {
+    let mut batch = WriteBatch::new();
+    for (key, value) in rows {
+        // A copy, so that no row keeps the buffer in memory that it is a part of.
+        batch.put(key.to_vec(), Bytes::copy_from_slice(&value));
+        if batch.bytes() >= bytes {
+            engine.write(std::mem::take(&mut batch))?;
+        }
+    }
+    engine.write(batch)
+}
+
 /// Figures of an engine, since it was opened unless said otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EngineStats {
@@ -172,6 +200,8 @@ pub struct EngineStats {
     pub batches: u64,
     /// Bytes of keys and values written.
     pub bytes_written: u64,
+    /// Bytes of keys and values that went straight to table files.
+    pub ingested_bytes: u64,
     /// Flushes done.
     pub flushes: u64,
     /// Bytes in memory flushed.

@@ -31,6 +31,11 @@ pub const METRICS: &[Metric] = &[
     counter("isochrone_storage_written_bytes_total", "Bytes of keys and values written.", |s| {
         s.bytes_written
     }),
+    counter(
+        "isochrone_storage_ingested_bytes_total",
+        "Bytes of snapshots written straight to table files.",
+        |s| s.ingested_bytes,
+    ),
     counter("isochrone_storage_flushes_total", "Flushes done.", |s| s.flushes),
     counter("isochrone_storage_flushed_bytes_total", "Bytes of memory flushed.", |s| s.flushed_bytes),
     counter("isochrone_storage_compactions_total", "Compactions done.", |s| s.compactions),

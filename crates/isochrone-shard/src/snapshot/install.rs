@@ -248,24 +248,22 @@ impl Shards {
         let shard = staged.meta.shard;
         let state = mvcc::state_prefix(shard);
         let (mut descriptor, mut applied) = (None, None);
-        let mut batch = WriteBatch::new();
-        for at in &staged.chunks {
-            let chunk = staged.chunk(*at)?;
+        let mut read = |at| -> Result<Vec<(Bytes, Bytes)>, SnapshotError> {
+            let mut chunk = staged.chunk(at)?;
             self.engine.raise_version(chunk.version)?; // V3
-            for (key, value) in chunk.rows {
-                match key.strip_prefix(state.as_slice()) {
-                    Some(SHARD) => descriptor = Some(value),
-                    Some(APPLIED) => applied = Some(value),
-                    Some(_) => return damaged("it has changed since it was checked"),
-                    // A copy, so that no row keeps its whole chunk in memory.
-                    None => batch.put(key.to_vec(), Bytes::copy_from_slice(&value)),
-                }
-                if batch.bytes() >= bytes {
-                    self.engine.write(std::mem::take(&mut batch))?;
+            for (key, value) in chunk.rows.extract_if(.., |(key, _)| key.starts_with(&state)) {
+                match &key[state.len()..] {
+                    SHARD => descriptor = Some(value),
+                    APPLIED => applied = Some(value),
+                    _ => return damaged("it has changed since it was checked"),
                 }
             }
-        }
-        self.engine.write(batch)?;
+            Ok(chunk.rows)
+        };
+        let mut outcome = Ok(());
+        let chunks = staged.chunks.iter().map_while(|at| read(*at).map_err(|e| outcome = Err(e)).ok());
+        self.engine.ingest(&mut chunks.flatten(), bytes)?;
+        outcome?;
         match (descriptor, applied) {
             (Some(descriptor), Some(applied)) => Ok(Replicated::decode(shard, descriptor, applied)?),
             _ => damaged("it has changed since it was checked"),

@@ -24,6 +24,7 @@
 
 mod blocks;
 mod dir;
+mod ingest;
 mod memtable;
 mod purge;
 mod range_tombstones;
@@ -38,7 +39,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, RwLock};
 
-use isochrone_base::{Bytes, ClusterVersion, Key, KeyRange, Timestamp, version};
+use isochrone_base::{Bytes, ClusterVersion, Key, KeyRange, Timestamp, bank, version};
 use lsm_tree::config::{
     BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry,
     PinningPolicy, RestartIntervalPolicy,
@@ -47,7 +48,7 @@ use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, SequenceNumberCoun
 
 pub use self::blocks::{DiskWait, set_disk_wait};
 use self::view::View;
-use crate::engine::Visitor;
+use crate::engine::{Rows, Visitor};
 use crate::{Engine, EngineStats, Error, FlushCallback, Reader, Result, ScanIter, Snapshot, WriteBatch};
 
 /// Runs in level 0 at which writes wait for the compaction. Compaction begins at 4.
@@ -69,7 +70,7 @@ pub struct LsmConfig {
     pub bloom_bits_per_key: f32,
     /// Table files that are kept open; others are opened when they are read. Default 256.
     pub open_files_max: usize,
-    /// Size of the tables that compactions write, in bytes. The first level holds four. Default 64 MiB.
+    /// Size of the tables that compactions write, in bytes. The first level holds four. Default 32 MiB.
     pub table_bytes: u64,
     /// Threads that compact; at least one is started. Default 1.
     pub compaction_threads: usize,
@@ -82,7 +83,7 @@ impl Default for LsmConfig {
             memtable_bytes: 32 << 20,
             bloom_bits_per_key: 10.0,
             open_files_max: 256,
-            table_bytes: 64 << 20,
+            table_bytes: 32 << 20,
             compaction_threads: 1,
         }
     }
@@ -384,10 +385,13 @@ impl LsmEngine {
     }
 
     fn start(&mut self, name: &str, body: fn(&Shared) -> Result<()>) -> Result<()> {
-        let (shared, name) = (self.shared.clone(), name.to_string());
+        let (shared, name, bug) = (self.shared.clone(), name.to_string(), bank::injected());
         let thread = std::thread::Builder::new()
             .name(name.clone())
-            .spawn(move || worker::guarded(&shared, &name, body))
+            .spawn(move || {
+                bank::inject(bug);
+                worker::guarded(&shared, &name, body)
+            })
             .map_err(|e| Error::io("start a thread", e))?;
         self.threads.push(thread);
         Ok(())
@@ -463,6 +467,10 @@ impl Engine for LsmEngine {
         let mut gate = shared.wait_for_room(shared.gate(), &batch)?;
         shared.insert(&mut gate, &mut batch);
         Ok(())
+    }
+
+    fn ingest(&self, rows: &mut Rows<'_>, batch_bytes: usize) -> Result<()> {
+        ingest::ingest(self, rows, batch_bytes)
     }
 
     fn written_seq(&self) -> u64 {

@@ -55,20 +55,7 @@ pub(super) fn flush_loop(shared: &Shared) -> Result<()> {
             shared.progress.notify_all();
             (gate.sealed, memtable)
         };
-        let rows = memtable.scan(&KeyRange::all(), false, SeqNo::MAX).map(|write| {
-            let Write { key, value, seqno } = write?;
-            let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
-            Ok(InternalValue::from_components(key, value.unwrap_or_default(), seqno, kind))
-        });
-        let flushed = shared.tree.flush_to_tables(rows).and_then(|made| match made {
-            Some((tables, _)) => shared.tree.register_tables(&tables, None, None, &[], shared.watermark()),
-            None => Ok(()),
-        });
-        // A flush only creates files: its failure says nothing about what is stored.
-        flushed.map_err(|e| match e {
-            lsm_tree::Error::Io(e) => Error::io("flush", e),
-            e => map_error("flush", e),
-        })?;
+        add_tables(shared, memtable.scan(&KeyRange::all(), false, SeqNo::MAX))?;
         drop(memtable);
         publish_and_tidy(shared, true)?;
         {
@@ -83,6 +70,24 @@ pub(super) fn flush_loop(shared: &Shared) -> Result<()> {
             callback(sealed);
         }
     }
+}
+
+/// Writes ascending rows to new tables of level 0, and makes them durable together.
+pub(super) fn add_tables(shared: &Shared, rows: impl Iterator<Item = lsm_tree::Result<Write>>) -> Result<()> {
+    let rows = rows.map(|write| {
+        let Write { key, value, seqno } = write?;
+        let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
+        Ok(InternalValue::from_components(key, value.unwrap_or_default(), seqno, kind))
+    });
+    let added = shared.tree.flush_to_tables(rows).and_then(|made| match made {
+        Some((tables, _)) => shared.tree.register_tables(&tables, None, None, &[], shared.watermark()),
+        None => Ok(()),
+    });
+    // This only creates files: its failure says nothing about what is stored.
+    added.map_err(|e| match e {
+        lsm_tree::Error::Io(e) => Error::io("flush", e),
+        e => map_error("flush", e),
+    })
 }
 
 pub(super) fn compact_loop(shared: &Shared) -> Result<()> {

@@ -2,6 +2,7 @@
 
 mod common;
 mod engine;
+mod ingestion;
 mod lsm;
 mod mvcc;
 mod ranges;
