@@ -113,6 +113,11 @@ impl ThisProcess {
             trimmed_ns: AtomicU64::new(0),
         })
     }
+
+    /// From now on, the allocator returns freed pages to the system at once, and not after a second.
+    pub fn keep_no_freed_memory() {
+        mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, 0);
+    }
 }
 
 impl Process for ThisProcess {

@@ -22,6 +22,11 @@ pub const MEMORY_BYTES_MIN: u64 = 64 << 20;
 const UNKNOWN_BYTES: u64 = 2 << 30;
 /// Bounds of a memtable: below the first, the tree is made of crumbs; above the second, a restart takes long.
 const MEMTABLE_BYTES: (u64, u64) = (1 << 20, 32 << 20);
+/// Smaller table files would need too many descriptors, in bytes.
+const TABLE_BYTES_MIN: u64 = 16 << 20;
+/// What the allocator may keep for reuse while much is written, in bytes. A process with less than twice that
+/// to spare returns freed memory at once, which costs page faults.
+const KEPT_BYTES: u64 = 64 << 20;
 /// Memtables that the engine may hold at once, as its module says.
 const MEMTABLES: u64 = 6;
 /// How often a node looks for memory to give back.
@@ -64,6 +69,11 @@ impl Parts {
         Parts { total, cache, memtable, clients, process }
     }
 
+    /// The size of a table file (ADR 68).
+    pub fn table(&self) -> u64 {
+        self.memtable.max(TABLE_BYTES_MIN)
+    }
+
     /// The budget of a node inside of another program, whose other memory is not ours to judge.
     pub fn budget(&self) -> Arc<Budget> {
         Budget::new(bytes(self.clients), bytes(self.clients / 2))
@@ -71,6 +81,9 @@ impl Parts {
 
     /// The budget of a node that has its process for itself.
     pub fn budget_of_process(&self) -> Arc<Budget> {
+        if self.process - self.total < 2 * KEPT_BYTES {
+            ThisProcess::keep_no_freed_memory();
+        }
         match ThisProcess::open() {
             Ok(process) => Budget::of_process(
                 bytes(self.clients),

@@ -470,10 +470,11 @@ async fn open_engine(
 ) -> isochrone_storage::Result<LsmEngine> {
     let mut waited = Duration::ZERO;
     loop {
-        let Parts { cache, memtable, .. } = Parts::of(config);
+        let parts = Parts::of(config);
         let lsm = LsmConfig {
-            cache_bytes: cache,
-            memtable_bytes: memtable,
+            cache_bytes: parts.cache,
+            memtable_bytes: parts.memtable,
+            table_bytes: parts.table(),
             open_files_max,
             compaction_threads: Threads::for_cores(config.cores).compaction,
             ..LsmConfig::default()
