@@ -23,9 +23,10 @@ mod session;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use isochrone_base::keyspace::COUNTER;
+use isochrone_base::sync::Striped;
 use isochrone_base::{Key, NodeId, Timestamp, version};
 use isochrone_env::Timer;
 use isochrone_kv::{self as kv, KvStore, KvTxn, Lock, TxnOptions, counter_value};
@@ -96,7 +97,7 @@ impl Drawn {
 pub struct NodeSequences {
     store: Arc<dyn KvStore>,
     timer: Arc<dyn Timer>,
-    states: Mutex<BTreeMap<u32, State>>,
+    states: Striped<BTreeMap<u32, State>>,
     queues: rounds::Queues,
 }
 
@@ -171,7 +172,7 @@ fn value_of(sequence: &SequenceDescriptor, base: i128, n: u64) -> Result<i64, Er
 impl NodeSequences {
     /// The sequences in this store.
     pub fn new(store: Arc<dyn KvStore>, timer: Arc<dyn Timer>) -> NodeSequences {
-        NodeSequences { store, timer, states: Mutex::default(), queues: Default::default() }
+        NodeSequences { store, timer, states: Striped::default(), queues: Default::default() }
     }
 
     /// Do sequences have owners? A single node keeps the order by itself, and an older release cannot keep it.
@@ -184,8 +185,9 @@ impl NodeSequences {
         self.store.begin(TxnOptions { isolation, read_only: true, ..TxnOptions::default() })
     }
 
-    fn with<R>(&self, f: impl FnOnce(&mut BTreeMap<u32, State>) -> R) -> R {
-        f(&mut self.states.lock().expect("no panic while the lock is held"))
+    /// Locks some states, among them that of this counter.
+    fn with<R>(&self, counter: u32, f: impl FnOnce(&mut BTreeMap<u32, State>) -> R) -> R {
+        f(&mut self.states.of(counter))
     }
 
     /// The sequence's epoch, from the cache or the store.
@@ -195,11 +197,12 @@ impl NodeSequences {
         }
         let stored = read_state(&mut *self.begin_read(), sequence.counter).await?;
         let (base, epoch) = stored.map_or((sequence.start.into(), 0), |s| (s.base, s.epoch));
-        Ok(self.with(|m| m.entry(sequence.counter).or_insert(State::new(base, epoch)).epoch))
+        Ok(self
+            .with(sequence.counter, |m| m.entry(sequence.counter).or_insert(State::new(base, epoch)).epoch))
     }
 
     fn known_epoch(&self, counter: u32) -> Option<u64> {
-        self.with(|m| m.get(&counter).map(|s| s.epoch))
+        self.with(counter, |m| m.get(&counter).map(|s| s.epoch))
     }
 
     /// Where sequences stand: the last value that was given out, or the next one and false if there was none. The blocks
@@ -220,7 +223,7 @@ impl NodeSequences {
             {
                 by_owner.entry(owner.node).or_default().push(counter);
             }
-            let mine = self.with(|m| {
+            let mine = self.with(counter, |m| {
                 m.get(&counter)
                     .filter(|s| s.epoch == state.epoch && s.free.end == logged)
                     .map(|s| s.free.start)
@@ -263,7 +266,7 @@ impl NodeSequences {
         block_min: u64,
     ) -> Result<Drawn, Error> {
         loop {
-            if let Some(drawn) = self.with(|m| m.get_mut(&sequence.counter)?.take(n)) {
+            if let Some(drawn) = self.with(sequence.counter, |m| m.get_mut(&sequence.counter)?.take(n)) {
                 return Ok(drawn);
             }
             let epoch = self.epoch(sequence).await?;
@@ -273,7 +276,7 @@ impl NodeSequences {
                 .add_counter(counter_key(sequence.counter, epoch), block)
                 .await
                 .map_err(kv_error)?;
-            self.with(|m| {
+            self.with(sequence.counter, |m| {
                 if let Some(s) = m.get_mut(&sequence.counter).filter(|s| s.epoch == epoch) {
                     if s.free.end == first {
                         s.free.end = first + block;
@@ -289,7 +292,7 @@ impl NodeSequences {
 
     /// Takes back values that a statement did not use, if they are the last that were drawn here.
     fn put_back(&self, counter: u32, unused: &Drawn) {
-        self.with(|m| {
+        self.with(counter, |m| {
             let is_last = |s: &&mut State| s.epoch == unused.epoch && s.free.start == unused.indexes.end;
             if let Some(state) = m.get_mut(&counter).filter(is_last) {
                 state.free.start = unused.indexes.start;
@@ -359,7 +362,7 @@ impl NodeSequences {
     /// The sequence was set, here or by another gateway. Kept also if it was not used here yet: what we would read of
     /// it, with a clock that is behind, may be from before.
     pub fn know(&self, oid: u32, base: i128, epoch: u64) {
-        self.with(|m| {
+        self.with(oid, |m| {
             if m.get(&oid).is_none_or(|s| s.epoch < epoch) {
                 m.insert(oid, State::new(base, epoch));
             }
@@ -368,12 +371,12 @@ impl NodeSequences {
 
     /// The schema lease was lost: what is known may be old.
     pub fn forget_all(&self) {
-        self.with(BTreeMap::clear);
+        self.states.each().for_each(|mut states| states.clear());
     }
 
     /// The sequence is gone: forgets it.
     pub fn forget(&self, oid: u32) {
-        self.with(|m| m.remove(&oid));
+        self.with(oid, |m| m.remove(&oid));
         self.queues.forget(oid);
     }
 }

@@ -110,7 +110,7 @@ impl NodeSequences {
             return None;
         }
         let now = self.store.now();
-        self.with(|states| {
+        self.with(counter, |states| {
             let state = states.get_mut(&counter)?;
             let runs =
                 after(now, CLOCK_MARGIN) < state.lease?.until || bank::has("sequence-lease-does-not-end");
@@ -151,7 +151,7 @@ impl NodeSequences {
         let logged =
             txn.get(&key, Lock::None).await.and_then(|row| counter_value(row.as_ref())).map_err(kv_error)?;
         self.know(counter, base, epoch);
-        let (block, more) = self.with(|states| {
+        let (block, more) = self.with(counter, |states| {
             let state = states.get_mut(&counter).filter(|s| s.epoch == epoch).ok_or_else(overtaken)?;
             // SQ5.
             if state.free.end != logged {
@@ -174,7 +174,7 @@ impl NodeSequences {
         }
         txn.put(owner_key(counter), Some(Owner { node, until }.encode())).map_err(kv_error)?;
         txn.commit().await.map_err(kv_error)?;
-        self.with(|states| {
+        self.with(counter, |states| {
             let state = states.get_mut(&counter).filter(|s| s.epoch == epoch && s.free.end == logged);
             let state = state.ok_or_else(overtaken)?;
             (state.free.end, state.lease) = (end, Some(Lease { until, block }));
@@ -184,7 +184,7 @@ impl NodeSequences {
 
     /// Stops handing out, returns the rest of the block, and names the next owner, if there is one.
     pub(super) async fn hand_over(&self, counter: u32, to: Option<NodeId>) -> Result<(), Error> {
-        let Some((epoch, rest)) = self.with(|states| {
+        let Some((epoch, rest)) = self.with(counter, |states| {
             let state = states.get_mut(&counter)?;
             state.lease.as_mut()?.until = Timestamp::MIN;
             let next = state.free.start;

@@ -11,11 +11,11 @@
 //! Values whose answer is lost become a gap.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use isochrone_base::sync::lock;
+use isochrone_base::sync::Striped;
 use isochrone_base::{Bytes, NodeId};
 use isochrone_jobs::state::is_transient;
 use isochrone_types::{Error, SqlState};
@@ -71,14 +71,14 @@ enum Work {
 /// The queues of a gateway, by counter id.
 #[derive(Default)]
 pub(super) struct Queues {
-    all: Mutex<BTreeMap<u32, Queue>>,
+    by_counter: Striped<BTreeMap<u32, Queue>>,
     /// The node is stopping, and draws for no other gateway.
     resigned: AtomicBool,
 }
 
 impl Queues {
     pub fn forget(&self, counter: u32) {
-        let mut all = lock(&self.all);
+        let mut all = self.by_counter.of(counter);
         if all.get(&counter).is_some_and(|queue| !queue.running) {
             all.remove(&counter);
         }
@@ -86,7 +86,7 @@ impl Queues {
 
     /// The next work for a sequence's task. After `None` the task must end.
     fn next(&self, counter: u32) -> Option<Work> {
-        let mut all = lock(&self.all);
+        let mut all = self.by_counter.of(counter);
         let queue = all.get_mut(&counter)?;
         let renew = std::mem::take(&mut queue.renew);
         queue.waiters.retain(|waiter| !waiter.reply.is_closed());
@@ -100,7 +100,7 @@ impl Queues {
     }
 
     fn set_owner(&self, counter: u32, owner: Option<NodeId>) {
-        lock(&self.all).entry(counter).and_modify(|queue| queue.owner = owner);
+        self.by_counter.of(counter).entry(counter).and_modify(|queue| queue.owner = owner);
     }
 }
 
@@ -149,7 +149,7 @@ impl NodeSequences {
     /// Changes a queue, and starts its task if there is work.
     fn enqueue(self: &Arc<Self>, counter: u32, start: i128, change: impl FnOnce(&mut Queue)) {
         let starts = {
-            let mut all = lock(&self.queues.all);
+            let mut all = self.queues.by_counter.of(counter);
             let queue = all.entry(counter).or_default();
             change(queue);
             let has_work = queue.renew || queue.successor.is_some() || !queue.waiters.is_empty();
@@ -171,7 +171,9 @@ impl NodeSequences {
                 Work::Renew => {
                     // Requests go on asking for it while a renewal is under way.
                     let now = self.store.now();
-                    match self.with(|states| states.get(&counter).is_some_and(|s| s.needs_renewal(now))) {
+                    match self
+                        .with(counter, |states| states.get(&counter).is_some_and(|s| s.needs_renewal(now)))
+                    {
                         true => self.in_time(self.acquire(counter, start, 0, None)).await.map(drop),
                         false => Ok(()),
                     }
@@ -258,7 +260,7 @@ impl NodeSequences {
         let too_many =
             |_| Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many values of a sequence at once");
         let (base, epoch) =
-            self.with(|states| states.get(&counter).map_or((start, 0), |s| (s.base, s.epoch)));
+            self.with(counter, |states| states.get(&counter).map_or((start, 0), |s| (s.base, s.epoch)));
         let request = Request::Draw { counter, epoch, base, count: count.try_into().map_err(too_many)? };
         Ok(match self.ask(node, &request).await {
             Some(Answer::Drawn { epoch, base, first }) => {
@@ -302,28 +304,29 @@ impl NodeSequences {
 
     /// The positions of those sequences that this gateway has drawn from as their owner.
     pub(super) fn positions_as_owner(&self, counters: &[u32]) -> Vec<Position> {
-        self.with(|states| {
-            let position = |&counter: &u32| {
+        let position = |&counter: &u32| {
+            self.with(counter, |states| {
                 let state = states.get(&counter).filter(|state| state.lease.is_some())?;
                 Some(Position { counter, epoch: state.epoch, next: state.free.start })
-            };
-            counters.iter().filter_map(position).collect()
-        })
+            })
+        };
+        counters.iter().filter_map(position).collect()
     }
 
     /// Gives up every sequence when the node stops, so that others go on without a wait or a gap.
     pub async fn resign(self: &Arc<Self>) {
         self.queues.resigned.store(true, Ordering::Relaxed);
-        let owned = self.with(|states| {
-            Vec::from_iter(
+        let mut owned = Vec::new();
+        for states in self.states.each() {
+            owned.extend(
                 states.iter().filter(|(_, s)| s.lease.is_some()).map(|(counter, s)| (*counter, s.base)),
-            )
-        });
+            );
+        }
         for (counter, base) in owned {
             self.enqueue(counter, base, |queue| queue.successor = Some(None));
         }
         let idle = async {
-            while lock(&self.queues.all).values().any(|queue| queue.running) {
+            while self.queues.by_counter.each().any(|some| some.values().any(|queue| queue.running)) {
                 self.timer.sleep(PAUSE_MIN).await;
             }
         };

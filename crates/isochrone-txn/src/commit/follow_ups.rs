@@ -8,9 +8,12 @@
 //! Failure: a commit for which a round is not confirmed leaves its batch and goes on by itself, with retries.
 //! The number of commits here is bounded by `unfinished_max`.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use isochrone_base::sync::Striped;
 use isochrone_base::{Timestamp, bank};
 use isochrone_shard::api::{FollowUp, PieceId};
 use tokio::sync::OwnedSemaphorePermit;
@@ -29,22 +32,21 @@ pub(super) struct Unfinished {
     pub permit: OwnedSemaphorePermit,
 }
 
-/// The next batch; `None` while the gateway is idle.
 #[derive(Default)]
-pub(crate) struct FollowUps(Mutex<Option<Vec<Unfinished>>>);
-
-impl FollowUps {
-    fn batch(&self) -> MutexGuard<'_, Option<Vec<Unfinished>>> {
-        self.0.lock().expect("nothing panics while it is held")
-    }
+pub(crate) struct FollowUps {
+    next_batch: Striped<Vec<Unfinished>>,
+    /// A task sends the batches. This is raised under one stripe, and lowered under all.
+    is_busy: AtomicBool,
 }
 
 /// Finishes a commit in the background. `decided`: its anchor has recorded it.
 pub(super) fn finish(coordinator: &Arc<Coordinator>, commit: Unfinished, decided: bool) {
-    match &mut *coordinator.follow_ups.batch() {
-        Some(batch) => return batch.push(commit),
-        idle => *idle = Some(Vec::new()),
+    let FollowUps { next_batch, is_busy } = &coordinator.follow_ups;
+    let mut stripe = next_batch.of(commit.ids[0].txn.0);
+    if is_busy.load(Relaxed) || is_busy.swap(true, Relaxed) {
+        return stripe.push(commit);
     }
+    drop(stripe);
     finish_alone(coordinator, commit, decided);
     let _ends_when_idle = coordinator.runtime.spawn(send_batches(coordinator.clone()));
 }
@@ -58,9 +60,12 @@ fn finish_alone(coordinator: &Arc<Coordinator>, Unfinished { ids, c, permit }: U
 async fn send_batches(coordinator: Arc<Coordinator>) {
     loop {
         coordinator.timer.sleep(BATCH_INTERVAL).await;
-        let mut next = coordinator.follow_ups.batch();
-        let Some(batch) = next.take().filter(|batch| !batch.is_empty()) else { return };
-        *next = Some(Vec::new());
+        let mut stripes = Vec::from_iter(coordinator.follow_ups.next_batch.each());
+        let batch = Vec::from_iter(stripes.iter_mut().flat_map(|stripe| stripe.drain(..)));
+        if batch.is_empty() {
+            return coordinator.follow_ups.is_busy.store(false, Relaxed);
+        }
+        drop(stripes);
         let _goes_on = coordinator.runtime.spawn(finish_batch(coordinator.clone(), batch));
     }
 }
