@@ -11,6 +11,7 @@
 
 mod checks;
 mod definition;
+mod frequent;
 mod history;
 mod listed;
 mod table;
@@ -24,7 +25,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::memory::Budget;
-use isochrone_kv::Isolation;
 use isochrone_types::planner::PlannerSettings;
 use isochrone_types::trigram::Measure;
 use isochrone_types::{
@@ -33,12 +33,12 @@ use isochrone_types::{
 use sha2::{Digest, Sha256};
 
 use definition::{Context, Effect, Setting};
+use frequent::Frequent;
 pub use listed::Listed;
 use table::find;
 pub use table::{HISTORICAL_READS, SEED, SERVER_VERSION, SERVER_VERSION_NUM};
 use units::{parse_ms, parse_real};
 pub use users::Definer;
-use words::parse_freshness;
 pub use words::{Freshness, UNCOMMITTED, isolation_name, parse_bool, parse_isolation, split_path};
 
 /// Settings with a dot in their name that a session may make up.
@@ -89,6 +89,7 @@ pub struct Settings {
     /// The generation that `reported` is of.
     reported_at: Option<u64>,
     eval: isochrone_types::Settings,
+    frequent: Frequent,
     path: Arc<[String]>,
     fingerprint: u128,
     users: users::Users,
@@ -109,6 +110,7 @@ impl Default for Settings {
             reported: Values::new(),
             reported_at: None,
             eval: isochrone_types::Settings::default(),
+            frequent: Frequent::of(&Values::new()),
             path: Arc::from([]),
             fingerprint: 0,
             users: Default::default(),
@@ -363,6 +365,7 @@ impl Settings {
     /// Everything that depends on the values and is asked for often.
     fn derive(&mut self) {
         self.users.resolve(&self.current);
+        self.frequent = Frequent::of(&self.current);
         let get = |name: &str| self.get(name).expect("the name is in the table");
         let eval = isochrone_types::Settings {
             // Parsed before it was stored.
@@ -485,13 +488,6 @@ impl Settings {
         parse_ms(self.value(find(name)?)).filter(|ms| *ms > 0).map(Duration::from_millis)
     }
 
-    fn duration(&self, name: &str) -> Option<Duration> {
-        match self.current.get(name).and_then(|v| parse_ms(v)) {
-            None | Some(0) => None,
-            Some(ms) => Some(Duration::from_millis(ms)),
-        }
-    }
-
     /// Does `client_min_messages` let a message of this severity through?
     pub fn sends(&self, severity: &str) -> bool {
         let rank = |level: &str| MESSAGES.iter().rposition(|m| m.starts_with(level));
@@ -499,67 +495,9 @@ impl Settings {
         severity == "INFO" || rank(&severity.to_lowercase()) >= rank(least)
     }
 
-    /// `statement_timeout`, if set.
-    pub fn statement_timeout(&self) -> Option<Duration> {
-        self.duration("statement_timeout")
-    }
-
-    /// `idle_in_transaction_session_timeout`, if set.
-    pub fn idle_in_transaction_timeout(&self) -> Option<Duration> {
-        self.duration("idle_in_transaction_session_timeout")
-    }
-
-    /// `idle_session_timeout`, if set.
-    pub fn idle_session_timeout(&self) -> Option<Duration> {
-        self.duration("idle_session_timeout")
-    }
-
     /// `admission_timeout`, unless it is 0.
     pub fn admission_timeout(&self) -> Option<Duration> {
         self.duration_or_default("admission_timeout")
-    }
-
-    /// `lock_timeout`, if set.
-    pub fn lock_timeout(&self) -> Option<Duration> {
-        self.duration("lock_timeout")
-    }
-
-    /// The level of transactions that do not say.
-    pub fn default_isolation(&self) -> Isolation {
-        self.current
-            .get("default_transaction_isolation")
-            .and_then(|v| parse_isolation(v))
-            .unwrap_or(Isolation::Serializable)
-    }
-
-    /// Was that level named READ UNCOMMITTED?
-    pub fn default_uncommitted(&self) -> bool {
-        self.current.get("default_transaction_isolation").is_some_and(|v| v == UNCOMMITTED)
-    }
-
-    /// Are read-only serializable transactions that do not say deferrable?
-    pub fn default_deferrable(&self) -> bool {
-        self.current.get("default_transaction_deferrable").is_some_and(|v| v == "on")
-    }
-
-    /// R24: is the session to be externally consistent?
-    pub fn externally_consistent(&self) -> bool {
-        self.current.get("transaction_consistency").is_some_and(|v| v == "external")
-    }
-
-    /// Is `session_replication_role` that of a replica?
-    pub fn is_replica(&self) -> bool {
-        self.current.get("session_replication_role").is_some_and(|v| v == "replica")
-    }
-
-    /// `read_freshness`.
-    pub fn read_freshness(&self) -> Freshness {
-        self.current.get("read_freshness").and_then(|v| parse_freshness(v)).unwrap_or(Freshness::Strong)
-    }
-
-    /// Are transactions that do not say read-only?
-    pub fn default_read_only(&self) -> bool {
-        self.current.get("default_transaction_read_only").is_some_and(|v| v == "on")
     }
 }
 

@@ -312,6 +312,8 @@ impl Plan {
         match self.kind {
             PlanKind::Insert(_) => format!("INSERT 0 {rows}"),
             _ if self.procedure.is_some() => "CALL".to_owned(),
+            // The usual count, without the cost of formatting.
+            _ if rows == 1 => [self.tag(), " 1"].concat(),
             _ => format!("{} {rows}", self.tag()),
         }
     }

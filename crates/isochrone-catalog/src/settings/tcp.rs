@@ -16,8 +16,8 @@ impl Settings {
             idle: seconds("tcp_keepalives_idle").unwrap_or(default.idle),
             interval: seconds("tcp_keepalives_interval").unwrap_or(default.interval),
             count: number("tcp_keepalives_count").unwrap_or(default.count),
-            user_timeout: self.duration("tcp_user_timeout"),
-            check_interval: self.duration("client_connection_check_interval"),
+            user_timeout: self.duration_or_default("tcp_user_timeout"),
+            check_interval: self.duration_or_default("client_connection_check_interval"),
         }
     }
 }
