@@ -142,4 +142,9 @@ def isochrone(name: str, binary: Path, size: int, flags: Sequence[str] = ()) -> 
         if size > 1:
             run([str(binary), "init", "--cluster", peers[0]])
         until(f"{name} to start", lambda: all("ready sql" in log.read_text() for log in logs))
-        yield System(name, "isochrone", ports[0::3], pids, ports[2::3])
+        try:
+            yield System(name, "isochrone", ports[0::3], pids, ports[2::3])
+        except BaseException:
+            for log in logs:
+                print(f"The end of {log.name}:", *log.read_text().splitlines()[-20:], sep="\n", file=sys.stderr)
+            raise
