@@ -1,6 +1,6 @@
 //! Writes long ascending stretches of rows straight to table files (ADR 68).
 //!
-//! They do not fill the memtable, so no other writer waits for their flush.
+//! They do not fill the memtable that other writers share, and they leave those half of level 0.
 //!
 //! Invariants
 //!   IG1  Everything that was written before is flushed first. A deletion in a memtable would hide the new
@@ -15,11 +15,11 @@ use std::sync::atomic::Ordering;
 use isochrone_base::{Bytes, bank};
 
 use super::scan::Write;
-use super::{LsmEngine, worker};
+use super::{Gate, L0_RUNS_MAX, LsmEngine, worker};
 use crate::engine::{Rows, write_in_batches};
-use crate::{ENGINE_KEY_BYTES_MAX, Engine, Result, WriteBatch};
+use crate::{ENGINE_KEY_BYTES_MAX, Engine, Result};
 
-/// A stretch is worth files and a flush of its own from one part in so many of a memtable.
+/// A stretch gets files of its own if it is as large as a memtable divided by this.
 const MEMTABLE_PART: u64 = 4;
 
 /// See [`Engine::ingest`].
@@ -45,6 +45,7 @@ pub(super) fn ingest(engine: &LsmEngine, rows: &mut Rows<'_>, batch_bytes: usize
         if bytes >= bytes_min {
             write_tables(engine, head.into_iter().chain(stretch))?;
         } else if head.is_empty() {
+            // The next key is hidden, or one that a batch refuses.
             let first = rows.next();
             let hidden = std::iter::from_fn(|| rows.next_if(|(key, _)| is_hidden(key)));
             write_in_batches(engine, &mut first.into_iter().chain(hidden), batch_bytes)?;
@@ -60,14 +61,22 @@ fn write_tables(engine: &LsmEngine, rows: impl Iterator<Item = (Bytes, Bytes)>) 
     if !bank::has("ingestion-skips-the-flush") {
         engine.flush()?;
     }
+    let is_crowded =
+        |gate: &mut Gate| gate.poison.is_none() && shared.l0_runs.load(Ordering::Acquire) >= L0_RUNS_MAX / 2;
+    let gate =
+        shared.progress.wait_while(shared.gate(), is_crowded).expect("no panic while the gate is held");
+    gate.check()?;
     // The number is published before any view shows its tables.
-    let gate = shared.wait_for_room(shared.gate(), &WriteBatch::new())?;
     let seqno = shared.seq.next();
     shared.published.store(seqno + 1, Ordering::Release);
     drop(gate);
     let mut bytes = 0;
-    let rows = rows.inspect(|(key, value)| bytes += (key.len() + value.len()) as u64);
-    worker::add_tables(shared, rows.map(|(key, value)| Ok(Write { key, value: Some(value), seqno })))?;
+    let writes = rows.map(|(key, value)| {
+        bytes += (key.len() + value.len()) as u64;
+        // The writer keeps a key of each block, which must not keep the caller's whole buffer in memory.
+        Ok(Write { key: Bytes::copy_from_slice(&key), value: Some(value), seqno })
+    });
+    worker::add_tables(shared, writes)?;
     worker::publish_and_tidy(shared, false)?;
     shared.gate().stats.ingested_bytes += bytes;
     shared.rounds.request();

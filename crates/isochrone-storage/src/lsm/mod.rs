@@ -17,7 +17,8 @@
 //!
 //! Bounds: a flush begins by itself at [`LsmConfig::memtable_bytes`] times 1.5; at 3 times, or with
 //! [`L0_RUNS_MAX`] runs in level 0, writes wait. So memory holds at most 3 + 3 times that (one memtable being
-//! written, one being flushed), plus one batch each, plus what snapshots hold.
+//! written, one being flushed), plus one batch each, plus what snapshots hold. An ingestion holds a quarter of
+//! a memtable, and the index and filter of one table.
 //!
 //! How it fails: the first error of a flush or compaction is kept and repeated (`Poisoned`); data written after the
 //! last flush stays readable until the engine is closed. A read error is returned to its reader only.
