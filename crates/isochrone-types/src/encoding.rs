@@ -141,6 +141,7 @@ impl Encoding {
             Utf8 => return utf8(bytes).map(Cow::Borrowed),
             Iso(table) => return self.look_up(table, true, bytes),
             Table(table) => return self.look_up(table, false, bytes),
+            Corrected(table, _) if bytes.is_ascii() => return self.look_up(table, false, bytes),
             Corrected(table, corrections) => (table, corrections),
         };
         // The bytes before `done` are in the text.

@@ -12,7 +12,7 @@ pub(super) struct Corrections {
     runs: &'static [(u32, &'static str)],
     /// Codes of the table that are read, but never written.
     read_only: fn(u32) -> bool,
-    /// The code of a character that the table reads, but does not write.
+    /// The code of a character that the table does not write.
     unwritten: fn(char) -> Option<u32>,
 }
 
@@ -28,11 +28,19 @@ pub(super) const EUC_CN: Corrections =
 pub(super) const EUC_KR: Corrections =
     Corrections { runs: &[(0xa2e8, "㉾")], read_only: is_outside_euc, ..NONE };
 
-/// NEC and IBM both added these signs. PostgreSQL writes IBM's codes.
+/// NEC and IBM both added these signs. PostgreSQL writes IBM's codes. It also writes five signs of JIS X 0208
+/// that Windows reads as their look-alikes.
 pub(super) const SJIS: Corrections = Corrections {
     runs: &[(0xfa4a, "ⅠⅡⅢⅣⅤⅥⅦⅧⅨⅩ"), (0xfa58, "㈱№℡")],
     read_only: |code| matches!(code, 0x8754..=0x875d | 0x8782 | 0x8784 | 0x878a),
-    ..NONE
+    unwritten: |c| match c {
+        '〜' => Some(0x8160),
+        '‖' => Some(0x8161),
+        '¢' => Some(0x8191),
+        '£' => Some(0x8192),
+        '¬' => Some(0x81ca),
+        _ => None,
+    },
 };
 
 /// The table has IBM's additions where Windows has them. PostgreSQL has them in and after JIS X 0212.
