@@ -179,7 +179,6 @@ impl<'a> Call<'a> {
         }
         let value = self.use_descriptor(&mut open).await;
         if open.as_of.is_some() {
-            self.txn.show();
             self.txn.resume_statement(present);
         }
         *self.session.objects.large_objects().get(self.number(0))? = open;

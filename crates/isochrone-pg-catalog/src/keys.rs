@@ -53,6 +53,10 @@ pub fn show(key: &[u8], catalog: &CatalogSnapshot, settings: &Settings) -> Strin
                 let Some(at) = t.position(*id) else { break };
                 let (index, n) = n.checked_sub(i.columns.len()).map_or((i, n), |n| (&t.primary, n));
                 let ty = index.stored_type(n, t.columns[at].ty);
+                // Its key does not tell its text.
+                if ty == isochrone_types::text_search::TSQUERY {
+                    break;
+                }
                 match decode_key(&ty, *descending, &mut rest) {
                     Ok(v) if v.is_null() => out.push_str("/NULL"),
                     Ok(v) => out.push_str(&format!("/{}", text::to_text(&v, &ty, settings))),

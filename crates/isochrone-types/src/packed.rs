@@ -117,7 +117,7 @@ impl Packed {
         self.value(&n.to_be_bytes()[8usize.saturating_sub(Type::Packed(self).typlen() as usize)..])
     }
 
-    /// Bytes that compare as the values do; of those, the value's again.
+    /// Bytes that compare as the values do.
     pub(crate) fn sortable(self, bytes: &[u8]) -> Cow<'_, [u8]> {
         if self.has_dimensions() {
             return vector::order::sortable(Vector { kind: self, bytes }).into();

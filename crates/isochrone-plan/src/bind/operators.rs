@@ -322,7 +322,9 @@ impl Binder<'_> {
     }
 
     fn among(&mut self, x: Expr, mut items: Vec<Expr>, negated: bool) -> Result<Expr, Error> {
-        if x.ty.is_row() || items.iter().any(|i| i.ty != x.ty && common_type(&[x.ty, i.ty], "IN").is_err()) {
+        if x.ty.is_row()
+            || items.iter().any(|i| i.ty != x.ty && self.common_type(&[x.ty, i.ty], "IN").is_err())
+        {
             // Here, unlike in `=`, rows that are cast to a composite type still compare field by field.
             let each = items.into_iter().map(|item| match (&x.kind, &item.kind) {
                 (Kind::Call(f, l), Kind::Call(g, r))
@@ -340,7 +342,7 @@ impl Binder<'_> {
         }
         let mut types = vec![x.ty];
         types.extend(items.iter().map(|i| i.ty));
-        let mut ty = common_type(&types, "IN")?;
+        let mut ty = self.common_type(&types, "IN")?;
         // As in `=`, another number is compared with a `real` in double precision.
         if ty == Type::Float4 && !matches!(x.ty, Type::Float4 | Type::Unknown) {
             items = items.into_iter().map(|item| self.coerce(item, ty)).collect::<Result<_, _>>()?;
