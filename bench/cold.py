@@ -17,7 +17,6 @@ import re
 import subprocess
 import sys
 import tempfile
-import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -85,21 +84,13 @@ def read(system: System, port: int, rows: int, clients: int, seconds: int, pace:
     return float(re.findall(r"([\d.]+) +\d+ +SELECT" if pace else r"tps = ([\d.]+)", report)[0])
 
 
-def elections(system: System) -> int:
-    total = 0
-    for port in system.http_ports:
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics") as answer:
-            total += number(r"^isochrone_consensus_elections_won_total (\d+)", answer.read().decode())
-    return total
-
-
 def bytes_read(system: System) -> int:
     return sum(number(r"^read_bytes: (\d+)", Path(f"/proc/{pid}/io").read_text()) for pid in system.pids)
 
 
 def measure(system: System, rows: int, seconds: int) -> int:
     """Prints a row of the table, and gives the number of elections."""
-    first, won = system.ports[0], elections(system)
+    first, won = system.ports[0], system.counters()["elections"]
     read(system, first, WARM_ROWS, 1, 1)
     warm = read(system, first, WARM_ROWS, 1, seconds, pace=200)
     one = read(system, first, rows, 1, seconds)
@@ -109,7 +100,7 @@ def measure(system: System, rows: int, seconds: int) -> int:
         many = sum(pool.map(lambda port: read(system, port, rows, CLIENTS_PER_NODE, seconds), system.ports))
     system.settle()
     disk = (bytes_read(system) - before) / (many * seconds) / 1000
-    won = elections(system) - won
+    won = system.counters()["elections"] - won
     cells = f"{one:.0f} | {many:.0f} | {disk:.1f} | {warm:.2f} | {beside.result():.2f}"
     print(f"| {system.name} | {cells} | {won if system.is_isochrone else ''} |", flush=True)
     return won

@@ -60,6 +60,7 @@ class System:
                 page = answer.read().decode()
             total["entries"] += number(r"^isochrone_consensus_proposals_total (\d+)", page)
             total["messages"] += number(r'^isochrone_net_frames_total\{.*"out"\} (\d+)', page)
+            total["elections"] += number(r"^isochrone_consensus_elections_won_total (\d+)", page)
         return total
 
     def settle(self) -> None:
