@@ -6,7 +6,8 @@
 Each server runs in a cgroup of its own below --cgroup, which caps its memory and its page cache together.
 Isochrone gets its default share of the cap as --memory, a half, and PostgreSQL a quarter as shared_buffers.
 Cold clients read any row by key. The warm client reads one of a hundred rows, alone and beside the cold
-clients. The run fails if a shard elects a leader meanwhile. Needs PostgreSQL 15's server and pgbench.
+clients; its times are the median and the 99th percentile.
+The run fails if a shard elects a leader meanwhile. Needs PostgreSQL 15's server and pgbench.
 """
 
 import argparse
@@ -14,6 +15,7 @@ import base64
 import contextlib
 import random
 import re
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -75,13 +77,24 @@ def load(system: System, rows: int) -> None:
     system.settle()
 
 
-def read(system: System, port: int, rows: int, clients: int, seconds: int, pace: int = 0) -> float:
-    """The reads a second. With a pace, the mean time of a read in milliseconds."""
+def read_cold(system: System, port: int, rows: int, clients: int, seconds: int) -> float:
+    """The reads a second."""
     with tempfile.NamedTemporaryFile("w") as script:
         print(SCRIPT.format(last=rows - 1), file=script, flush=True)
-        command = ["pgbench", "-nr", "-Mprepared", f"-T{seconds}", f"-c{clients}", f"-f{script.name}"]
-        report = run([*command, *([f"-R{pace}"] if pace else []), system.address(port)])
-    return float(re.findall(r"([\d.]+) +\d+ +SELECT" if pace else r"tps = ([\d.]+)", report)[0])
+        command = ["pgbench", "-n", "-Mprepared", f"-T{seconds}", f"-c{clients}", f"-f{script.name}"]
+        return float(re.findall(r"tps = ([\d.]+)", run([*command, system.address(port)]))[0])
+
+
+def read_warm(system: System, seconds: int) -> str:
+    """The median and the 99th percentile of a read's time. It pauses between reads, and ends early."""
+    with tempfile.NamedTemporaryFile("w") as script:
+        print(r"\timing on", file=script)
+        for n in range(100 * seconds):
+            print(f"SELECT body FROM items WHERE id = {n % WARM_ROWS};\nSELECT pg_sleep(0.004);", file=script)
+        script.flush()
+        times = re.findall(r"^Time: ([\d.]+)", run(system.psql("-f", script.name)), re.MULTILINE)[::2]
+    percentiles = statistics.quantiles(map(float, times), n=100)
+    return f"{percentiles[49]:.2f}, {percentiles[98]:.2f}"
 
 
 def bytes_read(system: System) -> int:
@@ -91,17 +104,18 @@ def bytes_read(system: System) -> int:
 def measure(system: System, rows: int, seconds: int) -> int:
     """Prints a row of the table, and gives the number of elections."""
     first, won = system.ports[0], system.counters()["elections"]
-    read(system, first, WARM_ROWS, 1, 1)
-    warm = read(system, first, WARM_ROWS, 1, seconds, pace=200)
-    one = read(system, first, rows, 1, seconds)
+    read_warm(system, 1)
+    warm = read_warm(system, seconds)
+    one = read_cold(system, first, rows, 1, seconds)
     before = bytes_read(system)
     with ThreadPoolExecutor(len(system.ports) + 1) as pool:
-        beside = pool.submit(read, system, first, WARM_ROWS, 1, seconds, pace=200)
-        many = sum(pool.map(lambda port: read(system, port, rows, CLIENTS_PER_NODE, seconds), system.ports))
+        beside = pool.submit(read_warm, system, seconds)
+        rates = pool.map(lambda port: read_cold(system, port, rows, CLIENTS_PER_NODE, seconds), system.ports)
+        many = sum(rates)
     system.settle()
     disk = (bytes_read(system) - before) / (many * seconds) / 1000
     won = system.counters()["elections"] - won
-    cells = f"{one:.0f} | {many:.0f} | {disk:.1f} | {warm:.2f} | {beside.result():.2f}"
+    cells = f"{one:.0f} | {many:.0f} | {disk:.1f} | {warm} | {beside.result()}"
     print(f"| {system.name} | {cells} | {won if system.is_isochrone else ''} |", flush=True)
     return won
 
