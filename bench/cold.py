@@ -7,7 +7,7 @@ Each server runs in a cgroup of its own below --cgroup, which caps its memory an
 Isochrone gets its default share of the cap as --memory, a half, and PostgreSQL a quarter as shared_buffers.
 Cold clients read any row by key. The warm client reads one of a hundred rows, alone and beside the cold
 clients; its times are the median and the 99th percentile.
-The run fails if a shard elects a leader meanwhile. Needs PostgreSQL 15's server and pgbench.
+The run fails if a shard loses its leader meanwhile. Needs PostgreSQL 15's server and pgbench.
 """
 
 import argparse
@@ -30,7 +30,7 @@ from systems import System, isochrone, number, postgres, run
 ROW_BYTES = 1600
 WARM_ROWS = 100
 SCRIPT = "\\set id random(0, {last})\nSELECT body FROM items WHERE id = :id;"
-COLUMNS = "System|Cold, 1 client|Cold, 30 clients|Read from disk, kB|Warm, ms|Warm beside cold, ms|Elections"
+COLUMNS = "System|Cold, 1 client|Cold, 30 clients|Read from disk, kB|Warm, ms|Warm beside cold, ms|Leaders lost"
 
 
 def own_cgroup() -> Path:
@@ -101,9 +101,15 @@ def bytes_read(system: System) -> int:
     return sum(number(r"^read_bytes: (\d+)", Path(f"/proc/{pid}/io").read_text()) for pid in system.pids)
 
 
+def lost_leaders(system: System) -> int:
+    """The elections that placement has not asked for."""
+    counters = system.counters()
+    return counters["elections"] - counters["splits"] - counters["transfers"]
+
+
 def measure(system: System, rows: int, seconds: int) -> int:
-    """Prints a row of the table, and gives the number of elections."""
-    first, won = system.ports[0], system.counters()["elections"]
+    """Prints a row of the table, and gives the number of lost leaders."""
+    first, lost = system.ports[0], lost_leaders(system)
     read_warm(system, 1)
     warm = read_warm(system, seconds)
     one = read_cold(system, first, rows, 1, seconds)
@@ -114,10 +120,10 @@ def measure(system: System, rows: int, seconds: int) -> int:
         many = sum(rates)
     system.settle()
     disk = (bytes_read(system) - before) / (many * seconds) / 1000
-    won = system.counters()["elections"] - won
+    lost = lost_leaders(system) - lost
     cells = f"{one:.0f} | {many:.0f} | {disk:.1f} | {warm} | {beside.result()}"
-    print(f"| {system.name} | {cells} | {won if system.is_isochrone else ''} |", flush=True)
-    return won
+    print(f"| {system.name} | {cells} | {lost if system.is_isochrone else ''} |", flush=True)
+    return lost
 
 
 def main() -> None:
@@ -141,8 +147,8 @@ def main() -> None:
             if not system.is_isochrone:
                 system.ports *= 3
             load(system, rows)
-            won = measure(system, rows, options.seconds)
-    if won:
+            lost = measure(system, rows, options.seconds)
+    if lost > 0:
         sys.exit("a shard has lost its leader")
 
 

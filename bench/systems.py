@@ -21,13 +21,14 @@ WAIT_SECONDS_MAX = 300
 
 @dataclasses.dataclass
 class System:
-    """Running servers. Clients are dealt to `ports`; only Isochrone has `http_ports`."""
+    """Running servers. Clients are dealt to `ports`; only Isochrone has `http_ports` and `logs`."""
 
     name: str
     database: str
     ports: list[int]
     pids: list[int]
     http_ports: list[int]
+    logs: Sequence[Path] = ()
 
     @property
     def is_isochrone(self) -> bool:
@@ -61,6 +62,8 @@ class System:
             total["entries"] += number(r"^isochrone_consensus_proposals_total (\d+)", page)
             total["messages"] += number(r'^isochrone_net_frames_total\{.*"out"\} (\d+)', page)
             total["elections"] += number(r"^isochrone_consensus_elections_won_total (\d+)", page)
+            total["splits"] += number(r"^isochrone_placement_splits_total\S* (\d+)", page)
+        total["transfers"] = sum(log.read_text().count("a leadership moves") for log in self.logs)
         return total
 
     def settle(self) -> None:
@@ -144,7 +147,7 @@ def isochrone(name: str, binary: Path, size: int, flags: Sequence[str] = ()) -> 
             run([str(binary), "init", "--cluster", peers[0]])
         until(f"{name} to start", lambda: all("ready sql" in log.read_text() for log in logs))
         try:
-            yield System(name, "isochrone", ports[0::3], pids, ports[2::3])
+            yield System(name, "isochrone", ports[0::3], pids, ports[2::3], logs)
         except BaseException:
             for log in logs:
                 print(f"The end of {log.name}:", *log.read_text().splitlines()[-20:], sep="\n", file=sys.stderr)
