@@ -33,6 +33,10 @@ FUNCTIONS_NAMED_LIKE_DOMAINS = "SELECT FROM pg_proc, pg_type WHERE typtype = 'd'
 SEQUENCES_NAMED_LIKE_TYPES = (
     "SELECT FROM pg_class, pg_type WHERE relkind = 'S' AND (relnamespace, relname) = (typnamespace, typname)"
 )
+FUNCTIONS_LIKE_RANGE_CONSTRUCTORS = """
+    SELECT FROM pg_proc, pg_type t JOIN pg_range ON rngtypid = t.oid
+    WHERE (pronamespace, proname, pronargs) = (typnamespace, typname, 2) AND prosrc <> 'range_constructor2'
+    AND proargtypes[0] = rngsubtype AND proargtypes[1] = rngsubtype"""
 
 Pair = tuple[Client, Client]  # PostgreSQL's session, and ours.
 
@@ -166,9 +170,10 @@ class Seed:
             self.counts["probes"] += 1
 
     def reload(self) -> None:
-        # PostgreSQL lets a sequence and a type come to share a name, but cannot load such a dump.
-        if self.sessions[0][0].ask(SEQUENCES_NAMED_LIKE_TYPES).rows:
-            return
+        # PostgreSQL allows these after a rename, but cannot load its own dump of them.
+        for clash in SEQUENCES_NAMED_LIKE_TYPES, FUNCTIONS_LIKE_RANGE_CONSTRUCTORS:
+            if self.sessions[0][0].ask(clash).rows:
+                return
         dump = tool("pg_dump", self.ports[1], self.database)
         self.history.append(re.sub(r"(?m)^(--.*)?\n", "", dump))
         for server, port in zip(["PostgreSQL", "Isochrone"], self.ports, strict=True):
