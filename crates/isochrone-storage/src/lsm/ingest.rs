@@ -1,6 +1,6 @@
 //! Writes long ascending stretches of rows straight to table files (ADR 68).
 //!
-//! They do not fill the memtable that other writers share, and they leave those half of level 0.
+//! The rows bypass the memtable, which all writers share. An ingestion waits while level 0 is half full.
 //!
 //! Invariants
 //!   IG1  Everything that was written before is flushed first. A deletion in a memtable would hide the new
