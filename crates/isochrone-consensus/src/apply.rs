@@ -14,6 +14,8 @@
 //!        step, which saves a thread switch for each commit. For a follower's few entries, a timer will do.
 //!   TH4  A follower takes no more entries while too many wait to be applied
 //!        ([`crate::StoreConfig::backlog_bytes_max`]).
+//!   TH10 While compaction is behind, bulk writes wait in the log ([`StateMachine::defers`]). They occupy no
+//!        worker and leave room in the engine, so small commits and the renewal of leases go on.
 //!
 //! Raft hears that entries are applied only from the finished job. Until then it does not know a change of
 //! members among them, and does not campaign (C10).

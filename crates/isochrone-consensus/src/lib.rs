@@ -37,7 +37,7 @@
 //!        replica in its place would refuse its vote to shorter logs, and could not lead.
 //!
 //! Other modules define further invariants:
-//! - `apply`: jobs keep the order of a shard, and are bounded (TH1 to TH4).
+//! - `apply`: jobs keep the order of a shard, and are bounded (TH1 to TH4, TH10).
 //! - `births`: a split may cross from one loop to another (TH5, TH6).
 //! - `membership`: members change one step at a time (C10, L4, L5).
 //! - `replica::hibernation`: hibernation only withholds ticks (C11).
@@ -186,6 +186,12 @@ pub trait StateMachine: Send + Sync {
     /// Is the state still there that a split has created for this shard?
     fn holds(&self, _shard: ShardId) -> bool {
         true
+    }
+
+    /// TH10: should the committed entries of this shard wait in the log? The question is repeated at each tick.
+    /// `is_large`: they have many bytes.
+    fn defers(&self, _shard: ShardId, _is_large: bool) -> bool {
+        false
     }
 
     /// C12: does this entry need state that only the members at its index are known to hold?

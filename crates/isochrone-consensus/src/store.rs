@@ -263,6 +263,8 @@ pub struct Store {
     jobs_bytes: usize,
     /// Groups whose committed entries wait for room among the jobs.
     needing_room: RoundRobin,
+    /// Groups whose committed entries wait for compaction (TH10). They try again at each tick.
+    deferred: BTreeSet<ShardId>,
     /// Groups that go on when their job has finished (TH3).
     awaiting_jobs: BTreeSet<ShardId>,
     /// Those of them that are to go on at once.
@@ -321,6 +323,7 @@ impl Store {
             active: BTreeSet::new(),
             jobs_bytes: 0,
             needing_room: RoundRobin::new(),
+            deferred: BTreeSet::new(),
             awaiting_jobs: BTreeSet::new(),
             impatient: BTreeSet::new(),
             unborn: BTreeMap::new(),
@@ -443,7 +446,7 @@ impl Store {
 
     /// Does something need ticks? Groups of one and hibernating groups do not.
     pub fn needs_ticks(&self) -> bool {
-        !self.awake.is_empty() || !self.early_messages.is_empty()
+        !self.awake.is_empty() || !self.deferred.is_empty() || !self.early_messages.is_empty()
     }
 
     /// Has something to do even without an event. While too many batches wait for the disk it has not: the next
@@ -518,6 +521,7 @@ impl Store {
             }
             Event::Tick => {
                 self.ticks += 1;
+                std::mem::take(&mut self.deferred).into_iter().for_each(|s| self.needing_room.insert(s));
                 self.awake.retain(|shard| {
                     let group = self.groups.get_mut(shard).expect("groups that are awake exist");
                     if group.tick(&self.env) {
@@ -822,7 +826,8 @@ impl Store {
     fn advance(&mut self, shard: ShardId, batch: &mut LogBatch, out: &mut Output) -> Result<(), ApplyError> {
         // It may have been removed while it waited for room.
         let Some(group) = self.groups.get_mut(&shard) else { return Ok(()) };
-        let (has_room, bytes_before) = (self.jobs_bytes < JOBS_BYTES_MAX, group.applying_bytes());
+        let (is_deferred, bytes_before) = (group.is_deferred(&self.env), group.applying_bytes());
+        let has_room = self.jobs_bytes < JOBS_BYTES_MAX && !is_deferred;
         while group.has_ready(has_room) {
             if group.ready(&self.env, has_room, self.next_batch, batch, out)? {
                 self.persisting.entry(self.next_batch).or_default().insert(shard);
@@ -833,6 +838,8 @@ impl Store {
         if group.awaits_job() {
             self.awaiting_jobs.insert(shard);
             self.impatient.extend((!group.is_patient()).then_some(shard));
+        } else if group.has_unapplied() && is_deferred {
+            self.deferred.insert(shard);
         } else if group.has_unapplied() {
             self.needing_room.insert(shard);
         }

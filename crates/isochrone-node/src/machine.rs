@@ -129,6 +129,10 @@ impl consensus::StateMachine for Machine {
         self.shards.get(shard).is_some() || self.shards.is_absorbed(shard)
     }
 
+    fn defers(&self, shard: ShardId, is_large: bool) -> bool {
+        self.shards.defers(shard, is_large) && !bank::has("bulk-ignores-compaction")
+    }
+
     fn is_for_members_only(&self, payload: &Bytes) -> bool {
         isochrone_shard::merge::is_commit(payload) && !bank::has("former-member-merges")
     }

@@ -471,6 +471,18 @@ impl Shards {
         s.apply(index, term, payload, batch, &|id| self.get(id).map(|s| s.range()))
     }
 
+    /// TH10: should this shard's entries wait in the log, because they are bulk writes and compaction is behind?
+    /// `is_large`: they have many bytes. Small entries write much if they resolve staged rows. The meta range
+    /// never waits, because it holds the leases of all nodes.
+    pub fn defers(&self, shard: ShardId, is_large: bool) -> bool {
+        let is_bulk = |s: Arc<Shard>| {
+            let repl = &s.lock().repl;
+            !repl.range.contains(&isochrone_base::keyspace::NODE)
+                && (is_large || repl.prepared.values().any(|piece| piece.is_staged()))
+        };
+        self.engine.is_behind() && self.get(shard).is_some_and(is_bulk)
+    }
+
     /// The batch that holds the entries of this shard up to `index` is visible in the engine.
     pub fn after_write(&self, shard: ShardId, index: LogIndex) {
         let Some(s) = self.get(shard) else { return };
@@ -573,6 +585,7 @@ impl Shards {
         shard: ShardId,
         resume: Option<Key>,
     ) -> Result<Option<Key>, isochrone_storage::Error> {
+        self.engine.wait_for_compaction();
         let Some(s) = self.get(shard) else { return Ok(None) };
         let _applying = s.applying.lock().expect("nothing panics while entries are applied");
         let (range, threshold) = {

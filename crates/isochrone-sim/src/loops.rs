@@ -30,6 +30,8 @@ const BATCHES_MAX: usize = 64;
 /// The longest write of a slow disk, and of an ordinary one, in microseconds.
 const SLOW_DISK_US: u64 = 50_000;
 const DISK_US: u64 = 1_000;
+/// Whether compaction on a slow disk is behind, and for how many milliseconds at most.
+const COMPACTION_PHASES: [(bool, u64); 2] = [(false, 5_000), (true, 500)];
 /// One of so many jobs waits for the disk.
 const SLOW_JOB_EVERY: u64 = 8;
 
@@ -103,6 +105,9 @@ impl Wiring {
         let shared = Arc::new(Shared { world: world.clone(), node: node.clone(), to_peers, draw: self.draw });
         let (to_disk, writes) = mpsc::channel(BATCHES_MAX);
         tokio::spawn(shared.clone().write_log(log, writes));
+        if shared.has_slow_disk() {
+            tokio::spawn(shared.clone().compact());
+        }
         for (store, (inbox, notify)) in stores.into_iter().zip(self.loops) {
             tokio::spawn(shared.clone().raft_loop(store, inbox, notify, to_disk.clone()));
         }
@@ -180,6 +185,15 @@ impl Shared {
             0 if longest_us > 0 => sleep(Duration::from_micros(self.draw.below(longest_us))).await,
             1..4 => tokio::task::yield_now().await,
             _ => {}
+        }
+    }
+
+    /// Compaction falls behind and catches up again, over and over (TH10).
+    async fn compact(self: Arc<Self>) {
+        let draw = SplitMix64::split(self.world.options.seed, &format!("compaction {}", self.node.id));
+        for (is_behind, longest_ms) in COMPACTION_PHASES.into_iter().cycle() {
+            self.world.machines[&self.node.id].engine.set_behind(is_behind);
+            sleep(Duration::from_millis(1 + draw.below(longest_ms))).await;
         }
     }
 

@@ -126,6 +126,15 @@ pub trait Engine: Reader {
         write_in_batches(self, rows, batch_bytes)
     }
 
+    /// Is compaction so far behind that bulk writes should wait? The room that is left then serves small
+    /// writes, for which [`Engine::write`] does not wait yet.
+    fn is_behind(&self) -> bool {
+        false
+    }
+
+    /// Blocks while [`Engine::is_behind`], for a bulk writer that has a thread of its own.
+    fn wait_for_compaction(&self) {}
+
     /// The number of the last batch written; 0 if none since the engine was opened.
     fn written_seq(&self) -> u64;
 
@@ -187,6 +196,7 @@ pub(crate) fn write_in_batches<E: Engine + ?Sized>(
         // A copy, so that no row keeps the buffer in memory that it is a part of.
         batch.put(key.to_vec(), Bytes::copy_from_slice(&value));
         if batch.bytes() >= bytes {
+            engine.wait_for_compaction();
             engine.write(std::mem::take(&mut batch))?;
         }
     }

@@ -74,6 +74,7 @@ struct State {
     written: u64,
     flushed: u64,
     bytes_since_flush: u64,
+    is_behind: bool,
     stats: EngineStats,
 }
 
@@ -203,6 +204,11 @@ impl MemEngine {
         pins.counts = BTreeMap::from([(flushed, 1)]);
         drop(pins);
         self.0.callbacks.lock().expect("no panic in a callback").clear();
+    }
+
+    /// Plays a compaction that is behind, or has caught up.
+    pub fn set_behind(&self, is_behind: bool) {
+        self.0.write().is_behind = is_behind;
     }
 
     fn pin(&self) -> MemSnapshot {
@@ -369,6 +375,10 @@ impl Engine for MemEngine {
             state.sweep(&pins);
         }
         Ok(())
+    }
+
+    fn is_behind(&self) -> bool {
+        self.0.read().is_behind
     }
 
     fn written_seq(&self) -> u64 {

@@ -49,6 +49,11 @@ impl Replica {
             && self.raft.raft.raft_log.has_next_entries_since(self.handed_out())
     }
 
+    /// TH10: does the state machine refuse a job that could begin now?
+    pub(crate) fn is_deferred(&self, env: &Env) -> bool {
+        !self.is_applying() && env.shared.machine.defers(self.shard, self.backlog_bytes >= SMALL_BYTES_MAX)
+    }
+
     /// TH3: can it go on only when its job has finished?
     pub(crate) fn awaits_job(&self) -> bool {
         self.is_applying()

@@ -100,6 +100,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("snapshot-overtakes-a-job", jobs::snapshot_beside_a_held_job),
     ("removal-overtakes-a-job", jobs::removal_beside_a_held_job),
     ("backlog-has-no-bound", jobs::writes_past_a_held_follower),
+    ("bulk-ignores-compaction", jobs::bulk_writes_beside_a_slow_compaction),
     ("birth-before-the-commit-index", jobs::split_beside_a_held_disk),
     ("removal-ignores-replays", jobs::removal_beside_a_held_replay),
     ("dead-span-not-cut", queues::job_among_deleted_rows),

@@ -1,4 +1,4 @@
-//! One node's apply jobs of one shard stand still, as behind a slow disk, while Raft goes on (TH1 to TH6).
+//! One node's apply jobs of one shard stand still, as behind a slow disk, while Raft goes on (TH1 to TH6, TH10).
 
 use std::time::Duration;
 
@@ -142,6 +142,30 @@ pub fn writes_past_a_held_follower(seed: u64) -> Result<(), String> {
         return Err(format!("TH4: a follower holds {backlog} entries that it has not applied"));
     }
     stage.release_follower(shard)
+}
+
+/// Compaction is behind on all nodes. A large commit waits for it, and small ones elsewhere do not.
+pub fn bulk_writes_beside_a_slow_compaction(seed: u64) -> Result<(), String> {
+    let (mut stage, _) = open(seed, Tuning::USUAL)?;
+    let set_behind =
+        |s: &Stage, is_behind| s.world.machines.values().for_each(|m| m.engine.set_behind(is_behind));
+    set_behind(&stage, true);
+    let bulk = stage.spawn(LEADER, |node| async move {
+        let mut txn = node.store.begin(TxnOptions::default());
+        let key = [account_key(ACCOUNTS[0]), b"bulk".to_vec()].concat();
+        txn.put(key, Some(vec![1; 100 << 10].into())).is_ok() && txn.commit().await.is_ok()
+    });
+    stage.wait(SECOND)?;
+    stage.write_times(ELSEWHERE, 3)?;
+    if bulk.is_done() {
+        return Err("TH10: a bulk write is applied while compaction is behind".into());
+    }
+    set_behind(&stage, false);
+    stage.until(SECOND / 2, "the bulk write ends", |_| bulk.is_done())?;
+    if bulk.take() != Some(true) {
+        return Err("a bulk write has failed after it waited for compaction".into());
+    }
+    stage.same_replicas()
 }
 
 /// A follower applies a split while its disk stands still.

@@ -1,6 +1,6 @@
 //! Writes long ascending stretches of rows straight to table files (ADR 68).
 //!
-//! The rows bypass the memtable, which all writers share. An ingestion waits while level 0 is half full.
+//! The rows bypass the memtable, which all writers share. An ingestion waits for compaction sooner than they do.
 //!
 //! Invariants
 //!   IG1  Everything that was written before is flushed first. A deletion in a memtable would hide the new
@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use isochrone_base::{Bytes, bank};
 
 use super::scan::Write;
-use super::{Gate, L0_RUNS_MAX, LsmEngine, worker};
+use super::{L0_RUNS_BEHIND, LsmEngine, worker};
 use crate::engine::{Rows, write_in_batches};
 use crate::{ENGINE_KEY_BYTES_MAX, Engine, Result};
 
@@ -61,10 +61,7 @@ fn write_tables(engine: &LsmEngine, rows: impl Iterator<Item = (Bytes, Bytes)>) 
     if !bank::has("ingestion-skips-the-flush") {
         engine.flush()?;
     }
-    let is_crowded =
-        |gate: &mut Gate| gate.poison.is_none() && shared.l0_runs.load(Ordering::Acquire) >= L0_RUNS_MAX / 2;
-    let gate =
-        shared.progress.wait_while(shared.gate(), is_crowded).expect("no panic while the gate is held");
+    let gate = shared.wait_for_fewer_runs(L0_RUNS_BEHIND / 2);
     gate.check()?;
     // The number is published before any view shows its tables.
     let seqno = shared.seq.next();

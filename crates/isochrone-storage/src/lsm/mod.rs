@@ -52,8 +52,10 @@ use self::view::View;
 use crate::engine::{Rows, Visitor};
 use crate::{Engine, EngineStats, Error, FlushCallback, Reader, Result, ScanIter, Snapshot, WriteBatch};
 
-/// Runs in level 0 at which writes wait for the compaction. Compaction begins at 4.
-pub const L0_RUNS_MAX: u64 = 16;
+/// Runs in level 0 at which bulk writes wait (see [`Engine::is_behind`]). Compaction begins at 4.
+const L0_RUNS_BEHIND: u64 = 16;
+/// Runs in level 0 at which all writes wait.
+pub const L0_RUNS_MAX: u64 = 2 * L0_RUNS_BEHIND;
 /// Range tombstones at which a batch with another one waits for the purge.
 const RANGE_TOMBSTONES_MAX: usize = 1_024;
 /// Smallest [`LsmConfig::memtable_bytes`]; smaller ones are raised to it, so that a write never waits for ever.
@@ -229,6 +231,13 @@ impl Shared {
             gate = self.progress.wait(gate).expect("no panic while the gate is held");
         }
         Ok(gate)
+    }
+
+    /// Waits until level 0 has fewer runs than this, or no compaction will come any more.
+    fn wait_for_fewer_runs(&self, runs: u64) -> MutexGuard<'_, Gate> {
+        let is_crowded =
+            |gate: &mut Gate| gate.poison.is_none() && self.l0_runs.load(Ordering::Acquire) >= runs;
+        self.progress.wait_while(self.gate(), is_crowded).expect("no panic while the gate is held")
     }
 
     /// Writes and publishes a batch.
@@ -472,6 +481,14 @@ impl Engine for LsmEngine {
 
     fn ingest(&self, rows: &mut Rows<'_>, batch_bytes: usize) -> Result<()> {
         ingest::ingest(self, rows, batch_bytes)
+    }
+
+    fn is_behind(&self) -> bool {
+        self.shared.l0_runs.load(Ordering::Acquire) >= L0_RUNS_BEHIND && self.shared.gate().poison.is_none()
+    }
+
+    fn wait_for_compaction(&self) {
+        drop(self.shared.wait_for_fewer_runs(L0_RUNS_BEHIND));
     }
 
     fn written_seq(&self) -> u64 {
