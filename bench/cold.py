@@ -102,9 +102,7 @@ def bytes_read(system: System) -> int:
 
 
 def lost_leaders(system: System) -> int:
-    """The elections that placement has not asked for."""
-    counters = system.counters()
-    return counters["elections"] - counters["splits"] - counters["transfers"]
+    return system.counters()["leaders lost"]
 
 
 def measure(system: System, rows: int, seconds: int) -> int:

@@ -61,9 +61,7 @@ class System:
                 page = answer.read().decode()
             total["entries"] += number(r"^isochrone_consensus_proposals_total (\d+)", page)
             total["messages"] += number(r'^isochrone_net_frames_total\{.*"out"\} (\d+)', page)
-            total["elections"] += number(r"^isochrone_consensus_elections_won_total (\d+)", page)
-            total["splits"] += number(r"^isochrone_placement_splits_total\S* (\d+)", page)
-        total["transfers"] = sum(log.read_text().count("a leadership moves") for log in self.logs)
+            total["leaders lost"] += number(r"^isochrone_consensus_leaderships_lost_total (\d+)", page)
         return total
 
     def settle(self) -> None:

@@ -10,6 +10,8 @@ pub const APPLIED: &str = "isochrone_consensus_applied_total";
 pub const MESSAGES_DROPPED: &str = "isochrone_consensus_messages_dropped_total";
 /// Elections won here.
 pub const ELECTIONS_WON: &str = "isochrone_consensus_elections_won_total";
+/// Leaderships that ended here without a transfer or a move.
+pub const LEADERSHIPS_LOST: &str = "isochrone_consensus_leaderships_lost_total";
 /// Snapshots begun for followers.
 pub const SNAPSHOTS_OUT: &str = "isochrone_consensus_snapshots_out_total";
 /// Snapshots accepted from leaders.
@@ -29,6 +31,7 @@ pub fn describe() {
     metrics::describe_counter!(APPLIED, "log entries applied");
     metrics::describe_counter!(MESSAGES_DROPPED, "messages of peers dropped because the inbox was full");
     metrics::describe_counter!(ELECTIONS_WON, "elections won by replicas of this node");
+    metrics::describe_counter!(LEADERSHIPS_LOST, "leaderships that ended here without a transfer or a move");
     metrics::describe_counter!(SNAPSHOTS_OUT, "snapshots begun for followers that fell behind the log");
     metrics::describe_counter!(SNAPSHOTS_IN, "snapshots accepted from leaders");
 }

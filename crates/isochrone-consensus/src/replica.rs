@@ -547,6 +547,11 @@ impl Replica {
             return;
         }
         tracing::debug!(node = %env.config.node, shard = %self.shard, ?role, last = self.raft.raft.raft_log.last_index(), "role");
+        if matches!(self.role, Role::Leader(term) if term != self.given_up_term)
+            && self.raft.store().members().voters.contains(&env.config.node)
+        {
+            ::metrics::counter!(metrics::LEADERSHIPS_LOST).increment(1);
+        }
         self.role = role;
         self.wake();
         self.lease = Lease::default();
