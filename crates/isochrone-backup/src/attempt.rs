@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use isochrone_base::{KeyRange, keyspace};
@@ -34,6 +34,8 @@ pub(crate) struct Attempt {
     began_ns: u64,
     pub(crate) done: AtomicU64,
     pub(crate) total: AtomicU64,
+    /// It has found its directory without a backup.
+    pub(crate) is_first_backup: AtomicBool,
 }
 
 impl Attempt {
@@ -92,8 +94,9 @@ pub(crate) async fn take_up(backups: Arc<Backups>, id: u64) -> Result<(), Error>
     let job = Job::get(store, id).await?;
     if job.runs() {
         let (archive, began_ns) = (Archive::new(&backups, &job)?, db.env().clock.monotonic_ns());
+        let (done, total, is_first_backup) = Default::default();
         let attempt =
-            Attempt { db: db.clone(), backups, job, archive, began_ns, done: 0.into(), total: 0.into() };
+            Attempt { db: db.clone(), backups, job, archive, began_ns, done, total, is_first_backup };
         let work = async {
             if attempt.job.target.is_empty() { attempt.back_up().await } else { attempt.restore().await }
         };
@@ -106,6 +109,10 @@ pub(crate) async fn take_up(backups: Arc<Backups>, id: u64) -> Result<(), Error>
             Err(e) if state::is_transient(&e) || e.sqlstate == SqlState::OBJECT_IN_USE => return Err(e),
             Err(e) => Job::fail(store, id, &e).await?,
             Ok(()) => {}
+        }
+        if !Job::get(store, id).await?.error.is_empty() {
+            // Another backup may be using the slot by now. Otherwise its retention limits still bound it.
+            let _stays = attempt.release_slot().await;
         }
     }
     let job = Job::get(store, id).await?;

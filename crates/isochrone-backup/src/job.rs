@@ -150,6 +150,18 @@ impl Job {
         self.sqlstate.is_empty()
     }
 
+    /// Among these jobs, the newest backup that has succeeded.
+    pub fn last_backup(jobs: &[Job]) -> Option<&Job> {
+        jobs.iter()
+            .filter(|job| job.target.is_empty() && job.sqlstate == SUCCEEDED)
+            .max_by_key(|job| job.as_of)
+    }
+
+    /// Is it a backup that has ended with an error other than a cancel?
+    pub fn is_failed_backup(&self) -> bool {
+        self.target.is_empty() && !self.error.is_empty() && self.sqlstate != SqlState::QUERY_CANCELED.code()
+    }
+
     pub(crate) fn status(self) -> JobStatus {
         let fraction = if self.total == 0 { 0.0 } else { (self.done as f64 / self.total as f64).min(0.99) };
         let (state, fraction) = match (self.runs(), self.error.is_empty()) {

@@ -69,18 +69,20 @@ impl Backups {
 }
 
 impl JobKind for Backups {
-    /// Also deletes the records of old jobs.
+    /// Also deletes the records of old jobs. That of the last backup stays, for monitoring.
     fn unfinished(self: Arc<Self>) -> BoxFuture<'static, Result<Vec<Unfinished>, Error>> {
         Box::pin(async move {
             let (store, mut unfinished) = (&**self.db.store(), Vec::new());
             if !store.has_log() {
                 return Ok(unfinished);
             }
-            for job in Job::all(store).await? {
+            let jobs = Job::all(store).await?;
+            let kept = Job::last_backup(&jobs).map(|job| job.id);
+            for job in jobs {
                 if job.runs() || !job.table_ids.is_empty() {
                     let resume = Box::pin(take_up(self.clone(), job.id));
                     unfinished.push(Unfinished { ownership: Ownership::Claim(key(job.id)), resume });
-                } else if job.started.plus_micros(SHOWN_US) < store.now() {
+                } else if job.started.plus_micros(SHOWN_US) < store.now() && Some(job.id) != kept {
                     state::update(store, &key(job.id), |_| Ok(None)).await?;
                 }
             }

@@ -196,7 +196,8 @@ impl Attempt {
             let (spans, mut shards) =
                 (rows_of(&writer.table_ids), kv.shards(KeyRange::all()).await.map_err(kv_error)?);
             shards.retain(|shard| spans.iter().any(|span| span.overlaps(&shard.range)));
-            self.total.store(shards.iter().map(|shard| shard.bytes).sum(), Relaxed);
+            let bytes: u64 = shards.iter().map(|shard| shard.bytes).sum();
+            self.total.store(self.done.load(Relaxed) + bytes, Relaxed);
             // The parts cover all keys, whatever the list of shards misses.
             let starts =
                 BTreeSet::from_iter(shards.into_iter().map(|shard| shard.range.start).chain([Vec::new()]));
@@ -233,6 +234,24 @@ impl Attempt {
             .map(|()| writer.files)
     }
 
+    /// The changes between the last backup and a new full one, so that the moments between them can be
+    /// restored. `None` if that history is gone.
+    async fn bridge(&self, database: u32, last: Timestamp, upto: Timestamp) -> Result<Option<Layer>, Error> {
+        match self.files(database, Some(last), upto).await {
+            Err(e) if e.sqlstate == retention::TOO_OLD => Ok(None),
+            files => Ok(Some(Layer { job: self.job.id, full: false, upto, files: files? })),
+        }
+    }
+
+    /// Drops the slot if this attempt would have made the first backup of its directory. No later one needs it.
+    pub(crate) async fn release_slot(&self) -> Result<(), Error> {
+        if !self.is_first_backup.load(Relaxed) {
+            return Ok(());
+        }
+        let consumer = (self.backups.open_session)(self.job.database).await?.consumer()?;
+        consumer.drop_slot(&isochrone_log::slots::Slot::name_for_backups(self.job.archive), false).await
+    }
+
     pub(crate) async fn back_up(&self) -> Result<(), Error> {
         let (kv, job) = (&**self.db.store(), &self.job);
         let consumer = (self.backups.open_session)(self.manifest().await?.database).await?.consumer()?;
@@ -245,16 +264,19 @@ impl Attempt {
             slot => slot?,
         };
         let mut manifest = self.manifest().await?;
-        let layer = match manifest.layers.iter().find(|layer| layer.job == job.id) {
+        let layer = match manifest.layers.iter().rfind(|layer| layer.job == job.id) {
             Some(written) => written.clone(),
             None => {
-                let last = manifest.layers.last().map(|layer| layer.upto);
+                let (layers, last) = (manifest.layers.len(), manifest.layers.last().map(|layer| layer.upto));
+                self.is_first_backup.store(last.is_none(), Relaxed);
                 let (after, upto) = (
                     last.filter(|_| job.incremental),
                     settled_now(&self.db).await?.max(last.unwrap_or_default()),
                 );
                 if after.is_none() && !slot.is_reserved(upto) {
                     slot.advance(kv, upto.next()).await?;
+                } else if let (None, Some(last)) = (after, last) {
+                    manifest.layers.extend(self.bridge(manifest.database, last, upto).await?);
                 }
                 let layer = Layer {
                     job: job.id,
@@ -263,7 +285,7 @@ impl Attempt {
                     files: self.files(manifest.database, after, upto).await?,
                 };
                 // This node may have been cut off for long enough that another has gone on.
-                if self.manifest().await?.layers.len() != manifest.layers.len() {
+                if self.manifest().await?.layers.len() != layers {
                     return Err(Error::new(SqlState::OBJECT_IN_USE, "another backup was made meanwhile"));
                 }
                 if !Job::get(kv, job.id).await?.runs() {

@@ -5,20 +5,24 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
+use hyper::StatusCode;
 use hyper::header::HOST;
 use hyper_util::rt::TokioIo;
 use isochrone_backup::Storage;
 use isochrone_kv::BoxFuture;
 use isochrone_net::tls::{self, Connector};
 use isochrone_types::Error;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use object_store::path::Path;
-use object_store::{ClientOptions, ObjectStoreExt};
+use object_store::{BackoffConfig, ClientOptions, ObjectStoreExt, RetryConfig};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use url::Url;
@@ -38,6 +42,18 @@ const URL_BYTES_MAX: usize = 16 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// For one attempt at one file.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+/// For how long a request is repeated, and the longest pause between two attempts.
+const RETRY_FOR: Duration = Duration::from_secs(150);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Attempts to reach an endpoint that has never answered: it is more likely mistyped than down.
+const FIRST_ATTEMPTS_MAX: u32 = 6;
+
+/// Whether the endpoint is known to exist.
+#[derive(Debug, Default)]
+struct Contact {
+    has_answered: AtomicBool,
+    failures: AtomicU32,
+}
 
 /// Sends each request to the endpoint, on a connection of its own: files are large and few.
 #[derive(Clone, Debug)]
@@ -47,6 +63,7 @@ struct Transport {
     /// The authorities, if it is https.
     bundle: Option<PathBuf>,
     bytes_max: usize,
+    contact: Arc<Contact>,
 }
 
 /// The code in an answer that refuses. The rest may quote the request, with its token.
@@ -84,11 +101,15 @@ impl Transport {
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(socket)).await.map_err(repeatable)?;
         let _driver = tokio::task::JoinSet::from_iter([connection]);
-        let (head, body) = sender.send_request(request).await.map_err(repeatable)?.into_parts();
+        let (mut head, body) = sender.send_request(request).await.map_err(repeatable)?.into_parts();
         let mut body =
             axum::body::to_bytes(axum::body::Body::new(body), self.bytes_max).await.map_err(repeatable)?;
         if !head.status.is_success() {
             body = error_code(&body).unwrap_or_default().into();
+        }
+        // S3 answers a stalled upload with 400, which `object_store` would not repeat.
+        if head.status == StatusCode::BAD_REQUEST && body == "RequestTimeout" {
+            head.status = StatusCode::REQUEST_TIMEOUT;
         }
         Ok(HttpResponse::from_parts(head, body.into()))
     }
@@ -97,7 +118,16 @@ impl Transport {
 #[async_trait::async_trait]
 impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        timeout(REQUEST_TIMEOUT, self.exchange(request)).await.map_err(repeatable)?
+        let Contact { has_answered, failures } = &*self.contact;
+        match timeout(REQUEST_TIMEOUT, self.exchange(request)).await.map_err(repeatable).flatten() {
+            Err(e)
+                if !has_answered.load(Relaxed)
+                    && failures.fetch_add(1, Relaxed) + 1 >= FIRST_ATTEMPTS_MAX =>
+            {
+                Err(HttpError::new(HttpErrorKind::Unknown, e))
+            }
+            answer => answer.inspect(|_| has_answered.store(true, Relaxed)),
+        }
     }
 }
 
@@ -178,9 +208,14 @@ pub(crate) fn open(location: &str, query: &str, bytes_max: usize) -> Result<Box<
         port: endpoint.port_or_known_default().unwrap_or_default(),
         bundle: (endpoint.scheme() == "https").then(|| bundle.as_deref().unwrap_or_else(|| system()).into()),
         bytes_max,
+        contact: Arc::default(),
     };
+    let backoff = BackoffConfig { max_backoff: RETRY_PAUSE_MAX, base: 3.0, ..BackoffConfig::default() };
     let builder = AmazonS3Builder::new()
         .with_http_connector(transport)
+        .with_retry(RetryConfig { backoff, max_retries: usize::MAX, retry_timeout: RETRY_FOR })
+        // A bucket with Object Lock refuses an upload without one.
+        .with_checksum_algorithm(Checksum::SHA256)
         .with_endpoint(endpoint)
         .with_region(region)
         .with_bucket_name(bucket)

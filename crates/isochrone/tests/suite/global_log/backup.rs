@@ -64,6 +64,18 @@ async fn every_moment_between_backups_comes_back() {
 }
 
 #[tokio::test]
+async fn a_second_full_backup_leaves_no_gap() {
+    let (dir, _server, client) = start().await;
+    let place = format!("'{}'", dir.path().join("backups").display());
+    run(&client, &format!("CREATE TABLE t (v int)\nBACKUP INTO {place}\nINSERT INTO t VALUES (7)")).await;
+    let moment = answer(&client, "SELECT cluster_timestamp()").await;
+    run(&client, &format!("DROP TABLE t\nBACKUP INTO {place}\nBACKUP INTO LATEST IN {place}")).await;
+    assert_eq!(answer(&client, &format!("RESTORE TABLE t FROM {place}")).await, "42P01");
+    run(&client, &format!("RESTORE TABLE t FROM {place} AS OF SYSTEM TIME {moment}")).await;
+    assert_eq!(answer(&client, "TABLE t").await, "7");
+}
+
+#[tokio::test]
 async fn jobs_outlive_their_node() {
     let mut cluster = Cluster::start(&[]).await;
     let client = cluster.connect(3).await;
@@ -158,6 +170,7 @@ async fn a_canceled_job_has_no_effect() {
         );
         if statement == "BACKUP INTO" {
             assert_eq!(answer(&client, &format!("RESTORE DATABASE d FROM {place}")).await, "22023");
+            until(&client, "SELECT count(*) FROM pg_replication_slots", "0").await;
             run(&client, &format!("BACKUP INTO {place}")).await;
         }
     }

@@ -25,6 +25,9 @@ async fn serve(socket: TcpStream, n: usize, objects: &Objects) -> std::io::Resul
         _ if !head.contains("Credential=known/") => {
             (403, format!("<Code>InvalidAccessKeyId</Code>{head}").into())
         }
+        5 => (400, b"<Code>RequestTimeout</Code>".to_vec()),
+        // As a bucket with Object Lock answers.
+        _ if head.starts_with("PUT") && !head.contains("x-amz-checksum-sha256: ") => (400, Vec::new()),
         _ if head.starts_with("PUT") => {
             objects.lock().unwrap().insert(path.to_owned(), body);
             (200, Vec::new())
@@ -94,4 +97,31 @@ async fn an_encrypted_backup_goes_to_a_bucket_and_tells_no_secret() {
     }
     let jobs = answer(&client, "TABLE isochrone.jobs").await;
     assert!(jobs.contains("into s3://b/dir|") && !jobs.contains("hush"), "{jobs}");
+}
+
+#[tokio::test]
+#[ignore = "soak: the bucket fails for over a minute"]
+async fn a_backup_outlasts_a_minute_of_errors() {
+    const UNAVAILABLE: usize = 7;
+    let (listener, objects) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Objects::default());
+    let (address, served) = (listener.local_addr().unwrap(), objects.clone());
+    tokio::spawn(async move {
+        let mut outage = None;
+        loop {
+            let socket = listener.accept().await.unwrap().0;
+            // It begins when the job has written a file, after the manifest.
+            let begin = || tokio::spawn(tokio::time::sleep(Duration::from_secs(65)));
+            let is_down = served.lock().unwrap().len() > 1 && !outage.get_or_insert_with(begin).is_finished();
+            let _broken = serve(socket, if is_down { UNAVAILABLE } else { 0 }, &served).await;
+        }
+    });
+    let (_dir, _server, client) = start().await;
+    let place =
+        format!("'s3://b/d?AWS_ENDPOINT=http://{address}&AWS_ACCESS_KEY_ID=known&AWS_SECRET_ACCESS_KEY=s'");
+    run(
+        &client,
+        &format!("CREATE TABLE t AS SELECT 7\nBACKUP INTO {place}\nRESTORE TABLE t AS u FROM {place}"),
+    )
+    .await;
+    assert_eq!(answer(&client, "TABLE u").await, "7");
 }
