@@ -1,7 +1,7 @@
 //! Placement, as the query layer sees it. Nothing here is part of a transaction.
 
 use isochrone_base::{KeyRange, NodeId, ShardId};
-use isochrone_placement::{Settings, Survey, Target};
+use isochrone_placement::{Settings, Status, Survey, Target};
 
 use crate::{BoxFuture, Error};
 
@@ -30,6 +30,8 @@ pub trait Placement: Send + Sync {
     ) -> BoxFuture<'a, Result<(), Error>>;
     /// Asks all nodes.
     fn survey(&self) -> BoxFuture<'_, Result<Survey, Error>>;
+    /// The same with the shards that have no leader. It answers within seconds, whatever is down.
+    fn status(&self) -> BoxFuture<'_, Status>;
     /// The shards that start in a range may be merged from now on.
     fn unsplit(&self, range: KeyRange) -> BoxFuture<'_, Result<(), Error>>;
     /// Reads every replica of every shard, and compares them.

@@ -1,7 +1,7 @@
-//! The tables of the schema `isochrone` about placement and healing. They list the shards whose leaders answer.
+//! The tables of the schema `isochrone` about placement and healing.
 
 use isochrone_base::{NodeId, keyspace};
-use isochrone_placement::{Intent, Shard, Survey, explain};
+use isochrone_placement::{Descriptor, Intent, Shard, Survey, explain};
 use isochrone_types::Datum::{Bool, Float8, Int4, Null};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
@@ -22,34 +22,50 @@ fn list(nodes: &[NodeId]) -> String {
     format!("{{{}}}", nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(","))
 }
 
+fn table_and_key(s: &Source, key: &[u8]) -> [Datum; 2] {
+    let table = keyspace::table_of(key).and_then(|id| s.names.snapshot.table_by_key_id(id));
+    [
+        table.map_or(Null, |e| Datum::text(&e.table.name)),
+        Datum::text(keys::show(key, &s.names.snapshot, s.context.eval.settings)),
+    ]
+}
+
 /// Shard, table, start key, leader, bytes, requests a second.
 fn head(s: &Source, shard: &Shard) -> Vec<Datum> {
-    let start = &shard.at.range.start;
-    let table = keyspace::table_of(start).and_then(|id| s.names.snapshot.table_by_key_id(id));
+    let [table, start] = table_and_key(s, &shard.at.range.start);
     vec![
         count(shard.at.shard.0),
-        table.map_or(Null, |e| Datum::text(&e.table.name)),
-        Datum::text(keys::show(start, &s.names.snapshot, s.context.eval.settings)),
+        table,
+        start,
         shard.at.leader.map_or(Null, |n| Int4(n.0 as i32)),
         shard.bytes.map_or(Null, count),
         count(shard.load),
     ]
 }
 
+/// A shard without a leader has the voters that this node heard of last.
 pub(crate) async fn placement(s: &Source<'_>) -> Rows {
-    let Some(survey) = survey(s).await? else { return Ok(Vec::new()) };
-    let row = |(shard, state): (&Shard, String)| {
-        let wanted = survey.policy.zone(&shard.at.range.start).replicas;
-        let mut row = head(s, shard);
-        row.extend([
-            Datum::text(list(&shard.at.members.voters)),
-            Int4(wanted as i32),
-            Bool(shard.sticky),
-            Datum::text(state),
-        ]);
-        row
-    };
-    Ok(survey.shards.iter().zip(explain(&survey)).map(row).collect())
+    let Some(placement) = s.context.store.placement() else { return Ok(Vec::new()) };
+    let status = placement.status().await;
+    let survey = &status.survey;
+    let wanted = |start: &[u8]| Int4(survey.policy.zone(start).replicas as i32);
+    let voters = |at: &Descriptor| Datum::text(list(&at.members.voters));
+    let mut rows = Vec::new();
+    for (shard, state) in survey.shards.iter().zip(explain(survey)) {
+        let start = &shard.at.range.start;
+        let tail = [voters(&shard.at), wanted(start), Bool(shard.sticky), Datum::text(state)];
+        rows.push((start, Vec::from_iter(head(s, shard).into_iter().chain(tail))));
+    }
+    for keys in &status.unavailable {
+        let (start, known) = (&keys.range.start, keys.last_known.as_ref());
+        let mut row = vec![known.map_or(Null, |at| count(at.shard.0))];
+        row.extend(table_and_key(s, start));
+        row.extend([Null, Null, Null, known.map_or(Null, voters), wanted(start), Null]);
+        row.push(Datum::text(status.explain(keys)));
+        rows.push((start, row));
+    }
+    rows.sort_by_key(|(start, _)| *start);
+    Ok(rows.into_iter().map(|(_, row)| row).collect())
 }
 
 pub(crate) async fn hot_shards(s: &Source<'_>) -> Rows {

@@ -18,6 +18,7 @@ mod leaders;
 mod locality;
 mod policy;
 pub mod removal;
+mod status;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ mod tests;
 pub use allocator::{Plan, explain, plan};
 pub use locality::{Constraints, Locality};
 pub use policy::{CLUSTER_SETTINGS, Intent, Policy, Settings, Spans, TableRef, Target, ZONE_SETTINGS, Zone};
+pub use status::{Status, Unavailable};
 pub use survey::{
     Descriptor, Health, Memory, Node, Reason, Shard, Survey, TargetReplicas, current, leave_no_gap,
 };

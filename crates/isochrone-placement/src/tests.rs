@@ -360,3 +360,34 @@ fn a_lower_replica_count_keeps_no_drained_node() {
     cluster.settle();
     assert_eq!(cluster.replicas()[2], 0);
 }
+
+#[test]
+fn the_status_has_every_key_whichever_leaders_answer() {
+    let whole = Cluster::new(&["", "", ""], 5, 3, &[]).is;
+    let locate = |key: &[u8]| whole.shards.iter().map(|s| s.at.clone()).find(|at| at.range.contains(key));
+    for answering in 0..32 {
+        let (mut survey, has_answered) =
+            (whole.clone(), |at: &Descriptor| answering >> (at.shard.0 - 1) & 1 == 1);
+        survey.shards.retain(|shard| has_answered(&shard.at));
+        let lost = whole.shards.iter().map(|s| Some(s.at.clone())).filter(|at| !at.iter().any(has_answered));
+        assert!(survey.missing(locate).into_iter().map(|keys| keys.last_known).eq(lost));
+        let unknown = survey.missing(|_| None);
+        let ranges = survey.shards.iter().map(|s| &s.at.range).chain(unknown.iter().map(|keys| &keys.range));
+        assert!(leave_no_gap(ranges));
+    }
+}
+
+#[test]
+fn only_missing_or_dead_voters_make_a_shard_under_replicated() {
+    let count = |cluster: Cluster| {
+        let status =
+            Status { survey: cluster.is, unavailable: Vec::new(), silent: BTreeMap::new(), has_meta: true };
+        status.under_replicated().count()
+    };
+    assert_eq!(count(Cluster::new(&[""], 2, 1, &[])), 0);
+    assert_eq!(count(Cluster::new(&["", "", ""], 2, 1, &[])), 2);
+    assert_eq!(count(Cluster::new(&["", "", ""], 2, 3, &[])), 0);
+    let mut cluster = Cluster::new(&["", "", ""], 2, 3, &[]);
+    cluster.node(3).health = Health::Suspect;
+    assert_eq!(count(cluster), 2);
+}

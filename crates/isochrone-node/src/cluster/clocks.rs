@@ -387,7 +387,7 @@ impl Clocks {
     }
 
     /// `isochrone.clocks`: what this node knows.
-    pub(crate) fn rows(&self) -> Vec<ClockInfo> {
+    pub fn rows(&self) -> Vec<ClockInfo> {
         let source = self.wall.state();
         let now_ns = self.wall.monotonic_ns();
         let shown_us = self.clock.wall_shown_us();

@@ -2,6 +2,7 @@
 //!
 //!     mod         settings and target replicas in the meta range
 //!     survey      asking all nodes what is
+//!     status      the same for operators, also without a majority
 //!     controller  where the meta range is led: plans, and carries the plan out
 //!     reshape     where a shard is led: splits, and the steps of merges
 //!     operator    what SQL and `isochrone node` ask for
@@ -16,14 +17,15 @@ mod alone;
 mod controller;
 mod operator;
 mod reshape;
+mod status;
 mod survey;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
 use isochrone_base::sync::{read, write};
-use isochrone_base::{ShardId, keyspace, version};
+use isochrone_base::{Key, ShardId, Timestamp, keyspace, version};
 use isochrone_kv::{Error, KvTxn, Lock, TxnOptions};
 use isochrone_placement::{Locality, Policy, Settings, Target, TargetReplicas};
 use isochrone_txn::retry::retry;
@@ -54,6 +56,8 @@ pub(crate) struct Placing {
     /// While the cluster has no other node, nobody else writes it: an idle node does not read it again.
     stored: tokio::sync::Mutex<Option<Stored>>,
     policy: RwLock<Option<Arc<Policy>>>,
+    /// When the keys that had no leader in the last status were first found so, by their start.
+    unavailable_since: Mutex<BTreeMap<Key, Timestamp>>,
     /// Held while a membership change is proposed, and while the node finds that it is alone.
     pub(super) growing: tokio::sync::Mutex<()>,
 }

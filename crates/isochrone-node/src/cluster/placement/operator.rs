@@ -5,7 +5,9 @@ use isochrone_base::{KeyRange, NodeId, ShardId};
 use isochrone_kv::Error;
 use isochrone_kv::placement::{Compared, Placement};
 use isochrone_net::BoxFuture;
-use isochrone_placement::{Health, Intent, Reason, Settings, Survey, Target, TargetReplicas, explain};
+use isochrone_placement::{
+    Health, Intent, Reason, Settings, Status, Survey, Target, TargetReplicas, Unavailable, explain,
+};
 use isochrone_shard::Admin;
 use isochrone_shard::api::ShardClient;
 
@@ -155,10 +157,15 @@ impl Cluster {
 
     /// `isochrone placement explain`.
     pub(in crate::cluster) async fn explain(&self, shard: ShardId) -> Result<Vec<String>, Error> {
-        let survey = self.survey().await?;
-        let found = survey.shards.iter().zip(explain(&survey)).find(|(s, _)| s.at.shard == shard);
-        let (found, state) =
-            found.ok_or_else(|| Error::NoSuch(format!("shard {shard} does not exist, or has no leader")))?;
+        let status = self.status().await;
+        let survey = &status.survey;
+        let found = survey.shards.iter().zip(explain(survey)).find(|(s, _)| s.at.shard == shard);
+        let Some((found, state)) = found else {
+            let is_it = |keys: &&Unavailable| keys.last_known.as_ref().is_some_and(|at| at.shard == shard);
+            let keys = status.unavailable.iter().find(is_it);
+            let missing = || Error::NoSuch(format!("shard {shard} does not exist, or has no leader"));
+            return Ok(vec![format!("shard {shard}: {}", status.explain(keys.ok_or_else(missing)?))]);
+        };
         let zone = survey.policy.zone(&found.at.range.start);
         let bytes = found.bytes.map_or("an unknown number".into(), |bytes| bytes.to_string());
         let mut lines = vec![
@@ -206,6 +213,10 @@ impl Placement for Cluster {
 
     fn survey(&self) -> BoxFuture<'_, Result<Survey, Error>> {
         Box::pin(Cluster::survey(self))
+    }
+
+    fn status(&self) -> BoxFuture<'_, Status> {
+        Cluster::status(self)
     }
 
     fn unsplit(&self, range: KeyRange) -> BoxFuture<'_, Result<(), Error>> {

@@ -1,17 +1,20 @@
 //! Surveys the cluster. Each node reports its health and the shards that it leads; a silent node is suspect.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::NodeId;
+use isochrone_base::{NodeId, ShardId};
 use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
-use isochrone_placement::{Descriptor, Health, Intent, Locality, Node, Shard, Survey, current};
+use isochrone_placement::{
+    Descriptor, Health, Intent, Locality, Node, Policy, Shard, Survey, TargetReplicas, current,
+};
 
 use super::Stored;
 use crate::cluster::calls::Call;
 use crate::cluster::routes::descriptor;
-use crate::cluster::{Cluster, SILENT_AFTER};
+use crate::cluster::{Cluster, Peer, SILENT_AFTER};
 
 fn unknown(health: Health) -> Node {
     Node { locality: Locality::default(), health, intent: None, volatile: false, replicas: 0, commits: 0 }
@@ -51,30 +54,44 @@ impl Cluster {
         Box::pin(async move {
             let Stored { settings, targets } = self.stored().await?;
             let policy = self.policy_of(settings).await?;
-            let (mut nodes, shards) =
+            let reports =
                 if self.places() { self.reports().await } else { self.reports_of_version_1().await? };
-            let mut shards = current(shards, |s| (&s.at.range, (s.at.epoch, s.at.term)));
-            let now_ns = self.env.clock.monotonic_ns();
-            shards.iter_mut().for_each(|s| s.pinned = self.pins.is_pinned(s.at.shard, now_ns));
-
-            let mut named: BTreeSet<NodeId> = self.network.peers().iter().map(|p| p.node).collect();
-            named.extend(shards.iter().flat_map(|s| s.at.members.all()));
-            named.extend(targets.values().flat_map(|w| &w.voters));
-            let mut peers = self.peers_lock();
-            for node in named {
-                let peer = peers.get_mut(&node);
-                let silent = Duration::from_nanos(
-                    now_ns.saturating_sub(peer.as_ref().map_or(self.started_ns, |p| p.heard_ns)),
-                );
-                let health =
-                    if silent > policy.dead_after.max(SILENT_AFTER) { Health::Dead } else { Health::Suspect };
-                let locality = peer.as_ref().map(|p| p.locality.clone()).unwrap_or_default();
-                let seen = nodes.entry(node).or_insert(Node { locality, ..unknown(health) });
-                peer.into_iter().for_each(|p| p.locality.clone_from(&seen.locality));
-            }
-            nodes.iter_mut().for_each(|(id, node)| node.intent = node.intent.or(policy.settings.intent(*id)));
-            Ok(Survey { now: self.clock.physical(), nodes, shards, targets, policy })
+            Ok(self.survey_of(reports, policy, targets))
         })
+    }
+
+    /// For how long a peer has not been heard.
+    pub(super) fn silence(&self, peer: Option<&Peer>) -> Duration {
+        let heard_ns = peer.map_or(self.started_ns, |peer| peer.heard_ns);
+        Duration::from_nanos(self.env.clock.monotonic_ns().saturating_sub(heard_ns))
+    }
+
+    /// Adds the silent nodes to the reports of the others.
+    pub(super) fn survey_of(
+        &self,
+        (mut nodes, shards): (BTreeMap<NodeId, Node>, Vec<Shard>),
+        policy: Arc<Policy>,
+        targets: BTreeMap<ShardId, TargetReplicas>,
+    ) -> Survey {
+        let mut shards = current(shards, |s| (&s.at.range, (s.at.epoch, s.at.term)));
+        let now_ns = self.env.clock.monotonic_ns();
+        shards.iter_mut().for_each(|s| s.pinned = self.pins.is_pinned(s.at.shard, now_ns));
+
+        let mut named: BTreeSet<NodeId> = self.network.peers().iter().map(|p| p.node).collect();
+        named.extend(shards.iter().flat_map(|s| s.at.members.all()));
+        named.extend(targets.values().flat_map(|w| &w.voters));
+        let mut peers = self.peers_lock();
+        for node in named {
+            let peer = peers.get_mut(&node);
+            let silent = self.silence(peer.as_deref());
+            let health =
+                if silent > policy.dead_after.max(SILENT_AFTER) { Health::Dead } else { Health::Suspect };
+            let locality = peer.as_ref().map(|p| p.locality.clone()).unwrap_or_default();
+            let seen = nodes.entry(node).or_insert(Node { locality, ..unknown(health) });
+            peer.into_iter().for_each(|p| p.locality.clone_from(&seen.locality));
+        }
+        nodes.iter_mut().for_each(|(id, node)| node.intent = node.intent.or(policy.settings.intent(*id)));
+        Survey { now: self.clock.physical(), nodes, shards, targets, policy }
     }
 
     pub(super) async fn reports(&self) -> (BTreeMap<NodeId, Node>, Vec<Shard>) {

@@ -1,0 +1,81 @@
+//! What this node can tell operators about its cluster. Unlike a survey, it needs no majority.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use isochrone_base::sync::lock;
+use isochrone_base::{Key, NodeId};
+use isochrone_net::BoxFuture;
+use isochrone_placement::{Health, Policy, Status, Survey};
+
+use crate::cluster::Cluster;
+
+/// Longest wait for a survey that reads the meta range.
+const SURVEY_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Keys that the other nodes are asked about when this one does not know their shards.
+const LOCATED_MAX: usize = 64;
+
+impl Cluster {
+    /// Has this node reached the meta range lately?
+    pub fn has_contact(&self) -> bool {
+        self.liveness.is_alone() || self.liveness.lease() > self.clock.physical()
+    }
+
+    /// See the module.
+    pub fn status(&self) -> BoxFuture<'_, Status> {
+        Box::pin(async move {
+            let current = match self.has_contact() {
+                true => self.within(SURVEY_WAIT_MAX, self.survey()).await.ok(),
+                false => None,
+            };
+            let has_meta = current.is_some();
+            let survey = match current {
+                Some(survey) => survey,
+                None => self.survey_without_meta().await,
+            };
+            let missing = || survey.missing(|key| self.router.descriptor(key));
+            if self.places() {
+                let unknown = missing().into_iter().filter(|keys| keys.last_known.is_none());
+                self.locate(unknown.map(|keys| keys.range.start).take(LOCATED_MAX).collect()).await;
+            }
+            let (mut unavailable, mut since) = (missing(), lock(&self.placing.unavailable_since));
+            for keys in &mut unavailable {
+                keys.since = since.get(&keys.range.start).copied().unwrap_or(keys.since);
+            }
+            *since = unavailable.iter().map(|keys| (keys.range.start.clone(), keys.since)).collect();
+            let peers = self.peers();
+            let silent = survey.nodes.iter().filter(|(_, node)| node.health >= Health::Suspect);
+            let silent = silent.map(|(id, _)| (*id, self.silence(peers.get(id)))).collect();
+            Status { survey, unavailable, silent, has_meta }
+        })
+    }
+
+    async fn survey_without_meta(&self) -> Survey {
+        let defaults = || Arc::new(Policy::new(self.placing.defaults.clone(), &BTreeMap::new()));
+        let reports = match self.places() {
+            true => self.reports().await,
+            // Nodes of cluster version 1 give no reports.
+            false => {
+                let (node, shards) = self.report();
+                (self.live().into_iter().map(|id| (id, node.clone())).collect(), shards)
+            }
+        };
+        self.survey_of(reports, self.placing.known().unwrap_or_else(defaults), BTreeMap::new())
+    }
+
+    /// The number of shards most of whose voters are silent, by the routes of this node. It asks nobody.
+    pub fn shards_without_majority(&self) -> usize {
+        let (live, mut at, mut count) = (self.live(), Key::new(), 0);
+        let is_live = |node: &&NodeId| live.contains(node);
+        while let Some(shard) = self.router.descriptor(&at) {
+            let voters = &shard.members.voters;
+            count += usize::from(2 * voters.iter().filter(is_live).count() <= voters.len());
+            if shard.range.end.is_empty() {
+                break;
+            }
+            at = shard.range.end;
+        }
+        count
+    }
+}
