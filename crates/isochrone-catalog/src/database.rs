@@ -11,7 +11,7 @@ use isochrone_env::{Env, Timer};
 use isochrone_jobs::Jobs;
 use isochrone_kv::{BoxFuture, KvStore, TxnOptions};
 use isochrone_log::Log;
-use isochrone_sched::{Activity, CancelHandle, Processors, SessionEntry};
+use isochrone_sched::{Activity, CancelHandle, Latencies, Processors, SessionEntry};
 use isochrone_types::{EPOCH_2000_US, Error, SqlState};
 use sha2::{Digest, Sha256};
 
@@ -74,6 +74,8 @@ pub struct Database {
     sessions: Mutex<BTreeMap<i32, Arc<Activity>>>,
     /// [`Database::statement_times`] of sessions that have ended. Locked after `sessions`.
     past_times: Mutex<BTreeMap<&'static str, u64>>,
+    /// The same for [`Database::statement_latencies`].
+    past_latencies: Mutex<Latencies>,
     next_owner: AtomicU64,
     pids: Pids,
     deadlocks: Detector,
@@ -119,6 +121,7 @@ impl Database {
             temporary_schemas: LiveSchemas::default(),
             sessions: Mutex::default(),
             past_times: Mutex::default(),
+            past_latencies: Mutex::default(),
             next_owner: AtomicU64::new(1),
             pids: Pids::default(),
             deadlocks: Detector::default(),
@@ -374,7 +377,16 @@ impl Database {
         let mut sessions = self.sessions.lock().expect("no panic while the lock is held");
         if let Some(activity) = sessions.remove(&pid) {
             activity.add_times(&mut self.past_times.lock().expect("no panic while the lock is held"));
+            self.past_latencies.lock().expect("no panic while the lock is held").add(&activity.latencies());
         }
+    }
+
+    /// The durations of the statements of all sessions since the start.
+    pub fn statement_latencies(&self) -> Latencies {
+        let sessions = self.sessions.lock().expect("no panic while the lock is held");
+        let mut all = *self.past_latencies.lock().expect("no panic while the lock is held");
+        sessions.values().for_each(|activity| all.add(&activity.latencies()));
+        all
     }
 
     /// Where the statements of all sessions have spent their time since the start, in microseconds: `CPU`, and each wait event.

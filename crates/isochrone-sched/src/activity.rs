@@ -24,7 +24,7 @@ use isochrone_base::memory::{Account, Budget};
 use isochrone_env::{Clock, Env};
 use isochrone_types::EPOCH_2000_US;
 
-use super::CancelHandle;
+use super::{CancelHandle, Latencies};
 
 /// Bytes of a statement's text that others see, as `track_activity_query_size` says; the rest is cut off.
 pub const QUERY_BYTES_MAX: usize = 1_023;
@@ -232,6 +232,7 @@ struct Shown {
     deadlock_timeout: Duration,
     cancel_secret: Option<u32>,
     warnings: Vec<String>,
+    latencies: Latencies,
 }
 
 /// See the file's head.
@@ -292,6 +293,7 @@ impl Activity {
             deadlock_timeout: Duration::ZERO,
             cancel_secret: None,
             warnings: Vec::new(),
+            latencies: Latencies::default(),
         };
         Arc::new(Activity {
             encrypted: false.into(),
@@ -440,6 +442,11 @@ impl Activity {
     pub fn stands(&self, state: State) {
         let now = since_2000(&*self.clock);
         let mut shown = self.shown();
+        if let (State::Active, Some(began)) = (shown.state, shown.query_started)
+            && state != State::Active
+        {
+            shown.latencies.record(u64::try_from(now - began).unwrap_or(0));
+        }
         (shown.state, shown.state_changed) = (state, now);
         if state == State::Idle {
             shown.transaction_started = None;
@@ -512,6 +519,11 @@ impl Activity {
         {
             *to.entry(stage).or_default() += ns / 1_000;
         }
+    }
+
+    /// The durations of its statements that have ended.
+    pub fn latencies(&self) -> Latencies {
+        self.shown().latencies
     }
 
     /// For how long its statements have waited for each thing, in nanoseconds.

@@ -9,6 +9,7 @@
 mod activity;
 mod admission;
 mod cancel;
+mod latency;
 mod permits;
 mod scheduler;
 
@@ -17,4 +18,5 @@ pub use activity::{
     Wait, Waiting,
 };
 pub use cancel::{CancelHandle, Shield};
+pub use latency::{LATENCY_BOUNDS_US, Latencies};
 pub use scheduler::{Admitted, Processors, SchedulerEntry, TICK};
