@@ -178,7 +178,7 @@ def system_tables(url: str) -> Iterator[str]:
 def metrics() -> Iterator[str]:
     """Reads the sources, because a node exports some metrics only after their first event."""
     use = re.compile(
-        r'(counter|gauge|histogram)!?\(\s*(?:"(isochrone_\w+)"|([A-Z_]+))'  # the kind; a name or a constant
+        r'(counter|gauge|histogram)(!?)\(\s*(?:"(isochrone_\w+)"|([A-Z_]+))'  # the kind; a name or a constant
         r'(?:,\s*(?:[\w:]+,\s*)?"([^"]+)"(?!\s*=>))?'  # a unit and the help text, but not a label
     )
     kinds: dict[str, str] = {}
@@ -186,9 +186,9 @@ def metrics() -> Iterator[str]:
     for path in sorted(HERE.parents[1].glob("crates/*/src/**/*.rs")):
         source = path.read_text(encoding="utf-8")
         constants = dict(re.findall(r'const (\w+): &str =\s*"(isochrone_\w+)"', source))
-        for kind, literal, constant, text in use.findall(source):
+        for kind, is_macro, literal, constant, text in use.findall(source):
             if name := literal or constants.get(constant):
-                kinds[name] = "summary" if kind == "histogram" else kind
+                kinds[name] = "summary" if kind == "histogram" and is_macro else kind
                 if text:
                     helps[name] = f"{text[0].upper()}{text[1:].rstrip('.')}."
     reject_stale("metrics", kinds)

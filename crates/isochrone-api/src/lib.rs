@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 pub mod address;
+pub mod doctor;
 pub mod isolation;
 pub mod security;
 

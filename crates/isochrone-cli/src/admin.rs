@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use isochrone_api::doctor::{Diagnose, Diagnosis};
 use isochrone_api::isolation::DefaultIsolation;
 use isochrone_api::security::SecurityRequest;
 use isochrone_api::{Request, Response};
@@ -30,6 +31,17 @@ pub async fn call(address: &str, request: &Request) -> Result<Response, Error> {
 /// Asks it to store a default isolation level.
 pub async fn default_isolation(address: &str, request: &DefaultIsolation) -> Result<Response, Error> {
     ask(address, request.encode()).await
+}
+
+/// Asks it what is wrong.
+pub async fn diagnose(address: &str, request: Diagnose) -> Result<Diagnosis, Error> {
+    let answer = exchange(address, request.encode()).await.map_err(|error| match error {
+        Error::Refused(why) if why.contains("kind of") => {
+            Error::Refused(format!("its release has no doctor; ask a node of a newer one ({why})"))
+        }
+        error => error,
+    })?;
+    Diagnosis::decode(answer).map_err(|e| Error::Refused(format!("cannot read the answer: {e}")))
 }
 
 async fn ask(address: &str, payload: Bytes) -> Result<Response, Error> {

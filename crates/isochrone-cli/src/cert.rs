@@ -45,10 +45,13 @@ pub enum CertCommand {
         #[arg(long, value_name = "HOST:PORT", value_parser = address)]
         cluster: String,
     },
-    /// Makes an authority ahead of time. Nodes that start with a copy of the directory need no token.
+    /// Makes an authority ahead of time. Nodes that start with --certs-from DIR need no token.
     Authority {
         /// Where ca.crt and authority.key go.
         dir: PathBuf,
+        /// Do nothing if the directory has an authority already.
+        #[arg(long)]
+        if_missing: bool,
     },
 }
 
@@ -81,7 +84,8 @@ async fn run_command(command: CertCommand) -> Result<i32> {
                 .lines()
                 .for_each(|address| println!("{address} was not reached; it is told when it is back"));
         }
-        CertCommand::Authority { dir } => certs::create_authority(&dir)?,
+        CertCommand::Authority { dir, if_missing: true } if dir.join(certs::CA).exists() => {}
+        CertCommand::Authority { dir, .. } => certs::create_authority(&dir)?,
     }
     Ok(0)
 }

@@ -16,6 +16,7 @@ pub mod admin;
 pub mod bank;
 pub mod cert;
 pub mod demo;
+pub mod doctor;
 pub mod init;
 pub mod inspect;
 pub mod local;

@@ -216,9 +216,13 @@ impl Slot {
 
     /// Should it read journals, and does not yet? Backups need none.
     pub fn lacks_journals(&self) -> bool {
+        self.journals_begin() == Timestamp::MAX && !self.is_for_backups()
+    }
+
+    /// Does it keep the history for the next backup into a directory?
+    pub fn is_for_backups(&self) -> bool {
         let directory = self.name.strip_prefix("backup_").and_then(|id| u64::from_str_radix(id, 16).ok());
-        self.journals_begin() == Timestamp::MAX
-            && directory.is_none_or(|id| self.name != Slot::name_for_backups(id))
+        directory.is_some_and(|id| self.name == Slot::name_for_backups(id))
     }
 
     /// The first timestamp of which it reads journals, if that is known.

@@ -111,6 +111,25 @@ pub fn create_authority(dir: &Path) -> io::Result<()> {
     write(&dir.join(CA), &pem("CERTIFICATE", certificate.der()))
 }
 
+/// Copies the certificates and keys of a read-only directory, as far as they differ. With the authority's key a
+/// node issues its own certificate, so none is copied.
+pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    let own: &[&'static str] =
+        if from.join(AUTHORITY_KEY).exists() { &[AUTHORITY_KEY] } else { &["node.key", "node.crt"] };
+    let public: &[&'static str] =
+        if from.join("server.crt").exists() { &["server.key", "server.crt"] } else { &[] };
+    let read = |name: &&'static str| {
+        let path = from.join(name);
+        std::fs::read_to_string(&path).map(|text| (to.join(name), text)).map_err(|e| about(&path, e))
+    };
+    for (path, text) in own.iter().chain(public).chain(&[CA]).map(read).collect::<io::Result<Vec<_>>>()? {
+        if !std::fs::read_to_string(&path).is_ok_and(|old| old == text) {
+            write(&path, &text)?;
+        }
+    }
+    Ok(())
+}
+
 fn sign(authority: KeyPair, mut params: CertificateParams, key: &KeyPair) -> io::Result<String> {
     params.use_authority_key_identifier_extension = true;
     params.is_ca = IsCa::ExplicitNoCa;
@@ -156,6 +175,14 @@ pub(crate) fn sequence(der: &[u8]) -> Option<Vec<Vec<u8>>> {
 
 pub(crate) fn oid(der: &[u8]) -> Option<Vec<u64>> {
     yasna::parse_der(der, |r| r.read_oid()).ok().map(|oid| oid.components().clone())
+}
+
+/// When a version 3 certificate expires, in seconds since 1970.
+pub(crate) fn expiry(certificate: &[u8]) -> Option<i64> {
+    let end = sequence(sequence(sequence(certificate)?.first()?)?.get(4)?)?.pop()?;
+    let short = yasna::parse_der(&end, |r| r.read_utctime()).map(|time| time.datetime().unix_timestamp());
+    let long = |_| yasna::parse_der(&end, |r| r.read_generalized_time());
+    short.or_else(|e| long(e).map(|time| time.datetime().unix_timestamp())).ok()
 }
 
 /// The common name of a version 3 certificate's subject, if it has exactly one.

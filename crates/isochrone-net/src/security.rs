@@ -85,6 +85,8 @@ pub type Audit = Arc<dyn Fn(&str, &[(&str, &str)]) + Send + Sync>;
 pub struct Security {
     trust: Trust,
     dir: PathBuf,
+    /// See [`Security::copying_from`].
+    source: Option<PathBuf>,
     names: Vec<String>,
     audit: Option<Audit>,
     credentials: Mutex<Option<Arc<Credentials>>>,
@@ -111,6 +113,16 @@ impl Security {
     /// Nothing is read before [`Security::reload`]. `names`: hosts and addresses for the node's certificate.
     pub fn new(trust: Trust, dir: PathBuf, names: Vec<String>, audit: Option<Audit>) -> Security {
         Security { trust, dir, names, audit, ..Security::default() }
+    }
+
+    /// Lets each [`Security::refresh`] first copy the certificates of this directory, which may be read-only.
+    pub fn copying_from(self, source: Option<PathBuf>) -> Security {
+        Security { source, ..self }
+    }
+
+    /// The files of the certificates in use, each with the time at which it expires, in seconds since 1970.
+    pub fn expiries(&self) -> Vec<(&'static str, i64)> {
+        self.credentials().map(|credentials| credentials.expiries.clone()).unwrap_or_default()
     }
 
     /// The certificate directory.
@@ -154,6 +166,7 @@ impl Security {
     /// Renews the node's certificate if that is due and possible, and reads the directory if it has an authority. Blocks.
     pub fn refresh(&self) -> io::Result<()> {
         let _writing = lock(&self.writing);
+        self.source.iter().try_for_each(|source| certs::copy(source, &self.dir))?;
         if !self.dir.join(CA).try_exists().map_err(|e| certs::about(&self.dir, e))? {
             return Ok(());
         }

@@ -342,6 +342,8 @@ pub(crate) struct Credentials {
     pub to_nodes: Connector,
     /// See [`crate::Security::stable_secret`].
     pub secret: String,
+    /// See [`crate::Security::expiries`].
+    pub expiries: Vec<(&'static str, i64)>,
 }
 
 impl Credentials {
@@ -371,7 +373,14 @@ impl Credentials {
             io::Result::Ok((TlsAcceptor::from(Arc::new(config)), end_point))
         };
         let key = read_key(&dir.join(certs::AUTHORITY_KEY)).or_else(|_| read_key(&dir.join("node.key")))?;
+        // Of several authorities the last one to expire counts: the others are being replaced.
+        let expiry = |(file, counted)| {
+            let chain = read_chain(&dir.join(file)).ok()?;
+            Some((file, chain.iter().take(counted).filter_map(|each| certs::expiry(each)).max()?))
+        };
+        let expiries = [(CA, usize::MAX), ("node.crt", 1), ("server.crt", 1)].into_iter().filter_map(expiry);
         Ok(Credentials {
+            expiries: expiries.collect(),
             acceptors: [acceptor(Port::Cluster)?, acceptor(Port::Sql)?, acceptor(Port::Http)?],
             to_nodes: Connector::new(Some(&ca), true, Some(files("node")))?,
             secret: certs::sha256(key.secret_der()),

@@ -11,8 +11,11 @@ pub use isochrone_api::isolation::{DefaultIsolation, LEVELS as ISOLATION_LEVELS}
 pub use isochrone_env::clocks::{Source, duration};
 /// The value of `--memory`.
 pub use isochrone_env::memory::parse_size as size;
+use isochrone_node::cluster::bootstrap::REPLICAS;
 use isochrone_node::cluster::{CLOCK_ERROR_MAX, OFFSET_MAX};
+use isochrone_syntax::IDENTIFIER_BYTES_MAX;
 
+pub use crate::initial::Initial;
 pub use crate::memory::MEMORY_BYTES_MIN;
 pub use crate::threads::{CORES_MAX, Threads};
 
@@ -107,6 +110,10 @@ pub struct ServerConfig {
     /// Cluster addresses of some nodes, as HOST:PORT, this one included or not. Empty: a cluster of one, from the first
     /// start on; otherwise a directory without identity waits for `isochrone init`. Harmless once there is one.
     pub join: Vec<String>,
+    /// The nodes of `join` make their cluster without `isochrone init`. Harmless once there is one.
+    pub init: bool,
+    /// The first password and database. Default: none.
+    pub initial: Initial,
     /// Where this node stands, from the widest failure domain to the narrowest. Default: nowhere.
     pub locality: isochrone_placement::Locality,
     /// Trust every machine as this one: no TLS is required, and no password of a role that has none.
@@ -135,6 +142,8 @@ impl ServerConfig {
             cluster: SocketAddr::from(([127, 0, 0, 1], 7433)),
             advertise: None,
             join: Vec::new(),
+            init: false,
+            initial: Initial::default(),
             locality: Default::default(),
             insecure: false,
             security: Default::default(),
@@ -191,6 +200,22 @@ impl ServerConfig {
                 error_max.as_millis()
             ));
         }
+        if self.init && (1..REPLICAS).contains(&self.join.len()) {
+            return Err(format!(
+                "--init needs the same --join on all nodes, with at least {REPLICAS} addresses"
+            ));
+        }
+        if self.initial.password.as_ref().is_some_and(|text| text.is_empty() || text.contains('\0')) {
+            return Err("the initial password is empty or has a zero byte".into());
+        }
+        if self
+            .initial
+            .database
+            .as_ref()
+            .is_some_and(|name| !(1..=IDENTIFIER_BYTES_MAX).contains(&name.len()))
+        {
+            return Err(format!("--initial-database: expected a name of 1 to {IDENTIFIER_BYTES_MAX} bytes"));
+        }
         if let Some(advertise) = &self.advertise {
             address::check(advertise).map_err(|e| format!("--advertise: {e}"))?;
         }
@@ -244,6 +269,9 @@ mod tests {
         let narrow = refused(|c| c.node.clock_error_max = Duration::from_millis(100));
         assert!(narrow.contains("does not serve"), "{narrow}");
         assert!(refused(|c| c.join = vec!["7433".into()]).contains("--join: \"7433\" is not an address"));
+        assert!(refused(|c| (c.init, c.join) = (true, join.clone())).contains("--init needs"));
+        assert!(refused(|c| c.initial.password = Some(String::new())).contains("password is empty"));
+        assert!(refused(|c| c.initial.database = Some("d".repeat(64))).contains("--initial-database"));
         assert!(refused(|c| c.advertise = Some("here".into())).contains("--advertise"));
         assert!(
             refused(|c| c.node.memory_bytes = 1 << 20).contains("--memory 1048576: a node needs at least")

@@ -1,4 +1,4 @@
-//! Health and metrics over HTTP, for people and for Prometheus. Nothing here shows SQL texts or values.
+//! Health and metrics over HTTP, for people, load balancers and Prometheus. Nothing here shows SQL texts or values.
 
 use std::future::Future;
 use std::io;
@@ -9,8 +9,10 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
-use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::TcpListener;
+
+use crate::http_access::HttpAccess;
+use crate::monitor::Monitor;
 
 /// What the HTTP side asks the node.
 pub trait Health: Send + Sync {
@@ -18,38 +20,42 @@ pub trait Health: Send + Sync {
     fn health(&self) -> Result<Option<String>, String>;
 }
 
-#[derive(Clone)]
-struct Shared {
-    health: Arc<dyn Health>,
-    metrics: PrometheusHandle,
-}
-
-/// Serves `/health`, `/metrics` and `more` until `shutdown` resolves.
-pub async fn serve(
+/// Serves all routes until `shutdown` resolves.
+pub(crate) async fn serve(
     listener: TcpListener,
-    access: Arc<crate::http_access::HttpAccess>,
-    health: Arc<dyn Health>,
-    metrics: PrometheusHandle,
-    more: Router,
+    access: Arc<HttpAccess>,
+    monitor: Arc<Monitor>,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
     let router = Router::new()
         .route("/health", get(health_page))
+        .route("/health/live", get(async || "ok\n"))
+        .route("/health/ready", get(ready_page))
         .route("/metrics", get(metrics_page))
-        .with_state(Shared { health, metrics })
-        .merge(more)
+        .with_state(monitor.clone())
+        .merge(crate::console::routes(monitor))
         .merge(crate::http_changes::routes(access.clone()));
     access.serve(listener, router, shutdown).await
 }
 
-async fn health_page(State(shared): State<Shared>) -> impl IntoResponse {
-    match shared.health.health() {
-        Ok(None) => (StatusCode::OK, "ok\n".to_string()),
-        Ok(Some(note)) => (StatusCode::OK, format!("ok\n{note}\n")),
+async fn health_page(State(monitor): State<Arc<Monitor>>) -> impl IntoResponse {
+    match monitor.readiness.health() {
+        Ok(note) => {
+            let notes = note.into_iter().chain(monitor.readiness.unavailable_shards());
+            (StatusCode::OK, notes.fold("ok\n".to_string(), |page, note| page + &note + "\n"))
+        }
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }
 }
 
-async fn metrics_page(State(shared): State<Shared>) -> impl IntoResponse {
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], shared.metrics.render())
+/// Anybody may ask, so it gives no reason.
+async fn ready_page(State(monitor): State<Arc<Monitor>>) -> impl IntoResponse {
+    match monitor.readiness.wants_clients() {
+        true => (StatusCode::OK, "ok\n"),
+        false => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
+    }
+}
+
+async fn metrics_page(State(monitor): State<Arc<Monitor>>) -> impl IntoResponse {
+    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], monitor.scrape().await)
 }

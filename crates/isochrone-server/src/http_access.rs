@@ -1,7 +1,8 @@
 //! TLS and logins for every route of the HTTP port, with the roles of SQL.
 //!
-//! The routes in `MONITORING` need `pg_monitor` or a bearer token; any other, whoever adds it, needs a superuser. Refusals are 401 (who are
-//! you?), 403 (not you, or not without TLS) and 503 (the roles are not known).
+//! The routes in `PROBES` are open. Those in `MONITORING` need `pg_monitor` or a bearer token. The console's
+//! queries take any role, because they run as that role. Any other route, whoever adds it, needs a superuser.
+//! Refusals are 401 (who are you?), 403 (not you, or not without TLS) and 503 (the roles are not known).
 //! A malformed `Host` is 400.
 
 use std::convert::Infallible;
@@ -28,9 +29,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 
+use crate::console::{self, Viewer};
 use crate::http_login::HttpLogin;
 use crate::http_origin::{self, Host};
 
+/// Routes that say only yes or no. Their connections stay within the limits of those that have not logged in.
+const PROBES: [&str; 2] = ["/health/live", "/health/ready"];
 /// Routes that show no rows and change nothing.
 const MONITORING: [&str; 4] = ["/", "/events", "/health", "/metrics"];
 /// A connection is closed if none of its requests was allowed within this time.
@@ -171,13 +175,17 @@ impl HttpAccess {
         if !proved {
             return Err((StatusCode::UNAUTHORIZED, format!("authentication failed for user \"{user}\"")));
         }
-        if !role.can_login || !(role.is_superuser || monitoring && role.is_monitor) {
+        if !role.can_login && console::runs_sql(path) {
+            return Err((StatusCode::FORBIDDEN, format!("role \"{user}\" needs LOGIN")));
+        }
+        if !role.can_login || !(role.is_superuser || monitoring && role.is_monitor || console::runs_sql(path))
+        {
             let needed = if monitoring { "pg_monitor" } else { "SUPERUSER" };
             return Err((StatusCode::FORBIDDEN, format!("role \"{user}\" needs LOGIN and {needed}")));
         }
         log_in(("user", &user))?;
-        let (database, unknown_name) = (Arc::downgrade(&database), (!role.exists).then_some(user));
-        Ok(Some(HttpLogin { database, role: role.oid, monitoring, unknown_name }))
+        let database = Arc::downgrade(&database);
+        Ok(Some(HttpLogin { database, role: role.oid, monitoring, user, is_known: role.exists }))
     }
 
     /// Serves the routes until `shutdown` resolves and the requests under way are answered.
@@ -262,10 +270,18 @@ impl HttpAccess {
         };
         let (client, routes) = (&Client { address, origin, tls }, &TowerToHyperService::new(routes));
         let service = service_fn(|request: Request<hyper::body::Incoming>| async move {
-            let (head, body) = request.into_parts();
+            let (mut head, body) = request.into_parts();
+            if PROBES.contains(&head.uri.path()) {
+                let mut response = routes.call(Request::from_parts(head, body)).await?;
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+                return Ok(response);
+            }
             let (status, why) = match self.check(client, &head).await {
                 Ok(login) => {
                     allowed.notify_one();
+                    if let Some(HttpLogin { user, role, .. }) = &login {
+                        head.extensions.insert(Viewer { user: user.clone(), role: *role });
+                    }
                     let response = routes.call(Request::from_parts(head, body)).await?;
                     return Ok(match login {
                         Some(login) => login.guard(response),

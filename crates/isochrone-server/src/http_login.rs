@@ -16,14 +16,16 @@ pub(crate) struct HttpLogin {
     pub role: u32,
     /// The route needs `pg_monitor`, not a superuser.
     pub monitoring: bool,
-    /// The client's name, if no role has it.
-    pub unknown_name: Option<String>,
+    /// The name that the client gave.
+    pub user: String,
+    /// A role has that name.
+    pub is_known: bool,
 }
 
 impl HttpLogin {
     pub fn guard(self, mut response: Response) -> Response {
-        let HttpLogin { database, role, monitoring, unknown_name } = self;
-        if let Some(user) = unknown_name {
+        let HttpLogin { database, role, monitoring, user, is_known } = self;
+        if !is_known {
             tracing::warn!(?user, "a trusted HTTP client with an unknown name is logged in as root");
             let warning = "299 - \"no role has this name; you are logged in as root\"";
             response.headers_mut().insert(header::WARNING, HeaderValue::from_static(warning));

@@ -5,7 +5,10 @@
 //!     runtimes  the async runtimes of a server
 //!     readiness what a node answers before it serves
 //!     disk_watch   detects a slow disk
-//!     console   the live page
+//!     monitor   problems, metrics and history, for operators
+//!     console   the same as pages
+//!     initial   the first password and database
+//!     own_sql   statements that the server runs itself
 //!     config, http
 //!     security, http_access, audit   certificates, logins over HTTP, the audit log
 //!     http_origin   which requests a web page may have caused
@@ -25,7 +28,10 @@ pub mod http_access;
 mod http_changes;
 mod http_login;
 mod http_origin;
+mod initial;
 pub mod memory;
+mod monitor;
+mod own_sql;
 pub mod publisher;
 mod readiness;
 mod reload;
@@ -35,6 +41,7 @@ mod s3;
 pub mod security;
 mod server;
 mod threads;
+mod units;
 
 pub use config::{NodeConfig, ServerConfig, Storage};
 pub use running::Running;

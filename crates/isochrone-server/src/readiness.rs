@@ -48,6 +48,18 @@ impl Readiness {
         self.node.get()
     }
 
+    /// Does it serve, and has no operator drained it?
+    pub fn wants_clients(&self) -> bool {
+        self.node().is_some_and(|node| !node.cluster.liveness.draining()) && self.health().is_ok()
+    }
+
+    /// Says so if shards have lost their majority, although this node may serve the others.
+    pub fn unavailable_shards(&self) -> Option<String> {
+        let shards = self.node()?.cluster.shards_without_majority();
+        let shards = (shards > 0).then(|| crate::units::count(shards, "shard"))?;
+        Some(format!("most voters of {shards} do not answer: run \"isochrone doctor\""))
+    }
+
     fn reason(&self) -> Reason {
         let address = &self.address;
         if self.bootstrap.identity().is_none() {

@@ -638,8 +638,7 @@ impl Health for NodeHealth {
         if let Some(why) = self.node.cluster.clocks().fault() {
             return Err(format!("out of service: {why}"));
         }
-        let liveness = &self.node.cluster.liveness;
-        if !liveness.is_alone() && liveness.lease() <= self.node.clock.physical() {
+        if !self.node.cluster.has_contact() {
             let why = crate::readiness::no_majority(&self.node.cluster);
             let why = why.or_else(|| self.node.cluster.stalled_shards());
             return Err(why.unwrap_or_else(|| "this node has lost contact with the cluster".into()));

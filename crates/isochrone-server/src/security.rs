@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use isochrone_api::doctor::Diagnose;
 use isochrone_api::isolation::DefaultIsolation;
 use isochrone_api::security::SecurityRequest;
 use isochrone_base::{Bytes, NodeId, version};
@@ -24,6 +25,7 @@ use isochrone_node::cluster::bootstrap::Bootstrap;
 
 use crate::ServerConfig;
 use crate::default_isolation::IsolationRequests;
+use crate::monitor::Monitor;
 
 /// Longest wait for one node's answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -37,6 +39,8 @@ pub struct SecurityConfig {
     pub no_trust: bool,
     /// The certificate directory. Default: `certs` in the data directory.
     pub certs: Option<PathBuf>,
+    /// A directory, which may be read-only, whose certificates are copied into that one. Default: none.
+    pub certs_from: Option<PathBuf>,
     /// Further host names and addresses for the node's certificate.
     pub names: Vec<String>,
     /// Used if the node has no certificate.
@@ -73,7 +77,8 @@ pub(crate) fn open(config: &ServerConfig, audit: Option<Audit>) -> io::Result<Ar
     let dir =
         std::path::absolute(config.security.certs.clone().unwrap_or(config.node.data_dir.join("certs")))?;
     let security =
-        Security::new(trust, dir, names.into_iter().filter(|name| tls::is_host(name)).collect(), audit);
+        Security::new(trust, dir, names.into_iter().filter(|name| tls::is_host(name)).collect(), audit)
+            .copying_from(config.security.certs_from.clone());
     security.refresh().map(|()| Arc::new(security))
 }
 
@@ -86,6 +91,7 @@ pub(crate) struct Certificates {
     pub token: Option<Token>,
     pub inner: Arc<dyn Service>,
     pub isolation: IsolationRequests,
+    pub monitor: Arc<Monitor>,
     /// The fields of the last `admin` event, until the next refresh.
     pub last_admin: Arc<Mutex<[String; 3]>>,
 }
@@ -281,6 +287,11 @@ impl Service for Certificates {
             self.audit_admin(caller, format!("{request:?}"));
             let isolation = self.isolation.clone();
             return Box::pin(async move { Ok(isolation.answer(&request).await.encode()) });
+        }
+        if let Some(request) = Diagnose::decode(&payload) {
+            self.audit_admin(caller, format!("{request:?}"));
+            let (monitor, hello) = (self.monitor.clone(), self.hello());
+            return Box::pin(async move { Ok(monitor.diagnose(request, hello).await.encode()) });
         }
         let Some(request) = SecurityRequest::decode(&payload) else { return self.call(from, payload) };
         if !caller.trusted && request != SecurityRequest::HasCertificate {

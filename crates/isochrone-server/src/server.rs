@@ -34,6 +34,7 @@ use crate::default_isolation::IsolationRequests;
 use crate::file_budget::FileBudget;
 use crate::http;
 use crate::memory::Parts;
+use crate::monitor::Monitor;
 use crate::readiness::Readiness;
 use crate::running::{Place, Running};
 use crate::runtimes::SessionThreads;
@@ -174,6 +175,9 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         Arc::new(Bootstrap::new(env.clone(), dir.clone(), address.clone(), listed, security.clone())?);
     let admission = ConnectionAdmission::new(bootstrap.clone());
     let isolation = IsolationRequests::default();
+    let readiness = Arc::new(Readiness::new(bootstrap.clone(), address.clone()));
+    let monitor =
+        Monitor::new(readiness.clone(), security.clone(), recorder.clone(), dir.clone(), memory.process);
     let certificates = crate::security::Certificates {
         security: security.clone(),
         bootstrap: bootstrap.clone(),
@@ -181,6 +185,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         token: config.security.token.clone(),
         inner: admission.clone(),
         isolation: isolation.clone(),
+        monitor: monitor.clone(),
         last_admin: Arc::default(),
     };
     let processors = crate::threads::Threads::for_cores(config.node.cores).cores;
@@ -193,7 +198,6 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     };
     let transport =
         Transport::start(cluster, Arc::new(certificates.clone()), net).map_err(anyhow::Error::msg)?;
-    let readiness = Arc::new(Readiness::new(bootstrap.clone(), address.clone()));
     let (stop, stopping) = watch::channel(false);
     let stopped = |mut stopping: watch::Receiver<bool>| async move {
         // An error means that the sender is gone, which also is the end.
@@ -211,10 +215,9 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
             }
         }
     });
-    let (health, http_end) = (readiness.clone(), stopped(stopping.clone()));
-    let more = crate::console::routes(readiness.clone());
     let access = crate::http_access::HttpAccess::new(security.clone(), files.http);
-    let mut http = tokio::spawn(http::serve(http, access.clone(), health, recorder, more, http_end));
+    let mut http =
+        tokio::spawn(http::serve(http, access.clone(), monitor.clone(), stopped(stopping.clone())));
     let wire = pgwire::Config {
         drain: config.drain,
         security: security.clone(),
@@ -234,12 +237,15 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     });
     certificates.try_to_obtain().await;
     let _renewing = tokio::task::JoinSet::from_iter([certificates.clone().keep()]);
-    if bootstrap.identity().is_none() {
+    if bootstrap.identity().is_none() && config.init {
+        announce!("waiting for the nodes of --join: cluster={cluster_address}");
+    } else if bootstrap.identity().is_none() {
         announce!("waiting for \"isochrone init\": cluster={cluster_address}");
     }
     let identity = tokio::select! {
         biased;
         identity = bootstrap.wait() => identity?,
+        Err(why) = bootstrap.init_by_itself(), if config.init => anyhow::bail!("--init: {why}"),
         _ = terminate.recv() => return Ok(0),
         _ = interrupt.recv() => return Ok(0),
     };
@@ -261,6 +267,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let _opening_lane =
         tokio::task::JoinSet::from_iter([open_session_lane(opened.node().clone(), transport.clone())]);
     readiness.takes_part(opened.node().clone());
+    let _history = tokio::task::JoinSet::from_iter([monitor.clone().keep_history()]);
     let finding = tokio::spawn(addresses::keep(bootstrap.clone(), opened.node().cluster.clone()));
     let adopting = tokio::spawn({
         let bootstrap = bootstrap.clone();
@@ -295,7 +302,6 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         };
     }
     secret.into_iter().for_each(|secret| _ = database.secret_file.set(secret));
-    access.open(&database);
     if let Some((_, total)) = node.env.disk.space(&config.node.data_dir) {
         database.log().set_disk_bytes(total);
     }
@@ -305,6 +311,15 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     scheduled.context("cannot start the scheduler's thread")?;
     sessions.handle().spawn(crate::memory::trim_after_large_work(node.env.memory.clone()));
     sessions.handle().spawn(database.background_tasks());
+    // Before any login, which might otherwise find root without a password.
+    tokio::select! {
+        biased;
+        applied = config.initial.apply(&database) => applied?,
+        _ = terminate.recv() => return Ok(1),
+        _ = interrupt.recv() => return Ok(1),
+    }
+    access.open(&database);
+    monitor.open(&database);
     tokio::spawn(export_statement_times(Arc::downgrade(&database)));
     let sequences = database.sequences().clone();
     let server = pgwire::Server::new(

@@ -1,6 +1,7 @@
 //! The `isochrone` binary: one program for server, shell and inspection.
 #![forbid(unsafe_code)]
 
+mod environment;
 mod key;
 mod log_filter;
 
@@ -11,7 +12,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use isochrone_cli::terminal::{self, LogWriter};
-use isochrone_cli::{demo, eprintln, init, node, placement, println, sql, upgrade, wal};
+use isochrone_cli::{demo, doctor, eprintln, init, node, placement, println, sql, upgrade, wal};
 use isochrone_env::memory::Allocator;
 use isochrone_server::config::{CORES_MAX, DefaultIsolation, ISOLATION_LEVELS, Threads};
 use isochrone_server::{ServerConfig, Storage};
@@ -45,6 +46,7 @@ enum Command {
     #[command(subcommand)]
     Placement(placement::PlacementCommand),
     Recover(placement::RecoverArgs),
+    Doctor(doctor::DoctorArgs),
     Upgrade(upgrade::UpgradeArgs),
     Demo(demo::DemoArgs),
     /// An SQL shell.
@@ -92,6 +94,9 @@ enum StorageArg {
 /// Says "ready sql=.. http=.. cluster=.." on standard output when it serves; a node of a cluster
 /// that is not initialised yet says first that it waits for "isochrone init". SIGTERM or Ctrl-C lets
 /// transactions finish, a second one does not. SIGHUP reloads certificates and reopens log files.
+///
+/// A flag that is left out comes from the environment: ISOCHRONE_DATA for --data, ISOCHRONE_NO_TRUST=true
+/// for --no-trust, and so on. The variable for --certs is ISOCHRONE_NODE_CERTS.
 #[derive(clap::Args)]
 #[command(verbatim_doc_comment)]
 struct StartArgs {
@@ -113,6 +118,15 @@ struct StartArgs {
     /// The cluster addresses of some nodes, itself included or not; harmless on restart.
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     join: Vec<String>,
+    /// Form the cluster without "isochrone init", once all nodes of --join answer. Give every node the same list.
+    #[arg(long)]
+    init: bool,
+    /// Give root the password in this file, unless it has one. ISOCHRONE_INITIAL_PASSWORD may hold the password instead.
+    #[arg(long, value_name = "FILE")]
+    initial_password_file: Option<PathBuf>,
+    /// Create this database, unless it exists.
+    #[arg(long, value_name = "NAME")]
+    initial_database: Option<String>,
     /// Where this node stands, widest first: region=eu,zone=a. Replicas are spread over these.
     #[arg(long, value_name = "KEY=VALUE,...")]
     locality: Option<String>,
@@ -134,6 +148,10 @@ struct StartArgs {
     /// The certificate directory. [default: certs in the data directory]
     #[arg(long, value_name = "DIR")]
     certs: Option<PathBuf>,
+    /// Copy ca.crt from this directory, which may be read-only, with authority.key or else node.crt and node.key.
+    /// Changes are copied within 10 s.
+    #[arg(long, value_name = "DIR")]
+    certs_from: Option<PathBuf>,
     /// Further names under which clients reach this node, for its certificate.
     #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
     tls_name: Vec<String>,
@@ -183,8 +201,8 @@ struct StartArgs {
 }
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
-    match run(cli.command).and_then(|code| terminal::check_stdout().map(|()| code)) {
+    let parsed = environment::arguments(&Cli::command()).map(Cli::parse_from);
+    match parsed.and_then(|cli| run(cli.command)).and_then(|code| terminal::check_stdout().map(|()| code)) {
         Ok(code) => ExitCode::from(u8::try_from(code).unwrap_or(1)),
         Err(error) => {
             eprintln!("isochrone: {error:#}");
@@ -200,6 +218,7 @@ fn run(command: Command) -> anyhow::Result<i32> {
         Command::Node(args) => current_thread()?.block_on(node::run(args)),
         Command::Placement(args) => current_thread()?.block_on(placement::run(args)),
         Command::Recover(args) => current_thread()?.block_on(placement::recover(args)),
+        Command::Doctor(args) => current_thread()?.block_on(doctor::run(args)),
         Command::Upgrade(args) => current_thread()?.block_on(upgrade::run(args)),
         Command::Demo(args) => current_thread()?.block_on(demo::run(args)),
         Command::Sql(args) => current_thread()?.block_on(sql::run(args)),
@@ -254,6 +273,9 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
     config.cluster = args.cluster;
     config.advertise = args.advertise;
     config.join = args.join;
+    config.init = args.init;
+    config.initial.password = environment::initial_password(args.initial_password_file.as_deref())?;
+    config.initial.database = args.initial_database;
     let locality = args.locality.unwrap_or_default();
     config.locality = locality.parse().map_err(|e| anyhow::anyhow!("--locality {locality}: {e}"))?;
     config.default_isolation = args.default_isolation.map(DefaultIsolation);
@@ -272,6 +294,7 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
     config.security = isochrone_server::security::SecurityConfig {
         no_trust: args.no_trust,
         certs: args.certs,
+        certs_from: args.certs_from,
         names: args.tls_name,
         token,
         audit: args.audit,

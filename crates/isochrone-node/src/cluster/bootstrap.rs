@@ -241,6 +241,24 @@ impl Bootstrap {
         futures_util::future::join_all(asked).await
     }
 
+    /// Does what `isochrone init` does, for `start --init`. Only the first listed node acts, and only while all
+    /// listed ones answer, so that nodes that have lost their disks make no second cluster beside a silent one.
+    pub fn init_by_itself(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            while self.identity().is_none() {
+                let hellos: Result<Vec<Hello>, _> =
+                    self.ask_all().await.into_iter().map(|a| a.hello).collect();
+                let acts =
+                    hellos.is_ok_and(|all| all.first().is_some_and(|first| first.address == self.address));
+                if acts && let api::Response::Error { message } = self.init().await {
+                    return Err(message);
+                }
+                self.env.timer.sleep(ROUND_PAUSE).await;
+            }
+            Ok(())
+        })
+    }
+
     /// One step of `isochrone init`: asked again and again until it is done.
     pub async fn init(&self) -> api::Response {
         let _one = self.initialising.lock().await;

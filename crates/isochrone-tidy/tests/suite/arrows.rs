@@ -43,7 +43,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("node", "kv api base placement env clock wal storage consensus net shard txn types"),
     ("server",
      "node api base env clock net wal storage consensus placement shard kv txn types sql pgwire syntax \
-      log changes backup"),
+      sched log changes backup"),
     ("cli", "api base env net wal shard syntax"),
     ("sim", "base env check clock net wal storage consensus placement shard kv txn types sql node pgwire \
              log changes"),

@@ -5,6 +5,7 @@ mod citations;
 mod features;
 mod invariants;
 mod links;
+mod monitoring;
 mod repository;
 mod targets;
 mod terms;

@@ -6,6 +6,7 @@ mod embedded;
 mod faults;
 mod formats;
 mod global_log;
+mod operations;
 mod placement;
 mod robustness;
 mod security;

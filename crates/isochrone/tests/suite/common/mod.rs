@@ -158,12 +158,31 @@ pub async fn connect(config: &Config) -> Result<Client, tokio_postgres::Error> {
     Ok(client)
 }
 
+/// Asks until an answer is as expected, and returns that one.
+pub async fn eventually<T: std::fmt::Debug>(ask: impl Fn() -> T, is_expected: impl Fn(&T) -> bool) -> T {
+    let mut answer = ask();
+    let asking = async {
+        while !is_expected(&answer) {
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+            answer = ask();
+        }
+    };
+    let in_time = tokio::time::timeout(cluster::PATIENCE, asking).await.is_ok();
+    assert!(in_time, "the answer is still {answer:?}");
+    answer
+}
+
 /// What an HTTP page answers: the status line's code, and the body.
 pub fn http_get(http: SocketAddr, path: &str) -> (u16, String) {
+    http_get_with(http, path, "")
+}
+
+/// The same with further header lines.
+pub fn http_get_with(http: SocketAddr, path: &str, headers: &str) -> (u16, String) {
     use std::io::{Read, Write};
     let mut socket = std::net::TcpStream::connect(http).expect("the HTTP port is open");
     socket.set_read_timeout(Some(std::time::Duration::from_secs(30))).expect("a timeout can be set");
-    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{headers}Connection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).expect("the request is sent");
     let mut answer = String::new();
     socket.read_to_string(&mut answer).expect("the answer is text");

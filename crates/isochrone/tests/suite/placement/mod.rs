@@ -2,6 +2,7 @@
 
 mod healing;
 mod moving;
+mod outages;
 mod removal;
 
 use std::net::SocketAddr;

@@ -1,0 +1,90 @@
+//! Answers `isochrone doctor`. The node that is asked adds what each other node knows of itself.
+
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use isochrone_api::doctor::{Diagnose, Diagnosis};
+use isochrone_base::NodeId;
+use isochrone_net::Hello;
+use isochrone_placement::{Status, explain};
+
+use super::{Monitor, problems};
+
+/// Longest wait for another node.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Shards with a leader that a bundle lists. Those without one come on top.
+const SHARDS_MAX: usize = 10_000;
+
+impl Monitor {
+    /// `hello`: how this node greets others.
+    pub async fn diagnose(&self, request: Diagnose, hello: Hello) -> Diagnosis {
+        let (cluster, others) = match request.whole_cluster {
+            true => join(self.cluster_facts(Duration::ZERO), self.ask_others(request, hello)).await,
+            false => (None, Vec::new()),
+        };
+        let node = self.node_facts();
+        let mut all = Diagnosis { problems: problems(&node, cluster.as_deref()), details: String::new() };
+        if request.details {
+            all.details.extend(cluster.map(|cluster| nodes_and_shards(&cluster.status)));
+            let id = node.id.map_or("without an id".into(), |id| id.to_string());
+            all.details += &format!("== Node {id}, Isochrone {}\n\n", env!("CARGO_PKG_VERSION"));
+            all.details += &(self.metrics_page() + "\n");
+        }
+        for (id, answer) in others {
+            match answer {
+                Ok(Diagnosis { problems, details }) => {
+                    all.problems.extend(problems);
+                    all.details += &details;
+                }
+                Err(why) if request.details => {
+                    all.details += &format!("== Node {id} did not report: {why}\n\n")
+                }
+                Err(_) => {}
+            }
+        }
+        all.problems.sort_by_key(|problem| !problem.is_critical);
+        all
+    }
+
+    async fn ask_others(&self, request: Diagnose, hello: Hello) -> Vec<(NodeId, Result<Diagnosis, String>)> {
+        let Some(node) = self.readiness.node() else { return Vec::new() };
+        let (live, mut peers) = (node.cluster.live(), node.cluster.network.peers());
+        peers.retain(|peer| live.contains(&peer.node));
+        // As a tool of this cluster: the call says nothing about where a node is.
+        let (hello, request) =
+            (&Hello { node: NodeId(0), ..hello }, Diagnose { whole_cluster: false, ..request });
+        join_all(peers.into_iter().map(|peer| async move {
+            let answer =
+                self.security.call_once(&peer.address, hello.clone(), request.encode(), ANSWER_WAIT_MAX);
+            let answer = answer.await.map_err(|e| e.to_string());
+            (peer.node, answer.and_then(|(_, bytes)| Diagnosis::decode(bytes).map_err(|e| e.to_string())))
+        }))
+        .await
+    }
+}
+
+/// Without keys, which are parts of rows.
+fn nodes_and_shards(status: &Status) -> String {
+    let (survey, mut lines) = (&status.survey, vec!["== Nodes\n".to_string()]);
+    for (id, node) in &survey.nodes {
+        lines.push(format!("node {id}: {}, {} replicas {}", node.state(), node.replicas, node.locality));
+    }
+    lines.push("\n== Shards\n".into());
+    for keys in &status.unavailable {
+        let known = keys.last_known.as_ref().map(|at| format!("{}, last on {}", at.shard, at.members));
+        lines.push(format!("shard {}: {}", known.as_deref().unwrap_or("unknown"), status.explain(keys)));
+    }
+    for (shard, state) in survey.shards.iter().zip(explain(survey)).take(SHARDS_MAX) {
+        let (at, bytes) = (&shard.at, shard.bytes.map_or("unmeasured".into(), |bytes| bytes.to_string()));
+        lines.push(format!(
+            "shard {} on {}, led by {} in term {}: applied {}, {bytes} bytes, {} requests a second, {state}",
+            at.shard,
+            at.members,
+            at.leader.unwrap_or(NodeId(0)),
+            at.term,
+            shard.applied,
+            shard.load
+        ));
+    }
+    lines.join("\n") + "\n\n"
+}

@@ -1,0 +1,128 @@
+//! The facts from which problems, metrics and the console are made. None holds a row or a secret.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use isochrone_backup::job::Job;
+use isochrone_base::memory::Process;
+use isochrone_base::{NodeId, Timestamp};
+use isochrone_env::memory::ThisProcess;
+use isochrone_log::slots::Slot;
+use isochrone_node::Node;
+use isochrone_placement::{Health, Status};
+use isochrone_sched::Latencies;
+
+use super::Monitor;
+use crate::http::Health as _;
+
+/// Longest wait for the records of jobs and slots.
+const RECORDS_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// What a node knows of itself. Gathering it waits for nothing.
+#[derive(Default)]
+pub(crate) struct NodeFacts {
+    /// `None` until it takes part in a cluster.
+    pub id: Option<NodeId>,
+    /// By its clock.
+    pub now: Timestamp,
+    /// Why it does not serve.
+    pub refusal: Option<String>,
+    /// The free and all bytes of its disk.
+    pub disk: Option<(u64, u64)>,
+    /// The bytes that its process holds, and those that it may hold.
+    pub memory: (u64, u64),
+    /// How far its clock is from most others, at least.
+    pub clock_offset: Duration,
+    /// See [`isochrone_net::Security::expiries`].
+    pub certificates: Vec<(&'static str, i64)>,
+    pub is_compaction_behind: bool,
+    pub latencies: Latencies,
+}
+
+/// What the meta range holds about backups and slots.
+#[derive(Clone)]
+pub(crate) struct Records {
+    /// When they were read.
+    pub read: Timestamp,
+    /// The moment that the newest backup holds.
+    pub last_backup: Option<Timestamp>,
+    /// The start of the newest backup that has failed in the last day.
+    pub last_failed_backup: Option<Timestamp>,
+    /// Without those of backups, which lag from one backup to the next by design.
+    pub slots: Vec<Slot>,
+}
+
+/// What a node knows of its cluster.
+pub(crate) struct ClusterFacts {
+    pub status: Status,
+    /// Those read last. `None` if the meta range has never answered.
+    pub records: Option<Records>,
+    /// Commits a second of all nodes, since the facts before these.
+    pub commit_rate: Option<u64>,
+}
+
+/// The time from one timestamp to a later one.
+pub(crate) fn between(earlier: Timestamp, later: Timestamp) -> Duration {
+    Duration::from_micros(later.micros().saturating_sub(earlier.micros()))
+}
+
+impl Monitor {
+    pub fn node_facts(&self) -> NodeFacts {
+        let facts = NodeFacts {
+            refusal: self.readiness.health().err(),
+            memory: (ThisProcess::open().map_or(0, |process| process.bytes() as u64), self.memory_limit),
+            certificates: self.security.expiries(),
+            latencies: self.database().map(|database| database.statement_latencies()).unwrap_or_default(),
+            ..NodeFacts::default()
+        };
+        let Some(node) = self.readiness.node() else { return facts };
+        let least = |clock: isochrone_kv::ClockInfo| {
+            Some(clock.offset_us?.unsigned_abs().saturating_sub(clock.offset_error_us?))
+        };
+        let mut offsets = Vec::from_iter(node.cluster.clocks().rows().into_iter().filter_map(least));
+        offsets.sort_unstable();
+        // The lower median: one wrong clock among the peers says nothing about this one.
+        let offset_us = offsets.get(offsets.len().saturating_sub(1) / 2).copied().unwrap_or(0);
+        NodeFacts {
+            id: Some(node.id),
+            now: node.clock.physical(),
+            disk: node.env.disk.space(&self.data_dir),
+            clock_offset: Duration::from_micros(offset_us),
+            is_compaction_behind: node.engine.is_behind(),
+            ..facts
+        }
+    }
+}
+
+impl Records {
+    async fn read(node: &Node) -> Option<Records> {
+        let store = node.cluster.has_contact().then_some(&*node.store)?;
+        let both = futures_util::future::try_join(Job::all(store), Slot::all(store));
+        let (jobs, mut slots) = tokio::time::timeout(RECORDS_WAIT_MAX, both).await.ok()?.ok()?;
+        slots.retain(|slot| !slot.is_for_backups());
+        Some(Records {
+            read: node.clock.physical(),
+            last_backup: Job::last_backup(&jobs).map(|job| job.as_of),
+            last_failed_backup: jobs.iter().filter(|job| job.is_failed_backup()).map(|job| job.started).max(),
+            slots,
+        })
+    }
+}
+
+impl ClusterFacts {
+    pub(super) async fn gather(node: &Node, before: Option<&ClusterFacts>) -> ClusterFacts {
+        let (status, records) = futures_util::future::join(node.cluster.status(), Records::read(node)).await;
+        let commit_rate = before.map(|before| {
+            let (old, new) = (commits(&before.status), commits(&status));
+            let more: u64 = new.iter().filter_map(|(id, now)| now.checked_sub(*old.get(id)?)).sum();
+            (more as f64 / between(before.status.survey.now, status.survey.now).as_secs_f64().max(0.001))
+                as u64
+        });
+        ClusterFacts { status, records: records.or_else(|| before?.records.clone()), commit_rate }
+    }
+}
+
+fn commits(status: &Status) -> BTreeMap<NodeId, u64> {
+    let up = status.survey.nodes.iter().filter(|(_, node)| node.health < Health::Suspect);
+    up.map(|(id, node)| (*id, node.commits)).collect()
+}

@@ -1,0 +1,150 @@
+//! The facts in Prometheus's text format. They are written at each scrape and not recorded, so the series of a
+//! dropped slot ends.
+
+use isochrone_base::Timestamp;
+use isochrone_placement::Status;
+use isochrone_sched::{LATENCY_BOUNDS_US, Latencies};
+
+use super::facts::{ClusterFacts, NodeFacts, Records, between};
+
+#[derive(Default)]
+struct Page(String);
+
+/// The labels of a series as they are written, and its value.
+type Series = (String, f64);
+
+fn only(value: f64) -> Option<Series> {
+    Some((String::new(), value))
+}
+
+fn labelled(label: &str, text: &str, value: f64) -> Series {
+    let text = text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+    (format!("{{{label}=\"{text}\"}}"), value)
+}
+
+fn seconds(moment: Option<Timestamp>) -> Option<Series> {
+    only(moment.map_or(0.0, |moment| (moment.micros() / 1_000) as f64 / 1e3))
+}
+
+impl Page {
+    fn family(&mut self, name: &str, kind: &str, help: &str, all: impl IntoIterator<Item = Series>) {
+        self.0 += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
+        all.into_iter().for_each(|(suffix, value)| self.0 += &format!("{name}{suffix} {value}\n"));
+    }
+
+    fn gauge(&mut self, name: &str, help: &str, all: impl IntoIterator<Item = Series>) {
+        self.family(name, "gauge", help, all);
+    }
+
+    fn histogram(&mut self, name: &str, help: &str, latencies: &Latencies) {
+        let bounds = LATENCY_BOUNDS_US.iter().map(|us| (*us as f64 / 1e6).to_string()).chain(["+Inf".into()]);
+        let buckets = bounds.zip(latencies.counts).scan(0, |below, (bound, count)| {
+            *below += count;
+            Some((format!("_bucket{{le=\"{bound}\"}}"), *below as f64))
+        });
+        let totals =
+            [("_sum".into(), latencies.sum_us as f64 / 1e6), ("_count".into(), latencies.count() as f64)];
+        self.family(name, "histogram", help, buckets.chain(totals));
+    }
+
+    fn node(&mut self, node: &NodeFacts) {
+        let (serves, (held, limit)) = (node.refusal.is_none(), node.memory);
+        self.gauge(
+            "isochrone_node_serving",
+            "1 while this node serves clients",
+            only(f64::from(u8::from(serves))),
+        );
+        self.histogram("isochrone_sql_statement_seconds", "the duration of statements", &node.latencies);
+        let [free, size] = [node.disk.map(|d| d.0), node.disk.map(|d| d.1)].map(|bytes| only(bytes? as f64));
+        self.gauge("isochrone_disk_free_bytes", "free space on the disk of the data directory", free);
+        self.gauge("isochrone_disk_capacity_bytes", "the size of the disk of the data directory", size);
+        self.gauge(
+            "isochrone_memory_resident_bytes",
+            "resident memory of the process, without mapped files",
+            only(held as f64),
+        );
+        self.gauge(
+            "isochrone_memory_limit_bytes",
+            "the resident memory above which statements are refused",
+            only(limit as f64),
+        );
+        self.gauge(
+            "isochrone_clock_offset_seconds",
+            "how far this node's clock is at least from those of most other nodes",
+            only(node.clock_offset.as_secs_f64()),
+        );
+        self.gauge(
+            "isochrone_certificate_expiry_timestamp_seconds",
+            "when each certificate in use expires, by file",
+            node.certificates.iter().map(|(file, expiry)| labelled("file", file, *expiry as f64)),
+        );
+    }
+
+    fn cluster(&mut self, status: &Status, now: Timestamp) {
+        let state = |id| if status.is_up(id) { status.survey.nodes[&id].state() } else { "dead" };
+        let nodes = ["live", "draining", "disk full", "replaced", "decommissioning", "dead"].map(|name| {
+            labelled("state", name, status.members().filter(|id| state(*id) == name).count() as f64)
+        });
+        self.gauge(
+            "isochrone_cluster_nodes",
+            "the nodes of the cluster as this one sees them, by state",
+            nodes,
+        );
+        let (led, unavailable) = (status.survey.shards.len(), status.unavailable.len());
+        self.gauge("isochrone_cluster_shards", "the shards of the cluster", only((led + unavailable) as f64));
+        self.gauge(
+            "isochrone_cluster_shards_unavailable",
+            "shards for which no leader answers",
+            only(unavailable as f64),
+        );
+        self.gauge(
+            "isochrone_cluster_shards_underreplicated",
+            "shards with a leader that have a dead voter or too few voters",
+            only(status.under_replicated().count() as f64),
+        );
+        self.gauge(
+            "isochrone_cluster_survey_age_seconds",
+            "the age of the figures about nodes and shards",
+            only(between(status.survey.now, now).as_secs_f64()),
+        );
+    }
+
+    fn records(&mut self, records: &Records, now: Timestamp) {
+        self.gauge(
+            "isochrone_cluster_records_age_seconds",
+            "the age of the figures about backups and slots, which need a majority",
+            only(between(records.read, now).as_secs_f64()),
+        );
+        self.gauge(
+            "isochrone_backup_last_success_timestamp_seconds",
+            "the moment that the newest backup of any database holds, or 0",
+            seconds(records.last_backup),
+        );
+        self.gauge(
+            "isochrone_backup_last_failure_timestamp_seconds",
+            "the start of the newest backup that failed in the last day, or 0",
+            seconds(records.last_failed_backup),
+        );
+        let slots = || records.slots.iter();
+        self.gauge(
+            "isochrone_slot_lag_seconds",
+            "how far each replication slot is behind, except those of backups",
+            slots().map(|s| labelled("slot", &s.name, between(s.position, records.read).as_secs_f64())),
+        );
+        self.gauge(
+            "isochrone_slot_lag_bytes",
+            "the estimated growth of the data since each replication slot fell behind",
+            slots().map(|s| labelled("slot", &s.name, s.lag_bytes() as f64)),
+        );
+    }
+}
+
+pub(super) fn render(node: &NodeFacts, cluster: Option<&ClusterFacts>) -> String {
+    let mut page = Page::default();
+    page.node(node);
+    if let Some(ClusterFacts { status, records, .. }) = cluster {
+        page.cluster(status, node.now);
+        records.iter().for_each(|records| page.records(records, node.now));
+    }
+    page.0
+}

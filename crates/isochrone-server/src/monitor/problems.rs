@@ -1,0 +1,219 @@
+//! Finds the problems in the facts. Names and limits are those of `packaging/monitoring/alerts.yml`, and each
+//! has a section in `docs/runbook.md`.
+
+use std::time::Duration;
+
+use isochrone_api::doctor::Problem;
+use isochrone_placement::{Health, Status};
+
+use super::facts::{ClusterFacts, NodeFacts, Records, between};
+use crate::units::{bytes, count, time};
+
+const DISK_FREE_PERCENT_MIN: u64 = 10;
+const MEMORY_PERCENT_MAX: u64 = 95;
+const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(100);
+const CERTIFICATE_SECONDS_MIN: i64 = 14 * 86_400;
+const BACKUP_AGE_MAX: Duration = Duration::from_secs(26 * 3_600);
+const SLOT_LAG_MAX: Duration = Duration::from_secs(3_600);
+/// Shards or slots that are named. The others are counted.
+const NAMED_MAX: usize = 5;
+
+fn warning(alert: &str, what: String, remedy: impl Into<String>) -> Problem {
+    Problem { alert: alert.into(), is_critical: false, what, remedy: remedy.into() }
+}
+
+fn critical(alert: &str, what: String, remedy: impl Into<String>) -> Problem {
+    Problem { is_critical: true, ..warning(alert, what, remedy) }
+}
+
+/// Those of a node, and of its cluster if that is given. The critical ones come first.
+pub(crate) fn problems(node: &NodeFacts, cluster: Option<&ClusterFacts>) -> Vec<Problem> {
+    let mut all = cluster.map(|cluster| of_shards_and_nodes(&cluster.status)).unwrap_or_default();
+    all.extend(of_node(node));
+    all.extend(cluster.and_then(|cluster| cluster.records.as_ref()).into_iter().flat_map(of_records));
+    all.sort_by_key(|problem| !problem.is_critical);
+    all
+}
+
+fn listing(mut items: Vec<String>, separator: &str) -> String {
+    if items.len() > NAMED_MAX {
+        let more = items.drain(NAMED_MAX..).count();
+        items.push(format!("and {more} more"));
+    }
+    items.join(separator)
+}
+
+fn of_shards_and_nodes(status: &Status) -> Vec<Problem> {
+    let mut all = Vec::new();
+    if !status.unavailable.is_empty() {
+        let mut by_reason = std::collections::BTreeMap::<_, Vec<_>>::new();
+        for keys in &status.unavailable {
+            let shard = keys.last_known.as_ref().map_or("unknown".into(), |at| at.shard.to_string());
+            by_reason.entry(status.explain(keys)).or_default().push(shard);
+        }
+        let sentence = |(why, shards): (String, Vec<String>)| match shards.len() {
+            1 => format!("Shard {} is {why}.", shards[0]),
+            _ => format!("Shards {} are {why}.", listing(shards, ", ")),
+        };
+        all.push(critical(
+            "IsochroneShardsUnavailable",
+            listing(by_reason.into_iter().map(sentence).collect(), " "),
+            "Start the dead nodes. Only if they are lost for good, see \"isochrone recover --help\".",
+        ));
+    }
+    for id in status.members() {
+        if let Some(silent) = status.silent.get(&id) {
+            all.push(warning(
+                "IsochroneNodeDead",
+                format!("Node {id} is dead: it has not answered for at least {}.", time(*silent)),
+                format!(
+                    "Start it. If it is lost, add a node with --join and run \"isochrone node decommission {id}\"."
+                ),
+            ));
+        } else if status.survey.nodes[&id].health == Health::Full {
+            let what = format!("The disk of node {id} is full.");
+            all.push(critical("IsochroneDiskFilling", what, DISK_REMEDY));
+        }
+    }
+    if let shards @ 1.. = status.under_replicated().count() {
+        all.push(warning(
+            "IsochroneShardsUnderReplicated",
+            format!("Replicas are missing for {}.", count(shards, "shard")),
+            "Stop no other node. The column \"state\" of isochrone.placement says what each shard waits for.",
+        ));
+    }
+    all
+}
+
+const DISK_REMEDY: &str =
+    "Enlarge the disk or add a node. Drop slots that nobody reads, and lower gc.ttlseconds.";
+
+fn of_node(node: &NodeFacts) -> Vec<Problem> {
+    let (mut all, name) = (Vec::new(), node.id.map_or("this node".into(), |id| format!("node {id}")));
+    if let Some(refusal) = &node.refusal {
+        let (why, hint) = refusal.split_once('\n').unwrap_or((refusal, "Its log may say more."));
+        all.push(critical("IsochroneNodeNotServing", format!("Clients cannot use {name}: {why}."), hint));
+    }
+    if let Some((free, size)) = node.disk.filter(|(free, size)| *free < size / 100 * DISK_FREE_PERCENT_MIN) {
+        let what = format!("The disk of {name} has {} of {} free.", bytes(free), bytes(size));
+        all.push(warning("IsochroneDiskFilling", what, DISK_REMEDY));
+    }
+    let (held, limit) = node.memory;
+    if held > limit / 100 * MEMORY_PERCENT_MAX {
+        all.push(warning(
+            "IsochroneMemoryHigh",
+            format!("The process of {name} holds {} of the {} that it may.", bytes(held), bytes(limit)),
+            "Look for large statements in isochrone.sessions, or raise --memory.",
+        ));
+    }
+    if node.clock_offset > CLOCK_OFFSET_MAX {
+        all.push(warning(
+            "IsochroneClockOffset",
+            format!("The clock of {name} is at least {} from the others.", time(node.clock_offset)),
+            "Check its time daemon, for example with \"chronyc tracking\".",
+        ));
+    }
+    for (file, expiry) in &node.certificates {
+        let left = expiry - (node.now.micros() / 1_000_000) as i64;
+        if left < CERTIFICATE_SECONDS_MIN {
+            let when = match u64::try_from(left) {
+                Ok(seconds) => format!("expires in {}", time(Duration::from_secs(seconds))),
+                Err(_) => "has expired".into(),
+            };
+            all.push(warning(
+                "IsochroneCertificateExpiring",
+                format!("The certificate {file} of {name} {when}."),
+                "Replace the file. The node reads it again within 10 s.",
+            ));
+        }
+    }
+    if node.is_compaction_behind {
+        all.push(warning(
+            "IsochroneCompactionBehind",
+            format!("Compaction is behind on {name}, so bulk writes wait."),
+            "This is normal during a large load. If it lasts, give the node more memory or a faster disk.",
+        ));
+    }
+    all
+}
+
+fn of_records(records: &Records) -> Vec<Problem> {
+    let (mut all, age) = (Vec::new(), |of| between(of, records.read));
+    if let Some(last) = records.last_backup.filter(|last| age(*last) > BACKUP_AGE_MAX) {
+        let what = format!("The last backup is {} old.", time(age(last)));
+        all.push(warning("IsochroneBackupOld", what, "Run BACKUP, and check what should have run it."));
+    }
+    if let Some(failed) = records.last_failed_backup.filter(|failed| Some(*failed) > records.last_backup) {
+        all.push(warning(
+            "IsochroneBackupFailed",
+            format!("A backup that began {} ago has failed.", time(age(failed))),
+            "Read its error in isochrone.jobs, and run it again.",
+        ));
+    }
+    let lagging = records.slots.iter().filter(|slot| age(slot.position) > SLOT_LAG_MAX);
+    let lagging =
+        Vec::from_iter(lagging.map(|slot| format!("{} by {}", slot.name, time(age(slot.position)))));
+    if !lagging.is_empty() {
+        all.push(warning(
+            "IsochroneSlotLagging",
+            format!("Replication slots lag and keep old versions on disk: {}.", listing(lagging, ", ")),
+            "Start their consumers, or drop them with pg_drop_replication_slot.",
+        ));
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use isochrone_base::Timestamp;
+    use isochrone_log::slots::Slot;
+
+    use super::*;
+
+    fn hour(n: u64) -> Timestamp {
+        Timestamp::from_micros(n * 3_600_000_000)
+    }
+
+    fn alerts(problems: Vec<Problem>) -> Vec<String> {
+        let rules = include_str!("../../../../packaging/monitoring/alerts.yml");
+        let is_rule = |alert: &String| assert!(rules.contains(&format!("- alert: {alert}\n")), "{alert}");
+        problems.into_iter().map(|problem| problem.alert).inspect(is_rule).collect()
+    }
+
+    #[test]
+    fn a_node_has_a_problem_only_past_its_limit() {
+        let facts = |past: u64| NodeFacts {
+            now: hour(1),
+            refusal: (past > 0).then(|| "its clock is wrong".into()),
+            disk: Some((100 - past, 1_000)),
+            memory: (950 + past, 1_000),
+            clock_offset: Duration::from_millis(100 + past),
+            certificates: vec![("node.crt", 3_600 + 14 * 86_400 - past as i64)],
+            is_compaction_behind: past > 0,
+            ..NodeFacts::default()
+        };
+        assert_eq!(of_node(&facts(0)), []);
+        let expected = [
+            "NodeNotServing",
+            "DiskFilling",
+            "MemoryHigh",
+            "ClockOffset",
+            "CertificateExpiring",
+            "CompactionBehind",
+        ];
+        assert_eq!(alerts(of_node(&facts(1))), expected.map(|name| format!("Isochrone{name}")));
+    }
+
+    #[test]
+    fn backups_and_slots_are_judged_by_their_age() {
+        let records = |now, failed| {
+            let mut slot = Slot::default();
+            slot.position = hour(35);
+            let (last_backup, last_failed_backup) = (Some(hour(10)), Some(hour(failed)));
+            Records { read: hour(now), last_backup, last_failed_backup, slots: vec![slot] }
+        };
+        assert_eq!(of_records(&records(36, 9)), []);
+        let expected = ["IsochroneBackupOld", "IsochroneBackupFailed", "IsochroneSlotLagging"];
+        assert_eq!(alerts(of_records(&records(37, 11))), expected);
+    }
+}

@@ -1,0 +1,4 @@
+//! Deploying and monitoring a node. Outages of a cluster are in `placement::outages`.
+
+mod deployment;
+mod monitoring;

@@ -1,0 +1,93 @@
+//! The metrics for alerts, and the pages of the console.
+
+use crate::common::{Server, eventually, http_get_with};
+
+fn metric(server: &Server, series: &str) -> Option<f64> {
+    let (_, page) = server.http_get("/metrics");
+    page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
+}
+
+#[tokio::test]
+async fn each_statement_is_timed_once_and_outlasts_its_session() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path());
+    let (client, count) =
+        (server.connect().await, || metric(&server, "isochrone_sql_statement_seconds_count"));
+    let prepared = client.prepare("SELECT 1").await.unwrap();
+    let before = count().unwrap();
+    for _ in 0..3 {
+        client.query(&prepared, &[]).await.unwrap();
+    }
+    client.batch_execute("BEGIN; SELECT pg_sleep(0.11); COMMIT").await.unwrap();
+    client.batch_execute("SELECT 1 / 0").await.unwrap_err();
+    assert_eq!(count(), Some(before + 7.0));
+    assert!(metric(&server, "isochrone_sql_statement_seconds_bucket{le=\"0.1\"}") < count());
+    drop((prepared, client));
+    eventually(|| metric(&server, "isochrone_sql_connections"), |open| *open == Some(0.0)).await;
+    assert_eq!(count(), Some(before + 7.0));
+}
+
+#[tokio::test]
+async fn metrics_follow_backups_slots_and_certificates() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(&dir.path().join("data"));
+    let (client, lag) = (server.connect().await, "isochrone_slot_lag_seconds{slot=\"s\"}");
+    let backup = || metric(&server, "isochrone_backup_last_success_timestamp_seconds");
+    assert_eq!(eventually(backup, Option::is_some).await, Some(0.0));
+    client.batch_execute("SELECT pg_create_logical_replication_slot('s', 'pgoutput')").await.unwrap();
+    client.batch_execute(&format!("BACKUP INTO '{}/backups'", dir.path().display())).await.unwrap();
+    let now = eventually(backup, |moment| *moment > Some(0.0)).await.unwrap();
+    assert!(metric(&server, lag).is_some() && !server.http_get("/metrics").1.contains("slot=\"backup"));
+    client.batch_execute("SELECT pg_drop_replication_slot('s')").await.unwrap();
+    eventually(|| metric(&server, lag), Option::is_none).await;
+
+    for (file, days) in [("node.crt", 90.0), ("ca.crt", 20.0 * 365.0)] {
+        let series = format!("isochrone_certificate_expiry_timestamp_seconds{{file=\"{file}\"}}");
+        assert_eq!(((metric(&server, &series).unwrap() - now) / 86_400.0).round(), days);
+    }
+    for (part, whole) in [("disk_free", "disk_capacity"), ("memory_resident", "memory_limit")] {
+        let [part, whole] =
+            [part, whole].map(|name| metric(&server, &format!("isochrone_{name}_bytes")).unwrap());
+        assert!(0.0 < part && part <= whole);
+    }
+}
+
+fn main_of(page: &str) -> &str {
+    page.split_once("<main").unwrap().1.split_once("</main>").unwrap().0
+}
+
+#[tokio::test]
+async fn the_console_shows_a_role_what_sql_would() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(&dir.path().join("data"));
+    let client = server.connect().await;
+    for sql in [
+        "CREATE USER ann PASSWORD 'pw'; CREATE TABLE t (k int PRIMARY KEY)",
+        "ALTER TABLE t SPLIT AT VALUES (1)",
+        "CREATE DATABASE closed",
+        "REVOKE CONNECT ON DATABASE closed FROM PUBLIC",
+        &format!("BACKUP INTO '{}/hidden'", dir.path().display()),
+        "SELECT 'hidden'",
+    ] {
+        client.batch_execute(sql).await.unwrap();
+    }
+    let pages =
+        [("/sessions", "hidden"), ("/tables", "<td>t<td>"), ("/jobs", "hidden"), ("/slots", "backup_")];
+    for (path, text) in pages {
+        let (code, page) = server.http_get(path);
+        assert!(code == 200 && main_of(&page).contains(text), "{page}");
+    }
+    // ann:pw
+    let as_ann = |path| http_get_with(server.http, path, "Authorization: Basic YW5uOnB3\r\n");
+    for path in ["/sessions", "/jobs"] {
+        let (_, page) = as_ann(path);
+        let main = main_of(&page);
+        assert!(main.contains("As ann") && !main.contains("hidden"), "{main}");
+    }
+    let codes = ["/sessions?database=closed", "/sessions?database=%27%3E%3Cb%3E", "/changes"].map(as_ann);
+    assert!(!codes[1].1.contains("'><b>"));
+    assert_eq!(codes.map(|(code, _)| code), [403, 404, 403]);
+
+    client.batch_execute("ALTER ROLE root PASSWORD 'pw'").await.unwrap();
+    assert_eq!(["/sessions", "/health/ready"].map(|path| server.http_get(path).0), [401, 200]);
+}

@@ -1,0 +1,103 @@
+//! What health checks, metrics, system tables, the console and `isochrone doctor` say when nodes fail.
+
+use super::*;
+use crate::common::{eventually, http_get};
+
+const PLACED: &str = "SELECT DISTINCT voters, state FROM isochrone.placement ORDER BY 1";
+
+impl Nodes {
+    /// Waits until a page of a node has all these texts.
+    async fn shows(&self, node: usize, path: &str, texts: &[&str]) {
+        let page = || http_get(self.addresses(node)[1], path).1;
+        eventually(page, |page| texts.iter().all(|text| page.contains(text))).await;
+    }
+
+    fn probes(&self, node: usize) -> [(u16, String); 2] {
+        ["/health/live", "/health/ready"].map(|path| http_get(self.addresses(node)[1], path))
+    }
+
+    /// Waits until the doctor names these of the alerts about nodes and shards, and returns its report.
+    async fn diagnosis(&self, node: usize, alerts: &[&str]) -> String {
+        let report = || self.command(node, "doctor").unwrap_or_else(|report| report);
+        let is_expected = |report: &String| {
+            let named = report.lines().filter_map(|line| line.strip_prefix("  Runbook: Isochrone"));
+            let named = named.filter(|alert| alert.starts_with("Node") || alert.starts_with("Shards"));
+            !report.starts_with("isochrone:") && named.eq(alerts.iter().copied())
+        };
+        eventually(report, is_expected).await
+    }
+}
+
+#[tokio::test]
+async fn every_view_tells_of_an_outage() {
+    let mut nodes = Nodes::start(3).await;
+    nodes.sql(1, "CREATE TABLE t (k text PRIMARY KEY); INSERT INTO t VALUES ('private')").await;
+    nodes.sql(1, "ALTER TABLE t SPLIT AT VALUES ('private')").await;
+    nodes.sql(1, "ALTER TABLE t CONFIGURE ZONE USING num_replicas = 1, constraints = '[+zone=z3]'").await;
+    nodes.until(1, PLACED, "{1,2,3}|in place; {3}|in place").await;
+    nodes.diagnosis(1, &[]).await;
+    let (ok, not_ready) = ((200, "ok\n".to_string()), (503, "not ready\n".to_string()));
+    assert_eq!(nodes.probes(1), [ok.clone(), ok.clone()]);
+    nodes
+        .shows(1, "/metrics", &["nodes{state=\"live\"} 3\n", "shards_unavailable 0\n", "replicated 0\n"])
+        .await;
+
+    nodes.command(1, "node drain 2").unwrap();
+    assert_eq!(nodes.probes(2), [ok.clone(), not_ready.clone()]);
+    nodes.command(1, "node recommission 2").unwrap();
+    assert_eq!(nodes.probes(2), [ok.clone(), ok.clone()]);
+
+    let of_t = "FROM isochrone.placement WHERE voters = '{3}'";
+    nodes.until(1, &format!("SELECT count(leader) {of_t}"), "2").await;
+    let shard = nodes.sql(1, &format!("SELECT min(shard) {of_t}")).await;
+    nodes.kill(3);
+    let lost = "state ~ '^unavailable for at least [0-9]+ s: node 3 does not answer$'";
+    nodes.until(1, &format!("SELECT count(*), min(shard) {of_t} AND {lost}"), &format!("2|{shard}")).await;
+    nodes.shows(1, "/health", &["ok\nmost voters of 2 shards do not answer"]).await;
+    nodes.shows(2, "/metrics", &["nodes{state=\"dead\"} 1\n", "shards_unavailable 2\n"]).await;
+    nodes.shows(1, "/", &["Clients are affected.", "Node 3 is dead", "<h2>Unavailable shards"]).await;
+    nodes.diagnosis(2, &["ShardsUnavailable", "NodeDead", "ShardsUnderReplicated"]).await;
+    assert!(
+        nodes.command(1, &format!("placement explain {shard}")).unwrap().contains("node 3 does not answer")
+    );
+
+    nodes.kill(2);
+    let report = nodes.diagnosis(1, &["ShardsUnavailable", "NodeNotServing", "NodeDead", "NodeDead"]).await;
+    assert!(report.contains("nodes 2, 3 do not answer"), "{report}");
+    assert_eq!(nodes.probes(1), [ok, not_ready]);
+    nodes.shows(1, "/", &["<b>1</b> nodes up", "dead for", "what this node knew last"]).await;
+    nodes.shows(1, "/metrics", &["nodes{state=\"dead\"} 2\n", "isochrone_node_serving 0\n"]).await;
+
+    nodes.spawn(2);
+    nodes.up(3).await;
+    nodes.diagnosis(1, &[]).await;
+    let path = nodes.dir.path().join("bundle");
+    let write =
+        || nodes.command(1, &format!("doctor --bundle {}", path.display())).unwrap_or_else(|said| said);
+    assert!(write().contains("The bundle is in") && write().contains("File exists"));
+    let bundle = std::fs::read_to_string(&path).unwrap();
+    assert!((1..=3).all(|node| bundle.contains(&format!("== Node {node}, Isochrone"))), "{bundle}");
+    assert!(bundle.contains(&format!("shard {shard}")) && !bundle.contains("private"), "{bundle}");
+}
+
+#[tokio::test]
+async fn the_console_shows_who_blocks_whom_across_nodes() {
+    let nodes = Nodes::start(2).await;
+    nodes.sql(1, "CREATE TABLE t (k int PRIMARY KEY, v text); INSERT INTO t VALUES (1, '')").await;
+    let mut sessions = Vec::new();
+    for node in [1, 2] {
+        let client = inspect::connect(nodes.addresses(node)[0]).await.unwrap();
+        let pid: i32 = client.query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get(0);
+        sessions.push((client, pid));
+    }
+    let ((waiter, waiter_pid), (holder, holder_pid)) = (sessions.remove(1), sessions.remove(0));
+    holder.batch_execute("BEGIN; UPDATE t SET v = '<b>'").await.unwrap();
+    let waiting = tokio::spawn(async move { waiter.batch_execute("DELETE FROM t").await });
+    let rows = [
+        format!("<td>{holder_pid}<td><td>DELETE"),
+        format!("<td>{waiter_pid}<td>UPDATE t SET v = &#39;&lt;b>"),
+    ];
+    nodes.shows(2, "/sessions", &[&rows[0], &rows[1]]).await;
+    nodes.sql(2, &format!("SELECT pg_terminate_backend({holder_pid})")).await;
+    waiting.await.unwrap().unwrap();
+}
