@@ -1,0 +1,262 @@
+#!/usr/bin/env python3
+"""Checks the Kubernetes manifests, the compose file and the Prometheus files without a container engine.
+
+    cargo build --release && sudo compat/deployment.py
+
+A real kube-apiserver must accept the manifests, and docker-compose must read its file. The commands and the
+environment that they give back then run as processes, each in a network namespace of its own, as the image's
+user and with read-only secrets. A real Prometheus scrapes the second cluster while its nodes fail.
+Needs iproute2, psql, curl, openssl, etcd, kube-apiserver, kubectl, docker-compose and prometheus.
+Nothing leaves the namespaces.
+"""
+
+import argparse
+import contextlib
+import dataclasses
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+PACKAGING = Path(__file__).resolve().parent.parent / "packaging"
+USER = 65532
+PASSWORD = "first password"
+HUB = "192.0.2.9"
+WAIT_SECONDS_MAX = 150
+
+
+def attempt(*command: str | Path) -> str | None:
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    return None if done.returncode else done.stdout.strip()
+
+
+def run(*command: str | Path) -> str:
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
+
+
+def until(what: str, holds: Callable[[], object]) -> None:
+    deadline = time.monotonic() + WAIT_SECONDS_MAX
+    while not holds():
+        if time.monotonic() > deadline:
+            for log in sorted(Path().glob("*.log")):
+                print(f"The end of {log}:", *log.read_text().splitlines()[-10:], sep="\n")
+            sys.exit(f"FAIL  {what}")
+        time.sleep(0.5)
+    print(f"ok    {what}", flush=True)
+
+
+@contextlib.contextmanager
+def process(name: str, command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
+    with Path(f"{name}.log").open("a") as log, subprocess.Popen(command, stdout=log, stderr=log) as child:
+        try:
+            yield child
+        finally:
+            child.kill()
+
+
+def make_network() -> None:
+    """Three hosts on a bridge, under the names that both deployments give them."""
+    Path("/run/netns").mkdir(exist_ok=True)
+    run("mount", "-t", "tmpfs", "none", "/run/netns")
+    steps = ["link set lo up", "link add hub type bridge", "link set hub up", f"addr add {HUB}/24 dev hub"]
+    hosts = "127.0.0.1 localhost\n"
+    for n in 1, 2, 3:
+        steps += [f"netns add n{n}", f"link add v{n} type veth peer name eth netns n{n}"]
+        steps += [f"link set v{n} master hub up", f"-n n{n} addr add 192.0.2.{n}/24 dev eth"]
+        steps += [f"-n n{n} link set eth up", f"-n n{n} link set lo up"]
+        hosts += f"192.0.2.{n} node{n} isochrone-{n - 1}.isochrone-nodes\n"
+    for step in steps:
+        run("ip", *step.split())
+    Path("hosts").write_text(hosts + "192.0.2.2 isochrone.default.svc\n")
+    run("mount", "--bind", "hosts", "/etc/hosts")
+
+
+def volume(name: str, read_only: bool = False) -> Path:
+    """The directory of this name, which belongs to the image's user, or a read-only mount of it."""
+    path = Path(name).resolve()
+    path.mkdir(exist_ok=True)
+    run("chown", "-R", f"{USER}:{USER}", path)
+    if not read_only:
+        return path
+    view = tempfile.mkdtemp(dir=path.parent)
+    run("mount", "--bind", "-o", "ro", path, view)
+    return Path(view)
+
+
+@dataclasses.dataclass
+class Container:
+    host: int
+    arguments: list[str]
+    environment: dict[str, str]
+    mounts: dict[str, Path]
+
+    def command(self) -> list[str]:
+        def outside(value: str) -> str:
+            inside = next((path for path in self.mounts if f"{value}/".startswith(f"{path}/")), None)
+            return f"{self.mounts[inside]}{value.removeprefix(inside)}" if inside else value
+
+        place = ["ip", "netns", "exec", f"n{self.host}"]
+        user = ["setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups"]
+        variables = [f"{name}={outside(value)}" for name, value in self.environment.items()]
+        return [*place, *user, "env", "-i", *variables, "./isochrone", *map(outside, self.arguments)]
+
+
+def accepted_stateful_set() -> Any:
+    """As the API server has stored it. Its pods must meet the restricted Pod Security Standard."""
+    run("openssl", "genrsa", "-out", "accounts.key", "2048")
+    Path("tokens.csv").write_text("token,admin,1,system:masters\n")
+    server = f"""kube-apiserver --etcd-servers=http://127.0.0.1:2379 --cert-dir=api --bind-address=127.0.0.1
+        --advertise-address={HUB} --service-cluster-ip-range=198.51.100.0/24 --token-auth-file=tokens.csv
+        --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key
+        --service-account-issuer=https://localhost"""
+    kubectl = ["kubectl", "--cache-dir=cache", "--server=https://127.0.0.1:6443", "--token=token"]
+    kubectl += ["--insecure-skip-tls-verify"]
+    with process("etcd", ["etcd", "--unsafe-no-fsync"]), process("kube-apiserver", server.split()):
+        until("kube-apiserver starts", lambda: attempt(*kubectl, "get", "namespace", "default"))
+        run(*kubectl, "label", "namespace", "default", "pod-security.kubernetes.io/warn=restricted")
+        run(
+            *kubectl,
+            "apply",
+            "--warnings-as-errors",
+            "--validate=strict",
+            "-f",
+            PACKAGING / "kubernetes.yaml",
+        )
+        print("ok    it accepts the manifests")
+        return json.loads(run(*kubectl, "get", "statefulset", "isochrone", "-o", "json"))
+
+
+def pods(spec: Any) -> Iterator[Container]:
+    run("./isochrone", "cert", "authority", "isochrone-authority")
+    (volume("isochrone-root") / "password").write_text(PASSWORD + "\n")
+    secrets = {each["name"]: each["secret"]["secretName"] for each in spec["template"]["spec"]["volumes"]}
+    (container,) = spec["template"]["spec"]["containers"]
+    for n in range(spec["replicas"]):
+        fields = {"metadata.name": f"isochrone-{n}", "metadata.namespace": "default"}
+        environment: dict[str, str] = {}
+        for each in container["env"]:
+            value = each.get("value") or fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
+            for name, known in environment.items():
+                value = value.replace(f"$({name})", known)
+            environment[each["name"]] = value
+        mounts = {
+            each["mountPath"]: volume(secrets.get(each["name"], f"pod{n}"), each.get("readOnly", False))
+            for each in container["volumeMounts"]
+        }
+        yield Container(n + 1, container["args"], environment, mounts)
+
+
+def service(host: int, config: Any) -> Container:
+    mounts = {
+        each["target"]: volume(each["source"], each.get("read_only", False)) for each in config["volumes"]
+    }
+    return Container(host, config["command"], config.get("environment", {}), mounts)
+
+
+def get(url: str, *options: str) -> str | None:
+    return attempt("curl", "-sf", "--noproxy", "*", "-m", "10", *options, url)
+
+
+def sql(host: str, authority: str, statement: str) -> str | None:
+    login = f"host={host} port=5433 user=root dbname=isochrone password='{PASSWORD}'"
+    return attempt(
+        "psql", "-XAt", f"{login} sslmode=verify-full sslrootcert={authority}/ca.crt", "-c", statement
+    )
+
+
+def check_kubernetes() -> None:
+    spec = accepted_stateful_set()["spec"]
+    (container,) = spec["template"]["spec"]["containers"]
+    probes = [container[kind]["httpGet"]["path"] for kind in ("livenessProbe", "readinessProbe")]
+    containers = list(pods(spec))
+
+    def are_ready() -> bool:
+        return all(get(f"http://192.0.2.{n}:8433{path}") == "ok" for n in (1, 2, 3) for path in probes)
+
+    def ask(statement: str) -> str | None:
+        return sql("isochrone.default.svc", "isochrone-authority", statement)
+
+    with contextlib.ExitStack() as stack:
+        nodes = [stack.enter_context(process(f"pod{each.host}", each.command())) for each in containers]
+        until("the pods form a cluster, and their probes pass", are_ready)
+        until("root logs in under the service's name", lambda: ask("CREATE TABLE t AS SELECT 7"))
+        for node, each in reversed(list(zip(nodes, containers))):
+            node.terminate()
+            if node.wait(spec["template"]["spec"]["terminationGracePeriodSeconds"]):
+                sys.exit(f"FAIL  pod {each.host} has not drained")
+            stack.enter_context(process(f"pod{each.host}", each.command()))
+            until(f"pod {each.host} drains, and is ready again", are_ready)
+        until("the row is still there", lambda: ask("TABLE t") == "7")
+
+
+def query(expression: str) -> list[Any]:
+    answer = get("http://127.0.0.1:9090/api/v1/query", "--data-urlencode", f"query={expression}")
+    return json.loads(answer)["data"]["result"] if answer else []
+
+
+def alerts(state: str) -> set[str]:
+    """Those about nodes and shards. The others depend on the machine."""
+    series = query(f'ALERTS{{alertname=~"Isochrone(Node|Shards).*", alertstate=~"{state}"}}')
+    return {each["metric"]["alertname"].removeprefix("Isochrone") for each in series}
+
+
+def check_monitoring(nodes: list[subprocess.Popen[bytes]]) -> None:
+    shutil.copytree(PACKAGING / "monitoring", "monitoring")
+    shutil.copy("authority/ca.crt", "monitoring")
+    Path("monitoring/token").write_text(
+        run("./isochrone", "cert", "monitor", "test", "--certs", "node1/certs")
+    )
+    panels = json.loads(Path("monitoring/dashboard.json").read_text())["panels"]
+    graphs = [target["expr"].replace("$job", "isochrone") for panel in panels for target in panel["targets"]]
+    backup = f"BACKUP INTO '{volume('backups')}'"
+    for statement in "SELECT pg_create_logical_replication_slot('s', 'pgoutput')", backup, "SELECT 1 / 0":
+        sql("node1", "authority", statement)
+    server = "prometheus --config.file=monitoring/prometheus.yml --storage.tsdb.path=series"
+    with process("prometheus", [*server.split(), "--web.listen-address=127.0.0.1:9090"]):
+        until("Prometheus scrapes all nodes", lambda: len(query("up == 1")) == 3)
+        until("each query of the dashboard has data", lambda: all(map(query, graphs)))
+        until("no alert is raised", lambda: not alerts(".*"))
+        nodes[2].kill()
+        raised = {"NodeDead", "NodeNotServing", "ShardsUnderReplicated"}
+        until("a dead node raises its alerts", lambda: alerts(".*") == raised)
+        nodes[1].kill()
+        until("a lost majority fires its own", lambda: "ShardsUnavailable" in alerts("firing"))
+
+
+def check_compose() -> None:
+    os.environ["ISOCHRONE_INITIAL_PASSWORD"] = PASSWORD
+    config = json.loads(run("docker-compose", "-f", PACKAGING / "compose.yaml", "config", "--format", "json"))
+    for _at_each_start in range(2):
+        run(*service(1, config["services"]["authority"]).command())
+    with contextlib.ExitStack() as stack:
+        containers = [service(n, config["services"][f"node{n}"]) for n in (1, 2, 3)]
+        nodes = [stack.enter_context(process(f"node{each.host}", each.command())) for each in containers]
+        live = "SELECT count(*) FROM isochrone.nodes WHERE live"
+        until("the compose file forms a cluster", lambda: sql("node3", "authority", live) == "3")
+        check_monitoring(nodes)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--binary", type=Path, default="target/release/isochrone")
+    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if not options.inside:
+        with tempfile.TemporaryDirectory() as work:
+            Path(work).chmod(0o755)
+            shutil.copy(options.binary, Path(work, "isochrone"))
+            sys.exit(subprocess.call(["unshare", "-nm", sys.executable, __file__, "--inside", work]))
+    os.chdir(options.inside)
+    make_network()
+    check_kubernetes()
+    check_compose()
+
+
+if __name__ == "__main__":
+    main()
