@@ -14,8 +14,9 @@
 //!        step, which saves a thread switch for each commit. For a follower's few entries, a timer will do.
 //!   TH4  A follower takes no more entries while too many wait to be applied
 //!        ([`crate::StoreConfig::backlog_bytes_max`]).
-//!   TH10 While compaction is behind, bulk writes wait in the log ([`StateMachine::defers`]). They occupy no
-//!        worker and leave room in the engine, so small commits and the renewal of leases go on.
+//!   TH10 While compaction is behind, bulk writes wait ([`StateMachine::defers`]): at a leader before they are
+//!        proposed, and at a follower in the log. They occupy no worker and leave room in the engine, so small
+//!        commits and the renewal of leases go on.
 //!
 //! Raft hears that entries are applied only from the finished job. Until then it does not know a change of
 //! members among them, and does not campaign (C10).
@@ -33,6 +34,8 @@ use crate::{ApplyError, CommittedEntry, NewGroup, SnapshotSource, StateMachine, 
 pub(crate) const JOBS_BYTES_MAX: usize = 8 << 20;
 /// Entries of fewer bytes are not worth a thread switch of their own.
 pub(crate) const SMALL_BYTES_MAX: usize = 64 << 10;
+/// Small entries count as bulk writes when so many bytes of them wait together (TH10).
+pub(crate) const BULK_BYTES_MIN: usize = 1 << 20;
 /// What an entry takes beside its payload, about.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 

@@ -188,7 +188,7 @@ pub trait StateMachine: Send + Sync {
         true
     }
 
-    /// TH10: should the committed entries of this shard wait in the log? The question is repeated at each tick.
+    /// TH10: should the next entries of this shard wait? The question is repeated at each tick.
     /// `is_large`: they have many bytes.
     fn defers(&self, _shard: ShardId, _is_large: bool) -> bool {
         false

@@ -55,6 +55,10 @@ impl Pace {
         Ok(())
     }
 
+    pub(crate) fn is_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     /// The entry whose turn it is.
     pub(crate) fn next(&mut self) -> Option<(Bytes, Waiting)> {
         let bytes = self.waiting.front()?.0.len();

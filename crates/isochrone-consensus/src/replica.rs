@@ -112,6 +112,8 @@ pub(crate) struct Replica {
     applying: Option<Applying>,
     /// Bytes of entries that were appended in this life and are not applied, about.
     backlog_bytes: usize,
+    /// The last entry appended that is not small (TH10).
+    last_large: LogIndex,
     hibernation: Hibernation,
     /// The hard state's term that is durable.
     durable_term: Term,
@@ -189,6 +191,7 @@ impl Replica {
                 .then(|| env.shared.pending.add()),
             applying: None,
             backlog_bytes: 0,
+            last_large: 0,
             hibernation: Hibernation::default(),
             durable_term,
             fresh,
@@ -489,12 +492,25 @@ impl Replica {
     }
 
     /// Returns whether the group has something to do.
-    pub(crate) fn propose(&mut self, payload: Bytes, waiting: Waiting) -> bool {
-        if self.pace.has_room(payload.len()) || !self.is_leader() {
+    pub(crate) fn propose(&mut self, payload: Bytes, waiting: Waiting, env: &Env) -> bool {
+        let is_deferred =
+            crate::pace::paced(payload.len()) > 0 && env.shared.machine.defers(self.shard, true);
+        if (self.pace.has_room(payload.len()) && !is_deferred) || !self.is_leader() {
             return self.propose_now(payload, waiting);
         }
         if let Err(waiting) = self.pace.wait(payload, waiting) {
             let _ = waiting.reply.send(Err(ProposeError::Overloaded));
+        }
+        is_deferred
+    }
+
+    /// Proposes the large entries whose turn it is. Returns whether they have to wait for compaction (TH10).
+    pub(crate) fn propose_paced(&mut self, env: &Env) -> bool {
+        if self.pace.is_waiting() && env.shared.machine.defers(self.shard, true) {
+            return true;
+        }
+        while let Some((payload, waiting)) = self.pace.next() {
+            self.propose_now(payload, waiting);
         }
         false
     }

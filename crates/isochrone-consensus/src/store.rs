@@ -263,7 +263,7 @@ pub struct Store {
     jobs_bytes: usize,
     /// Groups whose committed entries wait for room among the jobs.
     needing_room: RoundRobin,
-    /// Groups whose committed entries wait for compaction (TH10). They try again at each tick.
+    /// Groups whose proposals or committed entries wait for compaction (TH10). They try again at each tick.
     deferred: BTreeSet<ShardId>,
     /// Groups that go on when their job has finished (TH3).
     awaiting_jobs: BTreeSet<ShardId>,
@@ -521,7 +521,7 @@ impl Store {
             }
             Event::Tick => {
                 self.ticks += 1;
-                std::mem::take(&mut self.deferred).into_iter().for_each(|s| self.needing_room.insert(s));
+                self.active.append(&mut self.deferred);
                 self.awake.retain(|shard| {
                     let group = self.groups.get_mut(shard).expect("groups that are awake exist");
                     if group.tick(&self.env) {
@@ -778,7 +778,7 @@ impl Store {
         match self.groups.get_mut(&p.shard) {
             Some(group) => {
                 let bytes = p.payload.len();
-                if group.propose(p.payload, Waiting { term: p.term, bytes, reply: p.reply }) {
+                if group.propose(p.payload, Waiting { term: p.term, bytes, reply: p.reply }, &self.env) {
                     self.active.insert(p.shard);
                 }
             }
@@ -826,6 +826,7 @@ impl Store {
     fn advance(&mut self, shard: ShardId, batch: &mut LogBatch, out: &mut Output) -> Result<(), ApplyError> {
         // It may have been removed while it waited for room.
         let Some(group) = self.groups.get_mut(&shard) else { return Ok(()) };
+        self.deferred.extend(group.propose_paced(&self.env).then_some(shard));
         let (is_deferred, bytes_before) = (group.is_deferred(&self.env), group.applying_bytes());
         let has_room = self.jobs_bytes < JOBS_BYTES_MAX && !is_deferred;
         while group.has_ready(has_room) {

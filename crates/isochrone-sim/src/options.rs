@@ -420,6 +420,8 @@ impl Tuning {
                 answer_wait_max: deadline * self.answer_wait_permille / 1_000,
                 staging: Staging {
                     rows_min: self.staged_rows,
+                    // Where every transaction is staged, clients would spend most faults waiting.
+                    resends_max: if self.staged_rows > 2 { usual.txn.staging.resends_max } else { 0 },
                     piece_rows: self.staged_rows.min(usual.txn.staging.piece_rows),
                     ..usual.txn.staging
                 },

@@ -22,6 +22,9 @@ pub struct Staging {
     pub piece_rows: usize,
     /// Pieces under way at once. Default 8.
     pub parallel: usize,
+    /// How often a piece without an answer is sent again. Its leader holds it back while compaction is behind
+    /// (TH10). Default 9, which makes a minute with the default `answer_wait_max`.
+    pub resends_max: usize,
     /// Bytes of memory above which the write buffer goes to a temporary file. Default 16 MiB; at most an
     /// eighth of a transaction's share.
     pub spill_bytes: usize,
@@ -51,6 +54,7 @@ impl Default for Staging {
             piece_bytes: 256 << 10,
             piece_rows: 1_024,
             parallel: 8,
+            resends_max: 9,
             spill_bytes: 16 << 20,
             escalate_locks: 100_000,
         }

@@ -140,7 +140,7 @@ async fn send(coordinator: &Coordinator, piece: Piece) -> Result<(usize, End), E
     let room = coordinator.room_to_stage(bytes).await;
     let ask = || coordinator.answer(|| client.prepare(piece.clone()), || moved(coordinator, &piece));
     let mut answer = ask().await;
-    for _ in 0..bytes / BYTES_PER_WAIT {
+    for _ in 0..coordinator.config.staging.resends_max + bytes / BYTES_PER_WAIT {
         if matches!(answer, Err(api::Error::Ambiguous(_))) {
             answer = ask().await;
         }

@@ -5,7 +5,7 @@ use raft::eraftpb::{ConfChangeV2, Entry};
 use raft::{INVALID_ID, RawNode, StateRole};
 
 use super::{Env, Replica};
-use crate::apply::{Job, SMALL_BYTES_MAX, TakenSnapshot, weight};
+use crate::apply::{BULK_BYTES_MIN, Job, SMALL_BYTES_MAX, TakenSnapshot, weight};
 use crate::births::Birth;
 use crate::group::{GroupStorage, to_log_entry};
 use crate::inbox::ProposeError;
@@ -49,9 +49,11 @@ impl Replica {
             && self.raft.raft.raft_log.has_next_entries_since(self.handed_out())
     }
 
-    /// TH10: does the state machine refuse a job that could begin now?
+    /// TH10: does the state machine refuse a job that could begin now? A leader applies what it has proposed,
+    /// because small commits are behind that in its log.
     pub(crate) fn is_deferred(&self, env: &Env) -> bool {
-        !self.is_applying() && env.shared.machine.defers(self.shard, self.backlog_bytes >= SMALL_BYTES_MAX)
+        let is_large = self.last_large > self.applied || self.backlog_bytes >= BULK_BYTES_MIN;
+        !self.is_applying() && !self.is_leader() && env.shared.machine.defers(self.shard, is_large)
     }
 
     /// TH3: can it go on only when its job has finished?
@@ -160,9 +162,6 @@ impl Replica {
             self.offer_snapshot(to, taken);
         }
         self.pace.ended(paced_bytes);
-        while let Some((payload, waiting)) = self.pace.next() {
-            self.propose_now(payload, waiting);
-        }
         if !created.is_empty() {
             batch.hard_states.push((self.shard, self.hard_state_between_readies(env))); // C13
         }

@@ -4,7 +4,7 @@ use isochrone_base::{LogIndex, Term, bank};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::{Env, Replica};
-use crate::apply::weight;
+use crate::apply::{SMALL_BYTES_MAX, weight};
 use crate::group::to_log_entry;
 use crate::log::LogBatch;
 use crate::store::Output;
@@ -150,6 +150,9 @@ impl Replica {
         let entries = ready.take_entries();
         self.raft.mut_store().append(&entries);
         self.backlog_bytes += entries.iter().map(|e| weight(e.data.len())).sum::<usize>();
+        if let Some(large) = entries.iter().rfind(|e| e.data.len() >= SMALL_BYTES_MAX) {
+            self.last_large = large.index;
+        }
         let new = self.not_kept(&entries, env);
         if new < entries.len() {
             batch.entries.extend(entries[new..].iter().map(|e| (self.shard, to_log_entry(e))));

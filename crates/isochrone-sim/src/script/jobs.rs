@@ -144,27 +144,32 @@ pub fn writes_past_a_held_follower(seed: u64) -> Result<(), String> {
     stage.release_follower(shard)
 }
 
-/// Compaction is behind on all nodes. A large commit waits for it, and small ones elsewhere do not.
+/// Compaction is behind for longer than a request may take, on all nodes and then on the followers. A large
+/// transaction waits for it and then commits. Small ones in the same shard do not wait.
 pub fn bulk_writes_beside_a_slow_compaction(seed: u64) -> Result<(), String> {
-    let (mut stage, _) = open(seed, Tuning::USUAL)?;
-    let set_behind =
-        |s: &Stage, is_behind| s.world.machines.values().for_each(|m| m.engine.set_behind(is_behind));
-    set_behind(&stage, true);
+    let (mut stage, shard) = open(seed, Tuning::USUAL)?;
+    stage.world.machines.values().for_each(|machine| machine.engine.set_behind(true));
     let bulk = stage.spawn(LEADER, |node| async move {
         let mut txn = node.store.begin(TxnOptions::default());
-        let key = [account_key(ACCOUNTS[0]), b"bulk".to_vec()].concat();
-        txn.put(key, Some(vec![1; 100 << 10].into())).is_ok() && txn.commit().await.is_ok()
+        let mut keys = (0..12).map(|n| [account_key(ACCOUNTS[0]), vec![n]].concat());
+        keys.all(|key| txn.put(key, Some(vec![1; 100 << 10].into())).is_ok()) && txn.commit().await.is_ok()
     });
     stage.wait(SECOND)?;
-    stage.write_times(ELSEWHERE, 3)?;
+    stage.write_times(ACCOUNTS[1], 3)?;
     if bulk.is_done() {
         return Err("TH10: a bulk write is applied while compaction is behind".into());
     }
-    set_behind(&stage, false);
-    stage.until(SECOND / 2, "the bulk write ends", |_| bulk.is_done())?;
+    stage.wait(20 * SECOND)?;
+    stage.world.machines[&LEADER].engine.set_behind(false);
+    stage.until(3 * SECOND, "the bulk write ends", |_| bulk.is_done())?;
     if bulk.take() != Some(true) {
         return Err("a bulk write has failed after it waited for compaction".into());
     }
+    if stage.group(FOLLOWER, shard)?.is_none_or(|group| group.applied == group.commit) {
+        return Err("TH10: a follower applies a bulk write while compaction is behind".into());
+    }
+    stage.world.machines.values().for_each(|machine| machine.engine.set_behind(false));
+    stage.wait(SECOND)?;
     stage.same_replicas()
 }
 
