@@ -34,7 +34,7 @@ pub(crate) struct Attempt {
     began_ns: u64,
     pub(crate) done: AtomicU64,
     pub(crate) total: AtomicU64,
-    /// It has found its directory without a backup.
+    /// Its directory is known to have no backup.
     pub(crate) is_first_backup: AtomicBool,
 }
 

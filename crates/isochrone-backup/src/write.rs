@@ -196,8 +196,7 @@ impl Attempt {
             let (spans, mut shards) =
                 (rows_of(&writer.table_ids), kv.shards(KeyRange::all()).await.map_err(kv_error)?);
             shards.retain(|shard| spans.iter().any(|span| span.overlaps(&shard.range)));
-            let bytes: u64 = shards.iter().map(|shard| shard.bytes).sum();
-            self.total.store(self.done.load(Relaxed) + bytes, Relaxed);
+            self.total.store(shards.iter().map(|shard| shard.bytes).sum(), Relaxed);
             // The parts cover all keys, whatever the list of shards misses.
             let starts =
                 BTreeSet::from_iter(shards.into_iter().map(|shard| shard.range.start).chain([Vec::new()]));
@@ -235,10 +234,16 @@ impl Attempt {
     }
 
     /// The changes between the last backup and a new full one, so that the moments between them can be
-    /// restored. `None` if that history is gone.
+    /// restored. `None` if they cannot be had, which must not cost the full backup.
     async fn bridge(&self, database: u32, last: Timestamp, upto: Timestamp) -> Result<Option<Layer>, Error> {
         match self.files(database, Some(last), upto).await {
-            Err(e) if e.sqlstate == retention::TOO_OLD => Ok(None),
+            Err(e) if !state::is_transient(&e) => {
+                tracing::warn!(
+                    sqlstate = e.sqlstate.code(),
+                    "a full backup lacks the changes since the last one"
+                );
+                Ok(None)
+            }
             files => Ok(Some(Layer { job: self.job.id, full: false, upto, files: files? })),
         }
     }
@@ -275,8 +280,6 @@ impl Attempt {
                 );
                 if after.is_none() && !slot.is_reserved(upto) {
                     slot.advance(kv, upto.next()).await?;
-                } else if let (None, Some(last)) = (after, last) {
-                    manifest.layers.extend(self.bridge(manifest.database, last, upto).await?);
                 }
                 let layer = Layer {
                     job: job.id,
@@ -284,6 +287,9 @@ impl Attempt {
                     upto,
                     files: self.files(manifest.database, after, upto).await?,
                 };
+                if let (None, Some(last)) = (after, last) {
+                    manifest.layers.extend(self.bridge(manifest.database, last, upto).await?);
+                }
                 // This node may have been cut off for long enough that another has gone on.
                 if self.manifest().await?.layers.len() != layers {
                     return Err(Error::new(SqlState::OBJECT_IN_USE, "another backup was made meanwhile"));
@@ -292,6 +298,8 @@ impl Attempt {
                     return Err(taken_away());
                 }
                 manifest.layers.push(layer.clone());
+                // The manifest may be stored even if this fails.
+                self.is_first_backup.store(false, Relaxed);
                 self.archive.put_manifest(&manifest).await.map(|()| layer)?
             }
         };
