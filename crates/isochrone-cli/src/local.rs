@@ -141,6 +141,11 @@ impl NodeProcess {
             }
             None => Command::new(executable),
         };
+        // These variables are meant for another node of this machine.
+        let is_flag = |name: &str| name.starts_with("ISOCHRONE_") && name != "ISOCHRONE_LOG";
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_flag)) {
+            command.env_remove(name);
+        }
         let mut child = command
             .arg("start")
             .args(args)

@@ -170,7 +170,8 @@ impl Security {
         if !self.dir.join(CA).try_exists().map_err(|e| certs::about(&self.dir, e))? {
             return Ok(());
         }
-        if self.dir.join(AUTHORITY_KEY).exists()
+        // A key that the source no longer has must not replace the certificate that came from there.
+        if self.source.as_ref().unwrap_or(&self.dir).join(AUTHORITY_KEY).exists()
             && [DAY * RENEW_DAYS, Duration::ZERO]
                 .iter()
                 .any(|after| tls::check_node(&self.dir, &self.names, *after).is_err())

@@ -242,14 +242,16 @@ impl Bootstrap {
     }
 
     /// Does what `isochrone init` does, for `start --init`. Only the first listed node acts, and only while all
-    /// listed ones answer, so that nodes that have lost their disks make no second cluster beside a silent one.
+    /// listed ones answer and have no cluster. So nodes that have lost their disks make no second one beside them.
     pub fn init_by_itself(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             while self.identity().is_none() {
                 let hellos: Result<Vec<Hello>, _> =
                     self.ask_all().await.into_iter().map(|a| a.hello).collect();
-                let acts =
-                    hellos.is_ok_and(|all| all.first().is_some_and(|first| first.address == self.address));
+                let acts = hellos.is_ok_and(|all| {
+                    all.first().is_some_and(|first| first.address == self.address)
+                        && all.iter().all(|each| each.cluster == 0)
+                });
                 if acts && let api::Response::Error { message } = self.init().await {
                     return Err(message);
                 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use isochrone_api::doctor::{Diagnose, Diagnosis};
+use isochrone_api::doctor::{Diagnose, Diagnosis, Problem};
 use isochrone_base::NodeId;
 use isochrone_net::Hello;
 use isochrone_placement::{Status, explain};
@@ -36,10 +36,13 @@ impl Monitor {
                     all.problems.extend(problems);
                     all.details += &details;
                 }
-                Err(why) if request.details => {
-                    all.details += &format!("== Node {id} did not report: {why}\n\n")
-                }
-                Err(_) => {}
+                Err(why) => all.problems.push(Problem {
+                    alert: "IsochroneNodeNotServing".into(),
+                    is_critical: false,
+                    what: format!("Node {id} could not be checked: {why}."),
+                    remedy: "Ask for /health on its machine. A node of an older release has no doctor."
+                        .into(),
+                }),
             }
         }
         all.problems.sort_by_key(|problem| !problem.is_critical);

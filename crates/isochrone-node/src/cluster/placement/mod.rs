@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use isochrone_base::sync::{read, write};
-use isochrone_base::{Key, ShardId, Timestamp, keyspace, version};
+use isochrone_base::{Key, ShardId, Term, Timestamp, keyspace, version};
 use isochrone_kv::{Error, KvTxn, Lock, TxnOptions};
 use isochrone_placement::{Locality, Policy, Settings, Target, TargetReplicas};
 use isochrone_txn::retry::retry;
@@ -56,8 +56,9 @@ pub(crate) struct Placing {
     /// While the cluster has no other node, nobody else writes it: an idle node does not read it again.
     stored: tokio::sync::Mutex<Option<Stored>>,
     policy: RwLock<Option<Arc<Policy>>>,
-    /// When the keys that had no leader in the last status were first found so, by their start.
-    unavailable_since: Mutex<BTreeMap<Key, Timestamp>>,
+    /// When the keys that had no leader in the last status were first found so, by their start and their
+    /// last known term. A leader in between has raised that.
+    unavailable_since: Mutex<BTreeMap<(Key, Term), Timestamp>>,
     /// Held while a membership change is proposed, and while the node finds that it is alone.
     pub(super) growing: tokio::sync::Mutex<()>,
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use isochrone_base::sync::lock;
 use isochrone_base::{Key, NodeId};
 use isochrone_net::BoxFuture;
-use isochrone_placement::{Health, Policy, Status, Survey};
+use isochrone_placement::{Health, Policy, Status, Survey, Unavailable};
 
 use crate::cluster::Cluster;
 
@@ -40,10 +40,13 @@ impl Cluster {
                 self.locate(unknown.map(|keys| keys.range.start).take(LOCATED_MAX).collect()).await;
             }
             let (mut unavailable, mut since) = (missing(), lock(&self.placing.unavailable_since));
+            let outage = |keys: &Unavailable| {
+                (keys.range.start.clone(), keys.last_known.as_ref().map_or(0, |at| at.term))
+            };
             for keys in &mut unavailable {
-                keys.since = since.get(&keys.range.start).copied().unwrap_or(keys.since);
+                keys.since = since.get(&outage(keys)).copied().unwrap_or(keys.since);
             }
-            *since = unavailable.iter().map(|keys| (keys.range.start.clone(), keys.since)).collect();
+            *since = unavailable.iter().map(|keys| (outage(keys), keys.since)).collect();
             let peers = self.peers();
             let silent = survey.nodes.iter().filter(|(_, node)| node.health >= Health::Suspect);
             let silent = silent.map(|(id, _)| (*id, self.silence(peers.get(id)))).collect();
