@@ -1,11 +1,11 @@
 //! Merges and delays appends, so that the same entries need fewer messages (ADR 28).
 //!
 //! raft-rs makes an append for each proposal, and an empty one whenever the commit index moves. Each is answered. Here appends that
-//! continue each other become one ([`push`]), and empty ones wait for the next message to their peer ([`Outbox`]).
+//! continue each other become one ([`push`]), and empty ones wait for the next append of their shard ([`Outbox`]).
 //!
 //! Invariant
-//!   C14  A merged append is one that its leader could have sent: one term, consecutive entries, the later commit index. Messages to a
-//!        peer keep their order. Only empty appends are delayed, until the first step after [`DELAY_MAX`].
+//!   C14  A merged append is one that its leader could have sent: one term, consecutive entries, the later commit index. A shard's
+//!        messages to a peer keep their order. Only empty appends are delayed, until the first step after [`DELAY_MAX`].
 //!
 //! So a follower may apply that much later. No acknowledgement depends on it (C2), and its reads go by what it has applied (R6).
 
@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use isochrone_base::{NodeId, ShardId, bank};
-use raft::eraftpb::MessageType::MsgAppend;
+use raft::eraftpb::MessageType::{MsgAppend, MsgAppendResponse};
 
 use crate::RaftMessage;
 
-/// Longer than a busy client takes to its next commit.
-const DELAY_MAX: Duration = Duration::from_millis(2);
+/// Longer than a busy shard takes to its next entry, and far below the lag of reads at followers.
+const DELAY_MAX: Duration = Duration::from_millis(20);
 /// Entries of a merged append, and their bytes. Beyond that the next append begins.
 const MERGED_MAX: (usize, usize) = (64, 64 << 10);
 
@@ -47,27 +47,65 @@ pub(crate) fn push(messages: &mut Messages, shard: ShardId, mut next: RaftMessag
     }
 }
 
-/// Messages by peer, and when they are due. Times are those of the monotonic clock.
+/// What waits for one peer.
 #[derive(Default)]
-pub(crate) struct Outbox(BTreeMap<NodeId, (Duration, Messages)>);
+struct Peer {
+    ready: Messages,
+    /// The last empty append of each shard that has sent nothing since, and when it is due.
+    delayed: BTreeMap<ShardId, (Duration, RaftMessage)>,
+}
 
-impl Outbox {
-    pub(crate) fn add(&mut self, now: Duration, to: NodeId, messages: Messages) {
-        let (due, waiting) = self.0.entry(to).or_insert((now + DELAY_MAX, Vec::new()));
-        for (shard, message) in messages {
-            if message.msg_type != MsgAppend || !message.entries.is_empty() {
-                *due = now;
+impl Peer {
+    fn add(&mut self, now: Duration, shard: ShardId, message: RaftMessage) {
+        let mut due = now + DELAY_MAX;
+        match self.delayed.remove(&shard) {
+            // The new one begins at the same index, so it says all that the empty one did.
+            Some((earlier, empty)) if can_merge(&empty, &message) => due = earlier,
+            Some((_, empty)) => self.ready.push((shard, empty)),
+            None => {}
+        }
+        match message.msg_type {
+            MsgAppend if message.entries.is_empty() => drop(self.delayed.insert(shard, (due, message))),
+            MsgAppend | MsgAppendResponse => push(&mut self.ready, shard, message),
+            // The right half of a split may ask for votes, and it exists only where the split is applied.
+            _ => {
+                self.release();
+                self.ready.push((shard, message));
             }
-            push(waiting, shard, message);
         }
     }
 
+    fn release(&mut self) {
+        self.ready.extend(std::mem::take(&mut self.delayed).into_iter().map(|(shard, (_, m))| (shard, m)));
+    }
+
+    fn next_due(&self) -> Option<Duration> {
+        self.delayed.values().map(|(due, _)| *due).min()
+    }
+}
+
+/// Messages by peer. Times are those of the monotonic clock.
+#[derive(Default)]
+pub(crate) struct Outbox(BTreeMap<NodeId, Peer>);
+
+impl Outbox {
+    pub(crate) fn add(&mut self, now: Duration, to: NodeId, messages: Messages) {
+        let peer = self.0.entry(to).or_default();
+        messages.into_iter().for_each(|(shard, message)| peer.add(now, shard, message));
+    }
+
+    /// When [`Outbox::take_due`] has to be called again.
     pub(crate) fn next_due(&self) -> Option<Duration> {
-        self.0.values().map(|(due, _)| *due).min()
+        self.0.values().filter_map(Peer::next_due).min()
     }
 
     pub(crate) fn take_due(&mut self, now: Duration) -> impl Iterator<Item = (NodeId, Messages)> {
-        self.0.extract_if(.., move |_, (due, _)| *due <= now).map(|(to, (_, messages))| (to, messages))
+        self.0.iter_mut().filter_map(move |(to, peer)| {
+            if peer.next_due().is_some_and(|due| due <= now) {
+                peer.release();
+            }
+            (!peer.ready.is_empty()).then(|| (*to, std::mem::take(&mut peer.ready)))
+        })
     }
 }
 
@@ -106,6 +144,18 @@ mod tests {
             push(&mut messages, shard, apart.clone());
             assert_eq!(messages, [merged[0].clone(), (shard, apart)]);
         }
+    }
+
+    #[test]
+    fn c14_only_its_own_shard_takes_a_commit_index_along() {
+        let (mut outbox, now) = (Outbox::default(), Duration::ZERO);
+        let mut send = |shard, message| {
+            outbox.add(now, NodeId(1), vec![(shard, message)]);
+            Vec::from_iter(outbox.take_due(now).flat_map(|(_, messages)| messages).map(|(_, m)| m))
+        };
+        assert_eq!(send(SHARD, append(5, 5, 4)), []);
+        assert_eq!(send(ShardId(3), append(1, 2, 1)), [append(1, 2, 1)]);
+        assert_eq!(send(SHARD, append(3, 5, 4)), [append(5, 5, 4), append(3, 5, 4)]);
     }
 
     #[test]
