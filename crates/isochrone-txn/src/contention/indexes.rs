@@ -19,8 +19,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use isochrone_env::Timer;
+use isochrone_shard::api;
 use tokio::sync::Semaphore;
 
+use super::lock::QueueLock;
 use crate::readset::INDEX_BYTES;
 
 const INDEXES_MAX: usize = 256;
@@ -36,7 +38,7 @@ const PAUSE_FACTOR: f64 = 20.0;
 const PAUSE_NS_MAX: u64 = 120_000_000_000;
 /// A longer gap between two blocks says nothing about goodput.
 const IDLE_NS: u64 = 1_000_000_000;
-/// A block that holds up a queue for so long loses its permit. So many of them in a window end the queue.
+/// A block that holds up a queue for so long is passed. So many stalls in a window end the queue.
 const STALL: Duration = Duration::from_millis(100);
 const STALLS_MAX: u32 = 8;
 
@@ -45,6 +47,26 @@ pub(super) type Index = [u8; INDEX_BYTES];
 
 /// A block's turn in a queue, by its number. It ends when this is dropped, unless it has stalled before.
 pub(super) struct Permit(Arc<Queue>, u64);
+
+impl Permit {
+    /// Waits until no block of another gateway has its turn. Returns whether one had.
+    pub(super) async fn exclude_other_gateways(&mut self, lock: QueueLock, wait_max: Duration) -> bool {
+        let Permit(queue, turn) = self;
+        match lock.acquire(wait_max.min(STALL)).await {
+            Ok(locked) => {
+                let mut held = queue.held();
+                // Under a new number, the wait so far does not count as a stall.
+                if !queue.semaphore.is_closed() && queue.advance(*turn) {
+                    (*held, *turn) = (Some(lock), *turn + 1);
+                }
+                return locked.waited;
+            }
+            Err(api::Error::LockTimeout(_)) if wait_max >= STALL => queue.stall(*turn),
+            Err(_) => {} // CQ2
+        }
+        false
+    }
+}
 
 impl Drop for Permit {
     fn drop(&mut self) {
@@ -56,20 +78,46 @@ pub(super) struct Queue {
     semaphore: Semaphore,
     /// The number of the present turn.
     turn: AtomicU64,
+    /// Of the present turn. Each gateway's first block waits for it.
+    held: Mutex<Option<QueueLock>>,
     /// In the present window.
     stalls: AtomicU32,
 }
 
 impl Queue {
     fn new() -> Arc<Queue> {
-        Arc::new(Queue { semaphore: Semaphore::new(1), turn: 0.into(), stalls: 0.into() })
+        Arc::new(Queue { semaphore: Semaphore::new(1), turn: 0.into(), held: None.into(), stalls: 0.into() })
+    }
+
+    fn held(&self) -> MutexGuard<'_, Option<QueueLock>> {
+        self.held.lock().expect("nothing panics while it is held")
+    }
+
+    fn advance(&self, turn: u64) -> bool {
+        self.turn.compare_exchange(turn, turn + 1, Relaxed, Relaxed).is_ok()
+    }
+
+    /// Lets all blocks go on, those of other gateways too.
+    fn close(&self) {
+        self.semaphore.close();
+        *self.held() = None;
     }
 
     /// Lets the next block go on. False: this turn has ended before.
     fn end_turn(&self, turn: u64) -> bool {
-        let is_present = self.turn.compare_exchange(turn, turn + 1, Relaxed, Relaxed).is_ok();
-        self.semaphore.add_permits(usize::from(is_present));
+        let is_present = self.advance(turn);
+        if is_present {
+            *self.held() = None;
+            self.semaphore.add_permits(1);
+        }
         is_present
+    }
+
+    /// Ends a turn that has taken too long, and the queue if many have.
+    fn stall(&self, turn: u64) {
+        if self.end_turn(turn) && self.stalls.fetch_add(1, Relaxed) + 1 >= STALLS_MAX {
+            self.close();
+        }
     }
 
     /// `None`: the queue was given up, or the time is over.
@@ -85,11 +133,7 @@ impl Queue {
                     return Some(Permit(self.clone(), self.turn.load(Relaxed)));
                 }
                 () = &mut timeout => return None,
-                () = timer.sleep(STALL) => {
-                    if self.end_turn(before) && self.stalls.fetch_add(1, Relaxed) + 1 >= STALLS_MAX {
-                        self.semaphore.close();
-                    }
-                }
+                () = timer.sleep(STALL) => self.stall(before),
             }
         }
     }
@@ -100,7 +144,7 @@ struct Trial(Arc<Queue>, f64);
 
 impl Drop for Trial {
     fn drop(&mut self) {
-        self.0.semaphore.close();
+        self.0.close();
     }
 }
 

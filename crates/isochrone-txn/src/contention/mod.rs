@@ -5,8 +5,8 @@
 //!
 //! * [`rows`]: for a row that is read and then written. The queue is a lock beside the row, so all gateways
 //!   share it.
-//! * [`indexes`]: for the index that they read first, where they conflict over what they only read. The queue
-//!   is the gateway's.
+//! * [`indexes`]: for the index that they read first, where they conflict over what they only read. Each
+//!   gateway has a queue, and the first blocks of all gateways take turns by a lock.
 //!
 //! Invariants
 //!   CQ1  A queue only delays. After it the snapshot moves up if all earlier reads still hold (R5), and stays
@@ -17,6 +17,7 @@
 //!        holds a row lock does not queue, so no cycle has both permits and row locks.
 
 mod indexes;
+mod lock;
 mod rows;
 
 use std::future::poll_fn;
@@ -25,10 +26,11 @@ use std::time::Duration;
 
 use isochrone_base::{Key, Timestamp, TxnId};
 use isochrone_kv::Error;
-use isochrone_shard::api::{self, BoxFuture, LockMode};
+use isochrone_shard::api::{self, BoxFuture};
 
 pub(crate) use self::indexes::HotIndexes;
-use self::indexes::{Index, Permit};
+use self::indexes::{Index, Permit, Queue};
+use self::lock::QueueLock;
 use self::rows::Event;
 pub(crate) use self::rows::HotRows;
 use crate::coordinator::Coordinator;
@@ -40,11 +42,6 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// reads.
 const PERMITS_MAX: usize = 8;
 
-/// CQ3: the key of a row's queue.
-fn queue_key(row: &[u8]) -> Key {
-    [row, b"queue"].concat()
-}
-
 /// The permits that one block got from queues. They are released when it is dropped.
 pub(crate) struct Permits {
     coordinator: Arc<Coordinator>,
@@ -52,17 +49,17 @@ pub(crate) struct Permits {
     index: Option<Index>,
     has_read: bool,
     of_index: Option<Permit>,
-    /// CQ3.
-    owner: TxnId,
+    /// Blocks of other gateways wait for that index too.
+    is_index_shared: bool,
+    txn: TxnId,
     /// Asked for, and whether another block was ahead.
-    rows: Vec<(Key, bool)>,
+    rows: Vec<(Key, bool, QueueLock)>,
 }
 
 impl Permits {
     pub(crate) fn new(coordinator: Arc<Coordinator>, txn: TxnId) -> Permits {
-        // Ids are random, so this one is as unique.
-        let owner = TxnId(!txn.0);
-        Permits { coordinator, index: None, has_read: false, of_index: None, owner, rows: Vec::new() }
+        let (index, has_read, of_index, is_index_shared, rows) = Default::default();
+        Permits { coordinator, index, has_read, of_index, is_index_shared, txn, rows }
     }
 
     /// The block has committed, or met an error.
@@ -84,7 +81,7 @@ impl Permits {
 
     /// Keeps the permits for as long as the commit needs them.
     pub(crate) fn commit(mut self, txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, Error>> {
-        for (row, waited) in &self.rows {
+        for (row, waited, _) in &self.rows {
             let event = match (txn.locks.contains_key(row), waited) {
                 (true, true) => Event::Spared,
                 (true, false) => Event::Uncontended,
@@ -95,8 +92,9 @@ impl Permits {
         let mut commit = isochrone_kv::KvTxn::commit(txn);
         Box::pin(poll_fn(move |cx| {
             let outcome = commit.as_mut().poll(cx);
-            // Its writes are on their way. The next block waits only if it meets one (R3).
-            self.of_index = None;
+            // Its writes are on their way. The next block waits only if it meets one (R3). That of another
+            // gateway could overtake them.
+            self.of_index.take_if(|_| !self.is_index_shared || outcome.is_ready());
             outcome.map(|outcome| {
                 self.ended(outcome.as_ref().err());
                 outcome
@@ -106,24 +104,25 @@ impl Permits {
 
     /// Waits for the row's permit. Returns whether it was granted.
     async fn queue_for_row(&mut self, row: &[u8], wait_max: Duration) -> bool {
-        let (key, place) = (queue_key(row), self.rows.len());
-        self.rows.push((row.to_vec(), false));
         let Coordinator { client, hot_rows, .. } = &*self.coordinator;
-        let granted = client.lock(self.owner, &key, LockMode::Update, Timestamp::MAX, wait_max).await;
-        match &granted {
-            Ok(locked) => self.rows[place].1 = locked.waited,
-            Err(api::Error::LockTimeout(_)) if wait_max == WAIT_MAX => hot_rows.note(row, Event::TimedOut),
-            Err(_) => {} // CQ2
+        let lock = QueueLock::new(client, self.txn, row);
+        let granted = lock.acquire(wait_max).await;
+        if matches!(granted, Err(api::Error::LockTimeout(_))) && wait_max == WAIT_MAX {
+            hot_rows.note(row, Event::TimedOut);
         }
-        granted.is_ok()
+        self.rows.push((row.to_vec(), granted.as_ref().is_ok_and(|locked| locked.waited), lock));
+        granted.is_ok() // CQ2
     }
-}
 
-impl Drop for Permits {
-    fn drop(&mut self) {
-        if !self.rows.is_empty() {
-            let keys: Vec<Key> = self.rows.iter().map(|(row, _)| queue_key(row)).collect();
-            self.coordinator.client.unlock(self.owner, &keys);
+    /// Waits for its turn at this gateway, and then among the gateways.
+    async fn queue_for_index(&mut self, index: Index, queue: &Arc<Queue>, wait_max: Duration) {
+        let Coordinator { client, clock, timer, .. } = &*self.coordinator;
+        let began_ns = clock.monotonic_ns();
+        self.of_index = queue.permit(&**timer, wait_max).await;
+        if let Some(permit) = &mut self.of_index {
+            let waited = Duration::from_nanos(clock.monotonic_ns().saturating_sub(began_ns));
+            let lock = QueueLock::new(client, self.txn, &index);
+            self.is_index_shared = permit.exclude_other_gateways(lock, wait_max.saturating_sub(waited)).await;
         }
     }
 }
@@ -132,12 +131,14 @@ impl Txn {
     /// Before a read that begins at this key. `plain_row`: it is of one row, without a lock.
     pub(crate) async fn wait_for_permit(&mut self, key: &[u8], plain_row: bool) {
         let Some(permits) = self.permits.as_mut().filter(|_| self.locks.is_empty()) else { return };
-        let Coordinator { hot_indexes, hot_rows, timer, metrics, .. } = &*self.coordinator;
+        let Coordinator { hot_indexes, hot_rows, metrics, .. } = &*self.coordinator;
         let (mut queued, wait_max) = (false, WAIT_MAX.min(self.options.lock_wait_max));
         if !std::mem::replace(&mut permits.has_read, true) {
             permits.index = key.first_chunk().copied();
-            if let Some(queue) = permits.index.and_then(|index| hot_indexes.queue(index)) {
-                permits.of_index = Box::pin(queue.permit(&**timer, wait_max)).await;
+            if let Some(index) = permits.index
+                && let Some(queue) = hot_indexes.queue(index)
+            {
+                Box::pin(permits.queue_for_index(index, &queue, wait_max)).await;
                 queued = true;
             }
         }

@@ -9,6 +9,7 @@ use isochrone_base::{Key, KeyRange};
 use isochrone_env::SplitMix64;
 use isochrone_kv::{Error, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_txn::Config;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use crate::net::{Node, World, node};
@@ -37,24 +38,34 @@ async fn increment(mut txn: Box<dyn KvTxn>, n: u64) -> Result<(), Error> {
 /// Each block reads `width` of the rows, and writes one. With a width of 1, that one.
 #[derive(Clone, Copy)]
 struct Load {
+    gateways: u64,
+    /// Blocks that can compute at once. With few, those that abort take time from the others.
+    cores: usize,
     clients: usize,
     rows: u64,
     width: u64,
     blocks: usize,
 }
 
-const ONE_ROW: Load = Load { clients: 9, rows: 1, width: 1, blocks: 100 };
+const ONE_ROW: Load = Load { gateways: 1, cores: 100, clients: 9, rows: 1, width: 1, blocks: 100 };
 const RANGES: Load = Load { rows: 20, width: 20, blocks: 300, ..ONE_ROW };
+const GATEWAYS: Load = Load { gateways: 3, cores: 1, blocks: 900, ..RANGES };
 
 struct Ran {
     world: Arc<World>,
     node: Node,
+    others: Vec<Node>,
     aborted: f64,
     goodput: f64,
 }
 
 impl Load {
-    async fn block(self, mut txn: Box<dyn KvTxn>, random: &SplitMix64) -> Result<(), Error> {
+    async fn block(
+        self,
+        mut txn: Box<dyn KvTxn>,
+        random: &SplitMix64,
+        cores: &Semaphore,
+    ) -> Result<(), Error> {
         let mut n = random.below(self.rows - self.width + 1);
         if self.width == 1 {
             read(&mut *txn, n, Lock::None).await?;
@@ -63,36 +74,45 @@ impl Load {
             txn.scan(&KeyRange::new(row(n), row(n + self.width)), options).await?;
             n = random.below(self.rows);
         }
+        let core = cores.acquire().await;
         sleep(CLIENT_TIME).await;
+        drop(core);
         increment(txn, n).await
     }
 
     async fn run(self, interactive: bool) -> Ran {
         let (world, random, began) = (World::new(&[]), SplitMix64::new(1), Instant::now());
-        let node = node(&world, 1, Config::default());
-        let client = async || {
+        let mut nodes = Vec::from_iter((1..=self.gateways).map(|id| node(&world, id, Config::default())));
+        let cores = Semaphore::new(self.cores);
+        let client = async |node| {
             let mut commits = 0;
             for _ in 0..self.blocks {
-                match self.block(begin(&node, interactive), &random).await {
+                match self.block(begin(node, interactive), &random, &cores).await {
                     Ok(()) => commits += 1,
                     Err(e) => assert!(matches!(e, Error::Serialization(_)), "{e}"),
                 }
             }
             commits
         };
-        let commits: u32 = join_all((0..self.clients).map(|_| client())).await.iter().sum();
+        let commits: u32 = join_all(nodes.iter().cycle().take(self.clients).map(client)).await.iter().sum();
         let sum: u32 = (0..self.rows).filter_map(|n| world.value(&row(n))?.parse::<u32>().ok()).sum();
         assert_eq!(sum, commits);
         assert!(world.state().locks.is_empty());
         world.assert_clean();
         let aborted = 1.0 - f64::from(commits) / (self.clients * self.blocks) as f64;
-        Ran { world, node, aborted, goodput: f64::from(commits) / began.elapsed().as_secs_f64() }
+        Ran {
+            world,
+            node: nodes.remove(0),
+            others: nodes,
+            aborted,
+            goodput: f64::from(commits) / began.elapsed().as_secs_f64(),
+        }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn queues_make_aborts_rare() {
-    for load in [ONE_ROW, Load { rows: 4, ..ONE_ROW }, RANGES] {
+    for load in [ONE_ROW, Load { rows: 4, ..ONE_ROW }, RANGES, GATEWAYS] {
         let (without, with) = (load.run(false).await, load.run(true).await);
         assert!(without.aborted > 0.5 && with.aborted < 0.05, "{} and {}", without.aborted, with.aborted);
         assert!(with.goodput > 0.75 * without.goodput, "{} and {}", without.goodput, with.goodput);
@@ -101,7 +121,7 @@ async fn queues_make_aborts_rare() {
 
 #[tokio::test(start_paused = true)]
 async fn a_queue_that_costs_goodput_is_given_up() {
-    let load = Load { clients: 20, rows: 100, width: 6, blocks: 1_000 };
+    let load = Load { clients: 20, rows: 100, width: 6, blocks: 1_000, ..ONE_ROW };
     let (without, with) = (load.run(false).await, load.run(true).await);
     assert!(without.aborted > 0.25, "{}", without.aborted);
     assert!(with.goodput > 0.75 * without.goodput, "{} and {}", without.goodput, with.goodput);
@@ -135,6 +155,17 @@ async fn an_index_queue_outlasts_one_idle_block_but_not_many() {
         idle.push(txn);
     }
     assert_eq!(waits_ms, [0, 100, 100, 100, 100, 100, 100, 100, 100, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_block_delays_another_gateway_only_a_few_times() {
+    let Ran { node, others, .. } = GATEWAYS.run(true).await;
+    let (mut idle, began) = (begin(&node, true), Instant::now());
+    read(&mut *idle, 0, Lock::None).await.unwrap();
+    for _ in 0..20 {
+        read(&mut *begin(&others[0], true), 0, Lock::None).await.unwrap();
+    }
+    assert_eq!(began.elapsed().as_millis(), 800);
 }
 
 #[tokio::test(start_paused = true)]
