@@ -168,6 +168,11 @@ pub trait Random: Send + Sync {
 pub trait Timer: Send + Sync {
     /// Resolves after `duration` of this world's time.
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+
+    /// The pause of a periodic task. It may end sooner than `period`, so that several tasks wake together.
+    fn tick(&self, period: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        self.sleep(period)
+    }
 }
 
 /// The outside world of one node. Cloning shares it.

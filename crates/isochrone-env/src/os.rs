@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use isochrone_base::memory::Budget;
@@ -142,5 +142,34 @@ pub struct TokioTimer;
 impl Timer for TokioTimer {
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(tokio::time::sleep(duration))
+    }
+
+    fn tick(&self, period: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(tick(period))
+    }
+}
+
+/// Waits for the next multiple of `period` since a moment that the whole process shares. On an idle node,
+/// waking a thread costs more than the tasks that it runs.
+#[expect(clippy::disallowed_methods, reason = "this is where the ambient clock is wrapped")]
+pub fn tick(period: Duration) -> tokio::time::Sleep {
+    static ORIGIN: OnceLock<tokio::time::Instant> = OnceLock::new();
+    let now = tokio::time::Instant::now();
+    let passed_ns = (now - *ORIGIN.get_or_init(|| now)).as_nanos() % period.as_nanos().max(1);
+    tokio::time::sleep_until(now + period - Duration::from_nanos(passed_ns as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn periodic_tasks_wake_together_whenever_they_began() {
+        let period = Duration::from_millis(100);
+        tick(5 * period).await;
+        let (first, slow) = (tick(period), tick(5 * period));
+        tokio::time::advance(period / 3).await;
+        assert_eq!(tick(period).deadline(), first.deadline());
+        assert_eq!(slow.deadline(), first.deadline() + 4 * period);
     }
 }

@@ -108,7 +108,7 @@ pub(crate) async fn trim_after_large_work(budget: Arc<Budget>) {
     let mut quiet = QUIET_TICKS_MAX;
     loop {
         let ticks = if quiet < QUIET_TICKS_MAX { 1 } else { TICKS_A_SECOND / 2 };
-        tokio::time::sleep(Duration::from_secs(1) * ticks / TICKS_A_SECOND).await;
+        isochrone_env::os::tick(Duration::from_secs(1) * ticks / TICKS_A_SECOND).await;
         quiet = if budget.had_large_work() { 0 } else { quiet.saturating_add(1) };
         let due = quiet.is_power_of_two() && (TICKS_A_SECOND..=QUIET_TICKS_MAX).contains(&quiet);
         if due || budget.overrun().is_some() {

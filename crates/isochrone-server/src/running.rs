@@ -18,7 +18,7 @@ use isochrone_base::{Bytes, NodeId};
 use isochrone_consensus::Handle;
 use isochrone_consensus::shell::{self, Wiring};
 use isochrone_consensus::wal_log::WalSink;
-use isochrone_env::Env;
+use isochrone_env::{Env, os};
 use isochrone_net::{BoxFuture, CallError, Lane, Network, PeerStatus};
 use isochrone_node::cluster::NEWS_EVERY;
 use isochrone_node::cluster::liveness::RENEW_EVERY;
@@ -289,7 +289,7 @@ impl Opened {
         let health = self.running.node_health();
         async move {
             loop {
-                tokio::time::sleep(disk_watch::LOOK_EVERY).await;
+                os::tick(disk_watch::LOOK_EVERY).await;
                 if let Err(why) = health.log_and_store_loop() {
                     return why;
                 }
@@ -333,7 +333,7 @@ async fn every<F: Future<Output = ()>>(
         tokio::select! {
             biased;
             _ = stopping.changed() => return,
-            () = tokio::time::sleep(period) => {}
+            () = os::tick(period) => {}
         }
         tokio::select! {
             biased;
@@ -523,7 +523,7 @@ async fn keep_ticking(
         tokio::select! {
             biased;
             _ = stopping.changed() => return,
-            () = tokio::time::sleep(config.tick) => {}
+            () = os::tick(config.tick) => {}
         }
         // Without a quorum a tick waits for its entries, and the stop does not wait for it.
         let ticked = tokio::select! {

@@ -123,7 +123,7 @@ async fn export_statement_times(database: std::sync::Weak<Frontend>) {
     metrics::describe_counter!(NAME, "time of statements on a processor and in each wait event, by stage");
     while let Some(times) = database.upgrade().map(|database| database.statement_times()) {
         times.into_iter().for_each(|(stage, us)| metrics::counter!(NAME, "stage" => stage).absolute(us));
-        tokio::time::sleep(METRICS_FOLD_EVERY).await;
+        isochrone_env::os::tick(METRICS_FOLD_EVERY).await;
     }
 }
 
@@ -211,7 +211,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
             tokio::select! {
                 biased;
                 () = &mut fold_end => return,
-                () = tokio::time::sleep(METRICS_FOLD_EVERY) => folding.run_upkeep(),
+                () = isochrone_env::os::tick(METRICS_FOLD_EVERY) => folding.run_upkeep(),
             }
         }
     });

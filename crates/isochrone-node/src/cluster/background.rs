@@ -32,7 +32,7 @@ impl Cluster {
             Box::pin(async move {
                 let mut told = BTreeMap::new();
                 loop {
-                    e.env.timer.sleep(OFTEN).await;
+                    e.env.timer.tick(OFTEN).await;
                     e.announce_routes(&mut told);
                 }
             }),
@@ -73,7 +73,7 @@ impl Cluster {
         let this = self.clone();
         Box::pin(async move {
             loop {
-                this.env.timer.sleep(pause).await;
+                this.env.timer.tick(pause).await;
                 task(this.clone()).await;
             }
         })

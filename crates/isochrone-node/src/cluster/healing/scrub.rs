@@ -28,7 +28,7 @@ impl Cluster {
     pub(in crate::cluster) async fn scrub(&self) {
         let (mut round, mut waited) = (Vec::new(), Duration::ZERO);
         loop {
-            self.env.timer.sleep(SECOND).await;
+            self.env.timer.tick(SECOND).await;
             waited += SECOND;
             let interval = self.placing.known().map_or(Duration::ZERO, |policy| policy.scrub_interval);
             if interval.is_zero() || waited * (self.led() as u32) < interval {

@@ -170,7 +170,7 @@ impl Cluster {
                 written = self.witnesses().encode();
                 tried("writing down the peers' marks", self.write_witnesses().await);
             }
-            self.env.timer.sleep(ROUND_PAUSE).await;
+            self.env.timer.tick(ROUND_PAUSE).await;
         }
     }
 
