@@ -47,7 +47,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} holds {{ $value | humanizePercentage }} of its memory."
       - alert: IsochroneCompactionBehind
-        expr: max_over_time(isochrone_storage_l0_runs[1m]) >= 16
+        expr: max_over_time(isochrone_storage_l0_runs[1m]) >= 12
         for: 15m
         labels: {severity: warning}
         annotations:

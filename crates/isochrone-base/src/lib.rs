@@ -4,6 +4,7 @@
 //!   reader that never panics.
 //! * [`ordered`] is the order-preserving encoding of keys: comparing two encodings as bytes gives the order of
 //!   the values.
+//! * [`backpressure`] is how storage slows bulk writes down.
 //! * [`bank`] holds the bugs that the simulator must find.
 //! * [`held`] is how a layer says what its queues and tables hold.
 //! * [`memory`] counts what clients' work holds against one budget a node.
@@ -14,6 +15,7 @@
 //! This crate knows nothing of the others and does no I/O.
 #![forbid(unsafe_code)]
 
+pub mod backpressure;
 pub mod bank;
 pub mod changes;
 pub mod codec;
@@ -30,6 +32,7 @@ pub mod sync;
 pub mod timestamp;
 pub mod version;
 
+pub use backpressure::Backpressure;
 pub use bytes::Bytes;
 pub use ids::{INIT_INDEX, INIT_TERM, LogIndex, NodeId, PieceNo, ShardId, Term, TxnId};
 pub use members::Members;

@@ -14,9 +14,10 @@
 //!        step, which saves a thread switch for each commit. For a follower's few entries, a timer will do.
 //!   TH4  A follower takes no more entries while too many wait to be applied
 //!        ([`crate::StoreConfig::backlog_bytes_max`]).
-//!   TH10 While compaction is behind, bulk writes wait ([`StateMachine::defers`]): at a leader before they are
-//!        proposed, and at a follower in the log. They occupy no worker and leave room in the engine, so small
-//!        commits and the renewal of leases go on.
+//!   TH10 While compaction is behind, bulk writes wait ([`StateMachine::backpressure`]): at a leader before
+//!        they are proposed, and at a follower in the log. They occupy no worker and leave room in the engine,
+//!        so small commits and the renewal of leases go on. Until that room is nearly used up, each wait ends
+//!        before its commit would time out.
 //!
 //! Raft hears that entries are applied only from the finished job. Until then it does not know a change of
 //! members among them, and does not campaign (C10).

@@ -84,7 +84,7 @@ pub use raft::eraftpb::{Message as RaftMessage, MessageType as RaftMessageType};
 pub use replica::LogEnd;
 pub use store::{BACKLOG_BYTES_MAX, Event, Install, Output, Removal, Store, StoreConfig};
 
-use isochrone_base::{Bytes, LogIndex, Members, NodeId, ShardId, Term};
+use isochrone_base::{Backpressure, Bytes, LogIndex, Members, NodeId, ShardId, Term};
 
 /// A committed entry on its way to the state machine. An empty payload is the first entry of a leader's term.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -188,9 +188,13 @@ pub trait StateMachine: Send + Sync {
         true
     }
 
-    /// TH10: should the next entries of this shard wait? The question is repeated at each tick.
-    /// `is_large`: they have many bytes.
-    fn defers(&self, _shard: ShardId, _is_large: bool) -> bool {
+    /// TH10: should the bulk writes of this shard wait? The question is repeated at each tick.
+    fn backpressure(&self, _shard: ShardId) -> Backpressure {
+        Backpressure::None
+    }
+
+    /// TH10: may even the small entries of this shard be bulk writes just now?
+    fn expands_entries(&self, _shard: ShardId) -> bool {
         false
     }
 

@@ -6,13 +6,13 @@
 //! come from many threads.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use isochrone_base::Bytes;
 
+use crate::apply::SMALL_BYTES_MAX;
 use crate::replica::Waiting;
 
-/// Entries from this size on take turns, in bytes.
-const LARGE_BYTES_MIN: usize = 64 << 10;
 /// Bytes of large entries that are proposed and not applied: one is applied while the next is written.
 const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
 /// Bytes that wait for their turn; one more is answered `Overloaded`.
@@ -22,12 +22,13 @@ const WAITING_BYTES_MAX: usize = 256 << 20;
 #[derive(Default)]
 pub(crate) struct Pace {
     in_flight: usize,
-    waiting: VecDeque<(Bytes, Waiting)>,
+    /// Each with the time at which it came, by the monotonic clock.
+    waiting: VecDeque<(Bytes, Waiting, u64)>,
     waiting_bytes: usize,
 }
 
-fn is_large(bytes: usize) -> bool {
-    bytes >= LARGE_BYTES_MIN
+pub(crate) fn is_large(bytes: usize) -> bool {
+    bytes >= SMALL_BYTES_MAX
 }
 
 /// What an entry of this length counts while it is in flight.
@@ -36,27 +37,23 @@ pub(crate) fn paced(bytes: usize) -> usize {
 }
 
 impl Pace {
-    /// May an entry of this length be proposed at once?
-    pub(crate) fn has_room(&self, bytes: usize) -> bool {
-        !is_large(bytes) || (self.waiting.is_empty() && self.fits(bytes))
-    }
-
     fn fits(&self, bytes: usize) -> bool {
         self.in_flight == 0 || self.in_flight + bytes <= IN_FLIGHT_BYTES_MAX
     }
 
     /// Keeps an entry until it is its turn. An error: too much is waiting.
-    pub(crate) fn wait(&mut self, payload: Bytes, waiting: Waiting) -> Result<(), Waiting> {
+    pub(crate) fn wait(&mut self, payload: Bytes, waiting: Waiting, now_ns: u64) -> Result<(), Waiting> {
         if self.waiting_bytes + payload.len() > WAITING_BYTES_MAX {
             return Err(waiting);
         }
         self.waiting_bytes += payload.len();
-        self.waiting.push_back((payload, waiting));
+        self.waiting.push_back((payload, waiting, now_ns));
         Ok(())
     }
 
-    pub(crate) fn is_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+    /// For how long the next entry has waited.
+    pub(crate) fn longest_wait(&self, now_ns: u64) -> Option<Duration> {
+        self.waiting.front().map(|(.., since_ns)| Duration::from_nanos(now_ns - since_ns))
     }
 
     /// The entry whose turn it is.
@@ -66,7 +63,7 @@ impl Pace {
             return None;
         }
         self.waiting_bytes -= bytes;
-        self.waiting.pop_front()
+        self.waiting.pop_front().map(|(payload, waiting, _)| (payload, waiting))
     }
 
     /// An entry of this length was proposed.
@@ -81,6 +78,6 @@ impl Pace {
 
     /// The leadership is over: what waits will be in no log.
     pub(crate) fn end(&mut self) -> impl Iterator<Item = Waiting> + use<> {
-        std::mem::take(self).waiting.into_iter().map(|(_, waiting)| waiting)
+        std::mem::take(self).waiting.into_iter().map(|(_, waiting, _)| waiting)
     }
 }

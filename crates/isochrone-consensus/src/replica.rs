@@ -12,7 +12,7 @@ mod votes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use isochrone_base::{Bytes, INIT_TERM, LogIndex, NodeId, ShardId, Term, bank};
+use isochrone_base::{Bytes, INIT_TERM, LogIndex, NodeId, ShardId, Term, backpressure, bank};
 use isochrone_env::Random;
 use raft::eraftpb::{Message, MessageType};
 use raft::{CAMPAIGN_TRANSFER, INVALID_ID, RawNode, StateRole};
@@ -28,7 +28,7 @@ use crate::group::{GroupStatus, GroupStorage, Progress, Shared};
 use crate::inbox::ProposeError;
 use crate::lease::{self, Lease, Terms};
 use crate::membership;
-use crate::pace::Pace;
+use crate::pace::{self, Pace};
 use crate::store::{Output, StoreConfig};
 use crate::vote_recovery::{self, RecoveringFollowers, Tally, VoteRecovery};
 use crate::wire::node;
@@ -114,6 +114,8 @@ pub(crate) struct Replica {
     backlog_bytes: usize,
     /// The last entry appended that is not small (TH10).
     last_large: LogIndex,
+    /// When its last job began, by the monotonic clock (TH10).
+    last_job_ns: u64,
     hibernation: Hibernation,
     /// The hard state's term that is durable.
     durable_term: Term,
@@ -192,6 +194,7 @@ impl Replica {
             applying: None,
             backlog_bytes: 0,
             last_large: 0,
+            last_job_ns: 0,
             hibernation: Hibernation::default(),
             durable_term,
             fresh,
@@ -493,23 +496,23 @@ impl Replica {
 
     /// Returns whether the group has something to do.
     pub(crate) fn propose(&mut self, payload: Bytes, waiting: Waiting, env: &Env) -> bool {
-        let is_deferred =
-            crate::pace::paced(payload.len()) > 0 && env.shared.machine.defers(self.shard, true);
-        if (self.pace.has_room(payload.len()) && !is_deferred) || !self.is_leader() {
+        if !pace::is_large(payload.len()) || !self.is_leader() {
             return self.propose_now(payload, waiting);
         }
-        if let Err(waiting) = self.pace.wait(payload, waiting) {
+        if let Err(waiting) = self.pace.wait(payload, waiting, env.now) {
             let _ = waiting.reply.send(Err(ProposeError::Overloaded));
         }
-        is_deferred
+        self.propose_paced(env);
+        true
     }
 
-    /// Proposes the large entries whose turn it is. Returns whether they have to wait for compaction (TH10).
+    /// Proposes the large entries whose turn it is. Returns whether others have to wait for compaction (TH10).
     pub(crate) fn propose_paced(&mut self, env: &Env) -> bool {
-        if self.pace.is_waiting() && env.shared.machine.defers(self.shard, true) {
-            return true;
-        }
-        while let Some((payload, waiting)) = self.pace.next() {
+        while let Some(waited) = self.pace.longest_wait(env.now) {
+            if env.shared.machine.backpressure(self.shard).holds_back(waited >= backpressure::DELAY) {
+                return true;
+            }
+            let Some((payload, waiting)) = self.pace.next() else { break };
             self.propose_now(payload, waiting);
         }
         false

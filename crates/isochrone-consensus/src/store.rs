@@ -829,6 +829,7 @@ impl Store {
         self.deferred.extend(group.propose_paced(&self.env).then_some(shard));
         let (is_deferred, bytes_before) = (group.is_deferred(&self.env), group.applying_bytes());
         let has_room = self.jobs_bytes < JOBS_BYTES_MAX && !is_deferred;
+        group.size_next_job(&self.env);
         while group.has_ready(has_room) {
             if group.ready(&self.env, has_room, self.next_batch, batch, out)? {
                 self.persisting.entry(self.next_batch).or_default().insert(shard);

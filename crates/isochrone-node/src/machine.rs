@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use isochrone_base::{Bytes, LogIndex, ShardId, Term, bank};
+use isochrone_base::{Backpressure, Bytes, LogIndex, ShardId, Term, bank};
 use isochrone_consensus as consensus;
 use isochrone_env::Disk;
 use isochrone_shard::api::BoxFuture;
@@ -129,8 +129,13 @@ impl consensus::StateMachine for Machine {
         self.shards.get(shard).is_some() || self.shards.is_absorbed(shard)
     }
 
-    fn defers(&self, shard: ShardId, is_large: bool) -> bool {
-        self.shards.defers(shard, is_large) && !bank::has("bulk-ignores-compaction")
+    fn backpressure(&self, shard: ShardId) -> Backpressure {
+        self.shards.backpressure(shard)
+    }
+
+    fn expands_entries(&self, shard: ShardId) -> bool {
+        self.shards.get(shard).is_some_and(|shard| shard.staged_pieces() > 0)
+            && !bank::has("follower-resolves-in-one-job")
     }
 
     fn is_for_members_only(&self, payload: &Bytes) -> bool {

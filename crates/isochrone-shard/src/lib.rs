@@ -18,6 +18,7 @@ mod admin;
 pub mod api;
 mod apply;
 mod background;
+mod backpressure;
 mod body;
 pub mod changes;
 pub mod command;

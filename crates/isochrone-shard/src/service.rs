@@ -795,6 +795,7 @@ impl ShardClient for LocalShards {
                 Outcome::Record(Record::Committed(_) | Record::Aborted) | Outcome::PastDeadline => Ok(()),
                 other => Err(Error::Invalid(format!("application answered {other:?}"))),
             };
+            self.delay_resolution(&piece).await;
             self.logged(&piece.key, |s| s.evaluate_resolve(&piece, decision), answer).await
         })
     }

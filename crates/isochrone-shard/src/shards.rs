@@ -471,19 +471,6 @@ impl Shards {
         s.apply(index, term, payload, batch, &|id| self.get(id).map(|s| s.range()))
     }
 
-    /// TH10: should this shard's entries wait, because they are bulk writes and compaction is behind?
-    /// `is_large`: they have many bytes. Small entries write much if they resolve staged rows. The meta range
-    /// never waits, because it holds the leases of all nodes. Nor does a merge, which has frozen another shard.
-    pub fn defers(&self, shard: ShardId, is_large: bool) -> bool {
-        let is_bulk = |s: Arc<Shard>| {
-            let repl = &s.lock().repl;
-            !repl.range.contains(&isochrone_base::keyspace::NODE)
-                && repl.merge.is_none()
-                && (is_large || repl.prepared.values().any(|piece| piece.is_staged()))
-        };
-        self.engine.is_behind() && self.get(shard).is_some_and(is_bulk)
-    }
-
     /// The batch that holds the entries of this shard up to `index` is visible in the engine.
     pub fn after_write(&self, shard: ShardId, index: LogIndex) {
         let Some(s) = self.get(shard) else { return };

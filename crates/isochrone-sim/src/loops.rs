@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use isochrone_base::{NodeId, ShardId};
+use isochrone_base::{Backpressure, NodeId, ShardId};
 use isochrone_consensus::shell::Transport;
 use isochrone_consensus::wal_log::to_wal_batch;
 use isochrone_consensus::{Event, Handle, Inbox, Job, LogBatch, Output, Store};
@@ -30,8 +30,9 @@ const BATCHES_MAX: usize = 64;
 /// The longest write of a slow disk, and of an ordinary one, in microseconds.
 const SLOW_DISK_US: u64 = 50_000;
 const DISK_US: u64 = 1_000;
-/// Whether compaction on a slow disk is behind, and for how many milliseconds at most.
-const COMPACTION_PHASES: [(bool, u64); 2] = [(false, 5_000), (true, 500)];
+/// How far compaction on a slow disk is behind, and for how many milliseconds at most.
+const COMPACTION_PHASES: [(Backpressure, u64); 3] =
+    [(Backpressure::None, 5_000), (Backpressure::Delay, 3_000), (Backpressure::Stop, 500)];
 /// One of so many jobs waits for the disk.
 const SLOW_JOB_EVERY: u64 = 8;
 
@@ -191,8 +192,8 @@ impl Shared {
     /// Compaction falls behind and catches up again, over and over (TH10).
     async fn compact(self: Arc<Self>) {
         let draw = SplitMix64::split(self.world.options.seed, &format!("compaction {}", self.node.id));
-        for (is_behind, longest_ms) in COMPACTION_PHASES.into_iter().cycle() {
-            self.world.machines[&self.node.id].engine.set_behind(is_behind);
+        for (backpressure, longest_ms) in COMPACTION_PHASES.into_iter().cycle() {
+            self.world.machines[&self.node.id].engine.set_backpressure(backpressure);
             sleep(Duration::from_millis(1 + draw.below(longest_ms))).await;
         }
     }

@@ -14,7 +14,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use isochrone_base::memory::Budget;
-use isochrone_base::{Bytes, ClusterVersion, KeyRange, Timestamp};
+use isochrone_base::{Backpressure, Bytes, ClusterVersion, KeyRange, Timestamp};
 
 use crate::{Result, WriteBatch};
 
@@ -126,13 +126,12 @@ pub trait Engine: Reader {
         write_in_batches(self, rows, batch_bytes)
     }
 
-    /// Is compaction so far behind that bulk writes should wait? The room that is left then serves small
-    /// writes, for which [`Engine::write`] does not wait yet.
-    fn is_behind(&self) -> bool {
-        false
+    /// What bulk writes should do, well before [`Engine::write`] makes all writes wait.
+    fn backpressure(&self) -> Backpressure {
+        Backpressure::None
     }
 
-    /// Blocks while [`Engine::is_behind`], for a bulk writer that has a thread of its own.
+    /// Blocks while there is [`Engine::backpressure`], for a bulk writer that has a thread of its own.
     fn wait_for_compaction(&self) {}
 
     /// The number of the last batch written; 0 if none since the engine was opened.

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use isochrone_base::{Bytes, ClusterVersion, KeyRange};
+use isochrone_base::{Backpressure, Bytes, ClusterVersion, KeyRange};
 
 use crate::{Engine, EngineStats, FlushCallback, Reader, Result, ScanIter, Snapshot, WriteBatch};
 
@@ -74,7 +74,7 @@ struct State {
     written: u64,
     flushed: u64,
     bytes_since_flush: u64,
-    is_behind: bool,
+    backpressure: Backpressure,
     stats: EngineStats,
 }
 
@@ -207,8 +207,8 @@ impl MemEngine {
     }
 
     /// Plays a compaction that is behind, or has caught up.
-    pub fn set_behind(&self, is_behind: bool) {
-        self.0.write().is_behind = is_behind;
+    pub fn set_backpressure(&self, backpressure: Backpressure) {
+        self.0.write().backpressure = backpressure;
     }
 
     fn pin(&self) -> MemSnapshot {
@@ -377,8 +377,8 @@ impl Engine for MemEngine {
         Ok(())
     }
 
-    fn is_behind(&self) -> bool {
-        self.0.read().is_behind
+    fn backpressure(&self) -> Backpressure {
+        self.0.read().backpressure
     }
 
     fn written_seq(&self) -> u64 {

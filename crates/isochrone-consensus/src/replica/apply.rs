@@ -1,16 +1,22 @@
 //! A replica's side of apply jobs: it hands committed entries out, and takes note when they are applied.
 
+use std::time::Duration;
+
+use isochrone_base::backpressure::DELAY;
 use isochrone_base::{LogIndex, Members, bank};
 use raft::eraftpb::{ConfChangeV2, Entry};
 use raft::{INVALID_ID, RawNode, StateRole};
 
-use super::{Env, Replica};
+use super::{COMMITTED_BYTES_MAX, Env, Replica};
 use crate::apply::{BULK_BYTES_MIN, Job, SMALL_BYTES_MAX, TakenSnapshot, weight};
 use crate::births::Birth;
 use crate::group::{GroupStorage, to_log_entry};
 use crate::inbox::ProposeError;
 use crate::log::LogBatch;
 use crate::{Applied, ApplyError, CommittedEntry, Role, membership};
+
+/// Bytes of expanding entries in one job: about a dozen resolutions of staged pieces.
+const EXPANDING_BYTES_MAX: u64 = 1 << 10;
 
 /// What a replica keeps of the job that is under way.
 #[derive(Default)]
@@ -53,7 +59,26 @@ impl Replica {
     /// because small commits are behind that in its log.
     pub(crate) fn is_deferred(&self, env: &Env) -> bool {
         let is_large = self.last_large > self.applied || self.backlog_bytes >= BULK_BYTES_MIN;
-        !self.is_applying() && !self.is_leader() && env.shared.machine.defers(self.shard, is_large)
+        // Jobs follow each other faster than a leader's delay, since a commit may need several.
+        let is_due = Duration::from_nanos(env.now - self.last_job_ns) >= DELAY / 2;
+        !self.is_applying()
+            && !self.is_leader()
+            && env.shared.machine.backpressure(self.shard).holds_back(is_due)
+            && (is_large || env.shared.machine.expands_entries(self.shard))
+    }
+
+    /// TH10: a job cannot be held back once it has begun, so it takes only a few entries that expand. A leader's
+    /// come at the pace of their proposers.
+    pub(crate) fn size_next_job(&mut self, env: &Env) {
+        let expands = !self.is_applying()
+            && !self.is_leader()
+            && self.backlog_bytes as u64 > EXPANDING_BYTES_MAX
+            && env.shared.machine.expands_entries(self.shard);
+        self.raft.raft.set_max_committed_size_per_ready(if expands {
+            EXPANDING_BYTES_MAX
+        } else {
+            COMMITTED_BYTES_MAX
+        });
     }
 
     /// TH3: can it go on only when its job has finished?
@@ -135,6 +160,7 @@ impl Replica {
             || !snapshots_for.is_empty()
             || self.is_replaying();
         assert!(self.applying.replace(applying).is_none(), "TH1: shard {shard} has two jobs under way");
+        self.last_job_ns = env.now;
         let (is_leaders, machine) = (self.is_leader(), env.shared.machine.clone());
         Ok(Some(Job { shard, entries, answers, snapshots_for, wakes, is_leaders, machine }))
     }

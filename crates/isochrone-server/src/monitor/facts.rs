@@ -88,7 +88,7 @@ impl Monitor {
             now: node.clock.physical(),
             disk: node.env.disk.space(&self.data_dir),
             clock_offset: Duration::from_micros(offset_us),
-            is_compaction_behind: node.engine.is_behind(),
+            is_compaction_behind: node.engine.backpressure() != isochrone_base::Backpressure::None,
             ..facts
         }
     }

@@ -1,11 +1,13 @@
 //! One node's apply jobs of one shard stand still, as behind a slow disk, while Raft goes on (TH1 to TH6, TH10).
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::{NodeId, ShardId};
+use isochrone_base::{Backpressure, NodeId, ShardId};
 use isochrone_consensus::GroupStatus;
 use isochrone_consensus::RaftMessageType::MsgAppend;
 use isochrone_kv::{KvStore, TxnOptions};
+use isochrone_node::Node;
 
 use super::{Part, Stage, account_key, bytes, commits};
 use crate::loops::Hold;
@@ -26,7 +28,24 @@ fn open(seed: u64, tuning: Tuning) -> Result<(Stage, ShardId), String> {
     Ok((stage, shard))
 }
 
+/// Writes so many rows of 1 KiB to the shard that is held. True: they are committed.
+async fn write_bulk(node: Arc<Node>, rows: u16) -> bool {
+    let mut txn = node.store.begin(TxnOptions::default());
+    let mut keys = (0..rows).map(|n| [&account_key(ACCOUNTS[0])[..], &n.to_be_bytes()].concat());
+    keys.all(|key| txn.put(key, Some(vec![1; 1 << 10].into())).is_ok()) && txn.commit().await.is_ok()
+}
+
 impl Stage {
+    fn staged_pieces(&self, node: NodeId, shard: ShardId) -> usize {
+        self.node(node)
+            .and_then(|node| node.local.shards().get(shard))
+            .map_or(0, |shard| shard.staged_pieces())
+    }
+
+    fn set_backpressure(&self, backpressure: Backpressure) {
+        self.world.machines.values().for_each(|machine| machine.engine.set_backpressure(backpressure));
+    }
+
     fn write_times(&mut self, account: u64, times: i64) -> Result<(), String> {
         (0..times).try_for_each(|n| {
             self.timed(LEADER, TxnOptions::default(), account_key(account), Some(n)).map(drop)
@@ -144,23 +163,19 @@ pub fn writes_past_a_held_follower(seed: u64) -> Result<(), String> {
     stage.release_follower(shard)
 }
 
-/// Compaction is behind for longer than a request may take, on all nodes and then on the followers. A large
+/// Compaction is far behind for longer than a request may take, on all nodes and then on the followers. A large
 /// transaction waits for it and then commits. Small ones in the same shard do not wait.
 pub fn bulk_writes_beside_a_slow_compaction(seed: u64) -> Result<(), String> {
     let (mut stage, shard) = open(seed, Tuning::USUAL)?;
-    stage.world.machines.values().for_each(|machine| machine.engine.set_behind(true));
-    let bulk = stage.spawn(LEADER, |node| async move {
-        let mut txn = node.store.begin(TxnOptions::default());
-        let mut keys = (0..12).map(|n| [account_key(ACCOUNTS[0]), vec![n]].concat());
-        keys.all(|key| txn.put(key, Some(vec![1; 100 << 10].into())).is_ok()) && txn.commit().await.is_ok()
-    });
+    stage.set_backpressure(Backpressure::Stop);
+    let bulk = stage.spawn(LEADER, |node| write_bulk(node, 1_200));
     stage.wait(SECOND)?;
     stage.write_times(ACCOUNTS[1], 3)?;
+    stage.wait(20 * SECOND)?;
     if bulk.is_done() {
         return Err("TH10: a bulk write is applied while compaction is behind".into());
     }
-    stage.wait(20 * SECOND)?;
-    stage.world.machines[&LEADER].engine.set_behind(false);
+    stage.world.machines[&LEADER].engine.set_backpressure(Backpressure::None);
     stage.until(3 * SECOND, "the bulk write ends", |_| bulk.is_done())?;
     if bulk.take() != Some(true) {
         return Err("a bulk write has failed after it waited for compaction".into());
@@ -168,8 +183,58 @@ pub fn bulk_writes_beside_a_slow_compaction(seed: u64) -> Result<(), String> {
     if stage.group(FOLLOWER, shard)?.is_none_or(|group| group.applied == group.commit) {
         return Err("TH10: a follower applies a bulk write while compaction is behind".into());
     }
-    stage.world.machines.values().for_each(|machine| machine.engine.set_behind(false));
+    stage.set_backpressure(Backpressure::None);
     stage.wait(SECOND)?;
+    stage.same_replicas()
+}
+
+/// A merge does not end. Commits that are too small to be staged cannot wait for it, so they are only slowed
+/// down: by their leader, and then by followers whose backlog is full.
+pub fn large_commits_beside_a_long_merge(seed: u64) -> Result<(), String> {
+    let (mut stage, _) = open(seed, Tuning { backlog_bytes_max: 1 << 10, ..Tuning::USUAL })?;
+    stage.set_backpressure(Backpressure::Delay);
+    for at_leader in [Backpressure::Delay, Backpressure::None] {
+        stage.world.machines[&LEADER].engine.set_backpressure(at_leader);
+        for _ in 0..4 {
+            let commit = stage.spawn(LEADER, |node| write_bulk(node, 200));
+            stage.until(20 * SECOND, "a large commit ends", |_| commit.is_done())?;
+            if commit.take() != Some(true) {
+                return Err("TH10: a large commit has failed although the engine has room".into());
+            }
+        }
+    }
+    stage.set_backpressure(Backpressure::None);
+    stage.wait(SECOND)?;
+    stage.same_replicas()
+}
+
+/// A staged transaction commits during a long merge. Its pieces are resolved slowly, but all of them.
+pub fn resolution_beside_a_long_merge(seed: u64) -> Result<(), String> {
+    let (mut stage, shard) = open(seed, Tuning::USUAL)?;
+    stage.set_backpressure(Backpressure::Delay);
+    let commit = stage.spawn(LEADER, |node| write_bulk(node, 1_200));
+    stage.until(20 * SECOND, "a staged commit ends", |_| commit.is_done())?;
+    stage.wait(SECOND / 2)?;
+    if commit.take() != Some(true) || stage.staged_pieces(LEADER, shard) == 0 {
+        return Err("TH10: no staged piece waits for its resolution while compaction is behind".into());
+    }
+    stage.until(10 * SECOND, "all pieces are resolved", |stage| stage.staged_pieces(LEADER, shard) == 0)
+}
+
+/// Only a follower's compaction is behind when the leader resolves many pieces. It follows a few at a time.
+pub fn resolution_at_a_follower_that_is_behind(seed: u64) -> Result<(), String> {
+    let (mut stage, shard) = open(seed, Tuning::USUAL)?;
+    stage.world.machines[&LEADER].engine.set_backpressure(Backpressure::Delay);
+    let commit = stage.spawn(LEADER, |node| write_bulk(node, 12_000));
+    stage.until(30 * SECOND, "a staged commit ends", |_| commit.is_done())?;
+    stage.wait(SECOND / 2)?;
+    stage.set_backpressure(Backpressure::None);
+    stage.world.machines[&FOLLOWER].engine.set_backpressure(Backpressure::Delay);
+    stage.wait(2 * SECOND)?;
+    if stage.staged_pieces(LEADER, shard) > 0 || stage.staged_pieces(FOLLOWER, shard) == 0 {
+        return Err("TH10: a follower that is behind resolves as fast as its leader".into());
+    }
+    stage.until(10 * SECOND, "all pieces are resolved", |stage| stage.staged_pieces(FOLLOWER, shard) == 0)?;
     stage.same_replicas()
 }
 

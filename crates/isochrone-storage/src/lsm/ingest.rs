@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use isochrone_base::{Bytes, bank};
 
 use super::scan::Write;
-use super::{L0_RUNS_BEHIND, LsmEngine, worker};
+use super::{L0_RUNS_DELAY, LsmEngine, worker};
 use crate::engine::{Rows, write_in_batches};
 use crate::{ENGINE_KEY_BYTES_MAX, Engine, Result};
 
@@ -61,7 +61,7 @@ fn write_tables(engine: &LsmEngine, rows: impl Iterator<Item = (Bytes, Bytes)>) 
     if !bank::has("ingestion-skips-the-flush") {
         engine.flush()?;
     }
-    let gate = shared.wait_for_fewer_runs(L0_RUNS_BEHIND / 2);
+    let gate = shared.wait_for_fewer_runs(L0_RUNS_DELAY * 2 / 3);
     gate.check()?;
     // The number is published before any view shows its tables.
     let seqno = shared.seq.next();

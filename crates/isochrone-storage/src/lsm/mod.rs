@@ -40,7 +40,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, RwLock};
 
-use isochrone_base::{Bytes, ClusterVersion, Key, KeyRange, Timestamp, bank, version};
+use isochrone_base::{Backpressure, Bytes, ClusterVersion, Key, KeyRange, Timestamp, bank, version};
 use lsm_tree::config::{
     BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry,
     PinningPolicy, RestartIntervalPolicy,
@@ -52,10 +52,12 @@ use self::view::View;
 use crate::engine::{Rows, Visitor};
 use crate::{Engine, EngineStats, Error, FlushCallback, Reader, Result, ScanIter, Snapshot, WriteBatch};
 
-/// Runs in level 0 at which bulk writes wait (see [`Engine::is_behind`]). Compaction begins at 4.
-const L0_RUNS_BEHIND: u64 = 16;
+/// Runs in level 0 at which bulk writes are delayed. Compaction begins at 4.
+const L0_RUNS_DELAY: u64 = 12;
+/// Runs in level 0 at which bulk writes stop.
+const L0_RUNS_STOP: u64 = 26;
 /// Runs in level 0 at which all writes wait.
-pub const L0_RUNS_MAX: u64 = 2 * L0_RUNS_BEHIND;
+pub const L0_RUNS_MAX: u64 = 32;
 /// Range tombstones at which a batch with another one waits for the purge.
 const RANGE_TOMBSTONES_MAX: usize = 1_024;
 /// Smallest [`LsmConfig::memtable_bytes`]; smaller ones are raised to it, so that a write never waits for ever.
@@ -483,12 +485,18 @@ impl Engine for LsmEngine {
         ingest::ingest(self, rows, batch_bytes)
     }
 
-    fn is_behind(&self) -> bool {
-        self.shared.l0_runs.load(Ordering::Acquire) >= L0_RUNS_BEHIND && self.shared.gate().poison.is_none()
+    fn backpressure(&self) -> Backpressure {
+        match self.shared.l0_runs.load(Ordering::Acquire) {
+            ..L0_RUNS_DELAY => Backpressure::None,
+            // No compaction will come, so writers are to hear the error.
+            _ if self.shared.gate().poison.is_some() => Backpressure::None,
+            L0_RUNS_DELAY..L0_RUNS_STOP => Backpressure::Delay,
+            L0_RUNS_STOP.. => Backpressure::Stop,
+        }
     }
 
     fn wait_for_compaction(&self) {
-        drop(self.shared.wait_for_fewer_runs(L0_RUNS_BEHIND));
+        drop(self.shared.wait_for_fewer_runs(L0_RUNS_DELAY));
     }
 
     fn written_seq(&self) -> u64 {

@@ -177,10 +177,11 @@ impl CompactionFilter for RoundFilter {
 mod tests {
     use std::collections::BTreeMap;
 
-    use isochrone_base::KeyRange;
+    use isochrone_base::{Backpressure, KeyRange};
     use lsm_tree::AbstractTree;
 
     use super::*;
+    use crate::lsm::L0_RUNS_MAX;
     use crate::{Engine, LsmConfig, LsmEngine, Reader, WriteBatch};
 
     struct Keep;
@@ -214,6 +215,23 @@ mod tests {
         assert!(!rounds.lock().admits());
         drop(chooser);
         assert!(rounds.lock().admits());
+    }
+
+    #[test]
+    fn th10_backpressure_grows_during_a_long_merge_and_ends_after_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = LsmEngine::open(dir.path(), LsmConfig::default()).unwrap();
+        let add_run = |_| {
+            let mut batch = WriteBatch::new();
+            batch.put(*b"key", &b"value"[..]);
+            engine.write(batch).and_then(|()| engine.flush()).unwrap();
+            engine.backpressure()
+        };
+        let mut seen = engine.shared.rounds.alone(|| Vec::from_iter((1..L0_RUNS_MAX).map(add_run)));
+        seen.dedup();
+        assert_eq!(seen, [Backpressure::None, Backpressure::Delay, Backpressure::Stop]);
+        engine.wait_for_compaction();
+        assert_eq!(engine.backpressure(), Backpressure::None);
     }
 
     #[test]
