@@ -18,6 +18,10 @@ use crate::shard::{Inner, Proposal, Shard};
 const SUSPECTS_MAX: usize = 64;
 /// Tombstones that one rise of the floor drops; more are left to the next tick.
 const DROPPED_MAX: usize = 10_000;
+/// Tombstones that are worth a rise at once.
+const DROPPED_STEP: usize = 500;
+/// For fewer, the floor rises at most so often in the time by which it lags.
+const FLOOR_STEPS: u64 = 16;
 
 impl LocalShards {
     /// Does what is due on every shard that this node leads; to be called every 50 to 100 ms:
@@ -25,7 +29,7 @@ impl LocalShards {
     ///   acknowledgements (R18, R21);
     /// * renews leases that are being read and have less than half left (R1);
     /// * closes timestamps of shards that were written to, or are read at replicas (see `follower`), and marks others as quiet;
-    /// * raises floors where that drops something (R20);
+    /// * raises floors in steps, where that drops something (R20);
     /// * forgets the locks of shards whose leadership was lost;
     /// * takes back hand-overs that came to nothing, and proposals that were refused when nobody waited any more.
     ///
@@ -110,7 +114,8 @@ impl Shard {
             return (suspects, Vec::new());
         }
         let mut proposals = Vec::new();
-        if let Some(to) = self.floor_to(g, now, self.config.tombstones_crowded) {
+        let floor = self.floor_to(g, now, self.config.tombstones_crowded);
+        if let Some(to) = floor.filter(|to| self.is_worth_an_entry(g, *to)) {
             proposals.push(self.propose_plain(g, Command::RaiseFloor { to }, Timestamp::MIN));
         }
         let ahead = us(self.config.lease_ahead);
@@ -139,6 +144,12 @@ impl Shard {
         }
         self.join_list(g);
         (suspects, proposals)
+    }
+
+    /// Under steady writes the floor could rise at every tick. It waits for a step of time, or of tombstones.
+    fn is_worth_an_entry(&self, g: &Inner, floor: Timestamp) -> bool {
+        floor >= g.repl.floor.plus_micros(us(self.config.floor_lag) / FLOOR_STEPS)
+            || g.repl.tombstones.range(..=RecordKey::upto(floor)).nth(DROPPED_STEP).is_some()
     }
 
     /// R20: the next floor, if raising it drops something. Above `crowd` tombstones the shard is crowded.

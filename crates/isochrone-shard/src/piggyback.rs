@@ -19,12 +19,12 @@ use crate::record::{PreparedPiece, RecordKey};
 use crate::service::LocalShards;
 use crate::shard::{Inner, Shard};
 
-/// How long follow-ups wait for another entry. This bounds the entries that they cause to 50 a second.
-pub(crate) const WAIT_MAX: Duration = Duration::from_millis(20);
+/// How long follow-ups wait for another entry. A shard with some dozens of writes a second has one by then.
+pub(crate) const WAIT_MAX: Duration = Duration::from_millis(100);
 /// Longest wait for their entry to be applied. What is not done by then is reported so.
 const APPLY_WAIT_MAX: Duration = Duration::from_millis(250);
 /// Follow-ups that wait in one shard. Further ones are reported as not done.
-const QUEUE_MAX: usize = 4_096;
+const QUEUE_MAX: usize = 16_384;
 /// Bytes of keys and values up to which a piece's entry carries follow-ups. A larger one may have no room.
 const CARRIER_BYTES_MAX: usize = 32 << 10;
 

@@ -627,8 +627,8 @@ impl Shard {
         Error::NotServed(format!("key {key:02x?} is not in shard {}", self.id))
     }
 
-    /// The header's read limit for an entry proposed now: renewed when the shard is being read and less than half is
-    /// left, and at least `needed`.
+    /// The header's read limit for an entry proposed now: renewed when the shard is being read, and at least
+    /// `needed`. That happens early, so that a shard which is also written needs no entry for the renewal alone.
     fn limit_to_carry(&self, g: &Inner, needed: Timestamp) -> Timestamp {
         // What is needed must be applied already, or travel with this very entry: one in flight may be lost.
         let ahead = us(self.config.lease_ahead);
@@ -638,7 +638,7 @@ impl Shard {
         }
         let now = self.clock.latest();
         let have = g.repl.read_limit.max(g.limit_proposed);
-        if needed == Timestamp::MIN && have >= now.plus_micros(ahead / 2) {
+        if needed == Timestamp::MIN && have >= now.plus_micros(ahead - ahead / 8) {
             return Timestamp::MIN;
         }
         needed.max(now.plus_micros(ahead))

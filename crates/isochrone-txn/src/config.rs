@@ -80,7 +80,7 @@ pub struct Config {
     /// A commit gives up a request that has no answer after this (R19). Below `deadline`. Default 6 s.
     pub answer_wait_max: Duration,
     /// Commits of several pieces that may be unfinished at once, the part after the client's answer included;
-    /// the next one waits before its prepares leave. Default 4,096.
+    /// the next one waits before its prepares leave. Default 16,384.
     pub unfinished_max: usize,
     /// How long an aborted commit waits for its prepares to be gone before it answers, so that a retry does
     /// not run into them. Default 300 ms.
@@ -112,7 +112,7 @@ impl Default for Config {
             backoff_min: Duration::from_millis(1),
             backoff_max: Duration::from_millis(250),
             answer_wait_max: Duration::from_secs(6),
-            unfinished_max: 4_096,
+            unfinished_max: 16_384,
             abort_settle_max: Duration::from_millis(300),
             recoveries_max: 256,
             own_attempts_max: 100,

@@ -21,8 +21,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::{Finish, Locks};
 use crate::coordinator::Coordinator;
 
-/// Pause between two batches. A request waits about four times as long for a piece whose notice was lost.
-const BATCH_INTERVAL: Duration = Duration::from_millis(20);
+/// Pause between two batches. A request waits up to three times as long for a piece whose notice was lost.
+const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A transaction that has committed, and has given its locks back.
 pub(super) struct Unfinished {

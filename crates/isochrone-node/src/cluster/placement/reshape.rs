@@ -26,8 +26,8 @@ const SPLIT_ATTEMPTS_MAX: u32 = 8;
 const MEASURED_BYTES: u64 = 64 << 20;
 /// Rounds between two looks at all shards; in between only active ones are looked at.
 const SWEEP_ROUNDS: u64 = 60;
-/// With more prepared pieces a large transaction is under way: the shard is measured and split after it.
-const PREPARED_MAX: usize = 256;
+/// With more staged pieces a large transaction is under way: the shard is measured and split after it.
+const STAGED_MAX: usize = 256;
 /// Longest wait for a step of a merge. Well below what a request for the frozen shard is repeated for.
 const STEP_WAIT_MAX: Duration = Duration::from_millis(1_500);
 /// The pause between two looks at whether an entry is applied here.
@@ -151,7 +151,7 @@ impl Cluster {
         if !is_due {
             return Ok(None);
         }
-        if sizes.debt >= MEASURED_BYTES || state.prepared > PREPARED_MAX {
+        if sizes.debt >= MEASURED_BYTES || shard.staged_pieces() > STAGED_MAX {
             sizes.waiting.insert(state.shard);
             return Ok(None);
         }
