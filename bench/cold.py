@@ -7,7 +7,7 @@ Each server runs in a cgroup of its own below --cgroup, which caps its memory an
 Isochrone gets its default share of the cap as --memory, a half, and PostgreSQL a quarter as shared_buffers.
 Cold clients read any row by key. The warm client reads one of a hundred rows, alone and beside the cold
 clients; its times are the median and the 99th percentile.
-The run fails if a shard loses its leader meanwhile. Needs PostgreSQL 15's server and pgbench.
+The run fails if a shard loses its leader during the load or the reads. Needs PostgreSQL 15's server and pgbench.
 """
 
 import argparse
@@ -101,13 +101,9 @@ def bytes_read(system: System) -> int:
     return sum(number(r"^read_bytes: (\d+)", Path(f"/proc/{pid}/io").read_text()) for pid in system.pids)
 
 
-def lost_leaders(system: System) -> int:
-    return system.counters()["leaders lost"]
-
-
 def measure(system: System, rows: int, seconds: int) -> int:
     """Prints a row of the table, and gives the number of lost leaders."""
-    first, lost = system.ports[0], lost_leaders(system)
+    first = system.ports[0]
     read_warm(system, 1)
     warm = read_warm(system, seconds)
     one = read_cold(system, first, rows, 1, seconds)
@@ -118,7 +114,7 @@ def measure(system: System, rows: int, seconds: int) -> int:
         many = sum(rates)
     system.settle()
     disk = (bytes_read(system) - before) / (many * seconds) / 1000
-    lost = lost_leaders(system) - lost
+    lost = system.counters()["leaders lost"]
     cells = f"{one:.0f} | {many:.0f} | {disk:.1f} | {warm} | {beside.result()}"
     print(f"| {system.name} | {cells} | {lost if system.is_isochrone else ''} |", flush=True)
     return lost

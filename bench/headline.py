@@ -7,7 +7,7 @@
 
 The parts are pgbench, sysbench and tpcc on one cluster, and single: pgbench on one node with eight clients.
 Leaders stay where the cluster puts them, each node has ten clients, and statements are prepared. Both systems
-run at their default isolation level, except that TPC-C names its own. The systems take turns, and a row shows
+run at their default isolation level, unless a row names one. The systems take turns, and a row shows
 the run with the median rate. Costs are per transaction, over all servers. System calls are counted in a run
 of their own, if `perf` may trace them. Needs PostgreSQL 15's server, pgbench and sysbench.
 """
@@ -32,6 +32,7 @@ from systems import System, isochrone, number, postgres, run, until
 
 SHARDS = 10
 CLIENTS_PER_NODE = 10
+LEVELS = ["read committed", "serializable"]
 TPCC = Path(__file__).resolve().parent / "tpcc"
 TPCC_TABLES = [
     "warehouse",
@@ -182,11 +183,17 @@ class Benchmark:
             seed = time.monotonic_ns() % 2**31
             return f"sysbench oltp_{script} --db-driver=pgsql {server} {load} --rand-seed={seed} {action}".split()
 
+        def read_write(level: str, system: System, port: int) -> list[str]:
+            option = "PGOPTIONS=-cdefault_transaction_isolation=" + level.replace(" ", r"\ ")
+            return ["env", option, *command("read_write", "run", system, port)]
+
         for system in self.systems:
             run(command("read_write", "prepare", system, system.ports[0]))
             split(system, "sbtest1", range(0, rows, rows // SHARDS))
-        for script in "read_only", "write_only", "read_write":
+        for script in "read_only", "write_only":
             self.compare(f"sysbench {script}", functools.partial(command, script, "run"))
+        for level in LEVELS:
+            self.compare(f"sysbench read_write, {level}", functools.partial(read_write, level))
         for system in self.systems:
             require(system, f"count(*) = {rows} FROM sbtest1")
 
@@ -225,7 +232,7 @@ class Benchmark:
                     system.sql(rf"\copy {table} FROM '{work}/rows'")
             for system in self.systems:
                 system.sql("VACUUM ANALYZE")
-            for level in "read committed", "serializable":
+            for level in LEVELS:
                 shell('cd "$1" && write_scripts "$2"', work, level)
                 self.compare(
                     f"TPC-C, {level}", self.pgbench_driver([f"-f{work}/{each}" for each in TPCC_MIX])
