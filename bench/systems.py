@@ -5,6 +5,7 @@ import dataclasses
 import os
 import re
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -16,6 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 POSTGRES = os.environ.get("POSTGRES_BINDIR", "/usr/lib/postgresql/15/bin")
+STOP_SIGNAL = signal.Signals["SIG" + os.environ.get("STOP_SIGNAL", "KILL")]
 WAIT_SECONDS_MAX = 300
 
 
@@ -139,7 +141,7 @@ def isochrone(name: str, binary: Path, size: int, flags: Sequence[str] = ()) -> 
             command += ["--join", ",".join(peers)] if size > 1 else []
             output = nodes.enter_context(log.open("w"))
             node = nodes.enter_context(subprocess.Popen(command, stdout=output, stderr=output))
-            nodes.callback(node.kill)
+            nodes.callback(node.send_signal, STOP_SIGNAL)
             pids.append(node.pid)
         if size > 1:
             run([str(binary), "init", "--cluster", peers[0]])

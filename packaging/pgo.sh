@@ -1,28 +1,35 @@
 #!/usr/bin/env bash
-# A release build with profile-guided optimisation: builds with counters, runs benchmarks, and builds again by their counts.
+# Records the profile by which release builds are optimised (ADR 70): builds with counters, runs benchmarks, writes
+# their counts to packaging/pgo, and builds again by them.
 #
-#   rustup component add llvm-tools && packaging/pgo.sh      writes target/pgo/isochrone
+#   rustup component add llvm-tools && packaging/pgo.sh      also writes target/pgo/isochrone
 #
-# Takes twice as long as `cargo build --release`, and needs what bench/all.py needs, except etcd. TPC-C, hot rows and the comparison
-# with etcd are left out of the training, so that they show what other workloads gain. LLVM_PROFDATA names another llvm-profdata, of
-# the LLVM version that `rustc -vV` prints.
+# Takes twice as long as `cargo build --release`, and needs what the benchmarks below need. TPC-C is left out, so that
+# it shows what other workloads gain. LLVM_PROFDATA names another llvm-profdata, of the LLVM that `rustc -vV` prints.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-host=$(rustc --print host-tuple) out=$(realpath -m "${CARGO_TARGET_DIR:-target}/pgo")
-built=$out/$host/release/isochrone
-profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata}
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+out=$target/pgo
+recording=$out/record/release/isochrone
+profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$(rustc --print host-tuple)/bin/llvm-profdata}
 for tool in "$profdata" pgbench sysbench python3; do
   command -v "$tool" >/dev/null || { echo "$tool is not installed; see the head of $0" >&2; exit 2; }
 done
+unset RUSTC_WRAPPER ISOCHRONE_PGO
 
-# With --target, the flags do not reach build scripts and macros.
-build() { RUSTFLAGS="${RUSTFLAGS:-} $1" cargo build --release --locked --bin isochrone --target "$host" --target-dir "$out"; }
-
-build "-Cprofile-generate=$out/runs"
+ISOCHRONE_PGO=record cargo build --release --locked --target-dir "$out/record"
 rm -rf "$out/runs"
 # A node writes its counts when it exits.
-BIN=$built STOP_SIGNAL=TERM SECS=2 RUNS=1 CLIENTS=8 PAUSE=0 bench/all.py --out "$out/training" pgbench cluster sysbench tpch
-"$profdata" merge -o "$out/merged.profdata" "$out/runs"
-build "-Cprofile-use=$out/merged.profdata"
-cp "$built" "$out/isochrone"
+export LLVM_PROFILE_FILE=$out/runs/%p.profraw STOP_SIGNAL=TERM
+bench/headline.py --binary "$recording" --runs 1 --seconds 3 --scale 3 --pause 0 pgbench sysbench
+BIN=$recording SECS=1 RUNS=1 CLIENTS=8 SCALE=1 PAUSE=0 bench/pgbench.sh
+BIN=$recording RUNS=1 bench/tpch.sh
+ISOCHRONE_BIN=$recording bench/shapes.py --rows 50000 --runs 11
+# Functions that never ran are left out. With counts of zero they would be optimised for size.
+"$profdata" merge --sparse -o "$(packaging/pgo/rustc.sh rustc --print-profile)" "$out/runs"
+
+# Cargo does not know that crates which were built without a profile now have one.
+cargo clean --release
+cargo build --release --locked
+cp "$target/release/isochrone" "$out/isochrone"
 echo "$out/isochrone"

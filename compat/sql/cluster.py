@@ -5,6 +5,7 @@ ISOCHRONE_BIN names the binary. With TMPDIR=/dev/shm, commits do not wait for a 
 
 import contextlib
 import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -15,6 +16,7 @@ from pathlib import Path
 from servers import free_ports
 
 START_SECONDS_MAX = 120
+STOP_SIGNAL = signal.Signals["SIG" + os.environ.get("STOP_SIGNAL", "KILL")]
 
 
 def until(holds: Callable[[], bool], logs: list[Path]) -> None:
@@ -40,7 +42,7 @@ def cluster(size: int) -> Iterator[list[int]]:
             output = nodes.enter_context(log.open("w"))
             node = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, stderr=output)
             nodes.enter_context(node)
-            nodes.callback(node.kill)
+            nodes.callback(node.send_signal, STOP_SIGNAL)
         if size > 1:
             init = [binary, "init", "--cluster", peers[0]]
             until(lambda: subprocess.run(init, capture_output=True, check=False).returncode == 0, logs)

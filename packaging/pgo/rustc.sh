@@ -1,0 +1,31 @@
+#!/bin/sh
+# Cargo runs the compiler through this script (.cargo/config.toml), because a Cargo profile cannot carry flags.
+# Crates at opt-level 3 are optimised by the recorded profile, if there is one for this compiler (ADR 70).
+#
+#   ISOCHRONE_PGO=off       builds without it
+#   ISOCHRONE_PGO=record    builds with counters, for ../pgo.sh
+#
+# Cargo does not notice a change of that variable, so give each value a target directory of its own.
+set -eu
+
+# Symbol names differ between compilers, and a profile knows functions by them.
+profile_of() {
+  compiler=$("$1" -vV | sed -n 's/^host: //p; s/^release: /rust/p; s/^LLVM version: /llvm/p' | paste -sd- -)
+  echo "$(dirname "$0")/$compiler.profdata"
+}
+
+case "${ISOCHRONE_PGO:-use} $* " in
+  *" --print-profile ") profile_of "$1" ;;
+  "record "*" opt-level=3 "*) exec "$@" -Cprofile-generate ;;
+  "use "*" opt-level=3 "*)
+    profile=$(profile_of "$1")
+    [ -f "$profile" ] || exec "$@"
+    # A function that has changed since the recording is compiled as usual.
+    exec "$@" -Cprofile-use="$profile" -Cllvm-args=-no-pgo-warn-mismatch
+    ;;
+  "use "* | "record "* | "off "*) exec "$@" ;;
+  *)
+    echo "ISOCHRONE_PGO is \"$ISOCHRONE_PGO\": expected use, off or record" >&2
+    exit 2
+    ;;
+esac
