@@ -22,6 +22,8 @@ use crate::{NewGroup, SnapshotMeta, SnapshotSource, StateMachine};
 pub(crate) const CACHED_ENTRIES_MAX: usize = 1_024;
 /// Bytes of such entries, beside one larger entry that waits to be applied.
 pub(crate) const CACHED_BYTES_MAX: usize = 4 << 20;
+/// Bytes of them that stay when all are applied. Every group that is awake may hold this much.
+const CACHED_APPLIED_BYTES_MAX: usize = 128 << 10;
 /// Snapshots on their way to followers, of all groups: each holds the engine's files of its moment. At the bound a
 /// follower waits; its leader tries again at the next heartbeat.
 pub(crate) const SNAPSHOTS_OUT_MAX: usize = 4;
@@ -289,8 +291,14 @@ impl GroupStorage {
         self.members = members;
     }
 
+    /// Applied entries are durable, and only a follower that is behind needs them again.
     pub(crate) fn set_applied(&mut self, applied: LogIndex) {
         self.applied = applied;
+        while self.cache_bytes > CACHED_APPLIED_BYTES_MAX
+            && let Some(gone) = self.cache.pop_front_if(|entry| entry.index <= applied)
+        {
+            self.cache_bytes -= gone.data.len();
+        }
     }
 
     pub(crate) fn wants_snapshots(&self) -> bool {

@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use crate::log::{GroupLog, HardState, LogBatch, LogEntry, Record};
 use crate::*;
 
+mod cache;
 mod cluster;
 mod few;
 mod jobs;
