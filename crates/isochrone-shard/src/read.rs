@@ -265,6 +265,8 @@ impl Shard {
     ) -> Result<Page, Error> {
         /// Deleted rows that one page passes: it takes a bounded time, and may be empty.
         const SKIPS_MAX: usize = 4_096;
+        /// Further ones that it passes by a quicker way if it has found nothing else, as after a large DELETE.
+        const RUN_KEYS_MAX: usize = 32_768;
         /// Rows that a page has room for at first: most ranges are short.
         const FIRST_ROWS: usize = 8;
         let mut rows = mvcc::scan_at(&view.rows, here, who.ts, reverse).skipping_at_most(SKIPS_MAX);
@@ -287,9 +289,13 @@ impl Shard {
             page.rows.push((row.key, row.value));
         }
         self.certain(who, rows.newest_seen())?;
-        page.newest = rows.newest_seen().max(view.stored.newest_skipped()).min(who.ts);
         let last = rows.stopped_at().or(page.rows.last().map(|row| &row.0)).expect("a key was looked at");
         page.rest = rest_after(here, last, reverse);
+        if let Some(rest) = page.rest.take_if(|_| page.rows.is_empty() && !reverse) {
+            (page.rest, page.newest) =
+                mvcc::pass_deletions(&*view.rows, &rest, who.ts, RUN_KEYS_MAX).map_err(storage)?;
+        }
+        page.newest = page.newest.max(rows.newest_seen()).max(view.stored.newest_skipped()).min(who.ts);
         Ok(page)
     }
 

@@ -28,6 +28,7 @@ mod bulk;
 mod changes;
 mod copy;
 mod dead_spans;
+mod deletions;
 mod gc;
 mod keys;
 mod newest;
@@ -39,6 +40,7 @@ mod skipping;
 pub use changes::{Change, ChangeKind, ChangeScan, Position};
 pub use copy::CopiedRows;
 pub use dead_spans::{DeadSpanLimits, DeadSpans};
+pub use deletions::pass_deletions;
 pub use gc::{GcBudget, GcProgress, gc, logical_hash};
 pub use keys::{
     Space, data_key, history_between, history_key, history_prefix, history_range, history_upto, lock_key,
