@@ -7,7 +7,8 @@ Each server runs in a cgroup of its own below --cgroup, which caps its memory an
 Isochrone gets its default share of the cap as --memory, a half, and PostgreSQL a quarter as shared_buffers.
 Cold clients read any row by key. The warm client reads one of a hundred rows, alone and beside the cold
 clients; its times are the median and the 99th percentile.
-The run fails if a shard loses its leader during the load or the reads. Needs PostgreSQL 15's server and pgbench.
+The run fails if a shard loses its leader during the load or the reads.
+Needs PostgreSQL 15's server and pgbench.
 """
 
 import argparse
