@@ -19,8 +19,12 @@ def bounds(rng: Random, shown: Callable[[int], str] = str) -> str:
     return "empty" if rng.random() < 0.05 else f"{rng.choice('[(')}{low},{high}{rng.choice('])')}"
 
 
+def finite_day(n: int) -> str:
+    return f"J{2451545 + n}"
+
+
 def day(n: int) -> str:
-    return {-65538: "-infinity", 65538: "infinity"}.get(n, f"J{2451545 + n}")
+    return {-65538: "-infinity", 65538: "infinity"}.get(n, finite_day(n))
 
 
 def some(rng: Random, item: Callable[[Random], object], separator: str = ",") -> str:
@@ -71,7 +75,10 @@ COLUMNS = {
     "label": Column("text", "gin gist spgist brin", ORDER + " ^@", word, lambda r: [f"LIKE '{word(r)}%'"]),
     "price": Column("numeric", "gin gist brin", ORDER, lambda r: number(r) / 4),
     "flag": Column("bool", "gin gist", ORDER, lambda r: r.choice("tf"), lambda _: [""]),
-    "born": Column("date", "gin gist brin", ORDER, lambda r: day(number(r)),
+    "born": Column("date", "gin brin", ORDER, lambda r: day(number(r)),
+        lambda r: [f"{r.choice(ORDER.split())} timestamptz '2000-01-01 12:00'"]),
+    # PostgreSQL fails to write to a `gist` index that holds an infinite date.
+    "paid": Column("date", "gist", ORDER, lambda r: finite_day(number(r)),
         lambda r: [f"{r.choice(ORDER.split())} timestamptz '2000-01-01 12:00'"]),
     "ints": Column("int4range", "gist spgist brin", RANGES, bounds,
         lambda r: [f"@> {number(r)}", f"&& '{{{some(r, bounds)}}}'::int4multirange"]),
