@@ -4,6 +4,7 @@
 //! that is not what its checksum says XX001, and a passphrase that is wrong or missing 28P01. Checksums are of what is stored, so an
 //! encrypted manifest also vouches for the files and their order.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::codec::{Reader, put_bytes, put_u64};
@@ -22,8 +23,11 @@ const DATA: &str = "data";
 const MAGIC_ENCRYPTED: &[u8] = b"isochrone encrypted backup 1\n";
 const MAGIC: &[u8] = b"isochrone backup 1\n";
 
+/// In place of a database: the directory has backups of the whole cluster.
+pub(crate) const CLUSTER: u32 = 0;
+
 /// A data file, which is named after its SHA-256.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct File {
     hash: Bytes,
     pub bytes: u64,
@@ -46,6 +50,18 @@ pub(crate) struct Manifest {
     pub cluster: u64,
     pub database: u32,
     pub layers: Vec<Layer>,
+    /// The bytes that it was read from. `None` if it is new.
+    pub stored: Option<Vec<u8>>,
+}
+
+impl Manifest {
+    /// Takes out the layers that no moment from `since` on needs, and returns the files that only they list.
+    pub fn expire(&mut self, since: Timestamp) -> Vec<File> {
+        let first = self.layers.iter().rposition(|layer| layer.full && layer.upto <= since).unwrap_or(0);
+        let mut files = BTreeSet::from_iter(self.layers.drain(..first).flat_map(|layer| layer.files));
+        self.layers.iter().flat_map(|layer| &layer.files).for_each(|file| _ = files.remove(file));
+        files.into_iter().collect()
+    }
 }
 
 /// From this timestamp on a key has this value, or none.
@@ -59,6 +75,18 @@ pub(crate) fn put_record(out: &mut Vec<u8>, ts: Timestamp, key: &[u8], value: Op
 }
 
 impl File {
+    pub fn put_all(files: &[File], out: &mut Vec<u8>) {
+        put_u64(out, files.len() as u64);
+        for file in files {
+            out.extend(&file.hash);
+            put_u64(out, file.bytes);
+        }
+    }
+
+    pub fn get_all(r: &mut Reader) -> Result<Vec<File>, Error> {
+        (0..r.count(33)?).map(|_| Ok(File { hash: r.take(32)?, bytes: r.u64()? })).collect()
+    }
+
     fn name(&self) -> String {
         self.hash.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + ".data"
     }
@@ -145,9 +173,9 @@ impl Archive {
     }
 
     pub async fn manifest(&self) -> Result<Manifest, Error> {
-        let content = self.get(MANIFEST).await?;
+        let stored = self.get(MANIFEST).await?;
         let checked =
-            content.split_last_chunk::<32>().filter(|(body, hash)| Sha256::digest(body)[..] == hash[..]);
+            stored.split_last_chunk::<32>().filter(|(body, hash)| Sha256::digest(body)[..] == hash[..]);
         let (content, _) = checked.ok_or_else(|| self.damaged(MANIFEST))?;
         let refused = |why| {
             Error::new(SqlState::INVALID_PASSWORD, format!("the backups in \"{}\" {why}", self.location))
@@ -162,31 +190,30 @@ impl Archive {
                 .ok_or_else(|| refused("have another encryption_passphrase"))?,
         };
         let mut r = Reader::new(body.into());
-        let mut manifest =
-            Manifest { id: r.u64()?, cluster: r.u64()?, database: r.u32()?, layers: Vec::new() };
+        let mut manifest = Manifest {
+            id: r.u64()?,
+            cluster: r.u64()?,
+            database: r.u32()?,
+            layers: Vec::new(),
+            stored: Some(stored),
+        };
         while r.remaining() > 0 {
             let (job, full, upto) = (r.u64()?, r.u64()? == 1, Timestamp(r.u64()?));
-            let files = (0..r.count(33)?)
-                .map(|_| Ok(File { hash: r.take(32)?, bytes: r.u64()? }))
-                .collect::<Result<_, Error>>()?;
+            let files = File::get_all(&mut r)?;
             manifest.layers.push(Layer { job, full, upto, files });
         }
         Ok(manifest)
     }
 
+    /// 55006 if another writer has replaced the manifest since it was read (BA1).
     pub async fn put_manifest(&self, manifest: &Manifest) -> Result<(), Error> {
         let mut out = Vec::new();
         [manifest.id, manifest.cluster, manifest.database.into()]
             .into_iter()
             .for_each(|n| put_u64(&mut out, n));
         for layer in &manifest.layers {
-            [layer.job, layer.full.into(), layer.upto.0, layer.files.len() as u64]
-                .into_iter()
-                .for_each(|n| put_u64(&mut out, n));
-            for file in &layer.files {
-                out.extend(&file.hash);
-                put_u64(&mut out, file.bytes);
-            }
+            [layer.job, layer.full.into(), layer.upto.0].into_iter().for_each(|n| put_u64(&mut out, n));
+            File::put_all(&layer.files, &mut out);
         }
         let mut out = match &self.cipher {
             None => [MAGIC, &out].concat(),
@@ -196,6 +223,14 @@ impl Archive {
             }
         };
         out.extend(Sha256::digest(&out));
-        self.put(MANIFEST, out).await
+        match self.storage.swap(MANIFEST, manifest.stored.clone(), out).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(Error::new(SqlState::OBJECT_IN_USE, "another backup was made meanwhile")),
+            Err(e) => Err(self.failed(MANIFEST, e)),
+        }
+    }
+
+    pub async fn delete(&self, file: &File) -> Result<(), Error> {
+        self.storage.delete(&file.name()).await.map_err(|e| self.failed(&file.name(), e))
     }
 }

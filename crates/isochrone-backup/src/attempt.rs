@@ -15,8 +15,8 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use crate::Backups;
-use crate::archive::{Archive, Manifest};
-use crate::job::{Job, key};
+use crate::archive::{Archive, File, Manifest, Record};
+use crate::job::{Job, Kind, key};
 
 /// Between two writes of a job's progress.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -34,6 +34,8 @@ pub(crate) struct Attempt {
     began_ns: u64,
     pub(crate) done: AtomicU64,
     pub(crate) total: AtomicU64,
+    /// The bytes that earlier attempts have stored.
+    pub(crate) resumed: AtomicU64,
     /// Its directory is known to have no backup.
     pub(crate) is_first_backup: AtomicBool,
 }
@@ -47,6 +49,13 @@ impl Attempt {
             .timer()
             .sleep(Duration::from_secs_f64(mib / self.job.rate as f64).saturating_sub(spent))
             .await;
+    }
+
+    /// The records of a file, at the job's rate.
+    pub(crate) async fn read(&self, file: &File) -> Result<Vec<Record>, Error> {
+        self.db.env().memory.admit(file.bytes as usize)?;
+        self.pace(file.bytes).await;
+        self.archive.read(file).await
     }
 
     pub(crate) async fn manifest(&self) -> Result<Manifest, Error> {
@@ -67,7 +76,7 @@ impl Attempt {
         while !Job::get(store, id).await.is_ok_and(|job| !job.error.is_empty()) {
             self.db.timer().sleep(REPORT_EVERY).await;
             let _again_soon = Job::change(store, id, |job| Job {
-                done: self.done.load(Relaxed),
+                done: self.done.load(Relaxed) + self.resumed.load(Relaxed),
                 total: self.total.load(Relaxed),
                 ..job
             })
@@ -94,11 +103,24 @@ pub(crate) async fn take_up(backups: Arc<Backups>, id: u64) -> Result<(), Error>
     let job = Job::get(store, id).await?;
     if job.runs() {
         let (archive, began_ns) = (Archive::new(&backups, &job)?, db.env().clock.monotonic_ns());
-        let (done, total, is_first_backup) = Default::default();
-        let attempt =
-            Attempt { db: db.clone(), backups, job, archive, began_ns, done, total, is_first_backup };
+        let (done, total, resumed, is_first_backup) = Default::default();
+        let attempt = Attempt {
+            db: db.clone(),
+            backups,
+            job,
+            archive,
+            began_ns,
+            done,
+            total,
+            resumed,
+            is_first_backup,
+        };
         let work = async {
-            if attempt.job.target.is_empty() { attempt.back_up().await } else { attempt.restore().await }
+            match attempt.job.kind() {
+                Kind::Backup => attempt.back_up().await,
+                Kind::Restore => attempt.restore().await,
+                Kind::Verify => attempt.verify().await,
+            }
         };
         let result = tokio::select! {
             biased;
@@ -112,7 +134,12 @@ pub(crate) async fn take_up(backups: Arc<Backups>, id: u64) -> Result<(), Error>
         }
         if !Job::get(store, id).await?.error.is_empty() {
             // Another backup may be using the slot by now. Otherwise its retention limits still bound it.
-            let _stays = attempt.release_slot().await;
+            if let Err(error) = attempt.release_slot().await {
+                tracing::warn!(
+                    sqlstate = error.sqlstate.code(),
+                    "the slot of a failed backup was not dropped"
+                );
+            }
         }
     }
     let job = Job::get(store, id).await?;
@@ -120,5 +147,6 @@ pub(crate) async fn take_up(backups: Arc<Backups>, id: u64) -> Result<(), Error>
         return Ok(());
     }
     clear(store, &job.table_ids).await?;
+    crate::checkpoint::clear(store, id).await?;
     state::update(store, &key(id), |_| Ok(Some(Job { table_ids: 0..0, ..job.clone() }.encode()))).await
 }

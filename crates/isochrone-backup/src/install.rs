@@ -8,17 +8,20 @@ use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::collations::DEFAULT_OID;
 use isochrone_catalog::descriptor::DatabaseDescriptor;
 use isochrone_catalog::journal::{Journal, enrol};
-use isochrone_catalog::large_objects::{LargeObjects, SCAN};
+use isochrone_catalog::large_objects::{Header, LargeObjects, Part, SCAN};
+use isochrone_catalog::roles::RoleDescriptor;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{CatalogSnapshot, store};
+use isochrone_ddl::access::put_role;
 use isochrone_ddl::{Action, DdlContext, database};
 use isochrone_kv::BoxFuture;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
-use crate::Restored;
+use self::access::RoleMap;
+use crate::restore::{Restored, RestoredDatabase};
 
-pub(crate) use table::TableCopy;
+pub(crate) use table::{TableCopy, check_types};
 
 /// 42P04 unless a database is as it was made from `template0`.
 pub(crate) fn check_empty(catalog: &CatalogSnapshot, name: &str) -> Result<(), Error> {
@@ -39,23 +42,32 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, restored: &'a Restored) -> BoxFuture
     Box::pin(async move {
         ctx.begin().await?;
         restored.lock_job(ctx.txn).await?;
-        for (key, row) in &restored.counters {
+        for (key, row) in &restored.rows {
             ctx.txn.put(key.clone(), Some(row.clone())).map_err(kv_error)?;
         }
         // A database brings its owners and privileges with it. A table gets none, not even default ones.
         ctx.state.settled = None;
         for copy in &restored.job.tables {
-            copy.create(ctx, &restored.names).await?;
+            copy.create(ctx, &restored.databases[0].names).await?;
         }
-        let warnings =
-            if restored.job.tables.is_empty() { Some(whole_database(ctx, restored).await?) } else { None };
+        let mut warnings = restored.job.tables.is_empty().then(Vec::new);
+        if let Some(warnings) = &mut warnings {
+            let roles = access::roles(ctx, restored, warnings).await?;
+            for database in &restored.databases {
+                whole_database(ctx, database, &roles, warnings).await?;
+            }
+        }
         restored.end_job(ctx.txn, warnings)
     })
 }
 
-/// Returns warnings about what differs from the backup.
-async fn whole_database(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result<Vec<String>, Error> {
-    let name = &restored.job.target;
+async fn whole_database(
+    ctx: &mut DdlContext<'_>,
+    restored: &RestoredDatabase,
+    roles: &RoleMap,
+    warnings: &mut Vec<String>,
+) -> Result<(), Error> {
+    let name = &restored.name;
     let target = match database::named(ctx, name) {
         Ok(oid) if LargeObjects(oid).exist(ctx.txn).await? => return Err(not_empty(name)),
         Ok(oid) => check_empty(&ctx.root().of(oid), name).map(|()| oid)?,
@@ -66,7 +78,10 @@ async fn whole_database(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result
         }
     };
     enrol(ctx.db, ctx.locks, target);
-    let warnings = access::restore(ctx, restored, target).await?;
+    access::restore(ctx, restored, target, roles, warnings).await?;
+    if target == FIRST_DATABASE {
+        make_room(ctx, restored).await?;
+    }
     let mut root = ctx.root().edit();
     // The database gets the locale of the backup.
     if let Some(catalog) = root.part(target).filter(|catalog| catalog.locale().is_some()) {
@@ -74,24 +89,15 @@ async fn whole_database(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result
         catalog.objects.put(DEFAULT_OID, None);
     }
     for (suffix, row) in &restored.descriptors {
-        let descriptor = codec::decode(row.clone())?;
-        match &descriptor {
-            Descriptor::Role(_) => continue,
-            Descriptor::Table(table) => _ = ctx.state.changed.insert(table.table_id),
-            _ => {}
+        let Some((descriptor, row)) = roles.descriptor(row)? else { continue };
+        if let Descriptor::Table(table) = &descriptor {
+            ctx.state.changed.insert(table.table_id);
         }
-        // Roles and databases have their rows among the objects of the first database.
         let key = [&store::descriptors_of(target).start[..], suffix].concat();
-        if target == FIRST_DATABASE
-            && key >= store::descriptor_key(target, store::FIRST_USER_OID)
-            && ctx.txn.peek(&key).await.map_err(kv_error)?.is_some()
-        {
-            return Err(oid_taken());
-        }
         if let Some(journal) = Journal::of(ctx.db, target) {
-            journal.define(ctx.txn, &key, Some(row))?;
+            journal.define(ctx.txn, &key, Some(&row))?;
         }
-        ctx.txn.put(key, Some(row.clone())).map_err(kv_error)?;
+        ctx.txn.put(key, Some(row)).map_err(kv_error)?;
         if let Some(catalog) = root.part(target) {
             store::add(catalog, descriptor);
         }
@@ -102,19 +108,49 @@ async fn whole_database(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result
         table::journal_rows(ctx, target, restored).await?;
     }
     if let Some(table_id) = restored.large_objects {
-        move_large_objects(ctx, table_id, LargeObjects(target)).await?;
+        move_large_objects(ctx, table_id, LargeObjects(target), roles).await?;
     }
-    Ok(warnings)
+    Ok(())
+}
+
+/// Roles and databases have their rows among the objects of the first database. A role makes way for an
+/// object.
+async fn make_room(ctx: &mut DdlContext<'_>, restored: &RestoredDatabase) -> Result<(), Error> {
+    for (suffix, _) in &restored.descriptors {
+        let key = [&store::descriptors_of(FIRST_DATABASE).start[..], suffix].concat();
+        if key < store::descriptor_key(FIRST_DATABASE, store::FIRST_USER_OID) {
+            continue;
+        }
+        match ctx.txn.peek(&key).await.map_err(kv_error)?.map(codec::decode).transpose()? {
+            None | Some(Descriptor::Comment(_)) => {}
+            Some(Descriptor::Role(role)) if ctx.store().has_version(isochrone_base::version::RECOVERY) => {
+                put_role(ctx, role.oid, Some(RoleDescriptor { is_displaced: true, ..role }))?
+            }
+            Some(_) => return Err(oid_taken()),
+        }
+    }
+    Ok(())
 }
 
 /// Their table id follows from the database's oid, which is known only now. The database may be in use, so
 /// they are written in the transaction.
-async fn move_large_objects(ctx: &mut DdlContext<'_>, from: u32, to: LargeObjects) -> Result<(), Error> {
+async fn move_large_objects(
+    ctx: &mut DdlContext<'_>,
+    from: u32,
+    to: LargeObjects,
+    roles: &RoleMap,
+) -> Result<(), Error> {
     let (prefix, mut rest) = (table_prefix(to.table_id()), Some(table_range(from)));
     while let Some(range) = rest {
         let (page, _) = ctx.txn.peek_scan_newest(&range, SCAN).await.map_err(kv_error)?;
         for (key, value) in page.rows {
-            ctx.txn.put([&prefix[..], &key[prefix.len()..]].concat(), Some(value)).map_err(kv_error)?;
+            let key = [&prefix[..], &key[prefix.len()..]].concat();
+            if key.starts_with(&to.key(Part::Header, &[])) {
+                let header = Header::decode(value)?;
+                to.put_header(ctx.txn, &Header { grants: roles.grants(&header.grants), ..header })?;
+            } else {
+                ctx.txn.put(key, Some(value)).map_err(kv_error)?;
+            }
         }
         rest = page.rest;
         tokio::task::yield_now().await;
@@ -130,6 +166,6 @@ fn not_empty(name: &str) -> Error {
 fn oid_taken() -> Error {
     Error::new(
         SqlState::DUPLICATE_OBJECT,
-        "an oid of the backup is taken in this cluster: restore into an empty one",
+        "an oid of the backup is taken by a database here: drop empty databases, or restore into a new one",
     )
 }

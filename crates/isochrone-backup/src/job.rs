@@ -51,7 +51,58 @@ pub struct Job {
     pub error: String,
     /// Of a successful RESTORE DATABASE: what differs from the backup. An older release leaves `None`.
     pub warnings: Option<Vec<String>>,
+    pub(crate) options: Options,
 }
+
+/// What a job may have since cluster version 3.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct Options {
+    /// It backs up or restores all databases.
+    pub cluster: bool,
+    /// It is a VERIFY BACKUPS.
+    pub only_verifies: bool,
+    /// A backup reads its files back.
+    pub verifies: bool,
+    /// A restore takes a role of the same name for the same role.
+    pub matches_roles: bool,
+    /// How far back the directory must stay restorable, in microseconds. With 0 nothing is deleted.
+    pub retention_us: u64,
+    /// A scheduled backup is a full one if there has been none since then, or if the history is gone.
+    pub full_since: Option<Timestamp>,
+    /// The database that a restore takes from the backup of a cluster.
+    pub source: String,
+}
+
+impl Options {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend([self.cluster, self.only_verifies, self.verifies, self.matches_roles].map(u8::from));
+        [self.retention_us, self.full_since.unwrap_or_default().0].into_iter().for_each(|n| put_u64(out, n));
+        put_bytes(out, self.source.as_bytes());
+    }
+
+    fn decode(r: &mut Reader) -> Result<Options, Error> {
+        Ok(Options {
+            cluster: r.u8()? == 1,
+            only_verifies: r.u8()? == 1,
+            verifies: r.u8()? == 1,
+            matches_roles: r.u8()? == 1,
+            retention_us: r.u64()?,
+            full_since: Some(r.u64()?).filter(|ts| *ts > 0).map(Timestamp),
+            source: state::text(r)?,
+        })
+    }
+}
+
+#[derive(PartialEq)]
+pub(crate) enum Kind {
+    Backup,
+    Restore,
+    Verify,
+}
+
+/// The bits of a record's flags.
+const INCREMENTAL: u64 = 1;
+const HAS_OPTIONS: u64 = 2;
 
 pub(crate) const SUCCEEDED: &str = "00000";
 
@@ -65,10 +116,15 @@ impl Job {
         [&self.location, &self.target, &self.sqlstate, &self.error]
             .into_iter()
             .for_each(|text| put_bytes(&mut out, text.as_bytes()));
-        let head = [self.id, self.incremental.into(), self.rate, self.started.0, self.as_of.0, self.archive];
+        let has_options = self.options != Options::default();
+        let flags = u64::from(self.incremental) * INCREMENTAL + u64::from(has_options) * HAS_OPTIONS;
+        let head = [self.id, flags, self.rate, self.started.0, self.as_of.0, self.archive];
         head.into_iter()
             .chain([self.done, self.total, self.table_ids.start.into(), self.table_ids.end.into()])
             .for_each(|n| put_u64(&mut out, n));
+        if has_options {
+            self.options.encode(&mut out);
+        }
         if self.runs() {
             put_bytes(&mut out, self.query.as_bytes());
             put_bytes(&mut out, &self.cipher.map(Cipher::encode).unwrap_or_default());
@@ -91,13 +147,17 @@ impl Job {
         let r = &mut Reader::new(
             row.ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, "the job does not exist"))?,
         );
+        let flags;
         let mut job = Job {
             location: state::text(r)?,
             target: state::text(r)?,
             sqlstate: state::text(r)?,
             error: state::text(r)?,
             id: r.u64()?,
-            incremental: r.u64()? == 1,
+            incremental: {
+                flags = r.u64()?;
+                flags & INCREMENTAL != 0
+            },
             rate: r.u64()?,
             started: Timestamp(r.u64()?),
             as_of: Timestamp(r.u64()?),
@@ -107,6 +167,9 @@ impl Job {
             table_ids: r.u32()?..r.u32()?,
             ..Job::default()
         };
+        if flags & HAS_OPTIONS != 0 {
+            job.options = Options::decode(r)?;
+        }
         if r.remaining() > 0 {
             (job.query, job.cipher) = (state::text(r)?, Cipher::decode(&r.bytes()?));
             (job.attempt, job.database) = (r.u64()?, r.u32()?);
@@ -145,6 +208,14 @@ impl Job {
         .await
     }
 
+    pub(crate) fn kind(&self) -> Kind {
+        match self.target.is_empty() {
+            true if self.options.only_verifies => Kind::Verify,
+            true => Kind::Backup,
+            false => Kind::Restore,
+        }
+    }
+
     /// Whether it has yet to succeed or fail.
     pub fn runs(&self) -> bool {
         self.sqlstate.is_empty()
@@ -153,13 +224,15 @@ impl Job {
     /// Among these jobs, the newest backup that has succeeded.
     pub fn last_backup(jobs: &[Job]) -> Option<&Job> {
         jobs.iter()
-            .filter(|job| job.target.is_empty() && job.sqlstate == SUCCEEDED)
+            .filter(|job| job.kind() == Kind::Backup && job.sqlstate == SUCCEEDED)
             .max_by_key(|job| job.as_of)
     }
 
     /// Is it a backup that has ended with an error other than a cancel?
     pub fn is_failed_backup(&self) -> bool {
-        self.target.is_empty() && !self.error.is_empty() && self.sqlstate != SqlState::QUERY_CANCELED.code()
+        self.kind() == Kind::Backup
+            && !self.error.is_empty()
+            && self.sqlstate != SqlState::QUERY_CANCELED.code()
     }
 
     pub(crate) fn status(self) -> JobStatus {
@@ -170,10 +243,10 @@ impl Job {
             (false, false) if self.sqlstate == SqlState::QUERY_CANCELED.code() => ("canceled", fraction),
             (false, false) => ("failed", fraction),
         };
-        let (kind, description) = if self.target.is_empty() {
-            ("backup", format!("into {}", self.location))
-        } else {
-            ("restore", format!("{} from {}", self.target, self.location))
+        let (kind, description) = match self.kind() {
+            Kind::Backup => ("backup", format!("into {}", self.location)),
+            Kind::Restore => ("restore", format!("{} from {}", self.target, self.location)),
+            Kind::Verify => ("verify", format!("backups in {}", self.location)),
         };
         let Job { id, started, error, .. } = self;
         JobStatus { id, kind, description, is_private: true, state, fraction, started, error }

@@ -1,19 +1,28 @@
 //! BACKUP and RESTORE, as jobs that any gateway can resume.
 //!
-//! Invariant
+//! Invariants
 //!   GL8  A job has its effect in one step, the manifest or the transaction that shows the database, and has it once. An attempt
-//!        that is broken off is made again from its beginning.
+//!        that is broken off is made again: a backup from its checkpoints, a restore from its beginning.
+//!   BA1  A manifest replaces only the one that it was made from, and all files that it lists exist. No two
+//!        jobs write the same file, so deleting an expired one takes nothing from a later backup.
+//!   BA2  A schedule starts one job each time that it is due, and none while its last one runs.
 
 mod archive;
 mod attempt;
+mod checkpoint;
 mod cipher;
+mod expiry;
 pub mod install;
 pub mod job;
 mod request;
 mod restore;
+mod rewind;
+pub mod schedule;
 mod settings;
 mod storage;
+mod verify;
 mod write;
+mod writer;
 
 use std::sync::Arc;
 
@@ -26,8 +35,9 @@ use isochrone_types::Error;
 use crate::attempt::take_up;
 use crate::job::{Job, key};
 
-pub use request::Request;
+pub use request::{Listed, Request};
 pub use restore::Restored;
+pub use rewind::Rewind;
 pub use storage::{OpenBucket, Storage};
 
 /// How long a job that has ended is shown: a day from its start.
@@ -83,9 +93,11 @@ impl JobKind for Backups {
                     let resume = Box::pin(take_up(self.clone(), job.id));
                     unfinished.push(Unfinished { ownership: Ownership::Claim(key(job.id)), resume });
                 } else if job.started.plus_micros(SHOWN_US) < store.now() && Some(job.id) != kept {
+                    checkpoint::clear(store, job.id).await?;
                     state::update(store, &key(job.id), |_| Ok(None)).await?;
                 }
             }
+            unfinished.extend(schedule::upcoming(&self).await?);
             Ok(unfinished)
         })
     }

@@ -3,81 +3,83 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_base::{Timestamp, version};
 use isochrone_catalog::Names;
 use isochrone_changes::Consumer;
 use isochrone_jobs::state;
 use isochrone_kv::BoxFuture;
 use isochrone_log::retention;
-use isochrone_syntax::ast::BackupTask;
+use isochrone_syntax::ast::{Backup, BackupOption, BackupSchedule, BackupTask};
 use isochrone_syntax::moment::Moment;
 use isochrone_types::{Error, SqlState};
 
 use crate::Backups;
-use crate::archive::{Archive, Manifest};
+use crate::archive::{Archive, CLUSTER, Manifest};
 use crate::attempt::take_up;
 use crate::install::{TableCopy, check_empty};
-use crate::job::{Job, SUCCEEDED, key};
+use crate::job::{Job, Kind, Options, SUCCEEDED, key};
+use crate::schedule::{Schedule, interval_us};
 
 /// Between two looks at the job.
 const POLL: Duration = Duration::from_millis(50);
 /// `max_rate` if none is given, in MiB a second.
 const RATE_DEFAULT: u64 = 64;
 
-/// A parsed BACKUP or RESTORE statement.
-#[derive(Clone)]
-pub struct Request {
-    /// What to do.
-    pub task: BackupTask,
-    /// A URL's query has secrets.
-    pub location: String,
-    /// AS OF SYSTEM TIME.
+/// A statement on a directory of backups, and who runs it.
+pub struct Request<'a> {
+    /// The statement.
+    pub statement: &'a Backup,
+    /// What its AS OF SYSTEM TIME means.
     pub moment: Option<Moment>,
-    /// `max_rate`, in MiB a second.
-    pub rate: Option<u64>,
-    /// `encryption_passphrase`.
-    pub passphrase: Option<String>,
-    /// A plain backup is meant.
-    pub unencrypted: bool,
+    /// The gateway's backups.
+    pub backups: &'a Arc<Backups>,
+    /// The session.
+    pub consumer: &'a Consumer,
 }
 
-impl std::fmt::Debug for Request {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Request").field("task", &self.task).finish_non_exhaustive()
-    }
+/// A row of SHOW BACKUPS.
+pub struct Listed {
+    /// The job that made it.
+    pub job: u64,
+    /// Whether it holds all rows.
+    pub full: bool,
+    /// The first and the last of the moments that can be restored without a gap, up to its own.
+    pub restorable: [Timestamp; 2],
+    /// The number of its files.
+    pub files: usize,
+    /// Their size.
+    pub bytes: u64,
 }
 
-impl Request {
-    fn job(&self, backups: &Backups, names: &Names) -> Result<Job, Error> {
-        let (url, now) = (
-            self.location.split_once('?').filter(|_| !self.location.starts_with('/')),
-            names.db.store().now(),
-        );
-        let (location, query) = url.unwrap_or((&self.location, ""));
+impl Request<'_> {
+    /// The job and its passphrase.
+    fn job(&self, names: &Names) -> Result<(Job, Option<String>), Error> {
+        let (Backup { task, location, options, .. }, now) = (self.statement, names.db.store().now());
+        let url = location.0.split_once('?').filter(|_| !location.0.starts_with('/'));
+        let (location, query) = url.unwrap_or((&location.0, ""));
         let mut job = Job {
             id: names.db.env().random.next_u64() >> 1,
             location: location.to_owned(),
             query: query.to_owned(),
             database: names.snapshot.database,
-            rate: self.rate.unwrap_or(RATE_DEFAULT),
+            rate: RATE_DEFAULT,
             started: now,
             as_of: self.moment.map(|moment| moment.resolve(now)).transpose()?.unwrap_or_default(),
             ..Job::default()
         };
-        match &self.task {
-            _ if self.unencrypted && self.passphrase.is_some() => {
-                return Err(Error::invalid_parameter(
-                    "unencrypted and encryption_passphrase exclude each other",
-                ));
+        match task {
+            BackupTask::Backup { incremental, cluster } => {
+                (job.incremental, job.options.cluster) = (*incremental, *cluster)
             }
-            BackupTask::Backup { .. }
-                if !self.unencrypted && self.passphrase.is_none() && backups.options.encrypted_at_rest =>
-            {
-                return Err(Error::invalid_parameter(
-                    "this node's data is encrypted, and the backup would not be",
-                )
-                .with_hint("Add WITH encryption_passphrase = '..', or WITH unencrypted."));
+            BackupTask::Schedule(schedule) => {
+                (job.incremental, job.options.cluster, job.options.full_since) =
+                    (true, schedule.cluster, Some(now));
             }
-            BackupTask::Backup { incremental } => job.incremental = *incremental,
+            BackupTask::Show | BackupTask::Verify => job.options.only_verifies = true,
+            BackupTask::Cluster => {
+                (job.target, job.options.cluster, job.options.matches_roles) =
+                    ("the cluster".into(), true, true);
+            }
             BackupTask::Database(name) => {
                 names
                     .database_oid(name)
@@ -94,42 +96,129 @@ impl Request {
                         .join(", ");
             }
         }
-        Ok(job)
-    }
-
-    /// Starts the job and waits for its end. It goes on if this is dropped.
-    pub fn run<'a>(
-        &'a self,
-        backups: &'a Arc<Backups>,
-        consumer: &'a Consumer,
-    ) -> BoxFuture<'a, Result<Job, Error>> {
-        Box::pin(self.start_and_wait(backups, consumer))
-    }
-
-    async fn start_and_wait(&self, backups: &Arc<Backups>, consumer: &Consumer) -> Result<Job, Error> {
-        let (db, store) = (&consumer.names.db, &**consumer.names.db.store());
-        let mut job = self.job(backups, &consumer.names)?;
-        let mut archive = Archive::new(backups, &job)?;
-        if let Some(passphrase) = &self.passphrase {
-            job.cipher = Some(archive.unlock(passphrase.clone()).await?);
+        let (mut passphrase, mut unencrypted) = (None, false);
+        for option in options {
+            match (option, job.kind()) {
+                (BackupOption::Unencrypted, _) if unencrypted => {
+                    return Err(Error::invalid_parameter("the option unencrypted is given twice"));
+                }
+                (BackupOption::Unencrypted, _) => unencrypted = true,
+                (BackupOption::MaxRate(rate), _) => job.rate = *rate,
+                (BackupOption::Passphrase(text), _) => passphrase = Some(text.0.clone()),
+                (BackupOption::Retention(text), Kind::Backup) => {
+                    job.options.retention_us = interval_us("retention", text)?
+                }
+                (BackupOption::Verify, Kind::Backup) => job.options.verifies = true,
+                (BackupOption::MatchRoles, Kind::Restore) if job.tables.is_empty() => {
+                    job.options.matches_roles = true
+                }
+                (BackupOption::Database(name), Kind::Restore) if !job.options.cluster => {
+                    job.options.source.clone_from(name)
+                }
+                _ => {
+                    return Err(Error::invalid_parameter(format!(
+                        "this statement does not take the option {option}"
+                    )));
+                }
+            }
         }
-        let (cluster, database) = (consumer.system_id().await?, job.database);
-        let manifest = match (archive.manifest().await, &self.task) {
-            (Err(e), BackupTask::Backup { incremental: false }) if e.sqlstate == SqlState::UNDEFINED_FILE => {
-                let new = Manifest { id: db.env().random.next_u64(), cluster, database, layers: Vec::new() };
+        if unencrypted && passphrase.is_some() {
+            return Err(Error::invalid_parameter("unencrypted and encryption_passphrase exclude each other"));
+        }
+        if job.kind() == Kind::Backup
+            && !unencrypted
+            && passphrase.is_none()
+            && self.backups.options.encrypted_at_rest
+        {
+            return Err(Error::invalid_parameter(
+                "this node's data is encrypted, and the backup would not be",
+            )
+            .with_hint("Add WITH encryption_passphrase = '..', or WITH unencrypted."));
+        }
+        if job.options != Options::default()
+            && *task != BackupTask::Show
+            && !names.db.store().has_version(version::RECOVERY)
+        {
+            return Err(Error::unsupported("this statement on backups before the upgrade is finished"));
+        }
+        Ok((job, passphrase))
+    }
+
+    /// The job, and the manifest of its directory. A first backup makes an empty one.
+    async fn open(&self) -> Result<(Job, Manifest), Error> {
+        let (mut job, passphrase) = self.job(&self.consumer.names)?;
+        let mut archive = Archive::new(self.backups, &job)?;
+        if let Some(passphrase) = passphrase {
+            job.cipher = Some(archive.unlock(passphrase).await?);
+        }
+        let (cluster, database) =
+            (self.consumer.system_id().await?, if job.options.cluster { CLUSTER } else { job.database });
+        let may_begin = job.kind() == Kind::Backup && (!job.incremental || job.options.full_since.is_some());
+        let manifest = match archive.manifest().await {
+            Err(e) if may_begin && e.sqlstate == SqlState::UNDEFINED_FILE => {
+                let id = self.backups.db.env().random.next_u64();
+                let new = Manifest { id, cluster, database, layers: Vec::new(), stored: None };
                 archive.put_manifest(&new).await.map(|()| new)?
             }
-            (manifest, _) => manifest?,
+            manifest => manifest?,
         };
-        if job.target.is_empty() && (manifest.cluster, manifest.database) != (cluster, database) {
+        let holds = match job.kind() {
+            _ if manifest.database != CLUSTER && (job.options.cluster || !job.options.source.is_empty()) => {
+                "a single database"
+            }
+            Kind::Backup if (manifest.cluster, manifest.database) == (cluster, database) => "",
+            Kind::Backup if manifest.database != CLUSTER => "another database",
+            Kind::Backup if manifest.cluster == cluster => "the whole cluster",
+            Kind::Backup => "another cluster",
+            Kind::Restore | Kind::Verify => "",
+        };
+        if !holds.is_empty() {
             return Err(Error::invalid_parameter(format!(
-                "\"{}\" holds the backups of another database",
+                "\"{}\" holds the backups of {holds}",
                 job.location
             )));
         }
-        job.archive = manifest.id;
+        Ok((Job { archive: manifest.id, ..job }, manifest))
+    }
+
+    /// SHOW BACKUPS.
+    pub fn list(&self) -> BoxFuture<'_, Result<Vec<Listed>, Error>> {
+        Box::pin(async move {
+            let mut all = Vec::<Listed>::new();
+            for layer in self.open().await?.1.layers {
+                let before =
+                    all.last().map(|last| last.restorable).filter(|[_, to]| !layer.full || *to == layer.upto);
+                let restorable = [before.map_or(layer.upto, |[from, _]| from), layer.upto];
+                let bytes = layer.files.iter().map(|file| file.bytes).sum();
+                all.push(Listed {
+                    job: layer.job,
+                    full: layer.full,
+                    restorable,
+                    files: layer.files.len(),
+                    bytes,
+                });
+            }
+            Ok(all)
+        })
+    }
+
+    /// CREATE SCHEDULE.
+    pub fn schedule<'a>(&'a self, written: &'a BackupSchedule) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let schedule = Schedule::new(written, self.consumer)?;
+            schedule.create(self.backups, self.open().await?.0).await
+        })
+    }
+
+    /// Starts the job and waits for its end. It goes on if this is dropped.
+    pub fn run(&self) -> BoxFuture<'_, Result<Job, Error>> {
+        Box::pin(self.start_and_wait())
+    }
+
+    async fn start_and_wait(&self) -> Result<Job, Error> {
+        let (db, store, (mut job, _)) = (&self.backups.db, &**self.backups.db.store(), self.open().await?);
         state::update(store, &key(job.id), |_| Ok(Some(job.encode()))).await?;
-        db.jobs().start(Box::pin(take_up(backups.clone(), job.id)));
+        db.jobs().start(Box::pin(take_up(self.backups.clone(), job.id)));
         while job.runs() {
             db.timer().sleep(POLL).await;
             match Job::get(store, job.id).await {
@@ -138,7 +227,7 @@ impl Request {
             }
         }
         match job.sqlstate.as_str() {
-            SUCCEEDED if matches!(self.task, BackupTask::Database(_)) && job.warnings.is_none() => {
+            SUCCEEDED if matches!(self.statement.task, BackupTask::Database(_)) && job.warnings.is_none() => {
                 let warning = "a node of an older release finished this restore: check the owner, the \
                                privileges and the settings of the database";
                 Ok(Job { warnings: Some(vec![warning.into()]), ..job })

@@ -7,9 +7,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::{Bytes, Key, Timestamp, keyspace};
 use isochrone_catalog::codec::{self, Descriptor};
+use isochrone_catalog::defaults::isolation;
 use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
 use isochrone_catalog::grants::Grants;
 use isochrone_catalog::large_objects::LargeObjects;
+use isochrone_catalog::roles::Roles;
 use isochrone_catalog::rows::{RowCodec, index_range};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{CatalogSnapshot, Names, SessionView, sequences, store};
@@ -20,8 +22,9 @@ use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
-use crate::archive::{File, Layer};
+use crate::archive::{CLUSTER, File, Layer};
 use crate::attempt::{Attempt, clear, taken_away};
+use crate::install::check_empty;
 use crate::job::{Job, SUCCEEDED, key};
 use crate::settings::{self, DatabaseSettings};
 
@@ -31,6 +34,18 @@ pub struct Restored {
     pub job: Job,
     /// Roles are known by their oids in the cluster that the backup is from.
     pub same_cluster: bool,
+    /// The roles of the backup.
+    pub roles: Arc<Roles>,
+    /// The states of sequences, and the settings of a cluster.
+    pub rows: Vec<(Key, Bytes)>,
+    /// One, unless it restores a cluster.
+    pub(crate) databases: Vec<RestoredDatabase>,
+}
+
+/// A database whose rows wait under new table ids.
+pub(crate) struct RestoredDatabase {
+    /// The name that it gets.
+    pub name: String,
     /// Keys without the prefix of their database, and rows.
     pub descriptors: Vec<(Key, Bytes)>,
     /// The same as a catalog.
@@ -39,10 +54,32 @@ pub struct Restored {
     pub grants: Option<Grants>,
     /// `None` if the backup is too old to have them.
     pub settings: Option<DatabaseSettings>,
-    /// The states of sequences.
-    pub counters: Vec<(Key, Bytes)>,
     /// The table id under which its large objects wait, if it has any.
     pub large_objects: Option<u32>,
+}
+
+/// The keys of a backup that are no rows of tables, at the moment that is restored.
+struct System(BTreeMap<Key, Bytes>);
+
+impl System {
+    /// The keys that begin with a prefix, without it, and their values.
+    fn under(&self, prefix: Key) -> impl Iterator<Item = (&[u8], &Bytes)> {
+        self.0
+            .range(prefix.clone()..)
+            .map_while(move |(key, value)| Some((key.strip_prefix(&prefix[..])?, value)))
+    }
+
+    /// The catalog of a database. That of the first has the roles, and the names of the others.
+    fn catalog(&self, database: u32) -> Result<CatalogSnapshot, Error> {
+        let mut catalog = CatalogSnapshot::default();
+        for (_, row) in self.under(store::descriptors_of(database).start) {
+            match codec::decode(row.clone())? {
+                Descriptor::Database(other) => catalog.put_database(other),
+                descriptor => store::add(&mut catalog, descriptor),
+            }
+        }
+        Ok(catalog)
+    }
 }
 
 impl Restored {
@@ -76,10 +113,7 @@ fn layers_for(layers: &[Layer], ts: Timestamp) -> Result<&[Layer], Error> {
 impl Attempt {
     /// What a file says of each key up to a moment.
     async fn replay(&self, file: &File, upto: Timestamp) -> Result<BTreeMap<Bytes, Option<Bytes>>, Error> {
-        self.db.env().memory.admit(file.bytes as usize)?;
-        self.pace(file.bytes).await;
         Ok(self
-            .archive
             .read(file)
             .await?
             .into_iter()
@@ -163,22 +197,107 @@ impl Attempt {
         Ok(own().await?.table_ids)
     }
 
-    /// The oids of the tables that RESTORE TABLE names.
-    fn chosen(&self, descriptors: impl Iterator<Item = Bytes>, now: &Names) -> Result<BTreeSet<u32>, Error> {
-        let (mut catalog, mut oids) = (CatalogSnapshot::default(), BTreeSet::new());
-        for row in descriptors {
-            store::add(&mut catalog, codec::decode(row)?);
+    /// The table ids of the tables that are restored from a catalog.
+    fn chosen(&self, catalog: CatalogSnapshot, now: &Names) -> Result<BTreeSet<u32>, Error> {
+        if self.job.tables.is_empty() {
+            return Ok(catalog.tables().map(|table| table.table_id).collect());
         }
-        let then = Names { snapshot: Arc::new(catalog), ..now.clone() };
+        let (then, mut ids) = (Names { snapshot: Arc::new(catalog), ..now.clone() }, BTreeSet::new());
         for copy in &self.job.tables {
-            if !oids.insert(copy.source(&then, now)?.oid) {
+            if !ids.insert(copy.source(&then, now)?.table_id) {
                 return Err(Error::new(
                     SqlState::DUPLICATE_TABLE,
                     format!("table \"{}\" is named twice", copy.from.1),
                 ));
             }
         }
-        Ok(oids)
+        Ok(ids)
+    }
+
+    /// The databases that are taken from the backup of a cluster: their oids there, and their names here.
+    fn sources(
+        &self,
+        system: &System,
+        root: &CatalogSnapshot,
+        now: &Names,
+    ) -> Result<Vec<(u32, String)>, Error> {
+        let (job, first) = (&self.job, system.0.get(settings::FIRST_NAME).map_or(&[][..], |name| name));
+        let mut all = vec![(FIRST_DATABASE, String::from_utf8_lossy(first).into_owned())];
+        all.extend(
+            root.databases()
+                .filter(|(name, _)| name.as_bytes() != first)
+                .map(|(name, oid)| (oid, name.to_string())),
+        );
+        if job.options.cluster {
+            for (_, name) in &all {
+                now.database_oid(name).map_or(Ok(()), |oid| check_empty(&now.catalog_of(oid), name))?;
+            }
+            return Ok(all);
+        }
+        let target = if job.tables.is_empty() { &job.target } else { &*now.database };
+        let source = if job.options.source.is_empty() { target } else { &job.options.source };
+        let (oid, _) = all.iter().find(|(_, name)| name == source).ok_or_else(|| {
+            let message = format!("the backup has no database \"{source}\": name one WITH database = '..'");
+            Error::new(SqlState::INVALID_CATALOG_NAME, message)
+        })?;
+        Ok(vec![(*oid, target.to_owned())])
+    }
+
+    /// Adds a database to `restored`, with the table ids of `ids` and with new counters for its sequences.
+    async fn add_database(
+        &self,
+        restored: &mut Restored,
+        system: &System,
+        (oid, name): (u32, String),
+        ids: &BTreeMap<u32, u32>,
+        now: &Names,
+    ) -> Result<(), Error> {
+        let (old, mut catalog) = (system.catalog(oid)?, CatalogSnapshot::default());
+        catalog.roles = restored.roles.clone();
+        let is_wanted = |table| {
+            self.job.tables.is_empty()
+                || old.table_by_oid(table).is_some_and(|e| ids.contains_key(&e.table.table_id))
+        };
+        let (mut descriptors, mut grants) = (Vec::new(), None);
+        for (suffix, row) in Vec::from_iter(system.under(store::descriptors_of(oid).start)) {
+            let (mut descriptor, mut row) = (codec::decode(row.clone())?, row.clone());
+            match &mut descriptor {
+                Descriptor::Database(_) | Descriptor::Role(_) => continue,
+                Descriptor::Grants(own) if own.oid == oid => {
+                    grants = Some(own.clone());
+                    continue;
+                }
+                Descriptor::Table(table) => {
+                    // No table has the id 0, and so one that is not restored is never taken for one that is.
+                    table.table_id = ids.get(&table.table_id).copied().unwrap_or(0);
+                    table.indexes.retain(|index| index.state == IndexState::Public);
+                    row = codec::encode_table(table).into();
+                }
+                Descriptor::Sequence(sequence) if is_wanted(sequence.owned_by.unwrap_or_default().0) => {
+                    let old =
+                        std::mem::replace(&mut sequence.counter, store::new_oid(self.db.store()).await?);
+                    for key_of in [store::sequence_key, sequences::counters_prefix] {
+                        let moved = system.under(key_of(old));
+                        restored.rows.extend(moved.map(|(rest, value)| {
+                            ([&key_of(sequence.counter), rest].concat(), value.clone())
+                        }));
+                    }
+                    row = codec::encode_sequence(sequence).into();
+                }
+                _ => {}
+            }
+            descriptors.push((suffix.to_vec(), row));
+            store::add(&mut catalog, descriptor);
+        }
+        restored.databases.push(RestoredDatabase {
+            name,
+            descriptors,
+            names: Names { snapshot: Arc::new(catalog), ..now.clone() },
+            grants,
+            settings: settings::read(&system.0, &restored.roles, oid),
+            large_objects: ids.get(&LargeObjects(oid).table_id()).copied(),
+        });
+        Ok(())
     }
 
     pub(crate) async fn restore(&self) -> Result<(), Error> {
@@ -215,54 +334,38 @@ impl Attempt {
 
         let mut session =
             (self.backups.open_session)(if whole { FIRST_DATABASE } else { self.job.database }).await?;
-        let (consumer, prefix) = (session.consumer()?, store::descriptors_of(manifest.database).start);
-        let rows = system.iter().filter(|(key, _)| keyspace::table_of(key) == keyspace::table_of(&prefix));
-        let rows: Vec<_> = rows
-            .map(|(key, row)| Ok((key, row.clone(), codec::decode(row.clone())?)))
-            .collect::<Result<_, Error>>()?;
-        let chosen = self.chosen(rows.iter().map(|row| row.1.clone()), &consumer.names)?;
-        let is_wanted = |table: u32| whole || chosen.contains(&table);
-        let count = rows
-            .iter()
-            .filter(|row| matches!(&row.2, Descriptor::Table(table) if is_wanted(table.oid)))
-            .count();
+        let (consumer, system) = (session.consumer()?, System(system));
+        let (root, now) = (system.catalog(FIRST_DATABASE)?, &consumer.names);
+        let sources = match manifest.database {
+            CLUSTER => self.sources(&system, &root, now)?,
+            oid => vec![(oid, self.job.target.clone())],
+        };
+        let mut wanted = BTreeSet::new();
+        for (oid, _) in &sources {
+            wanted.extend(self.chosen(system.catalog(*oid)?, now)?);
+            let large_objects = Some(LargeObjects(*oid).table_id());
+            wanted.extend(large_objects.filter(|id| whole && contents.iter().any(|ids| ids.contains(id))));
+        }
         let attempt = self.db.env().random.next_u64();
-        let large_objects = Some(LargeObjects(manifest.database).table_id())
-            .filter(|id| whole && contents.iter().any(|ids| ids.contains(id)));
-        let first =
-            self.take_table_ids(attempt, count as u32 + u32::from(large_objects.is_some())).await?.start;
-
-        let (mut descriptors, mut counters, mut ids, mut catalog) =
-            (Vec::new(), Vec::new(), BTreeMap::new(), CatalogSnapshot::default());
-        let (mut grants, large_objects) = (None, large_objects.map(|id| *ids.entry(id).or_insert(first)));
-        for (key, mut row, mut descriptor) in rows {
-            match &mut descriptor {
-                Descriptor::Database(_) => continue,
-                Descriptor::Grants(own) if own.oid == manifest.database => {
-                    grants = Some(own.clone());
-                    continue;
-                }
-                Descriptor::Table(table) if is_wanted(table.oid) => {
-                    let id = first + ids.len() as u32;
-                    ids.insert(std::mem::replace(&mut table.table_id, id), id);
-                    table.indexes.retain(|index| index.state == IndexState::Public);
-                    row = codec::encode_table(table).into();
-                }
-                Descriptor::Sequence(sequence) if is_wanted(sequence.owned_by.unwrap_or_default().0) => {
-                    let old = std::mem::replace(&mut sequence.counter, store::new_oid(kv).await?);
-                    for key_of in [store::sequence_key, sequences::counters_prefix] {
-                        let (old, new) = (key_of(old), key_of(sequence.counter));
-                        let moved = system.range(old.clone()..).map_while(|(key, value)| {
-                            Some(([&new[..], key.strip_prefix(&old[..])?].concat(), value.clone()))
-                        });
-                        counters.extend(moved);
-                    }
-                    row = codec::encode_sequence(sequence).into();
-                }
-                _ => {}
-            }
-            descriptors.push((key.get(prefix.len()..).unwrap_or_default().to_vec(), row));
-            store::add(&mut catalog, descriptor);
+        let new_ids = self.take_table_ids(attempt, wanted.len() as u32).await?;
+        let ids = BTreeMap::from_iter(wanted.into_iter().zip(new_ids));
+        let level = system.0.get(&isolation::key()).filter(|_| self.job.options.cluster);
+        let mut restored = Restored {
+            job: Job {
+                sqlstate: SUCCEEDED.into(),
+                as_of,
+                done,
+                attempt,
+                table_ids: 0..0,
+                ..self.job.clone()
+            },
+            same_cluster: consumer.system_id().await? == manifest.cluster,
+            roles: root.roles.clone(),
+            rows: Vec::from_iter(level.map(|row| (isolation::key(), row.clone()))),
+            databases: Vec::new(),
+        };
+        for source in sources {
+            self.add_database(&mut restored, &system, source, &ids, now).await?;
         }
         for (file, table_ids) in files.into_iter().zip(contents) {
             if table_ids.iter().any(|id| ids.contains_key(id)) {
@@ -271,18 +374,12 @@ impl Attempt {
                 self.total.fetch_sub(file.bytes, Relaxed);
             }
         }
-        let tables = Vec::from_iter(catalog.tables().filter(|table| is_wanted(table.oid)).cloned());
-        let names = Names { snapshot: Arc::new(catalog), ..consumer.names.clone() };
-        // Entries are computed with the functions that the tables will live with.
-        let view =
-            SessionView::new(if whole { &names } else { &consumer.names }.clone(), consumer.shared.clone());
-        self.build_indexes(&tables, &view).await?;
-        let job =
-            Job { sqlstate: SUCCEEDED.into(), as_of, done, attempt, table_ids: 0..0, ..self.job.clone() };
-        let same_cluster = consumer.system_id().await? == manifest.cluster;
-        let settings = settings::read(&system, &names.snapshot.roles, manifest.database);
-        let restored =
-            Restored { job, same_cluster, descriptors, names, grants, settings, counters, large_objects };
+        for RestoredDatabase { names, .. } in &restored.databases {
+            let tables = Vec::from_iter(names.snapshot.tables().filter(|table| table.table_id != 0).cloned());
+            // Entries are computed with the functions that the tables will live with.
+            let view = SessionView::new(if whole { names } else { now }.clone(), consumer.shared.clone());
+            self.build_indexes(&tables, &view).await?;
+        }
         session.install(&restored).await
     }
 }

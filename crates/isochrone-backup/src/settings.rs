@@ -6,18 +6,28 @@
 use std::collections::BTreeMap;
 
 use isochrone_base::{Bytes, Key, KeyRange, keyspace};
+use isochrone_catalog::defaults::isolation;
 use isochrone_catalog::roles::{PUBLIC, Roles};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
+
+use crate::archive::CLUSTER;
 
 /// The key of the marker. It is in backups only.
 pub(crate) const MARKER: &[u8] = &[keyspace::SYSTEM, b'P', b'b'];
 
+/// The key under which the backup of a cluster has the name of its first database.
+pub(crate) const FIRST_NAME: &[u8] = &[keyspace::SYSTEM, b'P', b'n'];
+
 /// Values by role and name. [`PUBLIC`] has those of `ALTER DATABASE .. SET`.
 pub(crate) type DatabaseSettings = BTreeMap<u32, BTreeMap<String, String>>;
 
-/// The system keys that hold settings of a database.
-pub(crate) fn span(database: u32) -> Option<KeyRange> {
-    (database == FIRST_DATABASE).then(|| KeyRange::prefix(&keyspace::DEFAULT))
+/// The system keys that hold settings of a database, or of the cluster.
+pub(crate) fn spans(database: u32) -> Vec<KeyRange> {
+    match database {
+        FIRST_DATABASE => vec![KeyRange::prefix(&keyspace::DEFAULT)],
+        CLUSTER => vec![KeyRange::prefix(&keyspace::DEFAULT), KeyRange::prefix(&isolation::key())],
+        _ => Vec::new(),
+    }
 }
 
 /// Collects the settings from a backup's system keys and roles; `None` if it is too old to have them.
@@ -27,7 +37,7 @@ pub(crate) fn read(system: &BTreeMap<Key, Bytes>, roles: &Roles, database: u32) 
         roles.0.keys().map(|role| (*role, roles.settings(*role, database).collect())).collect();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     for (key, value) in system {
-        if let Some(name) = key.strip_prefix(&keyspace::DEFAULT) {
+        if let Some(name) = key.strip_prefix(&keyspace::DEFAULT).filter(|_| database == FIRST_DATABASE) {
             all.entry(PUBLIC).or_default().insert(text(name), text(value));
         }
     }

@@ -16,10 +16,23 @@ pub trait Storage: Send + Sync {
     fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<u8>>>;
     /// Makes or replaces a file, durably and in one step.
     fn put<'a>(&'a self, name: &'a str, content: Vec<u8>) -> BoxFuture<'a, io::Result<()>>;
+    /// As [`Storage::put`], if the file still has the content `old`, or for `None` does not exist. Says
+    /// whether it has done so. Of two calls with the same `old`, at most one succeeds.
+    fn swap<'a>(
+        &'a self,
+        name: &'a str,
+        old: Option<Vec<u8>>,
+        new: Vec<u8>,
+    ) -> BoxFuture<'a, io::Result<bool>>;
+    /// Removes a file.
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<()>>;
 }
 
 /// The storage at a URL without its query, given that query and the most bytes that an answer may have.
 pub type OpenBucket = fn(&str, &str, usize) -> Result<Box<dyn Storage>, Error>;
+
+/// The empty file that is locked in the place of one that does not exist yet.
+const LOCK: &str = "lock";
 
 struct Directory {
     disk: Arc<dyn Disk>,
@@ -46,6 +59,44 @@ impl Storage for Directory {
             isochrone_env::replace_file(&*disk, &path, &content)
         };
         Box::pin(async { tokio::task::spawn_blocking(write).await? })
+    }
+
+    fn swap<'a>(
+        &'a self,
+        name: &'a str,
+        old: Option<Vec<u8>>,
+        new: Vec<u8>,
+    ) -> BoxFuture<'a, io::Result<bool>> {
+        let (disk, dir, path) = (self.disk.clone(), self.path.clone(), self.path.join(name));
+        let swap = move || {
+            disk.create_dir_all(&dir)?;
+            // Whoever locks a file that has been replaced or removed finds another content below.
+            let lock = match &old {
+                Some(_) => disk.open(&path, OpenMode::ReadWrite),
+                None => disk.open(&dir.join(LOCK), OpenMode::CreateNew).or_else(|e| match e.kind() {
+                    io::ErrorKind::AlreadyExists => disk.open(&dir.join(LOCK), OpenMode::ReadWrite),
+                    _ => Err(e),
+                }),
+            }?;
+            match lock.try_lock() {
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(false),
+                Err(error) => tracing::warn!(%error, "a directory of backups is written without a lock"),
+                Ok(()) => {}
+            }
+            let is_unchanged =
+                disk.exists(&path)?.then(|| isochrone_env::read_file(&*disk, &path)).transpose()? == old;
+            if is_unchanged {
+                isochrone_env::replace_file(&*disk, &path, &new)?;
+            }
+            let _absent = disk.remove(&dir.join(LOCK));
+            Ok(is_unchanged)
+        };
+        Box::pin(async { tokio::task::spawn_blocking(swap).await? })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<()>> {
+        let (disk, path) = (self.disk.clone(), self.path.join(name));
+        Box::pin(async { tokio::task::spawn_blocking(move || disk.remove(&path)).await? })
     }
 }
 

@@ -410,6 +410,13 @@ pub const BUGS: &[Bug] = &[
     bug("slot-ignores-open-writers", "a slot begins before a transaction that has no journal", &["SIM45"]),
     bug("new-gateway-keeps-no-journal", "a gateway that starts does not look for slots", &["SIM45"]),
     bug("slot-begins-during-a-leap", "a slot's journals begin only after a leap of the clock", &["SIM45"]),
+    bug(
+        "past-keeps-old-privileges",
+        "a dropped table is read with the privileges that it once had",
+        &["PT1"],
+    ),
+    bug("past-reads-a-dropped-index", "a read of the past uses an index whose entries are cleared", &["PT2"]),
+    bug("past-ignores-a-purge", "a read of the past does not look whether its rows were cleared", &["PT2"]),
     bug("declined-edit-leaves-no-record", "an edit is declined without an abort in the log", &["T3"]),
     bug("skipped-row-counts-as-validated", "a moving snapshot trusts the locks of written rows", &["T6"]),
     bug("jobs-overtake", "a shard's next entries go to a worker before the last ones are applied", &["SIM7"]),

@@ -74,6 +74,10 @@ pub const LATEST_ROWS: u32 = 3;
 pub const EDITS: u32 = 3;
 /// One log entry drops a range of keys, and the storage directory has range tombstones.
 pub const RANGE_DELETIONS: u32 = 3;
+/// Dropped tables are kept, and backups have schedules, checkpoints and a form for the whole cluster.
+pub const RECOVERY: u32 = 3;
+/// A request to another node may carry the context of a trace.
+pub const TRACES: u32 = 3;
 
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -67,6 +67,9 @@ pub struct Database {
     log: Arc<Log>,
     pub(crate) journals: crate::journal::Switches,
     pub(crate) commit_watch: Mutex<std::sync::Weak<crate::commits::CommitWatch>>,
+    pub(crate) past: crate::past::Cache,
+    /// How long old versions are kept where no zone says so.
+    pub gc_ttl: OnceLock<Duration>,
     /// The content of `--secret-file`, if there is one.
     pub secret_file: OnceLock<Vec<u8>>,
     /// Delivers notifications to this gateway's listeners.
@@ -116,6 +119,8 @@ impl Database {
             jobs,
             journals: Default::default(),
             commit_watch: Mutex::default(),
+            past: Default::default(),
+            gc_ttl: OnceLock::new(),
             secret_file: OnceLock::new(),
             audit: Default::default(),
             temporary_schemas: LiveSchemas::default(),
@@ -237,6 +242,7 @@ impl Database {
                 db.jobs.supervise(&mut tasks);
                 tasks.spawn(db.log.sweeper());
                 tasks.spawn(crate::journal::sweeper(&db));
+                tasks.spawn(crate::dropped::sweeper(&db));
                 tasks.spawn(keep_sweeping(this, db.timer().clone()));
             }
             // The first task that finds the database gone ends the others.

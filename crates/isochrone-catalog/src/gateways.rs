@@ -179,7 +179,8 @@ impl Gateway for DatabaseGateway {
         Box::pin(async move {
             let db = db.ok_or("the node is going down")?;
             db.settle().await.map_err(|e| e.to_string())?;
-            Ok(crate::placement::spans(&db.catalog().current(), of))
+            let dropped = crate::dropped::Dropped::all(&**db.store()).await.map_err(|e| e.to_string())?;
+            Ok(crate::placement::spans(&db.catalog().current(), &dropped, of))
         })
     }
 

@@ -188,6 +188,24 @@ impl Grants {
         self.acls != before
     }
 
+    /// The same for other roles. One without a counterpart loses its privileges, and the first superuser takes
+    /// its ownership.
+    pub fn with_roles(&self, counterpart: impl Fn(u32) -> Option<u32>) -> Grants {
+        let owner = counterpart(self.owner).unwrap_or(SUPERUSER);
+        let (mut grants, role) = (Grants { owner, ..self.clone() }, |old| {
+            if old == self.owner { Some(owner) } else { counterpart(old) }
+        });
+        for acl in grants.acls.values_mut() {
+            for [grantee, privileges, options, grantor] in std::mem::take(&mut acl.0) {
+                if let Some((grantee, grantor)) = role(grantee).zip(role(grantor)) {
+                    acl.add([grantee, privileges, options, grantor]);
+                }
+            }
+        }
+        grants.revoke_abandoned();
+        grants
+    }
+
     /// Is the role its owner, or one of its grantees?
     pub fn mentions(&self, role: u32) -> bool {
         self.owner == role || self.acls.values().flat_map(|acl| &acl.0).any(|item| item[0] == role)

@@ -6,9 +6,11 @@ use isochrone_base::{KeyRange, keyspace};
 use isochrone_placement::{Spans, TableRef, Target};
 
 use crate::CatalogSnapshot;
+use crate::dropped::Dropped;
 
 /// The keys that these have in a catalog. They change when a table is truncated or rewritten.
-pub(crate) fn spans(root: &CatalogSnapshot, of: Vec<Target>) -> Spans {
+/// The rows of a dropped table stay in its zone and in that of its database.
+pub(crate) fn spans(root: &CatalogSnapshot, dropped: &[Dropped], of: Vec<Target>) -> Spans {
     let stored = |of: TableRef| {
         Some(&root.everywhere().find(|c| c.database == of.database)?.table_by_oid(of.oid)?.table)
     };
@@ -23,13 +25,19 @@ pub(crate) fn spans(root: &CatalogSnapshot, of: Vec<Target>) -> Spans {
     let spans = |target| match target {
         Target::Database(oid) => {
             // Ids that no table has count as the table's before them: they need no shard of their own.
-            let all: BTreeMap<u32, u32> =
-                root.everywhere().flat_map(|c| c.tables().map(|t| (t.table_id, c.database))).collect();
+            let all: BTreeMap<u32, u32> = root
+                .everywhere()
+                .flat_map(|c| c.tables().map(|t| (t.table_id, c.database)))
+                .chain(dropped.iter().map(|t| (t.table_id, t.database)))
+                .collect();
             let ends = all.keys().copied().skip(1).chain([u32::MAX]);
             let own = all.iter().zip(ends).filter(|((_, database), _)| **database == oid);
             own.map(|((id, _), end)| KeyRange::new(table(*id).start, table(end).start)).collect()
         }
-        Target::Table(of) => covered(of).map(|(_, member)| table(member.table_id)).collect(),
+        Target::Table(of) => {
+            let kept = dropped.iter().filter(|t| t.zones().any(|zone| zone == target)).map(|t| t.table_id);
+            covered(of).map(|(_, member)| member.table_id).chain(kept).map(table).collect()
+        }
         Target::Index(of, index) => {
             let ids = covered(of).filter_map(|(catalog, member)| {
                 let id =

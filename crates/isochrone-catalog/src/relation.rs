@@ -22,7 +22,7 @@ pub enum Relation {
 }
 
 /// A table whose rows are computed when it is read.
-pub trait VirtualTable: Send + Sync {
+pub trait VirtualTable: std::any::Any + Send + Sync {
     /// Schema name.
     fn schema(&self) -> &str;
     /// Name.
@@ -120,6 +120,11 @@ pub trait CatalogView: Send + Sync {
     fn is_for_cursor(&self) -> bool {
         false
     }
+    /// In a statement that writes: the moment and the view under which its queries AS OF SYSTEM TIME run.
+    fn past(&self) -> Option<&(isochrone_base::Timestamp, Arc<dyn CatalogView>)> {
+        None
+    }
+
     /// The names and values of the settings that the session has changed.
     fn settings(&self) -> Vec<(String, String)> {
         Vec::new()

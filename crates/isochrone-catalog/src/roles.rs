@@ -68,6 +68,8 @@ pub struct RoleDescriptor {
     pub member_of: BTreeMap<u32, bool>,
     /// Defaults of settings, by database (0: all) and name.
     pub settings: BTreeMap<(u32, String), String>,
+    /// A restored object of the first database has the same oid, and has taken the usual key.
+    pub is_displaced: bool,
 }
 
 impl RoleDescriptor {
@@ -85,6 +87,13 @@ impl RoleDescriptor {
                 .collect(),
             ..RoleDescriptor::default()
         }
+    }
+
+    /// The key of its descriptor.
+    pub fn key(&self) -> isochrone_base::Key {
+        let mut key = crate::store::descriptor_key(crate::snapshot::FIRST_DATABASE, self.oid);
+        key.extend(self.is_displaced.then_some(b'r'));
+        key
     }
 
     /// Has it this one of [`ATTRIBUTES`]?

@@ -16,7 +16,7 @@ const SEALED: u8 = 0xff;
 
 /// A text in its stored form. Before cluster version 3 that is the text itself.
 #[derive(Clone, Default, PartialEq)]
-pub struct Secret(pub(crate) Vec<u8>);
+pub struct Secret(pub Vec<u8>);
 
 async fn key(db: &Database, file: &[u8]) -> Result<LessSafeKey, Error> {
     let record = state::get(&**db.store(), &Space::SecretKey.key([])).await?;

@@ -74,6 +74,11 @@ pub fn descriptors_of(database: u32) -> isochrone_base::KeyRange {
     ))
 }
 
+/// The keys of the descriptors of all databases.
+pub fn all_descriptors() -> isochrone_base::KeyRange {
+    table_range(DESCRIPTORS)
+}
+
 /// The key of the catalog's version.
 pub fn version_key() -> Key {
     index_prefix(VERSION, 0)
@@ -176,7 +181,7 @@ pub async fn load(txn: &mut dyn KvTxn) -> Result<CatalogSnapshot, Error> {
     let version = txn.get(&version_key(), Lock::None).await.map_err(kv_error)?;
     snapshot.version = decode_version(version.as_ref())?;
     // The first database comes first, and says which others there are.
-    let mut rest = Some(table_range(DESCRIPTORS));
+    let mut rest = Some(all_descriptors());
     while let Some(range) = rest {
         let options = ScanOptions { reverse: false, rows_max: LOAD_PAGE_ROWS };
         let page = txn.scan(&range, options).await.map_err(kv_error)?;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use isochrone_base::Timestamp;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, Type};
 
@@ -24,6 +25,7 @@ pub struct SessionView {
     variables: Option<Arc<Variables>>,
     replica: bool,
     cursor: bool,
+    past: Option<(Timestamp, Arc<dyn CatalogView>)>,
 }
 
 impl SessionView {
@@ -37,6 +39,7 @@ impl SessionView {
             variables: None,
             replica: false,
             cursor: false,
+            past: None,
         }
     }
 
@@ -57,6 +60,12 @@ impl SessionView {
         SessionView { cursor, ..self }
     }
 
+    /// See [`CatalogView::past`].
+    pub fn with_past(self, past: Option<(Timestamp, Arc<CatalogSnapshot>)>) -> SessionView {
+        let view = |snapshot| SessionView::new(Names { snapshot, ..self.names.clone() }, self.shared.clone());
+        SessionView { past: past.map(|(ts, catalog)| (ts, Arc::new(view(catalog)) as _)), ..self }
+    }
+
     /// The catalog behind it.
     pub fn snapshot(&self) -> &Arc<CatalogSnapshot> {
         &self.names.snapshot
@@ -69,7 +78,7 @@ impl SessionView {
 
     /// Was a function looked up that belongs to this session alone? A plan made with it is not for others.
     pub fn is_session_bound(&self) -> bool {
-        self.cursor || self.bound.load(Ordering::Relaxed)
+        self.cursor || self.past.is_some() || self.bound.load(Ordering::Relaxed)
     }
 }
 
@@ -88,6 +97,10 @@ impl CatalogView for SessionView {
 
     fn is_for_cursor(&self) -> bool {
         self.cursor
+    }
+
+    fn past(&self) -> Option<&(Timestamp, Arc<dyn CatalogView>)> {
+        self.past.as_ref()
     }
 
     fn is_replica(&self) -> bool {

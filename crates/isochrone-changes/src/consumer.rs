@@ -24,7 +24,8 @@ pub struct Consumer {
     pub names: Names,
     /// The session's state.
     pub shared: Arc<SessionShared>,
-    pub(crate) settings: Settings,
+    /// The session's settings.
+    pub settings: Settings,
 }
 
 fn require_access(catalog: &CatalogSnapshot, role: u32, session: &SessionShared) -> Result<(), Error> {

@@ -84,6 +84,10 @@ pub fn call<'a>(
         match name {
             "isochrone.changes" => changes(&consumer?, args, false, &mut rows).await?,
             "isochrone.change_history" => changes(&consumer?, args, true, &mut rows).await?,
+            "isochrone.undo" => {
+                crate::undo::script(&consumer?, text(&args[0])?, text(&args[1])?, &mut |row| rows.push(row))
+                    .await?
+            }
             _ if name.starts_with("pg_logical_slot") => decode(&consumer?, name, args, &mut rows).await?,
             _ if args.iter().any(Datum::is_null) => return Ok(Datum::Null),
             "pg_logical_emit_message" => return emit(names, &shared, args, txn).await.map(lsn_datum),

@@ -25,6 +25,7 @@ mod remote;
 mod sender;
 mod slots;
 mod test_decoding;
+mod undo;
 
 pub use consumer::Consumer;
 pub use event::{Change, Event, Op, Table};

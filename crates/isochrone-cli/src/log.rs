@@ -1,5 +1,7 @@
 //! `isochrone log`: the global log on a terminal. It asks `isochrone.changes` for one interval after the other.
 
+mod undo;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -26,6 +28,7 @@ const PHASES_WAIT_MAX: Duration = Duration::from_millis(200);
 ///
 ///   isochrone log --follow                     as they happen
 ///   isochrone log --from -1h --table orders    one table's last hour
+///   isochrone log --undo 5c1f0e8a9b3d2c47      the SQL that reverts a transaction
 #[derive(clap::Args)]
 #[command(verbatim_doc_comment)]
 pub struct LogArgs {
@@ -44,6 +47,9 @@ pub struct LogArgs {
     /// A line of JSON for each row.
     #[arg(long)]
     json: bool,
+    /// Print the SQL that reverts this transaction. It is looked for after --from, and then in the last day.
+    #[arg(long, value_name = "TXN", conflicts_with_all = ["follow", "table", "json"])]
+    undo: Option<String>,
 }
 
 /// By transaction: its records in the log of the node that is asked, as `  prepare 2@14 3@9  commit 2@15 3@10` (shard@index).
@@ -106,6 +112,9 @@ fn is_passing(e: &anyhow::Error) -> bool {
 }
 
 async fn run_command(args: LogArgs) -> Result<i32> {
+    if let Some(txn) = &args.undo {
+        return undo::run(&args.url, txn, &args.from).await;
+    }
     let (mut from, mut failures) = (args.from.clone(), 0);
     loop {
         let before = from.clone();

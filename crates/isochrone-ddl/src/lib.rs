@@ -52,6 +52,7 @@ mod parameters;
 mod partition;
 mod publication;
 mod relation;
+pub mod restore;
 mod rewrite;
 pub mod routine;
 mod schema;
@@ -549,7 +550,7 @@ impl DdlContext<'_> {
     }
 
     /// A new id for a table's keys; what is written under it is removed when the transaction does not commit.
-    pub(crate) async fn fresh_table_id(&mut self) -> Result<u32, Error> {
+    pub async fn fresh_table_id(&mut self) -> Result<u32, Error> {
         let id = store::new_table_id(self.store()).await?;
         self.state.fresh.insert(id);
         self.state.on_rollback.push(Action::ClearTable(id));

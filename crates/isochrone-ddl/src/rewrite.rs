@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use isochrone_base::{KeyRange, Value};
+use isochrone_base::{KeyRange, Timestamp, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, index_range};
@@ -70,6 +70,12 @@ impl Reader {
     pub async fn new(ctx: &mut DdlContext<'_>, table: &Arc<TableDescriptor>) -> Result<Reader, Error> {
         let source = if reads_newest(ctx, table) { Source::Newest } else { Source::Snapshot };
         Reader::open(ctx, table, source).await
+    }
+
+    /// Reads the table of an earlier moment instead.
+    pub fn at(ctx: &DdlContext<'_>, table: &Arc<TableDescriptor>, ts: Timestamp) -> Result<Reader, Error> {
+        let source = Source::Aside(isochrone_jobs::state::at(&**ctx.store(), ts));
+        Ok(Reader { codec: RowCodec::new(table)?, source, rest: Some(index_range(table.table_id, 0)) })
     }
 
     /// All its reads of both tables show one moment, even beside their writers.
@@ -183,13 +189,21 @@ pub(crate) async fn rewrite_table(
     )?
     .creating();
     feed(ctx, old, &mut loader, computed, map).await?;
+    finish_load(ctx, new, &loader).await.map(|()| loader.rows())
+}
+
+/// Follows the last flush of a loader that has filled a fresh table id.
+pub(crate) async fn finish_load(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    loader: &Loader,
+) -> Result<(), Error> {
     if loader.is_bulk() {
-        ctx.state.loaded.insert(new.table_id);
+        ctx.state.loaded.insert(table.table_id);
     } else {
-        ctx.state.dirty.insert(new.oid);
+        ctx.state.dirty.insert(table.oid);
     }
-    check_constraints(ctx, new, None).await?;
-    Ok(loader.rows())
+    check_constraints(ctx, table, None).await
 }
 
 /// Checks the deferrable unique and the exclusion constraints (or `only` this one), which a [`Loader`] cannot.

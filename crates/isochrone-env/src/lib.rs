@@ -45,6 +45,10 @@ pub trait DiskFile: Send + Sync {
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// The length in bytes.
     fn len(&self) -> io::Result<u64>;
+    /// Locks the file against other handles until this one is dropped; `WouldBlock` if another has the lock.
+    fn try_lock(&self) -> io::Result<()> {
+        Ok(())
+    }
     /// Is the file empty?
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)

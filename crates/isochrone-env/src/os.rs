@@ -52,6 +52,9 @@ pub struct OsDisk;
 struct OsFile(File);
 
 impl DiskFile for OsFile {
+    fn try_lock(&self) -> io::Result<()> {
+        Ok(self.0.try_lock()?)
+    }
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         self.0.read_exact_at(buf, offset)
     }

@@ -7,6 +7,7 @@ use isochrone_plan::expr::{Comparison, Expr, Kind, QuantOp};
 use isochrone_types::{Datum, Error};
 
 use crate::large_objects::listing::Listing;
+use crate::past::PastRun;
 use crate::{BATCH_WORK, Exec};
 
 #[derive(Default)]
@@ -16,6 +17,7 @@ pub(crate) struct VirtualRun {
     rows: Option<std::vec::IntoIter<Vec<Datum>>>,
     /// The rows that follow those.
     large_objects: Option<Listing>,
+    past: Option<Box<PastRun>>,
 }
 
 impl VirtualRun {
@@ -26,6 +28,20 @@ impl VirtualRun {
         filter: Option<&Expr>,
         x: &mut Exec<'_>,
     ) -> Result<Option<Batch>, Error> {
+        if let Some(query) = (table as &dyn std::any::Any).downcast_ref() {
+            let (run, mut batch) =
+                (self.past.get_or_insert_with(|| PastRun::new(query, x)), Batch::empty(columns.len()));
+            while batch.is_empty() {
+                let Some(read) = run.next(query, x).await? else { return Ok(None) };
+                for at in 0..read.len() {
+                    let row = Vec::from_iter(columns.iter().map(|column| read.get(*column, at).clone()));
+                    if filter.map_or(Ok(true), |f| eval_true(f, RowRef::Slice(&row), &x.cx()))? {
+                        batch.push_row(row);
+                    }
+                }
+            }
+            return Ok(Some(batch));
+        }
         let row_bytes = ROW_BYTES + columns.len() * size_of::<Datum>();
         let rows = match &mut self.rows {
             Some(rows) => rows,

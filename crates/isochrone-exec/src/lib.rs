@@ -69,6 +69,7 @@ mod merge;
 pub mod moves;
 mod nearest;
 mod ops;
+mod past;
 mod postings;
 mod pushdown;
 mod query_functions;

@@ -15,10 +15,14 @@ const ATTEMPTS_MAX: usize = 10;
 #[derive(Clone, Copy)]
 #[repr(u8)]
 pub enum Space {
+    /// Schedules of backups.
+    BackupSchedule = b'a',
     /// The holder of another row.
     Claim = b'c',
     /// Table ids whose rows wait to be cleared.
     Dropped = b'd',
+    /// Files of backups that wait to be deleted.
+    Expired = b'e',
     /// Table ids whose rows are cleared, or about to be.
     Gone = b'g',
     /// The number that identifies the cluster.
@@ -29,6 +33,10 @@ pub enum Space {
     SecretKey = b'k',
     /// Replication origins.
     Origin = b'o',
+    /// What running backups have stored so far.
+    Checkpoint = b'p',
+    /// Dropped tables whose rows can still be read.
+    Kept = b'r',
     /// Replication slots.
     Slot = b's',
     /// Subscriptions.
@@ -43,8 +51,17 @@ impl Space {
 
     /// Names and values of the rows from this name on.
     pub async fn rows(self, store: &dyn KvStore, from: &[u8]) -> Result<Vec<(Bytes, Bytes)>, Error> {
+        self.scan(store, KeyRange { start: self.key(from), ..KeyRange::prefix(&self.key([])) }).await
+    }
+
+    /// Names and values of the rows whose names begin like this.
+    pub async fn rows_under(self, store: &dyn KvStore, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, Error> {
+        self.scan(store, KeyRange::prefix(&self.key(prefix))).await
+    }
+
+    async fn scan(self, store: &dyn KvStore, range: KeyRange) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let (prefix, mut txn, mut rows) = (self.key([]), begin(store), Vec::new());
-        let mut rest = Some(KeyRange { start: self.key(from), ..KeyRange::prefix(&prefix) });
+        let mut rest = Some(range);
         while let Some(range) = rest {
             let page = txn.peek_scan(&range, PAGE).await.map_err(kv_error)?;
             rows.extend(page.rows.into_iter().map(|(key, value)| (key.slice(prefix.len()..), value)));

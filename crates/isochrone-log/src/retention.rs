@@ -4,7 +4,7 @@
 //!   GL7  The rows of a table id that was committed are cleared only after the id is listed as gone. A reader looks at that list
 //!        after it has read, so it never takes cleared rows for no changes.
 //!
-//! Every gateway sweeps, and every step may be repeated. A crash between a DROP and [`defer_clear`] leaves garbage.
+//! Every gateway sweeps, and every step may be repeated.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,24 +66,37 @@ async fn is_below_threshold(store: &dyn KvStore, key: &[u8], ts: Timestamp) -> R
     }
 }
 
-/// Leaves the rows of table ids that the commit at `ts` has retired to a later sweep.
-pub fn defer_clear(log: &Log, ts: Timestamp, table_ids: impl Iterator<Item = u32>) {
-    let key = |id: u32| Space::Dropped.key([&ts.0.to_be_bytes()[..], &id.to_be_bytes()].concat());
-    let (jobs, rows) = (log.jobs.clone(), Vec::from_iter(table_ids.map(|id| (key(id), Bytes::new()))));
-    if !rows.is_empty() {
-        tokio::spawn(async move {
-            match jobs.store().bulk_write(rows).await {
-                Ok(()) => jobs.wake(),
-                Err(error) => tracing::warn!(%error, "rows of a dropped table were not removed"),
-            }
-        });
-    }
+/// The name of the record of a table id that the commit at `ts` has retired.
+pub fn record_name(ts: Timestamp, table_id: u32) -> Vec<u8> {
+    [&ts.0.to_be_bytes()[..], &table_id.to_be_bytes()].concat()
 }
 
-/// When a table id was retired, and the id.
-fn retired(name: &Bytes) -> Result<(Timestamp, u32), Error> {
+/// The inverse of [`record_name`].
+pub fn retired(name: &Bytes) -> Result<(Timestamp, u32), Error> {
     let id = name.last_chunk().ok_or_else(|| Error::corrupted("the key of a dropped table"))?;
     Ok((Reader::new(name.clone()).ts()?, u32::from_be_bytes(*id)))
+}
+
+/// Clears the rows of the dropped tables that are wanted, given when they were dropped and their ids. Returns
+/// the numbers of those that a slot still needs, and of those that were not wanted.
+pub async fn clear_dropped(
+    store: &dyn KvStore,
+    is_wanted: impl Fn(Timestamp, u32) -> bool,
+) -> Result<[usize; 2], Error> {
+    let dropped = Space::Dropped.rows(store, &[]).await?;
+    let (protected, [mut needed, mut others]) = (protected(store).await?, [0; 2]);
+    for (name, _) in &dropped {
+        match retired(name)? {
+            (ts, id) if !is_wanted(ts, id) => others += 1,
+            (ts, _) if ts > protected => needed += 1,
+            (_, id) => {
+                state::update(store, &Space::Gone.key(name), |_| Ok(Some(Bytes::new()))).await?;
+                store.clear_range(keyspace::table_range(id)).await.map_err(kv_error)?;
+                state::update(store, &Space::Dropped.key(name), |_| Ok(None)).await?;
+            }
+        }
+    }
+    Ok([needed, others])
 }
 
 /// GL7: the table ids that were in use at `ts` or later, and whose rows are gone.
@@ -117,21 +130,13 @@ pub(crate) async fn sweep(log: Arc<Log>) -> Result<bool, Error> {
             slot.measure(store, *total.insert(bytes) >> 20 << 20).await?;
         }
     }
-    let due = store.now().minus_micros(GRACE_US).min(protected(store).await?);
-    let dropped = Space::Dropped.rows(store, &[]).await?;
-    for (name, _) in &dropped {
-        let (ts, id) = retired(name)?;
-        if ts <= due {
-            state::update(store, &Space::Gone.key(name), |_| Ok(Some(Bytes::new()))).await?;
-            store.clear_range(keyspace::table_range(id)).await.map_err(kv_error)?;
-            state::update(store, &Space::Dropped.key(name), |_| Ok(None)).await?;
-        }
-    }
+    let due = store.now().minus_micros(GRACE_US);
+    let left = clear_dropped(store, |ts, _| ts <= due).await?;
     for (name, _) in Space::Gone.rows(store, &[]).await? {
         if !is_collected(&log, retired(&name)?.0).await? {
             break;
         }
         state::update(store, &Space::Gone.key(name), |_| Ok(None)).await?;
     }
-    Ok(!slots.is_empty() || !dropped.is_empty())
+    Ok(!slots.is_empty() || left != [0, 0])
 }

@@ -1,6 +1,7 @@
 //! The tables of the schema `isochrone` about placement and healing.
 
 use isochrone_base::{NodeId, keyspace};
+use isochrone_catalog::dropped::Dropped;
 use isochrone_placement::{Descriptor, Intent, Shard, Survey, explain};
 use isochrone_types::Datum::{Bool, Float8, Int4, Null};
 use isochrone_types::store_error::kv_error;
@@ -135,4 +136,26 @@ pub(crate) async fn checksums(s: &Source<'_>) -> Rows {
             ]
         })
         .collect())
+}
+
+pub(crate) async fn dropped_tables(s: &Source<'_>) -> Rows {
+    let (db, databases) = (&s.names.db, s.names.databases());
+    let Some(placement) = db.store().placement() else { return Ok(Vec::new()) };
+    let settings = placement.settings().await.map_err(kv_error)?;
+    let time = |ts: isochrone_base::Timestamp| {
+        Datum::Timestamptz(ts.micros() as i64 - isochrone_types::EPOCH_2000_US)
+    };
+    let row = |table: Dropped| {
+        let database = databases.iter().find(|(_, oid)| *oid == table.database).map(|(name, _)| &**name);
+        let (as_of, expiry) = (table.at.prev().to_string(), table.expiry(db, &settings));
+        vec![
+            database.into(),
+            table.schema.into(),
+            table.name.into(),
+            time(table.at),
+            as_of.into(),
+            time(expiry),
+        ]
+    };
+    Ok(Dropped::all(&**db.store()).await?.into_iter().map(row).collect())
 }

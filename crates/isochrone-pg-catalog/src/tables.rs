@@ -219,6 +219,11 @@ const OWN_TABLES: &[(&str, &str, MakeRows)] = &[
         later!(crate::placement::jobs),
     ),
     ("checksums", "shard int8, node int4, checksum text, agrees bool", later!(crate::placement::checksums)),
+    (
+        "dropped_tables",
+        "database text, schema_name text, table_name text, dropped_at timestamptz, as_of text, kept_until timestamptz",
+        later!(crate::placement::dropped_tables),
+    ),
 ];
 
 /// The query of a view, or of a part of views.

@@ -260,10 +260,12 @@ impl<'p, 'a> Planner<'p, 'a> {
         rest.extend(subs);
         // Joins begin where a key is given.
         let keys: Vec<ColId> = columns.iter().filter(|p| table.is_key(**p)).map(|p| cols[*p]).collect();
-        let rows = 100.0 * plain.iter().filter(|p| p.refers_to(&keys)).map(guess).product::<f64>();
+        let past = (&*table as &dyn std::any::Any).downcast_ref::<crate::bind::past::PastQuery>();
+        let all = past.map_or(100.0, |query| query.plan.kind.root().rows.max(100.0));
+        let rows = all * plain.iter().filter(|p| p.refers_to(&keys)).map(guess).product::<f64>();
         let filter = if plain.is_empty() { None } else { Some(self.physical(Expr::and(plain), &out)?) };
         let op = NodeOp::Virtual { table: VirtualRef(table), alias, columns, filter };
-        let node = self.node(op, out, rows, Cost::of(100.0));
+        let node = self.node(op, out, rows, Cost::of(all));
         self.filter(node, rest)
     }
 

@@ -391,6 +391,7 @@ fn prepare_here<'a>(
     let (hoisted, assumptions) =
         (hoisted.into_iter().map(|(_, call)| call).collect(), estimates.into_assumptions());
     let used = binder.instances.iter().map(|(t, _)| &t.oid).chain(&binder.cascades).chain(&binder.sequences);
+    let used = used.chain(&binder.read_in_the_past);
     let mut tables = std::collections::BTreeSet::new();
     let locked_first = used.chain(&members.levels).copied().filter(|oid| tables.insert(*oid)).collect();
     tables.extend(binder.linked.iter().copied().chain(members.all()));

@@ -26,6 +26,7 @@ pub mod file_budget;
 pub mod http;
 pub mod http_access;
 mod http_changes;
+mod http_client;
 mod http_login;
 mod http_origin;
 mod initial;

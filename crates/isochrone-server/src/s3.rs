@@ -4,28 +4,31 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
 use hyper::StatusCode;
-use hyper::header::HOST;
-use hyper_util::rt::TokioIo;
+
 use isochrone_backup::Storage;
 use isochrone_kv::BoxFuture;
-use isochrone_net::tls::{self, Connector};
+
 use isochrone_types::Error;
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use object_store::path::Path;
-use object_store::{BackoffConfig, ClientOptions, ObjectStoreExt, RetryConfig};
-use tokio::net::TcpStream;
+use object_store::{
+    BackoffConfig, ClientOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig, UpdateVersion,
+};
+
 use tokio::time::timeout;
 use url::Url;
+
+use crate::http_client::{Endpoint, repeatable};
 
 const PARAMETERS: [&str; 6] = [
     "AWS_ACCESS_KEY_ID",
@@ -35,11 +38,8 @@ const PARAMETERS: [&str; 6] = [
     "AWS_ENDPOINT",
     "AWS_CA_BUNDLE",
 ];
-/// Where Debian, Red Hat and Alpine keep the public authorities.
-const SYSTEM_BUNDLES: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 const URL_BYTES_MAX: usize = 16 << 10;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// For one attempt at one file.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// For how long a request is repeated, and the longest pause between two attempts.
@@ -48,20 +48,18 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Attempts to reach an endpoint that has never answered: it is more likely mistyped than down.
 const FIRST_ATTEMPTS_MAX: u32 = 6;
 
-/// Whether the endpoint is known to exist.
+/// What is known of the endpoint.
 #[derive(Debug, Default)]
 struct Contact {
     has_answered: AtomicBool,
     failures: AtomicU32,
+    lacks_conditions: AtomicBool,
 }
 
 /// Sends each request to the endpoint, on a connection of its own: files are large and few.
 #[derive(Clone, Debug)]
 struct Transport {
-    host: String,
-    port: u16,
-    /// The authorities, if it is https.
-    bundle: Option<PathBuf>,
+    endpoint: Endpoint,
     bytes_max: usize,
     contact: Arc<Contact>,
 }
@@ -72,44 +70,20 @@ fn error_code(body: &[u8]) -> Option<String> {
     Some(code.chars().take_while(char::is_ascii_alphanumeric).take(64).collect())
 }
 
-/// `object_store` sends the request again. That is safe: a file is only ever put whole.
-fn repeatable(error: impl std::error::Error + Send + Sync + 'static) -> HttpError {
-    HttpError::new(HttpErrorKind::Request, error)
-}
-
 impl Transport {
-    async fn exchange(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect((self.host.as_str(), self.port)));
-        let stream = stream.await.map_err(repeatable)?.map_err(repeatable)?;
-        stream.set_nodelay(true).map_err(repeatable)?;
-        let socket = match &self.bundle {
-            None => tls::plain(stream),
-            Some(bundle) => {
-                let lasting = |e| HttpError::new(HttpErrorKind::Unknown, e);
-                let connector = Connector::new(Some(bundle), true, None).map_err(lasting)?;
-                let refused = |e: io::Error| {
-                    if e.kind() == io::ErrorKind::InvalidData { lasting(e) } else { repeatable(e) }
-                };
-                connector.connect(&self.host, stream).await.map_err(refused)?.0
-            }
-        };
-        let uri = std::mem::take(request.uri_mut()).into_parts();
-        if let Some((authority, path)) = uri.authority.zip(uri.path_and_query) {
-            request.headers_mut().entry(HOST).or_insert(authority.as_str().parse().map_err(repeatable)?);
-            *request.uri_mut() = path.into();
-        }
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(socket)).await.map_err(repeatable)?;
-        let _driver = tokio::task::JoinSet::from_iter([connection]);
-        let (mut head, body) = sender.send_request(request).await.map_err(repeatable)?.into_parts();
-        let mut body =
-            axum::body::to_bytes(axum::body::Body::new(body), self.bytes_max).await.map_err(repeatable)?;
+    async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (mut head, mut body) = self.endpoint.exchange(request, self.bytes_max).await?;
         if !head.status.is_success() {
             body = error_code(&body).unwrap_or_default().into();
         }
         // S3 answers a stalled upload with 400, which `object_store` would not repeat.
         if head.status == StatusCode::BAD_REQUEST && body == "RequestTimeout" {
             head.status = StatusCode::REQUEST_TIMEOUT;
+        }
+        // The opposite holds for a header that the store does not know.
+        if head.status == StatusCode::NOT_IMPLEMENTED {
+            self.contact.lacks_conditions.store(true, Relaxed);
+            head.status = StatusCode::BAD_REQUEST;
         }
         Ok(HttpResponse::from_parts(head, body.into()))
     }
@@ -118,7 +92,7 @@ impl Transport {
 #[async_trait::async_trait]
 impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let Contact { has_answered, failures } = &*self.contact;
+        let Contact { has_answered, failures, .. } = &*self.contact;
         match timeout(REQUEST_TIMEOUT, self.exchange(request)).await.map_err(repeatable).flatten() {
             Err(e)
                 if !has_answered.load(Relaxed)
@@ -140,6 +114,7 @@ impl HttpConnector for Transport {
 struct Bucket {
     store: AmazonS3,
     prefix: Path,
+    contact: Arc<Contact>,
 }
 
 impl Storage for Bucket {
@@ -153,6 +128,47 @@ impl Storage for Bucket {
         Box::pin(async move {
             Ok(self.store.put(&self.prefix.clone().join(name), content.into()).await.map(drop)?)
         })
+    }
+
+    fn swap<'a>(
+        &'a self,
+        name: &'a str,
+        old: Option<Vec<u8>>,
+        new: Vec<u8>,
+    ) -> BoxFuture<'a, io::Result<bool>> {
+        use object_store::Error::{AlreadyExists, NotFound, Precondition};
+        Box::pin(async move {
+            let path = self.prefix.clone().join(name);
+            let (mode, found) = match self.store.get(&path).await {
+                Err(NotFound { .. }) => (PutMode::Create, None),
+                found => {
+                    let found = found?;
+                    let version = |tag| PutMode::Update(UpdateVersion { e_tag: Some(tag), version: None });
+                    (found.meta.e_tag.clone().map_or(PutMode::Overwrite, version), Some(found.bytes().await?))
+                }
+            };
+            if found.as_deref() != old.as_deref() {
+                return Ok(false);
+            }
+            match self.store.put_opts(&path, new.clone().into(), mode.into()).await {
+                // A repeated request may have met its own first attempt.
+                Err(AlreadyExists { .. } | Precondition { .. }) => match self.get(name).await? {
+                    found if Some(&found) == old.as_ref() => {
+                        Err(io::Error::other("a conditional write was refused"))
+                    }
+                    found => Ok(found == new),
+                },
+                Err(_) if self.contact.lacks_conditions.load(Relaxed) => {
+                    tracing::warn!("the bucket of a backup does not support conditional writes");
+                    self.put(name, new).await.map(|()| true)
+                }
+                result => Ok(result.map(|_| true)?),
+            }
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move { Ok(self.store.delete(&self.prefix.clone().join(name)).await?) })
     }
 }
 
@@ -197,22 +213,14 @@ pub(crate) fn open(location: &str, query: &str, bytes_max: usize) -> Result<Box<
     let endpoint =
         endpoint.ok_or_else(|| invalid("AWS_ENDPOINT is https://host[:port] or http://host[:port]"))?;
 
-    let system = || {
-        SYSTEM_BUNDLES
-            .into_iter()
-            .find(|path| std::path::Path::new(path).exists())
-            .unwrap_or(SYSTEM_BUNDLES[0])
-    };
     let transport = Transport {
-        host: endpoint.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned(),
-        port: endpoint.port_or_known_default().unwrap_or_default(),
-        bundle: (endpoint.scheme() == "https").then(|| bundle.as_deref().unwrap_or_else(|| system()).into()),
+        endpoint: Endpoint::new(&endpoint, bundle.as_deref()),
         bytes_max,
         contact: Arc::default(),
     };
     let backoff = BackoffConfig { max_backoff: RETRY_PAUSE_MAX, base: 3.0, ..BackoffConfig::default() };
     let builder = AmazonS3Builder::new()
-        .with_http_connector(transport)
+        .with_http_connector(transport.clone())
         .with_retry(RetryConfig { backoff, max_retries: usize::MAX, retry_timeout: RETRY_FOR })
         // A bucket with Object Lock refuses an upload without one.
         .with_checksum_algorithm(Checksum::SHA256)
@@ -222,5 +230,9 @@ pub(crate) fn open(location: &str, query: &str, bytes_max: usize) -> Result<Box<
         .with_access_key_id(key_id)
         .with_secret_access_key(secret);
     let store = token.into_iter().fold(builder, AmazonS3Builder::with_token).build();
-    Ok(Box::new(Bucket { store: store.map_err(|e| invalid(&e.to_string()))?, prefix }))
+    Ok(Box::new(Bucket {
+        store: store.map_err(|e| invalid(&e.to_string()))?,
+        prefix,
+        contact: transport.contact,
+    }))
 }

@@ -27,6 +27,7 @@ mod filter;
 pub mod jobs;
 pub mod lost_writes;
 pub mod notices;
+pub mod past;
 pub mod placement;
 pub mod queues;
 pub mod races;

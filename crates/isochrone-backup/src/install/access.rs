@@ -1,12 +1,14 @@
 //! RESTORE DATABASE: the roles of a backup, and the owner, privileges and settings of the database itself.
 //!
-//! Nothing that the backup gives to a role goes to another role that has its name or its oid in this cluster.
+//! Nothing that the backup gives to a role goes to another role that has its oid in this cluster, nor to one
+//! that has its name unless the statement asks for that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use isochrone_base::keyspace;
+use isochrone_base::{Bytes, keyspace};
+use isochrone_catalog::codec::Descriptor;
 use isochrone_catalog::defaults::{self, Change};
-use isochrone_catalog::grants::{Grants, Kind, OWNER};
+use isochrone_catalog::grants::{Grants, Kind};
 use isochrone_catalog::roles::{ATTRIBUTES, PUBLIC, RoleDescriptor, SUPERUSER};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{codec, store};
@@ -16,24 +18,64 @@ use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 
 use super::oid_taken;
-use crate::Restored;
+use crate::restore::{Restored, RestoredDatabase};
 
 /// Roles that one warning names. The others are counted.
 const ROLES_NAMED_MAX: usize = 20;
 
-/// Restores all that into the database `target`. Returns warnings about what differs from the backup.
+/// The oid of `pg_authid`.
+const ROLES_CLASS: u32 = 1_260;
+
+/// The oids of roles here, by those in the backup.
+pub(super) struct RoleMap(BTreeMap<u32, u32>);
+
+impl RoleMap {
+    fn get(&self, role: u32) -> Option<u32> {
+        self.0.get(&role).copied()
+    }
+
+    pub fn grants(&self, grants: &Grants) -> Grants {
+        grants.with_roles(|role| self.get(role))
+    }
+
+    /// A row of the backup's catalog as it is to be stored here, if at all.
+    pub fn descriptor(&self, row: &Bytes) -> Result<Option<(Descriptor, Bytes)>, Error> {
+        let mut descriptor = codec::decode(row.clone())?;
+        let row = match &mut descriptor {
+            Descriptor::Comment(c) if c.class == ROLES_CLASS && self.get(c.oid) != Some(c.oid) => {
+                return Ok(None);
+            }
+            Descriptor::Grants(grants) => {
+                *grants = self.grants(grants);
+                codec::encode_grants(grants).into()
+            }
+            Descriptor::Table(table) => {
+                for policy in &mut table.row_security.policies {
+                    policy.roles = policy.roles.iter().filter_map(|role| self.get(*role)).collect();
+                }
+                codec::encode_table(table).into()
+            }
+            _ => row.clone(),
+        };
+        Ok(Some((descriptor, row)))
+    }
+}
+
+/// Restores the owner, the privileges and the settings of a database into `target`.
 pub(super) async fn restore(
     ctx: &mut DdlContext<'_>,
-    restored: &Restored,
+    restored: &RestoredDatabase,
     target: u32,
-) -> Result<Vec<String>, Error> {
-    let mut warnings = Vec::new();
-    let present = roles(ctx, restored, &mut warnings).await?;
-    grants(ctx, restored, target, &present, &mut warnings)?;
+    roles: &RoleMap,
+    warnings: &mut Vec<String>,
+) -> Result<(), Error> {
+    grants(ctx, restored, target, roles, warnings)?;
     match &restored.settings {
         Some(all) => {
-            for (role, values) in all.iter().filter(|(role, _)| present.contains(role)) {
-                settings(ctx, target, *role, values).await?;
+            for (role, values) in all {
+                if let Some(role) = roles.get(*role) {
+                    settings(ctx, target, role, values).await?;
+                }
             }
         }
         None => warnings.push(
@@ -42,7 +84,7 @@ pub(super) async fn restore(
                 .into(),
         ),
     }
-    Ok(warnings)
+    Ok(())
 }
 
 fn listing(text: &str, names: &[String]) -> Option<String> {
@@ -51,62 +93,84 @@ fn listing(text: &str, names: &[String]) -> Option<String> {
     (!names.is_empty()).then(|| format!("{text}: {}{more}", named.join(", ")))
 }
 
-/// Creates the missing roles that are needed. Returns the oids that mean the same role here as in the backup.
-async fn roles(
+fn needs_role(database: &RestoredDatabase, role: u32) -> bool {
+    let objects = &database.names.snapshot;
+    !objects.grants.is_empty()
+        || objects.tables().any(|table| !table.row_security.policies.is_empty())
+        || database.large_objects.is_some()
+        || database.grants.as_ref().is_some_and(|grants| grants.mentions(role))
+        || database.settings.as_ref().is_some_and(|settings| settings.contains_key(&role))
+}
+
+/// Finds the backup's roles here, and creates the missing ones that are needed.
+pub(super) async fn roles(
     ctx: &mut DdlContext<'_>,
     restored: &Restored,
     warnings: &mut Vec<String>,
-) -> Result<BTreeSet<u32>, Error> {
-    let (backup, root) = (&restored.names.snapshot, ctx.root());
-    let objects_have_grants = backup.grants.values().next().is_some() || restored.large_objects.is_some();
-    let (mut present, mut missing, mut left_out) = (BTreeSet::new(), Vec::new(), Vec::new());
-    for (oid, role) in &backup.roles.0 {
-        let is_same = |name: &str| restored.same_cluster || name == role.name || *oid < store::FIRST_USER_OID;
-        if root.roles.0.get(oid).is_some_and(|here| is_same(&here.name)) {
-            present.insert(*oid);
-        } else if objects_have_grants
-            || restored.grants.as_ref().is_some_and(|grants| grants.mentions(*oid))
-            || restored.settings.as_ref().is_some_and(|settings| settings.contains_key(oid))
+) -> Result<RoleMap, Error> {
+    let (here, options, mut map) =
+        (ctx.root().roles.clone(), &restored.job.options, RoleMap(BTreeMap::new()));
+    for (&oid, role) in &restored.roles.0 {
+        let is_same = |name: &str| restored.same_cluster || name == role.name || oid < store::FIRST_USER_OID;
+        let namesake = here.iter().find(|other| options.matches_roles && other.name == role.name);
+        if let Some(same) = here.0.get(&oid).filter(|other| is_same(&other.name)).or(namesake) {
+            map.0.insert(oid, same.oid);
+        } else if options.cluster || restored.databases.iter().any(|database| needs_role(database, oid)) {
+            let is_taken =
+                here.0.contains_key(&oid) || ctx.txn.peek(&role.key()).await.map_err(kv_error)?.is_some();
+            map.0.insert(oid, if is_taken { store::new_oid(ctx.store()).await? } else { oid });
+        }
+    }
+    let mut taken = BTreeSet::from_iter(here.iter().map(|role| role.name.clone()));
+    let (mut created, mut kept) = (Vec::new(), Vec::new());
+    for (old, &oid) in &map.0 {
+        let old = &restored.roles.0[old];
+        let mut role = match here.0.get(&oid) {
+            Some(_) if !options.cluster => continue,
+            Some(role) => {
+                kept.extend((oid >= store::FIRST_USER_OID).then(|| format!("\"{}\"", role.name)));
+                RoleDescriptor::clone(role)
+            }
+            None => {
+                let (member_of, settings) = Default::default();
+                let mut role = RoleDescriptor { oid, member_of, settings, ..RoleDescriptor::clone(old) };
+                while !taken.insert(role.name.clone()) {
+                    role.name = format!("{}_{}", role.name, old.oid);
+                }
+                if !options.cluster {
+                    // It gets no password, so it may not log in.
+                    role.attributes = ATTRIBUTES.map(|attribute| attribute != "login" && role.has(attribute));
+                    role.verifier = None;
+                    created.push(format!("\"{}\"", role.name));
+                }
+                role
+            }
+        };
+        for (group, admin) in
+            old.member_of.iter().filter_map(|(group, admin)| Some((map.get(*group)?, *admin)))
         {
-            match ctx.txn.peek(&store::descriptor_key(FIRST_DATABASE, *oid)).await.map_err(kv_error)? {
-                None => missing.push(RoleDescriptor::clone(role)),
-                Some(_) if objects_have_grants => return Err(oid_taken()),
-                Some(_) => left_out.push(format!("\"{}\"", role.name)),
+            // A membership that this cluster has the other way round stays as it is.
+            if !ctx.root().roles.memberships(group, false).contains(&oid) {
+                role.member_of.entry(group).or_insert(admin);
             }
         }
-    }
-    present.extend(missing.iter().map(|role| role.oid));
-    let mut taken = BTreeSet::from_iter(root.roles.iter().map(|role| role.name.clone()));
-    let (mut created, mut root) = (Vec::new(), root.edit());
-    for mut role in missing {
-        // It has no password, so it may not log in.
-        role.attributes = ATTRIBUTES.map(|attribute| attribute != "login" && role.has(attribute));
-        role.member_of.retain(|group, _| present.contains(group));
-        role.settings.clear();
-        while !taken.insert(role.name.clone()) {
-            role.name = format!("{}_{}", role.name, role.oid);
+        for (name, value) in old.settings.iter().filter(|((database, _), _)| *database == 0) {
+            role.settings.entry(name.clone()).or_insert_with(|| value.clone());
         }
-        created.push(format!("\"{}\"", role.name));
-        let key = store::descriptor_key(FIRST_DATABASE, role.oid);
-        ctx.txn.put(key, Some(codec::encode_role(&role).into())).map_err(kv_error)?;
-        store::add(&mut root, codec::Descriptor::Role(role));
+        if here.0.get(&oid).is_none_or(|before| **before != role) {
+            put_role(ctx, oid, Some(role))?;
+        }
     }
-    root.share_roles();
-    ctx.state.overlay = Some(root.into());
     warnings.extend(listing("roles that this cluster lacks were created with NOLOGIN", &created));
-    warnings.extend(listing(
-        "roles whose oids are taken in this cluster were left out, with their ownership of the database, \
-         their privileges on it and their settings",
-        &left_out,
-    ));
-    Ok(present)
+    warnings.extend(listing("roles that this cluster has keep their passwords and attributes", &kept));
+    Ok(map)
 }
 
 fn grants(
     ctx: &mut DdlContext<'_>,
-    restored: &Restored,
+    restored: &RestoredDatabase,
     target: u32,
-    present: &BTreeSet<u32>,
+    roles: &RoleMap,
     warnings: &mut Vec<String>,
 ) -> Result<(), Error> {
     // In another cluster, a database that exists already may have the oid of an object of the backup. The two
@@ -133,13 +197,7 @@ fn grants(
                 .into(),
         );
     } else {
-        grants = Grants { oid: target, ..backup.clone() };
-        grants.acls.values_mut().for_each(|acl| acl.0.retain(|item| present.contains(&item[0])));
-        if !present.contains(&grants.owner) {
-            grants.owner = SUPERUSER;
-            grants.acls.values_mut().for_each(|acl| acl.add([SUPERUSER, Kind::Database.all(), 0, OWNER]));
-        }
-        grants.revoke_abandoned();
+        grants = Grants { oid: target, ..roles.grants(backup) };
     }
     ctx.txn
         .put(store::grants_key(target, target), Some(codec::encode_grants(&grants).into()))

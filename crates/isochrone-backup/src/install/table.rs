@@ -1,18 +1,19 @@
 //! RESTORE TABLE: a table of a backup becomes a new one, with its own indexes and sequences. Nothing ties it to other tables or roles.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::rows::index_range;
-use isochrone_catalog::{Names, store};
+use isochrone_catalog::{Names, past, store};
 use isochrone_ddl::{DdlContext, expressions, index_keys};
 use isochrone_jobs::state::PAGE;
 use isochrone_syntax::name::{Name, made_name};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState, Type};
+
+const OTHER_WAYS: &str = "Restore the whole database from a backup, or select the rows AS OF SYSTEM TIME.";
 
 /// Schema and name of a table in the backup, and of the one to make.
 #[derive(Clone, Debug)]
@@ -21,15 +22,19 @@ pub struct TableCopy {
     pub to: (String, String),
 }
 
-/// Do the stored values of a type mean the same in both catalogs, given that those of its parts do?
-fn is_same_type(ty: Type, then: &Names, now: &Names) -> bool {
-    if let Some(old) = then.snapshot.enums.get(&ty.oid()) {
-        let new = now.snapshot.enums.get(&ty.oid());
-        return new.is_some_and(|new| old.labels.iter().all(|label| new.labels.contains(label)));
+/// 42804 unless the types and collations of a table mean the same in both catalogs.
+pub(crate) fn check_types(table: &TableDescriptor, then: &Names, now: &Names) -> Result<(), Error> {
+    let is_here = |c: &Collation| {
+        c.built_in_name().is_some()
+            || now.snapshot.objects.get(c.oid()).and_then(|o| Collation::of(o)).as_ref() == Some(c)
+    };
+    let [old, new] = [then, now].map(|names| names.snapshot.collator(None, Type::Text));
+    if old != new || !table.collations().all(is_here) {
+        let message = "the table's collations are not what they were at that time";
+        return Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint(OTHER_WAYS));
     }
-    let [old, new] =
-        [then, now].map(|names| (names.type_place(ty), names.parts_of(ty).map(|p| (&p.columns, &p.checks))));
-    old == new
+    let types = table.columns.iter().map(|column| column.declared()).collect();
+    past::check_types(types, then, now).map_err(|e| e.with_hint(OTHER_WAYS))
 }
 
 impl TableCopy {
@@ -58,35 +63,12 @@ impl TableCopy {
             return Err(Error::unsupported("RESTORE TABLE of a partitioned table")
                 .with_hint("Restore its partitions and attach them, or restore the whole database."));
         }
-        let is_here = |c: &Collation| {
-            c.built_in_name().is_some()
-                || now.snapshot.objects.get(c.oid()).and_then(|o| Collation::of(o)).as_ref() == Some(c)
-        };
-        let [old, new] = [then, now].map(|names| names.snapshot.collator(None, Type::Text));
-        if old != new || !table.collations().all(is_here) {
-            let message =
-                "the table's collations are not what they are in the backup: restore the whole database";
-            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
-        }
-        let (mut columns, mut seen) = (Vec::from_iter(&table.columns), BTreeSet::new());
-        while let Some(ty) = columns.pop().map(|c| c.declared().element().unwrap_or(c.declared())) {
-            if !ty.is_user_defined() || !seen.insert(ty.oid()) {
-                continue;
-            }
-            if !is_same_type(ty, then, now) {
-                let message = format!(
-                    "type \"{}\" is not what it is in the backup: restore the whole database",
-                    then.type_name(ty).1
-                );
-                return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
-            }
-            columns.extend(then.parts_of(ty).into_iter().flat_map(|parts| &parts.columns));
-        }
+        check_types(table, then, now)?;
         Ok(table.clone())
     }
 
-    /// Writes the descriptors. Those in `then` have their new table ids and counters.
-    pub(super) async fn create(&self, ctx: &mut DdlContext<'_>, then: &Names) -> Result<(), Error> {
+    /// Writes the descriptors, and returns the oid. Those in `then` have their new table ids and counters.
+    pub(crate) async fn create(&self, ctx: &mut DdlContext<'_>, then: &Names) -> Result<u32, Error> {
         let (old, (schema, name)) = (self.source(then, &ctx.names())?, self.to.clone());
         ctx.names().schema_for(&Name { schema: Some(schema.clone()), ..Name::default() })?;
         let mut table = TableDescriptor {
@@ -136,7 +118,7 @@ impl TableCopy {
         }
         ctx.state.made.insert(table.oid);
         ctx.write_table(table.clone())?;
-        journal_rows(ctx, ctx.database.oid, &table).await
+        journal_rows(ctx, ctx.database.oid, &table).await.map(|()| table.oid)
     }
 }
 

@@ -42,6 +42,7 @@ pub fn encode_role(role: &RoleDescriptor) -> Vec<u8> {
         put_str(out, name);
         put_str(out, value);
     });
+    out.extend(role.is_displaced.then_some(1));
     out
 }
 
@@ -55,6 +56,7 @@ pub(super) fn get_role(r: &mut Reader) -> Result<RoleDescriptor, DecodeError> {
         valid_until: get_list(r, get_i64)?.pop(),
         member_of: get_list(r, |r| Ok((r.u32()?, get_flags(r)? == [true])))?.into_iter().collect(),
         settings: get_list(r, |r| Ok(((r.u32()?, get_str(r)?), get_str(r)?)))?.into_iter().collect(),
+        is_displaced: r.remaining() > 0 && r.u8()? == 1,
     })
 }
 

@@ -19,7 +19,8 @@ pub const NAME: &str = "default_transaction_isolation";
 const BY_FLAG: u8 = 0;
 const BY_SQL: u8 = 1;
 
-fn key() -> Key {
+/// The key of the setting.
+pub fn key() -> Key {
     [&[keyspace::SYSTEM, b's'], NAME.as_bytes()].concat()
 }
 

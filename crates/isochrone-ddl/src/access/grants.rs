@@ -23,7 +23,7 @@ fn get(ctx: &DdlContext<'_>, oid: u32, kind: Kind) -> Grants {
 }
 
 /// Writes or removes the grants on an object.
-fn put(ctx: &mut DdlContext<'_>, oid: u32, mut grants: Option<Grants>) -> Result<(), Error> {
+pub(crate) fn put(ctx: &mut DdlContext<'_>, oid: u32, mut grants: Option<Grants>) -> Result<(), Error> {
     check_version(ctx)?;
     ctx.settings.interrupt.check()?;
     let own = ctx.database.oid;

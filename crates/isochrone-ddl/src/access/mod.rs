@@ -20,7 +20,7 @@ use crate::{DdlContext, schema};
 
 pub use checks::Need;
 pub use grants::settle;
-pub(crate) use grants::{first_owner, owner_to, resolve};
+pub(crate) use grants::{first_owner, owner_to, put as put_grants, resolve};
 pub(crate) use roles::set as set_default;
 pub use roles::{forget_database, put as put_role};
 

@@ -46,7 +46,9 @@ pub fn put(ctx: &mut DdlContext<'_>, oid: u32, role: Option<RoleDescriptor>) -> 
             format!("memberships and settings of a role can take at most {ROLE_BYTES_MAX} bytes"),
         ));
     }
-    ctx.txn.put(store::descriptor_key(FIRST_DATABASE, oid), row.map(Into::into)).map_err(kv_error)?;
+    if let Some(stored) = role.as_ref().or(ctx.root().roles.0.get(&oid).map(|old| &**old)) {
+        ctx.txn.put(stored.key(), row.map(Into::into)).map_err(kv_error)?;
+    }
     ctx.edit_root(|root| {
         let roles = &mut Arc::make_mut(&mut root.roles).0;
         roles.remove(&oid);

@@ -293,7 +293,10 @@ impl Binder<'_> {
                 self.note_from_item(&shown, first);
                 let rel = self.visible_rows(rel, &t, &cols)?;
                 let mut entries = match source {
-                    Some(source) => self.source_entries(&source, &t, &cols, &shown),
+                    Some(source) => {
+                        super::past::check_source(&source, &t)?;
+                        self.source_entries(&source, &t, &cols, &shown)
+                    }
                     None => Self::table_entries(&t, &cols, &shown),
                 };
                 rename(&mut entries, item)?;

@@ -55,6 +55,12 @@ const CHANGES: Function = function(
 const FUNCTIONS: &[Function] = &[
     CHANGES,
     Function { name: "isochrone.change_history", ..CHANGES },
+    function(
+        "isochrone.undo",
+        (2, 2),
+        &[Text, Text],
+        &[("statement", Text), ("table", Text), ("key", Jsonb), ("changed_by", Text)],
+    ),
     function("pg_logical_emit_message", (3, 3), &[Bool, Text, Text], &[("", LSN)]),
     function("pg_replication_origin_create", (1, 1), &[Text], &[("", Oid)]),
     function("pg_replication_origin_drop", (1, 1), &[Text], &[("", Void)]),

@@ -52,6 +52,7 @@ mod operators;
 mod ordered_set;
 mod overloads;
 mod parameters;
+pub mod past;
 mod permissions;
 pub mod policies;
 pub(crate) mod positional;
@@ -300,6 +301,8 @@ pub struct Binder<'a> {
     pub(crate) linked: Vec<u32>,
     /// Oids of the sequences that it uses.
     pub(crate) sequences: Vec<u32>,
+    /// Oids of the tables that its queries AS OF SYSTEM TIME read.
+    pub(crate) read_in_the_past: Vec<u32>,
     /// Oids of the tables that referential actions may change.
     pub(crate) cascades: Vec<u32>,
     /// The columns that stored expressions name.
@@ -387,6 +390,7 @@ impl<'a> Binder<'a> {
             instances: Vec::new(),
             linked: Vec::new(),
             sequences: Vec::new(),
+            read_in_the_past: Vec::new(),
             cascades: Vec::new(),
             references: Vec::new(),
             settings_dependent: false,

@@ -64,6 +64,7 @@ impl Binder<'_> {
         cols: &[ColId],
     ) -> Result<Expr, Error> {
         let source = sources.first().ok_or_else(|| Error::corrupted("a policy without its table"))?;
+        super::past::check_source(source, table)?;
         let mut entries = self.source_entries(source, table, cols, &source.name.as_str().into());
         entries
             .iter_mut()

@@ -91,6 +91,13 @@ impl Binder<'_> {
             let message = format!("cannot use subquery in {}", stored.singular());
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
+        if let (QueryBody::Select(select), Some(past)) = (&q.body, self.catalog.past())
+            && select.as_of.is_some()
+            && !self.is_in_view()
+        {
+            let bound = self.past_query(q, past.clone())?;
+            return if keep_unknown { self.with_untyped_literals(bound, &select.items) } else { Ok(bound) };
+        }
         let visible = self.cte_scope.len();
         self.with_clause(q.with.as_ref())?;
         let mut result = match (&q.body, recursive) {

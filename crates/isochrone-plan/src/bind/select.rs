@@ -77,7 +77,10 @@ impl Binder<'_> {
         }
         // The session sets the time for a client's statement.
         if s.as_of.is_some()
-            && (self.is_defining() || self.is_in_view() || self.catalog.variables().is_some())
+            && (self.is_defining()
+                || self.is_in_view()
+                || self.catalog.variables().is_some()
+                || self.catalog.past().is_some())
         {
             return Err(Error::unsupported("AS OF SYSTEM TIME in a stored definition"));
         }

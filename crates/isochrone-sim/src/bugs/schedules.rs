@@ -3,8 +3,8 @@
 use isochrone_base::bank::{self, Bug};
 
 use crate::script::{
-    clock_steps, columns, commits, concurrency, edits, exclusion, jobs, lost_writes, notices, queues, races,
-    sequences, sessions, slots, write_skew,
+    clock_steps, columns, commits, concurrency, edits, exclusion, jobs, lost_writes, notices, past, queues,
+    races, sequences, sessions, slots, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -85,6 +85,9 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("slot-ignores-open-writers", slots::slot_beside_an_open_writer),
     ("new-gateway-keeps-no-journal", slots::writer_after_a_restart),
     ("slot-begins-during-a-leap", slots::slot_during_a_leap),
+    ("past-keeps-old-privileges", past::revoked_and_dropped),
+    ("past-reads-a-dropped-index", past::dropped_index),
+    ("past-ignores-a-purge", past::purge_under_a_cursor),
     ("declined-edit-leaves-no-record", edits::copy_of_a_declined_edit),
     ("skipped-row-counts-as-validated", concurrency::snapshot_moves_after_a_lost_lock),
     ("silent-node-counts-as-observed", concurrency::reader_that_observes_nobody),

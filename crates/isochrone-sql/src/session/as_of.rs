@@ -31,6 +31,14 @@ pub enum AsOf {
     Since(Moment),
 }
 
+/// The AS OF SYSTEM TIME of a statement.
+#[derive(Clone, Copy)]
+pub(super) struct Clause {
+    pub as_of: AsOf,
+    /// The statement writes, and only the queries that have the clause read the past.
+    pub feeds: bool,
+}
+
 impl AsOf {
     /// What the expression after AS OF SYSTEM TIME asks for.
     pub(super) fn new(expr: &Expr) -> Result<AsOf, Error> {
@@ -113,7 +121,7 @@ impl Visitor for Times {
 }
 
 /// What a statement asks for. `text` is what it was parsed from.
-pub(super) fn find(tree: &Tree<Dml>, text: &str) -> Result<Option<AsOf>, Error> {
+pub(super) fn find(tree: &Tree<Dml>, text: &str) -> Result<Option<Clause>, Error> {
     if !is_mentioned(text) {
         return Ok(None);
     }
@@ -123,7 +131,7 @@ pub(super) fn find(tree: &Tree<Dml>, text: &str) -> Result<Option<AsOf>, Error> 
     if times.iter().any(|time| *time != times[0]) {
         return Err(Error::unsupported("more than one time in a statement AS OF SYSTEM TIME"));
     }
-    Ok(times.first().copied())
+    Ok(times.first().map(|&as_of| Clause { as_of, feeds: !matches!(**tree, Dml::Query(_)) }))
 }
 
 #[cfg(test)]
@@ -134,6 +142,7 @@ mod tests {
 
     fn find(text: &str) -> Result<Option<AsOf>, Error> {
         super::find(&isochrone_syntax::parser::parse_dml(text)?, text)
+            .map(|found| found.map(|clause| clause.as_of))
     }
 
     fn asked(expression: &str) -> Result<AsOf, String> {

@@ -37,7 +37,13 @@ fn is_ordinary(statement: &Utility) -> bool {
         | Maintenance(_)
         | Lock(_)
         | Checkpoint => true,
-        Do { .. } | Placement(_) | Backup(_) | CancelJob(_) | Subscription(..) | Replication(_) => false,
+        Do { .. }
+        | Placement(_)
+        | Backup(_)
+        | Recovery(_)
+        | CancelJob(_)
+        | Subscription(..)
+        | Replication(_) => false,
     }
 }
 

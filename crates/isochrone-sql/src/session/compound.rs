@@ -135,9 +135,10 @@ impl Session {
             (Made::Table(Some(_)), TableSource::Execute(_)) => return Ok("SELECT 0".to_owned()),
             _ => return Ok("CREATE TABLE AS".to_owned()),
         };
+        let is_fed = self.feeding_past().is_some();
         let insert = query.map(|mut query| {
             // A WITH query that changes rows must stand at the top.
-            let with = query.with.take();
+            let with = query.with.take_if(|_| !is_fed);
             let mut insert = builder::insert(builder::qualified(&table.schema, &table.name), Some(query));
             insert.with = with;
             Dml::Insert(insert)

@@ -43,8 +43,9 @@ pub struct Planned {
     pub(super) locks: Vec<(u32, Mode)>,
     /// The last change of one of its tables by DDL. Later snapshots need no look at each of them.
     pub(super) valid_from: isochrone_base::Timestamp,
-    /// The time that it asks for.
+    /// The time that its transaction must read.
     pub as_of: Option<AsOf>,
+    clause: Option<as_of::Clause>,
     /// The plan that has taken its place, under newer statistics.
     pub(super) successor: std::sync::RwLock<Option<Arc<Planned>>>,
     /// Its plans for other values of its parameters.
@@ -109,7 +110,8 @@ pub fn make_plan(
     values: &[Datum],
     settings: &Settings,
 ) -> Result<Arc<Planned>, Error> {
-    let as_of = as_of::find(tree, text)?;
+    let clause = as_of::find(tree, text)?;
+    let as_of = clause.filter(|_| view.past().is_none()).map(|clause| clause.as_of);
     let plan = isochrone_plan::prepare(tree, text, view, declared, values, settings)?;
     let writes = plan.kind.target().or_else(|| plan.changes.first()?.1.target());
     let locks = lock_table::locks_of(&plan, view.snapshot());
@@ -121,6 +123,7 @@ pub fn make_plan(
         writes,
         locks,
         as_of,
+        clause,
         successor: Default::default(),
         variants: Default::default(),
         edit_pause: AtomicU32::new(0),
@@ -165,7 +168,8 @@ impl Session {
         self.share_names();
         let view = SessionView::new(self.names(), self.shared.clone())
             .within(self.nesting.variables.clone(), self.settings.is_replica())
-            .for_cursor(std::mem::take(&mut self.nesting.cursor));
+            .for_cursor(std::mem::take(&mut self.nesting.cursor))
+            .with_past(self.feeding_past());
         let stamp = CatalogView::version(&view);
         if self.txn.is_none() && self.block.status == TxnStatus::Idle {
             // Literals such as 'now' are read while binding.
@@ -181,8 +185,11 @@ impl Session {
     /// The portal's plan, made again if catalog or settings have changed since.
     fn current_plan(&mut self, prepared: &Arc<Prepared>) -> Result<PlanRef, Error> {
         let (stamp, fingerprint) = (self.stamp(), self.settings.fingerprint());
+        // Such a plan has its moment in it.
+        let is_fed = |p: &PlanRef| p.plan.clause.is_some_and(|clause| clause.feeds);
         if let Some(p) = &prepared.plan
             && p.stamp == stamp
+            && !is_fed(p)
             && p.fingerprint == fingerprint
         {
             return Ok(p.clone());
@@ -191,6 +198,7 @@ impl Session {
         if let Some(found) = found
             && !prepared.is_inner
             && let Some(p) = &found.plan
+            && !is_fed(p)
         {
             check_same(prepared, &p.plan)?;
             return Ok(p.clone());
@@ -240,6 +248,10 @@ impl Session {
             let losses = self.db.catalog().losses();
             self.db.settle().await?;
             self.rebase()?;
+            let clause = prepared.plan.as_ref().and_then(|first| first.plan.clause);
+            if clause.is_some() || self.reads_the_past() {
+                self.open_past(clause).await?;
+            }
             let mut reference = self.current_plan(prepared)?;
             reference.plan.permitted()?;
             self.lock_relations(&reference.plan, params).await?;
@@ -286,6 +298,7 @@ impl Session {
         let lock_wait = self.settings.lock_timeout().unwrap_or(isochrone_kv::LOCK_WAIT_MAX);
         if self.transaction().fixed {
             self.settings.require_historical_reads(snapshot)?;
+            self.check_past(planned.tables()).await?;
         }
         let is_alone = self.nesting.is_alone() && self.current.window_end.is_none();
         let keeps_writes = !nested && self.saves.is_empty();

@@ -1,6 +1,5 @@
 //! The statements of the global log, and the commands of a replication connection.
 
-use isochrone_backup::{JobSession, Request};
 use isochrone_base::Timestamp;
 use isochrone_catalog::publication::flag;
 use isochrone_changes::plugin::Options;
@@ -9,16 +8,12 @@ use isochrone_kv::{BoxFuture, Isolation, KvTxn};
 use isochrone_log::lsn::{lsn_text, parse_lsn, snapshot_name};
 use isochrone_log::slots::Slot;
 use isochrone_pgwire::face::TxnStatus;
-use isochrone_syntax::ast::{
-    self, Backup, BackupOption, BackupTask, Ident, ReplicationCommand, SubscriptionAction, Utility,
-    UtilityOption,
-};
+use isochrone_syntax::ast::{self, Ident, ReplicationCommand, SubscriptionAction, Utility, UtilityOption};
 use isochrone_syntax::moment::Moment;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
-use super::definitions::Job;
 use super::run::Reply;
 use super::utility::{Modes, lower};
 use super::{AsOf, Session};
@@ -33,9 +28,9 @@ pub(super) struct Replication {
     sender: Option<Box<Sender>>,
 }
 
-/// The columns of a backup's or a replication command's result. Other statements have none.
+/// The columns of a replication command's result. Other statements have none.
 pub(super) fn columns(statement: &Utility) -> &'static [(&'static str, Type)] {
-    use Type::{Int4, Int8, Text};
+    use Type::{Int4, Text};
     match statement {
         Utility::Replication(ReplicationCommand::IdentifySystem) => {
             &[("systemid", Text), ("timeline", Int4), ("xlogpos", Text), ("dbname", Text)]
@@ -46,7 +41,7 @@ pub(super) fn columns(statement: &Utility) -> &'static [(&'static str, Type)] {
             ("snapshot_name", Text),
             ("output_plugin", Text),
         ],
-        Utility::Backup(_) => &[("job", Text), ("as_of", Text), ("bytes", Int8)],
+
         _ => &[],
     }
 }
@@ -54,27 +49,6 @@ pub(super) fn columns(statement: &Utility) -> &'static [(&'static str, Type)] {
 /// An option without a value is true.
 fn pairs(options: &[UtilityOption]) -> Options {
     options.iter().map(|o| (o.name.value.clone(), o.value.as_deref().unwrap_or("true").to_owned())).collect()
-}
-
-fn request(backup: &Backup) -> Result<Request, Error> {
-    let moment = match backup.as_of.as_ref().map(AsOf::new).transpose()? {
-        None => None,
-        Some(AsOf::Exact(moment)) if !matches!(backup.task, BackupTask::Backup { .. }) => Some(moment),
-        Some(_) => return Err(Error::unsupported("this AS OF SYSTEM TIME in BACKUP or RESTORE")),
-    };
-    let (task, location) = (backup.task.clone(), backup.location.0.clone());
-    let mut request = Request { task, location, moment, rate: None, passphrase: None, unencrypted: false };
-    for option in &backup.options {
-        match option {
-            BackupOption::Unencrypted if request.unencrypted => {
-                return Err(Error::invalid_parameter("the option unencrypted is given twice"));
-            }
-            BackupOption::Unencrypted => request.unencrypted = true,
-            BackupOption::MaxRate(rate) => request.rate = Some(*rate),
-            BackupOption::Passphrase(text) => request.passphrase = Some(text.0.clone()),
-        }
-    }
-    Ok(request)
 }
 
 /// The LSN of ALTER SUBSCRIPTION .. SKIP, or 0 for NONE.
@@ -118,17 +92,6 @@ impl Session {
     /// The stream, if the last statement was START_REPLICATION.
     pub fn take_sender(&mut self) -> Option<Sender> {
         self.replication.sender.take().map(|sender| *sender)
-    }
-
-    /// BACKUP and RESTORE.
-    pub(super) async fn run_backup(&mut self, backup: &Backup) -> Result<Reply, Error> {
-        let tag = if let BackupTask::Backup { .. } = backup.task { "BACKUP" } else { "RESTORE" };
-        let (request, consumer) = (request(backup)?, self.consumer()?);
-        self.check_administration(tag)?;
-        let job = request.run(&self.frontend.backups, &consumer).await?;
-        job.warnings.iter().flatten().for_each(|text| self.warn(SqlState::WARNING, text));
-        let row = vec![job.id.to_string().into(), job.as_of.to_string().into(), Datum::Int8(job.done as i64)];
-        Ok((tag, Some(vec![row])))
     }
 
     /// Gives the command tag.
@@ -226,7 +189,7 @@ impl Session {
     }
 
     /// What reaches files and other servers is for superusers, and outside of transactions.
-    fn check_administration(&self, what: &str) -> Result<(), Error> {
+    pub(super) fn check_administration(&self, what: &str) -> Result<(), Error> {
         self.names().require_attribute("superuser", &format!("run {what}"))?;
         self.refuse_block(what)
     }
@@ -295,18 +258,5 @@ impl Session {
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         Ok(snapshot)
-    }
-}
-
-impl JobSession for Session {
-    fn consumer(&self) -> Result<Consumer, Error> {
-        Session::consumer(self)
-    }
-
-    fn install<'a>(
-        &'a mut self,
-        restored: &'a isochrone_backup::Restored,
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { self.ddl_step(Job::Restore(restored)).await.map(drop) })
     }
 }

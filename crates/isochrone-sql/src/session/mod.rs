@@ -43,11 +43,13 @@ mod next_txn;
 mod notices;
 mod older_snapshot;
 mod online_index;
+mod past;
 mod placement;
 mod plans;
 mod portal;
 mod prepared;
 mod read_query;
+mod recovery;
 mod redact;
 mod reindex;
 mod routines;
@@ -129,6 +131,7 @@ pub struct Session {
     /// As the last commit left it.
     temporary: Option<Arc<TemporarySchema>>,
     block: block::Block,
+    past: Option<Box<past::Reading>>,
     /// The highest timestamp of what this session has committed or read (R25, and for reads of replicas).
     seen: isochrone_base::Timestamp,
     /// While it listens on any channel.
@@ -195,6 +198,7 @@ impl Session {
             saves: Vec::new(),
             temporary: None,
             block: block::Block::new(),
+            past: None,
             seen: isochrone_base::Timestamp::MIN,
             listener: None,
             statements: Default::default(),
@@ -329,7 +333,11 @@ impl Session {
             Some(overlay) => overlay,
             None => self.db.catalog().current(),
         };
-        let catalog = TemporarySchema::over(self.temporary().as_deref(), root.of(self.database.oid));
+        let catalog = match self.whole_past() {
+            Some(past) => past.catalog(root.of(self.database.oid)),
+            None => root.of(self.database.oid),
+        };
+        let catalog = TemporarySchema::over(self.temporary().as_deref(), catalog);
         match &self.txn {
             Some(txn) => txn.older.adapt(catalog),
             None => catalog,
@@ -347,7 +355,10 @@ impl Session {
 
     fn stamp(&self) -> u64 {
         match self.txn.as_ref().filter(|t| t.ddl.overlay.is_some() || t.older.hides_indexes()) {
-            None if self.database.oid == FIRST_DATABASE && self.temporary().is_none() => {
+            None if self.database.oid == FIRST_DATABASE
+                && self.temporary().is_none()
+                && self.past.is_none() =>
+            {
                 self.db.catalog().stamp()
             }
             _ => self.snapshot().stamp,

@@ -194,10 +194,11 @@ impl Session {
         declared: &[Option<Type>],
     ) -> Result<Arc<Prepared>, Error> {
         let is_query = script::is_query(text);
-        if is_query {
+        if is_query && !self.reads_the_past() {
             self.settle().await?;
             let found = self.frontend.plans().get(text, declared, self.stamp(), self.settings.fingerprint());
-            if let Some(found) = found {
+            // The moment decides which columns it has.
+            if let Some(found) = found.filter(|found| found.plan.iter().all(|p| p.plan.as_of.is_none())) {
                 if self.block.status == TxnStatus::Failed {
                     return Err(Session::in_failed_block());
                 }
@@ -210,8 +211,9 @@ impl Session {
             None => Some(Arc::new(self.parse_text(text)?)),
         };
         self.check_failed(statement.as_deref())?;
-        if statement.as_ref().is_some_and(|s| s.needs_catalog()) {
+        if let Some(statement) = statement.as_ref().filter(|s| s.needs_catalog()) {
             self.settle().await?;
+            self.open_past_of(statement, text).await?;
         }
         self.prepare_statement(text.into(), statement, declared.to_vec())
     }
@@ -376,6 +378,10 @@ impl Session {
     /// What follows from how a statement ended.
     async fn ended(&mut self, result: Result<Outcome, Error>, last: bool) -> Result<Outcome, Error> {
         self.current.in_script = false;
+        let result = match result {
+            Ok(outcome) if self.past.is_some() => self.check_past(&[]).await.map(|()| outcome),
+            result => result,
+        };
         let result = result.map_err(|e| self.cancel.explain(self.explain_conflict(e)));
         if let Err(e) = &result {
             self.set_definer(None);
@@ -561,6 +567,7 @@ impl Session {
                 s
             }
         };
+        self.open_past_of(&statement, &step.text).await?;
         let prepared = match self.prepare_statement(step.text.clone(), Some(statement), Vec::new()) {
             Ok(prepared) => prepared,
             Err(e) => Box::pin(self.prepare_again(e, &step.text, None, &[])).await?,

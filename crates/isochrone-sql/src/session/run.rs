@@ -48,6 +48,7 @@ impl Session {
             Utility::Fetch { cursor, skip: false, .. } => {
                 return Ok(self.portal(cursor).ok().and_then(|(p, _)| p.columns.clone()));
             }
+            Utility::Backup(_) | Utility::Recovery(_) => super::recovery::columns(statement).to_vec(),
             other => log::columns(other).to_vec(),
         };
         let column = |&(name, ty): &(&str, Type)| OutputColumn {
@@ -235,6 +236,7 @@ impl Session {
     ) -> Result<Outcome, Error> {
         let text = &prepared.text;
         self.authorize(statement, text).await?;
+        self.open_past_of(statement, text).await?;
         let tree: &Tree<Utility> = match statement {
             Statement::Query(_) => return Err(Error::internal("queries do not come here")),
             Statement::Ddl(tree) => return self.run_ddl(tree, portal, last).await.map(Outcome::Complete),
@@ -283,6 +285,7 @@ impl Session {
             Utility::Placement(statement) => return Box::pin(self.place(tree, statement, text)).await,
             Utility::Backup(backup) => return Box::pin(self.run_backup(backup)).await,
             Utility::Replication(command) => return Box::pin(self.run_replication(command)).await,
+            Utility::Recovery(statement) => return Box::pin(self.recover(statement)).await,
             Utility::CancelJob(id) => self.cancel_job(*id).await?,
             Utility::Subscription(name, action) => Box::pin(self.run_subscription(name, action)).await?,
             Utility::SetConstraints { names, deferred } => {
@@ -339,6 +342,7 @@ impl Session {
             }
             TransactionControl::Commit { chain } | TransactionControl::Rollback { chain } => {
                 let modes = self.chain_modes(*chain)?;
+                self.past = None;
                 if self.block.status == TxnStatus::Idle {
                     self.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
                 }

@@ -53,6 +53,7 @@ impl Session {
     pub(super) fn begin_statement(&mut self) {
         // The last one may have been dropped inside a routine.
         self.set_definer(None);
+        self.close_past();
         self.current.arrived = self.db.now();
         self.current.unplanned_tables.clear();
         self.shared.slots.changed.store(false, Ordering::Relaxed);

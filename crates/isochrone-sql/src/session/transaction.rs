@@ -13,6 +13,7 @@ use isochrone_base::keyspace::{index_prefix, table_range};
 use isochrone_base::sync::lock;
 use isochrone_base::{KeyRange, Timestamp};
 use isochrone_catalog::database::Database;
+use isochrone_catalog::dropped;
 use isochrone_catalog::gateways::{self, Hold};
 use isochrone_catalog::locks::{Owner, TxnLocks};
 use isochrone_catalog::settings::Freshness;
@@ -21,7 +22,7 @@ use isochrone_catalog::temporary::remove_sequence;
 use isochrone_ddl::{Action, DdlState};
 use isochrone_kv::{self as kv, BoxFuture, ClockWaits, Isolation, KvTxn, Snapshot, TxnOptions};
 use isochrone_log::origins;
-use isochrone_log::retention::defer_clear;
+
 use isochrone_pgwire::face::TxnStatus;
 use isochrone_sched::{CancelHandle, Wait};
 use isochrone_types::store_error::kv_error;
@@ -149,6 +150,7 @@ impl Session {
         if let Some(as_of) = planned.as_of {
             let now = self.db.store().now();
             let (exact, ts) = match as_of {
+                AsOf::Exact(_) if !in_block && let Some(past) = self.whole_past() => (true, past.ts),
                 AsOf::Exact(moment) => (true, moment.resolve(now)?),
                 AsOf::Since(moment) => (false, moment.resolve(now)?),
             };
@@ -159,7 +161,7 @@ impl Session {
                     self.next_txn.own = Some(Some(as_of));
                     let chosen = match exact {
                         true => ts,
-                        false => self.newest_here(planned, ts).unwrap_or(ts),
+                        false => self.newest_here(planned, ts).unwrap_or(ts).max(planned.valid_from),
                     };
                     self.next_txn.snapshot = Some(Snapshot::At(chosen));
                     true
@@ -406,6 +408,7 @@ impl Session {
         let cancel = self.cancel.clone();
         if !self.cursors.open.is_empty() {
             cancel.guard_always(Box::pin(self.fill_held_cursors())).await?;
+            cancel.guard_always(self.check_past(&[])).await?;
         }
         self.before_commit().await?;
         let origin =
@@ -780,6 +783,17 @@ fn finish(
                 if writes {
                     db.log().note_commit(*ts);
                 }
+                // Under the locks, for which readers of the past wait.
+                if let Some(after) = overlay.as_ref().filter(|_| db.store().has_log()) {
+                    let mut retired = std::collections::BTreeSet::new();
+                    ddl.on_commit.retain(|action| {
+                        let Action::ClearTable(id) = action else { return true };
+                        retired.insert(*id);
+                        false
+                    });
+                    let before = ddl.base.as_ref().unwrap_or(after);
+                    Box::pin(dropped::retire(&db, *ts, retired, [before, after])).await;
+                }
                 if let Some(overlay) = &overlay {
                     publish(&db, overlay, &ddl, *ts);
                 }
@@ -792,15 +806,6 @@ fn finish(
                 }
                 locks.release(&db);
                 locks.released(&db).await;
-                if overlay.is_some() && db.store().has_log() {
-                    let mut retired = Vec::new();
-                    ddl.on_commit.retain(|action| {
-                        let Action::ClearTable(id) = action else { return true };
-                        retired.push(*id);
-                        false
-                    });
-                    defer_clear(db.log(), *ts, retired.into_iter());
-                }
                 run_actions(&db, ddl.on_commit);
             }
             // It may have been committed, and may still be, but not above `max_ts`: until that is past nobody may

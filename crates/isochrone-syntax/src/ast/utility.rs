@@ -46,6 +46,7 @@ pub enum Utility {
     Checkpoint,
     Placement(PlacementStatement),
     Backup(Box<Backup>),
+    Recovery(Recovery),
     CancelJob(u64),
     Subscription(Ident, SubscriptionAction),
     /// Only [`crate::parser::Parser::replication_command`] gives these.

@@ -4,6 +4,7 @@ mod copy;
 mod cursors;
 mod log;
 mod placement;
+mod recovery;
 mod settings;
 mod transactions;
 
@@ -30,6 +31,9 @@ impl Parser<'_> {
         if let Some(feature) = self.unbuilt_utility()? {
             return Ok(Some(Statement::Unsupported(self.unsupported_from(start, feature))));
         }
+        if let Some(statement) = self.recovery()? {
+            return Ok(Some(statement.into()));
+        }
         if let Some(statement) = self.placement()? {
             return Ok(Some(Utility::Placement(statement).into()));
         }
@@ -44,7 +48,7 @@ impl Parser<'_> {
             "create" | "alter" | "drop" if self.key_at(1) == "subscription" => {
                 return self.subscription().map(Some);
             }
-            _ if self.is_any(&["backup", "restore"]) => Utility::Backup(self.backup()?),
+
             _ if self.eat("cancel job") => Utility::CancelJob(self.integer()?),
             verb => {
                 self.advance();

@@ -71,6 +71,7 @@ impl Display for Utility {
             Utility::Checkpoint => f.write_str("CHECKPOINT"),
             Utility::Placement(statement) => statement.fmt(f),
             Utility::Backup(statement) => statement.fmt(f),
+            Utility::Recovery(statement) => statement.fmt(f),
             Utility::CancelJob(id) => write!(f, "CANCEL JOB {id}"),
             Utility::Subscription(name, action) => cluster::subscription(f, name, action),
             Utility::Replication(command) => command.fmt(f),

@@ -104,8 +104,8 @@ async fn exact() {
             SELECT 1
             > begin read write as of system time {then}
             ERROR 42601 AS OF SYSTEM TIME specified with READ WRITE mode
-            > insert into t select 7, b from t as of system time {then}
-            ERROR 25006 cannot execute INSERT in a read-only transaction
+            > insert into t select 7, b from t as of system time {then} for update
+ERROR 25006 a query AS OF SYSTEM TIME can neither change nor lock rows
             > begin
             BEGIN
             (InBlock)
@@ -142,21 +142,16 @@ async fn the_schema_of_then() {
     c.ok("insert into t values (1); insert into u values (1)").await;
     let then = now(&mut c).await;
     c.ok("alter table t add column b int default 5").await;
-    let refused = |table: &str| {
-        format!("ERROR 0A000 reading table \"{table}\" as of before its last change by DDL is not supported")
-    };
-    let out = c.run(&format!("select a from t as of system time {then}")).await;
-    assert!(out.contains(&refused("t")), "{out}");
-    assert_eq!(c.rows(&format!("select a from u as of system time {then}")).await, ["1"]);
+    assert_eq!(c.rows(&format!("select * from t as of system time {then}")).await, ["1"]);
+    let out = c.run(&format!("select b from t as of system time {then}")).await;
+    assert!(out.contains("ERROR 42703"), "{out}");
     let out = c.run(&format!("select a from u as of system time {before}")).await;
-    assert!(out.contains(&refused("u")), "{out}");
+    assert!(out.contains("ERROR 42P01 relation \"u\" did not exist at that time"), "{out}");
     // A gateway that begins later, and has not seen the change, knows the same.
     db.catalog().mark_stale();
     let later = database_over(db.store().clone());
     let mut c = Client::new(&later).await;
-    assert_eq!(c.rows(&format!("select a from u as of system time {then}")).await, ["1"]);
-    let out = c.run(&format!("select a from t as of system time {then}")).await;
-    assert!(out.contains(&refused("t")), "{out}");
+    assert_eq!(c.rows(&format!("select * from t natural join u as of system time {then}")).await, ["1"]);
 }
 
 /// A store whose node has everything up to a moment.

@@ -49,7 +49,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// BACKUP or RESTORE.
+/// A statement on a directory of backups.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Backup {
     pub task: BackupTask,
@@ -61,7 +61,15 @@ pub struct Backup {
 #[derive(Clone, PartialEq, Debug)]
 pub enum BackupTask {
     /// An incremental backup holds only the changes since the last one.
-    Backup { incremental: bool },
+    Backup { incremental: bool, cluster: bool },
+    /// CREATE SCHEDULE.
+    Schedule(BackupSchedule),
+    /// SHOW BACKUPS.
+    Show,
+    /// VERIFY BACKUPS.
+    Verify,
+    /// RESTORE CLUSTER.
+    Cluster,
     /// RESTORE DATABASE.
     Database(Ident),
     /// RESTORE TABLE, with old and new names.
@@ -74,6 +82,36 @@ pub enum BackupOption {
     /// In MiB a second.
     MaxRate(u64),
     Passphrase(Secret),
+    /// An interval.
+    Retention(String),
+    Verify,
+    /// The database to take from the backup of a cluster.
+    Database(String),
+    MatchRoles,
+}
+
+/// When backups run. The intervals and the time are as they were written.
+#[derive(Clone, PartialEq, Debug)]
+pub struct BackupSchedule {
+    pub name: Ident,
+    pub cluster: bool,
+    pub every: String,
+    pub full_every: Option<String>,
+    pub starting: Option<String>,
+}
+
+/// The statements on history and schedules that name no directory.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Recovery {
+    /// RESTORE TABLE without FROM: old and new names, and the time.
+    Rewind(Vec<(ObjectName, ObjectName)>, Expr),
+    /// PURGE DROPPED TABLE, or with `None` PURGE DROPPED TABLES.
+    Purge(Option<ObjectName>),
+    DropSchedule {
+        name: Ident,
+        if_exists: bool,
+    },
+    ShowSchedules,
 }
 
 #[derive(Clone, PartialEq, Debug)]

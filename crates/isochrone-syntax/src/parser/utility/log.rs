@@ -1,71 +1,10 @@
-//! What works on the global log: BACKUP, RESTORE, subscriptions, and the commands of a replication connection.
+//! Subscriptions, and the commands of a replication connection.
 
-use isochrone_types::{Error, SqlState};
-
-use crate::ast::{
-    Backup, BackupOption, BackupTask, ReplicationCommand, Secret, Statement, SubscriptionAction, Utility,
-    UtilityOption,
-};
+use crate::ast::{ReplicationCommand, Secret, Statement, SubscriptionAction, Utility, UtilityOption};
 use crate::compile::check_list;
 use crate::parser::{Parser, Result};
 
 impl Parser<'_> {
-    /// A syntax error keeps its position, but does not quote what may be a secret.
-    pub(super) fn backup(&mut self) -> Result<Box<Backup>> {
-        self.backup_clauses().map(Box::new).map_err(|mut error| {
-            if error.sqlstate == SqlState::SYNTAX_ERROR {
-                error.message = "syntax error".into();
-            }
-            error
-        })
-    }
-
-    fn backup_clauses(&mut self) -> Result<Backup> {
-        let task =
-            match self.expect_any(&["backup into", "backup table", "restore database", "restore table"])? {
-                "backup into" => BackupTask::Backup { incremental: self.eat("latest in") },
-                "backup table" => return Err(Error::unsupported("BACKUP of single tables")),
-                "restore database" => BackupTask::Database(self.ident()?),
-                _ => BackupTask::Tables(self.short_list(|p| {
-                    let from = p.object_name()?;
-                    Ok((from.clone(), p.after("as", Self::object_name)?.unwrap_or(from)))
-                })?),
-            };
-        if !matches!(task, BackupTask::Backup { .. }) {
-            self.expect_any(&["from latest in", "from"])?;
-        }
-        let location = Secret(self.string()?);
-        let as_of = self.after("as of system time", Self::expr)?;
-        let options = match self.eat("with") {
-            true if self.key() == "(" => self.bracketed_list(Self::backup_option)?,
-            true => self.list(Self::backup_option)?,
-            false => Vec::new(),
-        };
-        if self.is_statement_end() {
-            Ok(Backup { task, location, as_of, options })
-        } else {
-            Err(self.unexpected())
-        }
-    }
-
-    fn backup_option(&mut self) -> Result<BackupOption> {
-        let (name, _) = (self.label()?, self.eat("="));
-        match &*name {
-            "unencrypted" => Ok(BackupOption::Unencrypted),
-            "max_rate" if let rate @ 1.. = self.integer()? => Ok(BackupOption::MaxRate(rate)),
-            "encryption_passphrase"
-                if let text = self.string()?
-                    && !text.is_empty() =>
-            {
-                Ok(BackupOption::Passphrase(Secret(text)))
-            }
-            _ => Err(Error::invalid_parameter(
-                "the options are max_rate, in MiB a second, unencrypted, and encryption_passphrase, \
-                 which is not empty",
-            )),
-        }
-    }
-
     /// `(name [[=] value], ..)`.
     fn log_options(&mut self) -> Result<Vec<UtilityOption>> {
         let option = |p: &mut Self| {

@@ -4,8 +4,8 @@ use std::fmt::{self, Display, Formatter};
 
 use super::session::setting;
 use crate::ast::{
-    Backup, BackupOption, BackupTask, Expr, Ident, PlacementStatement, ReplicationCommand, Secret,
-    SubscriptionAction, UtilityOption, Zone,
+    Backup, BackupOption, BackupTask, Expr, Ident, ObjectName, PlacementStatement, Recovery,
+    ReplicationCommand, Secret, SubscriptionAction, UtilityOption, Zone,
 };
 use crate::print::{clause, commas, enclosed, when};
 use crate::quote_literal;
@@ -67,20 +67,54 @@ impl Display for Secret {
     }
 }
 
+fn renamed(tables: &[(ObjectName, ObjectName)]) -> impl Display {
+    commas(tables.iter().map(|(from, to)| format!("{from} AS {to}")))
+}
+
 impl Display for Backup {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
         match &self.task {
-            BackupTask::Backup { incremental } => {
-                write!(f, "BACKUP INTO{}", when(*incremental, " LATEST IN"))?
+            BackupTask::Backup { incremental, cluster } => {
+                write!(f, "BACKUP{} INTO{}", when(*cluster, " CLUSTER"), when(*incremental, " LATEST IN"))?
             }
+            BackupTask::Schedule(s) => {
+                write!(f, "CREATE SCHEDULE {} FOR BACKUP{} INTO", s.name, when(s.cluster, " CLUSTER"))?
+            }
+            BackupTask::Show => f.write_str("SHOW BACKUPS IN")?,
+            BackupTask::Verify => f.write_str("VERIFY BACKUPS IN")?,
+            BackupTask::Cluster => f.write_str("RESTORE CLUSTER FROM")?,
             BackupTask::Database(name) => write!(f, "RESTORE DATABASE {name} FROM")?,
-            BackupTask::Tables(tables) => {
-                let tables = tables.iter().map(|(from, to)| format!("{from} AS {to}"));
-                write!(f, "RESTORE TABLE {} FROM", commas(tables))?;
-            }
+            BackupTask::Tables(tables) => write!(f, "RESTORE TABLE {} FROM", renamed(tables))?,
         }
-        let as_of = enclosed(" AS OF SYSTEM TIME (", &self.as_of, ")");
-        write!(f, " {}{as_of}{}", self.location, clause(" WITH ", &self.options))
+        write!(f, " {}", self.location)?;
+        if let BackupTask::Schedule(s) = &self.task {
+            let [full, starting] =
+                [&s.full_every, &s.starting].map(|text| text.as_deref().map(quote_literal));
+            write!(
+                f,
+                " EVERY {}{}{}",
+                quote_literal(&s.every),
+                clause(" FULL EVERY ", full),
+                clause(" STARTING ", starting)
+            )?;
+        }
+        write!(f, "{}{}", enclosed(" AS OF SYSTEM TIME (", &self.as_of, ")"), clause(" WITH ", &self.options))
+    }
+}
+
+impl Display for Recovery {
+    fn fmt(&self, f: &mut Formatter) -> fmt::Result {
+        match self {
+            Self::Rewind(tables, time) => {
+                write!(f, "RESTORE TABLE {} AS OF SYSTEM TIME ({time})", renamed(tables))
+            }
+            Self::Purge(Some(name)) => write!(f, "PURGE DROPPED TABLE {name}"),
+            Self::Purge(None) => f.write_str("PURGE DROPPED TABLES"),
+            Self::DropSchedule { name, if_exists } => {
+                write!(f, "DROP SCHEDULE {}{name}", when(*if_exists, "IF EXISTS "))
+            }
+            Self::ShowSchedules => f.write_str("SHOW SCHEDULES"),
+        }
     }
 }
 
@@ -88,6 +122,10 @@ impl Display for BackupOption {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
         match self {
             Self::Unencrypted => f.write_str("unencrypted"),
+            Self::Verify => f.write_str("verify"),
+            Self::MatchRoles => f.write_str("match_roles"),
+            Self::Retention(text) => write!(f, "retention = {}", quote_literal(text)),
+            Self::Database(name) => write!(f, "database = {}", quote_literal(name)),
             Self::MaxRate(rate) => write!(f, "max_rate = {rate}"),
             Self::Passphrase(text) => write!(f, "encryption_passphrase = {text}"),
         }

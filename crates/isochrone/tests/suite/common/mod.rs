@@ -11,6 +11,7 @@ use tokio_postgres::{Client, Config, NoTls};
 pub mod cluster;
 pub mod knobs;
 pub mod postgres;
+pub mod queries;
 pub mod real;
 pub mod skip;
 pub mod strace;

@@ -74,9 +74,56 @@ async fn a_closed_database_stays_closed() {
     // Nor does another role that has an old oid.
     let (_dir, other, client) = start().await;
     run(&client, "CREATE USER x; CREATE USER y").await;
-    assert!(restore(&other, "d", from).contains("left out"));
-    assert_eq!(ask(&other, "root", "d", ACCESS).await, "root|{root=CTc/root}");
-    assert_eq!(answer(&client, "SELECT count(*) FROM pg_db_role_setting WHERE setrole <> 0").await, "0");
+    assert!(restore(&other, "d", from).contains("NOLOGIN: \"boss\", \"ann\"\n"));
+    assert_eq!(ask(&other, "root", "d", ACCESS).await, access);
+    assert_eq!(
+        answer(&client, "SELECT setrole::regrole FROM pg_db_role_setting WHERE setrole <> 0").await,
+        "ann"
+    );
+    assert_eq!(restore(&other, "again", &format!("{from} WITH match_roles")), "");
+    assert_eq!(ask(&other, "root", "again", ACCESS).await, access);
+}
+
+#[tokio::test]
+async fn a_cluster_comes_back_whatever_roles_have_its_oids() {
+    let (dir, server, client) = start().await;
+    let from = &format!("'{}'", dir.path().join("backups").display());
+    let setup = format!(
+        "CREATE TABLE t (k serial PRIMARY KEY); INSERT INTO t VALUES (DEFAULT), (DEFAULT)
+        CREATE ROLE staff; CREATE USER ann IN ROLE staff; CREATE USER bob PASSWORD 'pw'
+        ALTER ROLE ann SET lock_timeout = '7s'; GRANT SELECT ON t TO staff
+        ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON t TO staff USING (k = 2)
+        BACKUP CLUSTER INTO {from}
+        CREATE DATABASE d OWNER ann"
+    );
+    run(&client, &setup).await;
+    ask(&server, "ann", "d", "CREATE TABLE u AS SELECT lo_from_bytea(0, 'x') AS o").await;
+    check(&client, &format!("BACKUP CLUSTER INTO LATEST IN {from}\nBACKUP INTO {from} => 22023")).await;
+
+    let (target, other, admin) = start().await;
+    run(&admin, &String::from_iter((0..12).map(|n| format!("CREATE USER r{n};")))).await;
+    let restores = format!(
+        "RESTORE CLUSTER FROM {from}
+        RESTORE CLUSTER FROM {from} => 42P04
+        RESTORE DATABASE e FROM {from} => 3D000
+        RESTORE DATABASE e FROM {from} WITH database = 'd', match_roles
+        RESTORE TABLE t AS copy FROM {from}
+        DROP ROLE r0; ALTER ROLE r1 CREATEDB"
+    );
+    check(&admin, &restores).await;
+    other.kill();
+    let other = Server::start(&target.path().join("data"));
+    assert_eq!(ask(&other, "ann", "isochrone", "TABLE t; SHOW lock_timeout").await, "2\n7s");
+    for database in ["d", "e"] {
+        assert_eq!(ask(&other, "ann", database, "SELECT lo_get(o) FROM u").await, "\\x78");
+    }
+    for n in 1..12 {
+        assert_eq!(ask(&other, &format!("r{n}"), "isochrone", "TABLE t").await, "42501");
+    }
+    common::connect(other.config().user("bob").password("pw")).await.unwrap();
+    let after =
+        "INSERT INTO t DEFAULT VALUES RETURNING k > 2; SELECT count(*) FROM pg_roles WHERE rolname ~ '^r\\d'";
+    assert_eq!(ask(&other, "root", "isochrone", after).await, "t\n11");
 }
 
 #[tokio::test]

@@ -19,6 +19,14 @@ async fn serve(socket: TcpStream, n: usize, objects: &Objects) -> std::io::Resul
         (vec![0; header("content-length: ").parse().unwrap()], head.split(' ').nth(1).unwrap());
     socket.read_exact(&mut body).await?;
     assert_eq!(header("x-amz-content-sha256: "), isochrone_net::certs::sha256(&body));
+    let tag = || {
+        objects
+            .lock()
+            .unwrap()
+            .get(path)
+            .map(|object| format!("\"{}\"", isochrone_net::certs::sha256(object)))
+    };
+    let is_expected = tag().map_or(header("if-none-match: ") == "*", |tag| header("if-match: ") == tag);
     let (status, body) = match n % 11 {
         3 => return Ok(()),
         7 => (503, Vec::new()),
@@ -28,13 +36,19 @@ async fn serve(socket: TcpStream, n: usize, objects: &Objects) -> std::io::Resul
         5 => (400, b"<Code>RequestTimeout</Code>".to_vec()),
         // As a bucket with Object Lock answers.
         _ if head.starts_with("PUT") && !head.contains("x-amz-checksum-sha256: ") => (400, Vec::new()),
+        // No manifest is written without a condition (BA1).
+        _ if head.starts_with("PUT") && path.ends_with("manifest") && !is_expected => (412, Vec::new()),
         _ if head.starts_with("PUT") => {
             objects.lock().unwrap().insert(path.to_owned(), body);
             (200, Vec::new())
         }
         _ => objects.lock().unwrap().get(path).map_or((404, Vec::new()), |object| (200, object.clone())),
     };
-    let head = format!("HTTP/1.1 {status} \r\netag: \"{n}\"\r\ncontent-length: {}\r\n\r\n", body.len());
+    let head = format!(
+        "HTTP/1.1 {status} \r\netag: {}\r\ncontent-length: {}\r\n\r\n",
+        tag().unwrap_or_default(),
+        body.len()
+    );
     socket.write_all(&[head.into_bytes(), body].concat()).await
 }
 
