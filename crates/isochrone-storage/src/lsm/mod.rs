@@ -246,10 +246,11 @@ impl Shared {
     fn insert(&self, gate: &mut Gate, batch: &mut WriteBatch) {
         let (seqno, view) = (self.seq.next(), self.view());
         gate.written += 1;
-        let mut is_crowded = false;
+        let mut is_purge_due = false;
         if let Some(tombstones) = view.tombstones.after(batch, seqno, gate.written) {
             // Only durable ones are purged.
-            is_crowded = tombstones.0.iter().filter(|t| t.batch > gate.sealed).count() > purge::KEPT_MAX;
+            is_purge_due = tombstones.0.iter().filter(|t| t.batch > gate.sealed).count() > purge::KEPT_MAX
+                || tombstones.0.iter().any(|t| t.batch == gate.written && purge::frees_a_file(&view, t));
             self.set_tombstones(gate, tombstones);
         }
         // Rotation needs the gate, so this stays the active memtable for the whole batch.
@@ -257,7 +258,7 @@ impl Shared {
         gate.stats.batches += 1;
         gate.stats.bytes_written += batch.bytes() as u64;
         self.published.store(seqno + 1, Ordering::Release);
-        if (is_crowded || gate.active_bytes >= self.config.flush_bytes()) && gate.wanted <= gate.sealed {
+        if (is_purge_due || gate.active_bytes >= self.config.flush_bytes()) && gate.wanted <= gate.sealed {
             gate.wanted = gate.written;
             self.flush_work.notify_one();
         }

@@ -86,13 +86,16 @@ pub(super) fn purge_loop(shared: &Shared) -> Result<()> {
     }
 }
 
+/// Whether a file can be unlinked once this tombstone is durable.
+pub(super) fn frees_a_file(view: &View, RangeTombstone { range, is_rewritten, .. }: &RangeTombstone) -> bool {
+    let mut tables = view.runs.iter().flat_map(|run| &run[table::overlapping(run, range)]);
+    !is_rewritten && tables.any(|table| range.contains(table.first_key()) && range.contains(table.last_key()))
+}
+
 fn drop_files(shared: &Shared, RangeTombstone { range, id, .. }: &RangeTombstone) -> Result<()> {
     {
         let (mut gate, view) = (shared.gate(), shared.view());
-        let mut tables = view.runs.iter().flat_map(|run| &run[table::overlapping(run, range)]);
-        if !view.tombstones.0.iter().any(|t| t.id == *id && !t.is_rewritten)
-            || !tables.any(|table| range.contains(table.first_key()) && range.contains(table.last_key()))
-        {
+        if !view.tombstones.0.iter().any(|t| t.id == *id && frees_a_file(&view, t)) {
             return Ok(());
         }
         gate.unlinking = Some(range.clone());

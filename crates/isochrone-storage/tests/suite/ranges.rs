@@ -206,7 +206,9 @@ fn files_and_compactions_give_the_space_back_without_deletions_of_keys() {
         let (before, snapshot) = (engine.stats(), engine.snapshot());
         delete(&engine, table(1));
         assert_eq!(engine.approximate_bytes(&table(1)), 0);
-        engine.flush().unwrap();
+        if shares_a_file {
+            engine.flush().unwrap();
+        }
         // A compaction may begin before the purge has seen the flush.
         while shares_a_file && engine.range_tombstones() > 0 {
             engine.compact().unwrap();
@@ -225,7 +227,8 @@ fn rg3_a_deletion_that_is_not_durable_removes_no_row() {
     assert_finds("purge-before-the-flush", || {
         let dir = tempfile::tempdir().unwrap();
         let engine = open(&dir);
-        load(&engine, 1..=1, 100);
+        // With a file of its own, the deletion would be flushed at once.
+        load(&engine, 1..=2, 100);
         delete(&engine, table(1));
         engine.compact().unwrap();
         drop(engine);
