@@ -30,6 +30,7 @@ pub mod ordered;
 pub mod range;
 pub mod sync;
 pub mod timestamp;
+pub mod trace;
 pub mod version;
 
 pub use backpressure::Backpressure;

@@ -134,6 +134,7 @@ pub const EXTENSIONS: &[(&str, &str)] = &[
     ("intarray", "1.5"),
     ("ltree", "1.2"),
     ("moddatetime", "1.0"),
+    ("pg_stat_statements", "1.10"),
     ("pg_trgm", "1.6"),
     ("pgcrypto", "1.3"),
     ("tablefunc", "1.0"),

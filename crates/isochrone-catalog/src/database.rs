@@ -67,6 +67,10 @@ pub struct Database {
     log: Arc<Log>,
     pub(crate) journals: crate::journal::Switches,
     pub(crate) commit_watch: Mutex<std::sync::Weak<crate::commits::CommitWatch>>,
+    /// The counters of statements and tables.
+    pub usage: crate::usage::Usage,
+    /// Notified when a session turns `log_lock_waits` on.
+    pub lock_logging: Arc<tokio::sync::Notify>,
     pub(crate) past: crate::past::Cache,
     /// How long old versions are kept where no zone says so.
     pub gc_ttl: OnceLock<Duration>,
@@ -120,6 +124,8 @@ impl Database {
             journals: Default::default(),
             commit_watch: Mutex::default(),
             past: Default::default(),
+            usage: Default::default(),
+            lock_logging: Arc::default(),
             gc_ttl: OnceLock::new(),
             secret_file: OnceLock::new(),
             audit: Default::default(),
@@ -228,6 +234,8 @@ impl Database {
         let (clock, memory) = (self.env.clock.clone(), self.env.memory.clone());
         let activity = Activity::new(pid, user, &database.name, clock, cancel.clone(), memory);
         activity.set_role(role);
+        activity.tally().database = database.oid;
+        activity.tally().totals.sessions = 1;
         self.sessions.lock().expect("no panic while the lock is held").insert(pid, activity.clone());
         Ok((pid, cancel, activity))
     }
@@ -241,6 +249,7 @@ impl Database {
             if let Some(db) = this.upgrade() {
                 db.jobs.supervise(&mut tasks);
                 tasks.spawn(db.log.sweeper());
+                tasks.spawn(crate::waits::log::run(&db));
                 tasks.spawn(crate::journal::sweeper(&db));
                 tasks.spawn(crate::dropped::sweeper(&db));
                 tasks.spawn(keep_sweeping(this, db.timer().clone()));
@@ -360,6 +369,10 @@ impl Database {
         self.sessions.lock().expect("no panic while the lock is held").values().map(|a| a.entry()).collect()
     }
 
+    pub(crate) fn activities(&self) -> Vec<Arc<Activity>> {
+        isochrone_base::sync::lock(&self.sessions).values().cloned().collect()
+    }
+
     /// Has a database no session at this gateway? With `force`, those that it has are told to end.
     pub fn vacate(&self, database: u32, force: bool) -> bool {
         let (root, mut sessions) = (self.catalog().current(), self.sessions());
@@ -380,6 +393,7 @@ impl Database {
 
     /// Removes a session that has ended from the list.
     pub fn forget_session(&self, pid: i32) {
+        self.session(pid).inspect(|activity| crate::usage::collect(self, activity));
         let mut sessions = self.sessions.lock().expect("no panic while the lock is held");
         if let Some(activity) = sessions.remove(&pid) {
             activity.add_times(&mut self.past_times.lock().expect("no panic while the lock is held"));

@@ -75,7 +75,11 @@ impl Change {
         Ok(match self {
             Change::Set(name, value) => {
                 let mut settings = Settings::default();
-                settings.set(name, Some(value), false)?;
+                match &*stored(name) {
+                    // PostgreSQL takes these from its configuration file, for which defaults stand in here.
+                    "log_connections" | "log_disconnections" => settings.set_initial(name, value)?,
+                    _ => settings.set(name, Some(value), false)?,
+                }
                 let name = stored(name);
                 let value = if name == SEED { value.clone() } else { settings.get(&name)? };
                 Change::Set(name, value)

@@ -188,8 +188,8 @@ impl Grants {
         self.acls != before
     }
 
-    /// The same for other roles. One without a counterpart loses its privileges, and the first superuser takes
-    /// its ownership.
+    /// The same for other roles. One without a counterpart loses its privileges, and the first superuser
+    /// takes its ownership.
     pub fn with_roles(&self, counterpart: impl Fn(u32) -> Option<u32>) -> Grants {
         let owner = counterpart(self.owner).unwrap_or(SUPERUSER);
         let (mut grants, role) = (Grants { owner, ..self.clone() }, |old| {

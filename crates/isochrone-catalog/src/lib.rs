@@ -64,6 +64,7 @@ pub mod temporary;
 pub mod text_search;
 pub mod type_names;
 pub mod types;
+pub mod usage;
 pub mod variables;
 pub mod vector_index;
 mod view;

@@ -22,6 +22,9 @@ use crate::temporary::ALIAS;
 /// The schema of what is built in.
 pub const SYSTEM: &str = "pg_catalog";
 
+/// The extension that gives its schema names for two views of the schema `isochrone`.
+const STATEMENTS: &str = "pg_stat_statements";
+
 /// What a name stands for.
 #[derive(Clone)]
 pub enum Found {
@@ -109,6 +112,9 @@ impl Names {
     fn find_in(&self, schema: &str, name: &str) -> Option<Found> {
         match self.snapshot.object(schema, name) {
             Some(object) => Some(Found::Stored(object)).filter(|found| self.admits(schema, found.oid())),
+            None if name.starts_with(STATEMENTS) && self.extension_schema(STATEMENTS) == Some(schema) => {
+                self.db.registry().table("isochrone", name).map(Found::Computed)
+            }
             None => self.db.registry().table(schema, name).map(Found::Computed),
         }
     }

@@ -153,6 +153,8 @@ pub enum WaitingCall {
         /// `session_user` rather than `current_user`.
         of_session: bool,
     },
+    /// `pg_stat_reset` or `pg_stat_statements_reset`, by its name.
+    Reset(&'static str),
     /// `pg_trigger_depth`.
     TriggerDepth,
     /// `ts_stat`, whose rows come as an array of records.
@@ -229,6 +231,7 @@ impl WaitingCall {
             WaitingCall::RewriteByRules => "ts_rewrite",
             WaitingCall::Sequence(name)
             | WaitingCall::Log(name)
+            | WaitingCall::Reset(name)
             | WaitingCall::Size(name)
             | WaitingCall::LargeObject(name) => name,
             WaitingCall::Backend(call) => call.name(),

@@ -23,8 +23,8 @@ use isochrone_sched::{Activity, SessionEntry};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
-pub(crate) use self::messages::{Request, is_request};
-use self::messages::{Wire, decode, encode};
+pub(crate) use self::messages::{Request, encode, is_request};
+use self::messages::{Wire, decode};
 pub(crate) use self::pids::Pids;
 use crate::database::Database;
 use crate::gateways::TELL_WAIT_MAX;
@@ -215,6 +215,7 @@ async fn serve(db: &Database, request: &Request) -> Result<Bytes, String> {
             }))
         }
         Request::Cancel { pid, secret } => reached(db.session(pid).filter(|s| s.cancel_with(secret))),
+        Request::Usage(question) => crate::usage::answer(db, question),
         Request::Locks => encode(&waits::locks_here(db)?),
         Request::Waits { of } => tokio::select! {
             biased;

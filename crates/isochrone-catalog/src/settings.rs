@@ -14,6 +14,7 @@ mod definition;
 mod frequent;
 mod history;
 mod listed;
+pub mod logging;
 mod table;
 mod tcp;
 mod units;

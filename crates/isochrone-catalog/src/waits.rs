@@ -9,6 +9,7 @@
 
 mod cycles;
 mod detector;
+pub(crate) mod log;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

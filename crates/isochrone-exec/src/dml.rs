@@ -239,6 +239,7 @@ pub(crate) async fn replace_row(
         journal.update(&mut *x.txn, &writer.rows, (old_key, old), [&key, &value])?;
     }
     x.txn.put(key, Some(value)).map_err(kv_error)?;
+    x.activity.tally().of(writer.table.oid, isochrone_sched::tally::TABLE).updated += 1;
     for n in indexes {
         crate::entries::replace(writer, &writer.indexes[n - 1], Some(old), Some(new), x).await?;
     }
@@ -281,6 +282,7 @@ pub(crate) async fn erase_row(
     old: &[Datum],
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
+    x.activity.tally().of(writer.table.oid, isochrone_sched::tally::TABLE).deleted += 1;
     for codec in &writer.indexes {
         crate::entries::replace(writer, codec, Some(old), None, x).await?;
     }

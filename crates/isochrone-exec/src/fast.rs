@@ -175,9 +175,9 @@ pub(crate) async fn run(
             if scan.peek {
                 return Ok(None);
             }
-            let Some(value) = x.txn.get_columns(&key, scan.reader.stored).await.map_err(kv_error)? else {
-                return done(0);
-            };
+            let found = x.txn.get_columns(&key, scan.reader.stored).await.map_err(kv_error)?;
+            x.count_read(scan, 1, found.is_some().into());
+            let Some(value) = found else { return done(0) };
             let row = scan.reader.decode(&key, &value)?;
             let cx = x.cx();
             let row_ref = RowRef::Slice(&row);
@@ -218,7 +218,9 @@ pub(crate) async fn run(
             }
             x.check_cancel()?;
             let Some(key) = key_of(scan, &x)? else { return Ok(None) };
-            let Some(value) = row_locks::lock_by_key(&key, scan, &mut x).await? else {
+            let found = row_locks::lock_by_key(&key, scan, &mut x).await?;
+            x.count_read(scan, 1, found.is_some().into());
+            let Some(value) = found else {
                 return done(0);
             };
             let input = scan.reader.decode(&key, &value)?;
@@ -265,7 +267,9 @@ pub(crate) async fn run(
             };
             x.check_cancel()?;
             let Some(key) = key_of(scan, &x)? else { return Ok(None) };
-            let Some(value) = row_locks::lock_by_key(&key, scan, &mut x).await? else { return done(0) };
+            let found = row_locks::lock_by_key(&key, scan, &mut x).await?;
+            x.count_read(scan, 1, found.is_some().into());
+            let Some(value) = found else { return done(0) };
             let input = scan.reader.decode(&key, &value)?;
             if let Some(f) = &scan.filter
                 && !eval_true(f, RowRef::Slice(&input), &x.cx())?

@@ -72,6 +72,7 @@ async fn put_row(
         journal.append(&mut *x.txn, &Entry::Insert(writer.table.oid, [&key, &value]))?;
     }
     x.txn.put(key, Some(value)).map_err(kv_error)?;
+    x.activity.tally().of(writer.table.oid, isochrone_sched::tally::TABLE).inserted += 1;
     if !writer.exclusions.is_empty() {
         Box::pin(crate::exclusion::check_written(writer, None, row, x)).await?;
     }

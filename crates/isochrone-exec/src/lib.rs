@@ -40,6 +40,7 @@ pub mod claims;
 mod computed;
 mod conflict;
 pub mod copy;
+mod counting;
 mod crosstab;
 mod deferral;
 mod demand;
@@ -115,6 +116,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use ops::Op;
 
 pub use changes::{CopyBacklog, CopyStep};
+pub use counting::count_edit;
 pub use edit::put_edit;
 pub use fast::{insert_each, reads_one_key_at_most};
 pub use host::{Host, HostSession, Running};

@@ -277,6 +277,7 @@ impl Pushdown {
         if ahead.min(self.parts.len()) > 1 {
             for part in self.parts.iter_mut().take(ahead).filter(|part| part.task.is_none()) {
                 let (db, answer) = (db.clone(), compiled.clone().ask(&part.range, bytes / most, x));
+                let answer = isochrone_base::trace::inherit(answer);
                 part.task =
                     Some(tokio::spawn(async move { db.processors().help(&*db.env().clock, answer).await }));
             }

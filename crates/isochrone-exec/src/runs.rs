@@ -64,6 +64,7 @@ pub(crate) fn write(
         let header = Header { rows: count, kept };
         x.state.charge(header.memory_bytes())?;
         x.state.spilled += out.len() as u64;
+        x.activity.tally().temp_bytes += out.len() as u64;
         run.append(&out, header, bytes).map_err(kv_error)?;
         out.clear();
     }

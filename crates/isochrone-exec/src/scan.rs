@@ -233,6 +233,7 @@ impl ScanRun {
     /// Computes keys and ranges. `row` is what its spans see.
     async fn open(&mut self, scan: &Scan, row: RowRef<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
         self.opened = true;
+        x.count_read(scan, scan.sources.is_empty().into(), 0);
         self.row.resize(scan.columns.len(), Datum::Null);
         let prefix = &scan.reader.index_prefix;
         if !scan.sources.is_empty() {
@@ -272,6 +273,7 @@ impl ScanRun {
                 keys.extend(run.rows.by_ref().map(key));
                 let bytes: usize = keys[before..].iter().map(|key| key.len() + ROW_BYTES).sum();
                 if memory.held() + bytes > x.work_bytes() || memory.grow(bytes).is_err() {
+                    x.count_read(scan, 1, 0);
                     self.ranges.push_back(KeyRange::prefix(&scan.reader.primary_prefix));
                     return Ok(());
                 }
@@ -323,7 +325,10 @@ impl ScanRun {
                 return Ok(Some(bytes));
             }
             if let Some(pushdown) = &mut self.pushdown {
-                match Box::pin(pushdown.next(scan, &self.keys, x)).await? {
+                let read_before = pushdown.read;
+                let next = Box::pin(pushdown.next(scan, &self.keys, x)).await;
+                x.count_read(scan, 0, pushdown.read - read_before);
+                match next? {
                     // Partial groups have other columns.
                     Next::Batch(batch) if before == 0 => *out = batch,
                     Next::Batch(batch) => out.append(batch),
@@ -395,6 +400,10 @@ impl ScanRun {
             goes_on = false;
         }
         self.paged += rows.len();
+        // The rows that other indexes have found were counted there.
+        if !rows.is_empty() && self.memory.is_none() {
+            x.count_read(scan, 0, rows.len() as u64);
+        }
         if let Some(Source::Entries(spans)) = self.source.as_deref() {
             self.entries += rows.len() as u64;
             rows.retain(|(key, primary)| postings::admits(spans.window.as_ref(), key, primary));

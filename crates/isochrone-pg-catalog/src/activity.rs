@@ -1,9 +1,9 @@
-//! Sessions, settings and statistics as PostgreSQL's views show them. A counter that is not kept is NULL.
+//! Sessions and settings as PostgreSQL's views show them.
 
 use isochrone_base::NodeId;
 use isochrone_catalog::sessions::{self, Gathered};
 use isochrone_catalog::settings::Listed;
-use isochrone_catalog::snapshot::index_oid;
+
 use isochrone_sched::SessionEntry;
 use isochrone_types::{Datum, Type, text};
 
@@ -60,30 +60,4 @@ pub(crate) async fn pg_stat_activity(s: &Source<'_>) -> Rows {
 
 pub(crate) async fn pg_stat_ssl(s: &Source<'_>) -> Rows {
     Ok(s.sessions().await.map(|e| row!(s; pid: e.pid, ssl: e.encrypted)).collect())
-}
-
-pub(crate) fn table_statistics(s: &Source) -> Rows {
-    let tables = s.tables().filter(|t| t.plain_view().is_none());
-    Ok(tables.map(|t| row!(s; relid: t.oid, schemaname: &t.schema, relname: &t.name, n_live_tup: s.names.db.statistics.rows(t).unwrap_or(0.0) as i64)).collect())
-}
-
-pub(crate) fn index_statistics(s: &Source) -> Rows {
-    let indexes = s.tables().flat_map(|t| t.named_indexes().map(move |i| (t, i)));
-    let rows = indexes.map(|(t, i)| {
-        row!(s; relid: t.oid, indexrelid: index_oid(t.oid, i.id), schemaname: &t.schema, relname: &t.name,
-            indexrelname: &i.name)
-    });
-    Ok(rows.collect())
-}
-
-pub(crate) fn sequence_statistics(s: &Source) -> Rows {
-    Ok(s.sequences().map(|q| row!(s; relid: q.oid, schemaname: &q.schema, relname: &q.name)).collect())
-}
-
-pub(crate) async fn database_statistics(s: &Source<'_>) -> Rows {
-    let sessions = Vec::from_iter(s.sessions().await);
-    let rows = s.names.databases().into_iter().map(|(name, oid)| {
-        row!(s; datid: oid, datname: &*name, numbackends: sessions.iter().filter(|e| *e.database == *name).count() as i32)
-    });
-    Ok(rows.collect())
 }

@@ -83,6 +83,18 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         ("pg_last_wal_receive_lsn" | "pg_last_wal_replay_lsn", 0) => {
             constant(vec![], Type::Packed(isochrone_types::Packed::PgLsn), Datum::Null)
         }
+        ("pg_last_xact_replay_timestamp", 0) => constant(vec![], Type::Timestamptz(None), Datum::Null),
+        ("pg_wal_lsn_diff", 2) => {
+            let lsn = Type::Packed(isochrone_types::Packed::PgLsn);
+            let minus = isochrone_types::resolve_operator("-", Some(&lsn), &lsn).ok()?;
+            found(
+                vec![lsn; 2],
+                Type::Numeric(None),
+                true,
+                false,
+                Arc::new(move |a, context| minus.call(a, context)),
+            )
+        }
         ("pg_is_in_recovery" | "pg_is_wal_replay_paused", 0) => constant(vec![], Bool, Datum::Bool(false)),
         ("pg_postmaster_start_time" | "pg_conf_load_time", 0) => {
             constant(vec![], Type::Timestamptz(None), Datum::Timestamptz(db.started()))
@@ -320,6 +332,8 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             c.settings.catalog.partition_path(oid(&a[0])).pop()
         }),
         ("pg_get_ruledef", 1 | 2) => get_ruledef(args.len(), names),
+        // Every read of the counters collects them anew.
+        ("pg_stat_clear_snapshot" | "pg_stat_force_next_flush", 0) => constant(vec![], Type::Void, "".into()),
         ("pg_stat_get_numscans" | "pg_stat_get_live_tuples", 1) => constant(vec![Oid], Int8, Datum::Int8(0)),
         ("pg_my_temp_schema", 0) => {
             constant(vec![], Oid, Datum::Oid(names.snapshot.schema_oid("pg_temp").unwrap_or(0)))

@@ -4,8 +4,6 @@
 //! The catalogs proper are made from the transaction's descriptors ([`tables`] lists them, [`source`] says how rows are
 //! written). `information_schema` and most views of `pg_catalog` are queries over those, so they cannot disagree. Tables
 //! for things we do not have are there, with PostgreSQL's columns, and empty.
-//!
-//! Not here: the counters of statistics views.
 
 #[macro_use]
 mod source;
@@ -49,6 +47,7 @@ mod statistics;
 mod tables;
 mod text_search;
 mod types;
+mod usage;
 mod views;
 
 use std::sync::{Arc, LazyLock};

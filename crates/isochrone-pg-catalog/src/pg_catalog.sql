@@ -49,9 +49,6 @@ FROM pg_policy JOIN _relations ON rel = polrelid;
 CREATE VIEW pg_stat_gssapi AS
 SELECT pid, false AS gss_authenticated, false AS encrypted FROM pg_stat_activity;
 
-CREATE VIEW pg_stat_database_conflicts AS
-SELECT oid AS datid, datname FROM pg_database;
-
 CREATE VIEW pg_stat_replication_slots AS
 SELECT slot_name FROM pg_replication_slots;
 

@@ -51,6 +51,8 @@ macro_rules! cells {
 cells!(u32 => Datum::Oid, i16 => Datum::Int2, i32 => Datum::Int4, i64 => Datum::Int8, f32 => Datum::Float4);
 cells!(bool => Datum::Bool, &str => Datum::text, &String => Datum::text, String => Datum::from, Datum => Datum::from);
 
+cells!(f64 => Datum::Float8, u64 => |n| Datum::Int8(i64::try_from(n).unwrap_or(i64::MAX)));
+
 impl<T: Cell> Cell for Option<T> {
     fn datum(self) -> Datum {
         self.map_or(Datum::Null, T::datum)

@@ -14,7 +14,7 @@ use isochrone_types::Error;
 
 use crate::{
     MakeRows, Rows, Source, activity, builtin_rows, cluster, constraints, databases, depend, relations,
-    sequence, types, views,
+    sequence, types, usage, views,
 };
 
 macro_rules! now {
@@ -101,23 +101,26 @@ const PARTS: &[(&str, MakeRows)] = &[
     ("pg_stat_progress_copy", later!(crate::session::pg_stat_progress_copy)),
     ("pg_stat_progress_create_index", later!(crate::session::pg_stat_progress_create_index)),
     ("pg_stat_activity", later!(activity::pg_stat_activity)),
-    ("pg_stat_all_indexes", now!(activity::index_statistics)),
-    ("pg_stat_all_tables", now!(activity::table_statistics)),
-    ("pg_stat_archiver", now!(no_counters)),
-    ("pg_stat_bgwriter", now!(no_counters)),
+    ("pg_stat_all_indexes", later!(usage::indexes)),
+    ("pg_stat_all_tables", later!(usage::tables)),
+    ("pg_stat_archiver", now!(usage::idle_process)),
+    ("pg_stat_bgwriter", now!(usage::idle_process)),
     ("pg_stat_recovery_prefetch", now!(no_counters)),
     ("pg_stat_wal", now!(no_counters)),
-    ("pg_stat_database", later!(activity::database_statistics)),
-    ("pg_stat_user_indexes", now!(activity::index_statistics)),
-    ("pg_stat_user_tables", now!(activity::table_statistics)),
-    ("pg_stat_xact_all_tables", now!(activity::table_statistics)),
-    ("pg_stat_xact_user_tables", now!(activity::table_statistics)),
-    ("pg_statio_all_indexes", now!(activity::index_statistics)),
-    ("pg_statio_all_sequences", now!(activity::sequence_statistics)),
-    ("pg_statio_all_tables", now!(activity::table_statistics)),
-    ("pg_statio_user_indexes", now!(activity::index_statistics)),
-    ("pg_statio_user_sequences", now!(activity::sequence_statistics)),
-    ("pg_statio_user_tables", now!(activity::table_statistics)),
+    ("pg_stat_database", later!(usage::databases)),
+    ("pg_stat_database_conflicts", now!(usage::conflicts)),
+    ("pg_stat_statements", later!(usage::statements)),
+    ("pg_stat_statements_info", later!(usage::statements_info)),
+    ("pg_stat_user_indexes", later!(usage::indexes)),
+    ("pg_stat_user_tables", later!(usage::tables)),
+    ("pg_stat_xact_all_tables", now!(usage::uncounted_tables)),
+    ("pg_stat_xact_user_tables", now!(usage::uncounted_tables)),
+    ("pg_statio_all_indexes", later!(usage::indexes)),
+    ("pg_statio_all_sequences", now!(usage::sequences)),
+    ("pg_statio_all_tables", later!(usage::tables)),
+    ("pg_statio_user_indexes", later!(usage::indexes)),
+    ("pg_statio_user_sequences", now!(usage::sequences)),
+    ("pg_statio_user_tables", later!(usage::tables)),
     ("pg_ts_config", now!(crate::text_search::pg_ts_config)),
     ("pg_ts_config_map", now!(crate::text_search::pg_ts_config_map)),
     ("pg_ts_dict", now!(crate::text_search::pg_ts_dict)),
@@ -263,7 +266,12 @@ pub(crate) fn all() -> Vec<SystemTable> {
         relation(schema, name, oid.parse().expect("the third is an oid"), text, query(name))
     });
     let own = OWN_TABLES.iter().zip(OWN_OIDS..).map(|(t, oid)| relation(OWN, t.0, oid, t.1, None));
-    listed.chain(own).collect()
+    // Their oids lie below those of the restricted tables, because every role may read them.
+    let statements = [
+        relation(OWN, "pg_stat_statements", 14_598, usage::STATEMENT_COLUMNS, None),
+        relation(OWN, "pg_stat_statements_info", 14_599, "dealloc int8, stats_reset timestamptz", None),
+    ];
+    listed.chain(own).chain(statements).collect()
 }
 
 fn read<'a>(table: &'a SystemTable, context: VirtualContext<'a>) -> BoxFuture<'a, Rows> {
@@ -279,7 +287,7 @@ fn read<'a>(table: &'a SystemTable, context: VirtualContext<'a>) -> BoxFuture<'a
         for part in parts(table) {
             rows.append(&mut part(&source).await?);
         }
-        if table.schema == OWN {
+        if table.oid >= OWN_OIDS {
             rows = rows.into_iter().map(|row| source.whole(row)).collect();
         }
         // An interrupt cuts the rows short.
@@ -290,7 +298,7 @@ fn read<'a>(table: &'a SystemTable, context: VirtualContext<'a>) -> BoxFuture<'a
 
 /// The functions that make the rows of a table.
 fn parts(table: &SystemTable) -> Vec<MakeRows> {
-    if table.schema == OWN {
+    if table.oid >= OWN_OIDS {
         OWN_TABLES.iter().filter(|own| own.0 == table.name).map(|own| own.2).collect()
     } else {
         PARTS.iter().filter(|part| part.0 == table.name).map(|part| part.1).collect()

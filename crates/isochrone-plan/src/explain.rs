@@ -90,7 +90,7 @@ fn scan_step(s: &Scan, is_source: bool) -> Step {
         return Step::of("Bitmap Index Scan", &on(index, index)).with("Index Name", index);
     } else if !s.sources.is_empty() {
         Step::of("Bitmap Heap Scan", &table)
-    } else if s.index == 0 && s.spans.is_empty() && !s.reverse && !s.is_ordered {
+    } else if s.is_sequential() {
         Step::of("Seq Scan", &table)
     } else {
         let words =

@@ -548,6 +548,12 @@ impl ApplyItem {
 }
 
 impl Scan {
+    /// Whether it reads its table from end to end, in no order that matters.
+    #[inline]
+    pub fn is_sequential(&self) -> bool {
+        self.index == 0 && self.spans.is_empty() && !self.reverse && !self.is_ordered
+    }
+
     /// Visits its expressions.
     pub fn visit(&self, f: &mut dyn FnMut(&Expr)) {
         for part in self.spans.iter().flat_map(|span| &span.parts) {

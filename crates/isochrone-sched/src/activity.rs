@@ -21,9 +21,11 @@ use std::time::Duration;
 
 use isochrone_base::TxnId;
 use isochrone_base::memory::{Account, Budget};
+use isochrone_base::trace::{Context, Kind, Span};
 use isochrone_env::{Clock, Env};
 use isochrone_types::EPOCH_2000_US;
 
+use super::tally::Tally;
 use super::{CancelHandle, Latencies};
 
 /// Bytes of a statement's text that others see, as `track_activity_query_size` says; the rest is cut off.
@@ -32,6 +34,8 @@ pub const QUERY_BYTES_MAX: usize = 1_023;
 /// Warnings of one statement that wait for its end; further ones are dropped.
 const WARNINGS_MAX: usize = 1_000;
 
+/// Shorter waits get no span.
+const TRACED_WAIT_NS_MIN: u64 = 1_000_000;
 /// The role of work for which nobody has logged in.
 pub const NO_ROLE: u32 = u32::MAX;
 
@@ -78,6 +82,11 @@ impl Wait {
         Wait::Processor,
         Wait::Admission,
     ];
+
+    /// Whether it is a wait for another session's lock.
+    pub fn is_for_lock(self) -> bool {
+        matches!(self, Wait::Table | Wait::Row | Wait::Advisory)
+    }
 
     /// `wait_event_type` and `wait_event`: PostgreSQL's where it has the same wait.
     pub fn names(self) -> (&'static str, &'static str) {
@@ -239,10 +248,13 @@ struct Shown {
 pub struct Activity {
     /// The client uses TLS.
     pub encrypted: std::sync::atomic::AtomicBool,
+    /// `log_lock_waits`.
+    pub logs_lock_waits: std::sync::atomic::AtomicBool,
     pid: i32,
     user: String,
     database: String,
     started: i64,
+    tally: Mutex<Tally>,
     clock: Arc<dyn Clock>,
     cancel: Arc<CancelHandle>,
     shown: Mutex<Shown>,
@@ -297,6 +309,8 @@ impl Activity {
         };
         Arc::new(Activity {
             encrypted: false.into(),
+            logs_lock_waits: false.into(),
+            tally: Mutex::default(),
             pid,
             user: user.to_string(),
             database: database.to_string(),
@@ -332,6 +346,17 @@ impl Activity {
     /// An account for something that the session holds.
     pub fn account(&self) -> Account {
         self.budget.account_in(&self.memory)
+    }
+
+    /// What it has counted. Others take the lock only to collect that.
+    #[inline]
+    pub fn tally(&self) -> MutexGuard<'_, Tally> {
+        isochrone_base::sync::lock(&self.tally)
+    }
+
+    /// If it waits for a lock: a number that differs from wait to wait.
+    pub fn lock_wait(&self) -> Option<u64> {
+        Some(self.wait.load(Relaxed)).filter(|word| wait_of(*word).is_for_lock())
     }
 
     /// How to break off its statement.
@@ -454,7 +479,12 @@ impl Activity {
     }
 
     /// Polls a piece of the session's work to its end, or until it is dropped. One at a time.
-    pub async fn watch<F: Future>(&self, work: F) -> F::Output {
+    pub fn watch<F: Future>(&self, work: F) -> impl Future<Output = F::Output> {
+        self.watch_in(None, work)
+    }
+
+    /// The same within a trace, which gets a span for each longer wait.
+    pub async fn watch_in<F: Future>(&self, trace: Option<Context>, work: F) -> F::Output {
         let mut work = pin!(work);
         let (mut named, mut paused_ns) = (None, 0);
         self.name(Wait::Shard);
@@ -466,10 +496,21 @@ impl Activity {
         poll_fn(|cx| {
             let began = self.clock.monotonic_ns();
             if let Some(wait) = named {
-                self.waited_ns[wait_of(wait) as usize].fetch_add(began.saturating_sub(paused_ns), Relaxed);
+                let (wait, ns) = (wait_of(wait), began.saturating_sub(paused_ns));
+                self.waited_ns[wait as usize].fetch_add(ns, Relaxed);
+                if trace.is_some()
+                    && ns >= TRACED_WAIT_NS_MIN
+                    && let Some(mut span) =
+                        Span::begin(trace, Kind::Internal, &format!("wait {}", wait.names().1))
+                {
+                    span.0.start_ns = span.0.start_ns.saturating_sub(ns);
+                }
             }
             self.poll_ns.store(began.max(1), Relaxed);
-            let poll = work.as_mut().poll(cx);
+            let poll = match trace {
+                Some(trace) => trace.enter(|| work.as_mut().poll(cx)),
+                None => work.as_mut().poll(cx),
+            };
             let now = self.clock.monotonic_ns();
             self.ran_ns.fetch_add(now.saturating_sub(self.poll_ns.load(Relaxed)), Relaxed);
             paused_ns = now;
@@ -529,6 +570,12 @@ impl Activity {
     /// For how long its statements have waited for each thing, in nanoseconds.
     pub fn waited_ns(&self) -> [(Wait, u64); Wait::ALL.len()] {
         Wait::ALL.map(|wait| (wait, self.waited_ns[wait as usize].load(Relaxed)))
+    }
+
+    /// The same in the order of [`Wait::ALL`].
+    #[inline]
+    pub fn read_waits(&self, into: &mut [u64; Wait::ALL.len()]) {
+        into.iter_mut().zip(&self.waited_ns).for_each(|(to, ns)| *to = ns.load(Relaxed));
     }
 
     /// Waits until the guard is dropped are for this.

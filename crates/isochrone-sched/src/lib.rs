@@ -12,6 +12,7 @@ mod cancel;
 mod latency;
 mod permits;
 mod scheduler;
+pub mod tally;
 
 pub use activity::{
     Activity, CopyProgress, IndexProgress, NO_ROLE, QUERY_BYTES_MAX, SessionEntry, State, StreamProgress,

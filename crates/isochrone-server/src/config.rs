@@ -130,6 +130,8 @@ pub struct ServerConfig {
     pub clock: Source,
     /// For tests: the wall clock is off by the milliseconds in this file. Only with `insecure`.
     pub clock_offset_file: Option<PathBuf>,
+    /// Where traces go. Default: nothing is traced.
+    pub otlp: Option<crate::otlp::Collector>,
 }
 
 impl ServerConfig {
@@ -152,6 +154,7 @@ impl ServerConfig {
             storage_failure_grace: Duration::from_secs(10),
             clock: Source::Fixed(OFFSET_MAX),
             clock_offset_file: None,
+            otlp: None,
         }
     }
 

@@ -32,6 +32,7 @@ mod http_origin;
 mod initial;
 pub mod memory;
 mod monitor;
+pub mod otlp;
 mod own_sql;
 pub mod publisher;
 mod readiness;

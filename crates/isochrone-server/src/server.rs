@@ -306,6 +306,10 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         database.log().set_disk_bytes(total);
     }
     audit.into_iter().for_each(|audit| database.set_audit(audit));
+    database.gc_ttl.get_or_init(|| config.node.gc_ttl);
+    let exporter =
+        config.otlp.clone().map(|collector| collector.start(node.env.clone(), database.store().node()));
+    let _exporting = tokio::task::JoinSet::from_iter(exporter);
     let scheduled =
         database.processors().share(processors, sessions.handle().clone(), node.env.memory.clone());
     scheduled.context("cannot start the scheduler's thread")?;

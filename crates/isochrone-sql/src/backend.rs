@@ -44,6 +44,7 @@ impl Backend for SqlBackend {
         if client.replication {
             session.allow_replication()?;
         }
+        session.log_connection();
         Ok(session)
     }
 

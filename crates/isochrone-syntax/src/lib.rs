@@ -12,6 +12,7 @@
 pub mod ast;
 pub mod builder;
 pub mod compile;
+pub mod fingerprint;
 mod identifier;
 pub mod keywords;
 pub mod lexer;

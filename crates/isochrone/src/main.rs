@@ -158,7 +158,10 @@ struct StartArgs {
     /// Append logins, refusals, DDL and changes of privileges to this file.
     #[arg(long, value_name = "FILE")]
     audit: Option<PathBuf>,
-    /// Encrypt the connection strings of subscriptions with this file too. All nodes need the same one.
+    /// Send traces of statements to this OpenTelemetry collector, such as http://localhost:4318.
+    #[arg(long, value_name = "URL")]
+    otlp: Option<isochrone_server::otlp::Collector>,
+    /// Encrypt the secrets of subscriptions and schedules with this file too. All nodes need the same one.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
     #[command(flatten)]
@@ -304,6 +307,7 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
     config.node.trust_cut_log = args.trust_cut_log;
     config.storage_failure_grace = args.storage_failure_grace;
     config.clock = args.clock;
+    config.otlp = args.otlp;
     config.clock_offset_file = args.unsafe_clock_offset_file;
     config.node.clock_error_max = args.clock_error_max;
     config.node.storage = match args.storage {

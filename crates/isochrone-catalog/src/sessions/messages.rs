@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_txn, put_u64};
 use isochrone_base::{Bytes, TxnId};
+use isochrone_sched::tally::{Accesses, StatementCounts, StatementKey, Totals};
 use isochrone_sched::{self as sched, CopyProgress, IndexProgress, SessionEntry, State, StreamProgress};
 
 use super::Signal;
 use crate::advisory::Tag;
 use crate::messages::VERSION;
+use crate::usage::{DatabaseCounts, Question};
 use crate::waits::{Kind, Lock, Member, Object, Report, Wait};
 
 /// Each needs cluster version 3.
@@ -36,6 +38,8 @@ pub(crate) enum Request {
     Journal { database: u32 },
     /// Waits a moment for a commit above this timestamp. Answer: its timestamp, if there is one.
     Commit { after: u64 },
+    /// Reads or resets counters.
+    Usage(Question),
 }
 
 /// Is this message of another gateway a [`Request`]?
@@ -51,6 +55,12 @@ impl Request {
             Request::Signal { pid, started, signal } => (33_u8, (*pid, (*started, *signal))).put(&mut out),
             Request::Cancel { pid, secret } => (34_u8, (*pid, *secret)).put(&mut out),
             Request::Locks => out.push(35),
+            Request::Usage(Question::Statements) => out.extend([40, 0]),
+            Request::Usage(Question::Evictions) => out.extend([40, 1]),
+            Request::Usage(Question::Databases) => out.extend([40, 2]),
+            Request::Usage(Question::Accesses(oid)) => (40_u8, (3_u8, *oid)).put(&mut out),
+            Request::Usage(Question::ResetStatements(key)) => (40_u8, (4_u8, *key)).put(&mut out),
+            Request::Usage(Question::ResetDatabase(oid)) => (40_u8, (5_u8, *oid)).put(&mut out),
             Request::Journal { database } => (38_u8, *database).put(&mut out),
             Request::Commit { after } => (39_u8, *after).put(&mut out),
             Request::Waits { of } => (36_u8, *of).put(&mut out),
@@ -70,6 +80,15 @@ impl Request {
                 37 => Request::Wake { sessions: get(r)? },
                 38 => Request::Journal { database: get(r)? },
                 39 => Request::Commit { after: get(r)? },
+                40 => Request::Usage(match r.u8()? {
+                    0 => Question::Statements,
+                    1 => Question::Evictions,
+                    2 => Question::Databases,
+                    3 => Question::Accesses(get(r)?),
+                    4 => Question::ResetStatements(get(r)?),
+                    5 => Question::ResetDatabase(get(r)?),
+                    _ => return Err(DecodeError::Invalid("kind of counters")),
+                }),
                 _ => return Err(DecodeError::Invalid("kind of message")),
             })
         })
@@ -77,7 +96,7 @@ impl Request {
 }
 
 /// An answer with these items.
-pub(super) fn encode<T: Wire>(items: &[T]) -> Bytes {
+pub(crate) fn encode<T: Wire>(items: &[T]) -> Bytes {
     let mut out = vec![VERSION];
     put_list(items, &mut out);
     out.into()
@@ -139,6 +158,9 @@ values! {
     i32: |v, out| v.cast_unsigned().put(out), |r| Ok(r.u32()?.cast_signed());
     i64: |v, out| v.cast_unsigned().put(out), |r| Ok(r.u64()?.cast_signed());
     usize: |v, out| put_u64(out, *v as u64), |r| Ok(usize::try_from(r.u64()?).unwrap_or(usize::MAX));
+    f64: |v, out| v.to_bits().put(out), |r| r.u64().map(f64::from_bits);
+    [u64; sched::Wait::ALL.len()]: |v, out| put_list(v, out),
+        |r| Vec::get(r).map(|list| std::array::from_fn(|at| list.get(at).copied().unwrap_or(0)));
     AtomicU64: |v, out| put_u64(out, v.load(Relaxed)), |r| r.u64().map(AtomicU64::new);
     TxnId: |v, out| put_txn(out, *v), |r| r.txn();
     Duration: |v, out| put_u64(out, v.as_micros() as u64), |r| r.u64().map(Duration::from_micros);
@@ -185,6 +207,14 @@ records! {
     Report { members, waits }
     Member { pid, txn, state, is_active, deadlock_timeout }
     Wait { pid, kind, ticket, since, holders, earlier }
+    Accesses { scans, read, inserted, updated, deleted }
+    Totals { commits, rollbacks, deadlocks, rows_read, spills, temp_bytes, sessions, active_us }
+    DatabaseCounts { totals, tables, reset }
+    StatementKey { query, role, database }
+    StatementCounts {
+        key, text, calls, rows, total_ms, squares, min_ms, max_ms, errors, error_ms, rows_read, retries,
+        temp_bytes, waited_us, plan, plan_ms
+    }
 }
 
 impl Wire for Object {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use isochrone_kv::Isolation;
 
+use super::logging::Logging;
 use super::units::parse_ms;
 use super::words::{Freshness, UNCOMMITTED, parse_freshness, parse_isolation};
 use super::{Settings, Values};
@@ -21,6 +22,7 @@ pub(super) struct Frequent {
     is_external: bool,
     is_replica: bool,
     freshness: Freshness,
+    logging: Logging,
 }
 
 impl Frequent {
@@ -34,6 +36,7 @@ impl Frequent {
             idle_session_timeout: timeout("idle_session_timeout"),
             lock_timeout: timeout("lock_timeout"),
             isolation: level.and_then(parse_isolation).unwrap_or(Isolation::Serializable),
+            logging: Logging::of(values),
             is_uncommitted: level == Some(UNCOMMITTED),
             is_deferrable: get("default_transaction_deferrable") == Some("on"),
             is_read_only: get("default_transaction_read_only") == Some("on"),
@@ -93,6 +96,12 @@ impl Settings {
     /// Is `session_replication_role` that of a replica?
     pub fn is_replica(&self) -> bool {
         self.frequent.is_replica
+    }
+
+    /// See [`Logging`].
+    #[inline]
+    pub fn logging(&self) -> &Logging {
+        &self.frequent.logging
     }
 
     /// `read_freshness`.

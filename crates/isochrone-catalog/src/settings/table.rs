@@ -12,6 +12,8 @@ mod server;
 mod trigrams;
 mod vector;
 
+pub(super) use self::diagnostics::LOG_LEVELS;
+
 use std::sync::LazyLock;
 
 pub use client::SEED;

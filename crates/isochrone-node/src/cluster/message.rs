@@ -53,6 +53,8 @@ pub enum Kind {
     Reserve = 13,
     /// How far the quiet shards that the sender leads are closed, one way. Cluster version 2.
     Quiet = 14,
+    /// A request to a shard, after the context of its trace. Cluster version 3.
+    Traced = 15,
 }
 
 impl Kind {
@@ -74,6 +76,7 @@ impl Kind {
             Kind::Routes,
             Kind::Reserve,
             Kind::Quiet,
+            Kind::Traced,
         ];
         let first = *payload.first().ok_or(DecodeError::Truncated(0))?;
         let kind =

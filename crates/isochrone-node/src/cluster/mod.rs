@@ -49,6 +49,7 @@ mod removal;
 pub mod router;
 mod routes;
 pub mod snapshots;
+mod traces;
 pub mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -458,7 +459,11 @@ impl Cluster {
             }
             match kind {
                 Kind::Call => Ok(this.obey(from.node, Call::decode(body).map_err(|e| e.to_string())?).await),
-                Kind::Shard => this.shard_request(from.node, body).await,
+                Kind::Shard => this.shard_request(from.node, body, None).await,
+                Kind::Traced => {
+                    let (context, body) = traces::take_head(body).map_err(|e| e.to_string())?;
+                    this.shard_request(from.node, body, Some(context)).await
+                }
                 Kind::News => {
                     // Who sends a time that is refused is answered all the same: how else would it learn what time it is?
                     let news = News::decode(body).map_err(|e| e.to_string())?;
@@ -494,10 +499,16 @@ impl Cluster {
         })
     }
 
-    async fn shard_request(&self, from: NodeId, body: Bytes) -> Result<Bytes, String> {
+    async fn shard_request(
+        &self,
+        from: NodeId,
+        body: Bytes,
+        trace: Option<isochrone_base::trace::Context>,
+    ) -> Result<Bytes, String> {
         let (now, body) = take_stamp(body)?;
         hear_clock(&self.clock, now)?;
         let request = Request::decode(body).map_err(|e| format!("a request that cannot be read: {e}"))?;
+        let _span = traces::answering(&request, trace);
         let key = request.key().to_vec();
         let is_counted = matches!(
             request,

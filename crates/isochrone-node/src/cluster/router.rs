@@ -310,7 +310,7 @@ impl Router {
                 }
                 _ => None,
             };
-            match self.call(node, &body, wait_max).await {
+            match self.call(node, &body, wait_max, super::traces::sending(&request, shard, node)).await {
                 Ok(Response::Error(Error::NotLeader { shard, leader })) => {
                     last = Some(Error::NotServed(format!("node {node} does not lead shard {shard}")));
                     match leader {
@@ -389,9 +389,15 @@ impl Router {
         self.hops.load(Ordering::Relaxed)
     }
 
-    async fn call(&self, node: NodeId, body: &[u8], wait_max: Duration) -> Result<Response, CallError> {
+    async fn call(
+        &self,
+        node: NodeId,
+        body: &[u8],
+        wait_max: Duration,
+        span: Option<isochrone_base::trace::Span>,
+    ) -> Result<Response, CallError> {
         let mut payload = Vec::with_capacity(body.len() + 9);
-        payload.push(Kind::Shard as u8);
+        super::traces::put_head(&mut payload, span.as_ref());
         self.hops.fetch_add(1, Ordering::Relaxed);
         put_ts(&mut payload, self.clock.last());
         payload.extend_from_slice(body);

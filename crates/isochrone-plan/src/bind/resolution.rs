@@ -98,6 +98,7 @@ impl Binder<'_> {
             None | Some(SYSTEM) => Ok(Some(name.clone())),
             Some("information_schema") if name.starts_with("_pg_") => Ok(Some(name.clone())),
             _ if extension_of(name).is_some() => Ok(Some(name.clone())),
+            Some(schema) if self.is_schema_of(name.strip_suffix("_reset"), schema) => Ok(Some(name.clone())),
             Some(schema) if self.is_schema_of(extension_of_aggregate(name), schema) => Ok(Some(name.clone())),
             Some(schema) if let Some(f) = log_functions::find(&format!("{schema}.{name}")) => {
                 Ok(Some(f.name.to_owned()))

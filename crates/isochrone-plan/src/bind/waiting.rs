@@ -24,6 +24,12 @@ pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
     let size = |name, types: &'static [Type]| (WaitingCall::Size(name), types, Type::Int8);
     let backend = |call, types: &'static [Type], result| (WaitingCall::Backend(call), types, result);
     Some(match (name, args) {
+        ("pg_stat_reset", 0) => (WaitingCall::Reset("pg_stat_reset"), &[], Type::Void),
+        ("pg_stat_statements_reset", 0..=3) => (
+            WaitingCall::Reset("pg_stat_statements_reset"),
+            &[Type::Oid, Type::Oid, Type::Int8][..args],
+            Type::Void,
+        ),
         ("pg_trigger_depth", 0) => (WaitingCall::TriggerDepth, &[], Type::Int4),
         ("ts_rewrite", 2) => (WaitingCall::RewriteByRules, &[TSQUERY, Type::Text], TSQUERY),
         ("ts_stat", 1 | 2) => {

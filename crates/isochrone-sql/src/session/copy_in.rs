@@ -288,6 +288,7 @@ impl Session {
                 Err(ref e) => {
                     self.end_statement();
                     self.failed(e);
+                    self.observe_end(Err(e), true);
                     self.stands();
                 }
             }
@@ -299,7 +300,8 @@ impl Session {
     pub fn copy_done(&mut self) -> BoxFuture<'_, Result<Outcome, Error>> {
         Box::pin(async move {
             let activity = self.activity.clone();
-            let result = activity.watch(pin!(self.end_copy())).await;
+            let result = activity.watch_in(self.observed.trace(), pin!(self.end_copy())).await;
+            self.observe_end(result.as_ref(), true);
             self.stands();
             result
         })
@@ -332,6 +334,7 @@ impl Session {
         self.copy = None;
         let e = Error::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {reason}"));
         self.failed(&e);
+        self.observe_end(Err(&e), true);
         self.stands();
         e
     }
@@ -512,6 +515,7 @@ impl Session {
                 {
                     loader.journal(&row, journal, &mut *txn.kv)?;
                 }
+                self.activity.tally().of(copy.table.oid, isochrone_sched::tally::TABLE).inserted += 1;
                 loader.push(&row)
             }
         }

@@ -231,6 +231,7 @@ impl Session {
         let collations = answer.collations();
         let columns = answer.columns.map(|all| all.iter().map(column).collect());
         let prepared = Prepared {
+            fingerprint: Default::default(),
             text: "".into(),
             statement: None,
             is_inner: true,
@@ -368,6 +369,7 @@ impl Session {
             cursor.position = cursor.window.end() + i64::from(cursor.tag.is_some());
             result
         } else {
+            self.observe_portal(&cursor.portal, rows_max);
             let count = i64::try_from(rows_max).ok().filter(|n| *n > 0).unwrap_or(i64::MAX);
             let cancel = self.cancel.clone();
             cancel.guard(self.advance(&mut cursor, count, Some(sink))).await.map(|rows| {

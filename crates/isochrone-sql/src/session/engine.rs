@@ -227,6 +227,7 @@ impl Session {
                 text: prepared.text.clone(),
                 statement: prepared.statement.clone(),
                 is_inner: false,
+                fingerprint: Default::default(),
                 declared,
                 params: p.plan.params().to_vec(),
                 columns: p.plan.columns().map(<[_]>::to_vec),
@@ -249,7 +250,7 @@ impl Session {
             self.db.settle().await?;
             self.rebase()?;
             let clause = prepared.plan.as_ref().and_then(|first| first.plan.clause);
-            if clause.is_some() || self.reads_the_past() {
+            if clause.is_some() || self.reads_the_past() || self.past.is_some() {
                 self.open_past(clause).await?;
             }
             let mut reference = self.current_plan(prepared)?;
@@ -267,7 +268,7 @@ impl Session {
             }
             self.rebase()?;
             // Stale: the table was released, and the outcome of the DDL that froze it is unknown.
-            if reference.stamp == self.stamp() && !self.db.catalog().is_stale() {
+            if reference.stamp == self.stamp() && !self.db.catalog().is_stale() && !self.is_past_outdated() {
                 self.same_lease(losses)?;
                 return Ok(reference.plan);
             }
@@ -422,6 +423,9 @@ impl Session {
         let mut running = match std::mem::replace(&mut portal.state, PortalState::Done) {
             PortalState::Start => {
                 let planned = self.lock_plan(&prepared, &portal.params).await?;
+                if self.nesting.depth == 0 {
+                    self.observed.plan = Some(planned.clone());
+                }
                 let may_edit = planned.writes.is_some()
                     && self.nesting.is_alone()
                     && self.is_first_statement()
@@ -531,6 +535,7 @@ impl Session {
             activity: &self.activity,
         };
         if may_edit && put_edit(&planned.plan, &params, &mut context).await? {
+            self.observed.is_edit = true;
             return Ok(Ran::Complete(planned.command_tag(1)));
         }
         let outcome = run_to_sink(&planned.plan, params, &mut context, sink).await?;

@@ -31,6 +31,9 @@ pub struct FrontendOptions {
 pub struct Frontend {
     db: Arc<Database>,
     plans: PlanCache,
+    pub(super) reports: super::logging::ReportLimit,
+    /// The node is encrypted at rest, so it logs no values unless it is told to.
+    pub(super) is_encrypted: bool,
     pub(crate) dial: Option<Dial>,
     pub(super) backups: Arc<Backups>,
     subscriptions: Arc<Subscriptions>,
@@ -84,6 +87,8 @@ impl Frontend {
             Frontend {
                 db: db.clone(),
                 plans: PlanCache::default(),
+                reports: Default::default(),
+                is_encrypted: options.backups.encrypted_at_rest,
                 dial: options.dial,
                 backups: Arc::new(Backups::new(db.clone(), this.clone().session_opener(), options.backups)),
                 subscriptions: Arc::new(Subscriptions(this.clone())),

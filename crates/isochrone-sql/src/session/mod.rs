@@ -35,12 +35,14 @@ mod inner;
 mod listen;
 mod lock_table;
 mod log;
+mod logging;
 mod login;
 mod maintenance;
 mod migration;
 mod nested;
 mod next_txn;
 mod notices;
+mod observe;
 mod older_snapshot;
 mod online_index;
 mod past;
@@ -123,6 +125,9 @@ pub struct Session {
     claims: Arc<Claims>,
     advisory: Arc<SessionAdvisory>,
     current: statement::CurrentStatement,
+    observed: observe::Observed,
+    /// When its client logged in, if it has one on the network.
+    connected_ns: Option<u64>,
     txn: Option<Txn>,
     next_txn: next_txn::NextTxn,
     /// Table locks and savepoints may come before `txn`, which takes the snapshot.
@@ -192,6 +197,8 @@ impl Session {
             info,
             shared,
             current: Default::default(),
+            observed: Default::default(),
+            connected_ns: None,
             txn: None,
             next_txn: Default::default(),
             locks: TxnLocks::new(pid),
@@ -308,6 +315,11 @@ impl Session {
     }
 
     fn warn(&mut self, sqlstate: SqlState, message: &str) {
+        self.log_report(
+            "WARNING",
+            &Error::new(sqlstate, message),
+            self.observed.text.as_deref().unwrap_or(""),
+        );
         self.notices.push(Notice::new("WARNING", sqlstate.code(), message.to_string()));
     }
 
@@ -322,6 +334,11 @@ impl Session {
         self.advisory.set_wait_max(self.settings.lock_timeout());
         self.activity
             .set_deadlock_timeout(self.settings.duration_or_default("deadlock_timeout").unwrap_or_default());
+        let logs_waits = self.settings.is_turned_on("log_lock_waits");
+        if !self.activity.logs_lock_waits.swap(logs_waits, std::sync::atomic::Ordering::Relaxed) && logs_waits
+        {
+            self.db.lock_logging.notify_one();
+        }
         let timeouts = self.settings.tcp_timeouts();
         self.tcp_timeouts.send_if_modified(|old| std::mem::replace(old, timeouts) != timeouts);
         self.activity.set_application(self.settings.get("application_name").unwrap_or_default());
@@ -407,6 +424,8 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
+        self.log_disconnection();
+        self.activity.tally().totals.rollbacks += u64::from(self.block.status != TxnStatus::Idle);
         self.abandon();
         self.claims.end();
         self.db.forget_session(self.pid);

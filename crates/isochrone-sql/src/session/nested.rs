@@ -110,6 +110,7 @@ impl Session {
 
     /// RAISE below the level of an error.
     pub(crate) fn raise_notice(&mut self, severity: &'static str, fields: Error) {
+        self.log_report(severity, &fields, self.observed.text.as_deref().unwrap_or(""));
         if self.settings.sends(severity) {
             self.notices.raise(severity, fields);
         }

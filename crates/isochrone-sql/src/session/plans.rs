@@ -83,6 +83,8 @@ pub struct Prepared {
     pub plan: Option<PlanRef>,
     /// What it takes.
     pub memory: Account,
+    /// Made when it first runs.
+    pub fingerprint: std::sync::OnceLock<isochrone_syntax::fingerprint::Fingerprint>,
 }
 
 impl Prepared {

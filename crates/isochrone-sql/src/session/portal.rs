@@ -93,6 +93,7 @@ fn shifted(mut e: Error, offset: u32) -> Error {
 impl Session {
     /// Prepares one statement (Parse). Types: what the client said of its parameters.
     pub async fn parse(&mut self, sql: &str, param_types: &[Option<Type>]) -> Result<Arc<Prepared>, Error> {
+        self.observed.read_comment(sql);
         let mut pieces = script::statements(sql);
         let range = match (pieces.next(), pieces.next()) {
             (None, _) => 0..0,
@@ -105,6 +106,7 @@ impl Session {
         self.prepare_alone(&sql[range.clone()], None, param_types)
             .await
             .map_err(|e| script::locate(e, sql, range))
+            .inspect_err(|e| self.log_report("ERROR", e, sql))
     }
 
     /// Prepares the text of one statement, or the tree that the server has `built` and printed as this text.
@@ -132,6 +134,7 @@ impl Session {
         if e.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE {
             self.audit_failure(&e);
         }
+        self.activity.tally().totals.rollbacks += u64::from(self.block.status == TxnStatus::Idle);
         let e = self.explain_conflict(e);
         self.failed(&e);
         self.cancel.explain(e)
@@ -259,6 +262,7 @@ impl Session {
             text,
             statement,
             is_inner: false,
+            fingerprint: Default::default(),
             declared,
             params: Vec::new(),
             columns: None,
@@ -332,6 +336,7 @@ impl Session {
             self.begin_statement();
             let begun = self.begins(&portal.prepared.text);
             let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
+            let trace = self.observed.trace();
             let work = pin!(async {
                 let result = match begun {
                     Ok(()) => self.run_portal(portal, rows_max, last, sink).await,
@@ -339,7 +344,7 @@ impl Session {
                 };
                 self.ended(result, last).await
             });
-            activity.watch(pin!(scheduler.run(work))).await
+            activity.watch_in(trace, pin!(scheduler.run(work))).await
         })
     }
 
@@ -355,6 +360,7 @@ impl Session {
             self.begin_statement();
             let begun = self.portal(name).and_then(|(prepared, _)| self.begins(&prepared.text));
             let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
+            let trace = self.observed.trace();
             let work = pin!(async {
                 let result = match begun {
                     Ok(()) => Box::pin(self.run_cursor(name, rows_max, last, sink)).await,
@@ -362,7 +368,7 @@ impl Session {
                 };
                 self.ended(result, last).await
             });
-            activity.watch(pin!(scheduler.run(work))).await
+            activity.watch_in(trace, pin!(scheduler.run(work))).await
         })
     }
 
@@ -372,6 +378,7 @@ impl Session {
             return Err(self.cancel.error());
         }
         self.announce(text);
+        self.observe_start(text);
         Ok(())
     }
 
@@ -402,6 +409,7 @@ impl Session {
             self.refusal_delay /= 2;
         }
         if !matches!(result, Ok(Outcome::CopyIn { .. })) {
+            self.observe_end(result.as_ref(), last);
             self.end_statement();
             self.stands();
         }
@@ -443,6 +451,10 @@ impl Session {
             let result = activity.watch(pin!(scheduler.run(pin!(self.commit())))).await;
             let result = result.map_err(|e| self.fail_with(e));
             self.end_statement();
+            match &result {
+                Ok(_) => self.activity.tally().totals.commits += 1,
+                Err(error) => self.log_report("ERROR", error, ""),
+            }
             self.stands();
             result.map(|_| ())
         })
@@ -457,10 +469,12 @@ impl Session {
     /// Cuts a script into its statements; an error of syntax anywhere means that none runs.
     pub fn script(&mut self, sql: &str) -> Result<Vec<Step>, Error> {
         self.begin_statement();
+        self.observed.read_comment(sql);
         let steps =
             self.scheduler.compute(|| compile::bounded(sql, self.settings.eval(), || self.steps(sql)));
         steps.map_err(|e| {
             self.end_statement();
+            self.log_report("ERROR", &e, sql);
             self.fail_with(e)
         })
     }
@@ -519,6 +533,7 @@ impl Session {
             self.current.in_script = !(step.first && last);
             let (begun, offset) = (self.begins(&step.text), step.offset);
             let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
+            let trace = self.observed.trace();
             let work = pin!(async {
                 let result = match begun {
                     Ok(()) => self.run_step(step, last, sink).await.map_err(|e| shifted(e, offset)),
@@ -526,7 +541,7 @@ impl Session {
                 };
                 self.ended(result, last).await
             });
-            activity.watch(pin!(scheduler.run(work))).await
+            activity.watch_in(trace, pin!(scheduler.run(work))).await
         })
     }
 

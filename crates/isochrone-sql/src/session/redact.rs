@@ -19,6 +19,11 @@ pub(super) fn redacted(text: &str) -> Cow<'_, str> {
     if script::is_query(text) || !may_have_secret(text) { text.into() } else { code(text, 0).into() }
 }
 
+/// Whether some statement of a text, which need not parse, may have a secret.
+pub(super) fn may_hide(text: &str) -> bool {
+    may_have_secret(text) && (!script::is_query(text) || code(text, 0) != text)
+}
+
 fn contains(text: &str, word: &str) -> bool {
     text.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
 }

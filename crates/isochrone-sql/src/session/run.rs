@@ -73,6 +73,7 @@ impl Session {
         let Some(statement) = prepared.statement.as_deref() else {
             return Ok(Outcome::Empty);
         };
+        self.observe_portal(portal, rows_max);
         self.check_failed(Some(statement))?;
         if let PortalState::Rows(rows, at, tag) = &mut portal.state {
             return give_rows(rows, at, tag, rows_max, sink).await;
@@ -247,6 +248,9 @@ impl Session {
             Utility::Setting(setting) => self.run_setting(setting)?,
             Utility::Execute(execute) => {
                 let mut inner = self.bind_execute(tree, execute, text).await?;
+                if self.nesting.depth == 0 {
+                    self.observed.prepared = Some(inner.prepared.clone());
+                }
                 let outcome = Box::pin(self.run_inner(&mut inner, rows_max, last, sink)).await?;
                 if outcome == Outcome::Suspended {
                     *portal = inner;
@@ -342,7 +346,7 @@ impl Session {
             }
             TransactionControl::Commit { chain } | TransactionControl::Rollback { chain } => {
                 let modes = self.chain_modes(*chain)?;
-                self.past = None;
+
                 if self.block.status == TxnStatus::Idle {
                     self.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
                 }
@@ -353,6 +357,7 @@ impl Session {
                     self.await_releases().await;
                     "ROLLBACK"
                 };
+                self.close_past();
                 self.begin_chained(modes).map(|()| tag)
             }
             TransactionControl::Savepoint(name) => self.savepoint(name).map(|()| "SAVEPOINT"),

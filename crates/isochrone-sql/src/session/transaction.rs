@@ -637,6 +637,8 @@ impl Session {
     pub(super) async fn before_retry(&mut self, attempt: u32) {
         self.rollback_channels();
         self.sequences.begin_attempt(true);
+        self.observed.retries += 1;
+        self.observed.is_edit = false;
         self.claims.undo_statement().await;
         self.discard_transaction();
         let most = BACKOFF_MIN.saturating_mul(1 << attempt.min(16)).min(BACKOFF_MAX).as_micros() as u64;

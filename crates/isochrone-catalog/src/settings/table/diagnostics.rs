@@ -5,7 +5,7 @@ use crate::settings::definition::Context::{Backend, Superuser, SuperuserBackend}
 use crate::settings::definition::{Category, MAX, Setting, boolean, choice, integer, real, string};
 use crate::settings::units::Unit;
 
-const LOG_LEVELS: &[&str] = &[
+pub const LOG_LEVELS: &[&str] = &[
     "debug5", "debug4", "debug3", "debug2", "debug1", "info", "notice", "warning", "error", "log", "fatal",
     "panic",
 ];
@@ -89,80 +89,61 @@ const WHAT_TO_LOG: &[Setting] = &[
         .reported(),
     boolean("debug_pretty_print", "on", "Whether logged trees are indented.").no_effect(),
     boolean("debug_print_parse", "off", "Whether syntax trees are logged.").no_effect(),
-    boolean("debug_print_plan", "off", "Whether plans are logged.").no_effect(),
+    boolean("debug_print_plan", "off", "Whether plans are logged."),
     boolean("debug_print_rewritten", "off", "Whether rewritten queries are logged.").no_effect(),
-    boolean("log_connections", "off", "Whether the start of a session is logged.")
-        .context(SuperuserBackend)
-        .no_effect(),
-    boolean("log_disconnections", "off", "Whether the end of a session is logged.")
-        .context(SuperuserBackend)
-        .no_effect(),
-    boolean("log_duration", "off", "Whether the time of every statement is logged.")
-        .context(Superuser)
-        .no_effect(),
+    boolean("log_connections", "off", "Whether the start of a session is logged.").context(SuperuserBackend),
+    boolean("log_disconnections", "off", "Whether the end of a session is logged.").context(SuperuserBackend),
+    boolean("log_duration", "off", "Whether the time of every statement is logged.").context(Superuser),
     choice(
         "log_error_verbosity",
         "default",
         &["terse", "default", "verbose"],
         "How many fields of an error are logged.",
-    )
-    .no_effect(),
-    boolean("log_lock_waits", "off", "Whether long waits for locks are logged.")
-        .context(Superuser)
-        .no_effect(),
-    integer("log_parameter_max_length", "-1", -1..=1_073_741_823, "How much of a parameter is logged.")
+    ),
+    boolean("log_lock_waits", "off", "Whether long waits for locks are logged.").context(Superuser),
+    integer("log_parameter_max_length", "0", -1..=1_073_741_823, "How much of a parameter is logged.")
         .unit(Unit::BYTES)
-        .context(Superuser)
-        .no_effect(),
+        .context(Superuser),
     integer(
         "log_parameter_max_length_on_error",
         "0",
         -1..=1_073_741_823,
-        "How much of a parameter an error shows.",
+        "How much of a parameter is logged with an error.",
     )
-    .unit(Unit::BYTES)
-    .no_effect(),
+    .unit(Unit::BYTES),
     boolean("log_replication_commands", "off", "Whether commands of replication clients are logged.")
-        .context(Superuser)
-        .no_effect(),
+        .context(Superuser),
     choice(
         "log_statement",
         "none",
         &["none", "ddl", "mod", "all"],
-        "With mod or all, every statement goes to the audit log.",
+        "Which statements are logged. With mod or all, every statement also goes to the audit log.",
     )
     .context(Superuser),
     integer("log_temp_files", "-1", -1..=MAX, "The size from which temporary files are logged.")
         .unit(Unit::KILOBYTES)
-        .context(Superuser)
-        .no_effect(),
+        .context(Superuser),
 ];
 
 const WHEN_TO_LOG: &[Setting] = &[
     integer("log_min_duration_sample", "-1", -1..=MAX, "The time from which some statements are logged.")
         .unit(Unit::MILLISECONDS)
-        .context(Superuser)
-        .no_effect(),
+        .context(Superuser),
     integer("log_min_duration_statement", "-1", -1..=MAX, "The time from which every statement is logged.")
-        .unit(Unit::MILLISECONDS)
-        .no_effect(),
+        .unit(Unit::MILLISECONDS),
     choice(
         "log_min_error_statement",
         "error",
         LOG_LEVELS,
         "The lowest severity that is logged with its statement.",
     )
-    .aliases(&[("debug", "debug2")])
-    .no_effect(),
+    .aliases(&[("debug", "debug2")]),
     choice("log_min_messages", "warning", LOG_LEVELS, "The lowest severity that is logged.")
-        .aliases(&[("debug", "debug2")])
-        .no_effect(),
+        .aliases(&[("debug", "debug2")]),
     real("log_statement_sample_rate", "1", 0.0..=1.0, "The share of slow statements that is logged.")
-        .context(Superuser)
-        .no_effect(),
+        .context(Superuser),
     real("log_transaction_sample_rate", "0", 0.0..=1.0, "The share of transactions that is logged.")
-        .context(Superuser)
-        .no_effect(),
+        .context(Superuser),
 ];
 
 const CUMULATIVE_QUERY_AND_INDEX_STATISTICS: &[Setting] = &[
@@ -193,10 +174,9 @@ const MONITORING: &[Setting] = &[
         "compute_query_id",
         "auto",
         &["auto", "regress", "on", "off"],
-        "Whether queries get an identifier.",
+        "Whether pg_stat_statements counts statements.",
     )
-    .context(Superuser)
-    .no_effect(),
+    .context(Superuser),
     boolean("log_executor_stats", "off", "Whether the executor's use of resources is logged.")
         .context(Superuser)
         .no_effect(),
@@ -207,6 +187,5 @@ const MONITORING: &[Setting] = &[
         .context(Superuser)
         .no_effect(),
     boolean("log_statement_stats", "off", "Whether a statement's use of resources is logged.")
-        .context(Superuser)
-        .no_effect(),
+        .context(Superuser),
 ];

@@ -2,7 +2,8 @@
 
 use crate::settings::checks;
 use crate::settings::definition::Context::Superuser;
-use crate::settings::definition::{Category, MAX, Setting, boolean, choice, integer, string};
+use crate::settings::definition::{Category, MAX, Setting, boolean, choice, integer, real, string};
+use crate::settings::logging::{TRACE_RATE_DEFAULT, check_trace_parent};
 use crate::settings::units::Unit;
 
 /// The setting that lets a role read the past.
@@ -23,6 +24,15 @@ const ISOCHRONE: &[Setting] = &[
         .bare(),
     integer("pushdown_after_rows", "128", 0..=MAX, "How many rows a scan reads before pushdown starts."),
     string("read_freshness", "strong", "How stale reads may be.").check(checks::freshness),
+    real(
+        "trace_sample_rate",
+        TRACE_RATE_DEFAULT,
+        0.0..=1.0,
+        "The share of statements that a node with --otlp traces.",
+    )
+    .context(Superuser),
+    string("traceparent", "", "The client's span, under which statements are traced.")
+        .check(check_trace_parent),
     choice(
         "transaction_consistency",
         "causal",

@@ -1,0 +1,216 @@
+//! PostgreSQL's logging settings: the lines that a session writes to the node's log.
+//!
+//! What a client has written stands only in quoted fields, so it cannot forge a line. Secrets are left out
+//! as in the audit log ([`super::redact`]).
+
+use std::sync::Mutex;
+
+use isochrone_base::sync::lock;
+use isochrone_pgwire::face::TxnStatus;
+use isochrone_sched::Wait;
+use isochrone_syntax::ast::{self, Utility};
+use isochrone_types::{Error, text};
+
+use super::observe::Cost;
+use super::portal::Portal;
+use super::redact::redacted;
+use super::utility::Statement;
+use super::{Prepared, Session};
+
+/// A field is cut after so many bytes.
+const FIELD_BYTES_MAX: usize = 16 << 10;
+/// Errors and notices that a gateway logs in a second. The next line says how many were left out.
+const REPORTS_MAX: u64 = 100;
+
+/// Logs a line with the session's pid, user and database.
+macro_rules! log {
+    ($session:expr, $($rest:tt)*) => {
+        tracing::info!(
+            pid = $session.pid,
+            user = $session.info.session_user,
+            database = &*$session.database.name,
+            $($rest)*
+        )
+    };
+}
+
+/// The present second, and the reports in it.
+#[derive(Default)]
+pub(super) struct ReportLimit(Mutex<(u64, u64)>);
+
+impl ReportLimit {
+    /// `None` if this report is to be left out, and otherwise how many were before it.
+    fn admit(&self, now_ns: u64) -> Option<u64> {
+        let ((second, count), now) = (&mut *lock(&self.0), now_ns / 1_000_000_000);
+        let before = if std::mem::replace(second, now) == now { 0 } else { std::mem::take(count) };
+        *count += 1;
+        (*count <= REPORTS_MAX).then_some(before.saturating_sub(REPORTS_MAX))
+    }
+}
+
+fn cut(text: &str) -> &str {
+    &text[..text.floor_char_boundary(FIELD_BYTES_MAX)]
+}
+
+impl Session {
+    /// The lowest `log_statement` that covers a statement: 1 for `ddl`, 2 for `mod`, 3 for `all`.
+    fn level_of(&self, prepared: &Prepared) -> usize {
+        let writes = |prepared: &Prepared| prepared.plan.as_ref().is_some_and(|p| p.plan.writes.is_some());
+        match prepared.utility() {
+            None if matches!(prepared.statement.as_deref(), Some(Statement::Ddl(_))) => 1,
+            Some(
+                Utility::Placement(_) | Utility::Backup(_) | Utility::Recovery(_) | Utility::Subscription(..),
+            ) => 1,
+            Some(Utility::Copy(copy)) if copy.from => 2,
+            Some(Utility::Execute(execute))
+                if self.statement(&execute.name, false).is_ok_and(|p| writes(&p)) =>
+            {
+                2
+            }
+            Some(Utility::Explain(explain))
+                if let ast::Statement::Dml(dml) = &explain.statement
+                    && !matches!(dml, ast::Dml::Query(_)) =>
+            {
+                2
+            }
+            _ if writes(prepared) => 2,
+            _ => 3,
+        }
+    }
+
+    /// The parameters, each cut as this setting says.
+    fn logged_parameters(&self, setting: &str) -> Option<String> {
+        let (values, prepared) = self.observed.params.as_ref().zip(self.observed.prepared.as_ref())?;
+        let bytes_max =
+            self.settings.parameter_bytes(setting).map_or(FIELD_BYTES_MAX, |bytes| bytes as usize);
+        let mut all = String::new();
+        for (at, (value, ty)) in values.iter().zip(&prepared.params).enumerate() {
+            if bytes_max == 0 || all.len() > FIELD_BYTES_MAX {
+                break;
+            }
+            let shown = match text::try_to_text(value, ty, self.settings.eval()) {
+                _ if value.is_null() => "NULL".to_owned(),
+                Ok(text) if text.len() <= bytes_max => format!("'{text}'"),
+                Ok(text) => format!("'{}...'", &text[..text.floor_char_boundary(bytes_max)]),
+                Err(_) => "?".to_owned(),
+            };
+            all += &format!("{}${} = {shown}", if at > 0 { ", " } else { "" }, at + 1);
+        }
+        (!all.is_empty()).then(|| cut(&all).to_owned())
+    }
+
+    pub(super) fn log_start(&mut self, portal: &Portal) {
+        let (Some(text), logging) = (&self.observed.text, self.settings.logging()) else { return };
+        // Otherwise they are the constants of the text.
+        self.observed.params = (*text == portal.prepared.text).then(|| portal.params.clone());
+        if self.observed.is_resumed {
+            return;
+        }
+        if self.txn.is_none() && self.block.status == TxnStatus::Idle {
+            self.observed.is_sampled = self.samples(logging.transaction_rate);
+        }
+        if logging.replication && matches!(portal.prepared.utility(), Some(Utility::Replication(_))) {
+            log!(self, statement = cut(text), "replication command");
+        } else if logging.statement_level > 0 && logging.statement_level >= self.level_of(&portal.prepared) {
+            let parameters = self.logged_parameters("log_parameter_max_length");
+            log!(self, statement = cut(&redacted(text)), parameters, "statement");
+        }
+    }
+
+    /// After a statement that has succeeded.
+    pub(super) fn log_end(&self, text: &str, cost: &Cost) {
+        let (logging, &Cost { ms, rows, rows_read, temp_bytes, .. }) = (self.settings.logging(), cost);
+        let exceeds = |limit: Option<u64>| limit.is_some_and(|limit| ms >= limit as f64);
+        let has_text = exceeds(logging.min_duration_ms)
+            || exceeds(logging.sample_duration_ms) && self.samples(logging.statement_rate)
+            || self.observed.is_sampled;
+        if has_text || logging.durations {
+            let waits = Wait::ALL.iter().zip(cost.waited_ns).filter(|(_, ns)| *ns > 0);
+            let waits = Vec::from_iter(
+                waits.map(|(wait, ns)| format!("{} {:.3} ms", wait.names().1, ns as f64 / 1e6)),
+            )
+            .join(", ");
+            let statement = has_text.then(|| cut(&redacted(text)).to_owned());
+            let parameters = has_text.then(|| self.logged_parameters("log_parameter_max_length")).flatten();
+            let (queryid, retries) = (self.observed.fingerprint(text).id, self.observed.retries);
+            log!(
+                self,
+                queryid,
+                rows,
+                rows_read,
+                retries,
+                waits,
+                statement,
+                parameters,
+                "duration: {ms:.3} ms"
+            );
+        }
+        if temp_bytes > 0 && logging.temp_kib.is_some_and(|kib| temp_bytes >= kib << 10) {
+            log!(self, statement = cut(&redacted(text)), "temporary files: {temp_bytes} bytes");
+        }
+        if logging.plans
+            && let Some(plan) = self.plan_text(text)
+        {
+            log!(self, statement = cut(&redacted(text)), plan, "plan");
+        }
+    }
+
+    /// An error or a notice of this statement.
+    pub(super) fn log_report(&self, severity: &str, report: &Error, text: &str) {
+        if self.connected_ns.is_none() || !self.settings.logs("log_min_messages", severity) {
+            return;
+        }
+        let Some(left_out) = self.frontend.reports.admit(self.db.env().clock.monotonic_ns()) else { return };
+        let (left_out, code) = ((left_out > 0).then_some(left_out), report.sqlstate.code());
+        let has_text = !text.is_empty() && self.settings.logs("log_min_error_statement", severity);
+        // A message can quote any value, and a text that does not parse may have its secret anywhere.
+        if self.frontend.is_encrypted || super::redact::may_hide(text) {
+            let statement = has_text.then(|| match self.observed.text {
+                Some(_) => self.observed.fingerprint(text).text.to_string(),
+                None => isochrone_syntax::script::first_word(text).to_string(),
+            });
+            return log!(self, statement, left_out, "client {} {code}", severity.to_lowercase());
+        }
+        let verbosity = self.settings.get_opt("log_error_verbosity");
+        let is_terse = verbosity.as_deref() == Some("terse");
+        let [detail, hint, context] =
+            [report.detail.as_deref(), report.hint.as_deref(), report.context.as_deref()]
+                .map(|field| field.filter(|_| !is_terse).map(cut));
+        // It may list the values of the parameters.
+        let detail = detail.filter(|_| verbosity.as_deref() == Some("verbose") || !text.contains('$'));
+        let (statement, text) = (has_text.then(|| cut(text)), cut(&report.message));
+        let (parameters, severity) =
+            (self.logged_parameters("log_parameter_max_length_on_error"), severity.to_lowercase());
+        log!(self, text, detail, hint, context, statement, parameters, left_out, "client {severity} {code}");
+    }
+
+    /// A client has logged in over the network. The errors of other sessions are their callers' to log.
+    pub(crate) fn log_connection(&mut self) {
+        self.connected_ns = Some(self.db.env().clock.monotonic_ns());
+        if self.settings.is_turned_on("log_connections") {
+            let entry = self.activity.entry();
+            let (client, application, tls) =
+                (entry.client.map(|a| a.to_string()), entry.application, entry.encrypted);
+            log!(self, client, application, tls, "connection authorized");
+        }
+    }
+
+    pub(super) fn log_disconnection(&self) {
+        if let Some(since) = self.connected_ns.filter(|_| self.settings.is_turned_on("log_disconnections")) {
+            let seconds = self.db.env().clock.monotonic_ns().saturating_sub(since) as f64 / 1e9;
+            log!(self, "disconnection after {seconds:.3} s");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_errors_is_counted_rather_than_logged() {
+        let limit = ReportLimit::default();
+        assert_eq!((0..REPORTS_MAX + 7).filter_map(|_| limit.admit(5)).count() as u64, REPORTS_MAX);
+        assert_eq!([limit.admit(3_000_000_000), limit.admit(3_000_000_001)], [Some(7), Some(0)]);
+    }
+}
