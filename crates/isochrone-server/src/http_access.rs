@@ -153,8 +153,10 @@ impl HttpAccess {
                 ));
             }
         };
-        let unavailable =
-            || (StatusCode::SERVICE_UNAVAILABLE, "this node cannot check logins now".to_owned());
+        let unavailable = || {
+            let why = "this node cannot check logins now: it is starting or lacks a majority; see the page /";
+            (StatusCode::SERVICE_UNAVAILABLE, why.to_owned())
+        };
         let database = self.database.get().and_then(Weak::upgrade).ok_or_else(unavailable)?;
         let role = match database.login_role(&user).await {
             Ok(role) => role,

@@ -3,20 +3,21 @@
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{OutputColumn, RowSink, ScriptSink};
 use isochrone_sql::session::Session;
-use isochrone_types::{Datum, Error};
+use isochrone_types::{Datum, Error, text};
 
 /// They take precedence over the defaults of the role and the database, whose owner may be somebody else.
-const SETTINGS: [(&str, &str); 5] = [
+const SETTINGS: [(&str, &str); 6] = [
     ("standard_conforming_strings", "on"),
     ("search_path", "pg_catalog"),
     ("statement_timeout", "10s"),
     ("default_transaction_read_only", "off"),
     ("application_name", "isochrone"),
+    ("compute_query_id", "off"),
 ];
 
 struct Rows(Vec<Vec<String>>);
 
-/// The rows of a statement whose columns are all of type text, and which bounds their number. NULL is empty.
+/// The rows of a statement that bounds their number, as text. NULL is empty.
 pub(crate) async fn run(mut session: Session, sql: &str) -> Result<Vec<Vec<String>>, Error> {
     let mut rows = Rows(Vec::new());
     SETTINGS.into_iter().try_for_each(|(name, value)| session.set_initial(name, value))?;
@@ -26,7 +27,11 @@ pub(crate) async fn run(mut session: Session, sql: &str) -> Result<Vec<Vec<Strin
 
 impl RowSink for Rows {
     fn row(&mut self, row: &[Datum]) -> Result<(), Error> {
-        self.0.push(row.iter().map(|datum| datum.as_str().unwrap_or_default().to_owned()).collect());
+        let show = |datum: &Datum| match datum.as_str() {
+            None if !datum.is_null() => text::try_to_text(datum, &datum.natural_type(), &Default::default()),
+            text => Ok(text.unwrap_or_default().to_owned()),
+        };
+        self.0.push(row.iter().map(show).collect::<Result<_, _>>()?);
         Ok(())
     }
 

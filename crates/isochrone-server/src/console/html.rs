@@ -7,8 +7,17 @@ pub(super) const ROWS_MAX: usize = 200;
 /// Points of a graph. Longer series are thinned.
 const POINTS_MAX: usize = 360;
 /// The path of each page without its slash, and its name.
-const PAGES: [(&str, &str); 5] =
-    [("", "Overview"), ("sessions", "Sessions"), ("tables", "Tables"), ("jobs", "Jobs"), ("slots", "Slots")];
+pub(super) const PAGES: [(&str, &str); 7] = [
+    ("", "Overview"),
+    ("statements", "Statements"),
+    ("sessions", "Sessions"),
+    ("tables", "Tables"),
+    ("jobs", "Jobs"),
+    ("slots", "Slots"),
+    ("commits", "Commits"),
+];
+/// The heading of a column whose cells have several lines, and open on a click.
+pub(super) const FOLDED: &str = "plan";
 
 pub(super) fn page(path: &str, main: &str) -> Html<String> {
     let link = |(to, name): (&str, &str)| match to == path {
@@ -29,7 +38,14 @@ pub(super) fn table<R>(title: &str, columns: &[&str], rows: impl Iterator<Item =
 where
     R: IntoIterator<Item = String>,
 {
-    let cells = |row: R| String::from_iter(row.into_iter().map(|cell| format!("<td>{}", escape(&cell))));
+    let cell = |(cell, heading): (String, &&str)| match *heading == FOLDED && !cell.is_empty() {
+        true => {
+            let lines = Vec::from_iter(cell.lines().map(escape)).join("<br>");
+            format!("<td><details><summary>show</summary><pre>{lines}</pre></details>")
+        }
+        false => format!("<td>{}", escape(&cell)),
+    };
+    let cells = |row: R| String::from_iter(row.into_iter().zip(columns).map(cell));
     let mut rows = Vec::from_iter(rows.take(ROWS_MAX + 1).map(|row| format!("<tr>{}", cells(row))));
     if rows.is_empty() {
         return String::new();
@@ -55,7 +71,7 @@ pub(super) fn graph(
     heights.resize(heights.len().max(2), heights[0]);
     let point = |(x, y)| format!("{},{y:.0} ", POINTS_MAX * x / (heights.len() - 1));
     format!(
-        "<figure><figcaption>{title} <b>{}</b> <small>peak {}</small></figcaption>\
+        "<figure><figcaption>{title} <b>{}</b> <small>last sample; peak {}</small></figcaption>\
          <svg viewBox='0 0 {POINTS_MAX} 60'><polyline points='{}'/></svg></figure>",
         show(*last),
         show(top),

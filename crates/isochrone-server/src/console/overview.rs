@@ -81,7 +81,7 @@ fn nodes(status: &Status) -> String {
             node.locality.to_string(),
             held().filter(|s| s.at.leader == Some(*id)).count().to_string(),
             (held().count() + waiting.filter(|at| at.members.contains(*id)).count()).to_string(),
-            bytes(held().filter_map(|s| s.bytes).sum()),
+            held().filter_map(|s| s.bytes).reduce(|a, b| a + b).map_or("-".into(), bytes),
         ]
     });
     table("Nodes", &["node", "state", "locality", "leaders", "replicas", "size"], rows)

@@ -1,25 +1,9 @@
-//! The pages of the console that are queries of system tables. Each runs in a session of the role that has logged
-//! in, so it shows what SQL would show that role.
+//! The pages of the console that are queries of system tables.
 
-use std::sync::Arc;
-
-use axum::extract::{RawQuery, State};
-use axum::http::StatusCode;
-use axum::response::Html;
-use axum::routing::get;
-use axum::{Extension, Router};
 use isochrone_types::Error;
 
-use super::html::{self, ROWS_MAX, escape};
-use crate::monitor::Monitor;
-use crate::server::DATABASE;
-
-/// The role that has logged in for a request.
-#[derive(Clone)]
-pub(crate) struct Viewer {
-    pub user: String,
-    pub role: u32,
-}
+use super::html::{self, ROWS_MAX};
+use super::visit::Visit;
 
 struct Query {
     /// Without the slash.
@@ -31,7 +15,31 @@ struct Query {
     from: &'static str,
 }
 
-static QUERIES: [Query; 4] = [
+static QUERIES: [Query; 7] = [
+    Query {
+        path: "statements",
+        title: "Statements of all nodes, by their total time",
+        columns: &[
+            ("statement", "query"),
+            ("role", "pg_get_userbyid(userid)"),
+            ("calls", "calls"),
+            ("errors", "errors"),
+            ("total ms", "round(total_exec_time + error_time)"),
+            ("mean ms", "round(mean_exec_time::numeric, 2)"),
+            ("rows", "rows"),
+            ("rows read", "rows_read"),
+            ("retries", "retries"),
+            (
+                "main wait, in total",
+                "SELECT key || ' ' || round(value::numeric) || ' ms' FROM jsonb_each_text(waits)
+                 ORDER BY value::numeric DESC LIMIT 1",
+            ),
+            (html::FOLDED, "slowest_plan"),
+        ],
+        from: "isochrone.pg_stat_statements AS s
+               WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+               ORDER BY s.total_exec_time + s.error_time DESC",
+    },
     Query {
         path: "sessions",
         title: "Sessions, the blocking and the blocked first",
@@ -57,7 +65,7 @@ static QUERIES: [Query; 4] = [
     },
     Query {
         path: "tables",
-        title: "Tables, by the shards that begin in them",
+        title: "Shards, by the tables in which they begin",
         columns: &[
             ("table", "\"table\""),
             ("shard", "shard"),
@@ -69,6 +77,29 @@ static QUERIES: [Query; 4] = [
             ("state", "state"),
         ],
         from: "isochrone.placement AS p ORDER BY p.leader IS NOT NULL, p.\"table\", p.shard",
+    },
+    Query {
+        path: "tables",
+        title: "Tables of this database",
+        columns: &[
+            ("table", "schemaname || '.' || relname"),
+            ("estimated rows", "n_live_tup"),
+            ("full scans", "seq_scan"),
+            ("index scans", "idx_scan"),
+            ("rows written", "n_tup_ins + n_tup_upd + n_tup_del"),
+        ],
+        from: "pg_stat_user_tables AS t ORDER BY t.n_live_tup DESC, t.relid",
+    },
+    Query {
+        path: "tables",
+        title: "Dropped and truncated tables that can be restored",
+        columns: &[
+            ("table", "schema_name || '.' || table_name"),
+            ("dropped", "date_trunc('second', dropped_at)"),
+            ("restore as of", "as_of"),
+            ("kept until", "date_trunc('second', kept_until)"),
+        ],
+        from: "isochrone.dropped_tables WHERE database = current_database() ORDER BY dropped_at DESC",
     },
     Query {
         path: "jobs",
@@ -100,68 +131,31 @@ static QUERIES: [Query; 4] = [
     },
 ];
 
-/// Is this the path of one of these pages?
-pub(crate) fn runs_sql(path: &str) -> bool {
-    QUERIES.iter().any(|query| path.strip_prefix('/') == Some(query.path))
-}
-
-pub(super) fn routes() -> Router<Arc<Monitor>> {
-    QUERIES.iter().fold(Router::new(), |routes, query| {
-        let handler = move |State(monitor): State<Arc<Monitor>>,
-                            Extension(viewer): Extension<Viewer>,
-                            RawQuery(parameters): RawQuery| async move {
-            query.page(&monitor, &viewer, parameters.as_deref().unwrap_or_default()).await
-        };
-        routes.route(&format!("/{}", query.path), get(handler))
-    })
-}
-
-impl Query {
-    async fn page(&self, monitor: &Monitor, viewer: &Viewer, parameters: &str) -> (StatusCode, Html<String>) {
-        let named = url::form_urlencoded::parse(parameters.as_bytes()).find(|(name, _)| name == "database");
-        let database = named.as_ref().map_or(DATABASE, |(_, value)| value);
-        let form = format!(
-            "<form>As {}, in the database <input name='database' value='{}'> <button>Show</button></form>",
-            escape(&viewer.user),
-            escape(database)
-        );
-        let (status, main) = match self.rows(monitor, viewer, database).await {
-            Ok(rows) if rows.is_empty() => {
-                (StatusCode::OK, format!("<h2>{}</h2>There are none.", self.title))
-            }
-            Ok(rows) => {
-                let headings = Vec::from_iter(self.columns.iter().map(|(heading, _)| *heading));
-                (StatusCode::OK, html::table(self.title, &headings, rows.into_iter()))
-            }
-            Err(error) => {
-                let status = match error.sqlstate.code() {
-                    "42501" => StatusCode::FORBIDDEN,
-                    "3D000" => StatusCode::NOT_FOUND,
-                    _ => StatusCode::SERVICE_UNAVAILABLE,
-                };
-                let more = "The <a href='./'>overview</a> works without a majority.";
-                let more = if status == StatusCode::SERVICE_UNAVAILABLE { more } else { "" };
-                (
-                    status,
-                    format!("<section class='critical'><h2>{}</h2>{more}</section>", escape(&error.message)),
-                )
-            }
-        };
-        (status, html::page(self.path, &(form + &main)))
+/// The tables of a page. Those after the first are left out if they are empty, or closed to the role.
+pub(super) async fn render(visit: &Visit<'_>, path: &str) -> Result<String, Error> {
+    let mut all = Vec::from_iter(QUERIES.iter().filter(|query| query.path == path).map(|query| {
+        let (headings, list): (Vec<_>, Vec<_>) =
+            query.columns.iter().map(|(heading, value)| (*heading, format!("({value})::text"))).unzip();
+        (
+            query.title,
+            headings,
+            format!("SELECT {} FROM {} LIMIT {}", list.join(", "), query.from, ROWS_MAX + 1),
+        )
+    }));
+    if path == "jobs" {
+        let headings =
+            ["name", "database", "into", "every", "full every", "retention", "next", "last", "error"];
+        all.push(("Schedules", headings.into(), "SHOW SCHEDULES".into()));
     }
-
-    async fn rows(
-        &self,
-        monitor: &Monitor,
-        viewer: &Viewer,
-        database: &str,
-    ) -> Result<Vec<Vec<String>>, Error> {
-        let frontend = monitor.database().ok_or_else(|| monitor.readiness.refusal())?;
-        let list =
-            Vec::from_iter(self.columns.iter().map(|(_, value)| format!("({value})::text"))).join(", ");
-        let sql = format!("SELECT {list} FROM {} LIMIT {}", self.from, ROWS_MAX + 1);
-        let mut session = frontend.connect(&viewer.user, database).await?;
-        session.check_login(viewer.role)?;
-        crate::own_sql::run(session, &sql).await
+    let mut main = String::new();
+    for (title, headings, sql) in all {
+        match visit.rows(&sql).await {
+            Ok(rows) if rows.is_empty() && main.is_empty() => {
+                main = format!("<h2>{title}</h2>There are none.")
+            }
+            Err(error) if !main.is_empty() && matches!(error.sqlstate.code(), "42501" | "0A000") => {}
+            rows => main += &html::table(title, &headings, rows?.into_iter()),
+        }
     }
+    Ok(main)
 }

@@ -63,12 +63,15 @@ fn of_shards_and_nodes(status: &Status) -> Vec<Problem> {
     }
     for id in status.members() {
         if let Some(silent) = status.silent.get(&id) {
+            let command = format!("isochrone node decommission {id}");
+            let remedy = match status.unavailable.is_empty() {
+                true => format!("Start it. If it is lost, add a node with --join and run \"{command}\"."),
+                false => "Start it.".into(),
+            };
             all.push(warning(
                 "IsochroneNodeDead",
                 format!("Node {id} is dead: it has not answered for at least {}.", time(*silent)),
-                format!(
-                    "Start it. If it is lost, add a node with --join and run \"isochrone node decommission {id}\"."
-                ),
+                remedy,
             ));
         } else if status.survey.nodes[&id].health == Health::Full {
             let what = format!("The disk of node {id} is full.");
@@ -86,7 +89,7 @@ fn of_shards_and_nodes(status: &Status) -> Vec<Problem> {
 }
 
 const DISK_REMEDY: &str =
-    "Enlarge the disk or add a node. Drop slots that nobody reads, and lower gc.ttlseconds.";
+    "Enlarge the disk or add a node. Drop unread slots, purge dropped tables, and lower gc.ttlseconds.";
 
 fn of_node(node: &NodeFacts) -> Vec<Problem> {
     let (mut all, name) = (Vec::new(), node.id.map_or("this node".into(), |id| format!("node {id}")));

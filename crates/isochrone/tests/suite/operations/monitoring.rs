@@ -64,6 +64,7 @@ async fn the_console_shows_a_role_what_sql_would() {
     for sql in [
         "CREATE USER ann PASSWORD 'pw'; CREATE TABLE t (k int PRIMARY KEY)",
         "ALTER TABLE t SPLIT AT VALUES (1)",
+        "INSERT INTO t VALUES (0), (1)",
         "CREATE DATABASE closed",
         "REVOKE CONNECT ON DATABASE closed FROM PUBLIC",
         &format!("BACKUP INTO '{}/hidden'", dir.path().display()),
@@ -71,14 +72,22 @@ async fn the_console_shows_a_role_what_sql_would() {
     ] {
         client.batch_execute(sql).await.unwrap();
     }
-    let pages =
-        [("/sessions", "hidden"), ("/tables", "<td>t<td>"), ("/jobs", "hidden"), ("/slots", "backup_")];
+    let pages = [
+        ("/sessions", "hidden"),
+        ("/tables", "<td>t<td>"),
+        ("/jobs", "hidden"),
+        ("/slots", "backup_"),
+        ("/statements", "INSERT INTO t VALUES ($1), ($2)"),
+        ("/commits", "<td>prepare<td>"),
+    ];
     for (path, text) in pages {
         let (code, page) = server.http_get(path);
         assert!(code == 200 && main_of(&page).contains(text), "{page}");
     }
     // ann:pw
     let as_ann = |path| http_get_with(server.http, path, "Authorization: Basic YW5uOnB3\r\n");
+    assert!(!as_ann("/statements").1.contains("INSERT") && as_ann("/commits").0 == 403);
+    assert_eq!(server.http_get("/commits?txn=%27&at=1").0, 400);
     for path in ["/sessions", "/jobs"] {
         let (_, page) = as_ann(path);
         let main = main_of(&page);

@@ -1,0 +1,82 @@
+//! The page that follows a commit through the logs of its shards into the global log.
+
+use isochrone_base::Timestamp;
+use isochrone_syntax::moment;
+use isochrone_types::Error;
+
+use super::html::{self, ROWS_MAX, escape};
+use super::visit::Visit;
+
+/// How far back commits are looked for, until there is one.
+const WINDOWS: [&str; 4] = ["-1s", "-15s", "-5m", "-1h"];
+
+pub(super) async fn render(visit: &Visit<'_>) -> Result<String, Error> {
+    let mut recent = Vec::new();
+    for window in WINDOWS {
+        if recent.is_empty() {
+            let sql = format!(
+                "SELECT txn, commit_ts, count(*), count(DISTINCT shard), string_agg(DISTINCT \"table\", ', ')
+                 FROM isochrone.changes('{window}', 'now', 5000) GROUP BY 1, 2 ORDER BY 2 DESC LIMIT 20"
+            );
+            recent = visit.rows(&sql).await?;
+        }
+    }
+    let newest = recent.first().map(|row| (row[0].clone(), row[1].clone()));
+    let Some((txn, at)) = visit.parameter("txn").zip(visit.parameter("at")).or(newest) else {
+        return Ok("<h2>Commits</h2>No row has changed in the last hour.".to_owned());
+    };
+    // Only numbers go into the statements.
+    let chosen =
+        u64::from_str_radix(&txn, 16).ok().zip(moment::number(&at).filter(|at| *at > Timestamp::MIN));
+    let (txn, at) = chosen.ok_or_else(|| Error::invalid_parameter("txn and at must name a commit"))?;
+    let database = String::from_iter(url::form_urlencoded::byte_serialize(visit.database().as_bytes()));
+    let row = |row: &Vec<String>| {
+        let cells = Vec::from_iter(row.iter().map(|cell| escape(cell)));
+        let link = format!("./commits?database={database}&amp;txn={}&amp;at={}", cells[0], cells[1]);
+        format!("<tr><td><a href='{link}'>{}</a><td>{}", cells[0], cells[1..].join("<td>"))
+    };
+    Ok(format!(
+        "{}<h2>Recent commits</h2><table><tr><th>transaction<th>timestamp<th>rows<th>shards<th>tables{}</table>",
+        journey(visit, &format!("{txn:016x}"), at).await?,
+        String::from_iter(recent.iter().map(row))
+    ))
+}
+
+async fn journey(visit: &Visit<'_>, txn: &str, at: Timestamp) -> Result<String, Error> {
+    let entries = format!(
+        "WITH r AS MATERIALIZED (SELECT * FROM isochrone.replicas)
+         SELECT shard, log_index, term, kind,
+                CASE kind WHEN 'prepare' THEN 'stores the writes; committed once all shards have done so'
+                          WHEN 'commit1' THEN 'stores and commits the writes in one phase'
+                          WHEN 'commit' THEN 'makes the writes versions at the commit timestamp'
+                          WHEN 'acked' THEN 'all shards know the outcome' END,
+                (SELECT string_agg(node::text, ', ' ORDER BY node) FROM r
+                 WHERE r.shard = w.shard AND applied >= log_index),
+                file || ' at ' || \"offset\"
+         FROM isochrone.wal w WHERE left(txn, 16) = '{txn}' ORDER BY file, \"offset\" LIMIT {ROWS_MAX} + 1"
+    );
+    let changes = format!(
+        "SELECT seq, shard, op, \"table\", key::text FROM isochrone.changes('{}', '{at}')
+         WHERE txn = '{txn}' LIMIT {ROWS_MAX} + 1",
+        at.prev()
+    );
+    let (entries, changes) = (visit.rows(&entries).await?, visit.rows(&changes).await?);
+    let (title, headings) = (
+        "1. In the logs of its shards",
+        ["shard", "index", "term", "entry", "what it does", "applied on nodes", "on this node's disk"],
+    );
+    let logs = match entries.is_empty() {
+        true => format!("<h2>{title}</h2>This node has no replica of them, or has truncated these entries."),
+        false => html::table(title, &headings, entries.into_iter()),
+    };
+    let verdict = if changes.is_empty() { "changed no row" } else { "committed" };
+    let global = html::table(
+        "2. In the global log",
+        &["change", "shard", "operation", "table", "key"],
+        changes.into_iter(),
+    );
+    Ok(format!(
+        "<section class='well'><h2>Transaction {txn} {verdict} at {at}</h2>\
+         <code>isochrone log --undo {txn}</code> prints the SQL that reverts it.</section>{logs}{global}"
+    ))
+}
