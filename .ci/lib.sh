@@ -52,7 +52,8 @@ install_packages() {
   local package missing=()
   if [ "$(id -u)" != 0 ] || ! have apt-get; then return 0; fi
   for package in postgresql-15 postgresql-client-15 nftables iproute2 e2fsprogs util-linux mount procps perl \
-    strace xz-utils chromium python3 python3-venv python3-psycopg valgrind shellcheck prometheus; do
+    strace xz-utils chromium python3 python3-venv python3-psycopg valgrind shellcheck prometheus \
+    prometheus-postgres-exporter; do
     [ "$(dpkg-query -Wf '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing+=("$package")
   done
   [ "${#missing[@]}" != 0 ] || return 0

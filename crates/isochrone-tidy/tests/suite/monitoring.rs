@@ -12,6 +12,7 @@ fn alerts_and_sections_of_the_runbook_match() {
     let [rules, runbook] = ["packaging/monitoring/alerts.yml", "docs/runbook.md"].map(read);
     let alerts = Vec::from_iter(rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")));
     assert!(!alerts.is_empty());
+    let (runbook, _) = runbook.split_once("\n## Incidents").unwrap();
     assert_eq!(alerts, Vec::from_iter(runbook.lines().filter_map(|line| line.strip_prefix("### "))));
 }
 
