@@ -242,8 +242,9 @@ def check_compose() -> None:
         check_monitoring(nodes)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+def enter_namespaces(usage: str | None) -> None:
+    """Restarts the script in its own namespaces, in a directory with the binary. Only that run returns."""
+    parser = argparse.ArgumentParser(description=usage, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", type=Path, default="target/release/isochrone")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()
@@ -251,8 +252,12 @@ def main() -> None:
         with tempfile.TemporaryDirectory() as work:
             Path(work).chmod(0o755)
             shutil.copy(options.binary, Path(work, "isochrone"))
-            sys.exit(subprocess.call(["unshare", "-nm", sys.executable, __file__, "--inside", work]))
+            sys.exit(subprocess.call(["unshare", "-nm", sys.executable, "-B", sys.argv[0], "--inside", work]))
     os.chdir(options.inside)
+
+
+def main() -> None:
+    enter_namespaces(__doc__)
     make_network()
     check_kubernetes()
     check_compose()

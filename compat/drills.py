@@ -7,7 +7,6 @@ A real Prometheus evaluates the shipped alert rules, with seconds for their minu
 psql, curl, prometheus and prometheus-postgres-exporter. Nothing leaves the network namespace.
 """
 
-import argparse
 import contextlib
 import json
 import os
@@ -15,11 +14,19 @@ import re
 import shutil
 import subprocess
 import sys
-import tempfile
 import time
 from pathlib import Path
 
-from deployment import PACKAGING, attempt, get, process, query, run, until
+from deployment import (
+    PACKAGING,
+    attempt,
+    enter_namespaces,
+    get,
+    process,
+    query,
+    run,
+    until,
+)
 
 RUNBOOK = (PACKAGING.parent / "docs/runbook.md").read_text()
 DIGEST = "SELECT count(*), sum(id * total), sum(customer) FROM orders"
@@ -200,7 +207,9 @@ def exporter() -> None:
     check("it counts commits", re.search(r'pg_stat_database_xact_commit\{.*"shop".*\} [1-9]', page))
 
 
-def drills() -> None:
+def main() -> None:
+    enter_namespaces(__doc__)
+    os.environ["PATH"] = f"{Path.cwd()}:{os.environ['PATH']}"
     run("ip", "link", "set", "lo", "up")
     Path("node1").mkdir()
     run("mount", "-t", "tmpfs", "-o", "size=3500m", "none", "node1")
@@ -223,20 +232,6 @@ def drills() -> None:
         exporter()
         filling_disk()
         dead_node(cluster)
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--binary", type=Path, default="target/release/isochrone")
-    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if not options.inside:
-        with tempfile.TemporaryDirectory() as work:
-            shutil.copy(options.binary, Path(work, "isochrone"))
-            sys.exit(subprocess.call(["unshare", "-nm", sys.executable, "-B", __file__, "--inside", work]))
-    os.chdir(options.inside)
-    os.environ["PATH"] = f"{options.inside}:{os.environ['PATH']}"
-    drills()
 
 
 if __name__ == "__main__":
