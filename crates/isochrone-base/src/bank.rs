@@ -446,6 +446,42 @@ pub const BUGS: &[Bug] = &[
     bug("delay-has-no-end", "a large commit waits for a long compaction until it fails", &["TH10"]),
     bug("resolution-ignores-compaction", "staged rows are resolved while compaction is behind", &["TH10"]),
     bug("follower-resolves-in-one-job", "a follower that is behind resolves all pieces at once", &["TH10"]),
+    bug("entry-number-not-checked", "an entry of a sequence is applied whatever its number is", &["SEQ1"]),
+    bug("batch-numbers-start-again", "a gateway that restarts uses its batch numbers again", &["SEQ4"]),
+    bug("answered-before-applied", "a sequencer answers before its entry is applied", &["ET1", "ET2"]),
+    bug(
+        "sequencer-keeps-its-memory",
+        "a sequencer goes on from its memory after another one wrote entries",
+        &["ET1", "ET2"],
+    ),
+    bug(
+        "repeated-batch-runs-again",
+        "a sequencer evaluates a batch that it has evaluated before",
+        &["ET1", "ET2"],
+    ),
+    bug(
+        "unanswered-batch-renumbered",
+        "a gateway sends a batch without an answer again under a new number",
+        &["ET1", "ET2"],
+    ),
+    bug("read-index-not-confirmed", "a leader gives a read index without asking a quorum", &["C17"]),
+    bug("read-before-its-head", "a follower reads before it has applied what the leader confirmed", &["ET1"]),
+    bug(
+        "snapshot-without-unversioned-rows",
+        "a snapshot leaves out the rows of sequences",
+        &["ET1", "ET2", "SIM14"],
+    ),
+    bug(
+        "watch-skips-a-revision",
+        "a watcher that catches up from the rows goes on one revision too late",
+        &["ET2"],
+    ),
+    bug("renewal-not-logged", "the renewal of a lease changes only the sequencer's memory", &["ET3"]),
+    bug(
+        "deletion-shown-early",
+        "a deletion in several entries raises the revision with the first",
+        &["ET1", "ET2"],
+    ),
 ];
 
 thread_local! {

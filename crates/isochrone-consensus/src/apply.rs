@@ -59,6 +59,8 @@ pub struct Job {
     /// The store has to act on the outcome, whatever else happens (TH3).
     pub(crate) wakes: bool,
     pub(crate) is_leaders: bool,
+    /// See [`StateMachine::is_awaited_everywhere`].
+    pub(crate) is_awaited: bool,
     pub(crate) machine: Arc<dyn StateMachine>,
 }
 

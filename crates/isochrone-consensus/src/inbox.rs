@@ -398,6 +398,12 @@ impl Handle {
         self.inbox_of(shard).push(Event::Expect(shard));
     }
 
+    /// The commit index, once a quorum has confirmed that this node still leads (C17). No answer: it does not
+    /// lead, or cannot tell now.
+    pub fn read_index(&self, shard: ShardId) -> oneshot::Receiver<LogIndex> {
+        self.ask(shard, |reply| Event::ReadIndex(shard, reply))
+    }
+
     /// The group's lease is needed: it ends its hibernation.
     pub fn wake(&self, shard: ShardId) {
         self.inbox_of(shard).push(Event::Wake(shard));

@@ -43,6 +43,7 @@
 //! - `replica::hibernation`: hibernation only withholds ticks (C11).
 //! - `outbox`: merging and delaying appends changes no log (C14).
 //! - `replica::votes`: a vote that the log lost is never cast again (C15, C16).
+//! - `replica::read_index`: a read index lies at or above everything committed before it was asked for (C17).
 //!
 //! How it fails: vote recovery (C9) is not recorded in the log; a node that is started again before it is
 //! over has to be told again ([`GroupStatus::recovering`]). A group without a leader gets none while one
@@ -200,6 +201,11 @@ pub trait StateMachine: Send + Sync {
 
     /// C12: does this entry need state that only the members at its index are known to hold?
     fn is_for_members_only(&self, _payload: &Bytes) -> bool {
+        false
+    }
+
+    /// Do readers wait for this entry at followers too? Then they hear at once that it is committed.
+    fn is_awaited_everywhere(&self, _payload: &Bytes) -> bool {
         false
     }
 

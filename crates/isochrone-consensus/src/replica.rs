@@ -5,6 +5,7 @@ mod apply;
 mod election;
 mod hibernation;
 mod members;
+mod read_index;
 mod ready;
 mod transfer;
 mod votes;
@@ -21,6 +22,7 @@ use tokio::sync::oneshot;
 use self::apply::Applying;
 use self::election::HURRY_MAX;
 use self::hibernation::Hibernation;
+use self::read_index::ReadIndexes;
 use self::ready::{Installing, Unpersisted};
 use self::transfer::Transfer;
 use crate::births::Pending;
@@ -123,6 +125,7 @@ pub(crate) struct Replica {
     fresh: bool,
     promised_until: u64,
     lease: Lease,
+    read_indexes: ReadIndexes,
     /// In this term a follower was told to take over: no lease any more (L1).
     given_up_term: Term,
     installing: Option<Installing>,
@@ -200,6 +203,7 @@ impl Replica {
             fresh,
             promised_until: 0,
             lease: Lease::default(),
+            read_indexes: ReadIndexes::default(),
             given_up_term: 0,
             installing: None,
             recovering_upto: 0,
@@ -444,6 +448,7 @@ impl Replica {
         let (members, me) = (self.raft.store().members(), env.config.node);
         self.recovering_followers
             .answered(from, stamp, |answered| membership::is_quorum(members, me, answered));
+        self.read_indexes.acked(from, stamp, |answered| membership::is_quorum(members, me, answered));
         if self.transfer.is_some() || self.given_up_term == term {
             return;
         }
@@ -574,6 +579,7 @@ impl Replica {
         self.role = role;
         self.wake();
         self.lease = Lease::default();
+        self.read_indexes.abandon();
         self.refuse_waiting();
         env.shared.machine.role(self.shard, role);
         if !matches!(role, Role::Leader(_)) {
@@ -607,7 +613,7 @@ impl Replica {
             let to = node(m.to);
             match m.msg_type {
                 MessageType::MsgHeartbeat => {
-                    lease::stamp(&mut m, env.now);
+                    lease::stamp(&mut m, self.read_indexes.stamp(env.now));
                     self.mark_idle(&mut m);
                     self.recovering_followers.prove(&mut m, self.raft.raft.raft_log.last_index());
                 }
@@ -663,6 +669,7 @@ impl Replica {
 
     /// Answers every proposal whose entry is in the log but not applied: nobody knows.
     pub(crate) fn abandon(&mut self, reason: &str) {
+        self.read_indexes.abandon();
         self.refuse_waiting();
         for (_, waiting) in std::mem::take(&mut self.waiting) {
             let _ = waiting.reply.send(Err(ProposeError::Ambiguous(reason.to_string())));

@@ -244,7 +244,8 @@ impl RaftLoop<'_> {
         for (to, messages) in out.messages {
             self.outbox.add(now, to, messages);
         }
-        for (to, messages) in self.outbox.take_due(if out.stop { Duration::MAX } else { now }) {
+        let sends_all = out.stop || out.jobs.iter().any(|job| job.is_leaders && job.is_awaited);
+        for (to, messages) in self.outbox.take_due(if sends_all { Duration::MAX } else { now }) {
             transport.send(to, messages);
         }
         self.inbox.await_jobs(self.store.is_impatient());

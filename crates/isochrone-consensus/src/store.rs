@@ -156,6 +156,8 @@ pub enum Event {
     Status(StatusReply),
     /// See [`crate::Handle::status_of`]; `None`: [`crate::Handle::status_of_awake`].
     StatusOf(Option<Vec<ShardId>>, StatusReply),
+    /// See [`crate::Handle::read_index`].
+    ReadIndex(ShardId, oneshot::Sender<LogIndex>),
     /// See [`crate::Handle::wake`].
     Wake(ShardId),
     /// See [`crate::Handle::wake_with`].
@@ -572,6 +574,8 @@ impl Store {
                 g.wake();
                 true
             }),
+            Event::ReadIndex(_, _) if self.failed.is_some() => {}
+            Event::ReadIndex(shard, reply) => self.touch(shard, |g, env| g.read_index(reply, env)),
             Event::WakeWith(nodes) => self.wake_with(&nodes),
             Event::Expect(shard) if self.groups.contains_key(&shard) => {}
             Event::Expect(shard) => self.create_missing(shard),

@@ -155,14 +155,16 @@ impl Replica {
         if entries.is_empty() && snapshots_for.is_empty() {
             return Ok(None);
         }
-        let wakes = applying.members.is_some()
+        let is_awaited = entries.iter().any(|entry| env.shared.machine.is_awaited_everywhere(&entry.payload));
+        let wakes = (is_awaited && !self.is_leader())
+            || applying.members.is_some()
             || applying.paced_bytes > 0
             || !snapshots_for.is_empty()
             || self.is_replaying();
         assert!(self.applying.replace(applying).is_none(), "TH1: shard {shard} has two jobs under way");
         self.last_job_ns = env.now;
         let (is_leaders, machine) = (self.is_leader(), env.shared.machine.clone());
-        Ok(Some(Job { shard, entries, answers, snapshots_for, wakes, is_leaders, machine }))
+        Ok(Some(Job { shard, entries, answers, snapshots_for, wakes, is_leaders, is_awaited, machine }))
     }
 
     /// Its job has finished. Returns the groups that were created, which wait for the batch (TH5).
