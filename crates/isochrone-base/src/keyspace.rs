@@ -3,6 +3,7 @@
 //!     00 ..          system: placement (the meta range), id counters, node records and epochs (`e`), advisory locks, defaults of settings, index builds,
 //!                    notifications (`q`), the global log (`P`)
 //!     01 ii ii ii ii xx xx xx xx ..   table `i`, index `x` (0 is the primary key), then the columns
+//!     02 ..          sequences of unversioned rows: the keys of etcd's API (`k`)
 //!
 //! Table ids below [`FIRST_USER_TABLE`] are the catalog's own. The system keys and the catalog start in shard 1,
 //! all user tables in shard 2 (tables share a shard until size, load or SPLIT AT parts them).
@@ -13,6 +14,10 @@ use crate::{Key, KeyRange, NodeId};
 pub const SYSTEM: u8 = 0x00;
 /// First byte of table keys.
 pub const TABLE: u8 = 0x01;
+/// First byte of the keys of sequences.
+pub const SEQUENCE: u8 = 0x02;
+/// The sequence that holds the keys and leases of etcd's API.
+pub const ETCD: [u8; 2] = [SEQUENCE, b'k'];
 /// Prefix of shard descriptors, by the start key of the shard. The first release wrote them; nothing reads them.
 pub const META: [u8; 2] = [SYSTEM, b'm'];
 /// Prefix of counters (ids of tables, sequences, shards).

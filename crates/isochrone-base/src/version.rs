@@ -78,6 +78,8 @@ pub const RANGE_DELETIONS: u32 = 3;
 pub const RECOVERY: u32 = 3;
 /// A request to another node may carry the context of a trace.
 pub const TRACES: u32 = 3;
+/// Shards have sequences of unversioned rows, and roles have privileges on the keys of etcd's API.
+pub const SEQUENCES: u32 = 3;
 
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

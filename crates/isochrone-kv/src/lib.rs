@@ -17,6 +17,7 @@ mod lock;
 mod options;
 pub mod placement;
 mod read;
+pub mod sequence;
 pub mod sort;
 mod status;
 mod store;

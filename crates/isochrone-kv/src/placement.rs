@@ -1,7 +1,9 @@
 //! Placement, as the query layer sees it. Nothing here is part of a transaction.
 
+use std::sync::Arc;
+
 use isochrone_base::{KeyRange, NodeId, ShardId};
-use isochrone_placement::{Settings, Status, Survey, Target};
+use isochrone_placement::{Policy, Settings, Status, Survey, Target};
 
 use crate::{BoxFuture, Error};
 
@@ -22,6 +24,8 @@ pub struct Compared {
 pub trait Placement: Send + Sync {
     /// What operators have set.
     fn settings(&self) -> BoxFuture<'_, Result<Settings, Error>>;
+    /// The settings as this node read them last, some seconds ago. `None`: it has not yet.
+    fn known_policy(&self) -> Option<Arc<Policy>>;
     /// Sets all of these values or none, as [`Settings::set`] does. Nodes act on them within seconds.
     fn configure<'a>(
         &'a self,

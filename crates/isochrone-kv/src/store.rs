@@ -137,6 +137,10 @@ pub trait KvStore: Send + Sync {
     fn placement(&self) -> Option<&dyn crate::placement::Placement> {
         None
     }
+    /// The sequences of unversioned rows. `None`: this store has no log.
+    fn sequences(&self) -> Option<&dyn crate::sequence::Sequences> {
+        None
+    }
     /// Makes another replica the leader of a shard; returns when it is.
     fn transfer_leader<'a>(&'a self, shard: ShardId, to: NodeId) -> BoxFuture<'a, Result<(), Error>>;
     /// Delivers a message to every *other* node that holds a schema lease at some moment after this call

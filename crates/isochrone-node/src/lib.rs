@@ -23,14 +23,5 @@ pub mod quarantine;
 mod services;
 
 pub use gc::ReadProtected;
+pub use isochrone_env::blocking;
 pub use node::{Assembled, Node, NodeParts, Tuning};
-
-/// Runs something that blocks (files, the engine) where it does not hold up sockets. On a runtime of one thread, which is a
-/// simulation's, it runs at once: order stays a function of the seed.
-pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
-    use tokio::runtime::{Handle, RuntimeFlavor};
-    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
-        return Ok(work());
-    }
-    tokio::task::spawn_blocking(work).await.map_err(|e| e.to_string())
-}

@@ -142,6 +142,10 @@ impl consensus::StateMachine for Machine {
         isochrone_shard::merge::is_commit(payload) && !bank::has("former-member-merges")
     }
 
+    fn is_awaited_everywhere(&self, payload: &Bytes) -> bool {
+        isochrone_shard::sequence::is_append(payload)
+    }
+
     fn role(&self, shard: ShardId, role: consensus::Role) {
         match role {
             consensus::Role::Leader(term) => self.shards.lead(shard, term),

@@ -421,6 +421,10 @@ impl NodeServices for Services {
         Some(&*self.cluster)
     }
 
+    fn sequences(&self) -> Option<&dyn isochrone_kv::sequence::Sequences> {
+        Some(&*self.cluster)
+    }
+
     fn stalled_shards(&self) -> Option<String> {
         self.cluster.stalled_shards()
     }

@@ -24,13 +24,15 @@ pub const ZONE_SETTINGS: [(&str, &str); 5] = [
 /// commits in one shard take one log entry.
 const BYTES_MAX_FEW_NODES: u64 = 512 << 20;
 /// Names and defaults of the settings of the cluster.
-pub const CLUSTER_SETTINGS: [(&str, &str); 6] = [
+pub const CLUSTER_SETTINGS: [(&str, &str); 8] = [
     ("dead_after", "5min"),
     ("moves_per_node", "2"),
     ("snapshot_rate", "32MB"),
     ("split_load", "2500"),
     ("merge_after", "5min"),
     ("scrub_interval", "24h"),
+    ("etcd_quota", "2GB"),
+    ("etcd_retention", "0s"),
 ];
 /// Settings of all targets together, and bytes of one value; more are refused.
 const SETTINGS_MAX: usize = 10_000;
@@ -132,11 +134,16 @@ impl Settings {
         }
     }
 
+    /// Has it left the cluster for ever?
+    pub fn is_removed(&self, node: NodeId) -> bool {
+        self.intent(node) == Some(Intent::Removed)
+    }
+
     /// Sets it. A node that is removed stays so.
     pub fn set_intent(&mut self, node: NodeId, intent: Option<Intent>) {
         let key = (Target::Node(node), INTENT.to_string());
         match intent {
-            _ if self.intent(node) == Some(Intent::Removed) => None,
+            _ if self.is_removed(node) => None,
             None => self.0.remove(&key),
             Some(Intent::Decommissioning) => self.0.insert(key, "decommissioning".into()),
             Some(Intent::Removed) => self.0.insert(key, "removed".into()),
@@ -281,6 +288,10 @@ pub struct Policy {
     pub merge_after: Duration,
     /// The replicas of every shard are read and compared once in this time; zero: never.
     pub scrub_interval: Duration,
+    /// Bytes that the keys of etcd's API may take with their history.
+    pub etcd_quota: u64,
+    /// Their history is compacted when it is older; zero: only by clients.
+    pub etcd_retention: Duration,
     /// By first key; each ends at the next.
     zones: BTreeMap<Key, Arc<Zone>>,
 }
@@ -336,6 +347,8 @@ impl Policy {
             "dead_after" => self.dead_after = duration(value)?,
             "moves_per_node" => self.moves_per_node = count(value, 0, 64)? as usize,
             "snapshot_rate" => self.snapshot_rate = bytes(value)?,
+            "etcd_quota" => self.etcd_quota = bytes(value)?,
+            "etcd_retention" => self.etcd_retention = duration(value)?,
             "split_load" => self.split_load = count(value, 0, 1_000_000_000)?,
             "merge_after" => self.merge_after = duration(value)?,
             "scrub_interval" => self.scrub_interval = duration(value)?,

@@ -12,6 +12,7 @@ use isochrone_base::{ShardId, Timestamp};
 
 use crate::quiet::Quiet;
 use crate::record::Replicated;
+use crate::sequence::Signals;
 use crate::shard::Shard;
 use crate::shards::Shards;
 
@@ -23,6 +24,7 @@ pub struct Activity {
     bound: AtomicU64,
     pub(crate) stopped: AtomicBool,
     pub(crate) quiet: Arc<Quiet>,
+    pub(crate) signals: Signals,
     wake: OnceLock<Box<dyn Fn(ShardId) + Send + Sync>>,
 }
 

@@ -226,7 +226,8 @@ impl Shards {
 }
 
 impl Shard {
-    /// A hash of the newest versions at a checkpoint, once. `None`: this replica has not reached it, or has dropped it. Blocks.
+    /// A hash of the newest versions and the unversioned rows at a checkpoint, once.
+    /// `None`: this replica has not reached it, or has dropped it. Blocks.
     ///
     /// # Errors
     /// The engine failed.
@@ -239,6 +240,10 @@ impl Shard {
         for row in mvcc::scan_at(&checkpoint.rows, &checkpoint.range, Timestamp::MAX, false) {
             let row = row?;
             (keys, values) = (append(keys, &row.key), append(values, &row.value));
+        }
+        for row in checkpoint.rows.scan(&mvcc::Space::Unversioned.range(&checkpoint.range), false) {
+            let (key, value) = row?;
+            (keys, values) = (append(keys, &key), append(values, &value));
         }
         Ok(Some(u64::from(keys) << 32 | u64::from(values)))
     }

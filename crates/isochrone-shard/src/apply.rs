@@ -216,6 +216,12 @@ impl Shard {
             Some(Entry { command: Command::Split { right, .. }, .. }) => here(*right),
             _ => None,
         };
+        let head = match &entry {
+            Some(Entry { command: Command::Sequenced(append), .. }) => {
+                self.head(&append.sequence, batch).map_err(fail)?
+            }
+            _ => 0,
+        };
         let mut guard = self.lock();
         let g = &mut *guard;
         if let Some(why) = g.stopped.clone() {
@@ -250,7 +256,10 @@ impl Shard {
         let g = &mut *guard;
         let proposal = entry.as_ref().map(|e| (e.term, e.seq));
         let mut effect = Effect { proposal, ..Effect::plain(index, term, Timestamp::MIN) };
-        if entry.as_ref().is_some_and(|e| e.command.txn().is_some()) {
+        if entry
+            .as_ref()
+            .is_some_and(|e| e.command.txn().is_some() || matches!(e.command, Command::Sequenced(_)))
+        {
             g.meter.usage.written += payload.len() as u64;
         }
         let mut versions = Versions::No;
@@ -268,8 +277,12 @@ impl Shard {
                 if g.repl.quiet.take().is_some() {
                     g.repl.put_shard(batch); // QS3
                 }
-                let done =
-                    self.command(g, entry.command, batch, &mut effect, &mut versions, &mut clear, right_here);
+                let done = match entry.command {
+                    Command::Sequenced(append) => Ok(g.repl.apply_append(append, head, batch, &mut effect)),
+                    command => {
+                        self.command(g, command, batch, &mut effect, &mut versions, &mut clear, right_here)
+                    }
+                };
                 effect.outcome = match done {
                     Ok(outcome) => outcome,
                     Err(reason) => {
@@ -580,7 +593,7 @@ impl Shard {
                 Outcome::Done
             }
             Command::Close => Outcome::Done,
-            Command::Admin(_) => return Err("an administrative entry among others".into()),
+            Command::Admin(_) | Command::Sequenced(_) => return Err("an entry that is applied apart".into()),
             Command::Split { at, right, born_at, sticky } => {
                 if g.repl.merge.is_some() {
                     return Ok(Outcome::Rejected("the shard is being merged"));

@@ -20,6 +20,7 @@ use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put
 use isochrone_base::{
     Bytes, Key, KeyRange, LogIndex, NodeId, PieceNo, ShardId, Term, Timestamp, TxnId, Value, version,
 };
+use isochrone_kv::sequence::Append;
 
 use crate::admin::Admin;
 use crate::api::{Decision, Mode, Piece, PieceId, PieceRef};
@@ -29,7 +30,7 @@ use crate::record::RecordKey;
 pub const VERSION: u8 = 1;
 /// That of entries which builds before staged transactions cannot read: they stop there, and say so.
 pub const VERSION_STAGED: u8 = 2;
-/// That of entries that carry follow-ups, or drop a range.
+/// That of entries that carry follow-ups, drop a range, or belong to a sequence.
 pub const VERSION_PIGGYBACKED: u8 = 3;
 
 /// The cluster version that an entry needs.
@@ -43,6 +44,8 @@ pub(crate) fn cluster_version(payload: &[u8]) -> u32 {
 
 /// The kind of [`Command::Admin`], an entry's second byte.
 pub(crate) const ADMIN: u8 = 19;
+/// That of [`Command::Sequenced`].
+pub(crate) const SEQUENCED: u8 = 0x43;
 
 /// A write as the log has it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -247,7 +250,7 @@ pub(crate) fn find_key<'a>(
     pieces.iter().find(|p| p.piece == piece).map(|p| p.key.as_slice()).or(first_write).unwrap_or(&[])
 }
 
-fn take_value(r: &mut Reader) -> Result<Option<Value>, DecodeError> {
+pub(crate) fn take_value(r: &mut Reader) -> Result<Option<Value>, DecodeError> {
     match r.u8()? {
         0 => Ok(None),
         1 => Ok(Some(r.bytes()?)),
@@ -378,6 +381,8 @@ pub enum Command {
     /// The leaseholder serves no more, and the header's read limit is exactly the highest timestamp at which anything
     /// was served or validated: it replaces the limit (R1, "a graceful transfer").
     Release,
+    /// The next entry of a sequence (see [`crate::sequence`]).
+    Sequenced(Append),
 }
 
 /// A change of one record that another command's entry carries. Where the record is absent it does nothing.
@@ -471,6 +476,7 @@ impl Command {
             Command::ClearRange { .. } | Command::DropRange { .. } => "clear",
             Command::RaiseGcThreshold { .. } => "gc",
             Command::Truncate { .. } => "truncate",
+            Command::Sequenced(_) => "append",
         }
     }
 
@@ -504,7 +510,7 @@ impl Command {
         match self {
             Command::Fix { .. } | Command::Stage { .. } | Command::Append { .. } => VERSION_STAGED,
             Command::Admin(_) | Command::Split { sticky: false, .. } => VERSION_STAGED,
-            Command::DropRange { .. } => VERSION_PIGGYBACKED,
+            Command::DropRange { .. } | Command::Sequenced(_) => VERSION_PIGGYBACKED,
             Command::Commit1 { piece, .. } | Command::Prepare { piece, .. } if piece.mode == Mode::Staged => {
                 VERSION_STAGED
             }
@@ -527,6 +533,7 @@ impl Command {
         match self {
             Command::Commit1 { piece, .. } | Command::Prepare { piece, .. } => piece.writes.len() as u32,
             Command::Stage { size, .. } => size.rows,
+            Command::Sequenced(append) => append.writes.len() as u32,
             _ => 0,
         }
     }
@@ -574,6 +581,7 @@ impl Entry {
                 .iter()
                 .map(|w| w.key.len() + w.value.as_ref().map_or(0, Bytes::len) + 8)
                 .sum::<usize>(),
+            Command::Sequenced(append) => append.bytes(),
             _ => 0,
         };
         let mut out = Vec::with_capacity(128 + room);
@@ -601,6 +609,7 @@ impl Entry {
             Command::Stage { .. } => 0x40,
             Command::Append { .. } => 0x41,
             Command::DropRange { .. } => 0x42,
+            Command::Sequenced(_) => SEQUENCED,
         };
         out.extend_from_slice(&[self.version(), kind]);
         put_u64(&mut out, self.term);
@@ -636,6 +645,7 @@ impl Entry {
             Command::Lease { holder } => put_u64(&mut out, u64::from(holder.0)),
             Command::Close | Command::Release => {}
             Command::Admin(admin) => admin.encode(&mut out),
+            Command::Sequenced(append) => crate::sequence::put_append(&mut out, append),
             Command::Split { at, right, born_at, sticky } => {
                 put_bytes(&mut out, at);
                 put_u64(&mut out, right.0);
@@ -700,6 +710,7 @@ impl Entry {
             },
             0x41 => Command::Append { id: take_id(&mut r)?, offset: r.u64()?, bytes: r.bytes()? },
             0x42 => Command::DropRange { range: KeyRange { start: r.key()?, end: r.key()? } },
+            SEQUENCED => Command::Sequenced(crate::sequence::take_append(&mut r)?),
             17 => Command::Fix { id: take_id(&mut r)?, p: r.ts()?, pieces: take_pieces(&mut r)? },
             _ => return Err(DecodeError::Invalid("kind of a shard's log entry")),
         };
@@ -841,6 +852,12 @@ mod tests {
             ts().prop_map(|to| Command::RaiseGcThreshold { to }),
             any::<u64>().prop_map(|upto| Command::Truncate { upto }),
             Just(Command::Release),
+            (key(), any::<u64>(), vec((vec(any::<u8>(), 1..8), proptest::option::of(key())), 0..4)).prop_map(
+                |(sequence, number, rows)| {
+                    let writes = rows.into_iter().map(|(key, value)| (key, value.map(Bytes::from))).collect();
+                    Command::Sequenced(Append { sequence, number, writes })
+                }
+            ),
         ]
     }
 
@@ -881,6 +898,7 @@ mod tests {
 
         #[test]
         fn garbage_never_panics(mut b: Vec<u8>, kind in 0u8..20) {
+            let _ = Entry::decode(&[&[VERSION_PIGGYBACKED, SEQUENCED], &b[..]].concat().into());
             let _ = Entry::decode(&b.clone().into());
             b.splice(0..0, [VERSION, kind]);
             let _ = Entry::decode(&b.into());

@@ -11,6 +11,7 @@
 //!
 //! Between nodes: [`wire`] carries requests and answers of [`api::ShardClient`], [`snapshot`] a replica's whole state.
 //! Merges have their own invariants, M.. in [`merge`], and so have quiet shards, QS.. in [`quiet`].
+//! Rows without versions are in [`sequence`].
 #![forbid(unsafe_code)]
 
 mod activity;
@@ -44,6 +45,7 @@ pub mod quiet;
 mod read;
 mod record;
 mod rows;
+pub mod sequence;
 mod service;
 pub mod shard;
 mod shards;

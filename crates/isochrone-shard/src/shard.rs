@@ -57,7 +57,7 @@ use crate::record::{PreparedPiece, RecordKey, Replicated};
 pub use crate::state::ShardState;
 use crate::tscache::{TsCache, key_hash};
 use crate::usage::Meter;
-use crate::waiting::{Blocked, IDLE, LEASE, LIMIT, Obstacle, SERVE, piece_hash};
+use crate::waiting::{APPLIED, Blocked, IDLE, LEASE, LIMIT, Obstacle, SERVE, piece_hash};
 
 /// Proposals of one shard that may be in flight; one more is answered "not served" (the caller backs off).
 pub const INFLIGHT_MAX: usize = 65_536;
@@ -116,6 +116,8 @@ pub(crate) struct Effect {
     pub(crate) created: Option<Arc<Shard>>,
     /// The shard's range has changed.
     pub(crate) shrunk: bool,
+    /// The sequence that it appended to.
+    pub(crate) appended: Option<Key>,
 }
 
 impl Effect {
@@ -132,6 +134,7 @@ impl Effect {
             resolved: None,
             created: None,
             shrunk: false,
+            appended: None,
         }
     }
 }
@@ -546,6 +549,7 @@ impl Shard {
         g.serving_since_ns = self.clock.monotonic_ns();
         self.serving_term.store(g.term, Ordering::Release);
         g.wake(SERVE);
+        self.config.activity.signals.raise_all_in(&g.repl.range);
     }
 
     /// A snapshot takes this replica's place: nothing is answered or written for it any more.
@@ -745,6 +749,9 @@ impl Shard {
             }
             created.extend(effect.created);
             shrunk |= effect.shrunk;
+            if let Some(sequence) = &effect.appended {
+                self.config.activity.signals.raise(sequence);
+            }
             if let Some((term, seq)) = effect.proposal
                 && term == g.term
                 && term == effect.term
@@ -760,6 +767,7 @@ impl Shard {
         }
         self.gc_threshold.store(g.repl.gc_threshold.0, Ordering::Release);
         g.wake(LIMIT);
+        g.wake(APPLIED);
         (created, shrunk)
     }
 

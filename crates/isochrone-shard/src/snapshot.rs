@@ -6,7 +6,7 @@
 //!     file    magic | (length u32, chunk)* | 0 u32 | length u32 | version u8, shard, index, term, members | CRC32C
 //!
 //! Rows are the engine's own, keys and values as they lie there: descriptor and progress first, then records, newest
-//! versions, history, large values. All of one engine snapshot, so that a chunk may be made at any time later. Numbers are varints,
+//! versions, history, large values, unversioned rows. All of one engine snapshot, so that a chunk may be made at any time later. Numbers are varints,
 //! lengths and checksums four bytes, most significant first. A snapshot is staged in a file under a name that ends in
 //! `.part`, and gets its own name when it is complete and synced.
 //!
@@ -50,8 +50,9 @@ use crate::shards::Shards;
 
 /// Version 1 of a file's description had voters in place of members.
 const META_VERSION: u8 = 2;
-/// A chunk's version is the cluster version in which its rows lie: in version 1 nothing lies in parts.
-const CHUNK_VERSIONS: RangeInclusive<u32> = version::OLDEST..=version::STAGING;
+/// A chunk's version is the cluster version in which its rows lie: in version 1 nothing lies in parts, and
+/// only a shard with unversioned rows needs version 3.
+const CHUNK_VERSIONS: RangeInclusive<u32> = version::OLDEST..=version::SEQUENCES;
 const VERSION: u8 = 1;
 const MAGIC: &[u8] = b"isochrone snapshot 1\n";
 /// Extension of a file that is complete, and of one that is not.
@@ -544,7 +545,9 @@ impl Checked {
         }
         let prefix = mvcc::record_prefix(shard);
         let inside = match key.first() {
-            Some(b) if *b == Space::Data.byte() => repl.range.contains(mvcc::user_key(key)),
+            Some(b) if *b == Space::Data.byte() || *b == Space::Unversioned.byte() => {
+                repl.range.contains(mvcc::user_key(key))
+            }
             Some(b) if *b == Space::History.byte() => repl.range.contains(&mvcc::parse_history_key(key)?.0),
             Some(b) if *b == Space::Overflow.byte() => repl.range.contains(&mvcc::parse_overflow_key(key)?),
             Some(_) if key.starts_with(&prefix) => {
@@ -581,7 +584,7 @@ impl Shards {
             self.engine.snapshot()
         };
         // Looked at afterwards: what lies in parts there was written in this version, or before.
-        let version = self.engine.version().now().min(version::STAGING);
+        let mut version = self.engine.version().now().min(version::STAGING);
         let state = |name| {
             let value = snapshot.get(&mvcc::state_key(shard, name))?;
             value.ok_or_else(|| SnapshotError::Refused(format!("shard {shard} is not complete here")))
@@ -600,6 +603,13 @@ impl Shards {
         ]);
         if bank::has("snapshot-without-records") {
             parts.pop_front();
+        }
+        let unversioned = Space::Unversioned.range(&repl.range);
+        if snapshot.scan(&unversioned, false).next().transpose()?.is_some()
+            && !bank::has("snapshot-without-unversioned-rows")
+        {
+            version = version::SEQUENCES;
+            parts.push_back(unversioned);
         }
         Ok(ShardSnapshot {
             meta: SnapshotMeta { shard, index: repl.applied, term: repl.applied_term, members: repl.members },

@@ -154,6 +154,8 @@ impl Shard {
             (two[0].0 != two[1].0).then_some((before.abs_diff(bytes / 2), &two[1].0))
         });
         let middle = cuts.min().map(|(_, key)| key.clone());
+        // A sequence is never split, so its rows need not be read.
+        let bytes = bytes + self.engine.approximate_bytes(&Space::Unversioned.range(&range));
         let mut g = self.lock();
         if g.repl.range == range {
             g.meter.usage.measured = Some(bytes);

@@ -10,11 +10,13 @@ use crate::api::Suspect;
 use crate::pending_writes::PendingWrite;
 use crate::shard::Inner;
 
-/// What waits for the shard to serve, for its read limit to rise, for the lease, and for nothing to be in flight.
+/// What waits for the shard to serve, for its read limit to rise, for the lease, for nothing to be in flight,
+/// and for the next entry to be applied.
 pub(crate) const SERVE: u64 = u64::MAX;
 pub(crate) const LIMIT: u64 = u64::MAX - 1;
 pub(crate) const LEASE: u64 = u64::MAX - 2;
 pub(crate) const IDLE: u64 = u64::MAX - 3;
+pub(crate) const APPLIED: u64 = u64::MAX - 4;
 
 /// What stands in the way of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

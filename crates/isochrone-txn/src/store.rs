@@ -78,6 +78,10 @@ pub trait NodeServices: Send + Sync {
     fn placement(&self) -> Option<&dyn isochrone_kv::placement::Placement> {
         None
     }
+    /// See [`KvStore::sequences`].
+    fn sequences(&self) -> Option<&dyn isochrone_kv::sequence::Sequences> {
+        None
+    }
     /// See [`KvStore::transfer_leader`].
     fn transfer_leader<'a>(&'a self, shard: ShardId, to: NodeId) -> BoxFuture<'a, Result<(), Error>>;
     /// See [`KvStore::tell_gateways`].
@@ -309,6 +313,10 @@ impl KvStore for Store {
 
     fn placement(&self) -> Option<&dyn isochrone_kv::placement::Placement> {
         self.services.placement()
+    }
+
+    fn sequences(&self) -> Option<&dyn isochrone_kv::sequence::Sequences> {
+        self.services.sequences()
     }
 
     fn transfer_leader<'a>(&'a self, shard: ShardId, to: NodeId) -> BoxFuture<'a, Result<(), Error>> {

@@ -55,6 +55,8 @@ pub enum Kind {
     Quiet = 14,
     /// A request to a shard, after the context of its trace. Cluster version 3.
     Traced = 15,
+    /// A call to the sequencer of a sequence. Cluster version 3.
+    Sequence = 16,
 }
 
 impl Kind {
@@ -77,6 +79,7 @@ impl Kind {
             Kind::Reserve,
             Kind::Quiet,
             Kind::Traced,
+            Kind::Sequence,
         ];
         let first = *payload.first().ok_or(DecodeError::Truncated(0))?;
         let kind =

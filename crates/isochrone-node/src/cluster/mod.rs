@@ -7,6 +7,7 @@
 //!     router     requests for keys, to the leaders of their shards
 //!     routes     where keys live
 //!     pushdown   programs of queries, run over the rows here
+//!     sequences  unversioned rows, and the calls to their sequencers
 //!     liveness   records of nodes in the system keys; schema leases
 //!     quiet      the epochs that close the timestamps of quiet shards
 //!     snapshots  snapshots of shards, sent and received
@@ -48,6 +49,7 @@ mod quiet;
 mod removal;
 pub mod router;
 mod routes;
+mod sequences;
 pub mod snapshots;
 mod traces;
 pub mod upgrade;
@@ -173,6 +175,7 @@ pub struct Cluster {
     pub(crate) clocks: Clocks,
     pub(crate) placing: Placing,
     pub(crate) healing: Healing,
+    sequencers: sequences::Sequencers,
     pub(crate) services: OnceLock<Weak<Services>>,
     store: OnceLock<Weak<Store>>,
     runtime: tokio::runtime::Handle,
@@ -222,6 +225,7 @@ impl Cluster {
             clocks: parts.clocks,
             placing: parts.placing,
             healing: parts.healing,
+            sequencers: Default::default(),
             services: OnceLock::new(),
             store: OnceLock::new(),
             runtime: tokio::runtime::Handle::current(),
@@ -472,6 +476,7 @@ impl Cluster {
                     }
                     Ok(this.news().encode().into())
                 }
+                Kind::Sequence => this.answer_for_sequence(body).await,
                 Kind::Snapshot => snapshots::receive(&this, from.node, body).await,
                 Kind::Gateway => match this.liveness.gateway() {
                     Some(gateway) => gateway.told(from.node, body).await,

@@ -249,7 +249,7 @@ impl Router {
     }
 
     /// The shard of a key, and the nodes that have it; the likely leader first.
-    fn shard_at(&self, key: &[u8]) -> Option<(ShardId, Vec<NodeId>)> {
+    pub(super) fn shard_at(&self, key: &[u8]) -> Option<(ShardId, Vec<NodeId>)> {
         let Descriptor { shard, leader, members, .. } = self.descriptor(key)?;
         let mut voters = members.voting();
         let likely = read(&self.leaders).get(&shard).copied().or(leader);
@@ -268,7 +268,17 @@ impl Router {
         self.shard_at(key).and_then(|(_, nodes)| nodes.into_iter().find(|n| *n != self.node))
     }
 
-    fn leads(&self, key: &[u8]) -> bool {
+    /// Notes who leads a shard, where the replica here may know it less well.
+    pub(super) fn note_leader(&self, shard: ShardId, leader: Option<NodeId>) {
+        if read(&self.leaders).get(&shard).copied() != leader {
+            match leader {
+                Some(leader) => write(&self.leaders).insert(shard, leader),
+                None => write(&self.leaders).remove(&shard),
+            };
+        }
+    }
+
+    pub(super) fn leads(&self, key: &[u8]) -> bool {
         self.local.is_alone() || self.local.shards().of_key(key).is_some_and(|s| s.leads())
     }
 

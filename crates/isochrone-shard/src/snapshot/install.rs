@@ -69,6 +69,7 @@ impl Shards {
         map.installing.remove(&shard);
         map.removed.remove(&shard);
         map.insert(new);
+        self.config.activity.signals.raise_all_in(&meta.range);
         Ok(meta)
     }
 

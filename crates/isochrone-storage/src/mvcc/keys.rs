@@ -5,6 +5,7 @@
 //!     l key ..                       lock space: prepared writes
 //!     o escaped(key) id part         large values, in parts (see `overflow`)
 //!     r shard txn ..                 transaction records
+//!     u key                          unversioned rows, of sequences
 //!     a shard name                   applied index and other state of a shard
 //!
 //! Shard ids and timestamps are eight bytes, most significant first.
@@ -27,6 +28,8 @@ pub enum Space {
     Overflow = b'o',
     /// Transaction records.
     Record = b'r',
+    /// Rows that are overwritten in place and have no history.
+    Unversioned = b'u',
 }
 
 impl Space {
@@ -40,7 +43,7 @@ impl Space {
         KeyRange::prefix(&[self.byte()])
     }
 
-    /// The keys of a space that holds user keys as they are (data, lock): a range of user keys, moved there.
+    /// The keys of a space that holds user keys as they are (data, lock, unversioned): a range of user keys, moved there.
     pub fn range(self, range: &KeyRange) -> KeyRange {
         let end = match range.end.is_empty() {
             true => prefix_end(&[self.byte()]),

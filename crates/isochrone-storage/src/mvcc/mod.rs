@@ -256,8 +256,8 @@ fn row_of(
     }
 }
 
-/// Removes everything about a range of keys (all versions with their values, prepared writes), at most about twice `keys`
-/// physical keys at a time: for dropped tables and for clearing before a snapshot is installed. Returns the key to go on from,
+/// Removes everything about a range of keys (all versions with their values, prepared writes, unversioned rows), at most about
+/// twice `keys` physical keys at a time: for dropped tables and for clearing before a snapshot is installed. Returns the key to go on from,
 /// `None` when nothing is left. Going on from there matters: whoever starts at the front again wades through what was removed.
 pub fn clear_range<R: Reader + ?Sized>(
     batch: &mut WriteBatch,
@@ -281,8 +281,8 @@ pub fn drop_range<R: Reader + ?Sized>(
         batch.append(few);
         return Ok(());
     }
-    for physical in [Space::Data.range(range), history_range(range), lock_range(range), overflow_range(range)]
-    {
+    let [newest, unversioned] = [Space::Data, Space::Unversioned].map(|space| space.range(range));
+    for physical in [newest, history_range(range), lock_range(range), overflow_range(range), unversioned] {
         if reader.scan(&physical, false).next().transpose()?.is_some() {
             batch.delete_range(physical);
         }
@@ -337,6 +337,14 @@ pub fn clear_range_but<R: Reader + ?Sized>(
         }
         batch.delete(physical.to_vec());
         left = left.saturating_sub(PART_COST);
+    }
+    for row in reader.scan(&Space::Unversioned.range(&part), false) {
+        let physical = row?.0;
+        if left == 0 {
+            return Ok(Some(user_key(&physical).to_vec()));
+        }
+        batch.delete(physical.to_vec());
+        left -= 1;
     }
     Ok(rest)
 }

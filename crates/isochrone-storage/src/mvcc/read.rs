@@ -287,7 +287,7 @@ pub fn approximate_bytes(engine: &dyn crate::Engine, range: &KeyRange) -> u64 {
     if range.is_empty() {
         return 0;
     }
-    [Space::Data.range(range), history_range(range), overflow_range(range)]
+    [Space::Data.range(range), history_range(range), overflow_range(range), Space::Unversioned.range(range)]
         .iter()
         .map(|physical| engine.approximate_bytes(physical))
         .sum()

@@ -196,12 +196,20 @@ impl Placement for Cluster {
         Box::pin(async { Ok(self.stored().await?.settings) })
     }
 
+    fn known_policy(&self) -> Option<std::sync::Arc<isochrone_placement::Policy>> {
+        self.placing.known()
+    }
+
     fn configure<'a>(
         &'a self,
         target: Target,
         values: &'a [(String, Option<String>)],
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
+            let is_of_etcd = values.iter().any(|(name, _)| name.starts_with("etcd_"));
+            if is_of_etcd && !self.version().has(isochrone_base::version::SEQUENCES) {
+                return Err(Error::Unavailable("the upgrade of the cluster is not finished".into()));
+            }
             let set = |stored: &mut super::Stored| {
                 values
                     .iter()
