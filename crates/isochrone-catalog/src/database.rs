@@ -76,6 +76,8 @@ pub struct Database {
     pub gc_ttl: OnceLock<Duration>,
     /// The content of `--secret-file`, if there is one.
     pub secret_file: OnceLock<Vec<u8>>,
+    /// The keys of etcd's API, on a node that has a log.
+    pub keys: OnceLock<Arc<dyn crate::etcd::KeyStore>>,
     /// Delivers notifications to this gateway's listeners.
     pub notifier: Arc<crate::notify::Notifier>,
     sessions: Mutex<BTreeMap<i32, Arc<Activity>>>,
@@ -128,6 +130,7 @@ impl Database {
             lock_logging: Arc::default(),
             gc_ttl: OnceLock::new(),
             secret_file: OnceLock::new(),
+            keys: OnceLock::new(),
             audit: Default::default(),
             temporary_schemas: LiveSchemas::default(),
             sessions: Mutex::default(),

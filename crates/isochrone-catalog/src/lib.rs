@@ -20,6 +20,7 @@ pub mod database;
 pub mod defaults;
 pub mod descriptor;
 pub mod dropped;
+pub mod etcd;
 pub mod extensions;
 pub mod gateways;
 pub mod grants;

@@ -70,6 +70,8 @@ pub struct RoleDescriptor {
     pub settings: BTreeMap<(u32, String), String>,
     /// A restored object of the first database has the same oid, and has taken the usual key.
     pub is_displaced: bool,
+    /// What it may do with keys of etcd's API, by its place in [`crate::etcd::KEY_ACCESS`].
+    pub keys: BTreeMap<crate::etcd::Keys, u8>,
 }
 
 impl RoleDescriptor {

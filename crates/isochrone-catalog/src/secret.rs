@@ -18,10 +18,32 @@ const SEALED: u8 = 0xff;
 #[derive(Clone, Default, PartialEq)]
 pub struct Secret(pub Vec<u8>);
 
-async fn key(db: &Database, file: &[u8]) -> Result<LessSafeKey, Error> {
+async fn create_record(db: &Database) -> Result<(), Error> {
+    let drawn = Bytes::from([(); 2].map(|()| db.env().random.next_u128().to_be_bytes()).concat());
+    state::update(&**db.store(), &Space::SecretKey.key([]), |row| Ok(row.or(Some(drawn.clone()))))
+        .await
+        .map(drop)
+}
+
+async fn record(db: &Database) -> Result<Bytes, Error> {
     let record = state::get(&**db.store(), &Space::SecretKey.key([])).await?;
-    let record = record.ok_or_else(|| Error::corrupted("the key of stored secrets is missing"))?;
-    let key = Sha256::new().chain_update(record).chain_update(file).finalize();
+    record.ok_or_else(|| Error::corrupted("the key of stored secrets is missing"))
+}
+
+/// A secret for one purpose that all nodes have, with or without the file. It needs cluster version 3.
+pub(crate) async fn derived(db: &Database, purpose: &str) -> Result<[u8; 32], Error> {
+    if !db.store().has_version(version::JOURNALS) {
+        return Err(Error::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "the upgrade of the cluster is not finished",
+        ));
+    }
+    create_record(db).await?;
+    Ok(Sha256::new().chain_update(purpose).chain_update(record(db).await?).finalize().into())
+}
+
+async fn key(db: &Database, file: &[u8]) -> Result<LessSafeKey, Error> {
+    let key = Sha256::new().chain_update(record(db).await?).chain_update(file).finalize();
     Ok(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key).expect("a digest has the length of a key")))
 }
 
@@ -36,9 +58,7 @@ impl Secret {
         if !db.store().has_version(version::JOURNALS) {
             return Ok(Secret(content));
         }
-        let drawn = Bytes::from([draw(), draw()].concat());
-        state::update(&**db.store(), &Space::SecretKey.key([]), |row| Ok(row.or(Some(drawn.clone()))))
-            .await?;
+        create_record(db).await?;
         let nonce = *draw().first_chunk().expect("a nonce is shorter");
         key(db, file.map_or(&[], Vec::as_slice))
             .await?

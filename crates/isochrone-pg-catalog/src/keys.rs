@@ -1,6 +1,6 @@
 //! Keys as people read them: `/table/index/value/value`.
 
-use isochrone_base::keyspace::{COUNTER, FIRST_USER_TABLE, META, SYSTEM, TABLE};
+use isochrone_base::keyspace::{COUNTER, ETCD, FIRST_USER_TABLE, META, SYSTEM, TABLE};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_types::key::decode_key;
 use isochrone_types::{Settings, text};
@@ -13,6 +13,7 @@ fn escape(bytes: &[u8]) -> String {
 pub fn show(key: &[u8], catalog: &CatalogSnapshot, settings: &Settings) -> String {
     match key {
         [] => "/min".to_string(),
+        _ if key == ETCD => "/etcd".to_string(),
         [SYSTEM, rest @ ..] => {
             let (what, rest) = if key.starts_with(&META) {
                 ("meta", &rest[1..])

@@ -22,6 +22,7 @@ mod defined_objects;
 mod defined_types;
 mod definitions;
 mod depend;
+mod etcd;
 mod functions;
 mod hierarchy;
 mod index_faults;

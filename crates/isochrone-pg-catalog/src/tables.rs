@@ -227,6 +227,19 @@ const OWN_TABLES: &[(&str, &str, MakeRows)] = &[
         "database text, schema_name text, table_name text, dropped_at timestamptz, as_of text, kept_until timestamptz",
         later!(crate::placement::dropped_tables),
     ),
+    ("etcd_keys", crate::etcd::VERSION_COLUMNS, later!(crate::etcd::keys)),
+    ("etcd_history", crate::etcd::VERSION_COLUMNS, later!(crate::etcd::history)),
+    ("etcd_leases", "id int8, ttl_seconds int8, remaining_seconds float8", later!(crate::etcd::leases)),
+    (
+        "etcd_status",
+        "revision int8, oldest_revision int8, keys int8, leases int8, bytes int8, quota_bytes int8, leader int4",
+        later!(crate::etcd::status),
+    ),
+    (
+        "etcd_permissions",
+        "role text, access text, key bytea, range_end bytea",
+        now!(crate::etcd::permissions),
+    ),
 ];
 
 /// The query of a view, or of a part of views.

@@ -122,14 +122,20 @@ fn salted(password: &str, salt: &[u8], iterations: u32) -> [u8; 32] {
 
 /// What to store for a password. One that the client has hashed is kept as it is.
 pub fn verifier(password: &str, salt: &[u8]) -> Result<String, Error> {
+    if password.len() <= BYTES_MAX && is_hashed(password) {
+        Ok(password.to_owned())
+    } else {
+        hashed(password, salt)
+    }
+}
+
+/// The verifier of a password, whatever it looks like.
+pub fn hashed(password: &str, salt: &[u8]) -> Result<String, Error> {
     if password.len() > BYTES_MAX {
         return Err(Error::new(
             SqlState::PROGRAM_LIMIT_EXCEEDED,
             format!("a password can have at most {BYTES_MAX} bytes"),
         ));
-    }
-    if is_hashed(password) {
-        return Ok(password.to_owned());
     }
     let salted = salted(saslprep(password).as_deref().unwrap_or(password), salt, ITERATIONS);
     let (stored, server) = (Sha256::digest(hmac(&salted, b"Client Key")), hmac(&salted, b"Server Key"));

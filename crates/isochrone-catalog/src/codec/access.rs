@@ -1,12 +1,13 @@
 //! Roles and grants as bytes, since cluster version [`isochrone_base::version::CATALOG`]. The layout: `docs/formats/catalog.md`.
 
-use isochrone_base::codec::{DecodeError, Reader, put_u64};
+use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 
 use super::records::{
     get_choice, get_flags, get_ids, get_list, get_view, put_choice, put_flags, put_ids, put_list, put_view,
 };
 use super::{VERSION, get_i64, get_opt_str, get_str, put_i64, put_opt_str, put_str};
 use crate::descriptor::{Policy, RowSecurity};
+use crate::etcd::{KEY_ACCESS, Keys};
 use crate::grants::{Acl, Grants, Kind, OWNER};
 use crate::roles::RoleDescriptor;
 
@@ -42,7 +43,13 @@ pub fn encode_role(role: &RoleDescriptor) -> Vec<u8> {
         put_str(out, name);
         put_str(out, value);
     });
-    out.extend(role.is_displaced.then_some(1));
+    out.extend((role.is_displaced || !role.keys.is_empty()).then_some(u8::from(role.is_displaced)));
+    if !role.keys.is_empty() {
+        put_list(&mut out, &Vec::from_iter(&role.keys), |out, ((key, end), access)| {
+            [key, end].into_iter().for_each(|bytes| put_bytes(out, bytes));
+            out.push(**access);
+        });
+    }
     out
 }
 
@@ -57,7 +64,17 @@ pub(super) fn get_role(r: &mut Reader) -> Result<RoleDescriptor, DecodeError> {
         member_of: get_list(r, |r| Ok((r.u32()?, get_flags(r)? == [true])))?.into_iter().collect(),
         settings: get_list(r, |r| Ok(((r.u32()?, get_str(r)?), get_str(r)?)))?.into_iter().collect(),
         is_displaced: r.remaining() > 0 && r.u8()? == 1,
+        keys: if r.remaining() > 0 {
+            get_list(r, get_keys)?.into_iter().collect()
+        } else {
+            Default::default()
+        },
     })
+}
+
+fn get_keys(r: &mut Reader) -> Result<(Keys, u8), DecodeError> {
+    let (keys, access) = ((r.key()?, r.key()?), r.u8()?);
+    KEY_ACCESS.get(usize::from(access)).map(|_| (keys, access)).ok_or(DecodeError::Invalid("access to keys"))
 }
 
 /// The bytes of an object's owner and privileges.

@@ -3,18 +3,19 @@
 use std::mem::discriminant;
 use std::sync::Arc;
 
-use isochrone_base::version::GUARDS;
-use isochrone_catalog::codec;
+use isochrone_base::range::prefix_end;
+use isochrone_base::version::{GUARDS, SEQUENCES};
 use isochrone_catalog::defaults::{self, Change};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC, RoleDescriptor, SUPERUSER};
 use isochrone_catalog::settings::HISTORICAL_READS;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::store::{self, FIRST_USER_OID};
+use isochrone_catalog::{codec, etcd};
 use isochrone_kv::{Isolation, Lock};
 use isochrone_pgwire::face::Notice;
 use isochrone_pgwire::password;
-use isochrone_syntax::ast::{Grant, Role, RoleOption, SettingChange};
+use isochrone_syntax::ast::{EtcdKeys, Grant, Role, RoleOption, SettingChange};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState, Type, text};
 
@@ -107,10 +108,12 @@ pub(super) async fn create(
 pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) -> Result<(), Error> {
     let (mut role, mut memberships) = (get(ctx, oid)?, Vec::new());
     check_unreserved(&role.name)?;
-    check_distinct(options.iter().map(|option| match option {
-        RoleOption::Attribute(at, _) => (discriminant(option), *at),
-        RoleOption::Members(_, admin) => (discriminant(option), usize::from(*admin)),
-        _ => (discriminant(option), 0),
+    check_distinct(options.iter().filter(|option| !matches!(option, RoleOption::Etcd(..))).map(|option| {
+        match option {
+            RoleOption::Attribute(at, _) => (discriminant(option), *at),
+            RoleOption::Members(_, admin) => (discriminant(option), usize::from(*admin)),
+            _ => (discriminant(option), 0),
+        }
     }))?;
     ctx.require_role_options(oid, options)?;
     for option in options {
@@ -119,6 +122,16 @@ pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) 
             RoleOption::Connections(limit @ -1..) => role.connections = *limit,
             RoleOption::Connections(limit) => {
                 return Err(Error::invalid_parameter(format!("invalid connection limit: {limit}")));
+            }
+            RoleOption::Etcd(access, keys) => {
+                let keys = etcd_keys(ctx, keys)?;
+                match access {
+                    Some(access) => drop(role.keys.insert(keys, *access)),
+                    None if role.keys.remove(&keys).is_some() => {}
+                    None => {
+                        ctx.notice("00000", "the role has no permission on exactly these keys".to_owned())
+                    }
+                }
             }
             RoleOption::SysId(_) => ctx.notice("00000", "SYSID has no effect".to_owned()),
             RoleOption::Password(password) => {
@@ -170,6 +183,31 @@ pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) 
     }
     put(ctx, oid, Some(role))?;
     memberships.into_iter().try_for_each(|(group, member, admin)| join(ctx, group, member, admin))
+}
+
+/// The keys of an option ETCD. Only superusers give permissions on keys, since nobody owns those.
+fn etcd_keys(ctx: &DdlContext<'_>, keys: &EtcdKeys) -> Result<etcd::Keys, Error> {
+    ctx.names().require_attribute("superuser", "change permissions on the keys of etcd's API")?;
+    if !ctx.store().has_version(SEQUENCES) {
+        let message = "permissions on keys have to wait until the upgrade of the cluster is finished";
+        return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    }
+    let bytes = |literal: &str| match text::parse_text(&Type::Bytea, literal, ctx.settings)? {
+        Datum::Bytes(bytes) => Ok(bytes.to_vec()),
+        _ => Err(Error::internal("a bytea was expected")),
+    };
+    // etcd has a zero byte for the lowest key, and for no end.
+    let or_zero = |key: Vec<u8>| if key.is_empty() { vec![0] } else { key };
+    let keys = match keys {
+        EtcdKeys::Prefix(prefix) => {
+            bytes(prefix).map(|prefix| (or_zero(prefix.clone()), or_zero(prefix_end(&prefix))))?
+        }
+        EtcdKeys::Range(key, end) => (bytes(key)?, end.as_deref().map_or(Ok(Vec::new()), bytes)?),
+    };
+    if keys.0.is_empty() || etcd::range_of(&keys).is_empty() {
+        return Err(Error::invalid_parameter("the key is empty, or the range ends before it begins"));
+    }
+    Ok(keys)
 }
 
 fn join(ctx: &mut DdlContext<'_>, group: u32, member: u32, admin: bool) -> Result<(), Error> {

@@ -59,6 +59,17 @@ impl Access {
 pub const ROLE_ATTRIBUTES: [&str; 7] =
     ["superuser", "inherit", "createrole", "createdb", "login", "replication", "bypassrls"];
 
+/// What a role may do with some keys of etcd's API. Roles are stored with them in this order.
+pub const KEY_ACCESS: [&str; 3] = ["read", "write", "readwrite"];
+
+/// Some keys of etcd's API. The strings are those of `bytea`.
+#[derive(Clone, PartialEq, Debug)]
+pub enum EtcdKeys {
+    Prefix(String),
+    /// KEY, and with TO the first key behind them.
+    Range(String, Option<String>),
+}
+
 #[derive(Clone, PartialEq, Debug)]
 pub enum RoleOption {
     /// One of [`ROLE_ATTRIBUTES`] by its position, or with false its opposite.
@@ -71,6 +82,8 @@ pub enum RoleOption {
     /// ROLE or USER, or with true ADMIN.
     Members(Vec<Role>, bool),
     SysId(u32),
+    /// ETCD, with one of [`KEY_ACCESS`] by its position, or NONE.
+    Etcd(Option<u8>, EtcdKeys),
     /// RENAME TO, which stands alone.
     Name(String),
 }

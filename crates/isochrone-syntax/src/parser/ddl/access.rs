@@ -3,8 +3,8 @@
 use isochrone_types::{Error, SqlState};
 
 use crate::ast::{
-    Access, Ddl, Grant, GrantObjects, ObjectKind, PolicyCommand, PolicyDefinition, ROLE_ATTRIBUTES, Role,
-    RoleOption,
+    Access, Ddl, EtcdKeys, Grant, GrantObjects, KEY_ACCESS, ObjectKind, PolicyCommand, PolicyDefinition,
+    ROLE_ATTRIBUTES, Role, RoleOption,
 };
 use crate::keywords::Category;
 use crate::name::Name;
@@ -118,6 +118,22 @@ impl Parser<'_> {
         self.repeated(|p| (!p.is_statement_end()).then(|| p.role_option()).transpose())
     }
 
+    fn etcd_option(&mut self) -> Result<RoleOption> {
+        let access = KEY_ACCESS.iter().position(|word| self.eat(word)).map(|at| at as u8);
+        if access.is_none() {
+            self.expect("none")?;
+        }
+        if self.eat("prefix") {
+            return Ok(RoleOption::Etcd(access, EtcdKeys::Prefix(self.string()?)));
+        }
+        self.expect("key")?;
+        let key = self.string()?;
+        Ok(RoleOption::Etcd(
+            access,
+            EtcdKeys::Range(key, if self.eat("to") { Some(self.string()?) } else { None }),
+        ))
+    }
+
     fn role_option(&mut self) -> Result<RoleOption> {
         let start = self.index();
         let words = self.eat_any(&[
@@ -132,6 +148,7 @@ impl Parser<'_> {
             "role",
             "user",
             "admin",
+            "etcd",
         ]);
         Ok(match words {
             Some("password" | "encrypted password") => {
@@ -144,6 +161,7 @@ impl Parser<'_> {
             Some("connection limit") => RoleOption::Connections(self.integer()?),
             Some("sysid") => RoleOption::SysId(self.integer()?),
             Some("in role" | "in group") => RoleOption::MemberOf(self.short_list(Self::role)?),
+            Some("etcd") => self.etcd_option()?,
             Some(word) => RoleOption::Members(self.short_list(Self::role)?, word == "admin"),
             None if self.keyword_at(0).is_some() && self.key() != "inherit" => return Err(self.unexpected()),
             None => {

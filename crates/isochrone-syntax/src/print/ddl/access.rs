@@ -4,8 +4,8 @@ use std::fmt::{self, Display, Formatter};
 
 use super::clauses::{columns, idents, named, path, spaced};
 use crate::ast::{
-    Access, Grant, GrantObjects, ObjectRef, PolicyCommand, PolicyDefinition, ROLE_ATTRIBUTES, Role,
-    RoleOption,
+    Access, EtcdKeys, Grant, GrantObjects, KEY_ACCESS, ObjectRef, PolicyCommand, PolicyDefinition,
+    ROLE_ATTRIBUTES, Role, RoleOption,
 };
 use crate::print::{clause, commas, enclosed, when};
 use crate::spellings::ddl::{PLURALS, POLICY_COMMANDS};
@@ -72,6 +72,20 @@ impl Display for RoleOption {
                 write!(f, "{} {}", if *admin { "ADMIN" } else { "USER" }, commas(roles))
             }
             Self::SysId(id) => write!(f, "SYSID {id}"),
+            Self::Etcd(access, keys) => {
+                write!(
+                    f,
+                    "ETCD {} ",
+                    access.map_or("none", |at| KEY_ACCESS[usize::from(at)]).to_ascii_uppercase()
+                )?;
+                match keys {
+                    EtcdKeys::Prefix(prefix) => write!(f, "PREFIX {}", quote_literal(prefix)),
+                    EtcdKeys::Range(key, None) => write!(f, "KEY {}", quote_literal(key)),
+                    EtcdKeys::Range(key, Some(end)) => {
+                        write!(f, "KEY {} TO {}", quote_literal(key), quote_literal(end))
+                    }
+                }
+            }
             Self::Name(name) => write!(f, "RENAME TO {}", quote_ident(name)),
         }
     }

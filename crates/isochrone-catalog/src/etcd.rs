@@ -1,0 +1,195 @@
+//! What the catalog has to do with etcd's API: the permissions of roles on keys, the tokens of logins, and the way
+//! to the keys for views and backups.
+
+use isochrone_base::{Bytes, Key, KeyRange};
+use isochrone_kv::BoxFuture;
+use isochrone_types::Error;
+use ring::hmac;
+
+use crate::database::Database;
+use crate::roles::{RoleDescriptor, Roles};
+
+/// How long a token is valid, in microseconds.
+const TOKEN_LIFE_US: i64 = 3_600_000_000;
+
+/// The words for what a role may do with some keys. etcd numbers them in this order.
+pub const KEY_ACCESS: [&str; 3] = isochrone_syntax::ast::KEY_ACCESS;
+
+/// The setting of `root` that keeps the port open to trusted clients although it has a password, if it is `off`.
+pub const AUTH_SETTING: &str = "etcd.auth";
+
+/// Some keys, as etcd names them: the first and the end. Without an end it is one key, and the end 0 means none.
+pub type Keys = (Key, Key);
+
+/// The same as a range.
+pub fn range_of((key, end): &Keys) -> KeyRange {
+    match end[..] {
+        [] => KeyRange::point(key),
+        [0] => KeyRange::new(&key[..], []),
+        _ => KeyRange::new(&key[..], &end[..]),
+    }
+}
+
+impl Roles {
+    /// The permissions on keys that a role has or inherits, each with its place in [`KEY_ACCESS`].
+    pub fn key_permissions(&self, role: u32) -> impl Iterator<Item = (&Keys, u8)> {
+        let roles = self.memberships(role, true).into_iter().filter_map(|oid| self.0.get(&oid));
+        roles.flat_map(|role| role.keys.iter().map(|(keys, access)| (keys, *access)))
+    }
+}
+
+/// Makes and checks the tokens of logins. A token names a role and its own end, and is signed together with the
+/// role's verifier. So every node takes it, until it ends or the password changes.
+pub struct Tokens(hmac::Key);
+
+impl Tokens {
+    /// With the cluster's key, which is made at its first use.
+    pub async fn open(db: &Database) -> Result<Tokens, Error> {
+        let secret = crate::secret::derived(db, "tokens of etcd's API").await?;
+        Ok(Tokens(hmac::Key::new(hmac::HMAC_SHA256, &secret)))
+    }
+
+    fn signed(role: &RoleDescriptor, ends: i64) -> Vec<u8> {
+        [&role.oid.to_be_bytes()[..], &ends.to_be_bytes(), role.verifier.as_deref().unwrap_or("").as_bytes()]
+            .concat()
+    }
+
+    /// For a login at `now`.
+    pub fn issue(&self, role: &RoleDescriptor, now: i64) -> String {
+        let ends = now + TOKEN_LIFE_US;
+        let tag = hmac::sign(&self.0, &Tokens::signed(role, ends));
+        format!(
+            "{}.{ends}.{}",
+            role.oid,
+            String::from_iter(tag.as_ref().iter().map(|byte| format!("{byte:02x}")))
+        )
+    }
+
+    /// The role of a token that was valid at `now`.
+    pub fn check(&self, token: &str, roles: &Roles, now: i64) -> Option<u32> {
+        let mut parts = token.splitn(3, '.');
+        let (role, ends) = (roles.0.get(&parts.next()?.parse().ok()?)?, parts.next()?.parse().ok()?);
+        let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
+        let tag: Vec<u8> = parts.next()?.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?;
+        (hmac::verify(&self.0, &Tokens::signed(role, ends), &tag).is_ok() && now < ends).then_some(role.oid)
+    }
+}
+
+/// A version of a key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct KeyVersion {
+    /// The key.
+    pub key: Bytes,
+    /// Its value.
+    pub value: Bytes,
+    /// The revision that created the key.
+    pub create_revision: i64,
+    /// The revision that made this version.
+    pub mod_revision: i64,
+    /// How often the key was put since it was created; 0: this is its deletion.
+    pub version: i64,
+    /// Its lease; 0: none.
+    pub lease: i64,
+}
+
+/// A lease.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct KeyLease {
+    /// Its id.
+    pub id: i64,
+    /// Its time to live, in seconds.
+    pub ttl: i64,
+    /// What is left of that.
+    pub remaining_ms: i64,
+}
+
+/// The store as a whole.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct KeyStatus {
+    /// The newest revision; 1 if no key was ever put.
+    pub revision: i64,
+    /// The oldest one that can be read.
+    pub oldest_revision: i64,
+    /// How many keys there are.
+    pub keys: i64,
+    /// How many leases there are.
+    pub leases: i64,
+    /// What keys and their history count against the quota.
+    pub bytes: u64,
+    /// The quota.
+    pub quota: u64,
+    /// The node that leads their shard.
+    pub leader: Option<u32>,
+    /// The job whose restore has ended last; 0: none.
+    pub restored: i64,
+    /// A restore is under way, or was broken off a short while ago.
+    pub is_restoring: bool,
+}
+
+/// A step of a restore. Nothing of it is seen before the last.
+pub enum RestoreStep {
+    /// Fails if there are keys or leases. It shuts out earlier attempts.
+    Begin,
+    /// More of the backup.
+    Add(Vec<KeyVersion>, Vec<KeyLease>),
+    /// The job, which is not 0, and the revision of the backup.
+    End(i64, i64),
+}
+
+/// The keys of etcd's API. All reads are linearizable, and fail with 57P03 if their revision is compacted.
+pub trait KeyStore: Send + Sync {
+    /// The store as a whole.
+    fn status(&self) -> BoxFuture<'_, Result<KeyStatus, Error>>;
+    /// The newest revision, and all leases then.
+    fn leases(&self) -> BoxFuture<'_, Result<(i64, Vec<KeyLease>), Error>>;
+    /// The next keys at a revision, and where to go on.
+    fn keys(
+        &self,
+        from: Bytes,
+        revision: i64,
+    ) -> BoxFuture<'_, Result<(Vec<KeyVersion>, Option<Bytes>), Error>>;
+    /// The next changes from a revision on, and the revision to go on with.
+    fn changes(&self, from: i64, upto: i64) -> BoxFuture<'_, Result<(Vec<KeyVersion>, i64), Error>>;
+    /// `attempt` is not 0, and the same for all steps of one attempt.
+    fn restore(&self, attempt: i64, step: RestoreStep) -> BoxFuture<'_, Result<(), Error>>;
+}
+
+impl Database {
+    /// The keys of etcd's API, if the node has them and the cluster's version does.
+    pub fn key_store(&self) -> Option<&dyn KeyStore> {
+        self.keys
+            .get()
+            .map(|keys| &**keys)
+            .filter(|_| self.store().has_version(isochrone_base::version::SEQUENCES))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn a_token_ends_with_its_time_and_with_the_password() {
+        let tokens = Tokens(hmac::Key::new(hmac::HMAC_SHA256, b"key"));
+        let role = RoleDescriptor { verifier: Some("one".into()), ..RoleDescriptor::new(20_000, "app") };
+        let roles_with = |role: &RoleDescriptor| {
+            let mut roles = Roles::default();
+            roles.0.insert(role.oid, Arc::new(role.clone()));
+            roles
+        };
+        let (token, roles) = (tokens.issue(&role, 5), roles_with(&role));
+        assert_eq!(tokens.check(&token, &roles, TOKEN_LIFE_US), Some(20_000));
+        assert_eq!(tokens.check(&token, &roles, TOKEN_LIFE_US + 5), None);
+        assert_eq!(
+            tokens.check(&token, &roles_with(&RoleDescriptor { verifier: Some("two".into()), ..role }), 5),
+            None
+        );
+        for other in
+            [token.replacen("20000", "10", 1), token[..token.len() - 2].into(), "10.9.".into(), "é".into()]
+        {
+            assert_eq!(tokens.check(&other, &roles, 5), None);
+        }
+    }
+}
