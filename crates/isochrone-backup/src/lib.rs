@@ -11,6 +11,7 @@ mod archive;
 mod attempt;
 mod checkpoint;
 mod cipher;
+mod etcd;
 mod expiry;
 pub mod install;
 pub mod job;

@@ -305,14 +305,17 @@ impl Attempt {
         let newest =
             manifest.layers.last().map(|layer| layer.upto).filter(|_| self.job.as_of == Timestamp::MIN);
         let as_of = newest.unwrap_or(self.job.as_of);
-        let files =
-            Vec::from_iter(layers_for(&manifest.layers, as_of)?.iter().flat_map(|layer| &layer.files));
+        let layers = layers_for(&manifest.layers, as_of)?;
+        let files = Vec::from_iter(layers.iter().flat_map(|layer| &layer.files));
         let done: u64 = files.iter().map(|file| file.bytes).sum();
         self.total.store(2 * done, Relaxed);
         let (mut system, user) = (BTreeMap::new(), keyspace::first_user_key());
-        let mut contents = Vec::new();
+        let (mut contents, mut with_keys) = (Vec::new(), BTreeSet::new());
         for file in &files {
             let records = self.replay(file, as_of).await?;
+            with_keys.extend(
+                records.keys().next_back().filter(|key| key.starts_with(&keyspace::ETCD)).map(|_| *file),
+            );
             contents.push(BTreeSet::from_iter(records.keys().filter_map(|key| keyspace::table_of(key))));
             for (key, value) in records.into_iter().take_while(|(key, _)| *key < user) {
                 system.remove(&key[..]);
@@ -340,6 +343,11 @@ impl Attempt {
             CLUSTER => self.sources(&system, &root, now)?,
             oid => vec![(oid, self.job.target.clone())],
         };
+        let last = layers.iter().rfind(|layer| self.job.options.cluster && layer.upto <= as_of);
+        let keys = Vec::from_iter(
+            last.iter().flat_map(|layer| &layer.files).filter(|file| with_keys.contains(file)),
+        );
+        let restores_keys = !keys.is_empty() && self.lacks_keys().await?;
         let mut wanted = BTreeSet::new();
         for (oid, _) in &sources {
             wanted.extend(self.chosen(system.catalog(*oid)?, now)?);
@@ -379,6 +387,9 @@ impl Attempt {
             // Entries are computed with the functions that the tables will live with.
             let view = SessionView::new(if whole { names } else { now }.clone(), consumer.shared.clone());
             self.build_indexes(&tables, &view).await?;
+        }
+        if restores_keys {
+            self.restore_keys(&keys, attempt).await?;
         }
         session.install(&restored).await
     }

@@ -161,18 +161,26 @@ impl Attempt {
     async fn layers(&self, manifest: &Manifest, slot: &mut Slot) -> Result<Vec<Layer>, Error> {
         let (job, last) = (&self.job, manifest.layers.last().map(|layer| layer.upto));
         let upto = self.moment(slot, last.unwrap_or_default()).await?;
+        let keys = if manifest.database == CLUSTER { self.save_keys().await? } else { Vec::new() };
         let has_full = |since| manifest.layers.iter().any(|layer| layer.full && layer.upto >= since);
         if last.is_some() && job.incremental && job.options.full_since.is_none_or(has_full) {
             match self.files(manifest.database, last, upto).await {
                 Err(e) if e.sqlstate == retention::TOO_OLD && job.options.full_since.is_some() => {}
-                files => return Ok(vec![Layer { job: job.id, full: false, upto, files: files? }]),
+                files => {
+                    return Ok(vec![Layer {
+                        job: job.id,
+                        full: false,
+                        upto,
+                        files: [files?, keys].concat(),
+                    }]);
+                }
             }
         }
         if !slot.is_reserved(upto) {
             slot.advance(&**self.db.store(), upto.next()).await?;
         }
-        let full =
-            Layer { job: job.id, full: true, upto, files: self.files(manifest.database, None, upto).await? };
+        let files = [self.files(manifest.database, None, upto).await?, keys].concat();
+        let full = Layer { job: job.id, full: true, upto, files };
         let bridge =
             if let Some(last) = last { self.bridge(manifest.database, last, upto).await? } else { None };
         Ok(bridge.into_iter().chain([full]).collect())

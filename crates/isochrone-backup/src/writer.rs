@@ -35,6 +35,7 @@ pub(crate) struct Writer<'a> {
     settings_of: Option<u32>,
     buffer: Vec<u8>,
     memory: Account,
+    is_paced: bool,
     /// Where it notes its progress, and where and at which file the next checkpoint begins.
     checkpoints: Option<(&'a Checkpoints<'a>, Key, usize)>,
     pub files: Vec<File>,
@@ -53,6 +54,7 @@ impl<'a> Writer<'a> {
             settings_of: attempt.db.store().has_version(version::GUARDS).then_some(database),
             buffer: Vec::new(),
             memory: attempt.db.env().memory.account(),
+            is_paced: true,
             checkpoints: None,
             files: Vec::new(),
             table_ids: BTreeSet::new(),
@@ -62,6 +64,11 @@ impl<'a> Writer<'a> {
     /// For a part of a layer that begins at `start`.
     pub fn with_checkpoints(self, checkpoints: &'a Checkpoints<'a>, start: Key) -> Writer<'a> {
         Writer { checkpoints: Some((checkpoints, start, 0)), ..self }
+    }
+
+    /// For rows that no slot keeps: they must be read before clients compact them.
+    pub fn unpaced(self) -> Writer<'a> {
+        Writer { is_paced: false, ..self }
     }
 
     /// The keys of descriptors, counters and settings, in order.
@@ -80,7 +87,14 @@ impl<'a> Writer<'a> {
             match codec::decode(row)? {
                 Descriptor::Role(mut role) if !is_cluster => {
                     role.settings.retain(|(database, _), _| Some(*database) == self.settings_of);
-                    value = Some(codec::encode_role(&RoleDescriptor { verifier: None, ..role }).into());
+                    value = Some(
+                        codec::encode_role(&RoleDescriptor {
+                            verifier: None,
+                            keys: Default::default(),
+                            ..role
+                        })
+                        .into(),
+                    );
                 }
                 // The key may have been that of a role.
                 _ if !self.descriptors[0].contains(key) => value = None,
@@ -111,9 +125,11 @@ impl<'a> Writer<'a> {
         }
     }
 
-    async fn flush(&mut self) -> Result<(), Error> {
+    pub async fn flush(&mut self) -> Result<(), Error> {
         if !self.buffer.is_empty() {
-            self.attempt.pace(self.buffer.len() as u64).await;
+            if self.is_paced {
+                self.attempt.pace(self.buffer.len() as u64).await;
+            }
             self.files.push(self.attempt.archive.write(std::mem::take(&mut self.buffer)).await?);
         }
         Ok(())

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use isochrone_base::{Bytes, keyspace};
 use isochrone_catalog::codec::Descriptor;
 use isochrone_catalog::defaults::{self, Change};
+use isochrone_catalog::etcd;
 use isochrone_catalog::grants::{Grants, Kind};
 use isochrone_catalog::roles::{ATTRIBUTES, PUBLIC, RoleDescriptor, SUPERUSER};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
@@ -154,8 +155,13 @@ pub(super) async fn roles(
                 role.member_of.entry(group).or_insert(admin);
             }
         }
-        for (name, value) in old.settings.iter().filter(|((database, _), _)| *database == 0) {
+        // This cluster's password of root must not be put out of force.
+        let is_taken = |(database, name): &(u32, String)| *database == 0 && name != etcd::AUTH_SETTING;
+        for (name, value) in old.settings.iter().filter(|(name, _)| is_taken(name)) {
             role.settings.entry(name.clone()).or_insert_with(|| value.clone());
+        }
+        for (keys, access) in &old.keys {
+            role.keys.entry(keys.clone()).or_insert(*access);
         }
         if here.0.get(&oid).is_none_or(|before| **before != role) {
             put_role(ctx, oid, Some(role))?;
