@@ -22,6 +22,8 @@ const ARROWS: &[(&str, &str)] = &[
     ("storage", "base"),
     ("consensus", "base env wal"),
     ("kv", "base placement env"),
+    ("sequencer", "base env kv"),
+    ("etcd", "base env kv sequencer"),
     ("shard", "kv base env clock storage"),
     ("txn", "base kv env clock shard"),
     ("model", "base env shard"),
@@ -43,10 +45,10 @@ const ARROWS: &[(&str, &str)] = &[
     ("node", "kv api base placement env clock wal storage consensus net shard txn types"),
     ("server",
      "node api base env clock net wal storage consensus placement shard kv txn types sql pgwire syntax \
-      sched log changes backup"),
+      sched log catalog changes backup etcd"),
     ("cli", "api base env net wal shard syntax"),
     ("sim", "base env check clock net wal storage consensus placement shard kv txn types sql node pgwire \
-             log changes"),
+             log changes etcd"),
     ("isochrone", "base env kv types sql node server cli sim syntax pgwire changes"),
 ];
 
@@ -57,6 +59,8 @@ const FOREIGN: &[(&str, &str)] = &[
     ("pgwire", "isochrone-pgwire"),
     ("axum", "isochrone-server"),
     ("hyper", "isochrone-server"),
+    ("hyper", "isochrone-etcd"),
+    ("prost", "isochrone-etcd"),
     ("tokio-rustls", "isochrone-net"),
     ("rcgen", "isochrone-net"),
     ("ring", "isochrone-net"),
