@@ -342,7 +342,7 @@ impl Security {
             std::mem::take(omitted)
         };
         let (name, reason) =
-            (["cluster", "sql", "http"][port as usize], &reason[..reason.floor_char_boundary(256)]);
+            (["cluster", "sql", "http", "etcd"][port as usize], &reason[..reason.floor_char_boundary(256)]);
         // The cluster port logs its own.
         if port != Port::Cluster {
             tracing::warn!(port = name, %client, reason, omitted, "a client was refused");

@@ -55,6 +55,8 @@ pub enum Port {
     Sql,
     /// HTTP.
     Http,
+    /// The clients of etcd's API.
+    Etcd,
 }
 
 /// Whose certificate it is.
@@ -311,15 +313,14 @@ impl Connector {
 }
 
 fn protocols(port: Port) -> Vec<Vec<u8>> {
-    vec![
-        match port {
-            // Members name none.
-            Port::Cluster => "isochrone-enrol",
-            Port::Sql => "postgresql",
-            Port::Http => "http/1.1",
-        }
-        .into(),
-    ]
+    let names: &[&str] = match port {
+        // Members name none.
+        Port::Cluster => &["isochrone-enrol"],
+        Port::Sql => &["postgresql"],
+        Port::Http => &["http/1.1"],
+        Port::Etcd => &["h2", "http/1.1"],
+    };
+    names.iter().map(|name| name.as_bytes().to_vec()).collect()
 }
 
 /// Will `node.crt` hold for these names after so much time?
@@ -338,7 +339,7 @@ pub(crate) fn check_node(dir: &Path, names: &[String], after: Duration) -> io::R
 /// A certificate directory, loaded.
 pub(crate) struct Credentials {
     /// By [`Port`], each with its end point.
-    acceptors: [(TlsAcceptor, Option<Vec<u8>>); 3],
+    acceptors: [(TlsAcceptor, Option<Vec<u8>>); 4],
     pub to_nodes: Connector,
     /// See [`crate::Security::stable_secret`].
     pub secret: String,
@@ -381,7 +382,12 @@ impl Credentials {
         let expiries = [(CA, usize::MAX), ("node.crt", 1), ("server.crt", 1)].into_iter().filter_map(expiry);
         Ok(Credentials {
             expiries: expiries.collect(),
-            acceptors: [acceptor(Port::Cluster)?, acceptor(Port::Sql)?, acceptor(Port::Http)?],
+            acceptors: [
+                acceptor(Port::Cluster)?,
+                acceptor(Port::Sql)?,
+                acceptor(Port::Http)?,
+                acceptor(Port::Etcd)?,
+            ],
             to_nodes: Connector::new(Some(&ca), true, Some(files("node")))?,
             secret: certs::sha256(key.secret_der()),
         })

@@ -105,6 +105,10 @@ pub struct ServerConfig {
     pub http: SocketAddr,
     /// Where other nodes and operators' tools connect. Default 127.0.0.1:7433.
     pub cluster: SocketAddr,
+    /// Where etcd's API is served. Default: nowhere.
+    pub etcd: Option<SocketAddr>,
+    /// What its member list says of this node, as HOST:PORT. Default: see [`ServerConfig::advertised_etcd`].
+    pub advertise_etcd: Option<String>,
     /// What this node tells others to connect to, as HOST:PORT. Default: `cluster`, as bound.
     pub advertise: Option<String>,
     /// Cluster addresses of some nodes, as HOST:PORT, this one included or not. Empty: a cluster of one, from the first
@@ -142,6 +146,8 @@ impl ServerConfig {
             sql: SocketAddr::from(([127, 0, 0, 1], 5433)),
             http: SocketAddr::from(([127, 0, 0, 1], 8433)),
             cluster: SocketAddr::from(([127, 0, 0, 1], 7433)),
+            etcd: None,
+            advertise_etcd: None,
             advertise: None,
             join: Vec::new(),
             init: false,
@@ -161,6 +167,15 @@ impl ServerConfig {
     /// What other nodes are told to connect to, once the cluster port is bound.
     pub fn advertised(&self, bound: SocketAddr) -> String {
         self.advertise.clone().unwrap_or_else(|| bound.to_string())
+    }
+
+    /// What etcd's clients are told to connect to, once that port is bound. A port on all addresses is advertised
+    /// with the host that other nodes connect to.
+    pub fn advertised_etcd(&self, bound: SocketAddr) -> String {
+        self.advertise_etcd.clone().unwrap_or_else(|| match self.advertised(self.cluster).rsplit_once(':') {
+            Some((host, _)) if bound.ip().is_unspecified() => format!("{host}:{}", bound.port()),
+            _ => bound.to_string(),
+        })
     }
 
     /// Refuses settings that would do harm, or cannot work, and says why.
@@ -221,6 +236,9 @@ impl ServerConfig {
         }
         if let Some(advertise) = &self.advertise {
             address::check(advertise).map_err(|e| format!("--advertise: {e}"))?;
+        }
+        if let Some(advertise) = &self.advertise_etcd {
+            address::check(advertise).map_err(|e| format!("--advertise-etcd: {e}"))?;
         }
         for join in &self.join {
             address::check(join).map_err(|e| format!("--join: {e}"))?;

@@ -13,6 +13,7 @@ const RESERVED_MAX: usize = 2_048;
 /// What a node alone needs beside its tables: listeners, event queues, log segments, a compaction.
 const BASIC: usize = 64;
 const HTTP_CONNECTIONS_MAX: usize = 2_048;
+const ETCD_CONNECTIONS_MAX: usize = 16_384;
 
 /// How many descriptors each part of a node may hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,6 +28,8 @@ pub struct FileBudget {
     pub logins: usize,
     /// HTTP connections. A further one is closed.
     pub http: usize,
+    /// Connections to the port of etcd's API. A further one is closed.
+    pub etcd: usize,
     /// Temporary files. A statement that needs a further one gets 53100.
     pub temporary: usize,
 }
@@ -65,8 +68,20 @@ impl FileBudget {
             sessions: 0,
             logins: 0,
             http: 0,
+            etcd: 0,
             temporary: sessions + temporary,
         })
+    }
+
+    /// Makes room for the port of etcd's API: it gets half of the temporary files, and a quarter of the HTTP port.
+    pub(crate) fn with_etcd(self) -> FileBudget {
+        let (temporary, http) = ((self.temporary / 2).min(ETCD_CONNECTIONS_MAX), self.http / 4);
+        FileBudget {
+            etcd: temporary + http,
+            temporary: self.temporary - temporary,
+            http: self.http - http,
+            ..self
+        }
     }
 
     fn of(limit: usize) -> FileBudget {
@@ -81,6 +96,7 @@ impl FileBudget {
             sessions,
             logins,
             http,
+            etcd: 0,
             temporary: clients - sessions - logins - http,
         }
     }

@@ -9,6 +9,7 @@
 //!     console   the same as pages
 //!     initial   the first password and database
 //!     own_sql   statements that the server runs itself
+//!     etcd      the port of etcd's API
 //!     config, http
 //!     security, http_access, audit   certificates, logins over HTTP, the audit log
 //!     http_origin   which requests a web page may have caused
@@ -22,6 +23,7 @@ pub mod config;
 mod console;
 mod default_isolation;
 mod disk_watch;
+mod etcd;
 pub mod file_budget;
 pub mod http;
 pub mod http_access;

@@ -55,6 +55,8 @@ pub struct Place {
     pub locality: Locality,
     /// The files that it may open.
     pub files: FileBudget,
+    /// Where the work of clients runs.
+    pub sessions: tokio::runtime::Handle,
 }
 
 /// Nobody else is there.
@@ -96,6 +98,7 @@ const ENGINE_POLL: Duration = Duration::from_millis(5);
 /// See the module.
 pub struct Running {
     node: Arc<Node>,
+    keys: Arc<isochrone_etcd::Store>,
     identity: Identity,
     durable_engine: bool,
     stop: watch::Sender<bool>,
@@ -137,6 +140,7 @@ impl Running {
             sql: String::new(),
             locality: Locality::default(),
             files: FileBudget::for_library()?,
+            sessions: tokio::runtime::Handle::current(),
         };
         let opened = Running::prepare(config, env, lock, place).await?;
         opened.serve().await
@@ -193,8 +197,11 @@ impl Running {
         let (stop, stopping) = watch::channel(false);
         let durable_engine = config.storage == Storage::Lsm;
         let running_node = node.clone();
+        let (keys, sequencing) = isochrone_etcd::Store::open(node.store.clone(), env.clone())
+            .context("the node has no sequences")?;
         let mut running = Running {
             node: node.clone(),
+            keys,
             identity: place.identity,
             durable_engine,
             stop,
@@ -202,6 +209,7 @@ impl Running {
             tasks: vec![
                 tokio::spawn(keep_ticking(node.clone(), config.clone(), durable_engine, stopping.clone())),
                 tokio::spawn(exchange_news(node.clone(), stopping.clone())),
+                place.sessions.spawn(until(stopping.clone(), sequencing)),
                 tokio::spawn(until(stopping.clone(), watch_disk(node.clone(), watch))),
                 tokio::spawn(until(stopping.clone(), crate::memory::shrink_when_idle(node.clone()))),
                 tokio::spawn(finish_vote_recovery(
@@ -229,6 +237,16 @@ impl Running {
     /// The node.
     pub fn node(&self) -> &Arc<Node> {
         &self.node
+    }
+
+    /// The keys of etcd's API.
+    pub fn keys(&self) -> &Arc<isochrone_etcd::Store> {
+        &self.keys
+    }
+
+    /// Lets the views and backups of a front end reach them.
+    pub fn share_keys(&self, frontend: &isochrone_sql::session::Frontend) {
+        let _second = frontend.keys.set(Arc::new(crate::etcd::Keys(self.keys.clone())));
     }
 
     /// Whose directory it is.

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, OptionFuture};
 use isochrone_backup::BackupOptions;
 use isochrone_env::Clock;
 use isochrone_env::clocks::{OffsetClock, SourcedClock};
@@ -31,6 +31,7 @@ use tokio::sync::watch;
 
 use crate::config::{ServerConfig, Source};
 use crate::default_isolation::IsolationRequests;
+use crate::etcd::EtcdPort;
 use crate::file_budget::FileBudget;
 use crate::http;
 use crate::memory::Parts;
@@ -137,14 +138,19 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let (hangup, logs) = (signal(SignalKind::hangup())?, LogFiles::find());
     process::restore_name();
     let files = FileBudget::for_server()?;
+    let files = if config.etcd.is_some() { files.with_etcd() } else { files };
     let recorder =
         PrometheusBuilder::new().install_recorder().context("cannot install the metrics recorder")?;
     isochrone_consensus::metrics::describe();
     isochrone_net::metrics::describe();
+    isochrone_etcd::metrics::describe();
     crate::running::describe_metrics();
     let sql = listen("SQL clients", "--sql", config.sql).await?;
     let http = listen("HTTP", "--http", config.http).await?;
     let cluster = listen("other nodes", "--cluster", config.cluster).await?;
+    let etcd = OptionFuture::from(config.etcd.map(|address| listen("etcd's clients", "--etcd", address)));
+    let etcd = etcd.await.transpose()?;
+    let etcd_address = etcd.as_ref().map(TcpListener::local_addr).transpose()?;
     let (sql_address, http_address) = (sql.local_addr()?, http.local_addr()?);
     let cluster_address = cluster.local_addr()?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -260,6 +266,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         sql: sql_at,
         locality: config.locality.clone(),
         files,
+        sessions: sessions.handle().clone(),
     };
     let opened = Running::prepare(&config.node, env, lock, place).await?;
     admission.open(opened.node().cluster.clone());
@@ -291,6 +298,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         },
     };
     let database = Frontend::with_options(node.store.clone(), node.env.clone(), DATABASE, options);
+    running.share_keys(&database);
     isolation.open(&database);
     let mut level = None;
     if let Some(flag) = &config.default_isolation {
@@ -326,6 +334,19 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     monitor.open(&database);
     tokio::spawn(export_statement_times(Arc::downgrade(&database)));
     let sequences = database.sequences().clone();
+    let (store, end) = (running.keys().clone(), stopped(stopping.clone()));
+    let etcd = match etcd.zip(etcd_address) {
+        Some((listener, bound)) => {
+            let (advertised, connections_max) = (config.advertised_etcd(bound), files.etcd);
+            let (frontend, security) = (database.clone(), security.clone());
+            let port = EtcdPort { listener, advertised, store, frontend, security, connections_max };
+            sessions.handle().spawn(port.serve(end))
+        }
+        // An earlier start may have left this node in the member list.
+        None => tokio::spawn(async move {
+            futures_util::future::select(Box::pin(store.announce(None)), Box::pin(end)).await;
+        }),
+    };
     let server = pgwire::Server::new(
         wire,
         SqlBackend(database),
@@ -350,6 +371,9 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     );
     announce!("  SQL   psql -h {} -p {} -U root {DATABASE}", sql_address.ip(), sql_address.port());
     announce!("  HTTP  http://{http_address}/  http://{http_address}/health  http://{http_address}/metrics");
+    if let Some(address) = etcd_address {
+        announce!("  etcd  etcdctl --endpoints {address}");
+    }
     if security.has_certificate() {
         announce!(
             "  TLS   sslmode=verify-full sslrootcert={}",
@@ -359,7 +383,8 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     if let Some(level) = level {
         announce!("  {level}");
     }
-    announce!("ready sql={sql_address} http={http_address} cluster={cluster_address}");
+    let and_etcd = etcd_address.map(|address| format!(" etcd={address}")).unwrap_or_default();
+    announce!("ready sql={sql_address} http={http_address} cluster={cluster_address}{and_etcd}");
 
     let failure = tokio::select! {
         biased;
@@ -371,6 +396,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let _ = stop.send(true);
     let drained = async {
         let served = sql.await.context("the SQL server panicked")?;
+        etcd.await.context("the server of etcd's API panicked")?;
         // An HTTP client that never ends its request does not keep the node from ending.
         let served_http = match tokio::time::timeout(HTTP_DRAIN, &mut http).await {
             Ok(ended) => ended.context("the HTTP server panicked")?,

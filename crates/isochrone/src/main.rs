@@ -112,6 +112,12 @@ struct StartArgs {
     /// Where /health and /metrics are served.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8433")]
     http: SocketAddr,
+    /// Where etcd's v3 API is served, such as 127.0.0.1:2379. Without it, it is not.
+    #[arg(long, value_name = "HOST:PORT")]
+    etcd: Option<SocketAddr>,
+    /// What etcd's member list says of this node, where that is not what --etcd says.
+    #[arg(long, value_name = "HOST:PORT", requires = "etcd")]
+    advertise_etcd: Option<String>,
     /// What other nodes are told to connect to, where that is not what --cluster says.
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
@@ -273,6 +279,8 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
     let mut config = ServerConfig::new(&args.data);
     config.sql = args.sql;
     config.http = args.http;
+    config.etcd = args.etcd;
+    config.advertise_etcd = args.advertise_etcd;
     config.cluster = args.cluster;
     config.advertise = args.advertise;
     config.join = args.join;

@@ -7,7 +7,7 @@ pub(super) const ROWS_MAX: usize = 200;
 /// Points of a graph. Longer series are thinned.
 const POINTS_MAX: usize = 360;
 /// The path of each page without its slash, and its name.
-pub(super) const PAGES: [(&str, &str); 7] = [
+pub(super) const PAGES: [(&str, &str); 8] = [
     ("", "Overview"),
     ("statements", "Statements"),
     ("sessions", "Sessions"),
@@ -15,6 +15,7 @@ pub(super) const PAGES: [(&str, &str); 7] = [
     ("jobs", "Jobs"),
     ("slots", "Slots"),
     ("commits", "Commits"),
+    ("etcd", "etcd"),
 ];
 /// The heading of a column whose cells have several lines, and open on a click.
 pub(super) const FOLDED: &str = "plan";

@@ -15,7 +15,7 @@ struct Query {
     from: &'static str,
 }
 
-static QUERIES: [Query; 7] = [
+static QUERIES: [Query; 9] = [
     Query {
         path: "statements",
         title: "Statements of all nodes, by their total time",
@@ -128,6 +128,30 @@ static QUERIES: [Query; 7] = [
             ("growth of the data", "pg_size_pretty(lag_bytes)"),
         ],
         from: "isochrone.slots AS s ORDER BY s.lag_seconds DESC",
+    },
+    Query {
+        path: "etcd",
+        title: "The keys of etcd's API",
+        columns: &[
+            ("revision", "revision"),
+            ("history from", "oldest_revision"),
+            ("keys", "keys"),
+            ("leases", "leases"),
+            ("size with history", "pg_size_pretty(bytes)"),
+            ("quota", "pg_size_pretty(quota_bytes)"),
+            ("leader", "leader"),
+        ],
+        from: "isochrone.etcd_status",
+    },
+    Query {
+        path: "etcd",
+        title: "Leases, the next to end first",
+        columns: &[
+            ("id", "to_hex(id)"),
+            ("time to live, s", "ttl_seconds"),
+            ("left, s", "floor(remaining_seconds)"),
+        ],
+        from: "isochrone.etcd_leases AS l ORDER BY l.remaining_seconds",
     },
 ];
 

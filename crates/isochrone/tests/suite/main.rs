@@ -3,6 +3,7 @@
 mod cluster;
 mod common;
 mod embedded;
+mod etcd;
 mod faults;
 mod formats;
 mod global_log;

@@ -1,0 +1,188 @@
+//! The port of etcd's API: its connections, under the rules of the other ports.
+//!
+//!     login       who a client is, by the cluster's roles
+//!     roles       etcd's calls for users and roles, as SQL
+//!     keys        the keys, as views and backups reach them
+//!     authority   lets old Go clients in
+
+mod authority;
+mod keys;
+mod login;
+mod roles;
+
+use std::convert::Infallible;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use isochrone_etcd::{Service, Store, Watches};
+use isochrone_net::Security;
+use isochrone_net::admission::{Admission, Ticket};
+use isochrone_net::keepalive::ClientStream;
+use isochrone_net::tls::{self, Port};
+use isochrone_sql::session::Frontend;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+pub(crate) use self::keys::Keys;
+use self::login::{Call, Connection, Logins};
+
+/// Connections without a login; at most half of all connections, too.
+const LOGINS_MAX: usize = 512;
+/// A connection is closed if it has made no request within this time.
+const FIRST_REQUEST_WAIT_MAX: Duration = Duration::from_secs(60);
+/// Of a request's headers.
+const HEAD_BYTES_MAX: usize = 16 << 10;
+/// Calls at a time on one connection. Each counts against the budget of memory.
+const CALLS_MAX: u32 = 10_000;
+/// Bytes that a client may send on a connection, and on a call, before they are read.
+const WINDOW_BYTES: (u32, u32) = (1 << 20, 256 << 10);
+/// Bytes of a call's responses that wait for a slow client, beside the last one.
+const SEND_BUFFER_BYTES: usize = 64 << 10;
+/// How long calls get to finish when the node drains.
+const DRAIN_MAX: Duration = Duration::from_secs(3);
+/// How often the store's gauges are set.
+const EXPORT_EVERY: Duration = Duration::from_secs(2);
+
+/// What the port is made of.
+pub(crate) struct EtcdPort {
+    pub listener: TcpListener,
+    /// Where clients reach it, as HOST:PORT.
+    pub advertised: String,
+    pub store: Arc<Store>,
+    pub frontend: Arc<Frontend>,
+    pub security: Arc<Security>,
+    /// Open connections; further ones are closed at once.
+    pub connections_max: usize,
+}
+
+impl EtcdPort {
+    /// Serves until `shutdown` resolves and the calls under way have ended.
+    pub async fn serve(self, shutdown: impl Future<Output = ()>) {
+        let EtcdPort { listener, advertised, store, frontend, security, connections_max } = self;
+        let watches = Watches::new(store.clone());
+        let (service, logins) =
+            (Service::new(store.clone(), watches.clone()), Logins::new(frontend, security.clone()));
+        let mut background = JoinSet::new();
+        background.spawn(async move { watches.run().await });
+        background.spawn(async move {
+            store.announce(Some(advertised)).await;
+            loop {
+                isochrone_etcd::metrics::export(&store);
+                isochrone_env::os::tick(EXPORT_EVERY).await;
+            }
+        });
+        let (admission, (stop, stopping)) =
+            (Admission::new(LOGINS_MAX.min(connections_max / 2)), watch::channel(()));
+        let (mut connections, mut shutdown) = (JoinSet::new(), std::pin::pin!(shutdown));
+        loop {
+            let accepted = tokio::select! {
+                biased;
+                () = &mut shutdown => break,
+                Some(_) = connections.join_next() => continue,
+                accepted = listener.accept() => accepted,
+            };
+            match accepted {
+                Ok((stream, peer)) if connections.len() < connections_max => {
+                    let ticket = admission.enter(peer.ip()).await;
+                    connections.spawn(serve(
+                        service.clone(),
+                        logins.clone(),
+                        stream,
+                        peer.ip(),
+                        ticket,
+                        stopping.clone(),
+                    ));
+                }
+                Ok((_, peer)) => security.refused(Port::Etcd, peer.ip(), "too many connections"),
+                // Out of file descriptors, mostly.
+                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+            }
+        }
+        service.stop();
+        drop((listener, stop));
+        let _the_rest_are_cut = tokio::time::timeout(DRAIN_MAX, connections.join_all()).await;
+    }
+}
+
+/// A connection may be evicted by newer ones until a call of it has logged in.
+async fn serve(
+    service: Arc<Service>,
+    logins: Arc<Logins>,
+    stream: TcpStream,
+    address: IpAddr,
+    mut ticket: Ticket,
+    stopping: watch::Receiver<()>,
+) {
+    let (progress, mut stage) = watch::channel(login::Stage::Silent);
+    let mut calls = std::pin::pin!(calls(service, logins.clone(), stream, progress, stopping));
+    let logged_in = async {
+        let first = tokio::time::timeout(FIRST_REQUEST_WAIT_MAX, stage.changed()).await;
+        first.is_ok() && stage.wait_for(|stage| *stage == login::Stage::LoggedIn).await.is_ok()
+    };
+    let ended = tokio::select! {
+        biased;
+        ended = &mut calls => ended,
+        has_logged_in = logged_in => match has_logged_in {
+            true => {
+                drop(ticket);
+                calls.await
+            }
+            false => Err(io::Error::other("the first request took too long")),
+        },
+        why = ticket.evicted() => Err(io::Error::other(why)),
+    };
+    if let Err(error) = ended {
+        logins.security.refused(Port::Etcd, address, &error.to_string());
+    }
+}
+
+async fn calls(
+    service: Arc<Service>,
+    logins: Arc<Logins>,
+    stream: TcpStream,
+    progress: watch::Sender<login::Stage>,
+    mut stopping: watch::Receiver<()>,
+) -> io::Result<()> {
+    let (address, origin) = (stream.peer_addr()?.ip(), logins.security.origin(&stream)?);
+    stream.set_nodelay(true)?;
+    let begins_tls = tls::begins(&stream).await?;
+    let (stream, monitor) = ClientStream::new(stream);
+    let (socket, tls) = match begins_tls {
+        true => logins.security.accept(Port::Etcd, stream).await.map(|(socket, tls)| (socket, Some(tls)))?,
+        false => (stream.plain(), None),
+    };
+    let connection = Arc::new(Connection::new(logins, address, origin, tls, progress));
+    let answer = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
+        let (head, body) = request.into_parts();
+        let client = Arc::new(Call::new(connection.clone(), &head));
+        let answered = service.clone().answer(hyper::Request::from_parts(head, body), client);
+        async move { Ok::<_, Infallible>(answered.await) }
+    });
+    let mut http = auto::Builder::new(TokioExecutor::new());
+    // Clients of the gateway keep idle connections, and do not expect them to be closed.
+    http.http1().timer(TokioTimer::new()).header_read_timeout(None).max_buf_size(4 * HEAD_BYTES_MAX);
+    http.http2()
+        .timer(TokioTimer::new())
+        .auto_date_header(false)
+        .max_header_list_size(HEAD_BYTES_MAX as u32)
+        .max_concurrent_streams(CALLS_MAX)
+        .max_pending_accept_reset_streams(CALLS_MAX as usize)
+        .initial_connection_window_size(WINDOW_BYTES.0)
+        .initial_stream_window_size(WINDOW_BYTES.1)
+        .max_send_buf_size(SEND_BUFFER_BYTES);
+    let mut served = std::pin::pin!(http.serve_connection(TokioIo::new(authority::ignored(socket)), answer));
+    tokio::select! {
+        biased;
+        _ = &mut served => return Ok(()),
+        () = monitor.client_gone(watch::channel(Default::default()).1) => return Ok(()),
+        _ = stopping.changed() => served.as_mut().graceful_shutdown(),
+    }
+    let _gone = served.await;
+    Ok(())
+}

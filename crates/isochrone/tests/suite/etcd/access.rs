@@ -1,0 +1,148 @@
+//! Who gets in at the port, and which keys they may use.
+
+use isochrone_net::tls::{Connector, Port};
+use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::{Client, Node, encoded, prefixed, refused};
+use crate::common::queries::{answer, check};
+
+const DENIED: &str = "etcdserver: permission denied";
+const NOBODY: &str = "etcdserver: user name is empty";
+
+fn log_in(client: &Client, name: &str, password: &str) -> Result<Client, String> {
+    let response = client.call("auth/authenticate", json!({"name": name, "password": password}))?;
+    Ok(client.with(&format!("Authorization: {}", response["token"].as_str().unwrap())))
+}
+
+/// The steps of etcd's manual. Returns the clients `root` and `ann`, who may use the keys below `app/`.
+fn enable(anonymous: &Client) -> (Client, Client) {
+    refused(anonymous.call("auth/enable", json!({})), "root user does not exist");
+    anonymous.must("auth/user/add", json!({"name": "root", "password": "ink"}));
+    anonymous.must("auth/role/add", json!({"name": "root"}));
+    anonymous.must("auth/user/grant", json!({"user": "root", "role": "root"}));
+    anonymous.must("auth/user/add", json!({"name": "ann", "password": "pen'; --"}));
+    anonymous.must("auth/role/add", json!({"name": "ann"}));
+    let mut permission = prefixed("app/");
+    permission["permType"] = "READWRITE".into();
+    anonymous.must("auth/role/grant", json!({"name": "ann", "perm": permission}));
+    anonymous.must("auth/user/grant", json!({"user": "ann", "role": "ann"}));
+    refused(log_in(anonymous, "ann", "pen'; --").map(drop), "authentication is not enabled");
+    anonymous.must("auth/enable", json!({}));
+    (log_in(anonymous, "root", "ink").unwrap(), log_in(anonymous, "ann", "pen'; --").unwrap())
+}
+
+#[tokio::test]
+async fn users_and_roles_are_those_of_sql() {
+    let dir = tempfile::tempdir().unwrap();
+    let audit = dir.path().join("audit");
+    let node = Node::start(&dir.path().join("data"), &["--audit", audit.to_str().unwrap()]);
+    let (anonymous, sql) = (node.client(), node.server.connect().await);
+    let (root, ann) = enable(&anonymous);
+    refused(anonymous.put("app/a", "1"), NOBODY);
+    refused(log_in(&anonymous, "ann", "pen").map(drop), "authentication failed");
+    refused(log_in(&anonymous, "etcd:ann", "").map(drop), "authentication failed");
+    refused(anonymous.with("Authorization: 10.9999999999999999.00").get("app/a"), "invalid auth token");
+    ann.put("app/a", "1").unwrap();
+    root.put("secret", "2").unwrap();
+    refused(ann.get("secret"), DENIED);
+    refused(ann.call("kv/range", prefixed("ap")), DENIED);
+    refused(ann.call("kv/txn", json!({"failure": [{"request_txn": {"success": [{"request_range": {"key": encoded("secret")}}]}}]})), DENIED);
+    refused(ann.call("kv/txn", json!({"compare": [{"key": encoded("secret")}]})), DENIED);
+    for path in ["kv/compaction", "auth/user/list", "auth/disable", "maintenance/defragment"] {
+        refused(ann.call(path, json!({})), DENIED);
+    }
+    refused(ann.call("lock/lock", json!({"name": encoded("other")})), DENIED);
+    assert_eq!(ann.must("auth/user/get", json!({"name": "ann"}))["roles"], json!(["ann"]));
+    assert_eq!(root.must("auth/role/list", json!({}))["roles"], json!(["ann", "root"]));
+
+    // Whoever can end or renew a lease decides about all its keys.
+    root.must("lease/grant", json!({"ID": 7, "TTL": 600}));
+    root.must("kv/put", json!({"key": encoded("secret"), "lease": 7}));
+    refused(ann.call("lease/revoke", json!({"ID": 7})), DENIED);
+    refused(ann.call("lease/timetolive", json!({"ID": 7, "keys": true})), DENIED);
+    refused(ann.call("kv/put", json!({"key": encoded("app/b"), "lease": 7})), DENIED);
+    assert_eq!(ann.stream("lease/keepalive", r#"{"ID": 7}"#).next()["error"]["message"], DENIED);
+
+    check(
+        &sql,
+        r"SELECT role, access, key, range_end FROM isochrone.etcd_permissions => etcd:ann|readwrite|\x6170702f|\x61707030
+        ALTER ROLE ann ETCD READ KEY 'secret'
+        ALTER ROLE ann ETCD READ KEY 'b' TO 'a' => 22023
+        CREATE ROLE clerk CREATEROLE
+        SET ROLE clerk
+        ALTER ROLE ann ETCD READWRITE PREFIX '' => 42501
+        SELECT count(*) FROM isochrone.etcd_keys => 42501
+        RESET ROLE
+        GRANT SELECT ON isochrone.etcd_keys, isochrone.etcd_history TO clerk, ann
+        SET ROLE clerk
+        SELECT count(*) FROM isochrone.etcd_history => 0
+        SET ROLE ann
+        SELECT key, value, lease FROM isochrone.etcd_keys => app/a|1|;secret||7
+        RESET ROLE",
+    )
+    .await;
+    assert_eq!(ann.get("secret").unwrap(), "");
+    refused(ann.put("secret", "3"), DENIED);
+
+    // An open watch ends with its permission, and a token with its password.
+    let mut watch = ann.watch(json!({"key": encoded("secret")}));
+    check(&sql, "ALTER ROLE ann ETCD NONE KEY 'secret'").await;
+    root.put("secret", "4").unwrap();
+    let cancel = watch.next();
+    assert!(cancel["canceled"] == true && cancel["events"].is_null(), "{cancel}");
+    let mut watch = ann.watch(prefixed("app/"));
+    root.must("auth/user/changepw", json!({"name": "ann", "password": "quill"}));
+    refused(ann.get("app/a"), "invalid auth token");
+    assert_eq!(watch.next()["error"]["message"], "etcdserver: invalid auth token");
+
+    root.must("auth/disable", json!({}));
+    assert_eq!(anonymous.get("secret").unwrap(), "4");
+    let log = std::fs::read_to_string(audit).unwrap();
+    let has = |words: &[&str]| log.lines().any(|line| words.iter().all(|word| line.contains(word)));
+    assert!(
+        has(&["login", "etcd", "ann"]) && has(&["refused", "etcd", DENIED]) && has(&["etcd:ann"]),
+        "{log}"
+    );
+    assert!(!["quill", "SCRAM"].iter().any(|secret| log.contains(secret)), "{log}");
+}
+
+#[tokio::test]
+async fn a_web_page_is_not_trusted_with_its_machine() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    for header in ["Origin: http://page.example", "Host: rebound.example", "Sec-Fetch-Site: cross-site"] {
+        refused(node.client().with(header).put("a", "1"), NOBODY);
+    }
+    node.client().with("Host: localhost").put("a", "1").unwrap();
+    check(&node.server.connect().await, "ALTER ROLE root PASSWORD 'ink'").await;
+    refused(node.client().get("a"), NOBODY);
+}
+
+#[tokio::test]
+async fn the_common_name_of_a_certificate_is_a_role() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    let (certs, sql) = (dir.path().join("certs"), node.server.connect().await);
+    assert_eq!(
+        answer(&sql, "CREATE USER kube ETCD READWRITE PREFIX '/registry/'; ALTER ROLE root PASSWORD 'ink'")
+            .await,
+        ""
+    );
+    let put = async |role: &str, key: &str| {
+        let stem = certs.join(format!("{role}{}", key.len()));
+        isochrone_net::certs::issue_client(&certs, role, 1, &stem).unwrap();
+        let own = [stem.with_extension("crt"), stem.with_extension("key")];
+        let connector = Connector::new(Some(&certs.join("ca.crt")), true, Some(own)).unwrap();
+        let stream = tokio::net::TcpStream::connect(node.port.address()).await.unwrap();
+        let (mut socket, _) = connector.asking_for(Port::Http).connect("localhost", stream).await.unwrap();
+        let request = node.client().request("kv/put", &json!({"key": encoded(key)}).to_string());
+        socket.write_all(request.as_bytes()).await.and(socket.flush().await).unwrap();
+        let mut response = String::new();
+        let _ends_either_way = socket.read_to_string(&mut response).await;
+        response
+    };
+    assert!(put("kube", "/registry/a").await.contains("\"revision\":\"2\""));
+    assert!(put("kube", "/other").await.contains(DENIED));
+    assert!(put("stranger", "/registry/a").await.contains(NOBODY));
+}
