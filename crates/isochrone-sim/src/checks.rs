@@ -474,7 +474,7 @@ fn record_hashes(node: &Node) -> BTreeMap<ShardId, u64> {
     hashes
 }
 
-/// The newest versions of a shard, and its records.
+/// The newest versions of a shard, its unversioned rows, and its records.
 fn content_hash(node: &Node, meta: &ShardMeta, records: u64) -> Result<u64, Found> {
     let mut hash = Fnv64::default();
     hash.update(&records.to_be_bytes());
@@ -482,6 +482,11 @@ fn content_hash(node: &Node, meta: &ShardMeta, records: u64) -> Result<u64, Foun
         let row = row.map_err(|e| e.to_string())?;
         hash.update(&row.key);
         hash.update(&row.value);
+    }
+    for row in node.engine.scan(&mvcc::Space::Unversioned.range(&meta.range), false) {
+        let (key, value) = row.map_err(|e| e.to_string())?;
+        hash.update(&key);
+        hash.update(&value);
     }
     Ok(hash.finish())
 }

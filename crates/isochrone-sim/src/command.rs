@@ -78,7 +78,7 @@ pub struct SimArgs {
     /// Begins no more seeds once so much CPU time was used, in seconds; with --bug all, for each bug.
     #[arg(long, value_name = "N")]
     pub cpu_seconds: Option<u64>,
-    /// What clients do: names, exactly these, of bank, append, register; all: each seed picks; or a file of
+    /// What clients do: names, exactly these, of bank, append, register, keys and others; all: each seed picks; or a file of
     /// your own that ends in .sql (see docs/simulation.md).
     #[arg(long, value_name = "LIST", default_value = "all")]
     pub workload: String,

@@ -271,6 +271,8 @@ pub enum Workload {
     Catalog,
     /// Overlapping ranges are booked under an exclusion constraint.
     Bookings,
+    /// The keys of etcd's API are written, read, watched and compacted, and leases are held.
+    Keys,
 }
 
 impl Workload {
@@ -283,6 +285,7 @@ impl Workload {
         (Workload::Sequence, "sequence"),
         (Workload::Catalog, "catalog"),
         (Workload::Bookings, "bookings"),
+        (Workload::Keys, "keys"),
     ];
 
     /// Its name on the command line.
@@ -529,7 +532,7 @@ impl Options {
         let random = SplitMix64::split(seed, "options");
         let mut options = Options { nodes, seconds, ..Options::quiet(seed) };
         let picked = Workload::ALL.iter().map(|(w, _)| *w).filter(|w| match w {
-            Workload::Log | Workload::Sequence | Workload::Catalog | Workload::Bookings => {
+            Workload::Log | Workload::Sequence | Workload::Catalog | Workload::Bookings | Workload::Keys => {
                 SplitMix64::split(seed, w.name()).below(3) == 0
             }
             _ => random.below(2) == 0,

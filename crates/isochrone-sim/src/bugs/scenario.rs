@@ -67,10 +67,12 @@ pub enum Scenario {
     SmallLimits,
     /// One node is killed again and again while transfers are prepared.
     Restarts,
+    /// Clients of etcd's API, while leaders move, die and are cut off, calls come again, and replicas move.
+    Keys,
 }
 
 impl Scenario {
-    pub(super) const ALL: [Scenario; 29] = [
+    pub(super) const ALL: [Scenario; 30] = [
         Scenario::Cluster,
         Scenario::Contention,
         Scenario::Registers,
@@ -100,6 +102,7 @@ impl Scenario {
         Scenario::Columns,
         Scenario::SmallLimits,
         Scenario::Restarts,
+        Scenario::Keys,
     ];
 
     /// The run of a seed.
@@ -120,6 +123,24 @@ impl Scenario {
                 seconds: 10,
                 faults: with(&[(Fault::Kill, 500), (Fault::Flush, 1), (Fault::SlowDisk, 1)]),
                 ..Options::quiet(seed)
+            },
+            Scenario::Keys => Options {
+                nodes: 4,
+                clients: 2,
+                pause_us_max: 50_000,
+                workloads: BTreeSet::from([Workload::Keys]),
+                faults: with(&[
+                    (Fault::Delay, 10),
+                    (Fault::Drop, 5),
+                    (Fault::CallAgain, 100),
+                    (Fault::Isolate, 4_000),
+                    (Fault::Pause, 4_000),
+                    (Fault::Transfer, 1_000),
+                    (Fault::Kill, 8_000),
+                    (Fault::Move, 4_000),
+                    (Fault::Drift, 1),
+                ]),
+                ..cluster
             },
             Scenario::Sums => Options { accounts: 300, seconds: 10, ..cluster },
             Scenario::IndexBuilds => Options {

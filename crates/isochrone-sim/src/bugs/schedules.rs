@@ -3,8 +3,8 @@
 use isochrone_base::bank::{self, Bug};
 
 use crate::script::{
-    clock_steps, columns, commits, concurrency, edits, exclusion, jobs, lost_writes, notices, past, queues,
-    races, sequences, sessions, slots, write_skew,
+    appends, clock_steps, columns, commits, concurrency, edits, exclusion, jobs, lost_writes, notices, past,
+    queues, races, sequences, sessions, slots, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -22,6 +22,9 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("recovery-commits-pushed", races::pushed_after_coordinator_died),
     ("sequence-lease-does-not-end", sequences::deposed_owner),
     ("deposed-owner-keeps-its-block", sequences::deposed_owner),
+    ("entry-number-not-checked", appends::same_number_twice),
+    ("read-index-not-confirmed", appends::read_at_a_cut_off_leader),
+    ("batch-numbers-start-again", appends::first_write_after_a_restart),
     ("setval-repeated", sequences::retry_after_setval),
     ("later-decision-wins", commits::late_commit_answer),
     ("one-step-commit-leaves-no-record", commits::late_commit_answer),

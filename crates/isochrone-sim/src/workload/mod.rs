@@ -9,6 +9,7 @@ mod bookings;
 mod catalog;
 pub mod custom;
 mod guests;
+mod keys;
 mod log;
 mod outbox;
 mod register;
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 use isochrone_base::ShardId;
 use isochrone_env::SplitMix64;
+use isochrone_etcd::{Store, Watches};
 use isochrone_kv::KvStore;
 use isochrone_node::Node;
 use isochrone_sql::session::Frontend;
@@ -52,6 +54,7 @@ pub(crate) struct Books {
     sequence: sequence::Book,
     catalog: catalog::Book,
     bookings: bookings::Book,
+    keys: keys::Book,
     /// How many workloads are set up, in the order of [`Workload::ALL`]; the user's own comes last.
     set_up: AtomicUsize,
 }
@@ -87,6 +90,7 @@ impl Books {
             sequence: sequence::Book::default(),
             catalog: catalog::Book::default(),
             bookings: bookings::Book::default(),
+            keys: keys::Book::default(),
             set_up: AtomicUsize::new(0),
         }
     }
@@ -106,6 +110,7 @@ impl Books {
         sum += self.sequence.counts();
         sum += self.catalog.counts();
         sum += *self.bookings.counts();
+        sum += self.keys.counts();
         sum
     }
 }
@@ -114,12 +119,20 @@ impl Books {
 pub(crate) struct Gateway {
     node: Arc<Node>,
     pub(crate) database: Arc<Frontend>,
+    pub(crate) keys: Arc<Store>,
+    watches: Arc<Watches>,
 }
 
 impl Gateway {
     pub(crate) fn new(node: &Arc<Node>) -> Arc<Gateway> {
         let database = Frontend::new(node.store.clone(), node.env.clone(), "isochrone");
-        Arc::new(Gateway { node: node.clone(), database })
+        let (keys, sequencing) =
+            Store::open(node.store.clone(), node.env.clone()).expect("a node has sequences");
+        let watches = Watches::new(keys.clone());
+        let watching = watches.clone();
+        tokio::spawn(sequencing);
+        tokio::spawn(async move { watching.run().await });
+        Arc::new(Gateway { node: node.clone(), database, keys, watches })
     }
 }
 
@@ -198,6 +211,14 @@ pub(crate) async fn load(world: &Arc<World>, node: &Arc<Gateway>, life: u64) -> 
                 for id in 0..world.options.clients {
                     tasks.push(Box::pin(bookings::client(world.clone(), node.clone(), life, id)));
                 }
+            }
+            Workload::Keys => {
+                for id in 0..world.options.clients {
+                    tasks.push(Box::pin(keys::client(world.clone(), node.clone(), life, id)));
+                }
+                tasks.push(Box::pin(keys::lessee(world.clone(), node.clone(), life)));
+                tasks.push(Box::pin(keys::historian(world.clone(), node.clone(), life)));
+                tasks.push(Box::pin(keys::watcher(world.clone(), node.clone(), life)));
             }
             Workload::Sequence => {
                 for id in 0..world.options.clients {
@@ -280,6 +301,7 @@ async fn set_up_all(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found
                 }
                 Workload::Catalog => catalog::set_up(node).await?,
                 Workload::Bookings => bookings::set_up(world, node).await?,
+                Workload::Keys => {}
                 Workload::Sequence => sequence::set_up(node).await?,
                 Workload::Register => register::set_up(world, node).await?,
             }
@@ -322,6 +344,10 @@ pub(crate) async fn settle(
         at("draws from the sequence");
         sequence::draw_once(world, node).await?;
     }
+    if is_there(world, Workload::Keys) {
+        at("puts a key of etcd's API, and waits for its leases to end");
+        keys::check(world, node).await?;
+    }
     if world.options.rate(Fault::Guests) > 0 {
         at("writes what guests wrote");
         guests::touch_all(node).await?;
@@ -355,6 +381,9 @@ pub(crate) async fn last_checks(world: &Arc<World>, node: &Arc<Gateway>) -> Resu
     }
     if is_there(world, Workload::Sequence) {
         sequence::draw_once(world, node).await?;
+    }
+    if is_there(world, Workload::Keys) {
+        keys::check(world, node).await?;
     }
     if is_there(world, Workload::Bookings) {
         bookings::check(world, node).await?;
