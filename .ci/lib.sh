@@ -53,7 +53,7 @@ install_packages() {
   if [ "$(id -u)" != 0 ] || ! have apt-get; then return 0; fi
   for package in postgresql-15 postgresql-client-15 nftables iproute2 e2fsprogs util-linux mount procps perl \
     strace xz-utils chromium python3 python3-venv python3-psycopg valgrind shellcheck prometheus \
-    prometheus-postgres-exporter; do
+    prometheus-postgres-exporter etcd-server etcd-client python3-etcd3 python3-grpcio python3-protobuf; do
     [ "$(dpkg-query -Wf '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing+=("$package")
   done
   [ "${#missing[@]}" != 0 ] || return 0
@@ -93,6 +93,13 @@ fuzz() {
   "$python" -c 'import psycopg' 2>/dev/null || need python3-psycopg
   ISOCHRONE_BIN=${ISOCHRONE_BIN:-$CARGO_TARGET_DIR/debug/isochrone} \
     "$python" -B "compat/sql/$1.py" "${@:2}"
+}
+
+# against_etcd OPTION..: compares random requests with a real etcd.
+against_etcd() {
+  need etcd ip unshare /usr/bin/python3
+  /usr/bin/python3 -c 'import etcd3' 2>/dev/null || need python3-etcd3
+  ISOCHRONE_BIN=${ISOCHRONE_BIN:-$CARGO_TARGET_DIR/debug/isochrone} compat/etcd/differential.py "$@"
 }
 
 # Prints the steps, the skips and the count, and exits. With --filtered, tests that were not selected do not
