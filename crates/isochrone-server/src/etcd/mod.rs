@@ -14,6 +14,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use hyper::service::service_fn;
@@ -158,6 +159,7 @@ async fn calls(
         false => (stream.plain(), None),
     };
     let connection = Arc::new(Connection::new(logins, address, origin, tls, progress));
+    let holders = Arc::downgrade(&connection);
     let answer = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         let (head, body) = request.into_parts();
         let client = Arc::new(Call::new(connection.clone(), &head));
@@ -177,9 +179,20 @@ async fn calls(
         .initial_stream_window_size(WINDOW_BYTES.1)
         .max_send_buf_size(SEND_BUFFER_BYTES);
     let mut served = std::pin::pin!(http.serve_connection(TokioIo::new(authority::ignored(socket)), answer));
+    // The connection is woken by the first of its calls that responds. If it has several, it lets the others that are
+    // ready run first, so that their responses share one write. Each call holds the connection, as the service does.
+    let mut has_yielded = false;
+    let in_batches = std::future::poll_fn(|cx| {
+        has_yielded = !has_yielded && holders.strong_count() > 2;
+        if has_yielded {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        served.as_mut().poll(cx)
+    });
     tokio::select! {
         biased;
-        _ = &mut served => return Ok(()),
+        _ = in_batches => return Ok(()),
         () = monitor.client_gone(watch::channel(Default::default()).1) => return Ok(()),
         _ = stopping.changed() => served.as_mut().graceful_shutdown(),
     }
