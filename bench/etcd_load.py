@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A load generator for etcd.sh. Prints requests a second, requests, and failed requests.
+"""A load generator for etcd.sh and etcd_api.py. Prints requests a second, requests, and failed requests.
 
 It speaks just enough HTTP/2 and protobuf for etcd's KV.Put and KV.Range. A gRPC library for Python would take much of the CPU
 that etcd needs. As in etcd's own client, concurrent requests share a connection. Each client has one request in flight.
@@ -26,12 +26,12 @@ def field(number, value):
 
 
 class Connection:
-    def __init__(self, endpoint, method, answer_bytes_min):
+    def __init__(self, endpoint, method, answer_bytes_min, service="KV"):
         host, port = endpoint.rsplit(":", 1)
         self.socket = socket.create_connection((host, int(port)))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.socket.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0))
-        headers = {":method": "POST", ":scheme": "http", ":authority": endpoint, ":path": f"/etcdserverpb.KV/{method}",
+        headers = {":method": "POST", ":scheme": "http", ":authority": endpoint, ":path": f"/etcdserverpb.{service}/{method}",
                    "content-type": "application/grpc", "te": "trailers"}
         # The first request adds its headers to HPACK's dynamic table, which begins at 62. Later ones refer to them.
         self.headers = b"".join(f"\x40{chr(len(k))}{k}{chr(len(v))}{v}".encode() for k, v in headers.items())
@@ -44,11 +44,11 @@ class Connection:
     def fileno(self):
         return self.socket.fileno()
 
-    def send(self, bodies):
+    def send(self, bodies, ends=True):
         for body in bodies:
             stream = next(self.streams)
             self.in_flight[stream] = 0
-            self.output += frame(HEADERS, END_HEADERS, stream, self.headers), frame(DATA, END_STREAM, stream, body)
+            self.output += frame(HEADERS, END_HEADERS, stream, self.headers), frame(DATA, END_STREAM if ends else 0, stream, body)
             self.headers = self.indexed_headers
         if self.output:
             self.socket.sendall(b"".join(self.output))

@@ -6,6 +6,7 @@ directory.
 
 import contextlib
 import json
+import os
 import subprocess
 import sys
 import threading
@@ -92,6 +93,14 @@ def repeating(*actions: Callable[[], object], pause: float = 0.1) -> Iterator[No
             stop.set()
             for thread in threads:
                 thread.result()
+
+
+def enter_namespace(inside: bool) -> None:
+    """Restarts the script with --inside in a namespace of its own. Only that run returns."""
+    if not inside:
+        flags = "-rn" if os.getuid() else "-n"
+        os.execvp("unshare", ["unshare", flags, sys.executable, "-B", *sys.argv, "--inside"])
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 
 
 def address(node: int) -> str:

@@ -17,6 +17,7 @@ import sys
 from collections.abc import Callable, Iterator
 
 import launch
+from cluster import enter_namespace
 from generator import LEASES, Generator, candidates, may_tie
 from watchers import Inbox, Stuck
 from wire import Message, Node, revision_of
@@ -320,7 +321,7 @@ def main() -> bool:
     parser.add_argument("--self-check", action="store_true", help="use a second etcd in place of Isochrone")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
-    launch.enter_namespace(options.inside)
+    enter_namespace(options.inside)
     second = launch.etcd() if options.self_check else launch.isochrone(options.nodes)
     with launch.etcd() as (reference,), second as ports:
         run = Run(options, Node(reference), [Node(ports[n % len(ports)]) for n in range(options.nodes)])

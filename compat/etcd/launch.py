@@ -19,14 +19,6 @@ MEMORY = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
 PORTS = itertools.count(20000)
 
 
-def enter_namespace(inside: bool) -> None:
-    """Restarts the script with --inside in a namespace of its own. Only that run returns."""
-    if not inside:
-        flags = "-rn" if os.getuid() else "-n"
-        os.execvp("unshare", ["unshare", flags, sys.executable, "-B", *sys.argv, "--inside"])
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-
-
 def serves(port: int) -> bool:
     with socket.socket() as probe:
         if probe.connect_ex(("127.0.0.1", port)):
