@@ -25,6 +25,7 @@ from wire import Message, Node, revision_of
 # Isochrone follows etcd 3.5 and later, whereas the reference is Debian's etcd 3.4.
 ALLOWED_DIFFERENCES = {
     "Cluster id, member id and Raft term": "They are removed from headers.",
+    "Serializable reads, watch requests": "They may lag, so with three nodes a linearizable read goes first.",
     "Order of ties in a sorted range": "Any order passes, and any choice among the ties that a limit cuts.",
     "Order of leases and of a lease's keys": "Both are sorted.",
     "Remaining TTL": "It may differ by five seconds.",
@@ -168,8 +169,15 @@ class Run:
             want, got = (each | {unordered: sorted(each[unordered], key=repr)} for each in (want, got))
         return want == got
 
+    def refresh(self, node: int) -> None:
+        """Brings a node up to date before a request that it may answer from its own replica."""
+        if len(self.ours) > 1:
+            self.ours[node].ask("grpc", "Range", {"key": b"a"})
+
     def send(self, method: str, request: Message, label: str = "") -> Message:
         protocol, node = self.route
+        if "'serializable': True" in repr(request):
+            self.refresh(node)
         servers = self.theirs, self.ours[node]
         want, got = (server.ask(protocol, method, request) for server in servers)
         if UNAVAILABLE in (want.get("code"), got.get("code")):
@@ -225,6 +233,7 @@ class Run:
         if protocol == "grpc":
             self.streams[node] = inboxes
         request = self.generator.watch()
+        self.refresh(node)
         want, got = (inbox.ask({"create_request": request}) for inbox in inboxes)
         self.judge(want == got, "Watch", request, want, got)
         if any(want.get(name) != got.get(name) for name in ("watch_id", "canceled")):
@@ -257,6 +266,7 @@ class Run:
             for inbox in watcher.inboxes:
                 inbox.stream.send({"cancel_request": {"watch_id": 2**40}})
         request = {"cancel_request": {"watch_id": watcher.id}}
+        self.refresh(watcher.route[1])
         want, got = ([each.ask(request), *each.received.pop(watcher.id, [])] for each in watcher.inboxes)
         self.counts["Cancel"]["after a compaction notice" if watcher.compacted else "ok"] += 1
         route, self.route = self.route, watcher.route
