@@ -136,18 +136,17 @@ pub enum RestoreStep {
     End(i64, i64),
 }
 
+/// Some keys, and the key to go on with if there are more.
+pub type KeyPage = (Vec<KeyVersion>, Option<Bytes>);
+
 /// The keys of etcd's API. All reads are linearizable, and fail with 57P03 if their revision is compacted.
 pub trait KeyStore: Send + Sync {
     /// The store as a whole.
     fn status(&self) -> BoxFuture<'_, Result<KeyStatus, Error>>;
     /// The newest revision, and all leases then.
     fn leases(&self) -> BoxFuture<'_, Result<(i64, Vec<KeyLease>), Error>>;
-    /// The next keys at a revision, and where to go on.
-    fn keys(
-        &self,
-        from: Bytes,
-        revision: i64,
-    ) -> BoxFuture<'_, Result<(Vec<KeyVersion>, Option<Bytes>), Error>>;
+    /// The next keys at a revision.
+    fn keys(&self, from: Bytes, revision: i64) -> BoxFuture<'_, Result<KeyPage, Error>>;
     /// The next changes from a revision on, and the revision to go on with.
     fn changes(&self, from: i64, upto: i64) -> BoxFuture<'_, Result<(Vec<KeyVersion>, i64), Error>>;
     /// `attempt` is not 0, and the same for all steps of one attempt.

@@ -193,19 +193,21 @@ impl Store {
     pub async fn compact(&self, request: CompactionRequest, grants: &Grants) -> Result<Done> {
         grants.require_root()?;
         let done = self.command(&request, grants).await?;
+        if !request.physical {
+            return Ok(done);
+        }
         let mut consistency = Consistency::Local;
-        while request.physical {
+        loop {
             let (head, summary) = self.query_with_head(Empty {}, consistency).await?;
             if summary.compacted > request.revision
                 || (summary.compacted == request.revision && summary.is_collected)
             {
-                break;
+                return Ok(done);
             }
             // Without progress here, the leader is asked. That fails if this node is cut off.
             let is_stuck = consistency == Consistency::After(head);
             consistency = if is_stuck { Consistency::Linearizable } else { Consistency::After(head) };
         }
-        Ok(done)
     }
 
     /// Grants a lease.

@@ -14,9 +14,12 @@ use crate::error::Result;
 /// A step reads so many rows, or up to the one that passes so many bytes.
 const STEP_MAX: (usize, usize) = (1_024, 256 << 10);
 
+/// A key and its value.
+type Row = (Bytes, Bytes);
+
 impl Writer<'_> {
     /// The rows of the next step, and what is left of the range behind them.
-    fn next_rows(&self, range: KeyRange) -> Result<(Vec<(Bytes, Bytes)>, Option<KeyRange>)> {
+    fn next_rows(&self, range: KeyRange) -> Result<(Vec<Row>, Option<KeyRange>)> {
         let (mut found, mut bytes) = (Vec::new(), 0);
         for row in self.draft.scan(&range) {
             let (key, value) = row?;

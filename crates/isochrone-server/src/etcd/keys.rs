@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_base::{Bytes, KeyRange};
-use isochrone_catalog::etcd::{KeyLease, KeyStatus, KeyStore, KeyVersion, RestoreStep};
+use isochrone_catalog::etcd::{KeyLease, KeyPage, KeyStatus, KeyStore, KeyVersion, RestoreStep};
 use isochrone_etcd::messages::KeyValue;
 use isochrone_etcd::store::{Import, LeaseRecord};
 use isochrone_etcd::{Code, Store};
@@ -60,11 +60,7 @@ impl KeyStore for Keys {
         })
     }
 
-    fn keys(
-        &self,
-        from: Bytes,
-        revision: i64,
-    ) -> BoxFuture<'_, Result<(Vec<KeyVersion>, Option<Bytes>), Error>> {
+    fn keys(&self, from: Bytes, revision: i64) -> BoxFuture<'_, Result<KeyPage, Error>> {
         Box::pin(async move {
             let page = self.0.page(from, revision).await.map_err(sql_error)?;
             let rest =
