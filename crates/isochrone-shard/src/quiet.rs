@@ -132,7 +132,7 @@ impl Shard {
     pub(crate) fn missing_mark(&self, g: &Inner) -> Option<Epoch> {
         let holds_system_keys = g.repl.range.start.first() <= Some(&keyspace::SYSTEM); // QS4
         // A new leader of a sequence shall not wait for the meta range.
-        let holds_sequences = g.repl.range.start.first() >= Some(&keyspace::SEQUENCE);
+        let holds_sequences = g.repl.range.start.first() == Some(&keyspace::SEQUENCE);
         if holds_system_keys || holds_sequences || !self.has_followers(g) {
             return None;
         }
