@@ -315,6 +315,20 @@ impl<'a> Frame<'a> {
         Ok(())
     }
 
+    /// The result of RETURN NEXT. In a set of rows, NULL stands for a row whose fields are all NULL.
+    pub fn next_result(&self, value: Option<Value>) -> Result<Datum, Error> {
+        let (call, settings) = (self.call, self.runner.settings());
+        match (self.result(value)?, &call.fields) {
+            (Datum::Null, Some(fields)) => row_of(
+                settings.catalog.plain(call.result)?,
+                fields,
+                vec![Datum::Null; fields.len()],
+                settings,
+            ),
+            (result, _) => Ok(result),
+        }
+    }
+
     /// The routine's result from a value; without one, from the output parameters.
     pub fn result(&self, value: Option<Value>) -> Result<Datum, Error> {
         let (call, settings) = (self.call, self.runner.settings());

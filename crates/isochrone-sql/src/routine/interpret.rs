@@ -221,8 +221,10 @@ impl<'a> Frame<'a> {
                         collations = self.value_collations(sql)?;
                     }
                 }
-                self.give(with_collations(self.result(result)?, collations, &self.call.names.snapshot), c)?;
-                if let Op::Return(_) = op {
+                let is_last = matches!(op, Op::Return(_));
+                let result = if is_last { self.result(result)? } else { self.next_result(result)? };
+                self.give(with_collations(result, collations, &self.call.names.snapshot), c)?;
+                if is_last {
                     c.next = usize::MAX;
                 }
             }
