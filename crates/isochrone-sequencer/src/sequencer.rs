@@ -21,6 +21,9 @@ const ENTRY_BYTES: usize = 1 << 20;
 const ENTRY_TIME: Duration = Duration::from_millis(100);
 /// No further request of a batch is evaluated when its answers have this size.
 const ANSWERS_BYTES: usize = 8 << 20;
+/// How often a resting sequencer looks whether its node leads. Not every change of leader raises the signal, and
+/// the machine's deadlines must not wait for the next write.
+const REST_MAX: Duration = Duration::from_millis(500);
 
 /// A batch that waits for the sequencer. Dropping it tells its gateway to ask again.
 pub(crate) type Arrival = (Batch, oneshot::Sender<Reply>);
@@ -81,6 +84,7 @@ impl<M: Machine> Sequencer<M> {
                 biased;
                 arrival = self.arrivals.recv() => self.next = arrival,
                 () = changed => {}
+                () = self.sequence.env.timer.sleep(REST_MAX) => {}
             }
         }
     }
