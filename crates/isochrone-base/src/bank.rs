@@ -482,6 +482,44 @@ pub const BUGS: &[Bug] = &[
         "a deletion in several entries raises the revision with the first",
         &["ET1", "ET2"],
     ),
+    bug(
+        "sequencer-misses-its-return",
+        "an idle sequencer does not notice that its node has lost the lead and has it again",
+        &["ET3"],
+    ),
+    bug(
+        "repeated-produce-appended-again",
+        "a partition does not recognise a batch that its producer sends again",
+        &["TP1"],
+    ),
+    bug(
+        "sequence-gap-accepted",
+        "a partition takes a producer's batch although the one before it is missing",
+        &["TP1"],
+    ),
+    bug(
+        "inbox-cursor-not-checked",
+        "what was read of an inbox is appended although somebody else has appended it",
+        &["TP2"],
+    ),
+    bug(
+        "inbox-in-key-order",
+        "published records are appended in the order of their keys, not of their commits",
+        &["TP2"],
+    ),
+    bug(
+        "change-position-not-checked",
+        "a second job appends the changes that the first has appended",
+        &["TP3"],
+    ),
+    bug("aborted-range-forgotten", "an abort leaves no range that fetches report", &["TP4"]),
+    bug("stable-offset-ignored", "a fetch at read_committed goes past an open transaction", &["TP4"]),
+    bug(
+        "offset-commit-ignores-generation",
+        "a member of an earlier generation may still commit offsets",
+        &["TP5"],
+    ),
+    bug("consume-does-not-take-turns", "SQL moves a group's offsets without locking the group", &["TP5"]),
 ];
 
 thread_local! {

@@ -3,6 +3,7 @@
 //!     00 ..          system: placement (the meta range), id counters, node records and epochs (`e`), advisory locks, defaults of settings, index builds,
 //!                    notifications (`q`), the global log (`P`)
 //!     01 ii ii ii ii xx xx xx xx ..   table `i`, index `x` (0 is the primary key), then the columns
+//!     01 ii ii ii ii ff ff ff ff pp pp pp pp ..   partition `p` of topic `i`: a sequence of unversioned rows
 //!     02 ..          sequences of unversioned rows: the keys of etcd's API (`k`)
 //!
 //! Table ids below [`FIRST_USER_TABLE`] are the catalog's own. The system keys and the catalog start in shard 1,
@@ -38,6 +39,12 @@ pub const FIRST_USER_TABLE: u32 = 100;
 pub const LARGE_OBJECTS: u32 = 0xb000_0000;
 /// The table id of transactions' journals. They lie behind all tables, so a small database still has one shard.
 pub const JOURNALS: u32 = u32::MAX - 1;
+/// The table id of consumer groups and of Kafka's transactions.
+pub const COORDINATION: u32 = u32::MAX - 2;
+/// The index id under which the partitions of a topic lie.
+const PARTITIONS: u32 = u32::MAX;
+/// What follows the key of a partition in the keys of its inbox, where transactions leave records for it.
+pub const INBOX: u8 = b'i';
 
 /// Who shall vote in every shard, in cluster version 1.
 pub fn target_voters_key() -> Key {
@@ -86,6 +93,23 @@ pub fn table_of(key: &[u8]) -> Option<u32> {
         [TABLE, a, b, c, d, ..] => Some(u32::from_be_bytes([*a, *b, *c, *d])),
         _ => None,
     }
+}
+
+/// The key of a topic's partition. All keys that begin with it lie in one shard.
+pub fn partition_key(topic: u32, partition: u32) -> Key {
+    [&index_prefix(topic, PARTITIONS)[..], &partition.to_be_bytes()].concat()
+}
+
+/// The key of the partition that a key belongs to, if it belongs to one.
+#[inline]
+pub fn partition_of(key: &[u8]) -> Option<&[u8]> {
+    matches!(key, [TABLE, _, _, _, _, 0xff, 0xff, 0xff, 0xff, _, _, _, _, ..]).then(|| &key[..13])
+}
+
+/// The same, for a key in the partition's inbox.
+#[inline]
+pub fn inbox_of(key: &[u8]) -> Option<&[u8]> {
+    partition_of(key).filter(|partition| key.get(partition.len()) == Some(&INBOX))
 }
 
 /// The key that parts system and catalog (shard 1) from user tables (shard 2).

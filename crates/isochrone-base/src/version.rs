@@ -80,6 +80,8 @@ pub const RECOVERY: u32 = 3;
 pub const TRACES: u32 = 3;
 /// Shards have sequences of unversioned rows, and roles have privileges on the keys of etcd's API.
 pub const SEQUENCES: u32 = 3;
+/// The catalog has topics, and there are consumer groups and Kafka's transactions.
+pub const TOPICS: u32 = 3;
 
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -24,7 +24,7 @@ pub const ZONE_SETTINGS: [(&str, &str); 5] = [
 /// commits in one shard take one log entry.
 const BYTES_MAX_FEW_NODES: u64 = 512 << 20;
 /// Names and defaults of the settings of the cluster.
-pub const CLUSTER_SETTINGS: [(&str, &str); 8] = [
+pub const CLUSTER_SETTINGS: [(&str, &str); 10] = [
     ("dead_after", "5min"),
     ("moves_per_node", "2"),
     ("snapshot_rate", "32MB"),
@@ -33,6 +33,8 @@ pub const CLUSTER_SETTINGS: [(&str, &str); 8] = [
     ("scrub_interval", "24h"),
     ("etcd_quota", "2GB"),
     ("etcd_retention", "0s"),
+    ("kafka_auto_create_topics", "1"),
+    ("kafka_default_partitions", "1"),
 ];
 /// Settings of all targets together, and bytes of one value; more are refused.
 const SETTINGS_MAX: usize = 10_000;
@@ -292,6 +294,10 @@ pub struct Policy {
     pub etcd_quota: u64,
     /// Their history is compacted when it is older; zero: only by clients.
     pub etcd_retention: Duration,
+    /// Kafka's clients create a topic by using it.
+    pub kafka_auto_create_topics: bool,
+    /// The partitions of a topic that such a client creates without a number.
+    pub kafka_default_partitions: u32,
     /// By first key; each ends at the next.
     zones: BTreeMap<Key, Arc<Zone>>,
 }
@@ -349,6 +355,8 @@ impl Policy {
             "snapshot_rate" => self.snapshot_rate = bytes(value)?,
             "etcd_quota" => self.etcd_quota = bytes(value)?,
             "etcd_retention" => self.etcd_retention = duration(value)?,
+            "kafka_auto_create_topics" => self.kafka_auto_create_topics = count(value, 0, 1)? == 1,
+            "kafka_default_partitions" => self.kafka_default_partitions = count(value, 1, 10_000)? as u32,
             "split_load" => self.split_load = count(value, 0, 1_000_000_000)?,
             "merge_after" => self.merge_after = duration(value)?,
             "scrub_interval" => self.scrub_interval = duration(value)?,

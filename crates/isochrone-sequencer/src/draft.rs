@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use isochrone_base::{Bytes, Key, KeyRange};
 use isochrone_kv::Error;
-use isochrone_kv::sequence::{Rows, Scan};
+use isochrone_kv::sequence::{Append, Rows, Scan};
 
 /// The lowest key that a machine may write. The rows below it are the head and the sequencer's own.
 pub const FIRST_ROW: &[u8] = &[1];
@@ -19,13 +19,22 @@ pub struct Draft {
     writes: BTreeMap<Key, Option<Bytes>>,
     /// What the writes of the present [`Draft::atomically`] replaced.
     undo: Option<Vec<(Key, Option<Option<Bytes>>)>>,
+    dropped: Vec<KeyRange>,
+    consumed: Vec<Key>,
     bytes: usize,
 }
 
 impl Draft {
     /// Without writes.
     pub fn new(applied: Arc<dyn Rows>) -> Draft {
-        Draft { applied, writes: BTreeMap::new(), undo: None, bytes: 0 }
+        Draft {
+            applied,
+            writes: BTreeMap::new(),
+            undo: None,
+            dropped: Vec::new(),
+            consumed: Vec::new(),
+            bytes: 0,
+        }
     }
 
     /// Sets a row.
@@ -36,6 +45,20 @@ impl Draft {
     /// Removes a row.
     pub fn delete(&mut self, key: Key) {
         self.write(key, None);
+    }
+
+    /// Removes the rows of a range without reading them. The draft may go on showing them, so the machine must
+    /// not read there again. Not for [`Draft::atomically`].
+    pub fn drop_range(&mut self, range: KeyRange) {
+        self.writes.retain(|key, _| !range.contains(key));
+        self.bytes += WRITE_OVERHEAD_BYTES;
+        self.dropped.push(range);
+    }
+
+    /// See [`Append::consumed`]. Not for [`Draft::atomically`].
+    pub fn consume(&mut self, key: Key) {
+        self.bytes += key.len();
+        self.consumed.push(key);
     }
 
     fn write(&mut self, key: Key, value: Option<Bytes>) {
@@ -67,6 +90,11 @@ impl Draft {
     /// The bytes of all its writes, the overwritten ones too.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    pub(crate) fn into_entry(self, sequence: Key, number: u64) -> Append {
+        let Draft { writes, dropped, consumed, .. } = self;
+        Append { sequence, number, writes: writes.into_iter().collect(), dropped, consumed }
     }
 
     /// Its writes, in key order.

@@ -34,8 +34,8 @@ mod writes;
 pub use draft::{Draft, FIRST_ROW};
 pub use machine::{Failure, Machine, Query};
 pub use reads::Consistency;
-pub use sequence::Sequence;
-pub use writes::Priority;
+pub use sequence::{Mode, Sequence};
+pub use writes::{Priority, Submitted};
 
 /// Longest wait of a request for its answer.
 pub const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(7);

@@ -77,6 +77,17 @@ impl Sequence {
         self.in_time(answered).await
     }
 
+    /// Waits until the replica here has an entry behind this one, or is gone.
+    pub async fn entry_after(&self, number: u64) {
+        loop {
+            let changed = self.signal.notified();
+            if !self.rows_here().is_some_and(|rows| head(&*rows).is_ok_and(|head| head <= number)) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     fn head_for(&self, consistency: Consistency) -> u64 {
         let wanted = if let Consistency::After(head) = consistency { head + 1 } else { 0 };
         self.seen.load(Ordering::Acquire).max(wanted)

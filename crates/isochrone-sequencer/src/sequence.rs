@@ -26,8 +26,31 @@ const ARRIVALS_MAX: usize = 256;
 /// Queries of other nodes that run at a time.
 const QUERIES_MAX: usize = 4;
 
+/// How a sequence is run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mode {
+    /// It has a shard of its own, and every node keeps it open. A new leader's sequencer starts at once.
+    Resident,
+    /// It is one of many, and its opener passes on the calls for it. Its sequencer starts with the first request.
+    /// The requests of one gateway are evaluated in their order.
+    OnDemand,
+}
+
+impl Mode {
+    /// An entry, and a batch, ends with the request that passes so many bytes.
+    pub(crate) fn entry_bytes(self) -> usize {
+        if self == Mode::Resident { 1 << 20 } else { 4 << 20 }
+    }
+
+    /// Batches of a gateway under way. A second one waits for the next entry, but may overtake the first.
+    pub(crate) fn batches_max(self) -> usize {
+        if self == Mode::Resident { 2 } else { 1 }
+    }
+}
+
 /// See the crate.
 pub struct Sequence {
+    pub(crate) mode: Mode,
     pub(crate) key: Key,
     pub(crate) store: Arc<dyn KvStore>,
     pub(crate) env: Env,
@@ -42,10 +65,11 @@ pub struct Sequence {
 }
 
 impl Sequence {
-    /// Opens the sequence of this key. Every node does, because any may come to lead it. It works while the future
-    /// runs, which never ends by itself. `None`: the store has no sequences.
+    /// Opens the sequence of this key. It works while the future runs, which never ends by itself.
+    /// `None`: the store has no sequences.
     pub fn open<M: Machine + 'static>(
         key: &[u8],
+        mode: Mode,
         store: Arc<dyn KvStore>,
         env: Env,
         machine: M,
@@ -53,6 +77,7 @@ impl Sequence {
     ) -> Option<(Arc<Sequence>, BoxFuture<'static, ()>)> {
         let (arrivals, arrived) = mpsc::channel(ARRIVALS_MAX);
         let this = Arc::new(Sequence {
+            mode,
             key: key.to_vec(),
             signal: store.sequences()?.signal(key),
             writes: Writes::default(),
@@ -64,7 +89,9 @@ impl Sequence {
             query,
             queries: Semaphore::new(QUERIES_MAX),
         });
-        this.sequences().set_handler(key, Arc::<Sequence>::downgrade(&this));
+        if mode == Mode::Resident {
+            this.sequences().set_handler(key, Arc::<Sequence>::downgrade(&this));
+        }
         let sequencer = Sequencer::new(this.clone(), machine, arrived);
         let (reader, writer) = (this.clone(), this.clone());
         let run = async move {
@@ -160,7 +187,7 @@ impl Sequence {
 }
 
 impl Handler for Sequence {
-    fn answer(self: Arc<Self>, call: Bytes) -> BoxFuture<'static, Option<Bytes>> {
+    fn answer(self: Arc<Self>, _: &[u8], call: Bytes) -> BoxFuture<'static, Option<Bytes>> {
         Box::pin(async move { Some(self.reply(Call::decode(call).ok()?).await?.encode()) })
     }
 }

@@ -6,24 +6,19 @@ use std::time::Duration;
 
 use isochrone_base::{Bytes, bank};
 use isochrone_kv::Error;
-use isochrone_kv::sequence::{Append, Rows, head};
+use isochrone_kv::sequence::{Rows, head};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::calls::{Batch, Reply};
 use crate::draft::Draft;
 use crate::machine::Machine;
-use crate::sequence::{RETRY_PAUSE, Sequence};
+use crate::sequence::{Mode, RETRY_PAUSE, Sequence};
 use crate::window::Window;
 
-/// No further request is evaluated into an entry of this size.
-const ENTRY_BYTES: usize = 1 << 20;
-/// Nor into one that has taken so long. The rest of a batch goes back to its gateway, behind urgent requests.
+/// No further request is evaluated into an entry that has taken so long. The rest of a batch goes back to its gateway, behind urgent requests.
 const ENTRY_TIME: Duration = Duration::from_millis(100);
 /// No further request of a batch is evaluated when its answers have this size.
 const ANSWERS_BYTES: usize = 8 << 20;
-/// How often a resting sequencer looks whether its node leads. Not every change of leader raises the signal, and
-/// the machine's deadlines must not wait for the next write.
-const REST_MAX: Duration = Duration::from_millis(500);
 
 /// A batch that waits for the sequencer. Dropping it tells its gateway to ask again.
 pub(crate) type Arrival = (Batch, oneshot::Sender<Reply>);
@@ -67,10 +62,10 @@ impl<M: Machine> Sequencer<M> {
 
     /// It rests while another node leads, and until the sequence is used for the first time.
     pub(crate) async fn run(mut self) {
-        let signal = self.sequence.signal.clone();
+        let (signal, is_resident) = (self.sequence.signal.clone(), self.sequence.mode == Mode::Resident);
         loop {
             let changed = signal.notified();
-            let is_used = |rows: &Arc<dyn Rows>| self.next.is_some() || head(&**rows) != Ok(0);
+            let is_used = |rows: &Arc<dyn Rows>| self.next.is_some() || is_resident && head(&**rows) != Ok(0);
             if let Some(rows) = self.sequence.rows_at_leader().filter(is_used) {
                 let Err(error) = self.lead(rows).await;
                 tracing::debug!(%error, "the sequencer has stopped");
@@ -84,7 +79,6 @@ impl<M: Machine> Sequencer<M> {
                 biased;
                 arrival = self.arrivals.recv() => self.next = arrival,
                 () = changed => {}
-                () = self.sequence.env.timer.sleep(REST_MAX) => {}
             }
         }
     }
@@ -92,7 +86,7 @@ impl<M: Machine> Sequencer<M> {
     async fn lead(&mut self, rows: Arc<dyn Rows>) -> Result<std::convert::Infallible, Error> {
         let sequence = self.sequence.clone();
         let has_memory = std::mem::replace(&mut self.head, head(&*rows)?) > 0;
-        if self.head == 0 {
+        if self.head == 0 && sequence.mode == Mode::Resident {
             // A shard of its own, so that tables and their load do not move or split it.
             sequence.store.split_at(vec![sequence.key.clone()]).await?;
         }
@@ -125,9 +119,12 @@ impl<M: Machine> Sequencer<M> {
             if self.begun.is_some() || self.next.is_some() || self.machine.is_unfinished() {
                 tokio::task::yield_now().await;
             } else if self.arrivals.is_empty() {
+                // Another leader may set deadlines meanwhile, and then hand the shard back.
+                let watches = sequence.mode == Mode::Resident && !bank::has("sequencer-misses-its-return");
                 tokio::select! {
                     biased;
                     arrival = self.arrivals.recv() => self.next = arrival,
+                    () = sequence.entry_after(self.head), if watches => {}
                     () = sequence.env.timer.sleep(due.saturating_sub(sequence.now())) => {}
                 }
             }
@@ -136,7 +133,7 @@ impl<M: Machine> Sequencer<M> {
 
     async fn log(&mut self, draft: Draft) -> Result<(), Error> {
         let (sequence, number) = (self.sequence.key.clone(), self.head + 1);
-        self.sequence.sequences().append(Append { sequence, number, writes: draft.into_writes() }).await?;
+        self.sequence.sequences().append(draft.into_entry(sequence, number)).await?;
         self.head = number;
         Ok(())
     }
@@ -159,7 +156,9 @@ impl<M: Machine> Sequencer<M> {
             if let Some(done) = self.begun.take_if(|begun| begun.requests.is_empty()) {
                 replies.push((done.reply, Reply::Done(0, done.answers)));
             }
-            if draft.bytes() >= ENTRY_BYTES || (self.begun.is_none() && self.sequence.now() > ends) {
+            if draft.bytes() >= self.sequence.mode.entry_bytes()
+                || (self.begun.is_none() && self.sequence.now() > ends)
+            {
                 return Ok(replies);
             }
             let Some(begun) = &mut self.begun else {

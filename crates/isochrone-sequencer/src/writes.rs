@@ -15,10 +15,8 @@ use crate::sequence::Sequence;
 
 /// Requests of one priority that wait at a gateway, and their bytes; one more is refused.
 const QUEUED_MAX: (usize, usize) = (16_384, 64 << 20);
-/// Batches under way: one in the entry in flight, and one that waits for the next entry.
-const BATCHES_MAX: usize = 2;
-/// A batch ends at so many requests, or with the one that passes so many bytes.
-const BATCH_MAX: (usize, usize) = (1_024, 1 << 20);
+/// A batch ends at so many requests.
+const BATCH_REQUESTS_MAX: usize = 1_024;
 /// Numbers that a node skips when it starts, since batches of its last life may still be on their way.
 const NUMBERS_SKIPPED: u64 = 1 << 32;
 
@@ -30,6 +28,9 @@ pub enum Priority {
     /// In the order of their arrival.
     Normal,
 }
+
+/// A request that waits for its answer. If it is dropped, the request may not be sent.
+pub struct Submitted(oneshot::Receiver<Bytes>);
 
 struct Queued {
     request: Bytes,
@@ -90,11 +91,11 @@ impl Writes {
         }
     }
 
-    fn take_batch(&self) -> Vec<Queued> {
+    fn take_batch(&self, bytes_max: usize) -> Vec<Queued> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for (queue, share) in lock(&self.queues).iter_mut().zip([2, 1]) {
-            while batch.len() < BATCH_MAX.0 / share
-                && bytes < BATCH_MAX.1 / share
+            while batch.len() < BATCH_REQUESTS_MAX / share
+                && bytes < bytes_max / share
                 && let Some(queued) = queue.pop()
             {
                 bytes += queued.request.len();
@@ -108,18 +109,28 @@ impl Writes {
 impl Sequence {
     /// Has the sequencer evaluate a request, and returns its answer once the effects are applied at the leader.
     pub async fn write(&self, request: Bytes, priority: Priority) -> Result<Bytes, Failure> {
+        self.answer_to(self.submit(request, priority)?).await
+    }
+
+    /// The first half of [`Sequence::write`], for a caller that sends further requests before the answer comes.
+    pub fn submit(&self, request: Bytes, priority: Priority) -> Result<Submitted, Failure> {
         self.check_version()?;
         let (reply, answer) = oneshot::channel();
         self.writes.push(Queued { request, priority, reply })?;
         self.writes.arrived.notify_one();
+        Ok(Submitted(answer))
+    }
+
+    /// The second half.
+    pub async fn answer_to(&self, Submitted(answer): Submitted) -> Result<Bytes, Failure> {
         self.in_time(answer).await?.map_err(|_| Failure::Timeout)
     }
 
     pub(crate) async fn send_writes(&self) {
         let mut under_way = FuturesUnordered::new();
         loop {
-            while under_way.len() < BATCHES_MAX
-                && let batch = self.writes.take_batch()
+            while under_way.len() < self.mode.batches_max()
+                && let batch = self.writes.take_batch(self.mode.entry_bytes())
                 && !batch.is_empty()
             {
                 under_way.push(self.send_batch(batch));
@@ -127,7 +138,7 @@ impl Sequence {
             tokio::select! {
                 biased;
                 Some(()) = under_way.next() => {}
-                () = self.writes.arrived.notified(), if under_way.len() < BATCHES_MAX => {}
+                () = self.writes.arrived.notified(), if under_way.len() < self.mode.batches_max() => {}
             }
         }
     }

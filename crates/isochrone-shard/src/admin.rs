@@ -219,6 +219,9 @@ impl Shards {
         drop(right_waits);
         if let Some(right) = absorbed {
             right.retire();
+            if shard.leads() {
+                self.config.activity.signals.served(&shard.range());
+            }
         }
         self.after_write(shard.id, index);
         Ok(())

@@ -43,8 +43,10 @@ struct Clear {
 const STAGED_ONLY: &str = "R29: commit of a piece that is staged and has no timestamp";
 
 /// Versions that an entry writes.
-enum Versions {
+pub(crate) enum Versions {
     No,
+    /// It removes those of these keys instead.
+    Consumed(Vec<Key>),
     Of(LoggedPiece, Timestamp),
     OfPrepared(Arc<PreparedPiece>, Timestamp),
 }
@@ -278,7 +280,9 @@ impl Shard {
                     g.repl.put_shard(batch); // QS3
                 }
                 let done = match entry.command {
-                    Command::Sequenced(append) => Ok(g.repl.apply_append(append, head, batch, &mut effect)),
+                    Command::Sequenced(append) => {
+                        Ok(g.repl.apply_append(append, head, batch, &mut versions, &mut effect))
+                    }
                     command => {
                         self.command(g, command, batch, &mut effect, &mut versions, &mut clear, right_here)
                     }
@@ -309,10 +313,14 @@ impl Shard {
         effect.changes_from = match versions {
             Versions::Of(_, c) | Versions::OfPrepared(_, c) => c,
             Versions::No if clear.is_some() => Timestamp::MIN,
-            Versions::No => Timestamp::MAX,
+            Versions::No | Versions::Consumed(_) => Timestamp::MAX,
         };
         match versions {
             Versions::No => Ok(()),
+            Versions::Consumed(keys) => keys
+                .iter()
+                .try_for_each(|key| mvcc::remove_key(batch, engine, key))
+                .map_err(|e| e.to_string()),
             Versions::Of(piece, c) => write_versions(self, batch, effect.committed.insert(piece), None, c),
             Versions::OfPrepared(p, c) => match p.parts() {
                 Some(parts) if p.rows() > 1 => p

@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use isochrone_base::{Key, KeyRange, ShardId, Timestamp, TxnId, bank};
+use isochrone_base::{Key, KeyRange, ShardId, Timestamp, TxnId, bank, keyspace};
 use isochrone_storage::mvcc::ChangeScan;
 pub use isochrone_storage::mvcc::{Change, ChangeKind, Position};
 
@@ -29,6 +29,8 @@ const INDEXES_BYTES_MAX: usize = 32 << 20;
 const INDEX_BYTES_MIN: usize = 64 << 10;
 /// How long the index keeps a key, and lives without a request: two minutes.
 const INDEX_KEEPS_US: u64 = 120_000_000;
+/// An inbox that was last read longer ago is scanned: it holds less than the shard has changed since.
+const INBOX_INDEXED_US: u64 = 1_000_000;
 /// Keys of the index that are sorted for one page, which has no room for more.
 const PAGE_KEYS: usize = 8_192;
 
@@ -175,13 +177,16 @@ impl Shard {
             }
         }
         // Deletions are asked for of a few keys, which need no index.
-        let indexed = if request.only_deletions { None } else { self.changed_keys(&mut g, interval) };
+        let is_inbox = keyspace::inbox_of(request.key()).is_some();
+        let scans = request.only_deletions || is_inbox && before.plus_micros(INBOX_INDEXED_US) < ts;
+        let indexed = if scans { None } else { self.changed_keys(&mut g, interval) };
         drop(g);
 
         let snapshot = self.view(before);
         // What is read must be of this replica, with these keys and their old versions.
         let check_replica = || {
-            self.followed(ReadAs { ts: before, ..who })?;
+            // The rows of an inbox are never superseded, so garbage collection takes none of them.
+            self.followed(ReadAs { ts: if is_inbox { ts } else { before }, ..who })?;
             if self.range() == range { Ok(()) } else { Err(self.not_here(request.key())) }
         };
         check_replica()?;

@@ -854,8 +854,11 @@ mod tests {
             Just(Command::Release),
             (key(), any::<u64>(), vec((vec(any::<u8>(), 1..8), proptest::option::of(key())), 0..4)).prop_map(
                 |(sequence, number, rows)| {
-                    let writes = rows.into_iter().map(|(key, value)| (key, value.map(Bytes::from))).collect();
-                    Command::Sequenced(Append { sequence, number, writes })
+                    let writes =
+                        Vec::from_iter(rows.into_iter().map(|(key, value)| (key, value.map(Bytes::from))));
+                    let consumed = Vec::from_iter(writes.iter().map(|(key, _)| key.clone()));
+                    let dropped = consumed.iter().map(|key| KeyRange::point(key)).collect();
+                    Command::Sequenced(Append { sequence, number, writes, dropped, consumed })
                 }
             ),
         ]

@@ -8,24 +8,28 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, RwLock, Weak};
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_base::sync::{read, write};
-use isochrone_base::{Bytes, Key, KeyRange, LogIndex, ShardId, bank};
-use isochrone_kv::sequence::{Append, Rows, Scan, head_of};
+use isochrone_base::{Bytes, Key, KeyRange, LogIndex, ShardId, bank, keyspace};
+use isochrone_kv::sequence::{Append, Rows, Scan, Wakeups, head_of};
 use isochrone_storage::mvcc::Space;
 use isochrone_storage::{Snapshot, WriteBatch};
 use tokio::sync::Notify;
 
 use crate::api::Error;
-use crate::command::{Command, SEQUENCED, VERSION_PIGGYBACKED, take_value};
+use crate::apply::Versions;
+use crate::command::{Command, LoggedPiece, SEQUENCED, VERSION_PIGGYBACKED, take_value};
 use crate::outcome::Outcome;
 use crate::record::Replicated;
 use crate::service::LocalShards;
 use crate::shard::{Effect, Shard};
 use crate::shards::Shards;
 use crate::waiting::{APPLIED, Obstacle};
+
+/// Signals that are added between two removals of those that nobody holds.
+const PRUNE_EVERY: usize = 256;
 
 /// Is this log entry one of a sequence?
 pub fn is_append(payload: &[u8]) -> bool {
@@ -41,46 +45,82 @@ pub(crate) fn put_append(out: &mut Vec<u8>, append: &Append) {
         out.push(u8::from(value.is_some()));
         value.iter().for_each(|value| put_bytes(out, value));
     }
+    put_u64(out, append.dropped.len() as u64);
+    append.dropped.iter().flat_map(|range| [&range.start, &range.end]).for_each(|key| put_bytes(out, key));
+    put_u64(out, append.consumed.len() as u64);
+    append.consumed.iter().for_each(|key| put_bytes(out, key));
+}
+
+/// The empty key is the head.
+fn take_key(r: &mut Reader) -> Result<Key, DecodeError> {
+    Some(r.key()?).filter(|key| !key.is_empty()).ok_or(DecodeError::Invalid("key of an unversioned row"))
 }
 
 pub(crate) fn take_append(r: &mut Reader) -> Result<Append, DecodeError> {
     let (sequence, number) = (r.key()?, r.u64()?);
-    let writes = (0..r.count(3)?).map(|_| match r.key()? {
-        key if key.is_empty() => Err(DecodeError::Invalid("key of an unversioned row")),
-        key => Ok((key, take_value(r)?)),
-    });
-    Ok(Append { sequence, number, writes: writes.collect::<Result<_, _>>()? })
+    let write = |r: &mut Reader| Ok::<_, DecodeError>((take_key(r)?, take_value(r)?));
+    let range = |r: &mut Reader| Ok::<_, DecodeError>(KeyRange { start: take_key(r)?, end: take_key(r)? });
+    Ok(Append {
+        sequence,
+        number,
+        writes: (0..r.count(3)?).map(|_| write(r)).collect::<Result<_, _>>()?,
+        dropped: (0..r.count(4)?).map(|_| range(r)).collect::<Result<_, _>>()?,
+        consumed: (0..r.count(2)?).map(|_| take_key(r)).collect::<Result<_, _>>()?,
+    })
 }
 
 fn physical(sequence: &[u8], key: &[u8]) -> Key {
     [&[Space::Unversioned.byte()], sequence, key].concat()
 }
 
-/// Who waits for the sequences of a node: one for each that somebody has asked about.
+/// Who waits for the sequences of a node.
 #[derive(Default)]
-pub(crate) struct Signals(RwLock<BTreeMap<Key, Arc<Notify>>>);
+pub(crate) struct Signals {
+    /// One for each sequence that is open.
+    open: RwLock<BTreeMap<Key, Weak<Notify>>>,
+    wakeups: Arc<Wakeups>,
+}
 
 impl Signals {
     pub(crate) fn raise(&self, sequence: &[u8]) {
-        if let Some(signal) = read(&self.0).get(sequence) {
+        if let Some(signal) = read(&self.open).get(sequence).and_then(Weak::upgrade) {
             signal.notify_waiters();
         }
     }
 
     pub(crate) fn raise_all_in(&self, range: &KeyRange) {
-        let signals = read(&self.0);
+        let signals = read(&self.open);
         let from = signals.range::<[u8], _>((Bound::Included(&range.start[..]), Bound::Unbounded));
-        from.take_while(|(key, _)| range.contains(key)).for_each(|(_, signal)| signal.notify_waiters());
+        let open = from.take_while(|(key, _)| range.contains(key)).filter_map(|(_, signal)| signal.upgrade());
+        open.for_each(|signal| signal.notify_waiters());
+    }
+
+    /// This node has begun to serve these keys.
+    pub(crate) fn served(&self, range: &KeyRange) {
+        self.raise_all_in(range);
+        self.wakeups.served.add(range.clone());
+    }
+
+    /// The writes of a piece have become versions, in a shard that this node leads.
+    #[inline]
+    pub(crate) fn committed(&self, piece: &LoggedPiece) {
+        let mut last = None;
+        for partition in piece.writes.iter().filter_map(|write| keyspace::inbox_of(&write.key)) {
+            if last.replace(partition) != Some(partition) {
+                self.wakeups.inboxes.add(partition.to_vec());
+            }
+        }
     }
 }
 
 impl Replicated {
-    /// SEQ1.
+    /// SEQ1. The caller removes the keys that it leaves in `versions`.
     pub(crate) fn apply_append(
         &self,
-        Append { sequence, number, writes }: Append,
+        Append { sequence, number, writes, dropped, consumed }: Append,
         head: u64,
         batch: &mut WriteBatch,
+        versions: &mut Versions,
         effect: &mut Effect,
     ) -> Outcome {
         if !self.range.contains_range(&KeyRange::prefix(&sequence)) {
@@ -89,6 +129,13 @@ impl Replicated {
         if number.checked_sub(1) != Some(head) && !bank::has("entry-number-not-checked") {
             return Outcome::Rejected("the entry is not the next one of its sequence");
         }
+        for KeyRange { start, end } in dropped {
+            batch.delete_range(KeyRange {
+                start: physical(&sequence, &start),
+                end: physical(&sequence, &end),
+            });
+        }
+        *versions = Versions::Consumed(consumed.iter().map(|key| [&sequence[..], key].concat()).collect());
         for (key, value) in writes {
             match value {
                 // A copy, so that no row keeps the buffer in memory that its entry came in.
@@ -108,6 +155,26 @@ impl Shard {
         let key = physical(sequence, &[]);
         let value = batch.get(&key).map_or_else(|| self.engine.get(&key), Ok).map_err(|e| e.to_string())?;
         head_of(value.as_deref()).map_err(|e| e.to_string())
+    }
+}
+
+impl Shard {
+    /// The sequences in a range, with about their bytes. It reads one row of each.
+    pub(crate) fn sequence_sizes(
+        &self,
+        range: &KeyRange,
+    ) -> Result<Vec<(Key, u64)>, isochrone_storage::Error> {
+        let (mut rest, mut sizes) = (Space::Unversioned.range(range), Vec::new());
+        while !rest.is_empty()
+            && let Some((head, _)) = self.engine.scan(&rest, false).next().transpose()?
+        {
+            // The first row of a sequence is its head, unless a dropped partition is being cleared.
+            let sequence = keyspace::partition_of(&head[1..]).unwrap_or(&head[1..]);
+            let rows = KeyRange::prefix(&physical(sequence, &[]));
+            sizes.push((sequence.to_vec(), self.engine.approximate_bytes(&rows)));
+            rest.start = rows.end;
+        }
+        Ok(sizes)
     }
 }
 
@@ -153,7 +220,20 @@ impl Shards {
 
     /// See [`isochrone_kv::sequence::Sequences::signal`].
     pub fn signal(&self, sequence: &[u8]) -> Arc<Notify> {
-        write(&self.config.activity.signals.0).entry(sequence.to_vec()).or_default().clone()
+        let mut open = write(&self.config.activity.signals.open);
+        open.get(sequence).and_then(Weak::upgrade).unwrap_or_else(|| {
+            if open.len().is_multiple_of(PRUNE_EVERY) {
+                open.retain(|_, signal| signal.strong_count() > 0);
+            }
+            let signal = Arc::default();
+            open.insert(sequence.to_vec(), Arc::downgrade(&signal));
+            signal
+        })
+    }
+
+    /// See [`Wakeups`].
+    pub fn wakeups(&self) -> Arc<Wakeups> {
+        self.config.activity.signals.wakeups.clone()
     }
 }
 
@@ -168,6 +248,9 @@ impl LocalShards {
             let mut g = shard.lock();
             if self.heard(shard.served(&g))?.is_none() {
                 return Err(Error::NotServed(format!("shard {} is not served yet", shard.id)));
+            }
+            if keyspace::partition_of(&append.sequence).is_some() {
+                g.meter.count(&append.sequence, Some(&append.sequence));
             }
             shard.propose_plain(&mut g, Command::Sequenced(append), isochrone_base::Timestamp::MIN)
         };

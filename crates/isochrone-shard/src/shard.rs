@@ -549,7 +549,7 @@ impl Shard {
         g.serving_since_ns = self.clock.monotonic_ns();
         self.serving_term.store(g.term, Ordering::Release);
         g.wake(SERVE);
-        self.config.activity.signals.raise_all_in(&g.repl.range);
+        self.config.activity.signals.served(&g.repl.range);
     }
 
     /// A snapshot takes this replica's place: nothing is answered or written for it any more.
@@ -737,6 +737,9 @@ impl Shard {
             // DD1: the writes are complete before they cease to be pending.
             if let Some(piece) = effect.committed.as_ref().or(effect.resolved.as_ref().map(|p| &p.piece)) {
                 self.dead_spans.cut(piece.writes.iter().map(|w| w.key.as_slice()));
+                if g.term != 0 {
+                    self.config.activity.signals.committed(piece);
+                }
             }
             g.count_change(
                 effect.changes_from,

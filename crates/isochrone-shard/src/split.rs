@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isochrone_base::{ShardId, Timestamp};
+use isochrone_base::{ShardId, Timestamp, keyspace};
 
 use crate::api::{Error, Mode};
 use crate::command::Command;
@@ -28,6 +28,9 @@ impl LocalShards {
     /// # Errors
     /// As [`LocalShards::split`].
     pub async fn split_as(&self, at: &[u8], right: ShardId, sticky: bool) -> Result<bool, Error> {
+        if keyspace::partition_of(at).is_some_and(|partition| partition != at) {
+            return Err(Error::Invalid("a partition of a topic cannot be split".into()));
+        }
         let mut patience = self.patience(self.shards.config.serve_wait_max);
         loop {
             let shard = self.shard_of(at)?;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use isochrone_base::{Key, NodeId};
+use isochrone_base::{Key, NodeId, keyspace};
 use isochrone_storage::mvcc::{self, Space};
 
 use crate::shard::Shard;
@@ -61,6 +61,7 @@ impl Meter {
         if draw > u64::MAX / SAMPLE_EVERY {
             return;
         }
+        let first = keyspace::partition_of(first).unwrap_or(first);
         let sample = Sample { first: first.to_vec(), last: last.map(<[u8]>::to_vec) };
         match self.samples.len() < SAMPLES_MAX {
             true => self.samples.push(sample),
@@ -146,6 +147,11 @@ impl Shard {
             }
             all.append(&mut marks);
         }
+        for (key, _) in &mut all {
+            key.truncate(keyspace::partition_of(key).map_or(key.len(), <[u8]>::len));
+        }
+        // A sequence is never split, so its rows need not be read.
+        all.extend(self.sequence_sizes(&range)?);
         all.sort_unstable();
         let bytes: u64 = all.iter().map(|m| m.1).sum();
         let mut before = 0;
@@ -154,8 +160,6 @@ impl Shard {
             (two[0].0 != two[1].0).then_some((before.abs_diff(bytes / 2), &two[1].0))
         });
         let middle = cuts.min().map(|(_, key)| key.clone());
-        // A sequence is never split, so its rows need not be read.
-        let bytes = bytes + self.engine.approximate_bytes(&Space::Unversioned.range(&range));
         let mut g = self.lock();
         if g.repl.range == range {
             g.meter.usage.measured = Some(bytes);

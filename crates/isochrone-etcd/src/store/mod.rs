@@ -78,8 +78,14 @@ impl Store {
             let allowance = Allowance::new(memory.account(), ANSWER_BYTES_MAX, READ_ROWS_MAX);
             queries::answer(query, rows, allowance)
         };
-        let (sequence, run) =
-            Sequence::open(&keyspace::ETCD, kv.clone(), env.clone(), machine, Box::new(answer))?;
+        let (sequence, run) = Sequence::open(
+            &keyspace::ETCD,
+            isochrone_sequencer::Mode::Resident,
+            kv.clone(),
+            env.clone(),
+            machine,
+            Box::new(answer),
+        )?;
         let (cluster_id, scans) = (kv.sequences()?.cluster_id(), Arc::new(Semaphore::new(SCANS_MAX)));
         Some((Arc::new(Store { sequence, kv, env, cluster_id, scans }), run))
     }

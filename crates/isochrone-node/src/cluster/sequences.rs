@@ -10,7 +10,7 @@ use std::time::Duration;
 use isochrone_base::codec::{Reader, put_bytes, put_u64};
 use isochrone_base::sync::{read, write};
 use isochrone_base::{Bytes, Key, NodeId, version};
-use isochrone_kv::sequence::{Append, Handler, Rows, Sequences};
+use isochrone_kv::sequence::{Append, Handler, Rows, Sequences, Wakeups};
 use isochrone_kv::{BoxFuture, Error};
 use isochrone_net::{CallError, Lane};
 use tokio::sync::Notify;
@@ -24,13 +24,14 @@ const NOT_HERE: u8 = 1;
 /// Nodes that one call tries.
 const HOPS_MAX: usize = 4;
 
-/// The handlers of this node, by sequence.
+/// The handlers of this node, by the prefixes of their sequences.
 pub(super) type Sequencers = RwLock<BTreeMap<Key, Weak<dyn Handler>>>;
 
 impl Cluster {
     async fn answer_here(&self, sequence: &[u8], call: Bytes) -> Option<Bytes> {
-        let handler = read(&self.sequencers).get(sequence).and_then(Weak::upgrade);
-        handler.filter(|_| self.router.leads(sequence))?.answer(call).await
+        let handler =
+            read(&self.sequencers).iter().find(|(prefix, _)| sequence.starts_with(prefix))?.1.upgrade();
+        handler.filter(|_| self.router.leads(sequence))?.answer(sequence, call).await
     }
 
     /// A call of another node.
@@ -91,6 +92,10 @@ impl Sequences for Cluster {
         self.local.shards().signal(sequence)
     }
 
+    fn wakeups(&self) -> Arc<Wakeups> {
+        self.local.shards().wakeups()
+    }
+
     fn leader(&self, sequence: &[u8]) -> Option<NodeId> {
         match self.local.shards().of_key(sequence) {
             Some(shard) => shard.leader_and_voters().0,
@@ -138,8 +143,8 @@ impl Sequences for Cluster {
         })
     }
 
-    fn set_handler(&self, sequence: &[u8], handler: Weak<dyn Handler>) {
-        write(&self.sequencers).insert(sequence.to_vec(), handler);
+    fn set_handler(&self, prefix: &[u8], handler: Weak<dyn Handler>) {
+        write(&self.sequencers).insert(prefix.to_vec(), handler);
     }
 
     fn cluster_id(&self) -> u64 {

@@ -206,6 +206,20 @@ pub fn put_version_of_parts<R: Reader + ?Sized>(
     Ok(())
 }
 
+/// Removes a key that has one version, and leaves no history of it.
+pub fn remove_key<R: Reader + ?Sized>(batch: &mut WriteBatch, reader: &R, key: &[u8]) -> Result<()> {
+    let physical = data_key(key);
+    let newest = match batch.get(&physical) {
+        Some(bytes) => bytes.map(decode).transpose()?,
+        None => read::newest_row(reader, key)?,
+    };
+    if let Some((_, StoredValue::Overflow(parts, _))) = newest {
+        parts.delete(batch, key);
+    }
+    batch.delete(physical);
+    Ok(())
+}
+
 fn supersede(
     batch: &mut WriteBatch,
     stored: impl FnOnce() -> Result<Option<(Timestamp, StoredValue)>>,

@@ -206,8 +206,9 @@ impl Placement for Cluster {
         values: &'a [(String, Option<String>)],
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let is_of_etcd = values.iter().any(|(name, _)| name.starts_with("etcd_"));
-            if is_of_etcd && !self.version().has(isochrone_base::version::SEQUENCES) {
+            let is_new =
+                values.iter().any(|(name, _)| name.starts_with("etcd_") || name.starts_with("kafka_"));
+            if is_new && !self.version().has(isochrone_base::version::SEQUENCES) {
                 return Err(Error::Unavailable("the upgrade of the cluster is not finished".into()));
             }
             let set = |stored: &mut super::Stored| {

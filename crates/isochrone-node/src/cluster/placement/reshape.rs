@@ -157,7 +157,8 @@ impl Cluster {
         }
         let shard = shard.clone();
         let (bytes, middle) = on_disk(move || shard.measure()).await?;
-        sizes.debt += bytes;
+        // What is far larger than a shard may be is a partition of a topic, whose rows were not read.
+        sizes.debt += bytes.min(max.saturating_mul(4));
         sizes.stuck.extend((bytes > max).then_some(state.shard));
         Ok(middle.filter(|_| may_split && bytes > max).map(|at| (at, "size")))
     }
