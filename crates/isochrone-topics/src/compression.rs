@@ -1,0 +1,92 @@
+//! The four compressions of record batches. Output is charged to an account before it is kept.
+
+use std::io::{Read, Write};
+
+use isochrone_base::memory::Account;
+use lz4_flex::frame::{BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
+
+use crate::error::{Code, Error, Result};
+
+/// The records of a batch, once decompressed.
+const RECORDS_BYTES_MAX: usize = 64 << 20;
+/// Output is read in steps of this size.
+const STEP_BYTES: usize = 256 << 10;
+/// Java's client cuts its input into blocks, behind this mark and two versions.
+const SNAPPY_BLOCKS: &[u8] = b"\x82SNAPPY\0";
+
+pub(crate) const NONE: i16 = 0;
+pub(crate) const LZ4: i16 = 3;
+
+fn corrupt(error: impl std::fmt::Display) -> Error {
+    Code::CORRUPT_MESSAGE.because(format!("the records cannot be decompressed: {error}"))
+}
+
+struct Output<'a> {
+    bytes: Vec<u8>,
+    memory: &'a mut Account,
+}
+
+impl Output<'_> {
+    fn make_room(&mut self, more: usize) -> Result<()> {
+        if self.bytes.len().saturating_add(more) > RECORDS_BYTES_MAX {
+            let why = format!("a batch can have at most {RECORDS_BYTES_MAX} bytes once decompressed");
+            return Err(Code::MESSAGE_TOO_LARGE.because(why));
+        }
+        Ok(self.memory.set(2 * (self.bytes.len() + more))?)
+    }
+
+    fn read(&mut self, mut from: impl Read) -> Result<()> {
+        loop {
+            self.make_room(STEP_BYTES)?;
+            if from.by_ref().take(STEP_BYTES as u64).read_to_end(&mut self.bytes).map_err(corrupt)? == 0 {
+                return Ok(());
+            }
+        }
+    }
+
+    fn snappy_block(&mut self, block: &[u8]) -> Result<()> {
+        let (at, length) = (self.bytes.len(), snap::raw::decompress_len(block).map_err(corrupt)?);
+        self.make_room(length)?;
+        self.bytes.resize(at + length, 0);
+        snap::raw::Decoder::new().decompress(block, &mut self.bytes[at..]).map(drop).map_err(corrupt)
+    }
+
+    fn snappy(&mut self, input: &[u8]) -> Result<()> {
+        let Some(mut rest) = input.strip_prefix(SNAPPY_BLOCKS).and_then(|rest| rest.get(8..)) else {
+            return self.snappy_block(input);
+        };
+        while !rest.is_empty() {
+            let block = rest
+                .split_first_chunk()
+                .and_then(|(n, rest)| rest.split_at_checked(u32::from_be_bytes(*n) as usize));
+            let (block, after) = block.ok_or_else(|| corrupt("a block is cut short"))?;
+            self.snappy_block(block)?;
+            rest = after;
+        }
+        Ok(())
+    }
+}
+
+/// `memory` holds the result afterwards, and nothing else.
+pub(crate) fn decompress(compression: i16, mut input: &[u8], memory: &mut Account) -> Result<Vec<u8>> {
+    let mut output = Output { bytes: Vec::new(), memory };
+    match compression {
+        1 => output.read(flate2::bufread::MultiGzDecoder::new(input))?,
+        2 => output.snappy(input)?,
+        LZ4 => output.read(FrameDecoder::new(input))?,
+        4 => {
+            while !input.is_empty() {
+                output.read(ruzstd::decoding::StreamingDecoder::new(&mut input).map_err(corrupt)?)?;
+            }
+        }
+        _ => return Err(Code::UNSUPPORTED_COMPRESSION_TYPE.into()),
+    }
+    Ok(output.bytes)
+}
+
+/// Appends a frame of LZ4 that every client reads.
+pub(crate) fn compress(input: &[u8], out: &mut Vec<u8>) {
+    let mut encoder = FrameEncoder::with_frame_info(FrameInfo::new().block_size(BlockSize::Max64KB), out);
+    encoder.write_all(input).expect("a vector takes all bytes");
+    encoder.finish().expect("a vector takes all bytes");
+}

@@ -1,0 +1,208 @@
+//! Consumer groups, by Kafka's classic protocol. Subscriptions and assignments are opaque bytes.
+//!
+//! `row` is what is stored of a group, and `membership` the rules by which it changes. Here, one task at the
+//! coordinator runs each group that has members. It stores a change before it answers for it, and only over the
+//! version that it has read. So two nodes that both take themselves for the coordinator cost only a rebalance.
+
+mod membership;
+mod row;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use isochrone_base::sync::lock;
+use isochrone_base::{Bytes, Key};
+use isochrone_kv::Lock;
+use tokio::sync::{mpsc, oneshot};
+
+use self::membership::{Call, Membership, Reply};
+pub use self::membership::{Join, Joined, State};
+pub(crate) use self::row::check_name;
+pub use self::row::{Group, Identity, Member};
+use crate::error::{Code, Result};
+use crate::offsets;
+use crate::rows::{self, Caller, GROUP, transact};
+use crate::service::Topics;
+use crate::stored::Stored;
+use crate::topic::Topic;
+
+/// Groups that a node runs at a time.
+const LOADED_MAX: usize = 10_000;
+/// Calls that wait for one group; one more is refused.
+const CALLS_MAX: usize = 16_384;
+/// How often a group looks whether its node still coordinates it.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// The groups that this node runs, by the keys of their rows.
+#[derive(Default)]
+pub(crate) struct Loaded(Mutex<BTreeMap<Key, mpsc::Sender<(Caller, Call)>>>);
+
+impl Topics {
+    fn monotonic(&self) -> Duration {
+        Duration::from_nanos(self.env.clock.monotonic_ns())
+    }
+
+    async fn call<T>(
+        self: &Arc<Self>,
+        caller: &Caller,
+        group: &str,
+        call: impl FnOnce(Reply<T>) -> Call,
+    ) -> Result<T> {
+        let (key, (reply, replied)) =
+            (rows::key(caller.database, GROUP, check_name(group)?.as_bytes()), oneshot::channel());
+        self.brokers(caller.database).await?;
+        if !self.coordinates(caller.database) {
+            return Err(Code::NOT_COORDINATOR.into());
+        }
+        {
+            let mut loaded = lock(&self.groups.0);
+            if !loaded.contains_key(&key) && loaded.len() < LOADED_MAX {
+                let (calls, arrived) = mpsc::channel(CALLS_MAX);
+                tokio::spawn(self.clone().run_group(caller.database, key.clone(), arrived));
+                loaded.insert(key.clone(), calls);
+            }
+            let call = (caller.clone(), call(reply));
+            if let Some(calls) = loaded.get(&key) {
+                let _unanswered_if_refused = calls.try_send(call);
+            }
+        }
+        replied.await.unwrap_or_else(|_| Err(Code::COORDINATOR_NOT_AVAILABLE.into()))
+    }
+
+    async fn run_group(self: Arc<Self>, database: u32, key: Key, mut calls: mpsc::Receiver<(Caller, Call)>) {
+        if let Err(error) = self.serve_group(database, &key, &mut calls).await {
+            tracing::debug!(%error, "a group will be read again");
+            lock(&self.groups.0).remove(&key);
+        }
+    }
+
+    /// Without an error, the group has been taken off the list.
+    async fn serve_group(
+        &self,
+        database: u32,
+        key: &[u8],
+        calls: &mut mpsc::Receiver<(Caller, Call)>,
+    ) -> Result<()> {
+        let stored = rows::get(&mut *self.reader(), key, Lock::None).await?;
+        let mut group = Membership::new(stored, self.env.random.next_u64(), self.monotonic());
+        loop {
+            let wait = group.next_deadline().saturating_sub(self.monotonic()).min(CHECK_EVERY);
+            // Heartbeats that have waited for a slow write come before the timeouts.
+            let call = tokio::select! {
+                biased;
+                call = calls.recv() => call,
+                () = self.env.timer.sleep(wait) => None,
+            };
+            if !self.coordinates(database) {
+                return Err(Code::NOT_COORDINATOR.into());
+            }
+            call.into_iter().for_each(|(caller, call)| group.handle(&caller, call, self.monotonic()));
+            if calls.is_empty() {
+                group.expire(self.monotonic());
+            }
+            if let Some(row) = group.take_change() {
+                self.store_group(key, row).await?;
+            }
+            group.send_replies();
+            // An empty group is not kept, because SQL and the commits of offsets also write its row.
+            let mut loaded = lock(&self.groups.0);
+            if group.is_idle() && calls.is_empty() {
+                loaded.remove(key);
+                return Ok(());
+            }
+        }
+    }
+
+    async fn store_group(&self, key: &[u8], new: &Group) -> Result<()> {
+        transact!(self, |txn| async {
+            let old =
+                rows::get::<Group>(txn, key, Lock::Exclusive).await?.unwrap_or_else(|| Group::new(new.owner));
+            if (old.version + 1, old.owner) != (new.version, new.owner) {
+                return Err(Code::NOT_COORDINATOR.into());
+            }
+            Ok(txn.put(key.to_vec(), Some(new.encode()))?)
+        })
+        .map(drop)
+    }
+
+    /// Adds a member to a group, or renews it, and waits for the generation that has it.
+    pub async fn join_group(self: &Arc<Self>, caller: &Caller, group: &str, join: Join) -> Result<Joined> {
+        self.call(caller, group, |reply| Call::Join(join, reply)).await
+    }
+
+    /// Waits for a member's assignment. The leader of the generation brings those of all.
+    pub async fn sync_group(
+        self: &Arc<Self>,
+        caller: &Caller,
+        member: &Identity,
+        assignments: Vec<(String, Bytes)>,
+    ) -> Result<Bytes> {
+        self.call(caller, &member.group, |reply| Call::Sync(member.clone(), assignments, reply)).await
+    }
+
+    /// Keeps a member's session alive.
+    pub async fn heartbeat(self: &Arc<Self>, caller: &Caller, member: &Identity) -> Result<()> {
+        self.call(caller, &member.group, |reply| Call::Heartbeat(member.clone(), reply)).await
+    }
+
+    /// Removes a member, which may be named by its instance id alone.
+    pub async fn leave_group(self: &Arc<Self>, caller: &Caller, member: &Identity) -> Result<()> {
+        self.call(caller, &member.group, |reply| Call::Leave(member.clone(), reply)).await
+    }
+
+    /// A group as its coordinator has it, if it exists.
+    pub async fn describe_group(
+        self: &Arc<Self>,
+        caller: &Caller,
+        group: &str,
+    ) -> Result<Option<(State, Group)>> {
+        self.call(caller, group, Call::Describe).await
+    }
+
+    /// The stored groups of a database.
+    pub async fn groups(&self, database: u32) -> Result<Vec<(String, Group)>> {
+        let rows = rows::scan(&mut *self.reader(), &rows::key(database, GROUP, &[])).await?;
+        Ok(rows
+            .into_iter()
+            .map(|(name, group)| (String::from_utf8_lossy(&name).into_owned(), group))
+            .collect())
+    }
+
+    /// Refuses a group that belongs to another role.
+    pub async fn check_group(&self, caller: &Caller, group: &str) -> Result<()> {
+        let key = rows::key(caller.database, GROUP, check_name(group)?.as_bytes());
+        let stored: Option<Group> = rows::get(&mut *self.reader(), &key, Lock::None).await?;
+        stored.map_or(Ok(()), |stored| stored.check_owner(caller))
+    }
+
+    /// At a new coordinator: runs the groups that have members, so that the sessions of those that are gone end.
+    pub async fn resume_groups(self: &Arc<Self>, database: u32) -> Result<()> {
+        let caller = Caller { database, role: 0, roles: None };
+        for (name, _) in
+            self.groups(database).await?.into_iter().filter(|(_, group)| !group.members.is_empty())
+        {
+            self.describe_group(&caller, &name).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes a group that has no members, with its offsets in these topics.
+    pub async fn delete_group(&self, caller: &Caller, group: &str, topics: &[Arc<Topic>]) -> Result<()> {
+        let key = rows::key(caller.database, GROUP, check_name(group)?.as_bytes());
+        transact!(self, |txn| async {
+            let mut exists = txn.get(&key, Lock::Exclusive).await?.is_some();
+            self.take_group(txn, caller, group).await?;
+            for topic in topics {
+                for partition in offsets::of_group(txn, topic, group).await?.into_keys() {
+                    offsets::put(txn, group, (topic.id, partition), None)?;
+                    exists = true;
+                }
+            }
+            if exists { Ok(txn.put(key.clone(), None)?) } else { Err(Code::GROUP_ID_NOT_FOUND.into()) }
+        })
+        .map(drop)
+    }
+}

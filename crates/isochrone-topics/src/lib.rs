@@ -1,0 +1,55 @@
+//! Topics: partitioned logs of record batches, with idempotent and transactional producers and consumer groups.
+//!
+//!     producers ───────────────── batches ──────────────────────▶ ┐
+//!     transactions ─▶ a partition's inbox ─▶ read in commit order ├─▶ its sequencer ─▶ the log ─▶ fetches
+//!     the job of a change topic ─ batches, with their position ─▶ ┘
+//!
+//! A partition is a sequence of unversioned rows ([`isochrone_sequencer`]). Groups, their offsets and the state of
+//! transactional producers are ordinary rows. Start at [`Topics`] and [`Partition`]. Batches are kept in Kafka's
+//! format and refusals have Kafka's codes, but nothing here knows its messages, the catalog or SQL.
+//!
+//! Invariants
+//!   TP1  An offset holds one record for ever. What was acknowledged stays there until retention or compaction
+//!        takes it. The batches of an idempotent producer are stored once, and in its order.
+//!   TP2  A record that a transaction has published is appended once if it commits, and never otherwise. A
+//!        partition has such records in the order of their commits.
+//!   TP3  A change is appended once: an append names the position that the partition must have.
+//!   TP4  A reader at `read_committed` gets no record of an open or aborted transaction, and misses none of a
+//!        committed one. A transaction's decision, markers and offsets commit together.
+//!   TP5  An offset is committed only by a member of the group's stored generation, or while it has no members.
+//!        SQL transactions that move a group's offsets take turns.
+//!
+//! How it fails: without a leader, a write ends with an unknown outcome, and an idempotent producer repeats it.
+#![forbid(unsafe_code)]
+
+pub mod backup;
+pub mod batch;
+mod brokers;
+mod compaction;
+mod compression;
+mod config;
+mod cursor;
+mod error;
+pub mod groups;
+mod inbox;
+mod log;
+mod maintenance;
+pub mod metrics;
+pub mod offsets;
+mod partition;
+mod rows;
+mod service;
+mod stored;
+mod topic;
+pub mod transactions;
+
+pub use brokers::Broker;
+pub use config::{BATCH_BYTES_MAX, Config, SETTINGS};
+pub use cursor::Cursor;
+pub use error::{Code, Error, Result};
+pub use log::{Aborted, ChangePosition, Entry, Isolation, Log, Page, Read, Start};
+pub use maintenance::Directory;
+pub use partition::{Appended, Partition, Producing};
+pub use rows::Caller;
+pub use service::Topics;
+pub use topic::{PARTITIONS_MAX, Topic, check_name};
