@@ -78,6 +78,7 @@ pub struct Database {
     pub secret_file: OnceLock<Vec<u8>>,
     /// The keys of etcd's API, on a node that has a log.
     pub keys: OnceLock<Arc<dyn crate::etcd::KeyStore>>,
+    pub(crate) topics: Option<Arc<isochrone_topics::Topics>>,
     /// Delivers notifications to this gateway's listeners.
     pub notifier: Arc<crate::notify::Notifier>,
     sessions: Mutex<BTreeMap<i32, Arc<Activity>>>,
@@ -109,6 +110,7 @@ impl Database {
             advisory: Arc::new(NodeAdvisory::new(store.clone(), env.clone(), locks.wait_began().clone())),
             notifier: crate::notify::Notifier::new(store.clone(), env.timer.clone()),
             statistics: Statistics::new(env.memory.limit()),
+            topics: isochrone_topics::Topics::new(store.clone(), env.clone()),
             vectors: VectorCache::new(env.memory.clone()),
             store,
             env,
@@ -255,6 +257,7 @@ impl Database {
                 tasks.spawn(crate::waits::log::run(&db));
                 tasks.spawn(crate::journal::sweeper(&db));
                 tasks.spawn(crate::dropped::sweeper(&db));
+                crate::topics::background_tasks(&db).into_iter().for_each(|task| drop(tasks.spawn(task)));
                 tasks.spawn(keep_sweeping(this, db.timer().clone()));
             }
             // The first task that finds the database gone ends the others.

@@ -12,6 +12,7 @@ mod method;
 mod partition;
 mod policy;
 mod sort_keys;
+mod topic;
 mod view;
 
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ pub use method::AccessMethod;
 pub use partition::{Partition, Partitions};
 pub use policy::{Policy, RowSecurity};
 pub use sort_keys::SortKeys;
+pub use topic::TopicDescriptor;
 pub use view::{SourceColumn, ViewDescriptor, ViewSource};
 
 /// Name of the hidden row id of tables without a primary key. The column has a DEFAULT as others have:
@@ -362,6 +364,8 @@ pub struct TableDescriptor {
     pub row_estimate: u64,
     /// Of a view: its definition.
     pub view: Option<Arc<ViewDescriptor>>,
+    /// Of a topic: its definition.
+    pub topic: Option<Arc<TopicDescriptor>>,
     /// Its replica identity and publications.
     pub replication: Replication,
     /// Its triggers.
@@ -438,7 +442,9 @@ impl TableDescriptor {
 
     /// Has no primary key of its own.
     pub fn has_row_id(&self) -> bool {
-        self.view.is_some() || self.columns.iter().any(|c| c.hidden && c.name == ROW_ID)
+        self.view.is_some()
+            || self.topic.is_some()
+            || self.columns.iter().any(|c| c.hidden && c.name == ROW_ID)
     }
 }
 

@@ -63,6 +63,7 @@ pub mod stored;
 pub mod subscription;
 pub mod temporary;
 pub mod text_search;
+pub mod topics;
 pub mod type_names;
 pub mod types;
 pub mod usage;

@@ -136,7 +136,7 @@ impl Listing {
 impl TableDescriptor {
     /// Are its changes in the log?
     pub fn is_logged(&self) -> bool {
-        self.view.is_none() && !is_temporary(&self.schema)
+        self.view.is_none() && self.topic.is_none() && !is_temporary(&self.schema)
     }
 
     /// Do slots send its changes?

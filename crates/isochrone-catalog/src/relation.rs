@@ -144,6 +144,8 @@ pub enum WaitingCall {
     Size(&'static str),
     /// A function of the global log, by its name.
     Log(&'static str),
+    /// A function on topics, by its name.
+    Topic(&'static str),
     /// A function on large objects, by its name.
     LargeObject(&'static str),
     /// Gives its argument, which is thus evaluated in order with the other calls that wait.
@@ -231,6 +233,7 @@ impl WaitingCall {
             WaitingCall::RewriteByRules => "ts_rewrite",
             WaitingCall::Sequence(name)
             | WaitingCall::Log(name)
+            | WaitingCall::Topic(name)
             | WaitingCall::Reset(name)
             | WaitingCall::Size(name)
             | WaitingCall::LargeObject(name) => name,

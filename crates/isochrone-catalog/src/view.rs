@@ -119,7 +119,10 @@ impl CatalogView for SessionView {
         Ok(match self.names.find(name)? {
             Some(Found::Stored(Object::Table(oid))) => {
                 self.tables_named.lock().expect("nothing panics while it is held").insert(oid);
-                self.names.snapshot.table_by_oid(oid).map(|e| Relation::Table(e.table.clone()))
+                self.names.snapshot.table_by_oid(oid).map(|e| match e.table.topic {
+                    Some(_) => Relation::Virtual(Arc::new(crate::topics::TopicTable(e.table.clone()))),
+                    None => Relation::Table(e.table.clone()),
+                })
             }
             Some(Found::Computed(t)) => Some(Relation::Virtual(t)),
             Some(Found::Stored(Object::Sequence(oid))) => {

@@ -655,6 +655,7 @@ async fn create_from_parts(
         triggers: Default::default(),
         row_security: Default::default(),
         inheritance: Default::default(),
+        topic: None,
     };
     for (i, c) in table.columns.iter_mut().enumerate() {
         c.id = i as u32 + 1;

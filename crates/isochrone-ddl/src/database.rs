@@ -147,6 +147,12 @@ pub fn named(ctx: &DdlContext<'_>, name: &str) -> Result<u32, Error> {
 
 /// 55006 while a session of any gateway is connected to the database.
 async fn vacate(ctx: &mut DdlContext<'_>, database: u32, name: &str, force: bool) -> Result<(), Error> {
+    // Its job has a session, as the consumer of a slot has.
+    let catalog = ctx.root().of(database);
+    if let Some(topic) = catalog.topics().find(|topic| topic.topic_source().is_some() && !force) {
+        return Err(in_use(format!("database \"{name}\" is being used by change topic \"{}\"", topic.name))
+            .with_hint("Drop the topic first."));
+    }
     // Before version 3 the roles of the sessions at other gateways are not known, so they were not checked.
     let may_force = ctx.store().has_version(version::CONCURRENCY) || ctx.names().is_superuser();
     let message = Message::Vacate { database, force: force && may_force };
@@ -224,6 +230,9 @@ async fn copy_content(ctx: &mut DdlContext<'_>, target: u32) -> Result<(), Error
         ctx.lock(table.oid).await?;
     }
     ctx.txn.refresh().await.map_err(kv_error)?;
+    if source.topics().next().is_some() {
+        return Err(Error::unsupported("a template that has topics"));
+    }
     let [from, to] = [source.database, target].map(LargeObjects);
     if from.exist(ctx.txn).await? {
         ctx.state.on_rollback.push(Action::ClearTable(to.table_id()));
@@ -306,6 +315,11 @@ async fn drop_content(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
     for table in catalog.tables() {
         ctx.lock(table.oid).await?;
         ctx.state.on_commit.push(Action::ClearTable(table.table_id));
+    }
+    if catalog.schema_oid(isochrone_catalog::topics::SCHEMA).is_some() {
+        ctx.state
+            .on_commit
+            .push(Action::ClearIndex(isochrone_base::keyspace::COORDINATION, ctx.database.oid));
     }
     ctx.exclude_ddl_in_database().await?;
     ctx.txn.refresh().await.map_err(kv_error)?;

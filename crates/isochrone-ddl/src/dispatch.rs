@@ -19,6 +19,7 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, statement: &'a Ddl) -> BoxFuture<'a,
         Ddl::CreateTable(create) => Box::pin(create_table::run(ctx, create)),
         Ddl::CreateIndex(create) => Box::pin(index::run(ctx, create)),
         Ddl::CreateSequence(new, options) => Box::pin(sequence::create(ctx, new, options)),
+        Ddl::CreateTopic(create) => Box::pin(crate::topic::create(ctx, create)),
         Ddl::AlterRelation(alter) => Box::pin(relation::alter(ctx, alter)),
         Ddl::Truncate(truncate) => Box::pin(drop::truncate(ctx, truncate)),
         Ddl::Define(define) if define.kind == ObjectKind::Collation => {

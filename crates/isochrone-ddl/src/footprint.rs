@@ -324,6 +324,7 @@ impl Tracer<'_> {
             policy.roles.iter().for_each(|role| self.use_in_cluster(*role));
             policy.conditions.iter().flatten().for_each(|condition| self.use_sources(&condition.sources));
         }
+        table.topic_source().into_iter().for_each(|source| self.use_object(source));
         if table.sources() != old.sources() {
             self.use_sources(table.sources());
         }

@@ -60,6 +60,7 @@ mod sequence;
 mod settings;
 pub mod temporary;
 mod text_search;
+mod topic;
 mod trigger;
 mod tuning;
 mod types;
@@ -113,6 +114,8 @@ pub enum Action {
     ClearTable(u32),
     /// Remove the entries of an index nobody can see any more: table id, index id.
     ClearIndex(u32, u32),
+    /// Start to follow the table of the change topic with this oid.
+    FollowTable(u32),
     /// A sequence is gone.
     ForgetSequence(u32),
     /// A temporary sequence is gone.
@@ -311,7 +314,13 @@ impl DdlContext<'_> {
     }
 
     /// Stores a table's descriptor, and shows it in the transaction's catalog.
-    pub fn write_table(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
+    pub fn write_table(&mut self, table: TableDescriptor) -> Result<(), Error> {
+        topic::refuse(&table)?;
+        self.write_relation(table)
+    }
+
+    /// The same, also for a topic.
+    fn write_relation(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
         types::check_table(self, &table)?;
         self.require_types(&table)?;
         let precise = |t: Type| {
@@ -465,7 +474,9 @@ impl DdlContext<'_> {
     /// The table of that name; 42P01 or 3F000 when there is none, 42809 when it is something else.
     pub(crate) fn named(&self, name: &Name) -> Result<Arc<TableDescriptor>, Error> {
         match self.find(name)? {
-            Some(Object::Table(oid)) => self.table(oid),
+            Some(Object::Table(oid)) => {
+                self.table(oid).and_then(|table| topic::refuse(&table).map(|()| table))
+            }
             Some(_) => {
                 Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name)))
             }

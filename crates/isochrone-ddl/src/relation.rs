@@ -39,6 +39,9 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, statement: &AlterRelation) -
         || matches!(actions[..], [RelationAction::RenameColumn(..)])
         || kind == ObjectKind::Index && matches!(actions[..], [RelationAction::Rename(_)]);
     match object {
+        Object::Table(oid) if ctx.table(oid)?.topic.is_some() && (takes_any || kind == ObjectKind::Topic) => {
+            crate::topic::alter(ctx, oid, actions).await?
+        }
         Object::Table(oid) if takes_any || kind.word() == ctx.table(oid)?.kind() => {
             crate::alter::run(ctx, oid, actions, statement.relation.only).await?
         }
@@ -143,7 +146,7 @@ pub(crate) async fn reindex(ctx: &mut DdlContext<'_>, statement: &Reindex) -> Re
 
 pub(crate) async fn reindex_table(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
     let table = ctx.lock_table(oid).await?;
-    if table.plain_view().is_some() {
+    if !table.holds_rows() {
         return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", table.name)));
     }
     let mut next = fresh_copy(ctx, &table).await?;

@@ -290,6 +290,7 @@ pub(crate) fn with_dependents(
     let catalog = ctx.catalog();
     let mut readers: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     for view in catalog.tables() {
+        view.topic_source().into_iter().for_each(|source| readers.entry(source).or_default().push(view.oid));
         for source in view.sources() {
             let owner = catalog.sequence_by_oid(source.oid).and_then(|s| s.owned_by).map(|(table, _)| table);
             for oid in

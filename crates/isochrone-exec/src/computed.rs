@@ -8,6 +8,7 @@ use isochrone_types::{Datum, Error};
 
 use crate::large_objects::listing::Listing;
 use crate::past::PastRun;
+use crate::topics::scan::TopicScan;
 use crate::{BATCH_WORK, Exec};
 
 #[derive(Default)]
@@ -18,6 +19,7 @@ pub(crate) struct VirtualRun {
     /// The rows that follow those.
     large_objects: Option<Listing>,
     past: Option<Box<PastRun>>,
+    topic: Option<Box<TopicScan>>,
 }
 
 impl VirtualRun {
@@ -42,15 +44,17 @@ impl VirtualRun {
             }
             return Ok(Some(batch));
         }
+        if let Some(topic) = (table as &dyn std::any::Any).downcast_ref() {
+            let scan =
+                self.topic.get_or_insert_with(|| Box::new(TopicScan::new(topic, columns, filter, &x.cx())));
+            return Box::pin(scan.next(columns, filter, x)).await;
+        }
         let row_bytes = ROW_BYTES + columns.len() * size_of::<Datum>();
         let rows = match &mut self.rows {
             Some(rows) => rows,
             None => {
-                let conditions = filter.map_or(&[][..], |f| {
-                    if let Kind::And(all) = &f.kind { all } else { std::slice::from_ref(f) }
-                });
                 self.among.extend(
-                    conditions
+                    conditions(filter)
                         .iter()
                         .filter_map(|c| allowed(c, &x.cx()))
                         .map(|(slot, values)| (columns[slot], values)),
@@ -89,6 +93,16 @@ impl VirtualRun {
     }
 }
 
+/// The parts of a filter that must all hold.
+pub(crate) fn conditions(filter: Option<&Expr>) -> &[Expr] {
+    filter.map_or(&[][..], |f| if let Kind::And(all) = &f.kind { all } else { std::slice::from_ref(f) })
+}
+
+/// The value of an expression that is the same for all rows.
+pub(crate) fn constant(e: &Expr, cx: &EvalCx<'_>) -> Option<Datum> {
+    (e.is_row_constant() && !e.is_volatile()).then(|| eval(e, RowRef::NONE, cx).ok())?
+}
+
 /// The slot whose value an expression has.
 pub(crate) fn slot(e: &Expr) -> Option<usize> {
     use isochrone_types::Type::{Name, Oid, Regclass, Text};
@@ -104,9 +118,8 @@ pub(crate) fn slot(e: &Expr) -> Option<usize> {
 }
 
 /// The slot that a condition is about and the values that it lets pass, if it names them.
-fn allowed(condition: &Expr, cx: &EvalCx<'_>) -> Option<(usize, Vec<Datum>)> {
-    let value =
-        |e: &Expr| (e.is_row_constant() && !e.is_volatile()).then(|| eval(e, RowRef::NONE, cx).ok())?;
+pub(crate) fn allowed(condition: &Expr, cx: &EvalCx<'_>) -> Option<(usize, Vec<Datum>)> {
+    let value = |e: &Expr| constant(e, cx);
     match &condition.kind {
         Kind::Compare(Comparison::Eq, two) => {
             (0..2).find_map(|n| Some((slot(&two[n])?, vec![value(&two[1 - n])?])))

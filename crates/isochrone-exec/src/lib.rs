@@ -88,6 +88,7 @@ mod spool;
 mod targets;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod triggers;
 mod tsvector_trigger;
 mod view;

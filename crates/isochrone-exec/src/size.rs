@@ -35,6 +35,9 @@ pub(crate) async fn call(function: &str, args: &[Datum], x: &mut Exec<'_>) -> Re
 
 /// The rows of a table, then its secondary indexes.
 fn parts(table: &Arc<TableDescriptor>) -> Vec<KeyRange> {
+    if table.topic.is_some() {
+        return vec![isochrone_base::keyspace::table_range(table.table_id)];
+    }
     let ids = [0].into_iter().chain(table.indexes.iter().map(|i| i.id));
     ids.filter(|_| table.plain_view().is_none()).map(|id| index_range(table.table_id, id)).collect()
 }

@@ -30,6 +30,7 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
             }
             return functions::call(name, &args, names, shared.clone(), x.eval, &mut *x.txn).await;
         }
+        WaitingCall::Topic(name) => return Box::pin(crate::topics::call(name, &args, x)).await,
         WaitingCall::Reset(name) => return Box::pin(crate::counting::reset(name, &args, x)).await,
         WaitingCall::Crosstab => return Box::pin(crate::crosstab::run(&args, x)).await,
         WaitingCall::LexemeStatistics => return Box::pin(lexeme_statistics(&args, x)).await,

@@ -39,6 +39,11 @@ pub fn show(key: &[u8], catalog: &CatalogSnapshot, settings: &Settings) -> Strin
                 return out;
             };
             let index_id = u32::from_be_bytes(*index);
+            if let Some(&[.., a, b, c, d]) = isochrone_base::keyspace::partition_of(key) {
+                return format!("{out}/{}/{}", u32::from_be_bytes([a, b, c, d]), escape(&rest[4..]))
+                    .trim_end_matches('/')
+                    .to_string();
+            }
             let descriptor = table.as_ref().and_then(|t| {
                 if index_id == 0 { Some(&t.primary) } else { t.indexes.iter().find(|i| i.id == index_id) }
             });

@@ -47,6 +47,7 @@ mod standard;
 mod statistics;
 mod tables;
 mod text_search;
+mod topics;
 mod types;
 mod usage;
 mod views;

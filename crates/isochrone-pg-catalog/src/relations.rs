@@ -41,7 +41,7 @@ fn persistence(table: &TableDescriptor) -> &'static str {
 
 /// A number that changes when the table is rewritten or truncated. It lies above the oids of relations.
 pub(crate) fn filenode(table: &TableDescriptor) -> Option<u32> {
-    (table.plain_view().is_none() && !table.is_partitioned()).then_some(1 << 31 | table.table_id)
+    (table.holds_rows() && !table.is_partitioned()).then_some(1 << 31 | table.table_id)
 }
 
 /// The rows that statistics know of, in a table or in its partitions.
@@ -51,7 +51,14 @@ fn known_rows(s: &Source, table: &TableDescriptor) -> Option<f64> {
 }
 
 fn table_class(s: &Source, table: &TableDescriptor) -> Row {
-    let plain = if table.is_partitioned() { "p" } else { "r" };
+    // PostgreSQL has no such kind, so its tools pass over topics.
+    let plain = if table.topic.is_some() {
+        "T"
+    } else if table.is_partitioned() {
+        "p"
+    } else {
+        "r"
+    };
     let kind = table.view.as_ref().map_or(plain, |v| if v.materialized { "m" } else { "v" });
     let mut row = class(s, table.oid, &table.schema, &table.name, kind, last_attnum(table) as usize);
     set!(s, row; reltype: row_type_oid(table.oid), relchecks: table.checks.len() as i16,

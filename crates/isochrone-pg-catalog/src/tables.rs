@@ -240,6 +240,26 @@ const OWN_TABLES: &[(&str, &str, MakeRows)] = &[
         "role text, access text, key bytea, range_end bytea",
         now!(crate::etcd::permissions),
     ),
+    (
+        "topics",
+        "name text, owner name, partitions int4, source regclass, settings _text",
+        now!(crate::topics::topics),
+    ),
+    (
+        "topic_partitions",
+        "topic text, partition int4, shard int8, leader int4, start_offset int8, stable_offset int8, end_offset int8, bytes int8",
+        later!(crate::topics::partitions),
+    ),
+    (
+        "consumer_groups",
+        "name text, owner name, state text, protocol text, generation int4, members int4",
+        later!(crate::topics::groups),
+    ),
+    (
+        "consumer_offsets",
+        "group_name text, topic text, partition int4, next_offset int8, end_offset int8, lag int8",
+        later!(crate::topics::offsets),
+    ),
 ];
 
 /// The query of a view, or of a part of views.

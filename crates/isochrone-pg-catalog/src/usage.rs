@@ -115,7 +115,7 @@ async fn accesses(s: &Source<'_>) -> BTreeMap<(u32, u32), Accesses> {
 
 pub(crate) async fn tables(s: &Source<'_>) -> Rows {
     let all = accesses(s).await;
-    let rows = s.tables().filter(|t| t.plain_view().is_none()).map(|t| {
+    let rows = s.tables().filter(|t| t.holds_rows()).map(|t| {
 let (own, mut indexes) = (all.get(&(t.oid, TABLE)).copied().unwrap_or_default(), None::<Accesses>);
 for index in t.named_indexes() {
 indexes.get_or_insert_default().add(&all.get(&(t.oid, index.id)).copied().unwrap_or_default());
@@ -131,7 +131,7 @@ counters!(s; relid: t.oid, schemaname: &t.schema, relname: &t.name, seq_scan: ow
 
 /// The views of one transaction, whose counters are not kept.
 pub(crate) fn uncounted_tables(s: &Source) -> Rows {
-    let tables = s.tables().filter(|t| t.plain_view().is_none());
+    let tables = s.tables().filter(|t| t.holds_rows());
     Ok(tables.map(|t| row!(s; relid: t.oid, schemaname: &t.schema, relname: &t.name)).collect())
 }
 

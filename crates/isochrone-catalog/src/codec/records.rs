@@ -9,7 +9,7 @@ use super::collations::{get_collation, get_sort_keys, put_collation, put_sort_ke
 use super::{get_opt_str, get_str, get_type, put_opt_str, put_str, put_type};
 use crate::descriptor::{
     AccessMethod, ForeignKeyDescriptor, Generated, IndexDescriptor, KeyOptions, Partition, Partitions,
-    ReferentialAction, SourceColumn, TableDescriptor, ViewDescriptor, ViewSource,
+    ReferentialAction, SourceColumn, TableDescriptor, TopicDescriptor, ViewDescriptor, ViewSource,
 };
 
 const COLUMN: u8 = 1;
@@ -36,6 +36,8 @@ const KEY_CLASSES: u8 = 106;
 const INHERITANCE: u8 = 110;
 const SORT_KEYS: u8 = 120;
 const EXCLUSION: u8 = 115;
+/// Since cluster version [`isochrone_base::version::TOPICS`].
+const TOPIC: u8 = 130;
 
 /// By their stored numbers.
 const GENERATED: [Generated; 4] =
@@ -141,6 +143,9 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
     if let Some(view) = &table.view {
         record(VIEW, 0, &|out| put_view(out, view));
     }
+    if let Some(topic) = &table.topic {
+        record(TOPIC, 0, &|out| put_topic(out, topic));
+    }
     for (n, key) in table.foreign_keys.iter().enumerate() {
         record(FOREIGN_KEY, n, &|out| put_foreign_key(out, key));
     }
@@ -212,6 +217,7 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
             (TRIGGERS, 0) => table.triggers = super::routines::get_triggers(r)?,
             (ROW_SECURITY, 0) => table.row_security = super::access::get_row_security(r)?,
             (INHERITANCE, 0) => table.inheritance = super::inheritance::get_record(r)?,
+            (TOPIC, 0) => table.topic = Some(get_topic(r)?.into()),
             (VIEW, 0) => table.view = Some(get_view(r)?.into()),
             _ => return Err(misplaced()),
         }
@@ -240,6 +246,25 @@ fn put_pairs(out: &mut Vec<u8>, pairs: &[(String, String)]) {
 
 fn get_pairs(r: &mut Reader) -> Result<Vec<(String, String)>, DecodeError> {
     get_list(r, |r| Ok((get_str(r)?, get_str(r)?)))
+}
+
+fn put_topic(out: &mut Vec<u8>, topic: &TopicDescriptor) {
+    put_u64(out, topic.partitions as u64);
+    put_u64(out, topic.created_ms as u64);
+    put_ids(out, topic.source.as_slice());
+    put_flags(out, [topic.has_schema]);
+    put_pairs(out, &topic.settings);
+}
+
+fn get_topic(r: &mut Reader) -> Result<TopicDescriptor, DecodeError> {
+    let partitions =
+        i32::try_from(r.u32()?).ok().filter(|n| (1..=isochrone_topics::PARTITIONS_MAX).contains(n));
+    let (created_ms, source, [has_schema], settings) =
+        (r.u64()? as i64, get_ids(r)?.pop(), get_flags(r)?, get_pairs(r)?);
+    let (partitions, config) = partitions
+        .zip(isochrone_topics::Config::parse(&settings).ok())
+        .ok_or(DecodeError::Invalid("topic"))?;
+    Ok(TopicDescriptor { partitions, created_ms, source, has_schema, settings, config })
 }
 
 pub(super) fn put_view(out: &mut Vec<u8>, view: &ViewDescriptor) {

@@ -74,14 +74,21 @@ impl ViewSource {
 }
 
 impl TableDescriptor {
-    /// `table`, `view` or `materialized view`.
+    /// `table`, `topic`, `view` or `materialized view`.
     pub fn kind(&self) -> &'static str {
-        self.view.as_ref().map_or("table", |v| if v.materialized { "materialized view" } else { "view" })
+        self.view.as_ref().map_or(if self.topic.is_some() { "topic" } else { "table" }, |v| {
+            if v.materialized { "materialized view" } else { "view" }
+        })
     }
 
     /// Its definition, if it is a view without rows of its own.
     pub fn plain_view(&self) -> Option<&ViewDescriptor> {
         self.view.as_deref().filter(|v| !v.materialized)
+    }
+
+    /// Can rows be stored in it? Not in a plain view or a topic.
+    pub fn holds_rows(&self) -> bool {
+        self.plain_view().is_none() && self.topic.is_none()
     }
 
     /// What it reads, if it is a view.

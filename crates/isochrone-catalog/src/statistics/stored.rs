@@ -46,7 +46,7 @@ pub fn key(table_id: u32) -> Key {
 }
 
 fn can_have_record(db: &Database, table: &TableDescriptor) -> bool {
-    db.store().has_version(STATISTICS) && table.plain_view().is_none() && !is_temporary(&table.schema)
+    db.store().has_version(STATISTICS) && table.holds_rows() && !is_temporary(&table.schema)
 }
 
 /// The committed descriptor with the same rows. A temporary, new or dropped table has none.

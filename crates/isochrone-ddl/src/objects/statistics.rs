@@ -23,7 +23,7 @@ const TARGET_MAX: u32 = 10_000;
 pub(crate) async fn create(ctx: &mut DdlContext<'_>, statement: &CreateStatistics) -> Result<(), Error> {
     ctx.begin().await?;
     let table = match ctx.find(&statement.table)?.ok_or_else(|| ctx.names().missing(&statement.table))? {
-        Object::Table(oid) if ctx.table(oid)?.plain_view().is_none() => ctx.table(oid)?,
+        Object::Table(oid) if ctx.table(oid)?.holds_rows() => ctx.table(oid)?,
         _ => return Err(crate::wrong_kind(&statement.table, ObjectKind::Table)),
     };
     ctx.names().require_owner(table.oid, Kind::Table)?;

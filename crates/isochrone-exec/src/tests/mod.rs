@@ -266,6 +266,7 @@ impl Db {
             triggers: Default::default(),
             row_security: Default::default(),
             inheritance: Default::default(),
+            topic: None,
             parameters: Vec::new(),
         };
         self.catalog.tables.insert(name, Arc::new(table));

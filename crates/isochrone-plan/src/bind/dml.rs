@@ -121,6 +121,12 @@ impl Binder<'_> {
             Some(_) if self.catalog.oid(&table).is_ok_and(|oid| self.catalog.sequence(oid).is_some()) => {
                 Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot change sequence \"{table}\"")))
             }
+            Some(Relation::Virtual(t))
+                if (&*t as &dyn std::any::Any).is::<isochrone_catalog::topics::TopicTable>() =>
+            {
+                Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot change topic \"{}\"", t.name()))
+                    .with_hint("Add records with isochrone.publish()."))
+            }
             Some(Relation::Virtual(_)) => Err(Error::new(
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 format!("permission denied: \"{table}\" is a system catalog"),

@@ -1,5 +1,6 @@
-//! The signatures of the SQL functions that read the global log.
+//! The signatures of the SQL functions that read the global log, and of those on topics.
 
+use isochrone_catalog::relation::WaitingCall;
 use isochrone_types::Type::{Bool, Bytea, Int4, Int8, Jsonb, Name, Oid, Text, Void};
 use isochrone_types::{Packed, Type};
 
@@ -27,6 +28,23 @@ const fn function(
     columns: &'static [(&'static str, Type)],
 ) -> Function {
     Function { name, arity, args, columns }
+}
+
+/// Adds a record to the transaction.
+pub const PUBLISH: &str = "isochrone.publish";
+/// Gives a group's next records, and moves its offsets.
+pub const CONSUME: &str = "isochrone.consume";
+/// Sets an offset of a group.
+pub const COMMIT_OFFSET: &str = "isochrone.commit_offset";
+
+impl Function {
+    /// How the executor calls it.
+    pub(super) fn call(&self) -> WaitingCall {
+        match self.name {
+            PUBLISH | CONSUME | COMMIT_OFFSET => WaitingCall::Topic(self.name),
+            name => WaitingCall::Log(name),
+        }
+    }
 }
 
 const DECODE: Function =
@@ -61,6 +79,9 @@ const FUNCTIONS: &[Function] = &[
         &[Text, Text],
         &[("statement", Text), ("table", Text), ("key", Jsonb), ("changed_by", Text)],
     ),
+    function(PUBLISH, (3, 5), &[Text, Bytea, Bytea, Jsonb, Int4], &[("", Void)]),
+    function(CONSUME, (3, 3), &[Text, Text, Int8], isochrone_catalog::topics::COLUMNS),
+    function(COMMIT_OFFSET, (4, 4), &[Text, Text, Int4, Int8], &[("", Void)]),
     function("pg_logical_emit_message", (3, 3), &[Bool, Text, Text], &[("", LSN)]),
     function("pg_replication_origin_create", (1, 1), &[Text], &[("", Oid)]),
     function("pg_replication_origin_drop", (1, 1), &[Text], &[("", Void)]),

@@ -23,7 +23,17 @@ use super::{Binder, Bound, BoundConflictAction};
 use crate::expr::ColId;
 
 /// Tables of the schema `isochrone` that `pg_monitor` may read. The others show keys or values.
-const MONITORED: [&str; 5] = ["nodes", "replicas", "clocks", "sessions", "transactions"];
+const MONITORED: [&str; 9] = [
+    "nodes",
+    "replicas",
+    "clocks",
+    "sessions",
+    "transactions",
+    "topics",
+    "topic_partitions",
+    "consumer_groups",
+    "consumer_offsets",
+];
 
 /// What a binder knows of privileges.
 #[derive(Default)]

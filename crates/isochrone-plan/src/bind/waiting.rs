@@ -67,10 +67,10 @@ pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
         _ if let Some((name, types, result)) = large_objects::find(name, args) => {
             (WaitingCall::LargeObject(name), types, result)
         }
-        _ if let Some(f) =
-            log_functions::find(name).filter(|f| f.columns.len() == 1 && f.args.len() == args) =>
+        _ if let Some(f) = log_functions::find(name)
+            .filter(|f| f.columns.len() == 1 && (f.arity.0..=f.arity.1).contains(&args)) =>
         {
-            (WaitingCall::Log(f.name), f.args, f.columns[0].1)
+            (f.call(), &f.args[..args], f.columns[0].1)
         }
         _ => {
             let call = advisory_call(name, args)?;
@@ -98,7 +98,7 @@ impl Binder<'_> {
         }
         let args =
             args.into_iter().zip(types()).map(|(a, ty)| self.coerce(a, *ty)).collect::<Result<_, _>>()?;
-        Ok(Expr::new(Kind::Waiting(WaitingCall::Log(f.name), args), Type::Array(&Type::Record)))
+        Ok(Expr::new(Kind::Waiting(f.call(), args), Type::Array(&Type::Record)))
     }
 
     /// `obj_description(oid, 'pg_largeobject')`.
@@ -111,8 +111,21 @@ impl Binder<'_> {
         &mut self,
         (call, types, result): Signature,
         name: &str,
-        args: Vec<Expr>,
+        mut args: Vec<Expr>,
     ) -> Result<Expr, Error> {
+        // The key and the value of a record are bytes, or else anything as text.
+        let mut of_record;
+        let mut types: &[Type] = types;
+        if name == log_functions::PUBLISH {
+            of_record = types.to_vec();
+            for at in [1, 2] {
+                if args[at].ty != Type::Bytea {
+                    args[at] = self.cast_to(args[at].clone(), Type::Text, CastContext::Explicit)?;
+                    of_record[at] = Type::Text;
+                }
+            }
+            types = &of_record;
+        }
         // A database or a tablespace is given by its name or its oid.
         let by_oid = types == [Type::Name] && !can_cast(&args[0].ty, &Type::Name, CastContext::Implicit);
         let types = match name {

@@ -22,6 +22,7 @@ pub enum Ddl {
     CreateIndex(Box<CreateIndex>),
     CreateSequence(NewRelation, Vec<SequenceOption>),
     CreateView(Box<CreateView>),
+    CreateTopic(Box<CreateTopic>),
     AlterRelation(AlterRelation),
     Refresh(Refresh),
     Truncate(Truncate),
@@ -74,6 +75,7 @@ impl Ddl {
             Ddl::CreateSequence(..) => ("CREATE", ObjectKind::Sequence),
             Ddl::CreateView(view) if view.materialized => ("CREATE", ObjectKind::MaterializedView),
             Ddl::CreateView(_) => ("CREATE", ObjectKind::View),
+            Ddl::CreateTopic(_) => ("CREATE", ObjectKind::Topic),
             Ddl::AlterRelation(alter) => ("ALTER", alter.kind),
             Ddl::Refresh(_) => ("REFRESH", ObjectKind::MaterializedView),
             Ddl::Truncate(_) => ("TRUNCATE", ObjectKind::Table),
@@ -119,4 +121,13 @@ pub struct CreateSchema {
     pub name: Option<String>,
     pub owner: Option<Role>,
     pub elements: Vec<Ddl>,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct CreateTopic {
+    pub if_not_exists: bool,
+    pub name: Name,
+    /// FOR TABLE.
+    pub source: Option<Name>,
+    pub settings: Vec<Parameter>,
 }

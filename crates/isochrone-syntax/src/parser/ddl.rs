@@ -8,6 +8,7 @@ mod definitions;
 mod objects;
 mod relations;
 mod routines;
+mod topics;
 mod types;
 
 use super::{LEVEL_BYTES, Parser, Result};
@@ -105,6 +106,7 @@ impl Parser<'_> {
             }
             _ if !is_plain => return Err(self.unexpected()),
             "unique" | "index" => self.create_index()?,
+            _ if self.eat("topic") => self.create_topic()?,
             _ if let Some(kind) = self.kind_among(&ObjectKind::DEFINED) => self.create_defined(kind)?,
             _ if self.eat("type") => match (self.qualified()?, self.after("as", Self::type_definition)?) {
                 (name, Some(definition)) => Ddl::CreateType(name, definition),
@@ -174,7 +176,9 @@ impl Parser<'_> {
 
     fn alter(&mut self, start: usize) -> Result<Statement> {
         let kind = self.object_kind()?;
-        if kind.is_relation() {
+        if kind == ObjectKind::Topic {
+            return self.alter_topic().map(Statement::from);
+        } else if kind.is_relation() {
             return Ok(Ddl::AlterRelation(self.alter_relation(kind)?).into());
         }
         let _ = self.is_lenient()

@@ -26,6 +26,20 @@ impl Display for Ddl {
                 write!(f, "CREATE {}SEQUENCE {new}{}", new.persistence, spaced(options))
             }
             Ddl::CreateView(create) => create.fmt(f),
+            Ddl::CreateTopic(create) => {
+                write!(
+                    f,
+                    "CREATE TOPIC {}{}",
+                    when(create.if_not_exists, "IF NOT EXISTS "),
+                    path(&create.name)
+                )?;
+                write!(f, "{}", clause(" FOR TABLE ", create.source.as_ref().map(path)))?;
+                if create.settings.is_empty() {
+                    Ok(())
+                } else {
+                    write!(f, " WITH ({})", commas(&create.settings))
+                }
+            }
             Ddl::AlterRelation(alter) => alter.fmt(f),
             Ddl::Refresh(refresh) => refresh.fmt(f),
             Ddl::Truncate(truncate) => truncate.fmt(f),

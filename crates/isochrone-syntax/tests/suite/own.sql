@@ -42,3 +42,6 @@ create_replication_slot s logical pgoutput noexport_snapshot; create_replication
 alter_replication_slot s (failover true); drop_replication_slot s wait;
 start_replication slot s logical 1E5/16B3748 (proto_version '1', "include-xids" 'on');
 start_replication slot s logical A/0; start_replication 0/1A timeline 1; base_backup;
+create topic t; create topic if not exists "a.b" for table s.t with (partitions = 3, "retention.ms" = '-1');
+alter topic t set (retention_ms = 1); alter topic t reset (retention_ms); alter topic t owner to ann;
+drop topic if exists t, "a.b" cascade; comment on topic t is 'c'; grant select, insert on topic t to ann;

@@ -10,6 +10,8 @@ pub enum ObjectKind {
     MaterializedView,
     Index,
     Sequence,
+    /// A relation of the schema [`TOPICS`].
+    Topic,
     Type,
     Domain,
     Function,
@@ -35,6 +37,9 @@ pub enum ObjectKind {
     LargeObject,
 }
 
+/// The schema of all topics.
+pub const TOPICS: &str = "topics";
+
 impl ObjectKind {
     /// The small named objects, which the catalog keeps in one kind of descriptor.
     pub const DEFINED: [ObjectKind; 6] = [
@@ -58,6 +63,7 @@ impl ObjectKind {
             Self::MaterializedView => "materialized view",
             Self::Index => "index",
             Self::Sequence => "sequence",
+            Self::Topic => "topic",
             Self::Type => "type",
             Self::Domain => "domain",
             Self::Function => "function",
@@ -83,7 +89,10 @@ impl ObjectKind {
     }
 
     pub fn is_relation(self) -> bool {
-        matches!(self, Self::Table | Self::View | Self::MaterializedView | Self::Index | Self::Sequence)
+        matches!(
+            self,
+            Self::Table | Self::View | Self::MaterializedView | Self::Index | Self::Sequence | Self::Topic
+        )
     }
 
     pub fn is_routine(self) -> bool {

@@ -237,6 +237,7 @@ impl Parser<'_> {
                 Schema,
                 Type,
                 LargeObject,
+                Topic,
             ]),
             false => None,
         };

@@ -1,0 +1,36 @@
+//! What makes a table's descriptor that of a topic. Its keys hold partitions and the offsets of groups, and no rows.
+
+use isochrone_topics::{Config, Topic};
+
+use super::TableDescriptor;
+
+/// The definition of a topic.
+#[derive(Clone, PartialEq, Debug)]
+pub struct TopicDescriptor {
+    /// How many partitions it has.
+    pub partitions: i32,
+    /// When it got its table id, in milliseconds since 1970.
+    pub created_ms: i64,
+    /// Of a change topic: the oid of its table.
+    pub source: Option<u32>,
+    /// The events of a change topic carry their schemas.
+    pub has_schema: bool,
+    /// The settings that were given, under Kafka's names.
+    pub settings: Vec<(String, String)>,
+    /// What those mean.
+    pub config: Config,
+}
+
+impl TableDescriptor {
+    /// The topic that it describes, if it does.
+    pub fn as_topic(&self) -> Option<Topic> {
+        let TopicDescriptor { partitions, created_ms, source, ref config, .. } = **self.topic.as_ref()?;
+        let (id, name, config) = (self.table_id, self.name.clone(), config.clone());
+        Some(Topic { id, name, partitions, created_ms, has_source: source.is_some(), config })
+    }
+
+    /// The oid of the table whose changes it holds, if it is a change topic.
+    pub fn topic_source(&self) -> Option<u32> {
+        self.topic.as_ref()?.source
+    }
+}

@@ -1,0 +1,199 @@
+//! CREATE TOPIC and ALTER TOPIC. A topic is dropped as any relation is, and nothing else changes one.
+
+use std::sync::Arc;
+
+use isochrone_base::version;
+use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor, TopicDescriptor};
+use isochrone_catalog::grants::{Kind, bits};
+use isochrone_catalog::publication::flag;
+use isochrone_catalog::roles::PUBLIC;
+use isochrone_catalog::store;
+use isochrone_catalog::topics::{COLUMNS, SCHEMA, sql_error};
+use isochrone_syntax::ast::{CreateSchema, CreateTopic, ObjectChange, Parameter, RelationAction};
+use isochrone_topics::{Config, PARTITIONS_MAX};
+use isochrone_types::{Error, SqlState};
+
+use crate::{Action, DdlContext, access, schema};
+
+/// The partitions of all topics of a database. Each node looks at all of them now and then.
+const ALL_PARTITIONS_MAX: i32 = 100_000;
+
+/// 42809 for a topic.
+pub(crate) fn refuse(table: &TableDescriptor) -> Result<(), Error> {
+    let error = || Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is a topic", table.name));
+    table
+        .topic
+        .as_ref()
+        .map_or(Ok(()), |_| Err(error().with_detail("This operation is not supported for topics.")))
+}
+
+/// The table of a change topic stays logged.
+pub(crate) fn check_source(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Result<(), Error> {
+    if !table.replication.is_unlogged {
+        return Ok(());
+    }
+    let catalog = ctx.catalog();
+    let path = Vec::from_iter(catalog.partition_ancestors(table).map(|above| above.oid).chain([table.oid]));
+    let Some(topic) =
+        catalog.topics().find(|topic| topic.topic_source().is_some_and(|source| path.contains(&source)))
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "table \"{}\" cannot be unlogged, because topic \"{}\" holds its changes",
+        table.name, topic.name
+    );
+    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
+}
+
+/// SET, or with `reset` RESET. `is_new`: the topic is being made.
+fn configure(
+    topic: &mut TopicDescriptor,
+    settings: &[Parameter],
+    reset: bool,
+    is_new: bool,
+) -> Result<(), Error> {
+    for Parameter { name, value, .. } in settings {
+        let name = name.to_ascii_lowercase().replace('_', ".");
+        if value.is_some() == reset {
+            return Err(Error::syntax(format!(
+                "\"{name}\" {} a value here",
+                if reset { "cannot have" } else { "needs" }
+            )));
+        }
+        let is_fixed = topic.source.is_some() && !is_new;
+        match (&*name, value) {
+            ("partitions" | "schema", _) if is_fixed => {
+                return Err(Error::invalid_parameter(format!(
+                    "\"{name}\" of a change topic cannot be changed"
+                )));
+            }
+            ("partitions", Some(value)) => {
+                let least = if is_new { 1 } else { topic.partitions };
+                let partitions =
+                    value.parse().ok().filter(|number| (least..=PARTITIONS_MAX).contains(number));
+                let invalid = || {
+                    format!(
+                        "invalid value \"{value}\" for \"partitions\": expected {least} to {PARTITIONS_MAX}"
+                    )
+                };
+                topic.partitions = partitions.ok_or_else(|| Error::invalid_parameter(invalid()))?;
+            }
+            ("schema", Some(value)) if topic.source.is_some() => topic.has_schema = flag(&name, value)?,
+            _ => {
+                topic.settings.retain(|(other, _)| *other != name);
+                topic.settings.extend(value.clone().map(|value| (name, value)));
+            }
+        }
+    }
+    topic.config = Config::parse(&topic.settings).map_err(sql_error)?;
+    Ok(())
+}
+
+fn write(ctx: &mut DdlContext<'_>, table: TableDescriptor, topic: TopicDescriptor) -> Result<(), Error> {
+    let catalog = ctx.catalog();
+    let others =
+        catalog.topics().filter(|other| other.oid != table.oid).filter_map(|other| other.topic.as_ref());
+    if others.map(|other| other.partitions).sum::<i32>() + topic.partitions > ALL_PARTITIONS_MAX {
+        let message = format!("the topics of a database can have at most {ALL_PARTITIONS_MAX} partitions");
+        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    ctx.write_relation(TableDescriptor { topic: Some(Arc::new(topic)), ..table })
+}
+
+/// Everybody may use it, so that a privilege on a topic is enough.
+async fn create_schema(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
+    let statement =
+        CreateSchema { if_not_exists: false, name: Some(SCHEMA.into()), owner: None, elements: Vec::new() };
+    schema::create(ctx, &statement).await?;
+    access::settle(ctx)?;
+    ctx.state.settled = Some(ctx.catalog());
+    let oid = ctx.catalog().schema_oid(SCHEMA).ok_or_else(|| Error::internal("a new schema is missing"))?;
+    let mut grants = ctx.catalog().grants_on(oid, Kind::Schema);
+    let mut acl = grants.acl(0);
+    acl.grant(PUBLIC, bits("U"), 0);
+    grants.acls.insert(0, acl);
+    access::put_grants(ctx, oid, Some(grants))
+}
+
+pub(crate) async fn create(ctx: &mut DdlContext<'_>, statement: &CreateTopic) -> Result<(), Error> {
+    let name = &statement.name;
+    if !ctx.store().has_version(version::TOPICS) {
+        return Err(schema::awaits_upgrade("CREATE TOPIC"));
+    } else if name.schema.as_deref() != Some(SCHEMA) {
+        return Err(Error::new(SqlState::INVALID_NAME, format!("a topic lies in the schema \"{SCHEMA}\""))
+            .with_hint("Write a name that has a dot in quotes."));
+    }
+    isochrone_topics::check_name(&name.name)
+        .map_err(|error| Error::new(SqlState::INVALID_NAME, error.to_string()))?;
+    ctx.db.topics()?;
+    ctx.begin().await?;
+    if !ctx.names().has_schema(SCHEMA) {
+        create_schema(ctx).await?;
+    }
+    ctx.names().schema_for(name)?;
+    if let Err(taken) = ctx.catalog().check_free(SCHEMA, &name.name) {
+        return ctx.skip_if(statement.if_not_exists, taken);
+    }
+    let source = statement.source.as_ref().map(|source| ctx.named(source)).transpose()?;
+    if let Some(source) = &source {
+        ctx.names().require_attribute("replication", "create a change topic")?;
+        if !ctx.subtree(source.oid).iter().all(|table| table.is_publishable()) {
+            return Err(Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                format!("\"{}\" is not a logged table", source.name),
+            ));
+        }
+    }
+    let mut topic = TopicDescriptor {
+        partitions: 1,
+        created_ms: (ctx.store().now().micros() / 1_000) as i64,
+        source: source.map(|table| table.oid),
+        has_schema: false,
+        settings: Vec::new(),
+        config: Config::parse(&[]).map_err(sql_error)?,
+    };
+    configure(&mut topic, &statement.settings, false, true)?;
+    let (oid, table_id) = (store::new_oid(ctx.store()).await?, store::new_table_id(ctx.store()).await?);
+    ctx.state.made.insert(oid);
+    ctx.state.on_commit.extend(topic.source.map(|_| Action::FollowTable(oid)));
+    let table = TableDescriptor {
+        oid,
+        table_id,
+        schema: SCHEMA.into(),
+        name: name.name.clone(),
+        columns: (1..)
+            .zip(COLUMNS)
+            .map(|(id, (name, ty))| ColumnDescriptor::new(id, name.to_string(), *ty))
+            .collect(),
+        next_column_id: COLUMNS.len() as u32 + 1,
+        next_index_id: 1,
+        ..TableDescriptor::default()
+    };
+    write(ctx, table, topic)
+}
+
+/// ALTER TOPIC, and ALTER TABLE of a topic.
+pub(crate) async fn alter(
+    ctx: &mut DdlContext<'_>,
+    oid: u32,
+    actions: &[RelationAction],
+) -> Result<(), Error> {
+    for action in actions {
+        let table = ctx.lock_table(oid).await?;
+        match (action, table.topic.as_deref()) {
+            (RelationAction::Object(ObjectChange::Owner(role)), _) => {
+                access::owner_to(ctx, oid, Kind::Table, role)?
+            }
+            (RelationAction::Parameters(change), Some(topic))
+                if change.parameters.iter().all(|setting| setting.namespace.is_none()) =>
+            {
+                let mut topic = topic.clone();
+                configure(&mut topic, &change.parameters, change.reset, false)?;
+                write(ctx, TableDescriptor::clone(&table), topic)?;
+            }
+            _ => refuse(&table)?,
+        }
+    }
+    Ok(())
+}
