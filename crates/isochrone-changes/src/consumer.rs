@@ -26,6 +26,8 @@ pub struct Consumer {
     pub shared: Arc<SessionShared>,
     /// The session's settings.
     pub settings: Settings,
+    /// It is the job of a change topic, which alone may read and move that topic's slot.
+    pub(crate) feeds_topic: bool,
 }
 
 fn require_access(catalog: &CatalogSnapshot, role: u32, session: &SessionShared) -> Result<(), Error> {
@@ -42,7 +44,7 @@ impl Consumer {
         if !names.db.store().has_log() {
             return Err(Error::unsupported("the global log before the upgrade is finished"));
         }
-        Ok(Consumer { names, shared, settings: settings.clone() })
+        Ok(Consumer { names, shared, settings: settings.clone(), feeds_topic: false })
     }
 
     pub(crate) fn audit(&self, event: &str, fields: &[(&str, &str)]) {
@@ -93,10 +95,14 @@ impl Consumer {
             _ => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a permanent table"))),
         };
         let oids: BTreeSet<u32> = tables.iter().map(oid).collect::<Result<_, _>>()?;
-        let wanted: crate::event::Wanted = Arc::new(move |catalog, table| {
-            let mut path = catalog.partition_ancestors(table).map(|above| above.oid).chain([table.oid]);
-            !table.is_partitioned() && (oids.is_empty() || path.any(|oid| oids.contains(&oid)))
-        });
-        Reader::open(self, after, wanted).await
+        Reader::open(self, after, with_partitions(oids)).await
     }
+}
+
+/// These tables with their partitions, or all if none is named.
+pub(crate) fn with_partitions(oids: BTreeSet<u32>) -> crate::event::Wanted {
+    Arc::new(move |catalog, table| {
+        let mut path = catalog.partition_ancestors(table).map(|above| above.oid).chain([table.oid]);
+        !table.is_partitioned() && (oids.is_empty() || path.any(|oid| oids.contains(&oid)))
+    })
 }

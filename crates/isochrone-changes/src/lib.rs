@@ -8,6 +8,7 @@
 //! Everything here needs a superuser or the attribute REPLICATION (42501), and cluster version 2 (0A000).
 
 mod consumer;
+mod debezium;
 mod decoding;
 mod event;
 pub mod functions;
@@ -25,6 +26,7 @@ mod remote;
 mod sender;
 mod slots;
 mod test_decoding;
+pub mod topic;
 mod undo;
 
 pub use consumer::Consumer;

@@ -28,6 +28,10 @@ impl Consumer {
             )
             .with_hint("It has 1 to 63 lower-case letters, digits and underscores."));
         }
+        if Slot::topic_in(name).is_some() && !self.feeds_topic && action != "drop" {
+            let message = format!("the name of replication slot \"{name}\" is reserved for a change topic");
+            return Err(Error::new(SqlState::RESERVED_NAME, message));
+        }
         if let Some(own) = lock(&self.shared.slots.temporary).get(name) {
             return Ok(own.clone());
         }

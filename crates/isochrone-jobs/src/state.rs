@@ -39,6 +39,8 @@ pub enum Space {
     Kept = b'r',
     /// Replication slots.
     Slot = b's',
+    /// Why change topics are held up.
+    TopicError = b't',
     /// Subscriptions.
     Subscription = b'u',
 }

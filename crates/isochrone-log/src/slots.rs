@@ -214,6 +214,17 @@ impl Slot {
         format!("backup_{directory:016x}")
     }
 
+    /// The name of the slot that a change topic follows, given the topic's oid and table id.
+    pub fn name_for_topic(oid: u32, table_id: u32) -> String {
+        format!("isochrone_topic_{oid}_{table_id}")
+    }
+
+    /// The inverse of that.
+    pub fn topic_in(name: &str) -> Option<(u32, u32)> {
+        let (oid, table_id) = name.strip_prefix("isochrone_topic_")?.split_once('_')?;
+        oid.parse().ok().zip(table_id.parse().ok())
+    }
+
     /// Should it read journals, and does not yet? Backups need none.
     pub fn lacks_journals(&self) -> bool {
         self.journals_begin() == Timestamp::MAX && !self.is_for_backups()

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod backend;
+mod change_topics;
 mod routine;
 pub mod session;
 mod subscription;

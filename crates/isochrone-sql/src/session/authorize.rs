@@ -61,7 +61,7 @@ fn checks_itself(statement: &Ddl) -> bool {
         Drop(drop) => !matches!(drop.kind, ObjectKind::Extension | ObjectKind::Publication),
         AlterMapping(_) | UpdateExtension(..) | Cluster(..) => true,
         CreateAggregate(_) | CreateCast(_) | CreateStatistics(_) | StatisticsTarget { .. } => true,
-        Define(_) | Redefine(..) | RefreshCollation(_) => true,
+        Define(_) | Redefine(..) | RefreshCollation(_) | CreateTopic(_) => true,
         Publication(..) => false,
     }
 }

@@ -123,7 +123,9 @@ impl Session {
             return Err(Error::syntax("a query cannot be copied into"));
         };
         let (table, given) = (self.table_named(name)?, copy_options(copy)?);
-        if table.view.is_some() && !table.triggers.has(Timing::Instead, Event::Insert) {
+        if table.topic.is_some()
+            || table.view.is_some() && !table.triggers.has(Timing::Instead, Event::Insert)
+        {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
                 format!("cannot copy to {} \"{}\"", table.kind(), table.name),

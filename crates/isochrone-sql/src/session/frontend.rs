@@ -13,6 +13,7 @@ use isochrone_types::{Error, SqlState};
 
 use super::migration::Migration;
 use super::online_index::IndexBuilds;
+use crate::change_topics::ChangeTopics;
 use crate::routine::Languages;
 use crate::session::Session;
 use crate::session::plans::PlanCache;
@@ -37,6 +38,7 @@ pub struct Frontend {
     pub(crate) dial: Option<Dial>,
     pub(super) backups: Arc<Backups>,
     subscriptions: Arc<Subscriptions>,
+    change_topics: Arc<ChangeTopics>,
     index_builds: Arc<IndexBuilds>,
     migration: Arc<Migration>,
     vector_maintenance: Arc<VectorMaintenance>,
@@ -92,6 +94,7 @@ impl Frontend {
                 dial: options.dial,
                 backups: Arc::new(Backups::new(db.clone(), this.clone().session_opener(), options.backups)),
                 subscriptions: Arc::new(Subscriptions(this.clone())),
+                change_topics: Arc::new(ChangeTopics(this.clone())),
                 migration: Arc::new(Migration::new(this.clone())),
                 vector_maintenance: Arc::new(VectorMaintenance::new(db.clone())),
                 index_builds: Arc::new(IndexBuilds(this)),
@@ -99,6 +102,7 @@ impl Frontend {
         });
         db.jobs().register(&frontend.backups);
         db.jobs().register(&frontend.subscriptions);
+        db.jobs().register(&frontend.change_topics);
         db.jobs().register(&frontend.index_builds);
         db.jobs().register(&frontend.migration);
         db.jobs().register(&frontend.vector_maintenance);
@@ -112,6 +116,11 @@ impl Frontend {
 
     pub(super) fn plans(&self) -> &PlanCache {
         &self.plans
+    }
+
+    /// Feeds the change topics that no node feeds, until one fails, without waiting for the next poll.
+    pub async fn feed_topics(&self) -> Result<(), Error> {
+        self.db.jobs().finish_orphans(self.change_topics.clone()).await
     }
 
     /// Removes the indexes whose builders are gone, without waiting for the next poll.

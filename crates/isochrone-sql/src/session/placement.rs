@@ -138,6 +138,18 @@ impl Session {
         }
         let mut keys = Vec::with_capacity(rows.len());
         for row in rows {
+            // Each row is planned by itself, and must not pay for a long text again.
+            let text = if rows.len() == 1 { text.clone() } else { "".into() };
+            if let Some(topic) = &table.topic {
+                let wrong =
+                    || Error::invalid_parameter("a topic is split at the number of one of its partitions");
+                let [_] = row[..] else { return Err(wrong()) };
+                let values = self.values_as(tree.derive(|_| row.clone()), &[Type::Int4], &text).await?;
+                let number =
+                    values[0].as_i64().filter(|number| (0..topic.partitions.into()).contains(number));
+                keys.push(keyspace::partition_key(table.table_id, number.ok_or_else(wrong)? as u32));
+                continue;
+            }
             let columns: Vec<_> = table
                 .primary
                 .columns
@@ -153,8 +165,6 @@ impl Session {
                 )));
             }
             let types = Vec::from_iter(columns.iter().map(|(column, _)| column.ty));
-            // Each row is planned by itself, and must not pay for a long text again.
-            let text = if rows.len() == 1 { text.clone() } else { "".into() };
             let values = self.values_as(tree.derive(|_| row.clone()), &types, &text).await?;
             let mut key = keyspace::index_prefix(table.table_id, 0);
             for (n, (value, (column, _))) in values.into_iter().zip(&columns).enumerate() {

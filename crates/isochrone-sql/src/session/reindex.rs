@@ -129,9 +129,7 @@ impl Session {
     fn tables_to_reindex(&self, statement: &Reindex) -> Result<Vec<u32>, Error> {
         let (names, name) = (self.names(), &statement.name.name);
         let wrong = |what| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not {what}"));
-        let stored = || {
-            names.snapshot.tables().filter(|table| table.plain_view().is_none() && !table.is_partitioned())
-        };
+        let stored = || names.snapshot.tables().filter(|table| table.holds_rows() && !table.is_partitioned());
         let oid = |table: &Arc<TableDescriptor>| table.oid;
         let tables = match statement.kind {
             ObjectKind::Index => {
@@ -141,7 +139,7 @@ impl Session {
                 }
             }
             ObjectKind::Table => match self.table_named(&statement.name)? {
-                table if table.plain_view().is_some() => return Err(wrong("a table")),
+                table if !table.holds_rows() => return Err(wrong("a table")),
                 table => vec![table.oid],
             },
             ObjectKind::Schema if !names.has_schema(name) => return Err(no_schema(name)),

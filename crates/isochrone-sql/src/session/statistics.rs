@@ -44,7 +44,7 @@ impl Session {
                 self.warn(SqlState::WARNING, &message);
                 continue;
             }
-            if table.plain_view().is_none() {
+            if table.holds_rows() {
                 Box::pin(self.analyze_table(table, alone)).await?;
             }
         }

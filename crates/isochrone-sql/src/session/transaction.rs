@@ -482,6 +482,10 @@ impl Session {
             }
             Err(e) => Err(e),
         };
+        let change_topics = Vec::from_iter(txn.ddl.on_commit.iter().filter_map(|action| match action {
+            Action::FollowTable(oid) => Some(*oid),
+            _ => None,
+        }));
         let result = match staged {
             Ok(()) => self.finish(txn).await,
             Err(e) => {
@@ -496,6 +500,14 @@ impl Session {
                 self.end_implicit();
                 if self.shared.objects.channels().is_pending() {
                     Box::pin(self.commit_channels(*ts)).await;
+                }
+                for oid in change_topics {
+                    if !Box::pin(crate::change_topics::start(&self.frontend, oid)).await {
+                        self.warn(
+                            SqlState::WARNING,
+                            "the topic is created, but does not follow its table yet: see isochrone.jobs",
+                        );
+                    }
                 }
             }
             Err(_) => {
@@ -672,6 +684,8 @@ pub(super) fn run_actions(db: &Arc<Database>, actions: Vec<Action>) {
             let range = match action {
                 Action::ClearTable(id) => table_range(id),
                 Action::ClearIndex(table, index) => KeyRange::prefix(&index_prefix(table, index)),
+                // The session does it, because it waits for it.
+                Action::FollowTable(_) => continue,
                 Action::ForgetSequence(oid) => {
                     db.sequences().forget(oid);
                     continue;

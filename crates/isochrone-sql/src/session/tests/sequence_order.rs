@@ -96,7 +96,7 @@ async fn the_only_user_becomes_the_owner() {
     assert_eq!(c.owners(), [2]);
     values.extend(c.draw(&[1, 0]).await);
     c.gateways[2].sequences().resign().await;
-    assert_eq!(c.owners(), []);
+    assert!(c.owners().is_empty());
     values.extend(c.draw(&[1, 0]).await);
     assert_eq!(values, Vec::from_iter(1..=i64::from(HANDOVER_AFTER) + 7));
 }
