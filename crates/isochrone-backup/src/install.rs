@@ -92,6 +92,7 @@ async fn whole_database(
         let Some((descriptor, row)) = roles.descriptor(row)? else { continue };
         if let Descriptor::Table(table) = &descriptor {
             ctx.state.changed.insert(table.table_id);
+            ctx.state.on_commit.extend(table.topic_source().map(|_| Action::FollowTable(table.oid)));
         }
         let key = [&store::descriptors_of(target).start[..], suffix].concat();
         if let Some(journal) = Journal::of(ctx.db, target) {

@@ -21,6 +21,7 @@ mod rewind;
 pub mod schedule;
 mod settings;
 mod storage;
+mod topics;
 mod verify;
 mod write;
 mod writer;

@@ -271,6 +271,10 @@ impl Attempt {
                     // No table has the id 0, and so one that is not restored is never taken for one that is.
                     table.table_id = ids.get(&table.table_id).copied().unwrap_or(0);
                     table.indexes.retain(|index| index.state == IndexState::Public);
+                    if let Some(topic) = &mut table.topic {
+                        // Its partitions know no producer that is older.
+                        Arc::make_mut(topic).created_ms = (self.db.store().now().micros() / 1_000) as i64;
+                    }
                     row = codec::encode_table(table).into();
                 }
                 Descriptor::Sequence(sequence) if is_wanted(sequence.owned_by.unwrap_or_default().0) => {

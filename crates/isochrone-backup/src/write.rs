@@ -48,6 +48,7 @@ impl Attempt {
             (store::load(&mut *state::at(kv, after.unwrap_or(upto))).await?, BTreeSet::new());
         for catalog in root.everywhere().filter(|catalog| [CLUSTER, catalog.database].contains(&database)) {
             known.extend(catalog.tables().map(|table| table.table_id));
+            writer.topics.extend(catalog.topics().map(|topic| (topic.table_id, (**topic).clone())));
             known.extend(
                 kv.has_version(version::SCHEMA_FEATURES).then(|| LargeObjects(catalog.database).table_id()),
             );
@@ -88,6 +89,9 @@ impl Attempt {
             Ok::<_, Error>(writer.files)
         };
         writer.files.extend(stream::iter(parts).map(write).buffered(PARALLEL).try_concat().await?);
+        for topic in std::mem::take(&mut writer.topics).values() {
+            self.save_topic(&mut writer, topic, after, upto).await?;
+        }
         if !retention::gone_since(kv, after.unwrap_or(upto)).await?.is_disjoint(&known) {
             return Err(Error::new(
                 retention::TOO_OLD,

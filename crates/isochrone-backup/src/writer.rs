@@ -1,6 +1,6 @@
 //! Reads rows and their changes, and writes them into the files of a layer.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -8,6 +8,7 @@ use isochrone_base::changes::Position;
 use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, version};
 use isochrone_catalog::codec::{self, Descriptor};
+use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::large_objects::LargeObjects;
 use isochrone_catalog::roles::{RoleDescriptor, Roles};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
@@ -41,6 +42,8 @@ pub(crate) struct Writer<'a> {
     pub files: Vec<File>,
     /// Of the descriptors that it has seen.
     pub table_ids: BTreeSet<u32>,
+    /// Those of them that are topics, by table id.
+    pub topics: BTreeMap<u32, TableDescriptor>,
 }
 
 impl<'a> Writer<'a> {
@@ -58,6 +61,7 @@ impl<'a> Writer<'a> {
             checkpoints: None,
             files: Vec::new(),
             table_ids: BTreeSet::new(),
+            topics: BTreeMap::new(),
         }
     }
 
@@ -98,7 +102,10 @@ impl<'a> Writer<'a> {
                 }
                 // The key may have been that of a role.
                 _ if !self.descriptors[0].contains(key) => value = None,
-                Descriptor::Table(table) => _ = self.table_ids.insert(table.table_id),
+                Descriptor::Table(table) => {
+                    self.table_ids.insert(table.table_id);
+                    self.topics.extend(table.topic.is_some().then_some((table.table_id, table)));
+                }
                 Descriptor::Database(new) if is_cluster => {
                     _ = self.table_ids.insert(LargeObjects(new.oid).table_id())
                 }
