@@ -341,8 +341,10 @@ impl Security {
             *reported += 1;
             std::mem::take(omitted)
         };
-        let (name, reason) =
-            (["cluster", "sql", "http", "etcd"][port as usize], &reason[..reason.floor_char_boundary(256)]);
+        let (name, reason) = (
+            ["cluster", "sql", "http", "etcd", "kafka"][port as usize],
+            &reason[..reason.floor_char_boundary(256)],
+        );
         // The cluster port logs its own.
         if port != Port::Cluster {
             tracing::warn!(port = name, %client, reason, omitted, "a client was refused");

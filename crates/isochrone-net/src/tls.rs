@@ -57,6 +57,8 @@ pub enum Port {
     Http,
     /// The clients of etcd's API.
     Etcd,
+    /// Kafka's clients.
+    Kafka,
 }
 
 /// Whose certificate it is.
@@ -319,6 +321,7 @@ fn protocols(port: Port) -> Vec<Vec<u8>> {
         Port::Sql => &["postgresql"],
         Port::Http => &["http/1.1"],
         Port::Etcd => &["h2", "http/1.1"],
+        Port::Kafka => &[],
     };
     names.iter().map(|name| name.as_bytes().to_vec()).collect()
 }
@@ -339,7 +342,7 @@ pub(crate) fn check_node(dir: &Path, names: &[String], after: Duration) -> io::R
 /// A certificate directory, loaded.
 pub(crate) struct Credentials {
     /// By [`Port`], each with its end point.
-    acceptors: [(TlsAcceptor, Option<Vec<u8>>); 4],
+    acceptors: [(TlsAcceptor, Option<Vec<u8>>); 5],
     pub to_nodes: Connector,
     /// See [`crate::Security::stable_secret`].
     pub secret: String,
@@ -387,6 +390,7 @@ impl Credentials {
                 acceptor(Port::Sql)?,
                 acceptor(Port::Http)?,
                 acceptor(Port::Etcd)?,
+                acceptor(Port::Kafka)?,
             ],
             to_nodes: Connector::new(Some(&ca), true, Some(files("node")))?,
             secret: certs::sha256(key.secret_der()),

@@ -109,6 +109,12 @@ pub struct ServerConfig {
     pub etcd: Option<SocketAddr>,
     /// What its member list says of this node, as HOST:PORT. Default: see [`ServerConfig::advertised_etcd`].
     pub advertise_etcd: Option<String>,
+    /// Where Kafka's protocol is served. Default: nowhere.
+    pub kafka: Option<SocketAddr>,
+    /// What its clients are told of this node, as HOST:PORT. Default: see [`ServerConfig::advertised_kafka`].
+    pub advertise_kafka: Option<String>,
+    /// The database whose topics it serves. Default `isochrone`.
+    pub kafka_database: String,
     /// What this node tells others to connect to, as HOST:PORT. Default: `cluster`, as bound.
     pub advertise: Option<String>,
     /// Cluster addresses of some nodes, as HOST:PORT, this one included or not. Empty: a cluster of one, from the first
@@ -148,6 +154,9 @@ impl ServerConfig {
             cluster: SocketAddr::from(([127, 0, 0, 1], 7433)),
             etcd: None,
             advertise_etcd: None,
+            kafka: None,
+            advertise_kafka: None,
+            kafka_database: "isochrone".into(),
             advertise: None,
             join: Vec::new(),
             init: false,
@@ -172,10 +181,19 @@ impl ServerConfig {
     /// What etcd's clients are told to connect to, once that port is bound. A port on all addresses is advertised
     /// with the host that other nodes connect to.
     pub fn advertised_etcd(&self, bound: SocketAddr) -> String {
-        self.advertise_etcd.clone().unwrap_or_else(|| match self.advertised(self.cluster).rsplit_once(':') {
+        self.advertise_etcd.clone().unwrap_or_else(|| self.reachable(bound))
+    }
+
+    /// The same for Kafka's clients.
+    pub fn advertised_kafka(&self, bound: SocketAddr) -> String {
+        self.advertise_kafka.clone().unwrap_or_else(|| self.reachable(bound))
+    }
+
+    fn reachable(&self, bound: SocketAddr) -> String {
+        match self.advertised(self.cluster).rsplit_once(':') {
             Some((host, _)) if bound.ip().is_unspecified() => format!("{host}:{}", bound.port()),
             _ => bound.to_string(),
-        })
+        }
     }
 
     /// Refuses settings that would do harm, or cannot work, and says why.
@@ -236,6 +254,9 @@ impl ServerConfig {
         }
         if let Some(advertise) = &self.advertise {
             address::check(advertise).map_err(|e| format!("--advertise: {e}"))?;
+        }
+        if let Some(advertise) = &self.advertise_kafka {
+            address::check(advertise).map_err(|e| format!("--advertise-kafka: {e}"))?;
         }
         if let Some(advertise) = &self.advertise_etcd {
             address::check(advertise).map_err(|e| format!("--advertise-etcd: {e}"))?;

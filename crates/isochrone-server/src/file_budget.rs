@@ -13,7 +13,7 @@ const RESERVED_MAX: usize = 2_048;
 /// What a node alone needs beside its tables: listeners, event queues, log segments, a compaction.
 const BASIC: usize = 64;
 const HTTP_CONNECTIONS_MAX: usize = 2_048;
-const ETCD_CONNECTIONS_MAX: usize = 16_384;
+const PORT_CONNECTIONS_MAX: usize = 16_384;
 
 /// How many descriptors each part of a node may hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,6 +30,8 @@ pub struct FileBudget {
     pub http: usize,
     /// Connections to the port of etcd's API. A further one is closed.
     pub etcd: usize,
+    /// The same for the port of Kafka's protocol.
+    pub kafka: usize,
     /// Temporary files. A statement that needs a further one gets 53100.
     pub temporary: usize,
 }
@@ -69,15 +71,22 @@ impl FileBudget {
             logins: 0,
             http: 0,
             etcd: 0,
+            kafka: 0,
             temporary: sessions + temporary,
         })
     }
 
-    /// Makes room for the port of etcd's API: it gets half of the temporary files, and a quarter of the HTTP port.
-    pub(crate) fn with_etcd(self) -> FileBudget {
-        let (temporary, http) = ((self.temporary / 2).min(ETCD_CONNECTIONS_MAX), self.http / 4);
+    /// Makes room for the ports of etcd's API and of Kafka's protocol. Those that are open share half of the
+    /// temporary files, and a quarter of the HTTP port.
+    pub(crate) fn with_ports(self, etcd: bool, kafka: bool) -> FileBudget {
+        let (etcd, kafka) = (usize::from(etcd), usize::from(kafka));
+        if etcd + kafka == 0 {
+            return self;
+        }
+        let (temporary, http) = ((self.temporary / 2).min(PORT_CONNECTIONS_MAX), self.http / 4);
         FileBudget {
-            etcd: temporary + http,
+            etcd: (temporary + http) / (etcd + kafka) * etcd,
+            kafka: (temporary + http) / (etcd + kafka) * kafka,
             temporary: self.temporary - temporary,
             http: self.http - http,
             ..self
@@ -97,6 +106,7 @@ impl FileBudget {
             logins,
             http,
             etcd: 0,
+            kafka: 0,
             temporary: clients - sessions - logins - http,
         }
     }

@@ -9,7 +9,8 @@
 //!     console   the same as pages
 //!     initial   the first password and database
 //!     own_sql   statements that the server runs itself
-//!     etcd      the port of etcd's API
+//!     etcd, kafka   the ports of etcd's API and of Kafka's protocol
+//!     client_port   what these two share
 //!     config, http
 //!     security, http_access, audit   certificates, logins over HTTP, the audit log
 //!     http_origin   which requests a web page may have caused
@@ -19,6 +20,7 @@
 #![forbid(unsafe_code)]
 
 pub mod audit;
+mod client_port;
 pub mod config;
 mod console;
 mod default_isolation;
@@ -32,6 +34,7 @@ mod http_client;
 mod http_login;
 mod http_origin;
 mod initial;
+mod kafka;
 pub mod memory;
 mod monitor;
 pub mod otlp;

@@ -64,14 +64,18 @@ pub(crate) fn open(config: &ServerConfig, audit: Option<Audit>) -> io::Result<Ar
         tracing::warn!("--insecure: whoever reaches a port of this node can read and change everything");
     }
     let mut names = BTreeSet::from(["localhost", "127.0.0.1", "::1"].map(String::from));
-    let bound =
-        [config.sql, config.http, config.cluster].into_iter().chain(config.etcd).map(|address| address.ip());
+    let bound = [config.sql, config.http, config.cluster]
+        .into_iter()
+        .chain(config.etcd)
+        .chain(config.kafka)
+        .map(|address| address.ip());
     names.extend(bound.filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string()));
     names.extend(
         config
             .advertise
             .iter()
             .chain(&config.advertise_etcd)
+            .chain(&config.advertise_kafka)
             .filter_map(|a| Some(a.rsplit_once(':')?.0.trim_matches(['[', ']']).to_owned())),
     );
     names.extend(std::fs::read_to_string("/proc/sys/kernel/hostname").map(|name| name.trim().to_owned()));

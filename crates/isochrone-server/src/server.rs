@@ -16,6 +16,7 @@ use isochrone_env::Clock;
 use isochrone_env::clocks::{OffsetClock, SourcedClock};
 use isochrone_env::os::TokioTimer;
 use isochrone_env::process::{self, LogFiles};
+use isochrone_net::tls::Port;
 use isochrone_net::{Network, Transport};
 use isochrone_node::cluster::admission::ConnectionAdmission;
 use isochrone_node::cluster::bootstrap::Bootstrap;
@@ -29,9 +30,9 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+use crate::client_port::ClientPort;
 use crate::config::{ServerConfig, Source};
 use crate::default_isolation::IsolationRequests;
-use crate::etcd::EtcdPort;
 use crate::file_budget::FileBudget;
 use crate::http;
 use crate::memory::Parts;
@@ -138,12 +139,13 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let (hangup, logs) = (signal(SignalKind::hangup())?, LogFiles::find());
     process::restore_name();
     let files = FileBudget::for_server()?;
-    let files = if config.etcd.is_some() { files.with_etcd() } else { files };
+    let files = files.with_ports(config.etcd.is_some(), config.kafka.is_some());
     let recorder =
         PrometheusBuilder::new().install_recorder().context("cannot install the metrics recorder")?;
     isochrone_consensus::metrics::describe();
     isochrone_net::metrics::describe();
     isochrone_etcd::metrics::describe();
+    isochrone_kafka::metrics::describe();
     crate::running::describe_metrics();
     let sql = listen("SQL clients", "--sql", config.sql).await?;
     let http = listen("HTTP", "--http", config.http).await?;
@@ -151,6 +153,9 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let etcd = OptionFuture::from(config.etcd.map(|address| listen("etcd's clients", "--etcd", address)));
     let etcd = etcd.await.transpose()?;
     let etcd_address = etcd.as_ref().map(TcpListener::local_addr).transpose()?;
+    let kafka = OptionFuture::from(config.kafka.map(|address| listen("Kafka's clients", "--kafka", address)));
+    let kafka = kafka.await.transpose()?;
+    let kafka_address = kafka.as_ref().map(TcpListener::local_addr).transpose()?;
     let (sql_address, http_address) = (sql.local_addr()?, http.local_addr()?);
     let cluster_address = cluster.local_addr()?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -334,17 +339,32 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     monitor.open(&database);
     tokio::spawn(export_statement_times(Arc::downgrade(&database)));
     let sequences = database.sequences().clone();
+    let client_port = |port, listener, advertised, connections_max| ClientPort {
+        port,
+        listener,
+        advertised,
+        security: security.clone(),
+        connections_max,
+    };
     let (store, end) = (running.keys().clone(), stopped(stopping.clone()));
     let etcd = match etcd.zip(etcd_address) {
         Some((listener, bound)) => {
-            let (advertised, connections_max) = (config.advertised_etcd(bound), files.etcd);
-            let (frontend, security) = (database.clone(), security.clone());
-            let port = EtcdPort { listener, advertised, store, frontend, security, connections_max };
-            sessions.handle().spawn(port.serve(end))
+            let port = client_port(Port::Etcd, listener, config.advertised_etcd(bound), files.etcd);
+            sessions.handle().spawn(crate::etcd::serve(port, store, database.clone(), end))
         }
         // An earlier start may have left this node in the member list.
         None => tokio::spawn(async move {
             futures_util::future::select(Box::pin(store.announce(None)), Box::pin(end)).await;
+        }),
+    };
+    let (frontend, end) = (database.clone(), stopped(stopping.clone()));
+    let kafka = match kafka.zip(kafka_address) {
+        Some((listener, bound)) => {
+            let port = client_port(Port::Kafka, listener, config.advertised_kafka(bound), files.kafka);
+            sessions.handle().spawn(crate::kafka::serve(port, frontend, config.kafka_database.clone(), end)?)
+        }
+        None => tokio::spawn(async move {
+            futures_util::future::select(Box::pin(crate::kafka::leave(&frontend)), Box::pin(end)).await;
         }),
     };
     let server = pgwire::Server::new(
@@ -374,6 +394,9 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     if let Some(address) = etcd_address {
         announce!("  etcd  etcdctl --endpoints {address}");
     }
+    if let Some(address) = kafka_address {
+        announce!("  Kafka kcat -L -b {address}");
+    }
     if security.has_certificate() {
         announce!(
             "  TLS   sslmode=verify-full sslrootcert={}",
@@ -384,7 +407,8 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         announce!("  {level}");
     }
     let and_etcd = etcd_address.map(|address| format!(" etcd={address}")).unwrap_or_default();
-    announce!("ready sql={sql_address} http={http_address} cluster={cluster_address}{and_etcd}");
+    let and_kafka = kafka_address.map(|address| format!(" kafka={address}")).unwrap_or_default();
+    announce!("ready sql={sql_address} http={http_address} cluster={cluster_address}{and_etcd}{and_kafka}");
 
     let failure = tokio::select! {
         biased;
@@ -397,6 +421,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let drained = async {
         let served = sql.await.context("the SQL server panicked")?;
         etcd.await.context("the server of etcd's API panicked")?;
+        kafka.await.context("the server of Kafka's protocol panicked")?;
         // An HTTP client that never ends its request does not keep the node from ending.
         let served_http = match tokio::time::timeout(HTTP_DRAIN, &mut http).await {
             Ok(ended) => ended.context("the HTTP server panicked")?,

@@ -118,6 +118,15 @@ struct StartArgs {
     /// What etcd's member list says of this node, where that is not what --etcd says.
     #[arg(long, value_name = "HOST:PORT", requires = "etcd")]
     advertise_etcd: Option<String>,
+    /// Where Kafka's protocol is served, such as 127.0.0.1:9092. Without it, it is not.
+    #[arg(long, value_name = "HOST:PORT")]
+    kafka: Option<SocketAddr>,
+    /// What Kafka's clients are told to connect to, where that is not what --kafka says.
+    #[arg(long, value_name = "HOST:PORT", requires = "kafka")]
+    advertise_kafka: Option<String>,
+    /// The database whose topics --kafka serves.
+    #[arg(long, value_name = "NAME", default_value = "isochrone")]
+    kafka_database: String,
     /// What other nodes are told to connect to, where that is not what --cluster says.
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
@@ -281,6 +290,9 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
     config.http = args.http;
     config.etcd = args.etcd;
     config.advertise_etcd = args.advertise_etcd;
+    config.kafka = args.kafka;
+    config.advertise_kafka = args.advertise_kafka;
+    config.kafka_database = args.kafka_database;
     config.cluster = args.cluster;
     config.advertise = args.advertise;
     config.join = args.join;

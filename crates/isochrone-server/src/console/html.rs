@@ -7,7 +7,7 @@ pub(super) const ROWS_MAX: usize = 200;
 /// Points of a graph. Longer series are thinned.
 const POINTS_MAX: usize = 360;
 /// The path of each page without its slash, and its name.
-pub(super) const PAGES: [(&str, &str); 8] = [
+pub(super) const PAGES: [(&str, &str); 9] = [
     ("", "Overview"),
     ("statements", "Statements"),
     ("sessions", "Sessions"),
@@ -15,6 +15,7 @@ pub(super) const PAGES: [(&str, &str); 8] = [
     ("jobs", "Jobs"),
     ("slots", "Slots"),
     ("commits", "Commits"),
+    ("topics", "Topics"),
     ("etcd", "etcd"),
 ];
 /// The heading of a column whose cells have several lines, and open on a click.

@@ -15,7 +15,7 @@ struct Query {
     from: &'static str,
 }
 
-static QUERIES: [Query; 9] = [
+static QUERIES: [Query; 11] = [
     Query {
         path: "statements",
         title: "Statements of all nodes, by their total time",
@@ -128,6 +128,30 @@ static QUERIES: [Query; 9] = [
             ("growth of the data", "pg_size_pretty(lag_bytes)"),
         ],
         from: "isochrone.slots AS s ORDER BY s.lag_seconds DESC",
+    },
+    Query {
+        path: "topics",
+        title: "Topics, the largest first",
+        columns: &[
+            ("topic", "topic"),
+            ("partitions", "count(*)"),
+            ("offsets kept", "sum(end_offset - start_offset)"),
+            ("size", "pg_size_pretty(sum(bytes))"),
+        ],
+        from: "isochrone.topic_partitions AS p GROUP BY p.topic ORDER BY sum(p.bytes) DESC, p.topic",
+    },
+    Query {
+        path: "topics",
+        title: "Consumer groups, by their lag",
+        columns: &[
+            ("group", "group_name"),
+            ("topic", "topic"),
+            ("state", "g.state"),
+            ("members", "g.members"),
+            ("lag", "sum(lag)"),
+        ],
+        from: "isochrone.consumer_offsets AS o LEFT JOIN isochrone.consumer_groups AS g ON g.name = o.group_name \
+               GROUP BY o.group_name, o.topic, g.state, g.members ORDER BY sum(o.lag) DESC",
     },
     Query {
         path: "etcd",

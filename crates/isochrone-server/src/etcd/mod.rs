@@ -21,20 +21,18 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use isochrone_etcd::{Service, Store, Watches};
-use isochrone_net::Security;
-use isochrone_net::admission::{Admission, Ticket};
+use isochrone_net::admission::Ticket;
 use isochrone_net::keepalive::ClientStream;
 use isochrone_net::tls::{self, Port};
 use isochrone_sql::session::Frontend;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub(crate) use self::keys::Keys;
 use self::login::{Call, Connection, Logins};
+use crate::client_port::ClientPort;
 
-/// Connections without a login; at most half of all connections, too.
-const LOGINS_MAX: usize = 512;
 /// A connection is closed if it has made no request within this time.
 const FIRST_REQUEST_WAIT_MAX: Duration = Duration::from_secs(60);
 /// Of a request's headers.
@@ -45,74 +43,40 @@ const CALLS_MAX: u32 = 10_000;
 const WINDOW_BYTES: (u32, u32) = (1 << 20, 256 << 10);
 /// Bytes of a call's responses that wait for a slow client, beside the last one.
 const SEND_BUFFER_BYTES: usize = 64 << 10;
-/// How long calls get to finish when the node drains.
-const DRAIN_MAX: Duration = Duration::from_secs(3);
 /// How often the store's gauges are set.
 const EXPORT_EVERY: Duration = Duration::from_secs(2);
 
-/// What the port is made of.
-pub(crate) struct EtcdPort {
-    pub listener: TcpListener,
-    /// Where clients reach it, as HOST:PORT.
-    pub advertised: String,
-    pub store: Arc<Store>,
-    pub frontend: Arc<Frontend>,
-    pub security: Arc<Security>,
-    /// Open connections; further ones are closed at once.
-    pub connections_max: usize,
-}
-
-impl EtcdPort {
-    /// Serves until `shutdown` resolves and the calls under way have ended.
-    pub async fn serve(self, shutdown: impl Future<Output = ()>) {
-        let EtcdPort { listener, advertised, store, frontend, security, connections_max } = self;
-        let watches = Watches::new(store.clone());
-        let (service, logins) =
-            (Service::new(store.clone(), watches.clone()), Logins::new(frontend, security.clone()));
-        let mut background = JoinSet::new();
-        background.spawn(async move { watches.run().await });
-        background.spawn(async move {
-            store.announce(Some(advertised)).await;
-            loop {
-                isochrone_etcd::metrics::export(&store);
-                isochrone_env::os::tick(EXPORT_EVERY).await;
-            }
-        });
-        let (admission, (stop, stopping)) =
-            (Admission::new(LOGINS_MAX.min(connections_max / 2)), watch::channel(()));
-        let (mut connections, mut shutdown) = (JoinSet::new(), std::pin::pin!(shutdown));
+/// Serves until `shutdown` resolves and the calls under way have ended.
+pub(crate) async fn serve(
+    port: ClientPort,
+    store: Arc<Store>,
+    frontend: Arc<Frontend>,
+    shutdown: impl Future<Output = ()>,
+) {
+    let (watches, advertised) = (Watches::new(store.clone()), port.advertised.clone());
+    let (service, logins) =
+        (Service::new(store.clone(), watches.clone()), Logins::new(frontend, port.security.clone()));
+    let mut background = JoinSet::new();
+    background.spawn(async move { watches.run().await });
+    background.spawn(async move {
+        store.announce(Some(advertised)).await;
         loop {
-            let accepted = tokio::select! {
-                biased;
-                () = &mut shutdown => break,
-                Some(_) = connections.join_next() => continue,
-                accepted = listener.accept() => accepted,
-            };
-            match accepted {
-                Ok((stream, peer)) if connections.len() < connections_max => {
-                    let ticket = admission.enter(peer.ip()).await;
-                    connections.spawn(serve(
-                        service.clone(),
-                        logins.clone(),
-                        stream,
-                        peer.ip(),
-                        ticket,
-                        stopping.clone(),
-                    ));
-                }
-                Ok((_, peer)) => security.refused(Port::Etcd, peer.ip(), "too many connections"),
-                // Out of file descriptors, mostly.
-                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-            }
+            isochrone_etcd::metrics::export(&store);
+            isochrone_env::os::tick(EXPORT_EVERY).await;
         }
+    });
+    let shutdown = async {
+        shutdown.await;
         service.stop();
-        drop((listener, stop));
-        let _the_rest_are_cut = tokio::time::timeout(DRAIN_MAX, connections.join_all()).await;
-    }
+    };
+    let serve = |stream, address, ticket, stopping| {
+        connection(service.clone(), logins.clone(), stream, address, ticket, stopping)
+    };
+    port.accept(shutdown, serve).await;
 }
 
 /// A connection may be evicted by newer ones until a call of it has logged in.
-async fn serve(
+async fn connection(
     service: Arc<Service>,
     logins: Arc<Logins>,
     stream: TcpStream,

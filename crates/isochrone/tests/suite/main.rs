@@ -7,6 +7,7 @@ mod etcd;
 mod faults;
 mod formats;
 mod global_log;
+mod kafka;
 mod operations;
 mod placement;
 mod robustness;

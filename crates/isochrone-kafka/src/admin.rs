@@ -1,0 +1,206 @@
+//! The calls that create, grow, trim and delete topics. Definitions run as SQL, in a session of the client's role.
+
+use isochrone_syntax::{quote_literal, quoted};
+use isochrone_topics::{Code, Config, Error, PARTITIONS_MAX, Result};
+use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
+use kafka_protocol::messages::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
+};
+use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
+use kafka_protocol::messages::*;
+use uuid::Uuid;
+
+use crate::call::{Call, Fatal, SEE, TIMED_OUT, TOPIC_AUTHORIZATION_FAILED, owned, text, why};
+use crate::configs;
+
+const TOPIC_ALREADY_EXISTS: Code = Code(36);
+const INVALID_PARTITIONS: Code = Code(37);
+const INVALID_REPLICATION_FACTOR: Code = Code(38);
+const POLICY_VIOLATION: Code = Code(44);
+
+/// Whether clients create a topic by using it, and the partitions of one that is created without a number.
+pub(crate) fn defaults(call: &Call) -> (bool, i32) {
+    let policy = call.service.db.store().placement().and_then(|placement| placement.known_policy());
+    policy
+        .map_or((true, 1), |policy| (policy.kafka_auto_create_topics, policy.kafka_default_partitions as i32))
+}
+
+/// With `only_validates`, the statement is rolled back.
+pub(crate) async fn define(call: &Call, statement: String, only_validates: bool) -> Result<()> {
+    let user = call.catalog.roles.name(call.role, None).unwrap_or_default().to_owned();
+    let script = if only_validates { format!("BEGIN; {statement}; ROLLBACK") } else { statement };
+    let done = (call.service.definitions)(user, call.service.database.clone(), script).await;
+    done.map_err(|error| {
+        let code = match error.sqlstate.code() {
+            "42501" => TOPIC_AUTHORIZATION_FAILED,
+            "42P07" => TOPIC_ALREADY_EXISTS,
+            "42P01" => Code::UNKNOWN_TOPIC_OR_PARTITION,
+            "22023" => Code::INVALID_CONFIG,
+            "2BP01" | "54000" => POLICY_VIOLATION,
+            _ => return Error::Store(isochrone_kv::Error::Unavailable(error.message.to_string())),
+        };
+        code.because(error.message.to_string())
+    })
+}
+
+/// `name = 'value', ..` of settings that were checked.
+pub(crate) fn assignments<'a>(settings: impl Iterator<Item = &'a (String, String)>) -> String {
+    Vec::from_iter(settings.map(|(name, value)| format!("{} = {}", quoted(name), quote_literal(value))))
+        .join(", ")
+}
+
+/// -1 stands for the default number of partitions. Returns the number.
+pub(crate) async fn create(
+    call: &Call,
+    name: &str,
+    partitions: i32,
+    settings: &[(String, String)],
+    only_validates: bool,
+) -> Result<i32> {
+    isochrone_topics::check_name(name)?;
+    Config::parse(settings)?;
+    let partitions = if partitions == -1 { defaults(call).1 } else { partitions };
+    if !(1..=PARTITIONS_MAX).contains(&partitions) {
+        return Err(INVALID_PARTITIONS.because(format!("a topic has 1 to {PARTITIONS_MAX} partitions")));
+    }
+    let all = assignments([("partitions".into(), partitions.to_string())].iter().chain(settings));
+    define(call, format!("CREATE TOPIC {} WITH ({all})", quote_literal(name)), only_validates)
+        .await
+        .map(|()| partitions)
+}
+
+async fn create_one(call: &Call, asked: CreatableTopic, only_validates: bool) -> CreatableTopicResult {
+    let settings = Vec::from_iter(
+        asked.configs.iter().filter_map(|config| Some((owned(&config.name), owned(config.value.as_ref()?)))),
+    );
+    let partitions =
+        if asked.assignments.is_empty() { asked.num_partitions } else { asked.assignments.len() as i32 };
+    let made = match asked.replication_factor {
+        -1 | 1.. => create(call, &asked.name, partitions, &settings, only_validates).await,
+        _ => Err(INVALID_REPLICATION_FACTOR.because("the replication factor must be positive, or -1")),
+    };
+    let mut result = message!(CreatableTopicResult {
+        error_code: call.code(&made, TIMED_OUT),
+        error_message: why(&made),
+        name: asked.name
+    });
+    if let Ok(partitions) = made {
+        let now = call.service.db.catalog().current().of(call.catalog.database);
+        let config = |(name, value, config_source)| {
+            message!(CreatableTopicConfigs { name, value: Some(value), config_source })
+        };
+        result.topic_id = now.topic(&result.name).map_or(Uuid::nil(), |table| call.id_of(table));
+        (result.num_partitions, result.replication_factor) = (partitions, 1);
+        result.configs = Some(configs::effective(&settings).map(config).collect());
+    }
+    result
+}
+
+pub(crate) async fn create_topics(
+    call: &Call,
+    request: CreateTopicsRequest,
+) -> std::result::Result<CreateTopicsResponse, Fatal> {
+    let mut topics = Vec::new();
+    for asked in request.topics {
+        call.charge(configs::TOPIC_BYTES)?;
+        topics.push(create_one(call, asked, request.validate_only).await);
+    }
+    Ok(message!(CreateTopicsResponse { topics }))
+}
+
+pub(crate) async fn delete_topics(
+    call: &Call,
+    request: DeleteTopicsRequest,
+) -> std::result::Result<DeleteTopicsResponse, Fatal> {
+    let named = request.topic_names.into_iter().map(|name| (Some(name), Uuid::nil()));
+    let mut responses = Vec::new();
+    for (name, id) in
+        Vec::from_iter(named.chain(request.topics.into_iter().map(|topic| (topic.name, topic.topic_id))))
+    {
+        call.charge(size_of::<DeletableTopicResult>())?;
+        let table = call.table(name.as_ref().map_or("", |name| name.as_str()), id, SEE);
+        let (name, topic_id) =
+            table.as_ref().map_or((name, id), |table| (Some(text(&table.name).into()), call.id_of(table)));
+        let dropped =
+            async { define(call, format!("DROP TOPIC {}", quote_literal(&table?.name)), false).await }.await;
+        responses.push(message!(DeletableTopicResult {
+            name,
+            topic_id,
+            error_code: call.code(&dropped, TIMED_OUT),
+            error_message: why(&dropped)
+        }));
+    }
+    Ok(message!(DeleteTopicsResponse { responses }))
+}
+
+pub(crate) async fn create_partitions(
+    call: &Call,
+    request: CreatePartitionsRequest,
+) -> std::result::Result<CreatePartitionsResponse, Fatal> {
+    let mut results = Vec::new();
+    for asked in request.topics {
+        let grown = async {
+            let topic = call.topic(&asked.name, SEE)?;
+            if !(topic.partitions + 1..=PARTITIONS_MAX).contains(&asked.count) {
+                return Err(INVALID_PARTITIONS.because(format!(
+                    "the topic has {} partitions, and can only get more, up to {PARTITIONS_MAX}",
+                    topic.partitions
+                )));
+            }
+            define(
+                call,
+                format!("ALTER TOPIC {} SET (partitions = {})", quote_literal(&topic.name), asked.count),
+                request.validate_only,
+            )
+            .await
+        }
+        .await;
+        results.push(message!(CreatePartitionsTopicResult {
+            name: asked.name,
+            error_code: call.code(&grown, TIMED_OUT),
+            error_message: why(&grown)
+        }));
+    }
+    Ok(message!(CreatePartitionsResponse { results }))
+}
+
+pub(crate) async fn delete_records(
+    call: &Call,
+    request: DeleteRecordsRequest,
+) -> std::result::Result<DeleteRecordsResponse, Fatal> {
+    let mut topics = Vec::new();
+    for asked in request.topics {
+        let (topic, mut partitions) = (call.topic(&asked.name, "d"), Vec::new());
+        for asked in asked.partitions {
+            let start = async {
+                let before = match asked.offset {
+                    -1 => None,
+                    offset @ 0.. => Some(offset),
+                    _ => return Err(Code::OFFSET_OUT_OF_RANGE.into()),
+                };
+                call.partition(&topic, asked.partition_index)?.delete_records(before).await
+            }
+            .await;
+            if let (Ok(topic), Ok(start)) = (&topic, &start) {
+                let (user, place) = (
+                    call.catalog.roles.name(call.role, None).unwrap_or_default(),
+                    [asked.partition_index.into(), *start].map(|n: i64| n.to_string()),
+                );
+                call.service.security.audit(
+                    "delete_records",
+                    &[("user", user), ("topic", &topic.name), ("partition", &place[0]), ("start", &place[1])],
+                );
+            }
+            let error_code = call.code(&start, TIMED_OUT);
+            partitions.push(message!(DeleteRecordsPartitionResult {
+                partition_index: asked.partition_index,
+                error_code,
+                low_watermark: start.unwrap_or(-1)
+            }));
+        }
+        topics.push(message!(DeleteRecordsTopicResult { name: asked.name, partitions }));
+    }
+    Ok(message!(DeleteRecordsResponse { topics }))
+}

@@ -1,0 +1,49 @@
+//! Kafka's protocol, served from [`isochrone_topics`].
+//!
+//!     connection   requests in, responses out, in one order
+//!     frame        their bounds
+//!     handshake    the requests of a login
+//!     login        who a client is
+//!     api          the calls and versions that are served, each handed to its module
+//!     produce, fetch, metadata, groups, offsets, transactions, admin, configs
+//!     service      what the connections of a port share, and its background work
+//!
+//! Any node serves any partition, so no call is refused because a leader has moved. A log is never truncated, so
+//! every partition has the leader epoch 0 for ever.
+//!
+//! How it fails: a request that cannot be read, or has no room in the memory budget, closes its connection, and so
+//! does every request at a node that has lost contact with the cluster. Clients then try another node.
+//!
+//! This crate knows no SQL engine: the server runs the statements that define topics ([`Definitions`]).
+#![forbid(unsafe_code)]
+
+/// A message of the protocol with these fields, and the defaults of the others.
+macro_rules! message {
+    ($name:path { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
+        let mut message = <$name>::default();
+        $(message.$field = message!(@value $field $($value)?);)*
+        message
+    }};
+    (@value $field:ident) => { $field };
+    (@value $field:ident $value:expr) => { $value };
+}
+
+mod admin;
+mod api;
+mod call;
+mod configs;
+mod connection;
+mod fetch;
+mod frame;
+mod groups;
+mod handshake;
+mod login;
+mod metadata;
+pub mod metrics;
+mod offsets;
+mod produce;
+mod service;
+mod transactions;
+
+pub use api::{API_VERSIONS, check_request};
+pub use service::{Definitions, Service};

@@ -1,0 +1,153 @@
+//! What the connections of a port share, and its background work.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use isochrone_catalog::CatalogSnapshot;
+use isochrone_catalog::database::Database;
+use isochrone_kv::BoxFuture;
+use isochrone_net::Security;
+use isochrone_topics::{Broker, Topics, offsets};
+use tokio::sync::Semaphore;
+
+/// Between two rounds of the background work, and before the first that has succeeded.
+const ROUND_EVERY: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// So many rounds lie between two measurements of the groups' lag, and between two removals of unused ids.
+const LAG_ROUNDS: u64 = 3;
+const CLEANING_ROUNDS: u64 = 720;
+/// Pairs of a group and a topic that get a series of the metric.
+const LAG_SERIES_MAX: usize = 1_000;
+
+/// Runs statements in a session of a role in a database, both given by name.
+pub type Definitions = Box<
+    dyn Fn(String, String, String) -> BoxFuture<'static, Result<(), isochrone_types::Error>> + Send + Sync,
+>;
+
+/// See the module.
+pub struct Service {
+    pub(crate) db: Arc<Database>,
+    /// The name of the database whose topics it serves.
+    pub(crate) database: String,
+    /// Where clients reach it.
+    pub(crate) address: (String, u16),
+    pub(crate) security: Arc<Security>,
+    pub(crate) definitions: Definitions,
+    /// Passwords are hashed one at a time.
+    pub(crate) hashing: Semaphore,
+}
+
+/// What the background work keeps between its rounds.
+#[derive(Default)]
+struct Rounds {
+    number: u64,
+    /// The oid of the database for which the port was announced.
+    announced: Option<u32>,
+    coordinates: bool,
+    lags: BTreeMap<(String, String), i64>,
+}
+
+impl Service {
+    /// `address` is the host and the port that clients are told.
+    pub fn new(
+        db: Arc<Database>,
+        database: String,
+        address: (String, u16),
+        security: Arc<Security>,
+        definitions: Definitions,
+    ) -> Arc<Service> {
+        Arc::new(Service { db, database, address, security, definitions, hashing: Semaphore::new(1) })
+    }
+
+    /// The present catalog of its database. An error says why nothing can be served.
+    pub(crate) async fn catalog(&self) -> Result<(Arc<CatalogSnapshot>, Arc<Topics>), String> {
+        self.db.settle().await.map_err(|error| error.message.to_string())?;
+        let (root, topics) =
+            (self.db.catalog().current(), self.db.topics().map_err(|error| error.message.to_string())?);
+        let named = || root.databases().find(|(name, _)| ***name == *self.database).map(|(_, oid)| oid);
+        let oid = (self.database == self.db.name()).then_some(root.database).or_else(named);
+        Ok((
+            root.of(oid.ok_or_else(|| format!("database \"{}\" does not exist", self.database))?),
+            topics.clone(),
+        ))
+    }
+
+    pub(crate) fn broker(&self, database: u32) -> Broker {
+        Broker {
+            node: self.db.store().node().0,
+            host: self.address.0.clone(),
+            port: self.address.1.into(),
+            database,
+        }
+    }
+
+    /// Announces the port, and looks after the groups while this node coordinates them. It never ends.
+    pub async fn run(&self) {
+        let mut rounds = Rounds::default();
+        loop {
+            if let Err(why) = self.round(&mut rounds).await {
+                tracing::debug!(why, "the background work of the Kafka port will be repeated");
+            }
+            self.db.timer().sleep(if rounds.announced.is_some() { ROUND_EVERY } else { RETRY_PAUSE }).await;
+        }
+    }
+
+    async fn round(&self, rounds: &mut Rounds) -> Result<(), String> {
+        let (catalog, topics) = self.catalog().await?;
+        let (database, number) = (catalog.database, rounds.number);
+        rounds.number += 1;
+        let work = async {
+            if rounds.announced != Some(database) {
+                topics.announce(Some(self.broker(database))).await?;
+                rounds.announced = Some(database);
+            }
+            topics.brokers(database).await?;
+            let coordinates = topics.coordinates(database);
+            // The lead may have left and come back between two rounds.
+            if coordinates && (!rounds.coordinates || number.is_multiple_of(CLEANING_ROUNDS / 60)) {
+                topics.resume_groups(database).await?;
+            }
+            rounds.coordinates = coordinates;
+            if number.is_multiple_of(LAG_ROUNDS) {
+                let lags = if coordinates { lags(&catalog, &topics).await? } else { BTreeMap::new() };
+                export_lags(&mut rounds.lags, lags);
+            }
+            if coordinates && number.is_multiple_of(CLEANING_ROUNDS) {
+                topics.forget_transactions(database).await?;
+            }
+            Ok(())
+        };
+        work.await.map_err(|error: isochrone_topics::Error| error.to_string())
+    }
+}
+
+/// By group and topic.
+async fn lags(
+    catalog: &CatalogSnapshot,
+    topics: &Topics,
+) -> isochrone_topics::Result<BTreeMap<(String, String), i64>> {
+    let mut lags = BTreeMap::new();
+    for topic in Vec::from_iter(catalog.topics().filter_map(|table| table.as_topic())) {
+        for (group, partition, offset) in offsets::of_topic(&mut *topics.reader(), &topic).await? {
+            let log = topics.partition(&topic, partition)?.log().await?;
+            *lags.entry((group, topic.name.clone())).or_default() +=
+                log.end - offset.next.clamp(log.start, log.end);
+        }
+    }
+    Ok(lags)
+}
+
+/// A series cannot be removed, so one that is no longer measured becomes 0.
+fn export_lags(exported: &mut BTreeMap<(String, String), i64>, lags: BTreeMap<(String, String), i64>) {
+    exported.values_mut().for_each(|lag| *lag = 0);
+    for (names, lag) in lags {
+        if exported.len() < LAG_SERIES_MAX || exported.contains_key(&names) {
+            exported.insert(names, lag);
+        }
+    }
+    for ((group, topic), lag) in exported {
+        metrics::gauge!(crate::metrics::LAG, "group" => group.clone(), "topic" => topic.clone())
+            .set(*lag as f64);
+    }
+}
