@@ -368,6 +368,9 @@ async fn work(world: &Arc<World>, node: &Arc<Node>, life: u64, state: &State) ->
         sleep(isochrone_node::cluster::liveness::RENEW_EVERY).await;
     }
     start_serving_tasks(world, node, life);
+    if world.options.workloads.contains(&crate::options::Workload::Topics) {
+        workload::topics::start_background_tasks(gateway);
+    }
     at("has clients");
     if world.phase() <= Phase::Chaos {
         workload::load(world, gateway, life).await?;

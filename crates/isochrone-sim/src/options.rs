@@ -273,6 +273,8 @@ pub enum Workload {
     Bookings,
     /// The keys of etcd's API are written, read, watched and compacted, and leases are held.
     Keys,
+    /// Records are produced, published, fetched and consumed, also in Kafka's transactions and from a table.
+    Topics,
 }
 
 impl Workload {
@@ -286,6 +288,7 @@ impl Workload {
         (Workload::Catalog, "catalog"),
         (Workload::Bookings, "bookings"),
         (Workload::Keys, "keys"),
+        (Workload::Topics, "topics"),
     ];
 
     /// Its name on the command line.
@@ -532,9 +535,12 @@ impl Options {
         let random = SplitMix64::split(seed, "options");
         let mut options = Options { nodes, seconds, ..Options::quiet(seed) };
         let picked = Workload::ALL.iter().map(|(w, _)| *w).filter(|w| match w {
-            Workload::Log | Workload::Sequence | Workload::Catalog | Workload::Bookings | Workload::Keys => {
-                SplitMix64::split(seed, w.name()).below(3) == 0
-            }
+            Workload::Log
+            | Workload::Sequence
+            | Workload::Catalog
+            | Workload::Bookings
+            | Workload::Keys
+            | Workload::Topics => SplitMix64::split(seed, w.name()).below(3) == 0,
             _ => random.below(2) == 0,
         });
         options.workloads = picked.filter(|w| wanted.workloads.contains(w)).collect();

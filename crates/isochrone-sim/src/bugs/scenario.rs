@@ -69,10 +69,12 @@ pub enum Scenario {
     Restarts,
     /// Clients of etcd's API, while leaders move, die and are cut off, calls come again, and replicas move.
     Keys,
+    /// Clients of topics, under the same faults.
+    Topics,
 }
 
 impl Scenario {
-    pub(super) const ALL: [Scenario; 30] = [
+    pub(super) const ALL: [Scenario; 31] = [
         Scenario::Cluster,
         Scenario::Contention,
         Scenario::Registers,
@@ -103,6 +105,7 @@ impl Scenario {
         Scenario::SmallLimits,
         Scenario::Restarts,
         Scenario::Keys,
+        Scenario::Topics,
     ];
 
     /// The run of a seed.
@@ -142,6 +145,9 @@ impl Scenario {
                 ]),
                 ..cluster
             },
+            Scenario::Topics => {
+                Options { workloads: BTreeSet::from([Workload::Topics]), ..Scenario::Keys.options(seed) }
+            }
             Scenario::Sums => Options { accounts: 300, seconds: 10, ..cluster },
             Scenario::IndexBuilds => Options {
                 clients: 2,

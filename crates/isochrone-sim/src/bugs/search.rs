@@ -88,6 +88,15 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("record-not-checked-again", Scenario::Swarm),
     ("recovery-commits-at-first-p", Scenario::Swarm),
     ("validation-ignores-prepares", Scenario::Swarm),
+    ("aborted-range-forgotten", Scenario::Topics),
+    ("change-position-not-checked", Scenario::Topics),
+    ("consume-does-not-take-turns", Scenario::Topics),
+    ("inbox-cursor-not-checked", Scenario::Topics),
+    ("inbox-in-key-order", Scenario::Topics),
+    ("offset-commit-ignores-generation", Scenario::Topics),
+    ("repeated-produce-appended-again", Scenario::Topics),
+    ("sequence-gap-accepted", Scenario::Topics),
+    ("stable-offset-ignored", Scenario::Topics),
 ];
 
 /// The scenario that shows a bug, if it has one.

@@ -16,6 +16,7 @@ mod register;
 pub(crate) mod sequence;
 mod split;
 pub(crate) mod sql;
+pub(crate) mod topics;
 mod transfers;
 
 use std::future::Future;
@@ -55,6 +56,7 @@ pub(crate) struct Books {
     catalog: catalog::Book,
     bookings: bookings::Book,
     keys: keys::Book,
+    topics: topics::Book,
     /// How many workloads are set up, in the order of [`Workload::ALL`]; the user's own comes last.
     set_up: AtomicUsize,
 }
@@ -91,6 +93,7 @@ impl Books {
             catalog: catalog::Book::default(),
             bookings: bookings::Book::default(),
             keys: keys::Book::default(),
+            topics: topics::Book::default(),
             set_up: AtomicUsize::new(0),
         }
     }
@@ -111,6 +114,7 @@ impl Books {
         sum += self.catalog.counts();
         sum += *self.bookings.counts();
         sum += self.keys.counts();
+        sum += self.topics.counts();
         sum
     }
 }
@@ -220,6 +224,7 @@ pub(crate) async fn load(world: &Arc<World>, node: &Arc<Gateway>, life: u64) -> 
                 tasks.push(Box::pin(keys::historian(world.clone(), node.clone(), life)));
                 tasks.push(Box::pin(keys::watcher(world.clone(), node.clone(), life)));
             }
+            Workload::Topics => tasks.push(Box::pin(topics::clients(world.clone(), node.clone(), life))),
             Workload::Sequence => {
                 for id in 0..world.options.clients {
                     tasks.push(Box::pin(sequence::client(world.clone(), node.clone(), life, id)));
@@ -301,7 +306,7 @@ async fn set_up_all(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found
                 }
                 Workload::Catalog => catalog::set_up(node).await?,
                 Workload::Bookings => bookings::set_up(world, node).await?,
-                Workload::Keys => {}
+                Workload::Keys | Workload::Topics => {}
                 Workload::Sequence => sequence::set_up(node).await?,
                 Workload::Register => register::set_up(world, node).await?,
             }
@@ -348,6 +353,10 @@ pub(crate) async fn settle(
         at("puts a key of etcd's API, and waits for its leases to end");
         keys::check(world, node).await?;
     }
+    if is_there(world, Workload::Topics) {
+        at("publishes to a topic");
+        topics::settle(world, node).await?;
+    }
     if world.options.rate(Fault::Guests) > 0 {
         at("writes what guests wrote");
         guests::touch_all(node).await?;
@@ -384,6 +393,9 @@ pub(crate) async fn last_checks(world: &Arc<World>, node: &Arc<Gateway>) -> Resu
     }
     if is_there(world, Workload::Keys) {
         keys::check(world, node).await?;
+    }
+    if is_there(world, Workload::Topics) {
+        topics::last_checks(world, node).await?;
     }
     if is_there(world, Workload::Bookings) {
         bookings::check(world, node).await?;

@@ -52,6 +52,9 @@ fn some_key(node: &Gateway, random: &SplitMix64) -> Result<Option<Key>, Found> {
     let snapshot = node.engine.snapshot();
     let found = mvcc::scan_at(&snapshot, &meta.range, Timestamp::MAX, false).nth(row).transpose();
     let Some(found) = found.map_err(|e| e.to_string())? else { return Ok(None) };
+    if let Some(partition) = keyspace::partition_of(&found.key) {
+        return Ok(Some(partition.to_vec()));
+    }
     let mut key = found.key.to_vec();
     if between {
         key.push(0);
