@@ -48,17 +48,22 @@ need() {
   done
 }
 
-install_packages() {
+# install_debian PACKAGE..
+install_debian() {
   local package missing=()
   if [ "$(id -u)" != 0 ] || ! have apt-get; then return 0; fi
-  for package in postgresql-15 postgresql-client-15 nftables iproute2 e2fsprogs util-linux mount procps perl \
-    strace xz-utils chromium python3 python3-venv python3-psycopg valgrind shellcheck prometheus \
-    prometheus-postgres-exporter etcd-server etcd-client python3-etcd3 python3-grpcio python3-protobuf; do
+  for package; do
     [ "$(dpkg-query -Wf '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing+=("$package")
   done
   [ "${#missing[@]}" != 0 ] || return 0
   apt-get update -qq &&
     DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "${missing[@]}" >/dev/null
+}
+
+install_packages() {
+  install_debian postgresql-15 postgresql-client-15 nftables iproute2 e2fsprogs util-linux mount procps perl \
+    strace xz-utils chromium python3 python3-venv python3-psycopg valgrind shellcheck prometheus \
+    prometheus-postgres-exporter etcd-server etcd-client python3-etcd3 python3-grpcio python3-protobuf
 }
 
 # install_cargo_tool NAME VERSION: conda-forge's build saves about ten minutes of compiling.

@@ -1,0 +1,253 @@
+"""The SQL that debezium.py runs on PostgreSQL and on Isochrone.
+
+It leaves out what Debezium gets wrong or cannot do: a domain over an enum, a negative scale, fractions in an
+array of timetz, and a deletion under REPLICA IDENTITY USING INDEX.
+"""
+
+from itertools import zip_longest
+
+# Each type is a column of the table `types`, and these are its values.
+VALUES: dict[str, list[str]] = {
+    "bool": ["t", "f"],
+    "int2": ["1", "-32768", "32767"],
+    "int4": ["1", "-2147483648", "2147483647"],
+    "int8": ["1", "-9223372036854775808", "9223372036854775807"],
+    "oid": ["1", "4294967295"],
+    "float4": ["1.1", "-3.4e38", "NaN", "Infinity", "-Infinity", "0", "1e-30", "100"],
+    "float8": ["1.1", "-1.7e308", "NaN", "Infinity", "-Infinity", "0", "1e-300", "100"],
+    "numeric": ["1.50", "-128", "0", "128", "-123456789012345678901234567890.0123", "NaN", "100", "0.00"],
+    "numeric(10,2)": ["1.5", "-1.28", "0", "1.28", "-99999999.99", "NaN", "-1.29", "-2.56"],
+    "numeric(30)": ["1", "-999999999999999999999999999999"],
+    "money": ["1.5", "-1234.56", "0", "92233720368547758.07"],
+    "text": ["tea", "", 'a"b\\c\n\t\x01é😀'],
+    "varchar(10)": ["tea "],
+    "char(5)": ["tea"],
+    "name": ["tea"],
+    '"char"': ["t"],
+    "citext": ["Tea"],
+    "bytea": ["\\x00ff10", ""],
+    "uuid": ["A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11"],
+    "json": ['{"b": 1,  "a": [null]}', "null"],
+    "jsonb": ['{"b": 1,  "a": [null]}', "null"],
+    "date": [
+        "2024-02-29",
+        "1969-12-31",
+        "0001-01-01",
+        "infinity",
+        "-infinity",
+        "0044-03-15 BC",
+        "12345-01-01",
+    ],
+    "time": ["12:34:56.789012", "00:00", "24:00"],
+    "time(0)": ["12:34:56", "24:00"],
+    "time(3)": ["12:34:56.789"],
+    "time(4)": ["12:34:56.7891"],
+    "timetz": ["12:34:56.789+02", "00:00+05:30", "23:00-08", "12:00:00.000001+00"],
+    "timetz(2)": ["12:34:56.7+02", "12:34:56+02"],
+    "timestamp": [
+        "2024-02-29 12:34:56.789012",
+        "1969-12-31 23:59:59.5",
+        "infinity",
+        "-infinity",
+        "0044-03-15 BC",
+    ],
+    "timestamp(0)": ["2024-02-29 12:34:56", "1900-01-01"],
+    "timestamp(3)": ["2024-02-29 12:34:56.789", "1969-12-31 23:59:59.999", "infinity", "-infinity"],
+    "timestamp(4)": ["2024-02-29 12:34:56.7891"],
+    "timestamptz": [
+        "2024-02-29 12:34:56.78+02",
+        "1900-01-01 00:00Z",
+        "infinity",
+        "-infinity",
+        "0044-03-15 00:00Z BC",
+        "12345-01-01 00:00Z",
+    ],
+    "timestamptz(0)": ["2024-02-29 12:34:56+02"],
+    "timestamptz(3)": ["2024-02-29 12:34:56.7+02", "2024-02-29 12:34:56+02"],
+    "interval": [
+        "1 year 2 mons 3 days 04:05:06.789",
+        "-1 mon",
+        "0",
+        "-1 day +0.000001 sec",
+        "100 years",
+        "-1.5 sec",
+    ],
+    "inet": ["192.168.0.1", "::1/64"],
+    "cidr": ["10.0.0.0/8"],
+    "macaddr": ["08:00:2b:01:02:03"],
+    "macaddr8": ["08:00:2b:01:02:03:04:05"],
+    "bit(1)": ["1", "0"],
+    "bit(10)": ["1000000011", "0000000001", "0000000000"],
+    "varbit": ["1000000011", "1", "0", "", "0000000001"],
+    "varbit(1)": ["1", "0"],
+    "varbit(20)": ["101", "1000000011"],
+    "mood": ["sad", "so, so"],
+    "positive": ["7"],
+    "price": ["1.5"],
+    "moment": ["2024-02-29 12:34:56.789"],
+    "int4range": ["[1,5]", "empty"],
+    "int8range": ["(,5)"],
+    "numrange": ["[1.5,2.50)"],
+    "daterange": ["[2024-01-01,2024-02-01)"],
+    "tsrange": ["[2024-01-01 10:00,2024-02-01)"],
+    "tstzrange": ["[2024-01-01 10:00+02,)"],
+    "hstore": ['a=>1, bb=>NULL, "c d"=>"\\""', ""],
+    "ltree": ["a.b.c"],
+    "point": ["(1.5,-2)"],
+    "tsvector": ["a:1 fat:2 cat"],
+    "bool[]": ["{t,NULL}"],
+    "int2[]": ["{1}"],
+    "int4[]": ["{1,NULL,-3}", "{}", "[0:1]={1,2}"],
+    "int8[]": ["{1}"],
+    "oid[]": ["{1}"],
+    "float4[]": ["{1.5}"],
+    "float8[]": ["{1.5,NaN}"],
+    "numeric[]": ["{1.50,NULL}"],
+    "numeric(10,2)[]": ["{1.5,NULL}"],
+    "text[]": ['{a,"b c",NULL}'],
+    "varchar(10)[]": ["{a}"],
+    "char(3)[]": ["{a}"],
+    "bytea[]": ['{"\\\\x00ff"}'],
+    "uuid[]": ["{a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11}"],
+    "json[]": ['{"[1,  2]"}'],
+    "jsonb[]": ['{"[1,  2]"}'],
+    "date[]": ["{2024-02-29}"],
+    "time[]": ["{12:34:56.789}"],
+    "time(3)[]": ["{12:34:56.789}"],
+    "timetz[]": ["{12:34:56+02}"],
+    "timestamp[]": ['{"2024-02-29 12:34:56.789012"}'],
+    "timestamp(3)[]": ['{"2024-02-29 12:34:56.789"}'],
+    "timestamptz[]": ['{"2024-02-29 12:34:56.78+02"}'],
+    "inet[]": ["{192.168.0.1}"],
+    "int4range[]": ['{"[1,5)"}'],
+    "mood[]": ["{sad,ok}"],
+    "interval[]": ["{1 day}"],
+    "money[]": ["{1.5}"],
+    "citext[]": ["{Tea}"],
+    "int4multirange": ["{[1,5)}"],
+    "pg_lsn": ["1/2"],
+    "box": ["(1,1),(0,0)"],
+    "pair": ["(1,a)"],
+}
+
+# The columns of the table `defaults`.
+DEFAULTS = [
+    "int DEFAULT 7",
+    "text DEFAULT NULL",
+    "serial",
+    "bigint GENERATED BY DEFAULT AS IDENTITY",
+    "int GENERATED ALWAYS AS (id * 2) STORED",
+    "int NOT NULL DEFAULT -7",
+    "int NOT NULL DEFAULT 1 + 2",
+    "int8 NOT NULL DEFAULT 7",
+    "bool NOT NULL DEFAULT true",
+    "float8 NOT NULL DEFAULT 1.5",
+    "numeric(10,2) NOT NULL DEFAULT 1.5",
+    "numeric NOT NULL DEFAULT 1.5",
+    "text NOT NULL DEFAULT 'tea'",
+    "text NOT NULL DEFAULT lower('TEA')",
+    "varchar(10) NOT NULL DEFAULT 'tea'::varchar",
+    "mood NOT NULL DEFAULT 'ok'",
+    "jsonb NOT NULL DEFAULT '{}'",
+    "jsonb NOT NULL DEFAULT jsonb_build_array()",
+    "bytea NOT NULL DEFAULT 'a'",
+    "uuid NOT NULL DEFAULT 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'",
+    "date NOT NULL DEFAULT '2024-02-29'",
+    "time NOT NULL DEFAULT '12:00'",
+    "timestamp NOT NULL DEFAULT '2024-02-29 12:00'",
+    "timestamptz NOT NULL DEFAULT '2024-02-29 12:00Z'",
+    "interval NOT NULL DEFAULT '1 day'",
+    "inet NOT NULL DEFAULT '::1'",
+    "int[] NOT NULL DEFAULT '{1}'",
+]
+
+
+def insert_types(first_id: int) -> list[str]:
+    """Rows with all of `VALUES`, and a last one of NULLs."""
+    rows = [*zip_longest(*VALUES.values()), [None]]
+    literals = [["NULL" if value is None else f"'{value}'" for value in row] for row in rows]
+    return [f"INSERT INTO types VALUES ({id}, {', '.join(row)})" for id, row in enumerate(literals, first_id)]
+
+
+def columns(definitions: list[str]) -> str:
+    """Each column is named after its definition."""
+    return ", ".join('"{}" {}'.format(each.replace('"', ""), each) for each in definitions)
+
+
+TABLES = {
+    "types": f"id int PRIMARY KEY, {columns(list(VALUES))}",
+    "defaults": f"id int PRIMARY KEY, {columns(DEFAULTS)}",
+    "plain": "id int PRIMARY KEY, item text, n int NOT NULL",
+    "required": """id serial PRIMARY KEY, a text NOT NULL, b bool NOT NULL, c float8 NOT NULL,
+        d numeric(10,2) NOT NULL, e numeric NOT NULL, f date NOT NULL, g timestamp NOT NULL,
+        h timestamptz NOT NULL, i uuid NOT NULL, j jsonb NOT NULL, k bytea NOT NULL, l int[] NOT NULL,
+        m mood NOT NULL, n time NOT NULL, o timetz NOT NULL, p interval NOT NULL, q money NOT NULL,
+        r bit(3) NOT NULL, s inet NOT NULL, t hstore NOT NULL, u point NOT NULL,
+        v timestamptz NOT NULL DEFAULT now(), w uuid NOT NULL DEFAULT gen_random_uuid(),
+        x date NOT NULL DEFAULT CURRENT_DATE, y timestamp NOT NULL DEFAULT CURRENT_TIMESTAMP""",
+    "whole": "id int PRIMARY KEY, item text, n int NOT NULL",
+    "composite": "a int, item text, b text, PRIMARY KEY (b, a)",
+    "keyless": "a int, item text",
+    "indexed": "id int PRIMARY KEY, code int NOT NULL UNIQUE, item text",
+    "1st-table": "id int PRIMARY KEY",
+}
+
+# Before the topics exist.
+SETUP = [
+    *(f"CREATE EXTENSION {name}" for name in ("citext", "hstore", "ltree")),
+    "CREATE TYPE mood AS ENUM ('sad', 'ok', 'so, so')",
+    "CREATE TYPE pair AS (a int, b text)",
+    "CREATE DOMAIN positive AS int CHECK (VALUE > 0)",
+    "CREATE DOMAIN price AS numeric(10,2)",
+    "CREATE DOMAIN moment AS timestamp(3)",
+    *(f'CREATE TABLE "{name}" ({definition})' for name, definition in TABLES.items()),
+    "ALTER TABLE whole REPLICA IDENTITY FULL",
+    "ALTER TABLE keyless REPLICA IDENTITY FULL",
+    "ALTER TABLE indexed REPLICA IDENTITY USING INDEX indexed_code_key",
+    *insert_types(1),
+    "INSERT INTO defaults VALUES (1)",
+    "INSERT INTO plain VALUES (1, 'tea', 1)",
+    "INSERT INTO whole VALUES (1, 'tea', 1)",
+    "INSERT INTO composite VALUES (1, 'tea', 'x')",
+    "INSERT INTO keyless VALUES (1, 'tea')",
+]
+
+# Debezium asks the live catalog about a table, so it must have caught up before the next phase alters one.
+PHASES = [
+    [
+        *insert_types(101),
+        "INSERT INTO defaults VALUES (2)",
+        "INSERT INTO defaults VALUES (3, NULL)",
+        "DELETE FROM defaults WHERE id = 2",
+        """INSERT INTO required VALUES (DEFAULT, 'a', true, 1, 1, 1, '2024-02-29', '2024-02-29',
+            '2024-02-29 0:00Z', 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11', '1', 'a', '{1}', 'ok', '12:00',
+            '12:00Z', '1 day', '1', '101', '::1', 'a=>1', '(1,2)', '2024-02-29 0:00Z',
+            'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11', '2024-02-29', '2024-02-29')""",
+        "DELETE FROM required",
+        *(
+            statement
+            for table in ("plain", "whole")
+            for statement in (
+                f"INSERT INTO {table} VALUES (2, NULL, 2)",
+                f"UPDATE {table} SET item = 'rum' WHERE id = 1",
+                f"UPDATE {table} SET item = item WHERE id = 1",
+                f"UPDATE {table} SET id = 3 WHERE id = 1",
+                f"DELETE FROM {table} WHERE id = 3",
+            )
+        ),
+        "UPDATE composite SET item = 'rum'",
+        "UPDATE composite SET b = 'y'",
+        "DELETE FROM composite",
+        "UPDATE keyless SET a = 2",
+        "DELETE FROM keyless",
+        "INSERT INTO indexed VALUES (1, 10, 'tea')",
+        "UPDATE indexed SET item = 'rum'",
+        'INSERT INTO "1st-table" VALUES (1)',
+    ],
+    [
+        "ALTER TABLE plain ADD COLUMN added int DEFAULT 5",
+        "UPDATE plain SET n = 3",
+        "INSERT INTO plain VALUES (4, 'tea', 4, 4)",
+    ],
+    ["ALTER TABLE plain DROP COLUMN item", "INSERT INTO plain VALUES (5, 5, 5)", "TRUNCATE plain"],
+]
