@@ -24,7 +24,7 @@ use crate::sequence::SequenceChange;
 use crate::trigger::refuse_pending;
 use crate::types::before_drop_tables;
 use crate::view::with_dependents;
-use crate::{Action, DdlContext, foreign_key, wrong_kind};
+use crate::{Action, DdlContext, foreign_key, topic_source, wrong_kind};
 
 fn missing(ctx: &DdlContext<'_>, kind: &str, name: &Name) -> Error {
     if let Some(schema) = name.schema.as_ref().filter(|s| !ctx.names().has_schema(s)) {
@@ -102,6 +102,7 @@ pub(crate) async fn drop_relations(
         }
         let table = ctx.lock_table(oid).await?;
         ctx.state.deferred.refuse("DROP TABLE", &table, false)?;
+        topic_source::check_removal(ctx, "drop", &table, &going).await?;
         refuse_pending(ctx, oid)?;
         foreign_key::drop_referring(ctx, oid, &described(ctx, oid), cascade, |child, _| {
             !going.contains(&child)
@@ -260,6 +261,7 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
     while let Some(oid) = todo.pop_first() {
         let table = ctx.lock_table(oid).await?;
         ctx.state.deferred.refuse("TRUNCATE", &table, false)?;
+        topic_source::check_removal(ctx, "truncate", &table, &going).await?;
         for (child, _) in
             ctx.catalog().referring_to_rows(&table).into_iter().filter(|(child, _)| going.insert(child.oid))
         {

@@ -61,6 +61,7 @@ mod settings;
 pub mod temporary;
 mod text_search;
 mod topic;
+mod topic_source;
 mod trigger;
 mod tuning;
 mod types;
@@ -308,6 +309,7 @@ impl DdlContext<'_> {
         trigger::check_change(self, &table)?;
         view::check_change(self, &table)?;
         publication::check_change(self, &table)?;
+        topic_source::check_change(self, &table)?;
         partition::check_change(self, &table)?;
         hierarchy::rules::check(&table)?;
         self.write_table(table)

@@ -266,7 +266,6 @@ fn listing(
 
 /// 2BP01 if a column goes, or changes its type, that a publication names.
 pub(crate) fn check_change(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Result<(), Error> {
-    crate::topic::check_source(ctx, new)?;
     let Some(old) = ctx.table(new.oid).ok().filter(|_| !new.replication.listings.is_empty()) else {
         return Ok(());
     };

@@ -43,7 +43,8 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, statement: &AlterRelation) -
             crate::topic::alter(ctx, oid, actions).await?
         }
         Object::Table(oid) if takes_any || kind.word() == ctx.table(oid)?.kind() => {
-            crate::alter::run(ctx, oid, actions, statement.relation.only).await?
+            crate::alter::run(ctx, oid, actions, statement.relation.only).await?;
+            crate::topic_source::check_actions(ctx, oid, actions).await?
         }
         Object::Index(table, id) if takes_any || kind == ObjectKind::Index => {
             for action in actions {

@@ -13,7 +13,7 @@ use isochrone_syntax::ast::{CreateSchema, CreateTopic, ObjectChange, Parameter, 
 use isochrone_topics::{Config, PARTITIONS_MAX};
 use isochrone_types::{Error, SqlState};
 
-use crate::{Action, DdlContext, access, schema};
+use crate::{Action, DdlContext, access, schema, topic_source};
 
 /// The partitions of all topics of a database. Each node looks at all of them now and then.
 const ALL_PARTITIONS_MAX: i32 = 100_000;
@@ -25,25 +25,6 @@ pub(crate) fn refuse(table: &TableDescriptor) -> Result<(), Error> {
         .topic
         .as_ref()
         .map_or(Ok(()), |_| Err(error().with_detail("This operation is not supported for topics.")))
-}
-
-/// The table of a change topic stays logged.
-pub(crate) fn check_source(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Result<(), Error> {
-    if !table.replication.is_unlogged {
-        return Ok(());
-    }
-    let catalog = ctx.catalog();
-    let path = Vec::from_iter(catalog.partition_ancestors(table).map(|above| above.oid).chain([table.oid]));
-    let Some(topic) =
-        catalog.topics().find(|topic| topic.topic_source().is_some_and(|source| path.contains(&source)))
-    else {
-        return Ok(());
-    };
-    let message = format!(
-        "table \"{}\" cannot be unlogged, because topic \"{}\" holds its changes",
-        table.name, topic.name
-    );
-    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
 }
 
 /// SET, or with `reset` RESET. `is_new`: the topic is being made.
@@ -80,6 +61,10 @@ fn configure(
                 topic.partitions = partitions.ok_or_else(|| Error::invalid_parameter(invalid()))?;
             }
             ("schema", Some(value)) if topic.source.is_some() => topic.has_schema = flag(&name, value)?,
+            ("schema", _) => {
+                return Err(Error::invalid_parameter("only a change topic has the setting \"schema\""));
+            }
+            ("partitions", None) => return Err(Error::invalid_parameter("\"partitions\" cannot be reset")),
             _ => {
                 topic.settings.retain(|(other, _)| *other != name);
                 topic.settings.extend(value.clone().map(|value| (name, value)));
@@ -138,12 +123,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, statement: &CreateTopic) ->
     let source = statement.source.as_ref().map(|source| ctx.named(source)).transpose()?;
     if let Some(source) = &source {
         ctx.names().require_attribute("replication", "create a change topic")?;
-        if !ctx.subtree(source.oid).iter().all(|table| table.is_publishable()) {
-            return Err(Error::new(
-                SqlState::WRONG_OBJECT_TYPE,
-                format!("\"{}\" is not a logged table", source.name),
-            ));
-        }
+        ctx.subtree(source.oid).iter().try_for_each(|table| topic_source::check_table(table))?;
     }
     let mut topic = TopicDescriptor {
         partitions: 1,

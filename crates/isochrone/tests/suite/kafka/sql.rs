@@ -116,6 +116,40 @@ async fn a_change_topic_has_the_rows_and_then_each_change_also_after_a_kill() {
 }
 
 #[tokio::test]
+async fn no_definition_changes_rows_or_keys_behind_a_change_topic() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path());
+    let sql = server.connect().await;
+    check(
+        &sql,
+        "CREATE TABLE d (id int PRIMARY KEY DEFERRABLE); CREATE TOPIC d FOR TABLE d => 0A000
+        CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1); CREATE TOPIC t FOR TABLE t
+        ALTER TABLE t ALTER v TYPE bigint USING v + 1 => 55000
+        ALTER TABLE t ALTER id TYPE text => 55000
+        ALTER TABLE t RENAME id TO ident => 55000
+        ALTER TABLE t DROP CONSTRAINT t_pkey => 55000
+        ALTER TABLE t SET UNLOGGED => 55000
+        ALTER TABLE t ALTER id TYPE bigint USING id::bigint, ADD w text
+        ALTER TABLE t RENAME v TO value
+        CREATE TABLE p (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE p1 PARTITION OF p FOR VALUES IN (1)
+        CREATE TOPIC p FOR TABLE p
+        CREATE TABLE p2 PARTITION OF p FOR VALUES IN (2); INSERT INTO p VALUES (1), (2)
+        CREATE TABLE p3 (id int NOT NULL); INSERT INTO p3 VALUES (3)
+        ALTER TABLE p ATTACH PARTITION p3 FOR VALUES IN (3) => 55000
+        ALTER TABLE p DETACH PARTITION p1 => 55000
+        TRUNCATE p1 => 55000
+        DROP TABLE p1 => 55000
+        DELETE FROM p1; DELETE FROM p3
+        ALTER TABLE p ATTACH PARTITION p3 FOR VALUES IN (3)
+        INSERT INTO p VALUES (3)",
+    )
+    .await;
+    let events = "SELECT string_agg(value_text::jsonb ->> 'op', '') FROM topics.p";
+    until(&sql, events, "ccdc").await;
+    run(&sql, "DROP TABLE p1\nTRUNCATE p\nDROP TABLE p CASCADE").await;
+}
+
+#[tokio::test]
 async fn a_database_with_topics_is_copied_and_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path());
