@@ -86,7 +86,7 @@ impl Service {
                     send(writer, &head.frame(&message!(SaslHandshakeResponse { error_code, mechanisms }))?)
                         .await?;
                     if !is_offered {
-                        return Err("the SASL mechanism is not offered; PLAIN needs TLS".into());
+                        return Err(format!("the SASL mechanism is not {SCRAM}, or PLAIN within TLS"));
                     }
                     (sasl, is_bare) = (
                         Some(if mechanism == *SCRAM { Sasl::Scram } else { Sasl::Plain }),

@@ -44,6 +44,7 @@ struct Rounds {
     number: u64,
     /// The oid of the database for which the port was announced.
     announced: Option<u32>,
+    has_warned: bool,
     coordinates: bool,
     lags: BTreeMap<(String, String), i64>,
 }
@@ -88,6 +89,9 @@ impl Service {
         loop {
             if let Err(why) = self.round(&mut rounds).await {
                 tracing::debug!(why, "the background work of the Kafka port will be repeated");
+                if rounds.announced.is_none() && !std::mem::replace(&mut rounds.has_warned, true) {
+                    tracing::warn!(why, "the Kafka port serves nobody yet");
+                }
             }
             self.db.timer().sleep(if rounds.announced.is_some() { ROUND_EVERY } else { RETRY_PAUSE }).await;
         }

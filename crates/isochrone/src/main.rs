@@ -125,7 +125,7 @@ struct StartArgs {
     #[arg(long, value_name = "HOST:PORT", requires = "kafka")]
     advertise_kafka: Option<String>,
     /// The database whose topics --kafka serves.
-    #[arg(long, value_name = "NAME", default_value = "isochrone")]
+    #[arg(long, value_name = "NAME", default_value = "isochrone", requires = "kafka")]
     kafka_database: String,
     /// What other nodes are told to connect to, where that is not what --cluster says.
     #[arg(long, value_name = "HOST:PORT")]
