@@ -3,10 +3,11 @@
 
     ISOCHRONE_BIN=target/release/isochrone bench/kafka.py [--only produce|latency|publish] [--seconds 20]
 
-produce: batches of 1,000 random records of 1 KiB go to one node, against appends of that size with fdatasync.
-    The requests are prepared and not idempotent, because a client library would take a core for itself.
+produce: requests of 1,000 random records of 1 KiB go to one node, against appends of that size with fdatasync.
+    They hold one batch, and then one for each of 50 partitions. They are prepared and not idempotent, because a
+    client library would take a core for itself.
 latency: 500 records a second pass from a producer to a consumer through three nodes.
-publish: pgbench on one node runs INSERT and publish against two INSERTs, in turns.
+publish: pgbench on one node runs INSERT and publish against two INSERTs, in turns of a second.
 
 The data goes to $TMPDIR, which must be on a disk. Needs iproute2, pgbench 15, confluent-kafka and psycopg.
 """
@@ -31,7 +32,7 @@ sys.path.append(str(Path(__file__).resolve().parent.parent / "compat" / "kafka")
 import brokers
 from brokers import MIB, RECORD_BYTES, percentile, require, sql
 
-BATCH_RECORDS = 1000
+REQUEST_RECORDS = 1000
 NO_LEADER = (5, 6)
 PARTITIONS = 3
 PAYLOAD = "x" * 100
@@ -47,7 +48,7 @@ def row(name: str, ours: float, baseline: float | None = None, aim: str = "") ->
 
 
 def append_rate(seconds: float) -> float:
-    batch, size, began = os.urandom(BATCH_RECORDS * RECORD_BYTES), 0, time.monotonic()
+    batch, size, began = os.urandom(REQUEST_RECORDS * RECORD_BYTES), 0, time.monotonic()
     with open("appends", "wb", buffering=0) as file:
         while time.monotonic() < began + seconds:
             size += file.write(batch)
@@ -77,22 +78,28 @@ def varint(number: int) -> bytes:
     return bytes([number * 2] if number < 64 else [number * 2 & 127 | 128, number >> 6])
 
 
-def produce_request(topic: bytes) -> bytes:
-    """Version 3, with acks=all and one batch of random records for partition 0."""
+def random_batch(count: int) -> bytes:
     value = varint(RECORD_BYTES)
-    records = [b"\0\0" + varint(n) + b"\1" + value + os.urandom(RECORD_BYTES) + b"\0" for n in range(BATCH_RECORDS)]
+    records = [b"\0\0" + varint(n) + b"\1" + value + os.urandom(RECORD_BYTES) + b"\0" for n in range(count)]
     now = int(time.time() * 1000)
-    batch = struct.pack(">hiqqqhii", 0, BATCH_RECORDS - 1, now, now, -1, -1, -1, BATCH_RECORDS)
+    batch = struct.pack(">hiqqqhii", 0, count - 1, now, now, -1, -1, -1, count)
     batch += b"".join(varint(len(record)) + record for record in records)
-    batch = struct.pack(">qiibI", 0, len(batch) + 9, -1, 2, crc32c(batch)) + batch
+    return struct.pack(">qiibI", 0, len(batch) + 9, -1, 2, crc32c(batch)) + batch
+
+
+def produce_request(topic: bytes, partitions: int) -> bytes:
+    """Version 3, with acks=all and a batch for each partition."""
     request = struct.pack(">hhih5shhiih", 0, 3, 0, 5, b"bench", -1, -1, 30000, 1, len(topic)) + topic
-    request += struct.pack(">iii", 1, 0, len(batch)) + batch
+    request += struct.pack(">i", partitions)
+    for partition in range(partitions):
+        batch = random_batch(REQUEST_RECORDS // partitions)
+        request += struct.pack(">ii", partition, len(batch)) + batch
     return struct.pack(">i", len(request)) + request
 
 
-def flood(topic: bytes, seconds: float) -> tuple[int, float]:
+def flood(topic: bytes, partitions: int, seconds: float) -> tuple[int, float]:
     """Sends prepared requests, five in flight. Returns the acknowledged records, and the seconds they took."""
-    requests = itertools.cycle([produce_request(topic) for _ in range(4)])
+    requests = itertools.cycle([produce_request(topic, partitions) for _ in range(4)])
     host, port = brokers.bootstrap().split(":")
     with socket.create_connection((host, int(port)), timeout=60) as link, link.makefile("rb") as answers:
         link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -104,19 +111,19 @@ def flood(topic: bytes, seconds: float) -> tuple[int, float]:
                 continue
             answer = answers.read(int.from_bytes(answers.read(4)))
             require("the node has closed the connection", answer)
-            (error,) = struct.unpack_from(">h", answer, 18 + len(topic))
-            require("the error code of Produce", error == 0 or error in NO_LEADER, error)
-            count += 0 if error else BATCH_RECORDS
+            for _, error, _, _ in struct.iter_unpack(">ihqq", answer[14 + len(topic) : -4]):
+                require("the error code of Produce", error == 0 or error in NO_LEADER, error)
+                count += 0 if error else REQUEST_RECORDS // partitions
             in_flight -= 1
         return count, time.monotonic() - began
 
 
-def produce(seconds: float) -> None:
+def produce_to(partitions: int, seconds: float) -> None:
     with brokers.running(1) as node:
-        sql("CREATE TOPIC firehose")
+        sql(f"CREATE TOPIC firehose WITH (partitions = {partitions})")
         baselines, pid = [append_rate(seconds * 0.15)], node.nodes[1].pid
         written, server = node.written(), processor_seconds(pid)
-        count, elapsed = flood(b"firehose", seconds * 0.6)
+        count, elapsed = flood(b"firehose", partitions, seconds * 0.6)
         require("no record was acknowledged", size := count * RECORD_BYTES)
         require("records are missing", brokers.total("end_offset", "firehose") == count)
         # What the node still writes for these records counts too.
@@ -127,11 +134,17 @@ def produce(seconds: float) -> None:
                 break
         written, server = node.written() - written, processor_seconds(pid) - server
         baselines.append(append_rate(seconds * 0.15))
-        row("Produce against appends, MiB/s", size / MIB / elapsed, statistics.mean(baselines), "ratio >= 0.33")
+        name = f"Produce against appends, MiB/s, partitions: {partitions}"
+        row(name, size / MIB / elapsed, statistics.mean(baselines), "ratio >= 0.33")
         row("Appends before against after, MiB/s", baselines[0], baselines[1])
         row("Bytes written a byte", written / size, aim="< 3")
         row("The node's CPU seconds against the elapsed", server, elapsed)
         row("The node's CPU seconds a GiB", server * 1024 * MIB / size)
+
+
+def produce(seconds: float) -> None:
+    for partitions in 1, 50:
+        produce_to(partitions, seconds)
 
 
 def delays(topic: str, send: Callable[[int], float], rate: int, seconds: float) -> list[float]:
@@ -175,8 +188,8 @@ def latency(seconds: float) -> None:
         row("The same, p99, against the aim", percentile(times, 99), 20, "ratio <= 1")
 
 
-def pgbench(script: str, clients: int, seconds: float) -> float:
-    options = f"-n -M prepared -f {script}.sql -c {clients} -T {max(1, round(seconds))} --max-tries 10"
+def pgbench(script: str, clients: int) -> float:
+    options = f"-n -M prepared -f {script}.sql -c {clients} -T 1 --max-tries 10"
     done = subprocess.run(
         ["pgbench", *options.split(), brokers.database()], capture_output=True, text=True, check=False
     )
@@ -194,15 +207,11 @@ def publish(seconds: float) -> None:
             first = "INSERT INTO orders VALUES (:id, 'tea')"
             Path(f"{name}.sql").write_text(f"\\set id random(1, {1 << 62})\nBEGIN;\n{first};\n{second};\nCOMMIT;\n")
         for clients in 1, 16:
-            rates = dict.fromkeys(SECOND_STATEMENTS, 0.0)
-            for name in "insert", "publish", "publish", "insert":
-                rates[name] += pgbench(name, clients, seconds / 10) / 2
-            row(
-                f"Publish against a second INSERT, tps, {clients} at once",
-                rates["publish"],
-                rates["insert"],
-                "ratio >= 1",
-            )
+            rates: dict[str, list[float]] = {name: [] for name in SECOND_STATEMENTS}
+            for name in ("insert", "publish", "publish", "insert") * max(1, round(seconds / 8)):
+                rates[name].append(pgbench(name, clients))
+            ours, baseline = (statistics.median(rates[name]) for name in ("publish", "insert"))
+            row(f"Publish against a second INSERT, tps, {clients} at once", ours, baseline, "ratio >= 1")
 
         def send(n: int) -> float:
             with session.transaction():
