@@ -443,6 +443,8 @@ pub const BUGS: &[Bug] = &[
     bug("range-tombstone-removed-early", "a range tombstone goes while it still hides rows", &["RG4"]),
     bug("ingestion-skips-the-flush", "files are ingested before earlier batches are durable", &["IG1"]),
     bug("ingestion-ignores-tombstones", "rows are ingested into a range that counts as empty", &["IG2"]),
+    bug("value-file-removed-before-the-flush", "a value file goes while durable rows refer to it", &["VF2"]),
+    bug("relocation-overwrites", "a value that leaves its file takes the place of a newer one", &["VF3"]),
     bug("delay-has-no-end", "a large commit waits for a long compaction until it fails", &["TH10"]),
     bug("resolution-ignores-compaction", "staged rows are resolved while compaction is behind", &["TH10"]),
     bug("follower-resolves-in-one-job", "a follower that is behind resolves all pieces at once", &["TH10"]),

@@ -9,6 +9,8 @@ use crate::sorted_run::SortedRun;
 
 /// What the keys begin with that an engine keeps for itself.
 pub(crate) const RESERVED_PREFIX: &[u8] = b"\0range";
+/// The first byte of the keys of unversioned rows. The engine on disk keeps some of their values apart.
+pub(crate) const UNVERSIONED_SPACE: u8 = b'u';
 
 pub(crate) fn bounds(range: &KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
     let end = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(&range.end[..]) };

@@ -48,7 +48,7 @@ pub const METRICS: &[Metric] = &[
         s.l0_runs
     }),
     gauge("isochrone_storage_tables", "Table files.", |s| s.tables),
-    gauge("isochrone_storage_disk_bytes", "Bytes of table files.", |s| s.disk_bytes),
+    gauge("isochrone_storage_disk_bytes", "Bytes of table files and value files.", |s| s.disk_bytes),
     gauge("isochrone_storage_memtable_bytes", "Bytes written but not durable in the engine.", |s| {
         s.memtable_bytes
     }),

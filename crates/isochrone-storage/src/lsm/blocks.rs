@@ -82,6 +82,11 @@ impl Blocks {
         Ok(DataBlock::new(block))
     }
 
+    /// Lets go of the file's descriptor, which would keep its space after it is unlinked.
+    pub(super) fn close(&self) {
+        self.files.as_descriptor_table().inspect(|files| files.remove_for_table(&self.id));
+    }
+
     fn file(&self, table: &lsm_tree::Table) -> Result<Arc<File>> {
         if let Some(file) = self.files.access_for_table(&self.id) {
             return Ok(file);

@@ -73,8 +73,8 @@ fn write_tables(engine: &LsmEngine, rows: impl Iterator<Item = (Bytes, Bytes)>) 
         // The writer keeps a key of each block, which must not keep the caller's whole buffer in memory.
         Ok(Write { key: Bytes::copy_from_slice(&key), value: Some(value), seqno })
     });
-    worker::add_tables(shared, writes)?;
-    worker::publish_and_tidy(shared, false)?;
+    let values = worker::add_tables(shared, writes, true)?;
+    worker::publish_added(shared, values, false)?;
     shared.gate().stats.ingested_bytes += bytes;
     shared.rounds.request();
     Ok(())

@@ -12,8 +12,8 @@
 //!    newest row of a key, whoever reads.
 //! 3. `flushed <= sealed <= written`, in batches.
 //!
-//! Threads: `storage-flush`, `storage-purge`, and `compact-0` and so on. Lock order: gate, then the tree's locks, then
-//! view, then a memtable.
+//! Threads: `storage-flush`, `storage-purge`, `storage-values`, and `compact-0` and so on. Lock order: gate, then
+//! the tree's locks, then view, then a memtable.
 //!
 //! Bounds: a flush begins by itself at [`LsmConfig::memtable_bytes`] times 1.5; at 3 times, or with
 //! [`L0_RUNS_MAX`] runs in level 0, writes wait. So memory holds at most 3 + 3 times that (one memtable being
@@ -33,6 +33,8 @@ mod rounds;
 mod row_cache;
 mod scan;
 mod table;
+mod value_files;
+mod value_gc;
 mod view;
 mod worker;
 
@@ -48,6 +50,7 @@ use lsm_tree::config::{
 use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, SequenceNumberCounter, Tree};
 
 pub use self::blocks::{DiskWait, set_disk_wait};
+use self::value_files::{ValueFiles, referenced_file};
 use self::view::View;
 use crate::engine::{Rows, Visitor};
 use crate::{Engine, EngineStats, Error, FlushCallback, Reader, Result, ScanIter, Snapshot, WriteBatch};
@@ -111,6 +114,7 @@ pub struct LsmEngine {
 
 struct Shared {
     tree: Tree,
+    value_folder: value_files::Folder,
     config: LsmConfig,
     /// Hands out the numbers of batches and of the tree's versions.
     seq: SequenceNumberCounter,
@@ -118,7 +122,7 @@ struct Shared {
     published: AtomicU64,
     /// What readers look at; exchanged as a whole.
     view: RwLock<Arc<View>>,
-    /// Held while new tables are put into the view, so that it never goes back to older ones.
+    /// Held while new files are put into the view, so that it never goes back to older ones.
     tables: Mutex<()>,
     /// Snapshots and scans that are held.
     pins: AtomicU64,
@@ -150,6 +154,8 @@ struct Gate {
     wanted: u64,
     active_bytes: u64,
     sealed_bytes: u64,
+    /// Batches that have deleted a range.
+    range_deletions: u64,
     /// The range whose files are being unlinked (RG3).
     unlinking: Option<KeyRange>,
     poison: Option<Arc<Error>>,
@@ -170,9 +176,13 @@ impl Gate {
 }
 
 fn map_error(doing: &'static str, e: lsm_tree::Error) -> Error {
+    use std::io::ErrorKind::{InvalidInput, NotFound};
     match e {
-        // Without a word of the system, a file is shorter than the tree remembers, or its bytes do not decode.
-        lsm_tree::Error::Io(e) if e.raw_os_error().is_some() && e.kind() != std::io::ErrorKind::NotFound => {
+        // Without a word of the system, a file is shorter than the tree remembers, or its bytes do not decode. An
+        // invalid argument is the seek to the trailer of a file that is too short to have one.
+        lsm_tree::Error::Io(e)
+            if e.raw_os_error().is_some() && !matches!(e.kind(), NotFound | InvalidInput) =>
+        {
             Error::io(doing, e)
         }
         e => Error::Corruption(format!("{doing}: {e:?}")),
@@ -208,6 +218,13 @@ impl Shared {
             std::mem::replace(&mut *view, new)
         };
         // Dropped here, after the lock: it may hold the last reference to much.
+    }
+
+    fn change_value_files(&self, change: impl FnOnce(&mut ValueFiles)) {
+        let _tables = self.tables.lock().expect("no panic while tables are exchanged");
+        let mut values = ValueFiles::clone(&self.view().values);
+        change(&mut values);
+        self.change_view(|view| View { values: Arc::new(values), ..view });
     }
 
     /// Waits until the bounds of the module allow this batch.
@@ -252,6 +269,10 @@ impl Shared {
             is_purge_due = tombstones.0.iter().filter(|t| t.batch > gate.sealed).count() > purge::KEPT_MAX
                 || tombstones.0.iter().any(|t| t.batch == gate.written && purge::frees_a_file(&view, t));
             self.set_tombstones(gate, tombstones);
+            if !batch.deleted_ranges().is_empty() {
+                gate.range_deletions += 1;
+                self.progress.notify_all();
+            }
         }
         // Rotation needs the gate, so this stays the active memtable for the whole batch.
         gate.active_bytes = view.active.insert(batch, seqno);
@@ -262,6 +283,27 @@ impl Shared {
             gate.wanted = gate.written;
             self.flush_work.notify_one();
         }
+    }
+
+    fn request_flush(&self) -> Result<u64> {
+        let mut gate = self.gate();
+        gate.check()?;
+        gate.wanted = gate.written;
+        self.flush_work.notify_one();
+        Ok(gate.written)
+    }
+
+    fn flush(&self) -> Result<()> {
+        let target = self.request_flush()?;
+        let mut gate = self.gate();
+        while gate.flushed < target {
+            gate.check()?;
+            if self.stopping.load(Ordering::Acquire) {
+                return Err(Error::Closed);
+            }
+            gate = self.progress.wait(gate).expect("no panic while the gate is held");
+        }
+        Ok(())
     }
 
     fn pin(self: &Arc<Shared>) -> Arc<Pin> {
@@ -298,9 +340,13 @@ impl Reader for LsmSnapshot {
 
     fn visit(&self, range: &KeyRange, visit: &mut Visitor<'_>) -> Result<()> {
         let Pin { shared, seqno, view } = &*self.0;
-        view.scan(range, false, *seqno, Timestamp::MIN)
-            .visit(visit)
-            .map_err(|e| shared.noted(map_error("scan", e)))
+        let mut resolved = Ok(true);
+        let scanned = view.scan(range, false, *seqno, Timestamp::MIN).visit(|key, stored| {
+            let Some(number) = referenced_file(key, stored) else { return visit(key, stored) };
+            resolved = view.separated_value(key, number, *seqno).map(|value| visit(key, &value));
+            matches!(resolved, Ok(true))
+        });
+        resolved.and(scanned.map_err(|e| map_error("scan", e))).map_err(|e| shared.noted(e))
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter {
@@ -317,7 +363,10 @@ impl LsmSnapshot {
         let pin = self.0.clone();
         let rows = pin.view.scan(range, reverse, pin.seqno, since);
         Box::new(rows.filter_map(move |write| match write {
-            Ok(write) => Some(Ok((write.key, write.value?))),
+            Ok(write) => match pin.view.resolve(&write.key, write.value?, pin.seqno) {
+                Ok(value) => Some(Ok((write.key, value))),
+                Err(e) => Some(Err(pin.shared.noted(e))),
+            },
             Err(e) => Some(Err(pin.shared.noted(map_error("scan", e)))),
         }))
     }
@@ -364,14 +413,17 @@ impl LsmEngine {
             return Err(Error::Corruption("the tree keeps values apart from keys".into()));
         };
         dir::finish(path)?;
+        let (value_folder, values) =
+            value_files::Folder::open(&tree, path).map_err(|e| map_error("open the value files", e))?;
         let first = tree.get_highest_persisted_seqno().map_or(1, |s| s + 1);
         seq.fetch_max(first);
         let shared = Arc::new(Shared {
             l0_runs: AtomicU64::new(tree.l0_run_count() as u64),
-            view: RwLock::new(Arc::new(View::of(&tree, config.memtable_bytes)?)),
+            view: RwLock::new(Arc::new(View::of(&tree, values, config.memtable_bytes)?)),
             tables: Mutex::new(()),
             dead_ranges,
             tree,
+            value_folder,
             config,
             published: AtomicU64::new(seq.get()),
             seq,
@@ -394,6 +446,7 @@ impl LsmEngine {
         }
         engine.shared.rounds.request();
         engine.start("storage-purge", purge::purge_loop)?;
+        engine.start("storage-values", value_gc::collect_loop)?;
         Ok(engine)
     }
 
@@ -509,24 +562,11 @@ impl Engine for LsmEngine {
     }
 
     fn request_flush(&self) -> Result<u64> {
-        let mut gate = self.shared.gate();
-        gate.check()?;
-        gate.wanted = gate.written;
-        self.shared.flush_work.notify_one();
-        Ok(gate.written)
+        self.shared.request_flush()
     }
 
     fn flush(&self) -> Result<()> {
-        let target = self.request_flush()?;
-        let mut gate = self.shared.gate();
-        while gate.flushed < target {
-            gate.check()?;
-            if self.shared.stopping.load(Ordering::Acquire) {
-                return Err(Error::Closed);
-            }
-            gate = self.shared.progress.wait(gate).expect("no panic while the gate is held");
-        }
-        Ok(())
+        self.shared.flush()
     }
 
     fn on_flush(&self, callback: FlushCallback) {
@@ -579,11 +619,12 @@ impl Engine for LsmEngine {
     fn stats(&self) -> EngineStats {
         let tree = &self.shared.tree;
         let (l0_runs, tables, disk_bytes) = (tree.l0_run_count(), tree.table_count(), tree.disk_space());
+        let value_bytes: u64 = self.shared.view().values.values().map(|file| file.table.file_bytes()).sum();
         let gate = self.shared.gate();
         EngineStats {
             l0_runs: l0_runs as u64,
             tables: tables as u64,
-            disk_bytes,
+            disk_bytes: disk_bytes + value_bytes,
             memtable_bytes: gate.active_bytes + gate.sealed_bytes,
             snapshots: self.shared.pins.load(Ordering::Relaxed),
             damage: match gate.poison.as_deref() {

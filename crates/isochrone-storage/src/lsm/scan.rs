@@ -9,8 +9,6 @@ use std::ops::Range;
 use isochrone_base::{Bytes, KeyRange};
 use lsm_tree::Result;
 
-use crate::engine::Visitor;
-
 /// Rows in the order of the scan. A table may have several of one key.
 pub(super) trait Source: Send {
     /// Puts the next rows, perhaps none, into an empty chunk. False: it has ended. Every call names the same scan.
@@ -146,7 +144,7 @@ impl Merge {
     }
 
     /// See [`crate::Reader::visit`]. Ascending, a source has the newest row of a key first.
-    pub(super) fn visit(mut self, visit: &mut Visitor<'_>) -> Result<()> {
+    pub(super) fn visit(mut self, mut visit: impl FnMut(&[u8], &[u8]) -> bool) -> Result<()> {
         self.begin()?;
         let mut key = Vec::new();
         while let Some((mut newest, others)) = self.heads.split_last() {

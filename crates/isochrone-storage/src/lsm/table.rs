@@ -95,6 +95,34 @@ impl Table {
         self.file.metadata.key_range.max()
     }
 
+    pub(super) fn file_bytes(&self) -> u64 {
+        self.file.metadata.file_size
+    }
+
+    /// For a table that does not belong to the tree, which unlinks its own.
+    pub(super) fn unlink(&self) -> std::io::Result<()> {
+        self.data.close();
+        std::fs::remove_file(&*self.file.path)
+    }
+
+    /// The last key of each block.
+    pub(super) fn block_keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.blocks.iter().map(|(last, _)| self.key_at(last))
+    }
+
+    /// Where in the file the blocks lie whose last keys are in a range that is not empty.
+    pub(super) fn offsets_of(&self, range: &KeyRange) -> Range<u64> {
+        let end = self.blocks.last().map_or(0, |(_, place)| *place.offset() + u64::from(place.size()));
+        let offset = |key| self.blocks.get(self.block_of(key)).map_or(end, |(_, place)| *place.offset());
+        offset(&range.start)..if range.end.is_empty() { end } else { offset(&range.end) }
+    }
+
+    /// The last key of the block at such an offset.
+    pub(super) fn key_at_offset(&self, offset: u64) -> &[u8] {
+        let begun = self.blocks.partition_point(|(_, place)| *place.offset() <= offset);
+        self.blocks[..begun].last().map_or(&[], |(last, _)| self.key_at(last))
+    }
+
     fn key_at(&self, at: &Range<u32>) -> &[u8] {
         &self.last_keys[at.start as usize..at.end as usize]
     }

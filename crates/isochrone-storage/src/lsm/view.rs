@@ -23,8 +23,12 @@ use super::range_tombstones::{Masked, RangeTombstone, RangeTombstones, VisiblePa
 use super::row_cache::RowCache;
 use super::scan::{Merge, Source};
 use super::table::{self, Run, Table};
+use super::value_files::{ValueFile, ValueFiles, referenced_file, separable_keys};
 use crate::batch::RESERVED_PREFIX;
-use crate::{ENGINE_KEY_BYTES_MAX, Result};
+use crate::{ENGINE_KEY_BYTES_MAX, Error, Result};
+
+/// Keys that are looked up to estimate how much of value files is live.
+const SAMPLES: u64 = 16;
 
 /// Memtables and tables of one moment.
 #[derive(Clone)]
@@ -33,6 +37,7 @@ pub(super) struct View {
     /// The one that is being flushed.
     pub(super) sealed: Option<Arc<Memtable>>,
     pub(super) runs: Runs,
+    pub(super) values: Arc<ValueFiles>,
     pub(super) tombstones: Arc<RangeTombstones>,
     /// All views of an engine share it.
     pub(super) row_cache: Arc<RowCache>,
@@ -55,10 +60,10 @@ pub(super) fn runs_of(tree: &Tree, before: &[Run]) -> Result<Runs> {
 
 impl View {
     /// The view of a tree that was just opened.
-    pub(super) fn of(tree: &Tree, memtable_bytes: u64) -> Result<View> {
+    pub(super) fn of(tree: &Tree, values: ValueFiles, memtable_bytes: u64) -> Result<View> {
         let (active, runs) = (Memtable::new(memtable_bytes), runs_of(tree, &[])?);
-        let row_cache = Arc::new(RowCache::new());
-        let view = View { active, sealed: None, runs, tombstones: Arc::default(), row_cache };
+        let (values, row_cache) = (Arc::new(values), Arc::new(RowCache::new()));
+        let view = View { active, sealed: None, runs, values, tombstones: Arc::default(), row_cache };
         let mut tombstones = Vec::new();
         for row in view.scan_all(&KeyRange::prefix(RESERVED_PREFIX), false, u64::MAX, Timestamp::MIN) {
             let row = row.map_err(|e| map_error("open", e))?;
@@ -73,7 +78,37 @@ impl View {
     }
 
     /// The newest value of the key below the number.
+    #[inline]
     pub(super) fn get(&self, key: &[u8], seqno: u64) -> Result<Option<Bytes>> {
+        self.get_stored(key, seqno)?.map(|stored| self.resolve(key, stored, seqno)).transpose()
+    }
+
+    /// The value of a row that [`View::get_stored`] or [`View::scan`] has found below this number.
+    #[inline]
+    pub(super) fn resolve(&self, key: &[u8], stored: Bytes, seqno: u64) -> Result<Bytes> {
+        match referenced_file(key, &stored) {
+            Some(number) => self.separated_value(key, number, seqno),
+            None => Ok(stored),
+        }
+    }
+
+    /// The same, for a row that has the form of a reference to this file.
+    pub(super) fn separated_value(&self, key: &[u8], number: u64, seqno: u64) -> Result<Bytes> {
+        let hash = memtable::hash(key);
+        // A memtable has the value itself, whatever its form.
+        let found = match self.memtables().find_map(|memtable| memtable.get(key, hash, seqno)) {
+            None if let Some(file) = self.values.get(&number) => {
+                file.table.get(key, hash, &self.row_cache).map_err(|e| map_error("read a value file", e))?
+            }
+            written => written,
+        };
+        found
+            .flatten()
+            .ok_or_else(|| Error::Corruption(format!("value file {number} or a row of it is missing")))
+    }
+
+    /// As [`View::get`], but a reference to a value file is not followed.
+    fn get_stored(&self, key: &[u8], seqno: u64) -> Result<Option<Bytes>> {
         if key.len() > ENGINE_KEY_BYTES_MAX {
             return Ok(None);
         }
@@ -152,6 +187,37 @@ impl View {
     fn stored_bytes(&self, range: &KeyRange) -> u64 {
         let tables = self.runs.iter().flat_map(|run| &run[table::overlapping(run, range)]);
         let tables = tables.map(|table| table.approximate_bytes(range));
-        tables.chain(self.memtables().map(|memtable| memtable.approximate_bytes(range))).sum()
+        let has_values = !self.values.is_empty() && range.overlaps(&separable_keys());
+        // Damage is reported by reads and by scrubbing.
+        let values = has_values.then(|| self.live_bytes(self.values.values(), range).unwrap_or(0));
+        tables.chain(values).chain(self.memtables().map(|memtable| memtable.approximate_bytes(range))).sum()
+    }
+
+    /// Does the newest row of a key refer to this file? A batch that is not published yet counts too, because
+    /// its range tombstones are in the view already (VF3).
+    pub(super) fn is_live(&self, file: &ValueFile, key: &[u8]) -> Result<bool> {
+        Ok(self
+            .get_stored(key, u64::MAX)?
+            .is_some_and(|stored| referenced_file(key, &stored) == Some(file.number)))
+    }
+
+    /// About the bytes of the live values that these files have in a range, by samples at even distances.
+    pub(super) fn live_bytes<'a>(
+        &self,
+        files: impl IntoIterator<Item = &'a Arc<ValueFile>>,
+        range: &KeyRange,
+    ) -> Result<u64> {
+        let parts = Vec::from_iter(files.into_iter().map(|file| (file, file.table.offsets_of(range))));
+        let bytes: u64 = parts.iter().map(|(_, offsets)| offsets.end - offsets.start).sum();
+        let mut samples = (0..SAMPLES).map(|n| bytes * (2 * n + 1) / (2 * SAMPLES)).peekable();
+        let (mut passed, mut live) = (0, 0);
+        for (file, offsets) in parts {
+            passed += offsets.end - offsets.start;
+            while let Some(sample) = samples.next_if(|sample| *sample < passed) {
+                live +=
+                    u64::from(self.is_live(file, file.table.key_at_offset(offsets.end - (passed - sample)))?);
+            }
+        }
+        Ok(bytes * live / SAMPLES)
     }
 }

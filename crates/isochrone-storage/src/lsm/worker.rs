@@ -15,9 +15,14 @@ use lsm_tree::{AbstractTree, InternalValue, SeqNo, ValueType};
 
 use super::memtable::Memtable;
 use super::scan::Write;
+use super::value_files::{Separator, ValueFiles, separable_keys};
 use super::view::{View, runs_of};
 use super::{Shared, map_error};
 use crate::{Error, Result};
+
+/// A flush writes a value file if topics take at least a memtable divided by this. So a slow topic beside busy
+/// tables leaves no trail of small files.
+const SEPARATED_PART: u64 = 16;
 
 /// Runs a thread's body and keeps its error.
 pub(super) fn guarded(shared: &Shared, name: &str, body: fn(&Shared) -> Result<()>) {
@@ -55,9 +60,11 @@ pub(super) fn flush_loop(shared: &Shared) -> Result<()> {
             shared.progress.notify_all();
             (gate.sealed, memtable)
         };
-        add_tables(shared, memtable.scan(&KeyRange::all(), false, SeqNo::MAX))?;
+        let separates =
+            memtable.approximate_bytes(&separable_keys()) >= shared.config.memtable_bytes / SEPARATED_PART;
+        let values = add_tables(shared, memtable.scan(&KeyRange::all(), false, SeqNo::MAX), separates)?;
         drop(memtable);
-        publish_and_tidy(shared, true)?;
+        publish_added(shared, values, true)?;
         {
             let mut gate = shared.gate();
             gate.flushed = sealed;
@@ -72,22 +79,42 @@ pub(super) fn flush_loop(shared: &Shared) -> Result<()> {
     }
 }
 
-/// Writes ascending rows to new tables of level 0, and makes them durable together.
-pub(super) fn add_tables(shared: &Shared, rows: impl Iterator<Item = lsm_tree::Result<Write>>) -> Result<()> {
+/// Writes ascending rows to new tables of level 0, and makes them durable together. Returns the value files that
+/// they refer to, for [`publish_added`].
+pub(super) fn add_tables(
+    shared: &Shared,
+    rows: impl Iterator<Item = lsm_tree::Result<Write>>,
+    separates: bool,
+) -> Result<ValueFiles> {
+    let mut separator = Separator::new(&shared.tree, &shared.value_folder, separates);
     let rows = rows.map(|write| {
-        let Write { key, value, seqno } = write?;
+        let Write { key, value, seqno } = separator.separate(write?)?;
         let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
         Ok(InternalValue::from_components(key, value.unwrap_or_default(), seqno, kind))
     });
-    let added = shared.tree.flush_to_tables(rows).and_then(|made| match made {
-        Some((tables, _)) => shared.tree.register_tables(&tables, None, None, &[], shared.watermark()),
-        None => Ok(()),
+    let added = shared.tree.flush_to_tables(rows).and_then(|made| {
+        // VF1: once the tables are registered, the end of any compaction shows them.
+        let values = separator.finish()?;
+        if !values.is_empty() {
+            shared.change_value_files(|all| all.extend(values.clone()));
+        }
+        if let Some((tables, _)) = made {
+            shared.tree.register_tables(&tables, None, None, &[], shared.watermark())?;
+        }
+        Ok(values)
     });
     // This only creates files: its failure says nothing about what is stored.
     added.map_err(|e| match e {
         lsm_tree::Error::Io(e) => Error::io("flush", e),
         e => map_error("flush", e),
     })
+}
+
+/// As [`publish_and_tidy`], after [`add_tables`].
+pub(super) fn publish_added(shared: &Shared, values: ValueFiles, flushed: bool) -> Result<()> {
+    publish_and_tidy(shared, flushed)?;
+    values.values().for_each(|file| file.is_published.store(true, Ordering::Release));
+    Ok(())
 }
 
 pub(super) fn compact_loop(shared: &Shared) -> Result<()> {

@@ -67,6 +67,8 @@ const FLAG_OVERFLOW: u8 = 2;
 const FLAG_WRITER: u8 = 0x80;
 /// What clearing a part of a large value counts for, in keys: it is read to be found.
 const PART_COST: usize = 8;
+/// For the same reason, so many bytes of an unversioned row count for a key.
+const BYTES_PER_COST: usize = 8 << 10;
 
 /// One version of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -353,12 +355,12 @@ pub fn clear_range_but<R: Reader + ?Sized>(
         left = left.saturating_sub(PART_COST);
     }
     for row in reader.scan(&Space::Unversioned.range(&part), false) {
-        let physical = row?.0;
+        let (physical, value) = row?;
         if left == 0 {
             return Ok(Some(user_key(&physical).to_vec()));
         }
         batch.delete(physical.to_vec());
-        left -= 1;
+        left = left.saturating_sub(1 + value.len() / BYTES_PER_COST);
     }
     Ok(rest)
 }

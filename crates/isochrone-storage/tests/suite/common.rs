@@ -1,6 +1,18 @@
 //! The engines under one face, so that every test runs on both.
 
+use std::time::{Duration, Instant};
+
 use isochrone_storage::{Engine, LsmConfig, LsmEngine, MemEngine};
+
+/// The engine does not announce that it has freed space, so this polls.
+#[expect(clippy::disallowed_methods, reason = "the engine on disk has real threads")]
+pub fn eventually(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !holds() {
+        assert!(Instant::now() < deadline, "not within a minute: {what}");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
 
 /// An engine that a test can crash and compact.
 pub trait Rig {

@@ -6,3 +6,4 @@ mod ingestion;
 mod lsm;
 mod mvcc;
 mod ranges;
+mod value_files;

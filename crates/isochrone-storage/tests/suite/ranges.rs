@@ -1,7 +1,6 @@
 //! Range deletions: both engines against a map, and what the engine on disk does with the space (RG1 to RG4).
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use isochrone_base::KeyRange;
 use isochrone_base::bank::assert_finds;
@@ -9,7 +8,7 @@ use isochrone_storage::{Engine, Error, LsmConfig, LsmEngine, Reader, WriteBatch}
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::common::{LsmRig, MemRig, Rig};
+use crate::common::{LsmRig, MemRig, Rig, eventually};
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -182,14 +181,8 @@ fn delete(engine: &LsmEngine, range: KeyRange) {
     engine.write(batch).unwrap();
 }
 
-/// The engine announces no purge, so this polls.
-#[expect(clippy::disallowed_methods, reason = "the engine on disk has real threads")]
 fn await_tombstones(engine: &LsmEngine, count: usize) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while engine.range_tombstones() != count {
-        assert!(Instant::now() < deadline, "{} tombstones stay", engine.range_tombstones());
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    eventually(&format!("{count} tombstones are left"), || engine.range_tombstones() == count);
 }
 
 fn open(dir: &tempfile::TempDir) -> LsmEngine {
