@@ -302,12 +302,10 @@ impl Batch {
         for Placed { offset, timestamp, record } in records {
             record.append_to(&mut plain, timestamp.wrapping_sub(base), offset - self.base_offset());
         }
+        // Consumers may lack the libraries of all other compressions.
         let compression =
-            if self.is_compressed() && !records.is_empty() { compression::LZ4 } else { compression::NONE };
-        match compression {
-            compression::NONE => out.append(&mut plain),
-            _ => compression::compress(&plain, &mut out),
-        }
+            if records.is_empty() { compression::NONE } else { self.attributes() & COMPRESSION };
+        compression::compress(compression, &plain, &mut out);
         set(&mut out, ATTRIBUTES, (self.attributes() & !COMPRESSION | compression).to_be_bytes());
         set(&mut out, COUNT, (records.len() as i32).to_be_bytes());
         sealed(out)

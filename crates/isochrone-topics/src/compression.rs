@@ -15,7 +15,10 @@ const STEP_BYTES: usize = 256 << 10;
 const SNAPPY_BLOCKS: &[u8] = b"\x82SNAPPY\0";
 
 pub(crate) const NONE: i16 = 0;
-pub(crate) const LZ4: i16 = 3;
+const GZIP: i16 = 1;
+const SNAPPY: i16 = 2;
+const LZ4: i16 = 3;
+const ZSTD: i16 = 4;
 
 fn corrupt(error: impl std::fmt::Display) -> Error {
     Code::CORRUPT_MESSAGE.because(format!("the records cannot be decompressed: {error}"))
@@ -68,25 +71,33 @@ impl Output<'_> {
 }
 
 /// `memory` holds the result afterwards, and nothing else.
-pub(crate) fn decompress(compression: i16, mut input: &[u8], memory: &mut Account) -> Result<Vec<u8>> {
+pub(crate) fn decompress(compression: i16, input: &[u8], memory: &mut Account) -> Result<Vec<u8>> {
     let mut output = Output { bytes: Vec::new(), memory };
     match compression {
-        1 => output.read(flate2::bufread::MultiGzDecoder::new(input))?,
-        2 => output.snappy(input)?,
+        GZIP => output.read(flate2::bufread::MultiGzDecoder::new(input))?,
+        SNAPPY => output.snappy(input)?,
         LZ4 => output.read(FrameDecoder::new(input))?,
-        4 => {
-            while !input.is_empty() {
-                output.read(ruzstd::decoding::StreamingDecoder::new(&mut input).map_err(corrupt)?)?;
-            }
-        }
+        ZSTD => output.read(zstd::Decoder::with_buffer(input).map_err(corrupt)?)?,
         _ => return Err(Code::UNSUPPORTED_COMPRESSION_TYPE.into()),
     }
     Ok(output.bytes)
 }
 
-/// Appends a frame of LZ4 that every client reads.
-pub(crate) fn compress(input: &[u8], out: &mut Vec<u8>) {
-    let mut encoder = FrameEncoder::with_frame_info(FrameInfo::new().block_size(BlockSize::Max64KB), out);
-    encoder.write_all(input).expect("a vector takes all bytes");
-    encoder.finish().expect("a vector takes all bytes");
+/// Appends records in a compression that [`decompress`] has accepted, in a form that every client of it reads.
+pub(crate) fn compress(compression: i16, input: &[u8], out: &mut Vec<u8>) {
+    let mut write = || match compression {
+        GZIP => {
+            let mut encoder = flate2::write::GzEncoder::new(&mut *out, flate2::Compression::default());
+            encoder.write_all(input).and_then(|()| encoder.try_finish())
+        }
+        SNAPPY => out.write_all(&snap::raw::Encoder::new().compress_vec(input)?),
+        LZ4 => {
+            let mut encoder =
+                FrameEncoder::with_frame_info(FrameInfo::new().block_size(BlockSize::Max64KB), &mut *out);
+            encoder.write_all(input).and_then(|()| Ok(encoder.try_finish()?))
+        }
+        ZSTD => out.write_all(&zstd::bulk::compress(input, zstd::DEFAULT_COMPRESSION_LEVEL)?),
+        _ => out.write_all(input),
+    };
+    write().expect("a vector takes all bytes");
 }

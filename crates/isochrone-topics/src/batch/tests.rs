@@ -1,7 +1,5 @@
 //! Batches are built, checked and rewritten, and no bytes make that panic or pass the budget.
 
-use std::io::Write;
-
 use isochrone_base::memory::Budget;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -27,15 +25,14 @@ fn with_body(batch: &Batch, compression: i16, body: &[u8]) -> Vec<u8> {
 
 /// In each compression, and in both forms of snappy.
 fn compressed(plain: &[u8]) -> [(i16, Vec<u8>); 5] {
-    let (mut gzip, mut lz4) =
-        (flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast()), Vec::new());
-    gzip.write_all(plain).unwrap();
-    compression::compress(plain, &mut lz4);
-    let snappy = snap::raw::Encoder::new().compress_vec(plain).unwrap();
+    let [gzip, snappy, lz4, zstd] = [1, 2, 3, 4].map(|compression| {
+        let mut out = Vec::new();
+        compression::compress(compression, plain, &mut out);
+        out
+    });
     let blocks =
         [&b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01"[..], &(snappy.len() as u32).to_be_bytes(), &snappy].concat();
-    let zstd = ruzstd::encoding::compress_to_vec(plain, ruzstd::encoding::CompressionLevel::Fastest);
-    [(1, gzip.finish().unwrap()), (2, snappy), (2, blocks), (3, lz4), (4, zstd)]
+    [(1, gzip), (2, snappy), (2, blocks), (3, lz4), (4, zstd)]
 }
 
 fn records() -> impl Strategy<Value = Vec<Record>> {
@@ -63,11 +60,22 @@ fn sequence_numbers_wrap() {
     assert_eq!(batch.sequences(), (i32::MAX - 1, 1));
 }
 
+/// A frame with a window of 2^n bytes. Each of its blocks repeats a byte 128 Ki times.
+fn zstd_of_16_gib(n: u8) -> Vec<u8> {
+    [&[0x28, 0xb5, 0x2f, 0xfd, 0, (n - 10) << 3][..], &[2, 0, 0x10, 0].repeat(1 << 17), &[1, 0, 0]].concat()
+}
+
+#[test]
+fn a_window_of_zstd_that_is_too_large_is_refused() {
+    let bytes = with_body(&Batch::of(&[Record::default()], NOW), 4, &zstd_of_16_gib(40));
+    assert_eq!(check(bytes).unwrap_err().code(), Some(Code::CORRUPT_MESSAGE));
+}
+
 #[test]
 fn a_batch_that_inflates_too_far_is_refused() {
     let (batch, mut lz4) = (Batch::of(&[Record::default()], NOW), Vec::new());
-    compression::compress(&vec![0; 65 << 20], &mut lz4);
-    for (compression, body) in [(3, lz4), (2, vec![0xff, 0xff, 0xff, 0xff, 0x07])] {
+    compression::compress(3, &vec![0; 65 << 20], &mut lz4);
+    for (compression, body) in [(3, lz4), (4, zstd_of_16_gib(27)), (2, vec![0xff, 0xff, 0xff, 0xff, 0x07])] {
         let bytes = with_body(&batch, compression, &body);
         assert_eq!(check(bytes.clone()).unwrap_err().code(), Some(Code::MESSAGE_TOO_LARGE));
         assert!(Batch(bytes.into()).records(&mut Budget::new(4 << 20, 4 << 20).account()).is_err());
@@ -84,6 +92,7 @@ proptest! {
             prop_assert!(all.iter().map(|placed| &placed.record).eq(&records));
             all.retain(|placed| kept >> placed.offset & 1 == 1);
             let rewritten = batch.keeping(&all);
+            prop_assert!(all.is_empty() || rewritten.attributes() == compression);
             prop_assert_eq!((placed(&rewritten), rewritten.end_offset()), (all, batch.end_offset()));
         }
     }
