@@ -11,21 +11,34 @@ const NEVER: &str = "9223372036854775807";
 /// Names and defaults. Those that [`Config`] lacks are only kept and shown.
 pub const SETTINGS: &[(&str, &str)] = &[
     ("cleanup.policy", "delete"),
+    ("compression.gzip.level", "-1"),
+    ("compression.lz4.level", "9"),
     ("compression.type", "producer"),
+    ("compression.zstd.level", "3"),
     ("delete.retention.ms", "86400000"),
     ("file.delete.delay.ms", "60000"),
     ("flush.messages", "1"),
     ("flush.ms", "0"),
+    ("follower.replication.throttled.replicas", ""),
     ("index.interval.bytes", "4096"),
+    ("leader.replication.throttled.replicas", ""),
+    ("local.retention.bytes", "-2"),
+    ("local.retention.ms", "-2"),
     ("max.compaction.lag.ms", NEVER),
     ("max.message.bytes", "1048588"),
+    ("message.downconversion.enable", "false"),
+    ("message.format.version", "3.0-IV1"),
     ("message.timestamp.after.max.ms", "3600000"),
     ("message.timestamp.before.max.ms", NEVER),
+    ("message.timestamp.difference.max.ms", NEVER),
     ("message.timestamp.type", "CreateTime"),
     ("min.cleanable.dirty.ratio", "0.5"),
     ("min.compaction.lag.ms", "0"),
     ("min.insync.replicas", "1"),
     ("preallocate", "false"),
+    ("remote.log.copy.disable", "false"),
+    ("remote.log.delete.on.disable", "false"),
+    ("remote.storage.enable", "false"),
     ("retention.bytes", "-1"),
     ("retention.ms", "604800000"),
     ("segment.bytes", "1073741824"),
@@ -77,8 +90,10 @@ impl Config {
         for (name, value) in settings {
             if value.len() > VALUE_BYTES_MAX {
                 return Err(invalid(name, "a shorter one"));
-            } else if SETTINGS.iter().any(|known| known.0 == name && known.1.parse::<i64>().is_ok()) {
-                from(name, -1)?;
+            } else if let Some((_, default)) = SETTINGS.iter().find(|known| known.0 == name)
+                && let Ok(default) = default.parse::<i64>()
+            {
+                from(name, default.min(-1))?;
             }
         }
         let policies = Vec::from_iter(text("cleanup.policy").split(',').map(str::trim));
