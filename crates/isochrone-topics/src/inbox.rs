@@ -32,10 +32,11 @@ pub(crate) enum Letter {
 stored_enum!(Letter { 1 => Record { record }, 2 => Begin { transaction }, 3 => End { producer, commits } });
 
 impl Topics {
-    /// A blind write, under a key that nobody else has. The keys of a transaction rise.
+    /// A blind write, under a key that nobody else has. A gateway's keys rise, so a transaction's are in order,
+    /// and new rows lie side by side in the memtable.
     pub(crate) fn post(&self, txn: &mut dyn KvTxn, partition: &[u8], letter: &Letter) -> Result<()> {
         let key =
-            [partition, &[keyspace::INBOX], &txn.id().to_bytes(), &self.next_number().to_be_bytes()].concat();
+            [partition, &[keyspace::INBOX], &self.next_number().to_be_bytes(), &txn.id().to_bytes()].concat();
         Ok(txn.put(key, Some(letter.encode()))?)
     }
 

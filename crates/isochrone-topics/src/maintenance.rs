@@ -21,6 +21,7 @@ use crate::service::Topics;
 use crate::topic::Topic;
 
 /// Between two readings of a busy inbox. Each pushes the commits under way there, and costs a log entry.
+/// All inboxes are read at the same tick, so that their entries share a sync.
 const DRAIN_PAUSE: Duration = Duration::from_millis(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Inboxes that are read at a time.
@@ -63,7 +64,7 @@ async fn drain_inboxes(topics: &Weak<Topics>, wakeups: &Wakeups, timer: &dyn Tim
             );
         let error = task.await.ok().flatten();
         error.iter().for_each(|error| tracing::debug!(%error, "an inbox will be read again"));
-        timer.sleep(if error.is_some() { RETRY_PAUSE } else { DRAIN_PAUSE }).await;
+        if error.is_some() { timer.sleep(RETRY_PAUSE) } else { timer.tick(DRAIN_PAUSE) }.await;
         (key, error.is_some())
     };
     // A key that is wanted while it runs waits in `again`, and else in the queue.
