@@ -118,6 +118,10 @@ pub(crate) async fn fetch(call: &Call, request: FetchRequest) -> std::result::Re
             () = &mut timeout => break,
             Some(()) = changes.next() => {}
         }
+        // A privilege may have been revoked during the wait. The client's next request is checked anew.
+        if !call.service.catalog().await.is_ok_and(|(catalog, _)| Arc::ptr_eq(&catalog, &call.catalog)) {
+            break;
+        }
     }
     metrics::counter!(crate::metrics::FETCHED_BYTES).increment(bytes as u64);
     let mut data = wanted.into_iter().map(|wanted| partition_data(call, wanted, isolation));

@@ -104,27 +104,31 @@ pub(crate) fn decode(version: i16, body: Bytes) -> std::result::Result<Request, 
     read(&mut fields).map_err(|error| format!("Produce cannot be read: {error}"))
 }
 
-/// The partitions that a connection has added to the transaction of a producer's epoch.
+/// The partitions that a connection has added to the transaction of a producer's epoch. `None` stands for all, if
+/// the client adds them itself, and was only checked to own that producer.
 #[derive(Default)]
-pub(crate) struct Joined(Producer, BTreeSet<PartitionId>);
+pub(crate) struct Joined(Producer, BTreeSet<Option<PartitionId>>);
 
 impl Joined {
     /// This comes before the batch is sent, and so before the next request is read: batches keep their order.
     async fn join(
         &mut self,
         call: &Call,
-        id: &str,
+        id: Option<&str>,
         producer: Producer,
         partition: PartitionId,
     ) -> Result<()> {
         if std::mem::replace(&mut self.0, producer) != producer {
             self.1.clear();
         }
+        let partition = (call.version >= JOINS_FROM).then_some(partition);
         if !self.1.contains(&partition) {
-            let added = call
-                .topics
-                .add_partitions(Session { caller: &call.caller(), id, producer }, &[partition])
-                .await;
+            let id = id.ok_or(Code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)?;
+            let session = Session { caller: &call.caller(), id, producer };
+            let added = match partition {
+                Some(partition) => call.topics.add_partitions(session, &[partition]).await,
+                None => call.topics.check_session(session).await,
+            };
             added.map_err(|error| {
                 if error.code() == Some(Code::PRODUCER_FENCED) {
                     Code::INVALID_PRODUCER_EPOCH.into()
@@ -147,16 +151,15 @@ async fn send(
 ) -> Result<Producing> {
     let (id, batch) = (partition_id(topic, number)?, Batch::received(bytes)?);
     let topic = topic.as_ref().map_err(Error::clone)?;
-    topic.check_writable()?;
     if !(-1..=1).contains(&request.acks) {
         return Err(INVALID_REQUIRED_ACKS.into());
-    } else if let Some((name, producer)) = request.transactional_id.as_ref().zip(batch.producer())
-        && call.version >= JOINS_FROM
-        && batch.is_transactional()
-    {
-        joined.join(call, name, producer, id).await?;
     }
-    call.topics.partition(topic, number)?.produce(topic, batch).await
+    let transactional = batch.producer().filter(|_| batch.is_transactional());
+    let join = async {
+        let Some(producer) = transactional else { return Ok(()) };
+        joined.join(call, request.transactional_id.as_deref(), producer, id).await
+    };
+    call.topics.partition(topic, number)?.produce_after(join, topic, batch).await
 }
 
 /// Sends the batches of a request to their partitions. The result waits for their answers.

@@ -128,9 +128,20 @@ impl Partition {
 
     /// Checks a producer's batch and sends it. Batches are appended in the order in which these calls return.
     pub async fn produce(self: &Arc<Self>, topic: &Topic, batch: Batch) -> Result<Producing> {
+        self.produce_after(async { Ok(()) }, topic, batch).await
+    }
+
+    /// The same, if a step before it succeeds. If that fails, the producer's next batch cannot overtake this one.
+    pub async fn produce_after(
+        self: &Arc<Self>,
+        step: impl Future<Output = Result<()>>,
+        topic: &Topic,
+        batch: Batch,
+    ) -> Result<Producing> {
         topic.check_writable()?;
         let now_ms = millis(self.store.now());
         let is_recent = self.is_recent(topic, &batch, now_ms);
+        step.await?;
         self.check_room()?;
         self.imported.get_or_try_init(|| self.import()).await?;
         let (config, mut memory) = (topic.config.clone(), self.env.memory.account());

@@ -246,6 +246,11 @@ impl Topics {
         self.await_inboxes(&row.partitions, committed).await.map(|()| row.producer)
     }
 
+    /// Checks that the caller owns the transactional id, and that the producer has it.
+    pub async fn check_session(&self, session: Session<'_>) -> Result<()> {
+        transact!(self, |txn| async { Locked::of(self, txn, session, false).await.map(drop) }).map(drop)
+    }
+
     /// Lets the producer's open transaction, or a new one, write to these partitions.
     pub async fn add_partitions(&self, session: Session<'_>, partitions: &[PartitionId]) -> Result<()> {
         let (_, committed) = transact!(self, |txn| async {
