@@ -26,7 +26,7 @@ use crate::expressions;
 use crate::rewrite::{check_not_null, contains_null, find_row, rewrite_table};
 use crate::sequence::SequenceChange;
 use crate::trigger::drop_using;
-use crate::{Action, DdlContext, drop, foreign_key, index_keys, parameters, sequence, tuning};
+use crate::{Action, DdlContext, drop, foreign_key, index_keys, parameters, sequence, topic_source, tuning};
 
 fn about(state: SqlState, table: &TableDescriptor, column: &str, what: &str) -> Error {
     Error::new(state, format!("column \"{column}\" of relation \"{}\" {what}", table.name))
@@ -52,6 +52,7 @@ async fn fill(
     // The new rows hold every value.
     next.columns.iter_mut().for_each(|column| column.missing = None);
     let next = Arc::new(next);
+    let (refusal, settings) = (topic_source::refusal_of_new_values(ctx, table), ctx.settings);
     let map = |mut row: Vec<Datum>| {
         let value = row.pop().unwrap_or_default();
         if value.is_null() && next.columns[at].not_null {
@@ -59,6 +60,14 @@ async fn fill(
         }
         if row.len() < next.columns.len() {
             row.insert(at, value);
+        } else if let Some(refusal) = &refusal
+            && !topic_source::is_same_value(
+                (&row[at], table.columns[at].ty),
+                (&value, next.columns[at].ty),
+                settings,
+            )
+        {
+            return Err(refusal.clone());
         } else {
             row[at] = value;
         }

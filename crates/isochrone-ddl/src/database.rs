@@ -151,7 +151,7 @@ async fn vacate(ctx: &mut DdlContext<'_>, database: u32, name: &str, force: bool
     let catalog = ctx.root().of(database);
     if let Some(topic) = catalog.topics().find(|topic| topic.topic_source().is_some() && !force) {
         return Err(in_use(format!("database \"{name}\" is being used by change topic \"{}\"", topic.name))
-            .with_hint("Drop the topic first."));
+            .with_hint("Drop the topic first, or drop the database WITH (FORCE)."));
     }
     // Before version 3 the roles of the sessions at other gateways are not known, so they were not checked.
     let may_force = ctx.store().has_version(version::CONCURRENCY) || ctx.names().is_superuser();

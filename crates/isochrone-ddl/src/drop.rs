@@ -102,7 +102,7 @@ pub(crate) async fn drop_relations(
         }
         let table = ctx.lock_table(oid).await?;
         ctx.state.deferred.refuse("DROP TABLE", &table, false)?;
-        topic_source::check_removal(ctx, "drop", &table, &going).await?;
+        topic_source::check_drop(ctx, &table, &going).await?;
         refuse_pending(ctx, oid)?;
         foreign_key::drop_referring(ctx, oid, &described(ctx, oid), cascade, |child, _| {
             !going.contains(&child)
@@ -261,7 +261,6 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
     while let Some(oid) = todo.pop_first() {
         let table = ctx.lock_table(oid).await?;
         ctx.state.deferred.refuse("TRUNCATE", &table, false)?;
-        topic_source::check_removal(ctx, "truncate", &table, &going).await?;
         for (child, _) in
             ctx.catalog().referring_to_rows(&table).into_iter().filter(|(child, _)| going.insert(child.oid))
         {
@@ -294,6 +293,7 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
             }
         }
     }
+    topic_source::check_truncation(ctx, "truncate", &going)?;
     in_order.retain(|oid| ctx.table(*oid).is_ok_and(|table| table.is_publishable()));
     if let Some(journal) = Journal::of(ctx.db, ctx.database.oid).filter(|_| !in_order.is_empty()) {
         let options = u8::from(truncate.cascade) | u8::from(truncate.restart_identity) << 1;

@@ -21,9 +21,9 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::types::ENUM_OIDS;
 use isochrone_types::{Error, SqlState, Type};
 
-use crate::DdlContext;
 use crate::schema::check_version;
 use crate::types::{check_free, lock_users, schema_for};
+use crate::{DdlContext, topic_source};
 
 /// Most labels of an enum; more are 54000.
 const LABELS_MAX: usize = 10_000;
@@ -111,6 +111,7 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, name: &Name, change: &LabelC
         LabelChange::Rename(old, new) => {
             let at = position(&labels, old)?;
             labels[at].name = new_name(&labels, new)?;
+            topic_source::check_type_change(ctx, Type::Enum(e.oid), false)?;
         }
     }
     if !ctx.store().has_version(CONCURRENCY) {

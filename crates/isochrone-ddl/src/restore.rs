@@ -21,7 +21,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use crate::rewrite::{Reader, finish_load};
-use crate::{Action, DdlContext, Loader, Target, access, dependents, foreign_key};
+use crate::{Action, DdlContext, Loader, Target, access, dependents, foreign_key, topic_source};
 
 type Table = Arc<TableDescriptor>;
 
@@ -64,6 +64,7 @@ impl Earlier {
         for oid in &dropped {
             dependents::check_revived(ctx, &self.names, *oid)?;
         }
+        topic_source::check_truncation(ctx, "restore", &tables.iter().map(|t| t.oid).collect())?;
         // A subscriber may still have the rows of a table that was dropped here.
         let published = Vec::from_iter(tables.iter().filter(|t| t.is_publishable()).map(|t| t.oid));
         if let Some(journal) = Journal::of(ctx.db, ctx.database.oid).filter(|_| !published.is_empty()) {

@@ -6,7 +6,7 @@ use isochrone_base::version;
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor, TopicDescriptor};
 use isochrone_catalog::grants::{Kind, bits};
 use isochrone_catalog::publication::flag;
-use isochrone_catalog::roles::PUBLIC;
+use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC};
 use isochrone_catalog::store;
 use isochrone_catalog::topics::{COLUMNS, SCHEMA, sql_error};
 use isochrone_syntax::ast::{CreateSchema, CreateTopic, ObjectChange, Parameter, RelationAction};
@@ -86,7 +86,8 @@ fn write(ctx: &mut DdlContext<'_>, table: TableDescriptor, topic: TopicDescripto
     ctx.write_relation(TableDescriptor { topic: Some(Arc::new(topic)), ..table })
 }
 
-/// Everybody may use it, so that a privilege on a topic is enough.
+/// Everybody may use it, so that a privilege on a topic is enough. The owner of a schema can drop all that is in
+/// it, so it belongs to the owner of the database, and not to whoever happens to create the first topic.
 async fn create_schema(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
     let statement =
         CreateSchema { if_not_exists: false, name: Some(SCHEMA.into()), owner: None, elements: Vec::new() };
@@ -95,7 +96,9 @@ async fn create_schema(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
     ctx.state.settled = Some(ctx.catalog());
     let oid = ctx.catalog().schema_oid(SCHEMA).ok_or_else(|| Error::internal("a new schema is missing"))?;
     let mut grants = ctx.catalog().grants_on(oid, Kind::Schema);
-    let mut acl = grants.acl(0);
+    let creator = std::mem::replace(&mut grants.owner, DATABASE_OWNER);
+    let mut acl = Kind::Schema.usual(DATABASE_OWNER);
+    acl.grant(creator, bits("C"), 0);
     acl.grant(PUBLIC, bits("U"), 0);
     grants.acls.insert(0, acl);
     access::put_grants(ctx, oid, Some(grants))

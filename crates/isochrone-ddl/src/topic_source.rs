@@ -8,11 +8,13 @@ use isochrone_base::KeyRange;
 use isochrone_base::keyspace::index_prefix;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_kv::ScanOptions;
-use isochrone_syntax::ast::{ColumnAction, Expr, ExprKind, RelationAction};
+use isochrone_syntax::ast::RelationAction;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::text::to_text;
+use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, cast, compare};
 
 use crate::DdlContext;
+use crate::types::users::stored_in;
 
 type Topic = Arc<TableDescriptor>;
 
@@ -71,7 +73,13 @@ pub(crate) fn check_change(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Resul
     let Some(topic) = topics_with(ctx, new).pop() else { return Ok(()) };
     // A new partition gets its key in a second step.
     let old = ctx.table(new.oid).ok().filter(|old| old.inheritance.parents == new.inheritance.parents);
-    let is_new = ctx.state.made.contains(&new.oid) && topic.topic_source() != Some(new.oid);
+    let parent = new
+        .partition_of()
+        .filter(|_| topics_of(ctx, [new.oid]).is_empty())
+        .and_then(|oid| ctx.table(oid).ok());
+    let is_new = parent.is_some_and(|parent| {
+        ctx.state.made.contains(&new.oid) || !new.has_row_id() && key_of(&parent) == key_of(new)
+    });
     if new.replication.is_unlogged {
         Err(refusal("stop logging", new, &topic))
     } else if old.is_some_and(|old| key_of(&old) != key_of(new) && !is_new) {
@@ -79,6 +87,18 @@ pub(crate) fn check_change(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Resul
     } else {
         check_table(new)
     }
+}
+
+/// Before the values of a type get other texts. With `in_keys_only`, that is like a new column elsewhere.
+pub(crate) fn check_type_change(ctx: &DdlContext<'_>, ty: Type, in_keys_only: bool) -> Result<(), Error> {
+    for (table, at) in stored_in(ctx, ty)? {
+        if let Some(topic) = topics_with(ctx, &table).pop()
+            && (!in_keys_only || table.key_positions(&table.primary).contains(&at))
+        {
+            return Err(refusal("change the values of a type in", &table, &topic));
+        }
+    }
+    Ok(())
 }
 
 /// Rows may not come into a topic's table, or leave it, with their partition. The partition is locked.
@@ -100,26 +120,60 @@ async fn check_empty(
     Ok(())
 }
 
-/// Before DROP or TRUNCATE takes a table's rows. `going` are all relations that the statement takes.
-pub(crate) async fn check_removal(
+/// A topic that gets the rows of this partition, and also those of tables that are not `going`.
+fn wider_topic(ctx: &DdlContext<'_>, table: &TableDescriptor, going: &BTreeSet<u32>) -> Option<Topic> {
+    topics_of(ctx, ctx.partition_ancestors(table).into_iter().filter(|oid| !going.contains(oid))).pop()
+}
+
+/// Before a table is dropped. `going` are all relations that the statement takes.
+pub(crate) async fn check_drop(
     ctx: &mut DdlContext<'_>,
-    what: &str,
     table: &TableDescriptor,
     going: &BTreeSet<u32>,
 ) -> Result<(), Error> {
-    let staying = ctx.partition_ancestors(table).into_iter().filter(|oid| !going.contains(oid));
-    match topics_of(ctx, staying).pop() {
-        Some(topic) => check_empty(ctx, what, table, &topic).await,
+    match wider_topic(ctx, table, going) {
+        Some(topic) => check_empty(ctx, "drop", table, &topic).await,
         None => Ok(()),
     }
 }
 
-/// Is this only the column, or a cast of it?
-fn is_column(mut expr: &Expr, column: &str) -> bool {
-    while let ExprKind::Cast(inner, _) = &expr.kind {
-        expr = inner;
+/// Before the truncation of these tables is journalled. Its event tells a consumer to forget all rows of the
+/// topic, so even an empty partition cannot go alone.
+pub(crate) fn check_truncation(ctx: &DdlContext<'_>, what: &str, going: &BTreeSet<u32>) -> Result<(), Error> {
+    for oid in going {
+        let table = ctx.table(*oid)?;
+        if let Some(topic) = wider_topic(ctx, &table, going) {
+            return Err(
+                refusal(what, &table, &topic).with_hint("Name the partitioned table, or drop the topic.")
+            );
+        }
     }
-    matches!(&expr.kind, ExprKind::Column(parts) if parts.last().is_some_and(|name| name.value == column))
+    Ok(())
+}
+
+/// The error for a rewrite that gives a row of this table another value, if it has a change topic.
+pub(crate) fn refusal_of_new_values(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Option<Error> {
+    topics_with(ctx, table).pop().map(|topic| refusal("compute new values in", table, &topic))
+}
+
+/// Is this the same value, perhaps in another type? It is if it is written alike, or can be converted back.
+pub(crate) fn is_same_value(
+    (old, from): (&Datum, Type),
+    (new, to): (&Datum, Type),
+    settings: &Settings,
+) -> bool {
+    if old.is_null() || new.is_null() {
+        return old.is_null() && new.is_null();
+    }
+    let converts = |value: &Datum, from: Type, to: Type, expected: &Datum| {
+        let converted = cast(value.clone(), &from, &to, CastContext::Explicit, settings);
+        to.is_ordered() && converted.is_ok_and(|converted| compare(&converted, expected).is_eq())
+    };
+    to_text(old, &from, settings) == to_text(new, &to, settings)
+        || from != to
+            && converts(old, from, to, new)
+            // These two forget only how a text was spelled.
+            && (matches!(to, Type::Jsonb | Type::Uuid) || converts(new, to, from, old))
 }
 
 /// After ALTER TABLE has run, and so has checked its privileges and taken its locks.
@@ -130,25 +184,14 @@ pub(crate) async fn check_actions(
 ) -> Result<(), Error> {
     let table = ctx.table(oid)?;
     for action in actions {
-        match action {
-            RelationAction::AlterColumn(column, change)
-                if let ColumnAction::Type(new) = &**change
-                    && new.using.as_ref().is_some_and(|using| !is_column(using, column)) =>
-            {
-                if let Some(topic) = ctx.subtree(oid).iter().find_map(|table| topics_with(ctx, table).pop()) {
-                    return Err(refusal("compute new values in", &table, &topic));
-                }
+        if let RelationAction::Attach(name, _) | RelationAction::Detach(name, _) = action
+            && let Some(topic) = topics_with(ctx, &table).pop()
+        {
+            let what = if matches!(action, RelationAction::Attach(..)) { "attach" } else { "detach" };
+            for partition in ctx.subtree(ctx.named(name)?.oid) {
+                ctx.lock(partition.oid).await?;
+                check_empty(ctx, what, &partition, &topic).await?;
             }
-            RelationAction::Attach(name, _) | RelationAction::Detach(name, _)
-                if let Some(topic) = topics_with(ctx, &table).pop() =>
-            {
-                let what = if matches!(action, RelationAction::Attach(..)) { "attach" } else { "detach" };
-                for partition in ctx.subtree(ctx.named(name)?.oid) {
-                    ctx.lock(partition.oid).await?;
-                    check_empty(ctx, what, &partition, &topic).await?;
-                }
-            }
-            _ => {}
         }
     }
     Ok(())

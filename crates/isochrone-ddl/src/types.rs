@@ -27,10 +27,10 @@ use isochrone_syntax::ast::{
 use isochrone_syntax::name::{Name, made_name};
 use isochrone_types::{Error, SqlState, Type};
 
-use crate::DdlContext;
 use crate::create_table::{check_attributes, check_columns, check_expressions};
 use crate::schema::check_version;
 use crate::temporary::check_uses;
+use crate::{DdlContext, topic_source};
 
 pub(crate) use users::{before_drop_tables, check_table, drop_in_schema, lock_users, remove};
 
@@ -66,6 +66,7 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, name: &Name, change: &TypeCh
         TypeChange::Attributes(changes) => {
             let old = composite(ctx, name)?;
             lock_users(ctx, old.ty, Mode::AccessExclusive).await?;
+            topic_source::check_type_change(ctx, old.ty, true)?;
             change_attributes(ctx, old, changes)
         }
     }

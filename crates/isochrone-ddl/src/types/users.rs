@@ -46,7 +46,7 @@ pub(super) fn containing(ctx: &DdlContext<'_>, ty: Type) -> Result<BTreeSet<Type
 }
 
 /// The columns that can store a value of a type: table and position.
-fn stored_in(ctx: &DdlContext<'_>, ty: Type) -> Result<Vec<(Arc<TableDescriptor>, usize)>, Error> {
+pub(crate) fn stored_in(ctx: &DdlContext<'_>, ty: Type) -> Result<Vec<(Arc<TableDescriptor>, usize)>, Error> {
     let (types, catalog) = (containing(ctx, ty)?, ctx.catalog());
     let columns = catalog
         .tables()

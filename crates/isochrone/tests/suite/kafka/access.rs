@@ -6,7 +6,7 @@ use isochrone_topics::batch::Batch;
 use kafka_protocol::messages::*;
 
 use super::{Node, message, produce, record, text};
-use crate::common::queries::{check, run};
+use crate::common::queries::{check, run, until};
 
 #[tokio::test]
 async fn privileges_are_those_of_sql() {
@@ -33,6 +33,42 @@ async fn privileges_are_those_of_sql() {
         SELECT value_text FROM isochrone.consume('t', 'other', 1) => v",
     )
     .await;
+}
+
+#[tokio::test]
+async fn the_first_topic_gives_its_creator_no_rights_to_later_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    check(
+        &node.server.connect().await,
+        "CREATE ROLE ann; CREATE ROLE bob; GRANT CREATE ON DATABASE isochrone TO ann
+        ALTER DATABASE isochrone OWNER TO bob
+        SET ROLE ann; CREATE TOPIC first; CREATE TOPIC second
+        SET ROLE bob; CREATE TOPIC payments
+        SET ROLE ann
+        DROP TOPIC payments => 42501
+        DROP SCHEMA topics CASCADE => 42501
+        DROP TOPIC first",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_waiting_fetch_gets_no_record_on_the_privileges_of_an_old_catalog() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    let (sql, mut client) = (node.server.connect().await, node.client());
+    run(&sql, "CREATE TOPIC t; CREATE TOPIC marks; CREATE ROLE ann; GRANT SELECT ON TOPIC t TO ann").await;
+    let partitions = vec![message!(fetch_request::FetchPartition { partition_max_bytes: 1_000 })];
+    let topics = vec![message!(fetch_request::FetchTopic { topic: text("t"), partitions: partitions })];
+    let fetch = message!(FetchRequest { max_wait_ms: 30_000, min_bytes: 1, topics: topics });
+    // The second request shows that the node has read the first.
+    client.ask(fetch.clone()).and(client.ask(produce("marks", &Batch::of(&[record("v")], -1)))).unwrap();
+    until(&sql, "SELECT count(*) FROM topics.marks", "1").await;
+    run(&sql, "REVOKE SELECT ON TOPIC t FROM ann\nSELECT isochrone.publish('t', 'k', 'v')").await;
+    let has_records = |answer: FetchResponse| answer.responses[0].partitions[0].records != Some("".into());
+    assert!(!has_records(client.answer::<FetchRequest>().unwrap()));
+    assert!(has_records(node.client().call(fetch)));
 }
 
 #[tokio::test]

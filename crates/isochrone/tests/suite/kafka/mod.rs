@@ -84,14 +84,21 @@ impl Client {
 
     /// `None`: the connection was closed.
     fn try_call<R: Request>(&mut self, request: R) -> Option<R::Response> {
+        self.ask(request).and_then(|()| self.answer::<R>())
+    }
+
+    fn ask<R: Request>(&mut self, request: R) -> Option<()> {
         let (version, mut frame) = (self.version_of(ApiKey::try_from(R::KEY).unwrap()), BytesMut::new());
         let header = message!(RequestHeader { request_api_key: R::KEY, request_api_version: version });
         header.encode(&mut frame, R::header_version(version)).unwrap();
         request
             .encode(&mut frame, version)
             .unwrap_or_else(|error| panic!("call {}, version {version}: {error}", R::KEY));
-        self.socket.write_all(&[&(frame.len() as u32).to_be_bytes()[..], &frame].concat()).ok()?;
-        let mut length = [0; 4];
+        self.socket.write_all(&[&(frame.len() as u32).to_be_bytes()[..], &frame].concat()).ok()
+    }
+
+    fn answer<R: Request>(&mut self) -> Option<R::Response> {
+        let (version, mut length) = (self.version_of(ApiKey::try_from(R::KEY).unwrap()), [0; 4]);
         self.socket.read_exact(&mut length).ok()?;
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
         self.socket.read_exact(&mut frame).unwrap();

@@ -6,7 +6,7 @@ use kafka_protocol::messages::{EndTxnRequest, InitProducerIdRequest};
 use super::{Node, message, produce, record, text};
 use crate::common::Server;
 use crate::common::cluster::Cluster;
-use crate::common::queries::{check, run, until};
+use crate::common::queries::{answer, check, run, until};
 
 #[tokio::test]
 async fn a_topic_is_defined_as_a_relation_that_takes_no_rows() {
@@ -125,6 +125,20 @@ async fn no_definition_changes_rows_or_keys_behind_a_change_topic() {
         "CREATE TABLE d (id int PRIMARY KEY DEFERRABLE); CREATE TOPIC d FOR TABLE d => 0A000
         CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1); CREATE TOPIC t FOR TABLE t
         ALTER TABLE t ALTER v TYPE bigint USING v + 1 => 55000
+        CREATE TABLE n (id text PRIMARY KEY, price numeric, at timestamp, doc text); CREATE TOPIC n FOR TABLE n
+        INSERT INTO n VALUES ('long', 1.5, '2020-01-01 10:00', '[1,2]'), ('no', NULL, NULL, NULL)
+        ALTER TABLE n ALTER id TYPE varchar(3) USING id::varchar(3) => 55000
+        ALTER TABLE n ALTER price TYPE int => 55000
+        ALTER TABLE n ALTER price TYPE numeric USING price::int => 55000
+        ALTER TABLE n ALTER price TYPE numeric USING coalesce(price, 0) => 55000
+        ALTER TABLE n ALTER at TYPE date => 55000
+        ALTER TABLE n ALTER id TYPE varchar(4), ALTER price TYPE numeric(9, 2), ALTER at TYPE timestamptz
+        ALTER TABLE n ALTER doc TYPE jsonb USING doc::json::jsonb
+        CREATE TYPE mood AS ENUM ('glad'); ALTER TABLE n ADD moods mood[]
+        ALTER TYPE mood RENAME VALUE 'glad' TO 'happy' => 55000
+        ALTER TYPE mood ADD VALUE 'sad'
+        CREATE TYPE pair AS (a int); CREATE TABLE k (id pair PRIMARY KEY); CREATE TOPIC k FOR TABLE k
+        ALTER TYPE pair ADD ATTRIBUTE b int => 55000
         ALTER TABLE t ALTER id TYPE text => 55000
         ALTER TABLE t RENAME id TO ident => 55000
         ALTER TABLE t DROP CONSTRAINT t_pkey => 55000
@@ -137,13 +151,17 @@ async fn no_definition_changes_rows_or_keys_behind_a_change_topic() {
         CREATE TABLE p3 (id int NOT NULL); INSERT INTO p3 VALUES (3)
         ALTER TABLE p ATTACH PARTITION p3 FOR VALUES IN (3) => 55000
         ALTER TABLE p DETACH PARTITION p1 => 55000
+        ALTER TABLE p RENAME id TO ident => 55000
         TRUNCATE p1 => 55000
         DROP TABLE p1 => 55000
         DELETE FROM p1; DELETE FROM p3
+        TRUNCATE p1 => 55000
         ALTER TABLE p ATTACH PARTITION p3 FOR VALUES IN (3)
         INSERT INTO p VALUES (3)",
     )
     .await;
+    let now = answer(&sql, "SELECT cluster_timestamp()").await;
+    check(&sql, &format!("RESTORE TABLE p2 AS OF SYSTEM TIME '{now}' => 55000")).await;
     let events = "SELECT string_agg(value_text::jsonb ->> 'op', '') FROM topics.p";
     until(&sql, events, "ccdc").await;
     run(&sql, "DROP TABLE p1\nTRUNCATE p\nDROP TABLE p CASCADE").await;
@@ -191,6 +209,31 @@ async fn a_snapshot_shows_the_same_records_each_time() {
 }
 
 #[tokio::test]
+async fn a_batch_needs_its_transactional_id_and_none_overtakes_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    let (sql, mut client) = (node.server.connect().await, node.client());
+    // The producers are older than the topic, so its partition cannot tell by their ids that they are new.
+    let [producer, _] = ["own", "other"].map(|name| {
+        let given = client.call(message!(InitProducerIdRequest {
+            transactional_id: Some(text(name)),
+            transaction_timeout_ms: 60_000
+        }));
+        Producer { id: given.producer_id.0, epoch: given.producer_epoch }
+    });
+    run(&sql, "CREATE TOPIC t").await;
+    let send = |version, name: Option<&str>, sequence| {
+        let mut request = produce("t", &Batch::from_producer(&[record("v")], -1, producer, sequence, true));
+        let mut client = node.client();
+        (request.transactional_id, client.version) = (name.map(text), version);
+        client.call(request).responses[0].partition_responses[0].error_code
+    };
+    assert_eq!([send(12, Some("other"), 0), send(12, Some("own"), 1), send(12, Some("own"), 0)], [49, 45, 0]);
+    assert_eq!([send(12, None, 1), send(7, None, 1), send(7, Some("other"), 1)], [53, 53, 49]);
+    assert_eq!(send(7, Some("own"), 1), 0);
+}
+
+#[tokio::test]
 async fn retention_and_compaction_remove_records_but_keep_offsets() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path());
@@ -198,7 +241,7 @@ async fn retention_and_compaction_remove_records_but_keep_offsets() {
     check(
         &sql,
         "CREATE TOPIC newest WITH (cleanup_policy = 'compact', segment_ms = 1, delete_retention_ms = 0)
-        CREATE TOPIC brief
+        CREATE TOPIC brief WITH (local_retention_ms = -2, remote_storage_enable = false)
         SELECT isochrone.publish('newest', n % 3, n), isochrone.publish('brief', NULL, n) FROM generate_series(0, 8) AS n
         SELECT isochrone.publish('newest', '1', NULL)
         SELECT isochrone.publish('newest', NULL, 'v') => 22023
