@@ -13,12 +13,12 @@ use isochrone_catalog::topics::sql_error;
 use isochrone_jobs::claims::Claim;
 use isochrone_log::slots::Slot;
 use isochrone_topics::batch::{Batch, Record as Message};
-use isochrone_topics::{ChangePosition, Partition, Topic};
+use isochrone_topics::{ChangePosition, Log, Partition, Topic};
 use isochrone_types::{Error, SqlState};
 
 use crate::consumer::with_partitions;
 use crate::debezium::Envelopes;
-use crate::event::Wanted;
+use crate::event::{Scope, Table, Wanted};
 use crate::journals::{Action, Journals, Record, Transaction};
 use crate::pace::Pace;
 use crate::{Change, Consumer, Event, Op, Reader};
@@ -38,6 +38,8 @@ struct Outlet {
     /// The position that the partition has, and that of the last event here.
     appended: ChangePosition,
     position: ChangePosition,
+    /// It has records, but no position: they come from a backup.
+    is_restored: bool,
     /// Each with its commit and its bytes.
     batches: Vec<(Timestamp, usize, Vec<Message>)>,
 }
@@ -74,7 +76,9 @@ impl Outlet {
 pub struct Feed {
     consumer: Consumer,
     topic: Topic,
+    /// That of the topic, and that of its table.
     oid: u32,
+    source: u32,
     wanted: Wanted,
     slot: Slot,
     claim: Arc<Claim>,
@@ -87,6 +91,10 @@ fn lost(topic: &Topic) -> Error {
     let message = format!("the replication slot of topic \"{}\" is gone, and changes with it", topic.name);
     Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         .with_hint("Drop the topic and create it again.")
+}
+
+fn truncation(&Transaction { ts, txn, .. }: &Transaction, table: Arc<Table>) -> Change {
+    Change { ts, txn, seq: 0, shard: None, table, op: Op::Truncate, old: None, new: None }
 }
 
 impl Feed {
@@ -104,8 +112,15 @@ impl Feed {
         let mut outlets = Vec::new();
         for number in 0..topic.partitions {
             let partition = consumer.names.db.topics()?.partition(&topic, number).map_err(sql_error)?;
-            let position = partition.latest().await.map_err(sql_error)?.changes;
-            outlets.push(Outlet { partition, appended: position, position, batches: Vec::new() });
+            let Log { changes: position, end, .. } = partition.latest().await.map_err(sql_error)?;
+            let is_restored = end > 0 && position == ChangePosition::default();
+            outlets.push(Outlet {
+                partition,
+                appended: position,
+                position,
+                is_restored,
+                batches: Vec::new(),
+            });
         }
         let (slot, claim) = match found {
             Some(found) => found,
@@ -113,14 +128,28 @@ impl Feed {
                 return Err(lost(&topic));
             }
             None => {
-                consumer.create_slot(&name, "test_decoding", false).await?;
-                consumer.acquire_slot(&name, "read").await?
+                match consumer.create_slot(&name, "test_decoding", false).await {
+                    Err(e) if e.sqlstate != SqlState::DUPLICATE_OBJECT => return Err(e),
+                    // Another node may have been quicker.
+                    _ => consumer.acquire_slot(&name, "read").await?,
+                }
             }
         };
         let has_schema = table.topic.as_ref().is_some_and(|topic| topic.has_schema);
         let envelopes = Envelopes::new(&topic.name, &consumer.names.database, has_schema);
         let wanted = with_partitions(BTreeSet::from([source]));
-        Ok(Feed { consumer, topic, oid: table.oid, wanted, slot, claim, envelopes, outlets, buffered: 0 })
+        Ok(Feed {
+            consumer,
+            topic,
+            oid: table.oid,
+            source,
+            wanted,
+            slot,
+            claim,
+            envelopes,
+            outlets,
+            buffered: 0,
+        })
     }
 
     /// Gives the events of a change the positions that follow `position`.
@@ -132,7 +161,8 @@ impl Feed {
                 Message::new(event.key.map(Bytes::from), event.value.map(Bytes::from)).with_headers(headers);
             if message.bytes() > EVENT_BYTES_MAX {
                 let message = format!(
-                    "a change of table {} has more than {EVENT_BYTES_MAX} bytes as an event",
+                    "a change of table {} has more than {EVENT_BYTES_MAX} bytes as an event; make that row smaller, \
+                     and create the topic again",
                     change.table.name()
                 );
                 return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
@@ -151,6 +181,21 @@ impl Feed {
         futures_util::future::try_join_all(self.outlets.iter_mut().map(Outlet::flush)).await.map(drop)
     }
 
+    /// The backup may lack the last deletions, so consumers must forget its rows before the new copy.
+    async fn truncate_restored(&mut self, position: ChangePosition) -> Result<(), Error> {
+        let ts = Timestamp(position.lsn);
+        let catalog = self.consumer.catalog_at(ts).await?;
+        let source = catalog.table_by_oid(self.source).ok_or_else(|| lost(&self.topic))?;
+        let table = Scope::new(&self.consumer, &catalog).table(&source.table, ts)?;
+        let change = truncation(&Transaction { ts, ..Transaction::default() }, table);
+        for event in self.envelopes.events(&change, position.lsn, true)? {
+            let message = Message::new(None, event.value.map(Bytes::from));
+            let restored = self.outlets.iter_mut().filter(|outlet| outlet.is_restored);
+            restored.for_each(|outlet| outlet.push(position, ts, message.clone()));
+        }
+        Ok(())
+    }
+
     async fn copy_rows(&mut self) -> Result<(), Error> {
         let (ts, new) = (self.slot.position.prev(), ChangePosition::default());
         if self.outlets.iter().all(|outlet| outlet.position != new && !outlet.position.is_in_snapshot) {
@@ -159,6 +204,9 @@ impl Feed {
             return Err(lost(&self.topic));
         }
         let mut position = ChangePosition { lsn: ts.0, number: 0, is_in_snapshot: true };
+        if self.outlets.iter().any(|outlet| outlet.is_restored) {
+            self.truncate_restored(position).await?;
+        }
         let mut reader = Reader::open(&self.consumer, ts, self.wanted.clone()).await?.with_snapshot();
         while let Some(event) = reader.next(ts).await? {
             if let Event::Change(change) = event {
@@ -172,18 +220,16 @@ impl Feed {
 
     async fn push_action(
         &mut self,
-        Transaction { ts, txn, .. }: Transaction,
+        transaction: &Transaction,
         lsn: Timestamp,
         action: Action,
     ) -> Result<(), Error> {
         let mut position = ChangePosition { lsn: lsn.0, ..ChangePosition::default() };
-        let truncation =
-            |table| Change { ts, txn, seq: 0, shard: None, table, op: Op::Truncate, old: None, new: None };
         match action {
             Action::Change(change) => self.push(&change, &mut position).await?,
             Action::Truncate(tables, _) => {
                 for table in tables {
-                    self.push(&truncation(table), &mut position).await?;
+                    self.push(&truncation(transaction, table), &mut position).await?;
                 }
             }
             Action::Message(..) => {}
@@ -222,9 +268,7 @@ impl Feed {
             }
             match pace.after(&db, read).await? {
                 Some(Record::Begin(begun)) => transaction = begun,
-                Some(Record::Action(lsn, action)) => {
-                    self.push_action(transaction.clone(), lsn, action).await?
-                }
+                Some(Record::Action(lsn, action)) => self.push_action(&transaction, lsn, action).await?,
                 Some(Record::Commit) => end = end.max(transaction.commit.next()),
                 Some(Record::Checkpoint(next)) => passed = (end.max(next.ts), next),
                 None => {}

@@ -42,6 +42,8 @@ async fn records_offsets_and_settings_are_restored() {
     )
     .await;
     until(&sql, "SELECT count(DISTINCT key) FROM topics.c", "2001").await;
+    let truncations = r#"SELECT "offset" FROM topics.c WHERE value_text::jsonb ->> 'op' = 't'"#;
+    assert_eq!(answer(&sql, truncations).await, "2000");
 }
 
 #[tokio::test]
