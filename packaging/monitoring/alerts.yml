@@ -77,8 +77,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The last backup of {{ $labels.job }} has failed."
+      - alert: IsochroneChangeTopicBehind
+        expr: min by (job, slot) (isochrone_slot_lag_seconds{slot=~"isochrone_topic_.*"}) > 120
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A change topic of {{ $labels.job }} is {{ $value | humanizeDuration }} behind its table."
       - alert: IsochroneSlotLagging
-        expr: min by (job, slot) (isochrone_slot_lag_seconds) > 3600
+        expr: min by (job, slot) (isochrone_slot_lag_seconds{slot!~"isochrone_topic_.*"}) > 3600
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use isochrone_api::doctor::Problem;
+use isochrone_log::slots::Slot;
 use isochrone_placement::{Health, Status};
 
 use super::facts::{ClusterFacts, NodeFacts, Records, between};
@@ -15,6 +16,7 @@ const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(100);
 const CERTIFICATE_SECONDS_MIN: i64 = 14 * 86_400;
 const BACKUP_AGE_MAX: Duration = Duration::from_secs(26 * 3_600);
 const SLOT_LAG_MAX: Duration = Duration::from_secs(3_600);
+const CHANGE_TOPIC_LAG_MAX: Duration = Duration::from_secs(120);
 /// Shards or slots that are named. The others are counted.
 const NAMED_MAX: usize = 5;
 
@@ -153,7 +155,15 @@ fn of_records(records: &Records) -> Vec<Problem> {
             "Read its error in isochrone.jobs, and run it again.",
         ));
     }
-    let lagging = records.slots.iter().filter(|slot| age(slot.position) > SLOT_LAG_MAX);
+    let (of_topics, others): (Vec<_>, Vec<_>) =
+        records.slots.iter().partition(|slot| Slot::topic_in(&slot.name).is_some());
+    if let Some(lag) =
+        of_topics.iter().map(|slot| age(slot.position)).max().filter(|lag| *lag > CHANGE_TOPIC_LAG_MAX)
+    {
+        let what = format!("A change topic is {} behind its table.", time(lag));
+        all.push(warning("IsochroneChangeTopicBehind", what, "Read its error in isochrone.jobs."));
+    }
+    let lagging = others.iter().filter(|slot| age(slot.position) > SLOT_LAG_MAX);
     let lagging =
         Vec::from_iter(lagging.map(|slot| format!("{} by {}", slot.name, time(age(slot.position)))));
     if !lagging.is_empty() {
@@ -169,7 +179,6 @@ fn of_records(records: &Records) -> Vec<Problem> {
 #[cfg(test)]
 mod tests {
     use isochrone_base::Timestamp;
-    use isochrone_log::slots::Slot;
 
     use super::*;
 
@@ -218,5 +227,8 @@ mod tests {
         assert_eq!(of_records(&records(36, 9)), []);
         let expected = ["IsochroneBackupOld", "IsochroneBackupFailed", "IsochroneSlotLagging"];
         assert_eq!(alerts(of_records(&records(37, 11))), expected);
+        let mut of_topic = records(36, 9);
+        of_topic.slots[0].name = Slot::name_for_topic(1, 2);
+        assert_eq!(alerts(of_records(&of_topic)), ["IsochroneChangeTopicBehind"]);
     }
 }

@@ -19,6 +19,8 @@ fn alerts_and_sections_of_the_runbook_match() {
 #[test]
 fn alerts_and_the_dashboard_use_documented_metrics() {
     let used = read("packaging/monitoring/alerts.yml") + &read("packaging/monitoring/dashboard.json");
+    // This is a pattern for the names of slots.
+    let used = used.replace("\"isochrone_topic_.*\"", "");
     let known = read("docs/reference/metrics.md");
     let is_known = |name: &str| {
         let family = name.strip_suffix("_bucket").or(name.strip_suffix("_count")).unwrap_or(name);
