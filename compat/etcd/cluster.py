@@ -96,9 +96,9 @@ def repeating(*actions: Callable[[], object], pause: float = 0.1) -> Iterator[No
 
 
 def enter_namespace(inside: bool) -> None:
-    """Restarts the script with --inside in a namespace of its own. Only that run returns."""
+    """Restarts the script with --inside in a network and a mount namespace of its own. Only that run returns."""
     if not inside:
-        flags = "-rn" if os.getuid() else "-n"
+        flags = "-rnm" if os.getuid() else "-nm"
         os.execvp("unshare", ["unshare", flags, sys.executable, "-B", *sys.argv, "--inside"])
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 

@@ -86,13 +86,13 @@ def total(column: str, topic: str) -> int:
 class Brokers(Cluster):
     """One node or three. Each is in a zone of its own, so that a constraint can move replicas off it."""
 
-    def __init__(self, size: int) -> None:
+    def __init__(self, size: int, memory: str = "1GB") -> None:
         super().__init__(Path(os.environ.get("ISOCHRONE_BIN", "target/release/isochrone")).resolve())
-        self.size = size
+        self.size, self.memory = size, memory
         self.log_starts: dict[int, int] = {}
 
     def command(self, node: int) -> list[str]:
-        options = f"""start --data node{node} --memory 1GB --kafka {address(node)} --locality zone=z{node}
+        options = f"""start --data node{node} --memory {self.memory} --kafka {address(node)} --locality zone=z{node}
             --sql 127.0.0.1:{5440 + node} --http 127.0.0.1:{8440 + node} --cluster {peer(node)}"""
         join = ["--join", ",".join(map(peer, NODES))] if self.size > 1 else []
         return [str(self.binary), *options.split(), *join]
@@ -123,9 +123,9 @@ class Brokers(Cluster):
         panics = [log[log.index("panicked") :] for log in logs if "panicked" in log]
         require("a node has panicked", not panics, "".join(panics))
 
-    def figures(self, file: str) -> dict[str, int]:
-        """The numbers in a file of /proc for the first node."""
-        lines = (line.split() for line in Path(f"/proc/{self.nodes[1].pid}/{file}").read_text().splitlines())
+    def figures(self, file: str, node: int = 1) -> dict[str, int]:
+        """The numbers in a file of /proc for a node."""
+        lines = (line.split() for line in Path(f"/proc/{self.nodes[node].pid}/{file}").read_text().splitlines())
         return {words[0].rstrip(":"): int(words[1]) for words in lines if words[1:] and words[1].isdigit()}
 
     def written(self) -> int:
@@ -133,9 +133,13 @@ class Brokers(Cluster):
         return io["write_bytes"] - io["cancelled_write_bytes"]
 
 
+def running(size: int) -> contextlib.AbstractContextManager[Brokers]:
+    return formed(Brokers(size))
+
+
 @contextlib.contextmanager
-def running(size: int) -> Iterator[Brokers]:
-    brokers, work = Brokers(size), tempfile.mkdtemp(prefix="isochrone-kafka-")
+def formed(brokers: Brokers) -> Iterator[Brokers]:
+    work = tempfile.mkdtemp(prefix="isochrone-nodes-")
     try:
         with contextlib.chdir(work), brokers:
             brokers.form()
@@ -232,6 +236,15 @@ def pump(topic: str, more: Callable[[int], bool]) -> int:
         kcat.stdin.close()
         require("kcat could not deliver every record", kcat.wait(120) == 0)
     return count
+
+
+def disk_use(root: str) -> int:
+    size = 0
+    for directory, _, names in os.walk(root):
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):
+                size += Path(directory, name).stat().st_blocks * 512
+    return size
 
 
 def percentile(values: list[float], percent: int) -> float:

@@ -10,28 +10,16 @@ $TMPDIR, which must be on a disk. Needs iproute2, kcat, confluent-kafka and psyc
 """
 
 import argparse
-import contextlib
 import itertools
-import os
 import subprocess
 import threading
 import time
-from pathlib import Path
 
 import brokers
 from brokers import MIB, RECORD_BYTES, check, percentile, require, sql
 
 PARTITIONS = 4
 SQL_SECONDS_MAX = 5
-
-
-def disk_use() -> int:
-    size = 0
-    for directory, _, names in os.walk("node1"):
-        for name in names:
-            with contextlib.suppress(FileNotFoundError):
-                size += Path(directory, name).stat().st_blocks * 512
-    return size
 
 
 class Passage:
@@ -49,7 +37,7 @@ class Passage:
 
     def sample(self) -> None:
         tenth = self.tenth()
-        self.disk[tenth].append(disk_use() / MIB)
+        self.disk[tenth].append(brokers.disk_use("node1") / MIB)
         self.memory[tenth].append(self.node.figures("status")["VmRSS"] / 1024)
 
     def follow(self, kcat: subprocess.Popen[bytes]) -> None:

@@ -1,0 +1,145 @@
+#!/usr/bin/env python3
+"""Checks that the real storage engine loses nothing when processes are killed and disks lose their power.
+
+    ISOCHRONE_BIN=target/release/isochrone compat/endurance/crashes.py [--kills 1000] [--power-cuts 200] [--seed S]
+
+Four nodes serve SQL, topics and keys. They have little memory, so that they often flush and compact, and
+replicas keep moving, so that they ingest snapshots. A fault strikes one node, two or all, and counts once for
+each. Half of the faults wait until a victim creates a file of its engine, and some strike again during the
+restart. A power cut shuts ext4 down without a flush of its journal, which loses all that was not synced.
+
+The seed fixes the random choices, but not the timing. Needs root, e2fsprogs, iproute2, confluent-kafka and psycopg.
+"""
+
+import argparse
+import collections
+import contextlib
+import fcntl
+import os
+import random
+import struct
+import subprocess
+import time
+from collections.abc import Iterable
+from pathlib import Path
+
+import loads
+from nodes import Nodes, brokers, storage_metrics
+
+NODES = (1, 2, 3, 4)
+EXT4_IOC_SHUTDOWN = 0x8004587D
+EXT4_GOING_FLAGS_NOLOGFLUSH = 2
+# Faults between two moves of the replicas, and between two checks of all data.
+MOVE_ROUNDS, CHECK_ROUNDS = 5, 50
+ENGINE_WORK = ("flushes_total", "compactions_total", "ingested_bytes_total")
+
+
+def run(command: str) -> None:
+    subprocess.run(command.split(), check=True)
+
+
+class Machines(Nodes):
+    """Each node has a file system of its own."""
+
+    def form(self) -> None:
+        for node in NODES:
+            Path(f"disk{node}").mkdir()
+            run(f"truncate -s 4G disk{node}.img")
+            run(f"mkfs.ext4 -q -b 4096 disk{node}.img")
+            run(f"mount -o loop disk{node}.img disk{node}")
+            self.callback(run, f"umount disk{node}")
+            Path(f"disk{node}/data").mkdir(mode=0o700)
+            Path(f"node{node}").symlink_to(f"disk{node}/data")
+            run(f"sync -f disk{node}")
+        super().form()
+        self.restart(4)
+
+    def strike(self, victims: list[int], cuts_power: bool) -> None:
+        """The processes stop first, so that none sees its disk go, or outlives another."""
+        self.require_running()
+        for node in victims:
+            self.nodes[node].kill()
+        for node in victims if cuts_power else ():
+            disk = os.open(f"disk{node}", os.O_RDONLY)
+            fcntl.ioctl(disk, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))
+            os.close(disk)
+        for node in victims:
+            self.nodes.pop(node).wait()
+            if cuts_power:
+                run(f"umount disk{node}")
+                run(f"mount -o loop disk{node}.img disk{node}")
+
+
+def engine_files(victims: list[int]) -> set[Path]:
+    folders = [Path(f"node{node}/store", name) for node in victims for name in ("tree/tables", "values")]
+    return {file for folder in folders for file in folder.glob("*")}
+
+
+class Faults:
+    def __init__(self, machines: Machines, options: argparse.Namespace) -> None:
+        self.machines, self.chance = machines, random.Random(options.seed)
+        self.goals = collections.Counter({"kills": options.kills, "power cuts": options.power_cuts})
+        self.counts: collections.Counter[str] = collections.Counter()
+
+    def left(self) -> collections.Counter[str]:
+        return self.goals - self.counts
+
+    def note_work(self, nodes: Iterable[int]) -> None:
+        """The counters start again with the process."""
+        for node in nodes:
+            with contextlib.suppress(brokers.CommandFailure):
+                self.counts.update({name: n for name, n in storage_metrics(node).items() if name in ENGINE_WORK})
+
+    def strike(self) -> None:
+        chance = self.chance
+        victims = chance.sample(NODES, chance.choice((1, 1, 2, 4)))
+        self.note_work(victims)
+        files = engine_files(victims)
+        if chance.random() < 0.5 and brokers.within(3, lambda: engine_files(victims) - files, pause=0.005):
+            self.counts["faults within 30 ms of a new file"] += 1
+        time.sleep(chance.uniform(0, 0.025))
+        while self.left():
+            kind = chance.choice(list(self.left().elements()))
+            self.machines.strike(victims, kind == "power cuts")
+            self.counts.update({kind: len(victims), "faults": 1, "faults of all nodes": int(len(victims) == len(NODES))})
+            for node in victims:
+                self.machines.launch(node)
+            if chance.random() < 0.75:
+                break
+            time.sleep(chance.uniform(0, 1))
+        self.machines.await_service()
+
+    def run(self, work: list[loads.Load]) -> None:
+        for number in range(CHECK_ROUNDS):
+            if number % MOVE_ROUNDS == 0:
+                loads.rows(f"SET CLUSTER SETTING constraints = '[-zone=z{self.chance.choice(NODES)}]'")
+            loads.await_progress(self.machines, work, self.chance.randint(3, 20))
+            if not self.left():
+                return
+            self.strike()
+
+
+def main(options: argparse.Namespace) -> None:
+    print(f"Seed {options.seed}", flush=True)
+    random.seed(options.seed)
+    machines = Machines(3, memory="128MB")
+    with brokers.formed(machines):
+        brokers.sql("SET CLUSTER SETTING gc.ttlseconds = 120")
+        work, faults = [loads.Transfers(), loads.Records(), loads.Keys()], Faults(machines, options)
+        with loads.running(work, pause=0):
+            loads.await_progress(machines, work, 200)
+        while faults.left():
+            with loads.running(work):
+                faults.run(work)
+            machines.check_replicas()
+            print(f"      {dict(faults.counts)}", flush=True)
+        faults.note_work(NODES)
+        brokers.check("the engines have flushed, compacted and ingested", all(map(faults.counts.get, ENGINE_WORK)))
+
+
+if __name__ == "__main__":
+    parser = brokers.parser(__doc__)
+    parser.add_argument("--kills", type=int, default=1000)
+    parser.add_argument("--power-cuts", type=int, default=200)
+    parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
+    brokers.launch(parser.parse_args(), main)
