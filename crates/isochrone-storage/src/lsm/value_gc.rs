@@ -97,7 +97,8 @@ fn relocate(shared: &Shared, file: &ValueFile) -> Result<()> {
         // It is repeated only if a flush, a compaction or a deletion of a range came in between.
         while let view = current_view(shared)?
             && view.is_live(file, key)?
-            && let Some(value) = view.get(key, u64::MAX)?
+            // At a fixed number, or a deletion between the row and its value would look like damage.
+            && let Some(value) = view.get(key, shared.published.load(Ordering::Acquire))?
             && !write_again(shared, &view, key, value)?
         {}
     }
