@@ -15,7 +15,7 @@ use isochrone_plan::bind::types::resolve_declared;
 use isochrone_plan::definition::Site;
 use isochrone_syntax::ast::{ColumnAction, ColumnDefinition, Expr, ExprKind, NewType};
 use isochrone_syntax::quoted;
-use isochrone_types::{CastContext, Datum, Error, SqlState, Type, can_cast};
+use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, can_cast};
 
 use crate::alter::{add_constraints, drop_primary_key, fresh_copy, verify_check};
 use crate::create_table::{
@@ -52,7 +52,9 @@ async fn fill(
     // The new rows hold every value.
     next.columns.iter_mut().for_each(|column| column.missing = None);
     let next = Arc::new(next);
-    let (refusal, settings) = (topic_source::refusal_of_new_values(ctx, table), ctx.settings);
+    let refusal = topic_source::refusal_of_new_values(ctx, table);
+    // The session may print rounded numbers.
+    let settings = &Settings { extra_float_digits: 1, ..ctx.settings.clone() };
     let map = |mut row: Vec<Datum>| {
         let value = row.pop().unwrap_or_default();
         if value.is_null() && next.columns[at].not_null {

@@ -10,7 +10,7 @@ use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_kv::ScanOptions;
 use isochrone_syntax::ast::RelationAction;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::text::to_text;
+use isochrone_types::text::try_to_text;
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, cast, compare};
 
 use crate::DdlContext;
@@ -169,7 +169,8 @@ pub(crate) fn is_same_value(
         let converted = cast(value.clone(), &from, &to, CastContext::Explicit, settings);
         to.is_ordered() && converted.is_ok_and(|converted| compare(&converted, expected).is_eq())
     };
-    to_text(old, &from, settings) == to_text(new, &to, settings)
+    let texts = (try_to_text(old, &from, settings), try_to_text(new, &to, settings));
+    matches!(texts, (Ok(old), Ok(new)) if old == new)
         || from != to
             && converts(old, from, to, new)
             // These two forget only how a text was spelled.

@@ -132,6 +132,8 @@ async fn no_definition_changes_rows_or_keys_behind_a_change_topic() {
         ALTER TABLE n ALTER price TYPE numeric USING price::int => 55000
         ALTER TABLE n ALTER price TYPE numeric USING coalesce(price, 0) => 55000
         ALTER TABLE n ALTER at TYPE date => 55000
+        ALTER TABLE n ADD f float8 DEFAULT 0.30000000000000004; SET extra_float_digits = 0
+        ALTER TABLE n ALTER f TYPE float8 USING 0.3 => 55000
         ALTER TABLE n ALTER id TYPE varchar(4), ALTER price TYPE numeric(9, 2), ALTER at TYPE timestamptz
         ALTER TABLE n ALTER doc TYPE jsonb USING doc::json::jsonb
         CREATE TYPE mood AS ENUM ('glad'); ALTER TABLE n ADD moods mood[]
