@@ -483,12 +483,20 @@ def passes(name: str) -> bool:
     return not process.returncode
 
 
+def pin_coordinator() -> None:
+    """Clients do not repeat a LeaveGroup that meets a moved coordinator. `faults.py` covers such moves."""
+    sql("SET CLUSTER SETTING lease_preferences = '[[+zone=z1]]'")
+    leaders = "SELECT DISTINCT locality FROM isochrone.placement LEFT JOIN isochrone.nodes ON node = leader"
+    brokers.until("the first node leads all shards", lambda: sql(leaders) == [("zone=z1",)])
+
+
 def main(options: argparse.Namespace) -> None:
     names = [name for name in CHECKS if options.only in (None, name, *name.split("."))]
     require(f"no such check; there are {', '.join(CHECKS)}", names)
     for variable in {"KAFKA_JARS", "NODE_PATH"} & set(os.environ):
         os.environ[variable] = ":".join(map(os.path.abspath, os.environ[variable].split(":")))
     with brokers.running(options.nodes), ThreadPoolExecutor(3) as pool:
+        pin_coordinator()
         failed = [name for name, passed in zip(names, pool.map(passes, names)) if not passed]
         print(f"{len(names) - len(failed)} passed, {len(failed)} failed")
         require(", ".join(failed), not failed)
