@@ -485,11 +485,6 @@ pub const BUGS: &[Bug] = &[
         &["ET1", "ET2"],
     ),
     bug(
-        "sequencer-misses-its-return",
-        "an idle sequencer does not notice that its node has lost the lead and has it again",
-        &["ET3"],
-    ),
-    bug(
         "repeated-produce-appended-again",
         "a partition does not recognise a batch that its producer sends again",
         &["TP1"],

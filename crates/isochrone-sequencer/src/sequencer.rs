@@ -19,6 +19,9 @@ use crate::window::Window;
 const ENTRY_TIME: Duration = Duration::from_millis(100);
 /// No further request of a batch is evaluated when its answers have this size.
 const ANSWERS_BYTES: usize = 8 << 20;
+/// How often a resident sequencer that rests looks whether its node leads. The machine's deadlines must not wait
+/// for the next write if a change of leader has raised no signal.
+const REST_MAX: Duration = Duration::from_millis(500);
 
 /// A batch that waits for the sequencer. Dropping it tells its gateway to ask again.
 pub(crate) type Arrival = (Batch, oneshot::Sender<Reply>);
@@ -79,6 +82,7 @@ impl<M: Machine> Sequencer<M> {
                 biased;
                 arrival = self.arrivals.recv() => self.next = arrival,
                 () = changed => {}
+                () = self.sequence.env.timer.sleep(REST_MAX), if is_resident => {}
             }
         }
     }
@@ -119,12 +123,9 @@ impl<M: Machine> Sequencer<M> {
             if self.begun.is_some() || self.next.is_some() || self.machine.is_unfinished() {
                 tokio::task::yield_now().await;
             } else if self.arrivals.is_empty() {
-                // Another leader may set deadlines meanwhile, and then hand the shard back.
-                let watches = sequence.mode == Mode::Resident && !bank::has("sequencer-misses-its-return");
                 tokio::select! {
                     biased;
                     arrival = self.arrivals.recv() => self.next = arrival,
-                    () = sequence.entry_after(self.head), if watches => {}
                     () = sequence.env.timer.sleep(due.saturating_sub(sequence.now())) => {}
                 }
             }

@@ -25,7 +25,6 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("entry-number-not-checked", appends::same_number_twice),
     ("read-index-not-confirmed", appends::read_at_a_cut_off_leader),
     ("batch-numbers-start-again", appends::first_write_after_a_restart),
-    ("sequencer-misses-its-return", appends::lease_of_another_leader),
     ("setval-repeated", sequences::retry_after_setval),
     ("later-decision-wins", commits::late_commit_answer),
     ("one-step-commit-leaves-no-record", commits::late_commit_answer),

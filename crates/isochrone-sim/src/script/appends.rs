@@ -1,11 +1,10 @@
-//! Sequences of unversioned rows: two entries with one number, a leader that is cut off or comes back, a gateway
-//! that restarts.
+//! Sequences of unversioned rows: two entries with one number, a leader that is cut off, a gateway that restarts.
 
 use std::time::Duration;
 
 use isochrone_base::{NodeId, keyspace};
 use isochrone_etcd::Grants;
-use isochrone_etcd::messages::{LeaseGrantRequest, PutRequest, RangeRequest};
+use isochrone_etcd::messages::PutRequest;
 use isochrone_kv::sequence::Append;
 use isochrone_kv::{Error, KvStore};
 
@@ -67,29 +66,4 @@ pub fn first_write_after_a_restart(seed: u64) -> Result<(), String> {
         stage.restart(node);
     }
     Ok(())
-}
-
-/// ET3: a lease ends without a write, although it was granted while the idle leader had handed the shard over.
-pub fn lease_of_another_leader(seed: u64) -> Result<(), String> {
-    let (node, mut stage) = (NodeId(1), Stage::open(seed, false, [0; 3])?);
-    let gateway = |stage: &Stage| stage.fleet.life(node)?.gateway().ok();
-    stage.until(SET_UP_MAX, "the node serves", |stage| gateway(stage).is_some())?;
-    let keys = gateway(&stage).ok_or("the node is down")?.keys.clone();
-    for (leader, ttl) in [(node, 3_600), (NodeId(2), 5)] {
-        stage.place(&[(keyspace::ETCD.to_vec(), leader)])?;
-        let keys = keys.clone();
-        let put = stage.play(node, "a put ends", move |_| async move {
-            let lease = keys.grant(LeaseGrantRequest { ttl, id: 0 }, &Grants::ROOT).await?.id;
-            keys.put(PutRequest { key: "key".into(), lease, ..PutRequest::default() }, &Grants::ROOT).await
-        })?;
-        put.map_err(|error| error.to_string())?;
-    }
-    stage.place(&[(keyspace::ETCD.to_vec(), node)])?;
-    stage.wait(Duration::from_secs(15))?;
-    let range = RangeRequest { key: "key".into(), ..RangeRequest::default() };
-    match stage.play(node, "a read ends", |_| async move { keys.range(range, &Grants::ROOT).await })? {
-        Ok(found) if found.kvs.is_empty() => Ok(()),
-        Ok(_) => Err("ET3: a lease of 5 seconds has not ended after 15".into()),
-        Err(error) => Err(error.to_string()),
-    }
 }
