@@ -232,6 +232,6 @@ pub trait StateMachine: Send + Sync {
     /// A received snapshot is not wanted.
     fn discard(&self, shard: ShardId, snapshot: SnapshotMeta);
 
-    /// The node's log has failed: nothing will be acknowledged any more.
+    /// The node's log has failed: nothing will be acknowledged any more. Several threads may say so.
     fn stopped(&self, reason: &str);
 }

@@ -252,11 +252,15 @@ impl RaftLoop<'_> {
         self.dispatcher.add(now, out.jobs);
         out.births.into_iter().for_each(|birth| handle.bear(birth));
         if let Some((number, batch)) = out.log {
-            let (inbox, handle) = (self.inbox.clone(), handle.clone());
+            let (inbox, handle, machine) = (self.inbox.clone(), handle.clone(), self.store.machine());
             let idle = self.store.waits_only_for(number) && !out.stop && is_small(&batch);
             let done = move |result: Result<(), String>| match result {
                 Ok(()) => inbox.push(Event::Durable(Ok(number))),
-                Err(reason) => handle.log_failed(&reason),
+                Err(reason) => {
+                    // First, so that whoever has heard of the failure is refused before proposing again.
+                    machine.stopped(&reason);
+                    handle.log_failed(&reason);
+                }
             };
             sink.submit(batch, idle, Box::new(done));
         }

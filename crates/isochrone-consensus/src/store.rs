@@ -869,6 +869,10 @@ impl Store {
         }
     }
 
+    pub(crate) fn machine(&self) -> Arc<dyn StateMachine> {
+        self.env.shared.machine.clone()
+    }
+
     /// The log has failed: C6.
     fn fail(&mut self, reason: &str) {
         if self.failed.is_none() {
