@@ -40,7 +40,8 @@ macro_rules! calls {
         pub(crate) fn answer(head: Head, body: Bytes, call: Call) -> Result<BoxFuture<'static, Result<Answer, Fatal>>, Fatal> {
             match head.key {
                 $(ApiKey::$key => {
-                    let request = head.decode(body)?;
+                    let (request, fields_bytes) = head.decode_counted(body)?;
+                    call.charge(fields_bytes)?;
                     Ok(Box::pin(async move {
                         let response = $answer(&call, request).await?;
                         Ok(Answer { frame: head.frame(&response)?, _call: Some(call) })
@@ -133,8 +134,14 @@ impl Head {
         Ok((head, frame.split_off(length - start.len())))
     }
 
-    pub fn decode<T: Decodable>(&self, mut body: Bytes) -> Result<T, Fatal> {
-        T::decode(&mut body, self.version).map_err(|error| format!("{:?} cannot be read: {error}", self.key))
+    pub fn decode<T: Decodable>(&self, body: Bytes) -> Result<T, Fatal> {
+        self.decode_counted(body).map(|(request, _)| request)
+    }
+
+    /// Also gives what the request may take beyond [`DECODED_TIMES`] its length.
+    fn decode_counted<T: Decodable>(&self, body: Bytes) -> Result<(T, usize), Fatal> {
+        crate::decode::decode(body, self.version)
+            .map_err(|error| format!("{:?} cannot be read: {error}", self.key))
     }
 
     pub fn frame<T: Encodable + HeaderVersion>(&self, response: &T) -> Result<Bytes, Fatal> {

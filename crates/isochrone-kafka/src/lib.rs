@@ -33,6 +33,7 @@ mod api;
 mod call;
 mod configs;
 mod connection;
+mod decode;
 mod fetch;
 mod frame;
 mod groups;
