@@ -390,24 +390,28 @@ pub fn reader_that_observes_nobody(seed: u64) -> Result<(), String> {
 fn write_after_a_snapshot(seed: u64, reader: usize, is_raised: bool) -> Result<(), String> {
     let mut stage = Stage::open(seed, false, SKEWED)?;
     stage.place(&[(account_key(4), NODES[2])])?;
-    stage.wait(Duration::from_secs(1))?;
-    let [fastest, _, slowest] = NODES.map(|id| stage.node(id).cloned());
-    let (fastest, slowest) = fastest.zip(slowest).ok_or("a node is down")?;
-    let read = stage.spawn(NODES[reader], move |node| async move {
-        let mut write = begin(&slowest, Isolation::ReadCommitted);
-        add(&mut *write, 4, 1).await?;
-        if is_raised {
-            fastest.clock.update_written(fastest.clock.now());
+    // Periodic work can advance the slow clock by chance, so it is tried at several moments.
+    for (balance, pause_ms) in (START_BALANCE..).zip([1_000, 730, 910]) {
+        stage.wait(Duration::from_millis(pause_ms))?;
+        let [fastest, _, slowest] = NODES.map(|id| stage.node(id).cloned());
+        let (fastest, slowest) = fastest.zip(slowest).ok_or("a node is down")?;
+        let read = stage.spawn(NODES[reader], move |node| async move {
+            let mut write = begin(&slowest, Isolation::ReadCommitted);
+            add(&mut *write, 4, 1).await?;
+            if is_raised {
+                fastest.clock.update_written(fastest.clock.now());
+            }
+            let mut txn = begin(&node, Isolation::RepeatableRead);
+            txn.observe().await;
+            write.commit().await?;
+            txn.get(&account_key(4), Lock::None).await
+        });
+        let row = stage.succeeds("the reader", read)?;
+        if row != Some(bytes(balance)) {
+            return Err(format!("OB6: a snapshot shows {row:?}, whose commit began after it was taken"));
         }
-        let mut txn = begin(&node, Isolation::RepeatableRead);
-        txn.observe().await;
-        write.commit().await?;
-        txn.get(&account_key(4), Lock::None).await
-    });
-    match stage.succeeds("the reader", read)? {
-        Some(row) if row == bytes(START_BALANCE) => Ok(()),
-        other => Err(format!("OB6: a snapshot shows {other:?}, whose commit began after it was taken")),
     }
+    Ok(())
 }
 
 /// The snapshot is the clock of the reader's node, which is ahead (OB6).
