@@ -101,7 +101,9 @@ class Faults:
         while self.left():
             kind = chance.choice(list(self.left().elements()))
             self.machines.strike(victims, kind == "power cuts")
-            self.counts.update({kind: len(victims), "faults": 1, "faults of all nodes": int(len(victims) == len(NODES))})
+            self.counts.update(
+                {kind: len(victims), "faults": 1, "faults of all nodes": int(len(victims) == len(NODES))}
+            )
             for node in victims:
                 self.machines.launch(node)
             if chance.random() < 0.75:

@@ -8,6 +8,7 @@ import functools
 import itertools
 import json
 import random
+import re
 import threading
 import time
 from collections.abc import Iterator, Sequence
@@ -189,3 +190,55 @@ class Keys(Load):
         stored = {base64.b64decode(each["key"]).decode(): each["mod_revision"] for each in found}
         lost = self.revisions.items() - stored.items()
         check(f"all {len(self.revisions)} acknowledged keys have their revisions", not lost, lost)
+
+
+class Queue(Load):
+    """Adds a job, and takes the oldest free one. It knows no unknown outcomes, so it is for runs without faults."""
+
+    clients = 2
+    BACKLOG = 100
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.numbers = itertools.count(self.BACKLOG)
+        self.added = list(range(self.BACKLOG))
+        self.taken: list[int] = []
+        sql("CREATE TABLE jobs (id bigint PRIMARY KEY, payload text DEFAULT repeat('x', 200))")
+        sql(f"INSERT INTO jobs SELECT generate_series(0, {self.BACKLOG - 1})")
+
+    def step(self) -> None:
+        session, number = self.session(), next(self.numbers)
+        session.execute("INSERT INTO jobs VALUES (%s)", [number])
+        self.added.append(number)
+        session.execute("BEGIN ISOLATION LEVEL READ COMMITTED")
+        oldest = "SELECT id FROM jobs ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED"
+        (taken,) = session.execute(f"DELETE FROM jobs WHERE id = ({oldest}) RETURNING id").fetchall()
+        session.execute("COMMIT")
+        self.taken.extend(taken)
+
+    def verify(self) -> None:
+        waiting = [number for (number,) in rows("SELECT id FROM jobs")]
+        brokers.check_sequence("each job was taken once, or waits", sorted(self.taken + waiting), sorted(self.added))
+
+
+class Slot(Load):
+    """Follows the ledger of `Transfers`. It advances its slot only over what it has read."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.seen: set[int] = set()
+        sql("SELECT pg_create_logical_replication_slot('follower', 'test_decoding')")
+
+    def step(self) -> None:
+        session = self.session()
+        query = "SELECT lsn::text, left(data, 80) FROM pg_logical_slot_peek_changes('follower', NULL, 1000)"
+        if changes := session.execute(query).fetchall():
+            inserts = (re.match(r"table public.ledger: INSERT: id\[bigint\]:(\d+)", data) for _, data in changes)
+            self.seen.update(int(insert[1]) for insert in inserts if insert)
+            session.execute(f"SELECT pg_replication_slot_advance('follower', '{changes[-1][0]}')")
+
+    def verify(self) -> None:
+        ledger = {number for (number,) in rows("SELECT id FROM ledger")}
+        with brokers.repeating(self.attempt):
+            brokers.within(60, lambda: self.seen >= ledger)
+        check(f"the slot has given all {len(ledger)} transfers", self.seen == ledger, self.seen ^ ledger)
