@@ -111,7 +111,7 @@ class Passage:
 
 
 def main(options: argparse.Namespace) -> None:
-    require("--gib must be at least 1", options.gib >= 1)
+    require("--gib must be at least 8: memory reaches its level only after about 3 GiB", options.gib >= 8)
     with brokers.running(1) as node:
         Passage(node, options.gib).run()
 
