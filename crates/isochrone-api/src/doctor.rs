@@ -8,6 +8,9 @@ use crate::{flag, text};
 
 const PREFIX: u8 = 0x62;
 
+/// The [`Problem::alert`] of a node that refuses clients, or that cannot be asked.
+pub const NODE_NOT_SERVING: &str = "IsochroneNodeNotServing";
+
 /// Asks a node what is wrong.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Diagnose {

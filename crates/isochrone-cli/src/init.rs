@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use isochrone_api::doctor::{Diagnose, NODE_NOT_SERVING};
 use isochrone_api::isolation::{DefaultIsolation, LEVELS};
 use isochrone_api::{Request, Response};
 use isochrone_base::NodeId;
@@ -70,6 +71,12 @@ async fn run_command(args: InitArgs) -> Result<i32> {
             println!("initialised cluster {cluster:032x}");
             let rows: Vec<_> = nodes.into_iter().map(|(n, a)| vec![Some(n.to_string()), Some(a)]).collect();
             print!("{}", table::render(&["node".into(), "address".into()], &rows));
+            if tokio::time::timeout(Duration::from_secs(args.wait), await_service(&args.cluster))
+                .await
+                .is_err()
+            {
+                println!("the node does not serve yet; see: isochrone doctor --cluster {}", args.cluster);
+            }
         }
         Outcome::Already { cluster, node } => println!(
             "already initialised: {} is node {node} of cluster {cluster:032x}\nSee its nodes with: isochrone node ls \
@@ -82,6 +89,17 @@ async fn run_command(args: InitArgs) -> Result<i32> {
         store_level(&args.cluster, &DefaultIsolation(level), Duration::from_secs(args.wait)).await?;
     }
     Ok(0)
+}
+
+/// Waits until the node accepts clients, so that the next line of a script can connect. A node of an older release
+/// cannot be asked, and is not waited for.
+async fn await_service(address: &str) {
+    while let Ok(diagnosis) =
+        admin::diagnose(address, Diagnose { whole_cluster: false, details: false }).await
+        && diagnosis.problems.iter().any(|problem| problem.alert == NODE_NOT_SERVING)
+    {
+        tokio::time::sleep(ASK_EVERY).await;
+    }
 }
 
 /// Asks until the node serves and has stored the level, at most for `wait`.

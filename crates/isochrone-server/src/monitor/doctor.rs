@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use isochrone_api::doctor::{Diagnose, Diagnosis, Problem};
+use isochrone_api::doctor::{Diagnose, Diagnosis, NODE_NOT_SERVING, Problem};
 use isochrone_base::NodeId;
 use isochrone_net::Hello;
 use isochrone_placement::{Status, explain};
@@ -37,7 +37,7 @@ impl Monitor {
                     all.details += &details;
                 }
                 Err(why) => all.problems.push(Problem {
-                    alert: "IsochroneNodeNotServing".into(),
+                    alert: NODE_NOT_SERVING.into(),
                     is_critical: false,
                     what: format!("Node {id} could not be checked: {why}."),
                     remedy: "Ask for /health on its machine. A node of an older release has no doctor."

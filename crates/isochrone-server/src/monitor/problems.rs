@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use isochrone_api::doctor::Problem;
+use isochrone_api::doctor::{NODE_NOT_SERVING, Problem};
 use isochrone_log::slots::Slot;
 use isochrone_placement::{Health, Status};
 
@@ -97,7 +97,7 @@ fn of_node(node: &NodeFacts) -> Vec<Problem> {
     let (mut all, name) = (Vec::new(), node.id.map_or("this node".into(), |id| format!("node {id}")));
     if let Some(refusal) = &node.refusal {
         let (why, hint) = refusal.split_once('\n').unwrap_or((refusal, "Its log may say more."));
-        all.push(critical("IsochroneNodeNotServing", format!("Clients cannot use {name}: {why}."), hint));
+        all.push(critical(NODE_NOT_SERVING, format!("Clients cannot use {name}: {why}."), hint));
     }
     if let Some((free, size)) = node.disk.filter(|(free, size)| *free < size / 100 * DISK_FREE_PERCENT_MIN) {
         let what = format!("The disk of {name} has {} of {} free.", bytes(free), bytes(size));

@@ -5,6 +5,7 @@ mod advisory;
 mod bad_input;
 mod clocks;
 mod default_isolation;
+mod init;
 mod locks;
 mod members;
 mod not_ready;
