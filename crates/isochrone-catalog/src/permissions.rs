@@ -16,6 +16,19 @@ use crate::store::FIRST_USER_OID;
 use crate::temporary::is_temporary;
 use crate::{CatalogSnapshot, Names};
 
+/// Tables of the schema `isochrone` that `pg_monitor` may read. The others show keys or values.
+const MONITORED: [&str; 9] = [
+    "nodes",
+    "replicas",
+    "clocks",
+    "sessions",
+    "transactions",
+    "topics",
+    "topic_partitions",
+    "consumer_groups",
+    "consumer_offsets",
+];
+
 /// 42501.
 pub fn denied(message: impl Into<String>) -> Error {
     Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
@@ -59,6 +72,11 @@ impl CatalogSnapshot {
                 |column: &dyn Fn(u32) -> bool| self.privileges(role, &grants, column).0 & bits(letters) != 0;
             on(&|_| true) && columns.iter().all(|column| on(&|id| id == *column))
         }
+    }
+
+    /// May it read this system table without a grant, as a member of `pg_monitor`?
+    pub fn allows_as_monitor(&self, role: u32, schema: &str, table: &str) -> bool {
+        schema == "isochrone" && MONITORED.contains(&table) && self.roles.has_privileges_of(role, MONITOR)
     }
 
     /// Do the table's policies bind this role?

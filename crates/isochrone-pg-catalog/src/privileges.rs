@@ -133,7 +133,15 @@ fn holds(
             return groups.contains(&oid)
                 || oid == DATABASE_OWNER && groups.contains(&catalog.owner(catalog.database));
         }
-        Kind::Table | Kind::Column | Kind::AnyColumn => catalog.grants_on(oid, grants::Kind::Table),
+        Kind::Table | Kind::Column | Kind::AnyColumn => {
+            let mut system = names.db.registry().tables();
+            if (privilege, option) == ("SELECT", false)
+                && system.any(|t| t.oid == oid && catalog.allows_as_monitor(role, t.schema, t.name))
+            {
+                return true;
+            }
+            catalog.grants_on(oid, grants::Kind::Table)
+        }
         Kind::Sequence => catalog.grants_on(oid, grants::Kind::Sequence),
         Kind::Schema => catalog.grants_on(oid, grants::Kind::Schema),
         Kind::Database => names.catalog_of(oid).grants_on(oid, grants::Kind::Database),

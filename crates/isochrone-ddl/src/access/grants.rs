@@ -12,7 +12,7 @@ use isochrone_catalog::{Found, Object, codec, store};
 use isochrone_pgwire::face::Notice;
 use isochrone_plan::bind::signature;
 use isochrone_syntax::ast::{Grant, GrantObjects, ObjectKind, ObjectRef, PG_CATALOG, Role};
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, SqlState, Type};
 
 use super::{built_in, check_version};
 use crate::types::users::drop_named;
@@ -64,8 +64,11 @@ pub(crate) fn resolve(ctx: &DdlContext<'_>, object: &ObjectRef) -> Result<(u32, 
         ObjectKind::Schema => (schema_oid(ctx, &name.name)?, Kind::Schema),
         ObjectKind::Database => (database::named(ctx, &name.name)?, Kind::Database),
         ObjectKind::Type | ObjectKind::Domain => {
-            match crate::types::find(ctx, name, kind == ObjectKind::Domain)?.oid() {
-                oid if ctx.catalog().owned_objects().contains_key(&oid) => (oid, Kind::Type),
+            let is_built_in = matches!(name.schema.as_deref(), None | Some("pg_catalog"))
+                && Type::from_sql_name(&name.name).is_some();
+            match crate::types::find(ctx, name, kind == ObjectKind::Domain).map(Type::oid) {
+                Ok(oid) if ctx.catalog().owned_objects().contains_key(&oid) => (oid, Kind::Type),
+                Err(e) if !is_built_in || e.sqlstate != SqlState::UNDEFINED_OBJECT => return Err(e),
                 _ => return Err(Error::unsupported("an owner or privileges for this type")),
             }
         }

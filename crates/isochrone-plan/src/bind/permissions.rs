@@ -14,26 +14,13 @@ use isochrone_catalog::Names;
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::relation::VirtualTable;
-use isochrone_catalog::roles::{MONITOR, SUPERUSER};
+use isochrone_catalog::roles::SUPERUSER;
 use isochrone_syntax::compile;
 use isochrone_syntax::name::Name;
 use isochrone_types::Error;
 
 use super::{Binder, Bound, BoundConflictAction};
 use crate::expr::ColId;
-
-/// Tables of the schema `isochrone` that `pg_monitor` may read. The others show keys or values.
-const MONITORED: [&str; 9] = [
-    "nodes",
-    "replicas",
-    "clocks",
-    "sessions",
-    "transactions",
-    "topics",
-    "topic_partitions",
-    "consumer_groups",
-    "consumer_offsets",
-];
 
 /// What a binder knows of privileges.
 #[derive(Default)]
@@ -132,10 +119,7 @@ impl Binder<'_> {
         let (Some(names), Some(oid), role) = (self.catalog.names(), table.oid(), self.reader()) else {
             return;
         };
-        if !(table.schema() == "isochrone"
-            && MONITORED.contains(&table.name())
-            && names.snapshot.roles.has_privileges_of(role, MONITOR))
-        {
+        if !names.snapshot.allows_as_monitor(role, table.schema(), table.name()) {
             self.note_read(oid, table.columns(), cols, false);
         }
     }

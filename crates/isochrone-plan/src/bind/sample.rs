@@ -54,7 +54,7 @@ impl Binder<'_> {
             return Err(self.at(Error::new(SqlState::INVALID_TABLESAMPLE_ARGUMENT, message), method.span));
         }
         let Rel::Table { table, cols, .. } = &rel else {
-            return Err(Error::unsupported("TABLESAMPLE of anything but a table"));
+            return Err(Error::unsupported("TABLESAMPLE of anything but a table without row-level security"));
         };
         let (mut args, repeatable) = (Vec::new(), seed.is_some());
         for e in given.iter().chain(seed) {

@@ -194,7 +194,9 @@ impl Through {
                 let own =
                     &self.conditions[self.layers.get(n + 1).map_or(0, |l| l.conditions)..layer.conditions];
                 if own.iter().any(Expr::has_subquery) {
-                    return Err(Error::unsupported("WITH CHECK OPTION of a condition with a subquery"));
+                    return Err(Error::unsupported(
+                        "WITH CHECK OPTION of a condition with a subquery or a routine",
+                    ));
                 }
                 let holds = Kind::Is(Box::new(self.over(Expr::and(own.to_vec()), cols)), Some(true));
                 checks.insert(0, (CheckKind::View(layer.view.name.clone()), Expr::new(holds, Type::Bool)));

@@ -262,3 +262,31 @@ async fn dropping_the_schema_of_an_extension_leaves_the_columns_of_others() {
     let row = root.query_one("select count(*) from people where name = 'ann'", &[]).await.unwrap();
     assert_eq!(row.get::<_, i64>(0), 1);
 }
+
+#[tokio::test]
+async fn a_monitor_is_told_which_system_tables_it_can_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path());
+    let client = server.connect().await;
+    client.batch_execute("create role monitor in role pg_monitor; create role other").await.unwrap();
+    for (role, table, reads) in
+        [("monitor", "nodes", true), ("monitor", "shards", false), ("other", "nodes", false)]
+    {
+        let read = ask(&client, &format!("set local role {role}; table isochrone.{table}")).await;
+        assert_eq!(read != "42501", reads, "{role}, {table}");
+        for (privileges, expected) in [("select", reads), ("update, select with grant option", false)] {
+            let sql = format!("select has_table_privilege('{role}', 'isochrone.{table}', '{privileges}')");
+            assert_eq!(client.query_one(&sql, &[]).await.unwrap().get::<_, bool>(0), expected, "{sql}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_built_in_type_exists_but_takes_no_grants() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path());
+    let client = server.connect().await;
+    for (name, code) in [("text", "0A000"), ("pg_catalog.int4", "0A000"), ("public.text", "42704")] {
+        assert_eq!(ask(&client, &format!("grant usage on type {name} to public")).await, code, "{name}");
+    }
+}
