@@ -88,8 +88,6 @@ build() { cargo test --workspace --all-features --locked --no-run; }
 # Runs tests, and keeps their output for the final count.
 counted() { "$@" 2>&1 | tee -a "$scratch/tests"; }
 
-nextest() { counted cargo nextest run --workspace --all-features --locked "$@"; }
-
 # fuzz NAME OPTION..: runs a differential fuzzer. Debian installs psycopg only for its own Python.
 fuzz() {
   local python=python3

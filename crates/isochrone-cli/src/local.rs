@@ -64,6 +64,15 @@ impl ReservedPort {
     }
 }
 
+/// Sends the signal of this name, such as `TERM`. It uses the shell's `kill`, because small systems have no other.
+pub fn signal(name: &str, pids: impl IntoIterator<Item = u32>) -> Result<(), String> {
+    let pids = Vec::from_iter(pids.into_iter().map(|pid| pid.to_string()));
+    match Command::new("sh").args(["-c", "kill -s \"$@\"", "sh", name]).args(&pids).status() {
+        Ok(status) if status.success() => Ok(()),
+        failed => Err(format!("cannot send SIG{name} to process {}: {failed:?}", pids.join(", "))),
+    }
+}
+
 /// A number of ports of the loopback address, each reserved for as long as its value lives.
 pub fn reserve_ports(n: usize) -> io::Result<Vec<ReservedPort>> {
     let random = SplitMix64::new(os::entropy()?);
@@ -210,11 +219,7 @@ impl NodeProcess {
 
     /// SIGTERM, and its exit status once it has drained.
     pub async fn terminate(mut self, patience: Duration) -> Result<ExitStatus, String> {
-        let pid = self.pid().to_string();
-        let sent = Command::new("kill").args(["-TERM", &pid]).status();
-        if !sent.as_ref().is_ok_and(ExitStatus::success) {
-            return Err(format!("cannot send SIGTERM to process {pid}: {sent:?}"));
-        }
+        signal("TERM", [self.pid()])?;
         let mut stage = self.stage.clone();
         let ended = stage.wait_for(|s| *s == Stage::Ended);
         if tokio::time::timeout(patience, ended).await.is_err() {

@@ -2,7 +2,7 @@
 //!
 //! The archives were written with `fill.sql`, those in `format_1/` by commit f84dd63 and in `format_2/` by
 //! commit 7fec35a: a node that was killed (`one`), one that was stopped in order (`stopped`), three that were
-//! killed, and a full and an incremental backup. They are never regenerated. Needs psql, tar and xz.
+//! killed, and a full and an incremental backup. They are never regenerated.
 //!
 //! `format_2/texts.tar.xz` has a node and a backup that were written with `texts/fill.sql`, and
 //! `format_2/malformed.tar.xz` and `namesakes.tar.xz` each a node that was written with the `fill.sql` of
@@ -18,6 +18,9 @@ use isochrone_cli::local::{NodeProcess, reserve_ports};
 use crate::common;
 use crate::common::Server;
 use crate::common::cluster::PATIENCE;
+use crate::common::skip::lacks;
+
+const TOOLS: [&str; 3] = ["psql", "tar", "xz"];
 
 fn file(format: u32, name: &str) -> String {
     format!("{}/tests/format_{format}/{name}", env!("CARGO_MANIFEST_DIR"))
@@ -68,6 +71,9 @@ fn assert_format(data: &Path, format: u32) {
 
 #[test]
 fn a_single_node_opens() {
+    if lacks(&TOOLS) {
+        return;
+    }
     for (format, name) in [(1, "one"), (1, "stopped"), (2, "one")] {
         let dir = unpack(format, name);
         // The second start reads what the first one migrated.
@@ -92,6 +98,9 @@ fn restore(node: SocketAddr, database: &str, dir: &Path) -> String {
 
 #[test]
 fn a_backup_restores_and_says_what_it_lacks() {
+    if lacks(&TOOLS) {
+        return;
+    }
     let dir = unpack(2, "backup");
     let server = Server::start(&dir.path().join("data"));
     for database in ["isochrone", "copy"] {
@@ -102,6 +111,9 @@ fn a_backup_restores_and_says_what_it_lacks() {
 
 #[test]
 fn a_backup_takes_a_new_incremental_layer() {
+    if lacks(&TOOLS) {
+        return;
+    }
     let (data, backup) = (unpack(2, "one"), unpack(2, "backup"));
     let server = Server::start(&data.path().join("one"));
     let sql = format!("BACKUP INTO LATEST IN '{}/backup'", backup.path().display());
@@ -168,12 +180,18 @@ async fn check_migration(name: &str) -> String {
 
 #[tokio::test]
 async fn new_built_in_names_do_not_capture_those_of_users() {
+    if lacks(&TOOLS) {
+        return;
+    }
     let log = check_migration("namesakes").await;
     assert!(!log.contains("cannot be migrated"), "{log}");
 }
 
 #[tokio::test]
 async fn malformed_texts_keep_their_meaning_and_a_broken_one_is_logged() {
+    if lacks(&TOOLS) {
+        return;
+    }
     let log = check_migration("malformed").await;
     let warnings = Vec::from_iter(log.lines().filter(|line| line.contains("cannot be migrated")));
     assert!(!warnings.is_empty() && warnings.iter().all(|line| line.contains("orphan")), "{log}");
@@ -181,6 +199,9 @@ async fn malformed_texts_keep_their_meaning_and_a_broken_one_is_logged() {
 
 #[tokio::test]
 async fn every_form_of_stored_text_keeps_its_meaning() {
+    if lacks(&TOOLS) {
+        return;
+    }
     let dir = unpack(2, "texts");
     let (place, (_process, node)) = (dir.path().display(), start_logged(dir.path()).await);
     // This races with the migration. The upgrade test asks while none can run.
@@ -268,6 +289,9 @@ async fn reserve(port: u16) -> tokio::net::TcpSocket {
 /// One test for both: the copies are the same cluster, and would find each other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_opens_under_its_own_ports_and_under_new_ones() {
+    if lacks(&TOOLS) {
+        return;
+    }
     for (format, own) in [(1, 24_611..=24_613), (2, 24_621..=24_623)] {
         let _reserved = futures_util::future::join_all(own.clone().map(reserve)).await;
         let own = own.map(|port| format!("127.0.0.1:{port}")).collect();

@@ -96,9 +96,7 @@ impl Cluster {
 
     pub fn signal(&self, signal: &str, nodes: &[u32]) {
         let pids = nodes.iter().map(|n| self.local.node(*n).process.as_ref().expect("it runs").pid());
-        let pids: Vec<String> = pids.map(|p| p.to_string()).collect();
-        let sent = std::process::Command::new("kill").arg(format!("-{signal}")).args(pids).status();
-        assert!(sent.expect("kill runs").success());
+        isochrone_cli::local::signal(signal, pids).unwrap();
     }
 
     pub async fn restart(&mut self, node: u32) {

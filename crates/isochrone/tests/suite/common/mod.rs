@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use isochrone_cli::local::signal;
 use tokio_postgres::{Client, Config, NoTls};
 
 pub mod cluster;
@@ -130,8 +131,7 @@ impl Server {
 
     /// SIGTERM, and the exit status.
     pub fn terminate(mut self) -> ExitStatus {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-TERM", &pid]).status().expect("kill runs").success());
+        signal("TERM", [self.child.id()]).unwrap();
         self.child.wait().expect("the process ends")
     }
 
@@ -205,8 +205,7 @@ impl Server {
 
     /// SIGTERM; kills it and panics when it has not ended after this long.
     pub fn terminate_within(self, limit: std::time::Duration) -> ExitStatus {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-TERM", &pid]).status().expect("kill runs").success());
+        signal("TERM", [self.child.id()]).unwrap();
         self.exits_within(limit)
     }
 

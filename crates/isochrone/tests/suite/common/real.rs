@@ -29,12 +29,12 @@ use isochrone_env::Clock;
 use isochrone_env::os::OsClock;
 
 use super::cluster::{Cluster, PATIENCE};
-use super::skip::{SKIPPED, skip};
+use super::skip::{SKIPPED, lacks, skip};
 
 /// Set for the process in the namespaces: the directory that it may use.
 pub(super) const INSIDE: &str = "ISOCHRONE_LAB";
-const TOOLS: [&str; 11] =
-    ["unshare", "nsenter", "ip", "nft", "mount", "umount", "mkfs.ext4", "truncate", "perl", "strace", "kill"];
+const TOOLS: [&str; 10] =
+    ["unshare", "nsenter", "ip", "nft", "mount", "umount", "mkfs.ext4", "truncate", "perl", "strace"];
 /// A disk's size. The file is sparse.
 const DISK_BYTES: &str = "300M";
 /// One attempt of [`Lab::resumes`].
@@ -55,7 +55,10 @@ pub fn in_lab(nodes: u8, body: impl AsyncFnOnce(Lab)) {
     let thread = std::thread::current();
     let test = thread.name().expect("the harness names the thread after the test");
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Err(reason) = is_possible() {
+    if lacks(&TOOLS) {
+        return;
+    }
+    if let Err(reason) = run(Command::new("unshare").args(["--net", "--mount", "true"])) {
         return skip(&reason);
     }
     let dir = tempfile::tempdir().expect("a directory");
@@ -78,16 +81,6 @@ pub fn in_lab(nodes: u8, body: impl AsyncFnOnce(Lab)) {
     }
     let status = child.wait().expect("it ends");
     assert!(status.success() && ran, "{test} ended in its lab with {status}, see above");
-}
-
-fn is_possible() -> Result<(), String> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let there = |tool: &&&str| !std::env::split_paths(&path).any(|dir| dir.join(tool).exists());
-    let missing: Vec<_> = TOOLS.iter().filter(there).copied().collect();
-    if !missing.is_empty() {
-        return Err(format!("not installed here: {}", missing.join(", ")));
-    }
-    run(Command::new("unshare").args(["--net", "--mount", "true"])).map(|_| ())
 }
 
 fn inside(dir: &Path, nodes: u8, body: impl AsyncFnOnce(Lab)) {

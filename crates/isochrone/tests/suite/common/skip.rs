@@ -35,3 +35,15 @@ pub fn skip(reason: &str) {
         };
     writeln!(out, "{SKIPPED}{line} ({count} so far)").unwrap();
 }
+
+/// Whether one of these programs is not on the path. If so, it [skips](skip) the calling test.
+#[track_caller]
+pub fn lacks(tools: &[&str]) -> bool {
+    let path = env::var_os("PATH").unwrap_or_default();
+    let is_missing = |tool: &&str| !env::split_paths(&path).any(|dir| dir.join(tool).exists());
+    let missing = Vec::from_iter(tools.iter().copied().filter(is_missing));
+    if !missing.is_empty() {
+        skip(&format!("not installed: {}", missing.join(", ")));
+    }
+    !missing.is_empty()
+}

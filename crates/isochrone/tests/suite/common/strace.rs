@@ -69,8 +69,7 @@ impl Strace {
 impl Drop for Strace {
     fn drop(&mut self) {
         // SIGTERM lets it detach; SIGKILL would leave that to the kernel, which does it as well.
-        let pid = self.0.id().to_string();
-        if !Command::new("kill").args(["-TERM", &pid]).status().is_ok_and(|s| s.success()) {
+        if isochrone_cli::local::signal("TERM", [self.0.id()]).is_err() {
             let _ = self.0.kill();
         }
         let _ = self.0.wait();

@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use super::*;
+use crate::common::skip::lacks;
 
 const ACCESS: &str = "SELECT datdba::regrole, datacl FROM pg_database WHERE datname = current_database()";
 
@@ -36,6 +37,9 @@ async fn files_are_private_to_the_server() {
 
 #[tokio::test]
 async fn a_closed_database_stays_closed() {
+    if lacks(&["psql"]) {
+        return;
+    }
     let (dir, server, client) = start().await;
     let from = &format!("'{}'", dir.path().join("backups").display());
     let setup = "CREATE ROLE boss; CREATE USER ann; CREATE USER stranger
@@ -128,6 +132,9 @@ async fn a_cluster_comes_back_whatever_roles_have_its_oids() {
 
 #[tokio::test]
 async fn settings_are_those_of_the_restored_moment() {
+    if lacks(&["psql"]) {
+        return;
+    }
     let (dir, server, client) = start().await;
     let from = format!("'{}'", dir.path().join("backups").display());
     run(&client, &format!("ALTER DATABASE isochrone SET lock_timeout = '1min'\nBACKUP INTO {from}")).await;

@@ -4,16 +4,12 @@ use std::fs::{self, File};
 use std::process::{Command, Stdio};
 
 use isochrone_cli::inspect;
-use isochrone_cli::local::reserve_ports;
+use isochrone_cli::local::{reserve_ports, signal};
 use isochrone_net::certs;
 use isochrone_net::tls::Connector;
 
 use super::until;
 use crate::common::{self, Server};
-
-fn signal(name: &str, pid: u32) {
-    assert!(Command::new("kill").args([name, &pid.to_string()]).status().unwrap().success());
-}
 
 fn closed_pipe() -> Stdio {
     std::io::pipe().unwrap().1.into()
@@ -28,7 +24,7 @@ async fn sighup_reloads_certificates_and_reopens_logs() {
     let server = Server::launch(shell, &data, &["--audit", audit.to_str().unwrap()]).unwrap();
     let client = server.connect().await;
     let reload = async |n| {
-        signal("-HUP", server.pid());
+        signal("HUP", [server.pid()]).unwrap();
         let reloads = || fs::read_to_string(&audit).unwrap_or_default().matches("\"reload\"").count();
         until("the reload", async || reloads() == n).await;
     };
@@ -85,6 +81,6 @@ async fn closed_pipes_end_no_node_and_fail_no_command() {
     let full = File::options().write(true).open("/dev/full").unwrap();
     let lost = command("completions bash").stdout(full).output().unwrap();
     assert!(lost.status.code() == Some(1) && lost.stderr.starts_with(b"isochrone: cannot write"), "{lost:?}");
-    signal("-TERM", node.id());
+    signal("TERM", [node.id()]).unwrap();
     assert!(node.wait().unwrap().success());
 }

@@ -6,6 +6,7 @@ use tokio_postgres::Client;
 
 use super::privileges::ask;
 use crate::common::postgres::Postgres;
+use crate::common::skip::{lacks, skip};
 use crate::common::{self, Server};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/security/shadowing");
@@ -70,7 +71,10 @@ fn open_format_2() -> (Server, tempfile::TempDir) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn definitions_keep_their_objects_as_in_postgresql() {
-    let postgres = Postgres::start().expect("this test needs PostgreSQL 15");
+    if lacks(&["tar", "xz"]) {
+        return;
+    }
+    let Some(postgres) = Postgres::start() else { return skip("PostgreSQL 15 is not installed") };
     let oracle = common::connect(&postgres.config).await.unwrap();
     let cluster = common::cluster::Cluster::start(&[]).await;
     let (owner, caller) = (cluster.connect(1).await, cluster.connect(2).await);
@@ -90,6 +94,9 @@ async fn definitions_keep_their_objects_as_in_postgresql() {
 
 #[tokio::test]
 async fn a_definition_of_format_2_cannot_be_taken_over() {
+    if lacks(&["tar", "xz"]) {
+        return;
+    }
     let (server, _dir) = open_format_2();
     let client = server.connect().await;
     for (sql, answer) in [

@@ -89,8 +89,7 @@ fn begin(dir: &Path) -> (Child, Vec<u32>) {
 fn an_interrupt_leaves_nothing_behind() {
     let dir = tempfile::tempdir().unwrap();
     let (mut child, pids) = begin(dir.path());
-    let sent = Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap();
-    assert!(sent.success());
+    isochrone_cli::local::signal("INT", [child.id()]).unwrap();
     let mut said = String::new();
     child.stderr.take().unwrap().read_to_string(&mut said).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(1));
