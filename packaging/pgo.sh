@@ -25,6 +25,8 @@ bench/headline.py --binary "$recording" --runs 1 --seconds 3 --scale 3 --pause 0
 BIN=$recording SECS=1 RUNS=1 CLIENTS=8 SCALE=1 PAUSE=0 bench/pgbench.sh
 BIN=$recording RUNS=1 bench/tpch.sh
 ISOCHRONE_BIN=$recording bench/shapes.py --rows 50000 --runs 11
+# Brief, so that it shapes only the code that the benchmarks do not reach.
+"$recording" sim --seeds 12 --seconds 20
 # Functions that never ran are left out. With counts of zero they would be optimised for size.
 "$profdata" merge --sparse -o "$(packaging/pgo/rustc.sh rustc --print-profile)" "$out/runs"
 
