@@ -6,7 +6,7 @@ use std::time::Duration;
 use isochrone_base::{Timestamp, version};
 use isochrone_catalog::Names;
 use isochrone_changes::Consumer;
-use isochrone_jobs::state;
+use isochrone_jobs::{claims, state};
 use isochrone_kv::BoxFuture;
 use isochrone_log::retention;
 use isochrone_syntax::ast::{Backup, BackupOption, BackupSchedule, BackupTask};
@@ -224,6 +224,14 @@ impl Request<'_> {
             match Job::get(store, job.id).await {
                 Err(e) if state::is_transient(&e) => {}
                 stored => job = stored?,
+            }
+        }
+        // A restore succeeds with the commit of its DDL. It keeps its claim until every node has heard of that.
+        while (job.kind(), &*job.sqlstate) == (Kind::Restore, SUCCEEDED) {
+            match claims::holder(db.jobs(), &key(job.id)).await {
+                Ok(None) => break,
+                Err(e) if !state::is_transient(&e) => return Err(e),
+                _ => db.timer().sleep(POLL).await,
             }
         }
         match job.sqlstate.as_str() {

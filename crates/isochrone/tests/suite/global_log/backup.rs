@@ -75,6 +75,23 @@ async fn a_second_full_backup_leaves_no_gap() {
     assert_eq!(answer(&client, "TABLE t").await, "7");
 }
 
+/// A statement looks at its job from time to time. Of so many, some look right after the job's commit.
+#[tokio::test]
+async fn a_restore_that_has_returned_is_seen_at_every_node() {
+    let cluster = &Cluster::start(&[]).await;
+    let place = &format!("'{}'", cluster.dir().join("backups").display());
+    run(&cluster.connect(1).await, &format!("CREATE TABLE t (v int)\nBACKUP INTO {place}")).await;
+    let restores = (0..6).map(|n| async move {
+        let (restorer, reader) = (cluster.connect(n % 3 + 1).await, cluster.connect((n + 1) % 3 + 1).await);
+        for name in (0..15).map(|round| format!("d{n}_{round}")) {
+            run(&restorer, &format!("RESTORE DATABASE {name} FROM {place}")).await;
+            let count = format!("SELECT count(*) FROM pg_database WHERE datname = '{name}'");
+            assert_eq!(answer(&reader, &count).await, "1", "{name}");
+        }
+    });
+    futures_util::future::join_all(restores).await;
+}
+
 #[tokio::test]
 async fn jobs_outlive_their_node() {
     let mut cluster = Cluster::start(&[]).await;
