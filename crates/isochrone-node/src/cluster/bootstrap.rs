@@ -68,6 +68,7 @@ pub struct Bootstrap {
     pub(super) address: String,
     /// The cluster addresses that the operator gave.
     pub(super) join: Vec<String>,
+    /// Also held while a file is written: two writers would share one temporary file.
     state: Mutex<State>,
     identity: watch::Sender<Option<Identity>>,
     /// One `init` at a time.
@@ -132,6 +133,7 @@ impl Bootstrap {
 
     /// Where other nodes are now, for the next start. Blocks.
     pub(super) fn remember(&self, peers: &[(NodeId, String)]) -> Result<(), datadir::Error> {
+        let _one_writer = self.state();
         datadir::write_peers(&self.env, &self.dir, peers)
     }
 
@@ -168,7 +170,11 @@ impl Bootstrap {
     fn become_member(&self, identity: &Identity, peers: &[Address]) -> Result<(), datadir::Error> {
         let peers: Vec<_> =
             peers.iter().filter(|p| p.node != identity.node).map(|p| (p.node, p.address.clone())).collect();
-        datadir::write_peers(&self.env, &self.dir, &peers)?;
+        let _one_writer = self.state();
+        // Another call may have come first. `adopt` then refuses a different identity.
+        if self.identity().is_none() {
+            datadir::write_peers(&self.env, &self.dir, &peers)?;
+        }
         datadir::adopt(&self.env, &self.dir, identity)?;
         self.identity.send_replace(Some(identity.clone()));
         Ok(())
@@ -381,13 +387,12 @@ impl Bootstrap {
 
     /// B6.
     fn has_its_identity(&self, node: NodeId) {
-        let mut adopted = self.state().adopted.clone();
+        let adopted = &mut self.state().adopted;
         adopted.insert(node);
         // Told again after a restart, if it cannot be written.
-        if let Err(error) = datadir::write_adopted(&self.env, &self.dir, &adopted) {
+        if let Err(error) = datadir::write_adopted(&self.env, &self.dir, adopted) {
             tracing::error!(%error, "that node {node} has its identity was not written down");
         }
-        self.state().adopted = adopted;
     }
 
     /// Until every voter has its identity. Only the node that made the cluster has to.
@@ -485,5 +490,41 @@ impl Bootstrap {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A node can be told its identity while it asks for it, and `init` tells beside a background task.
+    #[test]
+    fn concurrent_writes_of_the_files_all_succeed() {
+        let (env, dir) = (isochrone_env::os::env(0).unwrap(), tempfile::tempdir().unwrap());
+        let open = || {
+            Bootstrap::new(
+                env.clone(),
+                dir.path().into(),
+                "a:1".into(),
+                vec!["b:1".into()],
+                Default::default(),
+            )
+            .unwrap()
+        };
+        let voters = Vec::from_iter((1..=7).map(NodeId));
+        let membership =
+            Membership { cluster: 9, node: NodeId(2), voters: voters.clone(), peers: Vec::new() };
+        let (bootstrap, start) = (open(), std::sync::Barrier::new(voters.len()));
+        std::thread::scope(|scope| {
+            for node in &voters {
+                scope.spawn(|| {
+                    start.wait();
+                    bootstrap.adopt(&membership).unwrap();
+                    bootstrap.has_its_identity(*node);
+                });
+            }
+        });
+        assert_eq!(open().identity().map(|identity| identity.node), Some(NodeId(2)));
+        assert_eq!(open().state().adopted, BTreeSet::from_iter(voters));
     }
 }
