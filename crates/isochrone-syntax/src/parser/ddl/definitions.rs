@@ -127,11 +127,13 @@ impl Parser<'_> {
     fn create_statistics(&mut self, if_not_exists: bool) -> Result<Ddl> {
         let (name, kinds) = (self.qualified()?, self.optional_words()?);
         self.expect("on")?;
-        let (keys, table) = (self.short_list(Self::statistics_key)?, self.qualified_after("from")?);
-        if !self.is_statement_end() {
+        let keys = self.short_list(Self::statistics_key)?;
+        self.expect("from")?;
+        let table = (self.key() != "(").then(|| self.qualified()).transpose()?;
+        let Some(table) = table.filter(|_| self.is_statement_end()) else {
             return self
                 .refuse(self.index(), Error::unsupported("CREATE STATISTICS on anything but one table"));
-        }
+        };
         Ok(Ddl::CreateStatistics(Box::new(CreateStatistics { if_not_exists, name, kinds, keys, table })))
     }
 
