@@ -258,7 +258,7 @@ pub const BUGS: &[Bug] = &[
     bug(
         "clock-sleeps",
         "leases are measured by a clock that stands still while the machine sleeps",
-        &["SIM11", "CH5", "CH6"],
+        &["SIM11", "SIM20", "CH5", "CH6"],
     ),
     bug(
         "leap-is-taken-for-wrong",
@@ -443,6 +443,12 @@ pub const BUGS: &[Bug] = &[
     bug("range-tombstone-removed-early", "a range tombstone goes while it still hides rows", &["RG4"]),
     bug("ingestion-skips-the-flush", "files are ingested before earlier batches are durable", &["IG1"]),
     bug("ingestion-ignores-tombstones", "rows are ingested into a range that counts as empty", &["IG2"]),
+    bug(
+        "table-removed-before-the-flush",
+        "a table goes while it has the only durable copy of a row",
+        &["DT1"],
+    ),
+    bug("table-removed-with-others", "a newer table goes with the one whose range it lies in", &["DT2"]),
     bug("value-file-removed-before-the-flush", "a value file goes while durable rows refer to it", &["VF2"]),
     bug("relocation-overwrites", "a value that leaves its file takes the place of a newer one", &["VF3"]),
     bug("delay-has-no-end", "a large commit waits for a long compaction until it fails", &["TH10"]),

@@ -12,8 +12,8 @@
 //!    newest row of a key, whoever reads.
 //! 3. `flushed <= sealed <= written`, in batches.
 //!
-//! Threads: `storage-flush`, `storage-purge`, `storage-values`, and `compact-0` and so on. Lock order: gate, then
-//! the tree's locks, then view, then a memtable.
+//! Threads: `storage-flush`, `storage-purge`, `storage-tables`, `storage-values`, and `compact-0` and so on.
+//! Lock order: gate, then `registering`, then the tree's locks, then view, then a memtable.
 //!
 //! Bounds: a flush begins by itself at [`LsmConfig::memtable_bytes`] times 1.5; at 3 times, or with
 //! [`L0_RUNS_MAX`] runs in level 0, writes wait. So memory holds at most 3 + 3 times that (one memtable being
@@ -29,10 +29,12 @@ mod ingest;
 mod memtable;
 mod purge;
 mod range_tombstones;
+mod relocation;
 mod rounds;
 mod row_cache;
 mod scan;
 mod table;
+mod table_gc;
 mod value_files;
 mod value_gc;
 mod view;
@@ -124,6 +126,8 @@ struct Shared {
     view: RwLock<Arc<View>>,
     /// Held while new files are put into the view, so that it never goes back to older ones.
     tables: Mutex<()>,
+    /// Held while tables are added to level 0, and while one is removed by its range of keys (DT2).
+    registering: Mutex<()>,
     /// Snapshots and scans that are held.
     pins: AtomicU64,
     gate: Mutex<Gate>,
@@ -154,6 +158,8 @@ struct Gate {
     wanted: u64,
     active_bytes: u64,
     sealed_bytes: u64,
+    /// What [`Shared::flush_early`] has taken since the owner last asked for a flush.
+    early_bytes: u64,
     /// Batches that have deleted a range.
     range_deletions: u64,
     /// The range whose files are being unlinked (RG3).
@@ -306,6 +312,15 @@ impl Shared {
         Ok(())
     }
 
+    /// The flush of a collector. The owner truncates its log only after flushes that it has asked for, so these
+    /// bytes still count towards [`Engine::needs_flush`].
+    fn flush_early(&self) -> Result<()> {
+        let mut gate = self.gate();
+        gate.early_bytes += gate.active_bytes;
+        drop(gate);
+        self.flush()
+    }
+
     fn pin(self: &Arc<Shared>) -> Arc<Pin> {
         self.pins.fetch_add(1, Ordering::Relaxed);
         // While the view stays, every batch below the number is in it.
@@ -421,6 +436,7 @@ impl LsmEngine {
             l0_runs: AtomicU64::new(tree.l0_run_count() as u64),
             view: RwLock::new(Arc::new(View::of(&tree, values, config.memtable_bytes)?)),
             tables: Mutex::new(()),
+            registering: Mutex::new(()),
             dead_ranges,
             tree,
             value_folder,
@@ -446,6 +462,7 @@ impl LsmEngine {
         }
         engine.shared.rounds.request();
         engine.start("storage-purge", purge::purge_loop)?;
+        engine.start("storage-tables", table_gc::collect_loop)?;
         engine.start("storage-values", value_gc::collect_loop)?;
         Ok(engine)
     }
@@ -466,6 +483,11 @@ impl LsmEngine {
     /// Where the tree keeps its files, for tools.
     pub fn tree_path(path: &Path) -> PathBuf {
         dir::tree_path(path)
+    }
+
+    /// Removes the tables whose rows are mostly dead, as the engine does from time to time: for tests and tools.
+    pub fn collect_tables(&self) -> Result<()> {
+        table_gc::collect(&self.shared)
     }
 
     /// Merges everything into the last level, and waits for it: for tests and tools.
@@ -562,10 +584,12 @@ impl Engine for LsmEngine {
     }
 
     fn request_flush(&self) -> Result<u64> {
+        self.shared.gate().early_bytes = 0;
         self.shared.request_flush()
     }
 
     fn flush(&self) -> Result<()> {
+        self.shared.gate().early_bytes = 0;
         self.shared.flush()
     }
 
@@ -580,7 +604,8 @@ impl Engine for LsmEngine {
 
     fn needs_flush(&self) -> bool {
         let gate = self.shared.gate();
-        gate.active_bytes >= self.shared.config.memtable_bytes && gate.wanted <= gate.sealed
+        gate.active_bytes + gate.early_bytes >= self.shared.config.memtable_bytes
+            && gate.wanted <= gate.sealed
     }
 
     fn approximate_bytes(&self, range: &KeyRange) -> u64 {

@@ -95,6 +95,23 @@ impl Table {
         self.file.metadata.key_range.max()
     }
 
+    pub(super) fn key_range(&self) -> KeyRange {
+        KeyRange::new(self.first_key(), KeyRange::point(self.last_key()).end)
+    }
+
+    /// The key and the size of each row, read as a compaction reads them: without the block cache.
+    pub(super) fn rows(&self) -> Result<impl Iterator<Item = Result<(Bytes, u64)>>> {
+        Ok(self.file.scan()?.map(|row| {
+            let row = row?;
+            let bytes = row.key.user_key.len() + row.value.len();
+            Ok((row.key.user_key.into(), bytes as u64))
+        }))
+    }
+
+    pub(super) fn has_deletions(&self) -> bool {
+        self.file.tombstone_count() > 0
+    }
+
     pub(super) fn file_bytes(&self) -> u64 {
         self.file.metadata.file_size
     }
@@ -228,6 +245,12 @@ impl Table {
 
 /// Tables in key order, which share no key.
 pub(super) type Run = Arc<[Arc<Table>]>;
+
+/// The table of a run that may have the key.
+#[inline]
+pub(super) fn covering<'a>(run: &'a Run, key: &[u8]) -> Option<&'a Arc<Table>> {
+    run.get(run.partition_point(|table| table.last_key() < key)).filter(|table| table.first_key() <= key)
+}
 
 /// The tables of a run that may have keys of the range.
 pub(super) fn overlapping(run: &Run, range: &KeyRange) -> Range<usize> {

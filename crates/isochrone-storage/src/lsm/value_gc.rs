@@ -4,22 +4,19 @@
 //! up some keys of each file, and chooses files by that sample. It then looks up all keys of a chosen file, and
 //! writes the live values to the memtable again. Retention leaves none, so such a file is not even read.
 //!
-//! Invariants
-//!   VF2  A file is removed only after the flush of a state in which none of its values is live.
-//!   VF3  A value is written again only if its key was neither written nor deleted since it was looked up.
+//! Invariant VF2: a file is removed only after the flush of a state in which none of its values is live.
 //!
 //! Failure: an error poisons the engine, as that of a compaction does. After a crash the work is repeated.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use isochrone_base::{Bytes, KeyRange, bank};
+use isochrone_base::{KeyRange, bank};
 
+use super::relocation::{current_view, relocate_key};
 use super::value_files::ValueFile;
-use super::view::View;
-use super::{Gate, Shared, memtable};
-use crate::{Error, Result, WriteBatch};
+use super::{Gate, Shared};
+use crate::{Error, Result};
 
 /// The pause after a pass, for each file. So passes take a small share of a core, however much is stored.
 const PAUSE_PER_FILE: Duration = Duration::from_millis(5);
@@ -58,17 +55,12 @@ fn collect(shared: &Shared) -> Result<()> {
         let files = Vec::from_iter(group.iter().map(|file| shared.view().values[&file.number].clone()));
         files.iter().try_for_each(|file| relocate(shared, file))?;
         if !bank::has("value-file-removed-before-the-flush") {
-            shared.flush()?;
+            shared.flush_early()?;
         }
         files.iter().for_each(|file| file.is_obsolete.store(true, Ordering::Release));
         shared.change_value_files(|all| files.iter().for_each(|file| drop(all.remove(&file.number))));
     }
     Ok(())
-}
-
-/// It fails when the engine is being closed, so that a long pass ends.
-fn current_view(shared: &Shared) -> Result<Arc<View>> {
-    if shared.stopping.load(Ordering::Acquire) { Err(Error::Closed) } else { Ok(shared.view()) }
 }
 
 struct Estimate {
@@ -93,29 +85,7 @@ fn choose(mut files: Vec<Estimate>, slack_bytes: u64) -> Vec<Estimate> {
 
 /// Leaves no live value in a file.
 fn relocate(shared: &Shared, file: &ValueFile) -> Result<()> {
-    for key in file.table.block_keys() {
-        // It is repeated only if a flush, a compaction or a deletion of a range came in between.
-        while let view = current_view(shared)?
-            && view.is_live(file, key)?
-            // At a fixed number, or a deletion between the row and its value would look like damage.
-            && let Some(value) = view.get(key, shared.published.load(Ordering::Acquire))?
-            && !write_again(shared, &view, key, value)?
-        {}
-    }
-    Ok(())
-}
-
-/// Puts a value that was read from this view, unless the key has a newer one (VF3). False: that cannot be told.
-fn write_again(shared: &Shared, view: &Arc<View>, key: &[u8], value: Bytes) -> Result<bool> {
-    let mut batch = WriteBatch::new();
-    batch.put(key, value);
-    let mut gate = shared.wait_for_room(shared.gate(), &batch)?;
-    let is_current = Arc::ptr_eq(view, &shared.view());
-    let is_unchanged = is_current && view.active.get(key, memtable::hash(key), u64::MAX).is_none();
-    if is_unchanged || bank::has("relocation-overwrites") {
-        shared.insert(&mut gate, &mut batch);
-    }
-    Ok(is_current)
+    file.table.block_keys().try_for_each(|key| relocate_key(shared, key, |view| view.is_live(file, key)))
 }
 
 #[cfg(test)]
@@ -123,7 +93,7 @@ mod tests {
     use isochrone_base::keyspace::{FIRST_USER_TABLE, partition_key};
 
     use super::*;
-    use crate::{Engine, LsmConfig, LsmEngine, Reader};
+    use crate::{Engine, LsmConfig, LsmEngine, Reader, WriteBatch};
 
     #[test]
     fn files_with_live_values_are_chosen_only_while_there_is_too_much_garbage() {
@@ -150,26 +120,5 @@ mod tests {
         engine.shared.published.fetch_sub(1, Ordering::Release);
         relocate(&engine.shared, &engine.shared.view().values[&0]).unwrap();
         assert_eq!([0, 1].map(|partition| engine.get(&key(partition)).unwrap().is_some()), [false, true]);
-    }
-
-    #[test]
-    fn vf3_a_relocation_undoes_no_write_that_follows_its_lookup() {
-        let writes: [fn(&mut WriteBatch); 3] = [
-            |batch| batch.put(*b"key", "new"),
-            |batch| batch.delete(*b"key"),
-            |batch| batch.delete_range(KeyRange::prefix(b"k")),
-        ];
-        for (write, flushes) in writes.into_iter().flat_map(|write| [(write, false), (write, true)]) {
-            bank::assert_finds("relocation-overwrites", || {
-                let (dir, mut batch) = (tempfile::tempdir().unwrap(), WriteBatch::new());
-                let engine = LsmEngine::open(dir.path(), LsmConfig::default()).unwrap();
-                let view = engine.shared.view();
-                write(&mut batch);
-                let expected = batch.get(b"key").unwrap();
-                engine.write(batch).and_then(|()| if flushes { engine.flush() } else { Ok(()) }).unwrap();
-                write_again(&engine.shared, &view, b"key", "old".into()).unwrap();
-                assert_eq!(engine.get(b"key").unwrap(), expected);
-            });
-        }
     }
 }

@@ -27,8 +27,8 @@ use super::value_files::{ValueFile, ValueFiles, referenced_file, separable_keys}
 use crate::batch::RESERVED_PREFIX;
 use crate::{ENGINE_KEY_BYTES_MAX, Error, Result};
 
-/// Keys that are looked up to estimate how much of value files is live.
-const SAMPLES: u64 = 16;
+/// Keys that are looked up to estimate how much of a file is live.
+pub(super) const SAMPLES: u64 = 16;
 
 /// Memtables and tables of one moment.
 #[derive(Clone)]
@@ -121,8 +121,7 @@ impl View {
             return Ok(written);
         }
         for run in self.runs.iter() {
-            let at = run.partition_point(|table| table.last_key() < key);
-            let Some(table) = run.get(at).filter(|table| table.first_key() <= key) else { continue };
+            let Some(table) = table::covering(run, key) else { continue };
             if let Some(written) = table.get(key, hash, &self.row_cache).map_err(|e| map_error("read", e))? {
                 return Ok(written);
             }
@@ -199,6 +198,29 @@ impl View {
         Ok(self
             .get_stored(key, u64::MAX)?
             .is_some_and(|stored| referenced_file(key, &stored) == Some(file.number)))
+    }
+
+    pub(super) fn oldest_run(&self) -> &[Arc<Table>] {
+        self.runs.last().map_or(&[], |run| run)
+    }
+
+    /// Does a read of this key, which the table has, get a value from it? As in [`View::is_live`], a batch that is
+    /// not published yet counts too.
+    pub(super) fn reads_from(&self, table: &Table, key: &[u8]) -> Result<bool> {
+        let hash = memtable::hash(key);
+        if self.memtables().any(|memtable| memtable.get(key, hash, u64::MAX).is_some()) {
+            return Ok(false);
+        }
+        for found in self.runs.iter().filter_map(|run| table::covering(run, key)) {
+            if found.id() == table.id() {
+                // Mostly no block of the table has to be read.
+                let may_be_deleted = table.has_deletions() || self.tombstones.may_hide(key);
+                return Ok(!may_be_deleted || self.get_stored(key, u64::MAX)?.is_some());
+            } else if found.get(key, hash, &self.row_cache).map_err(|e| map_error("read", e))?.is_some() {
+                break;
+            }
+        }
+        Ok(false)
     }
 
     /// About the bytes of the live values that these files have in a range, by samples at even distances.

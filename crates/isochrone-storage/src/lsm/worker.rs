@@ -99,6 +99,7 @@ pub(super) fn add_tables(
             shared.change_value_files(|all| all.extend(values.clone()));
         }
         if let Some((tables, _)) = made {
+            let _no_removal = shared.registering.lock().expect("no panic while tables are registered");
             shared.tree.register_tables(&tables, None, None, &[], shared.watermark())?;
         }
         Ok(values)

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use isochrone_base::Bytes;
 use isochrone_storage::{Engine, LsmConfig, LsmEngine, MemEngine};
 
 /// The engine does not announce that it has freed space, so this polls.
@@ -12,6 +13,12 @@ pub fn eventually(what: &str, holds: impl Fn() -> bool) {
         assert!(Instant::now() < deadline, "not within a minute: {what}");
         std::thread::sleep(Duration::from_millis(1));
     }
+}
+
+pub fn incompressible(seed: u64, bytes: usize) -> Bytes {
+    let next = |state: &u64| Some(state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
+    let states = std::iter::successors(Some(seed), next);
+    states.map(|state| (state >> 56) as u8).take(bytes).collect()
 }
 
 /// An engine that a test can crash and compact.

@@ -1,6 +1,7 @@
 //! The tests of this crate, one binary so that it is linked once.
 
 mod common;
+mod dead_tables;
 mod engine;
 mod ingestion;
 mod lsm;

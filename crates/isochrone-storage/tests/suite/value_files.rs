@@ -11,7 +11,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use tempfile::TempDir;
 
-use crate::common::{LsmRig, Rig, eventually};
+use crate::common::{LsmRig, Rig, eventually, incompressible};
 
 type Model = BTreeMap<Bytes, Bytes>;
 
@@ -26,11 +26,8 @@ fn range(keys: Range<u8>) -> KeyRange {
     KeyRange::new(key(keys.start), key(keys.end))
 }
 
-/// It cannot be compressed.
 fn large(seed: u64) -> Bytes {
-    let next = |state: &u64| Some(state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
-    let states = std::iter::successors(Some(seed), next);
-    states.map(|state| (state >> 56) as u8).take(VALUE_BYTES as usize).collect()
+    incompressible(seed, VALUE_BYTES as usize)
 }
 
 fn rows(keys: Range<u8>) -> Model {
