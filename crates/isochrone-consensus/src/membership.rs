@@ -346,8 +346,10 @@ mod tests {
             assert!(matches!(next_with(learner), Next::Wait(_)), "{learner:?}");
         }
         let joint = Members { voters: nodes(&[1, 2, 4]), outgoing: nodes(&[1, 2, 3]), learners: vec![] };
-        let held = next(&joint, &set(&[1, 2, 4]), NodeId(1), false, |_| None);
-        assert!(matches!(held, Next::Wait(_)), "L4");
+        bank::assert_finds("joint-left-with-an-old-lease", || {
+            let held = next(&joint, &set(&[1, 2, 4]), NodeId(1), false, |_| None);
+            assert!(matches!(held, Next::Wait(_)), "L4");
+        });
     }
 
     #[test]

@@ -38,6 +38,7 @@ pub mod sequences;
 pub mod sessions;
 pub mod slots;
 pub mod steps;
+pub mod upgrades;
 pub mod write_skew;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

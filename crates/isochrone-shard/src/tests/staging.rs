@@ -3,7 +3,7 @@
 use std::task::Poll;
 use std::time::Duration;
 
-use isochrone_base::{KeyRange, ShardId, Timestamp, TxnId};
+use isochrone_base::{KeyRange, ShardId, Timestamp, TxnId, bank};
 use isochrone_storage::Engine;
 
 use super::harness::*;
@@ -57,6 +57,19 @@ fn r27_readers_pass_and_writers_wait() {
     assert!(c > read_at && w.shards.states().iter().all(|s| c > s.closed));
     w.resolve(&all[1], Decision::Commit(c)).unwrap();
     assert_eq!((w.versions("a")[0].0, w.versions("z")[0].0), (c, c));
+}
+
+#[test]
+fn r28_a_piece_is_fixed_above_the_reads_that_passed_it() {
+    bank::assert_finds("staged-ignores-reads", || {
+        let w = World::new();
+        let (all, refs) = staged(1, &[&[("a", "x")]], w.now());
+        w.prepare(&all[0]);
+        w.pass(10);
+        let read_at = w.now();
+        assert_eq!(w.get(2, "a", read_at), Ok(None));
+        assert!(matches!(w.fix(&all[0], read_at.prev(), &refs), Prepared::At(p) if p > read_at));
+    });
 }
 
 /// R28, R3: from the evaluation of the fix on, who reads at or above p waits; a fix that is not logged leaves nothing.

@@ -4,7 +4,7 @@ use isochrone_base::bank::{self, Bug};
 
 use crate::script::{
     appends, clock_steps, columns, commits, concurrency, edits, exclusion, jobs, lost_writes, notices, past,
-    queues, races, sequences, sessions, slots, write_skew,
+    queues, races, sequences, sessions, slots, upgrades, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -18,6 +18,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("lost-shard-not-missed", lost_writes::lost_shard),
     ("clock-steps-add-up", clock_steps::read_after_small_steps),
     ("lease-does-not-end", races::paused_leader),
+    ("clock-sleeps", races::sleeping_leader),
+    ("upgrade-finished-early", upgrades::finish_after_each_node),
     ("external-readers-do-not-wait", races::reads_during_commit_wait),
     ("recovery-commits-pushed", races::pushed_after_coordinator_died),
     ("sequence-lease-does-not-end", sequences::deposed_owner),

@@ -6,6 +6,7 @@ use isochrone_base::NodeId;
 use isochrone_kv::{ClockWaits, KvStore, Lock, TxnOptions};
 
 use super::{START_BALANCE, Stage, account_key, bytes, ledger_key};
+use crate::fleet::Fleet;
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 /// Enough for a few round trips.
@@ -15,11 +16,20 @@ const AMPLE: Duration = Duration::from_secs(30);
 
 /// A leader is paused, replaced, and goes on without hearing of it. Its lease must have ended (SIM11).
 pub fn paused_leader(seed: u64) -> Result<(), String> {
+    stopped_leader(seed, Fleet::pause)
+}
+
+/// The same with a leader whose machine sleeps, so that its timers stand still too.
+pub fn sleeping_leader(seed: u64) -> Result<(), String> {
+    stopped_leader(seed, Fleet::sleep)
+}
+
+fn stopped_leader(seed: u64, stop: fn(&mut Fleet, NodeId, Duration)) -> Result<(), String> {
     let ([old, other, _], key) = (NODES, account_key(2));
     let mut stage = Stage::open(seed, false, [0; 3])?;
     stage.place(&[(key.clone(), old)])?;
     stage.cut_off(old, true);
-    stage.fleet.pause(old, 3 * AMPLE);
+    stop(&mut stage.fleet, old, 3 * AMPLE);
     stage.timed(other, TxnOptions::default(), key, Some(1))?;
     stage.fleet.heal(old);
     stage.wait(5 * MOMENT)

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use isochrone_base::bank;
 use isochrone_base::version::{NEWEST, OLDEST};
-use isochrone_sim::bugs::{SCENARIOS, SCHEDULES, Scenario, prove, prove_by, schedule_of};
+use isochrone_sim::bugs::{SCENARIOS, SCHEDULES, Scenario, is_known, prove, prove_by, schedule_of};
 use isochrone_sim::{Fault, Options, run};
 
 use crate::{seeds, soak_seeds};
@@ -18,6 +18,15 @@ fn each_table_names_bugs_of_the_bank_once() {
         for name in names {
             assert!(bank::find(name).is_some() && seen.insert(name), "{name}");
         }
+    }
+}
+
+#[test]
+fn the_manual_names_each_bug_that_the_simulator_does_not_find() {
+    let page =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/simulation.md")).unwrap();
+    for bug in bank::BUGS.iter().filter(|bug| !is_known(bug)) {
+        assert!(page.contains(&format!("`{}`", bug.name)), "{}", bug.name);
     }
 }
 

@@ -169,3 +169,25 @@ fn proposals_during_a_transfer_and_after_a_lost_leadership_are_in_no_log() {
     t.round();
     assert_eq!(refused.try_recv().unwrap(), Err(ProposeError::NotLeader(SHARD)));
 }
+
+#[test]
+fn hibernating_followers_elect_a_leader_once_they_are_told_that_theirs_is_silent() {
+    isochrone_base::bank::assert_finds("followers-not-woken", || {
+        let mut t = Trio::new(0);
+        for (node, id) in t.nodes.iter_mut().zip(VOTERS) {
+            *node = Node::empty(
+                StoreConfig { hibernate_ticks: Some(5), ..StoreConfig::new(id) },
+                Arc::default(),
+                11,
+            );
+            node.create(&VOTERS, INIT_INDEX);
+        }
+        let leader = t.leader();
+        t.for_ms(3_000);
+        t.off.insert(leader);
+        t.for_ms(5_000);
+        assert_eq!(t.leads(), None, "they hibernate");
+        t.nodes.iter().for_each(|node| node.inbox.push(Event::WakeWith(vec![VOTERS[leader]])));
+        assert_ne!(t.leader(), leader);
+    });
+}

@@ -175,3 +175,25 @@ fn a_snapshot_that_raft_does_not_want_is_discarded() {
     assert_eq!(*t.nodes[f].machine.discarded.lock().unwrap(), [meta.clone(), meta]);
     assert!(t.nodes[f].machine.installs.lock().unwrap().is_empty());
 }
+
+/// The rows of a follower are older than the start of its log, so it cannot use that log.
+#[test]
+fn c9_a_blank_replica_votes_only_for_a_log_that_has_what_it_acknowledged() {
+    isochrone_base::bank::assert_finds("blank-replica-votes", || {
+        let mut t = Trio::new(3);
+        let leader = t.leader();
+        let (f, term) = ((leader + 1) % 3, t.nodes[leader].leads().unwrap());
+        t.propose(leader, 10);
+        t.nodes[f].handle.truncate(vec![(SHARD, INIT_INDEX + 5)]);
+        t.for_ms(300);
+        let last = t.status(f).last_index;
+        let mut node = Node::open(VOTERS[f], &VOTERS, t.nodes[f].log.clone(), INIT_INDEX + 1, 3);
+        node.step();
+        node.now += 5_000 * MS;
+        for (index, is_granted) in [(last - 1, false), (last, true)] {
+            let ask = from(leader as u64 + 1, f as u64 + 1, MessageType::MsgRequestVote, term + 1);
+            let said = node.hear(RaftMessage { index, log_term: term, ..ask });
+            assert_eq!(said.iter().any(crate::vote_recovery::is_grant), is_granted, "{said:?}");
+        }
+    });
+}
