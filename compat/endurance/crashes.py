@@ -38,6 +38,28 @@ def run(command: str) -> None:
     subprocess.run(command.split(), check=True)
 
 
+def cut_power(node: int) -> None:
+    disk = os.open(f"disk{node}", os.O_RDONLY)
+    fcntl.ioctl(disk, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))
+    os.close(disk)
+
+
+def restore_power(node: int) -> None:
+    run(f"umount disk{node}")
+    run(f"mount -o loop disk{node}.img disk{node}")
+
+
+def check_power_cut(node: int) -> None:
+    probe = Path(f"disk{node}/probe")
+    with probe.open("wb", buffering=0) as file:
+        file.write(b"synced")
+        os.fsync(file.fileno())
+        file.write(b" and not synced")
+    cut_power(node)
+    restore_power(node)
+    brokers.check("a power cut keeps only what was synced", probe.read_bytes() == b"synced", probe.read_bytes())
+
+
 class Machines(Nodes):
     """Each node has a file system of its own."""
 
@@ -51,6 +73,7 @@ class Machines(Nodes):
             Path(f"disk{node}/data").mkdir(mode=0o700)
             Path(f"node{node}").symlink_to(f"disk{node}/data")
             run(f"sync -f disk{node}")
+        check_power_cut(1)
         super().form()
         self.restart(4)
 
@@ -60,14 +83,11 @@ class Machines(Nodes):
         for node in victims:
             self.nodes[node].kill()
         for node in victims if cuts_power else ():
-            disk = os.open(f"disk{node}", os.O_RDONLY)
-            fcntl.ioctl(disk, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))
-            os.close(disk)
+            cut_power(node)
         for node in victims:
             self.nodes.pop(node).wait()
             if cuts_power:
-                run(f"umount disk{node}")
-                run(f"mount -o loop disk{node}.img disk{node}")
+                restore_power(node)
 
 
 def engine_files(victims: list[int]) -> set[Path]:

@@ -29,6 +29,7 @@ class Load(abc.ABC):
         # When each step that succeeded has ended, and how long it took.
         self.steps: list[tuple[float, float]] = []
         self.errors: collections.Counter[str] = collections.Counter()
+        self.last_errors: dict[str, str] = {}
         self.failure: Exception | None = None
         self.local = threading.local()
 
@@ -52,7 +53,9 @@ class Load(abc.ABC):
             self.step()
             self.steps.append((time.monotonic(), time.monotonic() - began))
         except (psycopg.OperationalError, brokers.CommandFailure) as error:
-            self.errors[getattr(error, "sqlstate", None) or "no answer"] += 1
+            code = getattr(error, "sqlstate", None) or "no answer"
+            self.errors[code] += 1
+            self.last_errors[code] = f"{time.strftime('%T')} {error}"
             if hasattr(self.local, "session"):
                 self.local.session.close()
         except Exception as error:

@@ -67,16 +67,16 @@ def main(options: argparse.Namespace) -> None:
                 for node in nodes.nodes:
                     memory.points.append((now, nodes.figures("status", node)["VmRSS"] / 1024))
                     disk.points.append((now, brokers.disk_use(f"node{node}") / MIB))
-        errors = {code for load in work for code in load.errors}
-        brokers.check("clients have met no error but conflicts", errors <= {"40001"}, errors)
-        nodes.check_replicas()
-        check_backups(place, options.minutes)
         latencies = [
             Series(f"{type(load).__name__}, p{percent} in ms", percent, slack, [(at, 1000 * s) for at, s in load.steps])
             for load in work
             for percent, slack in ((50, 1), (99, 10))
         ]
         judge([memory, disk, *latencies], began, seconds)
+        nodes.check_replicas()
+        check_backups(place, options.minutes)
+        errors = {code: text for load in work for code, text in load.last_errors.items() if code != "40001"}
+        brokers.check("clients have met no error but conflicts", not errors, errors)
 
 
 if __name__ == "__main__":
