@@ -16,6 +16,7 @@ SECONDS, ROWS = int(sys.argv[1]), int(sys.argv[2]) // 8
 PG_BIN = "/usr/lib/postgresql/15/bin/"
 PG = "host=127.0.0.1 port=5440 user=root password=soak dbname=postgres"
 SIDES = {"ours": (ISO, PG), "theirs": (PG, ISO)}  # by schema: publisher, subscriber
+PEEK_ABSENT = "SELECT data FROM pg_logical_slot_peek_changes('absent', NULL, 1)"
 score = {}
 
 
@@ -95,11 +96,16 @@ for schema in SIDES:
 
 def is_told():
     try:
-        sql(ISO, "SELECT pg_logical_slot_peek_changes('absent', NULL, 1)")
+        sql(ISO, PEEK_ABSENT)
     except psycopg2.errors.ObjectNotInPrerequisiteState as e:
-        return "public.t are gone" in str(e)
+        return "changes are gone" in str(e)
 
 
+# A slot past its limit can read its journal, even of a purged table, until a shard collects its position.
+until(lambda: sql(ISO, "PURGE DROPPED TABLES") is not None)
+changes = until(lambda: sql(ISO, PEEK_ABSENT))
+score["an absent consumer misses nothing"] = ("table public.t: INSERT: id[integer]:8",) in changes
+until(lambda: sql(ISO, "ALTER TABLE ours.t0 CONFIGURE ZONE USING gc.ttlseconds = 1"))
 score["an absent consumer is told"] = until(is_told)
 print(f"replication: {sum(score.values())} of {len(score)}, {sum(w.result() for w in work)} commits, {kills} kills: {score}")
 sys.exit(not all(score.values()))
