@@ -10,6 +10,7 @@ import subprocess
 import sys
 
 from proxy import Error, Proxy, Session
+from psycopg.conninfo import conninfo_to_dict
 from run import UNSHARE, application, install
 from scenario import Scenario
 
@@ -102,7 +103,9 @@ def record(name: str, cache: pathlib.Path) -> None:
     with servers.postgres() as port, (proxy := RecordingProxy(port)).listening() as proxy_port:
         with contextlib.closing(Scenario(install(app.INSTALL, cache), saved / "logs", proxy_port, None)) as s:
             print(f"{name}: captured a run: {app.run(s)}")
-        (saved / "dump.sql").write_bytes(dump(port, "isochrone"))
+        # An application may have made a database of its own.
+        database = str(conninfo_to_dict(s.url)["dbname"])
+        (saved / "dump.sql").write_bytes(dump(port, database))
     statements = [vars(statement) for _, statement in sorted(proxy.statements.items())]
     (saved / "statements.json").write_text(json.dumps(statements, default=bytes.hex, indent=1))
 

@@ -35,6 +35,9 @@ FOREIGN_KEYS = """
 SELECT conrelid::regclass::text, quote_ident(c.attname), confrelid::regclass::text, quote_ident(p.attname)
 FROM pg_constraint, unnest(conkey, confkey) k (child, parent), pg_attribute c, pg_attribute p
 WHERE contype = 'f' AND (c.attrelid, c.attnum, p.attrelid, p.attnum) = (conrelid, child, confrelid, parent)"""
+PARTITION_KEYS = """
+SELECT relid::text, quote_ident(attname) FROM pg_partitioned_table, pg_partition_tree(partrelid), pg_attribute
+WHERE attrelid = partrelid AND attnum = ANY (partattrs)"""
 
 
 def key_columns(db: psycopg.Connection[Any], types: dict[Column, str]) -> set[Column]:
@@ -78,7 +81,8 @@ def grow(address: str, rows: int) -> dict[str, int]:
     with psycopg.connect(address, autocommit=True) as db:
         db.execute("SET session_replication_role = replica")
         types = {(table, name): kind for table, name, kind in db.execute(COLUMNS)}
-        keys = key_columns(db, types)
+        # With a fresh partition key, a copy would not belong in its partition.
+        keys = key_columns(db, types) - set(db.execute(PARTITION_KEYS))
         for table, copies in copies_of_tables(db, sorted({table for table, _ in types}), rows).items():
             names = [name for owner, name in types if owner == table]
             values = ", ".join(copied(name, types[table, name], (table, name) in keys) for name in names)
