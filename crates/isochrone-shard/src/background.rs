@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use isochrone_base::Timestamp;
+use isochrone_base::{Timestamp, bank};
 
 use crate::admin::Admin;
 use crate::api::Error;
@@ -38,6 +38,11 @@ impl LocalShards {
     pub async fn tick(&self) -> Result<(), Error> {
         let now = self.shards.clock.latest();
         let shards = self.shards.active();
+        // A shard with tombstones is active.
+        let counts = shards.iter().map(|shard| shard.lock().repl.tombstones.len());
+        let tombstones =
+            if bank::has("crowding-counted-by-shard") { counts.max().unwrap_or(0) } else { counts.sum() };
+        let is_crowded = tombstones > self.shards.config().tombstones_crowded;
         let mut proposed = Vec::new();
         let mut stuck = Vec::new();
         for shard in &shards {
@@ -49,7 +54,7 @@ impl LocalShards {
             if shard.hand_over_is_stuck() {
                 stuck.push(shard);
             }
-            let (suspects, proposals) = shard.background_work(now);
+            let (suspects, proposals) = shard.background_work(now, is_crowded);
             let now_ns = self.shards.clock.monotonic_ns();
             // What its coordinator is at work on is not asked after (R26).
             for suspect in suspects.into_iter().filter(|s| !self.heartbeats.is_alive(s.txn, now_ns)) {
@@ -75,7 +80,7 @@ impl LocalShards {
         first
     }
 
-    /// Before one of perhaps many splits. Each copies the shard's tombstones, so those go that a crowded shard would drop (R20), and
+    /// Before one of perhaps many splits. Each copies the shard's tombstones, so those go that a crowded node would drop (R20), and
     /// the copying of the others is paced: for a second at most.
     ///
     /// # Errors
@@ -87,7 +92,10 @@ impl LocalShards {
         let tombstones = || shard.lock().repl.tombstones.len();
         if tombstones() > FEW {
             let now = self.shards.clock.latest();
-            let next_floor = || shard.floor_to(&shard.lock(), now, FEW);
+            let next_floor = || {
+                let g = shard.lock();
+                shard.floor_to(&g, now, g.repl.tombstones.len() > FEW)
+            };
             for to in std::iter::from_fn(next_floor).take(tombstones().div_ceil(DROPPED_MAX)) {
                 self.logged(at, |s| s.evaluate_plain(Command::RaiseFloor { to }), |_| Ok(())).await?;
             }
@@ -100,7 +108,7 @@ impl LocalShards {
 }
 
 impl Shard {
-    fn background_work(&self, now: Timestamp) -> (Vec<crate::api::Suspect>, Vec<Proposal>) {
+    fn background_work(&self, now: Timestamp, is_crowded: bool) -> (Vec<crate::api::Suspect>, Vec<Proposal>) {
         {
             let g = self.lock();
             if !g.serving {
@@ -114,7 +122,7 @@ impl Shard {
             return (suspects, Vec::new());
         }
         let mut proposals = Vec::new();
-        let floor = self.floor_to(g, now, self.config.tombstones_crowded);
+        let floor = self.floor_to(g, now, is_crowded);
         if let Some(to) = floor.filter(|to| self.is_worth_an_entry(g, *to)) {
             proposals.push(self.propose_plain(g, Command::RaiseFloor { to }, Timestamp::MIN));
         }
@@ -152,10 +160,9 @@ impl Shard {
             || g.repl.tombstones.range(..=RecordKey::upto(floor)).nth(DROPPED_STEP).is_some()
     }
 
-    /// R20: the next floor, if raising it drops something. Above `crowd` tombstones the shard is crowded.
-    fn floor_to(&self, g: &Inner, now: Timestamp, crowd: usize) -> Option<Timestamp> {
-        let crowded = g.repl.tombstones.len() > crowd;
-        let lag = if crowded { self.config.floor_lag_crowded } else { self.config.floor_lag };
+    /// R20: the next floor, if raising it drops something.
+    fn floor_to(&self, g: &Inner, now: Timestamp, is_crowded: bool) -> Option<Timestamp> {
+        let lag = if is_crowded { self.config.floor_lag_crowded } else { self.config.floor_lag };
         let to = now.minus_micros(us(lag));
         let mut droppable = g
             .repl

@@ -34,7 +34,8 @@ pub struct Config {
     pub closed_keep: Duration,
     /// An idle shard's closed timestamp is written when it would rise by at least this. Default 1 s.
     pub close_step: Duration,
-    /// Tombstones of a shard above which the floor follows at `floor_lag_crowded`. Default 200,000 (about 20 MB).
+    /// Tombstones of all replicas on a node above which the floors of the shards that it leads follow at
+    /// `floor_lag_crowded`. Default 200,000 (about 20 MB).
     pub tombstones_crowded: usize,
     /// See `tombstones_crowded`. Default 5 s.
     pub floor_lag_crowded: Duration,

@@ -693,6 +693,21 @@ fn r20_the_floor_drops_tombstones_but_no_prepare_and_no_anchor() {
 }
 
 #[test]
+fn r20_the_floors_follow_closely_when_a_node_has_many_tombstones_in_all() {
+    isochrone_base::bank::assert_finds("crowding-counted-by-shard", || {
+        for (tombstones_crowded, kept) in [(4, 2), (3, 0)] {
+            let w = World::with(Config { tombstones_crowded, ..config() }, false);
+            for (txn, key) in (1..).zip(["a", "b", "y", "z"]) {
+                w.commit1(&one(txn, &[(key, "x")], None, w.now()));
+            }
+            w.pass(16_000);
+            now(w.client.tick()).unwrap();
+            assert_eq!([LEFT, RIGHT].map(|shard| state(&w, shard).tombstones), [kept; 2]);
+        }
+    });
+}
+
+#[test]
 fn r21_the_anchor_goes_after_acks_and_floor() {
     let w = World::new();
     for acked_first in [true, false] {
