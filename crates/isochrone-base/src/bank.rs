@@ -449,6 +449,7 @@ pub const BUGS: &[Bug] = &[
         "a table goes while it has the only durable copy of a row",
         &["DT1"],
     ),
+    bug("table-hidden-by-its-memtable", "a new table looks dead until its flush has ended", &["DT1"]),
     bug("table-removed-with-others", "a newer table goes with the one whose range it lies in", &["DT2"]),
     bug("value-file-removed-before-the-flush", "a value file goes while durable rows refer to it", &["VF2"]),
     bug("relocation-overwrites", "a value that leaves its file takes the place of a newer one", &["VF3"]),

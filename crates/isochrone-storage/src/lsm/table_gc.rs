@@ -177,3 +177,30 @@ fn remove(shared: &Shared, table: &Table) -> Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Engine, LsmConfig, LsmEngine, Reader, WriteBatch};
+
+    /// A compaction that ends during a flush shows the new table beside the memtable that it was made of.
+    #[test]
+    fn dt1_a_table_stays_while_its_memtable_is_still_read() {
+        bank::assert_finds("table-hidden-by-its-memtable", || {
+            let (dir, mut batch) = (tempfile::tempdir().unwrap(), WriteBatch::new());
+            let engine = LsmEngine::open(dir.path(), LsmConfig::default()).unwrap();
+            let shared = &engine.shared;
+            batch.put(*b"key", "value");
+            engine.write(batch).unwrap();
+            let sealed = Some(shared.view().active.clone());
+            engine.flush().unwrap();
+            shared.change_view(|view| View { sealed, ..view });
+            let table = shared.view().oldest_run()[0].clone();
+            if relocate(shared, &table).unwrap().is_some() {
+                flush_and_remove(shared, vec![table]).unwrap();
+            }
+            shared.change_view(|view| View { sealed: None, ..view });
+            assert_eq!(engine.get(b"key").unwrap(), Some("value".into()));
+        });
+    }
+}

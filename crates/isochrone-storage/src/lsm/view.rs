@@ -205,10 +205,13 @@ impl View {
     }
 
     /// Does a read of this key, which the table has, get a value from it? As in [`View::is_live`], a batch that is
-    /// not published yet counts too.
+    /// not published yet counts too. A value of the sealed memtable does not, because the table may be its copy (DT1).
     pub(super) fn reads_from(&self, table: &Table, key: &[u8]) -> Result<bool> {
         let hash = memtable::hash(key);
-        if self.memtables().any(|memtable| memtable.get(key, hash, u64::MAX).is_some()) {
+        let has_key = |memtable: &Memtable| memtable.get(key, hash, u64::MAX).is_some();
+        if has_key(&self.active)
+            || bank::has("table-hidden-by-its-memtable") && self.sealed.as_deref().is_some_and(has_key)
+        {
             return Ok(false);
         }
         for found in self.runs.iter().filter_map(|run| table::covering(run, key)) {
