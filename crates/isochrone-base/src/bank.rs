@@ -436,6 +436,7 @@ pub const BUGS: &[Bug] = &[
     bug("map-locked-over-a-write", "a merge keeps the map of shards locked while it writes", &["TH7"]),
     bug("merge-overtakes-a-job", "a merge does not wait for the job of its right half", &["TH8"]),
     bug("crowding-counted-by-shard", "each shard may keep as many tombstones as a whole node", &["SIM22"]),
+    bug("validation-uses-up-the-deadline", "a commit whose validation is slow never succeeds", &["SIM8"]),
     bug("round-stays-open", "a compaction is chosen after another has changed the levels", &["TH9"]),
     bug("bulk-ignores-compaction", "bulk writes are applied while compaction is behind", &["TH10"]),
     bug("point-read-ignores-ranges", "a read by key finds a row of a deleted range", &["RG1"]),

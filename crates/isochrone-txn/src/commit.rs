@@ -56,7 +56,7 @@ use tracing::{debug, warn};
 
 pub(crate) use self::follow_ups::FollowUps;
 use self::follow_ups::Unfinished;
-use self::plan::{Plan, plan};
+use self::plan::{Plan, plan, postpone_deadline};
 use crate::comparison::Comparison;
 use crate::coordinator::{Coordinator, not_committed};
 use crate::heartbeat::Heartbeat;
@@ -499,8 +499,11 @@ async fn attempt(
         plan(coordinator, txn, candidate, max_ts, writes, validate, request.contended.as_ref());
     let result = async {
         // R9.2: nothing has left yet, so a failure is an ABORT at once.
+        let suspects = request.columns.as_ref().filter(|columns| columns.has_suspects());
+        let began_ns =
+            (suspects.is_some() || !elsewhere.is_empty()).then(|| coordinator.clock.monotonic_ns());
         let validated = coordinator.validate(txn, elsewhere, candidate);
-        if let Some(columns) = request.columns.as_ref().filter(|columns| columns.has_suspects()) {
+        if let Some(columns) = suspects {
             let compared = columns.compare(coordinator, ReadAs::exactly(txn, candidate));
             Box::pin(try_join(validated, compared)).await.map_err(not_committed)?;
             for piece in pieces.iter_mut().filter(|_| !bank::has("compared-commit-is-pushed")) {
@@ -508,6 +511,9 @@ async fn attempt(
             }
         } else {
             validated.await.map_err(not_committed)?;
+        }
+        if let Some(began_ns) = began_ns {
+            postpone_deadline(coordinator, &mut pieces, began_ns);
         }
         if let ([piece], false) = (&mut pieces[..], prepares) {
             piece.mode = request.special.unwrap_or(piece.mode);

@@ -313,3 +313,27 @@ async fn big_transactions_have_more_pieces_on_one_shard() {
     }
     world.assert_clean();
 }
+
+#[test]
+fn r9_a_slow_validation_does_not_use_up_the_deadline() {
+    #[tokio::main(flavor = "current_thread", start_paused = true)]
+    async fn commit(keys: &[&[u8]]) {
+        let (world, n) = setup(&[b"h", b"p"]);
+        let mut txn = serializable(&n);
+        get(&mut txn, b"z").await.unwrap();
+        keys.iter().for_each(|key| put(&mut txn, key, "1"));
+        let gate = Arc::new(Notify::new());
+        world.script(Kind::Validate, None, 1, Action::Hold(gate.clone()));
+        let task = tokio::spawn(txn.commit());
+        settle().await;
+        let first_deadline = n.clock.now().plus_micros(Config::default().deadline.as_micros() as u64);
+        tokio::time::advance(Duration::from_secs(2)).await;
+        world.state().raise_floor(b"", first_deadline);
+        gate.notify_one();
+        task.await.unwrap().unwrap();
+        settle().await;
+        assert!(keys.iter().all(|key| world.value(key).is_some()));
+    }
+    isochrone_base::bank::assert_finds("validation-uses-up-the-deadline", || commit(&[b"a"]));
+    isochrone_base::bank::assert_finds("validation-uses-up-the-deadline", || commit(&[b"a", b"h"]));
+}
