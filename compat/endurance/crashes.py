@@ -8,6 +8,8 @@ replicas keep moving, so that they ingest snapshots. A fault strikes one node, t
 each. Half of the faults wait until a victim creates a file of its engine, and some strike again during the
 restart. A power cut shuts ext4 down without a flush of its journal, which loses all that was not synced.
 
+Nodes seldom live long enough in that part to remove dead tables. So further power cuts wait for that collector.
+
 The seed fixes the random choices, but not the timing. Needs root, e2fsprogs, iproute2, confluent-kafka and psycopg.
 """
 
@@ -17,6 +19,7 @@ import contextlib
 import fcntl
 import os
 import random
+import re
 import struct
 import subprocess
 import time
@@ -32,6 +35,9 @@ EXT4_GOING_FLAGS_NOLOGFLUSH = 2
 # Faults between two moves of the replicas, and between two checks of all data.
 MOVE_ROUNDS, CHECK_ROUNDS = 5, 50
 ENGINE_WORK = ("flushes_total", "compactions_total", "ingested_bytes_total")
+# The collector's thread reads to sample tables and to move their rows. It writes only the manifest of a removal.
+COLLECTOR_WORK = (("reads tables", "rchar", 1 << 20), ("removes a table", "wchar", 1))
+COLLECTED_ROWS, FILLS_MAX = 20_000, 5
 
 
 def run(command: str) -> None:
@@ -141,6 +147,60 @@ class Faults:
             self.strike()
 
 
+def await_collector(machines: Machines, counter: str, least_bytes: int) -> list[int]:
+    """The nodes whose collector of tables is first to read or write so much in a second. It waits a minute."""
+    files = {}
+    for node, process in machines.nodes.items():
+        for thread in Path(f"/proc/{process.pid}/task").iterdir():
+            # Other threads come and go.
+            with contextlib.suppress(OSError):
+                if (thread / "comm").read_text() == "storage-tables\n":
+                    files[node] = thread / "io"
+
+    def count(node: int) -> int:
+        return int(re.findall(rf"{counter}: (\d+)", files[node].read_text())[0])
+
+    def at_work() -> list[int]:
+        return [node for node in NODES if count(node) >= before[node] + least_bytes]
+
+    for _ in range(60):
+        before = {node: count(node) for node in NODES}
+        if brokers.within(1, at_work, pause=0.001):
+            return at_work()
+    return []
+
+
+def strike_collectors(machines: Machines, cuts: int) -> None:
+    """Gives the collectors work by deleting seven rows of eight. The others must survive."""
+    brokers.sql("CREATE TABLE thinned (id int PRIMARY KEY, body bytea)")
+    brokers.sql("ALTER TABLE thinned CONFIGURE ZONE USING gc.ttlseconds = 5")
+    kept: list[tuple[int, bytes]] = []
+
+    def fill() -> None:
+        rows = [(8 * len(kept) + n, random.randbytes(2000)) for n in range(COLLECTED_ROWS)]
+        with brokers.connect() as session, session.cursor().copy("COPY thinned FROM STDIN") as copy:
+            for row in rows:
+                copy.write_row(row)
+        loads.rows("DELETE FROM thinned WHERE id % 8 <> 0")
+        kept.extend(rows[::8])
+
+    for cut in range(cuts):
+        work, counter, least_bytes = COLLECTOR_WORK[cut % len(COLLECTOR_WORK)]
+        for _ in range(FILLS_MAX):
+            fill()
+            if victims := await_collector(machines, counter, least_bytes):
+                break
+        brokers.require(f"no collector {work}", bool(victims), "")
+        time.sleep(random.uniform(0, 0.01))
+        machines.strike(victims, cuts_power=True)
+        for node in victims:
+            machines.launch(node)
+        machines.await_service()
+        is_whole = loads.rows("SELECT id, body FROM thinned ORDER BY id") == kept
+        brokers.check(f"{len(kept)} rows survive a power cut while a collector {work}", is_whole)
+        machines.check_replicas()
+
+
 def main(options: argparse.Namespace) -> None:
     print(f"Seed {options.seed}", flush=True)
     random.seed(options.seed)
@@ -155,6 +215,7 @@ def main(options: argparse.Namespace) -> None:
                 faults.run(work)
             machines.check_replicas()
             print(f"      {dict(faults.counts)}", flush=True)
+        strike_collectors(machines, options.collector_cuts)
         faults.note_work(NODES)
         brokers.check("the engines have flushed, compacted and ingested", all(map(faults.counts.get, ENGINE_WORK)))
 
@@ -163,5 +224,6 @@ if __name__ == "__main__":
     parser = brokers.parser(__doc__)
     parser.add_argument("--kills", type=int, default=1000)
     parser.add_argument("--power-cuts", type=int, default=200)
+    parser.add_argument("--collector-cuts", type=int, default=20)
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
     brokers.launch(parser.parse_args(), main)
