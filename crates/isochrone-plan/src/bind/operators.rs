@@ -293,14 +293,18 @@ impl Binder<'_> {
         negated: bool,
     ) -> Result<Expr, Error> {
         let x = self.expr(expr)?;
-        let mut items = self.exprs(list)?;
+        let items = self.exprs(list)?;
         if let Some(value) = self.defined_in_list(expr, &x, &items, negated)? {
             return Ok(value);
         }
         self.note_operator(expr.span.end, "=", Some(x.ty), items.iter().map(|item| item.ty));
-        // Only items without columns are brought to a common type. That shows where the types differ.
+        // Only items without columns of this query level get a common type. That shows where the types differ.
         let is_alike = |item: &Expr| item.ty == Type::Unknown || comparable(item.ty, x.ty);
-        let has_column = |item: &Expr| item.any(&|e| matches!(e.kind, Kind::Col(_)));
+        let is_outer = |col| {
+            let mut scopes = self.scopes.iter().rev();
+            scopes.position(|scope| scope.entries.iter().any(|e| e.col == col)).is_some_and(|up| up > 0)
+        };
+        let has_column = |item: &Expr| item.any(&|e| matches!(e.kind, Kind::Col(col) if !is_outer(col)));
         if x.ty.is_row()
             || x.ty == Type::Unknown
             || list.len() == 1
@@ -309,8 +313,8 @@ impl Binder<'_> {
         {
             return self.among(x, items, negated);
         }
-        let each =
-            items.extract_if(.., |item| has_column(item)).map(|item| self.operator("=", x.clone(), item));
+        let (with_columns, items): (Vec<_>, Vec<_>) = items.into_iter().partition(has_column);
+        let each = with_columns.into_iter().map(|item| self.operator("=", x.clone(), item));
         let mut any = each.collect::<Result<Vec<_>, _>>()?;
         if !items.is_empty() {
             match self.among(x, items, false)? {

@@ -7,3 +7,12 @@ substring('abcd' from 'a|ab|abc') ; regexp_match('abcd', '(a|ab)(c|bcd)?') ; reg
 split_part('aaa', 'aa', -1) ; encode(repeat('a', 57)::bytea, 'base64') ; '1e-9223372036854775808'::numeric ; '1e-20000'::numeric ; quote_literal(1) ; format('%*s|', 4, 'a') ; exp(5000::numeric) ; round(1e100, -200) ; trim_scale(1.000000000000000000000000000000) ; log(1 + 1e-50, 1 + 2e-50)
 -- Texts that are longer than the pieces in which they are worked on.
 SELECT md5(upper(t)), md5(reverse(t)), md5(replace(t, 'b ä', '!')), strpos(t, 'bz'), md5(substr(t, 70001, 70001)), md5(initcap(t)), md5(lpad('x', 300001, t)), md5(quote_literal(t)), btrim(t, ' äab'), cardinality(string_to_array(t, 'b ')), md5(encode(t::bytea, 'base64')), md5(ARRAY[t]::text) FROM (SELECT repeat(' äab', 50000) || 'z''') s(t);
+
+-- The items of IN get a common type, unless they have a column of their own query level.
+SELECT x IN (y, y), (SELECT x IN (y, y)), (SELECT x NOT IN (y, y)) FROM (VALUES ('a '::varchar, 'a'::char(4))) v (x, y);
+SELECT s.* FROM (VALUES ('a '::varchar, 'a'::char(4))) v (x, y), LATERAL (SELECT x IN (y, y)) s;
+SELECT s.* FROM (VALUES ('a '::varchar, 'a'::char(4))) v (x, y), LATERAL (VALUES (x IN (y, y))) s;
+SELECT s.* FROM (VALUES ('a '::varchar, 'a'::char(4))) v (x, y), unnest(ARRAY[x IN (y, y)]) s;
+SELECT r IN (n, n), (SELECT r IN (n, n)), (SELECT r IN (n, m) FROM (VALUES (0.1)) w (m)) FROM (VALUES (0.1, 0.1::real)) v (n, r);
+SELECT r IN (max(n), min(n)) FROM (VALUES (0.1, 0.1::real)) v (n, r) GROUP BY r;
+SELECT n FROM (VALUES (0.1, 0.1::real), (0.2, 0.3)) v (n, r) ORDER BY r IN (n, n), n;
