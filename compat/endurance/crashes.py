@@ -38,6 +38,8 @@ ENGINE_WORK = ("flushes_total", "compactions_total", "ingested_bytes_total")
 # The collector's thread reads to sample tables and to move their rows. It writes only the manifest of a removal.
 COLLECTOR_WORK = (("reads tables", "rchar", 1 << 20), ("removes a table", "wchar", 1))
 COLLECTED_ROWS, FILLS_MAX = 20_000, 5
+# The nodes that have replicas while the collectors are struck.
+HOLDERS = NODES[:3]
 
 
 def run(command: str) -> None:
@@ -161,10 +163,10 @@ def await_collector(machines: Machines, counter: str, least_bytes: int) -> list[
         return int(re.findall(rf"{counter}: (\d+)", files[node].read_text())[0])
 
     def at_work() -> list[int]:
-        return [node for node in NODES if count(node) >= before[node] + least_bytes]
+        return [node for node in HOLDERS if count(node) >= before[node] + least_bytes]
 
     for _ in range(60):
-        before = {node: count(node) for node in NODES}
+        before = {node: count(node) for node in HOLDERS}
         if brokers.within(1, at_work, pause=0.001):
             return at_work()
     return []
@@ -172,15 +174,16 @@ def await_collector(machines: Machines, counter: str, least_bytes: int) -> list[
 
 def strike_collectors(machines: Machines, cuts: int) -> None:
     """Gives the collectors work by deleting seven rows of eight. The others must survive."""
+    brokers.sql("SET CLUSTER SETTING constraints = '[-zone=z4]'")
     brokers.sql("CREATE TABLE thinned (id int PRIMARY KEY, body bytea)")
     brokers.sql("ALTER TABLE thinned CONFIGURE ZONE USING gc.ttlseconds = 5")
     kept: list[tuple[int, bytes]] = []
 
     def fill() -> None:
         rows = [(8 * len(kept) + n, random.randbytes(2000)) for n in range(COLLECTED_ROWS)]
-        with brokers.connect() as session, session.cursor().copy("COPY thinned FROM STDIN") as copy:
-            for row in rows:
-                copy.write_row(row)
+        for first in range(0, len(rows), 200):
+            values = ", ".join(f"({number}, '\\x{body.hex()}')" for number, body in rows[first : first + 200])
+            loads.rows(f"INSERT INTO thinned VALUES {values} ON CONFLICT DO NOTHING")
         loads.rows("DELETE FROM thinned WHERE id % 8 <> 0")
         kept.extend(rows[::8])
 
