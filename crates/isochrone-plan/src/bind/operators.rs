@@ -299,25 +299,28 @@ impl Binder<'_> {
         }
         self.note_operator(expr.span.end, "=", Some(x.ty), items.iter().map(|item| item.ty));
         // Only items without columns of this query level get a common type. That shows where the types differ.
-        let is_alike = |item: &Expr| item.ty == Type::Unknown || comparable(item.ty, x.ty);
+        // A literal on the left gets a type in each comparison, and a parameter only one.
+        let is_alike = |item: &Expr| match x.ty {
+            Type::Unknown => !matches!(x.kind, Kind::Const(_)) || comparable(item.ty, items[0].ty),
+            ty => item.ty == Type::Unknown || comparable(item.ty, ty),
+        };
         let is_outer = |col| {
             let mut scopes = self.scopes.iter().rev();
             scopes.position(|scope| scope.entries.iter().any(|e| e.col == col)).is_some_and(|up| up > 0)
         };
         let has_column = |item: &Expr| item.any(&|e| matches!(e.kind, Kind::Col(col) if !is_outer(col)));
-        if x.ty.is_row()
-            || x.ty == Type::Unknown
-            || list.len() == 1
-            || items.iter().all(is_alike)
-            || !items.iter().any(has_column)
-        {
+        if x.ty.is_row() || list.len() == 1 || items.iter().all(is_alike) || !items.iter().any(has_column) {
             return self.among(x, items, negated);
         }
-        let (with_columns, items): (Vec<_>, Vec<_>) = items.into_iter().partition(has_column);
+        let (with_columns, others): (Vec<_>, Vec<_>) = items.iter().cloned().partition(has_column);
         let each = with_columns.into_iter().map(|item| self.operator("=", x.clone(), item));
-        let mut any = each.collect::<Result<Vec<_>, _>>()?;
-        if !items.is_empty() {
-            match self.among(x, items, false)? {
+        let mut any = match each.collect::<Result<Vec<_>, _>>() {
+            // Released versions accept a literal that fits only the common type, and stored views may have one.
+            Err(e) if x.ty == Type::Unknown => return self.among(x, items, negated).map_err(|_| e),
+            any => any?,
+        };
+        if !others.is_empty() {
+            match self.among(x, others, false)? {
                 Expr { kind: Kind::Or(more), .. } => any.extend(more),
                 one => any.insert(0, one),
             }

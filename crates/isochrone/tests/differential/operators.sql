@@ -16,3 +16,5 @@ SELECT s.* FROM (VALUES ('a '::varchar, 'a'::char(4))) v (x, y), unnest(ARRAY[x 
 SELECT r IN (n, n), (SELECT r IN (n, n)), (SELECT r IN (n, m) FROM (VALUES (0.1)) w (m)) FROM (VALUES (0.1, 0.1::real)) v (n, r);
 SELECT r IN (max(n), min(n)) FROM (VALUES (0.1, 0.1::real)) v (n, r) GROUP BY r;
 SELECT n FROM (VALUES (0.1, 0.1::real), (0.2, 0.3)) v (n, r) ORDER BY r IN (n, n), n;
+SELECT 'a ' IN (c, x), 'a ' NOT IN (c, x), 'b ' IN (x, c), 'a ' IN (c, 'a'), NULL IN (c, x) FROM (VALUES ('b'::char, 'a')) v (c, x);
+SELECT '0.100000001' IN (r, n), '7' IN (x, i), '7' IN (x, 7, 8) FROM (VALUES (5::real, 0.1, 'a', 7)) v (r, n, x, i);
