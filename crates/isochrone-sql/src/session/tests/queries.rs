@@ -417,3 +417,10 @@ async fn rare_characters_convert_as_in_postgresql() {
 async fn fine_points_of_equality_snapshots_and_casts() {
     as_recorded("fine_points").await;
 }
+
+/// PostgreSQL refuses it, but released versions accept it.
+#[tokio::test]
+async fn a_literal_left_of_in_may_fit_only_the_common_type() {
+    let mut c = Client::new(&database()).await;
+    assert_eq!(c.rows("SELECT '0.1' IN (n, i) FROM (VALUES (0.1, 7)) v (n, i)").await, ["t"]);
+}
