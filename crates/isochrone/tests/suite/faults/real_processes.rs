@@ -370,23 +370,23 @@ async fn says(lab: &Lab, node: u32, why: &str) {
     said.unwrap_or_else(|_| panic!("node {node} does not say \"{why}\" but {last}"));
 }
 
-/// How far a node has applied its logs, all shards together. It applies what is on its own disk.
-async fn applied(lab: &Lab, asked: u32, node: u32) -> u64 {
-    let client = lab.cluster.connect(asked).await;
-    let replicas = lab.cluster.expect(inspect::replicas(&client).await);
-    replicas.iter().filter(|r| r.node == node).map(|r| r.applied).sum()
+/// The entries that a node has applied, in all shards together. It applies what is on its own disk. The view of
+/// replicas lacks the node if the failure has ended a Raft loop, so this reads its metrics.
+fn applied(lab: &Lab, node: u32) -> u64 {
+    let (_, page) = common::http_get(lab.cluster.local.node(node).http, "/metrics");
+    let count = page.lines().find_map(|line| line.strip_prefix("isochrone_consensus_applied_total "));
+    count.expect("the node has the metric").parse().expect("a count")
 }
 
 /// A node that cannot write any more: it says so, acknowledges nothing, and the others go on without it.
 async fn is_out(lab: &Lab, load: &Load, node: u32, why: &str) {
     says(lab, node, why).await;
-    let other = lab.cluster.nodes().into_iter().find(|n| *n != node).unwrap();
     let then = lab.now_ns();
     progress(load, 20, &format!("without node {node}")).await;
     println!("node {node} says \"{why}\"; 20 commits without it in {:?}", lab.since(then));
-    let had = applied(lab, other, node).await;
+    let had = applied(lab, node);
     progress(load, 50, &format!("without node {node}")).await;
-    let has = applied(lab, other, node).await;
+    let has = applied(lab, node);
     assert!(
         had > 0 && has == had,
         "node {node} has applied up to {had} and then {has} although it cannot write"
