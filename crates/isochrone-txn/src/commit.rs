@@ -475,6 +475,7 @@ async fn attempt(
 ) -> Result<Timestamp, Failed> {
     let Request { txn, max_ts, .. } = *request;
     let candidate = candidate(coordinator, request.above, request.external.is_some());
+    let began_ns = coordinator.clock.monotonic_ns();
     if is_retry && !request.key_shared.is_empty() {
         let rows = request.key_shared.iter().map(|span| span.range.start.clone()).collect();
         Box::pin(require_rows(coordinator, ReadAs::exactly(txn, candidate), rows)).await?;
@@ -499,11 +500,8 @@ async fn attempt(
         plan(coordinator, txn, candidate, max_ts, writes, validate, request.contended.as_ref());
     let result = async {
         // R9.2: nothing has left yet, so a failure is an ABORT at once.
-        let suspects = request.columns.as_ref().filter(|columns| columns.has_suspects());
-        let began_ns =
-            (suspects.is_some() || !elsewhere.is_empty()).then(|| coordinator.clock.monotonic_ns());
         let validated = coordinator.validate(txn, elsewhere, candidate);
-        if let Some(columns) = suspects {
+        if let Some(columns) = request.columns.as_ref().filter(|columns| columns.has_suspects()) {
             let compared = columns.compare(coordinator, ReadAs::exactly(txn, candidate));
             Box::pin(try_join(validated, compared)).await.map_err(not_committed)?;
             for piece in pieces.iter_mut().filter(|_| !bank::has("compared-commit-is-pushed")) {
@@ -512,16 +510,17 @@ async fn attempt(
         } else {
             validated.await.map_err(not_committed)?;
         }
-        if let Some(began_ns) = began_ns {
-            postpone_deadline(coordinator, &mut pieces, began_ns);
-        }
         if let ([piece], false) = (&mut pieces[..], prepares) {
+            postpone_deadline(coordinator, std::slice::from_mut(piece), began_ns);
             piece.mode = request.special.unwrap_or(piece.mode);
             return commit_one(coordinator.clone(), piece, locks).await;
         }
+        let permit = coordinator.unfinished.clone().acquire_owned().await;
+        let permit = permit.map_err(|_| Error::Unavailable("the node is shutting down".to_string()))?;
+        postpone_deadline(coordinator, &mut pieces, began_ns);
         let ids = piece_ids(&pieces[0]);
         let anchor = ids[0].clone();
-        let commit = pin!(commit_many(coordinator.clone(), &pieces, ids, request, locks));
+        let commit = pin!(commit_many(coordinator.clone(), &pieces, ids, request, locks, permit));
         Ok(Heartbeat::during(coordinator, anchor, commit).await?)
     }
     .await;
@@ -649,9 +648,8 @@ async fn commit_many(
     ids: Vec<PieceId>,
     request: &mut Request,
     locks: &mut Locks,
+    permit: OwnedSemaphorePermit,
 ) -> Result<Timestamp, Error> {
-    let permit = coordinator.unfinished.clone().acquire_owned().await;
-    let permit = permit.map_err(|_| Error::Unavailable("the node is shutting down".to_string()))?;
     coordinator.metrics.pieces.record(pieces.len() as f64);
     let (txn, candidate, mode) = (pieces[0].txn, pieces[0].candidate, pieces[0].mode);
     let sends = pieces.iter().map(|piece| prepare(&coordinator, piece));

@@ -64,7 +64,7 @@ impl Default for Staging {
 /// Settings of a [`crate::Coordinator`]. Times are this node's.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Distance from the validation of a commit to the deadline of its pieces: how long a prepare may be under
+    /// Distance from the sending of a commit's pieces to their deadline: how long a prepare may be under
     /// way before shards may forget that it could come (R11.2, R20). Default 10 s.
     pub deadline: Duration,
     /// The uncertainty window of a reader is at least this wide (R5): the widest clock interval of any node.

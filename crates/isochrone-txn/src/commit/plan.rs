@@ -86,8 +86,8 @@ pub(super) fn plan(
     Plan { pieces, elsewhere }
 }
 
-/// Gives pieces that have not left yet the whole seconds back that their validation has taken (R9.3). A large read
-/// set may take longer than the deadline allows, and every retry would then fail too.
+/// Gives pieces that are about to leave the whole seconds back that their attempt has taken (R9.3). Validating a
+/// large read set may take longer than the deadline allows, and every retry would then fail too.
 pub(super) fn postpone_deadline(coordinator: &Coordinator, pieces: &mut [Piece], began_ns: u64) {
     let seconds = coordinator.clock.monotonic_ns().saturating_sub(began_ns) / 1_000_000_000;
     if !bank::has("validation-uses-up-the-deadline") {

@@ -337,3 +337,28 @@ fn r9_a_slow_validation_does_not_use_up_the_deadline() {
     isochrone_base::bank::assert_finds("validation-uses-up-the-deadline", || commit(&[b"a"]));
     isochrone_base::bank::assert_finds("validation-uses-up-the-deadline", || commit(&[b"a", b"h"]));
 }
+
+#[test]
+fn r9_a_wait_for_unfinished_commits_does_not_use_up_the_deadline() {
+    #[tokio::main(flavor = "current_thread", start_paused = true)]
+    async fn commit_twice() {
+        let world = World::new(&[b"h", b"p", b"t"]);
+        let n = node(&world, 1, Config { unfinished_max: 1, ..Config::default() });
+        let commit = |keys: [&[u8]; 2]| {
+            let mut txn = serializable(&n);
+            keys.iter().for_each(|key| put(&mut txn, key, "1"));
+            tokio::spawn(txn.commit())
+        };
+        let gate = Arc::new(Notify::new());
+        world.script(Kind::Prepare, None, 1, Action::Hold(gate.clone()));
+        let (first, second) = (commit([b"p", b"t"]), commit([b"a", b"h"]));
+        settle().await;
+        let first_deadline = n.clock.now().plus_micros(Config::default().deadline.as_micros() as u64);
+        tokio::time::advance(Duration::from_secs(2)).await;
+        world.state().raise_floor(b"", first_deadline);
+        gate.notify_one();
+        first.await.unwrap().unwrap();
+        second.await.unwrap().unwrap();
+    }
+    isochrone_base::bank::assert_finds("validation-uses-up-the-deadline", commit_twice);
+}
