@@ -202,8 +202,9 @@ pub struct Routine {
     pub definer: bool,
     /// LEAKPROOF.
     pub leakproof: bool,
-    /// It maps case by all collations even if it is immutable. Routines of cluster version 2 do not.
-    pub follows_collations: bool,
+    /// It follows today's rules for case mapping and IN even if it is immutable. Routines of cluster version 2
+    /// do not.
+    pub follows_new_rules: bool,
     /// The first letter of the word after PARALLEL.
     pub parallel: u8,
     /// COST.
@@ -234,7 +235,7 @@ impl Routine {
             strict: false,
             definer: false,
             leakproof: false,
-            follows_collations: false,
+            follows_new_rules: false,
             parallel: b'u',
             cost: 100.0,
             rows: 0.0,
@@ -243,9 +244,9 @@ impl Routine {
         }
     }
 
-    /// May an index hold its results from a release whose case mapping ignored collations?
-    pub fn keeps_earlier_case(&self) -> bool {
-        self.volatility == Volatility::Immutable && !self.follows_collations
+    /// May an index hold its results from a release with other rules for case mapping and IN (ADR 67)?
+    pub fn keeps_earlier_results(&self) -> bool {
+        self.volatility == Volatility::Immutable && !self.follows_new_rules
     }
 
     /// `function` or `procedure`.

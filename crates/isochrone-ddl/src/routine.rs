@@ -77,8 +77,8 @@ pub fn create<'a>(
             crate::objects::check_version(ctx, "a polymorphic range")?;
         }
         let oid = oid_for(ctx, &routine, statement.replace).await?;
-        routine.follows_collations = ctx.store().has_version(version::SCHEMA_FEATURES)
-            && ctx.catalog().routines.get(oid).is_none_or(|old| old.follows_collations);
+        routine.follows_new_rules = ctx.store().has_version(version::SCHEMA_FEATURES)
+            && ctx.catalog().routines.get(oid).is_none_or(|old| old.follows_new_rules);
         match &statement.body {
             Some(body) => put_standard(
                 ctx,

@@ -26,7 +26,7 @@ pub fn encode_routine(r: &Routine) -> Vec<u8> {
     let mut out = vec![VERSION, ROUTINE];
     put_flags(
         &mut out,
-        [r.procedure, r.set, r.plpgsql, r.strict, r.definer, r.leakproof, r.follows_collations],
+        [r.procedure, r.set, r.plpgsql, r.strict, r.definer, r.leakproof, r.follows_new_rules],
     );
     put_choice(&mut out, &VOLATILITIES, r.volatility);
     out.push(r.parallel);
@@ -101,7 +101,7 @@ fn get_declared(r: &mut Reader) -> Result<Declared, DecodeError> {
 }
 
 pub(super) fn get_routine(r: &mut Reader) -> Result<Routine, DecodeError> {
-    let [procedure, set, plpgsql, strict, definer, leakproof, follows_collations] = get_flags(r)?;
+    let [procedure, set, plpgsql, strict, definer, leakproof, follows_new_rules] = get_flags(r)?;
     let routine = Routine {
         procedure,
         set,
@@ -109,7 +109,7 @@ pub(super) fn get_routine(r: &mut Reader) -> Result<Routine, DecodeError> {
         strict,
         definer,
         leakproof,
-        follows_collations,
+        follows_new_rules,
         volatility: get_choice(r, &VOLATILITIES)?,
         parallel: r.u8()?,
         oid: r.u32()?,

@@ -47,9 +47,9 @@ impl Binder<'_> {
         alias: &Arc<str>,
     ) -> Result<usize, Error> {
         self.matching_index(clause, table, cols, alias).or_else(|error| {
-            self.letter_case.is_ignored = true;
+            self.matches_earlier_index = true;
             let earlier = self.matching_index(clause, table, cols, alias);
-            self.letter_case.is_ignored = false;
+            self.matches_earlier_index = false;
             earlier.or(Err(error))
         })
     }

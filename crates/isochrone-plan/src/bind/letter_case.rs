@@ -21,12 +21,6 @@ pub(crate) fn unfolded(e: &Expr) -> Option<&Expr> {
     }
 }
 
-#[derive(Default)]
-pub(super) struct LetterCase {
-    /// The expression is to match an index of an earlier release.
-    pub is_ignored: bool,
-}
-
 /// `text`, or its array for an array.
 fn text_like(ty: Type) -> Type {
     ty.element().and(Type::Text.array_of()).unwrap_or(Type::Text)
@@ -42,7 +36,7 @@ impl Binder<'_> {
             });
             return true;
         }
-        self.letter_case.is_ignored && self.stored.is_none()
+        self.matches_earlier_index && self.stored.is_none()
     }
 
     /// The letters of the call or operator at hand, which has an operand of this type.
@@ -56,12 +50,11 @@ impl Binder<'_> {
             return letters.filter(|letters| *letters != Letters::Ascii);
         };
         let letters = collation.locale().letters().filter(|_| !self.disregards_collation())?;
-        let routine = self.inlined_routine().or_else(|| self.variables()?.routine.as_deref());
         let is_inherited = || {
             let mut variables = self.variables().into_iter().flat_map(|all| &all.visible);
             letters != Letters::Ascii && variables.any(|v| v.collation.as_ref() == Some(collation))
         };
-        let is_in_effect = routine.is_none_or(|routine| !routine.keeps_earlier_case())
+        let is_in_effect = self.routine_at_hand().is_none_or(|routine| !routine.keeps_earlier_results())
             || collation.built_in_name().is_none()
             || is_inherited();
         is_in_effect.then_some(letters)

@@ -58,10 +58,14 @@ pub(super) fn settings_with(names: &Names) -> Settings {
 }
 
 impl Binder<'_> {
+    /// The routine whose body is the text at hand.
+    pub(super) fn routine_at_hand(&self) -> Option<&Routine> {
+        self.inlined_routine().or_else(|| self.variables()?.routine.as_deref())
+    }
+
     /// The routine whose SQL-standard body is the text at hand.
     pub(super) fn standard_body(&self) -> Option<&Routine> {
-        let routine = self.inlined_routine().or_else(|| self.variables()?.routine.as_deref());
-        routine.filter(|r| !self.views.system && r.names != BodyNames::Quoted)
+        self.routine_at_hand().filter(|r| !self.views.system && r.names != BodyNames::Quoted)
     }
 
     /// The name and the recorded sources of the view, policy or body that is the text at hand.

@@ -37,6 +37,7 @@ mod function;
 mod grouping;
 mod hash_partition;
 mod identity;
+mod in_list;
 mod inline;
 mod json;
 pub(crate) mod letter_case;
@@ -284,7 +285,8 @@ pub struct Binder<'a> {
     /// WITH queries so far, shared or not.
     cte_count: usize,
     collations: derivation::Collations,
-    letter_case: letter_case::LetterCase,
+    /// The expression is to match an index of an earlier release, and so follows its rules.
+    matches_earlier_index: bool,
     /// While a definition is bound to learn what it means.
     pub(crate) notes: Option<std::cell::RefCell<notes::Notes>>,
     views: view::Views,
@@ -380,7 +382,7 @@ impl<'a> Binder<'a> {
             cte_count: 0,
             notes: None,
             collations: Default::default(),
-            letter_case: Default::default(),
+            matches_earlier_index: false,
             views: view::Views::default(),
             permissions: Default::default(),
             folds: true,

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use isochrone_catalog::bound::{Address, Binding, OWN_TABLE};
 use isochrone_syntax::Span;
-use isochrone_syntax::ast::{Ident, ObjectName};
+use isochrone_syntax::ast::{Ident, ObjectName, TypeName};
+use isochrone_syntax::name::Name;
 use isochrone_types::function::{extension_of_aggregate, extension_of_operator};
 use isochrone_types::{Category, Datum, Error, Type};
 
@@ -40,6 +41,8 @@ pub(crate) struct Notes {
     pub implied_operators: BTreeSet<u32>,
     /// By the start of an operator: the built-in type that its untyped left operand is to be cast to.
     pub left_types: BTreeMap<u32, &'static str>,
+    /// By the start and end of an operand of IN: the type that it is to be cast to.
+    pub list_types: BTreeMap<(u32, u32), TypeName>,
     /// By the start of a name: what its call or column stands for.
     pub notations: BTreeMap<u32, Notation>,
     /// The text maps the case of all letters despite a COLLATE clause, as earlier releases did.
@@ -78,6 +81,7 @@ impl Notes {
         self.mixed.extend(more.mixed);
         self.implied_operators.extend(more.implied_operators);
         self.left_types.extend(more.left_types);
+        self.list_types.extend(more.list_types);
         self.notations.extend(more.notations);
         self.has_unicode_case |= more.has_unicode_case;
         self.unicode_values.extend(more.unicode_values);
@@ -164,6 +168,19 @@ impl Binder<'_> {
     pub(super) fn note_left_type(&self, operator: Span, name: &'static str) {
         if let Some(mut notes) = self.notes().filter(|_| operator.is_known()) {
             notes.left_types.insert(operator.start, name);
+        }
+    }
+
+    pub(super) fn note_list_type(&self, operand: Span, ty: Type) {
+        if let Some(mut notes) = self.notes().filter(|_| operand.is_known())
+            && let Some(names) = self.catalog.names()
+        {
+            let element = ty.element().filter(|element| element.array_of() == Some(ty));
+            let (schema, name) = names.type_name(element.unwrap_or(ty));
+            let name = TypeName::new(Name::qualified(schema, &name).into());
+            notes
+                .list_types
+                .insert((operand.start, operand.end), TypeName { is_array: element.is_some(), ..name });
         }
     }
 

@@ -1,26 +1,22 @@
-//! Binding of operators: between values, between rows, and with IN, ANY or ALL.
+//! Binding of operators: between values, between rows, and with a subquery, ANY or ALL.
 
 use std::sync::Arc;
 
 use isochrone_syntax::ast::{self, ExprKind, LikeKind};
 use isochrone_types::{Datum, Error, SqlState, Type, Volatility, common_type, resolve_operator};
-use rustc_hash::FxHashSet;
 
 use super::Binder;
-use super::collation::Need;
 use super::derivation::{Derived, common};
 use super::rows::{constructed, opaque};
 use crate::collated::sort_key;
-use crate::expr::{Comparison, Expr, Function, HashedList, Kind, QuantOp, Sub, SubKind};
+use crate::expr::{Comparison, Expr, Function, Kind, QuantOp, Sub, SubKind};
 use crate::rel::Rel;
 
-/// Constant IN lists longer than this are hashed.
-const LIST_HASHED_FROM: usize = 8;
 /// Wider rows are compared without an expression that nests as deep as they are wide.
 const ROW_NESTED_MAX: usize = 8;
 
 /// Do these two types share their variant of `Datum` and its order?
-fn comparable(a: Type, b: Type) -> bool {
+pub(super) fn comparable(a: Type, b: Type) -> bool {
     let text = |t: Type| {
         matches!(t, Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar | Type::Unknown)
     };
@@ -156,7 +152,7 @@ impl Binder<'_> {
         self.under(Derived::field(self.collations.operands.as_ref(), at), |b| b.operator(op, l, r))
     }
 
-    fn row_comparison(&mut self, l: &[Expr], symbol: &str, r: &[Expr]) -> Result<Expr, Error> {
+    pub(super) fn row_comparison(&mut self, l: &[Expr], symbol: &str, r: &[Expr]) -> Result<Expr, Error> {
         if l.len() != r.len() {
             return Err(Error::syntax("unequal number of entries in row expressions"));
         }
@@ -284,103 +280,6 @@ impl Binder<'_> {
             _ => distinct(a, b, collation)?,
         };
         Ok(e.negated(negated))
-    }
-
-    pub(super) fn in_list(
-        &mut self,
-        expr: &ast::Expr,
-        list: &[ast::Expr],
-        negated: bool,
-    ) -> Result<Expr, Error> {
-        let x = self.expr(expr)?;
-        let items = self.exprs(list)?;
-        if let Some(value) = self.defined_in_list(expr, &x, &items, negated)? {
-            return Ok(value);
-        }
-        self.note_operator(expr.span.end, "=", Some(x.ty), items.iter().map(|item| item.ty));
-        // Only items without columns of this query level get a common type. That shows where the types differ.
-        // A literal on the left gets a type in each comparison, and a parameter only one.
-        let is_alike = |item: &Expr| match x.ty {
-            Type::Unknown => !matches!(x.kind, Kind::Const(_)) || comparable(item.ty, items[0].ty),
-            ty => item.ty == Type::Unknown || comparable(item.ty, ty),
-        };
-        let is_outer = |col| {
-            let mut scopes = self.scopes.iter().rev();
-            scopes.position(|scope| scope.entries.iter().any(|e| e.col == col)).is_some_and(|up| up > 0)
-        };
-        let has_column = |item: &Expr| item.any(&|e| matches!(e.kind, Kind::Col(col) if !is_outer(col)));
-        if x.ty.is_row() || list.len() == 1 || items.iter().all(is_alike) || !items.iter().any(has_column) {
-            return self.among(x, items, negated);
-        }
-        let (with_columns, others): (Vec<_>, Vec<_>) = items.iter().cloned().partition(has_column);
-        let each = with_columns.into_iter().map(|item| self.operator("=", x.clone(), item));
-        let mut any = match each.collect::<Result<Vec<_>, _>>() {
-            // Released versions accept a literal that fits only the common type, and stored views may have one.
-            Err(e) if x.ty == Type::Unknown => return self.among(x, items, negated).map_err(|_| e),
-            any => any?,
-        };
-        if !others.is_empty() {
-            match self.among(x, others, false)? {
-                Expr { kind: Kind::Or(more), .. } => any.extend(more),
-                one => any.insert(0, one),
-            }
-        }
-        Ok(Expr::new(Kind::Or(any), Type::Bool).negated(negated))
-    }
-
-    fn among(&mut self, x: Expr, mut items: Vec<Expr>, negated: bool) -> Result<Expr, Error> {
-        if x.ty.is_row()
-            || items.iter().any(|i| i.ty != x.ty && self.common_type(&[x.ty, i.ty], "IN").is_err())
-        {
-            // Here, unlike in `=`, rows that are cast to a composite type still compare field by field.
-            let each = items.into_iter().map(|item| match (&x.kind, &item.kind) {
-                (Kind::Call(f, l), Kind::Call(g, r))
-                    if [f.name(), g.name()] == [super::COMPOSITE_VALUE; 2] =>
-                {
-                    self.under(self.composite_collation(x.ty), |b| b.row_comparison(&l[1..], "=", &r[1..]))
-                }
-                _ => self.operator("=", x.clone(), item),
-            });
-            return Ok(Expr::new(Kind::Or(each.collect::<Result<_, _>>()?), Type::Bool).negated(negated));
-        }
-        if items.len() == 1 && items[0].ty != Type::Unknown {
-            let item = items.into_iter().next().expect("there is one");
-            return Ok(self.operator("=", x, item)?.negated(negated));
-        }
-        let mut types = vec![x.ty];
-        types.extend(items.iter().map(|i| i.ty));
-        let mut ty = self.common_type(&types, "IN")?;
-        // As in `=`, another number is compared with a `real` in double precision.
-        if ty == Type::Float4 && !matches!(x.ty, Type::Float4 | Type::Unknown) {
-            items = items.into_iter().map(|item| self.coerce(item, ty)).collect::<Result<_, _>>()?;
-            ty = Type::Float8;
-        }
-        let same = |e: &Expr| comparable(e.ty, ty) && ty.is_integer();
-        let x = if same(&x) { x } else { self.coerce(x, ty)? };
-        let order = self.operand_order(ty, Need::Equality)?;
-        let x = sort_key(x, order.as_ref());
-        let mut coerced = Vec::with_capacity(items.len());
-        for i in items {
-            let i = if same(&i) { i } else { self.coerce(i, ty)? };
-            coerced.push(sort_key(i, order.as_ref()));
-        }
-        if self.folds
-            && coerced.len() > LIST_HASHED_FROM
-            && coerced.iter().all(|i| matches!(i.kind, Kind::Const(_)))
-        {
-            let mut hashed = HashedList { values: FxHashSet::default(), has_null: false };
-            for i in coerced {
-                match i.kind {
-                    Kind::Const(Datum::Null) => hashed.has_null = true,
-                    Kind::Const(d) => {
-                        hashed.values.insert(d);
-                    }
-                    _ => {}
-                }
-            }
-            return Ok(Expr::new(Kind::InSet(Box::new(x), Arc::new(hashed)), Type::Bool).negated(negated));
-        }
-        Ok(Expr::new(Kind::InList(Box::new(x), coerced), Type::Bool).negated(negated))
     }
 
     pub(super) fn in_query(&mut self, expr: &ast::Expr, query: &ast::Query) -> Result<Expr, Error> {

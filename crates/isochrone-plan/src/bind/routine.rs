@@ -160,7 +160,7 @@ impl Binder<'_> {
         call.detached = !procedure
             && (self.catalog.variables().is_some_and(|v| v.detached)
                 || names.snapshot.routines.is_self_contained(routine));
-        call.collation = self.call_collation(routine.keeps_earlier_case());
+        call.collation = self.call_collation(routine.keeps_earlier_results());
         self.infer_immutable(&mut call);
         let mut given: Vec<Vec<Expr>> = vec![Vec::new(); call.types.len()];
         for (argument, (at, ty)) in arguments.into_iter().zip(&fit.places) {

@@ -23,6 +23,11 @@ fn differs_from_default(name: &str) -> bool {
     Collation::built_in(name).is_ok_and(|c| c.locale().letters().is_some() || c.locale().collator().is_some())
 }
 
+fn cast(expr: &mut Expr, ty: TypeName) {
+    let value = std::mem::replace(expr, ExprKind::Default.into());
+    expr.kind = ExprKind::Cast(Box::new(value), Box::new(ty));
+}
+
 /// Changes a tree by the notes of its binding.
 pub(super) struct SpellOut<'a>(pub &'a Notes);
 
@@ -195,8 +200,14 @@ impl Visitor for SpellOut<'_> {
         if let ExprKind::Binary(left, op, _) = &mut expr.kind
             && let Some(name) = self.0.left_types.get(&op.span.start)
         {
-            let value = Box::new(Expr::clone(left));
-            **left = ExprKind::Cast(value, Box::new(TypeName::built_in(name))).into();
+            cast(left, TypeName::built_in(name));
+        }
+        if let ExprKind::InList { expr: left, list, .. } = &mut expr.kind {
+            for operand in list.iter_mut().chain([&mut **left]) {
+                if let Some(name) = self.0.list_types.get(&(operand.span.start, operand.span.end)) {
+                    cast(operand, name.clone());
+                }
+            }
         }
         if let Some(kind) = self.operators(expr).or_else(|| self.usual_notation(expr)) {
             expr.kind = kind;

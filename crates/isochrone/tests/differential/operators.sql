@@ -18,3 +18,5 @@ SELECT r IN (max(n), min(n)) FROM (VALUES (0.1, 0.1::real)) v (n, r) GROUP BY r;
 SELECT n FROM (VALUES (0.1, 0.1::real), (0.2, 0.3)) v (n, r) ORDER BY r IN (n, n), n;
 SELECT 'a ' IN (c, x), 'a ' NOT IN (c, x), 'b ' IN (x, c), 'a ' IN (c, 'a'), NULL IN (c, x) FROM (VALUES ('b'::char, 'a')) v (c, x);
 SELECT '0.100000001' IN (r, n), '7' IN (x, i), '7' IN (x, 7, 8) FROM (VALUES (5::real, 0.1, 'a', 7)) v (r, n, x, i);
+SELECT r IN (d, '0.1'), '0.1' IN (r, d), '1' IN (2, true), '01' IN (d, '1') FROM (VALUES (0.1::real, 5::float8)) v (r, d);
+SELECT x::name IN (x, 'x'), x::name IN (x::name, 'x') FROM repeat('a', 64) x;

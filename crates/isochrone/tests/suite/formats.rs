@@ -5,8 +5,8 @@
 //! killed, and a full and an incremental backup. They are never regenerated.
 //!
 //! `format_2/texts.tar.xz` has a node and a backup that were written with `texts/fill.sql`, and
-//! `format_2/malformed.tar.xz` and `namesakes.tar.xz` each a node that was written with the `fill.sql` of
-//! that folder.
+//! `format_2/malformed.tar.xz`, `namesakes.tar.xz` and `lists.tar.xz` each a node that was written with the
+//! `fill.sql` of that folder.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -184,6 +184,15 @@ async fn new_built_in_names_do_not_capture_those_of_users() {
         return;
     }
     let log = check_migration("namesakes").await;
+    assert!(!log.contains("cannot be migrated"), "{log}");
+}
+
+#[tokio::test]
+async fn lists_of_mixed_types_agree_with_their_index_entries() {
+    if lacks(&TOOLS) {
+        return;
+    }
+    let log = check_migration("lists").await;
     assert!(!log.contains("cannot be migrated"), "{log}");
 }
 

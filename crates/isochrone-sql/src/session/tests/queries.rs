@@ -420,7 +420,10 @@ async fn fine_points_of_equality_snapshots_and_casts() {
 
 /// PostgreSQL refuses it, but released versions accept it.
 #[tokio::test]
-async fn a_literal_left_of_in_may_fit_only_the_common_type() {
+async fn a_literal_of_in_may_fit_only_the_common_type() {
     let mut c = Client::new(&database()).await;
-    assert_eq!(c.rows("SELECT '0.1' IN (n, i) FROM (VALUES (0.1, 7)) v (n, i)").await, ["t"]);
+    assert_eq!(
+        c.rows("SELECT '0.1' IN (n, i), i IN (n, '7.0') FROM (VALUES (0.1, 7)) v (n, i)").await,
+        ["t|t"]
+    );
 }
