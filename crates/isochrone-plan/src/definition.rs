@@ -371,7 +371,10 @@ impl Binds<'_> {
             Site::Policy(table, stored) => return binder.define_policy(expr, table, self.old.and(stored)),
             Site::Row(table, ty) => (binder.row_entries(table, &table.name).0, ty),
             Site::Trigger(table) => {
-                (["old", "new"].map(|row| binder.row_entries(table, row).0).concat(), Type::Bool)
+                let mut entries = ["old", "new"].map(|row| binder.row_entries(table, row).0).concat();
+                // These are not the name of the table, even if it is called `old` or `new`.
+                entries.iter_mut().for_each(|entry| entry.schema = None);
+                (entries, Type::Bool)
             }
             Site::Default(_, ty) | Site::Parameter(_, ty) => (Vec::new(), ty),
             Site::View(_) | Site::Body(_) => {
