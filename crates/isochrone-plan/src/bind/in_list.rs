@@ -53,27 +53,27 @@ impl Binder<'_> {
             return self.among(x, items, negated);
         }
         let is_split = has_mixed_types(&x, &items) && items.iter().any(|item| self.has_own_column(item));
-        if let Some(ty) = self.earlier_list_type(&x, &items, is_split) {
-            let mut convert = |(written, operand): (&ast::Expr, Expr)| {
-                if !operand.ty.same_base(ty) {
-                    self.note_list_type(written.span, ty);
+        let ty = match self.earlier_list_type(&x, &items, is_split) {
+            Some(ty) => ty,
+            None if !is_split => return self.among(x, items, negated),
+            None => match self.split_list(&x, &items) {
+                // Released versions accept a literal that fits only the common type (ADR 67).
+                Err(e) if types_of(&x, &items).any(|ty| ty == Type::Unknown) => {
+                    self.list_type(&x, &items).ok_or(e)?.base()
                 }
-                self.coerce(operand, ty)
-            };
-            let x = convert((expr, x))?;
-            let items = list.iter().zip(items).map(convert).collect::<Result<_, _>>()?;
-            return self.among(x, items, negated);
-        }
-        if !is_split {
-            return self.among(x, items, negated);
-        }
-        match self.split_list(&x, &items) {
-            // Released versions accept a literal that fits only the common type (ADR 67).
-            Err(e) if types_of(&x, &items).any(|ty| ty == Type::Unknown) => {
-                self.among(x, items, negated).map_err(|_| e)
+                any => return Ok(any?.negated(negated)),
+            },
+        };
+        // A stored definition gets these conversions as casts, with which both rules agree.
+        let mut convert = |(written, operand): (&ast::Expr, Expr)| {
+            if !operand.ty.same_base(ty) {
+                self.note_list_type(written.span, ty);
             }
-            any => Ok(any?.negated(negated)),
-        }
+            self.coerce(operand, ty)
+        };
+        let x = convert((expr, x))?;
+        let items = list.iter().zip(items).map(convert).collect::<Result<_, _>>()?;
+        self.among(x, items, negated)
     }
 
     /// Does it read a column of this query level?

@@ -426,4 +426,8 @@ async fn a_literal_of_in_may_fit_only_the_common_type() {
         c.rows("SELECT '0.1' IN (n, i), i IN (n, '7.0') FROM (VALUES (0.1, 7)) v (n, i)").await,
         ["t|t"]
     );
+    c.ok("CREATE TABLE t AS SELECT 16777217::bigint b, 16777217::real r, 7 i").await;
+    let query = "SELECT b IN (r, '0.1') AS x, '3000000000' IN (r, b, i) AS y FROM t";
+    c.ok(&format!("CREATE VIEW v AS {query}")).await;
+    assert_eq!(c.rows(&format!("{query} UNION ALL TABLE v")).await, ["t|f", "t|f"]);
 }
