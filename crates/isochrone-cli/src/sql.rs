@@ -45,10 +45,11 @@ async fn run_command(args: SqlArgs) -> Result<i32> {
     let connection = match Connection::open(&args.url).await {
         Ok(connection) => connection,
         Err(error) => {
-            eprintln!(
-                "cannot connect to {}: {error:#}\nIs a server running there? Start one with: isochrone start --data DIR",
-                tls::without_password(&args.url)
-            );
+            eprintln!("cannot connect to {}: {error:#}", tls::without_password(&args.url));
+            // The driver's errors are about the URL or the login.
+            if !error.is::<tokio_postgres::Error>() {
+                eprintln!("Is a server running there? Start one with: isochrone start --data DIR");
+            }
             return Ok(2);
         }
     };

@@ -103,6 +103,8 @@ async fn certificates_http_and_audit_without_trust() {
     ] {
         refused(sql(server.sql, &login, "select 1"), "cannot connect");
     }
+    let error = sql(server.sql, "user=ann", "select 1").unwrap_err();
+    assert!(error.contains("password") && !error.contains("Is a server running"), "{error}");
 
     assert_eq!([server.http_get("/health").0, server.http_get("/metrics").0], [200, 401]);
     let [ann, bob, wrong] = ["YW5uOnBlbmNpbA==", "Ym9iOnBlbmNpbA==", "YW5uOnBlbg=="];
