@@ -14,6 +14,7 @@ mod citext;
 pub(crate) mod extensions;
 mod printing;
 mod spelling;
+mod trigger_rows;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -115,6 +116,9 @@ impl Node {
         Ok(match site {
             Site::View(_) | Site::Body(_) => {
                 parse_stored_statements(sql)?.map(|list| Node::Statements { list, is_block })
+            }
+            Site::Trigger(table) => {
+                trigger_rows::unqualified(parse_stored_expression(sql)?, table).map(Node::Expr)
             }
             _ => parse_stored_expression(sql)?.map(Node::Expr),
         })

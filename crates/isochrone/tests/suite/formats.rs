@@ -5,8 +5,8 @@
 //! killed, and a full and an incremental backup. They are never regenerated.
 //!
 //! `format_2/texts.tar.xz` has a node and a backup that were written with `texts/fill.sql`, and
-//! `format_2/malformed.tar.xz`, `namesakes.tar.xz` and `lists.tar.xz` each a node that was written with the
-//! `fill.sql` of that folder.
+//! `format_2/malformed.tar.xz`, `namesakes.tar.xz`, `lists.tar.xz` and `trigger_rows.tar.xz` each a node that
+//! was written with the `fill.sql` of that folder.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -193,6 +193,15 @@ async fn lists_of_mixed_types_agree_with_their_index_entries() {
         return;
     }
     let log = check_migration("lists").await;
+    assert!(!log.contains("cannot be migrated"), "{log}");
+}
+
+#[tokio::test]
+async fn a_trigger_that_names_its_row_with_a_schema_follows_a_renamed_column() {
+    if lacks(&TOOLS) {
+        return;
+    }
+    let log = check_migration("trigger_rows").await;
     assert!(!log.contains("cannot be migrated"), "{log}");
 }
 
