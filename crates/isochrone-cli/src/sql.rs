@@ -6,7 +6,7 @@ mod input;
 mod progress;
 mod tls;
 
-use std::io::{IsTerminal, Read, Write};
+use std::io::{ErrorKind, IsTerminal, Read, Write};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::process::{Command, Stdio};
@@ -46,8 +46,7 @@ async fn run_command(args: SqlArgs) -> Result<i32> {
         Ok(connection) => connection,
         Err(error) => {
             eprintln!("cannot connect to {}: {error:#}", tls::without_password(&args.url));
-            // The driver's errors are about the URL or the login.
-            if !error.is::<tokio_postgres::Error>() {
+            if error.downcast_ref().map(std::io::Error::kind) == Some(ErrorKind::ConnectionRefused) {
                 eprintln!("Is a server running there? Start one with: isochrone start --data DIR");
             }
             return Ok(2);

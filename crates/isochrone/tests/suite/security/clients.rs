@@ -101,10 +101,11 @@ async fn certificates_http_and_audit_without_trust() {
         root.replace("root1", "node"),
         format!("{root} sslrootcert={}/ca.crt", foreign.display()),
     ] {
-        refused(sql(server.sql, &login, "select 1"), "cannot connect");
+        let error = sql(server.sql, &login, "select 1").unwrap_err();
+        assert!(error.contains("cannot connect") && !error.contains("Is a server running"), "{error}");
     }
-    let error = sql(server.sql, "user=ann", "select 1").unwrap_err();
-    assert!(error.contains("password") && !error.contains("Is a server running"), "{error}");
+    let unused = isochrone_cli::local::reserve_ports(1).unwrap();
+    refused(sql(unused[0].address(), &root, "select 1"), "Is a server running");
 
     assert_eq!([server.http_get("/health").0, server.http_get("/metrics").0], [200, 401]);
     let [ann, bob, wrong] = ["YW5uOnBlbmNpbA==", "Ym9iOnBlbmNpbA==", "YW5uOnBlbg=="];
