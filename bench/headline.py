@@ -18,7 +18,6 @@ import dataclasses
 import functools
 import re
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -84,11 +83,12 @@ def traced(system: System, driver: Driver) -> Run:
     """A run that counts the system calls, which slows them down."""
     perf = ["perf", "stat", "-x,", "-e", "raw_syscalls:sys_enter"]
     pids = ",".join(map(str, system.processes()))
-    with subprocess.Popen([*perf, "-p", pids], stderr=subprocess.PIPE, text=True) as tracer:
-        try:
-            result = drive(system, driver)
-        finally:
-            tracer.send_signal(signal.SIGINT)
+    # perf misses the backends that are forked before it has attached, which is when it starts the shell.
+    command, pipe = [*perf, "-p", pids, "--", "sh", "-c", "echo attached; exec cat"], subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as tracer:
+        assert tracer.stdout
+        tracer.stdout.readline()
+        result = drive(system, driver)
         result.costs["calls"] = number(r"^(\d+),", tracer.communicate()[1])
     return result
 
