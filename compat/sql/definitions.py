@@ -8,7 +8,8 @@ and drops what they use. SQLSTATEs and what the definitions compute must agree. 
 loaded into both servers, and must compute the same again.
 
 A change that either server refuses with 0A000 is undone on both, and counted. So is a name that PostgreSQL
-finds taken: Isochrone accepts some, such as an object's own.
+finds taken: Isochrone accepts some, such as an object's own. A call that is ambiguous in PostgreSQL only
+because of a variadic function must give what it gives there without that function (ADR 67).
 """
 
 import argparse
@@ -28,6 +29,7 @@ STEPS = 40
 PROBES_PER_STEP = 2
 SEEDS_PER_CLUSTER = 20
 UNSUPPORTED = "0A000"
+AMBIGUOUS_FUNCTION = "42725"
 NAME_TAKEN = ("42P07", "42710", "42723")
 FUNCTIONS_NAMED_LIKE_DOMAINS = "SELECT FROM pg_proc, pg_type WHERE typtype = 'd' AND proname = typname"
 SEQUENCES_NAMED_LIKE_TYPES = (
@@ -37,6 +39,10 @@ FUNCTIONS_LIKE_RANGE_CONSTRUCTORS = """
     SELECT FROM pg_proc, pg_type t JOIN pg_range ON rngtypid = t.oid
     WHERE (pronamespace, proname, pronargs) = (typnamespace, typname, 2) AND prosrc <> 'range_constructor2'
     AND proargtypes[0] = rngsubtype AND proargtypes[1] = rngsubtype"""
+HIDE_VARIADIC_FUNCTION = """DO $$ DECLARE f regprocedure; BEGIN
+    FOR f IN SELECT oid FROM pg_proc WHERE provariadic = 'bigint'::regtype LOOP
+        EXECUTE format('ALTER FUNCTION %s RENAME TO hidden', f);
+    END LOOP; END $$"""
 
 Pair = tuple[Client, Client]  # PostgreSQL's session, and ours.
 
@@ -164,6 +170,8 @@ class Seed:
         for probe in probes:
             sql = self.catalog.fill(probe)
             want, got = (rolled_back(client, sql) for client in pair)
+            if want.state == AMBIGUOUS_FUNCTION and not got.state:
+                want = rolled_back(pair[0], f"{HIDE_VARIADIC_FUNCTION}; {sql}")
             # A prepared statement can lose several of its names, and either may be reported.
             if not ("EXECUTE" in sql and want.state and got.state):
                 self.compare(want, got, f"{where}{sql}\n    {self.probes[probe]}")

@@ -28,6 +28,17 @@ async fn immutable_routines_and_records_follow_collations() {
     as_recorded("routine_collations").await;
 }
 
+/// PostgreSQL refuses the first call, but released versions accept it (ADR 67).
+#[tokio::test]
+async fn a_variadic_routine_loses_a_tie() {
+    let mut c = Client::new(&database()).await;
+    c.ok("CREATE FUNCTION f(numeric) RETURNS text RETURN 'plain'").await;
+    c.ok("CREATE FUNCTION f(VARIADIC bigint[]) RETURNS text RETURN 'variadic'").await;
+    assert_eq!(c.rows("SELECT f(1), f(1::bigint)").await, ["plain|variadic"]);
+    c.ok("CREATE FUNCTION f(real) RETURNS text RETURN 'rival'").await;
+    assert!(c.run("SELECT f(1)").await.contains("ERROR 42725"));
+}
+
 const COUNTED: &str = "CREATE TABLE t (a int); CREATE TABLE total (id int PRIMARY KEY, n int);
     INSERT INTO total VALUES (1, 0);
     CREATE FUNCTION add() RETURNS trigger LANGUAGE plpgsql AS $$
