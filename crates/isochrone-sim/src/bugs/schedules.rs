@@ -97,6 +97,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("skipped-row-counts-as-validated", concurrency::snapshot_moves_after_a_lost_lock),
     ("silent-node-counts-as-observed", concurrency::reader_that_observes_nobody),
     ("wait-graph-lacks-rows", sessions::deadlock_of_three_kinds),
+    ("lost-lock-looks-like-damage", sessions::index_scan_after_a_lost_lock),
     ("locker-counts-as-writer", sessions::insert_beside_a_locker),
     ("waiter-takes-a-refilled-key", sessions::key_refilled_during_a_wait),
     ("concurrent-index-queues", sessions::writer_beside_a_waiting_index),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use isochrone_base::NodeId;
+use isochrone_base::{NodeId, keyspace};
 use isochrone_types::Error;
 
 use super::{Part, SET_UP_MAX, Stage};
@@ -154,4 +154,30 @@ pub fn label_ahead_of_its_catalog(seed: u64) -> Result<(), String> {
 pub fn catalog_read_after_ddl(seed: u64) -> Result<(), String> {
     let reader: Timetable = &[(8, "SELECT * FROM information_schema.columns WHERE table_name = 'v'", "1")];
     play(seed, "SIM71", &[&[(0, "CREATE TABLE v (id int8 PRIMARY KEY)", "0")], reader])
+}
+
+/// The node that holds a deleted row's lock dies, and a rival gives the row another index entry. The deleter
+/// then finds that entry without a row, which must only cost it a retry (T13).
+pub fn index_scan_after_a_lost_lock(seed: u64) -> Result<(), String> {
+    let [gateway, leader] = [NodeId(1), NodeId(3)];
+    let set_up: Timetable = &[
+        (0, "CREATE TABLE t (id int8 PRIMARY KEY, n int8 UNIQUE, rest int8)", "0"),
+        (0, "INSERT INTO t VALUES (1, 0, 0)", "0"),
+    ];
+    let deleter: Timetable = &[
+        (0, "BEGIN", "0"),
+        (0, "DELETE FROM t WHERE id = 1", "0"),
+        (100, "SELECT * FROM t WHERE n = 7", "40001"),
+    ];
+    let mut stage = Stage::open(seed, false, [0; 3])?;
+    run(&mut stage, "SIM70", &[set_up])?;
+    let catalog = stage.fleet.life(gateway).ok_or("a node is down")?.gateway()?.database.catalog().current();
+    let table = catalog.tables().next().ok_or("the table is missing")?.table_id;
+    stage.place(&[(keyspace::node_key(gateway), gateway), (keyspace::index_prefix(table, 0), leader)])?;
+    let deleter = start(&stage, gateway, deleter)?;
+    stage.wait(Duration::from_secs(1))?;
+    stage.kill(leader);
+    run(&mut stage, "SIM8", &[&[], &[(40, "UPDATE t SET n = 7 WHERE id = 1", "0")]])?;
+    stage.until(SET_UP_MAX, "the deleter ends", |_| deleter.is_done())?;
+    deleter.take().expect("it is done").map_err(|wrong| format!("T13: {wrong}"))
 }
