@@ -43,7 +43,7 @@ impl LocalShards {
             }
             bodies = view.noticed.starts_of_bodies().step_by(BODIES_A_PART).map(<[u8]>::to_vec).collect();
             let rest = rows.next.take().map(|start| KeyRange { start, end: part.end.clone() });
-            let newest = rows.newest_seen.max(view.stored.newest_skipped()).min(who.ts);
+            let newest = rows.newest_seen.max(shard.newest_unseen(view)).min(who.ts);
             Ok(Page { rows: Vec::new(), rest, newest })
         };
         let page = match shard.scan_by(who, range, false, &mut read) {

@@ -14,6 +14,8 @@
 //! prepare that the reader meets first and waits for. The clock is looked at under the mutex, after what was resolved
 //! meanwhile has moved it. So where clocks agree the window costs nothing, however wide their error bounds are.
 
+use std::sync::atomic::Ordering;
+
 use isochrone_base::{KeyRange, Timestamp, TxnId, bank};
 use isochrone_kv::ScanOptions;
 use isochrone_storage::mvcc::{self, Skipping};
@@ -278,7 +280,7 @@ impl Shard {
                     break;
                 }
                 self.certain(who, rows.newest_seen())?;
-                page.newest = rows.newest_seen().max(view.stored.newest_skipped()).min(who.ts);
+                page.newest = rows.newest_seen().max(self.newest_unseen(view)).min(who.ts);
                 return Ok(page);
             };
             let row = row.map_err(storage)?;
@@ -295,8 +297,13 @@ impl Shard {
             (page.rest, page.newest) =
                 mvcc::pass_deletions(&*view.rows, &rest, who.ts, RUN_KEYS_MAX).map_err(storage)?;
         }
-        page.newest = page.newest.max(rows.newest_seen()).max(view.stored.newest_skipped()).min(who.ts);
+        page.newest = page.newest.max(rows.newest_seen()).max(self.newest_unseen(view)).min(who.ts);
         Ok(page)
+    }
+
+    /// A bound on the deletions that a scan has not met, because they were skipped or collected.
+    pub(crate) fn newest_unseen(&self, view: &View) -> Timestamp {
+        view.stored.newest_skipped().max(Timestamp(self.gc_threshold.load(Ordering::Acquire)))
     }
 
     /// R5 for the versions that a scan passed. A newest version beyond the window may hide one inside it: then the

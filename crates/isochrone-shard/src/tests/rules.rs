@@ -792,6 +792,8 @@ fn clearing_and_collecting() {
     assert_eq!(w.shards.collect_garbage(LEFT, None).unwrap(), None);
     assert_eq!(w.versions("a").len(), 1);
     assert_eq!(w.get(1, "a", open.candidate.prev()), Ok(Some("4".into())));
+    let page = now(w.client.scan(as_of(1, w.now()), &KeyRange::new("b", "c"), false, 10, 1000)).unwrap();
+    assert_eq!(page.newest, open.candidate.prev(), "deletions may have been collected up to there");
 }
 
 #[test]
