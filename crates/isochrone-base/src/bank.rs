@@ -419,7 +419,12 @@ pub const BUGS: &[Bug] = &[
     bug("past-ignores-a-purge", "a read of the past does not look whether its rows were cleared", &["PT2"]),
     bug("declined-edit-leaves-no-record", "an edit is declined without an abort in the log", &["T3"]),
     bug("skipped-row-counts-as-validated", "a moving snapshot trusts the locks of written rows", &["T6"]),
-    bug("lost-lock-looks-like-damage", "a rival's index entry for a deleted row gives XX002", &["T13"]),
+    bug("index-read-trusts-locks", "an index is read without validating the written rows", &["X13"]),
+    bug(
+        "refilled-key-keeps-its-entries",
+        "a deleted row's entries lead to the next row of its key",
+        &["X13"],
+    ),
     bug("jobs-overtake", "a shard's next entries go to a worker before the last ones are applied", &["SIM7"]),
     bug("snapshot-overtakes-a-job", "a replica takes a snapshot while its entries are applied", &["SIM7"]),
     bug("removal-overtakes-a-job", "a replica is removed while its entries are applied", &["TH2"]),

@@ -41,6 +41,8 @@ pub const LARGE_OBJECTS: u32 = 0xb000_0000;
 pub const JOURNALS: u32 = u32::MAX - 1;
 /// The table id of consumer groups and of Kafka's transactions.
 pub const COORDINATION: u32 = u32::MAX - 2;
+/// Index ids from here on hold a table's statistics, marks or partitions.
+const FIRST_RESERVED_INDEX: u32 = u32::MAX - 1;
 /// The index id under which the partitions of a topic lie.
 const PARTITIONS: u32 = u32::MAX;
 /// What follows the key of a partition in the keys of its inbox, where transactions leave records for it.
@@ -93,6 +95,18 @@ pub fn table_of(key: &[u8]) -> Option<u32> {
         [TABLE, a, b, c, d, ..] => Some(u32::from_be_bytes([*a, *b, *c, *d])),
         _ => None,
     }
+}
+
+/// The rows of a user's table and the entries of its secondary indexes.
+pub fn user_indexes(table: u32) -> KeyRange {
+    KeyRange::new(index_prefix(table, 0), index_prefix(table, FIRST_RESERVED_INDEX))
+}
+
+/// The table and index of a key in [`user_indexes`].
+pub fn user_index_of(key: &[u8]) -> Option<(u32, u32)> {
+    let table = table_of(key).filter(|table| (FIRST_USER_TABLE..LARGE_OBJECTS).contains(table))?;
+    let index = u32::from_be_bytes(*key[5..].first_chunk()?);
+    (index < FIRST_RESERVED_INDEX).then_some((table, index))
 }
 
 /// The key of a topic's partition. All keys that begin with it lie in one shard.

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use isochrone_base::memory::Account;
 use isochrone_base::range::prefix_end;
-use isochrone_base::{Bytes, Key, KeyRange, Value, bank};
+use isochrone_base::{Bytes, Key, KeyRange, Value};
 use isochrone_kv::{BoxFuture, Columns, KvTxn, Lock, Page, ScanOptions};
 use isochrone_plan::NodeStats;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch, LOOKUP_ROWS, ROW_BYTES};
@@ -20,11 +20,9 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::demand::{self, Ramp};
-use crate::moves::is_own;
 use crate::nearest::Nearest;
 use crate::postings::{self, Source};
 use crate::pushdown::{Next, Pushdown};
-use crate::row_locks::concurrent_update;
 use crate::spans::Spans;
 use crate::{BATCH_WORK, Exec, Host};
 
@@ -525,10 +523,6 @@ impl ScanRun {
             Some(value) => self.take(scan, &primary, &value, out, &x.cx()),
             // The entry was read at another moment than the row.
             None if scan.peek || scan.nearest.is_some() => Ok(0),
-            // This transaction has deleted the row and lost its lock, and the entry is another writer's.
-            None if is_own(&mut *x.txn, &primary)? && !bank::has("lost-lock-looks-like-damage") => {
-                Err(concurrent_update(&primary))
-            }
             None => Err(Error::new(
                 SqlState::INDEX_CORRUPTED,
                 format!("an entry of an index of \"{}\" has no row", scan.table.name),

@@ -215,6 +215,11 @@ impl WriteBuffer {
         }
     }
 
+    /// The written keys in a range, hidden or not.
+    pub fn keys(&self, range: &KeyRange) -> impl Iterator<Item = &[u8]> {
+        self.writes.range(range).map(|(key, _)| key)
+    }
+
     /// The writes in a range, in order.
     pub fn range(&self, range: &KeyRange) -> impl DoubleEndedIterator<Item = (&[u8], &Option<Value>)> {
         self.writes.range(range).filter_map(|(key, write)| Some((key, self.shown(write)?)))

@@ -275,6 +275,8 @@ pub enum Workload {
     Keys,
     /// Records are produced, published, fetched and consumed, also in Kafka's transactions and from a table.
     Topics,
+    /// Transactions read their own writes through secondary indexes.
+    Indexes,
 }
 
 impl Workload {
@@ -289,6 +291,7 @@ impl Workload {
         (Workload::Bookings, "bookings"),
         (Workload::Keys, "keys"),
         (Workload::Topics, "topics"),
+        (Workload::Indexes, "indexes"),
     ];
 
     /// Its name on the command line.
@@ -540,7 +543,8 @@ impl Options {
             | Workload::Catalog
             | Workload::Bookings
             | Workload::Keys
-            | Workload::Topics => SplitMix64::split(seed, w.name()).below(3) == 0,
+            | Workload::Topics
+            | Workload::Indexes => SplitMix64::split(seed, w.name()).below(3) == 0,
             _ => random.below(2) == 0,
         });
         options.workloads = picked.filter(|w| wanted.workloads.contains(w)).collect();

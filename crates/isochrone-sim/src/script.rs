@@ -25,6 +25,7 @@ pub mod edits;
 pub mod entries;
 pub mod exclusion;
 mod filter;
+pub mod index_reads;
 pub mod jobs;
 pub mod lost_writes;
 pub mod notices;

@@ -328,6 +328,11 @@ impl ReadSet {
         }
     }
 
+    /// Was [`ReadSet::keep_seen`] called for any row?
+    pub fn has_kept(&self) -> bool {
+        !self.kept.is_empty()
+    }
+
     /// Has nothing been read or pinned?
     pub fn is_empty(&self) -> bool {
         self.bytes + self.pin_bytes == 0 && !self.has_columns()

@@ -50,7 +50,9 @@
 //! rows.
 
 mod history;
+mod index_reads;
 mod locking;
+mod lost_locks;
 mod pushdown;
 mod scan;
 mod undo;
@@ -69,6 +71,7 @@ use isochrone_kv::{
 };
 use isochrone_shard::api::{self, BoxFuture, LockIf, LockMode, ReadAs, ReadSpan, Seen};
 
+use self::lost_locks::Validated;
 use self::undo::UndoLog;
 use crate::commit::{stage_if_large, unlock};
 use crate::comparison::Comparison;
@@ -88,6 +91,8 @@ pub(crate) const SCAN_BYTES_MAX: usize = 1 << 20;
 pub const LOCKS_MAX: usize = 4 << 20;
 /// What a lock takes in memory beside its key, about: at the gateway, and in the leaseholder's table.
 pub(crate) const LOCK_BYTES: usize = 192;
+/// What an item of [`Txn::late_claims`] takes in memory, about.
+const CLAIM_BYTES: usize = 64;
 /// How often one read may move its timestamp before the transaction gives up with [`Error::Serialization`].
 const MOVES_MAX: u32 = 100;
 
@@ -114,6 +119,9 @@ pub(crate) struct Txn {
     pub(crate) buffer: WriteBuffer,
     pub(crate) spilled: Spilled,
     pub(crate) reads: ReadSet,
+    validated: Validated,
+    /// Above READ COMMITTED: the keys that claims found free after the snapshot, and when (X13).
+    late_claims: KeyMap<Timestamp>,
     ahead: ReadAhead,
     batches: Batches,
     prefetch: Option<Box<Prefetch>>,
@@ -232,6 +240,8 @@ impl Txn {
             buffer: WriteBuffer::default(),
             spilled: Spilled::default(),
             escalated: None,
+            validated: Validated::since(read_ts),
+            late_claims: KeyMap::default(),
             ahead: ReadAhead::default(),
             batches: Batches::default(),
             prefetch: None,
@@ -269,6 +279,9 @@ impl Txn {
         self.taken = (self.read_ts, taken_ns);
         self.statement_ts = self.read_ts;
         (self.observed, self.is_unused) = (Timestamp::MIN, true);
+        if self.buffer.is_empty() && self.locks.is_empty() {
+            self.validated = Validated::since(self.read_ts);
+        }
     }
 
     /// OB1.
@@ -401,9 +414,13 @@ impl Txn {
             || mode < LockMode::Delete && self.escalated.is_some_and(|held| held < mode)
     }
 
-    /// R5 for the reads that were spilled (SP2).
-    async fn validate_spilled(&self, from: Timestamp, to: Timestamp) -> Result<(), Error> {
-        let mut reads = self.spilled.reads(from)?.peekable();
+    /// Validates reads that were spilled (SP2).
+    async fn validate_in_steps(
+        &self,
+        reads: impl Iterator<Item = Result<Option<ReadSpan>, Error>>,
+        to: Timestamp,
+    ) -> Result<(), Error> {
+        let mut reads = reads.peekable();
         while reads.peek().is_some() {
             let spans =
                 reads.by_ref().take(STEP_ENTRIES).filter_map(Result::transpose).collect::<Result<_, _>>()?;
@@ -435,6 +452,7 @@ impl Txn {
             + self.spilled.memory_bytes()
             + self.reads.memory_bytes()
             + self.undo.memory_bytes()
+            + self.late_claims.len() * CLAIM_BYTES
             + (self.locks.len() + self.key_shared.len()) * LOCK_BYTES;
         let held = self.memory.held();
         if now <= held {
@@ -465,7 +483,7 @@ impl Txn {
             return Err(not_committed(e));
         }
         if !self.spilled.is_empty() {
-            Box::pin(self.validate_spilled(from, to)).await?;
+            Box::pin(self.validate_in_steps(self.spilled.reads(from)?, to)).await?;
         }
         if self.above_read_committed() {
             self.reads.validated(to);
@@ -518,6 +536,9 @@ impl Txn {
         only_if: LockIf,
         wait_max: Duration,
     ) -> Result<Option<Value>, Error> {
+        if mode.is_none() && self.is_checked_entry(key) {
+            return Box::pin(self.scan_entry(key, true)).await;
+        }
         if let Some(own) = self.own(key)? {
             if let Some(mode) = mode
                 && self.may_need_lock(key, mode)
@@ -619,6 +640,9 @@ impl Txn {
     }
 
     async fn peek_at(&mut self, key: &[u8]) -> Result<Option<Value>, Error> {
+        if self.is_checked_entry(key) {
+            return Box::pin(self.scan_entry(key, false)).await;
+        }
         if let Some(own) = self.own(key)? {
             return Ok(own);
         }
@@ -735,7 +759,7 @@ impl KvTxn for Txn {
 
     fn restart(&mut self, isolation: Isolation) {
         (self.buffer, self.spilled, self.ahead, self.announced) = Default::default();
-        (self.key_shared, self.undo, self.batches) = Default::default();
+        (self.key_shared, self.late_claims, self.undo, self.batches) = Default::default();
         self.reads = empty_read_set(&self.coordinator);
         self.options.isolation = isolation;
         self.take_snapshot();
@@ -961,6 +985,7 @@ impl KvTxn for Txn {
 
     fn put(&mut self, key: Key, value: Option<Value>) -> Result<(), Error> {
         self.make_room()?;
+        self.note_write(&key);
         self.buffer.put(key, value)?;
         self.count()
     }
@@ -1020,6 +1045,7 @@ impl KvTxn for Txn {
     fn release(&mut self, key: &[u8]) {
         self.reads.take(key);
         self.key_shared.remove(key);
+        self.late_claims.remove(key);
         self.restore_lock(key, None);
     }
 

@@ -3,8 +3,8 @@
 use isochrone_base::bank::{self, Bug};
 
 use crate::script::{
-    appends, clock_steps, columns, commits, concurrency, edits, exclusion, jobs, lost_writes, notices, past,
-    queues, races, sequences, sessions, slots, upgrades, write_skew,
+    appends, clock_steps, columns, commits, concurrency, edits, exclusion, index_reads, jobs, lost_writes,
+    notices, past, queues, races, sequences, sessions, slots, upgrades, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -97,7 +97,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("skipped-row-counts-as-validated", concurrency::snapshot_moves_after_a_lost_lock),
     ("silent-node-counts-as-observed", concurrency::reader_that_observes_nobody),
     ("wait-graph-lacks-rows", sessions::deadlock_of_three_kinds),
-    ("lost-lock-looks-like-damage", sessions::index_scan_after_a_lost_lock),
+    ("index-read-trusts-locks", index_reads::after_a_lost_lock),
+    ("refilled-key-keeps-its-entries", index_reads::after_a_refill),
     ("locker-counts-as-writer", sessions::insert_beside_a_locker),
     ("waiter-takes-a-refilled-key", sessions::key_refilled_during_a_wait),
     ("concurrent-index-queues", sessions::writer_beside_a_waiting_index),

@@ -1,11 +1,7 @@
 //! Sessions at several nodes write under one exclusion constraint (XL1, XL2).
 
-use std::time::Duration;
-
-use isochrone_base::{NodeId, keyspace};
-
-use super::sessions::{Timetable, run, start};
-use super::{SET_UP_MAX, Stage};
+use super::Stage;
+use super::sessions::{Timetable, lose_locks, run};
 
 const SET_UP: Timetable =
     &[(0, "CREATE TABLE slots (span int8range, EXCLUDE USING gist (span WITH &&))", "0")];
@@ -27,22 +23,10 @@ pub fn rival_and_neighbour(seed: u64) -> Result<(), String> {
 
 /// The node that holds a row's reservation dies, and a rival commits. Then the row's transaction must fail.
 pub fn lost_reservation(seed: u64) -> Result<(), String> {
-    let [gateway, leader] = [NodeId(1), NodeId(3)];
     let holder: Timetable =
         &[(0, "BEGIN", "0"), (0, "INSERT INTO slots VALUES ('[1,5)')", "0"), (100, "COMMIT", "40001")];
     let rival: Timetable = &[(40, "INSERT INTO slots VALUES ('[4,9)')", "0")];
     let mut stage = open(seed)?;
-    let catalog = stage.fleet.life(gateway).ok_or("a node is down")?.gateway()?.database.catalog().current();
-    let table = catalog.tables().next().ok_or("the table is missing")?.table_id;
-    stage.place(&[
-        (keyspace::node_key(gateway), gateway),
-        (keyspace::index_prefix(table, u32::MAX), leader),
-    ])?;
-    let holder = start(&stage, gateway, holder)?;
-    stage.wait(Duration::from_secs(1))?;
-    stage.kill(leader);
-    run(&mut stage, "SIM8", &[&[], rival])?;
-    stage.until(SET_UP_MAX, "the holder ends", |_| holder.is_done())?;
-    run(&mut stage, "SIM80", &[&[(0, "SELECT * FROM slots", "1")]])?;
-    holder.take().expect("it is done")
+    let ended = lose_locks(&mut stage, u32::MAX, holder, rival)?;
+    run(&mut stage, "SIM80", &[&[(0, "SELECT * FROM slots", "1")]]).and(ended)
 }

@@ -67,6 +67,26 @@ pub(super) fn play(seed: u64, invariant: &str, timetables: &[Timetable]) -> Resu
     run(&mut stage, invariant, timetables)
 }
 
+/// Runs `holder` at node 1. After a second, the leader of this index of the only table dies, and `rival`
+/// starts at node 2. Gives the holder's outcome.
+pub(super) fn lose_locks(
+    stage: &mut Stage,
+    index: u32,
+    holder: Timetable,
+    rival: Timetable,
+) -> Result<Result<(), String>, String> {
+    let [gateway, leader] = [NodeId(1), NodeId(3)];
+    let catalog = stage.fleet.life(gateway).ok_or("a node is down")?.gateway()?.database.catalog().current();
+    let table = catalog.tables().next().ok_or("the table is missing")?.table_id;
+    stage.place(&[(keyspace::node_key(gateway), gateway), (keyspace::index_prefix(table, index), leader)])?;
+    let holder = start(stage, gateway, holder)?;
+    stage.wait(Duration::from_secs(1))?;
+    stage.kill(leader);
+    run(stage, "SIM8", &[&[], rival])?;
+    stage.until(SET_UP_MAX, "the holder ends", |_| holder.is_done())?;
+    Ok(holder.take().expect("it is done"))
+}
+
 /// A row lock, a table lock and an advisory lock close a cycle. The first waiter fails, and no other (WG2).
 pub fn deadlock_of_three_kinds(seed: u64) -> Result<(), String> {
     let holds_row: Timetable =
@@ -154,30 +174,4 @@ pub fn label_ahead_of_its_catalog(seed: u64) -> Result<(), String> {
 pub fn catalog_read_after_ddl(seed: u64) -> Result<(), String> {
     let reader: Timetable = &[(8, "SELECT * FROM information_schema.columns WHERE table_name = 'v'", "1")];
     play(seed, "SIM71", &[&[(0, "CREATE TABLE v (id int8 PRIMARY KEY)", "0")], reader])
-}
-
-/// The node that holds a deleted row's lock dies, and a rival gives the row another index entry. The deleter
-/// then finds that entry without a row, which must only cost it a retry (T13).
-pub fn index_scan_after_a_lost_lock(seed: u64) -> Result<(), String> {
-    let [gateway, leader] = [NodeId(1), NodeId(3)];
-    let set_up: Timetable = &[
-        (0, "CREATE TABLE t (id int8 PRIMARY KEY, n int8 UNIQUE, rest int8)", "0"),
-        (0, "INSERT INTO t VALUES (1, 0, 0)", "0"),
-    ];
-    let deleter: Timetable = &[
-        (0, "BEGIN", "0"),
-        (0, "DELETE FROM t WHERE id = 1", "0"),
-        (100, "SELECT * FROM t WHERE n = 7", "40001"),
-    ];
-    let mut stage = Stage::open(seed, false, [0; 3])?;
-    run(&mut stage, "SIM70", &[set_up])?;
-    let catalog = stage.fleet.life(gateway).ok_or("a node is down")?.gateway()?.database.catalog().current();
-    let table = catalog.tables().next().ok_or("the table is missing")?.table_id;
-    stage.place(&[(keyspace::node_key(gateway), gateway), (keyspace::index_prefix(table, 0), leader)])?;
-    let deleter = start(&stage, gateway, deleter)?;
-    stage.wait(Duration::from_secs(1))?;
-    stage.kill(leader);
-    run(&mut stage, "SIM8", &[&[], &[(40, "UPDATE t SET n = 7 WHERE id = 1", "0")]])?;
-    stage.until(SET_UP_MAX, "the deleter ends", |_| deleter.is_done())?;
-    deleter.take().expect("it is done").map_err(|wrong| format!("T13: {wrong}"))
 }

@@ -7,7 +7,7 @@ use isochrone_base::version;
 use isochrone_env::SplitMix64;
 use isochrone_types::{Error, SqlState};
 
-use super::sql::{Client, heard, insist};
+use super::sql::{Client, LEVELS, heard, insist};
 use super::{Counts, Gateway, Heard, RETRY, goes_on, gone, over, pause};
 use crate::time::sleep;
 use crate::world::{Found, World};
@@ -15,7 +15,6 @@ use crate::world::{Found, World};
 const ROOMS: u64 = 2;
 /// Few, so that bookings collide.
 const HOURS: u64 = 24;
-const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 const TIMINGS: [&str; 3] = ["NOT DEFERRABLE", "DEFERRABLE", "INITIALLY DEFERRED"];
 
 /// Each takes a room, a start and an end. Only the last needs a constraint that is not deferrable.

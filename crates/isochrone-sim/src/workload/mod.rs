@@ -9,6 +9,7 @@ mod bookings;
 mod catalog;
 pub mod custom;
 mod guests;
+mod indexes;
 mod keys;
 mod log;
 mod outbox;
@@ -57,6 +58,7 @@ pub(crate) struct Books {
     bookings: bookings::Book,
     keys: keys::Book,
     topics: topics::Book,
+    indexes: indexes::Book,
     /// How many workloads are set up, in the order of [`Workload::ALL`]; the user's own comes last.
     set_up: AtomicUsize,
 }
@@ -94,6 +96,7 @@ impl Books {
             bookings: bookings::Book::default(),
             keys: keys::Book::default(),
             topics: topics::Book::default(),
+            indexes: indexes::Book::default(),
             set_up: AtomicUsize::new(0),
         }
     }
@@ -115,6 +118,7 @@ impl Books {
         sum += *self.bookings.counts();
         sum += self.keys.counts();
         sum += self.topics.counts();
+        sum += *self.indexes.counts();
         sum
     }
 }
@@ -216,6 +220,11 @@ pub(crate) async fn load(world: &Arc<World>, node: &Arc<Gateway>, life: u64) -> 
                     tasks.push(Box::pin(bookings::client(world.clone(), node.clone(), life, id)));
                 }
             }
+            Workload::Indexes => {
+                for id in 0..world.options.clients {
+                    tasks.push(Box::pin(indexes::client(world.clone(), node.clone(), life, id)));
+                }
+            }
             Workload::Keys => {
                 for id in 0..world.options.clients {
                     tasks.push(Box::pin(keys::client(world.clone(), node.clone(), life, id)));
@@ -306,6 +315,7 @@ async fn set_up_all(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found
                 }
                 Workload::Catalog => catalog::set_up(node).await?,
                 Workload::Bookings => bookings::set_up(world, node).await?,
+                Workload::Indexes => indexes::set_up(node).await?,
                 Workload::Keys | Workload::Topics => {}
                 Workload::Sequence => sequence::set_up(node).await?,
                 Workload::Register => register::set_up(world, node).await?,

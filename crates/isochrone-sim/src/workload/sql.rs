@@ -11,6 +11,9 @@ use super::{Gateway, Heard, LOCK_WAIT_MAX, RETRY, gone};
 use crate::time::sleep;
 use crate::world::Found;
 
+/// The isolation levels.
+pub(crate) const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
+
 /// One connection.
 pub(crate) struct Client(Session);
 

@@ -171,6 +171,33 @@ impl Spilled {
         Ok(self.last_write(key, upto)?.is_some_and(|entry| entry.number > since))
     }
 
+    /// Does any run have a key of the index with this prefix?
+    pub fn has_index(&self, prefix: &[u8]) -> bool {
+        self.ends.contains_key(prefix)
+    }
+
+    /// The `seen` of a key's write, if it has both.
+    pub fn seen(&mut self, key: &[u8]) -> Result<Option<Timestamp>, Error> {
+        if self.last_write(key, UNDONE - 1)?.is_none() {
+            return Ok(None);
+        }
+        let read = self.written(&KeyRange::point(key))?.next().transpose()?;
+        Ok(read.flatten().map(|read| read.seen))
+    }
+
+    /// The reads of the written keys in a range; `None` for each other key.
+    pub fn written<'a>(
+        &'a self,
+        range: &'a KeyRange,
+    ) -> Result<impl Iterator<Item = Result<Option<ReadSpan>, Error>> + use<'a>, Error> {
+        let mut entries = Merge::new(&self.runs, range, false)?;
+        Ok(std::iter::from_fn(move || entries.next_key(UNDONE - 1).transpose()).map(|entry| {
+            let Entry { key, number, known, .. } = entry?;
+            let known = known.filter(|_| number != UNDONE);
+            Ok(known.map(|known| ReadSpan { range: KeyRange::point(&key), seen: known.seen }))
+        }))
+    }
+
     fn last_write(&mut self, key: &[u8], upto: usize) -> Result<Option<Entry>, Error> {
         if self.ends.get(index_of(key)).is_none_or(|end| **end < *key) {
             return Ok(None);

@@ -1,5 +1,5 @@
-//! The deletions that other transactions have committed since a snapshot. They tell a waiter what became of
-//! its row.
+//! The changes that other transactions have committed since a snapshot. They tell a waiter what became of
+//! its row, and a writer which of its rows to validate.
 
 use isochrone_base::changes::Position;
 use isochrone_base::{Key, KeyRange, Timestamp, version};
@@ -9,8 +9,8 @@ use isochrone_shard::changes::ChangeRequest;
 use super::Txn;
 use crate::coordinator::not_committed;
 
-/// Deletions that one call may find; more are [`Error::TooLarge`].
-const DELETIONS_MAX: usize = 1 << 16;
+/// Changes that one call may find; more are [`Error::TooLarge`].
+const CHANGES_MAX: usize = 1 << 16;
 
 impl Txn {
     /// See [`isochrone_kv::KvTxn::deletions`].
@@ -19,24 +19,38 @@ impl Txn {
         range: &KeyRange,
         after: Timestamp,
     ) -> Result<Vec<(Key, Timestamp)>, Error> {
+        let now = self.coordinator.clock.now();
+        match self.coordinator.config.version.has(version::CONCURRENCY) {
+            true => self.changes_between(range, after, now, true).await,
+            false => Ok(Vec::new()),
+        }
+    }
+
+    /// The keys of a range with their versions above `after` and up to `to`, in key order.
+    pub(super) async fn changes_between(
+        &self,
+        range: &KeyRange,
+        after: Timestamp,
+        to: Timestamp,
+        only_deletions: bool,
+    ) -> Result<Vec<(Key, Timestamp)>, Error> {
         let (coordinator, mut found) = (&self.coordinator, Vec::new());
-        let now = coordinator.clock.now();
-        if now <= after || !coordinator.config.version.has(version::CONCURRENCY) {
+        if to <= after {
             return Ok(found);
         }
         let mut request = ChangeRequest {
             spans: vec![range.clone()],
-            interval: Position::at(after.next())..Position::at(now.next()),
+            interval: Position::at(after.next())..Position::at(to.next()),
             resume: Timestamp::MIN,
-            only_deletions: true,
+            only_deletions,
         };
         while !request.spans.is_empty() {
             let page = coordinator.attempts(|| coordinator.client.changes(&request), || false).await;
             let page = page.map_err(not_committed)?;
             found.extend(page.changes.into_iter().map(|change| (change.at.key, change.at.ts)));
-            if found.len() > DELETIONS_MAX {
+            if found.len() > CHANGES_MAX {
                 return Err(Error::TooLarge(format!(
-                    "a key was deleted more than {DELETIONS_MAX} times during a wait"
+                    "a row was changed more than {CHANGES_MAX} times during a wait"
                 )));
             }
             let Some((key, ts)) = page.resume else { break };

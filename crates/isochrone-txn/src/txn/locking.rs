@@ -283,6 +283,7 @@ impl Txn {
             // At SERIALIZABLE the snapshot must lack the key too, because other reads of it go there.
             self.note_locked_read(key, if self.is_serializable() { self.read_ts } else { at });
             self.reads.claimed(key);
+            self.note_free(key, at);
             return Ok(Claim::Free);
         };
         self.give_back(key, held);
@@ -291,6 +292,7 @@ impl Txn {
         {
             self.move_up(ts).await?;
         }
+        self.check_newest(key, ts).await?;
         if self.is_serializable() {
             self.reads.point(key, self.read_ts, false);
         }

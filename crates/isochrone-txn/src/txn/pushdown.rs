@@ -40,6 +40,9 @@ impl Txn {
         if has_written || *who != self.at_snapshot() {
             return Ok(false);
         }
+        if !self.check_computed(covered, computed.newest).await.map_err(|e| self.fail(e))? {
+            return Ok(false);
+        }
         if self.tracks_reads() {
             self.reads.scanned(computed.rows as usize, &covered.start);
             self.reads.columns_of_span(covered.clone(), computed.rows as usize, self.read_ts, columns);

@@ -1,7 +1,7 @@
 //! A transaction's scans: pages of the shards at its snapshot, under its own writes (R7), and into its read
 //! set (X1).
 
-use isochrone_base::{KeyRange, Timestamp, version};
+use isochrone_base::{Bytes, KeyRange, Timestamp, Value, version};
 use isochrone_kv::buffer::covered;
 use isochrone_kv::{Columns, Error, Page, ScanOptions};
 use isochrone_shard::api;
@@ -30,7 +30,8 @@ impl Txn {
             if tracked {
                 self.reads.begin(range.clone()); // X1
             }
-            let page = self.scan_page(&range, options.reverse, rows_max).await?;
+            let mut page = self.scan_page(&range, options.reverse, rows_max).await?;
+            self.check_entries(&range, &mut page.rows, page.newest).await?;
             self.seen(page.newest).await?;
             if let Some((last, _)) = page.rows.last().filter(|_| tracked) {
                 self.reads.scanned(page.rows.len(), last);
@@ -59,6 +60,16 @@ impl Txn {
         }
     }
 
+    /// Reads one entry of a secondary index with the checks of a scan (X13).
+    pub(super) async fn scan_entry(&mut self, key: &[u8], validated: bool) -> Result<Option<Value>, Error> {
+        if let Some(own @ Some(_)) = self.own(key)? {
+            return Ok(own);
+        }
+        let options = ScanOptions { reverse: false, rows_max: 1 };
+        let mut page = self.scan_at(&KeyRange::point(key), options, validated, None).await?;
+        Ok(page.rows.pop().map(|(_, value)| value))
+    }
+
     /// See [`isochrone_kv::KvTxn::peek_scan_newest`].
     pub(super) async fn scan_newest(
         &mut self,
@@ -71,6 +82,7 @@ impl Txn {
             let scan =
                 |who| client.scan(who, &range, options.reverse, options.rows_max.max(1), SCAN_BYTES_MAX);
             let (page, _) = self.at_present(scan).await?;
+            self.check_newest(&range.start, page.newest).await?;
             self.seen(page.newest).await?;
             let page = Page { rows: page.rows, rest: page.rest };
             let page = self.spilled.overlay(&range, page, options, self.buffer.visible())?;
@@ -105,6 +117,7 @@ impl Txn {
                 since = since.min(ts);
                 continue;
             };
+            self.check_newest(&range.start, page.newest).await?;
             self.seen(page.newest).await?;
             let page = Page { rows: page.rows, rest: page.rest };
             let page = self.spilled.overlay(range, page, options, self.buffer.visible())?;
@@ -131,6 +144,14 @@ impl Txn {
         let options = ScanOptions { reverse, rows_max };
         if let Some(page) = self.batches.scan(self.at_snapshot(), range, options) {
             return Ok(page);
+        }
+        if range.is_point()
+            && let Some(seen) = self.batches.get(self.at_snapshot(), &range.start)
+        {
+            // When an absent row was deleted is not told.
+            let newest = seen.as_ref().map_or(self.read_ts, |seen| seen.ts);
+            let rows = Vec::from_iter(seen.map(|seen| (Bytes::copy_from_slice(&range.start), seen.value)));
+            return Ok(api::Page { rows, rest: None, newest });
         }
         if !reverse
             && rows_max <= LOOKUP_ROWS_MAX

@@ -9,6 +9,7 @@
 mod bank;
 mod columns;
 mod contention;
+mod index_reads;
 mod lookups;
 mod model;
 mod net;

@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use isochrone_base::{Bytes, Key, KeyRange, PieceNo, Timestamp, TxnId, Value};
+use isochrone_base::{Bytes, Key, KeyRange, PieceNo, ShardId, Timestamp, TxnId, Value};
 use isochrone_shard::api::{
     AnchorReply, Conflict, Decision, Error, Fix, Mode, Page, Piece, PieceId, Prepared, ReadAs, ReadSpan,
     Record, Seen, Suspect,
 };
+use isochrone_shard::changes::{Change, ChangePage, ChangeRequest, Position};
 use tokio::time::Instant;
 
 #[derive(Clone, Debug)]
@@ -164,6 +165,18 @@ impl State {
             Some(ts) => Err(Error::Uncertain(ts)),
             None => Ok(Ok(())),
         }
+    }
+
+    /// GL1 for one span in one shard, without kinds and values.
+    pub fn changes(&mut self, request: &ChangeRequest) -> Result<Result<ChangePage, Wait>, Error> {
+        let (span, interval) = (&request.spans[0], &request.interval);
+        let read = self.scan(ReadAs::exactly(TxnId(0), interval.end.ts), span, false, usize::MAX)?;
+        let versions = self.rows.iter().filter(|(key, _)| span.contains(key)).flat_map(|(key, versions)| {
+            versions.iter().map(|(ts, ..)| Position { key: key.clone(), ..Position::at(*ts) })
+        });
+        let changes =
+            versions.filter(|at| interval.contains(at)).map(|at| Change { at, old: None, new: None });
+        Ok(read.map(|_| ChangePage { shard: ShardId(1), changes: changes.collect(), resume: None }))
     }
 
     /// When the version that a read at `ts` sees was committed, deletions included.

@@ -16,6 +16,7 @@ use isochrone_shard::api::{
     AnchorReply, Answers, BoxFuture, Decision, Error, Fix, FollowUp, LockMode, Locked, Lookups, Page, Piece,
     PieceId, Prepared, ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
 };
+use isochrone_shard::changes::{ChangePage, ChangeRequest};
 use isochrone_txn::{Config, Coordinator, RecoverInBackground, Recoverer};
 use tokio::sync::Notify;
 
@@ -26,6 +27,7 @@ pub enum Kind {
     Get,
     Scan,
     LookUp,
+    Changes,
     Lock,
     Validate,
     Prepare,
@@ -394,6 +396,12 @@ impl ShardClient for Net {
             )
             .await
         })
+    }
+
+    fn changes<'a>(&'a self, request: &'a ChangeRequest) -> BoxFuture<'a, Result<ChangePage, Error>> {
+        self.trace(Kind::Changes, 0, None);
+        let request = request.clone();
+        Box::pin(self.reading(Kind::Changes, fail, Arc::new(move |s: &mut State| s.changes(&request))))
     }
 
     fn look_up<'a>(&'a self, who: ReadAs, lookups: &'a Lookups) -> BoxFuture<'a, Result<Answers, Error>> {

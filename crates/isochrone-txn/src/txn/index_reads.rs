@@ -1,0 +1,116 @@
+//! Keeps a transaction's reads of secondary indexes in agreement with the rows that it has written (ADR 77).
+//!
+//! A writer buffers only the difference between the entries of its row and those of the version that it
+//! replaces. That difference is right over a snapshot which has this version, and over no other:
+//!
+//! | the snapshot has | because | a read of the index |
+//! |---|---|---|
+//! | a newer version | the row's lock was lost ([`super::lost_locks`]) | fails, as COMMIT would |
+//! | an older version | a claim found the key free after the snapshot | leaves that version's entries out |
+//!
+//! Invariant
+//!   X13  A read of a secondary index at the snapshot shows the entries of the rows that the transaction sees
+//!        in the table, or it fails with a conflict. Only a lookup of a unique key that two such rows have
+//!        shows one of them, the transaction's own.
+
+use isochrone_base::keyspace::{index_prefix, user_index_of};
+use isochrone_base::limits::INDEX_PREFIX_BYTES;
+use isochrone_base::{Bytes, KeyRange, Timestamp, Value, bank};
+use isochrone_kv::{Conflict, Error};
+use isochrone_shard::api::ReadSpan;
+
+use super::Txn;
+
+fn rows_of(table: u32) -> KeyRange {
+    KeyRange::prefix(&index_prefix(table, 0))
+}
+
+impl Txn {
+    /// A claim has found this key free at that timestamp.
+    pub(super) fn note_free(&mut self, key: &[u8], at: Timestamp) {
+        if self.above_read_committed() && at > self.read_ts && user_index_of(key).is_some() {
+            self.late_claims.insert(key, at);
+        }
+    }
+
+    /// The table of a key in a secondary index, if the transaction has written rows of it.
+    fn written_table_of(&self, entry: &[u8]) -> Option<u32> {
+        let (table, _) = user_index_of(entry).filter(|(_, index)| *index > 0 && !self.buffer.is_empty())?;
+        let rows = rows_of(table);
+        (self.buffer.keys(&rows).next().is_some() || self.spilled.has_index(&rows.start)).then_some(table)
+    }
+
+    /// May this range of a secondary index have entries that claims have replaced?
+    fn has_claims(&self, table: u32, range: &KeyRange) -> bool {
+        let claimed = &self.late_claims;
+        !claimed.is_empty()
+            && claimed.range(&rows_of(table)).chain(claimed.range(range)).next().is_some()
+            && !bank::has("refilled-key-keeps-its-entries")
+    }
+
+    /// Must a read of this key without a lock be a scan? Only a scan tells when an entry was deleted.
+    pub(super) fn is_checked_entry(&self, key: &[u8]) -> bool {
+        self.written_table_of(key).is_some_and(|table| {
+            self.trusts_locks(self.read_ts) || self.has_claims(table, &KeyRange::point(key))
+        })
+    }
+
+    /// X13 for committed entries of a range, in which nothing has changed above `newest`.
+    pub(super) async fn check_entries(
+        &mut self,
+        range: &KeyRange,
+        entries: &mut Vec<(Bytes, Value)>,
+        newest: Timestamp,
+    ) -> Result<(), Error> {
+        let Some(table) = self.written_table_of(&range.start) else { return Ok(()) };
+        if self.has_claims(table, range) {
+            let mut row = index_prefix(table, 0);
+            for (key, primary) in std::mem::replace(entries, Vec::with_capacity(entries.len())) {
+                row.truncate(INDEX_PREFIX_BYTES);
+                row.extend_from_slice(&primary);
+                if self.is_refilled(&row)? {
+                    continue;
+                }
+                // Two rows have this unique key, and the index has room for one.
+                if self.is_refilled(&key)? {
+                    return Err(Error::Serialization(Conflict::Updated(row)));
+                }
+                entries.push((key, primary));
+            }
+        }
+        self.validate_writes(table, newest).await
+    }
+
+    /// The same for a read of the present that begins at this key. It sees no older versions.
+    pub(super) async fn check_newest(&mut self, key: &[u8], newest: Timestamp) -> Result<(), Error> {
+        match self.written_table_of(key) {
+            Some(table) => self.validate_writes(table, newest).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The same for entries that a shard has computed over. False: they have to be scanned.
+    pub(super) async fn check_computed(
+        &mut self,
+        range: &KeyRange,
+        newest: Timestamp,
+    ) -> Result<bool, Error> {
+        let Some(table) = self.written_table_of(&range.start) else { return Ok(true) };
+        self.validate_writes(table, newest).await?;
+        // Nearly always the claimed keys have been free since the snapshot.
+        let (claimed, seen) = (&mut self.late_claims, self.read_ts);
+        let Some(to) = claimed.range(&rows_of(table)).map(|(_, at)| *at).max() else { return Ok(true) };
+        let span = |(key, _)| ReadSpan { range: KeyRange::point(key), seen };
+        let spans = Vec::from_iter(claimed.range(&rows_of(table)).map(span));
+        if self.coordinator.validate(self.id, spans.clone(), to).await.is_err() {
+            return Ok(false);
+        }
+        spans.iter().for_each(|span| _ = claimed.remove(&span.range.start));
+        Ok(true)
+    }
+
+    /// Has the transaction written a key that was free at a moment after the snapshot?
+    fn is_refilled(&mut self, key: &[u8]) -> Result<bool, Error> {
+        Ok(self.late_claims.get(key) > Some(&self.read_ts) && self.own(key)?.is_some())
+    }
+}
