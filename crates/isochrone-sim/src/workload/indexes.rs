@@ -29,7 +29,7 @@ const READS: [(&str, &str, &str); 4] = [
     ("array_agg((id, size, code, stock) ORDER BY id)", "size", ">="),
     ("array_agg((id, size, code, stock) ORDER BY id)", "code", ">="),
     ("sum(size)", "size", "<="),
-    ("max(code)", "code", "="),
+    ("count(*)", "code", "="),
 ];
 
 /// What the clients were told.

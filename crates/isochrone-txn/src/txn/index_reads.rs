@@ -10,8 +10,7 @@
 //!
 //! Invariant
 //!   X13  A read of a secondary index at the snapshot shows the entries of the rows that the transaction sees
-//!        in the table, or it fails with a conflict. Only a lookup of a unique key that two such rows have
-//!        shows one of them, the transaction's own.
+//!        in the table, or it fails with a conflict.
 
 use isochrone_base::keyspace::{index_prefix, user_index_of};
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
@@ -68,11 +67,15 @@ impl Txn {
             for (key, primary) in std::mem::replace(entries, Vec::with_capacity(entries.len())) {
                 row.truncate(INDEX_PREFIX_BYTES);
                 row.extend_from_slice(&primary);
-                if self.is_refilled(&row)? {
+                if let Some(freed) = self.refilled_at(&row)? {
+                    // The new row may have the same entry. This read must not make that write a conflict.
+                    if self.own(&key)?.is_some() && !self.is_serializable() {
+                        self.reads.point(&key, freed, false);
+                    }
                     continue;
                 }
                 // Two rows have this unique key, and the index has room for one.
-                if self.is_refilled(&key)? {
+                if self.refilled_at(&key)?.is_some() {
                     return Err(Error::Serialization(Conflict::Updated(row)));
                 }
                 entries.push((key, primary));
@@ -109,8 +112,11 @@ impl Txn {
         Ok(true)
     }
 
-    /// Has the transaction written a key that was free at a moment after the snapshot?
-    fn is_refilled(&mut self, key: &[u8]) -> Result<bool, Error> {
-        Ok(self.late_claims.get(key) > Some(&self.read_ts) && self.own(key)?.is_some())
+    /// For a key that the transaction has written: the moment after the snapshot at which it was free.
+    pub(super) fn refilled_at(&mut self, key: &[u8]) -> Result<Option<Timestamp>, Error> {
+        match self.late_claims.get(key) {
+            Some(&at) if at > self.read_ts => Ok(self.own(key)?.map(|_| at)),
+            _ => Ok(None),
+        }
     }
 }

@@ -46,7 +46,7 @@ enum Granted {
 }
 
 impl Txn {
-    fn is_serializable(&self) -> bool {
+    pub(super) fn is_serializable(&self) -> bool {
         self.options.isolation == Isolation::Serializable
     }
 

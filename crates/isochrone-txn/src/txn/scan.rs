@@ -62,7 +62,9 @@ impl Txn {
 
     /// Reads one entry of a secondary index with the checks of a scan (X13).
     pub(super) async fn scan_entry(&mut self, key: &[u8], validated: bool) -> Result<Option<Value>, Error> {
-        if let Some(own @ Some(_)) = self.own(key)? {
+        if let Some(own @ Some(_)) = self.own(key)?
+            && self.refilled_at(key)?.is_none()
+        {
             return Ok(own);
         }
         let options = ScanOptions { reverse: false, rows_max: 1 };

@@ -275,11 +275,27 @@ async fn a_refilled_primary_key_has_only_the_entries_of_its_new_row() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scan_fails_where_two_rows_have_one_unique_key() {
+async fn a_read_fails_where_two_rows_have_one_unique_key() {
     let table = Table::new(usize::MAX).await;
     let mut txn = table.begin(RepeatableRead);
     table.commit(1, Some(30)).await;
     set(&mut *txn, 2, Some(10)).await;
-    assert_eq!(txn.get(&key(1, 10), Lock::None).await, Ok(Some(stored(2))));
+    set(&mut *txn, 3, Some(40)).await;
+    assert_eq!(txn.get(&key(1, 40), Lock::None).await, Ok(Some(stored(3))));
+    let savepoint = txn.savepoint();
+    assert_conflict(txn.get(&key(1, 10), Lock::None).await);
+    txn.rollback_to(savepoint);
     assert_conflict(scan(&mut *txn).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refilled_row_with_the_same_entry_commits() {
+    let table = Table::new(usize::MAX).await;
+    let mut txn = table.begin(RepeatableRead);
+    table.commit(1, None).await;
+    assert_eq!(txn.claim(&key(0, 1)).await, Ok(Claim::Free));
+    txn.put(key(0, 1), Some(stored(10))).unwrap();
+    txn.put_entry(key(1, 10), Some(stored(1))).unwrap();
+    assert_eq!(scan(&mut *txn).await, Ok(vec![(1, 10)]));
+    txn.commit().await.unwrap();
 }
