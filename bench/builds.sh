@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Two builds of Isochrone in turns: pgbench, and inserts with a serial key, at SERIALIZABLE and READ COMMITTED.
+# Two builds of Isochrone in turns: pgbench, inserts, and index reads after a write, at SERIALIZABLE and READ COMMITTED.
 #
-#   BEFORE=/path/to/isochrone bench/builds.sh           one node each (about 3 minutes)
+#   BEFORE=/path/to/isochrone bench/builds.sh           one node each (about 4 minutes)
 #   BEFORE=/path/to/isochrone NODES=3 bench/builds.sh   three nodes each; clients use node 1, then node 2
 #
 # BIN is the newer build. Node 1 leads every shard. Turns and columns are those of pgbench.sh. Needs pgbench and psql.
@@ -38,6 +38,7 @@ start() { # server, binary
   sql "SET CLUSTER SETTING lease_preferences = '[[+zone=n1]]'"
   metered pgbench -i -I dtpG -q -s "$SCALE"
   sql "CREATE TABLE events (id bigserial PRIMARY KEY, body text)"
+  sql "CREATE TABLE orders (id bigserial PRIMARY KEY, code bigserial UNIQUE)"
   for _ in $(seq 120); do
     [ "$(sql 'SELECT count(*) FROM isochrone.shards WHERE leader IS DISTINCT FROM 1 AND shard > 1')" = 0 ] && return
     sleep 0.5
@@ -51,6 +52,13 @@ cell() { # clients, level, pgbench's option for the script
 }
 
 echo "INSERT INTO events (body) VALUES ('an event');" >insert.sql
+cat >lookup.sql <<'SQL'
+BEGIN;
+INSERT INTO orders DEFAULT VALUES RETURNING code \gset
+SELECT id FROM orders WHERE code = :code;
+COMMIT;
+SQL
+sed 's/WHERE code = :code/ORDER BY code DESC LIMIT 5/' lookup.sql >newest.sql
 start before "$BEFORE"
 start iso "$BIN"
 settle
@@ -58,6 +66,8 @@ header "pgbench -s $SCALE, nodes: $NODES" before
 for gateway in $(seq $((NODES > 1 ? 2 : 1))); do
   row "select-only, node $gateway" "$CLIENTS" serializable -bselect-only
   row "serial insert, node $gateway" "$CLIENTS" serializable -finsert.sql
+  row "insert and look up, serializable, node $gateway" "$CLIENTS" serializable -flookup.sql
+  row "insert and read the newest, read committed, node $gateway" "$CLIENTS" "read committed" -fnewest.sql
   for level in serializable "read committed"; do
     for script in simple-update tpcb-like; do row "$script, $level, node $gateway" "$CLIENTS" "$level" "-b$script"; done
   done
