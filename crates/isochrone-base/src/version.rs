@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// The oldest version that this release speaks. Nodes that say nothing about versions speak this one only.
 pub const OLDEST: u32 = 1;
 /// The newest one.
-pub const NEWEST: u32 = 3;
+pub const NEWEST: u32 = 4;
 
 /// Large values lie apart from their rows, records of transactions in parts, and large transactions are staged.
 pub const STAGING: u32 = 2;
@@ -82,6 +82,19 @@ pub const TRACES: u32 = 3;
 pub const SEQUENCES: u32 = 3;
 /// The catalog has topics, and there are consumer groups and Kafka's transactions.
 pub const TOPICS: u32 = 3;
+
+/// Partitions record when their batches were appended.
+pub const APPEND_TIMES: u32 = 4;
+/// Consumer groups and transactional ids have grants.
+pub const GROUP_GRANTS: u32 = 4;
+/// etcd's role root is a role of its own, and no superuser.
+pub const ETCD_ROLES: u32 = 4;
+/// A transaction that has been undone is recorded.
+pub const UNDO_RECORDS: u32 = 4;
+/// Transactions record the key ranges that they leave to be removed, and unreachable ranges are swept.
+pub const DURABLE_CLEANUP: u32 = 4;
+/// The results of backups are reported for each schedule.
+pub const SCHEDULE_HEALTH: u32 = 4;
 
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
