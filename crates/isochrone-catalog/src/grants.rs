@@ -262,7 +262,7 @@ impl CatalogSnapshot {
         acl.0.extend(grants.acls.iter().filter(|(id, _)| columns(**id)).flat_map(|(_, acl)| &acl.0));
         let usage = if grants.kind == Kind::Schema { bits("U") } else { 0 };
         acl.0.push([grants.owner, 0, u32::MAX, OWNER]);
-        if !is_restricted(grants.oid) && !is_large {
+        if !is_large && !self.needs_own_grant(grants.oid) {
             acl.0.extend([
                 [READ_ALL, bits("r") | usage, 0, OWNER],
                 [WRITE_ALL, bits("awd") | usage, 0, OWNER],

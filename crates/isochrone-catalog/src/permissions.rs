@@ -41,6 +41,16 @@ pub(crate) fn is_restricted(oid: u32) -> bool {
 }
 
 impl CatalogSnapshot {
+    /// Is this relation out of the reach of `pg_read_all_data` and `pg_write_all_data`?
+    pub(crate) fn needs_own_grant(&self, oid: u32) -> bool {
+        is_restricted(oid) || self.is_change_topic(oid)
+    }
+
+    /// A change topic has all rows of its table, so only a grant that names it opens it.
+    pub fn is_change_topic(&self, oid: u32) -> bool {
+        self.table_by_oid(oid).is_some_and(|entry| entry.table.topic_source().is_some())
+    }
+
     /// The role, and those whose privileges it has in this database.
     pub fn effective_roles(&self, role: u32) -> BTreeSet<u32> {
         let mut roles = self.roles.memberships(role, true);

@@ -62,6 +62,25 @@ impl Consumer {
         require_access(&db.catalog().current().of(snapshot.database), *role, &self.shared)
     }
 
+    /// Checks the owner of a change topic against the current catalog. Its job runs as a superuser, and does
+    /// so before it appends what it has read.
+    pub(crate) async fn check_owner_of(&self, topic: u32) -> Result<(), Error> {
+        let Names { db, snapshot, .. } = &self.names;
+        db.settle().await?;
+        let catalog = db.catalog().current().of(snapshot.database);
+        if !catalog.is_change_topic(topic) {
+            return Err(Error::new(SqlState::UNDEFINED_TABLE, "this node does not know the topic"));
+        }
+        let owner = catalog.owner(topic);
+        if db.may_read_changes(&catalog, owner).await? {
+            return Ok(());
+        }
+        Err(denied(format!(
+            "permission denied: the topic's owner \"{}\" needs REPLICATION and allow_historical_reads",
+            catalog.roles.name(owner, None).unwrap_or_default()
+        )))
+    }
+
     /// A moment as AS OF SYSTEM TIME takes it, or `now`; 22023 for others.
     pub async fn moment(&self, text: &str) -> Result<Timestamp, Error> {
         if text == "now" {

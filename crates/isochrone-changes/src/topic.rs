@@ -177,6 +177,9 @@ impl Feed {
     }
 
     async fn flush(&mut self) -> Result<(), Error> {
+        if self.outlets.iter().any(|outlet| outlet.position != outlet.appended) {
+            self.consumer.check_owner_of(self.oid).await?;
+        }
         self.buffered = 0;
         futures_util::future::try_join_all(self.outlets.iter_mut().map(Outlet::flush)).await.map(drop)
     }
@@ -258,6 +261,7 @@ impl Feed {
                 self.flush().await?;
             }
             if confirms {
+                self.consumer.check_owner_of(self.oid).await?;
                 self.claim.renew().await?;
                 self.slot.confirm(&**db.store(), passed.0, passed.1).await?;
                 confirm_due = db.store().now().plus_micros(CONFIRM_EVERY_US);

@@ -9,6 +9,7 @@ use isochrone_catalog::publication::flag;
 use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC};
 use isochrone_catalog::store;
 use isochrone_catalog::topics::{COLUMNS, SCHEMA, sql_error};
+use isochrone_pgwire::face::Notice;
 use isochrone_syntax::ast::{CreateSchema, CreateTopic, ObjectChange, Parameter, RelationAction};
 use isochrone_topics::{Config, PARTITIONS_MAX};
 use isochrone_types::{Error, SqlState};
@@ -126,6 +127,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, statement: &CreateTopic) ->
     let source = statement.source.as_ref().map(|source| ctx.named(source)).transpose()?;
     if let Some(source) = &source {
         ctx.names().require_attribute("replication", "create a change topic")?;
+        ctx.session_settings.require_historical_reads(&ctx.catalog())?;
         ctx.subtree(source.oid).iter().try_for_each(|table| topic_source::check_table(table))?;
     }
     let mut topic = TopicDescriptor {
@@ -166,7 +168,14 @@ pub(crate) async fn alter(
         let table = ctx.lock_table(oid).await?;
         match (action, table.topic.as_deref()) {
             (RelationAction::Object(ObjectChange::Owner(role)), _) => {
-                access::owner_to(ctx, oid, Kind::Table, role)?
+                access::owner_to(ctx, oid, Kind::Table, role)?;
+                let catalog = ctx.catalog();
+                if catalog.is_change_topic(oid)
+                    && !ctx.db.may_read_changes(&catalog, catalog.owner(oid)).await?
+                {
+                    let message = format!("topic \"{}\" stops until its owner may read changes", table.name);
+                    ctx.notices.push(Notice::new("WARNING", SqlState::WARNING.code(), message));
+                }
             }
             (RelationAction::Parameters(change), Some(topic))
                 if change.parameters.iter().all(|setting| setting.namespace.is_none()) =>

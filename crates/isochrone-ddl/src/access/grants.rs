@@ -114,7 +114,7 @@ pub(super) async fn grant(
     let oids = |ctx: &DdlContext<'_>, names: &[String]| {
         names.iter().map(|name| schema_oid(ctx, name)).collect::<Result<Vec<_>, _>>()
     };
-    let found: Vec<(u32, Kind)> = match objects {
+    let mut found: Vec<(u32, Kind)> = match objects {
         GrantObjects::Named(targets) if targets.iter().any(|t| t.kind() == ObjectKind::LargeObject) => {
             return super::large_objects::grant(ctx, grant, &roles, targets).await;
         }
@@ -196,7 +196,19 @@ pub(super) async fn grant(
             return Ok(());
         }
     };
+    if matches!(objects, GrantObjects::InSchemas(..)) && !grant.revoke {
+        skip_change_topics(ctx, &mut found);
+    }
     found.into_iter().try_for_each(|(oid, kind)| apply(ctx, grant, &roles, get(ctx, oid, kind)))
+}
+
+fn skip_change_topics(ctx: &mut DdlContext<'_>, objects: &mut Vec<(u32, Kind)>) {
+    let (catalog, count) = (ctx.catalog(), objects.len());
+    objects.retain(|(oid, _)| !catalog.is_change_topic(*oid));
+    if objects.len() < count {
+        let message = "no privileges were granted on change topics: each needs a grant that names it";
+        ctx.notices.push(Notice::new("WARNING", "01007", message.to_owned()));
+    }
 }
 
 fn apply(ctx: &mut DdlContext<'_>, grant: &Grant, roles: &[u32], grants: Grants) -> Result<(), Error> {
@@ -490,7 +502,8 @@ pub fn settle(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
             acl.grant(role, privileges, options);
         }
         acl.0.sort_unstable();
-        let acls = BTreeMap::from_iter((acl != kind.usual(owner)).then_some((0, acl)));
+        let takes_defaults = acl != kind.usual(owner) && !now.is_change_topic(oid);
+        let acls = BTreeMap::from_iter(takes_defaults.then_some((0, acl)));
         if owner != SUPERUSER || !acls.is_empty() {
             put(ctx, oid, Some(Grants { oid, kind, owner, defaults_in: None, acls }))?;
         }
