@@ -201,12 +201,13 @@ fn merge(then: &CatalogSnapshot, now: &CatalogSnapshot) -> CatalogSnapshot {
         if let Some(new) = new {
             table.row_security.clone_from(&new.row_security);
         }
+        let is_kept =
+            |c: &ColumnDescriptor| new.and_then(|new| new.column(c.id)).is_some_and(|kept| kept.ty == c.ty);
+        let lost: Arc<[u32]> =
+            old.columns.iter().filter(|c| !c.hidden && !is_kept(c)).map(|c| c.id).collect();
         let is_alike = |new: &Arc<TableDescriptor>| {
             new.plain_view() == old.plain_view()
-                && old
-                    .columns
-                    .iter()
-                    .all(|c| c.hidden || new.column(c.id).is_some_and(|kept| kept.ty == c.ty))
+                && lost.is_empty()
                 && now.schema_oid(&new.schema) == then.schema_oid(&old.schema)
         };
         if !new.is_some_and(is_alike) {
@@ -216,6 +217,9 @@ fn merge(then: &CatalogSnapshot, now: &CatalogSnapshot) -> CatalogSnapshot {
                 false => Grants::initial(old.oid, Kind::Table, owner),
             };
             catalog.grants.insert(old.oid, grants.into());
+            if !bank::has("past-keeps-old-privileges") {
+                catalog.owner_only.insert(old.oid, lost);
+            }
         }
         catalog.put_table(table, Timestamp::MIN);
     }

@@ -43,7 +43,13 @@ pub(crate) fn is_restricted(oid: u32) -> bool {
 impl CatalogSnapshot {
     /// Is this relation out of the reach of `pg_read_all_data` and `pg_write_all_data`?
     pub(crate) fn needs_own_grant(&self, oid: u32) -> bool {
-        is_restricted(oid) || self.is_change_topic(oid)
+        is_restricted(oid) || self.is_change_topic(oid) || self.owner_only.get(&oid).is_some()
+    }
+
+    /// Is one of these columns (ids) gone from today's relation, and the role not its owner? Then neither the
+    /// owner's views nor its routines show it to that role (PT1).
+    pub fn hides_lost_columns(&self, role: u32, oid: u32, columns: impl Fn(&u32) -> bool) -> bool {
+        self.owner_only.get(&oid).is_some_and(|lost| lost.iter().any(columns)) && !self.owns(role, oid)
     }
 
     /// A change topic has all rows of its table, so only a grant that names it opens it.

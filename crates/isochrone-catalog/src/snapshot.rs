@@ -78,6 +78,9 @@ pub struct CatalogSnapshot {
     pub roles: Arc<crate::roles::Roles>,
     /// Owners and privileges, by the oids of their objects.
     pub grants: SharedMap<u32, Arc<crate::grants::Grants>>,
+    /// In a catalog of the past: the relations that are left to their owners (PT1), each with the ids of the
+    /// columns that it has lost or retyped since.
+    pub owner_only: SharedMap<u32, Arc<[u32]>>,
     /// In the catalog of a session that has a temporary schema: its name.
     pub temporary: Option<String>,
     /// In the root: the other databases, by oid.
@@ -124,6 +127,7 @@ impl CatalogSnapshot {
             database,
             roles: Arc::default(),
             grants: SharedMap::default(),
+            owner_only: SharedMap::default(),
             temporary: None,
             others: BTreeMap::new(),
             types: BTreeMap::new(),

@@ -39,6 +39,21 @@ impl Database {
 }
 
 impl Settings {
+    /// 42501 if a definer's code reads one of these tables with columns that are gone today, and its caller
+    /// does not own that table. It is the caller who has chosen the time (PT1).
+    pub fn require_caller_owns_lost(&self, catalog: &CatalogSnapshot, tables: &[u32]) -> Result<(), Error> {
+        if self.users.definer.is_none() {
+            return Ok(());
+        }
+        let tables_read =
+            tables.iter().filter_map(|oid| catalog.table_by_oid(*oid)).map(|entry| &entry.table);
+        // The rows of a dropped partition are deleted rows of its parent.
+        let hidden = tables_read
+            .filter(|table| table.partition_of().is_none_or(|parent| !tables.contains(&parent)))
+            .find(|table| catalog.hides_lost_columns(self.users.outer, table.oid, |_| true));
+        hidden.map_or(Ok(()), |table| Err(denied(format!("permission denied for table {}", table.name))))
+    }
+
     /// 42501 unless both the session's user and the role that it has set may read the past.
     pub fn require_historical_reads(&self, catalog: &CatalogSnapshot) -> Result<(), Error> {
         let is_off = self.current.get(HISTORICAL_READS).is_some_and(|value| value == "off");

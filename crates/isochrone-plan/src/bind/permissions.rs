@@ -217,6 +217,12 @@ impl Binder<'_> {
             let columns = self.columns_read(read);
             if !read.is_target || !columns.is_empty() {
                 self.require_columns(self.role_within(&read.within), read.oid, "r", &columns);
+                self.require(|names| {
+                    match names.snapshot.hides_lost_columns(names.role, read.oid, |id| columns.contains(id)) {
+                        true => Err(names.no_privilege(read.oid, Kind::Table)),
+                        false => Ok(()),
+                    }
+                });
             }
         }
         self.permissions.denied.take()

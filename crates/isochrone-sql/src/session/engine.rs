@@ -299,6 +299,7 @@ impl Session {
         let lock_wait = self.settings.lock_timeout().unwrap_or(isochrone_kv::LOCK_WAIT_MAX);
         if self.transaction().fixed {
             self.settings.require_historical_reads(snapshot)?;
+            self.settings.require_caller_owns_lost(snapshot, planned.tables())?;
             self.check_past(planned.tables()).await?;
         }
         let is_alone = self.nesting.is_alone() && self.current.window_end.is_none();
