@@ -195,6 +195,8 @@ pub trait Session: Send + 'static {
     fn sync(&mut self) -> impl Future<Output = Result<(), Error>> + Send;
     /// The loop found an error (a malformed parameter, an unknown portal): an open transaction fails.
     fn fail(&mut self);
+    /// The client is about to get this error, whether the session or the loop has found it.
+    fn log_error(&mut self, _error: &Error) {}
 
     /// Splits a script into its statements; an error of syntax anywhere means that none runs.
     fn script(&mut self, text: &str) -> Result<Vec<Self::Step>, Error>;

@@ -566,6 +566,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
     /// A statement failed.
     #[cold]
     pub(crate) fn error(&mut self, e: &Error) {
+        self.session.log_error(e);
         self.session.fail();
         self.notices();
         metrics::error(e.sqlstate.code());

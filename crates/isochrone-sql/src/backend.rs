@@ -181,6 +181,9 @@ impl Session for SqlSession {
     fn fail(&mut self) {
         SqlSession::fail(self);
     }
+    fn log_error(&mut self, error: &Error) {
+        self.log_sent_error(error);
+    }
     fn script(&mut self, text: &str) -> Result<Vec<Step>, Error> {
         SqlSession::script(self, text)
     }

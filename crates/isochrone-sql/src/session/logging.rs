@@ -3,6 +3,8 @@
 //! What a client has written stands only in quoted fields, so it cannot forge a line. Secrets are left out
 //! as in the audit log ([`super::redact`]).
 
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Mutex;
 
 use isochrone_base::sync::lock;
@@ -19,8 +21,11 @@ use super::{Prepared, Session};
 
 /// A field is cut after so many bytes.
 const FIELD_BYTES_MAX: usize = 16 << 10;
-/// Errors and notices that a gateway logs in a second. The next line says how many were left out.
+/// After so many errors and notices in a second, a gateway leaves out notices and repeated errors. The next
+/// line says how many.
 const REPORTS_MAX: u64 = 100;
+/// Kinds of errors that it remembers within a second. With more, it forgets them and logs each once again.
+const KINDS_MAX: usize = 4_096;
 
 /// Logs a line with the session's pid, user and database.
 macro_rules! log {
@@ -34,17 +39,38 @@ macro_rules! log {
     };
 }
 
-/// The present second, and the reports in it.
+/// Keeps a flood out of the log, without letting it hide another error.
 #[derive(Default)]
-pub(super) struct ReportLimit(Mutex<(u64, u64)>);
+pub(super) struct ReportLimit(Mutex<Reports>);
+
+#[derive(Default)]
+struct Reports {
+    second: u64,
+    /// Those of this second.
+    count: u64,
+    /// The kinds of the errors that were logged in it.
+    kinds: BTreeSet<u64>,
+    /// Those since the last line.
+    left_out: u64,
+}
 
 impl ReportLimit {
-    /// `None` if this report is to be left out, and otherwise how many were before it.
-    fn admit(&self, now_ns: u64) -> Option<u64> {
-        let ((second, count), now) = (&mut *lock(&self.0), now_ns / 1_000_000_000);
-        let before = if std::mem::replace(second, now) == now { 0 } else { std::mem::take(count) };
-        *count += 1;
-        (*count <= REPORTS_MAX).then_some(before.saturating_sub(REPORTS_MAX))
+    /// `None` if this report is to be left out, and otherwise how many were before it. An error has a `kind`,
+    /// which its repetitions share.
+    fn admit(&self, now_ns: u64, kind: Option<u64>) -> Option<u64> {
+        let (reports, second) = (&mut *lock(&self.0), now_ns / 1_000_000_000);
+        if reports.second != second {
+            *reports = Reports { second, left_out: reports.left_out, ..Reports::default() };
+        } else if reports.kinds.len() >= KINDS_MAX {
+            reports.kinds.clear();
+        }
+        reports.count += 1;
+        let is_new = kind.is_some_and(|kind| reports.kinds.insert(kind));
+        if is_new || reports.count <= REPORTS_MAX {
+            return Some(std::mem::take(&mut reports.left_out));
+        }
+        reports.left_out += 1;
+        None
     }
 }
 
@@ -155,12 +181,37 @@ impl Session {
         }
     }
 
+    /// Equal for errors of one user with the same message, whose statements differ only in constants.
+    fn kind_of(&self, error: &Error, text: &str) -> u64 {
+        let statement = self.observed.text.as_ref().map(|_| self.observed.fingerprint(text).id);
+        let kind = (self.login, self.database.oid, error.sqlstate, cut(&error.message), statement);
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(kind)
+    }
+
+    /// The error that ends a client's statement.
+    pub(super) fn log_failure(&mut self, error: &Error, text: &str) {
+        self.observed.has_logged_error = true;
+        self.log_report("ERROR", error, text);
+    }
+
+    /// Every error passes here on its way to the client. Those of no statement, as of Bind, are logged now.
+    pub(crate) fn log_sent_error(&mut self, error: &Error) {
+        if std::mem::take(&mut self.observed.has_logged_error) {
+            return;
+        }
+        // Its message may quote a parameter.
+        self.log_report("ERROR", &Error::new(error.sqlstate, "a message of the client was refused"), "");
+    }
+
     /// An error or a notice of this statement.
     pub(super) fn log_report(&self, severity: &str, report: &Error, text: &str) {
         if self.connected_ns.is_none() || !self.settings.logs("log_min_messages", severity) {
             return;
         }
-        let Some(left_out) = self.frontend.reports.admit(self.db.env().clock.monotonic_ns()) else { return };
+        let kind = (severity == "ERROR").then(|| self.kind_of(report, text));
+        let Some(left_out) = self.frontend.reports.admit(self.db.env().clock.monotonic_ns(), kind) else {
+            return;
+        };
         let (left_out, code) = ((left_out > 0).then_some(left_out), report.sqlstate.code());
         let has_text = !text.is_empty() && self.settings.logs("log_min_error_statement", severity);
         // A message can quote any value, and a text that does not parse may have its secret anywhere.
@@ -210,7 +261,19 @@ mod tests {
     #[test]
     fn a_flood_of_errors_is_counted_rather_than_logged() {
         let limit = ReportLimit::default();
-        assert_eq!((0..REPORTS_MAX + 7).filter_map(|_| limit.admit(5)).count() as u64, REPORTS_MAX);
-        assert_eq!([limit.admit(3_000_000_000), limit.admit(3_000_000_001)], [Some(7), Some(0)]);
+        assert_eq!((0..REPORTS_MAX + 7).filter_map(|_| limit.admit(5, Some(1))).count() as u64, REPORTS_MAX);
+        assert_eq!(
+            [limit.admit(3_000_000_000, Some(1)), limit.admit(3_000_000_001, None)],
+            [Some(7), Some(0)]
+        );
+    }
+
+    #[test]
+    fn no_flood_hides_another_error() {
+        let limit = ReportLimit::default();
+        assert_eq!((0..REPORTS_MAX + 7).filter_map(|_| limit.admit(5, None)).count() as u64, REPORTS_MAX);
+        assert_eq!([0, 0, 1].map(|kind| limit.admit(5, Some(kind))), [Some(7), None, Some(1)]);
+        assert!((2..3 * KINDS_MAX as u64).all(|kind| limit.admit(5, Some(kind)).is_some()));
+        assert!(lock(&limit.0).kinds.len() <= KINDS_MAX);
     }
 }

@@ -50,6 +50,8 @@ pub(super) struct Observed {
     commented: Option<(Context, bool)>,
     /// Whether `log_transaction_sample_rate` has chosen its transaction.
     pub is_sampled: bool,
+    /// The error that the client gets next has been offered to the log.
+    pub has_logged_error: bool,
 }
 
 /// What a statement has cost.
@@ -169,7 +171,7 @@ impl Session {
             usage::collect(&self.db, &self.activity);
         }
         match result {
-            Err(error) => self.log_report("ERROR", error, &text),
+            Err(error) => self.log_failure(error, &text),
             Ok(_) if self.settings.logging().is_on => self.log_end(&text, &cost),
             Ok(_) => {}
         }

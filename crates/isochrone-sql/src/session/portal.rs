@@ -106,7 +106,7 @@ impl Session {
         self.prepare_alone(&sql[range.clone()], None, param_types)
             .await
             .map_err(|e| script::locate(e, sql, range))
-            .inspect_err(|e| self.log_report("ERROR", e, sql))
+            .inspect_err(|e| self.log_failure(e, sql))
     }
 
     /// Prepares the text of one statement, or the tree that the server has `built` and printed as this text.
@@ -453,7 +453,7 @@ impl Session {
             self.end_statement();
             match &result {
                 Ok(_) => self.activity.tally().totals.commits += 1,
-                Err(error) => self.log_report("ERROR", error, ""),
+                Err(error) => self.log_failure(error, ""),
             }
             self.stands();
             result.map(|_| ())
@@ -474,7 +474,7 @@ impl Session {
             self.scheduler.compute(|| compile::bounded(sql, self.settings.eval(), || self.steps(sql)));
         steps.map_err(|e| {
             self.end_statement();
-            self.log_report("ERROR", &e, sql);
+            self.log_failure(&e, sql);
             self.fail_with(e)
         })
     }

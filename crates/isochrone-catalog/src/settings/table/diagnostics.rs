@@ -99,7 +99,8 @@ const WHAT_TO_LOG: &[Setting] = &[
         "default",
         &["terse", "default", "verbose"],
         "How many fields of an error are logged.",
-    ),
+    )
+    .context(Superuser),
     boolean("log_lock_waits", "off", "Whether long waits for locks are logged.").context(Superuser),
     integer("log_parameter_max_length", "0", -1..=1_073_741_823, "How much of a parameter is logged.")
         .unit(Unit::BYTES)
@@ -137,8 +138,10 @@ const WHEN_TO_LOG: &[Setting] = &[
         LOG_LEVELS,
         "The lowest severity that is logged with its statement.",
     )
+    .context(Superuser)
     .aliases(&[("debug", "debug2")]),
     choice("log_min_messages", "warning", LOG_LEVELS, "The lowest severity that is logged.")
+        .context(Superuser)
         .aliases(&[("debug", "debug2")]),
     real("log_statement_sample_rate", "1", 0.0..=1.0, "The share of slow statements that is logged.")
         .context(Superuser),

@@ -48,6 +48,34 @@ async fn statistics_add_up_over_the_nodes() {
 }
 
 #[tokio::test]
+async fn an_ordinary_role_cannot_keep_its_errors_out_of_the_log() {
+    let cluster = Cluster::start(&[]).await;
+    let client = cluster.connect(1).await;
+    run(&client, "CREATE USER ann; ALTER DATABASE isochrone OWNER TO ann; SET SESSION AUTHORIZATION ann")
+        .await;
+    for (name, value) in [
+        ("log_min_messages", "panic"),
+        ("log_min_error_statement", "panic"),
+        ("log_error_verbosity", "terse"),
+    ] {
+        let script = format!(
+            "SET {name} = {value} => 42501
+            SELECT set_config('{name}', '{value}', true) => 42501
+            ALTER ROLE ann SET {name} = {value} => 42501
+            ALTER DATABASE isochrone SET {name} = {value} => 42501
+            CREATE FUNCTION f() RETURNS int LANGUAGE sql SET {name} = {value} AS 'SELECT 1' => 42501"
+        );
+        check(&client, &script).await;
+    }
+    let flood = "DO $$BEGIN FOR n IN 1..900 LOOP RAISE WARNING 'noise'; END LOOP; PERFORM 1 / 0; END$$";
+    assert_eq!(answer(&client, flood).await, "22012");
+    client.execute("SELECT $1::text", &[&"hush\0"]).await.unwrap_err();
+    let log = || std::fs::read_to_string(&cluster.local.node(1).log).unwrap();
+    let log = eventually(log, |log| log.contains("client error 22021")).await;
+    assert!(log.matches("client error 22012").count() == 1 && !log.contains("hush"), "{log}");
+}
+
+#[tokio::test]
 async fn the_logging_settings_do_what_they_say() {
     let cluster = Cluster::start(&[]).await;
     let holder = cluster.connect(2).await;
