@@ -53,8 +53,10 @@ pub struct AuthAnswer {
 
 /// The client of one call.
 pub trait Client: Send + Sync {
-    /// Checks that the call may be looked at, whoever makes it. Few calls need no login, such as the login.
-    fn admit(&self, needs_login: bool) -> Result<()>;
+    /// Checks that the call may be looked at, whoever makes it. Few calls need no grants, such as the login.
+    fn admit(&self, needs_grants: bool) -> Result<()>;
+    /// Checks that it has logged in. A node without a majority goes by the roles that it saw last.
+    fn require_login(&self) -> BoxFuture<'_, Result<()>>;
     /// What it may do now. A stream asks again and again.
     fn grants(&self) -> BoxFuture<'_, Result<Grants>>;
     /// Checks a password, and returns a token that every node takes.

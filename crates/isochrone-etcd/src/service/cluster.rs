@@ -47,6 +47,7 @@ impl Service {
 impl Context {
     /// A node's port takes plain text and TLS, so the URLs have the scheme that the client has chosen.
     pub(super) async fn members(&self, request: MemberListRequest) -> Result<MemberListResponse> {
+        self.client.require_login().await?;
         let mut list = self.store().members(request).await?;
         let scheme = if self.client.is_encrypted() { "https://" } else { "http://" };
         list.members
@@ -57,6 +58,7 @@ impl Context {
     }
 
     pub(super) async fn status(&self, Empty {}: Empty) -> Result<StatusResponse> {
+        self.client.require_login().await?;
         let (summary, leader) = (self.store().summary(false).await?, self.store().leader());
         let errors = [
             leader.is_none().then_some(Error::NO_LEADER),

@@ -32,8 +32,8 @@ macro_rules! methods {
 }
 
 impl Method {
-    /// Clients ask for the others before they log in.
-    pub(super) fn needs_login(self) -> bool {
+    /// The others have small requests. They need no login, or one that is checked without a majority.
+    pub(super) fn needs_grants(self) -> bool {
         !matches!(self, Method::Authenticate | Method::MemberList | Method::Status | Method::AuthStatus)
     }
 }

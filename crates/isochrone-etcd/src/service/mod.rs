@@ -25,7 +25,7 @@ use crate::store::Store;
 use crate::watch::Watches;
 use crate::wire::{self, Format, Inbound, Outbound};
 
-/// Bytes of a request, and of one that needs no login.
+/// Bytes of a request, and of one that needs no grants.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 const ANONYMOUS_BYTES_MAX: usize = 4 << 10;
 /// Longest wait for the request of a call that has only one.
@@ -72,7 +72,7 @@ impl Service {
             .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
         let (format, path) = (if is_grpc { Format::Grpc } else { Format::Json }, head.uri.path());
         let method = if is_grpc { Method::of_grpc(path) } else { Method::of_json(path) };
-        if let Err(error) = client.admit(method.is_some_and(Method::needs_login)) {
+        if let Err(error) = client.admit(method.is_some_and(Method::needs_grants)) {
             client.was_refused("", &error);
             return Outbound::failure(format, &error);
         }
@@ -88,7 +88,7 @@ impl Service {
             let data = |frame: hyper::body::Frame<_>| frame.into_data().unwrap_or_default();
             std::pin::Pin::new(&mut body).poll_frame(cx).map(|frame| frame.map(|frame| frame.ok().map(data)))
         });
-        let bytes_max = if method.needs_login() { REQUEST_BYTES_MAX } else { ANONYMOUS_BYTES_MAX };
+        let bytes_max = if method.needs_grants() { REQUEST_BYTES_MAX } else { ANONYMOUS_BYTES_MAX };
         let inbound = Inbound::new(Box::pin(chunks), format, bytes_max, self.store.env.memory.account());
         let needs_leader =
             ["hasleader", "grpc-metadata-hasleader"].iter().any(|name| head.headers.contains_key(*name));
@@ -117,7 +117,7 @@ impl Context {
     /// Waits for the only request of a call. A client that is not let in does not get to keep it waiting.
     async fn receive(&self, method: Method, inbound: &mut Inbound) -> Result<()> {
         let late = async {
-            if method.needs_login() {
+            if method.needs_grants() {
                 self.client.grants().await?;
             }
             self.store().env.timer.sleep(REQUEST_WAIT_MAX).await;

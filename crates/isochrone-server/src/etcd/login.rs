@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use axum::http::HeaderValue;
 use axum::http::request::Parts;
@@ -23,6 +24,8 @@ use crate::http_origin::{self, Host};
 
 /// Calls at a time on a connection that has not logged in.
 const ANONYMOUS_CALLS_MAX: usize = 64;
+/// How long a call for the status or the members waits for the current roles. Then the last known ones count.
+const ROLES_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// How far a connection has come.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -130,8 +133,11 @@ impl Call {
     }
 
     async fn identify(&self) -> Result<(u32, Arc<Roles>)> {
+        self.identify_among(self.connection.logins.roles().await?).await
+    }
+
+    async fn identify_among(&self, roles: Arc<Roles>) -> Result<(u32, Arc<Roles>)> {
         let Connection { logins, tls, .. } = &*self.connection;
-        let roles = logins.roles().await?;
         let subject = tls.as_ref().and_then(|tls| tls.subject.as_ref());
         if subject.is_some_and(|subject| logins.security.is_revoked(subject)) {
             return Err(Error::new(Code::UNAUTHENTICATED, "the certificate is revoked"));
@@ -188,16 +194,24 @@ pub(super) fn permission(((key, range_end), access): (&isochrone_catalog::etcd::
 }
 
 impl Client for Call {
-    fn admit(&self, needs_login: bool) -> Result<()> {
+    fn admit(&self, needs_grants: bool) -> Result<()> {
         let Origin { local, trusted } = self.connection.origin;
         if !(self.is_encrypted() || local || trusted) {
             return Err(Error::new(Code::PERMISSION_DENIED, "clients on other machines need TLS"));
         }
         // Each call holds the connection.
-        let is_flood = !needs_login
+        let is_flood = !needs_grants
             && Arc::strong_count(&self.connection) > ANONYMOUS_CALLS_MAX
             && *self.connection.progress.borrow() != Stage::LoggedIn;
         if is_flood { Err(Error::TOO_MANY_REQUESTS) } else { Ok(()) }
+    }
+
+    fn require_login(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async {
+            let frontend = &self.connection.logins.frontend;
+            let _fails_without_a_majority = tokio::time::timeout(ROLES_WAIT_MAX, frontend.settle()).await;
+            self.identify_among(frontend.catalog().current().roles.clone()).await.map(drop)
+        })
     }
 
     fn grants(&self) -> BoxFuture<'_, Result<Grants>> {
