@@ -3,6 +3,7 @@
 //! A check that counts comes behind [`DdlContext::begin`]: from there on the statement's catalog stays as it is.
 
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::etcd::ROLE_PREFIX;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::permissions::denied;
 use isochrone_catalog::roles::{ATTRIBUTES, SUPERUSER};
@@ -99,9 +100,11 @@ impl DdlContext<'_> {
         Ok(role)
     }
 
-    /// To change or drop a role. CREATEROLE reaches neither superusers nor roles with REPLICATION.
+    /// To change or drop a role. CREATEROLE reaches no superuser, and no role with REPLICATION or with access
+    /// to etcd's keys.
     pub(super) fn require_role_admin(&self, role: u32) -> Result<(), Error> {
-        let strong = role == SUPERUSER || self.root().roles.has(role, "replication");
+        let roles = &self.root().roles;
+        let strong = role == SUPERUSER || roles.has(role, "replication") || roles.reaches_keys(role);
         self.names().require_attribute(if strong { "superuser" } else { "createrole" }, "change this role")
     }
 
@@ -111,6 +114,9 @@ impl DdlContext<'_> {
             return Ok(());
         }
         for option in options {
+            if matches!(option, RoleOption::Name(name) if name.starts_with(ROLE_PREFIX)) {
+                self.names().require_attribute("superuser", "name a role of etcd's API")?;
+            }
             let &RoleOption::Attribute(at, on) = option else { continue };
             if ["superuser", "replication", "bypassrls"].contains(&ATTRIBUTES[at])
                 && on != self.root().roles.has(role, ATTRIBUTES[at])
@@ -131,7 +137,7 @@ impl DdlContext<'_> {
         match roles.memberships(group, false).iter().any(|role| roles.is_superuser(*role)) {
             false if roles.is_admin(self.role(&Role::Current)?, group) => Ok(()),
             strong => self.names().require_attribute(
-                if strong { "superuser" } else { "createrole" },
+                if strong || roles.reaches_keys(group) { "superuser" } else { "createrole" },
                 "change the members of this role",
             ),
         }

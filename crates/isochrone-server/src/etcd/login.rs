@@ -19,6 +19,7 @@ use isochrone_pgwire::password::Verifier;
 use isochrone_sql::session::Frontend;
 use tokio::sync::{OnceCell, Semaphore, watch};
 
+use super::confinement::Caller;
 use super::roles;
 use crate::http_origin::{self, Host};
 
@@ -132,18 +133,18 @@ impl Call {
         self.connection.origin.trusted && !self.is_from_a_page && !roles::is_enabled(roles)
     }
 
-    async fn identify(&self) -> Result<(u32, Arc<Roles>)> {
+    async fn identify(&self) -> Result<(Caller, Arc<Roles>)> {
         self.identify_among(self.connection.logins.roles().await?).await
     }
 
-    async fn identify_among(&self, roles: Arc<Roles>) -> Result<(u32, Arc<Roles>)> {
+    async fn identify_among(&self, roles: Arc<Roles>) -> Result<(Caller, Arc<Roles>)> {
         let Connection { logins, tls, .. } = &*self.connection;
         let subject = tls.as_ref().and_then(|tls| tls.subject.as_ref());
         if subject.is_some_and(|subject| logins.security.is_revoked(subject)) {
             return Err(Error::new(Code::UNAUTHENTICATED, "the certificate is revoked"));
         }
         let certified = || roles.named(subject?.role.as_deref()?);
-        let role = match &self.token {
+        let proved = match &self.token {
             Some(token) => {
                 let token = token.to_str().unwrap_or_default();
                 let role = logins.tokens().await?.check(
@@ -153,18 +154,16 @@ impl Call {
                 );
                 let is_valid =
                     |role: &u32| roles.0[role].valid_until.is_none_or(|until| until > logins.frontend.now());
-                role.filter(is_valid).ok_or(Error::INVALID_TOKEN)?
+                Some(role.filter(is_valid).ok_or(Error::INVALID_TOKEN)?)
             }
-            None => certified()
-                .filter(|_| !self.is_from_a_page)
-                .or(self.is_open(&roles).then_some(SUPERUSER))
-                .ok_or(Error::USER_EMPTY)?,
+            None => certified().filter(|_| !self.is_from_a_page),
         };
+        let role = proved.or_else(|| self.is_open(&roles).then_some(SUPERUSER)).ok_or(Error::USER_EMPTY)?;
         if !roles.0[&role].has("login") {
             return Err(Error::PERMISSION_DENIED);
         }
         self.connection.log_in(role, &roles);
-        Ok((role, roles))
+        Ok((Caller { role, has_logged_in: proved.is_some() }, roles))
     }
 
     async fn log_in(&self, AuthenticateRequest { name, password }: AuthenticateRequest) -> Result<String> {
@@ -217,8 +216,8 @@ impl Client for Call {
     fn grants(&self) -> BoxFuture<'_, Result<Grants>> {
         Box::pin(async {
             Ok(match self.identify().await? {
-                (role, roles) if roles.is_superuser(role) => Grants::ROOT,
-                (role, roles) => Grants {
+                (Caller { role, .. }, roles) if roles.has_etcd_root(role) => Grants::ROOT,
+                (Caller { role, .. }, roles) => Grants {
                     is_root: false,
                     permissions: roles.key_permissions(role).map(permission).collect(),
                 },
@@ -240,7 +239,12 @@ impl Client for Call {
                 });
             }
             let (caller, roles) = self.identify().await?;
-            roles::administer(&logins.frontend, &roles, caller, call).await
+            let (client, user) = (self.connection.address.to_string(), &roles.0[&caller.role].name);
+            let audit = |session: &str| {
+                let fields = [("port", "etcd"), ("client", &client), ("user", user), ("session", session)];
+                logins.security.audit("admin", &fields);
+            };
+            roles::administer(&logins.frontend, &roles, caller, call, audit).await
         })
     }
 

@@ -2,10 +2,12 @@
 //!
 //!     login       who a client is, by the cluster's roles
 //!     roles       etcd's calls for users and roles, as SQL
+//!     confinement keeps those calls from raising privileges in SQL
 //!     keys        the keys, as views and backups reach them
 //!     authority   lets old Go clients in
 
 mod authority;
+mod confinement;
 mod keys;
 mod login;
 mod roles;

@@ -1,23 +1,24 @@
-//! etcd's users and roles are the cluster's roles. Its calls read the catalog, and change it by SQL in a session of
-//! the caller, so they are checked and audited as any statement is.
+//! etcd's users and roles are the cluster's roles. Its calls read the catalog, and change it by SQL, so they
+//! are audited as any statement is. [`super::confinement`] decides which of them may run.
 //!
-//! A user is a role with LOGIN. etcd's role `r` is the role `etcd:r`, since etcd keeps the two kinds of names
-//! apart. Its role `root` is the attribute SUPERUSER.
+//! A user is a role with LOGIN, and etcd's role `r` is the role `etcd:r`. Superusers have etcd's role `root`
+//! without being its members.
 
 use std::sync::Arc;
 
-use isochrone_catalog::etcd::{AUTH_SETTING, KEY_ACCESS};
+use isochrone_catalog::etcd::{self, AUTH_SETTING, KEY_ACCESS, ROLE_PREFIX, USER_SETTING};
 use isochrone_catalog::roles::{RoleDescriptor, Roles, SUPERUSER, SUPERUSER_NAME};
+use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_etcd::messages::{Permission, key_range};
 use isochrone_etcd::{AuthAnswer, AuthCall, Code, Error, Result};
 use isochrone_sql::session::Frontend;
 use isochrone_syntax::{IDENTIFIER_BYTES_MAX, quote_ident, quote_literal};
 
+use super::confinement::{self, Caller};
 use super::login::{permission, unavailable};
 use crate::own_sql;
 use crate::server::DATABASE;
 
-const ROLE_PREFIX: &str = "etcd:";
 const ROOT_ROLE: &str = "root";
 
 /// Do trusted clients have to log in?
@@ -71,8 +72,10 @@ impl Directory<'_> {
         user.filter(|user| user.has("login")).ok_or(Error::USER_NOT_FOUND)
     }
 
+    /// Any role but `root`, which cannot be changed.
     fn role(&self, name: &str) -> Result<&RoleDescriptor> {
-        self.0.named(&format!("{ROLE_PREFIX}{name}")).map(|oid| &*self.0.0[&oid]).ok_or(Error::ROLE_NOT_FOUND)
+        let oid = self.0.named(&format!("{ROLE_PREFIX}{name}")).filter(|_| name != ROOT_ROLE);
+        oid.map(|oid| &*self.0.0[&oid]).ok_or(Error::ROLE_NOT_FOUND)
     }
 
     /// etcd's names of those roles that pass a test.
@@ -80,13 +83,43 @@ impl Directory<'_> {
         let names = self
             .0
             .iter()
-            .filter(|role| test(role.oid))
+            .filter(|role| test(role.oid) && role.name != etcd::ROOT_ROLE)
             .filter_map(|role| role.name.strip_prefix(ROLE_PREFIX));
         names.chain(has_root.then_some(ROOT_ROLE)).map(String::from).collect()
     }
 
     fn roles_of(&self, user: &RoleDescriptor) -> Vec<String> {
-        self.role_names(user.has("superuser"), |oid| user.member_of.contains_key(&oid))
+        let has_root = user.has("superuser") || self.is_member_of_root(user);
+        self.role_names(has_root, |oid| user.member_of.contains_key(&oid))
+    }
+
+    fn is_member_of_root(&self, user: &RoleDescriptor) -> bool {
+        user.member_of.keys().filter_map(|oid| self.0.0.get(oid)).any(|role| role.is_etcd_root())
+    }
+
+    fn grant_root(&self, user: &RoleDescriptor) -> Result<String> {
+        const ALL_KEYS: &str = "ETCD READWRITE PREFIX ''";
+        let role = quote_ident(etcd::ROOT_ROLE);
+        let grant = format!("GRANT {role} TO {}", quote_ident(&user.name));
+        match self.0.named(etcd::ROOT_ROLE) {
+            _ if user.oid == SUPERUSER || self.is_member_of_root(user) => Ok(String::new()),
+            None => Ok(format!("CREATE ROLE {role} {ALL_KEYS}; {grant}")),
+            Some(oid) if self.0.0[&oid].is_etcd_root() => Ok(grant),
+            Some(_) => Err(Error::new(
+                Code::FAILED_PRECONDITION,
+                format_args!(
+                    "check the members of the SQL role {role}, and run ALTER ROLE {role} {ALL_KEYS}"
+                ),
+            )),
+        }
+    }
+
+    /// Earlier releases have granted it as the attribute SUPERUSER.
+    fn revoke_root(&self, user: &RoleDescriptor) -> String {
+        let (role, name) = (quote_ident(etcd::ROOT_ROLE), quote_ident(&user.name));
+        let membership = self.is_member_of_root(user).then(|| format!("REVOKE {role} FROM {name};"));
+        let attribute = user.has("superuser").then(|| format!("ALTER ROLE {name} NOSUPERUSER"));
+        membership.into_iter().chain(attribute).collect()
     }
 
     /// `None`: the call changes something.
@@ -140,8 +173,14 @@ impl Directory<'_> {
                 return Err(invalid(format_args!("the name of a user does not begin with {ROLE_PREFIX}")));
             }
             AuthCall::UserAdd { user, password } => {
-                let password = password.map(|password| password_option(frontend, &password)).transpose()?;
-                format!("CREATE ROLE {} LOGIN {}", new_name(&user)?, password.unwrap_or_default())
+                // Trusted clients can log in as a role without a password, so it gets one that nobody knows.
+                let password = password.map_or_else(isochrone_net::certs::secret, Ok);
+                let password = password.map_err(|error| Error::new(Code::UNAVAILABLE, error))?;
+                let (name, password) = (new_name(&user)?, password_option(frontend, &password)?);
+                format!(
+                    "CREATE ROLE {name} LOGIN {password}; ALTER ROLE {name} SET {} = 'on'",
+                    quote_ident(USER_SETTING)
+                )
             }
             AuthCall::UserDelete(user) if user == SUPERUSER_NAME => {
                 return Err(Error::INVALID_AUTH_MANAGEMENT);
@@ -151,7 +190,10 @@ impl Directory<'_> {
                 format!("ALTER ROLE {} {}", user_name(&user)?, password_option(frontend, &password)?)
             }
             AuthCall::UserGrantRole { user, role } if role == ROOT_ROLE => {
-                format!("ALTER ROLE {} SUPERUSER", user_name(&user)?)
+                self.grant_root(self.user(&user)?)?
+            }
+            AuthCall::UserGrantRole { user, role } if self.roles_of(self.user(&user)?).contains(&role) => {
+                String::new()
             }
             AuthCall::UserGrantRole { user, role } => {
                 format!("GRANT {1} TO {0}", user_name(&user)?, role_name(&role)?)
@@ -161,7 +203,7 @@ impl Directory<'_> {
                     return Err(Error::ROLE_NOT_GRANTED);
                 }
                 true if user == SUPERUSER_NAME => return Err(Error::INVALID_AUTH_MANAGEMENT),
-                true => format!("ALTER ROLE {} NOSUPERUSER", user_name(&user)?),
+                true => self.revoke_root(self.user(&user)?),
                 false => format!("REVOKE {} FROM {}", role_name(&role)?, user_name(&user)?),
             },
             AuthCall::RoleAdd(role) if role.is_empty() => return Err(Error::ROLE_EMPTY),
@@ -189,29 +231,42 @@ impl Directory<'_> {
     }
 }
 
-/// Superusers may do all of it. Others may read their own user and its roles.
+/// It needs etcd's role `root`, but all may read their own user and its roles. For a caller who is no
+/// superuser, the statements run in a session of the server, whose pid is passed to `audit`.
 pub(super) async fn administer(
     frontend: &Arc<Frontend>,
     roles: &Roles,
-    caller: u32,
+    caller: Caller,
     call: AuthCall,
+    audit: impl FnOnce(&str),
 ) -> Result<AuthAnswer> {
-    let (directory, own) = (Directory(roles), &roles.0[&caller]);
+    let (directory, own) = (Directory(roles), &roles.0[&caller.role]);
     let is_own = match &call {
         AuthCall::UserGet(user) => *user == own.name,
         AuthCall::RoleGet(role) => directory.roles_of(own).contains(role),
         _ => false,
     };
-    if !is_own && !own.has("superuser") {
+    if !is_own && !roles.has_etcd_root(caller.role) {
         return Err(Error::PERMISSION_DENIED);
     }
     if let Some(answer) = directory.read(&call)? {
         return Ok(answer);
     }
-    let statements = directory.statements(frontend, call)?;
+    let statements = directory.statements(frontend, call.clone())?;
+    if statements.is_empty() {
+        return Ok(AuthAnswer::default());
+    }
+    confinement::check(frontend, roles, caller, &call).await?;
     let run = async {
-        let mut session = frontend.connect(&own.name, DATABASE).await?;
-        session.check_login(caller)?;
+        let session = if caller.is_superuser(roles) {
+            let mut session = frontend.connect(&own.name, DATABASE).await?;
+            session.check_login(caller.role)?;
+            session
+        } else {
+            let session = frontend.own_session(FIRST_DATABASE).await?;
+            audit(&session.pid().to_string());
+            session
+        };
         own_sql::run(session, &statements).await
     };
     match run.await {

@@ -159,7 +159,7 @@ impl Frontend {
     }
 
     /// A superuser's session for a job, on which the defaults of the database's owner have no bearing.
-    pub(crate) async fn own_session(self: &Arc<Frontend>, database: u32) -> Result<Session, Error> {
+    pub async fn own_session(self: &Arc<Frontend>, database: u32) -> Result<Session, Error> {
         self.db.settle().await?;
         let root = self.db.catalog().current();
         let name = root.databases().find(|(_, oid)| *oid == database).map(|(name, _)| name.to_string());
