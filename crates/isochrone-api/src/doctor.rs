@@ -16,7 +16,7 @@ pub const NODE_NOT_SERVING: &str = "IsochroneNodeNotServing";
 pub struct Diagnose {
     /// With the cluster and all its nodes. Otherwise only with that node itself.
     pub whole_cluster: bool,
-    /// Fill in [`Diagnosis::details`].
+    /// Add the sections of [`Diagnosis::details`].
     pub details: bool,
 }
 
@@ -38,7 +38,8 @@ pub struct Problem {
 pub struct Diagnosis {
     /// The critical ones first.
     pub problems: Vec<Problem>,
-    /// The state of nodes and shards, and the metrics. It has no rows, keys or secrets.
+    /// Notes on the whole cluster, which need no action. Then come sections, each under a line that begins
+    /// with `== `: the state of nodes and shards, and the metrics. It has no rows, keys or secrets.
     pub details: String,
 }
 

@@ -39,7 +39,8 @@ async fn run_command(DoctorArgs { cluster, bundle }: DoctorArgs) -> Result<i32> 
     let Diagnosis { problems, details } =
         asked.with_context(|| format!("cannot ask the node at {cluster}"))?;
     let report = report(&problems);
-    println!("{report}");
+    let notes = Vec::from_iter(details.lines().take_while(|line| !line.starts_with("== "))).join("\n");
+    println!("{}", [report.as_str(), &notes].join("\n\n").trim_end());
     if let Some(path) = bundle {
         write_new(&path, &format!("{report}\n\n{details}"))
             .with_context(|| format!("cannot write {}", path.display()))?;

@@ -31,6 +31,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+pub(crate) use self::confinement::has_catalog_privileges;
 pub(crate) use self::keys::Keys;
 use self::login::{Call, Connection, Logins};
 use crate::client_port::ClientPort;

@@ -8,7 +8,7 @@ use isochrone_base::NodeId;
 use isochrone_net::Hello;
 use isochrone_placement::{Status, explain};
 
-use super::{Monitor, problems};
+use super::{Monitor, grants, problems};
 
 /// Longest wait for another node.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -24,6 +24,9 @@ impl Monitor {
         };
         let node = self.node_facts();
         let mut all = Diagnosis { problems: problems(&node, cluster.as_deref()), details: String::new() };
+        if let Some(database) = self.database().filter(|_| request.whole_cluster) {
+            all.details = grants::notes(&database.catalog().current());
+        }
         if request.details {
             all.details.extend(cluster.map(|cluster| nodes_and_shards(&cluster.status)));
             let id = node.id.map_or("without an id".into(), |id| id.to_string());

@@ -4,12 +4,14 @@
 //!     problems  what of that needs attention, with remedies
 //!     metrics   the same facts for Prometheus
 //!     history   the last hours of this node, for graphs
+//!     grants    those that may reach further than was meant
 //!     doctor    the answer to `isochrone doctor`
 //!
 //! The cluster is surveyed only when somebody asks, and all who ask share a survey.
 
 mod doctor;
 mod facts;
+mod grants;
 mod history;
 mod metrics;
 mod problems;
