@@ -139,6 +139,8 @@ def pods(spec: Any) -> Iterator[Container]:
     (container,) = spec["template"]["spec"]["containers"]
     for n in range(spec["replicas"]):
         fields = {"metadata.name": f"isochrone-{n}", "metadata.namespace": "default"}
+        # The last pod's machine has no zone.
+        fields["metadata.labels['topology.kubernetes.io/zone']"] = ("a", "b", "")[n]
         environment: dict[str, str] = {}
         for each in container["env"]:
             value = each.get("value") or fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
@@ -170,6 +172,21 @@ def sql(host: str, authority: str, statement: str) -> str | None:
     )
 
 
+def check_loopback(pod: Container) -> None:
+    """A sidecar shares the pod's addresses, but not its environment and its files."""
+    tool = dataclasses.replace(pod, arguments=["node", "ls", "--cluster", "127.0.0.1:7433"])
+    until("a tool in the pod is let in", lambda: attempt(*tool.command()))
+    sidecar = ["ip", "netns", "exec", f"n{pod.host}"]
+    for command in (
+        dataclasses.replace(tool, environment={}).command(),
+        [*sidecar, "psql", "-Xw", "host=127.0.0.1 port=5433 user=app dbname=isochrone", "-c", "SELECT"],
+        [*sidecar, "curl", "-sf", "--noproxy", "*", "http://127.0.0.1:8433/metrics"],
+    ):
+        if attempt(*command) is not None:
+            sys.exit(f"FAIL  a sidecar is trusted: {command}")
+    print("ok    a sidecar is not")
+
+
 def check_kubernetes() -> None:
     spec = accepted_stateful_set()["spec"]
     (container,) = spec["template"]["spec"]["containers"]
@@ -186,6 +203,10 @@ def check_kubernetes() -> None:
         nodes = [stack.enter_context(process(f"pod{each.host}", each.command())) for each in containers]
         until("the pods form a cluster, and their probes pass", are_ready)
         until("root logs in under the service's name", lambda: ask("CREATE TABLE t AS SELECT 7"))
+        zones = "SELECT string_agg(locality, ' ' ORDER BY locality) FROM isochrone.nodes WHERE locality <> ''"
+        until("the nodes have their pods' zones", lambda: ask(zones) == "zone=a zone=b")
+        until("a role without a password is created", lambda: ask("CREATE USER app"))
+        check_loopback(containers[0])
         for node, each in reversed(list(zip(nodes, containers))):
             node.terminate()
             if node.wait(spec["template"]["spec"]["terminationGracePeriodSeconds"]):

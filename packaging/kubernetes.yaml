@@ -84,6 +84,15 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
+            # Kubernetes copies this label from the pod's machine since 1.35. Without it, a node has no zone.
+            - name: ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            - {name: ISOCHRONE_LOCALITY, value: "zone=$(ZONE)"}
+            # A mesh's sidecar and "kubectl port-forward" connect from the loopback address.
+            - {name: ISOCHRONE_NO_TRUST, value: "true"}
+            # Tools that run in the pod log in with the node's certificate.
+            - {name: ISOCHRONE_CERTS, value: /data/node/certs}
             - {name: ISOCHRONE_DATA, value: /data/node}
             - {name: ISOCHRONE_SQL, value: "0.0.0.0:5433"}
             - {name: ISOCHRONE_HTTP, value: "0.0.0.0:8433"}

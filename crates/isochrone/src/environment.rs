@@ -22,6 +22,17 @@ fn value_of(variable: &str) -> Option<OsString> {
     std::env::var_os(variable).filter(|value| !value.is_empty())
 }
 
+/// A manifest writes `zone=$(ZONE)`, and cannot leave that out where machines have no zone.
+fn without_empty_tiers(locality: OsString) -> OsString {
+    let Some(text) = locality.to_str() else { return locality };
+    let (empty, named): (Vec<_>, Vec<_>) =
+        text.split(',').partition(|tier| matches!(tier.split_once('='), Some((_, ""))));
+    for tier in empty {
+        eprintln!("isochrone: warning: \"{tier}\" in ISOCHRONE_LOCALITY has no value, and is ignored");
+    }
+    named.join(",").into()
+}
+
 /// The arguments of the process, and for `start` those that the environment adds.
 pub fn arguments(cli: &clap::Command) -> Result<Vec<OsString>> {
     let mut all = Vec::from_iter(std::env::args_os());
@@ -35,6 +46,7 @@ pub fn arguments(cli: &clap::Command) -> Result<Vec<OsString>> {
         let is_given = all.iter().any(|word| word.to_string_lossy().split('=').next() == Some(&flag));
         let Some(value) = value_of(&variable).filter(|_| !is_given) else { continue };
         if argument.get_action().takes_values() {
+            let value = if name == "locality" { without_empty_tiers(value) } else { value };
             all.push(OsString::from_iter([format!("{flag}=").into(), value]));
             continue;
         }

@@ -83,7 +83,9 @@ fn a_flag_takes_precedence_and_a_bad_variable_is_named() {
     };
     assert_eq!(launch("ISOCHRONE_SQL", "not an address"), Ok(()));
     assert_eq!(launch("ISOCHRONE_CERTS", "/proc/of/the/tools"), Ok(()));
+    assert_eq!(launch("ISOCHRONE_LOCALITY", "zone="), Ok(()));
     for (name, value, said) in [
+        ("ISOCHRONE_LOCALITY", "zone=,rack", "expected KEY=VALUE"),
         ("ISOCHRONE_INIT", "perhaps", "ISOCHRONE_INIT: expected true or false"),
         ("ISOCHRONE_MEMORY", "--insecure", "for '--memory"),
         ("ISOCHRONE_CERTS_FROM", "/proc/none", "/proc/none/node.key"),
