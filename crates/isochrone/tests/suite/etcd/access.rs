@@ -5,6 +5,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Client, Node, encoded, prefixed, refused};
+use crate::common;
 use crate::common::queries::{answer, check};
 
 const DENIED: &str = "etcdserver: permission denied";
@@ -105,6 +106,51 @@ async fn users_and_roles_are_those_of_sql() {
         "{log}"
     );
     assert!(!["quill", "SCRAM"].iter().any(|secret| log.contains(secret)), "{log}");
+}
+
+#[tokio::test]
+async fn the_port_gives_nothing_in_sql() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    let (anonymous, sql) = (node.client(), node.server.connect().await);
+    let (root, ann) = enable(&anonymous);
+    let connects = async |user: &str, password: &str| {
+        common::connect(node.server.config().user(user).password(password)).await.is_ok()
+    };
+    for path in ["cluster/member/list", "maintenance/status"] {
+        refused(anonymous.call(path, json!({})), NOBODY);
+    }
+
+    // The name alone does not make etcd's role root.
+    let grant_root =
+        |by: &Client, user: &str| by.call("auth/user/grant", json!({"user": user, "role": "root"}));
+    check(&sql, r#"CREATE ROLE "etcd:root" ROLE ann; CREATE USER old SUPERUSER"#).await;
+    refused(ann.get("secret"), DENIED);
+    refused(grant_root(&root, "ann"), "check the members");
+    check(&sql, r#"DROP ROLE "etcd:root""#).await;
+    grant_root(&root, "ann").unwrap();
+    ann.must("kv/compaction", json!({"revision": ann.put("secret", "1").unwrap()}));
+    assert_eq!(ann.must("auth/role/list", json!({}))["roles"], json!(["ann", "root"]));
+
+    ann.must("auth/user/add", json!({"name": "kube", "options": {"no_password": true}}));
+    grant_root(&ann, "kube").unwrap();
+    assert!(connects("ann", "pen'; --").await && !connects("kube", "").await && !connects("root", "").await);
+    refused(ann.call("auth/user/revoke", json!({"name": "old", "role": "root"})), "managed in SQL");
+    refused(ann.call("auth/user/delete", json!({"name": "old"})), "managed in SQL");
+    root.must("auth/user/revoke", json!({"name": "old", "role": "root"}));
+    check(&sql, "SELECT lo_create(7); GRANT SELECT ON LARGE OBJECT 7 TO kube").await;
+    refused(ann.call("auth/user/changepw", json!({"name": "kube", "password": "mine"})), "managed in SQL");
+
+    ann.must("auth/disable", json!({}));
+    refused(
+        anonymous.call("auth/user/changepw", json!({"name": "root", "password": "mine"})),
+        "needs a login",
+    );
+    grant_root(&anonymous, "old").unwrap();
+    check(&sql, "SELECT rolname FROM pg_roles WHERE rolsuper => root\nALTER ROLE root PASSWORD NULL").await;
+    refused(ann.call("auth/user/add", json!({"name": "root", "password": "mine"})), "managed in SQL");
+    ann.must("auth/user/revoke", json!({"name": "ann", "role": "root"}));
+    refused(ann.get("secret"), DENIED);
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 mod access;
 mod elections;
 mod limits;
+pub mod probes;
 mod recovery;
 
 use std::io::{BufRead, BufReader, Read, Write};

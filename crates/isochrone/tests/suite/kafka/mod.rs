@@ -2,6 +2,7 @@
 
 mod access;
 mod backups;
+pub mod probes;
 mod sql;
 mod versions;
 

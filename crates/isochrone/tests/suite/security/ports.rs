@@ -1,0 +1,162 @@
+//! The matrix of privileges on what PostgreSQL does not have: every line of `ports.txt` as every kind of
+//! role, through the ports of SQL, Kafka and etcd.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use isochrone_cli::local::reserve_ports;
+use isochrone_net::tls::{Connector, Port};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::common::queries::{answer, check, run, until};
+use crate::common::{self, Server};
+use crate::{etcd, kafka};
+
+/// `defaulted` has default privileges on the owner's tables, and `broad` a grant on all tables of `topics`.
+const ROLES: [(&str, &str); 11] = [
+    ("stranger", ""),
+    ("keeper", "REPLICATION"),
+    ("reader", "ETCD READ PREFIX 'app/'"),
+    ("writer", "ETCD WRITE PREFIX 'app/'"),
+    ("defaulted", ""),
+    ("broad", ""),
+    ("read_all", "IN ROLE pg_read_all_data"),
+    ("write_all", "IN ROLE pg_write_all_data"),
+    ("manager", "CREATEROLE"),
+    ("etcd_root", ""),
+    ("boss", "SUPERUSER"),
+];
+
+const BEFORE: &str = r#"ALTER DATABASE isochrone OWNER TO keeper
+    GRANT SELECT ON isochrone.etcd_keys TO reader, writer
+    CREATE ROLE "etcd:app"; CREATE ROLE "etcd:mixed" IN ROLE pg_monitor; CREATE ROLE team IN ROLE "etcd:app"
+    CREATE USER of_sql; SET ROLE keeper
+    ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO defaulted
+    CREATE TABLE notes (id int PRIMARY KEY); INSERT INTO notes VALUES (1)
+    ALTER TABLE notes ENABLE ROW LEVEL SECURITY
+    CREATE TOPIC plain; CREATE TOPIC changes FOR TABLE notes
+    GRANT SELECT ON ALL TABLES IN SCHEMA topics TO broad
+    GRANT SELECT ON TOPIC plain, changes TO reader; GRANT INSERT, DELETE ON TOPIC plain TO writer
+    CREATE TABLE kept AS SELECT 1 AS id; CREATE TABLE gone AS TABLE kept
+    CREATE TABLE narrowed AS SELECT 1 AS id, 'private' AS card; CREATE TABLE masked AS TABLE narrowed
+    GRANT SELECT ON kept, gone, narrowed, masked TO reader"#;
+
+const AFTER: &str = "DROP TABLE gone; ALTER TABLE narrowed DROP card
+    ALTER TABLE masked ALTER card TYPE varchar(9) USING '***'
+    CREATE VIEW ids AS SELECT id FROM narrowed; CREATE VIEW whole AS SELECT to_jsonb(n) FROM narrowed n
+    CREATE FUNCTION card() RETURNS text LANGUAGE sql STABLE SECURITY DEFINER AS 'SELECT card FROM masked'
+    GRANT SELECT ON ids, whole TO reader; RESET ROLE";
+
+/// An address whose connections reach `target` with the certificate of a role.
+async fn tunnel(certs: &Path, role: &str, port: Port, target: SocketAddr) -> SocketAddr {
+    let stem = certs.join(format!("{role}{}", target.port()));
+    isochrone_net::certs::issue_client(certs, role, 1, &stem).unwrap();
+    let own = [stem.with_extension("crt"), stem.with_extension("key")];
+    let connector = Connector::new(Some(&certs.join("ca.crt")), true, Some(own)).unwrap().asking_for(port);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let stream = TcpStream::connect(target).await.unwrap();
+            let (mut server, _) = connector.connect("localhost", stream).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+        }
+    });
+    address
+}
+
+/// The first word, and the rest.
+fn split(text: &str) -> (&str, &str) {
+    text.split_once(' ').unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn topics_keys_and_the_past_are_open_only_to_the_roles_of_the_matrix() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), reserve_ports(2).unwrap());
+    let [topics, keys] = [ports[0].address(), ports[1].address()];
+    let server =
+        Server::start_with(dir.path(), &["--kafka", &topics.to_string(), "--etcd", &keys.to_string()]);
+    let (root, certs) = (server.connect().await, dir.path().join("certs"));
+    run(&root, &ROLES.map(|(name, options)| format!("CREATE USER {name} {options}")).join(";")).await;
+    run(&root, BEFORE).await;
+    let then = format!("AS OF SYSTEM TIME '{}'", answer(&root, "SELECT cluster_timestamp()").await);
+    run(&root, AFTER).await;
+    until(&root, "SELECT count(*) FROM topics.changes", "1").await;
+    for (path, request) in [
+        ("kv/put", r#"{"key": "app/a"}"#),
+        ("kv/put", r#"{"key": "other"}"#),
+        ("auth/user/grant", r#"{"user": "etcd_root", "role": "root"}"#),
+        ("auth/user/add", r#"{"name": "of_etcd", "password": "pen"}"#),
+        ("auth/user/add", r#"{"name": "promoted", "password": "pen"}"#),
+    ] {
+        assert!(etcd::probes::is_allowed(keys, path, request));
+    }
+    run(&root, "GRANT SELECT ON kept TO promoted; ALTER ROLE root PASSWORD 'ink'").await;
+
+    let matrix = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/security/ports.txt");
+    let (matrix, mut wrong) = (std::fs::read_to_string(matrix).unwrap(), Vec::new());
+    for (role, _) in ROLES {
+        let sql = common::connect(server.config().user(role)).await.unwrap();
+        let topics = tunnel(&certs, role, Port::Kafka, topics).await;
+        let keys = tunnel(&certs, role, Port::Http, keys).await;
+        for line in matrix.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            let (action, allowed) = line.rsplit_once(" => ").unwrap();
+            let is_allowed = match split(action) {
+                ("kafka", call) => kafka::probes::is_allowed(topics, split(call).0, split(call).1),
+                ("etcd", call) => etcd::probes::is_allowed(keys, split(call).0, split(call).1),
+                _ => {
+                    let found = answer(&sql, &action.replace("$THEN", &then).replace("$ROLE", role)).await;
+                    run(&sql, "ROLLBACK").await;
+                    assert!(["", "t", "f", "42501"].contains(&&*found), "{role}: {action}: {found}");
+                    ["", "t"].contains(&&*found)
+                }
+            };
+            if is_allowed != allowed.split(' ').any(|each| [role, "everybody"].contains(&each)) {
+                wrong.push(format!("{role} is {}: {action}", if is_allowed { "allowed" } else { "refused" }));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+
+    let address = answer(&root, "SELECT address FROM isochrone.nodes").await;
+    // The machine may have problems of its own, such as a full disk.
+    let report = super::run(&["doctor", "--cluster", &address], None).unwrap_or_else(|report| report);
+    for listed in [
+        r#"make them: "boss"."#,
+        r#"as them: "reader", "writer", "etcd_root", "boss"."#,
+        r#""team" in "etcd:app""#,
+        r#"privileges in SQL: "etcd:mixed"."#,
+        r#": "reader" on "changes"."#,
+    ] {
+        assert!(report.contains(listed), "{listed} is missing in {report}");
+    }
+}
+
+#[tokio::test]
+async fn a_change_topic_flows_only_while_its_owner_may_read_changes() {
+    let cluster = common::cluster::Cluster::start(&[]).await;
+    let (sql, other) = (cluster.connect(1).await, cluster.connect(2).await);
+    let script = "CREATE TABLE t (k int PRIMARY KEY); CREATE ROLE ann REPLICATION; CREATE ROLE bob
+        GRANT CREATE ON DATABASE isochrone TO ann
+        ALTER ROLE ann SET allow_historical_reads = off; SET ROLE ann
+        CREATE TOPIC t FOR TABLE t => 42501
+        RESET ROLE; ALTER ROLE ann RESET ALL; SET ROLE ann
+        CREATE TOPIC t FOR TABLE t
+        RESET ROLE";
+    check(&sql, script).await;
+    let events = "SELECT count(*) FROM topics.t";
+    let stopped = "SELECT count(*) FROM isochrone.jobs WHERE error LIKE '%needs REPLICATION%'";
+    let changes = [
+        ("ALTER ROLE ann NOREPLICATION", "ALTER ROLE ann REPLICATION"),
+        ("ALTER DATABASE isochrone SET allow_historical_reads = off", "ALTER DATABASE isochrone RESET ALL"),
+        ("REASSIGN OWNED BY ann TO bob", "ALTER TOPIC t OWNER TO root"),
+    ];
+    for (n, (take, give)) in changes.into_iter().enumerate() {
+        until(&sql, stopped, "0").await;
+        run(&other, &format!("{take}\nINSERT INTO t VALUES ({n})")).await;
+        until(&sql, stopped, "1").await;
+        assert_eq!(answer(&sql, events).await, n.to_string(), "{take}");
+        run(&other, give).await;
+        until(&sql, events, &(n + 1).to_string()).await;
+    }
+}
