@@ -10,6 +10,7 @@ use isochrone_catalog::bound::Address;
 use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, ROW_ID_COLUMN, TableDescriptor};
 use isochrone_catalog::publication::Identity;
+use isochrone_catalog::rows::check_forms;
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::bind::types::resolve_declared;
 use isochrone_plan::definition::Site;
@@ -124,7 +125,7 @@ pub(crate) async fn append(
         && find_row(ctx, table, &|_| true).await?
     {
         let value = ctx.formula(table, default.as_deref().unwrap_or("NULL"), Yields::Column(column))?;
-        if !value.references.is_empty() || value.expr.depth().run(|| value.expr.is_volatile()) {
+        if !is_same_for_all_rows(&value) {
             fill(ctx, table, &next, at, &value).await?;
             return add_constraints(ctx, table.oid, parts, false).await;
         }
@@ -133,9 +134,21 @@ pub(crate) async fn append(
             return Err(contains_null(&next, at));
         }
         next.columns[at].missing = Some(value).filter(|v| !v.is_null());
+    } else if let Some(default) = default.filter(|_| !table.is_partitioned())
+        && let Ok(value) = ctx.formula(table, &default, Yields::Column(column))
+        && is_same_for_all_rows(&value)
+    {
+        // An undo may bring back older rows. No row needs the value yet, so its errors do not count.
+        let value = ctx.query.eval(&value, &[], &ctx.names(), ctx.settings).await.ok();
+        let is_storable = check_forms(value.as_slice(), &**ctx.store()).is_ok();
+        next.columns[at].missing = value.filter(|v| is_storable && !v.is_null());
     }
     ctx.put_table(next)?;
     add_constraints(ctx, table.oid, parts, false).await
+}
+
+fn is_same_for_all_rows(value: &Formula) -> bool {
+    value.references.is_empty() && !value.expr.depth().run(|| value.expr.is_volatile())
 }
 
 /// The generated columns that are computed from a column.
