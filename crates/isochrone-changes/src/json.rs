@@ -61,7 +61,7 @@ fn to_jsonb(value: Datum, settings: &Settings) -> Result<Datum, Error> {
     isochrone_types::EvalContext::with_settings(settings, |context| TO_JSONB.call(&[value], context))
 }
 
-fn text(json: &Datum) -> &str {
+pub(crate) fn text(json: &Datum) -> &str {
     if let Datum::Jsonb(text) = json { text } else { "null" }
 }
 

@@ -27,7 +27,7 @@ mod sender;
 mod slots;
 mod test_decoding;
 pub mod topic;
-mod undo;
+pub mod undo;
 
 pub use consumer::Consumer;
 pub use event::{Change, Event, Op, Table};

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::settings::users::Definer;
 use isochrone_catalog::variables::Transition;
+use isochrone_changes::Consumer;
 use isochrone_kv::{BoxFuture, KvTxn};
 use isochrone_plan::Plan;
 use isochrone_types::{Datum, Error, Type};
@@ -55,6 +56,9 @@ pub trait HostSession: Send {
         types: Option<&'a [Type]>,
         each: &'a mut EachRow<'_>,
     ) -> BoxFuture<'a, Result<(), Error>>;
+    /// Begins an inner statement that reverts rows of the tables with these oids. Gives the session's catalog
+    /// and settings as they are once those are locked.
+    fn begin_revert(&mut self, tables: BTreeSet<u32>) -> BoxFuture<'_, Result<Consumer, Error>>;
 
     /// Queues the firing of a deferred trigger, behind the checks that were deferred so far.
     fn defer(&mut self, firing: Firing) -> Result<(), Error>;

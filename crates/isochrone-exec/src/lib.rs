@@ -76,6 +76,7 @@ mod pushdown;
 mod query_functions;
 mod queue;
 mod repeat;
+mod revert;
 mod row_by_row;
 mod row_locks;
 mod runs;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use isochrone_catalog::relation::WaitingCall;
 use isochrone_changes::functions;
+use isochrone_plan::bind::log_functions::REVERT;
 use isochrone_sched::Wait;
 use isochrone_types::{Datum, Error, SqlState};
 
@@ -23,6 +24,7 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
         WaitingCall::TriggerDepth => {
             return Ok(Datum::Int4(x.txn.session().map_or(0, |s| s.running().triggers)));
         }
+        WaitingCall::Log(REVERT) => return crate::revert::call(&args, x).await,
         WaitingCall::Log(name) => {
             let (names, shared) = x.catalog.names().zip(x.catalog.session()).ok_or_else(no_session)?;
             if let ("pg_logical_emit_message", (_, Some(own))) = (name, x.txn.with_locks()) {

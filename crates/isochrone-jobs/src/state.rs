@@ -31,6 +31,8 @@ pub enum Space {
     Job = b'j',
     /// The key of stored secrets.
     SecretKey = b'k',
+    /// Transactions that have been undone.
+    Undone = b'n',
     /// Replication origins.
     Origin = b'o',
     /// What running backups have stored so far.

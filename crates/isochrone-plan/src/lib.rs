@@ -50,6 +50,7 @@ mod nearest;
 pub mod node;
 pub mod references;
 pub mod rel;
+pub mod revert;
 mod rules;
 mod selectivity;
 mod sequence_calls;

@@ -29,11 +29,14 @@ pub(super) async fn run(url: &str, txn: &str, from: &str) -> Result<i32> {
     }
     let (mut out, mut status) = (io::BufWriter::new(io::stdout().lock()), 0);
     for row in answer.context("cannot undo the transaction")? {
-        writeln!(out, "{}", row.get::<_, &str>(0))?;
-        if let Some(by) = row.get::<_, Option<&str>>(2) {
-            eprintln!("left out, changed since by {by}: {}", terminal::escape_line(row.get(1)));
-            status = INCOMPLETE;
+        let statement: &str = row.get(0);
+        writeln!(out, "{statement}")?;
+        match row.get::<_, Option<&str>>(2) {
+            None => continue,
+            Some("unknown") => eprintln!("{}", terminal::escape_line(statement.trim_start_matches("-- "))),
+            Some(by) => eprintln!("left out, changed since by {by}: {}", terminal::escape_line(row.get(1))),
         }
+        status = INCOMPLETE;
     }
     out.flush()?;
     Ok(status)

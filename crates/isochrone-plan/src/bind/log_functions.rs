@@ -30,6 +30,8 @@ const fn function(
     Function { name, arity, args, columns }
 }
 
+/// Undoes a transaction.
+pub const REVERT: &str = "isochrone.revert";
 /// Adds a record to the transaction.
 pub const PUBLISH: &str = "isochrone.publish";
 /// Gives a group's next records, and moves its offsets.
@@ -79,6 +81,7 @@ const FUNCTIONS: &[Function] = &[
         &[Text, Text],
         &[("statement", Text), ("table", Text), ("key", Jsonb), ("changed_by", Text)],
     ),
+    function(REVERT, (2, 3), &[Text, Text, Text], &[("", Void)]),
     function(PUBLISH, (3, 5), &[Text, Bytea, Bytea, Jsonb, Int4], &[("", Void)]),
     function(CONSUME, (3, 3), &[Text, Text, Int8], isochrone_catalog::topics::COLUMNS),
     function(COMMIT_OFFSET, (4, 4), &[Text, Text, Int4, Int8], &[("", Void)]),

@@ -143,7 +143,7 @@ impl Binder<'_> {
         {
             (self.calls.need_session, self.calls.stable) = (true, true);
         }
-        if let WaitingCall::LargeObject(_) = call {
+        if let WaitingCall::LargeObject(_) | WaitingCall::Log(log_functions::REVERT) = call {
             // It reads and writes in the transaction, as a volatile routine does.
             (self.calls.need_session, self.calls.volatile) = (true, true);
         }

@@ -160,6 +160,30 @@ impl PartitionCheck {
         Ok(true)
     }
 
+    /// The partition that takes a row of this one, `table`, in its place. `None` if no other one does.
+    pub fn other_partition(
+        &self,
+        view: &dyn CatalogView,
+        table: &TableDescriptor,
+        row: &[Datum],
+        settings: &Settings,
+    ) -> Result<Option<Arc<TableDescriptor>>, Error> {
+        let (Some((root, _)), Some(names), false) =
+            (self.0.last(), view.names(), self.admits(row, settings)?)
+        else {
+            return Ok(None);
+        };
+        let mut level = &root.table;
+        while level.is_partitioned() {
+            let router = Router::new(view, level, table)?;
+            let Some(oid) = find(&router.map, &router.key(row, settings)?, settings)? else {
+                return Ok(None);
+            };
+            level = super::table_in(&names.snapshot, oid)?;
+        }
+        Ok(Some(level.clone()))
+    }
+
     /// The root of the hierarchy, if a change at these positions can take a row out of the partition.
     pub(crate) fn root_if_moved_by(&self, positions: &BTreeSet<usize>) -> Option<&Arc<TableDescriptor>> {
         let (top, _) = self.0.last()?;

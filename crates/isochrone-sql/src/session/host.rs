@@ -1,11 +1,13 @@
 //! Lends a session to the executor.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::roles::NOBODY;
 use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::settings::users::Definer;
 use isochrone_catalog::variables::Transition;
+use isochrone_changes::Consumer;
 use isochrone_exec::HostSession;
 use isochrone_exec::checks::Deferred;
 use isochrone_exec::firing::Firing;
@@ -65,6 +67,10 @@ impl HostSession for Session {
         each: &'a mut EachRow<'_>,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(Roomy::new(super::read_query::run(self, text, types, each)))
+    }
+
+    fn begin_revert(&mut self, tables: BTreeSet<u32>) -> BoxFuture<'_, Result<Consumer, Error>> {
+        Box::pin(super::revert::begin(self, tables))
     }
 
     fn defer(&mut self, firing: Firing) -> Result<(), Error> {

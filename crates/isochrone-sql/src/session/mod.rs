@@ -54,6 +54,7 @@ mod read_query;
 mod recovery;
 mod redact;
 mod reindex;
+mod revert;
 mod routines;
 mod run;
 mod sampling;

@@ -6,6 +6,7 @@ mod reading;
 mod replication;
 mod restore_access;
 mod retention;
+mod revert;
 mod s3;
 mod schedules;
 mod subscriber;
