@@ -125,7 +125,7 @@ impl Names {
             return Ok(());
         }
         Err(denied(format!("permission denied to {action}"))
-            .with_detail(format!("It needs {}.", attribute.to_uppercase())))
+            .with_detail(format!("It needs {}.", attribute.to_ascii_uppercase())))
     }
 
     /// Kind and name, for messages.

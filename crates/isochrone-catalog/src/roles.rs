@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_syntax::IDENTIFIER_BYTES_MAX;
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, SqlState, unicode};
 
 /// The oid of the superuser.
 pub const SUPERUSER: u32 = 10;
@@ -133,8 +133,8 @@ impl Roles {
             return Ok(oid);
         }
         let truncated =
-            |name: &str| name[..name.floor_char_boundary(IDENTIFIER_BYTES_MAX)].trim().to_lowercase();
-        let meant = [truncated(user.trim()), truncated(&user.trim().to_lowercase())];
+            |name: &str| unicode::lowercase(name[..name.floor_char_boundary(IDENTIFIER_BYTES_MAX)].trim());
+        let meant = [truncated(user.trim()), truncated(&unicode::lowercase(user.trim()))];
         match self.iter().find(|role| meant.contains(&truncated(&role.name))) {
             None => Ok(SUPERUSER),
             Some(similar) => Err(Error::new(

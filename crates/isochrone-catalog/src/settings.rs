@@ -493,7 +493,7 @@ impl Settings {
     pub fn sends(&self, severity: &str) -> bool {
         let rank = |level: &str| MESSAGES.iter().rposition(|m| m.starts_with(level));
         let least = self.current.get("client_min_messages").map_or("notice", String::as_str);
-        severity == "INFO" || rank(&severity.to_lowercase()) >= rank(least)
+        severity == "INFO" || rank(&severity.to_ascii_lowercase()) >= rank(least)
     }
 
     /// `admission_timeout`, unless it is 0.

@@ -94,7 +94,7 @@ fn row_line(change: &Change) -> Result<String, Error> {
         (Some(old), None) if full || !key.is_empty() => identity(old)?,
         _ => " (no-tuple-data)".to_owned(),
     };
-    Ok(format!("table {}: {}:{rows}", labels(table)?.0, change.op.name().to_uppercase()))
+    Ok(format!("table {}: {}:{rows}", labels(table)?.0, change.op.name().to_ascii_uppercase()))
 }
 
 impl Plugin for TestDecoding {

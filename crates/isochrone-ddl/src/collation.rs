@@ -48,7 +48,8 @@ fn definition(names: &Names, attributes: &[DefinedAttribute]) -> Result<Collatio
             .ok_or_else(|| invalid(format!("parameter \"{name}\" must be specified")))
     };
     let is_deterministic = given.get("deterministic").map_or(Ok(true), |attribute| attribute.boolean())?;
-    let locale = match (given.get("from"), text("provider")?.map(|name| name.to_lowercase()).as_deref()) {
+    let locale = match (given.get("from"), text("provider")?.map(|name| name.to_ascii_lowercase()).as_deref())
+    {
         (Some(from), _) => match names.collation(&from.object_name()?.into())? {
             source if source.is_default() => return Err(invalid("collation \"default\" cannot be copied")),
             source => source.locale().clone(),

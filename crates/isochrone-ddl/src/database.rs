@@ -66,10 +66,10 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, name: &str, action: &DatabaseA
 }
 
 fn check_option(option: &DatabaseOption) -> Result<(), Error> {
-    let value = option.value.as_deref().map(str::to_lowercase);
+    let value = option.value.as_deref().map(str::to_ascii_lowercase);
     match (option.name.as_str(), value.as_deref()) {
         ("encoding", Some(value)) if !["utf8", "utf-8", "unicode", "6"].contains(&value) => {
-            Err(Error::unsupported(format!("database encoding {}", value.to_uppercase())))
+            Err(Error::unsupported(format!("database encoding {}", value.to_ascii_uppercase())))
         }
         ("connection_limit", Some(limit)) if !limit.starts_with('-') => {
             Err(Error::unsupported("CONNECTION LIMIT"))

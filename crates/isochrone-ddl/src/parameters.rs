@@ -7,7 +7,7 @@ use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{KeyOptions, TableDescriptor};
 use isochrone_catalog::settings::parse_bool;
 use isochrone_syntax::ast::{Parameter, ParameterChange};
-use isochrone_types::Error;
+use isochrone_types::{Error, unicode};
 
 /// Parameters with their smallest and largest values.
 const RANGES: &[(&str, f64, f64)] = &[
@@ -57,7 +57,7 @@ pub(crate) fn read(written: &[Parameter], reset: bool) -> Result<Vec<(String, Op
         let name = namespace.as_ref().map_or_else(|| name.clone(), |namespace| format!("{namespace}.{name}"));
         match value {
             Some(_) if reset => Err(Error::syntax("RESET must not include values for parameters")),
-            _ => Ok((name, (!reset).then(|| value.as_deref().unwrap_or("true").to_lowercase()))),
+            _ => Ok((name, (!reset).then(|| unicode::lowercase(value.as_deref().unwrap_or("true"))))),
         }
     };
     written.iter().map(item).collect()

@@ -29,7 +29,7 @@ use isochrone_syntax::ast::{
 use isochrone_syntax::compile::check_list;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Depth;
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::{Error, SqlState, Type, unicode};
 
 use crate::drop::depended_on;
 use crate::{DdlContext, check_distinct, schema};
@@ -264,7 +264,7 @@ fn define(ctx: &DdlContext<'_>, statement: &CreateRoutine) -> Result<Routine, Er
 
 fn configure(ctx: &DdlContext<'_>, routine: &mut Routine, change: Change) -> Result<(), Error> {
     let canonical =
-        |name: &str| Settings::canonical_name(name).map_or_else(|| name.to_lowercase(), str::to_owned);
+        |name: &str| Settings::canonical_name(name).map_or_else(|| unicode::lowercase(name), str::to_owned);
     match change {
         Change::Set(name, value) => {
             ctx.names().require_setting(&name)?;

@@ -17,7 +17,7 @@ use isochrone_syntax::name::Name;
 use isochrone_types::text_search::built_in::Mapping;
 use isochrone_types::text_search::dictionary::{Dictionary, DictionaryDefinition, Template};
 use isochrone_types::text_search::parser::TokenType;
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::{Error, SqlState, Type, unicode};
 
 use crate::{DdlContext, objects, relation};
 
@@ -194,10 +194,10 @@ fn add_routines_using(catalog: &isochrone_catalog::CatalogSnapshot, objects: &mu
     let mut pending =
         Vec::from_iter(objects.iter().filter_map(|oid| Some((*oid, &catalog.objects.get(*oid)?.name))));
     while let Some((oid, name)) = pending.pop() {
-        let name = name.to_lowercase();
+        let name = unicode::lowercase(name);
         for routine in catalog.routines.all() {
             let uses =
-                objects_in(&routine.body).contains(&oid) || routine.body.to_lowercase().contains(&name);
+                objects_in(&routine.body).contains(&oid) || unicode::lowercase(&routine.body).contains(&name);
             if uses && objects.insert(routine.oid) {
                 pending.push((routine.oid, &routine.name));
             }

@@ -142,7 +142,7 @@ impl CopyOptions {
                 "delimiter" | "null" if self.binary => {
                     return Err(Error::syntax(format!(
                         "cannot specify {} in BINARY mode",
-                        name.to_uppercase()
+                        name.to_ascii_uppercase()
                     )));
                 }
                 "delimiter" => self.delimiter = one_byte(name, value)?,

@@ -119,7 +119,7 @@ pub(crate) fn key_definition(view: &dyn CatalogView, table: &Arc<TableDescriptor
             *text += &format!(" {}", opclass::shown(AccessMethod::default(), class, names));
         }
     }
-    Some(format!("{} ({})", key.strategy.word().to_uppercase(), texts.join(", ")))
+    Some(format!("{} ({})", key.strategy.word().to_ascii_uppercase(), texts.join(", ")))
 }
 
 /// A value as a literal without its type. It has quotes unless it is of that type without them.

@@ -126,7 +126,7 @@ fn describe(
 /// `pg_index_column_has_property`.
 fn column_property(names: &Names, a: &[Datum]) -> Option<bool> {
     let ((_, index), n) = (names.snapshot.index_by_oid(oid(&a[0]))?, (oid(&a[1]) as usize).checked_sub(1)?);
-    let property = a[2].as_str()?.to_lowercase();
+    let property = a[2].as_str()?.to_ascii_lowercase();
     index.column_ids().nth(n)?;
     let Some(&(_, descending)) = index.columns.get(n) else {
         return match &*property {

@@ -153,7 +153,7 @@ fn holds(
         _ => return kind == Kind::Language && !option,
     };
     let (held, options) = catalog.privileges(role, &grants, |id| id == column || kind == Kind::AnyColumn);
-    grants::privilege(&privilege.to_lowercase())
+    grants::privilege(&privilege.to_ascii_lowercase())
         .is_some_and(|bit| bit & if option { options } else { held } != 0)
 }
 

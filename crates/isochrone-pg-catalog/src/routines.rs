@@ -193,7 +193,7 @@ fn definition(r: &Routine, names: &Names) -> Result<String, Error> {
     }
     let mut lines = vec![format!(
         "CREATE OR REPLACE {} {}({})",
-        r.kind().to_uppercase(),
+        r.kind().to_ascii_uppercase(),
         names.qualified_routine(r),
         parameters(r, false, true, names)
     )];

@@ -78,7 +78,7 @@ pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
                     .filter(|ty| matches!(ty, Type::Interval(_)))?
                     .sql_name()
                     .strip_prefix("interval ")?
-                    .to_uppercase(),
+                    .to_ascii_uppercase(),
             )
         }),
         // Of rows of `pg_attribute` and `pg_type`: the column's type or modifier, or that of its domain's base.

@@ -15,7 +15,7 @@ use isochrone_catalog::{Names, SessionView};
 use isochrone_syntax::quote_ident;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::catalog::Catalog;
-use isochrone_types::{CastContext, Datum, Settings, Type, text};
+use isochrone_types::{CastContext, Datum, Settings, Type, text, unicode};
 
 use crate::bind::formula::{Formula, fixed_settings};
 use crate::bind::session_names::SessionNames;
@@ -34,7 +34,7 @@ pub fn shown(
     let Some(names) = view.names() else { return String::new() };
     let site = Site::Row(table, ty);
     let plain = definition::shown(names, site, text).unwrap_or_else(|_| sql_of(text).to_owned());
-    let has = |word: &&str| plain.to_lowercase().contains(word);
+    let has = |word: &&str| plain.to_ascii_lowercase().contains(word);
     // The first release left these literals to be read anew by every plan.
     let timed = ["'now", "'today", "'tomorrow", "'yesterday"].iter().any(has);
     let bind = |text: &str| Formula::unfolded(view, table, text, ty.base()).ok();
@@ -68,7 +68,7 @@ fn deparse(
 ) -> Option<String> {
     let printer = Printer {
         table,
-        source: source.to_lowercase(),
+        source: unicode::lowercase(source),
         pretty,
         settings: fixed_settings(view),
         names: SessionNames(view.names()?.clone()),
@@ -176,7 +176,7 @@ impl Printer<'_> {
                 format!("({} AT TIME ZONE {})", operand(at)?, operand(zone)?)
             }
             ("btrim", [text]) if !called => format!("TRIM(BOTH FROM {})", alone(text)?),
-            (_, []) if !called && quote_ident(name) != name => name.to_uppercase(),
+            (_, []) if !called && quote_ident(name) != name => name.to_ascii_uppercase(),
             _ if called && (quote_ident(name) == name || matches!(name, "left" | "right")) => {
                 let schema = definition::extensions::function_qualifier(&self.names.0, name, args.len());
                 let schema = schema.map(|schema| quote_ident(schema) + ".").unwrap_or_default();
@@ -250,7 +250,7 @@ impl Printer<'_> {
                     quote_ident(&fields.get(*at as usize)?.0)
                 ));
             }
-            Kind::Call(f, args) if f.name().contains(char::is_alphanumeric) => {
+            Kind::Call(f, args) if f.name().contains(unicode::is_alphanumeric) => {
                 return self.call(f.name(), args);
             }
             Kind::Call(f, args) => match &args[..] {

@@ -19,7 +19,7 @@ use isochrone_types::key::encode_key;
 use isochrone_types::row::{decode_value, encode_value};
 use isochrone_types::text::to_text;
 use isochrone_types::{
-    Datum, Error, EvalContext, ResolvedFunction, Settings, SqlState, Type, compare, resolve_operator,
+    Datum, Error, EvalContext, ResolvedFunction, Settings, SqlState, Type, compare, resolve_operator, unicode,
 };
 
 use crate::bind::formula::{Formula, Yields};
@@ -68,7 +68,7 @@ impl Element {
             (Some((text, ty)), _) => {
                 let formula = Formula::fixed(catalog, table, text, Yields::Any(*ty))?;
                 let shown = deparse::shown(catalog, table, text, *ty, true);
-                let is_word = |name: &str| name.starts_with(char::is_alphabetic);
+                let is_word = |name: &str| name.starts_with(unicode::is_alphabetic);
                 let is_call = matches!(&formula.expr.kind, Kind::Call(f, _) if is_word(f.name()));
                 (if is_call { shown } else { format!("({shown})") }, Source::Expression(formula), *ty)
             }

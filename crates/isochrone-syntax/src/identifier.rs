@@ -1,5 +1,7 @@
 //! How identifiers are folded when read, and how they and strings are quoted when written.
 
+use isochrone_types::unicode;
+
 use crate::keywords::{self, Category};
 
 /// Longest identifier, in bytes, as in PostgreSQL.
@@ -7,7 +9,7 @@ pub const IDENTIFIER_BYTES_MAX: usize = 63;
 
 /// An identifier without quotes, as the catalog has it.
 pub fn fold(word: &str) -> String {
-    truncated(if word.is_ascii() { word.to_ascii_lowercase() } else { word.to_lowercase() })
+    truncated(if word.is_ascii() { word.to_ascii_lowercase() } else { unicode::lowercase(word) })
 }
 
 /// A name cut to [`IDENTIFIER_BYTES_MAX`].

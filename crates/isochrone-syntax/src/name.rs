@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, SqlState, unicode};
 
 use crate::IDENTIFIER_BYTES_MAX;
 
@@ -60,9 +60,10 @@ impl Name {
                 }
                 rest = quoted;
             } else {
-                let end =
-                    rest.find(|c: char| c == '.' || c == '"' || c.is_whitespace()).unwrap_or(rest.len());
-                part = rest[..end].to_lowercase();
+                let end = rest
+                    .find(|c: char| c == '.' || c == '"' || unicode::is_whitespace(c))
+                    .unwrap_or(rest.len());
+                part = unicode::lowercase(&rest[..end]);
                 rest = &rest[end..];
             }
             if part.is_empty() {

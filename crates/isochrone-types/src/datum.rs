@@ -8,6 +8,7 @@ use crate::array::Array;
 use crate::numeric::Numeric;
 use crate::packed::Packed;
 use crate::types::Type;
+use crate::unicode;
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -295,7 +296,7 @@ pub(crate) fn compare_f64(a: f64, b: f64) -> Ordering {
 
 /// What a `citext` is compared by.
 pub(crate) fn folded(s: &str) -> impl Iterator<Item = char> {
-    s.chars().map(|c| c.to_lowercase().next().unwrap_or(c))
+    s.chars().map(unicode::lower)
 }
 
 /// What a `timetz` is compared by: the time at Greenwich, then the seconds west of it.

@@ -59,7 +59,6 @@ pub(crate) use regexp::pattern_outlines;
 pub use regexp::{ascii_pattern, regexp_matches};
 use registry::{P, Sig};
 pub use strings::RESERVED;
-pub(crate) use strings::lower;
 pub(crate) use to_char::read_standard;
 pub use unicode::unescape_unicode;
 

@@ -71,6 +71,7 @@ pub mod text;
 pub mod text_search;
 pub mod trigram;
 pub mod types;
+pub mod unicode;
 pub mod vector;
 mod work;
 

@@ -11,7 +11,7 @@
 use std::cell::RefCell;
 
 use crate::error::Result;
-use crate::{Error, Interrupt};
+use crate::{Error, Interrupt, unicode};
 
 mod machine;
 pub(crate) mod outline;
@@ -374,8 +374,7 @@ impl<'a> Run<'a> {
             let same = all.as_bytes().chunks_exact(one.len()).all(|c| c == one.as_bytes());
             return all.len() % one.len() == 0 && may_be(all.len() / one.len()) && same;
         }
-        let letter =
-            |c: char| c.to_lowercase().next().filter(|_| !self.regex.ascii || c.is_ascii()).unwrap_or(c);
+        let letter = |c: char| if self.regex.ascii { c.to_ascii_lowercase() } else { unicode::lower(c) };
         let lower = |s: &str| s.chars().map(letter).collect::<Vec<char>>();
         let (one, all) = (lower(one), lower(all));
         all.len() % one.len() == 0

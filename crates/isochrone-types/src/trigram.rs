@@ -5,7 +5,7 @@
 
 use rustc_hash::FxHashMap;
 
-use crate::function::lower;
+use crate::unicode::{is_alphanumeric, lower};
 use crate::work::Room;
 use crate::{Result, Settings};
 
@@ -64,7 +64,7 @@ pub(crate) fn each(
     for piece in pieces {
         settings.interrupt.check()?;
         let next = match piece {
-            Piece::Char(c) => Some(lower(c)).filter(|c| c.is_alphanumeric()).or(Some(' ')),
+            Piece::Char(c) => Some(lower(c)).filter(|c| is_alphanumeric(*c)).or(Some(' ')),
             Piece::Edge => Some(' '),
             Piece::Gap => None,
         };

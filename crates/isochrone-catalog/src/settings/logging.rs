@@ -85,7 +85,7 @@ impl Settings {
     /// Whether a severity reaches the level of `log_min_messages` or `log_min_error_statement`.
     pub fn logs(&self, setting: &str, severity: &str) -> bool {
         let rank = |level: &str| LOG_LEVELS.iter().rposition(|known| known.starts_with(level));
-        rank(&severity.to_lowercase()) >= self.get_opt(setting).and_then(|least| rank(&least))
+        rank(&severity.to_ascii_lowercase()) >= self.get_opt(setting).and_then(|least| rank(&least))
     }
 
     /// Whether a Boolean setting whose default is off has been turned on.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use isochrone_kv::Isolation;
+use isochrone_types::unicode;
 
 use super::units::parse_ms;
 
@@ -107,8 +108,8 @@ pub fn split_path(path: &str) -> Vec<String> {
             '"' => (quoted, *was_quoted) = (!quoted, true),
             ',' if !quoted => schemas.push((String::new(), false)),
             c if quoted => schema.push(c),
-            c if c.is_whitespace() => {}
-            c => schema.extend(c.to_lowercase()),
+            c if unicode::is_whitespace(c) => {}
+            c => schema.extend(unicode::full_lower(c)),
         }
     }
     schemas.into_iter().filter(|(s, quoted)| *quoted || !s.is_empty()).map(|(s, _)| s).collect()

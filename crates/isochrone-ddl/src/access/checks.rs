@@ -121,8 +121,10 @@ impl DdlContext<'_> {
             if ["superuser", "replication", "bypassrls"].contains(&ATTRIBUTES[at])
                 && on != self.root().roles.has(role, ATTRIBUTES[at])
             {
-                self.names()
-                    .require_attribute("superuser", &format!("change {}", ATTRIBUTES[at].to_uppercase()))?;
+                self.names().require_attribute(
+                    "superuser",
+                    &format!("change {}", ATTRIBUTES[at].to_ascii_uppercase()),
+                )?;
             }
             if (role, ATTRIBUTES[at], on) == (SUPERUSER, "superuser", false) {
                 return Err(denied("the first superuser must stay one"));

@@ -228,7 +228,8 @@ pub(super) fn changed(
         let privileges = privilege(name)
             .or((name == "all").then_some(all))
             .ok_or_else(|| Error::syntax(format!("unrecognized privilege type \"{name}\"")))?;
-        let unfit = || invalid(format!("invalid privilege type {} for this object", name.to_uppercase()));
+        let unfit =
+            || invalid(format!("invalid privilege type {} for this object", name.to_ascii_uppercase()));
         if privileges & !all != 0 {
             return Err(unfit());
         }

@@ -24,7 +24,7 @@ fn chosen(options: &[DatabaseOption], template: &Locale) -> Result<Locale, Error
     let ctype = given("lc_ctype").or(given("locale")).unwrap_or(ctype);
     let libc =
         Locale::libc(collate, ctype).map_err(|e| Error::new(SqlState::WRONG_OBJECT_TYPE, &e.message))?;
-    let is_icu = match given("locale_provider").map(str::to_lowercase).as_deref() {
+    let is_icu = match given("locale_provider").map(str::to_ascii_lowercase).as_deref() {
         None => template.icu_name().is_some(),
         Some(provider @ ("icu" | "libc")) => provider == "icu",
         Some(other) => return Err(super::invalid(format!("unrecognized locale provider: {other}"))),

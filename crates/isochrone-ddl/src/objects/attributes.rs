@@ -39,7 +39,7 @@ impl<'a> Attributes<'a> {
     pub fn choice(self, name: &str, words: &[(&str, u8)]) -> Result<u8, Error> {
         let given = self.get(name).map(DefinedAttribute::text).transpose()?;
         let found = words.iter().find(|(word, _)| given.as_ref().is_none_or(|given| given == word));
-        let all = || Vec::from_iter(words.iter().map(|(word, _)| word.to_uppercase())).join(", ");
+        let all = || Vec::from_iter(words.iter().map(|(word, _)| word.to_ascii_uppercase())).join(", ");
         found
             .map(|(_, letter)| *letter)
             .ok_or_else(|| Error::syntax(format!("{name} must be one of {}", all())))

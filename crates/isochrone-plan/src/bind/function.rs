@@ -187,7 +187,7 @@ impl Binder<'_> {
         match (name, args.len()) {
             ("coalesce" | "greatest" | "least", 1..) => {
                 let ty =
-                    self.common_type(&Vec::from_iter(args.iter().map(|a| a.ty)), &name.to_uppercase())?;
+                    self.common_type(&Vec::from_iter(args.iter().map(|a| a.ty)), &name.to_ascii_uppercase())?;
                 let items = args.into_iter().map(|a| self.coerce(a, ty)).collect::<Result<Vec<_>, _>>()?;
                 if name == "coalesce" {
                     return Ok(Expr::new(Kind::Coalesce(items), ty));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_syntax::quote_ident;
-use isochrone_types::{Settings, Type, text};
+use isochrone_types::{Settings, Type, text, unicode};
 
 use crate::build::Planner;
 use crate::expr::{ColId, Expr, Kind, QuantOp, SubKind};
@@ -87,8 +87,10 @@ impl Namer<'_> {
                 f.shown(&self.expr(value, names))
             }
             Kind::Call(f, args) => match list(args).as_slice() {
-                [a, b] if !f.name().chars().any(char::is_alphanumeric) => format!("({a} {} {b})", f.name()),
-                [a] if !f.name().chars().any(char::is_alphanumeric) => format!("({}{a})", f.name()),
+                [a, b] if !f.name().chars().any(unicode::is_alphanumeric) => {
+                    format!("({a} {} {b})", f.name())
+                }
+                [a] if !f.name().chars().any(unicode::is_alphanumeric) => format!("({}{a})", f.name()),
                 args => format!("{}({})", f.name(), args.join(", ")),
             },
             Kind::Cast(inner, _) => format!("({})::{}", self.expr(inner, names), e.ty),

@@ -146,7 +146,7 @@ impl Frame<'_> {
             if twice {
                 return Err(Error::syntax(format!(
                     "RAISE option already specified: {}",
-                    option.to_uppercase()
+                    option.to_ascii_uppercase()
                 )));
             }
         }

@@ -274,7 +274,7 @@ impl Frame<'_> {
                 SqlState::FEATURE_NOT_SUPPORTED,
                 format!(
                     "{} is not allowed in a non-volatile function",
-                    script::first_word(text).to_uppercase()
+                    script::first_word(text).to_ascii_uppercase()
                 ),
             )),
         }

@@ -58,7 +58,7 @@ impl ExplainOptions {
 }
 
 fn format(name: Option<&str>) -> Result<Option<Format>, Error> {
-    match &*name.ok_or_else(|| Error::syntax("format requires a parameter"))?.to_lowercase() {
+    match &*name.ok_or_else(|| Error::syntax("format requires a parameter"))?.to_ascii_lowercase() {
         "text" => Ok(None),
         "json" => Ok(Some(Format::Json)),
         "yaml" => Ok(Some(Format::Yaml)),

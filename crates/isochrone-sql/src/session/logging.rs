@@ -220,7 +220,7 @@ impl Session {
                 Some(_) => self.observed.fingerprint(text).text.to_string(),
                 None => isochrone_syntax::script::first_word(text).to_string(),
             });
-            return log!(self, statement, left_out, "client {} {code}", severity.to_lowercase());
+            return log!(self, statement, left_out, "client {} {code}", severity.to_ascii_lowercase());
         }
         let verbosity = self.settings.get_opt("log_error_verbosity");
         let is_terse = verbosity.as_deref() == Some("terse");
@@ -231,7 +231,7 @@ impl Session {
         let detail = detail.filter(|_| verbosity.as_deref() == Some("verbose") || !text.contains('$'));
         let (statement, text) = (has_text.then(|| cut(text)), cut(&report.message));
         let (parameters, severity) =
-            (self.logged_parameters("log_parameter_max_length_on_error"), severity.to_lowercase());
+            (self.logged_parameters("log_parameter_max_length_on_error"), severity.to_ascii_lowercase());
         log!(self, text, detail, hint, context, statement, parameters, left_out, "client {severity} {code}");
     }
 

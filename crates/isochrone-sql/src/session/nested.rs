@@ -385,7 +385,7 @@ impl Session {
             {
                 return Err(Error::unsupported(format!(
                     "{} in a routine",
-                    script::first_word(text).to_uppercase()
+                    script::first_word(text).to_ascii_uppercase()
                 )));
             }
             // What is prepared outlives the variables.

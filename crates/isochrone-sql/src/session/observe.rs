@@ -243,7 +243,7 @@ impl Session {
 
     fn end_span(&self, mut span: Span, text: &str, cost: &Cost, error: Option<&Error>) {
         let fingerprint = self.observed.fingerprint(text);
-        span.0.name = isochrone_syntax::script::first_word(&fingerprint.text).to_uppercase();
+        span.0.name = isochrone_syntax::script::first_word(&fingerprint.text).to_ascii_uppercase();
         span.0.has_failed = error.is_some();
         span.0
             .attributes

@@ -11,7 +11,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use isochrone_syntax::lexer::{Kind, Lexer, Token};
-use isochrone_types::{Category, Datum, Error, Settings, Type, text};
+use isochrone_types::{Category, Datum, Error, Settings, Type, text, unicode};
 
 use super::portal::{Portal, PortalState};
 use super::{Prepared, Session};
@@ -122,7 +122,9 @@ impl Shape {
             let ty = uses.next().filter(|first| uses.all(|ty| ty == *first))?;
             // 'now' needs its transaction; other types may hold such words, or names.
             let plain = match ty.category() {
-                Category::DateTime => !string.contains(|c: char| c.is_alphabetic() && !"TZ".contains(c)),
+                Category::DateTime => {
+                    !string.contains(|c: char| unicode::is_alphabetic(c) && !"TZ".contains(c))
+                }
                 _ => {
                     ty.is_string()
                         || ty.is_integer()

@@ -203,7 +203,7 @@ impl Parser<'_> {
 
     /// The name of a normal form of Unicode as a string, if one comes next.
     pub(super) fn normal_form(&mut self) -> Option<Expr> {
-        self.eat_any(&["nfc", "nfd", "nfkc", "nfkd"]).map(|form| string(form.to_uppercase()))
+        self.eat_any(&["nfc", "nfd", "nfkc", "nfkd"]).map(|form| string(form.to_ascii_uppercase()))
     }
 
     fn normalize_arguments(&mut self) -> Result<Vec<Expr>> {

@@ -174,7 +174,7 @@ impl Display for Literal {
             Literal::String(text) => f.write_str(&quote_literal(text)),
             Literal::Typed(typed) => f.write_str(&quote_literal(&typed.text)),
             Literal::BitString(text) => {
-                write!(f, "{}{}", text[..1].to_uppercase(), quote_literal(&text[1..]))
+                write!(f, "{}{}", text[..1].to_ascii_uppercase(), quote_literal(&text[1..]))
             }
         }
     }
@@ -267,7 +267,7 @@ fn special(f: &mut Formatter, name: &str, args: &[Argument]) -> fmt::Result {
         }
         ("overlaps", [a, b, c, d]) => write!(f, "({a}, {b}) OVERLAPS ({c}, {d})"),
         ("pg_collation_for", [text]) => write!(f, "COLLATION FOR ({text})"),
-        _ => write!(f, "{}{}", name.to_uppercase(), enclosed("(", args, ")")),
+        _ => write!(f, "{}{}", name.to_ascii_uppercase(), enclosed("(", args, ")")),
     }
 }
 

@@ -10,3 +10,4 @@ mod repository;
 mod targets;
 mod terms;
 mod text;
+mod unicode;

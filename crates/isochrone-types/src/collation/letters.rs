@@ -4,7 +4,7 @@ use icu_casemap::CaseMapper;
 
 use super::{Collator, TEXT_BYTES_MAX, with_short_runs};
 use crate::array::Items;
-use crate::{Datum, Error, Result, Settings, SqlState, Type};
+use crate::{Datum, Error, Result, Settings, SqlState, Type, unicode};
 
 /// Which letters have a case, and how it changes.
 #[derive(Clone, PartialEq, Debug)]
@@ -54,8 +54,9 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
     let (mut before, mut following) = (' ', text.chars().skip(1));
     text.split_inclusive(move |c: char| {
         let (before, after) = (std::mem::replace(&mut before, c), following.next().unwrap_or(' '));
-        let joins = matches!(c, '\'' | '’' | '.') && before.is_alphabetic() && after.is_alphabetic();
-        !(joins || c == '_' || c.is_alphanumeric() || super::is_combining_mark(c))
+        let joins =
+            matches!(c, '\'' | '’' | '.') && unicode::is_alphabetic(before) && unicode::is_alphabetic(after);
+        !(joins || c == '_' || unicode::is_alphanumeric(c) || super::is_combining_mark(c))
     })
 }
 
@@ -89,14 +90,12 @@ impl Letters {
         Ok(match case {
             Case::Upper => Datum::text(icu.uppercase_to_string(text, language)),
             Case::Lower | Case::Matched => Datum::text(icu.lowercase_to_string(text, language)),
-            Case::Title => {
-                Datum::from(String::from_iter(words(text).map(
-                    |word| match word.starts_with(char::is_numeric) {
-                        true => icu.lowercase_to_string(word, language),
-                        false => title(word),
-                    },
-                )))
-            }
+            Case::Title => Datum::from(String::from_iter(words(text).map(|word| {
+                match word.starts_with(unicode::is_numeric) {
+                    true => icu.lowercase_to_string(word, language),
+                    false => title(word),
+                }
+            }))),
         })
     }
 }

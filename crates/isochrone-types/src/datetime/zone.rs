@@ -16,6 +16,7 @@ use super::abbreviations::{Abbreviation, abbreviation};
 use super::parse_interval::parse_interval;
 use super::{Civil, DAY_MICROS, EPOCH_SECONDS, SECOND_MICROS};
 use crate::error::{Error, Result, SqlState};
+use crate::unicode;
 
 /// Days and seconds after which the calendar repeats.
 const CYCLE_DAYS: i64 = 146_097;
@@ -121,8 +122,8 @@ impl TimeZone {
         }
         let (short, _) = posix_name(name)?;
         Some(TimeZone {
-            name: name.to_uppercase().into(),
-            short: short.to_uppercase().into(),
+            name: String::from_iter(name.chars().map(unicode::upper)).into(),
+            short: String::from_iter(short.chars().map(unicode::upper)).into(),
             rule: posix(name)?,
         })
     }
@@ -130,7 +131,7 @@ impl TimeZone {
     /// A zone as `AT TIME ZONE` takes it: an abbreviation, or a name. `local` is the moment as microseconds since
     /// 2000, on the clocks of the zone or of Greenwich: some abbreviations moved. 22023 when there is none.
     pub(crate) fn at(name: &str, ts: i64, local: bool) -> Result<TimeZone> {
-        match abbreviation(&name.to_lowercase()) {
+        match abbreviation(&name.to_ascii_lowercase()) {
             Some(a) => {
                 Ok(TimeZone { name: name.into(), short: name.into(), rule: Rule::Fixed(a.offset(ts, local)) })
             }
@@ -275,7 +276,7 @@ fn posix(s: &str) -> Option<Rule> {
     let rules = if rules.is_empty() { DEFAULT_RULES } else { rules };
     let quoted = |n: &str| {
         let plain = n.len() >= 3 && n.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'+' | b'-'));
-        format!("<{}>", if plain { n.to_uppercase() } else { "LCL".to_owned() })
+        format!("<{}>", if plain { n.to_ascii_uppercase() } else { "LCL".to_owned() })
     };
     let offset = |s: i32| {
         let (sign, s) = if s < 0 { ("-", -s) } else { ("", s) };

@@ -3,6 +3,7 @@
 use super::args::*;
 use super::registry::*;
 use crate::text::try_to_text;
+use crate::unicode::{is_alphanumeric, lower, upper};
 use crate::work::{Room, find, pieces, split};
 use crate::{Datum, Error, EvalContext, Result, SqlState, Type};
 use rustc_hash::FxHashMap;
@@ -199,23 +200,10 @@ fn split_part(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     Ok(part.map_or(Ok(""), |p| p.0)?.into())
 }
 
-/// The other case of a character, where that is one character.
-fn upper(c: char) -> char {
-    let mut all = c.to_uppercase();
-    match (all.next(), all.next()) {
-        (Some(u), None) => u,
-        _ => c,
-    }
-}
-
-pub(crate) fn lower(c: char) -> char {
-    c.to_lowercase().next().unwrap_or(c)
-}
-
 fn initcap(a: &[Datum], ctx: &Ctx<'_>) -> Result<Datum> {
     let mut inside = false;
     let mut case =
-        |c: char| if std::mem::replace(&mut inside, c.is_alphanumeric()) { lower(c) } else { upper(c) };
+        |c: char| if std::mem::replace(&mut inside, is_alphanumeric(c)) { lower(c) } else { upper(c) };
     mapped(&a[0], ctx, |s| s.chars().map(&mut case).collect())
 }
 

@@ -10,7 +10,7 @@ use crate::packed::{self, ltree};
 use crate::text_search::{self, Node, Operator};
 use crate::trigram::{anchored, ratio};
 use crate::work::Text;
-use crate::{Datum, Result, Settings, Type};
+use crate::{Datum, Result, Settings, Type, unicode};
 
 /// A search that needs more terms than these together leaves the others to the recheck.
 const INTERSECTED_MAX: usize = 32;
@@ -149,7 +149,7 @@ fn paths(strategy: Strategy, operand: &Datum, ty: Type) -> Query {
             Query::any(ends.map(|end| has(word(&path[..end]))))
         }
         _ => {
-            let is_label = |level: &&str| level.chars().all(|c| c.is_alphanumeric() || c == '_');
+            let is_label = |level: &&str| level.chars().all(|c| unicode::is_alphanumeric(c) || c == '_');
             let fixed = ltree::text(operand).split_terminator('.').take_while(is_label);
             descendants(String::from_iter(fixed.flat_map(|label| [label, "."])).as_bytes())
         }

@@ -6,12 +6,12 @@ use isochrone_base::hash::Fnv64;
 
 use super::kind::KeyKind;
 use super::query::TERM_BYTES_MAX;
-use crate::function::lower;
 use crate::json::{Kind, Tokens, read};
 use crate::key::encode_key;
 use crate::packed::{hstore, ltree};
 use crate::text_search::Vector;
 use crate::trigram::{self, Piece};
+use crate::unicode::lower;
 use crate::work::Room;
 use crate::{Datum, Error, Result, Settings, Type};
 

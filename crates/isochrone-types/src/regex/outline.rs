@@ -6,8 +6,8 @@
 use super::Options;
 use super::parse::{Assert, Ast, parse};
 use super::set::CharSet;
-use crate::function::lower;
 use crate::trigram::Piece;
+use crate::unicode::lower;
 use crate::{Interrupt, Result};
 
 const OUTLINES_MAX: usize = 32;

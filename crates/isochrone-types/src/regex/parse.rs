@@ -8,6 +8,7 @@ use std::rc::Rc;
 use super::set::CharSet;
 use super::{DEPTH_MAX, Options, PARTS_MAX};
 use crate::error::{Error, Result, SqlState};
+use crate::unicode;
 
 /// Largest number in braces.
 const REPEAT_MAX: u16 = 255;
@@ -205,7 +206,7 @@ impl Parser {
         loop {
             let from = self.at;
             if self.options.expanded {
-                while self.peek().is_some_and(char::is_whitespace) {
+                while self.peek().is_some_and(unicode::is_whitespace) {
                     self.at += 1;
                 }
                 if self.peek() == Some('#') {
@@ -435,7 +436,7 @@ impl Parser {
         let class = |name, complement| Ok(Escape::Class(name, complement));
         let assert = |a| Ok(Escape::Assert(a));
         Ok(Escape::Char(match c {
-            c if !c.is_alphanumeric() => c,
+            c if !unicode::is_alphanumeric(c) => c,
             'a' => '\x07',
             'b' => '\x08',
             'B' => '\\',

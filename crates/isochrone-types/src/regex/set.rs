@@ -2,6 +2,8 @@
 
 use std::sync::LazyLock;
 
+use crate::unicode;
+
 const LAST: u32 = char::MAX as u32;
 
 /// Ranges of code points, sorted, that neither touch nor overlap.
@@ -91,15 +93,11 @@ impl CharSet {
 static CASES: LazyLock<Vec<(u32, u32)>> = LazyLock::new(|| {
     let mut pairs = Vec::new();
     for c in '\0'..=char::MAX {
-        let (mut upper, mut lower) = (c.to_uppercase(), c.to_lowercase());
-        if let (Some(u), None) = (upper.next(), upper.next())
-            && u != c
-        {
+        let (u, l) = (unicode::upper(c), unicode::lower(c));
+        if u != c {
             pairs.push((c as u32, u as u32));
         }
-        if let (Some(l), None) = (lower.next(), lower.next())
-            && l != c
-        {
+        if l != c && c != unicode::DOTTED_CAPITAL_I {
             pairs.push((l as u32, c as u32));
         }
     }
@@ -121,7 +119,7 @@ const ZEROS: [u32; 65] = [
 fn is_alpha(c: char) -> bool {
     let c32 = c as u32;
     let at = ZEROS.partition_point(|z| *z <= c32);
-    c.is_alphabetic() || at > 0 && c32 - ZEROS[at - 1] < 10
+    unicode::is_alphabetic(c) || at > 0 && c32 - ZEROS[at - 1] < 10
 }
 
 fn is_alnum(c: char) -> bool {
@@ -130,11 +128,11 @@ fn is_alnum(c: char) -> bool {
 
 /// Blanks that do not part words are no space.
 fn is_space(c: char) -> bool {
-    c.is_whitespace() && !matches!(c, '\u{a0}' | '\u{2007}' | '\u{202f}' | '\u{85}')
+    unicode::is_whitespace(c) && !matches!(c, '\u{a0}' | '\u{2007}' | '\u{202f}' | '\u{85}')
 }
 
 fn is_graph(c: char) -> bool {
-    !c.is_control() && !c.is_whitespace()
+    !c.is_control() && !unicode::is_whitespace(c)
 }
 
 macro_rules! classes {
@@ -159,11 +157,11 @@ classes! {
     "cntrl" CNTRL |c| c.is_control();
     "digit" DIGIT |c| c.is_ascii_digit();
     "graph" GRAPH is_graph;
-    "lower" LOWER |c| c.is_lowercase();
+    "lower" LOWER unicode::is_lowercase;
     "print" PRINT |c| is_graph(c) || c == ' ' || is_space(c) && !c.is_control();
     "punct" PUNCT |c| is_graph(c) && !is_alnum(c);
     "space" SPACE is_space;
-    "upper" UPPER |c| c.is_uppercase();
+    "upper" UPPER unicode::is_uppercase;
     "word" WORD |c| is_alnum(c) || c == '_';
     "xdigit" XDIGIT |c| c.is_ascii_hexdigit();
 }

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use crate::unicode;
+
 /// The first of each run of ten decimal digits outside ASCII.
 const ZEROS: &[u32] = &[
     0x660, 0x6f0, 0x7c0, 0x966, 0x9e6, 0xa66, 0xae6, 0xb66, 0xbe6, 0xc66, 0xce6, 0xd66, 0xde6, 0xe50, 0xed0,
@@ -14,8 +16,9 @@ const ZEROS: &[u32] = &[
 
 /// The digits of other scripts count as letters.
 pub(super) fn is_letter(c: char) -> bool {
-    let is_digit = || c.is_numeric() && ZEROS.iter().any(|zero| (*zero..zero + 10).contains(&u32::from(c)));
-    c.is_alphabetic() || !c.is_ascii() && is_digit()
+    let is_digit =
+        || unicode::is_numeric(c) && ZEROS.iter().any(|zero| (*zero..zero + 10).contains(&u32::from(c)));
+    unicode::is_alphabetic(c) || !c.is_ascii() && is_digit()
 }
 
 pub(super) fn is_letter_or_digit(c: char) -> bool {
@@ -28,12 +31,12 @@ pub(super) fn continues_word(c: char) -> bool {
 }
 
 pub(super) fn is_space(c: char) -> bool {
-    c.is_whitespace() && !matches!(c, '\u{85}' | '\u{a0}' | '\u{2007}' | '\u{202f}')
+    unicode::is_whitespace(c) && !matches!(c, '\u{85}' | '\u{a0}' | '\u{2007}' | '\u{202f}')
 }
 
 pub(super) fn lower_case(word: &str) -> Cow<'_, str> {
     if word.bytes().all(|b| b.is_ascii() && !b.is_ascii_uppercase()) {
         return word.into();
     }
-    word.chars().map(crate::function::lower).collect()
+    word.chars().map(unicode::lower).collect()
 }

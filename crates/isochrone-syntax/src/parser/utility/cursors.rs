@@ -19,8 +19,11 @@ impl Parser<'_> {
         let (query, has) = (self.query()?, |word| words.contains(&word));
         for (one, other) in [("scroll", "no scroll"), ("asensitive", "insensitive")] {
             if has(one) && has(other) {
-                let message =
-                    format!("cannot specify both {} and {}", one.to_uppercase(), other.to_uppercase());
+                let message = format!(
+                    "cannot specify both {} and {}",
+                    one.to_ascii_uppercase(),
+                    other.to_ascii_uppercase()
+                );
                 return Err(Error::new(SqlState("42P11"), message));
             }
         }

@@ -30,7 +30,7 @@ impl Display for PlacementStatement {
                 write!(f, "SET CLUSTER SETTING {}", assignment(name, value))
             }
             Self::Survive(name, domain) => {
-                write!(f, "ALTER DATABASE {name} SURVIVE {} FAILURE", domain.to_uppercase())
+                write!(f, "ALTER DATABASE {name} SURVIVE {} FAILURE", domain.to_ascii_uppercase())
             }
             Self::ShowZone(zone) => write!(f, "SHOW ZONE CONFIGURATION FROM {zone}"),
             Self::ShowClusterSetting(name) => write!(f, "SHOW CLUSTER SETTING {}", setting(name)),

@@ -445,7 +445,7 @@ impl<'a> Printer<'a> {
                 }
                 Piece::Roman(upper) => {
                     let text = String::from_utf8_lossy(self.digits).into_owned();
-                    let text = if upper { text } else { text.to_lowercase() };
+                    let text = if upper { text } else { text.to_ascii_lowercase() };
                     let text = if self.t.trims { text } else { format!("{text:>15}") };
                     text.chars().for_each(|c| self.push(c));
                 }

@@ -146,9 +146,9 @@ fn print(c: Civil, interval: bool, east: i32, zone: &str, template: &str) -> Res
         let two = |n: i64, width: usize| padded(n, if fill { width + sign(n) } else { 0 });
         let name = |s: &str, width: usize| {
             let s = match case {
-                Case::Upper => s.to_uppercase(),
+                Case::Upper => s.to_ascii_uppercase(),
                 Case::Capital => s.to_owned(),
-                Case::Lower => s.to_lowercase(),
+                Case::Lower => s.to_ascii_lowercase(),
             };
             if fill { format!("{s:<width$}") } else { s }
         };

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::function::lower;
+use crate::unicode::{is_alphanumeric, lower};
 use crate::{Error, Result, SqlState};
 
 pub(super) const COUNT_MAX: usize = 65_535;
@@ -14,7 +14,7 @@ pub(super) fn syntax_error(near: &str) -> Error {
 }
 
 pub(super) fn check(label: &str) -> Result<()> {
-    if label.is_empty() || !label.chars().all(|c| c.is_alphanumeric() || c == '_') {
+    if label.is_empty() || !label.chars().all(|c| is_alphanumeric(c) || c == '_') {
         return Err(syntax_error(label).with_hint("A label consists of letters, digits and underscores."));
     }
     if label.chars().count() > CHARS_MAX {

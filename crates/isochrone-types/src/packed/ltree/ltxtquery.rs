@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::label::{LabelPattern, syntax_error};
 use crate::work::Room;
-use crate::{Error, Result, Settings, SqlState};
+use crate::{Error, Result, Settings, SqlState, unicode};
 
 const DEPTH_MAX: usize = 200;
 const AND: char = '&';
@@ -46,7 +46,7 @@ impl<'a> Parser<'a, '_> {
             let inner = self.list(OR, depth + 1)?;
             if self.accept(')') { Ok(inner) } else { Err(syntax_error(self.rest)) }
         } else {
-            let end = self.rest.find(|c: char| c.is_whitespace() || [AND, OR, ')'].contains(&c));
+            let end = self.rest.find(|c: char| unicode::is_whitespace(c) || [AND, OR, ')'].contains(&c));
             let (label, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
             self.rest = rest;
             LabelPattern::parse(label).map(Query::Label)
