@@ -11,7 +11,7 @@ use isochrone_plan::expr::Expr;
 use isochrone_plan::node::{AggregateNode, Node, NodeOp, SortNodeKey};
 use isochrone_plan::rel::GroupingSet;
 use isochrone_types::pushdown::Output;
-use isochrone_types::{AggState, Datum, Error};
+use isochrone_types::{AggState, Datum, Error, Interrupt};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::Exec;
@@ -49,11 +49,50 @@ impl Group {
         }
     }
 
+    /// Takes the arguments that the i-th aggregate has put off, in the order in which it is to see them.
+    fn take_sorted(
+        &mut self,
+        i: usize,
+        a: &AggregateNode,
+        interrupt: &Interrupt,
+    ) -> Result<impl Iterator<Item = Vec<Datum>> + use<>, Error> {
+        let (mut rows, keys): (Vec<_>, Vec<_>) = match a.order.is_empty() {
+            true => (Vec::from_iter(std::mem::take(&mut self.distinct[i])), Vec::new()),
+            false => std::mem::take(&mut self.ordered[i]).into_iter().unzip(),
+        };
+        let order = sorted(rows.len(), interrupt, |r, s| {
+            let (r, s) = (r as usize, s as usize);
+            let by_keys = keys.get(r).map(|key| compare_keys(&a.order, key, &keys[s]));
+            let args = rows[r].iter().zip(&rows[s]).filter(|_| a.distinct);
+            let mut orders = by_keys.into_iter().chain(args.map(|(x, y)| compare_values(x, y, false, false)));
+            orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
+        })?;
+        let is_distinct = a.distinct;
+        Ok(order.into_iter().map(move |r| {
+            let mut args = std::mem::take(&mut rows[r as usize]);
+            if is_distinct {
+                remove_sort_keys(&mut args);
+            }
+            args
+        }))
+    }
+
     /// What a group costs before it has seen a row: itself, its key, its place in the map, its lists.
     fn bytes(key: &[Datum], aggregates: &[AggregateNode]) -> usize {
         2 * (key.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES)
             + size_of::<Group>()
             + aggregates.len() * (size_of::<AggState>() + ROW_BYTES)
+    }
+}
+
+/// Does it see its rows only once they are sorted? Queries rely on DISTINCT to sort, as in PostgreSQL.
+fn is_sorted(a: &AggregateNode) -> bool {
+    !a.order.is_empty() || a.distinct && a.spec.depends_on_order()
+}
+
+fn remove_sort_keys(args: &mut [Datum]) {
+    for arg in args.iter_mut().filter(|arg| matches!(arg, Datum::Record(_))) {
+        *arg = isochrone_types::record::unkeyed(arg).clone();
     }
 }
 
@@ -168,8 +207,12 @@ impl<'p> Groups<'p> {
                 }
                 self.unpaid += args.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES;
                 g.distinct[i].insert(args.clone());
-                for arg in args.iter_mut().filter(|arg| matches!(arg, Datum::Record(_))) {
-                    *arg = isochrone_types::record::unkeyed(arg).clone();
+                if a.order.is_empty() {
+                    remove_sort_keys(args);
+                    if is_sorted(a) {
+                        self.unpaid += kept(a, &g.states[i], args);
+                        continue;
+                    }
                 }
             }
             if !a.order.is_empty() {
@@ -208,12 +251,10 @@ impl<'p> Groups<'p> {
         for at in 0..self.all.len() {
             for (i, a) in aggregates.iter().enumerate() {
                 let Some(fold) = &a.fold else { continue };
-                let mut rows = self.all[at].ordered.get_mut(i).map(std::mem::take).unwrap_or_default();
-                let compare =
-                    |r: u32, s: u32| compare_keys(&a.order, &rows[r as usize].1, &rows[s as usize].1);
-                let order = sorted(rows.len(), &x.eval.settings.interrupt, compare)?;
-                self.unfolded
-                    .extend(order.into_iter().map(|r| ([at, i], std::mem::take(&mut rows[r as usize].0))));
+                if is_sorted(a) {
+                    let rows = self.all[at].take_sorted(i, a, &x.eval.settings.interrupt)?;
+                    self.unfolded.extend(rows.map(|args| ([at, i], args)));
+                }
                 self.fold(x).await?;
                 let state = self.folded.remove(&[at, i]).unwrap_or_default();
                 let result = state.result(fold, a.args.len(), x).await?;
@@ -254,20 +295,17 @@ impl<'p> Groups<'p> {
         let interrupt = &x.eval.settings.interrupt;
         for mut g in self.all {
             interrupt.check()?;
-            let mut row = g.key;
-            for (i, state) in g.states.into_iter().enumerate() {
+            let mut row = std::mem::take(&mut g.key);
+            for (i, state) in std::mem::take(&mut g.states).into_iter().enumerate() {
                 if aggregates[i].fold.is_some() {
                     row.extend(folded.next());
                     continue;
                 }
                 let mut state = state;
-                let order = &aggregates[i].order;
-                if !order.is_empty() {
-                    let rows = std::mem::take(&mut g.ordered[i]);
-                    let by = |r: u32| rows[r as usize].1.as_slice();
-                    for r in sorted(rows.len(), interrupt, |a, b| compare_keys(order, by(a), by(b)))? {
+                if is_sorted(&aggregates[i]) {
+                    for args in g.take_sorted(i, &aggregates[i], interrupt)? {
                         interrupt.check()?;
-                        state.update(&rows[r as usize].0)?;
+                        state.update(&args)?;
                     }
                 }
                 row.push(state.finish(x.eval.settings)?);

@@ -323,6 +323,11 @@ impl AggregateSpec {
         })
     }
 
+    /// Whether the order of its rows may show in its result.
+    pub fn depends_on_order(&self) -> bool {
+        self.fold().is_none()
+    }
+
     /// The state before the first row.
     pub fn init(&self) -> AggState {
         AggState { kind: self.kind, count: 0, acc: Acc::None }

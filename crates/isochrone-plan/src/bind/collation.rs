@@ -16,7 +16,7 @@ use super::Binder;
 use super::derivation::{Derived, common};
 use crate::collated::{self, Collated, keyed, sort_key};
 use crate::expr::{ColId, Expr, Kind};
-use crate::rel::{Aggregate, OutCol, Rel, SortKey};
+use crate::rel::{Aggregate, OutCol, Rel};
 
 /// What values are compared for.
 #[derive(Clone, Copy, PartialEq)]
@@ -184,16 +184,13 @@ impl Binder<'_> {
                     (keyed(value.clone(), &order), Type::Record, false);
             }
         } else if call.distinct {
-            // DISTINCT also sorts.
-            if call.order.is_empty()
-                && name != "count"
-                && let Some(first) = call.args.first().filter(|first| !first.is_volatile())
-                && let Some(order) = self.operand_order(first.ty, Need::Order)?
-            {
-                call.order.push(SortKey::ascending(sort_key(first.clone(), Some(&order))));
-            }
-            for value in &mut call.args {
-                if let Some(order) = self.operand_order(value.ty, Need::Equality)? {
+            // DISTINCT also sorts, unless ORDER BY has named its only variable argument.
+            let varies = |value: &Expr| !matches!(value.kind, Kind::Const(_));
+            let sorts = call.spec.depends_on_order()
+                && (call.order.is_empty() || call.args.iter().filter(|value| varies(value)).count() > 1);
+            let need = if sorts { Need::Order } else { Need::Equality };
+            for value in call.args.iter_mut().filter(|value| varies(value)) {
+                if let Some(order) = self.operand_order(value.ty, need)? {
                     *value = keyed(value.clone(), &order);
                 }
             }

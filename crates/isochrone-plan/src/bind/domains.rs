@@ -11,6 +11,7 @@ use isochrone_types::{CastContext, Datum, Error, ResolvedFunction, SqlState, Typ
 
 use super::Binder;
 use super::formula::{Formula, Yields};
+use crate::collated::{self, Collated};
 use crate::expr::{ColId, Expr, Function, Kind, SubKind};
 use crate::rel::OutCol;
 
@@ -202,7 +203,11 @@ impl Binder<'_> {
             }
             _ => return None,
         };
-        let mut elements = sources.iter().map(|e| self.declared(e)).map(|ty| ty.element().unwrap_or(ty));
+        let declared = |e: &Expr| match collated::parts(e) {
+            Some((Collated::Keyed(_), value)) => self.declared(value),
+            _ => self.declared(e),
+        };
+        let mut elements = sources.iter().map(declared).map(|ty| ty.element().unwrap_or(ty));
         let domain = elements.next().filter(|first| first.has_domain() && elements.all(|ty| ty == *first))?;
         let result = if function == "unnest" { domain } else { domain.array_of()? };
         self.plain(result).is_ok_and(|plain| plain.same_base(ty)).then_some(result)

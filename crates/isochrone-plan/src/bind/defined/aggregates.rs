@@ -11,7 +11,7 @@ use crate::bind::Binder;
 use crate::bind::overloads::{Fit, no_match};
 use crate::expr::{Expr, Function, Kind};
 use crate::fold::{Fold, Step};
-use crate::rel::{Aggregate, SortKey};
+use crate::rel::Aggregate;
 
 impl Binder<'_> {
     /// The value of a call that means this aggregate.
@@ -65,12 +65,7 @@ impl Binder<'_> {
         }
         let fold = self.bind_fold(routine, definition, &[&[state], &types[..]].concat(), resolved.owner())?;
         let spec = AggregateSpec::defined(types, self.plain(resolved.result)?);
-        let mut bound = self.aggregate_clauses(spec, args, call)?;
-        if bound.distinct {
-            // PostgreSQL finds duplicates by sorting, and transition functions can tell.
-            let repeatable = bound.args.iter().filter(|e| !e.is_volatile());
-            bound.order.extend(repeatable.cloned().map(SortKey::ascending));
-        }
+        let bound = self.aggregate_clauses(spec, args, call)?;
         Ok(Aggregate { fold: Some(Arc::new(fold)), ..bound })
     }
 
