@@ -2,18 +2,26 @@
 
 use isochrone_kv::BoxFuture;
 use isochrone_plan::branches::{Branch, Branching};
-use isochrone_plan::eval::{RowRef, SubAnswer, eval};
+use isochrone_plan::eval::{RowRef, SubAnswer, eval, eval_true};
 use isochrone_plan::expr::{Expr, Kind, SubKind};
 use isochrone_types::{Datum, Error};
 
 use crate::Exec;
 
-async fn value(branch: &Branch, row: RowRef<'_>, x: &mut Exec<'_>) -> Result<Datum, Error> {
+async fn value(
+    branching: Branching,
+    branch: &Branch,
+    row: RowRef<'_>,
+    x: &mut Exec<'_>,
+) -> Result<Datum, Error> {
     for (n, kind) in &branch.subs {
         x.ensure_sub(*n, kind).await?;
     }
     if branch.value.items.is_empty() && branch.value.reserve.is_empty() {
-        return eval(&branch.value.exprs[0], row, &x.cx());
+        return match branching {
+            Branching::All => eval_true(&branch.value.exprs[0], row, &x.cx()).map(Datum::Bool),
+            _ => eval(&branch.value.exprs[0], row, &x.cx()),
+        };
     }
     let width = match row {
         RowRef::Slice(values) => values.len(),
@@ -65,18 +73,20 @@ pub(crate) fn run<'a>(
     Box::pin(async move {
         let (mut at, mut unknown) = (0, false);
         while let Some(branch) = branches.get(at) {
-            let value = value(branch, row, x).await?;
+            let value = value(branching, branch, row, x).await?;
             match branching {
                 Branching::Case if at % 2 == 1 || at + 1 == branches.len() => return Ok(value),
                 Branching::Case => at += usize::from(!value.is_true()),
                 Branching::Coalesce if !value.is_null() => return Ok(value),
                 Branching::Until(last) if value.as_bool() == Some(last) => return Ok(value),
+                Branching::All if !value.is_true() => return Ok(value),
                 _ => unknown |= value.is_null(),
             }
             at += 1;
         }
         Ok(match branching {
             Branching::Until(last) if !unknown => Datum::Bool(!last),
+            Branching::All => Datum::Bool(true),
             _ => Datum::Null,
         })
     })

@@ -16,8 +16,9 @@ use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, KeyRange};
 use isochrone_kv::Offer;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use isochrone_plan::eval::eval_filter;
+use isochrone_plan::eval::RowRef;
 use isochrone_plan::expr::{Expr, Kind};
+use isochrone_plan::filter::all_hold;
 use isochrone_plan::node::Scan;
 use isochrone_types::pushdown::{self, Bloom, Output, Program, split_answer};
 use isochrone_types::row::decode_value;
@@ -216,11 +217,13 @@ impl Pushdown {
             while let Some(answer) = &mut self.current
                 && let Some(mut batch) = answer.batches.pop_front()
             {
-                for at in &answer.compiled.residual {
-                    batch.retain(&eval_filter(&conjuncts(scan)[*at], &batch, &x.cx())?);
-                    if batch.is_empty() {
-                        break;
-                    }
+                if !answer.compiled.residual.is_empty() {
+                    let (residual, cx) =
+                        (answer.compiled.residual.iter().map(|at| &conjuncts(scan)[*at]), x.cx());
+                    let passes =
+                        (0..batch.len()).map(|r| all_hold(residual.clone(), RowRef::Batch(&batch, r), &cx));
+                    let passes = passes.collect::<Result<Vec<_>, _>>()?;
+                    batch.retain(&passes);
                 }
                 if !batch.is_empty() {
                     return Ok(Next::Batch(batch));

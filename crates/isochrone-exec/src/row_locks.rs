@@ -13,6 +13,8 @@ use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::RowCodec;
 use isochrone_kv::{self as kv, Conflict, Isolation, KvTxn, Lock, LockMode};
+use isochrone_plan::eval::RowRef;
+use isochrone_plan::filter::all_hold;
 use isochrone_plan::node::{Exprs, Scan};
 use isochrone_plan::rel::Derivation;
 use isochrone_plan::{LockPlan, LockTarget};
@@ -244,6 +246,10 @@ async fn is_back_or_stayed(key: &[u8], x: &mut Exec<'_>) -> Result<bool, Error> 
 
 /// Are all conditions true of the row?
 pub(crate) async fn holds(conditions: &Exprs, row: &[Datum], x: &mut Exec<'_>) -> Result<bool, Error> {
+    if conditions.items.is_empty() && conditions.reserve.is_empty() {
+        x.ensure_subs(&|f| conditions.visit(f)).await?;
+        return all_hold(&conditions.exprs, RowRef::Slice(row), &x.cx());
+    }
     Ok(x.exprs(conditions, row).await?.iter().all(Datum::is_true))
 }
 

@@ -12,6 +12,7 @@ use isochrone_plan::NodeStats;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch, LOOKUP_ROWS, ROW_BYTES};
 use isochrone_plan::eval::{EvalCx, RowRef, eval_true};
 use isochrone_plan::expr::Expr;
+use isochrone_plan::filter::all_hold;
 use isochrone_plan::node::Scan;
 use isochrone_plan::table::TableReader;
 use isochrone_types::key::decode_key;
@@ -537,8 +538,8 @@ impl ScanRun {
         if !self.is_exact {
             return eval_true(filter, row, cx);
         }
-        let mut open = filter.conjuncts().iter().enumerate().filter(|(n, _)| !scan.text_matches.contains(n));
-        open.try_fold(true, |holds, (_, condition)| Ok(holds && eval_true(condition, row, cx)?))
+        let open = filter.conjuncts().iter().enumerate().filter(|(n, _)| !scan.text_matches.contains(n));
+        all_hold(open.map(|(_, condition)| condition), row, cx)
     }
 
     /// Decodes a row of the key space and keeps it if it satisfies the filter. Gives its bytes, if so.

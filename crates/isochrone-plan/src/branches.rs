@@ -17,6 +17,8 @@ pub enum Branching {
     Coalesce,
     /// Up to the first that has this value: false for AND, true for OR.
     Until(bool),
+    /// Up to the first that is not true: the AND of a filter, where NULL counts as false.
+    All,
 }
 
 /// An operand.

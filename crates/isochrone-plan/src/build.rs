@@ -18,6 +18,7 @@ use crate::correlated::is_invariant;
 use crate::cost::{self, Cost, ESTIMATE_MAX};
 use crate::estimate::{Estimates, ROWS_UNKNOWN};
 use crate::expr::{ColId, Expr, Kind};
+use crate::filter::{cheap_first, stop_at_null};
 use crate::goal::Goal;
 use crate::lift::reserve;
 use crate::node::{Exprs, Node, NodeOp, Order, SubPlan, VirtualRef};
@@ -263,7 +264,7 @@ impl<'p, 'a> Planner<'p, 'a> {
         let past = (&*table as &dyn std::any::Any).downcast_ref::<crate::bind::past::PastQuery>();
         let all = past.map_or(100.0, |query| query.plan.kind.root().rows.max(100.0));
         let rows = all * plain.iter().filter(|p| p.refers_to(&keys)).map(guess).product::<f64>();
-        let filter = if plain.is_empty() { None } else { Some(self.physical(Expr::and(plain), &out)?) };
+        let filter = self.conjunction(plain, &out)?;
         let op = NodeOp::Virtual { table: VirtualRef(table), alias, columns, filter };
         let node = self.node(op, out, rows, Cost::of(all));
         self.filter(node, rest)
@@ -371,10 +372,11 @@ impl<'p, 'a> Planner<'p, 'a> {
     }
 
     /// Puts a filter on a node: what needs subqueries after what does not.
-    pub fn filter(&mut self, mut node: Node, predicates: Vec<Expr>) -> Result<Node, Error> {
+    pub fn filter(&mut self, mut node: Node, mut predicates: Vec<Expr>) -> Result<Node, Error> {
         if predicates.is_empty() {
             return Ok(node);
         }
+        cheap_first(&mut predicates);
         let (once, mut predicates): (Vec<Expr>, Vec<Expr>) =
             predicates.into_iter().partition(|p| !p.refers_to(&node.cols) && !p.is_volatile());
         if node.invariant {
@@ -393,10 +395,13 @@ impl<'p, 'a> Planner<'p, 'a> {
             <[_; 2]>::from(split_subqueries(predicates)).into_iter().filter(|group| !group.is_empty())
         {
             let rows = (node.rows * self.estimates.all(&group, &node.cols)).max(1.0);
-            let mut list = [Expr::and(group)];
+            let (mut list, width) = ([Expr::and(group)], node.cols.len());
             node = self.attach_reserving(node, &mut list)?;
             let (reserve, cost) = (reserve(list.iter()), node.cost.plus(node.rows * cost::EVALUATE));
             let [predicate] = list;
+            if let NodeOp::Apply { items, .. } = &mut node.op {
+                stop_at_null(&predicate, width, items);
+            }
             node =
                 Node { rows, cost, ..self.over(node, |input| NodeOp::Filter { input, predicate, reserve }) };
         }

@@ -12,6 +12,7 @@ use crate::barrier::is_leakproof;
 use crate::build::{Planner, slot};
 use crate::cost::{self, Cost};
 use crate::expr::{ColId, Comparison, Expr, Kind, Sub};
+use crate::filter::cheap_first;
 use crate::goal::Goal;
 use crate::node::{Node, NodeOp};
 use crate::rel::{JoinKind, Rel};
@@ -110,14 +111,15 @@ impl Planner<'_, '_> {
     }
 
     /// Predicates for the rows that go into a hash lookup, and the others; all are of the first kind if none is a
-    /// correlation. One that may fail stays behind a correlation that was written before it, which may be its guard.
-    pub(crate) fn split_at_lookup(&self, predicates: Vec<Expr>) -> (Vec<Expr>, Vec<Expr>) {
+    /// correlation. One that may fail stays behind a correlation that comes before it, which may be its guard.
+    pub(crate) fn split_at_lookup(&self, mut predicates: Vec<Expr>) -> (Vec<Expr>, Vec<Expr>) {
         if !self.repeated
             || !self.allows(Method::Material)
             || !predicates.iter().any(|p| correlation(p).is_some())
         {
             return (predicates, Vec::new());
         }
+        cheap_first(&mut predicates);
         let mut guarded = false;
         predicates.into_iter().partition(|p| {
             guarded |= p.has_outer();

@@ -330,7 +330,7 @@ impl Planner<'_, '_> {
             && !moves
             && !self_reading
             && driving_scan(&input, u.cols[0]).is_some_and(|s| s.index == 0 || !indexes.contains(&s.index));
-        let recheck = self.exprs(u.predicates, &input.cols)?;
+        let recheck = self.row_filter(u.predicates, &input.cols)?;
         let (set, values): (Vec<usize>, Vec<Expr>) = u.set.into_iter().unzip();
         let values = self.exprs(values, &input.cols)?;
         let checks = self.checks(u.checks, &u.cols)?;
@@ -373,7 +373,7 @@ impl Planner<'_, '_> {
         )?;
         let slots = d.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
         let locked = scan_of(&input).is_some_and(|s| s.lock != Lock::None);
-        let recheck = self.exprs(d.predicates, &input.cols)?;
+        let recheck = self.row_filter(d.predicates, &input.cols)?;
         let returning = match d.returning {
             None => None,
             Some(items) => Some(self.exprs(items.into_iter().map(|(_, e)| e).collect(), &input.cols)?),

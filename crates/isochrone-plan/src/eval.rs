@@ -191,10 +191,19 @@ pub fn eval(e: &Expr, row: RowRef<'_>, cx: &EvalCx<'_>) -> Result<Datum, Error> 
     }
 }
 
-/// Is the condition true? NULL is not.
+/// Does the row pass the condition? NULL is not true, and an AND is a [`crate::filter`].
 #[inline]
 pub fn eval_true(e: &Expr, row: RowRef<'_>, cx: &EvalCx<'_>) -> Result<bool, Error> {
-    Ok(truth(e, row, cx)? == Some(true))
+    match &e.kind {
+        Kind::And(items) => conjunction_holds(items, row, cx),
+        _ => Ok(truth(e, row, cx)? == Some(true)),
+    }
+}
+
+/// It ends the recursion of inlining, so that [`eval_true`] costs no call.
+#[inline(never)]
+fn conjunction_holds(items: &[Expr], row: RowRef<'_>, cx: &EvalCx<'_>) -> Result<bool, Error> {
+    crate::filter::all_hold(items, row, cx)
 }
 
 /// The value of a column or a constant.
@@ -291,7 +300,7 @@ pub fn eval_ref<'a>(e: &'a Expr, row: RowRef<'a>, cx: &'a EvalCx<'_>) -> Result<
         }
         Kind::Case(whens, other) => {
             for (condition, result) in whens {
-                if eval_true(condition, row, cx)? {
+                if truth(condition, row, cx)? == Some(true) {
                     return eval_ref(result, row, cx);
                 }
             }

@@ -542,7 +542,13 @@ impl Expr {
         self.any(&|e| {
             let fails = match &e.kind {
                 Kind::Cast(_, context) => *context != CastContext::Implicit && !e.ty.is_string(),
-                Kind::Call(f, _) => matches!(**f, Function::Routine(_)) || matches!(f.name(), "/" | "%"),
+                Kind::Call(f, _) if matches!(**f, Function::Routine(_)) => true,
+                Kind::Call(f, args) if matches!(f.name(), "/" | "%") => match &args[..] {
+                    [a, Expr { kind: Kind::Const(by), .. }] => {
+                        a.as_column().is_none() || by.as_i64() < Some(1)
+                    }
+                    _ => true,
+                },
                 _ => false,
             };
             fails && !e.is_row_constant()

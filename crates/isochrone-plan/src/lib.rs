@@ -2,7 +2,7 @@
 //!
 //! * [`bind`] resolves names and types; [`eval`] computes expressions; [`table`] and [`index_codec`] encode rows
 //! * [`expr`], [`rel`] what the binder makes
-//! * `rules` rewrites, each with a name
+//! * `rules` rewrites, each with a name; [`filter`] the order of conditions
 //! * `build` relational trees to [`node`]s, for a `goal` and by [`cost`]; `lift` their expressions
 //! * `access` ways to read a table; `join`, `sort`, `group`, `set_operations`, [`window`] the other operators
 //! * `correlated` what runs once for each row of something else; `hoist` what runs once before
@@ -35,6 +35,7 @@ pub mod eval;
 pub mod exclusion;
 pub mod explain;
 pub mod expr;
+pub mod filter;
 pub mod fold;
 mod goal;
 mod group;

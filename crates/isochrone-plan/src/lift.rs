@@ -11,6 +11,7 @@ use crate::build::{Planner, slot};
 use crate::correlated::memo_key;
 use crate::cost::{self, Cost};
 use crate::expr::{ColId, Expr, Kind, SubKind};
+use crate::filter::cheap_first;
 use crate::node::{ApplyItem, Exprs, Node, NodeOp, Reserve, SubPlan};
 use crate::rel::Rel;
 
@@ -96,7 +97,8 @@ impl Planner<'_, '_> {
     }
 
     /// The same for conditions that must all hold, if there are any.
-    pub fn conjunction(&mut self, conditions: Vec<Expr>, cols: &[ColId]) -> Result<Option<Expr>, Error> {
+    pub fn conjunction(&mut self, mut conditions: Vec<Expr>, cols: &[ColId]) -> Result<Option<Expr>, Error> {
+        cheap_first(&mut conditions);
         (!conditions.is_empty()).then(|| self.physical(Expr::and(conditions), cols)).transpose()
     }
 

@@ -58,9 +58,13 @@ impl Planner<'_, '_> {
         }
         let mut derived = Vec::new();
         for (how, exprs, cols) in locking.derived {
-            derived.push((how, self.exprs(exprs, &input.cols)?, cols.into_iter().map(slot).collect()));
+            let exprs = match how {
+                Derivation::Projection => self.exprs(exprs, &input.cols)?,
+                Derivation::OuterJoin | Derivation::Filter => self.row_filter(exprs, &input.cols)?,
+            };
+            derived.push((how, exprs, cols.into_iter().map(slot).collect()));
         }
-        let recheck = self.exprs(locking.predicates, &input.cols)?;
+        let recheck = self.row_filter(locking.predicates, &input.cols)?;
         let prices = self.estimates.prices;
         let cost =
             input.cost.plus(input.rows * (2.0 * prices.point + prices.round_trip) * targets.len() as f64);

@@ -109,7 +109,7 @@ impl Planner<'_, '_> {
         Ok(MergePlan {
             matched: clauses(m.matched)?,
             unmatched: clauses(m.unmatched)?,
-            on: self.exprs(vec![m.on], &input.cols)?,
+            on: self.row_filter(vec![m.on], &input.cols)?,
             key_slot: slots[key.ok_or_else(|| Error::internal("a key column is missing"))?],
             set: set.into_iter().collect(),
             writer,
@@ -125,7 +125,7 @@ impl Planner<'_, '_> {
         target: &[ColId],
         input: &[ColId],
     ) -> Result<MergeClause, Error> {
-        let condition = self.exprs(Vec::from_iter(clause.condition), input)?;
+        let condition = self.row_filter(Vec::from_iter(clause.condition), input)?;
         let action = match clause.action {
             None => None,
             Some(BoundMergeAction::Delete) => Some(MergeAction::Delete),

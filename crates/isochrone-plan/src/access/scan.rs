@@ -65,6 +65,8 @@ impl Planner<'_, '_> {
             let node = self.plan_table(t, &below, &Goal::default())?;
             return self.filter(node, above).map(Some);
         }
+        // A later condition may be the guard of one that can fail.
+        let first = predicates[..first].iter().position(Expr::is_risky).unwrap_or(first);
         if first == 0 || !goal.order.is_empty() {
             return Ok(None);
         }

@@ -44,7 +44,7 @@ impl Planner<'_, '_> {
     pub(crate) fn plan_hierarchy(
         &mut self,
         rel: Rel,
-        predicates: Vec<Expr>,
+        mut predicates: Vec<Expr>,
         goal: &Goal,
     ) -> Result<Node, Error> {
         let Rel::Table { table, cols, alias } = rel else { unreachable!("it is called for hierarchies") };
@@ -52,6 +52,7 @@ impl Planner<'_, '_> {
         self.binder.cols[cols[cols.len() - 1] as usize].name = "row_key".into();
         let hidden =
             Vec::from_iter(cols.iter().zip(&table.columns).filter(|(_, c)| c.hidden).map(|(col, _)| *col));
+        crate::filter::cheap_first(&mut predicates);
         // A condition may be the guard of a later one.
         let mut is_guarded = false;
         let (above, conditions): (Vec<Expr>, Vec<Expr>) = predicates.into_iter().partition(|p| {
