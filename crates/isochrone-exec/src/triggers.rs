@@ -32,7 +32,12 @@ impl Exec<'_> {
 impl Change<'_> {
     fn concerns(self, trigger: &Trigger) -> bool {
         let is_set = || {
-            let set = self.writer.with_generated(BTreeSet::from_iter(self.set.iter().copied()));
+            let mut set = self.writer.with_generated(BTreeSet::from_iter(self.set.iter().copied()));
+            // A trigger may change any column. As in PostgreSQL, all generated ones then count as set.
+            let rewrites = |t: &Trigger| t.row && t.timing == Timing::Before && t.is_on(Event::Update);
+            if self.writer.table.triggers.list.iter().any(rewrites) {
+                set.extend(self.writer.generated.iter().map(|(at, _)| *at));
+            }
             set.iter().any(|at| trigger.columns.contains(&self.writer.table.columns[*at].id))
         };
         trigger.is_on(self.event) && (self.event != Event::Update || trigger.columns.is_empty() || is_set())
