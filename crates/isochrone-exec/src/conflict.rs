@@ -17,7 +17,7 @@ use rustc_hash::FxHashSet;
 
 use crate::claims::{self, Owner, unique_entry};
 use crate::dml::{check_row, check_violation, replace_row};
-use crate::row_locks::{NoWait, concurrent_update, leave_unwritten, release_unused};
+use crate::row_locks::{NoWait, concurrent_update, holds, leave_unwritten, release_unused};
 use crate::triggers::Change;
 use crate::{Exec, row_by_row};
 
@@ -208,7 +208,7 @@ pub(crate) async fn update(
     p: &InsertPlan,
     Existing { key, locked }: Existing,
     proposed: &[Datum],
-    (set, exprs, filtered): (&[usize], &Exprs, bool),
+    (set, exprs, filter): (&[usize], &Exprs, Option<&Exprs>),
     (touched, before): (&FxHashSet<Key>, Option<Savepoint>),
     x: &mut Exec<'_>,
 ) -> Result<Option<Vec<Datum>>, Error> {
@@ -217,21 +217,27 @@ pub(crate) async fn update(
     }
     let value = locked.ok_or_else(|| Error::internal("the row of an upsert is not locked"))?;
     let old = p.writer.rows.decode(&key, &value)?;
+    let both = [&old[..], proposed].concat();
+    if let Some(filter) = filter {
+        if let Some(before) = before {
+            x.txn.hide(before);
+        }
+        let passes = holds(filter, &both, x).await?;
+        x.txn.show();
+        if !passes {
+            return leave_unwritten(&key, x).map(|()| None);
+        }
+    }
     let checks = match p.conflict.as_ref().and_then(|c| c.checks.split_first()) {
         None => &p.checks[..],
         Some(((_, visible), checks)) if x.exprs(visible, &old).await?[0].is_true() => checks,
         Some(((kind, _), _)) => return Err(check_violation(kind, &old, &p.writer.table, x)),
     };
-    let mut both = old.clone();
-    both.extend_from_slice(proposed);
     if let Some(before) = before {
         x.txn.hide(before);
     }
-    let mut values = x.exprs(exprs, &both).await?;
+    let values = x.exprs(exprs, &both).await?;
     x.txn.show();
-    if filtered && !values.pop().is_some_and(|v| v.is_true()) {
-        return leave_unwritten(&key, x).map(|()| None);
-    }
     x.first_change(&key)?;
     let mut new = old.clone();
     for (at, v) in set.iter().zip(values) {

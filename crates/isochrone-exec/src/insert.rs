@@ -169,8 +169,10 @@ pub(crate) fn may_claim_ahead(p: &InsertPlan, x: &Exec<'_>) -> bool {
     }
     // `currval` gives the value that its own row has drawn.
     let mut is_volatile = p.returning.iter().flat_map(|r| &r.exprs).any(|e| e.is_volatile());
-    if let Some(ConflictAction::Update { exprs, .. }) = p.conflict.as_ref().map(|c| &c.action) {
-        is_volatile |= !p.defaults.reserve.is_empty() && exprs.exprs.iter().any(|e| e.is_volatile());
+    if let Some(ConflictAction::Update { exprs, filter, .. }) = p.conflict.as_ref().map(|c| &c.action) {
+        for list in filter.iter().chain([exprs]).filter(|_| !p.defaults.reserve.is_empty()) {
+            list.visit(&mut |e| is_volatile |= e.is_volatile());
+        }
     }
     let fires_before = x.plan.triggers.get(&table.oid).is_some_and(|triggers| {
         triggers.iter().any(|(bound, _)| {
@@ -293,8 +295,8 @@ impl Insertion<'_> {
         let action = p.conflict.as_ref().map(|c| &c.action);
         let mut xmax = 0;
         if let Some(existing) = existing {
-            let Some(ConflictAction::Update { set, exprs, filtered }) = action else { return Ok(()) };
-            let (action, state) = ((&set[..], exprs, *filtered), (&self.touched, self.before));
+            let Some(ConflictAction::Update { set, exprs, filter }) = action else { return Ok(()) };
+            let (action, state) = ((&set[..], exprs, filter.as_ref()), (&self.touched, self.before));
             let Some(new) = Box::pin(conflict::update(p, existing, &row, action, state, x)).await? else {
                 return Ok(());
             };

@@ -74,10 +74,10 @@ pub enum ConflictAction {
     Update {
         /// Positions of the columns set.
         set: Vec<usize>,
-        /// Their values, and last the filter if there is one.
+        /// Their values.
         exprs: Exprs,
-        /// Is the last expression a filter?
-        filtered: bool,
+        /// WHERE. A row that it rejects is not checked against policies, and gets no values.
+        filter: Option<Exprs>,
     },
 }
 
@@ -276,10 +276,9 @@ impl Planner<'_, '_> {
                     BoundConflictAction::Update { excluded, set, filter } => {
                         let mut cols = i.cols.clone();
                         cols.extend(excluded);
-                        let (set, mut exprs): (Vec<usize>, Vec<Expr>) = set.into_iter().unzip();
-                        let filtered = filter.is_some();
-                        exprs.extend(filter);
-                        ConflictAction::Update { set, exprs: self.exprs(exprs, &cols)?, filtered }
+                        let (set, exprs): (Vec<usize>, Vec<Expr>) = set.into_iter().unzip();
+                        let filter = filter.map(|f| self.row_filter(vec![f], &cols)).transpose()?;
+                        ConflictAction::Update { set, exprs: self.exprs(exprs, &cols)?, filter }
                     }
                 },
             }),

@@ -14,7 +14,7 @@ use crate::conflict::{self, Existing};
 use crate::dml::Returned;
 use crate::ops::Op;
 use crate::row_by_row::next_round;
-use crate::row_locks::leave_unwritten;
+use crate::row_locks::{holds, leave_unwritten};
 
 pub(super) async fn run(
     p: &InsertPlan,
@@ -139,7 +139,7 @@ async fn update(
     writer: &mut Writer<'_>,
     x: &mut Exec<'_>,
 ) -> Result<Option<Found>, Error> {
-    let (ConflictAction::Update { set, exprs, filtered }, Some(value)) = (&conflict.action, locked) else {
+    let (ConflictAction::Update { set, exprs, filter }, Some(value)) = (&conflict.action, locked) else {
         return Ok(None);
     };
     if x.written_by_statement(&key)? {
@@ -147,12 +147,15 @@ async fn update(
     }
     let member = proposed.member.clone();
     let old = Found { row: member.writer.rows.decode(&key, &value)?, member, key };
-    let (visible, checks) = conflict.checks.split_at_checked(1).unwrap_or((&[], &p.checks));
-    old.check(visible, is_policy, writer.members, x).await?;
-    let mut values = x.exprs(exprs, &[old.root_row(), proposed.root_row()].concat()).await?;
-    if *filtered && !values.pop().is_some_and(|holds| holds.is_true()) {
+    let both = [old.root_row(), proposed.root_row()].concat();
+    if let Some(filter) = filter
+        && !holds(filter, &both, x).await?
+    {
         return leave_unwritten(&old.key, x).map(|()| None);
     }
+    let (visible, checks) = conflict.checks.split_at_checked(1).unwrap_or((&[], &p.checks));
+    old.check(visible, is_policy, writer.members, x).await?;
+    let values = x.exprs(exprs, &both).await?;
     x.first_change(&old.key)?;
     let (set, mut row) = (old.member.positions_of(set), old.row.clone());
     set.iter().zip(values).for_each(|(at, value)| row[*at] = value);

@@ -5,6 +5,7 @@
 //!
 //! Missing (0A000): MERGE into, COPY into and TABLESAMPLE of a table whose policies bind the role.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_catalog::bound::OWN_TABLE;
@@ -14,7 +15,7 @@ use isochrone_catalog::roles::PUBLIC;
 use isochrone_syntax::ast;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::parser::parse_stored_expression;
-use isochrone_types::{Error, Type};
+use isochrone_types::{CastContext, Error, Type};
 
 use super::opening::open;
 use super::{Binder, Bound, BoundConflictAction, Scope};
@@ -35,6 +36,27 @@ struct Subject<'t> {
 fn as_view(table: &TableDescriptor, condition: &Arc<ViewDescriptor>) -> Arc<TableDescriptor> {
     let (schema, name, view) = (table.schema.clone(), table.name.clone(), Some(condition.clone()));
     Arc::new(TableDescriptor { oid: table.oid, schema, name, view, ..TableDescriptor::default() })
+}
+
+/// Rewrites a policy so that it reads none of the row's `cols`, and is true only if each row with these facts
+/// and values would pass it.
+fn assume(policy: &mut Expr, facts: &[Expr], values: &BTreeMap<ColId, Expr>, cols: &[ColId]) {
+    if facts.contains(policy) {
+        *policy = Expr::bool(true);
+    } else if let Kind::And(items) | Kind::Or(items) = &mut policy.kind {
+        items.iter_mut().for_each(|item| assume(item, facts, values, cols));
+    } else {
+        policy.rewrite(&mut |e| {
+            if let Kind::Col(col) = e.kind
+                && let Some(value) = values.get(&col)
+            {
+                *e = value.clone();
+            }
+        });
+        if policy.refers_to(cols) {
+            *policy = Expr::bool(false);
+        }
+    }
 }
 
 impl Binder<'_> {
@@ -188,6 +210,35 @@ impl Binder<'_> {
         Ok(())
     }
 
+    /// The WHERE of DO UPDATE, which must not see a row that SELECT hides (RL1). Such a row is skipped if
+    /// the condition would reject every hidden row. Otherwise it goes on to the policies, which refuse it.
+    fn conflict_filter(&mut self, subject: Subject, filter: Expr) -> Result<Expr, Error> {
+        if !filter.refers_to(subject.cols) {
+            return Ok(filter);
+        }
+        let (mut if_hidden, mut facts, mut values) = (Vec::new(), Vec::new(), BTreeMap::new());
+        filter.clone().into_conjuncts(&mut facts);
+        for fact in &facts {
+            if fact.is_plain() && !fact.refers_to(subject.cols) {
+                if_hidden.push(fact.clone());
+            } else if let Some((own, value)) = fact.equated(subject.cols)
+                && let Some(col) = own.as_column()
+            {
+                let ty = self.cols[col as usize].ty.base();
+                values.insert(col, self.cast_to(value.clone(), ty, CastContext::Assignment)?);
+            }
+        }
+        let mut implied = Expr::and(self.policies(subject, "r", false)?);
+        assume(&mut implied, &facts, &values, subject.cols);
+        if_hidden.push(Expr::new(Kind::Is(Box::new(implied), Some(true)), Type::Bool).negated(true));
+        let visible = Expr::and(self.policies(subject, "r", false)?);
+        let guarded = |fact: Expr| {
+            Expr::new(Kind::Case(vec![(visible.clone(), fact)], Some(Box::new(Expr::bool(true)))), Type::Bool)
+        };
+        let first = Expr::new(Kind::Or(vec![visible.clone(), Expr::and(if_hidden)]), Type::Bool);
+        Ok(Expr::and([first].into_iter().chain(facts.into_iter().map(guarded)).collect()))
+    }
+
     /// Adds the policies to a change that `role` makes. One that reads its target needs those of SELECT too.
     pub(super) fn restrict_change(&mut self, change: &mut Bound, role: u32) -> Result<(), Error> {
         let (table, cols) = match change {
@@ -205,9 +256,10 @@ impl Binder<'_> {
         match change {
             Bound::Query(_) | Bound::Merge(_) => {}
             Bound::Insert(i) => {
-                if let Some(conflict) =
-                    i.conflict.as_mut().filter(|c| matches!(c.action, BoundConflictAction::Update { .. }))
+                if let Some(conflict) = &mut i.conflict
+                    && let BoundConflictAction::Update { filter, .. } = &mut conflict.action
                 {
+                    *filter = filter.take().map(|f| self.conflict_filter(subject, f)).transpose()?;
                     conflict.checks = vec![
                         self.policy_check(subject, update, false)?,
                         self.policy_check(subject, update, true)?,
