@@ -11,7 +11,7 @@ use isochrone_syntax::ast;
 use isochrone_syntax::compile::check_list;
 use isochrone_types::{Error, SqlState, Type};
 
-use super::{Binder, Scope, Stored};
+use super::{Binder, Entry, Scope, Stored};
 use crate::expr::{ColId, Expr};
 use crate::implies::{implies, normal};
 
@@ -24,18 +24,43 @@ impl Binder<'_> {
         cols: &[ColId],
         alias: &Arc<str>,
     ) -> Result<Expr, Error> {
-        let entries = Self::table_entries(table, cols, alias);
+        if self.through(table).is_some() {
+            let entries = self.target_entries(table, cols, alias);
+            match self.index_expr_over(e, table, entries) {
+                Ok(mut bound) => {
+                    if let Some(view) = self.through(table) {
+                        view.substitute([&mut bound]);
+                    }
+                    return Ok(normal(bound));
+                }
+                // Released versions took the names of the table, and programs may use them.
+                Err(error) if error.sqlstate == SqlState::UNDEFINED_COLUMN => {
+                    let entries = Self::table_entries(table, cols, alias);
+                    return self.index_expr_over(e, table, entries).map(normal).or(Err(error));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.index_expr_over(e, table, Self::table_entries(table, cols, alias)).map(normal)
+    }
+
+    fn index_expr_over(
+        &mut self,
+        e: &ast::Expr,
+        table: &TableDescriptor,
+        entries: Vec<Entry>,
+    ) -> Result<Expr, Error> {
         // A body that is not bound has no search path. It can only mean what some index uses.
         if self.standard_body().is_some_and(|routine| routine.names == BodyNames::Restricted) {
             let texts = table.indexes.iter().flat_map(|index| index.texts());
             let oids = texts.flat_map(|text| bound::objects_in(text)).collect();
-            return self.stored_tree(e, Stored { oids, ..Stored::of(table, false) }, entries).map(normal);
+            return self.stored_tree(e, Stored { oids, ..Stored::of(table, false) }, entries);
         }
         let no_aggregates = Some("index expressions");
         self.scopes.push(Scope { entries, no_aggregates, hides_variables: true, ..Scope::default() });
         let bound = self.expr(e);
         self.scopes.pop();
-        bound.map(normal)
+        bound
     }
 
     /// The index: 0 the primary key, n the n-th secondary one.
@@ -73,7 +98,11 @@ impl Binder<'_> {
                 let message = "ASC, DESC and NULLS are not allowed in ON CONFLICT clause";
                 return Err(self.at(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message), key.expr.span));
             }
-            let value = match key.expr.as_ident() {
+            let value = match key
+                .expr
+                .as_ident()
+                .filter(|name| !self.through(table).is_some_and(|view| view.computes(name)))
+            {
                 Some(column) => self.col_expr(cols[self.position(table, column)?]),
                 None => self.index_expr(&key.expr, table, cols, alias)?,
             };

@@ -111,6 +111,12 @@ impl Through {
         })
     }
 
+    /// Has the view a computed column of this name?
+    pub fn computes(&self, name: &ast::Ident) -> bool {
+        let top = &self.layers[0];
+        top.view.position_of(&name.value).is_some_and(|n| top.position(n).is_none())
+    }
+
     /// For an INSERT without a list: the positions of the view's columns, up to the first that cannot be written.
     pub fn targets(&self) -> Vec<usize> {
         let (top, mut seen) = (&self.layers[0], std::collections::BTreeSet::new());
@@ -151,7 +157,7 @@ impl Through {
     }
 
     /// Puts the expressions of computed columns in their places.
-    fn substitute<'e>(&self, exprs: impl IntoIterator<Item = &'e mut Expr>) {
+    pub fn substitute<'e>(&self, exprs: impl IntoIterator<Item = &'e mut Expr>) {
         for e in exprs {
             e.rewrite(&mut |e| {
                 if let Kind::Col(c) = e.kind
