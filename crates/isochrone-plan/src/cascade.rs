@@ -56,6 +56,8 @@ pub(crate) struct Changes {
     pub updates: BTreeSet<usize>,
     /// The number of the index that ON CONFLICT names.
     pub arbiter: Option<usize>,
+    /// The table above it that routes its new rows, if one does.
+    pub routed_by: Option<u32>,
 }
 
 /// Foreign keys whose parent may lose a key, each with whether that is by a deletion.

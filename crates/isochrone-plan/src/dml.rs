@@ -258,7 +258,7 @@ impl Planner<'_, '_> {
         let checks = self.checks(i.checks, &i.cols)?;
         let mut writer = TableWriter::new(&i.table, self.binder.catalog)?;
         let arbiter = i.conflict.as_ref().and_then(|conflict| conflict.index);
-        let mut changes = Changes { inserts: true, arbiter, ..Changes::default() };
+        let mut changes = Changes { inserts: true, arbiter, routed_by: i.routed_by, ..Changes::default() };
         let conflict = match i.conflict {
             None => None,
             Some(c) => Some(ConflictPlan {

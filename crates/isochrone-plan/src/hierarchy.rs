@@ -23,8 +23,8 @@ use isochrone_types::{Datum, Error, Settings, Type};
 
 pub use self::members::{Member, Members};
 pub use self::pruning::Selection;
-pub use self::routing::PartitionCheck;
 pub(crate) use self::routing::partition_with;
+pub use self::routing::{PartitionCheck, rerouting_ancestor};
 pub use self::scan::Append;
 use crate::Plan;
 use crate::bind::Binder;
@@ -51,7 +51,7 @@ pub(crate) fn keeps_constraints(table: &TableDescriptor) -> bool {
 }
 
 /// The descriptor of the hierarchy below a table. Checks and row ids are left to the members.
-fn descriptor(root: &TableDescriptor) -> Arc<TableDescriptor> {
+pub(crate) fn descriptor(root: &TableDescriptor) -> Arc<TableDescriptor> {
     let mut table = TableDescriptor { checks: Vec::new(), ..root.clone() };
     table.columns.iter_mut().filter(|column| column.hidden).for_each(|column| column.default = None);
     let unnamed =

@@ -127,6 +127,12 @@ impl PartitionMap {
         found.or(self.default)
     }
 
+    /// Whether it hashes sort keys. Those change with each version of ICU, so no other system agrees on them.
+    pub fn hashes_sort_keys(&self) -> bool {
+        self.key.strategy == PartitionStrategy::Hash
+            && (0..self.collators.len()).any(|part| self.nondeterministic(part).is_some())
+    }
+
     /// The hash of a key.
     pub fn hash(&self, key: &[Datum], settings: &Settings) -> Result<u64, Error> {
         let types = self.key.parts.iter().map(|part| part.ty);

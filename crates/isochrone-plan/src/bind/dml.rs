@@ -15,6 +15,7 @@ use super::from::check_aliases;
 use super::{Binder, Entry, Scope, Stored};
 use crate::check::CheckKind;
 use crate::expr::{ColId, Expr};
+use crate::hierarchy::{self, rerouting_ancestor};
 use crate::rel::{JoinKind, Rel};
 
 /// INSERT. Expressions over the new row refer to `cols`.
@@ -33,6 +34,8 @@ pub struct BoundInsert {
     pub defaults: Vec<(usize, Expr)>,
     /// CHECK constraints.
     pub checks: Vec<(CheckKind, Expr)>,
+    /// See [`rerouting_ancestor`].
+    pub routed_by: Option<u32>,
     /// ON CONFLICT.
     pub conflict: Option<BoundConflict>,
     /// The system column `xmax` in RETURNING: 0 for a row that was inserted, and not updated.
@@ -184,7 +187,25 @@ impl Binder<'_> {
     }
 
     pub(super) fn insert(&mut self, i: &ast::Insert) -> Result<BoundInsert, Error> {
-        let (table, cols, alias) = self.changed(&i.target, Some(Event::Insert))?;
+        let (mut table, mut cols, alias) = self.changed(&i.target, Some(Event::Insert))?;
+        let may_be_of_dump = table.partition_of().is_some()
+            && self.through.is_none()
+            && !self.catalog.is_applying()
+            && i.on_conflict.as_ref().is_none_or(|clause| clause.target.is_none());
+        let names = self.catalog.names().filter(|_| may_be_of_dump);
+        let routed_by = names.and_then(|names| rerouting_ancestor(names, &table));
+        if routed_by.is_some() && !table.is_partitioned() {
+            table = hierarchy::descriptor(&table);
+            cols = self.table_cols(&table);
+        }
+        Ok(BoundInsert { routed_by, ..self.insert_into((table, cols, alias), i)? })
+    }
+
+    pub(super) fn insert_into(
+        &mut self,
+        (table, cols, alias): Target,
+        i: &ast::Insert,
+    ) -> Result<BoundInsert, Error> {
         if table.view.is_some() && i.on_conflict.is_some() {
             return Err(Error::unsupported("ON CONFLICT on a view with INSTEAD OF triggers"));
         }
@@ -259,6 +280,7 @@ impl Binder<'_> {
             targets,
             defaults,
             checks,
+            routed_by: None,
             conflict,
             returning,
         })

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::routines::Event;
 use isochrone_syntax::ast::{self, MergeAction};
 use isochrone_syntax::compile::check_list;
 use isochrone_types::Error;
@@ -143,15 +144,19 @@ impl Binder<'_> {
                 }
                 MergeAction::Insert { columns, overriding, values } => {
                     let row = || Box::new(ast::QueryBody::Values(vec![values.clone()]).into());
-                    let insert = self.insert(&ast::Insert {
-                        with: None,
-                        target: m.target.clone(),
-                        columns: columns.clone(),
-                        overriding: *overriding,
-                        source: (!values.is_empty()).then(row),
-                        on_conflict: None,
-                        returning: Vec::new(),
-                    })?;
+                    let target = self.changed(&m.target, Some(Event::Insert))?;
+                    let insert = self.insert_into(
+                        target,
+                        &ast::Insert {
+                            with: None,
+                            target: m.target.clone(),
+                            columns: columns.clone(),
+                            overriding: *overriding,
+                            source: (!values.is_empty()).then(row),
+                            on_conflict: None,
+                            returning: Vec::new(),
+                        },
+                    )?;
                     self.require_write(&insert.table, "a", insert.targets.clone());
                     Some(insert_action(insert)?)
                 }

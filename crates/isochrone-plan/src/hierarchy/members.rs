@@ -96,7 +96,7 @@ impl Members {
         {
             return Err(PartitionCheck::violation(&self.root));
         }
-        let mut oid = self.root.oid;
+        let mut oid = self.changes.routed_by.unwrap_or(self.root.oid);
         while let Some(router) = self.routers.get(&oid) {
             oid = router.route(row, settings)?;
         }
@@ -195,7 +195,7 @@ impl Planner<'_, '_> {
         let Members { root, changes, bound, routers, tables } = &mut members;
         let rewrites = |table: &TableDescriptor| table.triggers.has(Timing::Before, Event::Update);
         let all = if changes.inserts || !changes.updates.is_empty() {
-            catalog.subtree(root.oid)
+            catalog.subtree(changes.routed_by.unwrap_or(root.oid))
         } else {
             Vec::new()
         };
@@ -210,10 +210,12 @@ impl Planner<'_, '_> {
         }
         if changes.inserts {
             *bound = PartitionCheck::of(view, root)?;
+            if changes.routed_by.is_some() {
+                *bound = bound.take().map(PartitionCheck::without_hashed_sort_keys);
+            }
             self.members.levels.extend(routers.keys());
-            let takers = all
-                .into_iter()
-                .filter(|t| !t.is_partitioned() && (root.is_partitioned() || t.oid == root.oid));
+            let takers =
+                all.into_iter().filter(|t| !t.is_partitioned() && (!routers.is_empty() || t.oid == root.oid));
             tables.extend(takers.map(|table| (table.oid, (like_root(table, root), OnceLock::new()))));
         }
         self.members.written.extend(tables.keys());

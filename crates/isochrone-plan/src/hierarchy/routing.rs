@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::bound::sql_of;
 use isochrone_catalog::descriptor::{PartitionStrategy, TableDescriptor};
 use isochrone_catalog::hierarchy::PartitionMap;
 use isochrone_catalog::relation::CatalogView;
+use isochrone_catalog::{CatalogSnapshot, Names};
 use isochrone_types::text::to_text;
 use isochrone_types::{Datum, Error, Settings, SqlState};
 
@@ -41,6 +41,22 @@ pub(crate) fn partition_with(
         table = table_in(catalog, oid)?;
     }
     Ok(Some(table))
+}
+
+/// The table that routes the rows which this role loads into a partition: the highest above it that hashes
+/// sort keys. A dump names the partitions of another version of ICU for them (ADR 82).
+pub fn rerouting_ancestor(names: &Names, partition: &TableDescriptor) -> Option<u32> {
+    let catalog = &names.snapshot;
+    let hashes = |oid| catalog.partition_map(oid).is_some_and(|map| map.hashes_sort_keys());
+    let top = catalog.partition_ancestors(partition).filter(|above| hashes(above.oid)).last()?;
+    // A grant on one partition must not open the others.
+    let may_write_all = catalog.owns(names.role, top.oid) && !catalog.policies_apply(names.role, top);
+    // A parallel restore truncates each partition as it loads it, which would lose the rows sent there.
+    let committed = names.db.catalog().current().of(catalog.database);
+    let is_truncated = |leaf: &Arc<TableDescriptor>| {
+        committed.table_by_oid(leaf.oid).is_some_and(|old| old.table.table_id != leaf.table_id)
+    };
+    (may_write_all && !catalog.leaves(partition.oid).into_iter().any(is_truncated)).then_some(top.oid)
 }
 
 #[derive(Debug)]
@@ -148,6 +164,12 @@ impl PartitionCheck {
             levels.push((Router::new(view, parent, table)?, std::mem::replace(&mut below, parent.oid)));
         }
         Ok((!levels.is_empty()).then_some(PartitionCheck(levels)))
+    }
+
+    /// What remains of it for rows that a [`rerouting_ancestor`] routes.
+    pub(super) fn without_hashed_sort_keys(mut self) -> PartitionCheck {
+        self.0.retain(|(router, _)| !router.map.hashes_sort_keys());
+        self
     }
 
     /// Whether the partition takes this row, which has its columns.

@@ -25,7 +25,7 @@ use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::definition::{Site, bind_new, locate};
 use isochrone_plan::expr::{Expr, Kind};
-use isochrone_plan::hierarchy::PartitionCheck;
+use isochrone_plan::hierarchy::{PartitionCheck, rerouting_ancestor};
 use isochrone_sched::CopyProgress;
 use isochrone_syntax::ast::{CopySource, CopyStatement, Dml, ExprKind, Ident, Literal};
 use isochrone_syntax::builder;
@@ -232,6 +232,7 @@ impl Session {
     ) -> Result<Option<Vec<(usize, Fill)>>, Error> {
         if !table.checks.is_empty()
             || table.is_partitioned()
+            || rerouting_ancestor(&self.names(), table).is_some()
             || !table.foreign_keys.is_empty()
             || table.columns.iter().any(|c| c.generated == Generated::Stored || c.domain.is_some())
             || table.indexes.iter().any(|i| i.deferrable || i.is_exclusion())
