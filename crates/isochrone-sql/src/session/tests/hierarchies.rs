@@ -26,6 +26,38 @@ async fn keys_hash_as_in_postgresql() {
     as_recorded("partition_hashes").await;
 }
 
+#[tokio::test]
+async fn the_owner_loads_caseless_keys_through_any_hash_partition() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create collation ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+        create table h (k text collate ci, n int, unique (k, n)) partition by hash (k);
+        create table h0 partition of h for values with (modulus 2, remainder 0);
+        create table h1 partition of h for values with (modulus 2, remainder 1) partition by list (n);
+        create table h1a (n int, k text collate ci); alter table h1 attach partition h1a for values in (1);
+        create table h1b partition of h1 default; create role loader; grant all on h0 to loader")
+        .await;
+    let insert = |table: &str, n: u32| {
+        format!("insert into {table} (k, n) select 'k' || g, {n} from generate_series(1, 20) g")
+    };
+    for (table, n) in [("h1a", 1), ("h1", 2), ("h0", 3)] {
+        c.ok(&insert(table, n)).await;
+    }
+    c.ok(&format!("{} on conflict do nothing", insert("h0", 1))).await;
+    let data = String::from_iter((1..=20).map(|g| format!("K{g}\t4\n")));
+    assert!(c.copy("copy h0 from stdin", data.as_bytes(), 50).await.contains("COPY 20"));
+    for g in 1..=20 {
+        assert_eq!(c.rows(&format!("select count(*) from h where k = 'K{g}'")).await, ["4"]);
+    }
+    for refused in [
+        insert("h1a", 5),
+        format!("{} on conflict (k, n) do update set n = 6", insert("h0", 5)),
+        format!("truncate h0; {}", insert("h0", 5)),
+        format!("set local role loader; {}", insert("h0", 5)),
+    ] {
+        assert!(c.run(&refused).await.contains("ERROR 23514"), "{refused}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_waiter_follows_what_happened_to_its_row_or_partition() {
     for line in read_script("queries/partition_waits").lines().skip(1) {

@@ -49,6 +49,36 @@ async fn a_join_runs_only_the_subqueries_that_its_condition_reaches() {
 }
 
 #[tokio::test]
+async fn a_guard_works_wherever_it_is_written() {
+    as_recorded("guards").await;
+}
+
+#[tokio::test]
+async fn distinct_values_reach_aggregates_sorted() {
+    as_recorded("distinct_order").await;
+}
+
+#[tokio::test]
+async fn an_upsert_tests_its_condition_first_and_knows_its_view() {
+    as_recorded("upserts").await;
+}
+
+#[tokio::test]
+async fn an_upsert_tells_nothing_of_a_hidden_row() {
+    as_recorded("hidden_conflicts").await;
+}
+
+#[tokio::test]
+async fn triggers_fire_for_generated_columns() {
+    as_recorded("generated_triggers").await;
+}
+
+#[tokio::test]
+async fn statements_of_released_versions_still_run() {
+    as_recorded("released_forms").await;
+}
+
+#[tokio::test]
 async fn composite_types_have_names_among_the_relations() {
     as_recorded("relation_kinds").await;
 }
