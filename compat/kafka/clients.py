@@ -435,12 +435,14 @@ def confluent_retention() -> None:
     )
     client = producer(linger_ms=0)
     send(client, aged, *[{"value": "old", "timestamp": int(time.time() - 7200) * 1000}] * 3)
-    send(client, aged, *plain("new"))
+    send(client, aged, {"value": "new", "timestamp": int(time.time() + 1800) * 1000})
     for _ in range(50):
         send(client, full, {"value": os.urandom(10000)})
-    soon("retention by time", lambda: values(aged), ["new"])
     soon("retention by size keeps about 10 of 50", lambda: 38 <= total("start_offset", full) <= 42)
     soon("the newest records", lambda: [m.offset() for m in read(full)] == [*range(total("start_offset", full), 50)])
+    equal("a backfill stays", values(aged), ["old", "old", "old", "new"])
+    sql(f"ALTER TOPIC {aged} SET (retention_ms = 1)")
+    soon("retention by time", lambda: values(aged), ["new"])
 
 
 def external(client: str, name: str) -> None:

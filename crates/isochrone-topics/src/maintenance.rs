@@ -200,7 +200,8 @@ impl Sweeper<'_> {
     }
 }
 
-/// The offset from which retention keeps a log. It keeps whole batches.
+/// The offset from which retention keeps a log. It keeps whole batches. A batch expires when both its records
+/// and its append are old, so a backfill stays as long as any other records.
 pub(crate) fn retained_from(rows: &dyn Rows, log: &Log, config: &Config, now_ms: i64) -> Result<i64> {
     let mut start = log.start;
     if let Some(excess @ 1..) = config.retention_bytes.and_then(|limit| log.bytes.checked_sub(limit))
@@ -211,7 +212,8 @@ pub(crate) fn retained_from(rows: &dyn Rows, log: &Log, config: &Config, now_ms:
         start = kept.map_or(log.end, |entry| entry.batch.base_offset().max(start));
     }
     if let Some(oldest) = config.retention_ms.map(|retention| now_ms.saturating_sub(retention)) {
-        let kept = search(rows, log, start, |entry| entry.highest_timestamp >= oldest)?;
+        let kept =
+            search(rows, log, start, |entry| entry.highest_timestamp.max(millis(entry.appended)) >= oldest)?;
         start = kept.map_or(log.end, |entry| entry.batch.base_offset().max(start));
     }
     Ok(start)

@@ -141,16 +141,39 @@ fn a_restored_log_starts_again_behind_batches_that_no_backup_has() {
     assert_eq!((rows.log().start, rows.log().stable(), rows.log().end, rows.log().bytes), (5, 5, 5, 0));
 }
 
+#[test]
+fn a_backfill_ages_from_its_append() {
+    const DAY_MS: i64 = 86_400_000;
+    let mut rows = Memory::default();
+    for value in [Some(Bytes::new()), None] {
+        rows.produce(Batch::of(&[Record::new(Some("key".into()), value)], NOW_MS - 30 * DAY_MS)).unwrap();
+    }
+    let start = |age_ms| retained_from(&rows, &rows.log(), &config(&[]), NOW_MS + age_ms).unwrap();
+    assert_eq!([0, 7 * DAY_MS, 7 * DAY_MS + 1].map(start), [0, 0, 2]);
+    let lagging =
+        config(&[("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.compaction.lag.ms", "9")]);
+    assert_eq!(
+        [8, 9].map(|age_ms| due(&rows, &rows.log(), &lagging, NOW_MS + age_ms).unwrap()),
+        [None, Some(2)]
+    );
+    for (age_ms, tombstones) in [(9, 1), (DAY_MS, 1), (DAY_MS + 9, 0)] {
+        rows.compact(NOW_MS + age_ms);
+        assert_eq!(rows.committed().len(), tombstones);
+    }
+}
+
 proptest! {
     #[test]
-    fn retention_and_lookups_by_time_find_what_a_scan_finds(ages in vec(0i64..50, 1..40), age_max in 0i64..50, batches_max in 0usize..40) {
+    fn retention_and_lookups_by_time_find_what_a_scan_finds(ages in vec(-50i64..50, 1..40), age_max in -50i64..50, batches_max in 0usize..40) {
         let mut rows = Memory::default();
         ages.iter().for_each(|age| _ = rows.produce(Batch::of(&[Record::default()], NOW_MS - age)).unwrap());
         let (young, bytes) = (ages.iter().position(|age| *age <= age_max), rows.log().bytes as usize / ages.len());
         let page = read(&rows, Read { from: Start::Time { ms: NOW_MS - age_max }, ..Read::page(0, Isolation::Committed) }).unwrap();
         prop_assert_eq!(page.entries.first().map(|entry| entry.batch.base_offset() as usize), young);
-        let config = config(&[("retention.ms", &age_max.to_string()), ("retention.bytes", &(batches_max * bytes).to_string())]);
-        let start = retained_from(&rows, &rows.log(), &config, NOW_MS).unwrap();
+        let config = config(&[("retention.ms", "100"), ("retention.bytes", &(batches_max * bytes).to_string())]);
+        let start = retained_from(&rows, &rows.log(), &config, NOW_MS + 100 - age_max).unwrap();
+        // All were appended at the age 0.
+        let young = if age_max >= 0 { Some(0) } else { young };
         prop_assert_eq!(start as usize, young.unwrap_or(ages.len()).max(ages.len().saturating_sub(batches_max)));
         rows.write(Request::Trim { to: start }).unwrap();
         prop_assert_eq!(rows.log().bytes as usize, (ages.len() - start as usize) * bytes);
