@@ -1,7 +1,7 @@
 //! The calls that create, grow, trim and delete topics. Definitions run as SQL, in a session of the client's role.
 
 use isochrone_syntax::{quote_literal, quoted};
-use isochrone_topics::{Code, Config, Error, PARTITIONS_MAX, Result};
+use isochrone_topics::{Code, Config, Error, PARTITIONS_MAX, Result, Topic};
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
@@ -18,7 +18,6 @@ use crate::configs;
 const TOPIC_ALREADY_EXISTS: Code = Code(36);
 const INVALID_PARTITIONS: Code = Code(37);
 const INVALID_REPLICATION_FACTOR: Code = Code(38);
-const POLICY_VIOLATION: Code = Code(44);
 
 /// Whether clients create a topic by using it, and the partitions of one that is created without a number.
 pub(crate) fn defaults(call: &Call) -> (bool, i32) {
@@ -38,7 +37,7 @@ pub(crate) async fn define(call: &Call, statement: String, only_validates: bool)
             "42P07" => TOPIC_ALREADY_EXISTS,
             "42P01" => Code::UNKNOWN_TOPIC_OR_PARTITION,
             "22023" => Code::INVALID_CONFIG,
-            "2BP01" | "54000" => POLICY_VIOLATION,
+            "2BP01" | "54000" => Code::POLICY_VIOLATION,
             _ => return Error::Store(isochrone_kv::Error::Unavailable(error.message.to_string())),
         };
         code.because(error.message.to_string())
@@ -180,7 +179,9 @@ pub(crate) async fn delete_records(
                     offset @ 0.. => Some(offset),
                     _ => return Err(Code::OFFSET_OUT_OF_RANGE.into()),
                 };
-                call.partition(&topic, asked.partition_index)?.delete_records(before).await
+                let partition = call.partition(&topic, asked.partition_index)?;
+                topic.iter().try_for_each(Topic::check_deletable)?;
+                partition.delete_records(before).await
             }
             .await;
             if let (Ok(topic), Ok(start)) = (&topic, &start) {

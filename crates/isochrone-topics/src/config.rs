@@ -52,6 +52,7 @@ pub const SETTINGS: &[(&str, &str)] = &[
 #[derive(Clone, PartialEq, Debug)]
 pub struct Config {
     pub(crate) compacts: bool,
+    pub(crate) deletes: bool,
     pub(crate) retention_ms: Option<i64>,
     pub(crate) retention_bytes: Option<u64>,
     pub(crate) segment_ms: i64,
@@ -106,6 +107,7 @@ impl Config {
         let lag_min = from("min.compaction.lag.ms", 0)?;
         Ok(Config {
             compacts: policies.contains(&"compact"),
+            deletes: policies.contains(&"delete"),
             retention_ms: retention("retention.ms")?,
             retention_bytes: retention("retention.bytes")?.map(i64::cast_unsigned),
             segment_ms: from("segment.ms", 1)?,

@@ -50,6 +50,7 @@ codes! {
     INVALID_CONFIG = 40, "a setting is not valid";
     INVALID_REQUEST = 42, "the request is not valid";
     UNSUPPORTED_FOR_MESSAGE_FORMAT = 43, "the batch has a format before Kafka 0.11";
+    POLICY_VIOLATION = 44, "a rule of the topic or the cluster forbids this";
     OUT_OF_ORDER_SEQUENCE = 45, "the batch does not follow its producer's last one";
     INVALID_PRODUCER_EPOCH = 47, "the producer has a newer epoch";
     INVALID_TXN_STATE = 48, "the transaction is not in a state for this";

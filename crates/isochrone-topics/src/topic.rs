@@ -63,6 +63,12 @@ impl Topic {
         Ok(())
     }
 
+    /// Refuses to delete the records of a topic that is only compacted, since it holds state.
+    pub fn check_deletable(&self) -> Result<()> {
+        let why = || format!("the cleanup.policy of topic \"{}\" does not include delete", self.name);
+        self.config.deletes.then_some(()).ok_or_else(|| Code::POLICY_VIOLATION.because(why()))
+    }
+
     /// The partition that Java's client gives a key.
     pub fn partition_of(&self, key: &[u8]) -> i32 {
         (murmur2(key) & 0x7fff_ffff) as i32 % self.partitions

@@ -1,7 +1,8 @@
 //! Topics in SQL: their definitions, publishing, reading, consuming, and the changes of tables.
 
 use isochrone_topics::batch::{Batch, Producer};
-use kafka_protocol::messages::{EndTxnRequest, InitProducerIdRequest};
+use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::{DeleteRecordsRequest, EndTxnRequest, InitProducerIdRequest};
 
 use super::{Node, message, produce, record, text};
 use crate::common::Server;
@@ -259,4 +260,20 @@ async fn retention_and_compaction_remove_records_but_keep_offsets() {
     )
     .await;
     check(&sql, "SELECT * FROM isochrone.consume('brief', 'g', 1) => 72000").await;
+}
+
+#[tokio::test]
+async fn records_are_deleted_only_if_the_cleanup_policy_includes_delete() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    let sql = node.server.connect().await;
+    run(&sql, "CREATE TOPIC t; SELECT isochrone.publish('t', 'k', 'v')").await;
+    for (policy, code, left) in [("compact", 44, "1"), ("compact,delete", 0, "0")] {
+        run(&sql, &format!("ALTER TOPIC t SET (cleanup_policy = '{policy}')")).await;
+        let partitions = vec![message!(DeleteRecordsPartition { offset: -1 })];
+        let topics = vec![message!(DeleteRecordsTopic { name: text("t"), partitions: partitions })];
+        let response = node.client().call(message!(DeleteRecordsRequest { topics: topics }));
+        assert_eq!(response.topics[0].partitions[0].error_code, code);
+        assert_eq!(answer(&sql, "SELECT count(*) FROM topics.t").await, left);
+    }
 }
