@@ -57,7 +57,9 @@ pub(crate) async fn damaged_rows(s: &Source<'_>) -> Rows {
     let options =
         TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
     let mut txn = s.context.store.begin(options);
-    let tables: Vec<Arc<TableDescriptor>> = s.names.snapshot.tables().cloned().collect();
+    // Where a table has its rows, a topic has the offsets of groups.
+    let tables: Vec<Arc<TableDescriptor>> =
+        s.names.snapshot.tables().filter(|table| table.topic.is_none()).cloned().collect();
     for table in tables {
         let codec = RowCodec::new(&table)?;
         let mut rest = Some(index_range(table.table_id, 0));
