@@ -532,6 +532,7 @@ pub const BUGS: &[Bug] = &[
         &["TP5"],
     ),
     bug("consume-does-not-take-turns", "SQL moves a group's offsets without locking the group", &["TP5"]),
+    bug("leader-epoch-stays", "a partition gets another broker in the same leader epoch", &["TP6"]),
 ];
 
 thread_local! {

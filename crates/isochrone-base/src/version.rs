@@ -83,8 +83,8 @@ pub const SEQUENCES: u32 = 3;
 /// The catalog has topics, and there are consumer groups and Kafka's transactions.
 pub const TOPICS: u32 = 3;
 
-/// Partitions record when their batches were appended.
-pub const APPEND_TIMES: u32 = 4;
+/// Partitions, their batches and committed offsets have leader epochs.
+pub const LEADER_EPOCHS: u32 = 4;
 /// Consumer groups and transactional ids have grants.
 pub const GROUP_GRANTS: u32 = 4;
 /// etcd's role root is a role of its own, and no superuser.

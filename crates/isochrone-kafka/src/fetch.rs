@@ -35,6 +35,17 @@ fn bytes_of(page: &Page) -> usize {
 /// A partition that a fetch asks for, and what was last read of it.
 type Wanted<'a> = (&'a FetchPartition, Result<(Arc<Partition>, Page)>);
 
+/// A client with another leader epoch hears that first, so that it validates its offset and does not jump.
+async fn read_one(partition: &Partition, asked: &FetchPartition, read: Read) -> Result<Page> {
+    let page = partition.fetch(asked.fetch_offset, read).await;
+    let leader = match &page {
+        Ok(page) => page.log.leader,
+        Err(error) if error.code().is_some() => partition.log().await?.leader,
+        Err(_) => return page,
+    };
+    partition.check_epoch(asked.current_leader_epoch, leader).await.and(page)
+}
+
 /// Reads each partition once, and returns the bytes of all.
 async fn read_all(wanted: &mut [Wanted<'_>], isolation: Isolation, bytes_max: usize) -> usize {
     let mut bytes = 0;
@@ -42,7 +53,7 @@ async fn read_all(wanted: &mut [Wanted<'_>], isolation: Isolation, bytes_max: us
         let Ok((partition, page)) = found else { continue };
         let room = bytes_max.saturating_sub(bytes).min(asked.partition_max_bytes.max(1) as usize);
         let read = Read { bytes_max: room as u32, exceeds: bytes == 0, ..Read::page(0, isolation) };
-        match partition.fetch(asked.fetch_offset, read).await {
+        match read_one(partition, asked, read).await {
             Ok(read) => (bytes, *page) = (bytes + bytes_of(&read), read),
             Err(error) => *found = Err(error),
         }
@@ -132,20 +143,19 @@ pub(crate) async fn fetch(call: &Call, request: FetchRequest) -> std::result::Re
     Ok(message!(FetchResponse { responses: responses.collect() }))
 }
 
-/// An offset and its timestamp, for a time or for one of the numbers that stand for an end of the log.
+/// An offset, its timestamp and its leader epoch, for a time or a number that stands for an end of the log.
 async fn look_up(
     call: &Call,
     topic: &Result<Topic>,
-    partition: i32,
-    wanted: i64,
+    asked: &list_offsets_request::ListOffsetsPartition,
     isolation: Isolation,
-) -> Result<(i64, i64)> {
+) -> Result<(i64, i64, i32)> {
     const LATEST: i64 = -1;
     const EARLIEST: i64 = -2;
     const HIGHEST_TIMESTAMP: i64 = -3;
     const EARLIEST_LOCAL: i64 = -4;
     const LATEST_TIERED: i64 = -5;
-    let partition = call.partition(topic, partition)?;
+    let (partition, wanted) = (call.partition(topic, asked.partition_index)?, asked.timestamp);
     let found = match wanted {
         LATEST => Some((isolation.end(&partition.latest().await?), -1)),
         EARLIEST | EARLIEST_LOCAL => Some((partition.latest().await?.start, -1)),
@@ -154,7 +164,10 @@ async fn look_up(
         0.. => partition.offset_at(wanted, isolation).await?,
         _ => return Err(Code::INVALID_REQUEST.into()),
     };
-    Ok(found.unwrap_or((-1, -1)))
+    partition.check_epoch(asked.current_leader_epoch, partition.log().await?.leader).await?;
+    let Some((offset, timestamp)) = found else { return Ok((-1, -1, -1)) };
+    let epoch = if call.version >= 4 { partition.epoch_at(offset).await? } else { None };
+    Ok((offset, timestamp, epoch.unwrap_or(-1)))
 }
 
 pub(crate) async fn list_offsets(
@@ -165,17 +178,9 @@ pub(crate) async fn list_offsets(
     for asked in request.topics {
         let (topic, mut partitions) = (call.topic(&asked.name, SEE), Vec::new());
         for asked in asked.partitions {
-            let found = look_up(
-                call,
-                &topic,
-                asked.partition_index,
-                asked.timestamp,
-                isolation(request.isolation_level),
-            )
-            .await;
-            let (error_code, (offset, timestamp)) =
-                (call.code(&found, NOT_LEADER), found.unwrap_or((-1, -1)));
-            let leader_epoch = if call.version >= 4 && offset >= 0 { 0 } else { -1 };
+            let found = look_up(call, &topic, &asked, isolation(request.isolation_level)).await;
+            let (error_code, (offset, timestamp, leader_epoch)) =
+                (call.code(&found, NOT_LEADER), found.unwrap_or((-1, -1, -1)));
             partitions.push(message!(ListOffsetsPartitionResponse {
                 partition_index: asked.partition_index,
                 error_code,
@@ -197,9 +202,16 @@ pub(crate) async fn offset_for_epoch(
     for asked in request.topics {
         let (topic, mut partitions) = (call.topic(&asked.topic, SEE), Vec::new());
         for asked in asked.partitions {
-            let log = async { call.partition(&topic, asked.partition)?.latest().await }.await;
+            let found = async {
+                let (partition, epoch) =
+                    (call.partition(&topic, asked.partition)?, asked.leader_epoch.max(0));
+                let log = partition.latest().await?;
+                partition.check_epoch(asked.current_leader_epoch, log.leader).await?;
+                Ok(partition.end_of_epoch(epoch, &log).await?.map(|end| (epoch, end)))
+            }
+            .await;
             let (error_code, (leader_epoch, end_offset)) =
-                (call.code(&log, NOT_LEADER), log.map_or((-1, -1), |log| (0, log.end)));
+                (call.code(&found, NOT_LEADER), found.ok().flatten().unwrap_or((-1, -1)));
             partitions.push(message!(EpochEndOffset {
                 partition: asked.partition,
                 error_code,

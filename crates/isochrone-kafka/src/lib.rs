@@ -8,8 +8,8 @@
 //!     produce, fetch, metadata, groups, offsets, transactions, admin, configs
 //!     service      what the connections of a port share, and its background work
 //!
-//! Any node serves any partition, so no call is refused because a leader has moved. A log is never truncated, so
-//! every partition has the leader epoch 0 for ever.
+//! Any node serves any partition, so a call is refused after a leader has moved only if it names the old
+//! leader epoch.
 //!
 //! How it fails: a request that cannot be read, or has no room in the memory budget, closes its connection, and so
 //! does every request at a node that has lost contact with the cluster. Clients then try another node.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_topics::{Broker, Code, Result};
+use isochrone_topics::{Broker, Code, Leader, Result};
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::metadata_response::{
@@ -31,29 +31,42 @@ fn cluster_id(call: &Call) -> StrBytes {
 }
 
 /// Zones decide where a partition's replicas are, so only the broker that serves it is named.
-fn describe(
-    call: &Call,
-    brokers: &[Broker],
-    table: &TableDescriptor,
-) -> std::result::Result<MetadataResponseTopic, Fatal> {
-    let topic = table.as_topic().ok_or("a relation is no topic")?;
-    call.charge(topic.partitions as usize * PARTITION_BYTES)?;
-    let partition = |partition_index| {
-        let leader_id = call.topics.broker_of(brokers, &topic, partition_index).map_or(BrokerId(-1), id);
-        message!(MetadataResponsePartition {
-            partition_index,
-            leader_id,
-            leader_epoch: 0,
-            replica_nodes: vec![leader_id],
-            isr_nodes: vec![leader_id]
-        })
+fn partition((partition_index, leader): (i32, Option<Leader>)) -> MetadataResponsePartition {
+    let Some(Leader { epoch, broker }) = leader else {
+        // Without an epoch, because some clients would not take the old leader back under the same one.
+        let error_code = LEADER_NOT_AVAILABLE.0;
+        return message!(MetadataResponsePartition { partition_index, error_code, leader_id: BrokerId(-1) });
     };
-    let partitions = (0..topic.partitions).map(partition).collect();
-    Ok(message!(MetadataResponseTopic {
-        name: Some(text(&table.name).into()),
-        topic_id: call.id_of(table),
-        partitions
-    }))
+    let leader_id = BrokerId(broker as i32);
+    message!(MetadataResponsePartition {
+        partition_index,
+        leader_id,
+        leader_epoch: epoch,
+        replica_nodes: vec![leader_id],
+        isr_nodes: vec![leader_id]
+    })
+}
+
+/// A topic to describe, or the answer that says why not.
+type Found = std::result::Result<Arc<TableDescriptor>, Box<MetadataResponseTopic>>;
+
+async fn describe(call: &Call, found: Vec<Found>) -> std::result::Result<MetadataResponse, Fatal> {
+    let topics = Vec::from_iter(found.iter().flatten().filter_map(|table| table.as_topic()));
+    call.charge(topics.iter().map(|topic| topic.partitions as usize * PARTITION_BYTES).sum())?;
+    let brokers = call.brokers().await?;
+    let mut leaders = call.topics.leaders(&brokers, &topics).await.into_iter();
+    let described = found.into_iter().map(|found| match found {
+        Ok(table) => {
+            let numbers = 0..table.topic.as_ref().map_or(0, |topic| topic.partitions);
+            message!(MetadataResponseTopic {
+                name: Some(text(&table.name).into()),
+                topic_id: call.id_of(&table),
+                partitions: numbers.zip(leaders.by_ref()).map(partition).collect()
+            })
+        }
+        Err(refusal) => *refusal,
+    });
+    Ok(response(call, &brokers, described.collect()))
 }
 
 /// `created` counts the topics of the request.
@@ -78,11 +91,11 @@ pub(crate) async fn metadata(
     call: &Call,
     request: MetadataRequest,
 ) -> std::result::Result<MetadataResponse, Fatal> {
-    let (brokers, mut topics, mut created) = (call.brokers().await?, Vec::new(), 0);
+    let (mut topics, mut created) = (Vec::new(), 0);
     let creates = request.allow_auto_topic_creation && admin::defaults(call).0;
     let Some(asked) = request.topics.filter(|asked| call.version > 0 || !asked.is_empty()) else {
-        let all = call.all_tables(SEE).into_iter().map(|table| describe(call, &brokers, table));
-        return Ok(response(call, &brokers, all.collect::<std::result::Result<_, _>>()?));
+        let all = call.all_tables(SEE).into_iter().cloned().map(Ok).collect();
+        return describe(call, all).await;
     };
     let mut seen = BTreeSet::new();
     for asked in asked.into_iter().filter(|asked| seen.insert((asked.name.clone(), asked.topic_id))) {
@@ -95,18 +108,18 @@ pub(crate) async fn metadata(
             };
         }
         topics.push(match &found {
-            Ok(table) => describe(call, &brokers, table)?,
+            Ok(table) => Ok(table.clone()),
             Err(_) => {
                 let name = asked.name.or((call.version < 12).then(TopicName::default));
-                message!(MetadataResponseTopic {
+                Err(Box::new(message!(MetadataResponseTopic {
                     name,
                     topic_id: asked.topic_id,
                     error_code: call.code(&found, LEADER_NOT_AVAILABLE)
-                })
+                })))
             }
         });
     }
-    Ok(response(call, &brokers, topics))
+    describe(call, topics).await
 }
 
 /// Any node takes the calls of a controller.

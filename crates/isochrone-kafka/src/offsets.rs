@@ -1,5 +1,6 @@
 //! The calls that commit, read and delete the offsets of groups. Any node takes them.
 
+use isochrone_base::version;
 use isochrone_topics::batch::Producer;
 use isochrone_topics::offsets::{self, METADATA_BYTES_MAX, Offset, PartitionId};
 use isochrone_topics::transactions::Session;
@@ -23,16 +24,18 @@ use crate::groups::identity;
 const UNSTABLE_OFFSET_COMMIT: Code = Code(88);
 
 fn checked(
+    call: &Call,
     topic: &Result<Topic>,
     partition: i32,
-    next: i64,
+    (next, epoch): (i64, i32),
     metadata: &Option<StrBytes>,
 ) -> Result<(PartitionId, Offset)> {
     let (id, metadata) = (partition_id(topic, partition)?, metadata.as_ref().map(owned).unwrap_or_default());
     if metadata.len() > METADATA_BYTES_MAX {
         Err(Code::OFFSET_METADATA_TOO_LARGE.into())
     } else {
-        Ok((id, Offset { next, metadata }))
+        let has_epoch = epoch >= 0 && call.service.db.store().has_version(version::LEADER_EPOCHS);
+        Ok((id, Offset { next, metadata, leader_epoch: has_epoch.then_some(epoch) }))
     }
 }
 
@@ -42,11 +45,10 @@ macro_rules! commit_all {
         let mut all = Vec::new();
         for asked in &$request.topics {
             let topic = $call.topic(&asked.name, READ);
-            all.extend(
-                asked.partitions.iter().map(|of| {
-                    checked(&topic, of.partition_index, of.committed_offset, &of.committed_metadata)
-                }),
-            );
+            all.extend(asked.partitions.iter().map(|of| {
+                let position = (of.committed_offset, of.committed_leader_epoch);
+                checked($call, &topic, of.partition_index, position, &of.committed_metadata)
+            }));
         }
         let $valid = &Vec::from_iter(all.iter().flatten().cloned());
         let committed = if $valid.is_empty() { 0 } else { $commit };
@@ -163,6 +165,7 @@ macro_rules! fetched {
                 message!($partition {
                     partition_index: index,
                     committed_offset: offset.next,
+                    committed_leader_epoch: offset.leader_epoch.unwrap_or(-1),
                     metadata: Some(text(offset.metadata)),
                     error_code: code
                 })

@@ -185,9 +185,9 @@ fn set<const N: usize>(bytes: &mut [u8], at: usize, field: [u8; N]) {
 }
 
 /// Gives the bytes of a batch their place. The checksum does not cover it.
-pub(crate) fn set_base_offset(batch: &mut [u8], offset: i64) {
+pub(crate) fn set_place(batch: &mut [u8], offset: i64, leader_epoch: i32) {
     set(batch, 0, offset.to_be_bytes());
-    set(batch, LEADER_EPOCH, 0i32.to_be_bytes());
+    set(batch, LEADER_EPOCH, leader_epoch.to_be_bytes());
 }
 
 fn sealed(mut bytes: Vec<u8>) -> Batch {
@@ -336,6 +336,11 @@ impl Batch {
     /// The offset of the first record that it had.
     pub fn base_offset(&self) -> i64 {
         i64::from_be_bytes(self.field(0))
+    }
+
+    /// The leader epoch in which it was appended.
+    pub fn leader_epoch(&self) -> i32 {
+        i32::from_be_bytes(self.field(LEADER_EPOCH))
     }
 
     /// How many offsets it takes.

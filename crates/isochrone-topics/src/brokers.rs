@@ -1,9 +1,8 @@
-//! The nodes that have a Kafka port, and which of them clients are sent to.
+//! The nodes that have a Kafka port, and which of them coordinates the groups.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use isochrone_base::NodeId;
 use isochrone_base::sync::lock;
 use isochrone_kv::Lock;
 
@@ -11,7 +10,6 @@ use crate::error::Result;
 use crate::rows::{self, BROKER, GROUP, transact};
 use crate::service::Topics;
 use crate::stored::{Stored, stored_struct};
-use crate::topic::Topic;
 
 /// The list is read again when it is older, in nanoseconds.
 const FRESH_NS: u64 = 1_000_000_000;
@@ -34,12 +32,6 @@ stored_struct!(Broker { node, host, port, database });
 /// The last list, with when it was read.
 #[derive(Default)]
 pub(crate) struct Cache(Mutex<Option<(u64, Arc<[Broker]>)>>);
-
-/// The leader if it has a port. Otherwise every node names the same other broker, which forwards.
-fn choose(brokers: &[Broker], leader: Option<NodeId>, spread: usize) -> Option<&Broker> {
-    let leading = brokers.iter().find(|broker| Some(NodeId(broker.node)) == leader);
-    leading.or_else(|| brokers.get(spread.checked_rem(brokers.len())?))
-}
 
 impl Topics {
     /// Stores where this node serves Kafka's clients, or that it does not.
@@ -82,15 +74,13 @@ impl Topics {
             .collect()
     }
 
-    /// The one of these that the clients of a partition are sent to.
-    pub fn broker_of<'a>(&self, brokers: &'a [Broker], topic: &Topic, partition: i32) -> Option<&'a Broker> {
-        choose(brokers, self.leader(topic, partition), topic.id as usize + partition as usize)
-    }
-
-    /// The one that coordinates the groups of a database, by the last list that was read.
+    /// The one that coordinates the groups of a database, by the last list that was read. It is the leader
+    /// of their shard, or else the first.
     pub fn coordinator(&self, database: u32) -> Option<Broker> {
         let leader = self.sequences().leader(&rows::key(database, GROUP, &[]));
-        choose(&self.known_brokers(database), leader, 0).cloned()
+        let brokers = self.known_brokers(database);
+        let leading = leader.and_then(|leader| brokers.iter().find(|broker| broker.node == leader.0));
+        leading.or(brokers.first()).cloned()
     }
 
     /// Is that this node?

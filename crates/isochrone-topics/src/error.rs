@@ -60,6 +60,8 @@ codes! {
     STORAGE_ERROR = 56, "the disk is nearly full";
     NON_EMPTY_GROUP = 68, "the group has members";
     GROUP_ID_NOT_FOUND = 69, "there is no such group";
+    FENCED_LEADER_EPOCH = 74, "the partition has a newer leader epoch";
+    UNKNOWN_LEADER_EPOCH = 75, "the partition has not reached this leader epoch";
     UNSUPPORTED_COMPRESSION_TYPE = 76, "the compression is unknown";
     MEMBER_ID_REQUIRED = 79, "the member must join again with the id that it was given";
     GROUP_MAX_SIZE_REACHED = 81, "the group is too large";

@@ -18,6 +18,8 @@
 //!        committed one. A transaction's decision, markers and offsets commit together.
 //!   TP5  An offset is committed only by a member of the group's stored generation, or while it has no members.
 //!        SQL transactions that move a group's offsets take turns.
+//!   TP6  A leader epoch of a partition has one broker. The epoch never falls, and neither do those of the
+//!        batches from one to the next.
 //!
 //! How it fails: without a leader, a write ends with an unknown outcome, and an idempotent producer repeats it.
 #![forbid(unsafe_code)]
@@ -32,6 +34,7 @@ mod cursor;
 mod error;
 pub mod groups;
 mod inbox;
+mod leaders;
 mod log;
 mod maintenance;
 pub mod metrics;
@@ -47,7 +50,7 @@ pub use brokers::Broker;
 pub use config::{BATCH_BYTES_MAX, Config, SETTINGS};
 pub use cursor::Cursor;
 pub use error::{Code, Error, Result};
-pub use log::{Aborted, ChangePosition, Entry, Isolation, Log, Page, Read, Start};
+pub use log::{Aborted, ChangePosition, Entry, Isolation, Leader, Log, Page, Read, Start};
 pub use maintenance::Directory;
 pub use partition::{Appended, Partition, Producing};
 pub use rows::Caller;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use isochrone_base::codec::Reader;
 use isochrone_base::{Key, bank, keyspace, ordered};
 use isochrone_kv::{KvTxn, Lock};
 
@@ -9,7 +10,7 @@ use crate::error::{Code, Result};
 use crate::groups::{Group, Identity, check_name};
 use crate::rows::{self, Caller, GROUP, transact};
 use crate::service::Topics;
-use crate::stored::{Stored, stored_struct};
+use crate::stored::{Decoded, Stored};
 use crate::topic::Topic;
 
 /// Longest metadata of an offset.
@@ -25,9 +26,48 @@ pub struct Offset {
     pub next: i64,
     /// What its client has said beside it.
     pub metadata: String,
+    /// That of the last record read, if the client has named it. It needs cluster version 4.
+    pub leader_epoch: Option<i32>,
 }
 
-stored_struct!(Offset { next, metadata });
+/// As a whole row, which ends before the epoch if there is none.
+impl Stored for Offset {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.next.put(out);
+        self.metadata.put(out);
+        self.leader_epoch.iter().for_each(|epoch| epoch.put(out));
+    }
+
+    fn take(r: &mut Reader) -> Decoded<Offset> {
+        let (next, metadata) = Stored::take(r)?;
+        Ok(Offset { next, metadata, leader_epoch: (r.remaining() > 0).then(|| i32::take(r)).transpose()? })
+    }
+}
+
+/// Offsets that wait for their transaction's end.
+#[derive(Default, PartialEq, Debug)]
+pub(crate) struct Pending(pub BTreeMap<PartitionId, Offset>);
+
+/// As a whole row. The epochs follow the list, if there are any.
+impl Stored for Pending {
+    fn put(&self, out: &mut Vec<u8>) {
+        Vec::from_iter(self.0.iter().map(|(id, offset)| (*id, (offset.next, offset.metadata.clone()))))
+            .put(out);
+        if self.0.values().any(|offset| offset.leader_epoch.is_some()) {
+            self.0.values().for_each(|offset| offset.leader_epoch.put(out));
+        }
+    }
+
+    fn take(r: &mut Reader) -> Decoded<Pending> {
+        let (listed, mut all): (Vec<_>, _) = (Stored::take(r)?, BTreeMap::new());
+        let has_epochs = r.remaining() > 0;
+        for (id, (next, metadata)) in listed {
+            let leader_epoch = if has_epochs { Stored::take(r)? } else { None };
+            all.insert(id, Offset { next, metadata, leader_epoch });
+        }
+        Ok(Pending(all))
+    }
+}
 
 fn prefix(topic: u32, group: &str) -> Key {
     let mut key = keyspace::index_prefix(topic, 0);
@@ -139,5 +179,22 @@ impl Topics {
         }
         // A lock may be lost with its leader, but a write is validated.
         Ok(txn.put(key, Some(stored.encode()))?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offsets_without_a_leader_epoch_have_the_bytes_of_version_3() {
+        let offset = |leader_epoch| Offset { next: 1, metadata: "m".into(), leader_epoch };
+        let pending = |epoch| Pending([((7, 0), offset(None)), ((7, 1), offset(epoch))].into());
+        assert_eq!(offset(None).encode()[..], [2, 1, b'm']);
+        assert_eq!(pending(None).encode()[..], [2, 7, 0, 2, 1, b'm', 7, 2, 2, 1, b'm']);
+        for epoch in [None, Some(0), Some(9)] {
+            assert_eq!(Offset::decode(offset(epoch).encode()).unwrap(), offset(epoch));
+            assert_eq!(Pending::decode(pending(epoch).encode()).unwrap(), pending(epoch));
+        }
     }
 }

@@ -23,7 +23,7 @@ use crate::topic::Topic;
 use crate::transactions::creation_ms;
 
 /// Reads only the state of a log.
-const STATE: Read = Read {
+pub(crate) const STATE: Read = Read {
     from: Start::Offset { offset: 0 },
     isolation: Isolation::Uncommitted,
     bytes_max: 0,
@@ -84,7 +84,8 @@ impl Partition {
     /// The store must have sequences.
     pub(crate) fn open(key: &[u8], store: &Arc<dyn KvStore>, env: &Env) -> Arc<Partition> {
         let clock = store.clone();
-        let (machine, query) = (LogMachine::new(Arc::new(move || clock.now())), Box::new(log::answer_query));
+        let (machine, query) =
+            (LogMachine::new(store.node(), Arc::new(move || clock.now())), Box::new(log::answer_query));
         let (sequence, run) = Sequence::open(key, Mode::OnDemand, store.clone(), env.clone(), machine, query)
             .expect("topics are opened only on a store with sequences");
         let (key, store, env, task) = (key.to_vec(), store.clone(), env.clone(), tokio::spawn(run));

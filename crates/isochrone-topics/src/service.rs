@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::sync::lock;
-use isochrone_base::{Bytes, Key, NodeId, keyspace};
+use isochrone_base::{Bytes, Key, keyspace};
 use isochrone_env::Env;
 use isochrone_kv::sequence::{Handler, Sequences};
 use isochrone_kv::{BoxFuture, KvStore};
@@ -64,11 +64,6 @@ impl Topics {
         let partition = Partition::open(key, &self.store, &self.env);
         open.insert(key.to_vec(), (partition.clone(), now));
         partition
-    }
-
-    /// The node that leads a partition, as far as this one knows.
-    pub fn leader(&self, topic: &Topic, partition: i32) -> Option<NodeId> {
-        self.sequences().leader(&topic.key(partition).ok()?)
     }
 
     pub(crate) fn leads(&self, key: &[u8]) -> bool {

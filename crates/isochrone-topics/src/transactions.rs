@@ -16,7 +16,7 @@ use crate::error::{Code, Result};
 use crate::groups::{Identity, check_name};
 use crate::inbox::Letter;
 use crate::log::{OpenTransaction, millis};
-use crate::offsets::{self, Offset, PartitionId};
+use crate::offsets::{self, Offset, PartitionId, Pending};
 use crate::rows::{self, Caller, NAME_BYTES_MAX, PENDING_OFFSETS, TRANSACTION, transact};
 use crate::service::Topics;
 use crate::stored::{Stored, stored_struct};
@@ -66,9 +66,6 @@ stored_struct!(Transaction {
     has_committed,
     used_ms
 });
-
-/// Offsets that wait for their transaction's end.
-type Pending = Vec<(PartitionId, Offset)>;
 
 /// A transactional producer, as its calls name it.
 #[derive(Clone, Copy)]
@@ -175,7 +172,7 @@ impl<'a> Locked<'a> {
             for group in std::mem::take(&mut self.row.groups) {
                 let key = pending_key(self.name.0, &group, &self.name.1);
                 let pending: Pending = rows::get(self.txn, &key, Lock::None).await?.unwrap_or_default();
-                for (partition, offset) in pending.iter().filter(|_| commits) {
+                for (partition, offset) in pending.0.iter().filter(|_| commits) {
                     offsets::put(self.txn, &group, *partition, Some(offset))?;
                 }
                 self.txn.put(key, None)?;
@@ -295,13 +292,12 @@ impl Topics {
             locked.add_group(&member.group)?;
             offsets::check_member(locked.txn, session.caller, member, true).await?;
             let key = pending_key(session.caller.database, &member.group, session.id);
-            let earlier: Pending = rows::get(locked.txn, &key, Lock::None).await?.unwrap_or_default();
-            let all =
-                std::collections::BTreeMap::from_iter(earlier.into_iter().chain(offsets.iter().cloned()));
-            if all.len() > PARTS_MAX {
+            let mut all: Pending = rows::get(locked.txn, &key, Lock::None).await?.unwrap_or_default();
+            all.0.extend(offsets.iter().cloned());
+            if all.0.len() > PARTS_MAX {
                 return Err(too_large());
             }
-            locked.txn.put(key, Some(Pending::from_iter(all).encode()))?;
+            locked.txn.put(key, Some(all.encode()))?;
             locked.store()
         })
         .map(drop)
@@ -349,7 +345,7 @@ impl Topics {
         for (id, pending) in rows::scan::<Pending>(&mut *self.reader(), &prefix).await? {
             // No partition watches a transaction that has only offsets.
             self.abort_if_expired(database, &String::from_utf8_lossy(&id)).await?;
-            unstable.extend(pending.into_iter().map(|(partition, _)| partition));
+            unstable.extend(pending.0.into_keys());
         }
         Ok(unstable)
     }

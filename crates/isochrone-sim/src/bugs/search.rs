@@ -93,6 +93,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("consume-does-not-take-turns", Scenario::Topics),
     ("inbox-cursor-not-checked", Scenario::Topics),
     ("inbox-in-key-order", Scenario::Topics),
+    ("leader-epoch-stays", Scenario::Topics),
     ("offset-commit-ignores-generation", Scenario::Topics),
     ("repeated-produce-appended-again", Scenario::Topics),
     ("sequence-gap-accepted", Scenario::Topics),

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::{Bytes, KeyRange, Timestamp, bank};
+use isochrone_base::{Bytes, KeyRange, NodeId, Timestamp, bank};
 use isochrone_kv::Error;
 use isochrone_sequencer::{Draft, Machine};
 
 use super::producers::ProducerState;
 use super::{
-    ABORTED, Aborted, Answer, BATCH, Entry, Item, Log, OPEN, OpenTransaction, PRODUCER, PRODUCER_KEPT_MS,
-    Request, Rewrite, STATE, entries, get, key, millis, open_transactions, scan,
+    ABORTED, Aborted, Answer, BATCH, Entry, Item, Leader, Log, OPEN, OpenTransaction, PRODUCER,
+    PRODUCER_KEPT_MS, Request, Rewrite, STATE, entries, get, key, millis, open_transactions, scan,
 };
-use crate::batch::{Batch, Producer, set_base_offset};
+use crate::batch::{Batch, Producer, set_place};
 use crate::error::Code;
 use crate::stored::Stored;
 
@@ -29,6 +29,7 @@ const EXPIRY_PAUSE_MS: i64 = 600_000;
 const IDLE: Duration = Duration::from_secs(3_600);
 
 pub(crate) struct LogMachine {
+    node: NodeId,
     clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
     log: Log,
     /// What the rows say.
@@ -36,8 +37,8 @@ pub(crate) struct LogMachine {
 }
 
 impl LogMachine {
-    pub(crate) fn new(clock: Arc<dyn Fn() -> Timestamp + Send + Sync>) -> LogMachine {
-        LogMachine { clock, log: Log::default(), logged: Log::default() }
+    pub(crate) fn new(node: NodeId, clock: Arc<dyn Fn() -> Timestamp + Send + Sync>) -> LogMachine {
+        LogMachine { node, clock, log: Log::default(), logged: Log::default() }
     }
 }
 
@@ -50,7 +51,10 @@ impl Machine for LogMachine {
 
     fn evaluate(&mut self, draft: &mut Draft, request: Bytes, _: Duration) -> Result<Option<Bytes>, Error> {
         let outcome = match Request::decode(request) {
-            Ok(request) => Writer { draft, log: &mut self.log, now: (self.clock)() }.evaluate(request)?,
+            Ok(request) => {
+                let (node, now) = (self.node, (self.clock)());
+                Writer { draft, log: &mut self.log, node, now }.evaluate(request)?
+            }
             Err(_) => Err(Code::INVALID_REQUEST),
         };
         let answer: Answer = outcome.map(|offset| (offset, self.log.clone()));
@@ -77,6 +81,7 @@ impl Machine for LogMachine {
 struct Writer<'a> {
     draft: &'a mut Draft,
     log: &'a mut Log,
+    node: NodeId,
     now: Timestamp,
 }
 
@@ -107,6 +112,11 @@ impl Writer<'_> {
             }
             Request::Expire {} => self.expire_producers()?,
             Request::Barrier { ts } => self.log.appended = self.log.appended.max(ts),
+            Request::Lead { brokers } => {
+                if let Some(broker) = self.log.leader.best_broker(self.node.0, &brokers) {
+                    self.log.leader = self.log.leader.succeeded_by(broker, millis(self.now));
+                }
+            }
         }
         Ok(Ok(self.log.end))
     }
@@ -122,7 +132,7 @@ impl Writer<'_> {
         Entry { committed, appended, position, highest_timestamp, first_open, cleaned_ms: None, batch }
             .put(&mut row);
         let at = row.len() - bytes;
-        set_base_offset(&mut row[at..], offset);
+        set_place(&mut row[at..], offset, log.leader.epoch);
         log.end += offsets;
         log.position += bytes as u64;
         log.bytes += bytes as u64;
@@ -176,7 +186,15 @@ impl Writer<'_> {
                     self.put_producer(state, producer, None);
                     self.end_transaction(Batch::marker(producer, commits, millis(committed)), committed)?;
                 }
-                Item::Restored { committed, batch } => self.restore(batch, committed)?,
+                Item::Restored { committed, batch } => {
+                    // It keeps its epoch, which restored offsets name. No broker has that epoch here.
+                    let restored = Leader { epoch: batch.leader_epoch(), broker: 0 };
+                    let present = std::mem::replace(&mut self.log.leader, restored);
+                    self.restore(batch, committed)?;
+                    if present.epoch >= restored.epoch {
+                        self.log.leader = present;
+                    }
+                }
                 Item::RestoredStart { offset } => {
                     // An open transaction of the restored log has no name. This item may come again, and late.
                     for open in

@@ -6,6 +6,7 @@
 //!
 //! Each batch carries sums and maxima over all before it, so a binary search by offset finds a time or a size.
 
+mod leader;
 mod machine;
 mod producers;
 mod read;
@@ -18,6 +19,7 @@ use isochrone_base::{Key, KeyRange, Timestamp};
 use isochrone_kv::Error;
 use isochrone_kv::sequence::Rows;
 
+pub use self::leader::Leader;
 pub(crate) use self::machine::LogMachine;
 pub(crate) use self::producers::{OpenTransaction, PRODUCER_KEPT_MS, open_transactions};
 pub use self::read::{Isolation, Page, Read, Start};
@@ -49,6 +51,8 @@ stored_struct!(ChangePosition { lsn, number, is_in_snapshot });
 /// The state of a partition.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Log {
+    /// Where its clients are sent.
+    pub leader: Leader,
     /// Its first offset.
     pub start: i64,
     /// The offset of the next record.
@@ -82,6 +86,7 @@ pub struct Log {
 }
 
 stored_struct!(Log {
+    leader,
     start,
     end,
     bytes,

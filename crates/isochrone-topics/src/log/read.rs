@@ -57,9 +57,19 @@ pub enum Start {
         /// The timestamp.
         ts: Timestamp,
     },
+    /// With the first batch of a later leader epoch than this.
+    AfterEpoch {
+        /// The epoch.
+        epoch: i32,
+    },
 }
 
-stored_enum!(Start { 1 => Offset { offset }, 2 => Time { ms }, 3 => After { ts } });
+stored_enum!(Start {
+    1 => Offset { offset },
+    2 => Time { ms },
+    3 => After { ts },
+    4 => AfterEpoch { epoch },
+});
 
 /// Asks for a [`Page`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -127,6 +137,7 @@ pub(crate) fn read(rows: &dyn Rows, read: Read) -> Result<Page, Error> {
         Start::Offset { offset } => offset,
         Start::Time { ms } => first(&|entry| entry.highest_timestamp >= ms)?,
         Start::After { ts } => first(&|entry| entry.appended > ts)?,
+        Start::AfterEpoch { epoch } => first(&|entry| entry.batch.leader_epoch() > epoch)?,
     };
     if !(log.start..end).contains(&from) {
         return Ok(page);

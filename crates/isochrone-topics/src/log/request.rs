@@ -31,6 +31,8 @@ pub(crate) enum Request {
     Expire {},
     /// Later batches are appended above this timestamp.
     Barrier { ts: Timestamp },
+    /// Names the best of these live brokers, in a new leader epoch if it is another one (TP6).
+    Lead { brokers: Vec<u32> },
 }
 
 stored_enum!(Request {
@@ -43,6 +45,7 @@ stored_enum!(Request {
     7 => Cleaned { upto, tombstones_since_ms },
     8 => Expire {},
     9 => Barrier { ts },
+    10 => Lead { brokers },
 });
 
 /// Something that is committed, and so cannot be refused.

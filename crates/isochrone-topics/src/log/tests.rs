@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::Bytes;
 use isochrone_base::memory::Budget;
+use isochrone_base::{Bytes, NodeId};
 use isochrone_kv::sequence::Scan;
 use isochrone_sequencer::{Draft, Machine};
 use proptest::collection::vec;
@@ -42,7 +42,8 @@ fn config(settings: &[(&str, &str)]) -> Config {
 impl Memory {
     /// With a new machine each time, as after a change of leader.
     fn write(&mut self, request: Request) -> Result<i64, Code> {
-        let mut machine = LogMachine::new(Arc::new(|| Timestamp::from_micros(NOW_MS as u64 * 1_000)));
+        let mut machine =
+            LogMachine::new(NodeId(1), Arc::new(|| Timestamp::from_micros(NOW_MS as u64 * 1_000)));
         let mut draft = Draft::new(Arc::new(self.clone()));
         machine.start(&mut draft, Duration::ZERO).unwrap();
         let answer = machine.evaluate(&mut draft, request.encode(), Duration::ZERO).unwrap().unwrap();
@@ -160,6 +161,28 @@ fn a_backfill_ages_from_its_append() {
         rows.compact(NOW_MS + age_ms);
         assert_eq!(rows.committed().len(), tombstones);
     }
+}
+
+#[test]
+fn tp6_each_new_broker_gets_a_higher_epoch_which_a_restore_keeps() {
+    let (mut rows, mut leaders) = (Memory::default(), Vec::new());
+    // The sequencer runs at node 1.
+    for brokers in [vec![], vec![2, 1], vec![1], vec![2, 3], vec![3, 2], vec![2, 1]] {
+        rows.write(Request::Lead { brokers }).unwrap();
+        rows.produce(Batch::of(&[Record::default()], NOW_MS)).unwrap();
+        leaders.push((rows.log().leader.broker, rows.log().leader.epoch));
+    }
+    let first = 32_774_400;
+    assert_eq!(leaders, [(0, 0), (1, first), (1, first), (2, first + 1), (2, first + 1), (1, first + 2)]);
+    let mut restored = Memory::default();
+    restored.write(Request::Lead { brokers: vec![1] }).unwrap();
+    for Entry { committed, batch, .. } in entries(&rows, 0).map(Result::unwrap) {
+        restored.take(Item::Restored { committed, batch });
+    }
+    let epochs = entries(&restored, 0).map(|entry| entry.unwrap().batch.leader_epoch());
+    assert!(epochs.eq(leaders.iter().map(|(_, epoch)| *epoch)));
+    restored.write(Request::Lead { brokers: vec![1] }).unwrap();
+    assert_eq!(restored.log().leader, Leader { epoch: first + 3, broker: 1 });
 }
 
 proptest! {

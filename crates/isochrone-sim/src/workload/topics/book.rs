@@ -1,7 +1,8 @@
-//! What the clients of topics were told, and what they have read: TP1 to TP5.
+//! What the clients of topics were told, and what they have read: TP1 to TP6.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use isochrone_topics::Leader;
 use isochrone_topics::groups::Identity;
 
 use crate::workload::Counts;
@@ -29,6 +30,8 @@ pub(super) struct Told {
     /// The members that have joined the group, the last one last, and the leader of each generation.
     pub members: Vec<Identity>,
     leaders: BTreeMap<i32, String>,
+    /// The broker of each leader epoch.
+    brokers: BTreeMap<(Place, i32), u32>,
 }
 
 impl Told {
@@ -81,6 +84,18 @@ impl Told {
             )),
             None => Ok(()),
         }
+    }
+
+    /// TP6: a leader epoch has one broker. 0 is that of a cluster whose version has no epochs.
+    pub fn led(&mut self, place: Place, Leader { epoch, broker }: Leader) -> Result<(), Found> {
+        let known = *self.brokers.entry((place, epoch)).or_insert(broker);
+        if epoch > 0 && known != broker {
+            return Err(Found::new(
+                "TP6",
+                format!("{place:?} has brokers {known} and {broker} in epoch {epoch}"),
+            ));
+        }
+        Ok(())
     }
 
     /// The highest generation that a member was told.

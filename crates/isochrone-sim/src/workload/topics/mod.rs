@@ -1,4 +1,4 @@
-//! Clients of topics at all nodes: TP1 to TP5.
+//! Clients of topics at all nodes: TP1 to TP6.
 //!
 //!     producers   idempotent and transactional ones, rival jobs of a change topic, and members of a group
 //!     statements  transactions that publish and consume, and the change topic of their table
@@ -158,6 +158,10 @@ impl Client {
         let read =
             Read { bytes_max: 1 + self.random.below(8_000) as u32, ..Read::page(from, Isolation::Committed) };
         let (page, mut found) = (self.partition(place).await?.fetch(from, read).await?, BTreeMap::new());
+        let epochs = page.entries.iter().map(|entry| entry.batch.leader_epoch());
+        if !epochs.chain([page.log.leader.epoch]).is_sorted() {
+            return Err(Found::new("TP6", format!("the leader epoch of {place:?} falls after {from}")).into());
+        }
         for entry in page.entries.iter().filter(|entry| page.shows(entry)) {
             for placed in entry.batch.records(&mut self.node.env.memory.account())? {
                 let placed = placed?;
@@ -200,11 +204,22 @@ impl Client {
         Ok(all)
     }
 
+    /// As `Metadata` does.
+    async fn find_leaders(&self, name: &'static str) -> Result<(), Stop> {
+        let (topic, brokers) =
+            (self.topic(name).await?, self.topics()?.brokers(self.caller().database).await?);
+        for (number, leader) in (0..).zip(self.topics()?.leaders(&brokers, &[topic]).await) {
+            leader.into_iter().try_for_each(|leader| self.told().led((name, number), leader))?;
+        }
+        Ok(())
+    }
+
     /// Follows a partition for a while, from near its end.
     async fn follow(&self) -> Result<(), Stop> {
         let name =
             [PRODUCED, TRANSACTED, TRANSACTED, RIVALS, PUBLISHED, CHANGES][self.random.below(6) as usize];
         let place = (name, self.some_partition());
+        self.find_leaders(name).await?;
         let mut next =
             (self.partition(place).await?.log().await?.stable() - self.random.below(50) as i64).max(0);
         for _ in 0..10 {
