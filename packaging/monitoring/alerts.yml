@@ -83,6 +83,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A change topic of {{ $labels.job }} is {{ $value | humanizeDuration }} behind its table."
+      - alert: IsochroneChangeEventShortened
+        expr: sum by (job) (increase(isochrone_topic_shortened_events_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "An event of a change topic of {{ $labels.job }} was too large, and lacks values."
       - alert: IsochroneSlotLagging
         expr: min by (job, slot) (isochrone_slot_lag_seconds{slot!~"isochrone_topic_.*"}) > 3600
         for: 5m

@@ -18,6 +18,7 @@ use isochrone_types::{Error, SqlState};
 
 use crate::consumer::with_partitions;
 use crate::debezium::Envelopes;
+use crate::debezium::oversized::{OMITTED, ROWS_BYTES_MAX};
 use crate::event::{Scope, Table, Wanted};
 use crate::journals::{Action, Journals, Record, Transaction};
 use crate::pace::Pace;
@@ -27,8 +28,8 @@ use crate::{Change, Consumer, Event, Op, Reader};
 const BUFFER_BYTES: usize = 1 << 20;
 /// The events of one transaction share batches of about this size.
 const BATCH_BYTES: usize = 256 << 10;
-/// A larger event stops the topic.
-const EVENT_BYTES_MAX: usize = 32 << 20;
+/// Rows are shortened to fit, so only a schema of megabytes makes an event larger. That stops the topic.
+const EVENT_BYTES_MAX: usize = ROWS_BYTES_MAX + (4 << 20);
 /// Between two advances of the slot, in microseconds.
 const CONFIRM_EVERY_US: u64 = 5_000_000;
 
@@ -156,13 +157,15 @@ impl Feed {
     async fn push(&mut self, change: &Change, position: &mut ChangePosition) -> Result<(), Error> {
         for event in self.envelopes.events(change, position.lsn, position.is_in_snapshot)? {
             position.number += 1;
+            if event.headers.iter().any(|(name, _)| name == OMITTED) {
+                isochrone_topics::metrics::report_shortened(&self.topic, position.lsn);
+            }
             let headers = event.headers.iter().map(|(name, value)| (&**name, Some(&value[..])));
             let message =
                 Message::new(event.key.map(Bytes::from), event.value.map(Bytes::from)).with_headers(headers);
             if message.bytes() > EVENT_BYTES_MAX {
                 let message = format!(
-                    "a change of table {} has more than {EVENT_BYTES_MAX} bytes as an event; make that row smaller, \
-                     and create the topic again",
+                    "the schema of table {} is too large for an event; use a topic without schemas",
                     change.table.name()
                 );
                 return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));

@@ -12,6 +12,7 @@
 //! * Generated columns and types that Debezium does not know are not left out.
 //! * The key is the row's primary key, whatever the replica identity is.
 
+pub(crate) mod oversized;
 mod schema;
 mod types;
 
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::ColumnDescriptor;
 use isochrone_types::{Datum, Error, Settings, SqlState};
 
+use self::oversized::{LARGE_BYTES, OMITTED, Row, shorten};
 use self::types::{Kind, Writer, quoted};
 use crate::{Change, Op, Table};
 
@@ -98,46 +100,53 @@ impl Envelopes {
     pub fn events(&mut self, change: &Change, lsn: u64, is_snapshot: bool) -> Result<Vec<Event>, Error> {
         let shape = self.shape(&change.table)?;
         let tail = shape.tail(change, lsn, is_snapshot);
-        let value = |op: char, before: &str, after: &str| {
-            let payload = format!(r#"{{"before":{before},"after":{after},"op":"{op}",{tail}}}"#);
-            Some(wrapped(shape.schemas[1].as_deref(), payload))
+        // Without a body it is a tombstone.
+        let event = |key: Option<&str>, body: Option<(char, [Row<'_>; 2])>, header: Option<(&str, &str)>| {
+            let mut headers =
+                Vec::from_iter(header.map(|(name, key)| (name.to_owned(), key.as_bytes().to_vec())));
+            let value = body.map(|(op, mut rows)| {
+                headers.extend(shorten(&mut rows).map(|columns| (OMITTED.to_owned(), columns.into_bytes())));
+                let [before, after] = rows.map(|row| row.json);
+                let payload = format!(r#"{{"before":{before},"after":{after},"op":"{op}",{tail}}}"#);
+                wrapped(shape.schemas[1].as_deref(), payload)
+            });
+            let route = key.map(|key| key.as_bytes().to_vec());
+            let key =
+                key.filter(|_| shape.has_key).map(|key| wrapped(shape.schemas[0].as_deref(), key.to_owned()));
+            Event { key, value, headers, route }
         };
-        let event = |key: &str, value: Option<Vec<u8>>, header: Option<(&str, &str)>| Event {
-            key: shape.has_key.then(|| wrapped(shape.schemas[0].as_deref(), key.to_owned())),
-            value,
-            headers: Vec::from_iter(header.map(|(name, key)| (name.to_owned(), key.as_bytes().to_vec()))),
-            route: Some(key.as_bytes().to_vec()),
-        };
-        let key_of = |row: &[Datum]| shape.object(&shape.key, row, |_| true);
+        let key_of = |row: &[Datum]| shape.object(&shape.key, row, |_| true).map(|key| key.json);
         let after = |row: &[Datum]| shape.object(&shape.fields, row, |_| true);
 
         Ok(match (change.op, change.old.as_deref(), change.new.as_deref()) {
             (Op::Insert, _, Some(new)) => {
                 let op = if is_snapshot { 'r' } else { 'c' };
-                vec![event(&key_of(new)?, value(op, "null", &after(new)?), None)]
+                vec![event(Some(&key_of(new)?), Some((op, [Row::null(), after(new)?])), None)]
             }
             (Op::Update, Some(old), Some(new)) => {
                 let (old_key, new_key) = (key_of(old)?, key_of(new)?);
                 if old_key == new_key {
-                    let before =
-                        if shape.shows_old(old, new) { shape.before(old)? } else { "null".to_owned() };
-                    vec![event(&new_key, value('u', &before, &after(new)?), None)]
+                    let before = if shape.shows_old(old, new) { shape.before(old)? } else { Row::null() };
+                    vec![event(Some(&new_key), Some(('u', [before, after(new)?])), None)]
                 } else {
                     let to = shape.has_key.then_some(("__debezium.newkey", new_key.as_str()));
                     let from = shape.has_key.then_some(("__debezium.oldkey", old_key.as_str()));
                     vec![
-                        event(&old_key, value('d', &shape.before(old)?, "null"), to),
-                        event(&old_key, None, to),
-                        event(&new_key, value('c', "null", &after(new)?), from),
+                        event(Some(&old_key), Some(('d', [shape.before(old)?, Row::null()])), to),
+                        event(Some(&old_key), None, to),
+                        event(Some(&new_key), Some(('c', [Row::null(), after(new)?])), from),
                     ]
                 }
             }
             (Op::Delete, Some(old), _) => {
                 let key = key_of(old)?;
-                vec![event(&key, value('d', &shape.before(old)?, "null"), None), event(&key, None, None)]
+                vec![
+                    event(Some(&key), Some(('d', [shape.before(old)?, Row::null()])), None),
+                    event(Some(&key), None, None),
+                ]
             }
             (Op::Truncate, ..) => {
-                vec![Event { key: None, value: value('t', "null", "null"), headers: Vec::new(), route: None }]
+                vec![event(None, Some(('t', [Row::null(), Row::null()])), None)]
             }
             (Op::Lost, ..) => {
                 let message = format!("changes of table {} are gone", change.table.name());
@@ -213,21 +222,22 @@ impl Shape {
     }
 
     /// An old row as far as the replica identity shows it, with its key.
-    fn before(&self, old: &[Datum]) -> Result<String, Error> {
-        let Some(identity) = &self.table.identity else { return Ok("null".to_owned()) };
+    fn before(&self, old: &[Datum]) -> Result<Row<'_>, Error> {
+        let Some(identity) = &self.table.identity else { return Ok(Row::null()) };
         self.object(&self.fields, old, |at| identity.contains(&at) || self.key.iter().any(|key| key.at == at))
     }
 
     /// Fields of a row as an object. One that is not shown is null, or if it cannot be, its default or zero.
-    fn object(
+    fn object<'a>(
         &self,
-        fields: &[Field],
+        fields: &'a [Field],
         row: &[Datum],
         is_shown: impl Fn(usize) -> bool,
-    ) -> Result<String, Error> {
-        let mut out = String::from("{");
+    ) -> Result<Row<'a>, Error> {
+        let (mut out, mut large) = (String::from("{"), Vec::new());
         for (n, field) in fields.iter().enumerate() {
             out.extend([if n == 0 { "" } else { "," }, field.name.as_str(), ":"]);
+            let start = out.len();
             if is_shown(field.at) {
                 self.writer.write(&field.kind, &row[field.at], &mut out)?;
             } else if field.is_optional {
@@ -235,9 +245,10 @@ impl Shape {
             } else {
                 out.push_str(field.default.as_deref().unwrap_or(field.kind.zero()));
             }
+            large.extend((out.len() - start >= LARGE_BYTES).then_some((start..out.len(), field)));
         }
         out.push('}');
-        Ok(out)
+        Ok(Row { json: out, large })
     }
 }
 

@@ -279,3 +279,29 @@ async fn records_are_deleted_only_if_the_cleanup_policy_includes_delete() {
         assert_eq!(answer(&sql, "SELECT count(*) FROM topics.t").await, left);
     }
 }
+
+#[tokio::test]
+async fn an_oversized_event_names_the_values_that_it_lacks_and_the_topic_goes_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path());
+    let sql = server.connect().await;
+    // JSON takes six bytes for this character.
+    run(
+        &sql,
+        "CREATE TABLE t (id int PRIMARY KEY, body text, note text); ALTER TABLE t REPLICA IDENTITY FULL
+        INSERT INTO t VALUES (1, repeat(chr(1), 6000000), repeat('n', 5000))
+        CREATE TOPIC c FOR TABLE t
+        UPDATE t SET body = 'small'
+        INSERT INTO t VALUES (2, 'next', '')",
+    )
+    .await;
+    let events = "SELECT new ->> 'body', length(new ->> 'note'), headers ->> '__isochrone.omitted'
+        FROM (SELECT value_text::jsonb -> 'after' AS new, headers FROM topics.c) AS events";
+    let expected = [
+        r#"__debezium_unavailable_value|5000|{"before":[],"after":["body"]}"#,
+        r#"small|5000|{"before":["body"],"after":[]}"#,
+        "next|0|",
+    ];
+    until(&sql, events, &expected.join("\n")).await;
+    assert!(server.http_get("/metrics").1.contains("isochrone_topic_shortened_events_total 2"));
+}
