@@ -59,7 +59,7 @@ pub enum Kind {
     Routine,
     /// A type or domain.
     Type,
-    /// One of [`crate::objects`]. It has no privileges.
+    /// One of [`crate::objects`]. GRANT reaches only consumer groups and transactional ids.
     Object,
     /// A large object. Its grants are kept with it, and not in the catalog.
     LargeObject,
@@ -75,7 +75,7 @@ impl Kind {
             Kind::Database => ["d", "CTc", "Tc"],
             Kind::Routine => ["f", "X", "X"],
             Kind::Type => ["T", "U", "U"],
-            Kind::Object => ["", "", ""],
+            Kind::Object => ["", "U", ""],
             Kind::LargeObject => ["L", "rw", ""],
         }
     }

@@ -26,6 +26,7 @@ pub mod gateways;
 pub mod grants;
 pub mod hierarchy;
 pub mod journal;
+pub mod kafka_resources;
 pub mod large_objects;
 pub mod locks;
 pub mod login;

@@ -1,5 +1,5 @@
-//! The small named objects of a database: operators, casts, statistics objects, collations, and the
-//! dictionaries and configurations of text search.
+//! The small named objects of a database: operators, casts, statistics objects, collations, the
+//! dictionaries and configurations of text search, and [`crate::kafka_resources`].
 //!
 //! They share one descriptor, and so their storage, their lookup, their owners and their dependencies. An
 //! object is told from others of its kind by its schema, its name and its [`Definition::operands`].
@@ -49,6 +49,8 @@ pub enum Definition {
     Configuration(Mapping),
     /// CREATE COLLATION.
     Collation(CollationDefinition),
+    /// A consumer group or a transactional id that is registered.
+    Kafka(isochrone_topics::Resource),
 }
 
 /// An operator. Other objects are given by their oids, where 0 is none.
@@ -108,6 +110,7 @@ impl Definition {
             Definition::Configuration(_) => ObjectKind::TextSearchConfiguration,
             Definition::Collation(_) => ObjectKind::Collation,
             Definition::Statistics(_) => ObjectKind::Statistics,
+            Definition::Kafka(resource) => crate::kafka_resources::kind_of(*resource),
         }
     }
 
@@ -126,7 +129,7 @@ impl Definition {
                 .into_iter()
                 .map(|oid| Address::of(*oid))
                 .collect(),
-            Definition::Collation(_) => Vec::new(),
+            Definition::Collation(_) | Definition::Kafka(_) => Vec::new(),
         };
         let types = self.operands().into_iter().filter_map(Type::from_oid);
         types.map(|ty| Address::of(ty.element().unwrap_or(ty).oid())).chain(own).collect()
@@ -141,7 +144,7 @@ impl Definition {
         }
     }
 
-    /// The oid of the system catalog that lists it.
+    /// The oid of the system catalog that lists it, or 0 if PostgreSQL has none.
     pub fn class(&self) -> u32 {
         match self.kind() {
             ObjectKind::Operator => oids::PG_OPERATOR,
@@ -149,6 +152,7 @@ impl Definition {
             ObjectKind::Collation => oids::PG_COLLATION,
             ObjectKind::TextSearchDictionary => oids::PG_TS_DICT,
             ObjectKind::TextSearchConfiguration => oids::PG_TS_CONFIG,
+            ObjectKind::ConsumerGroup | ObjectKind::TransactionalId => 0,
             _ => oids::PG_STATISTIC_EXT,
         }
     }

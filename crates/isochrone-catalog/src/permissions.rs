@@ -17,7 +17,7 @@ use crate::temporary::is_temporary;
 use crate::{CatalogSnapshot, Names};
 
 /// Tables of the schema `isochrone` that `pg_monitor` may read. The others show keys or values.
-const MONITORED: [&str; 9] = [
+const MONITORED: [&str; 10] = [
     "nodes",
     "replicas",
     "clocks",
@@ -27,6 +27,7 @@ const MONITORED: [&str; 9] = [
     "topic_partitions",
     "consumer_groups",
     "consumer_offsets",
+    "kafka_privileges",
 ];
 
 /// 42501.

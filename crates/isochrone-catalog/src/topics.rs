@@ -6,7 +6,7 @@ use isochrone_base::sync::lock;
 use isochrone_base::version;
 use isochrone_kv::BoxFuture;
 pub use isochrone_syntax::ast::TOPICS as SCHEMA;
-use isochrone_topics::{Caller, Code, Topic, Topics};
+use isochrone_topics::{Code, Topic, Topics};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
@@ -62,7 +62,9 @@ pub fn sql_error(error: isochrone_topics::Error) -> Error {
     let sqlstate = match code {
         Code::OFFSET_OUT_OF_RANGE => isochrone_log::retention::TOO_OLD,
         Code::MESSAGE_TOO_LARGE => SqlState::PROGRAM_LIMIT_EXCEEDED,
-        Code::GROUP_AUTHORIZATION_FAILED => SqlState::INSUFFICIENT_PRIVILEGE,
+        Code::GROUP_AUTHORIZATION_FAILED | Code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => {
+            SqlState::INSUFFICIENT_PRIVILEGE
+        }
         Code::NON_EMPTY_GROUP | Code::PRODUCER_FENCED => SqlState::OBJECT_IN_USE,
         Code::STORAGE_ERROR => SqlState::DISK_FULL,
         _ => return Error::invalid_parameter(why),
@@ -93,12 +95,6 @@ impl CatalogSnapshot {
     pub fn allows_topic(&self, role: u32, topic: &TableDescriptor, letters: &str) -> bool {
         self.schema_oid(SCHEMA).is_some_and(|schema| self.allows(role, schema, Kind::Schema, "U"))
             && self.allows(role, topic.oid, Kind::Table, letters)
-    }
-
-    /// A role, as groups and transactional ids know it.
-    pub fn caller(&self, role: u32) -> Caller {
-        let roles = (!self.roles.is_superuser(role)).then(|| self.effective_roles(role));
-        Caller { database: self.database, role, roles }
     }
 }
 

@@ -101,6 +101,9 @@ async fn alter_object(
         (Named(ObjectKind::LargeObject, _), Owner(role)) => {
             access::large_objects::owner_to(ctx, object, role).await
         }
+        (Named(kind, _), Owner(role)) if access::kafka_resources::covers(*kind) => {
+            access::kafka_resources::owner_to(ctx, object, role).await
+        }
         (_, Owner(role)) => {
             let (oid, kind) = access::resolve(ctx, object)?;
             access::owner_to(ctx, oid, kind, role)
@@ -149,6 +152,9 @@ async fn drop_objects(ctx: &mut DdlContext<'_>, statement: &DropObjects) -> Resu
             }
             ObjectRef::Named(ObjectKind::Publication, name) => {
                 publication::remove(ctx, &name.name, if_exists)?
+            }
+            _ if access::kafka_resources::covers(kind) => {
+                access::kafka_resources::remove(ctx, object, if_exists).await?
             }
             _ if kind.is_defined() => objects::drop_named(ctx, object, statement).await?,
             _ => return Err(Error::unsupported(format!("DROP {kind}"))),

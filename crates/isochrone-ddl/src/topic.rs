@@ -89,7 +89,7 @@ fn write(ctx: &mut DdlContext<'_>, table: TableDescriptor, topic: TopicDescripto
 
 /// Everybody may use it, so that a privilege on a topic is enough. The owner of a schema can drop all that is in
 /// it, so it belongs to the owner of the database, and not to whoever happens to create the first topic.
-async fn create_schema(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
+pub(crate) async fn create_schema(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
     let statement =
         CreateSchema { if_not_exists: false, name: Some(SCHEMA.into()), owner: None, elements: Vec::new() };
     schema::create(ctx, &statement).await?;

@@ -1,11 +1,10 @@
 //! The calls of a group's members, and those that show and delete groups.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use isochrone_topics::groups::{Group, Identity, Join, Joined, Member, State};
-use isochrone_topics::{Code, Result, offsets};
+use isochrone_topics::{Code, Resource, Result, offsets};
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -155,7 +154,7 @@ async fn all(call: &Call) -> Result<BTreeMap<String, Group>> {
             groups.entry(name).or_insert_with(|| Group::new(call.role));
         }
     }
-    groups.retain(|_, group| caller.is(group.owner));
+    groups.retain(|name, group| caller.admit(Resource::Group, name, Some(group.owner)).is_ok());
     Ok(groups)
 }
 
@@ -240,8 +239,7 @@ pub(crate) async fn delete(
     call: &Call,
     request: DeleteGroupsRequest,
 ) -> std::result::Result<DeleteGroupsResponse, Fatal> {
-    let topics =
-        Vec::from_iter(call.all_tables(READ).into_iter().filter_map(|table| table.as_topic()).map(Arc::new));
+    let topics = Vec::from_iter(call.all_tables(READ).into_iter().filter_map(|table| table.as_topic()));
     let mut results = Vec::new();
     for group_id in request.groups_names {
         call.charge(size_of::<DeletableGroupResult>())?;

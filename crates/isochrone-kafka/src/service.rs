@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::database::Database;
+use isochrone_catalog::roles::SUPERUSER;
 use isochrone_kv::BoxFuture;
 use isochrone_net::Security;
 use isochrone_topics::{Broker, Topics, offsets};
@@ -110,7 +111,7 @@ impl Service {
             let coordinates = topics.coordinates(database);
             // The lead may have left and come back between two rounds.
             if coordinates && (!rounds.coordinates || number.is_multiple_of(CLEANING_ROUNDS / 60)) {
-                topics.resume_groups(database).await?;
+                topics.resume_groups(&catalog.caller(SUPERUSER)).await?;
             }
             rounds.coordinates = coordinates;
             if number.is_multiple_of(LAG_ROUNDS) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use isochrone_topics::batch::Producer;
 use isochrone_topics::transactions::{Session, Transaction};
-use isochrone_topics::{Code, Result};
+use isochrone_topics::{Code, Resource, Result};
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
 };
@@ -124,8 +124,8 @@ pub(crate) async fn list(
         Ok(Vec::new())
     };
     let error_code = call.coordinator_code(&found);
-    let is_wanted = |(_, row): &(String, Transaction)| {
-        caller.is(row.owner)
+    let is_wanted = |(id, row): &(String, Transaction)| {
+        caller.admit(Resource::TransactionalId, id, Some(row.owner)).is_ok()
             && (request.state_filters.is_empty()
                 || request.state_filters.iter().any(|wanted| *wanted == *state(row)))
             && (request.producer_id_filters.is_empty()
@@ -153,7 +153,9 @@ pub(crate) async fn describe(
     let (failure, stored) =
         (call.coordinator_code(&stored), BTreeMap::from_iter(stored.into_iter().flatten()));
     for transactional_id in request.transactional_ids {
-        let row = stored.get(transactional_id.as_str()).filter(|row| caller.is(row.owner));
+        let row = stored.get(transactional_id.as_str()).filter(|row| {
+            caller.admit(Resource::TransactionalId, &transactional_id, Some(row.owner)).is_ok()
+        });
         call.charge(512 + row.map_or(0, |row| 128 * row.partitions.len()))?;
         let Some(row) = row else {
             let error_code = if failure == 0 { TRANSACTIONAL_ID_NOT_FOUND } else { failure };

@@ -180,7 +180,7 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
         add((PG_TYPE, e.oid, 0), (PG_NAMESPACE, e.schema, 0), "n");
         add((PG_TYPE, e.oid + 1, 0), (PG_TYPE, e.oid, 0), "i");
     }
-    for object in catalog.objects.all() {
+    for object in catalog.objects.all().filter(|object| object.definition.class() != 0) {
         let (this, uses) = ((object.definition.class(), object.oid, 0), object.definition.uses());
         if object.schema != 0 {
             add(this, (PG_NAMESPACE, object.schema, 0), "n");

@@ -44,8 +44,8 @@ fn of_database(catalog: &CatalogSnapshot) -> BTreeSet<(Address, u32, &'static st
     for policy in catalog.tables().flat_map(|table| &table.row_security.policies) {
         out.extend(policy.roles.iter().map(|role| ((PG_POLICY, policy.oid, 0), *role, "r")));
     }
-    // Nothing is listed as depending on a built-in role.
-    out.retain(|(_, role, _)| *role >= FIRST_USER_OID);
+    // Nothing is listed as depending on a built-in role, and nothing that no system catalog has.
+    out.retain(|((class, ..), role, _)| *class != 0 && *role >= FIRST_USER_OID);
     out
 }
 

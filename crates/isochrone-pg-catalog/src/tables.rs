@@ -260,6 +260,11 @@ const OWN_TABLES: &[(&str, &str, MakeRows)] = &[
         "group_name text, topic text, partition int4, next_offset int8, end_offset int8, lag int8",
         later!(crate::topics::offsets),
     ),
+    (
+        "kafka_privileges",
+        "kind text, name text, owner name, privileges _text",
+        later!(crate::topics::privileges),
+    ),
 ];
 
 /// The query of a view, or of a part of views.

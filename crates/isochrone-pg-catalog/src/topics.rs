@@ -6,7 +6,7 @@ use std::collections::btree_map::Entry;
 use isochrone_base::keyspace::{partition_key, table_range};
 use isochrone_catalog::topics::sql_error;
 use isochrone_topics::groups::State;
-use isochrone_topics::{Log, Topic};
+use isochrone_topics::{Log, Resource, Topic};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Type};
 
@@ -65,7 +65,8 @@ pub(crate) async fn groups(s: &Source<'_>) -> Rows {
     let Ok(topics) = s.names.db.topics() else { return Ok(Vec::new()) };
     let rows = topics.groups(s.names.snapshot.database).await.map_err(sql_error)?.into_iter().map(
         |(name, group)| {
-            let (owner, state) = (s.names.role_name(group.owner), State::of(&group).name());
+            let owner = s.names.snapshot.resource_owner(Resource::Group, &name, Some(group.owner));
+            let (owner, state) = (owner.and_then(|owner| s.names.role_name(owner)), State::of(&group).name());
             let (protocol, members) = (group.protocol.replace('\0', ""), group.members.len() as i32);
             vec![
                 name.datum(),
@@ -78,6 +79,20 @@ pub(crate) async fn groups(s: &Source<'_>) -> Rows {
         },
     );
     Ok(rows.collect())
+}
+
+pub(crate) async fn privileges(s: &Source<'_>) -> Rows {
+    let Ok(topics) = s.names.db.topics() else { return Ok(Vec::new()) };
+    let (catalog, mut rows) = (&s.names.snapshot, Vec::new());
+    for resource in Resource::ALL {
+        for (name, owner) in catalog.resource_owners(&mut *topics.reader(), resource).await? {
+            let oid = catalog.resource_oid(resource, &name);
+            let acl = oid.and_then(|oid| catalog.shown_acl(oid, 0, s.names.alias.as_deref()));
+            let (name, owner) = (name.replace('\0', ""), s.names.role_name(owner));
+            rows.push(vec![resource.noun().datum(), name.datum(), owner.datum(), acl.unwrap_or(Datum::Null)]);
+        }
+    }
+    Ok(rows)
 }
 
 pub(crate) async fn offsets(s: &Source<'_>) -> Rows {

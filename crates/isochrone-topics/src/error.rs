@@ -45,7 +45,7 @@ codes! {
     UNKNOWN_MEMBER_ID = 25, "the group has no such member";
     INVALID_SESSION_TIMEOUT = 26, "the session's timeout is out of range";
     REBALANCE_IN_PROGRESS = 27, "the group is rebalancing";
-    GROUP_AUTHORIZATION_FAILED = 30, "the group belongs to another role";
+    GROUP_AUTHORIZATION_FAILED = 30, "the role may not use the group";
     INVALID_TIMESTAMP = 32, "a timestamp lies too far ahead";
     INVALID_CONFIG = 40, "a setting is not valid";
     INVALID_REQUEST = 42, "the request is not valid";
@@ -56,7 +56,7 @@ codes! {
     INVALID_TXN_STATE = 48, "the transaction is not in a state for this";
     INVALID_PRODUCER_ID_MAPPING = 49, "the transactional id has another producer id";
     INVALID_TRANSACTION_TIMEOUT = 50, "the transaction's timeout is out of range";
-    TRANSACTIONAL_ID_AUTHORIZATION_FAILED = 53, "the transactional id belongs to another role";
+    TRANSACTIONAL_ID_AUTHORIZATION_FAILED = 53, "the role may not use the transactional id";
     STORAGE_ERROR = 56, "the disk is nearly full";
     NON_EMPTY_GROUP = 68, "the group has members";
     GROUP_ID_NOT_FOUND = 69, "there is no such group";

@@ -24,6 +24,7 @@
 //! How it fails: without a leader, a write ends with an unknown outcome, and an idempotent producer repeats it.
 #![forbid(unsafe_code)]
 
+mod access;
 pub mod backup;
 pub mod batch;
 mod brokers;
@@ -46,6 +47,7 @@ mod stored;
 mod topic;
 pub mod transactions;
 
+pub use access::{Authority, Caller, Resource};
 pub use brokers::Broker;
 pub use config::{BATCH_BYTES_MAX, Config, SETTINGS};
 pub use cursor::Cursor;
@@ -53,6 +55,5 @@ pub use error::{Code, Error, Result};
 pub use log::{Aborted, ChangePosition, Entry, Isolation, Leader, Log, Page, Read, Start};
 pub use maintenance::Directory;
 pub use partition::{Appended, Partition, Producing};
-pub use rows::Caller;
 pub use service::Topics;
 pub use topic::{PARTITIONS_MAX, Topic, check_name};

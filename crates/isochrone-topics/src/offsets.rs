@@ -6,9 +6,10 @@ use isochrone_base::codec::Reader;
 use isochrone_base::{Key, bank, keyspace, ordered};
 use isochrone_kv::{KvTxn, Lock};
 
+use crate::access::{Caller, Resource};
 use crate::error::{Code, Result};
 use crate::groups::{Group, Identity, check_name};
-use crate::rows::{self, Caller, GROUP, transact};
+use crate::rows::{self, GROUP, transact};
 use crate::service::Topics;
 use crate::stored::{Decoded, Stored};
 use crate::topic::Topic;
@@ -114,11 +115,15 @@ pub(crate) async fn check_member(
     is_trusted: bool,
 ) -> Result<()> {
     let key = rows::key(caller.database, GROUP, check_name(&member.group)?.as_bytes());
-    let Some(group) = rows::get::<Group>(txn, &key, Lock::None).await? else {
-        txn.put(key, Some(Group::new(caller.role).encode()))?;
+    let stored = rows::get::<Group>(txn, &key, Lock::None).await?;
+    let owner = caller.admit(Resource::Group, &member.group, stored.as_ref().map(|group| group.owner))?;
+    let Some(group) = stored else {
+        txn.put(key, Some(Group::new(owner).encode()))?;
         return if member.generation < 0 { Ok(()) } else { Err(Code::ILLEGAL_GENERATION.into()) };
     };
-    group.check_owner(caller)?;
+    if group.owner != owner {
+        txn.put(key, Some(Group { owner, ..group.clone() }.encode()))?;
+    }
     if member.generation < 0 && (group.members.is_empty() || is_trusted && member.id.is_empty())
         || bank::has("offset-commit-ignores-generation")
     {
@@ -167,8 +172,9 @@ impl Topics {
             return Ok(());
         }
         let stored = txn.get_newest(&key, Lock::Exclusive).await?;
-        let stored = stored.map(Group::decode).transpose()?.unwrap_or_else(|| Group::new(caller.role));
-        stored.check_owner(caller)?;
+        let stored = stored.map(Group::decode).transpose()?;
+        let owner = caller.admit(Resource::Group, group, stored.as_ref().map(|group| group.owner))?;
+        let stored = Group { owner, ..stored.unwrap_or_default() };
         // Without a broker nobody removes the members that have gone.
         if !stored.members.is_empty() && !self.brokers(caller.database).await?.is_empty() {
             return Err(Code::NON_EMPTY_GROUP.because(format!("group \"{group}\" has members")));

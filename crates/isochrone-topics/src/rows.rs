@@ -1,6 +1,5 @@
-//! The ordinary rows of groups, transactional ids and brokers: their keys, their owners, and transactions on them.
+//! The ordinary rows of groups, transactional ids and brokers: their keys, and transactions on them.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};
@@ -23,24 +22,6 @@ pub(crate) const GROUP: u8 = b'g';
 pub(crate) const PENDING_OFFSETS: u8 = b'p';
 pub(crate) const TRANSACTION: u8 = b't';
 
-/// Who asks for a group or a transactional id.
-#[derive(Clone, Debug)]
-pub struct Caller {
-    /// The oid of the database that these belong to.
-    pub database: u32,
-    /// The role that owns what it creates.
-    pub role: u32,
-    /// The roles whose privileges it has. `None`: it is a superuser.
-    pub roles: Option<BTreeSet<u32>>,
-}
-
-impl Caller {
-    /// May it act as this owner?
-    pub fn is(&self, owner: u32) -> bool {
-        self.roles.as_ref().is_none_or(|roles| roles.contains(&owner))
-    }
-}
-
 pub(crate) fn key(database: u32, kind: u8, name: &[u8]) -> Key {
     [&keyspace::index_prefix(keyspace::COORDINATION, database)[..], &[kind], name].concat()
 }
@@ -51,11 +32,20 @@ pub(crate) async fn get<T: Stored>(txn: &mut dyn KvTxn, key: &[u8], lock: Lock) 
 
 /// The newest rows whose keys begin like this, each with the rest of its key. The read is not validated.
 pub(crate) async fn scan<T: Stored>(txn: &mut dyn KvTxn, prefix: &[u8]) -> Result<Vec<(Bytes, T)>> {
+    scan_with(txn, prefix, |row| Ok(T::decode(row)?)).await
+}
+
+/// The same, with what a function takes from each row.
+pub(crate) async fn scan_with<T>(
+    txn: &mut dyn KvTxn,
+    prefix: &[u8],
+    take: impl Fn(Bytes) -> Result<T>,
+) -> Result<Vec<(Bytes, T)>> {
     let (mut rest, mut rows) = (Some(KeyRange::prefix(prefix)), Vec::new());
     while let Some(range) = rest {
         let (page, _) = txn.peek_scan_newest(&range, PAGE).await?;
         for (key, value) in page.rows {
-            rows.push((key.slice(prefix.len()..), T::decode(value)?));
+            rows.push((key.slice(prefix.len()..), take(value)?));
         }
         rest = page.rest;
     }

@@ -11,13 +11,14 @@ use futures_util::stream::FuturesUnordered;
 use isochrone_base::{Key, Timestamp, keyspace, ordered};
 use isochrone_kv::{KvTxn, Lock};
 
+use crate::access::{Caller, Resource};
 use crate::batch::Producer;
 use crate::error::{Code, Result};
 use crate::groups::{Identity, check_name};
 use crate::inbox::Letter;
 use crate::log::{OpenTransaction, millis};
 use crate::offsets::{self, Offset, PartitionId, Pending};
-use crate::rows::{self, Caller, NAME_BYTES_MAX, PENDING_OFFSETS, TRANSACTION, transact};
+use crate::rows::{self, PENDING_OFFSETS, TRANSACTION, transact};
 use crate::service::Topics;
 use crate::stored::{Stored, stored_struct};
 
@@ -37,7 +38,7 @@ pub(crate) fn creation_ms(producer_id: i64) -> i64 {
 /// The row of a transactional id.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Transaction {
-    /// The role that may use it.
+    /// Its owner, unless the catalog has another.
     pub owner: u32,
     /// Its producer.
     pub producer: Producer,
@@ -105,11 +106,7 @@ struct Locked<'a> {
 impl<'a> Locked<'a> {
     /// A new row has the timeout 0.
     async fn new(topics: &'a Topics, txn: &'a mut dyn KvTxn, database: u32, id: &str) -> Result<Locked<'a>> {
-        if !(1..=NAME_BYTES_MAX).contains(&id.len()) {
-            return Err(
-                Code::INVALID_REQUEST.because(format!("a transactional id has 1 to {NAME_BYTES_MAX} bytes"))
-            );
-        }
+        Resource::TransactionalId.check_name(id)?;
         let row = rows::get(txn, &rows::key(database, TRANSACTION, id.as_bytes()), Lock::Exclusive).await?;
         Ok(Locked {
             topics,
@@ -127,15 +124,21 @@ impl<'a> Locked<'a> {
         session: Session<'_>,
         may_repeat: bool,
     ) -> Result<Locked<'a>> {
-        let locked = Locked::new(topics, txn, session.caller.database, session.id).await?;
-        let Transaction { owner, producer, previous, timeout_ms, .. } = locked.row;
+        let mut locked = Locked::new(topics, txn, session.caller.database, session.id).await?;
+        locked.admit(session.caller)?;
+        let Transaction { producer, previous, timeout_ms, .. } = locked.row;
         match session.producer {
             _ if timeout_ms == 0 => Err(Code::INVALID_PRODUCER_ID_MAPPING.into()),
-            _ if !session.caller.is(owner) => Err(Code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.into()),
             given if given == producer || may_repeat && Some(given) == previous => Ok(locked),
             given if given.id == producer.id => Err(Code::PRODUCER_FENCED.into()),
             _ => Err(Code::INVALID_PRODUCER_ID_MAPPING.into()),
         }
+    }
+
+    fn admit(&mut self, caller: &Caller) -> Result<()> {
+        let stored = (self.row.timeout_ms != 0).then_some(self.row.owner);
+        self.row.owner = caller.admit(Resource::TransactionalId, &self.name.1, stored)?;
+        Ok(())
     }
 
     fn store(mut self) -> Result<Transaction> {
@@ -227,10 +230,9 @@ impl Topics {
         }
         let (row, committed) = transact!(self, |txn| async {
             let mut locked = Locked::new(self, txn, caller.database, id).await?;
+            locked.admit(caller)?;
             if locked.row.timeout_ms == 0 {
-                (locked.row.owner, locked.row.producer) = (caller.role, self.new_producer());
-            } else if !caller.is(locked.row.owner) {
-                return Err(Code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.into());
+                locked.row.producer = self.new_producer();
             } else if known.is_none_or(|known| known == locked.row.producer) {
                 locked.end(false, true).await?;
                 (locked.row.previous, locked.row.has_committed) = (known, None);
@@ -243,7 +245,7 @@ impl Topics {
         self.await_inboxes(&row.partitions, committed).await.map(|()| row.producer)
     }
 
-    /// Checks that the caller owns the transactional id, and that the producer has it.
+    /// Checks that the caller may use the transactional id, and that the producer has it.
     pub async fn check_session(&self, session: Session<'_>) -> Result<()> {
         transact!(self, |txn| async { Locked::of(self, txn, session, false).await.map(drop) }).map(drop)
     }
@@ -324,6 +326,11 @@ impl Topics {
         })?;
         count(if commits { "commit" } else { "abort" });
         self.await_inboxes(&row.partitions, committed).await.map(|()| row.producer)
+    }
+
+    /// Aborts the open transaction of an id whose row the caller is about to delete.
+    pub(crate) async fn abort_in(&self, txn: &mut dyn KvTxn, database: u32, id: &str) -> Result<()> {
+        Locked::new(self, txn, database, id).await?.end(false, true).await
     }
 
     pub(crate) async fn abort_if_expired(&self, database: u32, id: &str) -> Result<()> {

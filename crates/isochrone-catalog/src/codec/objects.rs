@@ -2,6 +2,7 @@
 
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
 use isochrone_syntax::ast::{CastMethod, CastUse};
+use isochrone_topics::Resource;
 
 use super::collations;
 use super::records::{get_choice, get_flags, get_ids, get_list, put_choice, put_flags, put_ids, put_list};
@@ -15,6 +16,9 @@ pub(super) const OBJECT: u8 = 130;
 const OPERATOR: u8 = 130;
 const CAST: u8 = 131;
 const STATISTICS: u8 = 132;
+/// These two need cluster version [`isochrone_base::version::GROUP_GRANTS`].
+const CONSUMER_GROUP: u8 = 133;
+const TRANSACTIONAL_ID: u8 = 134;
 
 /// By their stored numbers.
 const CAST_USES: [CastUse; 3] = [CastUse::Explicit, CastUse::Assignment, CastUse::Implicit];
@@ -32,6 +36,8 @@ pub fn encode_object(object: &SchemaObject) -> Vec<u8> {
         Definition::Dictionary(dictionary) => text_search::put_dictionary(&mut out, dictionary),
         Definition::Configuration(mapping) => text_search::put_configuration(&mut out, mapping),
         Definition::Statistics(statistics) => put_statistics(&mut out, statistics),
+        Definition::Kafka(Resource::Group) => out.push(CONSUMER_GROUP),
+        Definition::Kafka(Resource::TransactionalId) => out.push(TRANSACTIONAL_ID),
     }
     out
 }
@@ -45,6 +51,8 @@ pub(super) fn get_object(r: &mut Reader) -> Result<SchemaObject, DecodeError> {
         text_search::DICTIONARY => Definition::Dictionary(text_search::get_dictionary(r)?),
         text_search::CONFIGURATION => Definition::Configuration(text_search::get_configuration(r)?),
         STATISTICS => Definition::Statistics(get_statistics(r)?),
+        CONSUMER_GROUP => Definition::Kafka(Resource::Group),
+        TRANSACTIONAL_ID => Definition::Kafka(Resource::TransactionalId),
         _ => return Err(DecodeError::Invalid("kind of object")),
     };
     Ok(SchemaObject { oid, schema, name, definition })

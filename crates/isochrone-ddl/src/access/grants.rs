@@ -118,6 +118,9 @@ pub(super) async fn grant(
         GrantObjects::Named(targets) if targets.iter().any(|t| t.kind() == ObjectKind::LargeObject) => {
             return super::large_objects::grant(ctx, grant, &roles, targets).await;
         }
+        GrantObjects::Named(targets) if targets.iter().any(|t| super::kafka_resources::covers(t.kind())) => {
+            return super::kafka_resources::grant(ctx, grant, &roles, targets).await;
+        }
         GrantObjects::Named(targets) => {
             let checked = |target| match resolve(ctx, target)? {
                 found @ (..FIRST_USER_OID, Kind::Routine) => {

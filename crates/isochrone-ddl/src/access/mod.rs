@@ -7,6 +7,7 @@
 mod built_in;
 mod checks;
 mod grants;
+pub(crate) mod kafka_resources;
 pub(crate) mod large_objects;
 pub mod policies;
 mod roles;
@@ -38,6 +39,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, statement: &Access) -> Result<
                 match ctx.role(role) {
                     Ok(oid) => {
                         roles::remove(ctx, oid)?;
+                        kafka_resources::check_unused(ctx, oid).await?;
                         large_objects::check_unused(ctx, oid).await?
                     }
                     Err(missing) => ctx.skip_if(*if_exists, missing)?,
@@ -60,6 +62,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, statement: &Access) -> Result<
         Access::Reassign(from, to) => {
             for from in from {
                 let (from, to) = (ctx.require_privileges_of(from)?, ctx.require_privileges_of(to)?);
+                kafka_resources::disown(ctx, from, Some(to)).await?;
                 grants::reassign(ctx, from, to)?;
                 large_objects::disown(ctx, from, Some(to)).await?;
             }
@@ -70,6 +73,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, statement: &Access) -> Result<
                 roles.iter().map(|role| ctx.require_privileges_of(role)).collect::<Result<Vec<_>, _>>()?;
             for role in &roles {
                 policies::forget_role(ctx, *role).await?;
+                kafka_resources::disown(ctx, *role, None).await?;
                 large_objects::disown(ctx, *role, None).await?;
             }
             grants::drop_owned(ctx, &roles, *cascade).await

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use super::row::{Group, Identity, Member};
 use crate::error::{Code, Result};
-use crate::rows::{Caller, NAME_BYTES_MAX};
+use crate::rows::NAME_BYTES_MAX;
 
 const MEMBERS_MAX: usize = 5_000;
 /// Of all members, with their subscriptions and assignments.
@@ -158,12 +158,23 @@ impl Membership {
         self.sessions.is_empty()
     }
 
-    pub fn handle(&mut self, caller: &Caller, call: Call, now: Duration) {
+    /// `None`: the group does not exist yet.
+    pub fn owner(&self) -> Option<u32> {
+        self.exists.then_some(self.group.owner)
+    }
+
+    /// Its row has got this owner from somebody else.
+    pub fn set_owner(&mut self, owner: u32) {
+        (self.exists, self.group.owner) = (true, owner);
+    }
+
+    /// `admitted` is what [`crate::Caller::admit`] has said.
+    pub fn handle(&mut self, admitted: Result<u32>, call: Call, now: Duration) {
         self.now = now;
-        if !self.exists {
-            self.group.owner = caller.role;
+        if let (Ok(owner), Call::Join(..)) = (&admitted, &call) {
+            self.group.owner = *owner;
         }
-        let allowed = self.group.check_owner(caller);
+        let allowed = admitted.map(drop);
         match call {
             Call::Join(join, reply) => match allowed.and_then(|()| self.join(join)) {
                 Ok(joined) if joined.generation.is_none() && self.group.find(&joined.id, None).is_ok() => {

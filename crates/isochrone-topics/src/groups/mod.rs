@@ -22,9 +22,9 @@ use self::membership::{Call, Membership, Reply};
 pub use self::membership::{Join, Joined, State};
 pub(crate) use self::row::check_name;
 pub use self::row::{Group, Identity, Member};
+use crate::access::{Caller, Resource};
 use crate::error::{Code, Result};
-use crate::offsets;
-use crate::rows::{self, Caller, GROUP, transact};
+use crate::rows::{self, GROUP, transact};
 use crate::service::Topics;
 use crate::stored::Stored;
 use crate::topic::Topic;
@@ -33,7 +33,7 @@ use crate::topic::Topic;
 const LOADED_MAX: usize = 10_000;
 /// Calls that wait for one group; one more is refused.
 const CALLS_MAX: usize = 16_384;
-/// How often a group looks whether its node still coordinates it.
+/// How often a group looks whether its node still coordinates it, and whether it has another owner.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The groups that this node runs, by the keys of their rows.
@@ -61,7 +61,7 @@ impl Topics {
             let mut loaded = lock(&self.groups.0);
             if !loaded.contains_key(&key) && loaded.len() < LOADED_MAX {
                 let (calls, arrived) = mpsc::channel(CALLS_MAX);
-                tokio::spawn(self.clone().run_group(caller.database, key.clone(), arrived));
+                tokio::spawn(self.clone().run_group(caller.database, group.to_owned(), arrived));
                 loaded.insert(key.clone(), calls);
             }
             let call = (caller.clone(), call(reply));
@@ -72,8 +72,14 @@ impl Topics {
         replied.await.unwrap_or_else(|_| Err(Code::COORDINATOR_NOT_AVAILABLE.into()))
     }
 
-    async fn run_group(self: Arc<Self>, database: u32, key: Key, mut calls: mpsc::Receiver<(Caller, Call)>) {
-        if let Err(error) = self.serve_group(database, &key, &mut calls).await {
+    async fn run_group(
+        self: Arc<Self>,
+        database: u32,
+        name: String,
+        mut calls: mpsc::Receiver<(Caller, Call)>,
+    ) {
+        let key = rows::key(database, GROUP, name.as_bytes());
+        if let Err(error) = self.serve_group(database, &name, &key, &mut calls).await {
             tracing::debug!(%error, "a group will be read again");
             lock(&self.groups.0).remove(&key);
         }
@@ -83,11 +89,14 @@ impl Topics {
     async fn serve_group(
         &self,
         database: u32,
+        name: &str,
         key: &[u8],
         calls: &mut mpsc::Receiver<(Caller, Call)>,
     ) -> Result<()> {
         let stored = rows::get(&mut *self.reader(), key, Lock::None).await?;
         let mut group = Membership::new(stored, self.env.random.next_u64(), self.monotonic());
+        // The owner that the row had, and when it was read. SQL changes it without the coordinator.
+        let (mut stored_owner, mut read_at) = (group.owner(), self.monotonic());
         loop {
             let wait = group.next_deadline().saturating_sub(self.monotonic()).min(CHECK_EVERY);
             // Heartbeats that have waited for a slow write come before the timeouts.
@@ -99,12 +108,25 @@ impl Topics {
             if !self.coordinates(database) {
                 return Err(Code::NOT_COORDINATOR.into());
             }
-            call.into_iter().for_each(|(caller, call)| group.handle(&caller, call, self.monotonic()));
+            if let Some((caller, call)) = call {
+                let is_routine = matches!(call, Call::Heartbeat(..) | Call::Sync(..)) || !calls.is_empty();
+                let is_admitted = caller.admit(Resource::Group, name, group.owner()).is_ok();
+                if !is_routine || !is_admitted || self.monotonic() >= read_at + CHECK_EVERY {
+                    let owner = self.owner_of_group(key).await?;
+                    if owner != stored_owner {
+                        group.set_owner(owner.ok_or(Code::GROUP_ID_NOT_FOUND)?);
+                    }
+                    (stored_owner, read_at) = (owner, self.monotonic());
+                }
+                group.handle(caller.admit(Resource::Group, name, group.owner()), call, self.monotonic());
+            }
             if calls.is_empty() {
                 group.expire(self.monotonic());
             }
             if let Some(row) = group.take_change() {
-                self.store_group(key, row).await?;
+                let owner = self.store_group(key, row, stored_owner).await?;
+                group.set_owner(owner);
+                stored_owner = Some(owner);
             }
             group.send_replies();
             // An empty group is not kept, because SQL and the commits of offsets also write its row.
@@ -116,16 +138,23 @@ impl Topics {
         }
     }
 
-    async fn store_group(&self, key: &[u8], new: &Group) -> Result<()> {
+    async fn owner_of_group(&self, key: &[u8]) -> Result<Option<u32>> {
+        Ok(rows::get::<Group>(&mut *self.reader(), key, Lock::None).await?.map(|group| group.owner))
+    }
+
+    /// An owner that the row has got since `read_owner` stays. Returns the owner that is stored.
+    async fn store_group(&self, key: &[u8], new: &Group, read_owner: Option<u32>) -> Result<u32> {
         transact!(self, |txn| async {
             let old =
                 rows::get::<Group>(txn, key, Lock::Exclusive).await?.unwrap_or_else(|| Group::new(new.owner));
-            if (old.version + 1, old.owner) != (new.version, new.owner) {
+            if old.version + 1 != new.version || read_owner.is_none() && old.owner != new.owner {
                 return Err(Code::NOT_COORDINATOR.into());
             }
-            Ok(txn.put(key.to_vec(), Some(new.encode()))?)
+            let owner = if read_owner == Some(old.owner) { new.owner } else { old.owner };
+            txn.put(key.to_vec(), Some(Group { owner, ..new.clone() }.encode()))?;
+            Ok(owner)
         })
-        .map(drop)
+        .map(|(owner, _)| owner)
     }
 
     /// Adds a member to a group, or renews it, and waits for the generation that has it.
@@ -171,37 +200,33 @@ impl Topics {
             .collect())
     }
 
-    /// Refuses a group that belongs to another role.
+    /// Refuses a group that the caller may not use.
     pub async fn check_group(&self, caller: &Caller, group: &str) -> Result<()> {
         let key = rows::key(caller.database, GROUP, check_name(group)?.as_bytes());
-        let stored: Option<Group> = rows::get(&mut *self.reader(), &key, Lock::None).await?;
-        stored.map_or(Ok(()), |stored| stored.check_owner(caller))
+        caller.admit(Resource::Group, group, self.owner_of_group(&key).await?).map(drop)
     }
 
     /// At a new coordinator: runs the groups that have members, so that the sessions of those that are gone end.
-    pub async fn resume_groups(self: &Arc<Self>, database: u32) -> Result<()> {
-        let caller = Caller { database, role: 0, roles: None };
+    pub async fn resume_groups(self: &Arc<Self>, superuser: &Caller) -> Result<()> {
         for (name, _) in
-            self.groups(database).await?.into_iter().filter(|(_, group)| !group.members.is_empty())
+            self.groups(superuser.database).await?.into_iter().filter(|(_, group)| !group.members.is_empty())
         {
-            self.describe_group(&caller, &name).await?;
+            self.describe_group(superuser, &name).await?;
         }
         Ok(())
     }
 
-    /// Deletes a group that has no members, with its offsets in these topics.
-    pub async fn delete_group(&self, caller: &Caller, group: &str, topics: &[Arc<Topic>]) -> Result<()> {
-        let key = rows::key(caller.database, GROUP, check_name(group)?.as_bytes());
+    /// Deletes a group that has no members, with its offsets in these topics. Only its owner may.
+    pub async fn delete_group(&self, caller: &Caller, group: &str, topics: &[Topic]) -> Result<()> {
         transact!(self, |txn| async {
-            let mut exists = txn.get(&key, Lock::Exclusive).await?.is_some();
-            self.take_group(txn, caller, group).await?;
-            for topic in topics {
-                for partition in offsets::of_group(txn, topic, group).await?.into_keys() {
-                    offsets::put(txn, group, (topic.id, partition), None)?;
-                    exists = true;
-                }
+            let stored = Resource::Group.lock(txn, caller.database, group).await?;
+            if !caller.authority.acts_as(caller.role, caller.admit(Resource::Group, group, stored)?) {
+                let why = format!("must be owner of consumer group {group:?}");
+                return Err(Code::GROUP_AUTHORIZATION_FAILED.because(why));
             }
-            if exists { Ok(txn.put(key.clone(), None)?) } else { Err(Code::GROUP_ID_NOT_FOUND.into()) }
+            self.take_group(txn, caller, group).await?;
+            let had_offsets = self.remove(txn, caller.database, Resource::Group, group, topics).await?;
+            if stored.is_some() || had_offsets { Ok(()) } else { Err(Code::GROUP_ID_NOT_FOUND.into()) }
         })
         .map(drop)
     }

@@ -3,7 +3,7 @@
 use isochrone_base::Bytes;
 
 use crate::error::{Code, Result};
-use crate::rows::{Caller, NAME_BYTES_MAX};
+use crate::rows::NAME_BYTES_MAX;
 use crate::stored::stored_struct;
 
 /// A member of a group.
@@ -60,8 +60,8 @@ pub struct Identity {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Group {
     /// Rises with each write of a coordinator.
-    pub(super) version: u64,
-    /// The role that may use it.
+    pub(crate) version: u64,
+    /// Its owner, unless the catalog has another.
     pub owner: u32,
     /// Rises with each rebalance.
     pub generation: i32,
@@ -91,10 +91,6 @@ impl Group {
     /// One without members.
     pub fn new(owner: u32) -> Group {
         Group { owner, ..Group::default() }
-    }
-
-    pub(crate) fn check_owner(&self, caller: &Caller) -> Result<()> {
-        if caller.is(self.owner) { Ok(()) } else { Err(Code::GROUP_AUTHORIZATION_FAILED.into()) }
     }
 
     /// The place of the member with this id, which must still have the instance id that it names.

@@ -24,7 +24,7 @@ impl Play {
 
     fn call<T>(&mut self, call: impl FnOnce(Reply<T>) -> Call) -> Receiver<Result<T>> {
         let (reply, replied) = oneshot::channel();
-        self.group.handle(&Caller { database: 1, role: 1, roles: Some([1].into()) }, call(reply), self.now);
+        self.group.handle(Ok(1), call(reply), self.now);
         self.pass(0);
         replied
     }

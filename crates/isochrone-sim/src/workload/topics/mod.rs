@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use isochrone_base::sync::lock;
+use isochrone_catalog::roles::SUPERUSER;
 use isochrone_catalog::topics::{background_tasks, sql_error};
 use isochrone_env::SplitMix64;
 use isochrone_topics::{Broker, Caller, Isolation, Partition, Read, Topic, Topics};
@@ -106,7 +107,7 @@ impl Client {
     }
 
     fn caller(&self) -> Caller {
-        Caller { database: self.node.database.database().catalog().current().database, role: 10, roles: None }
+        self.node.database.database().catalog().current().caller(SUPERUSER)
     }
 
     fn some_partition(&self) -> i32 {

@@ -12,6 +12,8 @@ pub enum ObjectKind {
     Sequence,
     /// A relation of the schema [`TOPICS`].
     Topic,
+    ConsumerGroup,
+    TransactionalId,
     Type,
     Domain,
     Function,
@@ -64,6 +66,8 @@ impl ObjectKind {
             Self::Index => "index",
             Self::Sequence => "sequence",
             Self::Topic => "topic",
+            Self::ConsumerGroup => "consumer group",
+            Self::TransactionalId => "transactional id",
             Self::Type => "type",
             Self::Domain => "domain",
             Self::Function => "function",

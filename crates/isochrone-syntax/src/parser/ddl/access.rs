@@ -238,6 +238,8 @@ impl Parser<'_> {
                 Type,
                 LargeObject,
                 Topic,
+                ConsumerGroup,
+                TransactionalId,
             ]),
             false => None,
         };

@@ -30,7 +30,7 @@ impl Parser<'_> {
             Routine,
         ])
         .or_else(|| self.kind_among(&[Schema, Database, Extension, Publication, Trigger, Policy]))
-        .or_else(|| self.kind_among(&[Aggregate, LargeObject, Topic]))
+        .or_else(|| self.kind_among(&[Aggregate, LargeObject, Topic, ConsumerGroup, TransactionalId]))
         .or_else(|| self.kind_among(&ObjectKind::DEFINED))
         .ok_or_else(|| self.unexpected())
     }
@@ -48,6 +48,10 @@ impl Parser<'_> {
                 ObjectRef::Part(if of_domain { DomainConstraint } else { kind }, self.qualified()?, name)
             }
             Topic => ObjectRef::Named(kind, self.topic_name()?),
+            ConsumerGroup | TransactionalId => ObjectRef::Named(
+                kind,
+                Name::bare(if self.is_string() { self.string()? } else { self.word()? }),
+            ),
             Aggregate => ObjectRef::Routine(kind, self.aggregate_signature()?),
             Operator => self.operator_signature()?,
             Cast => ObjectRef::Typed(kind, Name::default(), Box::new(self.cast_signature()?.map(Some))),

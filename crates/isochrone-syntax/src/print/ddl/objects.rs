@@ -21,6 +21,9 @@ impl Display for ObjectRef {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
         match self {
             Self::Named(ObjectKind::LargeObject, oid) => f.write_str(&oid.name),
+            Self::Named(ObjectKind::ConsumerGroup | ObjectKind::TransactionalId, name) => {
+                f.write_str(&quote_literal(&name.name))
+            }
             Self::Named(_, name) => path(name).fmt(f),
             Self::Part(ObjectKind::Column, of, name) => write!(f, "{}.{}", path(of), quote_ident(name)),
             Self::Part(ObjectKind::DomainConstraint, of, name) => {

@@ -1,0 +1,89 @@
+//! The owners of consumer groups and transactional ids, and the privileges on them.
+//!
+//! Clients make up such names freely, so the first use writes only a row that names its role. GRANT and
+//! OWNER TO *register* a name: it becomes an object of the schema `topics`, whose grants alone then count.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use isochrone_kv::KvTxn;
+use isochrone_syntax::ast::ObjectKind;
+use isochrone_topics::{Authority, Caller, Resource};
+use isochrone_types::Error;
+
+use crate::CatalogSnapshot;
+use crate::grants::Kind;
+use crate::objects::Definition;
+use crate::topics::{SCHEMA, sql_error};
+
+/// What statements call it.
+pub fn kind_of(resource: Resource) -> ObjectKind {
+    match resource {
+        Resource::Group => ObjectKind::ConsumerGroup,
+        Resource::TransactionalId => ObjectKind::TransactionalId,
+    }
+}
+
+/// The inverse.
+pub fn resource_of(kind: ObjectKind) -> Option<Resource> {
+    Resource::ALL.into_iter().find(|resource| kind_of(*resource) == kind)
+}
+
+impl CatalogSnapshot {
+    /// A role, as groups and transactional ids know it.
+    pub fn caller(self: &Arc<Self>, role: u32) -> Caller {
+        Caller { database: self.database, role, authority: self.clone() }
+    }
+
+    /// The oid of a name that is registered.
+    pub fn resource_oid(&self, resource: Resource, name: &str) -> Option<u32> {
+        self.objects.named(kind_of(resource), name).next().map(|object| object.oid)
+    }
+
+    /// The owner of a name, given the one in its row. Earlier releases have left rows of dropped roles.
+    pub fn resource_owner(&self, resource: Resource, name: &str, stored: Option<u32>) -> Option<u32> {
+        let registered = self.resource_oid(resource, name).map(|oid| self.owner(oid));
+        registered.or(stored.filter(|owner| self.roles.0.contains_key(owner)))
+    }
+
+    /// All names that are used or registered, with their owners, which may have been dropped.
+    pub async fn resource_owners(
+        &self,
+        txn: &mut dyn KvTxn,
+        resource: Resource,
+    ) -> Result<BTreeMap<String, u32>, Error> {
+        let stored = resource.stored_owners(txn, self.database).await.map_err(sql_error)?;
+        let mut owners = BTreeMap::from_iter(stored);
+        for object in self.objects.all().filter(|object| object.definition == Definition::Kafka(resource)) {
+            owners.insert(object.name.clone(), self.owner(object.oid));
+        }
+        Ok(owners)
+    }
+
+    /// May a role take a name that has no owner? It needs a topic for it, or the right to create one.
+    fn may_claim(&self, role: u32, resource: Resource) -> bool {
+        let creates = match self.schema_oid(SCHEMA) {
+            Some(schema) => self.allows(role, schema, Kind::Schema, "C"),
+            None => self.allows(role, self.database, Kind::Database, "C"),
+        };
+        let letter = if resource == Resource::Group { "r" } else { "a" };
+        creates || self.topics().any(|topic| self.allows_topic(role, topic, letter))
+    }
+}
+
+impl Authority for CatalogSnapshot {
+    fn admit(&self, role: u32, resource: Resource, name: &str, stored: Option<u32>) -> Option<u32> {
+        if let Some(oid) = self.resource_oid(resource, name) {
+            return self.allows(role, oid, Kind::Object, "U").then(|| self.owner(oid));
+        }
+        match stored {
+            Some(owner) if self.acts_as(role, owner) => Some(owner),
+            Some(owner) if self.roles.0.contains_key(&owner) => None,
+            _ => self.may_claim(role, resource).then_some(role),
+        }
+    }
+
+    fn acts_as(&self, role: u32, owner: u32) -> bool {
+        self.roles.is_superuser(role) || self.effective_roles(role).contains(&owner)
+    }
+}
