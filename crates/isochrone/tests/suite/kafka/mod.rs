@@ -2,6 +2,7 @@
 
 mod access;
 mod backups;
+mod epochs;
 pub mod probes;
 mod sql;
 mod versions;
