@@ -6,7 +6,7 @@ mod history;
 mod http_trust;
 mod locks;
 mod nodes;
-mod ports;
+pub mod ports;
 mod privileges;
 mod shadowing;
 

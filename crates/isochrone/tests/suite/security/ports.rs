@@ -48,7 +48,7 @@ const AFTER: &str = "DROP TABLE gone; ALTER TABLE narrowed DROP card
     GRANT SELECT ON ids, whole TO reader; RESET ROLE";
 
 /// An address whose connections reach `target` with the certificate of a role.
-async fn tunnel(certs: &Path, role: &str, port: Port, target: SocketAddr) -> SocketAddr {
+pub async fn tunnel(certs: &Path, role: &str, port: Port, target: SocketAddr) -> SocketAddr {
     let stem = certs.join(format!("{role}{}", target.port()));
     isochrone_net::certs::issue_client(certs, role, 1, &stem).unwrap();
     let own = [stem.with_extension("crt"), stem.with_extension("key")];
