@@ -79,7 +79,7 @@ impl<'a> Journal<'a> {
         let table = rows.table();
         let needs_old = old_key != new[0]
             || table.has_row_id()
-|| table.primary.sort_keys.is_some()
+            || table.primary.sort_keys.is_some()
             // It may be published with the identity and the filters of an ancestor.
             || table.partition_of().is_some()
             || table.replication.identity != Identity::Default

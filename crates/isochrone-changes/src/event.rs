@@ -6,7 +6,7 @@ use isochrone_base::{ShardId, Timestamp, changes as raw};
 use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::publication::Identity;
-use isochrone_catalog::rows::RowCodec;
+use isochrone_catalog::rows::{RowCodec, key_loses};
 use isochrone_catalog::{CatalogSnapshot, Names, SessionView, store};
 use isochrone_jobs::state;
 use isochrone_log::retention;
@@ -125,6 +125,16 @@ impl Change {
         shown.iter().for_each(|at| row[*at] = old[*at].clone());
         Some(row)
     }
+}
+
+/// Whether two values differ at all. Equal ones, such as 1.0 and 1.00, may be different keys to a consumer.
+pub(crate) fn differ(old: &Datum, new: &Datum) -> bool {
+    let stored = |value| {
+        let mut bytes = Vec::new();
+        isochrone_types::row::encode_value(value, &mut bytes);
+        bytes
+    };
+    isochrone_types::is_distinct(old, new) || key_loses(old.natural_type()) && stored(old) != stored(new)
 }
 
 /// See [`Table::identity`]. A table without such an index is named by all its columns.

@@ -15,7 +15,7 @@ use isochrone_log::lsn::Lsn;
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_types::{Datum, Error, SqlState, binary, text};
 
-use crate::event::Wanted;
+use crate::event::{Wanted, differ};
 use crate::journals::{Action, Transaction};
 use crate::plugin::{Options, Plugin};
 use crate::{Change, Op, Table};
@@ -234,7 +234,9 @@ impl Pgoutput {
             (Some(_), None) => (b'D', old),
             (Some(a), Some(b)) => (
                 b'U',
-                old.filter(|_| relation.key.as_ref().is_none_or(|key| key.iter().any(|at| a[*at] != b[*at]))),
+                old.filter(|_| {
+                    relation.key.as_ref().is_none_or(|key| key.iter().any(|at| differ(&a[*at], &b[*at])))
+                }),
             ),
         };
         relation.describe(old.is_some(), out)?;

@@ -8,6 +8,7 @@ use isochrone_syntax::quote_ident;
 use isochrone_types::text::{to_text, try_to_text};
 use isochrone_types::{Datum, Error, Settings, Type};
 
+use crate::event::differ;
 use crate::journals::{Action, Transaction};
 use crate::plugin::{Options, Plugin};
 use crate::{Change, Table};
@@ -87,7 +88,7 @@ fn row_line(change: &Change) -> Result<String, Error> {
     let identity =
         |old: &[Datum]| columns(table, old, |at| (full || key.contains(at)) && !old[*at].is_null());
     let rows = match (&change.old, &change.new) {
-        (Some(old), Some(new)) if full || key.iter().any(|at| old[*at] != new[*at]) => {
+        (Some(old), Some(new)) if full || key.iter().any(|at| differ(&old[*at], &new[*at])) => {
             format!(" old-key:{} new-tuple:{}", identity(old)?, columns(table, new, |_| true)?)
         }
         (_, Some(new)) => columns(table, new, |_| true)?,

@@ -216,7 +216,7 @@ impl Shape {
 
     /// Has an update a `before`? Only if its replica identity is the whole row, or has changed.
     fn shows_old(&self, old: &[Datum], new: &[Datum]) -> bool {
-        let has_changed = |at: &usize| isochrone_types::is_distinct(&old[*at], &new[*at]);
+        let has_changed = |at: &usize| crate::event::differ(&old[*at], &new[*at]);
         self.table.descriptor.identity_index().is_none()
             || self.table.identity.iter().flatten().any(has_changed)
     }

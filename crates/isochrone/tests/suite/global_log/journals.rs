@@ -112,3 +112,17 @@ async fn the_library_goes_on_at_another_node_inside_a_transaction() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_key_that_is_written_otherwise_is_sent_as_changed() {
+    let (_dir, _server, client) = start().await;
+    let script = "CREATE TABLE t (k numeric PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t
+        INSERT INTO t VALUES (1.0)
+        SELECT pg_create_logical_replication_slot('s', 'test_decoding')
+        SELECT pg_create_logical_replication_slot('b', 'pgoutput')
+        UPDATE t SET k = 1.00; UPDATE t SET k = 1.00
+        SELECT data ~ 'old-key' FROM pg_logical_slot_get_changes('s', NULL, NULL) WHERE data ~ 'UPDATE' => t;f
+        SELECT chr(get_byte(data, 5)) FROM pg_logical_slot_get_binary_changes('b', NULL, NULL, \
+            'proto_version', '1', 'publication_names', 'p') WHERE get_byte(data, 0) = ascii('U') => K;N";
+    check(&client, script).await;
+}
