@@ -70,6 +70,7 @@ pub mod types;
 pub mod usage;
 pub mod variables;
 pub mod vector_index;
+pub mod versions;
 mod view;
 pub mod waits;
 

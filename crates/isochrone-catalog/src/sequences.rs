@@ -16,6 +16,7 @@
 //! Gaps are normal: after a restart, and after an error. Failure: a `setval` that is committed and cannot be told
 //! succeeds, with a warning in the log: other nodes may give out the rest of their blocks.
 
+mod history;
 mod messages;
 mod owner;
 mod rounds;
@@ -33,6 +34,7 @@ use isochrone_kv::{self as kv, KvStore, KvTxn, Lock, TxnOptions, counter_value};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
+pub use self::history::EndedEpochs;
 pub use self::messages::is_request;
 pub use self::owner::{LEASE, owner_key};
 use self::owner::{Lease, Owner};
@@ -127,6 +129,27 @@ struct StoredState {
     called: bool,
 }
 
+impl StoredState {
+    /// Of a sequence that was never set.
+    fn initial(sequence: &SequenceDescriptor) -> StoredState {
+        StoredState { base: sequence.start.into(), epoch: 0, called: false }
+    }
+
+    /// Where the sequence stands after so many values. See [`NodeSequences::positions`].
+    fn position(&self, sequence: &SequenceDescriptor, drawn: u64) -> (i64, bool) {
+        match drawn {
+            0 if self.called => ((self.base - i128::from(sequence.increment)) as i64, true),
+            0 => (self.base as i64, false),
+            // Past the end nothing was given out.
+            n => match value_of(sequence, self.base, n - 1) {
+                Ok(last) => (last, true),
+                Err(_) if sequence.increment > 0 => (sequence.max, true),
+                Err(_) => (sequence.min, true),
+            },
+        }
+    }
+}
+
 fn decode_state(bytes: &[u8]) -> Result<StoredState, Error> {
     let bad = || Error::corrupted("the state of a sequence does not decode");
     let (base, rest) = bytes.split_first_chunk::<16>().ok_or_else(bad)?;
@@ -214,7 +237,7 @@ impl NodeSequences {
         for sequence in sequences {
             let counter = sequence.counter;
             let state = read_state(&mut *txn, counter).await?;
-            let state = state.unwrap_or(StoredState { base: sequence.start.into(), epoch: 0, called: false });
+            let state = state.unwrap_or(StoredState::initial(sequence));
             let logged = txn.get(&counter_key(counter, state.epoch), Lock::None).await.map_err(kv_error)?;
             let logged = counter_value(logged.as_ref()).map_err(kv_error)?;
             if self.has_owners()
@@ -244,16 +267,7 @@ impl NodeSequences {
             exact.extend(positions.into_iter().map(|p| ((p.counter, p.epoch), p.next)));
         }
         let position = |(sequence, (state, next)): (&&SequenceDescriptor, (StoredState, u64))| {
-            match *exact.get(&(sequence.counter, state.epoch)).unwrap_or(&next) {
-                0 if state.called => ((state.base - i128::from(sequence.increment)) as i64, true),
-                0 => (state.base as i64, false),
-                // Past the end nothing was given out.
-                n => match value_of(sequence, state.base, n - 1) {
-                    Ok(last) => (last, true),
-                    Err(_) if sequence.increment > 0 => (sequence.max, true),
-                    Err(_) => (sequence.min, true),
-                },
-            }
+            state.position(sequence, *exact.get(&(sequence.counter, state.epoch)).unwrap_or(&next))
         };
         Ok(sequences.iter().zip(stands).map(position).collect())
     }
