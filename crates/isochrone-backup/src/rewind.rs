@@ -1,14 +1,15 @@
 //! RESTORE TABLE without a backup: the rows come from the retained history, in the statement's transaction.
 
+mod near_commits;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::{Names, past, store};
+use isochrone_catalog::{Names, past};
 use isochrone_ddl::DdlContext;
-use isochrone_ddl::restore::Earlier;
-use isochrone_jobs::state;
+use isochrone_ddl::restore::{Earlier, warn};
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
@@ -19,6 +20,8 @@ use crate::install::{TableCopy, check_types};
 pub struct Rewind {
     /// The moment.
     pub ts: Timestamp,
+    /// It was given by a clock, rather than as a timestamp of the cluster.
+    pub is_time_of_day: bool,
     /// The names of then, each with that of its copy. A table whose names are equal is restored in its place.
     pub tables: Vec<(Name, Name)>,
 }
@@ -30,12 +33,11 @@ impl Rewind {
             ctx.begin().await?;
             // No table gets default privileges.
             ctx.state.settled = None;
-            let root = Arc::new(store::load(&mut *state::at(&**ctx.store(), self.ts)).await?);
-            let earlier =
-                Earlier { ts: self.ts, names: Names { snapshot: root.of(ctx.database.oid), ..ctx.names() } };
-            let (then, mut in_place) = (&earlier.names, BTreeMap::new());
+            let earlier = Earlier::open(ctx, self.ts).await?;
+            let (then, mut in_place, mut all) = (&earlier.names, BTreeMap::new(), BTreeMap::new());
             for (from, to) in &self.tables {
                 let old = find(then, from)?;
+                all.insert(old.oid, old.clone());
                 if from != to {
                     copy(ctx, &earlier, &old, to).await?;
                     continue;
@@ -48,7 +50,7 @@ impl Rewind {
                         .with_hint("Rename it back, or restore a copy with AS."));
                 }
                 for table in then.snapshot.subtree(old.oid) {
-                    check_types(table, then, &ctx.names())?;
+                    retyped(ctx, &earlier, table)?;
                     let parents = ctx
                         .catalog()
                         .table_by_oid(table.oid)
@@ -62,6 +64,10 @@ impl Rewind {
                     }
                     in_place.insert(table.oid, table.clone());
                 }
+            }
+            if self.is_time_of_day {
+                all.extend(in_place.clone());
+                near_commits::name(ctx, &earlier, &all).await?;
             }
             let (oids, tables): (Vec<_>, Vec<_>) = in_place.into_iter().unzip();
             past::check_rows(ctx.db, self.ts, &then.snapshot, &oids).await?;
@@ -78,6 +84,15 @@ fn find(then: &Names, name: &Name) -> Result<Arc<TableDescriptor>, Error> {
     })
 }
 
+/// An earlier table with the present types. 42804 if one has changed, or is gone.
+fn retyped(ctx: &DdlContext<'_>, earlier: &Earlier, old: &TableDescriptor) -> Result<TableDescriptor, Error> {
+    let table = earlier.counterparts.retyped(old)?;
+    let hint = "Create it again as it was, with the same owner, or select the rows AS OF SYSTEM TIME.";
+    check_types(&table, earlier.counterparts.kept_types(old), &earlier.names, &ctx.names())
+        .map_err(|e| e.with_hint(hint))?;
+    Ok(table)
+}
+
 async fn copy(
     ctx: &mut DdlContext<'_>,
     earlier: &Earlier,
@@ -86,12 +101,21 @@ async fn copy(
 ) -> Result<(), Error> {
     let from = Name { schema: Some(old.schema.clone()), name: old.name.clone(), ..Name::default() };
     let (copy, mut moved) = (TableCopy::new(&ctx.names(), &from, to)?, earlier.names.snapshot.edit());
-    let mut table = TableDescriptor { table_id: ctx.fresh_table_id().await?, ..(**old).clone() };
+    let mut table = TableDescriptor { table_id: ctx.fresh_table_id().await?, ..retyped(ctx, earlier, old)? };
     table.indexes.retain(|index| index.state == isochrone_catalog::descriptor::IndexState::Public);
-    moved.put_table(table, Timestamp::MIN);
     for sequence in earlier.sequences_of(old) {
         moved.put_sequence(earlier.with_new_counter(ctx, &sequence).await?);
     }
-    let oid = copy.create(ctx, &Names { snapshot: moved.into(), ..earlier.names.clone() }).await?;
-    earlier.fill(ctx, old, oid).await
+    let oid = copy.create_as(ctx, &Names { snapshot: moved.into(), ..earlier.names.clone() }, &table).await?;
+    let omitted = [
+        ("foreign key", Vec::from_iter(old.foreign_keys.iter().map(|key| &key.name))),
+        ("trigger", Vec::from_iter(old.triggers.list.iter().map(|trigger| &trigger.name))),
+        ("policy", Vec::from_iter(old.row_security.policies.iter().map(|policy| &policy.name))),
+    ];
+    for (kind, names) in omitted {
+        for name in names {
+            warn(ctx, format!("{kind} \"{name}\" of table \"{}\" is not restored in the copy", old.name));
+        }
+    }
+    earlier.fill_copy(ctx, old, oid).await
 }

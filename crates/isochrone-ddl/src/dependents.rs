@@ -7,7 +7,7 @@
 //!   DN1  What a definition uses exists, and the columns that it uses keep their types. A drop is 2BP01, or
 //!        with CASCADE drops the definition too. Another type is 0A000, but for the table's own expressions.
 
-mod definitions;
+pub(crate) mod definitions;
 mod lost;
 mod unbound;
 
@@ -102,28 +102,12 @@ if table.column(id).is_some_and(|c| c.hidden || c.is_identity()));
     Ok(has_dropped)
 }
 
-/// Fails unless all that a table used in `then` is still there (DN1).
-pub(crate) fn check_revived(ctx: &DdlContext<'_>, then: &Names, oid: u32) -> Result<(), Error> {
-    let (now, table) = (ctx.names(), ctx.table(oid)?);
-    let mut used =
-        BTreeSet::from_iter(table.triggers.list.iter().map(|trigger| Address::of(trigger.function)));
-    for definition in definitions::of(&now.snapshot, oid) {
-        used.extend(uses(definition, then, true)?);
-    }
-    let state = |names: &Names, at: Address| {
-        let column = names.snapshot.table_or_parts(at.oid).and_then(|table| table.column(at.column));
-        (names.name_at(at).is_some(), column.map(|column| column.ty))
-    };
-    used.into_iter().find(|at| state(then, *at) != state(&now, *at)).map_or(Ok(()), |lost| {
-        let (name, lost) = (&table.name, describe(then, lost));
-        let message = format!("table \"{name}\" depends on {lost}, which was dropped or changed");
-        Err(Error::new(SqlState::UNDEFINED_OBJECT, message)
-            .with_hint("Restore a copy with AS, or use CREATE TABLE .. AS SELECT .. AS OF SYSTEM TIME."))
-    })
-}
-
 /// What a definition uses. One that is not bound has only its sources, unless it is worth binding in `then`.
-fn uses(definition: Definition, then: &Names, is_worth_binding: bool) -> Result<BTreeSet<Address>, Error> {
+pub(crate) fn uses(
+    definition: Definition,
+    then: &Names,
+    is_worth_binding: bool,
+) -> Result<BTreeSet<Address>, Error> {
     let text = match definition.is_bound() {
         true => Some(definition.bound(then)?),
         false => is_worth_binding.then(|| definition.within(&then.snapshot)?.bound(then).ok()).flatten(),

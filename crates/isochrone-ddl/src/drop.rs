@@ -293,7 +293,7 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
             }
         }
     }
-    topic_source::check_truncation(ctx, "truncate", &going)?;
+    topic_source::check_truncation(ctx, &going)?;
     in_order.retain(|oid| ctx.table(*oid).is_ok_and(|table| table.is_publishable()));
     if let Some(journal) = Journal::of(ctx.db, ctx.database.oid).filter(|_| !in_order.is_empty()) {
         let options = u8::from(truncate.cascade) | u8::from(truncate.restart_identity) << 1;

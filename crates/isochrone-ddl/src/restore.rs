@@ -2,26 +2,34 @@
 //!
 //! The rows are copied under a new table id, so the statement can itself be undone. A table that exists keeps
 //! its definition. A dropped one gets back its oid, and with it its zone and all that its definitions name.
+//!
+//! * `counterparts` finds the types and routines that were dropped and created again
+//! * `difference` tells slots; `sequences` moves sequences forward; `omissions` names what stays lost
+
+mod counterparts;
+mod difference;
+mod omissions;
+mod sequences;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_base::{KeyRange, Timestamp};
+use isochrone_base::Timestamp;
+use isochrone_catalog::database::settled_now;
 use isochrone_catalog::descriptor::{
-    IndexState, Inheritance, PartitionBound, SequenceDescriptor, TableDescriptor,
+    IndexState, Inheritance, PartitionBound, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
-use isochrone_catalog::journal::{Entry, Journal};
-use isochrone_catalog::objects::Definition;
-use isochrone_catalog::{CatalogSnapshot, Names, past, sequences, store};
+use isochrone_catalog::journal::Journal;
+use isochrone_catalog::{CatalogSnapshot, Names, past, store};
 use isochrone_jobs::state;
-use isochrone_kv::TxnOptions;
 use isochrone_pgwire::face::Notice;
 use isochrone_syntax::name::Name;
-use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
+pub use self::counterparts::Counterparts;
+use self::sequences::Sequences;
 use crate::rewrite::{Reader, finish_load};
-use crate::{Action, DdlContext, Loader, Target, access, dependents, foreign_key, topic_source};
+use crate::{Action, DdlContext, Loader, Target, access, foreign_key, sequence};
 
 type Table = Arc<TableDescriptor>;
 
@@ -31,14 +39,19 @@ pub struct Earlier {
     pub ts: Timestamp,
     /// The catalog, under the session's search path.
     pub names: Names,
+    /// What stands in the place of its objects that were dropped since.
+    pub counterparts: Counterparts,
+    /// At or above every commit that was acknowledged before the statement began.
+    pub now: Timestamp,
 }
 
-fn warn(ctx: &mut DdlContext<'_>, message: String) {
+/// Sends a warning to the client.
+pub fn warn(ctx: &mut DdlContext<'_>, message: String) {
     ctx.notices.push(Notice::new("WARNING", SqlState::WARNING.code(), message));
 }
 
-/// What decides which rows a partition may hold.
-fn bounds(catalog: &CatalogSnapshot, table: &Table) -> impl PartialEq + use<> {
+/// The tables whose bounds decide which rows a partition may hold.
+fn deciding<'a>(catalog: &'a CatalogSnapshot, table: &'a Table) -> Vec<&'a Table> {
     let mut deciding = Vec::new();
     for level in std::iter::once(table).chain(catalog.partition_ancestors(table)) {
         match (level.inheritance.bound.as_deref(), level.partition_of()) {
@@ -46,32 +59,35 @@ fn bounds(catalog: &CatalogSnapshot, table: &Table) -> impl PartialEq + use<> {
             _ => deciding.push(level),
         }
     }
-    Vec::from_iter(deciding.into_iter().map(|table| (table.oid, table.inheritance.bound.clone())))
+    deciding
 }
 
 impl Earlier {
+    /// Reads the catalog of a moment.
+    pub async fn open(ctx: &mut DdlContext<'_>, ts: Timestamp) -> Result<Earlier, Error> {
+        let root = Arc::new(store::load(&mut *state::at(&**ctx.db.store(), ts)).await?);
+        let names = Names { snapshot: root.of(ctx.database.oid), ..ctx.names() };
+        let now = settled_now(ctx.db).await?;
+        Ok(Earlier { ts, counterparts: Counterparts::new(&names, &ctx.names()), names, now })
+    }
+
     /// Restores these tables of the earlier catalog under their own oids.
     pub async fn restore(&self, ctx: &mut DdlContext<'_>, tables: &[Table]) -> Result<(), Error> {
-        let now = ctx.catalog();
-        let dropped =
-            BTreeSet::from_iter(tables.iter().map(|t| t.oid).filter(|oid| now.table_by_oid(*oid).is_none()));
+        let before = ctx.catalog();
+        let gone = Vec::from_iter(tables.iter().filter(|table| before.table_by_oid(table.oid).is_none()));
+        let dropped = BTreeSet::from_iter(gone.iter().map(|table| table.oid));
+        let schemas = self.revive_schemas(ctx, &gone)?;
         for old in tables {
+            let old = &Arc::new(self.counterparts.rebound(old)?);
             match dropped.contains(&old.oid) {
                 true => self.revive(ctx, old, &dropped).await?,
                 false => self.empty(ctx, old).await?,
             }
         }
-        for oid in &dropped {
-            dependents::check_revived(ctx, &self.names, *oid)?;
-        }
-        topic_source::check_truncation(ctx, "restore", &tables.iter().map(|t| t.oid).collect())?;
-        // A subscriber may still have the rows of a table that was dropped here.
-        let published = Vec::from_iter(tables.iter().filter(|t| t.is_publishable()).map(|t| t.oid));
-        if let Some(journal) = Journal::of(ctx.db, ctx.database.oid).filter(|_| !published.is_empty()) {
-            journal.append(ctx.txn, &Entry::Truncate(published, 0))?;
-        }
+        gone.iter().try_for_each(|old| self.counterparts.check_revived(old, &ctx.names()))?;
+        let mut sequences = Sequences::default();
         for old in tables {
-            self.fill(ctx, old, old.oid).await?;
+            self.fill(ctx, old, old.oid, &mut sequences).await?;
         }
         let (now, mut verified) = (ctx.catalog(), BTreeSet::new());
         for old in tables {
@@ -85,8 +101,47 @@ impl Earlier {
                 }
             }
         }
-        self.warn_of_the_rest(ctx, tables, &dropped);
-        Ok(())
+        sequences.advance(ctx, self).await?;
+        difference::send(ctx, self, &before, tables).await?;
+        omissions::name(ctx, self, tables, &schemas)
+    }
+
+    /// Gives the oids of these tables' schemas that were dropped, and defines those whose names are free.
+    fn revive_schemas(&self, ctx: &mut DdlContext<'_>, tables: &[&Table]) -> Result<BTreeSet<u32>, Error> {
+        let mut dropped = BTreeSet::new();
+        for (name, oid) in self.names.snapshot.schemas() {
+            if ctx.names().schema_name(oid).is_some() || tables.iter().all(|table| table.schema != name) {
+                continue;
+            }
+            dropped.insert(oid);
+            if ctx.catalog().schema_oid(name).is_none() {
+                ctx.put_schema(SchemaDescriptor { oid, name: Some(name.to_owned()) })?;
+                self.revive_grants(ctx, oid)?;
+                ctx.notice("00000", format!("schema \"{name}\" is restored too"));
+            }
+        }
+        Ok(dropped)
+    }
+
+    /// Gives a revived object its owner, its privileges and its comment.
+    fn revive_grants(&self, ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
+        let (then, now) = (&self.names.snapshot, ctx.catalog());
+        ctx.put_comment(oid, then.comments().get(&oid).map(|comment| (**comment).clone()))?;
+        let Some(grants) = then.grants.get(&oid) else { return Ok(()) };
+        let grants = grants.with_roles(|role| now.roles.0.contains_key(&role).then_some(role));
+        access::put_grants(ctx, oid, Some(grants))
+    }
+
+    /// Whether a partition takes the rows that it took.
+    fn are_bounds_alike(&self, now: &CatalogSnapshot, [old, new]: [&Table; 2]) -> Result<bool, Error> {
+        let mut bounds = Vec::new();
+        for table in deciding(&self.names.snapshot, old) {
+            bounds.push((table.oid, self.counterparts.retyped(table)?.inheritance.bound));
+        }
+        Ok(deciding(now, new)
+            .into_iter()
+            .map(|table| (table.oid, table.inheritance.bound.clone()))
+            .eq(bounds))
     }
 
     /// Truncates a table, unless its old rows may not fit it.
@@ -100,8 +155,8 @@ impl Earlier {
             .checks
             .iter()
             .all(|new| new.not_valid || old.checks.iter().any(|old| old.expr == new.expr && !old.not_valid));
-        let are_bounds_alike = table.partition_of().is_none()
-            || bounds(&ctx.catalog(), &table) == bounds(&self.names.snapshot, old);
+        let are_bounds_alike =
+            table.partition_of().is_none() || self.are_bounds_alike(&ctx.catalog(), [old, &table])?;
         for (is_alike, part) in
             [(are_columns_alike, "columns"), (were_checked, "checks"), (are_bounds_alike, "partition bounds")]
         {
@@ -114,21 +169,6 @@ impl Earlier {
         let table_id = ctx.fresh_table_id().await?;
         ctx.put_table(TableDescriptor { table_id, row_estimate: old.row_estimate, ..(*table).clone() })?;
         ctx.state.on_commit.push(Action::ClearTable(table.table_id));
-        for then in self.sequences_of(old) {
-            // After RESTART IDENTITY it would give the values of the old rows again.
-            let Some(now) = ctx.catalog().sequence_by_oid(then.oid).cloned() else { continue };
-            if now.counter != then.counter && now.owned_by == then.owned_by {
-                ctx.lock(now.oid).await?;
-                ctx.remove_counter(now.oid)?;
-                let then = self.with_new_counter(ctx, &then).await?;
-                ctx.put_sequence(SequenceDescriptor {
-                    schema: now.schema.clone(),
-                    name: now.name.clone(),
-                    ..then
-                })?;
-                warn(ctx, format!("sequence \"{}\" was restarted or altered, and is restored too", now.name));
-            }
-        }
         Ok(())
     }
 
@@ -173,14 +213,7 @@ impl Earlier {
         }
         ctx.write_table(table)?;
         ctx.lock(old.oid).await?;
-        for oid in sequences.iter().map(|sequence| sequence.oid).chain([old.oid]) {
-            ctx.put_comment(oid, then.comments().get(&oid).map(|comment| (**comment).clone()))?;
-            if let Some(grants) = then.grants.get(&oid) {
-                let grants = grants.with_roles(|role| now.roles.0.contains_key(&role).then_some(role));
-                access::put_grants(ctx, oid, Some(grants))?;
-            }
-        }
-        Ok(())
+        sequences.iter().map(|s| s.oid).chain([old.oid]).try_for_each(|oid| self.revive_grants(ctx, oid))
     }
 
     /// The sequences that a table owned.
@@ -195,33 +228,38 @@ impl Earlier {
         ctx: &mut DdlContext<'_>,
         old: &SequenceDescriptor,
     ) -> Result<SequenceDescriptor, Error> {
-        let counter = store::new_oid(ctx.store()).await?;
-        let (then, now) = (state::at(&**ctx.store(), self.ts), ctx.store().begin(TxnOptions::default()));
-        for (key_of, mut txn) in
-            [store::sequence_key, sequences::counters_prefix].into_iter().zip([then, now])
-        {
-            let mut rest = Some(KeyRange::prefix(&key_of(old.counter)));
-            while let Some(range) = rest {
-                let page = txn.peek_scan(&range, state::PAGE).await.map_err(kv_error)?;
-                for (key, value) in page.rows {
-                    let key = [&key_of(counter), &key[key_of(old.counter).len()..]].concat();
-                    ctx.txn.put(key, Some(value)).map_err(kv_error)?;
-                }
-                rest = page.rest;
-            }
-        }
-        Ok(SequenceDescriptor { counter, ..old.clone() })
+        let position = ctx.db.sequences().position_since(old, self.ts).await?;
+        sequence::with_new_counter(ctx, old.clone(), position).await
+    }
+
+    /// Fills the new table with this oid, which is a copy of `old`.
+    pub async fn fill_copy(&self, ctx: &mut DdlContext<'_>, old: &Table, oid: u32) -> Result<(), Error> {
+        let mut sequences = Sequences::default();
+        self.fill(ctx, old, oid, &mut sequences).await?;
+        // A copy changes nothing else.
+        sequences.keep_owned_by(oid);
+        sequences.advance(ctx, self).await
     }
 
     /// Copies the rows of `old` into the table with this oid, which has the same columns and a fresh id.
-    pub async fn fill(&self, ctx: &mut DdlContext<'_>, old: &Table, oid: u32) -> Result<(), Error> {
+    async fn fill(
+        &self,
+        ctx: &mut DdlContext<'_>,
+        old: &Table,
+        oid: u32,
+        sequences: &mut Sequences,
+    ) -> Result<(), Error> {
         let (new, view) = (ctx.table(oid)?, ctx.query.view(ctx.names()));
         let mut loader =
             Loader::new(ctx.store(), &new, Target::Fresh { empty: true }, &view, ctx.settings)?.creating();
-        let (journal, mut reader) =
-            (Journal::of_table(ctx.db, ctx.database.oid, &new), Reader::at(ctx, old, self.ts)?);
+        // All rows of a copy are new to slots.
+        let journal = Journal::of_table(ctx.db, ctx.database.oid, &new).filter(|_| oid != old.oid);
+        sequences.begin_table((old, &self.names), (&new, &ctx.names()));
+        let mut reader = Reader::at(ctx, old, self.ts)?;
         while let Some(rows) = reader.next(ctx).await? {
-            for row in rows {
+            for mut row in rows {
+                self.counterparts.convert_row(old, &mut row)?;
+                sequences.note_row(&row);
                 journal.map_or(Ok(()), |journal| loader.journal(&row, journal, ctx.txn))?;
                 if loader.push(&row)? {
                     loader.flush(ctx.txn, false).await?;
@@ -231,42 +269,5 @@ impl Earlier {
         past::check_rows(ctx.db, self.ts, &self.names.snapshot, &[old.oid]).await?;
         loader.flush(ctx.txn, true).await?;
         finish_load(ctx, &new, &loader).await
-    }
-
-    /// Names what still differs from the earlier moment around these tables.
-    fn warn_of_the_rest(&self, ctx: &mut DdlContext<'_>, tables: &[Table], dropped: &BTreeSet<u32>) {
-        let now = ctx.catalog();
-        for old in self.names.snapshot.tables() {
-            let Some(new) = now.table_by_oid(old.oid) else {
-                if old.view.iter().flat_map(|view| &view.sources).any(|source| dropped.contains(&source.oid))
-                {
-                    warn(ctx, format!("{} \"{}\" is not restored", old.kind(), old.name));
-                }
-                continue;
-            };
-            for key in old
-                .foreign_keys
-                .iter()
-                .filter(|key| dropped.contains(&old.oid) || dropped.contains(&key.parent))
-            {
-                if new.table.foreign_keys.iter().all(|kept| kept.oid != key.oid) {
-                    warn(
-                        ctx,
-                        format!("foreign key \"{}\" of table \"{}\" is not restored", key.name, old.name),
-                    );
-                }
-            }
-        }
-        for object in self.names.snapshot.objects.all() {
-            if matches!(&object.definition, Definition::Statistics(of) if dropped.contains(&of.table)) {
-                warn(ctx, format!("statistics object \"{}\" is not restored", object.name));
-            }
-        }
-        let restored = BTreeSet::from_iter(tables.iter().map(|table| table.oid));
-        for child in now.tables().filter(|table| !restored.contains(&table.oid)) {
-            if child.inheritance.parents.iter().any(|parent| restored.contains(parent)) {
-                warn(ctx, format!("table \"{}\" was attached later, and keeps its rows", child.name));
-            }
-        }
     }
 }

@@ -269,17 +269,37 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceC
                 "RESTART value ({at}) must be within MINVALUE ({min}) and MAXVALUE ({max})"
             )));
         }
-        // Under a new counter, so that it goes back with the transaction. Older releases know one only by a new oid.
-        new.counter = store::new_oid(ctx.store()).await?;
-        if (at, called) != (new.start, false) {
-            ctx.db.sequences().set(&new, at, called).await?;
-        }
-        ctx.state.on_rollback.push(Action::ForgetSequence(new.counter));
-        ctx.remove_counter(oid)?;
-        if !ctx.store().has_version(CATALOG) {
-            ctx.remove_sequence_row(oid)?;
-            new.oid = new.counter;
-        }
+        return restart(ctx, new, (at, called)).await;
+    }
+    ctx.put_sequence(new)
+}
+
+/// Gives a sequence a new counter, which stands as after `setval` with this value and flag.
+pub(crate) async fn with_new_counter(
+    ctx: &mut DdlContext<'_>,
+    mut sequence: SequenceDescriptor,
+    (at, called): (i64, bool),
+) -> Result<SequenceDescriptor, Error> {
+    sequence.counter = store::new_oid(ctx.store()).await?;
+    if (at, called) != (sequence.start, false) {
+        ctx.db.sequences().set(&sequence, at, called).await?;
+    }
+    ctx.state.on_rollback.push(Action::ForgetSequence(sequence.counter));
+    Ok(sequence)
+}
+
+/// Stores a locked sequence at another position. It gets a new counter, so a rollback undoes that.
+pub(crate) async fn restart(
+    ctx: &mut DdlContext<'_>,
+    sequence: SequenceDescriptor,
+    position: (i64, bool),
+) -> Result<(), Error> {
+    let mut new = with_new_counter(ctx, sequence, position).await?;
+    ctx.remove_counter(new.oid)?;
+    // Older releases know a new counter only by a new oid.
+    if !ctx.store().has_version(CATALOG) {
+        ctx.remove_sequence_row(new.oid)?;
+        new.oid = new.counter;
     }
     ctx.put_sequence(new)
 }

@@ -139,13 +139,12 @@ pub(crate) async fn check_drop(
 
 /// Before the truncation of these tables is journalled. Its event tells a consumer to forget all rows of the
 /// topic, so even an empty partition cannot go alone.
-pub(crate) fn check_truncation(ctx: &DdlContext<'_>, what: &str, going: &BTreeSet<u32>) -> Result<(), Error> {
+pub(crate) fn check_truncation(ctx: &DdlContext<'_>, going: &BTreeSet<u32>) -> Result<(), Error> {
     for oid in going {
         let table = ctx.table(*oid)?;
         if let Some(topic) = wider_topic(ctx, &table, going) {
-            return Err(
-                refusal(what, &table, &topic).with_hint("Name the partitioned table, or drop the topic.")
-            );
+            return Err(refusal("truncate", &table, &topic)
+                .with_hint("Name the partitioned table, or drop the topic."));
         }
     }
     Ok(())

@@ -22,8 +22,13 @@ pub struct TableCopy {
     pub to: (String, String),
 }
 
-/// 42804 unless the types and collations of a table mean the same in both catalogs.
-pub(crate) fn check_types(table: &TableDescriptor, then: &Names, now: &Names) -> Result<(), Error> {
+/// 42804 unless the collations of a table and these types mean the same in both catalogs.
+pub(crate) fn check_types(
+    table: &TableDescriptor,
+    types: Vec<Type>,
+    then: &Names,
+    now: &Names,
+) -> Result<(), Error> {
     let is_here = |c: &Collation| {
         c.built_in_name().is_some()
             || now.snapshot.objects.get(c.oid()).and_then(|o| Collation::of(o)).as_ref() == Some(c)
@@ -33,7 +38,6 @@ pub(crate) fn check_types(table: &TableDescriptor, then: &Names, now: &Names) ->
         let message = "the table's collations are not what they were at that time";
         return Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint(OTHER_WAYS));
     }
-    let types = table.columns.iter().map(|column| column.declared()).collect();
     past::check_types(types, then, now).map_err(|e| e.with_hint(OTHER_WAYS))
 }
 
@@ -52,6 +56,12 @@ impl TableCopy {
 
     /// The table in the backup's catalog. 42P01 if there is none, 42804 if `now` lacks one of its types.
     pub fn source(&self, then: &Names, now: &Names) -> Result<Arc<TableDescriptor>, Error> {
+        let table = self.find(then)?;
+        check_types(&table, table.columns.iter().map(|column| column.declared()).collect(), then, now)?;
+        Ok(table)
+    }
+
+    fn find(&self, then: &Names) -> Result<Arc<TableDescriptor>, Error> {
         let (schema, name) = &self.from;
         let Some(table) =
             then.snapshot.table(schema, name).map(|e| &e.table).filter(|table| table.is_logged())
@@ -63,13 +73,23 @@ impl TableCopy {
             return Err(Error::unsupported("RESTORE TABLE of a partitioned table")
                 .with_hint("Restore its partitions and attach them, or restore the whole database."));
         }
-        check_types(table, then, now)?;
         Ok(table.clone())
     }
 
     /// Writes the descriptors, and returns the oid. Those in `then` have their new table ids and counters.
     pub(crate) async fn create(&self, ctx: &mut DdlContext<'_>, then: &Names) -> Result<u32, Error> {
-        let (old, (schema, name)) = (self.source(then, &ctx.names())?, self.to.clone());
+        let old = self.source(then, &ctx.names())?;
+        self.create_as(ctx, then, &old).await
+    }
+
+    /// The same, given the table with the present types, which the caller has checked.
+    pub(crate) async fn create_as(
+        &self,
+        ctx: &mut DdlContext<'_>,
+        then: &Names,
+        retyped: &TableDescriptor,
+    ) -> Result<u32, Error> {
+        let (old, (schema, name)) = (self.find(then)?, self.to.clone());
         ctx.names().schema_for(&Name { schema: Some(schema.clone()), ..Name::default() })?;
         let mut table = TableDescriptor {
             oid: store::new_oid(ctx.store()).await?,
@@ -77,7 +97,7 @@ impl TableCopy {
             foreign_keys: Vec::new(),
             triggers: Default::default(),
             inheritance: Default::default(),
-            ..TableDescriptor::clone(&old)
+            ..retyped.clone()
         };
         table.replication.listings.clear();
         table.row_security.policies.clear();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_catalog::bound::{BoundText, is_bound};
-use isochrone_catalog::descriptor::{Generated, TableDescriptor, ViewDescriptor};
+use isochrone_catalog::descriptor::{Generated, TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::routines::{BodyNames, Routine};
 use isochrone_catalog::{CatalogSnapshot, Names};
 use isochrone_plan::definition::{self, Site};
@@ -14,7 +14,7 @@ use crate::{Action, DdlContext, column, routine, types, view};
 
 /// Which part of its table or routine a definition is.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Part<'a> {
+pub(crate) enum Part<'a> {
     /// The default or the generation expression of the column with this id.
     Column(u32),
     Check(&'a str),
@@ -33,7 +33,7 @@ pub(super) enum Part<'a> {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Definition<'a> {
+pub(crate) struct Definition<'a> {
     pub site: Site<'a>,
     pub part: Part<'a>,
     pub text: &'a str,
@@ -54,7 +54,7 @@ pub(super) fn near(catalog: &CatalogSnapshot, relation: u32) -> impl Iterator<It
 }
 
 /// Those of one table, domain or routine.
-pub(super) fn of(catalog: &CatalogSnapshot, oid: u32) -> Vec<Definition<'_>> {
+pub(crate) fn of(catalog: &CatalogSnapshot, oid: u32) -> Vec<Definition<'_>> {
     catalog
         .table_or_parts(oid)
         .map(of_table)
@@ -174,12 +174,8 @@ impl<'a> Definition<'a> {
             }
             return routine::put(ctx, routine);
         }
-        let gone = || Error::internal("a definition is missing in the catalog");
         let mut table = TableDescriptor::clone(names.snapshot.table_or_parts(oid).ok_or_else(gone)?);
-        match query_mut(&mut table, self.part) {
-            Some(query) => (query.query, query.sources) = (text, sources),
-            None => *expression_mut(&mut table, self.part).ok_or_else(gone)? = text,
-        }
+        self.part.set(&mut table, (text, sources))?;
         if ctx.table(oid).is_ok() { ctx.annotate(table) } else { types::put_parts(ctx, table) }
     }
 
@@ -218,6 +214,21 @@ impl<'a> Definition<'a> {
         }
         if is_domain { types::put_parts(ctx, table) } else { ctx.put_table(table) }
     }
+}
+
+impl Part<'_> {
+    /// Gives this part of a table another stored text, with its sources.
+    pub fn set(self, table: &mut TableDescriptor, stored: (String, Vec<ViewSource>)) -> Result<(), Error> {
+        match query_mut(table, self) {
+            Some(query) => (query.query, query.sources) = stored,
+            None => *expression_mut(table, self).ok_or_else(gone)? = stored.0,
+        }
+        Ok(())
+    }
+}
+
+fn gone() -> Error {
+    Error::internal("a definition is missing in the catalog")
 }
 
 fn query_mut<'t>(table: &'t mut TableDescriptor, part: Part) -> Option<&'t mut ViewDescriptor> {

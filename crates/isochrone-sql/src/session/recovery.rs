@@ -9,8 +9,8 @@ use isochrone_catalog::dropped::{self, Dropped};
 use isochrone_changes::Consumer;
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::Notice;
-use isochrone_syntax::ast::{Backup, BackupTask, Expr, Recovery, Utility};
-use isochrone_syntax::moment::Moment;
+use isochrone_syntax::ast::{Backup, BackupTask, Expr, ExprKind, Literal, Recovery, Utility};
+use isochrone_syntax::moment::{Moment, number};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, EPOCH_2000_US, Error, Interval, SqlState, Type};
 
@@ -68,6 +68,15 @@ fn moment(time: &Expr, tag: &str) -> Result<Moment, Error> {
     }
 }
 
+/// Whether a moment is written as a number, rather than as a time of day or an interval.
+fn is_cluster_timestamp(mut time: &Expr) -> bool {
+    while let ExprKind::Cast(inner, _) = &time.kind {
+        time = inner;
+    }
+    matches!(time.kind, ExprKind::Literal(Literal::Number(_)))
+        || time.as_string().is_some_and(|text| number(text.trim()).is_some())
+}
+
 fn backup_row(Listed { job, full, restorable: [from, upto], files, bytes }: Listed) -> Vec<Datum> {
     let (kind, [files, bytes]) =
         (if full { "full" } else { "incremental" }, [files as i64, bytes as i64].map(Datum::Int8));
@@ -109,7 +118,8 @@ impl Session {
                 self.check_administration("RESTORE")?;
                 let ts = moment(time, "RESTORE")?.resolve(self.db.store().now())?;
                 let tables = tables.iter().map(|(from, to)| (Name::clone(from), Name::clone(to))).collect();
-                self.ddl_step(Job::Rewind(&Rewind { ts, tables })).await.map(|_| "RESTORE")?
+                let rewind = Rewind { ts, is_time_of_day: !is_cluster_timestamp(time), tables };
+                self.ddl_step(Job::Rewind(&rewind)).await.map(|_| "RESTORE")?
             }
             Recovery::Purge(name) => {
                 self.check_administration("PURGE")?;

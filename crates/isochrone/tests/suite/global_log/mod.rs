@@ -5,6 +5,7 @@ mod journals;
 mod reading;
 mod replication;
 mod restore_access;
+mod restore_table;
 mod retention;
 mod revert;
 mod s3;

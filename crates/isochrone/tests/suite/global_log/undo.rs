@@ -85,7 +85,7 @@ async fn a_table_comes_back_with_all_that_belongs_to_it() {
         check(&client, &script).await;
     }
     let script = format!(
-        "SELECT count(*) FROM pg_logical_slot_get_changes('s', NULL, NULL) WHERE data ~ 'b1: INSERT' => 6
+        "SELECT count(*) FROM pg_logical_slot_get_changes('s', NULL, NULL) WHERE data ~ 'b1: INSERT' => 4
         INSERT INTO b SELECT max(id) FROM a
         RESTORE TABLE a {then} => 23503
         ALTER TABLE b DETACH PARTITION b1

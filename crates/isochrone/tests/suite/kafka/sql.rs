@@ -166,9 +166,9 @@ async fn no_definition_changes_rows_or_keys_behind_a_change_topic() {
     )
     .await;
     let now = answer(&sql, "SELECT cluster_timestamp()").await;
-    check(&sql, &format!("RESTORE TABLE p2 AS OF SYSTEM TIME '{now}' => 55000")).await;
+    run(&sql, &format!("DELETE FROM p2\nRESTORE TABLE p2 AS OF SYSTEM TIME '{now}'")).await;
     let events = "SELECT string_agg(value_text::jsonb ->> 'op', '') FROM topics.p";
-    until(&sql, events, "ccdc").await;
+    until(&sql, events, "ccdcdc").await;
     run(&sql, "DROP TABLE p1\nTRUNCATE p\nDROP TABLE p CASCADE").await;
 }
 

@@ -1,0 +1,431 @@
+//! Tells slots what a restore does to the rows, in an order that a subscriber can apply (ADR 80).
+//!
+//! All deletions come first, then the updates, then the insertions. A row whose unique value another updated
+//! row takes is deleted and inserted, so no constraint is violated after any single change. Each of the three
+//! passes merges two scans, and keeps no rows.
+//!
+//! A DROP sends nothing, so a subscriber may have the rows of a dropped table, or none. They are all deleted,
+//! which does no harm where they are missing, and the restored ones inserted.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use isochrone_base::{Key, Timestamp, Value};
+use isochrone_catalog::descriptor::{Generated, TableDescriptor};
+use isochrone_catalog::dropped::Dropped;
+use isochrone_catalog::journal::{Entry, Journal};
+use isochrone_catalog::publication::{OPERATIONS, Publication};
+use isochrone_catalog::rows::RowCodec;
+use isochrone_catalog::{CatalogSnapshot, Names, SessionView, past, store};
+use isochrone_jobs::state;
+use isochrone_plan::bind::formula::fixed_settings;
+use isochrone_plan::index_codec::IndexCodec;
+use isochrone_types::row::encode_value;
+use isochrone_types::{Datum, Error, text};
+
+use super::counterparts::with_parts;
+use super::{Earlier, Table, warn};
+use crate::DdlContext;
+use crate::rewrite::Reader;
+
+/// In the order of [`OPERATIONS`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Operation {
+    Insert,
+    Update,
+    Delete,
+    Truncate,
+}
+
+/// Journals the restore of these tables, which are filled. `before` is the catalog before the statement.
+pub(super) async fn send(
+    ctx: &mut DdlContext<'_>,
+    earlier: &Earlier,
+    before: &CatalogSnapshot,
+    tables: &[Table],
+) -> Result<(), Error> {
+    let Some(journal) = Journal::of(ctx.db, ctx.database.oid) else { return Ok(()) };
+    let (mut drops, mut all) = (Drops::since(ctx, earlier.ts, before).await?, Vec::new());
+    // A table mostly refers to older ones, so it loses its rows before them and gets them after them.
+    for old in tables.iter().rev() {
+        let table = ctx.table(old.oid)?;
+        if !table.is_publishable() || table.is_partitioned() {
+            continue;
+        }
+        let mut difference = Difference::new(ctx, journal, old, table)?;
+        if let Some(entry) = before.table_by_oid(old.oid) {
+            difference.delete_from(ctx, entry.table.clone(), None).await?;
+        } else {
+            let dropped = drops.of(ctx, old).await?;
+            difference.delete_dropped(ctx, dropped).await?;
+        }
+        all.push(difference);
+    }
+    for operation in [Operation::Update, Operation::Insert] {
+        for difference in all.iter_mut().rev() {
+            if difference.baseline.is_none() && operation == Operation::Insert
+                || difference.operations.contains(&operation)
+            {
+                difference.pass(ctx, operation).await?;
+            }
+        }
+    }
+    all.iter().for_each(|difference| difference.warn_of_unsent(ctx));
+    drops.check_rows(ctx).await
+}
+
+/// A table as it was when it was dropped.
+#[derive(Clone)]
+struct LastState {
+    table: Table,
+    names: Names,
+    /// The commit that dropped it.
+    at: Timestamp,
+}
+
+/// The tables that were dropped since the earlier moment.
+struct Drops {
+    /// The last record of each, by oid.
+    records: BTreeMap<u32, Dropped>,
+    /// Those that were asked for.
+    read: Vec<LastState>,
+}
+
+impl Drops {
+    async fn since(ctx: &mut DdlContext<'_>, ts: Timestamp, now: &CatalogSnapshot) -> Result<Drops, Error> {
+        let mut all = Dropped::all(&**ctx.db.store()).await?;
+        all.retain(|record| record.database == now.database && record.at > ts);
+        let by_oid = all.into_iter().filter_map(|record| Some((*record.oids.first()?, record)));
+        let records = by_oid.filter(|(oid, _)| now.table_by_oid(*oid).is_none()).collect();
+        Ok(Drops { records, read: Vec::new() })
+    }
+
+    /// This table, and those that had its name after it: to a subscriber they are one.
+    async fn of(&mut self, ctx: &mut DdlContext<'_>, old: &Table) -> Result<Vec<LastState>, Error> {
+        let first = self.read.len();
+        for (&oid, &Dropped { at, ref schema, ref name, .. }) in &self.records {
+            if oid != old.oid && (schema, name) != (&old.schema, &old.name) {
+                continue;
+            }
+            let known = self.read.iter().find(|known| known.at == at);
+            let snapshot = match known {
+                Some(known) => known.names.snapshot.clone(),
+                None => {
+                    let mut txn = state::at(&**ctx.store(), at.prev());
+                    Arc::new(store::load(&mut *txn).await?).of(ctx.database.oid)
+                }
+            };
+            if let Some(table) = snapshot.table_by_oid(oid).map(|entry| entry.table.clone()) {
+                self.read.push(LastState { table, names: Names { snapshot, ..ctx.names() }, at });
+            }
+        }
+        Ok(self.read[first..].to_vec())
+    }
+
+    /// PT2.
+    async fn check_rows(&self, ctx: &mut DdlContext<'_>) -> Result<(), Error> {
+        for LastState { table, names, at } in &self.read {
+            past::check_rows(ctx.db, at.prev(), &names.snapshot, &[table.oid]).await?;
+        }
+        Ok(())
+    }
+}
+
+/// A row, and its bytes under the table's new id.
+struct Row {
+    values: Vec<Datum>,
+    key: Key,
+    value: Value,
+}
+
+impl Row {
+    fn new(codec: &RowCodec, values: Vec<Datum>) -> Result<Row, Error> {
+        Ok(Row { key: codec.key(&values)?, value: codec.unchecked_value(&values), values })
+    }
+
+    fn bytes(&self) -> [&[u8]; 2] {
+        [&self.key, &self.value]
+    }
+}
+
+/// One of the two scans of a pass. Without a reader it is empty.
+#[derive(Default)]
+struct Scan {
+    reader: Option<Reader>,
+    rows: VecDeque<Row>,
+}
+
+impl Scan {
+    async fn open(ctx: &mut DdlContext<'_>, table: &Table, at: Option<Timestamp>) -> Result<Scan, Error> {
+        let reader = match at {
+            Some(ts) => Reader::at(ctx, table, ts)?,
+            None => Reader::new(ctx, table).await?,
+        };
+        Ok(Scan { reader: Some(reader), rows: VecDeque::new() })
+    }
+
+    /// Leaves `rows` empty only at the end.
+    async fn refill(&mut self, ctx: &mut DdlContext<'_>, codec: &RowCodec) -> Result<(), Error> {
+        while self.rows.is_empty()
+            && let Some(reader) = &mut self.reader
+            && let Some(rows) = reader.next(ctx).await?
+        {
+            self.rows = rows.into_iter().map(|row| Row::new(codec, row)).collect::<Result<_, _>>()?;
+        }
+        Ok(())
+    }
+
+    async fn get(&mut self, ctx: &mut DdlContext<'_>, key: &[u8]) -> Result<Option<Value>, Error> {
+        let Some(reader) = &mut self.reader else { return Ok(None) };
+        reader.get(ctx, key).await
+    }
+}
+
+/// The changes of one table.
+struct Difference<'a> {
+    journal: Journal<'a>,
+    table: Table,
+    codec: RowCodec,
+    /// The indexes that a subscriber checks after each change, beside the primary key.
+    constraints: Vec<IndexCodec>,
+    /// Those that send its changes.
+    publications: Vec<Arc<Publication>>,
+    /// It was a partition, and comes back without its parent.
+    is_detached: bool,
+    /// The rows that subscribers have, and their moment unless it is the present. `None`: they have none.
+    baseline: Option<(RowCodec, Option<Timestamp>)>,
+    /// The kinds of changes that were found.
+    operations: BTreeSet<Operation>,
+    /// Some row is deleted and inserted instead of being updated.
+    has_displaced: bool,
+}
+
+impl<'a> Difference<'a> {
+    fn new(ctx: &DdlContext<'_>, journal: Journal<'a>, old: &Table, table: Table) -> Result<Self, Error> {
+        let (catalog, view) = (ctx.catalog(), ctx.query.view(ctx.names()));
+        let checked =
+            table.indexes.iter().enumerate().filter(|(_, i)| i.is_always_unique() || i.is_exclusion());
+        let sending = catalog.publications.values().filter(|p| p.published_as(&catalog, &table).is_some());
+        Ok(Difference {
+            journal,
+            codec: RowCodec::new(&table)?,
+            constraints: checked
+                .map(|(at, _)| IndexCodec::new(&table, at, &view))
+                .collect::<Result<_, _>>()?,
+            publications: sending.cloned().collect(),
+            is_detached: old.partition_of().is_some() && table.partition_of().is_none(),
+            baseline: None,
+            operations: BTreeSet::new(),
+            has_displaced: false,
+            table,
+        })
+    }
+
+    fn is_published(&self, operation: Operation) -> bool {
+        self.publications.iter().all(|publication| publication.operations[operation as usize])
+    }
+
+    fn has_no_key(&self) -> bool {
+        self.table.has_row_id() && self.table.identity_index().is_none()
+    }
+
+    /// PostgreSQL finds a row without a key by comparing all its columns, and stops at one like `json`.
+    fn lacks_equality(&self, ctx: &DdlContext<'_>) -> bool {
+        let types = self.table.columns.iter().map(|column| column.ty);
+        self.has_no_key() && !with_parts(&ctx.names(), types).iter().all(|ty| ty.is_ordered())
+    }
+
+    /// Whether a truncation of this table alone reaches all subscribers, and none refuses it.
+    fn can_truncate(&self, ctx: &DdlContext<'_>) -> bool {
+        self.is_published(Operation::Truncate)
+            && self.table.partition_of().is_none()
+            && ctx.catalog().referring_to_rows(&self.table).is_empty()
+    }
+
+    fn truncate(&mut self, ctx: &mut DdlContext<'_>) -> Result<(), Error> {
+        (self.baseline, self.operations) = (None, [Operation::Truncate].into());
+        self.journal.append(ctx.txn, &Entry::Truncate(vec![self.table.oid], 0))
+    }
+
+    /// The first pass, given that subscribers have the rows of `baseline`.
+    async fn delete_from(
+        &mut self,
+        ctx: &mut DdlContext<'_>,
+        baseline: Table,
+        at: Option<Timestamp>,
+    ) -> Result<(), Error> {
+        self.baseline = Some((RowCodec::new(&baseline)?, at));
+        self.pass(ctx, Operation::Delete).await
+    }
+
+    /// Merges the baseline with the restored rows, and sends the changes of one kind.
+    async fn pass(&mut self, ctx: &mut DdlContext<'_>, pass: Operation) -> Result<(), Error> {
+        let truncates = self.lacks_equality(ctx) && self.can_truncate(ctx);
+        let mut scans = [Scan::default(), Scan::open(ctx, &self.table, None).await?];
+        if let Some((codec, at)) = &self.baseline {
+            scans[0] = Scan::open(ctx, codec.table(), *at).await?;
+        }
+        loop {
+            for scan in &mut scans {
+                scan.refill(ctx, &self.codec).await?;
+            }
+            let keys = scans.iter().filter_map(|scan| Some(&scan.rows.front()?.key));
+            let Some(key) = keys.min().cloned() else { return Ok(()) };
+            let [old, new] = scans.each_mut().map(|scan| scan.rows.pop_front_if(|row| row.key == key));
+            if old.as_ref().map(Row::bytes) == new.as_ref().map(Row::bytes) {
+                continue;
+            } else if truncates && old.is_some() {
+                return self.truncate(ctx);
+            }
+            if let (Some(old), Some(new)) = (&old, &new) {
+                let may_be_displaced = pass == Operation::Delete || self.has_displaced;
+                if !(may_be_displaced && self.is_displaced(ctx, &mut scans, old, new).await?) {
+                    self.operations.insert(Operation::Update);
+                    if pass == Operation::Update {
+                        self.journal.update(ctx.txn, &self.codec, (&old.key, &old.values), new.bytes())?;
+                    }
+                    continue;
+                }
+                self.has_displaced = true;
+            }
+            let oid = self.table.oid;
+            let deletion = old.as_ref().map(|row| (Operation::Delete, Entry::Delete(oid, row.bytes())));
+            let insertion = new.as_ref().map(|row| (Operation::Insert, Entry::Insert(oid, row.bytes())));
+            for (operation, entry) in deletion.into_iter().chain(insertion) {
+                self.operations.insert(operation);
+                if operation == pass {
+                    self.journal.append(ctx.txn, &entry)?;
+                }
+            }
+        }
+    }
+
+    /// Whether the update of another row could collide with this one before it is updated itself.
+    async fn is_displaced(
+        &self,
+        ctx: &mut DdlContext<'_>,
+        [before, after]: &mut [Scan; 2],
+        old: &Row,
+        new: &Row,
+    ) -> Result<bool, Error> {
+        let (Some((baseline, at)), settings) = (&self.baseline, ctx.settings) else { return Ok(false) };
+        for index in &self.constraints {
+            if index.index().is_exclusion() {
+                let read = |row: &Row| {
+                    let mut bytes = Vec::new();
+                    index.reads().iter().for_each(|at| encode_value(&row.values[*at], &mut bytes));
+                    bytes
+                };
+                if read(old) != read(new) {
+                    return Ok(true);
+                }
+                continue;
+            }
+            let entry = |row: &Row| -> Result<Option<Key>, Error> {
+                let mut entries = index.entries(&self.codec, &row.values, settings)?;
+                Ok(entries.find(|(_, _, is_unique)| *is_unique).map(|(key, ..)| key))
+            };
+            // A table may have lost the index before it was dropped, and then got rows that have no entry.
+            let had = entry(old).or_else(|error| if at.is_some() { Ok(None) } else { Err(error) })?;
+            if had != entry(new)?
+                && let Some(had) = had
+                && let Some(taker) = after.get(ctx, &had).await?
+                && before.get(ctx, &baseline.key_of_entry(&taker)).await?.is_some()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The first pass for a table that was dropped.
+    async fn delete_dropped(&mut self, ctx: &mut DdlContext<'_>, all: Vec<LastState>) -> Result<(), Error> {
+        let layout = |table: &TableDescriptor| {
+            let columns = Vec::from_iter(table.columns.iter().map(|column| (column.id, column.ty)));
+            (table.oid, columns, table.primary.columns.clone(), table.primary.sort_keys.clone())
+        };
+        let can_resend = self.is_published(Operation::Delete) && self.is_published(Operation::Insert);
+        if let [last] = &all[..]
+            && (self.is_detached || !can_resend)
+            && layout(&last.table) == layout(&self.table)
+        {
+            return self.delete_from(ctx, last.table.clone(), Some(last.at)).await;
+        }
+        // A subscriber scans a table without a key once for each deletion.
+        if self.has_no_key() && self.can_truncate(ctx) {
+            return self.truncate(ctx);
+        }
+        let mut is_empty = all.iter().any(|last| last.table.oid == self.table.oid);
+        for last in &all {
+            is_empty &= self.delete_all(ctx, last).await?;
+        }
+        if !is_empty && self.can_truncate(ctx) {
+            self.truncate(ctx)?;
+        } else if !is_empty {
+            let name = &self.table.name;
+            warn(
+                ctx,
+                format!("slots cannot delete the last rows of table \"{name}\": empty it at subscribers"),
+            );
+        }
+        Ok(())
+    }
+
+    /// Deletes the rows of a dropped table, whose columns count by their names, as at a subscriber. False:
+    /// the present columns cannot identify them all.
+    async fn delete_all(&mut self, ctx: &mut DdlContext<'_>, last: &LastState) -> Result<bool, Error> {
+        let table = self.table.clone();
+        let [written, read] = [&last.names, &ctx.names()].map(|n| fixed_settings(&SessionView::detached(n)));
+        let mut needed = table.key_positions(&table.primary);
+        match table.identity_index() {
+            Some(index) => needed.extend(table.key_positions(index)),
+            None => needed.extend(
+                table.visible_positions().filter(|at| table.columns[*at].generated != Generated::Stored),
+            ),
+        }
+        let places = Vec::from_iter(table.columns.iter().map(|column| last.table.position_of(&column.name)));
+        let value = |row: &[Datum], at: usize| {
+            let (value, from) = (&row[places[at]?], last.table.columns[places[at]?].ty);
+            match table.columns[at].ty {
+                to if to == from && !to.is_user_defined() || value.is_null() => Some(value.clone()),
+                to => text::parse_text(&to, &text::try_to_text(value, &from, &written).ok()?, &read).ok(),
+            }
+        };
+        let mut reader = Reader::at(ctx, &last.table, last.at)?;
+        while let Some(rows) = reader.next(ctx).await? {
+            for row in rows {
+                let or_null = |at| value(&row, at).or((!needed.contains(&at)).then_some(Datum::Null));
+                let values = (0..places.len()).map(or_null).collect::<Option<Vec<_>>>();
+                let Some(Ok(row)) = values.map(|values| Row::new(&self.codec, values)) else {
+                    return Ok(false);
+                };
+                self.operations.insert(Operation::Delete);
+                self.journal.append(ctx.txn, &Entry::Delete(table.oid, row.bytes()))?;
+            }
+        }
+        Ok(true)
+    }
+
+    fn warn_of_unsent(&self, ctx: &mut DdlContext<'_>) {
+        let table = &self.table.name;
+        for publication in &self.publications {
+            for unsent in
+                self.operations.iter().filter(|operation| !publication.operations[**operation as usize])
+            {
+                let (name, word) = (&publication.name, OPERATIONS[*unsent as usize]);
+                warn(
+                    ctx,
+                    format!("publication \"{name}\" does not send the {word}s that restore \"{table}\""),
+                );
+            }
+        }
+        let names_old_rows =
+            [Operation::Update, Operation::Delete].iter().any(|o| self.operations.contains(o));
+        if names_old_rows && !self.publications.is_empty() && self.lacks_equality(ctx) {
+            warn(ctx, format!("PostgreSQL's subscribers need a key to find the changed rows of \"{table}\""));
+        }
+        if self.is_detached && !self.operations.is_empty() {
+            warn(ctx, format!("slots do not send the changes of table \"{table}\" as those of its parent"));
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! RESTORE TABLE beside slots, sequences and dropped objects.
+
+use tokio_postgres::{AsyncMessage, NoTls};
+
+use super::*;
+use crate::common::cluster::Cluster;
+
+async fn as_of_now(client: &Client) -> String {
+    format!("AS OF SYSTEM TIME {}", answer(client, "SELECT cluster_timestamp()").await)
+}
+
+/// The warnings of a statement that succeeds, sorted.
+async fn warnings(server: &Server, sql: &str) -> Vec<String> {
+    let (client, mut connection) = server.config().connect(NoTls).await.unwrap();
+    let mut all = Vec::new();
+    let listen = async {
+        while let Some(Ok(message)) = std::future::poll_fn(|cx| connection.poll_message(cx)).await {
+            if let AsyncMessage::Notice(notice) = message
+                && notice.severity() == "WARNING"
+            {
+                all.push(notice.message().to_owned());
+            }
+        }
+    };
+    tokio::join!(listen, async move { run(&client, sql).await });
+    all.sort();
+    all
+}
+
+const CHANGES: &str =
+    "SELECT substr(data, 17) FROM pg_logical_slot_get_changes('s', NULL, NULL) WHERE data ~ '^t'";
+
+#[tokio::test]
+async fn a_slot_gets_only_the_rows_that_differ() {
+    let (_dir, _server, client) = start().await;
+    let setup = "CREATE TABLE t (k int PRIMARY KEY, u int UNIQUE)
+        INSERT INTO t SELECT g, g FROM generate_series(1, 6000) g";
+    run(&client, setup).await;
+    let then = as_of_now(&client).await;
+    let script = format!(
+        "DELETE FROM t WHERE k = 5000; UPDATE t SET u = 5000 WHERE k = 1; UPDATE t SET u = 1 WHERE k = 2
+        INSERT INTO t VALUES (0, 2)
+        SELECT pg_create_logical_replication_slot('s', 'test_decoding')
+        RESTORE TABLE t {then}
+        RESTORE TABLE t {then}"
+    );
+    run(&client, &script).await;
+    assert_eq!(
+        answer(&client, CHANGES).await.replace("[integer]", ""),
+        "DELETE: k:0\nDELETE: k:2\nUPDATE: k:1 u:1\nINSERT: k:2 u:2\nINSERT: k:5000 u:5000"
+    );
+}
+
+#[tokio::test]
+async fn a_postgresql_subscriber_follows_each_restore() {
+    let Some((_postgres, theirs)) = start_postgres().await else { return };
+    let (_dir, server, ours) = start().await;
+    let schema = "CREATE TABLE a (k int PRIMARY KEY, u text); CREATE UNIQUE INDEX ON a (lower(u))
+        CREATE TABLE b (k int PRIMARY KEY REFERENCES a, r int4range, EXCLUDE USING gist (r WITH &&))
+        CREATE TABLE bare (n numeric); CREATE TABLE docs (j json); CREATE TABLE cut (k int PRIMARY KEY)
+        CREATE TABLE p (k int PRIMARY KEY, v int)";
+    let setup = "PARTITION BY LIST (k)
+        CREATE TABLE p1 PARTITION OF p FOR VALUES IN (1); CREATE TABLE p2 PARTITION OF p DEFAULT
+        CREATE PUBLICATION whole FOR TABLE a, b, docs, p WITH (publish_via_partition_root)
+        CREATE PUBLICATION part FOR TABLE bare, cut WHERE (k > 0) WITH (publish = 'insert, update, delete')";
+    run(&ours, &format!("{schema} {setup}")).await;
+    let subscribe = format!("CREATE SUBSCRIPTION s CONNECTION '{}' PUBLICATION whole, part", url(server.sql));
+    run(&theirs, &format!("{schema}\n{subscribe} WITH (copy_data = false)")).await;
+    let rows = "INSERT INTO a VALUES (1, 'x'), (2, 'y'); INSERT INTO b VALUES (1, '[1,2)'), (2, '[2,3)')
+        INSERT INTO bare VALUES (1.0), (1.0), (NULL); INSERT INTO docs VALUES ('1')
+        INSERT INTO cut VALUES (-1), (2); INSERT INTO p VALUES (1, 1), (2, 2)";
+    run(&ours, rows).await;
+    let all = ["a", "b", "bare", "docs", "(SELECT * FROM cut WHERE k > 0)", "p"].map(digest).join(";");
+    let (then, expected) = (as_of_now(&ours).await, answer(&ours, &all).await);
+    for (mistake, tables) in [
+        ("UPDATE a SET u = NULL; UPDATE a SET u = chr(90 - k)", "a"),
+        ("UPDATE b SET r = NULL; UPDATE b SET r = int4range(3 - k, 4 - k)", "b"),
+        ("UPDATE bare SET n = 1.00; INSERT INTO docs VALUES ('2')", "bare, docs"),
+        ("UPDATE cut SET k = -k", "cut"),
+        ("UPDATE p SET k = 3 WHERE k = 2", "p2"),
+        ("INSERT INTO a VALUES (3); DELETE FROM p1; DROP TABLE a, b, bare, docs, p", "a, b, bare, docs, p"),
+        ("TRUNCATE b; DROP TABLE b", "b"),
+        ("ALTER TABLE a DROP u; INSERT INTO a VALUES (4)\nDROP TABLE a CASCADE", "a"),
+    ] {
+        run(&ours, &format!("{mistake}\nRESTORE TABLE {tables} {then}\nINSERT INTO cut VALUES (99)")).await;
+        until(&theirs, "SELECT max(k) FROM cut", "99").await;
+        run(&ours, "DELETE FROM cut WHERE k = 99").await;
+        until(&theirs, &all, &expected).await;
+    }
+}
+
+#[tokio::test]
+async fn no_sequence_gives_a_value_twice() {
+    let cluster = Cluster::start(&[]).await;
+    let (client, other) = (cluster.connect(1).await, cluster.connect(2).await);
+    let setup = "CREATE SEQUENCE down INCREMENT -10 CACHE 5; CREATE TABLE given (n bigint PRIMARY KEY)
+        CREATE TABLE p (id serial, d bigint DEFAULT nextval('down')) PARTITION BY LIST (id)
+        CREATE TABLE p1 PARTITION OF p DEFAULT";
+    let draw = "WITH w AS (INSERT INTO p SELECT FROM generate_series(1, 100) RETURNING *) \
+        INSERT INTO given SELECT unnest(ARRAY[id, d]) FROM w";
+    run(&client, &format!("{setup}\n{draw}")).await;
+    let then = as_of_now(&client).await;
+    for (mistake, table) in [
+        ("SELECT setval('p_id_seq', 1), setval('down', -1)", "p"),
+        ("TRUNCATE p RESTART IDENTITY", "p1"),
+        ("DROP TABLE p; DROP SEQUENCE down; CREATE SEQUENCE down INCREMENT -10", "p"),
+        ("ALTER SEQUENCE down RESTART", "p"),
+        ("ALTER SEQUENCE p_id_seq AS bigint", "p"),
+    ] {
+        run(&other, &format!("{draw}\n{mistake}")).await;
+        run(&client, &format!("RESTORE TABLE {table} {then}\n{draw}")).await;
+    }
+    let script = "SELECT DISTINCT n % 10 FROM given WHERE n < 0 => -1
+        SELECT data_type FROM pg_sequences WHERE sequencename = 'p_id_seq' => bigint";
+    check(&other, script).await;
+    // A `setval` takes effect before its transaction commits.
+    run(&other, "TRUNCATE p RESTART IDENTITY; INSERT INTO p VALUES (7); SELECT setval('p_id_seq', 1)").await;
+    let then = as_of_now(&other).await;
+    check(&other, &format!("DELETE FROM p\nRESTORE TABLE p {then}\nSELECT nextval('p_id_seq') => 8")).await;
+}
+
+#[tokio::test]
+async fn the_tables_of_a_dropped_schema_take_its_new_objects() {
+    let (_dir, _server, client) = start().await;
+    let around = "CREATE DOMAIN s.d AS int CHECK (VALUE > 0); CREATE TYPE s.pair AS (e s.e, d s.d)
+        CREATE COLLATION s.c (provider = icu, locale = 'sv'); CREATE TYPE s.r AS RANGE (subtype = int)
+        CREATE FUNCTION s.ok(s.e) RETURNS bool IMMUTABLE RETURN $1 <> 'b'
+        CREATE FUNCTION s.f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.d = 7; RETURN NEW; END'";
+    let setup = format!(
+        "CREATE ROLE ann; CREATE SCHEMA s; GRANT USAGE ON SCHEMA s TO ann; CREATE TABLE s.plain AS SELECT 1
+        CREATE TYPE s.e AS ENUM ('a', 'c'); ALTER TYPE s.e ADD VALUE 'b' BEFORE 'c'
+        {around}
+        CREATE TABLE s.t (e s.e DEFAULT 'c', d s.d, p s.pair[], v text COLLATE s.c, r s.r) \
+            PARTITION BY LIST (e)
+        CREATE TABLE s.t1 PARTITION OF s.t FOR VALUES IN ('c'); CREATE TABLE s.t2 PARTITION OF s.t DEFAULT
+        ALTER TABLE s.t ADD CHECK (s.ok(e) AND (p[1]).d < 9); CREATE INDEX ON s.t (v) WHERE e = 'c'
+        INSERT INTO s.t VALUES ('c', 1, ARRAY[('b', 2)::s.pair], 'x', '[1,2)'), ('a', 3, NULL, 'y', NULL)
+        CREATE TRIGGER f BEFORE INSERT ON s.t FOR EACH ROW EXECUTE FUNCTION s.f()
+        CREATE POLICY c ON s.t USING (e = 'c'); ALTER TABLE s.t ENABLE ROW LEVEL SECURITY
+        CREATE TABLE s.u AS TABLE s.t; GRANT SELECT ON s.t TO ann
+        SELECT pg_create_logical_replication_slot('s', 'test_decoding')"
+    );
+    run(&client, &setup).await;
+    let (then, [rows, copied]) = (as_of_now(&client).await, ["s.t", "s.copy"].map(digest));
+    let expected = answer(&client, &rows).await;
+    let script = format!(
+        "DROP SCHEMA s CASCADE
+        RESTORE TABLE s.plain {then}
+        CREATE TYPE s.e AS ENUM ('c', 'b', 'a'); {around}
+        RESTORE TABLE s.t {then} => 42804
+        DROP SCHEMA s CASCADE
+        RESTORE TABLE s.plain {then}
+        CREATE TYPE s.e AS ENUM ('a', 'b', 'c'); {around}
+        ALTER FUNCTION s.f OWNER TO ann; ALTER DOMAIN s.d ADD CONSTRAINT small CHECK (VALUE < 3)
+        RESTORE TABLE s.t {then} => 42704
+        ALTER FUNCTION s.f OWNER TO CURRENT_USER
+        RESTORE TABLE s.t {then} => 23514
+        ALTER DOMAIN s.d DROP CONSTRAINT small
+        RESTORE TABLE s.t, s.u AS copy {then}
+        INSERT INTO s.t DEFAULT VALUES RETURNING tableoid::regclass, e, d => s.t1|c|7
+        INSERT INTO s.t VALUES ('b') => 23514
+        RESTORE TABLE s.t {then}
+        {rows}; {copied} => {expected};{expected}
+        SELECT count(*) FROM isochrone.index_faults => 0
+        SELECT count(*) FROM pg_logical_slot_get_changes('s', NULL, NULL) WHERE data ~ 't1: DELETE' => 2
+        DROP FUNCTION s.ok => 2BP01
+        SET ROLE ann; SELECT v FROM s.t => x"
+    );
+    check(&client, &script).await;
+}
+
+#[tokio::test]
+async fn all_that_stays_lost_is_named() {
+    let (_dir, server, client) = start().await;
+    let setup = "CREATE TABLE t (k serial PRIMARY KEY); CREATE VIEW v AS TABLE t; CREATE VIEW w AS TABLE v
+        CREATE FUNCTION n() RETURNS bigint RETURN (SELECT count(*) FROM w); CREATE TOPIC events FOR TABLE t
+        CREATE TABLE o (k int DEFAULT nextval('t_k_seq') REFERENCES t CHECK (k < n()), whole t[])
+        CREATE POLICY p ON o AS RESTRICTIVE USING (k IN (TABLE t)); CREATE VIEW unrelated AS SELECT 1";
+    run(&client, setup).await;
+    let restore = format!("RESTORE TABLE t {}", as_of_now(&client).await);
+    assert_eq!(warnings(&server, &restore).await, [""; 0]);
+    run(&client, "DROP TABLE t CASCADE; DROP VIEW unrelated; CREATE VIEW v AS SELECT 1 k").await;
+    let lost = [
+        r#"check "o_k_check" of table "o""#,
+        r#"column "whole" of table "o""#,
+        r#"foreign key "o_k_fkey" of table "o""#,
+        "function public.n()",
+        r#"policy "p" of table "o""#,
+        r#"the default of column "k" of table "o""#,
+        r#"topic "events""#,
+        r#"view "w""#,
+    ];
+    assert_eq!(warnings(&server, &restore).await, lost.map(|what| format!("{what} is not restored")));
+}
+
+#[tokio::test]
+async fn a_time_of_day_names_the_commits_near_it() {
+    let (_dir, server, client) = start().await;
+    run(&client, "CREATE TABLE t (k int); CREATE TABLE other (k int)\nINSERT INTO t VALUES (1)").await;
+    let commit = answer(&client, "SELECT txn, commit_ts FROM isochrone.changes('-1m')").await;
+    let (txn, ts) = commit.split_once('|').unwrap();
+    let micros: u64 = ts.split('.').next().unwrap().parse().unwrap();
+    for (table, offset, outcome) in [
+        ("t", 1, Some("is included")),
+        ("t", -1, Some("is left out")),
+        ("other", 1, None),
+        ("t", 200_000, None),
+    ] {
+        let time = format!("timestamptz 'epoch' + interval '{} us'", micros.saturating_add_signed(offset));
+        until(&client, &format!("SELECT clock_timestamp() > {time}"), "t").await;
+        let time = answer(&client, &format!("SELECT {time}")).await;
+        let said = warnings(&server, &format!("RESTORE TABLE {table} AS OF SYSTEM TIME '{time}'")).await;
+        let named = said.iter().find(|warning| warning.contains(txn));
+        let is_right = named.zip(outcome).is_none_or(|(warning, outcome)| warning.contains(outcome));
+        assert!(named.is_some() == outcome.is_some() && is_right, "{table} {offset}: {said:?}");
+    }
+    assert_eq!(warnings(&server, &format!("RESTORE TABLE t AS OF SYSTEM TIME '{ts}'")).await, [""; 0]);
+}
