@@ -23,6 +23,8 @@
 //!        `seen`.
 //!   RS6  A row that was read only by column is known, as a whole, up to its first read. A write of it has
 //!        that `seen`, also after the snapshot has moved.
+//!   RS7  A floor is no read. It is not validated and gives no write a `seen`, but if its key is read later,
+//!        then that is known at least up to the floor.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,6 +71,14 @@ struct Point {
     written: bool,
     /// It was found absent under the lock of a claim.
     claimed: bool,
+    /// RS7.
+    is_floor: bool,
+}
+
+impl Point {
+    fn read(seen: Timestamp, locked: bool) -> Point {
+        Point { seen, locked, written: false, claimed: false, is_floor: false }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -258,21 +268,22 @@ impl ReadSet {
         self.pending = None;
         match self.points.entry(key.as_ref()) {
             Entry::Occupied(point) if point.get().locked => return false, // RS2
-            Entry::Occupied(mut point) => {
-                _ = point.insert(Point {
-                    seen: seen.max(point.get().seen),
-                    locked,
-                    written: false,
-                    claimed: false,
-                })
-            }
+            Entry::Occupied(mut point) => _ = point.insert(Point::read(seen.max(point.get().seen), locked)),
             Entry::Vacant(point) => {
                 self.bytes += key.as_ref().len() + ITEM_BYTES;
-                point.insert(Point { seen, locked, written: false, claimed: false });
+                point.insert(Point::read(seen, locked));
                 self.keep_bound();
             }
         }
         true
+    }
+
+    /// RS7, for a key that has not been read.
+    pub fn floor(&mut self, key: &[u8], seen: Timestamp) {
+        if self.points.insert(key, Point { is_floor: true, ..Point::read(seen, false) }).is_none() {
+            self.bytes += key.len() + ITEM_BYTES;
+            self.keep_bound();
+        }
     }
 
     /// A locked row was found absent by a claim.
@@ -465,7 +476,7 @@ impl ReadSet {
             return Some(span.seen.max(self.base));
         }
         let span = span_at(&self.spans, key).map(|s| s.seen);
-        match point.map(|p| p.seen).max(span) {
+        match point.filter(|p| !p.is_floor || span.is_some()).map(|p| p.seen).max(span) {
             Some(seen) => Some(seen.max(self.base)),
             None if self.has_columns() => self.by_column.first_read(key), // RS6
             None => None,
@@ -514,7 +525,7 @@ impl ReadSet {
     }
 
     fn items(&self, keep: impl Fn(Timestamp, Option<&[u8]>) -> bool) -> Vec<ReadSpan> {
-        let points = self.points.iter().map(|(k, p)| (k, p.seen.max(self.base)));
+        let points = self.points.iter().filter(|(_, p)| !p.is_floor).map(|(k, p)| (k, p.seen.max(self.base)));
         let points = points.filter(|(k, seen)| keep(*seen, Some(k)));
         let mut out: Vec<ReadSpan> =
             points.map(|(k, seen)| ReadSpan { range: KeyRange::point(k), seen }).collect();
@@ -562,7 +573,7 @@ impl ReadSet {
         let base = self.base;
         let mut items: Vec<(Key, Key, Timestamp)> = Vec::new();
         let mut locked: Vec<(Key, Key, Timestamp)> = Vec::new();
-        for (key, p) in std::mem::take(&mut self.points).into_entries() {
+        for (key, p) in std::mem::take(&mut self.points).into_entries().filter(|(_, p)| !p.is_floor) {
             let end = KeyRange::point(&key).end;
             if p.locked || p.written { &mut locked } else { &mut items }.push((key, end, p.seen.max(base)));
         }

@@ -991,13 +991,13 @@ impl KvTxn for Txn {
     }
 
     fn put_entry(&mut self, key: Key, value: Option<Value>) -> Result<(), Error> {
-        // A cursor or a calling statement may yet read it at an older snapshot, with this write hidden.
-        let may_be_read = !self.above_read_committed() && self.buffer.is_marked();
         // Whoever wrote the entry last held the row's lock, and has committed below the clock.
-        if self.options.isolation != Isolation::Serializable
-            && (may_be_read || self.reads.seen(&key).is_some())
-        {
+        if !self.is_serializable() && self.reads.seen(&key).is_some() {
             self.reads.point(&key, self.coordinator.clock.last(), false);
+        } else if !self.above_read_committed() && self.buffer.is_marked() {
+            // A cursor or a calling statement may yet read it at an older snapshot, with this write hidden.
+            // Until then the write is blind, because an index build writes entries without their rows' locks.
+            self.reads.floor(&key, self.coordinator.clock.last());
         }
         self.put(key, value)
     }

@@ -330,3 +330,19 @@ async fn an_older_snapshot_does_not_outdate_a_hidden_entry() {
     txn.commit().await.unwrap();
     assert_eq!(begin().get(b"entry", Lock::None).await, Ok(None));
 }
+
+/// An index build writes the entry that a routine has removed, before that commits (RS7).
+#[tokio::test(start_paused = true)]
+async fn an_entry_that_was_never_read_is_written_blindly() {
+    let world = World::new(&[]);
+    let n = node(&world, 1, Config::default());
+    let begin =
+        || n.coordinator.begin(TxnOptions { isolation: Isolation::ReadCommitted, ..TxnOptions::default() });
+    let mut txn = begin();
+    txn.mark();
+    txn.put_entry(b"entry".to_vec(), Some("row".into())).unwrap();
+    txn.put_entry(b"entry".to_vec(), None).unwrap();
+    write(&n, b"entry", "row").await;
+    txn.commit().await.unwrap();
+    assert_eq!(begin().get(b"entry", Lock::None).await, Ok(None));
+}
