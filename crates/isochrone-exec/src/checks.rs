@@ -85,7 +85,12 @@ impl<'a> Checker<'a> {
         let Some(locks) = &mut self.locks else { return Ok(()) };
         match locks.lock_partition(known, Mode::RowShare, self.activity).await? {
             Some(now)
-                if now.table_id != known.table_id || now.inheritance.indexes != known.inheritance.indexes =>
+                if now.table_id != known.table_id
+                    || known
+                        .inheritance
+                        .indexes
+                        .iter()
+                        .any(|(own, above)| now.inheritance.indexes.get(own) != Some(above)) =>
             {
                 Err(Members::changed_meanwhile(&now))
             }

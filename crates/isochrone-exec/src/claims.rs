@@ -9,6 +9,7 @@
 //! Locks only order the writers. If they are lost, COMMIT still validates each claimed key.
 
 use isochrone_base::Key;
+use isochrone_catalog::descriptor::IndexState;
 use isochrone_catalog::rows::RowCodec;
 use isochrone_kv::{Claim, Isolation, KvTxn, Lock};
 use isochrone_plan::index_codec::IndexCodec;
@@ -147,6 +148,10 @@ pub(crate) async fn claim_ahead(
     let settings = x.eval.settings;
     let first = usize::from(writer.table.has_row_id());
     for n in first..=writer.indexes.len() {
+        // A key that an earlier row will free may seem free, and the build would then write under the claim.
+        if n > 0 && writer.indexes[n - 1].index().state == IndexState::Building && changes[0].0.is_some() {
+            continue;
+        }
         let key = |row: &[Datum]| match n {
             0 => writer.rows.key(row).ok(),
             n => unique_entry(&writer.rows, &writer.indexes[n - 1], row, settings).ok()?,

@@ -2,6 +2,7 @@
 //!
 //! Failure: 23505 when another row has the key of a unique index; for a deferrable one, later.
 
+use isochrone_catalog::descriptor::IndexState;
 use isochrone_kv::Lock;
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_plan::table::TableWriter;
@@ -24,8 +25,10 @@ pub(crate) async fn replace(
         return replace_pending(writer, codec, [old, new], x);
     }
     let settings = x.eval.settings;
-    if let (Some(old), Some(new), true) = (old, new, codec.index().unique) {
-        Box::pin(lock_freed_key(writer, codec, [old, new], x)).await?;
+    if let (Some(old), true) = (old, codec.index().unique)
+        && (new.is_some() || codec.index().state == IndexState::Building)
+    {
+        Box::pin(lock_freed_key(writer, codec, old, new, x)).await?;
     }
     let mut before = old
         .map(|row| codec.entries(&writer.rows, row, settings))
@@ -80,24 +83,28 @@ fn replace_pending(
         .try_for_each(|(key, value, _)| x.txn.put(key, Some(value)).map_err(kv_error))
 }
 
-/// UK2 for an update. No foreign key refers to a partial or an expression index, so a change there leaves the
-/// row to those who hold it FOR KEY SHARE.
+/// UK2. No foreign key refers to a partial or an expression index, so a change there leaves the
+/// row to those who hold it FOR KEY SHARE. An index that is being built may lack the entry that leads a
+/// claim to the row, so there the entry is locked too.
 async fn lock_freed_key(
     writer: &TableWriter,
     codec: &IndexCodec,
-    [old, new]: [&[Datum]; 2],
+    old: &[Datum],
+    new: Option<&[Datum]>,
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
     let entry = |row| Ok::<_, Error>(codec.entries(&writer.rows, row, x.eval.settings)?.next());
     let Some((freed, _, unique)) = entry(old)? else { return Ok(()) };
-    if entry(new)?.is_some_and(|(key, ..)| key == freed) || !unique && !codec.index().is_plain() {
+    let (is_plain, kept) = (codec.index().is_plain(), new.map_or(Ok(None), entry)?);
+    if kept.is_some_and(|(key, ..)| key == freed) {
         return Ok(());
     }
-    let key = match codec.index().is_plain() {
-        true => writer.rows.key(old)?,
-        false if x.txn.holds_lock(&freed) => return Ok(()),
-        false => freed,
-    };
     let _wait = x.activity.waits_for(Wait::Row);
-    x.txn.queue_for(&key, Lock::Delete).await.map_err(kv_error)
+    if is_plain && new.is_some() {
+        x.txn.queue_for(&writer.rows.key(old)?, Lock::Delete).await.map_err(kv_error)?;
+    }
+    if unique && (!is_plain || codec.index().state == IndexState::Building) && !x.txn.holds_lock(&freed) {
+        x.txn.queue_for(&freed, Lock::Delete).await.map_err(kv_error)?;
+    }
+    Ok(())
 }

@@ -113,7 +113,7 @@ impl<'p> Writer<'p> {
         if let (_, Some(mut locks)) = x.txn.with_locks() {
             let (planned, mode) = (member.writer.table.clone(), Mode::RowExclusive);
             if let Some(newer) = Box::pin(locks.lock_partition(&planned, mode, x.activity)).await? {
-                member = self.members.replan(&planned, &newer, x.catalog, x.eval.settings)?;
+                member = self.members.replan(&member, &newer, x.catalog, x.eval.settings)?;
             }
             let names = x.catalog.names().filter(|_| self.is_upsert);
             if names.is_some_and(|names| locks.has_new_references(oid, &names.snapshot)) {

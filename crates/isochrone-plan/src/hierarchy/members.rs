@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use isochrone_catalog::bound::objects_in;
-use isochrone_catalog::descriptor::{ROW_ID, TableDescriptor};
+use isochrone_catalog::descriptor::{ForeignKeyDescriptor, ROW_ID, TableDescriptor};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::routines::{Event, Timing};
 use isochrone_syntax::compile;
@@ -34,7 +34,7 @@ pub struct Member {
     /// Its codecs and foreign keys.
     pub writer: TableWriter,
     /// Its CHECK constraints.
-    pub checks: Tree<Vec<(CheckKind, Exprs)>>,
+    pub checks: Arc<Tree<Vec<(CheckKind, Exprs)>>>,
     /// The position and the default of its row id, if it has one and the statement may insert.
     pub row_id: Option<(usize, Exprs)>,
     /// The indexes whose entries an update without triggers can change.
@@ -88,6 +88,15 @@ fn needs_statement(table: &TableDescriptor) -> bool {
     table.checks.iter().any(|check| is_long(&check.expr) || !objects_in(&check.expr).is_empty())
 }
 
+/// Whether the checks that were planned for one definition are those of the other.
+fn has_same_checks(old: &TableDescriptor, new: &TableDescriptor) -> bool {
+    let [old, new] = [old, new].map(|table| {
+        let columns = Vec::from_iter(table.columns.iter().map(|column| (column.id, column.ty)));
+        (columns, Vec::from_iter(table.checks.iter().map(|check| (&check.name, &check.expr))))
+    });
+    old == new
+}
+
 impl Members {
     /// The oid of the member that takes a new row of the root. A parent by INHERITS takes it itself.
     pub fn route(&self, row: &[Datum], settings: &Settings) -> Result<u32, Error> {
@@ -116,7 +125,7 @@ impl Members {
             return Ok(member.clone());
         }
         let member = self.plan_apart(table, view, settings)?;
-        Ok(planned.get_or_init(|| member).clone())
+        Ok(planned.get_or_init(|| Arc::new(member)).clone())
     }
 
     /// The members that executions have needed so far.
@@ -128,15 +137,31 @@ impl Members {
     /// change concerns the rest of the statement's plan.
     pub fn replan(
         &self,
-        old: &TableDescriptor,
+        planned: &Member,
         new: &Arc<TableDescriptor>,
         view: &dyn CatalogView,
         settings: &Settings,
     ) -> Result<Arc<Member>, Error> {
-        if old.triggers != new.triggers || old.foreign_keys != new.foreign_keys || needs_statement(new) {
-            return Err(Members::changed_meanwhile(new));
+        let (old, new) = (&planned.writer.table, like_root(new, &self.root));
+        let enforced = |key: &ForeignKeyDescriptor| ForeignKeyDescriptor {
+            not_valid: false,
+            comment: None,
+            ..key.clone()
+        };
+        if old.triggers != new.triggers
+            || !old.foreign_keys.iter().map(enforced).eq(new.foreign_keys.iter().map(enforced))
+            || needs_statement(&new) && !has_same_checks(old, &new)
+        {
+            return Err(Members::changed_meanwhile(&new));
         }
-        self.plan_apart(&like_root(new, &self.root), view, settings)
+        if !needs_statement(&new) {
+            return self.plan_apart(&new, view, settings).map(Arc::new);
+        }
+        let unchecked = Arc::new(TableDescriptor { checks: Vec::new(), ..Arc::unwrap_or_clone(new) });
+        Ok(Arc::new(Member {
+            checks: planned.checks.clone(),
+            ..self.plan_apart(&unchecked, view, settings)?
+        }))
     }
 
     /// The error for a partition that DDL changed while a statement ran.
@@ -152,7 +177,7 @@ impl Members {
         table: &Arc<TableDescriptor>,
         view: &dyn CatalogView,
         settings: &Settings,
-    ) -> Result<Arc<Member>, Error> {
+    ) -> Result<Member, Error> {
         Binder::run(view, settings, "", &[], Depth::Shallow, |binder| {
             Planner::new(binder, BTreeSet::new(), &[]).member(self, table)
         })
@@ -229,13 +254,13 @@ impl Planner<'_, '_> {
             if new.count() > 0 || needs_statement(table) {
                 let member = self.member(&members, table)?;
                 losses.extend(members.changes.losses(&member.writer));
-                planned.get_or_init(|| member);
+                planned.get_or_init(|| Arc::new(member));
             }
         }
         Ok(Arc::new(members))
     }
 
-    fn member(&mut self, members: &Members, table: &Arc<TableDescriptor>) -> Result<Arc<Member>, Error> {
+    fn member(&mut self, members: &Members, table: &Arc<TableDescriptor>) -> Result<Member, Error> {
         let (Members { root, changes, .. }, catalog) = (members, self.binder.hierarchies()?);
         let positions = Vec::from_iter(root.columns.iter().map(|column| table.position_of(&column.name)));
         let mut writer = TableWriter::new(table, self.binder.catalog)?;
@@ -265,7 +290,7 @@ impl Planner<'_, '_> {
         };
         let is_destination = root.is_partitioned() || table.oid == root.oid;
         let arbiter = changes.arbiter.filter(|_| is_destination).map(arbiter).transpose()?;
-        let checks = Tree::new(self.binder.depth, || checks);
-        Ok(Arc::new(Member { writer, checks, row_id, indexes, arbiter, positions }))
+        let checks = Arc::new(Tree::new(self.binder.depth, || checks));
+        Ok(Member { writer, checks, row_id, indexes, arbiter, positions })
     }
 }

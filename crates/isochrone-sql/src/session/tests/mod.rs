@@ -33,6 +33,7 @@ mod migrations;
 mod names;
 mod notify;
 mod older_snapshots;
+mod online_ddl;
 mod partitioned_ddl;
 mod plans;
 mod privileges;

@@ -1,0 +1,56 @@
+//! Writers at READ COMMITTED beside DDL that lets them go on.
+
+use super::table_locks::{Waiting, cluster};
+
+/// A first statement would be run again after a conflict.
+const BEGIN: &str = "begin isolation level read committed; select from other";
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_is_indexed_or_validated_while_a_row_is_on_its_way() {
+    const SETUP: &str = "create table other (k int primary key); insert into other values (1);
+        create function fits(int) returns bool immutable language plpgsql as 'begin return $1 < 9; end';
+        create table p (k int, v int check (fits(v))) partition by list (k);
+        create table p1 partition of p for values in (1);
+        alter table p1 add constraint known foreign key (k) references other not valid";
+    for change in ["create index concurrently on p1 (v)", "alter table p1 validate constraint known"] {
+        for (value, answer) in [(1, "INSERT 0 1"), (9, "ERROR 23514")] {
+            let (_nodes, [mut ddl, mut writer, _]) = cluster(SETUP).await;
+            ddl.ok("select pg_advisory_lock(1)").await;
+            writer.ok(BEGIN).await;
+            let insert = format!("insert into p select 1, {value} where pg_advisory_lock(1)::text = ''");
+            let waiting = Waiting::on(writer, &insert).await;
+            ddl.ok(change).await;
+            ddl.ok("select pg_advisory_unlock(1)").await;
+            let (mut writer, out) = waiting.end().await;
+            assert!(out.contains(answer), "{change}: {out}");
+            writer.ok("commit").await;
+            assert_eq!(ddl.rows("select count(*) from isochrone.index_faults").await, ["0"]);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_a_unique_index_still_lacks_passes_from_one_writer_to_another() {
+    const SETUP: &str = "create table other (); create table t (id int primary key, u int);
+        insert into t select g, g from generate_series(1, 5000) g";
+    for free in ["delete from t where id = 5000", "update t set u = 0 where id = 5000"] {
+        let (nodes, [mut builder, mut first, mut second]) = cluster(SETUP).await;
+        // The build stands still when this is no longer polled.
+        let mut build = std::pin::pin!(builder.ok("create unique index concurrently on t (u)"));
+        while nodes[0].sessions().iter().all(|session| session.index.is_none()) {
+            tokio::select! {
+                biased;
+                () = &mut build => panic!("the build has not paused"),
+                () = tokio::time::advance(std::time::Duration::from_millis(1)) => {}
+            }
+        }
+        first.ok(&format!("{BEGIN}; {free}")).await;
+        second.ok(BEGIN).await;
+        let waiting = Waiting::on(second, "insert into t values (5001, 5000)").await;
+        first.ok("commit").await;
+        waiting.ok().await.ok("commit").await;
+        build.await;
+        assert_eq!(first.rows("select id from t where u = 5000").await, ["5001"]);
+        assert_eq!(first.rows("select count(*) from isochrone.index_faults").await, ["0"]);
+    }
+}
