@@ -7,7 +7,7 @@ SQLSTATE of each statement, which statements wait after each step, and the final
 is shrunk, and printed as a file for --replay.
 
 recording.py lists the cases that are avoided. explanations.py lists the differences that end the comparison of
-a schedule, and are only counted.
+a schedule, and are only counted. Afterwards online_ddl.py changes the schema beside writers.
 """
 
 import argparse
@@ -28,6 +28,7 @@ from typing import NamedTuple
 from cluster import cluster
 from explanations import EXPLANATIONS, RACES, ending, explain, last_statement
 from interleave import Difference, Failure, Follower, Recorder, Rest, Session, Step
+from online_ddl import TABLES, run_round
 from recording import ENDS, FINAL, LEVELS, NODES, Client, Database, Determined, Schedule
 from servers import postgres
 from workload import FAMILIES, KEYS, Statements
@@ -242,6 +243,13 @@ class Campaign:
             print(f"-- seed {seed}: {verdict}\n{shrunk}\n", flush=True)
         worker.counts.clear()
 
+    def check_online_ddl(self, seed: int) -> None:
+        try:
+            self.counts["steps beside online DDL"] += run_round(seed, self.postgres_port, self.ports)
+        except Failure as error:
+            self.verdicts["a round of online DDL"].append(seed)
+            print(f"-- online DDL, seed {seed}: {error}\n", flush=True)
+
     def report(self) -> bool:
         """Prints the totals, and returns whether a schedule differs."""
         total = sum(map(len, self.verdicts.values()))
@@ -264,6 +272,7 @@ def main() -> bool:
     )
     parser.add_argument("--seed", type=int, default=0, help="the first seed")
     parser.add_argument("--seeds", type=int, default=200, help="how many")
+    parser.add_argument("--online", type=int, default=len(TABLES), help="how many rounds of online DDL")
     parser.add_argument("--jobs", type=int, default=4, help="how many schedules run at once")
     parser.add_argument("--family", choices=FAMILIES, action="append", help="use only these tables")
     parser.add_argument(
@@ -293,6 +302,8 @@ def main() -> bool:
                     job.result()
             finally:
                 campaign.stopped = True
+        for seed in range(args.seed, args.seed + args.online):
+            campaign.check_online_ddl(seed)
         return campaign.report()
 
 
