@@ -104,6 +104,12 @@ impl JobKind for Backups {
         })
     }
 
+    fn table_ids(&self) -> BoxFuture<'_, Result<Vec<std::ops::Range<u32>>, Error>> {
+        Box::pin(async {
+            Ok(Job::all(&**self.db.store()).await?.into_iter().map(|job| job.table_ids).collect())
+        })
+    }
+
     fn list(&self) -> BoxFuture<'_, Result<Vec<JobStatus>, Error>> {
         Box::pin(async { Ok(Job::all(&**self.db.store()).await?.into_iter().map(Job::status).collect()) })
     }

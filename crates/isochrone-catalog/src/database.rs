@@ -64,6 +64,7 @@ pub struct Database {
     /// The audit log, if there is one.
     pub audit: OnceLock<crate::audit::Audit>,
     temporary_schemas: LiveSchemas,
+    pub(crate) cleanup: crate::cleanup::Cleanup,
     log: Arc<Log>,
     pub(crate) journals: crate::journal::Switches,
     pub(crate) commit_watch: Mutex<std::sync::Weak<crate::commits::CommitWatch>>,
@@ -135,6 +136,7 @@ impl Database {
             keys: OnceLock::new(),
             audit: Default::default(),
             temporary_schemas: LiveSchemas::default(),
+            cleanup: Default::default(),
             sessions: Mutex::default(),
             past_times: Mutex::default(),
             past_latencies: Mutex::default(),
@@ -257,6 +259,7 @@ impl Database {
                 tasks.spawn(crate::waits::log::run(&db));
                 tasks.spawn(crate::journal::sweeper(&db));
                 tasks.spawn(crate::dropped::sweeper(&db));
+                tasks.spawn(crate::cleanup::sweeper(&db));
                 crate::topics::background_tasks(&db).into_iter().for_each(|task| drop(tasks.spawn(task)));
                 tasks.spawn(keep_sweeping(this, db.timer().clone()));
             }

@@ -2,7 +2,9 @@
 //! they can be read as of an earlier time, and then passed to [`retention`], which clears them.
 //!
 //! They go earlier when the disks are nearly full, or when there are more than [`KEPT_MAX`]. Every gateway
-//! sweeps, and every step may be repeated. A crash between a commit and [`retire`] leaves garbage.
+//! sweeps, and every step may be repeated.
+
+mod retirement;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,8 +19,10 @@ use isochrone_log::retention::{self, record_name};
 use isochrone_placement::{Settings, TableRef, Target};
 use isochrone_types::Error;
 
-use crate::CatalogSnapshot;
+pub use self::retirement::Retirement;
 use crate::database::Database;
+use crate::descriptor::TableDescriptor;
+use crate::{CatalogSnapshot, cleanup};
 
 /// Tables that a cluster keeps. Beyond that the oldest go.
 pub const KEPT_MAX: usize = 10_000;
@@ -42,11 +46,12 @@ pub struct Dropped {
 }
 
 impl Dropped {
-    fn encode(&self) -> Bytes {
+    fn encode(catalog: &CatalogSnapshot, table: &Arc<TableDescriptor>) -> Bytes {
         let mut out = Vec::new();
-        put_u64(&mut out, self.database.into());
-        [&self.schema, &self.name].into_iter().for_each(|name| put_bytes(&mut out, name.as_bytes()));
-        self.oids.iter().for_each(|oid| put_u64(&mut out, (*oid).into()));
+        put_u64(&mut out, catalog.database.into());
+        [&table.schema, &table.name].into_iter().for_each(|name| put_bytes(&mut out, name.as_bytes()));
+        let lineage = std::iter::once(table).chain(catalog.partition_ancestors(table));
+        lineage.for_each(|table| put_u64(&mut out, table.oid.into()));
         out.into()
     }
 
@@ -59,6 +64,7 @@ impl Dropped {
 
     /// All of them, oldest first.
     pub async fn all(store: &dyn KvStore) -> Result<Vec<Dropped>, Error> {
+        Retirement::complete_all(store).await?;
         Space::Kept.rows(store, &[]).await?.into_iter().map(Dropped::decode).collect()
     }
 
@@ -82,46 +88,9 @@ impl Dropped {
     }
 }
 
-/// Records the table ids that the commit at `at` has retired, given the root catalogs around it. The rows of
-/// unlogged tables, materialized views and dropped databases are not kept.
-pub async fn retire(
-    db: &Database,
-    at: Timestamp,
-    mut ids: BTreeSet<u32>,
-    [before, after]: [&CatalogSnapshot; 2],
-) {
-    if ids.is_empty() {
-        return;
-    }
-    let (keeps, mut rows) = (db.store().has_version(version::RECOVERY), Vec::new());
-    let remains =
-        |old: &&CatalogSnapshot| keeps && after.everywhere().any(|new| new.database == old.database);
-    for catalog in before.everywhere().filter(remains) {
-        for table in catalog.tables().filter(|table| table.is_publishable() && ids.remove(&table.table_id)) {
-            let dropped = Dropped {
-                at,
-                table_id: table.table_id,
-                database: catalog.database,
-                schema: table.schema.clone(),
-                name: table.name.clone(),
-                oids: std::iter::once(table)
-                    .chain(catalog.partition_ancestors(table))
-                    .map(|t| t.oid)
-                    .collect(),
-            };
-            rows.push((Space::Kept.key(record_name(at, table.table_id)), dropped.encode()));
-        }
-    }
-    rows.extend(ids.into_iter().map(|id| (Space::Dropped.key(record_name(at, id)), Bytes::new())));
-    rows.sort_unstable();
-    match db.store().bulk_write(rows).await {
-        Ok(()) => db.jobs().wake(),
-        Err(error) => tracing::warn!(%error, "rows of a dropped table were not removed"),
-    }
-}
-
 /// The table ids that were retired after `ts`, and of which no row was cleared before this call (GL7).
 pub(crate) async fn intact_since(store: &dyn KvStore, ts: Timestamp) -> Result<BTreeSet<u32>, Error> {
+    Retirement::complete_all(store).await?;
     // In this order, because an id is forgotten as gone only after it has left both lists.
     let (gone, mut listed) = (retention::gone_since(store, ts).await?, BTreeSet::new());
     for space in [Space::Kept, Space::Dropped] {
@@ -132,7 +101,8 @@ pub(crate) async fn intact_since(store: &dyn KvStore, ts: Timestamp) -> Result<B
     Ok(&listed - &gone)
 }
 
-/// Clears these tables now, or with `None` all that were dropped. Returns how many must wait for a slot.
+/// Clears these tables now, or with `None` all that were dropped and all orphans. Returns how many must wait
+/// for a slot.
 pub async fn purge(db: &Database, only: Option<BTreeSet<u32>>) -> Result<usize, Error> {
     let (store, is_wanted) = (&**db.store(), |id| only.as_ref().is_none_or(|only| only.contains(&id)));
     for table in Dropped::all(store).await? {
@@ -141,7 +111,14 @@ pub async fn purge(db: &Database, only: Option<BTreeSet<u32>>) -> Result<usize, 
         }
     }
     db.jobs().wake();
-    retention::clear_dropped(store, |_, id| is_wanted(id)).await.map(|[needed, _]| needed)
+    let [needed, _] = retention::clear_dropped(store, |_, id| is_wanted(id)).await?;
+    if only.is_none()
+        && let Err(error) = cleanup::sweep(db).await
+    {
+        tracing::warn!(%error, "the sweep for rows that nothing leads to is put off");
+        cleanup::request_sweep(db);
+    }
+    Ok(needed)
 }
 
 /// The background task that releases the tables whose time is over. It ends with the database.

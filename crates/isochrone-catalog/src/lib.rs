@@ -13,6 +13,7 @@ pub mod advisory;
 mod audit;
 pub mod bound;
 pub mod builtin;
+pub mod cleanup;
 pub mod codec;
 pub mod collations;
 pub mod commits;

@@ -216,6 +216,7 @@ async fn serve(db: &Database, request: &Request) -> Result<Bytes, String> {
         }
         Request::Cancel { pid, secret } => reached(db.session(pid).filter(|s| s.cancel_with(secret))),
         Request::Usage(question) => crate::usage::answer(db, question),
+        Request::Reservations => encode(&db.cleanup.reservations.table_ids()),
         Request::Locks => encode(&waits::locks_here(db)?),
         Request::Waits { of } => tokio::select! {
             biased;

@@ -143,6 +143,13 @@ pub async fn new_table_ids(store: &Arc<dyn KvStore>, count: u32) -> Result<u32, 
         .ok_or_else(|| Error::internal("out of table ids"))
 }
 
+/// The table ids that have been given out.
+pub(crate) async fn table_ids_given(store: &dyn KvStore) -> Result<std::ops::Range<u32>, Error> {
+    let row = isochrone_jobs::state::get(store, &table_id_counter()).await?;
+    let end = kv::counter_value(row.as_ref()).map_err(kv_error)?.saturating_add(FIRST_USER_TABLE.into());
+    Ok(FIRST_USER_TABLE..end.min(isochrone_base::keyspace::LARGE_OBJECTS.into()) as u32)
+}
+
 /// An id for an index of this table, `at_least` as high as given, never given out before: what a transaction that did
 /// not commit has written under its id, or removes later, must not meet the entries of another index.
 pub async fn new_index_id(store: &Arc<dyn KvStore>, table: u32, at_least: u32) -> Result<u32, Error> {
@@ -242,14 +249,14 @@ pub async fn table_at_snapshot(
     })
 }
 
-/// CAT5: writes the version key as it is.
-async fn fence(store: &Arc<dyn KvStore>) -> Result<(), Error> {
+/// CAT5: writes the version key as it is. A commit that holds the key for longer than `wait_max` fails.
+pub(crate) async fn fence(store: &Arc<dyn KvStore>, wait_max: Duration) -> Result<(), Error> {
     let key = version_key();
     let mut last = None;
     for _ in 0..FENCE_ATTEMPTS_MAX {
         let mut txn = store.begin(TxnOptions {
             isolation: Isolation::ReadCommitted,
-            lock_wait_max: FENCE_WAIT_MAX,
+            lock_wait_max: wait_max,
             max_ts: store.schema_lease(),
             ..TxnOptions::default()
         });
@@ -383,7 +390,7 @@ impl CatalogCache {
                 if lease <= store.now() || self.losses() != losses {
                     return Ok(false);
                 }
-                fence(store).await?;
+                fence(store, FENCE_WAIT_MAX).await?;
             }
             if self.fenced.load(Ordering::Acquire) != losses {
                 under_new_lease.await?;

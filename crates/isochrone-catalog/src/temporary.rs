@@ -6,6 +6,7 @@
 //! Invariants
 //!   TM1  No stored descriptor refers to a temporary object.
 //!   TM2  What a committed temporary relation has in the store has a marker, which the same transaction wrote.
+//!        The marker stays until the session knows that the relation is dropped.
 //!   TM3  What markers name is removed when their session ends; failing that, by the next sweep of their node, or of any node
 //!        once theirs has been dead for [`DEAD_US`].
 //!
@@ -173,7 +174,21 @@ pub(crate) async fn keep_sweeping(db: Weak<Database>, timer: Arc<dyn Timer>) {
 
 /// Sweeps the markers of all nodes once.
 pub async fn sweep_all(db: &Database) -> Result<(), Error> {
-    sweep(db, table_range(MARKERS)).await
+    sweep(db, markers()).await
+}
+
+/// The keys of all markers.
+pub(crate) fn markers() -> KeyRange {
+    table_range(MARKERS)
+}
+
+/// The node, the oid of the schema, and what the marker names.
+pub(crate) fn decode_marker(key: &[u8]) -> Result<(u32, u32, Stored), Error> {
+    let numbers: Vec<u32> = key[1..].as_chunks().0.iter().map(|n| u32::from_be_bytes(*n)).collect();
+    let [_, node, schema, kind, id] = numbers[..] else {
+        return Err(Error::corrupted("the marker of a temporary relation"));
+    };
+    Ok((node, schema, if kind == 0 { Stored::Rows(id) } else { Stored::Sequence(id) }))
 }
 
 async fn sweep(db: &Database, markers: KeyRange) -> Result<(), Error> {
@@ -183,10 +198,7 @@ async fn sweep(db: &Database, markers: KeyRange) -> Result<(), Error> {
             store.begin(TxnOptions { isolation: Isolation::ReadCommitted, ..TxnOptions::default() });
         let (page, mut nodes) = (txn.scan(&range, PAGE).await.map_err(kv_error)?, Vec::new());
         for (key, _) in page.rows {
-            let numbers: Vec<u32> = key[1..].as_chunks().0.iter().map(|n| u32::from_be_bytes(*n)).collect();
-            let [_, node, schema, kind, id] = numbers[..] else {
-                return Err(Error::corrupted("the marker of a temporary relation"));
-            };
+            let (node, schema, stored) = decode_marker(&key)?;
             let own = node == store.node().0;
             if !own && nodes.is_empty() {
                 nodes = store.nodes().await.map_err(kv_error)?;
@@ -200,9 +212,9 @@ async fn sweep(db: &Database, markers: KeyRange) -> Result<(), Error> {
             {
                 continue;
             }
-            match kind {
-                0 => store.clear_range(table_range(id)).await.map_err(kv_error)?,
-                _ => remove_sequence(db, id).await?,
+            match stored {
+                Stored::Rows(id) => store.clear_range(table_range(id)).await.map_err(kv_error)?,
+                Stored::Sequence(id) => remove_sequence(db, id).await?,
             }
             txn.put(key.to_vec(), None).map_err(kv_error)?;
         }

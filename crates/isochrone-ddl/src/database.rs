@@ -235,6 +235,7 @@ async fn copy_content(ctx: &mut DdlContext<'_>, target: u32) -> Result<(), Error
     }
     let [from, to] = [source.database, target].map(LargeObjects);
     if from.exist(ctx.txn).await? {
+        ctx.reserve(to.table_id());
         ctx.state.on_rollback.push(Action::ClearTable(to.table_id()));
         copy_rows(ctx, from.table_id(), to.table_id()).await?;
     }

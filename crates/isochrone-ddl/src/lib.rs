@@ -74,10 +74,12 @@ use std::time::Duration;
 
 use isochrone_base::Timestamp;
 use isochrone_base::version::{CATALOG, DEFINITION_DETAILS, TIME_PRECISION};
+use isochrone_catalog::cleanup::Reservation;
 use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::{
     ExtensionDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
+use isochrone_catalog::dropped::Retirement;
 use isochrone_catalog::gateways::Hold;
 use isochrone_catalog::locks::{Mode, Relation, TxnLocks};
 use isochrone_catalog::rows::check_forms;
@@ -121,6 +123,8 @@ pub enum Action {
     ForgetSequence(u32),
     /// A temporary sequence is gone.
     RemoveSequence(u32),
+    /// Delete the marker of a temporary relation that is gone.
+    RemoveMarker(isochrone_base::Key),
 }
 
 /// What a transaction did to the catalog.
@@ -166,6 +170,10 @@ pub struct DdlState {
     pub on_commit: Vec<Action>,
     /// After ROLLBACK.
     pub on_rollback: Vec<Action>,
+    /// The table ids that it may write in bulk (SW3).
+    pub reservations: Vec<Reservation>,
+    /// The table ids that leave the catalog, once COMMIT has begun.
+    pub retirement: Option<Box<Retirement>>,
 }
 
 /// A mark in a [`DdlState`], for savepoints.
@@ -562,9 +570,15 @@ impl DdlContext<'_> {
         self.notices.push(Notice::new("NOTICE", sqlstate, message));
     }
 
+    /// Keeps sweeps away from what the transaction is about to write in bulk (SW3).
+    pub(crate) fn reserve(&mut self, table_id: u32) {
+        self.state.reservations.push(Reservation::new(self.db, table_id));
+    }
+
     /// A new id for a table's keys; what is written under it is removed when the transaction does not commit.
     pub async fn fresh_table_id(&mut self) -> Result<u32, Error> {
         let id = store::new_table_id(self.store()).await?;
+        self.reserve(id);
         self.state.fresh.insert(id);
         self.state.on_rollback.push(Action::ClearTable(id));
         Ok(id)

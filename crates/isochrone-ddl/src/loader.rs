@@ -10,8 +10,8 @@
 //!   LD2  `bulk_write` is only used on keys that no committed descriptor leads to.
 //!   LD3  After a load in bulk the transaction's snapshot moves above it, so that it reads those rows like any others.
 //!
-//! Failure: 23505 names the key; 54000 when the transaction's buffer is full. Missing: rows written in bulk survive a
-//! crash before COMMIT as garbage under an id that nothing leads to.
+//! Failure: 23505 names the key; 54000 when the transaction's buffer is full. What a crash leaves of
+//! a load is removed by [`isochrone_catalog::cleanup`], so the caller must have reserved the table id (SW3).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -13,9 +13,11 @@
 //! Failure: locks only make conflicts wait. If they are lost with their leader, or were not taken at cluster
 //! version 2, the transaction that notices the conflict fails with 40001.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::database::Database;
+use isochrone_catalog::dropped::Retirement;
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::snapshot::delta::{CLUSTER, Delta, Item};
 use isochrone_catalog::{CatalogSnapshot, gateways, store};
@@ -26,7 +28,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use crate::footprint::{Class, Footprint, Target, is_relation};
-use crate::{DdlContext, DdlMark, DdlState, access, database, dependents, enums};
+use crate::{Action, DdlContext, DdlMark, DdlState, access, database, dependents, enums};
 
 /// How often a statement runs again because of DDL that it has waited for; then 40001.
 const ATTEMPTS_MAX: usize = 100;
@@ -296,6 +298,24 @@ impl DdlContext<'_> {
         if then == now { Ok(()) } else { Err(concurrent_change()) }
     }
 
+    /// Where there is a log, the rows that the commit leaves behind are kept for its readers (SW4).
+    fn retire_tables(&mut self) -> Result<(), Error> {
+        if !self.store().has_log() {
+            return Ok(());
+        }
+        let (after, mut ids) = (self.root(), BTreeSet::new());
+        self.state.on_commit.retain(|action| {
+            let Action::ClearTable(id) = action else { return true };
+            ids.insert(*id);
+            false
+        });
+        if !ids.is_empty() {
+            let before = self.state.base.as_ref().unwrap_or(&after);
+            self.state.retirement = Some(Box::new(Retirement::begin(self.txn, ids, [before, &after])?));
+        }
+        Ok(())
+    }
+
     /// Before COMMIT: locks the version key, and raises the version (OV2).
     pub async fn raise_version(&mut self) -> Result<(), Error> {
         if let Some((key, lock)) = self.state.own_role.take() {
@@ -306,6 +326,7 @@ impl DdlContext<'_> {
         self.txn.set_lock_wait_max(isochrone_kv::LOCK_WAIT_MAX);
         self.lock_catalog().await?;
         enums::announce_labels(self).await?;
+        self.retire_tables()?;
         let version = self.root().version.to_be_bytes();
         self.txn.put(store::version_key(), Some(version.to_vec().into())).map_err(kv_error)
     }

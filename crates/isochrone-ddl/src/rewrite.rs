@@ -241,6 +241,7 @@ pub(crate) async fn fill_index(
     table: &Arc<TableDescriptor>,
     index: u32,
 ) -> Result<(), Error> {
+    ctx.reserve(table.table_id);
     let mut loader =
         Loader::new(ctx.store(), table, Target::Index(index), &ctx.query.view(ctx.names()), ctx.settings)?;
     let progress = ctx.activity.begins_index(table.oid, index, false);

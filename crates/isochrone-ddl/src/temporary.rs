@@ -112,7 +112,11 @@ impl DdlContext<'_> {
                     if value.is_none() { &mut self.state.on_commit } else { &mut self.state.on_rollback };
                 actions.push(Action::RemoveSequence(oid));
             }
-            self.txn.put(schema.marker(stored), value).map_err(kv_error)?;
+            match value {
+                // After a commit with an unknown outcome, the session goes on using these rows.
+                None => self.state.on_commit.push(Action::RemoveMarker(schema.marker(stored))),
+                value => self.txn.put(schema.marker(stored), value).map_err(kv_error)?,
+            }
         }
         self.edit_temporary(|schema| match new {
             Some(new) => _ = schema.objects.insert(key, Arc::new((new, memory))),

@@ -14,6 +14,7 @@ pub mod state;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, Weak};
 
 use isochrone_base::sync::lock;
@@ -76,6 +77,11 @@ pub trait JobKind: Send + Sync {
     /// The jobs that have work left, whether or not they have an owner.
     fn unfinished(self: Arc<Self>) -> BoxFuture<'static, Result<Vec<Unfinished>, Error>>;
 
+    /// The table ids that its jobs fill before any descriptor has them. A job records them before it writes.
+    fn table_ids(&self) -> BoxFuture<'_, Result<Vec<Range<u32>>, Error>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// The jobs that users are shown.
     fn list(&self) -> BoxFuture<'_, Result<Vec<JobStatus>, Error>> {
         Box::pin(async { Ok(Vec::new()) })
@@ -124,6 +130,16 @@ impl Jobs {
             (Vec::from_iter(lock(&self.kinds).iter().filter_map(Weak::upgrade)), Vec::new());
         for kind in kinds {
             all.extend(kind.list().await?);
+        }
+        Ok(all)
+    }
+
+    /// [`JobKind::table_ids`] of all kinds. It fails rather than leave out a kind that is gone.
+    pub async fn table_ids(&self) -> Result<Vec<Range<u32>>, Error> {
+        let (kinds, mut all) = (lock(&self.kinds).clone(), Vec::new());
+        for kind in kinds {
+            let kind = kind.upgrade().ok_or_else(|| Error::internal("the node is shutting down"))?;
+            all.extend(kind.table_ids().await?);
         }
         Ok(all)
     }

@@ -37,6 +37,8 @@ pub enum Space {
     Origin = b'o',
     /// What running backups have stored so far.
     Checkpoint = b'p',
+    /// Table ids that a commit has retired, until they are listed as kept or dropped.
+    Retiring = b'q',
     /// Dropped tables whose rows can still be read.
     Kept = b'r',
     /// Replication slots.
@@ -82,6 +84,26 @@ fn begin(store: &dyn KvStore) -> Box<dyn KvTxn> {
 /// A transaction that reads the past.
 pub fn at(store: &dyn KvStore, ts: Timestamp) -> Box<dyn KvTxn> {
     store.begin(TxnOptions { snapshot: Snapshot::At(ts), ..TxnOptions::default() })
+}
+
+/// The first moment at which a row can still be read and meets a condition. The condition must hold from then
+/// on up to `upto`. It takes at most 64 reads.
+pub async fn first_moment(
+    store: &dyn KvStore,
+    key: &[u8],
+    upto: Timestamp,
+    holds: fn(Option<Bytes>) -> bool,
+) -> Result<Timestamp, Error> {
+    let (mut low, mut high) = (Timestamp::MIN.next(), upto);
+    while low < high {
+        let middle = Timestamp(low.0.midpoint(high.0));
+        match at(store, middle).get(key, Lock::None).await.map(holds) {
+            Ok(true) => high = middle,
+            Ok(false) | Err(isochrone_kv::Error::SnapshotTooOld(_)) => low = middle.next(),
+            Err(error) => return Err(kv_error(error)),
+        }
+    }
+    Ok(high)
 }
 
 /// Reads a row in a transaction of its own.

@@ -39,7 +39,7 @@ pub async fn protected(store: &dyn KvStore) -> Result<Timestamp, Error> {
 }
 
 /// Is the catalog of that moment gone? Then no reader can begin there.
-pub(crate) async fn is_collected(log: &Log, ts: Timestamp) -> Result<bool, Error> {
+pub async fn is_collected(log: &Log, ts: Timestamp) -> Result<bool, Error> {
     is_below_threshold(log.jobs.store(), &log.catalog_key, ts).await
 }
 

@@ -19,7 +19,7 @@ use crate::messages::VERSION;
 use crate::usage::{DatabaseCounts, Question};
 use crate::waits::{Kind, Lock, Member, Object, Report, Wait};
 
-/// Each needs cluster version 3.
+/// Each needs cluster version 3, unless it names another.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Request {
     /// All sessions, or the one with this pid. Answer: [`SessionEntry`]s.
@@ -40,6 +40,8 @@ pub(crate) enum Request {
     Commit { after: u64 },
     /// Reads or resets counters.
     Usage(Question),
+    /// Since version 4. Answer: the table ids that open transactions have reserved.
+    Reservations,
 }
 
 /// Is this message of another gateway a [`Request`]?
@@ -55,6 +57,7 @@ impl Request {
             Request::Signal { pid, started, signal } => (33_u8, (*pid, (*started, *signal))).put(&mut out),
             Request::Cancel { pid, secret } => (34_u8, (*pid, *secret)).put(&mut out),
             Request::Locks => out.push(35),
+            Request::Reservations => out.push(41),
             Request::Usage(Question::Statements) => out.extend([40, 0]),
             Request::Usage(Question::Evictions) => out.extend([40, 1]),
             Request::Usage(Question::Databases) => out.extend([40, 2]),
@@ -89,6 +92,7 @@ impl Request {
                     5 => Question::ResetDatabase(get(r)?),
                     _ => return Err(DecodeError::Invalid("kind of counters")),
                 }),
+                41 => Request::Reservations,
                 _ => return Err(DecodeError::Invalid("kind of message")),
             })
         })
@@ -299,6 +303,7 @@ mod tests {
             Request::Signal { pid: 2_000_001, started: -5, signal: Signal::Terminate },
             Request::Cancel { pid: -1, secret: u32::MAX },
             Request::Locks,
+            Request::Reservations,
             Request::Waits { of: Some(7) },
             Request::Wake { sessions: vec![0, u128::MAX] },
         ] {

@@ -12,8 +12,8 @@ use std::time::Duration;
 use isochrone_base::keyspace::{index_prefix, table_range};
 use isochrone_base::sync::lock;
 use isochrone_base::{KeyRange, Timestamp};
+use isochrone_catalog::cleanup::request_sweep;
 use isochrone_catalog::database::Database;
-use isochrone_catalog::dropped;
 use isochrone_catalog::gateways::{self, Hold};
 use isochrone_catalog::locks::{Owner, TxnLocks};
 use isochrone_catalog::settings::Freshness;
@@ -673,7 +673,7 @@ impl Session {
 }
 
 /// Things to do after the end of a transaction. Rows nobody can see are removed in the background: what a crash
-/// leaves behind is garbage, not damage.
+/// leaves behind is found by a sweep.
 pub(super) fn run_actions(db: &Arc<Database>, actions: Vec<Action>) {
     if actions.is_empty() {
         return;
@@ -690,6 +690,13 @@ pub(super) fn run_actions(db: &Arc<Database>, actions: Vec<Action>) {
                     db.sequences().forget(oid);
                     continue;
                 }
+                Action::RemoveMarker(key) => {
+                    if let Err(error) = isochrone_jobs::state::update(&**db.store(), &key, |_| Ok(None)).await
+                    {
+                        tracing::debug!(%error, "the marker of a temporary relation goes with its session");
+                    }
+                    continue;
+                }
                 Action::RemoveSequence(oid) => {
                     if let Err(error) = remove_sequence(&db, oid).await {
                         tracing::debug!(%error, "the counter of a temporary sequence was not removed");
@@ -698,7 +705,8 @@ pub(super) fn run_actions(db: &Arc<Database>, actions: Vec<Action>) {
                 }
             };
             if let Err(e) = db.store().clear_range(range).await {
-                tracing::warn!(error = %e, "rows of a dropped table or index were not removed");
+                tracing::warn!(error = %e, "rows of a dropped table or index are removed later");
+                request_sweep(&db);
             }
         }
     };
@@ -800,15 +808,11 @@ fn finish(
                     db.log().note_commit(*ts);
                 }
                 // Under the locks, for which readers of the past wait.
-                if let Some(after) = overlay.as_ref().filter(|_| db.store().has_log()) {
-                    let mut retired = std::collections::BTreeSet::new();
-                    ddl.on_commit.retain(|action| {
-                        let Action::ClearTable(id) = action else { return true };
-                        retired.insert(*id);
-                        false
-                    });
-                    let before = ddl.base.as_ref().unwrap_or(after);
-                    Box::pin(dropped::retire(&db, *ts, retired, [before, after])).await;
+                if let Some(retirement) = ddl.retirement.take() {
+                    if let Err(error) = Box::pin(retirement.complete(&**db.store(), *ts)).await {
+                        tracing::warn!(%error, "a dropped table is not recorded yet");
+                    }
+                    db.jobs().wake();
                 }
                 if let Some(overlay) = &overlay {
                     publish(&db, overlay, &ddl, *ts);
@@ -825,11 +829,15 @@ fn finish(
                 run_actions(&db, ddl.on_commit);
             }
             // It may have been committed, and may still be, but not above `max_ts`: until that is past nobody may
-            // change the tables it wrote, or use those it changed. What must go depends on what is not known: it stays.
+            // change the tables it wrote, or use those it changed. A sweep finds out which rows must go.
             Err(kv::Error::Unknown(_)) => {
                 locks.take_hold().into_iter().for_each(Hold::forget);
                 if overlay.is_some() {
                     db.catalog().mark_stale();
+                }
+                if !ddl.on_commit.is_empty() || !ddl.on_rollback.is_empty() {
+                    ddl.reservations.clear();
+                    request_sweep(&db);
                 }
                 drop(tokio::spawn(release_after(db, max_ts, locks, overlay.is_some())));
             }
