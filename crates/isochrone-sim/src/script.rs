@@ -16,6 +16,7 @@
 
 pub(crate) mod appends;
 mod calls;
+pub mod cleanup;
 pub mod clock_steps;
 pub mod columns;
 pub mod commits;

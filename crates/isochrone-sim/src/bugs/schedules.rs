@@ -3,8 +3,8 @@
 use isochrone_base::bank::{self, Bug};
 
 use crate::script::{
-    appends, clock_steps, columns, commits, concurrency, edits, exclusion, index_reads, jobs, lost_writes,
-    notices, past, queues, races, sequences, sessions, slots, upgrades, write_skew,
+    appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, index_reads, jobs,
+    lost_writes, notices, past, queues, races, sequences, sessions, slots, upgrades, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -93,6 +93,10 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("past-keeps-old-privileges", past::revoked_and_dropped),
     ("past-reads-a-dropped-index", past::dropped_index),
     ("past-ignores-a-purge", past::purge_under_a_cursor),
+    ("sweep-ignores-reservations", cleanup::sweep_beside_a_load),
+    ("sweep-trusts-its-first-catalog", cleanup::commit_during_a_sweep),
+    ("sweep-ignores-history", cleanup::drop_without_a_record),
+    ("drop-writes-no-intent", cleanup::death_after_a_drop),
     ("declined-edit-leaves-no-record", edits::copy_of_a_declined_edit),
     ("skipped-row-counts-as-validated", concurrency::snapshot_moves_after_a_lost_lock),
     ("silent-node-counts-as-observed", concurrency::reader_that_observes_nobody),
