@@ -111,13 +111,14 @@ fn write_marker(path: &Path, name: &str, format: u32) -> Result<()> {
     sync_dir(path)
 }
 
+/// Whether the directory is being created.
+pub(super) fn is_new(path: &Path) -> Result<bool> {
+    path.join(CREATING).try_exists().map_err(|e| Error::io("look into the storage directory", e))
+}
+
 /// The tree is there: from now on the directory is a storage directory.
 pub(super) fn finish(path: &Path) -> Result<()> {
-    match path.join(CREATING).try_exists() {
-        Ok(false) => Ok(()),
-        Ok(true) => take_place(path, CREATING),
-        Err(e) => Err(Error::io("look into the storage directory", e)),
-    }
+    if is_new(path)? { take_place(path, CREATING) } else { Ok(()) }
 }
 
 /// The directory is of this format from now on.

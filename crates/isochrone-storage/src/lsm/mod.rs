@@ -402,9 +402,10 @@ impl LsmEngine {
         let bloom = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(config.bloom_bits_per_key));
         let stopping = Arc::new(AtomicBool::new(false));
         let rounds = Arc::new(rounds::Rounds::default());
-        // V1. An open tree keeps its settings, so a version that is raised counts from the next opening.
-        let compression =
-            if format >= version::COMPRESSION { CompressionType::Lz4 } else { CompressionType::None };
+        // An open tree keeps its settings, and a new one opens before it learns the cluster's version. The
+        // release of format 1 cannot read compressed tables, and may have to open its own directory again (V1).
+        let may_compress = format >= version::COMPRESSION || dir::is_new(path)?;
+        let compression = if may_compress { CompressionType::Lz4 } else { CompressionType::None };
         let dead_ranges = purge::DeadRanges::default();
         let filters = purge::PurgeFilters(worker::StopFilter(stopping.clone()), dead_ranges.clone());
         // The tree's "visible" counter is its own: see invariant 1.

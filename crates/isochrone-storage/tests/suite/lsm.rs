@@ -286,6 +286,16 @@ fn a_flush_holds_whole_batches() {
 }
 
 #[test]
+fn a_new_store_compresses_without_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path()).unwrap();
+    write(&engine, 10_000, 100).unwrap();
+    engine.flush().unwrap();
+    engine.compact().unwrap();
+    assert!(engine.stats().disk_bytes < 250_000, "{}", engine.stats().disk_bytes);
+}
+
+#[test]
 fn tables_are_compressed_only_where_no_old_release_reads_them() {
     let dir = tempfile::tempdir().unwrap();
     let disk_bytes = [OLDEST, NEWEST].map(|version| {
