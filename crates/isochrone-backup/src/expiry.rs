@@ -41,8 +41,8 @@ impl Attempt {
         Ok(())
     }
 
-    /// Deletes the listed files that the stored manifest does not name (BA1).
-    pub(crate) async fn delete_expired(&self, stored: &Manifest) -> Result<(), Error> {
+    /// Deletes the listed files that the stored manifest does not name (BA1). Returns a warning if one stays.
+    pub(crate) async fn delete_expired(&self, stored: &Manifest) -> Result<Option<String>, Error> {
         let needed = BTreeSet::from_iter(stored.layers.iter().flat_map(|layer| &layer.files));
         for (name, row) in self.listed().await? {
             for file in File::get_all(&mut Reader::new(row))? {
@@ -51,11 +51,11 @@ impl Attempt {
                     && error.sqlstate != SqlState::UNDEFINED_FILE
                 {
                     tracing::warn!(%error, "the files of expired backups are not deleted yet");
-                    return Ok(());
+                    return Ok(Some(format!("expired backups are not deleted yet: {}", error.message)));
                 }
             }
             state::update(&**self.db.store(), &Space::Expired.key(name), |_| Ok(None)).await?;
         }
-        Ok(())
+        Ok(None)
     }
 }

@@ -49,7 +49,7 @@ pub struct Job {
     pub sqlstate: String,
     /// The error's message, if the job failed.
     pub error: String,
-    /// Of a successful RESTORE DATABASE: what differs from the backup. An older release leaves `None`.
+    /// Of a job that has succeeded, such as what differs from the backup. An older release leaves `None`.
     pub warnings: Option<Vec<String>>,
     pub(crate) options: Options,
 }

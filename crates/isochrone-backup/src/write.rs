@@ -229,9 +229,15 @@ impl Attempt {
             .rfind(|layer| layer.job == job.id)
             .expect("the newest layer never expires");
         slot.advance(kv, layer.upto.next()).await?;
-        self.delete_expired(&manifest).await?;
+        let warnings = self.delete_expired(&manifest).await?.map(|warning| vec![warning]);
         let done = layer.files.iter().map(|file| file.bytes).sum();
-        Job::change(kv, job.id, |job| Job { sqlstate: SUCCEEDED.into(), as_of: layer.upto, done, ..job })
-            .await
+        Job::change(kv, job.id, |job| Job {
+            sqlstate: SUCCEEDED.into(),
+            as_of: layer.upto,
+            done,
+            warnings: warnings.clone(),
+            ..job
+        })
+        .await
     }
 }

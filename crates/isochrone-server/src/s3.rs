@@ -224,6 +224,8 @@ pub(crate) fn open(location: &str, query: &str, bytes_max: usize) -> Result<Box<
         .with_retry(RetryConfig { backoff, max_retries: usize::MAX, retry_timeout: RETRY_FOR })
         // A bucket with Object Lock refuses an upload without one.
         .with_checksum_algorithm(Checksum::SHA256)
+        // Some stores lack DeleteObjects, and files are deleted one at a time anyway.
+        .with_disable_bulk_delete(true)
         .with_endpoint(endpoint)
         .with_region(region)
         .with_bucket_name(bucket)

@@ -42,6 +42,11 @@ async fn serve(socket: TcpStream, n: usize, objects: &Objects) -> std::io::Resul
             objects.lock().unwrap().insert(path.to_owned(), body);
             (200, Vec::new())
         }
+        _ if head.starts_with("POST") => (501, Vec::new()),
+        _ if head.starts_with("DELETE") => {
+            objects.lock().unwrap().remove(path);
+            (204, Vec::new())
+        }
         _ => objects.lock().unwrap().get(path).map_or((404, Vec::new()), |object| (200, object.clone())),
     };
     let head = format!(
@@ -52,8 +57,7 @@ async fn serve(socket: TcpStream, n: usize, objects: &Objects) -> std::io::Resul
     socket.write_all(&[head.into_bytes(), body].concat()).await
 }
 
-#[tokio::test]
-async fn an_encrypted_backup_goes_to_a_bucket_and_tells_no_secret() {
+async fn start_bucket() -> (SocketAddr, Objects) {
     let (listener, objects) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Objects::default());
     let (address, served) = (listener.local_addr().unwrap(), objects.clone());
     tokio::spawn(async move {
@@ -61,7 +65,27 @@ async fn an_encrypted_backup_goes_to_a_bucket_and_tells_no_secret() {
             let _broken = serve(listener.accept().await.unwrap().0, n, &served).await;
         }
     });
-    let (_dir, _server, client) = start().await;
+    (address, objects)
+}
+
+#[tokio::test]
+async fn retention_needs_no_bulk_deletion() {
+    let ((address, objects), (_dir, _server, client)) = (start_bucket().await, start().await);
+    let query = format!("AWS_ENDPOINT=http://{address}&AWS_ACCESS_KEY_ID=known&AWS_SECRET_ACCESS_KEY=s");
+    let backup = format!("BACKUP INTO 's3://b/dir?{query}' WITH retention = '1 s'");
+    run(&client, &format!("CREATE TABLE t AS SELECT 1 n\n{backup}")).await;
+    let first = objects.lock().unwrap().keys().find(|name| name.ends_with(".data")).unwrap().clone();
+    let expiry = async {
+        while objects.lock().unwrap().contains_key(&first) {
+            run(&client, &backup).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, expiry).await.expect("the first backup is deleted");
+}
+
+#[tokio::test]
+async fn an_encrypted_backup_goes_to_a_bucket_and_tells_no_secret() {
+    let ((address, objects), (_dir, _server, client)) = (start_bucket().await, start().await);
     let place = format!(
         "'s3://b/dir?AWS_ENDPOINT=http://{address}&AWS_ACCESS_KEY_ID=known&AWS_SECRET_ACCESS_KEY=hush&AWS_SESSION_TOKEN=hush'"
     );
