@@ -65,18 +65,18 @@ groups:
         annotations:
           summary: "{{ $labels.file }} of {{ $labels.instance }} expires within 14 days."
       - alert: IsochroneBackupOld
-        expr: time() - max by (job) (isochrone_backup_last_success_timestamp_seconds) > 26 * 3600
+        expr: >-
+          max by (job, schedule) (isochrone_backup_overdue_seconds) > 2 * 3600
+          or time() - max by (job) (isochrone_backup_last_success_timestamp_seconds) > 26 * 3600
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has had no backup for over 26 hours."
+          summary: "A backup of {{ $labels.job }}{{ with $labels.schedule }} ({{ . }}){{ end }} is overdue."
       - alert: IsochroneBackupFailed
-        expr: >-
-          max by (job) (isochrone_backup_last_failure_timestamp_seconds)
-          > max by (job) (isochrone_backup_last_success_timestamp_seconds)
+        expr: max by (job, schedule) (isochrone_backup_failing) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The last backup of {{ $labels.job }} has failed."
+          summary: "A backup of {{ $labels.job }}{{ with $labels.schedule }} ({{ . }}){{ end }} has failed."
       - alert: IsochroneChangeTopicBehind
         expr: min by (job, slot) (isochrone_slot_lag_seconds{slot=~"isochrone_topic_.*"}) > 120
         for: 1m

@@ -135,10 +135,11 @@ impl Job {
                     .into_iter()
                     .for_each(|name| put_bytes(&mut out, name.as_bytes()));
             }
-        } else if let Some(warnings) = &self.warnings {
-            // In the place of the query, with the other three fields empty: older releases can read that.
-            put_bytes(&mut out, warnings.join("\0").as_bytes());
-            out.extend([0; 3]);
+        } else if self.warnings.is_some() || self.kind() == Kind::Backup {
+            // The warnings take the place of the query, and key and attempt are empty: older releases read that.
+            put_bytes(&mut out, self.warnings.as_deref().unwrap_or_default().join("\0").as_bytes());
+            out.extend([0; 2]);
+            put_u64(&mut out, self.database.into());
         }
         out.into()
     }
@@ -221,15 +222,8 @@ impl Job {
         self.sqlstate.is_empty()
     }
 
-    /// Among these jobs, the newest backup that has succeeded.
-    pub fn last_backup(jobs: &[Job]) -> Option<&Job> {
-        jobs.iter()
-            .filter(|job| job.kind() == Kind::Backup && job.sqlstate == SUCCEEDED)
-            .max_by_key(|job| job.as_of)
-    }
-
     /// Is it a backup that has ended with an error other than a cancel?
-    pub fn is_failed_backup(&self) -> bool {
+    pub(crate) fn is_failed_backup(&self) -> bool {
         self.kind() == Kind::Backup
             && !self.error.is_empty()
             && self.sqlstate != SqlState::QUERY_CANCELED.code()

@@ -13,6 +13,7 @@ mod checkpoint;
 mod cipher;
 mod etcd;
 mod expiry;
+pub mod health;
 pub mod install;
 pub mod job;
 mod request;
@@ -81,25 +82,25 @@ impl Backups {
 }
 
 impl JobKind for Backups {
-    /// Also deletes the records of old jobs. That of the last backup stays, for monitoring.
+    /// Also deletes the records of old jobs. Those that monitoring needs stay.
     fn unfinished(self: Arc<Self>) -> BoxFuture<'static, Result<Vec<Unfinished>, Error>> {
         Box::pin(async move {
             let (store, mut unfinished) = (&**self.db.store(), Vec::new());
             if !store.has_log() {
                 return Ok(unfinished);
             }
-            let jobs = Job::all(store).await?;
-            let kept = Job::last_backup(&jobs).map(|job| job.id);
+            let (jobs, schedules) = (Job::all(store).await?, schedule::Schedule::all(store).await?);
+            let kept = health::BackupHealth::of(&jobs, &schedules).needed_jobs;
             for job in jobs {
                 if job.runs() || !job.table_ids.is_empty() {
                     let resume = Box::pin(take_up(self.clone(), job.id));
                     unfinished.push(Unfinished { ownership: Ownership::Claim(key(job.id)), resume });
-                } else if job.started.plus_micros(SHOWN_US) < store.now() && Some(job.id) != kept {
+                } else if job.started.plus_micros(SHOWN_US) < store.now() && !kept.contains(&job.id) {
                     checkpoint::clear(store, job.id).await?;
                     state::update(store, &key(job.id), |_| Ok(None)).await?;
                 }
             }
-            unfinished.extend(schedule::upcoming(&self).await?);
+            unfinished.extend(schedule::upcoming(&self, schedules));
             Ok(unfinished)
         })
     }

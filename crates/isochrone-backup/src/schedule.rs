@@ -140,6 +140,19 @@ impl Schedule {
         self.start.plus_micros(elapsed - elapsed % length_us.max(1))
     }
 
+    /// When it first runs: at its start, or at its creation if that is later.
+    pub(crate) fn first_due(&self) -> Timestamp {
+        self.start.max(self.job.started)
+    }
+
+    /// Its first time after this moment.
+    pub(crate) fn due_after(&self, moment: Timestamp) -> Timestamp {
+        if moment < self.start {
+            return self.start;
+        }
+        self.period(self.every_us, moment).plus_micros(self.every_us)
+    }
+
     pub(crate) async fn create(mut self, backups: &Arc<Backups>, mut job: Job) -> Result<(), Error> {
         let (db, store) = (&backups.db, &**backups.db.store());
         let others = Schedule::all(store).await?;
@@ -210,14 +223,14 @@ pub fn remove<'a>(session: &'a Consumer, name: &'a str) -> BoxFuture<'a, Result<
 }
 
 /// The schedules that are due before an idle gateway would poll again.
-pub(crate) async fn upcoming(backups: &Arc<Backups>) -> Result<Vec<Unfinished>, Error> {
+pub(crate) fn upcoming(backups: &Arc<Backups>, all: Vec<Schedule>) -> Vec<Unfinished> {
     let store = &**backups.db.store();
     let soon = store.now().plus_micros(isochrone_jobs::Schedule::STORED.idle.as_micros() as u64);
     let run = |Schedule { name, .. }| Unfinished {
         ownership: Ownership::Claim(Space::BackupSchedule.key(&name)),
         resume: Box::pin(start(backups.clone(), name)),
     };
-    Ok(Schedule::all(store).await?.into_iter().filter(|schedule| schedule.next <= soon).map(run).collect())
+    all.into_iter().filter(|schedule| schedule.next <= soon).map(run).collect()
 }
 
 /// Runs a schedule's next job, if that is due.
@@ -231,7 +244,7 @@ async fn start(backups: Arc<Backups>, name: String) -> Result<(), Error> {
         return Ok(());
     }
     schedule.job.id = db.env().random.next_u64() >> 1;
-    schedule.next = schedule.period(schedule.every_us, now).plus_micros(schedule.every_us);
+    schedule.next = schedule.due_after(now);
     let job = schedule.job_at(&db, now).await?;
     txn.put(key(job.id), Some(job.encode())).map_err(kv_error)?;
     txn.put(row_key, Some(schedule.encode())).map_err(kv_error)?;

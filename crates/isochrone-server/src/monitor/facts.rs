@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use isochrone_backup::health::BackupHealth;
 use isochrone_backup::job::Job;
+use isochrone_backup::schedule::Schedule;
 use isochrone_base::memory::Process;
 use isochrone_base::{NodeId, Timestamp};
 use isochrone_env::memory::ThisProcess;
@@ -44,10 +46,7 @@ pub(crate) struct NodeFacts {
 pub(crate) struct Records {
     /// When they were read.
     pub read: Timestamp,
-    /// The moment that the newest backup holds.
-    pub last_backup: Option<Timestamp>,
-    /// The start of the newest backup that has failed in the last day.
-    pub last_failed_backup: Option<Timestamp>,
+    pub backups: BackupHealth,
     /// Without those of backups, which lag from one backup to the next by design.
     pub slots: Vec<Slot>,
 }
@@ -97,15 +96,10 @@ impl Monitor {
 impl Records {
     async fn read(node: &Node) -> Option<Records> {
         let store = node.cluster.has_contact().then_some(&*node.store)?;
-        let both = futures_util::future::try_join(Job::all(store), Slot::all(store));
-        let (jobs, mut slots) = tokio::time::timeout(RECORDS_WAIT_MAX, both).await.ok()?.ok()?;
+        let all = futures_util::future::try_join3(Job::all(store), Schedule::all(store), Slot::all(store));
+        let (jobs, schedules, mut slots) = tokio::time::timeout(RECORDS_WAIT_MAX, all).await.ok()?.ok()?;
         slots.retain(|slot| !slot.is_for_backups());
-        Some(Records {
-            read: node.clock.physical(),
-            last_backup: Job::last_backup(&jobs).map(|job| job.as_of),
-            last_failed_backup: jobs.iter().filter(|job| job.is_failed_backup()).map(|job| job.started).max(),
-            slots,
-        })
+        Some(Records { read: node.clock.physical(), backups: BackupHealth::of(&jobs, &schedules), slots })
     }
 }
 

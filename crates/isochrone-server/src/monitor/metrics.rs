@@ -118,12 +118,25 @@ impl Page {
         self.gauge(
             "isochrone_backup_last_success_timestamp_seconds",
             "the moment that the newest backup of any database holds, or 0",
-            seconds(records.last_backup),
+            seconds(records.backups.last_success),
         );
         self.gauge(
             "isochrone_backup_last_failure_timestamp_seconds",
-            "the start of the newest backup that failed in the last day, or 0",
-            seconds(records.last_failed_backup),
+            "the start of the newest backup that is listed as failed, or 0",
+            seconds(records.backups.last_failure),
+        );
+        let schedules = || records.backups.schedules.iter();
+        let failures =
+            schedules().map(|s| (&*s.name, s.failed)).chain([("", records.backups.failed_statement)]);
+        self.gauge(
+            "isochrone_backup_failing",
+            "1 if a schedule's last backup has failed; the empty name stands for BACKUP statements",
+            failures.map(|(name, failed)| labelled("schedule", name, failed.is_some().into())),
+        );
+        self.gauge(
+            "isochrone_backup_overdue_seconds",
+            "how long each schedule has lacked a backup that was due",
+            schedules().map(|s| labelled("schedule", &s.name, between(s.due, records.read).as_secs_f64())),
         );
         let slots = || records.slots.iter();
         self.gauge(

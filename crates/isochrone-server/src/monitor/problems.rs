@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use isochrone_api::doctor::{NODE_NOT_SERVING, Problem};
+use isochrone_backup::health::BackupHealth;
+use isochrone_base::Timestamp;
 use isochrone_log::slots::Slot;
 use isochrone_placement::{Health, Status};
 
@@ -15,9 +17,10 @@ const MEMORY_PERCENT_MAX: u64 = 95;
 const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(100);
 const CERTIFICATE_SECONDS_MIN: i64 = 14 * 86_400;
 const BACKUP_AGE_MAX: Duration = Duration::from_secs(26 * 3_600);
+const BACKUP_OVERDUE_MAX: Duration = Duration::from_secs(2 * 3_600);
 const SLOT_LAG_MAX: Duration = Duration::from_secs(3_600);
 const CHANGE_TOPIC_LAG_MAX: Duration = Duration::from_secs(120);
-/// Shards or slots that are named. The others are counted.
+/// Shards, slots or schedules that are named. The others are counted.
 const NAMED_MAX: usize = 5;
 
 fn warning(alert: &str, what: String, remedy: impl Into<String>) -> Problem {
@@ -142,19 +145,35 @@ fn of_node(node: &NodeFacts) -> Vec<Problem> {
     all
 }
 
-fn of_records(records: &Records) -> Vec<Problem> {
-    let (mut all, age) = (Vec::new(), |of| between(of, records.read));
-    if let Some(last) = records.last_backup.filter(|last| age(*last) > BACKUP_AGE_MAX) {
+fn of_backups(backups: &BackupHealth, now: Timestamp) -> Vec<Problem> {
+    let (mut all, age) = (Vec::new(), |of| between(of, now));
+    let overdue = backups.schedules.iter().filter(|schedule| age(schedule.due) > BACKUP_OVERDUE_MAX);
+    let overdue = Vec::from_iter(overdue.map(|s| format!("{:?} by {}", s.name, time(age(s.due)))));
+    if !overdue.is_empty() {
+        let what = format!("The backups of these schedules are overdue: {}.", listing(overdue, ", "));
+        all.push(warning("IsochroneBackupOld", what, "Read SHOW SCHEDULES, and run BACKUP."));
+    } else if let Some(last) = backups.last_success.filter(|last| age(*last) > BACKUP_AGE_MAX) {
         let what = format!("The last backup is {} old.", time(age(last)));
         all.push(warning("IsochroneBackupOld", what, "Run BACKUP, and check what should have run it."));
     }
-    if let Some(failed) = records.last_failed_backup.filter(|failed| Some(*failed) > records.last_backup) {
+    let failing = backups.schedules.iter().filter(|schedule| schedule.failed.is_some());
+    let failing = Vec::from_iter(failing.map(|schedule| format!("{:?}", schedule.name)));
+    if !failing.is_empty() {
+        let what = format!("The last backup of these schedules has failed: {}.", listing(failing, ", "));
+        all.push(warning("IsochroneBackupFailed", what, "Read the error in SHOW SCHEDULES."));
+    }
+    if let Some(failed) = backups.failed_statement {
         all.push(warning(
             "IsochroneBackupFailed",
             format!("A backup that began {} ago has failed.", time(age(failed))),
             "Read its error in isochrone.jobs, and run it again.",
         ));
     }
+    all
+}
+
+fn of_records(records: &Records) -> Vec<Problem> {
+    let (mut all, age) = (of_backups(&records.backups, records.read), |of| between(of, records.read));
     let (of_topics, others): (Vec<_>, Vec<_>) =
         records.slots.iter().partition(|slot| Slot::topic_in(&slot.name).is_some());
     if let Some(lag) =
@@ -178,7 +197,7 @@ fn of_records(records: &Records) -> Vec<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use isochrone_base::Timestamp;
+    use isochrone_backup::health::ScheduleHealth;
 
     use super::*;
 
@@ -221,13 +240,20 @@ mod tests {
         let records = |now, failed| {
             let mut slot = Slot::default();
             slot.position = hour(35);
-            let (last_backup, last_failed_backup) = (Some(hour(10)), Some(hour(failed)));
-            Records { read: hour(now), last_backup, last_failed_backup, slots: vec![slot] }
+            let mut backups = BackupHealth::default();
+            (backups.last_success, backups.failed_statement) = (Some(hour(10)), failed);
+            Records { read: hour(now), backups, slots: vec![slot] }
         };
-        assert_eq!(of_records(&records(36, 9)), []);
+        assert_eq!(of_records(&records(36, None)), []);
         let expected = ["IsochroneBackupOld", "IsochroneBackupFailed", "IsochroneSlotLagging"];
-        assert_eq!(alerts(of_records(&records(37, 11))), expected);
-        let mut of_topic = records(36, 9);
+        assert_eq!(alerts(of_records(&records(37, Some(hour(11))))), expected);
+        for (failed, due, expected) in [(None, hour(34), &[][..]), (Some(hour(33)), hour(33), &expected[..2])]
+        {
+            let mut scheduled = records(36, None);
+            scheduled.backups.schedules.push(ScheduleHealth { name: "nightly".into(), failed, due });
+            assert_eq!(alerts(of_records(&scheduled)), expected);
+        }
+        let mut of_topic = records(36, None);
         of_topic.slots[0].name = Slot::name_for_topic(1, 2);
         assert_eq!(alerts(of_records(&of_topic)), ["IsochroneChangeTopicBehind"]);
     }

@@ -52,6 +52,24 @@ async fn metrics_follow_backups_slots_and_certificates() {
     }
 }
 
+#[tokio::test]
+async fn another_backup_hides_no_failure_of_a_schedule() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, place) = (Server::start(&dir.path().join("data")), dir.path().display());
+    let client = server.connect().await;
+    let failing = |name| metric(&server, &format!("isochrone_backup_failing{{schedule=\"{name}\"}}"));
+    let schedule = |name| format!("CREATE SCHEDULE {name} FOR BACKUP INTO '{place}/{name}' EVERY '1 s'");
+    client.batch_execute(&schedule("lost")).await.unwrap();
+    std::fs::rename(dir.path().join("lost"), dir.path().join("moved")).unwrap();
+    eventually(|| failing("lost"), |value| *value == Some(1.0)).await;
+    client.batch_execute(&format!("BACKUP INTO '{place}/sound'")).await.unwrap();
+    client.batch_execute(&schedule("sound")).await.unwrap();
+    eventually(|| failing("sound"), Option::is_some).await;
+    assert_eq!(["lost", "sound", ""].map(failing), [1.0, 0.0, 0.0].map(Some));
+    client.batch_execute("DROP SCHEDULE lost").await.unwrap();
+    eventually(|| failing("lost"), Option::is_none).await;
+}
+
 fn main_of(page: &str) -> &str {
     page.split_once("<main").unwrap().1.split_once("</main>").unwrap().0
 }
