@@ -69,6 +69,7 @@ mod memo;
 mod merge;
 pub mod moves;
 mod nearest;
+mod nearest_page;
 mod ops;
 mod past;
 mod postings;

@@ -2,7 +2,7 @@
 //!
 //! Invariant
 //!   VX5  A search that is read to its end gives every row of the index once. It stops early only because
-//!        its consumer has enough.
+//!        its consumer has enough, and its order does not depend on how many keys are asked for.
 //!
 //! The transaction depends on the whole table, as after an exact search, but not on the keys of the index.
 //! So maintenance aborts no reader.
@@ -31,6 +31,8 @@ use crate::{BATCH_WORK, Exec};
 
 /// For each key that is given, at least so many entries of lists have been compared.
 const ENTRIES_PER_KEY: u64 = 32;
+/// The search widens after so many keys, and again each time that their number has doubled.
+const FIRST_KEYS: usize = 10;
 /// pgvector's default for the parameter `lists`.
 const IVFFLAT_LISTS: f64 = 100.0;
 /// The lists that are asked of the shards together.
@@ -94,6 +96,8 @@ struct Pass {
     pending: FxHashSet<Bytes>,
     /// The entries of the lists that were read.
     compared: u64,
+    /// The entries that were taken and gave no key. Those of deleted rows must not use up the search.
+    skipped: u64,
     memory: Account,
 }
 
@@ -166,18 +170,18 @@ impl Nearest {
     /// So many further primary keys, or all that are left.
     pub async fn next(&mut self, scan: &Scan, count: usize, x: &mut Exec<'_>) -> Result<Vec<Bytes>, Error> {
         let (index, mut keys) = (&scan.table.indexes[scan.index - 1], Vec::with_capacity(count));
-        let least = (self.given.len() + count) as u64 * ENTRIES_PER_KEY;
         loop {
             let Some(mut pass) = self.pass.take().filter(|pass| pass.snapshot == x.txn.read_ts()) else {
                 self.pass = Some(self.begin(x).await?);
                 continue;
             };
-            let mut wanted = least.max(first_entries(index, &pass.directory, x.eval.settings.vector_search));
+            let first = first_entries(index, &pass.directory, x.eval.settings.vector_search);
             let with_centroid = pass.directory.rows();
             while keys.len() < count && pass.snapshot == x.txn.read_ts() {
                 x.pause(1).await?;
+                let covered = (FIRST_KEYS * (self.given.len() / FIRST_KEYS + 1).next_power_of_two()) as u64;
                 // The rows without a distance may be many. They are read only when no others are left.
-                wanted = wanted.min(with_centroid);
+                let mut wanted = (first.max(covered * ENTRIES_PER_KEY) + pass.skipped).min(with_centroid);
                 if pass.fronts.peek().is_none_or(|front| front.is_last()) {
                     wanted = wanted.max(pass.compared + 1);
                 }
@@ -189,8 +193,7 @@ impl Nearest {
                     self.memory.grow(KEY_BYTES + key.len())?;
                     keys.push(key);
                 } else {
-                    // Entries of deleted rows must not use up the search.
-                    wanted += 1;
+                    pass.skipped += 1;
                 }
             }
             if pass.snapshot == x.txn.read_ts() {
@@ -215,6 +218,7 @@ impl Nearest {
             fronts: BinaryHeap::new(),
             pending: FxHashSet::default(),
             compared: 0,
+            skipped: 0,
             memory: x.activity.account(),
         };
         while let Some(page) = pages.next(&mut *x.txn).await? {

@@ -14,6 +14,7 @@ use isochrone_plan::node::{Node, NodeOp};
 use isochrone_types::{Datum, Error, Interrupt, compare, hash};
 use rustc_hash::FxHasher;
 
+use crate::nearest_page::{FreeRanks, RANK_BYTES, Ranking};
 use crate::ops::limit_values;
 use crate::pushdown::translate;
 use crate::runs::{self, Header, Merge};
@@ -208,7 +209,7 @@ impl SortRun {
 
 /// Sorts one segment.
 async fn sort(segments: &mut Segments, node: &Node, x: &mut Exec<'_>) -> Result<Sorted, Error> {
-    let NodeOp::Sort { input, keys, top, presorted } = &node.op else {
+    let NodeOp::Sort { input, keys, top, presorted, is_page } = &node.op else {
         return Err(Error::internal("a sort's state does not fit its node"));
     };
     let (limit, offset) =
@@ -227,7 +228,9 @@ async fn sort(segments: &mut Segments, node: &Node, x: &mut Exec<'_>) -> Result<
         };
         by.push(SortKey { slot, desc: key.desc, nulls_first: key.nulls_first });
     }
-    let mut sorter = Sorter::new(input.cols.len() + computed.len(), by, wanted);
+    let mut ranking = is_page.then(|| Ranking::new((by.len() > 1).then(|| by[0].slot)));
+    let width = input.cols.len() + computed.len() + usize::from(*is_page);
+    let mut sorter = Sorter::new(width, by, if *is_page { usize::MAX } else { wanted });
     let may_push = wanted <= BATCH_ROWS && presorted.is_empty();
     while wanted > 0
         && let Some(mut batch) = segments.next(input, presorted, x).await?
@@ -241,7 +244,20 @@ async fn sort(segments: &mut Segments, node: &Node, x: &mut Exec<'_>) -> Result<
         for expr in &computed {
             batch.push_column(eval_batch(expr, &batch, &x.cx())?);
         }
+        if let Some(ranking) = &mut ranking {
+            ranking.number(&mut batch);
+        }
         sorter.push(batch, x)?;
+    }
+    if let Some(ranks) = ranking.map(|ranking| ranking.ranks(wanted)) {
+        x.state.charge(ranks * RANK_BYTES)?;
+        let (mut candidates, mut free) = (sorter.finish(x).await?, FreeRanks::new(ranks));
+        sorter = Sorter { wanted, ..Sorter::by_last(width + 1) };
+        while let Some(mut batch) = candidates.next(x).await? {
+            free.assign(&mut batch, offset);
+            sorter.push(batch, x)?;
+        }
+        x.state.release(ranks * RANK_BYTES);
     }
     sorter.finish(x).await
 }

@@ -12,6 +12,9 @@ use crate::expr::Expr;
 use crate::node::{Node, Order, Top};
 use crate::rel::SortKey;
 
+/// Rows of a LIMIT whose value is not known.
+pub(crate) const LIMIT_UNKNOWN: f64 = 20.0;
+
 /// See the file's head.
 #[derive(Clone, Default)]
 pub(crate) struct Goal {

@@ -47,7 +47,7 @@ mod join;
 mod lift;
 mod locking;
 mod merge;
-mod nearest;
+pub mod nearest;
 pub mod node;
 pub mod references;
 pub mod rel;

@@ -2,9 +2,11 @@
 //!
 //!     Limit k ◄─ Sort ◄─ Limit to the candidates ◄─ filters and joins ◄─ index scan, in approximate order
 //!
-//! Invariant
+//! Invariants
 //!   VX6  An approximate order only chooses the candidates of a sort under a limit. So a result is always in
 //!        exact order, and has as many rows as without the index.
+//!   VX7  The pages of one search over an unchanged index have each row once. Rank n goes to the nearest row
+//!        without a rank among the candidates for n rows, whatever the limit and the offset are.
 
 use std::sync::Arc;
 
@@ -14,14 +16,17 @@ use isochrone_types::{Datum, Error, Type};
 
 use crate::build::Planner;
 use crate::expr::{Expr, Function, Kind};
-use crate::goal::Goal;
+use crate::goal::{Goal, LIMIT_UNKNOWN};
 use crate::node::{Node, NodeOp, Order, Top};
 use crate::rel::{Rel, SortKey};
 
 /// The index only estimates distances, so a quarter more rows than wanted are sorted, and so many more.
 const SPARE_ROWS: i64 = 8;
+/// The name of the function in the limit to the candidates.
+const CANDIDATES: &str = "candidates";
 
-fn candidates(wanted: i64) -> i64 {
+/// How many rows of the index compete for the first `wanted` ranks.
+pub fn candidates(wanted: i64) -> i64 {
     wanted.saturating_add(wanted / 4 + SPARE_ROWS)
 }
 
@@ -29,7 +34,7 @@ fn candidates(wanted: i64) -> i64 {
 fn candidate_limit((limit, offset): Top) -> Expr {
     let args = Vec::from_iter(std::iter::once(limit).chain(offset));
     let function = ResolvedFunction {
-        name: "candidates",
+        name: CANDIDATES,
         arg_types: args.iter().map(|arg| arg.ty).collect(),
         result: Type::Int8,
         strict: false,
@@ -47,6 +52,25 @@ pub(crate) fn is_filtered_table(rel: &Rel) -> bool {
     match rel {
         Rel::Filter { input, .. } => is_filtered_table(input),
         Rel::Table { table, .. } => !crate::hierarchy::is_hierarchy(table),
+        _ => false,
+    }
+}
+
+/// Takes the input of a limit. If that is the sort of a search's candidates, it is to choose a page (VX7).
+pub(crate) fn mark_page(node: &mut Node) {
+    match &mut node.op {
+        NodeOp::Project { input, .. } | NodeOp::Apply { input, .. } => mark_page(input),
+        NodeOp::Sort { input, is_page, .. } => *is_page = is_limit_to_candidates(input),
+        _ => {}
+    }
+}
+
+fn is_limit_to_candidates(node: &Node) -> bool {
+    match &node.op {
+        NodeOp::Apply { input, .. } => is_limit_to_candidates(input),
+        NodeOp::Limit { limit: Some(Expr { kind: Kind::Call(function, _), .. }), .. } => {
+            matches!(&**function, Function::Builtin(function) if function.name == CANDIDATES)
+        }
         _ => false,
     }
 }
@@ -87,6 +111,12 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
+    /// A search is planned as if it had no offset, so that all its pages use the index or none does (VX7).
+    pub(crate) fn first_page(&self, goal: &Goal) -> Goal {
+        let Some((limit, Some(_))) = &goal.top else { return goal.clone() };
+        Goal { rows: Some(self.estimates.count(limit, LIMIT_UNKNOWN).max(1.0)), ..goal.clone() }
+    }
+
     /// The candidates for the goal's first rows, in its order. `None`: no vector index finds them.
     pub(crate) fn sort_nearest(
         &mut self,
@@ -94,7 +124,7 @@ impl Planner<'_, '_> {
         predicates: &[Expr],
         goal: &Goal,
     ) -> Result<Option<Node>, Error> {
-        let (Some(key), Some(rows), Some(top)) = (goal.order.first(), goal.rows, &goal.top) else {
+        let (Some(key), Some(with_offset), Some(top)) = (goal.order.first(), goal.rows, &goal.top) else {
             return Ok(None);
         };
         let has_index = |rel: &Rel| match rel {
@@ -110,7 +140,9 @@ impl Planner<'_, '_> {
         else {
             return Ok(None);
         };
-        let (rows, limit) = (candidates(rows as i64) as f64, candidate_limit(top.clone()));
+        let goal = &self.first_page(goal);
+        let page = goal.rows.unwrap_or(with_offset);
+        let (rows, limit) = (candidates(page as i64) as f64, candidate_limit(top.clone()));
         // Further keys choose among all the rows that are as far away as the last candidate.
         let mut ties = Vec::from_iter((goal.order.len() > 1).then(|| key.expr.clone()));
         let inner = Goal {
@@ -124,9 +156,11 @@ impl Planner<'_, '_> {
         if node.order.keys == 0 || !has_search(&node) {
             return Ok(None);
         }
+        let all = node.rows.min(candidates(with_offset as i64) as f64);
         let (cost, rows) = (node.cost.part(rows / node.rows), rows.min(node.rows));
         let node = self.attach(node, &mut ties)?;
         let node = self.over(node, |input| NodeOp::Limit { input, limit: Some(limit), offset: None, ties });
-        self.sorted(Node { rows, cost, order: Order::NONE, ..node }, goal).map(Some)
+        self.sorted(Node { rows, cost, order: Order::NONE, ..node }, goal)
+            .map(|node| Some(Node { rows: all, ..node }))
     }
 }

@@ -435,6 +435,9 @@ pub enum NodeOp {
         top: Option<Top>,
         /// The first keys, if the input is sorted by them.
         presorted: Vec<Expr>,
+        /// It chooses the page that `top` names among the candidates of a vector search (VX7). The rows
+        /// before the offset are sorted only among themselves.
+        is_page: bool,
     },
     /// Cuts.
     Limit {

@@ -6,12 +6,9 @@ use isochrone_types::planner::Method;
 use crate::build::Planner;
 use crate::cost::{Cost, sorting};
 use crate::expr::{Expr, Kind};
-use crate::goal::Goal;
+use crate::goal::{Goal, LIMIT_UNKNOWN};
 use crate::node::{Node, NodeOp, Order, SortNodeKey};
 use crate::rel::{Rel, SortKey};
-
-/// Rows of a LIMIT whose value is not known.
-const LIMIT_UNKNOWN: f64 = 20.0;
 
 impl Planner<'_, '_> {
     pub(crate) fn plan_sort(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
@@ -21,10 +18,12 @@ impl Planner<'_, '_> {
         let own = if shared == goal.order.len() { goal.clone() } else { Goal::default() };
         self.hoist_origin(&mut input, &mut keys)?;
         let own = Goal { order: keys, ..own.exact() };
-        let node = match (self.sort_nearest(&input, &predicates, &own)?, self.sort(*input, predicates, &own)?)
-        {
-            (Some(approximate), exact) => own.better(exact, approximate),
-            (None, exact) => exact,
+        let node = match self.sort_nearest(&input, &predicates, &own)? {
+            Some(approximate) => {
+                let first = self.first_page(&own);
+                first.better(self.sort(*input, predicates, &first)?, approximate)
+            }
+            None => self.sort(*input, predicates, &own)?,
         };
         Ok(Node { order: self.order(&goal.order[..shared], node.rows), ..node })
     }
@@ -75,7 +74,11 @@ impl Planner<'_, '_> {
         let cost = Cost { startup: all.part(1.0 / given.groups).total, ..all }.penalized(penalty);
         let (presorted, top) = (exprs[..given.keys].to_vec(), goal.top.clone());
         let (order, keys) = (self.order(&goal.order, input.rows), node_keys(&goal.order, exprs));
-        Ok(Node { cost, order, ..self.over(input, |input| NodeOp::Sort { input, keys, top, presorted }) })
+        Ok(Node {
+            cost,
+            order,
+            ..self.over(input, |input| NodeOp::Sort { input, keys, top, presorted, is_page: false })
+        })
     }
 
     pub(crate) fn plan_limit(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
@@ -94,7 +97,8 @@ impl Planner<'_, '_> {
             ..Goal::default()
         };
         let shared = if let Rel::Sort { keys, .. } = &*input { goal.shared_keys(keys) } else { 0 };
-        let input = self.plan(*input, Vec::new(), &inner)?;
+        let mut input = self.plan(*input, Vec::new(), &inner)?;
+        crate::nearest::mark_page(&mut input);
         let input = self.attach(input, &mut ties)?;
         let up_to = |rows: f64| input.cost.part(rows / input.rows);
         let cost = Cost { startup: up_to(skipped).total, ..up_to(skipped + given) };

@@ -65,6 +65,29 @@ async fn lists_split_where_new_rows_gather() {
 }
 
 #[tokio::test]
+async fn pages_have_every_row_once() {
+    let mut c = with_empty_index(&database()).await;
+    c.ok("create table p (id int primary key, v vector(24)); set hnsw.ef_search = 1").await;
+    let point = "array(select sin(g / 2 * d * d) from generate_series(1, 24) d)";
+    c.ok(&format!("insert into p select g, {point} from generate_series(2, 2001) g")).await;
+    c.ok("create index on p using hnsw (v vector_l2_ops)").await;
+    c.ok("analyze p; reset enable_seqscan").await;
+    for (condition, keys, rows) in [("true", "1", 2_000), ("id % 4 > 0", "1, id desc", 1_500)] {
+        let query = format!("select v <-> '{:?}', id from p where {condition} order by {keys}", [1; 24]);
+        assert!(c.run(&format!("explain {query} limit 7 offset 1400")).await.contains("Order By"));
+        c.ok("begin; set local enable_seqscan = off").await;
+        let mut seen = std::collections::BTreeSet::new();
+        for limit in [7; 12].into_iter().chain([1, 300, 2_000]) {
+            let page = c.rows(&format!("{query} limit {limit} offset {}", seen.len())).await;
+            assert!(page.is_sorted_by_key(|row| row.split('|').next().unwrap().parse::<f64>().unwrap()));
+            assert!(page.into_iter().all(|row| seen.insert(row)), "{query} after {}", seen.len());
+        }
+        assert_eq!(seen.len(), rows);
+        c.ok("commit").await;
+    }
+}
+
+#[tokio::test]
 async fn further_keys_break_ties() {
     let mut c = with_empty_index(&database()).await;
     c.ok(&format!("{}; update t set v = {ORIGIN} where id <= 100", insert(1, 500))).await;
