@@ -146,14 +146,16 @@ impl TemporarySchema {
         let Some(this) = this.filter(|this| this.database == base.database) else { return base };
         let mut merged = this.merged.0.lock().expect("no panic while the lock is held");
         merged.take_if(|(stamp, _)| *stamp != base.stamp);
-        let merge = || {
-            let mut catalog = base.edit();
-            catalog.temporary = Some(this.name());
-            catalog.put_schema(SchemaDescriptor { oid: this.oid(), name: Some(this.name()) });
-            this.objects.values().for_each(|object| store::add(&mut catalog, object.0.clone()));
-            (base.stamp, Arc::new(catalog))
-        };
-        merged.get_or_insert_with(merge).1.clone()
+        merged.get_or_insert_with(|| (base.stamp, this.merge(&base))).1.clone()
+    }
+
+    /// A new catalog that also has the temporary objects. It leaves the result of [`Self::over`] as it is.
+    pub fn merge(&self, base: &CatalogSnapshot) -> Arc<CatalogSnapshot> {
+        let mut catalog = base.edit();
+        catalog.temporary = Some(self.name());
+        catalog.put_schema(SchemaDescriptor { oid: self.oid(), name: Some(self.name()) });
+        self.objects.values().for_each(|object| store::add(&mut catalog, object.0.clone()));
+        Arc::new(catalog)
     }
 }
 

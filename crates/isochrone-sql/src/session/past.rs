@@ -5,7 +5,6 @@ use std::sync::Arc;
 use isochrone_base::Timestamp;
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::past::{Past, check_existed, check_rows};
-use isochrone_catalog::temporary::TemporarySchema;
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::ast::{CopySource, Utility};
 use isochrone_types::Error;
@@ -93,7 +92,7 @@ impl Session {
     pub(super) fn feeding_past(&self) -> Option<(Timestamp, Arc<CatalogSnapshot>)> {
         let open = self.past.as_ref().filter(|open| open.clause.feeds && self.nesting.depth == 0)?;
         let catalog = open.past.catalog(self.db.catalog().current().of(self.database.oid));
-        Some((open.past.ts, TemporarySchema::over(self.temporary().as_deref(), catalog)))
+        Some((open.past.ts, self.temporary().as_ref().map(|own| own.merge(&catalog)).unwrap_or(catalog)))
     }
 
     /// Before a plan reads these tables, and without any at the end of a statement: fails if rows are gone

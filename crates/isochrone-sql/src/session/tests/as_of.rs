@@ -189,3 +189,22 @@ async fn fresh_enough() {
     assert_eq!(other.rows("select count(*) from t").await, ["3"]);
     assert!(c.run("set read_freshness = sometimes").await.contains("ERROR 22023"));
 }
+
+/// A table that has changed since the moment that is returned, as has the catalog.
+async fn changed_table() -> (Client, String) {
+    let mut c = Client::new(&database()).await;
+    c.ok("create table t (a int primary key, b text); insert into t values (1, 'old'), (2, 'old')").await;
+    let then = now(&mut c).await;
+    c.ok("update t set b = 'new' where a = 1; delete from t where a = 2; insert into t values (3, 'new')")
+        .await;
+    c.ok("create table later (n int)").await;
+    (c, then)
+}
+
+#[tokio::test]
+async fn a_session_with_temporary_tables_copies_rows_of_the_past() {
+    let (mut c, then) = changed_table().await;
+    c.ok(&format!("create temp table old as select * from t as of system time {then}")).await;
+    c.ok(&format!("insert into later select a from t as of system time {then}")).await;
+    assert_eq!(c.rows("select a, b from old join later on n = a order by a").await, ["1|old", "2|old"]);
+}
