@@ -120,8 +120,9 @@ pub trait CatalogView: Send + Sync {
     fn is_for_cursor(&self) -> bool {
         false
     }
-    /// In a statement that writes: the moment and the view under which its queries AS OF SYSTEM TIME run.
-    fn past(&self) -> Option<&(isochrone_base::Timestamp, Arc<dyn CatalogView>)> {
+    /// The moment and the view for a table with this text after FOR SYSTEM_TIME AS OF. Without a text, those
+    /// for the queries AS OF SYSTEM TIME in a statement that writes.
+    fn past(&self, _time: Option<&str>) -> Option<&(isochrone_base::Timestamp, Arc<dyn CatalogView>)> {
         None
     }
 

@@ -25,8 +25,10 @@ pub struct SessionView {
     variables: Option<Arc<Variables>>,
     replica: bool,
     cursor: bool,
-    past: Option<(Timestamp, Arc<dyn CatalogView>)>,
+    past: Vec<(Option<String>, PastView)>,
 }
+
+type PastView = (Timestamp, Arc<dyn CatalogView>);
 
 impl SessionView {
     /// A view in which names mean this.
@@ -39,7 +41,7 @@ impl SessionView {
             variables: None,
             replica: false,
             cursor: false,
-            past: None,
+            past: Vec::new(),
         }
     }
 
@@ -61,9 +63,9 @@ impl SessionView {
     }
 
     /// See [`CatalogView::past`].
-    pub fn with_past(self, past: Option<(Timestamp, Arc<CatalogSnapshot>)>) -> SessionView {
-        let view = |snapshot| SessionView::new(Names { snapshot, ..self.names.clone() }, self.shared.clone());
-        SessionView { past: past.map(|(ts, catalog)| (ts, Arc::new(view(catalog)) as _)), ..self }
+    pub fn add_past(&mut self, time: Option<String>, ts: Timestamp, snapshot: Arc<CatalogSnapshot>) {
+        let view = SessionView::new(Names { snapshot, ..self.names.clone() }, self.shared.clone());
+        self.past.push((time, (ts, Arc::new(view))));
     }
 
     /// The catalog behind it.
@@ -78,7 +80,7 @@ impl SessionView {
 
     /// Was a function looked up that belongs to this session alone? A plan made with it is not for others.
     pub fn is_session_bound(&self) -> bool {
-        self.cursor || self.past.is_some() || self.bound.load(Ordering::Relaxed)
+        self.cursor || !self.past.is_empty() || self.bound.load(Ordering::Relaxed)
     }
 }
 
@@ -99,8 +101,8 @@ impl CatalogView for SessionView {
         self.cursor
     }
 
-    fn past(&self) -> Option<&(Timestamp, Arc<dyn CatalogView>)> {
-        self.past.as_ref()
+    fn past(&self, time: Option<&str>) -> Option<&PastView> {
+        self.past.iter().find(|(written, _)| written.as_deref() == time).map(|(_, view)| view)
     }
 
     fn is_replica(&self) -> bool {

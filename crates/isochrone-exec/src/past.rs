@@ -1,4 +1,4 @@
-//! Runs a query AS OF SYSTEM TIME for a statement that writes.
+//! Runs a part of a statement that reads the past.
 
 use isochrone_catalog::past::check_rows;
 use isochrone_kv::{BoxFuture, KvTxn, Snapshot, TxnOptions};

@@ -249,20 +249,28 @@ impl<'p, 'a> Planner<'p, 'a> {
 
     fn virtual_scan(
         &mut self,
-        table: Arc<dyn VirtualTable>,
+        mut table: Arc<dyn VirtualTable>,
         cols: &[ColId],
         alias: Arc<str>,
         predicates: Vec<Expr>,
     ) -> Result<Node, Error> {
-        let columns: Vec<usize> = (0..cols.len()).filter(|p| self.used.contains(&cols[*p])).collect();
+        let mut columns: Vec<usize> = (0..cols.len()).filter(|p| self.used.contains(&cols[*p])).collect();
         let out: Vec<ColId> = columns.iter().map(|p| cols[*p]).collect();
         let (below, mut rest) = self.split_at_lookup(predicates);
         let (plain, subs) = split_subqueries(below);
         rest.extend(subs);
         // Joins begin where a key is given.
         let keys: Vec<ColId> = columns.iter().filter(|p| table.is_key(**p)).map(|p| cols[*p]).collect();
-        let past = (&*table as &dyn std::any::Any).downcast_ref::<crate::bind::past::PastQuery>();
-        let all = past.map_or(100.0, |query| query.plan.kind.root().rows.max(100.0));
+        let mut all = 100.0;
+        if let Some(past) = (&*table as &dyn std::any::Any).downcast_ref::<crate::bind::past::PastQuery>() {
+            let harmless = Vec::from_iter(plain.iter().filter(|p| is_leakproof(p)));
+            let narrowed = self.binder.narrow_past_table(past, &columns, &out, &harmless)?;
+            all = narrowed.as_ref().unwrap_or(past).plan.kind.root().rows.max(all);
+            if let Some(narrowed) = narrowed {
+                table = Arc::new(narrowed);
+                columns = (0..out.len()).collect();
+            }
+        }
         let rows = all * plain.iter().filter(|p| p.refers_to(&keys)).map(guess).product::<f64>();
         let filter = self.conjunction(plain, &out)?;
         let op = NodeOp::Virtual { table: VirtualRef(table), alias, columns, filter };

@@ -334,7 +334,7 @@ pub fn prepare(
 ) -> Result<Arc<Plan>, Error> {
     Binder::run(catalog, settings, source, param_types, statement.depth(), |binder| {
         binder.enter(statement)?;
-        prepare_here(statement, binder, values)
+        plan_bound(binder.statement(statement)?, binder, values)
     })
 }
 
@@ -350,12 +350,11 @@ fn rows_max(node: &Node) -> f64 {
     node.inputs().into_iter().map(rows_max).fold(own, f64::max)
 }
 
-fn prepare_here<'a>(
-    statement: &ast::Dml,
+fn plan_bound<'a>(
+    mut bound: Bound,
     binder: &mut Binder<'a>,
     values: &'a [Datum],
 ) -> Result<Arc<Plan>, Error> {
-    let mut bound = binder.statement(statement)?;
     let positioned = match &mut bound {
         Bound::Query(query) => binder.catalog.is_for_cursor() && binder.add_position(query),
         _ => false,

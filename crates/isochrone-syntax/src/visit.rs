@@ -212,6 +212,7 @@ impl Walk for Grouping {
 impl Walk for FromItem {
     fn walk(&mut self, v: &mut dyn Visitor) {
         v.table(self);
+        self.system_time.walk(v);
         match &mut self.source {
             Source::Table(relation, sample) => {
                 v.name(&mut relation.name);

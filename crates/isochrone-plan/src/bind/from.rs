@@ -73,6 +73,13 @@ impl Binder<'_> {
                     joins.push((t, join));
                     t = &join.left;
                 }
+                Source::Table(relation, sample) if let Some(time) = &t.system_time => {
+                    if sample.is_some() {
+                        return Err(Error::unsupported("TABLESAMPLE with FOR SYSTEM_TIME"));
+                    }
+                    let (rel, mut entries) = self.past_table(relation, t.alias.as_deref(), time)?;
+                    break rename(&mut entries, t).map(|()| (rel, entries));
+                }
                 Source::Table(relation, sample) => {
                     break self.table_item(t, &relation.name, sample.as_deref());
                 }

@@ -1,5 +1,6 @@
-//! A query AS OF SYSTEM TIME inside a statement that writes. It has a plan, a catalog and a transaction of
-//! its own, and the statement reads its rows like those of a system table.
+//! A part of a statement that reads the past: a table FOR SYSTEM_TIME AS OF, or a query AS OF SYSTEM TIME in a
+//! statement that writes. It has a plan, a catalog and a transaction of its own, and the statement reads its
+//! rows like those of a system table.
 
 use std::sync::Arc;
 
@@ -10,14 +11,15 @@ use isochrone_catalog::relation::{CatalogView, VirtualContext, VirtualTable};
 use isochrone_catalog::temporary::is_temporary;
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::ast::{self, ExprKind, Literal};
+use isochrone_syntax::builder;
 use isochrone_syntax::stack::Tree;
 use isochrone_syntax::visit::{Visitor, Walk};
 use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
 use super::derivation::Derived;
-use super::{Binder, BoundQuery};
+use super::{Binder, Bound, BoundQuery, Entry};
 use crate::Plan;
-use crate::expr::Expr;
+use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{OutCol, Rel};
 
 /// See the module.
@@ -31,6 +33,8 @@ pub struct PastQuery {
     /// The session's settings, with the types of that catalog.
     pub settings: Settings,
     columns: Vec<ColumnDescriptor>,
+    /// If it is a whole table. That is planned again, and checked, for the columns and rows that are used.
+    table: Option<ast::Relation>,
 }
 
 impl VirtualTable for PastQuery {
@@ -61,17 +65,87 @@ impl Visitor for BareNames {
 }
 
 fn unsupported(what: &str) -> Error {
-    Error::unsupported(format!("{what} AS OF SYSTEM TIME in a statement that writes"))
-        .with_hint("Put AS OF SYSTEM TIME into a subquery that reads only tables.")
+    Error::unsupported(format!("{what} in a part of a statement that reads the past"))
+        .with_hint("Give the time only to tables, or to a subquery that reads only tables.")
+}
+
+/// Replaces columns by those at the same places.
+fn translate(e: &mut Expr, from: &[ColId], to: &[OutCol]) {
+    match from.iter().position(|col| matches!(e.kind, Kind::Col(own) if own == *col)) {
+        Some(at) => e.kind = Kind::Col(to[at].col),
+        None => e.children_mut(&mut |operand| translate(operand, from, to)),
+    }
 }
 
 impl Binder<'_> {
     pub(super) fn past_query(
         &mut self,
         query: &ast::Query,
-        (ts, catalog): (Timestamp, Arc<dyn CatalogView>),
+        past: (Timestamp, Arc<dyn CatalogView>),
     ) -> Result<BoundQuery, Error> {
-        let (mut query, mut names) = (Box::new(query.clone()), BareNames(Vec::new()));
+        let query = self.plan_past(Box::new(query.clone()), past, &[], &[])?;
+        self.check_past_columns(&query)?;
+        self.read_past(query)
+    }
+
+    pub(super) fn past_table(
+        &mut self,
+        table: &ast::Relation,
+        alias: Option<&str>,
+        time: &ast::Expr,
+    ) -> Result<(Rel, Vec<Entry>), Error> {
+        let past = self.catalog.past(Some(&time.to_string()));
+        let past = past.filter(|_| !self.is_defining() && !self.is_in_view()).ok_or_else(|| {
+            Error::unsupported(
+                "FOR SYSTEM_TIME in a stored definition, a routine or a subquery of another time",
+            )
+        })?;
+        let select = |item: Option<ast::Expr>| builder::select_from(item, Some(table.clone()), None);
+        // A role without any privilege on the table must not learn its columns.
+        self.plan_past(select(None), past.clone(), &[], &[])?.plan.permitted()?;
+        let all = self.plan_past(select(Some(ExprKind::Star(Vec::new()).into())), past.clone(), &[], &[])?;
+        let BoundQuery { rel, out } = self.read_past(PastQuery { table: Some(table.clone()), ..all })?;
+        let shown: Arc<str> = alias.unwrap_or(&table.name.name).into();
+        let schema = table.name.schema.as_deref().filter(|_| alias.is_none()).map(Arc::<str>::from);
+        let entry =
+            |o: &OutCol| Entry { schema: schema.clone(), ..Entry::derived(Some(&shown), &o.name, o.col) };
+        Ok((rel, out.iter().map(entry).collect()))
+    }
+
+    /// For a whole table, the query of only the columns at these positions, which the statement calls `cols`.
+    /// It also applies those of the conditions that mean the same under both catalogs, and so can use an index.
+    pub(crate) fn narrow_past_table(
+        &mut self,
+        all: &PastQuery,
+        positions: &[usize],
+        cols: &[ColId],
+        conditions: &[&Expr],
+    ) -> Result<Option<PastQuery>, Error> {
+        let Some(table) = &all.table else { return Ok(None) };
+        let stays_outside = |e: &Expr| match &e.kind {
+            _ if e.ty.element().unwrap_or(e.ty).is_user_defined() => true,
+            Kind::Col(col) => !cols.contains(col),
+            Kind::Param(number) => *number >= self.params.len(),
+            Kind::Call(function, _) => function.needs_session(),
+            kind => matches!(kind, Kind::Outer(_) | Kind::Sub(_) | Kind::SubValue(..)),
+        };
+        let conditions =
+            Vec::from_iter(conditions.iter().copied().filter(|e| !e.any(&stays_outside)).cloned());
+        let items = positions.iter().map(|at| builder::column(&all.columns[*at].name));
+        let query = builder::select_from(items, Some(table.clone()), None);
+        let narrowed = self.plan_past(query, (all.ts, all.catalog.clone()), cols, &conditions)?;
+        self.check_past_columns(&narrowed).map(|()| Some(narrowed))
+    }
+
+    /// Plans a query under further conditions, in which `cols` stand for its columns.
+    fn plan_past(
+        &mut self,
+        mut query: Box<ast::Query>,
+        (ts, catalog): (Timestamp, Arc<dyn CatalogView>),
+        cols: &[ColId],
+        conditions: &[Expr],
+    ) -> Result<PastQuery, Error> {
+        let mut names = BareNames(Vec::new());
         query.walk(&mut names);
         if self.cte_scope.iter().any(|(name, _)| names.0.contains(name)) {
             return Err(unsupported("reading an outer WITH query"));
@@ -81,10 +155,18 @@ impl Binder<'_> {
         let (plan, params) =
             Binder::run(&*catalog, &settings, self.source, &self.params, self.depth, |binder| {
                 binder.enter(&tree)?;
-                Ok((crate::prepare_here(&tree, binder, &[])?, binder.params.clone()))
+                let mut bound = binder.statement(&tree)?;
+                if let Bound::Query(query) = &mut bound
+                    && !conditions.is_empty()
+                {
+                    let mut predicates = conditions.to_vec();
+                    predicates.iter_mut().for_each(|e| translate(e, cols, &query.out));
+                    let input = Box::new(std::mem::replace(&mut query.rel, Rel::One));
+                    query.rel = Rel::Filter { input, predicates };
+                }
+                Ok((crate::plan_bound(bound, binder, &[])?, binder.params.clone()))
             })?;
         self.params = params;
-        plan.permitted()?;
         if plan.calls {
             return Err(unsupported("calling a routine"));
         } else if !plan.is_read_only() {
@@ -98,21 +180,34 @@ impl Binder<'_> {
             }
         }
         self.read_in_the_past.extend(plan.tables());
-        let (mut columns, mut out) = (Vec::new(), Vec::new());
-        for (at, column) in plan.columns().unwrap_or_default().iter().enumerate() {
-            let names = catalog.names().zip(self.catalog.names());
-            let check = |ty| names.map_or(Ok(()), |(then, now)| check_types(vec![ty], then, now));
-            check(column.ty).map_err(|e| e.with_hint("Cast the column to text."))?;
-            let domain = plan.domains.iter().find(|domain| domain.0 == at && check(domain.1).is_ok());
+        let columns = (1..).zip(plan.columns().unwrap_or_default());
+        let columns = columns.map(|(id, c)| ColumnDescriptor::new(id, c.name.clone(), c.ty)).collect();
+        Ok(PastQuery { ts, plan, catalog, settings, columns, table: None })
+    }
+
+    fn check_past_type(&self, query: &PastQuery, ty: Type) -> Result<(), Error> {
+        let names = query.catalog.names().zip(self.catalog.names());
+        names.map_or(Ok(()), |(then, now)| check_types(vec![ty], then, now))
+    }
+
+    /// Fails unless the role may read the query's columns, and their values mean the same today.
+    fn check_past_columns(&self, query: &PastQuery) -> Result<(), Error> {
+        query.plan.permitted()?;
+        let checked = query.columns.iter().try_for_each(|column| self.check_past_type(query, column.ty));
+        checked.map_err(|e| e.with_hint("Cast the column to text in a query that has AS OF SYSTEM TIME."))
+    }
+
+    fn read_past(&mut self, query: PastQuery) -> Result<BoundQuery, Error> {
+        let (plan, mut out) = (&query.plan, Vec::new());
+        for (at, column) in query.columns.iter().enumerate() {
+            let domain = plan.domains.iter().find(|d| d.0 == at && self.check_past_type(&query, d.1).is_ok());
             let col = self.new_col(&column.name, column.ty);
             self.domains.extend(domain.map(|domain| (col, domain.1)));
             self.collations.set_column(col, Derived::implicit(plan.collations[at].clone()?.as_ref()));
-            columns.push(ColumnDescriptor::new(at as u32 + 1, column.name.clone(), column.ty));
             out.push(OutCol { name: column.name.clone(), col, ty: column.ty });
         }
-        let table = Arc::new(PastQuery { ts, plan, catalog, settings, columns });
-        let (alias, cols) = (table.name().into(), out.iter().map(|out| out.col).collect());
-        Ok(BoundQuery { rel: Rel::Virtual { table, cols, alias }, out })
+        let (alias, cols) = (query.name().into(), out.iter().map(|out| out.col).collect());
+        Ok(BoundQuery { rel: Rel::Virtual { table: Arc::new(query), cols, alias }, out })
     }
 
     /// Computes the strings and NULLs of its select list outside, where they can take the types of their

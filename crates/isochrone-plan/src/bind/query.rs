@@ -91,7 +91,7 @@ impl Binder<'_> {
             let message = format!("cannot use subquery in {}", stored.singular());
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        if let (QueryBody::Select(select), Some(past)) = (&q.body, self.catalog.past())
+        if let (QueryBody::Select(select), Some(past)) = (&q.body, self.catalog.past(None))
             && select.as_of.is_some()
             && !self.is_in_view()
         {

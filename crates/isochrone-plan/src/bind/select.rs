@@ -80,7 +80,7 @@ impl Binder<'_> {
             && (self.is_defining()
                 || self.is_in_view()
                 || self.catalog.variables().is_some()
-                || self.catalog.past().is_some())
+                || self.catalog.past(None).is_some())
         {
             return Err(Error::unsupported("AS OF SYSTEM TIME in a stored definition"));
         }

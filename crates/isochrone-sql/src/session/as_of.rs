@@ -99,13 +99,15 @@ fn moment(expr: &Expr) -> Result<Moment, Error> {
     }
 }
 
-/// Whether a text has the words of the clause.
+/// Whether a text has the words of the clause, or those of FOR SYSTEM_TIME.
 pub(super) fn is_mentioned(text: &str) -> bool {
     const WORD: &str = "system";
     let mut previous = "";
     text.as_bytes().windows(WORD.len()).any(|word| word.eq_ignore_ascii_case(WORD.as_bytes()))
         && Lexer::new(text).any(|token| {
-            std::mem::replace(&mut previous, token.text).eq_ignore_ascii_case("of") && token.is(WORD)
+            let before = std::mem::replace(&mut previous, token.text);
+            before.eq_ignore_ascii_case("of") && token.is(WORD)
+                || before.eq_ignore_ascii_case("for") && token.is("system_time")
         })
 }
 

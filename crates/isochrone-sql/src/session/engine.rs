@@ -22,6 +22,7 @@ use super::host::link_locks;
 use super::older_snapshot::changed_after_snapshot;
 use super::plans::{self, PlanRef, Prepared};
 use super::portal::{Portal, PortalState};
+use super::table_times::{self, TableTime};
 use super::utility::Statement;
 use super::{Session, lock_table, run};
 
@@ -46,6 +47,7 @@ pub struct Planned {
     /// The time that its transaction must read.
     pub as_of: Option<AsOf>,
     clause: Option<as_of::Clause>,
+    table_times: Vec<TableTime>,
     /// The plan that has taken its place, under newer statistics.
     pub(super) successor: std::sync::RwLock<Option<Arc<Planned>>>,
     /// Its plans for other values of its parameters.
@@ -111,7 +113,7 @@ pub fn make_plan(
     settings: &Settings,
 ) -> Result<Arc<Planned>, Error> {
     let clause = as_of::find(tree, text)?;
-    let as_of = clause.filter(|_| view.past().is_none()).map(|clause| clause.as_of);
+    let as_of = clause.filter(|_| view.past(None).is_none()).map(|clause| clause.as_of);
     let plan = isochrone_plan::prepare(tree, text, view, declared, values, settings)?;
     let writes = plan.kind.target().or_else(|| plan.changes.first()?.1.target());
     let locks = lock_table::locks_of(&plan, view.snapshot());
@@ -124,6 +126,7 @@ pub fn make_plan(
         locks,
         as_of,
         clause,
+        table_times: table_times::find(tree, text)?,
         successor: Default::default(),
         variants: Default::default(),
         edit_pause: AtomicU32::new(0),
@@ -166,10 +169,10 @@ impl Session {
     ) -> Result<(PlanRef, bool), Error> {
         self.follow_roles();
         self.share_names();
-        let view = SessionView::new(self.names(), self.shared.clone())
+        let mut view = SessionView::new(self.names(), self.shared.clone())
             .within(self.nesting.variables.clone(), self.settings.is_replica())
-            .for_cursor(std::mem::take(&mut self.nesting.cursor))
-            .with_past(self.feeding_past());
+            .for_cursor(std::mem::take(&mut self.nesting.cursor));
+        self.add_past(&mut view);
         let stamp = CatalogView::version(&view);
         if self.txn.is_none() && self.block.status == TxnStatus::Idle {
             // Literals such as 'now' are read while binding.
@@ -186,7 +189,8 @@ impl Session {
     fn current_plan(&mut self, prepared: &Arc<Prepared>) -> Result<PlanRef, Error> {
         let (stamp, fingerprint) = (self.stamp(), self.settings.fingerprint());
         // Such a plan has its moment in it.
-        let is_fed = |p: &PlanRef| p.plan.clause.is_some_and(|clause| clause.feeds);
+        let is_fed =
+            |p: &PlanRef| p.plan.clause.is_some_and(|clause| clause.feeds) || !p.plan.table_times.is_empty();
         if let Some(p) = &prepared.plan
             && p.stamp == stamp
             && !is_fed(p)
@@ -250,8 +254,9 @@ impl Session {
             self.db.settle().await?;
             self.rebase()?;
             let clause = prepared.plan.as_ref().and_then(|first| first.plan.clause);
-            if clause.is_some() || self.reads_the_past() || self.past.is_some() {
-                self.open_past(clause).await?;
+            let times = prepared.plan.as_ref().map_or(&[][..], |first| &first.plan.table_times);
+            if clause.is_some() || !times.is_empty() || self.reads_the_past() || self.past.is_some() {
+                self.open_past(clause, times).await?;
             }
             let mut reference = self.current_plan(prepared)?;
             reference.plan.permitted()?;
@@ -267,8 +272,10 @@ impl Session {
                 }
             }
             self.rebase()?;
+            let is_past_outdated = self.is_past_outdated()
+                || !times.is_empty() && self.current.table_times.is_outdated(&self.db);
             // Stale: the table was released, and the outcome of the DDL that froze it is unknown.
-            if reference.stamp == self.stamp() && !self.db.catalog().is_stale() && !self.is_past_outdated() {
+            if reference.stamp == self.stamp() && !self.db.catalog().is_stale() && !is_past_outdated {
                 self.same_lease(losses)?;
                 return Ok(reference.plan);
             }

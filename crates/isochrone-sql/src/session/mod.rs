@@ -65,6 +65,7 @@ mod shapes;
 mod snapshots;
 mod statement;
 mod statistics;
+mod table_times;
 mod tables;
 mod transaction;
 pub mod utility;

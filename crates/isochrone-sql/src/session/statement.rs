@@ -18,6 +18,7 @@ use isochrone_kv::BoxFuture;
 use isochrone_types::Error;
 
 use super::Session;
+use super::table_times::TableTimes;
 
 /// How much longer than its statement may last a COMMIT is waited for.
 pub(super) const COMMIT_PATIENCE: Duration = Duration::from_millis(200);
@@ -37,6 +38,7 @@ pub(super) struct CurrentStatement {
     pub in_script: bool,
     /// If it could not be planned, the oids of the tables that were found until then.
     pub unplanned_tables: Vec<u32>,
+    pub table_times: TableTimes,
 }
 
 /// The timer of a statement, which ends with it.

@@ -117,6 +117,8 @@ pub enum Grouping {
 pub struct FromItem {
     pub source: Source,
     pub lateral: bool,
+    /// FOR SYSTEM_TIME AS OF, which only a table can have.
+    pub system_time: Option<Box<Expr>>,
     pub alias: Option<Ident>,
     /// The names that the alias gives the columns.
     pub columns: Vec<Ident>,
@@ -125,7 +127,14 @@ pub struct FromItem {
 
 impl From<Source> for FromItem {
     fn from(source: Source) -> FromItem {
-        FromItem { source, lateral: false, alias: None, columns: Vec::new(), span: Span::default() }
+        FromItem {
+            source,
+            lateral: false,
+            system_time: None,
+            alias: None,
+            columns: Vec::new(),
+            span: Span::default(),
+        }
     }
 }
 

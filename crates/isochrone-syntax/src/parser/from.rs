@@ -1,5 +1,7 @@
 //! The items of FROM.
 
+use isochrone_types::Error;
+
 use super::depth::TABLE_BYTES;
 use super::{Parser, Result};
 use crate::ast::{
@@ -85,9 +87,11 @@ impl Parser<'_> {
         } else {
             self.named_source(lateral)?.into()
         };
+        self.system_time(&mut item)?;
         as_of.as_deref_mut().map_or(Ok(()), |time| self.as_of(time))?;
         if item.alias.is_none() {
             self.alias_of(&mut item)?;
+            self.system_time(&mut item)?;
         }
         if let Source::Table(_, sample) = &mut item.source {
             self.table_hints()?;
@@ -96,6 +100,20 @@ impl Parser<'_> {
         self.skip_source_options()?;
         (item.lateral, item.span) = (lateral, self.span_from(start));
         as_of.map_or(Ok(()), |time| self.as_of(time)).map(|()| item)
+    }
+
+    /// The standard puts FOR SYSTEM_TIME before a table's alias, and some systems after it.
+    fn system_time(&mut self, item: &mut FromItem) -> Result<()> {
+        let may_have = matches!(item.source, Source::Table(..)) && item.system_time.is_none();
+        if !(may_have && self.is("for system_time")) {
+            return Ok(());
+        }
+        self.expect("for system_time")?;
+        if let Some(period) = self.eat_any(&["between", "from", "all"]) {
+            return Err(Error::unsupported(format!("FOR SYSTEM_TIME {}", period.to_ascii_uppercase())));
+        }
+        item.system_time = Some(Box::new(self.expr_after("as of")?));
+        Ok(())
     }
 
     fn table_sample(&mut self) -> Result<Box<TableSample>> {

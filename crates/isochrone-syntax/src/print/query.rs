@@ -146,6 +146,7 @@ impl Display for FromItem {
             Source::Join(join) => join.fmt(f)?,
             Source::Unsupported(unsupported) => unsupported.fmt(f)?,
         }
+        enclosed(" FOR SYSTEM_TIME AS OF (", &self.system_time, ")").fmt(f)?;
         write!(f, "{}{}", clause(" ", &self.alias), enclosed("(", &self.columns, ")"))?;
         if let Source::Table(_, Some(sample)) = &self.source {
             write!(f, " TABLESAMPLE {} ({})", sample.method, commas(&sample.args))?;

@@ -208,3 +208,49 @@ async fn a_session_with_temporary_tables_copies_rows_of_the_past() {
     c.ok(&format!("insert into later select a from t as of system time {then}")).await;
     assert_eq!(c.rows("select a, b from old join later on n = a order by a").await, ["1|old", "2|old"]);
 }
+
+#[tokio::test]
+async fn for_system_time_covers_one_table_in_any_statement() {
+    let (mut c, then) = changed_table().await;
+    let [old, newer] = [then, now(&mut c).await].map(|time| format!("t for system_time as of {time}"));
+    assert_eq!(c.rows(&format!("select a from {old} except select a from t")).await, ["2"]);
+    assert_eq!(c.rows(&format!("select b from {old} where t.a = 1")).await, ["old"]);
+    c.ok(&format!("prepare p as select o from {old} as o (k) where k = $1")).await;
+    c.ok(&format!("begin; delete from t where a not in (select a from {old})")).await;
+    c.ok(&format!("update t set b = (select b from {old} o where o.a = t.a)")).await;
+    c.ok(&format!("merge into t using {old} o on o.a = t.a when not matched then insert values (o.a, o.b)"))
+        .await;
+    assert_eq!(c.rows("select * from t order by a").await, ["1|old", "2|old"]);
+    c.ok("commit").await;
+    c.ok("alter table t rename b to c").await;
+    assert_eq!(c.rows("execute p (2)").await, ["(2,old)"]);
+    c.ok(&format!("create table pairs as select o.b, n.b as n from {old} o join {newer} n using (a)")).await;
+    assert_eq!(c.rows("table pairs").await, ["old|new"]);
+    for (sql, code) in [
+        (format!("create view v as select * from {old}"), "0A000"),
+        (format!("create materialized view v as select * from {old}"), "0A000"),
+        (format!("with t as (select 1) select * from {old}"), "0A000"),
+        (format!("select * from later{}", &old[1..]), "42P01"),
+        ("select * from t for system_time all".into(), "0A000"),
+    ] {
+        let said = c.run(&sql).await;
+        assert!(said.contains(&format!("ERROR {code}")), "{sql}: {said}");
+    }
+}
+
+#[tokio::test]
+async fn for_system_time_obeys_the_grants_and_policies_of_today() {
+    let (mut c, then) = changed_table().await;
+    let old = format!("t for system_time as of {then}");
+    c.ok("create role ann; create role bob; grant select (a) on t to ann").await;
+    c.ok("alter table t enable row level security; create policy p on t using (a > 1)").await;
+    c.ok("set role ann").await;
+    assert_eq!(c.rows(&format!("select a from {old} where 1 / (a - 1) = 1")).await, ["2"]);
+    for (role, items, condition) in
+        [("ann", "b", "true"), ("ann", "a", "b > ''"), ("ann", "t", "true"), ("bob", "1", "false")]
+    {
+        c.ok(&format!("set role {role}")).await;
+        let said = c.run(&format!("select {items} from {old} where {condition}")).await;
+        assert!(said.contains("ERROR 42501"), "{role} {items} {condition}: {said}");
+    }
+}
