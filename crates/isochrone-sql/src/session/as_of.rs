@@ -15,7 +15,7 @@
 //!
 //! How it fails: 22023 for what is no moment in the past, 0A000 for placeholders and other expressions.
 
-use isochrone_syntax::ast::{Dml, Expr, ExprKind, Literal, Query, QueryBody};
+use isochrone_syntax::ast::{Dml, Expr, ExprKind, FromItem, Literal, Query, QueryBody, Source};
 use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::moment::{FOLLOWER_READ_LAG_US, Moment, invalid, length, number, parse_moment};
 use isochrone_syntax::stack::Tree;
@@ -37,6 +37,8 @@ pub(super) struct Clause {
     pub as_of: AsOf,
     /// The statement writes, and only the queries that have the clause read the past.
     pub feeds: bool,
+    /// The statement has tables outside those queries.
+    pub has_other_tables: bool,
 }
 
 impl AsOf {
@@ -122,18 +124,58 @@ impl Visitor for Times {
     }
 }
 
+/// Looks for a table that no clause stands over. It empties the queries that it is done with.
+#[derive(Default)]
+struct OtherTables {
+    /// The names of the WITH queries in scope.
+    with: Vec<String>,
+    is_found: bool,
+}
+
+impl Visitor for OtherTables {
+    fn query(&mut self, query: &mut Query) {
+        if !matches!(&query.body, QueryBody::Select(select) if select.as_of.is_some()) {
+            let (Some(mut with), outer) = (query.with.take(), self.with.len()) else { return };
+            if with.recursive {
+                self.with.extend(with.queries.iter().map(|cte| cte.name.value.clone()));
+            }
+            for cte in &mut with.queries {
+                cte.statement.walk(self);
+                self.with.push(cte.name.value.clone());
+            }
+            query.walk(self);
+            self.with.truncate(outer);
+        }
+        *query = QueryBody::Values(Vec::new()).into();
+    }
+
+    fn table(&mut self, item: &mut FromItem) {
+        if let (Source::Table(table, _), None) = (&item.source, &item.system_time) {
+            self.is_found |= table.name.schema.is_some() || !self.with.contains(&table.name.name);
+        }
+    }
+}
+
 /// What a statement asks for. `text` is what it was parsed from.
 pub(super) fn find(tree: &Tree<Dml>, text: &str) -> Result<Option<Clause>, Error> {
     if !is_mentioned(text) {
         return Ok(None);
     }
-    let mut times = Times(Vec::new());
-    tree.depth().run(|| Dml::clone(tree).walk(&mut times));
+    let (mut times, mut others) = (Times(Vec::new()), OtherTables::default());
+    tree.depth().run(|| {
+        let mut copy = Dml::clone(tree);
+        copy.walk(&mut times);
+        copy.walk(&mut others);
+    });
     let times = times.0.into_iter().collect::<Result<Vec<_>, _>>()?;
     if times.iter().any(|time| *time != times[0]) {
         return Err(Error::unsupported("more than one time in a statement AS OF SYSTEM TIME"));
     }
-    Ok(times.first().map(|&as_of| Clause { as_of, feeds: !matches!(**tree, Dml::Query(_)) }))
+    Ok(times.first().map(|&as_of| Clause {
+        as_of,
+        feeds: !matches!(**tree, Dml::Query(_)),
+        has_other_tables: others.is_found,
+    }))
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ pub struct Planned {
     pub(super) valid_from: isochrone_base::Timestamp,
     /// The time that its transaction must read.
     pub as_of: Option<AsOf>,
-    clause: Option<as_of::Clause>,
+    pub(super) clause: Option<as_of::Clause>,
     table_times: Vec<TableTime>,
     /// The plan that has taken its place, under newer statistics.
     pub(super) successor: std::sync::RwLock<Option<Arc<Planned>>>,

@@ -254,3 +254,20 @@ async fn for_system_time_obeys_the_grants_and_policies_of_today() {
         assert!(said.contains("ERROR 42501"), "{role} {items} {condition}: {said}");
     }
 }
+
+#[tokio::test]
+async fn a_clause_that_moves_tables_outside_its_select_warns() {
+    let (mut c, then) = changed_table().await;
+    let old = format!("(select a from t as of system time {then})");
+    for (sql, warnings) in [
+        (format!("select a from t where a not in {old}"), 1),
+        (format!("{old} except select a from t"), 1),
+        (format!("with o as {old}, t as (table t) select * from o, t"), 1),
+        (format!("with o as {old} select * from o, {old} p"), 0),
+        (format!("select (select count(*) from t) from t as of system time {then}"), 0),
+        (format!("delete from t where a not in {old}"), 0),
+    ] {
+        let said = c.run(&sql).await;
+        assert!(said.matches("WARNING").count() == warnings && !said.contains("ERROR"), "{sql}: {said}");
+    }
+}
