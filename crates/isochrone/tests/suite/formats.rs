@@ -1,8 +1,9 @@
-//! Data directories, slots and backups of formats 1 and 2 open in every release, whole.
+//! Data directories, slots and backups of formats 1 to 3 open in every release, whole.
 //!
-//! The archives were written with `fill.sql`, those in `format_1/` by commit f84dd63 and in `format_2/` by
-//! commit 7fec35a: a node that was killed (`one`), one that was stopped in order (`stopped`), three that were
-//! killed, and a full and an incremental backup. They are never regenerated.
+//! The archives were written with `fill.sql`: those in `format_1/` by commit f84dd63, in `format_2/` by 7fec35a
+//! and in `format_3/` by 885b5d9a, there also through Kafka's and etcd's ports. They hold a node that was killed
+//! (`one`), one that was stopped in order (`stopped`), three that were killed, and a full and an incremental
+//! backup. They are never regenerated.
 //!
 //! `format_2/texts.tar.xz` has a node and a backup that were written with `texts/fill.sql`, and
 //! `format_2/malformed.tar.xz`, `namesakes.tar.xz`, `lists.tar.xz` and `trigger_rows.tar.xz` each a node that
@@ -20,13 +21,13 @@ use crate::common::Server;
 use crate::common::cluster::PATIENCE;
 use crate::common::skip::lacks;
 
-const TOOLS: [&str; 3] = ["psql", "tar", "xz"];
+pub const TOOLS: [&str; 3] = ["psql", "tar", "xz"];
 
 fn file(format: u32, name: &str) -> String {
     format!("{}/tests/format_{format}/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
-fn unpack(format: u32, name: &str) -> tempfile::TempDir {
+pub fn unpack(format: u32, name: &str) -> tempfile::TempDir {
     let (dir, archive) = (tempfile::tempdir().unwrap(), file(format, &format!("{name}.tar.xz")));
     assert!(Command::new("tar").args(["-xf", &archive, "-C"]).arg(dir.path()).status().unwrap().success());
     dir
@@ -74,7 +75,7 @@ fn a_single_node_opens() {
     if lacks(&TOOLS) {
         return;
     }
-    for (format, name) in [(1, "one"), (1, "stopped"), (2, "one")] {
+    for (format, name) in [(1, "one"), (1, "stopped"), (2, "one"), (3, "one")] {
         let dir = unpack(format, name);
         // The second start reads what the first one migrated.
         for _ in 0..2 {
@@ -90,10 +91,31 @@ fn a_single_node_opens() {
 fn restore(node: SocketAddr, database: &str, dir: &Path) -> String {
     let sql = format!("RESTORE DATABASE {database} FROM '{}/backup'", dir.display());
     let [_, warnings] = psql(node, "isochrone", &["-c", &sql]);
-    let all = expected(2);
-    let expected = all.split_inclusive("-- what a backup leaves out\n").next().unwrap();
-    assert_eq!(psql(node, database, &["-v", "restored=1", "-f", &file(2, "ask.sql")]), [expected, ""]);
+    check_restored(2, node, database);
     warnings
+}
+
+fn check_restored(format: u32, node: SocketAddr, database: &str) {
+    let all = expected(format);
+    let expected = all.split_inclusive("-- what a backup leaves out\n").next().unwrap();
+    assert_eq!(psql(node, database, &["-v", "restored=1", "-f", &file(format, "ask.sql")]), [expected, ""]);
+}
+
+#[test]
+fn the_backup_of_a_cluster_and_an_encrypted_one_restore() {
+    if lacks(&TOOLS) {
+        return;
+    }
+    let dir = unpack(3, "backup");
+    let (server, place) = (Server::start(&dir.path().join("data")), dir.path().display());
+    psql(server.sql, "isochrone", &["-c", &format!("RESTORE CLUSTER FROM '{place}/backup/cluster'")]);
+    check_restored(3, server.sql, "isochrone");
+    let sql = format!(
+        "RESTORE DATABASE copy FROM '{place}/backup/encrypted' WITH encryption_passphrase = 'golden'"
+    );
+    psql(server.sql, "isochrone", &["-c", &sql]);
+    let words = |database| psql(server.sql, database, &["-c", "SELECT w FROM words ORDER BY w"]);
+    assert_eq!(words("copy"), words("swedish"));
 }
 
 #[test]
@@ -266,7 +288,8 @@ async fn check_cluster(format: u32, dir: &Path, addresses: &[String]) {
         let data = dir.join(format!("three/n{n}"));
         let args = ["--data", data.to_str().unwrap(), "--sql", "127.0.0.1:0", "--http", "127.0.0.1:0"];
         let more = ["--cluster", address, "--join", &addresses.join(",")];
-        let args: Vec<String> = args.into_iter().chain(more).map(String::from).collect();
+        let insecure = (format == 3).then_some("--insecure");
+        let args: Vec<String> = args.into_iter().chain(more).chain(insecure).map(String::from).collect();
         NodeProcess::start(&common::executable(), &args, &data.with_extension("log")).unwrap()
     };
     let nodes: Vec<NodeProcess> = (1..).zip(addresses).map(start).collect();
@@ -310,7 +333,7 @@ async fn a_cluster_opens_under_its_own_ports_and_under_new_ones() {
     if lacks(&TOOLS) {
         return;
     }
-    for (format, own) in [(1, 24_611..=24_613), (2, 24_621..=24_623)] {
+    for (format, own) in [(1, 24_611..=24_613), (2, 24_621..=24_623), (3, 24_631..=24_633)] {
         let _reserved = futures_util::future::join_all(own.clone().map(reserve)).await;
         let own = own.map(|port| format!("127.0.0.1:{port}")).collect();
         let ports = reserve_ports(3).unwrap();

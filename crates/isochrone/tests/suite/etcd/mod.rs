@@ -2,6 +2,7 @@
 
 mod access;
 mod elections;
+mod formats;
 mod limits;
 pub mod probes;
 mod recovery;

@@ -3,6 +3,7 @@
 mod access;
 mod backups;
 mod epochs;
+mod formats;
 mod owners;
 pub mod probes;
 mod sql;
