@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
-use isochrone_base::version::{GLOBAL_LOG, NEWEST, STAGING};
+use isochrone_base::version::{GLOBAL_LOG, GUARDS, NEWEST, STAGING};
 use isochrone_cli::local::LocalCluster;
 
 use crate::common;
@@ -79,7 +79,7 @@ async fn node_by_node_and_back_until_it_is_finished() {
     let mut rows = 0;
     every_node_serves(&cluster, &mut rows).await;
 
-    assert!(drain(&cluster, 2, 1).unwrap().contains("older release"));
+    let drained = drain(&cluster, 2, 1).unwrap();
     assert!(drain(&cluster, 3, 1).unwrap_err().contains("node 2 is draining"));
     install(&common::executable(), &program);
     restart(&mut cluster, 2).await;
@@ -89,6 +89,7 @@ async fn node_by_node_and_back_until_it_is_finished() {
     assert!(!early.status.success() && said.contains("node 1") && said.contains("node 3"), "{early:?}");
     let old_version = version(&cluster, 2);
     assert!(old_version < NEWEST);
+    assert_eq!(drained.contains("older release"), old_version < GUARDS, "{drained}");
 
     // An old node is asked, and the new one checks.
     install(&before, &program);
