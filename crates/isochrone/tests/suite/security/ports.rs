@@ -79,7 +79,7 @@ async fn topics_keys_and_the_past_are_open_only_to_the_roles_of_the_matrix() {
     let (root, certs) = (server.connect().await, dir.path().join("certs"));
     run(&root, &ROLES.map(|(name, options)| format!("CREATE USER {name} {options}")).join(";")).await;
     run(&root, BEFORE).await;
-    let then = format!("AS OF SYSTEM TIME '{}'", answer(&root, "SELECT cluster_timestamp()").await);
+    let then = format!("'{}'", answer(&root, "SELECT cluster_timestamp()").await);
     run(&root, AFTER).await;
     until(&root, "SELECT count(*) FROM topics.changes", "1").await;
     for (path, request) in [
