@@ -315,8 +315,12 @@ impl Attempt {
         self.total.store(2 * done, Relaxed);
         let (mut system, user) = (BTreeMap::new(), keyspace::first_user_key());
         let (mut contents, mut with_keys) = (Vec::new(), BTreeSet::new());
+        let mut version = isochrone_base::version::OLDEST;
         for file in &files {
             let records = self.replay(file, as_of).await?;
+            if let Some(Some(marker)) = records.get(crate::settings::MARKER) {
+                version = version.max(crate::settings::cluster_version(marker));
+            }
             with_keys.extend(
                 records.keys().next_back().filter(|key| key.starts_with(&keyspace::ETCD)).map(|_| *file),
             );
@@ -327,10 +331,8 @@ impl Attempt {
             }
         }
         let whole = self.job.tables.is_empty();
-        // V1: only backups of cluster version 3 have the marker, and they may hold any form of that version.
-        if system.contains_key(crate::settings::MARKER)
-            && !kv.has_version(isochrone_base::version::SCHEMA_FEATURES)
-        {
+        // A backup may hold any form of its cluster version (V1).
+        if !kv.has_version(version) {
             let message = "the backup has a newer cluster version: run `isochrone upgrade finish` first";
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }

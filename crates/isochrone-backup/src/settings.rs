@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use isochrone_base::{Bytes, Key, KeyRange, keyspace};
+use isochrone_base::{Bytes, Key, KeyRange, keyspace, version};
 use isochrone_catalog::defaults::isolation;
 use isochrone_catalog::roles::{PUBLIC, Roles};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
@@ -14,6 +14,12 @@ use crate::archive::CLUSTER;
 
 /// The key of the marker. It is in backups only.
 pub(crate) const MARKER: &[u8] = &[keyspace::SYSTEM, b'P', b'b'];
+
+/// The cluster version in the value of a marker. In version 3, that has only the id of the job.
+pub(crate) fn cluster_version(marker: &[u8]) -> u32 {
+    let written = marker.get(size_of::<u64>()..).and_then(<[u8]>::first_chunk);
+    written.map_or(version::SCHEMA_FEATURES, |bytes| u32::from_be_bytes(*bytes))
+}
 
 /// The key under which the backup of a cluster has the name of its first database.
 pub(crate) const FIRST_NAME: &[u8] = &[keyspace::SYSTEM, b'P', b'n'];

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::changes::Position;
 use isochrone_base::memory::Account;
+use isochrone_base::version::{BACKUP_VERSIONS, NEWEST};
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, version};
 use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::TableDescriptor;
@@ -120,15 +121,14 @@ impl<'a> Writer<'a> {
         if self.buffer.len() >= FILE_BYTES { self.flush().await.map(|()| true) } else { Ok(false) }
     }
 
-    /// Writes the marker. It has the job's id, so that no other job writes the same file (BA1).
+    /// Writes the marker. It has the job's id, so that no other job writes the same file (BA1), and the
+    /// cluster version.
     pub fn begin_file(&mut self) {
         if self.settings_of.is_some() {
-            put_record(
-                &mut self.buffer,
-                Timestamp::MIN,
-                settings::MARKER,
-                Some(&self.attempt.job.id.to_be_bytes()),
-            );
+            let mut value = self.attempt.job.id.to_be_bytes().to_vec();
+            let version = (BACKUP_VERSIONS..=NEWEST).rfind(|v| self.attempt.db.store().has_version(*v));
+            value.extend(version.into_iter().flat_map(u32::to_be_bytes));
+            put_record(&mut self.buffer, Timestamp::MIN, settings::MARKER, Some(&value));
         }
     }
 

@@ -93,8 +93,8 @@ pub const ETCD_ROLES: u32 = 4;
 pub const UNDO_RECORDS: u32 = 4;
 /// Transactions record the key ranges that they leave to be removed, and unreachable ranges are swept.
 pub const DURABLE_CLEANUP: u32 = 4;
-/// The results of backups are reported for each schedule.
-pub const SCHEDULE_HEALTH: u32 = 4;
+/// The files of a backup name their cluster version.
+pub const BACKUP_VERSIONS: u32 = 4;
 
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -300,6 +300,8 @@ async fn check_cluster(format: u32, dir: &Path, addresses: &[String]) {
     check_all(&gateways, format);
     if format == 2 {
         assert_eq!(refused_named_arguments(gateways[0]), 5);
+    }
+    if format >= 2 {
         check_newer_backup_is_refused(gateways[0]).await;
     }
     let finish =
