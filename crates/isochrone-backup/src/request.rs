@@ -215,8 +215,24 @@ impl Request<'_> {
         Box::pin(self.start_and_wait())
     }
 
+    /// A backup that cannot reach its directory is listed as failed, so that monitoring sees it.
+    async fn record_failure(&self, error: &Error) -> Result<(), Error> {
+        let (job, _) = self.job(&self.consumer.names)?;
+        if job.kind() != Kind::Backup
+            || ![SqlState::IO_ERROR, SqlState::UNDEFINED_FILE].contains(&error.sqlstate)
+        {
+            return Ok(());
+        }
+        let job = Job { sqlstate: error.sqlstate.code().into(), error: error.message.to_string(), ..job };
+        state::update(&**self.backups.db.store(), &key(job.id), |_| Ok(Some(job.encode()))).await
+    }
+
     async fn start_and_wait(&self) -> Result<Job, Error> {
-        let (db, store, (mut job, _)) = (&self.backups.db, &**self.backups.db.store(), self.open().await?);
+        let (db, store) = (&self.backups.db, &**self.backups.db.store());
+        let mut job = match self.open().await {
+            Ok((job, _)) => job,
+            Err(error) => return self.record_failure(&error).await.and(Err(error)),
+        };
         state::update(store, &key(job.id), |_| Ok(Some(job.encode()))).await?;
         db.jobs().start(Box::pin(take_up(self.backups.clone(), job.id)));
         while job.runs() {

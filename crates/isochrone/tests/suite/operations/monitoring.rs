@@ -67,7 +67,10 @@ async fn another_backup_hides_no_failure_of_a_schedule() {
     eventually(|| failing("sound"), Option::is_some).await;
     assert_eq!(["lost", "sound", ""].map(failing), [1.0, 0.0, 0.0].map(Some));
     client.batch_execute("DROP SCHEDULE lost").await.unwrap();
+    client.batch_execute("DROP SCHEDULE sound").await.unwrap();
     eventually(|| failing("lost"), Option::is_none).await;
+    client.batch_execute(&format!("BACKUP INTO LATEST IN '{place}/none'")).await.unwrap_err();
+    eventually(|| failing(""), |value| *value == Some(1.0)).await;
 }
 
 fn main_of(page: &str) -> &str {
