@@ -68,6 +68,8 @@ impl<'a> Undo<'a> {
         if effect.has_ddl {
             undo.warnings.push("the transaction's schema changes are not reverted".to_owned());
         }
+        let lost = |table| format!("its changes to the unlogged table {table}, if any, are gone");
+        undo.warnings.extend(effect.lost_unlogged.iter().map(lost));
         let mut mappings = BTreeMap::new();
         for changes in effect.changes.chunks(BATCH_ROWS) {
             consumer.settings.interrupt.check()?;
@@ -87,6 +89,8 @@ impl<'a> Undo<'a> {
             compare(&mut steps, txn, lock).await?;
             undo.steps.extend(steps);
         }
+        undo.keep_moved_rows_whole(consumer);
+        undo.keep_only_copies();
         undo.keep_moved_rows_whole(consumer);
         Ok(undo)
     }
@@ -110,6 +114,19 @@ impl<'a> Undo<'a> {
             if let Some(obstacle) = group(change, Op::Delete).and_then(|opposite| blocked.get(&opposite))
                 && step.is_ok()
             {
+                *step = Err(obstacle.clone());
+            }
+        }
+    }
+
+    /// While a deleted row cannot come back, an inserted row of any table may be its only copy.
+    fn keep_only_copies(&mut self) {
+        let deletions = self.changes().filter(|(change, _)| change.op == Op::Delete);
+        let Some(obstacle) = deletions.filter_map(|(_, step)| step.as_ref().err()).next().cloned() else {
+            return;
+        };
+        for (change, step) in self.effect.changes.iter().zip(&mut self.steps) {
+            if change.op == Op::Insert && step.is_ok() {
                 *step = Err(obstacle.clone());
             }
         }
@@ -148,24 +165,23 @@ impl<'a> Undo<'a> {
         })
     }
 
-    /// Fails with P0001 unless it is complete, or leaves out what has the digest `accepted` (UN2). A complete
-    /// undo is recorded in `txn`, which must then apply its steps.
+    /// Fails with P0001 unless it is complete, or leaves out what has the digest `accepted` (UN2). The undo
+    /// is recorded in `txn`, which must then apply its steps.
     pub async fn approve(
         &mut self,
         accepted: Option<&str>,
         consumer: &Consumer,
         txn: &mut dyn KvTxn,
     ) -> Result<(), Error> {
-        let Some(reason) = self.reason()? else {
-            return record::write(self.effect, &**consumer.names.db.store(), txn).await;
-        };
-        if self.left_out().as_deref() != accepted || self.steps.iter().all(Result::is_err) {
-            let message = format!("cannot undo transaction {:016x}: {reason}", self.effect.txn);
-            return Err(Error::new(SqlState::RAISE_EXCEPTION, message)
-                .with_hint("isochrone log --undo names all rows that cannot be reverted."));
+        if let Some(reason) = self.reason()? {
+            if self.left_out().as_deref() != accepted || self.steps.iter().all(Result::is_err) {
+                let message = format!("cannot undo transaction {:016x}: {reason}", self.effect.txn);
+                return Err(Error::new(SqlState::RAISE_EXCEPTION, message)
+                    .with_hint("isochrone log --undo names all rows that cannot be reverted."));
+            }
+            self.warnings.insert(0, format!("the undo is partial: {reason}"));
         }
-        self.warnings.insert(0, format!("the undo is partial: {reason}"));
-        Ok(())
+        record::write(self.effect, &**consumer.names.db.store(), txn).await
     }
 
     /// The steps that are not left out.

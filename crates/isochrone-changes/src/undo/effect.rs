@@ -34,6 +34,8 @@ pub struct Effect {
     /// One for each key whose row it left otherwise than it found it.
     pub(super) changes: Vec<Change>,
     pub(super) gaps: Vec<Gap>,
+    /// Unlogged tables whose history is gone. They keep none when they are emptied, so they are no gaps.
+    pub(super) lost_unlogged: Vec<String>,
     pub(super) has_ddl: bool,
     /// Pays for the changes, and for the steps that are made of them.
     memory: Account,
@@ -76,6 +78,7 @@ impl Effect {
             now,
             changes: Vec::new(),
             gaps: Vec::new(),
+            lost_unlogged: Vec::new(),
             has_ddl: false,
             memory: consumer.settings.memory.account(),
         };
@@ -137,6 +140,10 @@ impl Effect {
         let catalog = consumer.catalog_at(self.ts).await?;
         let ids = BTreeSet::from_iter(lost.iter().map(|table| table.descriptor.table_id));
         for table in catalog.tables().filter(|table| ids.contains(&table.table_id)) {
+            if table.replication.is_unlogged {
+                self.lost_unlogged.push(super::script::relation(table));
+                continue;
+            }
             let table = super::script::relation(table);
             let reason = format!("it may have changed {table}, whose history is gone");
             self.gaps.push(Gap { table, reason });

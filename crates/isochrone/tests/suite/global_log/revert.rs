@@ -165,3 +165,20 @@ async fn an_undo_sees_what_it_has_waited_for() {
         assert_eq!(tokio::join!(answer(&client, &revert), commit).0, state, "{rival}");
     }
 }
+
+#[tokio::test]
+async fn a_partial_undo_deletes_no_only_copy_and_runs_once() {
+    let (_dir, _server, client) = start().await;
+    run(
+        &client,
+        "CREATE TABLE live AS SELECT 1 a; CREATE TABLE archive (a int); CREATE TABLE t AS SELECT 2 a",
+    )
+    .await;
+    let moved =
+        Mistake::commit(&client, "INSERT INTO archive TABLE live; DELETE FROM live; DELETE FROM t").await;
+    run(&client, "DROP TABLE live").await;
+    let script = moved.script(&client).await;
+    assert_eq!(answer(&client, &script).await, "");
+    check(&client, "TABLE archive => 1\nDELETE FROM t RETURNING a => 2").await;
+    assert!(refusal(&client, &script).await.ends_with("has already undone it"));
+}
