@@ -21,12 +21,15 @@ use isochrone_jobs::state;
 use isochrone_plan::bind::formula::fixed_settings;
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::row::encode_value;
-use isochrone_types::{Datum, Error, text};
+use isochrone_types::{Datum, Error, SqlState, text};
 
 use super::counterparts::with_parts;
 use super::{Earlier, Table, warn};
 use crate::DdlContext;
 use crate::rewrite::Reader;
+
+/// The drops of one name that a restore can follow, each with its catalog in memory. One more is 54000.
+const DROPS_MAX: usize = 100;
 
 /// In the order of [`OPERATIONS`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,6 +56,7 @@ pub(super) async fn send(
             continue;
         }
         let mut difference = Difference::new(ctx, journal, old, table)?;
+        difference.is_referenced |= !earlier.names.snapshot.referring_to_rows(old).is_empty();
         if let Some(entry) = before.table_by_oid(old.oid) {
             difference.delete_from(ctx, entry.table.clone(), None).await?;
         } else {
@@ -106,6 +110,11 @@ impl Drops {
         for (&oid, &Dropped { at, ref schema, ref name, .. }) in &self.records {
             if oid != old.oid && (schema, name) != (&old.schema, &old.name) {
                 continue;
+            }
+            if self.read.len() - first == DROPS_MAX {
+                let message = format!("\"{name}\" has been dropped more than {DROPS_MAX} times since then");
+                return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                    .with_hint("Restore a copy with AS."));
             }
             let known = self.read.iter().find(|known| known.at == at);
             let snapshot = match known {
@@ -192,6 +201,8 @@ struct Difference<'a> {
     publications: Vec<Arc<Publication>>,
     /// It was a partition, and comes back without its parent.
     is_detached: bool,
+    /// A foreign key refers to it, or did so at the earlier moment and may still do so at a subscriber.
+    is_referenced: bool,
     /// The rows that subscribers have, and their moment unless it is the present. `None`: they have none.
     baseline: Option<(RowCodec, Option<Timestamp>)>,
     /// The kinds of changes that were found.
@@ -214,6 +225,7 @@ impl<'a> Difference<'a> {
                 .collect::<Result<_, _>>()?,
             publications: sending.cloned().collect(),
             is_detached: old.partition_of().is_some() && table.partition_of().is_none(),
+            is_referenced: !catalog.referring_to_rows(&table).is_empty(),
             baseline: None,
             operations: BTreeSet::new(),
             has_displaced: false,
@@ -223,6 +235,10 @@ impl<'a> Difference<'a> {
 
     fn is_published(&self, operation: Operation) -> bool {
         self.publications.iter().all(|publication| publication.operations[operation as usize])
+    }
+
+    fn can_resend(&self) -> bool {
+        self.is_published(Operation::Delete) && self.is_published(Operation::Insert)
     }
 
     fn has_no_key(&self) -> bool {
@@ -236,10 +252,8 @@ impl<'a> Difference<'a> {
     }
 
     /// Whether a truncation of this table alone reaches all subscribers, and none refuses it.
-    fn can_truncate(&self, ctx: &DdlContext<'_>) -> bool {
-        self.is_published(Operation::Truncate)
-            && self.table.partition_of().is_none()
-            && ctx.catalog().referring_to_rows(&self.table).is_empty()
+    fn can_truncate(&self) -> bool {
+        self.is_published(Operation::Truncate) && self.table.partition_of().is_none() && !self.is_referenced
     }
 
     fn truncate(&mut self, ctx: &mut DdlContext<'_>) -> Result<(), Error> {
@@ -260,7 +274,7 @@ impl<'a> Difference<'a> {
 
     /// Merges the baseline with the restored rows, and sends the changes of one kind.
     async fn pass(&mut self, ctx: &mut DdlContext<'_>, pass: Operation) -> Result<(), Error> {
-        let truncates = self.lacks_equality(ctx) && self.can_truncate(ctx);
+        let truncates = self.lacks_equality(ctx) && self.can_truncate();
         let mut scans = [Scan::default(), Scan::open(ctx, &self.table, None).await?];
         if let Some((codec, at)) = &self.baseline {
             scans[0] = Scan::open(ctx, codec.table(), *at).await?;
@@ -278,7 +292,8 @@ impl<'a> Difference<'a> {
                 return self.truncate(ctx);
             }
             if let (Some(old), Some(new)) = (&old, &new) {
-                let may_be_displaced = pass == Operation::Delete || self.has_displaced;
+                // Half of a deletion and an insertion would stop a subscriber, or lose its row.
+                let may_be_displaced = (pass == Operation::Delete || self.has_displaced) && self.can_resend();
                 if !(may_be_displaced && self.is_displaced(ctx, &mut scans, old, new).await?) {
                     self.operations.insert(Operation::Update);
                     if pass == Operation::Update {
@@ -344,22 +359,21 @@ impl<'a> Difference<'a> {
             let columns = Vec::from_iter(table.columns.iter().map(|column| (column.id, column.ty)));
             (table.oid, columns, table.primary.columns.clone(), table.primary.sort_keys.clone())
         };
-        let can_resend = self.is_published(Operation::Delete) && self.is_published(Operation::Insert);
         if let [last] = &all[..]
-            && (self.is_detached || !can_resend)
+            && (self.is_detached || !self.can_resend())
             && layout(&last.table) == layout(&self.table)
         {
             return self.delete_from(ctx, last.table.clone(), Some(last.at)).await;
         }
         // A subscriber scans a table without a key once for each deletion.
-        if self.has_no_key() && self.can_truncate(ctx) {
+        if self.has_no_key() && self.can_truncate() {
             return self.truncate(ctx);
         }
         let mut is_empty = all.iter().any(|last| last.table.oid == self.table.oid);
         for last in &all {
             is_empty &= self.delete_all(ctx, last).await?;
         }
-        if !is_empty && self.can_truncate(ctx) {
+        if !is_empty && self.can_truncate() {
             self.truncate(ctx)?;
         } else if !is_empty {
             let name = &self.table.name;

@@ -216,3 +216,16 @@ async fn a_time_of_day_names_the_commits_near_it() {
     }
     assert_eq!(warnings(&server, &format!("RESTORE TABLE t AS OF SYSTEM TIME '{ts}'")).await, [""; 0]);
 }
+
+#[tokio::test]
+async fn a_table_that_was_referenced_is_not_truncated_at_subscribers() {
+    let (_dir, _server, client) = start().await;
+    let setup =
+        "CREATE TABLE t (u int UNIQUE); CREATE TABLE c (u int REFERENCES t (u)); INSERT INTO t VALUES (1)
+        SELECT pg_create_logical_replication_slot('s', 'test_decoding')";
+    run(&client, setup).await;
+    let then = as_of_now(&client).await;
+    run(&client, &format!("DROP TABLE t CASCADE\nRESTORE TABLE t {then}")).await;
+    let changes = answer(&client, CHANGES).await;
+    assert_eq!(Vec::from_iter(changes.lines().map(|line| &line[..6])), ["DELETE", "INSERT"]);
+}
