@@ -100,11 +100,13 @@ impl DdlContext<'_> {
         Ok(role)
     }
 
-    /// To change or drop a role. CREATEROLE reaches no superuser, and no role with REPLICATION or with access
-    /// to etcd's keys.
+    /// To change or drop a role. CREATEROLE reaches no superuser or member of one, and no role with
+    /// REPLICATION or with access to etcd's keys.
     pub(super) fn require_role_admin(&self, role: u32) -> Result<(), Error> {
         let roles = &self.root().roles;
-        let strong = role == SUPERUSER || roles.has(role, "replication") || roles.reaches_keys(role);
+        let strong = roles.memberships(role, false).iter().any(|role| roles.is_superuser(*role))
+            || roles.has(role, "replication")
+            || roles.reaches_keys(role);
         self.names().require_attribute(if strong { "superuser" } else { "createrole" }, "change this role")
     }
 

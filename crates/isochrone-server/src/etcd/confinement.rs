@@ -6,7 +6,7 @@
 use isochrone_base::version::ETCD_ROLES;
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::database::Database;
-use isochrone_catalog::etcd::{ROLE_PREFIX, USER_SETTING};
+use isochrone_catalog::etcd::{ROLE_PREFIX, ROOT_ROLE, USER_SETTING};
 use isochrone_catalog::large_objects::LargeObjects;
 use isochrone_catalog::roles::{ATTRIBUTES, RoleDescriptor, Roles, SUPERUSER, SUPERUSER_NAME};
 use isochrone_etcd::{AuthCall, Code, Error, Result};
@@ -87,11 +87,28 @@ async fn check_role(db: &Database, roles: &Roles, role: &str) -> Result<()> {
     }
 }
 
+async fn check_grant(db: &Database, roles: &Roles, user: &RoleDescriptor, role: &str) -> Result<()> {
+    // CREATEROLE may have joined the user while that had no access to keys.
+    let has_members = roles.iter().any(|other| other.member_of.contains_key(&user.oid));
+    if has_members && !user.has("superuser") && !roles.reaches_keys(user.oid) {
+        return denied(format_args!("user \"{}\" has members in SQL, so do this in SQL", user.name));
+    }
+    // Nodes of version 3 do not honour the role, and let CREATEROLE grant it.
+    if ROOT_ROLE.strip_prefix(ROLE_PREFIX) == Some(role)
+        && user.oid != SUPERUSER
+        && !db.store().has_version(ETCD_ROLES)
+    {
+        let why = "granting the role root needs cluster version 4: run `isochrone upgrade finish`";
+        return Err(Error::new(Code::FAILED_PRECONDITION, why));
+    }
+    check_role(db, roles, role).await
+}
+
 /// Checks a call that would change something, of a caller who has etcd's role `root`.
 pub(super) async fn check(db: &Database, roles: &Roles, caller: Caller, call: &AuthCall) -> Result<()> {
     let named = |user: &str| roles.named(user).map(|oid| &*roles.0[&oid]).ok_or(Error::USER_NOT_FOUND);
     match call {
-        AuthCall::UserGrantRole { role, .. } => check_role(db, roles, role).await,
+        AuthCall::UserGrantRole { user, role } => check_grant(db, roles, named(user)?, role).await,
         _ if caller.is_superuser(roles) => Ok(()),
         // Nodes of version 3 make a superuser of every trusted client then.
         AuthCall::Enable(false) if caller.has_logged_in && !db.store().has_version(ETCD_ROLES) => denied(

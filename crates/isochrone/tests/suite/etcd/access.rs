@@ -71,7 +71,9 @@ async fn users_and_roles_are_those_of_sql() {
         ALTER ROLE ann ETCD READ KEY 'secret'
         ALTER ROLE ann ETCD READ KEY 'b' TO 'a' => 22023
         CREATE ROLE clerk CREATEROLE
+        CREATE ROLE dba SUPERUSER; CREATE USER deputy IN ROLE dba; CREATE USER joined ROLE clerk
         SET ROLE clerk
+        ALTER ROLE deputy PASSWORD 'taken' => 42501
         ALTER ROLE ann ETCD READWRITE PREFIX '' => 42501
         SELECT count(*) FROM isochrone.etcd_keys => 42501
         RESET ROLE
@@ -83,6 +85,8 @@ async fn users_and_roles_are_those_of_sql() {
         RESET ROLE",
     )
     .await;
+    let inherited = root.call("auth/user/grant", json!({"user": "joined", "role": "root"}));
+    assert!(inherited.unwrap_err().contains("has members in SQL"));
     assert_eq!(ann.get("secret").unwrap(), "");
     refused(ann.put("secret", "3"), DENIED);
 
