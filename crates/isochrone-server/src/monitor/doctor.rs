@@ -25,7 +25,7 @@ impl Monitor {
         let node = self.node_facts();
         let mut all = Diagnosis { problems: problems(&node, cluster.as_deref()), details: String::new() };
         if let Some(database) = self.database().filter(|_| request.whole_cluster) {
-            all.details = grants::notes(&database.catalog().current());
+            all.details = grants::notes(&database).await;
         }
         if request.details {
             all.details.extend(cluster.map(|cluster| nodes_and_shards(&cluster.status)));

@@ -1,20 +1,30 @@
 //! Lists the grants that may reach further than was meant. Earlier releases made such grants implicitly, and
 //! the catalog cannot tell those from deliberate ones. So they are notes, and not problems (ADR 83).
 
-use isochrone_catalog::CatalogSnapshot;
+use std::time::Duration;
+
+use isochrone_catalog::database::Database;
 use isochrone_catalog::etcd::ROLE_PREFIX;
 use isochrone_catalog::grants::{Kind, bits};
-use isochrone_catalog::roles::{RoleDescriptor, Roles, SUPERUSER};
+use isochrone_catalog::roles::{PUBLIC, RoleDescriptor, Roles, SUPERUSER};
+use isochrone_catalog::{CatalogSnapshot, defaults};
 
 use crate::etcd::has_catalog_privileges;
 
 /// Grants that one note names. The others are counted.
 const NAMED_MAX: usize = 200;
+/// Longest wait for the defaults of the first database.
+const DEFAULTS_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The settings that can keep errors out of the log.
 const ERROR_SETTINGS: [&str; 3] = ["log_min_messages", "log_min_error_statement", "log_error_verbosity"];
 
 /// A paragraph for each kind. Names are quoted and escaped, so none can forge a line.
-pub(super) fn notes(root: &CatalogSnapshot) -> String {
+pub(super) async fn notes(db: &Database) -> String {
+    // These need a majority. Without one, `doctor` has more urgent things to say.
+    let stored = tokio::time::timeout(DEFAULTS_WAIT_MAX, defaults::read(db.store())).await;
+    let (root, stored) = (&*db.catalog().current(), stored.ok().and_then(Result::ok).unwrap_or_default());
+    let of_databases = root.roles.0.get(&PUBLIC).into_iter().flat_map(|all| all.settings.keys());
+    let of_databases = of_databases.map(|(_, name)| name).chain(stored.iter().map(|(name, _)| name));
     let roles = &*root.roles;
     let names = |test: &dyn Fn(&RoleDescriptor) -> bool| {
         let found = roles.iter().filter(|role| role.oid != SUPERUSER && test(role));
@@ -51,6 +61,11 @@ pub(super) fn notes(root: &CatalogSnapshot) -> String {
             "These roles have their own settings for the log of errors, which used to need no superuser",
             names(&|role| role.settings.keys().any(|(_, name)| ERROR_SETTINGS.contains(&name.as_str()))),
             "See pg_db_role_setting, and undo with ALTER ROLE .. RESET what you have not set.",
+        ),
+        note(
+            "These settings for the log of errors have defaults, which a database's owner used to be able to set",
+            of_databases.filter(|name| ERROR_SETTINGS.contains(&name.as_str())).cloned().collect(),
+            "See pg_db_role_setting, and undo with ALTER DATABASE .. RESET what you have not set.",
         ),
     ]
     .concat()
