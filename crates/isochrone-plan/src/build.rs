@@ -216,6 +216,7 @@ impl<'p, 'a> Planner<'p, 'a> {
     pub fn conditions(&mut self, written: Vec<Expr>) -> Result<Vec<Expr>, Error> {
         let mut conditions = simplify(written, &self.estimates);
         self.hoist_subqueries(&mut conditions)?;
+        self.hoist_exclusions(&mut conditions)?;
         Ok(conditions)
     }
 

@@ -111,7 +111,7 @@ impl Planner<'_, '_> {
     }
 
     /// Predicates for the rows that go into a hash lookup, and the others; all are of the first kind if none is a
-    /// correlation. One that may fail stays behind a correlation that comes before it, which may be its guard.
+    /// correlation. One that may fail stays behind a correlation before it, which may be its guard.
     pub(crate) fn split_at_lookup(&self, mut predicates: Vec<Expr>) -> (Vec<Expr>, Vec<Expr>) {
         if !self.repeated
             || !self.allows(Method::Material)

@@ -4,8 +4,9 @@
 use isochrone_types::planner::Rule;
 use isochrone_types::{Error, Volatility};
 
+use crate::barrier::is_leakproof;
 use crate::build::Planner;
-use crate::expr::{ColId, Expr, Kind};
+use crate::expr::{ColId, Expr, Kind, SubKind};
 
 /// Is it one uncorrelated subquery, in an expression that needs no row and always evaluates it?
 pub(crate) fn is_subquery_value(e: &Expr) -> bool {
@@ -20,6 +21,18 @@ pub(crate) fn is_subquery_value(e: &Expr) -> bool {
         }
     });
     suits && subqueries == 1
+}
+
+/// Is it NOT IN with an uncorrelated subquery, in which nothing can fail?
+fn is_exclusion(condition: &Expr) -> bool {
+    let Kind::Not(test) = &condition.kind else { return false };
+    let Kind::Sub(sub) = &test.kind else { return false };
+    if !matches!(sub.kind, SubKind::In) || sub.rel.is_correlated() {
+        return false;
+    }
+    let mut is_safe = sub.rel.is_pure() && reads_row(test) && sub.left.iter().all(is_leakproof);
+    sub.rel.visit(&mut |e| is_safe = is_safe && is_leakproof(e));
+    is_safe
 }
 
 fn reads_row(e: &Expr) -> bool {
@@ -67,6 +80,25 @@ impl Planner<'_, '_> {
                 _ => {}
             }
             is_guarded |= condition.has_subquery();
+        }
+        Ok(())
+    }
+
+    /// `column NOT IN (SELECT ..)` is cheap, and may guard a condition that can fail. So its subquery is
+    /// planned now, if it cannot fail itself, and the two become parts of one [`crate::filter`].
+    pub(crate) fn hoist_exclusions(&mut self, conditions: &mut [Expr]) -> Result<(), Error> {
+        let needs_guard = |p: &Expr| !is_exclusion(p) && !is_leakproof(p);
+        if !conditions.iter().any(is_exclusion) || !conditions.iter().any(needs_guard) {
+            return Ok(());
+        }
+        for condition in conditions.iter_mut().filter(|p| is_exclusion(p)) {
+            let Kind::Not(test) = &mut condition.kind else { continue };
+            let Kind::Sub(sub) = &mut test.kind else { continue };
+            let left = std::mem::take(&mut sub.left);
+            **test = self.physical(std::mem::replace(&mut **test, Expr::bool(false)), &[])?;
+            if let Kind::SubValue(_, _, operands) = &mut test.kind {
+                *operands = left;
+            }
         }
         Ok(())
     }
