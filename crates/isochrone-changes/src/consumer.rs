@@ -76,7 +76,7 @@ impl Consumer {
             return Ok(());
         }
         Err(denied(format!(
-            "permission denied: the topic's owner \"{}\" needs REPLICATION and allow_historical_reads",
+            "permission denied: the topic's owner \"{}\" needs REPLICATION, CONNECT and allow_historical_reads",
             catalog.roles.name(owner, None).unwrap_or_default()
         )))
     }

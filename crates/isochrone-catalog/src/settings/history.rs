@@ -7,6 +7,7 @@ use isochrone_types::Error;
 
 use super::{HISTORICAL_READS, Settings};
 use crate::database::Database;
+use crate::grants::Kind;
 use crate::permissions::denied;
 use crate::roles::PUBLIC;
 use crate::snapshot::FIRST_DATABASE;
@@ -34,7 +35,8 @@ impl Database {
             _ => Vec::new(),
         };
         let of_database = stored.iter().find(|(name, _)| name == HISTORICAL_READS).map(|(_, value)| value);
-        Ok(catalog.roles.has(role, "replication") && !is_off_for(catalog, role, of_database))
+        let may_connect = catalog.allows(role, catalog.database, Kind::Database, "c");
+        Ok(may_connect && catalog.roles.has(role, "replication") && !is_off_for(catalog, role, of_database))
     }
 }
 

@@ -149,6 +149,10 @@ async fn a_change_topic_flows_only_while_its_owner_may_read_changes() {
     let changes = [
         ("ALTER ROLE ann NOREPLICATION", "ALTER ROLE ann REPLICATION"),
         ("ALTER DATABASE isochrone SET allow_historical_reads = off", "ALTER DATABASE isochrone RESET ALL"),
+        (
+            "REVOKE CONNECT ON DATABASE isochrone FROM PUBLIC, ann",
+            "GRANT CONNECT ON DATABASE isochrone TO PUBLIC",
+        ),
         ("REASSIGN OWNED BY ann TO bob", "ALTER TOPIC t OWNER TO root"),
     ];
     for (n, (take, give)) in changes.into_iter().enumerate() {
