@@ -3,7 +3,7 @@
 //! Clients make up such names freely, so the first use writes only a row that names its role. GRANT and
 //! OWNER TO *register* a name: it becomes an object of the schema `topics`, whose grants alone then count.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_kv::KvTxn;
@@ -44,6 +44,16 @@ impl CatalogSnapshot {
     pub fn resource_owner(&self, resource: Resource, name: &str, stored: Option<u32>) -> Option<u32> {
         let registered = self.resource_oid(resource, name).map(|oid| self.owner(oid));
         registered.or(stored.filter(|owner| self.roles.0.contains_key(owner)))
+    }
+
+    /// Whether one of these roles owns a consumer group or a transactional id.
+    pub async fn has_resource_of(&self, txn: &mut dyn KvTxn, roles: &BTreeSet<u32>) -> Result<bool, Error> {
+        for resource in Resource::ALL {
+            if self.resource_owners(txn, resource).await?.values().any(|owner| roles.contains(owner)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// All names that are used or registered, with their owners, which may have been dropped.

@@ -54,7 +54,9 @@ async fn has_sql_privileges(db: &Database, role: u32) -> Result<bool> {
     for database in databases {
         let found =
             LargeObjects(database).find(&mut *txn, 1, |grants| roles.iter().any(|r| grants.mentions(*r)));
-        if !found.await.map_err(unavailable)?.is_empty() {
+        if !found.await.map_err(unavailable)?.is_empty()
+            || root.of(database).has_resource_of(&mut *txn, &roles).await.map_err(unavailable)?
+        {
             return Ok(true);
         }
     }

@@ -30,6 +30,7 @@ pub(super) async fn notes(db: &Database) -> String {
         let found = roles.iter().filter(|role| role.oid != SUPERUSER && test(role));
         Vec::from_iter(found.map(|role| format!("{:?}", role.name)))
     };
+    let is_root_protected = roles.0[&SUPERUSER].verifier.is_some();
     let has_keys = |role: &RoleDescriptor| role.has("superuser") || roles.reaches_keys(role.oid);
     [
         note(
@@ -41,6 +42,11 @@ pub(super) async fn notes(db: &Database) -> String {
             "These users of etcd's keys have no password, so trusted clients can log in to SQL as them",
             names(&|role| role.has("login") && role.verifier.is_none() && has_keys(role)),
             "Give them passwords, or start the nodes with --no-trust. Their certificates keep working.",
+        ),
+        note(
+            "These other users have no password, as etcdctl's --no-password used to leave them",
+            names(&|role| is_root_protected && role.has("login") && role.verifier.is_none() && !has_keys(role)),
+            "Give them passwords, or start the nodes with --no-trust.",
         ),
         note(
             "These memberships give access to etcd's keys, and CREATEROLE used to be enough to grant them",

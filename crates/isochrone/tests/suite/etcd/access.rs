@@ -85,6 +85,18 @@ async fn users_and_roles_are_those_of_sql() {
         RESET ROLE",
     )
     .await;
+    for name in ["admin", "consumer"] {
+        root.must("auth/user/add", json!({"name": name, "password": "pw"}));
+    }
+    root.must("auth/user/grant", json!({"user": "admin", "role": "root"}));
+    let token = root.must("auth/authenticate", json!({"name": "admin", "password": "pw"}));
+    let admin = root.with(&format!("Authorization: {}", token["token"].as_str().unwrap()));
+    let take_over = || admin.call("auth/user/changepw", json!({"name": "consumer", "password": "new"}));
+    take_over().unwrap();
+    let first_use = "CREATE TOPIC k; GRANT SELECT ON TOPIC k TO PUBLIC
+        SET ROLE consumer; SELECT isochrone.commit_offset('k', 'g', 0, 0); RESET ROLE";
+    check(&sql, first_use).await;
+    assert!(take_over().unwrap_err().contains("is managed in SQL"));
     let inherited = root.call("auth/user/grant", json!({"user": "joined", "role": "root"}));
     assert!(inherited.unwrap_err().contains("has members in SQL"));
     assert_eq!(ann.get("secret").unwrap(), "");
