@@ -15,7 +15,7 @@
 //!
 //! How it fails: 22023 for what is no moment in the past, 0A000 for placeholders and other expressions.
 
-use isochrone_syntax::ast::{Dml, Expr, ExprKind, FromItem, Literal, Query, QueryBody, Source};
+use isochrone_syntax::ast::{Call, Dml, Expr, ExprKind, FromItem, Literal, Query, QueryBody, Source};
 use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::moment::{FOLLOWER_READ_LAG_US, Moment, invalid, length, number, parse_moment};
 use isochrone_syntax::stack::Tree;
@@ -39,6 +39,8 @@ pub(super) struct Clause {
     pub feeds: bool,
     /// The statement has tables outside those queries.
     pub has_other_tables: bool,
+    /// It calls functions outside them, which may be routines that read tables.
+    pub has_other_calls: bool,
 }
 
 impl AsOf {
@@ -130,6 +132,7 @@ struct OtherTables {
     /// The names of the WITH queries in scope.
     with: Vec<String>,
     is_found: bool,
+    has_calls: bool,
 }
 
 impl Visitor for OtherTables {
@@ -147,6 +150,10 @@ impl Visitor for OtherTables {
             self.with.truncate(outer);
         }
         *query = QueryBody::Values(Vec::new()).into();
+    }
+
+    fn call(&mut self, _: &mut Call) {
+        self.has_calls = true;
     }
 
     fn table(&mut self, item: &mut FromItem) {
@@ -175,6 +182,7 @@ pub(super) fn find(tree: &Tree<Dml>, text: &str) -> Result<Option<Clause>, Error
         as_of,
         feeds: !matches!(**tree, Dml::Query(_)),
         has_other_tables: others.is_found,
+        has_other_calls: others.has_calls,
     }))
 }
 

@@ -62,7 +62,7 @@ impl Session {
             let (clause, ts) = match (&self.past, self.block.as_of, clause) {
                 (Some(open), ..) if self.is_past_outdated() => (open.clause, open.past.ts),
                 (None, Some((as_of @ AsOf::Exact(_), ts)), _) => {
-                    (Clause { as_of, feeds: false, has_other_tables: false }, ts)
+                    (Clause { as_of, feeds: false, has_other_tables: false, has_other_calls: false }, ts)
                 }
                 (None, None, Some(clause @ Clause { as_of: AsOf::Exact(moment), .. }))
                     if self.nesting.depth == 0 =>

@@ -158,7 +158,9 @@ impl Session {
                 (_, true) => self.block.as_of.is_some_and(|(b, at)| b == as_of || (exact && at == ts)),
                 (Some(txn), false) => txn.own == Some(Some(as_of)),
                 (None, false) => {
-                    if planned.clause.is_some_and(|clause| clause.has_other_tables && !clause.feeds) {
+                    if let Some(clause) = planned.clause.filter(|clause| !clause.feeds)
+                        && (clause.has_other_tables || clause.has_other_calls && planned.calls)
+                    {
                         let message = "AS OF SYSTEM TIME moves all tables of this query into the past; \
                                        FOR SYSTEM_TIME AS OF moves only one";
                         self.warn(SqlState::WARNING, message);

@@ -259,7 +259,10 @@ async fn for_system_time_obeys_the_grants_and_policies_of_today() {
 async fn a_clause_that_moves_tables_outside_its_select_warns() {
     let (mut c, then) = changed_table().await;
     let old = format!("(select a from t as of system time {then})");
+    c.ok("create function total() returns int8 stable language sql as 'select count(*) from t'").await;
     for (sql, warnings) in [
+        (format!("select total() from {old} o"), 1),
+        (format!("select count(*) from {old} o"), 0),
         (format!("select a from t where a not in {old}"), 1),
         (format!("{old} except select a from t"), 1),
         (format!("with o as {old}, t as (table t) select * from o, t"), 1),
