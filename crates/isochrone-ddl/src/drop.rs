@@ -13,6 +13,7 @@ use isochrone_catalog::grants::Kind;
 use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::names::no_schema;
+use isochrone_pgwire::face::Notice;
 use isochrone_syntax::ast::{DropObjects, ObjectKind, Truncate};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
@@ -252,6 +253,11 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
         if target.only && named.is_partitioned() {
             let message = format!("partitioned table \"{}\" cannot be truncated with ONLY", named.name);
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
+        if isochrone_plan::hierarchy::rerouting_ancestor(&ctx.names(), &named).is_some() {
+            let message =
+                format!("partition \"{}\" may hold rows that were loaded into its siblings", named.name);
+            ctx.notices.push(Notice::new("WARNING", SqlState::WARNING.code(), message));
         }
         // The privilege on a table covers its descendants.
         let tables = if target.only { vec![named] } else { ctx.subtree(named.oid) };
