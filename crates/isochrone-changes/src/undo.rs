@@ -70,6 +70,9 @@ impl<'a> Undo<'a> {
         }
         let lost = |table| format!("its changes to the unlogged table {table}, if any, are gone");
         undo.warnings.extend(effect.lost_unlogged.iter().map(lost));
+        let refilled =
+            |table| format!("rows equal to deleted ones were inserted into {table} since, and stay");
+        undo.warnings.extend(effect.refilled.iter().map(refilled));
         let mut mappings = BTreeMap::new();
         for changes in effect.changes.chunks(BATCH_ROWS) {
             consumer.settings.interrupt.check()?;

@@ -182,3 +182,14 @@ async fn a_partial_undo_deletes_no_only_copy_and_runs_once() {
     check(&client, "TABLE archive => 1\nDELETE FROM t RETURNING a => 2").await;
     assert!(refusal(&client, &script).await.ends_with("has already undone it"));
 }
+
+#[tokio::test]
+async fn rows_without_a_key_that_may_have_been_copied_back_draw_a_warning() {
+    let (_dir, _server, client) = start().await;
+    run(&client, "CREATE TABLE t AS SELECT 1 a").await;
+    let deletion = Mistake::commit(&client, "DELETE FROM t").await;
+    for value in [2, 1] {
+        run(&client, &format!("INSERT INTO t VALUES ({value})")).await;
+        assert_eq!(deletion.script(&client).await.contains("Warning: rows equal"), value == 1);
+    }
+}
