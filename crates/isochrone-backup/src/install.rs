@@ -50,14 +50,14 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, restored: &'a Restored) -> BoxFuture
         for copy in &restored.job.tables {
             copy.create(ctx, &restored.databases[0].names).await?;
         }
-        let mut warnings = restored.job.tables.is_empty().then(Vec::new);
-        if let Some(warnings) = &mut warnings {
-            let roles = access::roles(ctx, restored, warnings).await?;
+        let mut warnings = Vec::from_iter(ctx.notices.iter().map(|notice| notice.message.to_string()));
+        if restored.job.tables.is_empty() {
+            let roles = access::roles(ctx, restored, &mut warnings).await?;
             for database in &restored.databases {
-                whole_database(ctx, database, &roles, warnings).await?;
+                whole_database(ctx, database, &roles, &mut warnings).await?;
             }
         }
-        restored.end_job(ctx.txn, warnings)
+        restored.end_job(ctx.txn, Some(warnings))
     })
 }
 

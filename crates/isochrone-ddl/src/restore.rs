@@ -27,6 +27,7 @@ use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
 pub use self::counterparts::Counterparts;
+pub use self::difference::clear_name;
 use self::sequences::Sequences;
 use crate::rewrite::{Reader, finish_load};
 use crate::{Action, DdlContext, Loader, Target, access, foreign_key, sequence};

@@ -7,7 +7,7 @@ use isochrone_catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::rows::index_range;
 use isochrone_catalog::{Names, past, store};
-use isochrone_ddl::{DdlContext, expressions, index_keys};
+use isochrone_ddl::{DdlContext, expressions, index_keys, restore};
 use isochrone_jobs::state::PAGE;
 use isochrone_syntax::name::{Name, made_name};
 use isochrone_types::store_error::kv_error;
@@ -138,6 +138,7 @@ impl TableCopy {
         }
         ctx.state.made.insert(table.oid);
         ctx.write_table(table.clone())?;
+        restore::clear_name(ctx, &then.snapshot, &old, table.oid).await?;
         journal_rows(ctx, ctx.database.oid, &table).await.map(|()| table.oid)
     }
 }

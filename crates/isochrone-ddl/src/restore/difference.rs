@@ -2,10 +2,11 @@
 //!
 //! All deletions come first, then the updates, then the insertions. A row whose unique value another updated
 //! row takes is deleted and inserted, so no constraint is violated after any single change. Each of the three
-//! passes merges two scans, and keeps no rows.
+//! passes merges scans, and keeps no rows.
 //!
 //! A DROP sends nothing, so a subscriber may have the rows of a dropped table, or none. They are all deleted,
-//! which does no harm where they are missing, and the restored ones inserted.
+//! which does no harm where they are missing, and the restored ones inserted. A rewrite sends nothing
+//! either, nor does every truncation, so the same goes for the rows that those have replaced.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -28,7 +29,8 @@ use super::{Earlier, Table, warn};
 use crate::DdlContext;
 use crate::rewrite::Reader;
 
-/// The drops of one name that a restore can follow, each with its catalog in memory. One more is 54000.
+/// The drops, unsent truncations and rewrites of one name that a restore can follow, each with its catalog in
+/// memory. One more is 54000.
 const DROPS_MAX: usize = 100;
 
 /// In the order of [`OPERATIONS`].
@@ -48,7 +50,7 @@ pub(super) async fn send(
     tables: &[Table],
 ) -> Result<(), Error> {
     let Some(journal) = Journal::of(ctx.db, ctx.database.oid) else { return Ok(()) };
-    let (mut drops, mut all) = (Drops::since(ctx, earlier.ts, before).await?, Vec::new());
+    let (mut drops, mut all) = (Drops::since(ctx, earlier.ts).await?, Vec::new());
     // A table mostly refers to older ones, so it loses its rows before them and gets them after them.
     for old in tables.iter().rev() {
         let table = ctx.table(old.oid)?;
@@ -57,11 +59,13 @@ pub(super) async fn send(
         }
         let mut difference = Difference::new(ctx, journal, old, table)?;
         difference.is_referenced |= !earlier.names.snapshot.referring_to_rows(old).is_empty();
-        if let Some(entry) = before.table_by_oid(old.oid) {
-            difference.delete_from(ctx, entry.table.clone(), None).await?;
+        let present = before.table_by_oid(old.oid).map(|entry| &entry.table);
+        let states = drops.of(ctx, before, &difference).await?;
+        if let Some(present) = present {
+            difference.delete_present(ctx, present, states).await?;
         } else {
-            let dropped = drops.of(ctx, old).await?;
-            difference.delete_dropped(ctx, dropped).await?;
+            let is_known = states.iter().any(|last| last.table.oid == old.oid);
+            difference.delete_dropped(ctx, states, is_known).await?;
         }
         all.push(difference);
     }
@@ -78,54 +82,121 @@ pub(super) async fn send(
     drops.check_rows(ctx).await
 }
 
-/// A table as it was when it was dropped.
+/// Deletes the rows that subscribers may still have under the name of `copy`, before its own are sent. It is
+/// a new table, made from `old` of the catalog `then`.
+pub async fn clear_name(
+    ctx: &mut DdlContext<'_>,
+    then: &CatalogSnapshot,
+    old: &Table,
+    copy: u32,
+) -> Result<(), Error> {
+    let Some(journal) = Journal::of(ctx.db, ctx.database.oid) else { return Ok(()) };
+    let (table, now) = (ctx.table(copy)?, ctx.catalog());
+    let mut difference = Difference::new(ctx, journal, &table, table.clone())?;
+    if difference.publications.is_empty() {
+        return Ok(());
+    }
+    difference.is_referenced |= !then.referring_to_rows(old).is_empty();
+    let mut drops = Drops::since(ctx, Timestamp::MIN).await?;
+    let states = match drops.of(ctx, &now, &difference).await {
+        Ok(none) if none.is_empty() && (&old.schema, &old.name) != (&table.schema, &table.name) => {
+            return Ok(());
+        }
+        // A backup must not depend on the history.
+        Err(error) if error.sqlstate.code() == "72000" => Vec::new(),
+        states => states?,
+    };
+    let is_known = !states.is_empty();
+    difference.delete_dropped(ctx, states, is_known).await?;
+    difference.warn_of_unsent(ctx);
+    drops.check_rows(ctx).await
+}
+
+/// Whether two definitions are of one table, and its rows have the same form and order under both.
+fn is_same_layout(a: &TableDescriptor, b: &TableDescriptor) -> bool {
+    let layout = |table: &TableDescriptor| {
+        let columns = Vec::from_iter(table.columns.iter().map(|column| (column.id, column.ty)));
+        (table.oid, columns, table.primary.columns.clone(), table.primary.sort_keys.clone())
+    };
+    layout(a) == layout(b)
+}
+
+async fn was_empty(ctx: &mut DdlContext<'_>, table: &Table, at: Timestamp) -> Result<bool, Error> {
+    let mut scan = Scan::open(ctx, table, Some(at)).await?;
+    scan.refill(ctx, &RowCodec::new(table)?).await?;
+    Ok(scan.rows.is_empty())
+}
+
+/// A table as it was when it was dropped, truncated or rewritten. A restore counts as a rewrite.
 #[derive(Clone)]
 struct LastState {
     table: Table,
     names: Names,
-    /// The commit that dropped it.
+    /// The commit that did so.
     at: Timestamp,
 }
 
-/// The tables that were dropped since the earlier moment.
+/// The tables that were dropped, truncated or rewritten since the earlier moment.
 struct Drops {
-    /// The last record of each, by oid.
-    records: BTreeMap<u32, Dropped>,
+    /// By oid, oldest first.
+    records: BTreeMap<u32, Vec<Dropped>>,
     /// Those that were asked for.
     read: Vec<LastState>,
 }
 
 impl Drops {
-    async fn since(ctx: &mut DdlContext<'_>, ts: Timestamp, now: &CatalogSnapshot) -> Result<Drops, Error> {
-        let mut all = Dropped::all(&**ctx.db.store()).await?;
-        all.retain(|record| record.database == now.database && record.at > ts);
-        let by_oid = all.into_iter().filter_map(|record| Some((*record.oids.first()?, record)));
-        let records = by_oid.filter(|(oid, _)| now.table_by_oid(*oid).is_none()).collect();
+    async fn since(ctx: &mut DdlContext<'_>, ts: Timestamp) -> Result<Drops, Error> {
+        let mut records = BTreeMap::<u32, Vec<Dropped>>::new();
+        for record in Dropped::all(&**ctx.db.store()).await? {
+            if record.database == ctx.database.oid
+                && record.at > ts
+                && let Some(&oid) = record.oids.first()
+            {
+                records.entry(oid).or_default().push(record);
+            }
+        }
         Ok(Drops { records, read: Vec::new() })
     }
 
-    /// This table, and those that had its name after it: to a subscriber they are one.
-    async fn of(&mut self, ctx: &mut DdlContext<'_>, old: &Table) -> Result<Vec<LastState>, Error> {
-        let first = self.read.len();
-        for (&oid, &Dropped { at, ref schema, ref name, .. }) in &self.records {
-            if oid != old.oid && (schema, name) != (&old.schema, &old.name) {
+    /// The states whose rows a subscriber may have: those of this table, newest first, and of the dropped
+    /// tables of its name. To a subscriber they are one.
+    async fn of(
+        &mut self,
+        ctx: &mut DdlContext<'_>,
+        now: &CatalogSnapshot,
+        difference: &Difference<'_>,
+    ) -> Result<Vec<LastState>, Error> {
+        let (first, restored) = (self.read.len(), &difference.table);
+        let has_name = |last: &Dropped| last.schema == restored.schema && last.name == restored.name;
+        for (&oid, records) in &self.records {
+            let mut successor = now.table_by_oid(oid).map(|entry| entry.table.clone());
+            if oid != restored.oid && (successor.is_some() || !records.last().is_some_and(has_name)) {
                 continue;
             }
-            if self.read.len() - first == DROPS_MAX {
-                let message = format!("\"{name}\" has been dropped more than {DROPS_MAX} times since then");
-                return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-                    .with_hint("Restore a copy with AS."));
-            }
-            let known = self.read.iter().find(|known| known.at == at);
-            let snapshot = match known {
-                Some(known) => known.names.snapshot.clone(),
-                None => {
-                    let mut txn = state::at(&**ctx.store(), at.prev());
-                    Arc::new(store::load(&mut *txn).await?).of(ctx.database.oid)
+            for &Dropped { at, ref name, .. } in records.iter().rev() {
+                if let Some(successor) = &successor
+                    && (difference.publications.is_empty()
+                        || difference.sends_truncations() && was_empty(ctx, successor, at).await?)
+                {
+                    break;
                 }
-            };
-            if let Some(table) = snapshot.table_by_oid(oid).map(|entry| entry.table.clone()) {
-                self.read.push(LastState { table, names: Names { snapshot, ..ctx.names() }, at });
+                if self.read.len() - first == DROPS_MAX {
+                    let message = format!("\"{name}\" has been dropped or rewritten over {DROPS_MAX} times");
+                    return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                        .with_hint("Restore a copy with AS."));
+                }
+                let known = self.read.iter().find(|known| known.at == at);
+                let snapshot = match known {
+                    Some(known) => known.names.snapshot.clone(),
+                    None => {
+                        let mut txn = state::at(&**ctx.store(), at.prev());
+                        Arc::new(store::load(&mut *txn).await?).of(ctx.database.oid)
+                    }
+                };
+                if let Some(table) = snapshot.table_by_oid(oid).map(|entry| entry.table.clone()) {
+                    successor = Some(table.clone());
+                    self.read.push(LastState { table, names: Names { snapshot, ..ctx.names() }, at });
+                }
             }
         }
         Ok(self.read[first..].to_vec())
@@ -157,7 +228,7 @@ impl Row {
     }
 }
 
-/// One of the two scans of a pass. Without a reader it is empty.
+/// One of the scans of a pass. Without a reader it is empty.
 #[derive(Default)]
 struct Scan {
     reader: Option<Reader>,
@@ -205,6 +276,8 @@ struct Difference<'a> {
     is_referenced: bool,
     /// The rows that subscribers have, and their moment unless it is the present. `None`: they have none.
     baseline: Option<(RowCodec, Option<Timestamp>)>,
+    /// Subscribers may have the rows of these instead.
+    stale: Vec<LastState>,
     /// The kinds of changes that were found.
     operations: BTreeSet<Operation>,
     /// Some row is deleted and inserted instead of being updated.
@@ -227,6 +300,7 @@ impl<'a> Difference<'a> {
             is_detached: old.partition_of().is_some() && table.partition_of().is_none(),
             is_referenced: !catalog.referring_to_rows(&table).is_empty(),
             baseline: None,
+            stale: Vec::new(),
             operations: BTreeSet::new(),
             has_displaced: false,
             table,
@@ -235,6 +309,12 @@ impl<'a> Difference<'a> {
 
     fn is_published(&self, operation: Operation) -> bool {
         self.publications.iter().all(|publication| publication.operations[operation as usize])
+    }
+
+    /// That of a single partition is not sent via its root.
+    fn sends_truncations(&self) -> bool {
+        let is_via_root = self.table.partition_of().is_some() && self.publications.iter().any(|p| p.via_root);
+        self.is_published(Operation::Truncate) && !is_via_root
     }
 
     fn can_resend(&self) -> bool {
@@ -261,6 +341,33 @@ impl<'a> Difference<'a> {
         self.journal.append(ctx.txn, &Entry::Truncate(vec![self.table.oid], 0))
     }
 
+    /// The first pass for a table that exists.
+    async fn delete_present(
+        &mut self,
+        ctx: &mut DdlContext<'_>,
+        present: &Table,
+        stale: Vec<LastState>,
+    ) -> Result<(), Error> {
+        // Without a key, a needless deletion could hit an equal row that is to stay.
+        if stale
+            .iter()
+            .all(|last| self.can_resend() && !self.has_no_key() && is_same_layout(&last.table, present))
+        {
+            self.stale = stale;
+        } else if self.can_resend() {
+            self.delete_states(ctx, &stale, true).await?;
+            if !self.operations.contains(&Operation::Truncate) {
+                let (names, reader) = (ctx.names(), Reader::new(ctx, present).await?);
+                self.delete_all(ctx, present, &names, reader).await?;
+            }
+            return Ok(());
+        } else {
+            let name = &present.name;
+            warn(ctx, format!("subscribers may have rows that \"{name}\" lost by a truncation or a rewrite"));
+        }
+        self.delete_from(ctx, present.clone(), None).await
+    }
+
     /// The first pass, given that subscribers have the rows of `baseline`.
     async fn delete_from(
         &mut self,
@@ -279,19 +386,28 @@ impl<'a> Difference<'a> {
         if let Some((codec, at)) = &self.baseline {
             scans[0] = Scan::open(ctx, codec.table(), *at).await?;
         }
+        let mut stale = Vec::new();
+        for last in &self.stale {
+            stale.push(Scan::open(ctx, &last.table, Some(last.at)).await?);
+        }
         loop {
-            for scan in &mut scans {
+            for scan in scans.iter_mut().chain(&mut stale) {
                 scan.refill(ctx, &self.codec).await?;
             }
-            let keys = scans.iter().filter_map(|scan| Some(&scan.rows.front()?.key));
+            let keys = scans.iter().chain(&stale).filter_map(|scan| Some(&scan.rows.front()?.key));
             let Some(key) = keys.min().cloned() else { return Ok(()) };
             let [old, new] = scans.each_mut().map(|scan| scan.rows.pop_front_if(|row| row.key == key));
-            if old.as_ref().map(Row::bytes) == new.as_ref().map(Row::bytes) {
+            let mut others =
+                Vec::from_iter(stale.iter_mut().map(|scan| scan.rows.pop_front_if(|row| row.key == key)));
+            others.retain(|other| other.as_ref().map(Row::bytes) != old.as_ref().map(Row::bytes));
+            if others.is_empty() && old.as_ref().map(Row::bytes) == new.as_ref().map(Row::bytes) {
                 continue;
             } else if truncates && old.is_some() {
                 return self.truncate(ctx);
             }
-            if let (Some(old), Some(new)) = (&old, &new) {
+            if others.is_empty()
+                && let (Some(old), Some(new)) = (&old, &new)
+            {
                 // Half of a deletion and an insertion would stop a subscriber, or lose its row.
                 let may_be_displaced = (pass == Operation::Delete || self.has_displaced) && self.can_resend();
                 if !(may_be_displaced && self.is_displaced(ctx, &mut scans, old, new).await?) {
@@ -304,9 +420,11 @@ impl<'a> Difference<'a> {
                 self.has_displaced = true;
             }
             let oid = self.table.oid;
-            let deletion = old.as_ref().map(|row| (Operation::Delete, Entry::Delete(oid, row.bytes())));
+            others.push(old);
+            let deletions =
+                others.iter().flatten().map(|row| (Operation::Delete, Entry::Delete(oid, row.bytes())));
             let insertion = new.as_ref().map(|row| (Operation::Insert, Entry::Insert(oid, row.bytes())));
-            for (operation, entry) in deletion.into_iter().chain(insertion) {
+            for (operation, entry) in deletions.chain(insertion) {
                 self.operations.insert(operation);
                 if operation == pass {
                     self.journal.append(ctx.txn, &entry)?;
@@ -353,25 +471,38 @@ impl<'a> Difference<'a> {
         Ok(false)
     }
 
-    /// The first pass for a table that was dropped.
-    async fn delete_dropped(&mut self, ctx: &mut DdlContext<'_>, all: Vec<LastState>) -> Result<(), Error> {
-        let layout = |table: &TableDescriptor| {
-            let columns = Vec::from_iter(table.columns.iter().map(|column| (column.id, column.ty)));
-            (table.oid, columns, table.primary.columns.clone(), table.primary.sort_keys.clone())
-        };
-        if let [last] = &all[..]
+    /// The first pass for a table that was dropped. `is_known`: subscribers have no rows but those of `all`.
+    async fn delete_dropped(
+        &mut self,
+        ctx: &mut DdlContext<'_>,
+        all: Vec<LastState>,
+        is_known: bool,
+    ) -> Result<(), Error> {
+        if let Some(last) = all.first()
+            && all.iter().all(|other| other.table.oid == last.table.oid)
             && (self.is_detached || !self.can_resend())
-            && layout(&last.table) == layout(&self.table)
+            && is_same_layout(&last.table, &self.table)
         {
             return self.delete_from(ctx, last.table.clone(), Some(last.at)).await;
         }
+        self.delete_states(ctx, &all, is_known).await
+    }
+
+    /// Deletes all rows of these states, or else truncates.
+    async fn delete_states(
+        &mut self,
+        ctx: &mut DdlContext<'_>,
+        all: &[LastState],
+        is_known: bool,
+    ) -> Result<(), Error> {
         // A subscriber scans a table without a key once for each deletion.
         if self.has_no_key() && self.can_truncate() {
             return self.truncate(ctx);
         }
-        let mut is_empty = all.iter().any(|last| last.table.oid == self.table.oid);
-        for last in &all {
-            is_empty &= self.delete_all(ctx, last).await?;
+        let mut is_empty = is_known;
+        for last in all {
+            let reader = Reader::at(ctx, &last.table, last.at)?;
+            is_empty &= self.delete_all(ctx, &last.table, &last.names, reader).await?;
         }
         if !is_empty && self.can_truncate() {
             self.truncate(ctx)?;
@@ -385,11 +516,17 @@ impl<'a> Difference<'a> {
         Ok(())
     }
 
-    /// Deletes the rows of a dropped table, whose columns count by their names, as at a subscriber. False:
+    /// Deletes the rows of `last`, whose columns count by their names, as at a subscriber. False:
     /// the present columns cannot identify them all.
-    async fn delete_all(&mut self, ctx: &mut DdlContext<'_>, last: &LastState) -> Result<bool, Error> {
+    async fn delete_all(
+        &mut self,
+        ctx: &mut DdlContext<'_>,
+        last: &Table,
+        names: &Names,
+        mut reader: Reader,
+    ) -> Result<bool, Error> {
         let table = self.table.clone();
-        let [written, read] = [&last.names, &ctx.names()].map(|n| fixed_settings(&SessionView::detached(n)));
+        let [written, read] = [names, &ctx.names()].map(|n| fixed_settings(&SessionView::detached(n)));
         let mut needed = table.key_positions(&table.primary);
         match table.identity_index() {
             Some(index) => needed.extend(table.key_positions(index)),
@@ -397,15 +534,14 @@ impl<'a> Difference<'a> {
                 table.visible_positions().filter(|at| table.columns[*at].generated != Generated::Stored),
             ),
         }
-        let places = Vec::from_iter(table.columns.iter().map(|column| last.table.position_of(&column.name)));
+        let places = Vec::from_iter(table.columns.iter().map(|column| last.position_of(&column.name)));
         let value = |row: &[Datum], at: usize| {
-            let (value, from) = (&row[places[at]?], last.table.columns[places[at]?].ty);
+            let (value, from) = (&row[places[at]?], last.columns[places[at]?].ty);
             match table.columns[at].ty {
                 to if to == from && !to.is_user_defined() || value.is_null() => Some(value.clone()),
                 to => text::parse_text(&to, &text::try_to_text(value, &from, &written).ok()?, &read).ok(),
             }
         };
-        let mut reader = Reader::at(ctx, &last.table, last.at)?;
         while let Some(rows) = reader.next(ctx).await? {
             for row in rows {
                 let or_null = |at| value(&row, at).or((!needed.contains(&at)).then_some(Datum::Null));

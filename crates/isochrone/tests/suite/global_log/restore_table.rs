@@ -90,6 +90,41 @@ async fn a_postgresql_subscriber_follows_each_restore() {
 }
 
 #[tokio::test]
+async fn a_subscriber_loses_the_rows_whose_loss_was_never_sent() {
+    let Some((_postgres, theirs)) = start_postgres().await else { return };
+    let (dir, server, ours) = start().await;
+    let schema = "CREATE SCHEMA s; SET search_path = s, public; CREATE TABLE step (n int PRIMARY KEY)
+        CREATE TABLE public.cut (k int PRIMARY KEY); CREATE TABLE public.bare (k int)
+        CREATE TABLE t (k int PRIMARY KEY); CREATE TABLE p (k int PRIMARY KEY) PARTITION BY LIST (k)
+        CREATE TABLE p1 PARTITION OF p DEFAULT";
+    let publish = "CREATE PUBLICATION whole FOR TABLES IN SCHEMA s WITH (publish_via_partition_root)
+        CREATE PUBLICATION part FOR TABLE cut, bare WITH (publish = 'insert, update, delete')";
+    run(&ours, &format!("{schema}\n{publish}")).await;
+    let subscribe = format!("CREATE SUBSCRIPTION s CONNECTION '{}' PUBLICATION whole, part", url(server.sql));
+    run(&theirs, &format!("{schema}\n{subscribe} WITH (copy_data = false)")).await;
+    let (tables, place) = (["cut", "bare", "t", "p"], format!("'{}'", dir.path().join("b").display()));
+    run(&ours, &tables.map(|table| format!("INSERT INTO {table} VALUES (1), (2)")).join(";")).await;
+    run(&ours, &format!("BACKUP INTO {place}")).await;
+    let all = tables.map(|table| format!("SELECT array_agg(k ORDER BY k) FROM {table}")).join(";");
+    let (expected, from) = (answer(&ours, &all).await, format!("FROM {place}"));
+    let mistakes = [
+        ("INSERT INTO p VALUES (3); TRUNCATE p1; INSERT INTO p VALUES (4)", "p", None),
+        ("TRUNCATE cut, bare; INSERT INTO bare VALUES (1)", "cut, bare", None),
+        ("TRUNCATE cut\nDROP TABLE cut", "cut", None),
+        ("ALTER TABLE t ALTER k TYPE int USING k + 10", "t", None),
+        ("UPDATE t SET k = 3 WHERE k = 2; DROP TABLE t", "t", Some(&from)),
+        ("DROP TABLE t\nPURGE DROPPED TABLES", "t", Some(&from)),
+    ];
+    for (step, (mistake, tables, source)) in mistakes.into_iter().enumerate() {
+        let then = as_of_now(&ours).await;
+        let restore = format!("RESTORE TABLE {tables} {}", source.unwrap_or(&then));
+        run(&ours, &format!("{mistake}\n{restore}\nINSERT INTO step VALUES ({step})")).await;
+        until(&theirs, "SELECT max(n) FROM step", &step.to_string()).await;
+        assert_eq!(answer(&theirs, &all).await, expected, "{mistake}");
+    }
+}
+
+#[tokio::test]
 async fn no_sequence_gives_a_value_twice() {
     let cluster = Cluster::start(&[]).await;
     let (client, other) = (cluster.connect(1).await, cluster.connect(2).await);
