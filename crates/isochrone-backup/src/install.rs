@@ -51,6 +51,7 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, restored: &'a Restored) -> BoxFuture
             copy.create(ctx, &restored.databases[0].names).await?;
         }
         let mut warnings = Vec::from_iter(ctx.notices.iter().map(|notice| notice.message.to_string()));
+        warnings.extend(restored.job.warnings.iter().flatten().cloned());
         if restored.job.tables.is_empty() {
             let roles = access::roles(ctx, restored, &mut warnings).await?;
             for database in &restored.databases {

@@ -16,6 +16,7 @@ mod expiry;
 pub mod health;
 pub mod install;
 pub mod job;
+mod near_commits;
 mod request;
 mod restore;
 mod rewind;

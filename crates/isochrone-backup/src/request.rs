@@ -18,6 +18,7 @@ use crate::archive::{Archive, CLUSTER, Manifest};
 use crate::attempt::take_up;
 use crate::install::{TableCopy, check_empty};
 use crate::job::{Job, Kind, Options, SUCCEEDED, key};
+use crate::near_commits::NEAR;
 use crate::schedule::{Schedule, interval_us};
 
 /// Between two looks at the job.
@@ -31,6 +32,8 @@ pub struct Request<'a> {
     pub statement: &'a Backup,
     /// What its AS OF SYSTEM TIME means.
     pub moment: Option<Moment>,
+    /// That was given by a clock, rather than as a timestamp of the cluster.
+    pub is_time_of_day: bool,
     /// The gateway's backups.
     pub backups: &'a Arc<Backups>,
     /// The session.
@@ -249,6 +252,9 @@ impl Request<'_> {
                 Err(e) if !state::is_transient(&e) => return Err(e),
                 _ => db.timer().sleep(POLL).await,
             }
+        }
+        if let Some(warnings) = &mut job.warnings {
+            warnings.retain(|warning| self.is_time_of_day || !warning.contains(NEAR));
         }
         match job.sqlstate.as_str() {
             SUCCEEDED if matches!(self.statement.task, BackupTask::Database(_)) && job.warnings.is_none() => {

@@ -26,6 +26,7 @@ use crate::archive::{CLUSTER, File, Layer};
 use crate::attempt::{Attempt, clear, taken_away};
 use crate::install::check_empty;
 use crate::job::{Job, SUCCEEDED, key};
+use crate::near_commits::Subjects;
 use crate::settings::{self, DatabaseSettings};
 
 /// What the last transaction of a restore writes.
@@ -304,6 +305,24 @@ impl Attempt {
         Ok(())
     }
 
+    /// The warnings of the commits near the job's moment, to the tables of `sources` that have these ids.
+    async fn near_commits(
+        &self,
+        layers: &[Layer],
+        system: &System,
+        sources: &[(u32, String)],
+        ids: &BTreeSet<u32>,
+    ) -> Result<Option<Vec<String>>, Error> {
+        if self.job.as_of == Timestamp::MIN {
+            return Ok(None);
+        }
+        let mut subjects = Subjects::default();
+        for (oid, _) in sources {
+            subjects.add(*oid, &system.catalog(*oid)?, ids, self.job.tables.is_empty());
+        }
+        Ok(Some(subjects.warnings(self, layers).await))
+    }
+
     pub(crate) async fn restore(&self) -> Result<(), Error> {
         let (kv, manifest) = (self.db.store(), self.manifest().await?);
         let newest =
@@ -360,6 +379,7 @@ impl Attempt {
             let large_objects = Some(LargeObjects(*oid).table_id());
             wanted.extend(large_objects.filter(|id| whole && contents.iter().any(|ids| ids.contains(id))));
         }
+        let warnings = self.near_commits(&manifest.layers, &system, &sources, &wanted).await?;
         let attempt = self.db.env().random.next_u64();
         let new_ids = self.take_table_ids(attempt, wanted.len() as u32).await?;
         let ids = BTreeMap::from_iter(wanted.into_iter().zip(new_ids));
@@ -371,6 +391,7 @@ impl Attempt {
                 done,
                 attempt,
                 table_ids: 0..0,
+                warnings,
                 ..self.job.clone()
             },
             same_cluster: consumer.system_id().await? == manifest.cluster,

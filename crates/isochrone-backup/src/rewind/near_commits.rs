@@ -15,8 +15,7 @@ use isochrone_ddl::restore::{Earlier, warn};
 use isochrone_log::retention::TOO_OLD;
 use isochrone_types::Error;
 
-/// The nearest so many commits are named, and the others counted.
-const NAMED_MAX: usize = 100;
+use crate::near_commits::{NAMED_MAX, outcome};
 
 /// By oid.
 type Tables = BTreeMap<u32, Arc<TableDescriptor>>;
@@ -39,10 +38,7 @@ pub(super) async fn name(ctx: &mut DdlContext<'_>, earlier: &Earlier, tables: &T
     commits.sort();
     for ((at, txn), oids) in commits {
         let names = oids.iter().filter_map(|oid| tables.get(oid)).map(|table| format!("\"{}\"", table.name));
-        let outcome = match at <= ts {
-            true => format!("is included: restore as of '{}' to leave it out", at.prev()),
-            false => format!("is left out: restore as of '{at}' to include it"),
-        };
+        let outcome = outcome(at, ts);
         let what = format!("transaction {txn:016x} changed {} at {at}", Vec::from_iter(names).join(", "));
         warn(ctx, format!("{what}, within the clock error of that time, and {outcome}"));
     }

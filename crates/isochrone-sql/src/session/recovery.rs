@@ -94,8 +94,14 @@ impl Session {
             BackupTask::Cluster | BackupTask::Database(_) | BackupTask::Tables(_) => "RESTORE",
         };
         let moment = statement.as_of.as_ref().map(|time| moment(time, tag)).transpose()?;
-        let request =
-            Request { statement, moment, backups: &self.frontend.backups, consumer: &self.consumer()? };
+        let is_time_of_day = statement.as_of.as_ref().is_some_and(|time| !is_cluster_timestamp(time));
+        let request = Request {
+            statement,
+            moment,
+            is_time_of_day,
+            backups: &self.frontend.backups,
+            consumer: &self.consumer()?,
+        };
         if statement.task == BackupTask::Show {
             return Ok((tag, Some(request.list().await?.into_iter().map(backup_row).collect())));
         }

@@ -264,3 +264,31 @@ async fn a_table_that_was_referenced_is_not_truncated_at_subscribers() {
     let changes = answer(&client, CHANGES).await;
     assert_eq!(Vec::from_iter(changes.lines().map(|line| &line[..6])), ["DELETE", "INSERT"]);
 }
+
+#[tokio::test]
+async fn a_time_of_day_names_the_commits_of_a_backup() {
+    let (dir, server, client) = start().await;
+    let place = format!("'{}'", dir.path().join("b").display());
+    run(&client, &format!("CREATE TABLE t (k int); CREATE TABLE other (k int)\nBACKUP INTO {place}")).await;
+    // The timestamp of a backup or a commit can be ahead of the clock.
+    let pass_clock_error = "SELECT pg_sleep(0.3)";
+    let insert = format!("{pass_clock_error}\nINSERT INTO t VALUES (1)\n{pass_clock_error}");
+    run(&client, &format!("{insert}\nBACKUP INTO LATEST IN {place}")).await;
+    let ts = answer(&client, "SELECT commit_ts FROM isochrone.changes('-1m')").await;
+    let micros: u64 = ts.split('.').next().unwrap().parse().unwrap();
+    for (what, offset, outcome) in [
+        ("TABLE t AS a", 1, Some("is included")),
+        ("DATABASE d", -1, Some("is left out")),
+        ("TABLE other AS b", 1, None),
+    ] {
+        let time = format!("timestamptz 'epoch' + interval '{} us'", micros.saturating_add_signed(offset));
+        let time = answer(&client, &format!("SELECT {time}")).await;
+        let said =
+            warnings(&server, &format!("RESTORE {what} FROM {place} AS OF SYSTEM TIME '{time}'")).await;
+        let named = said.iter().find(|warning| warning.contains(&format!("changed \"t\" at {micros}")));
+        let is_right = named.zip(outcome).is_none_or(|(warning, outcome)| warning.contains(outcome));
+        assert!(named.is_some() == outcome.is_some() && is_right, "{what}: {said:?}");
+    }
+    let exact = format!("RESTORE TABLE t AS c FROM {place} AS OF SYSTEM TIME '{ts}'");
+    assert_eq!(warnings(&server, &exact).await, [""; 0]);
+}
