@@ -29,6 +29,9 @@ use isochrone_types::{Error, SqlState};
 pub use self::counterparts::Counterparts;
 pub use self::difference::clear_name;
 use self::sequences::Sequences;
+use crate::alter::verify_check;
+use crate::dependents::definitions::{self, Part};
+use crate::dependents::uses;
 use crate::rewrite::{Reader, finish_load};
 use crate::{Action, DdlContext, Loader, Target, access, foreign_key, sequence};
 
@@ -63,6 +66,26 @@ fn deciding<'a>(catalog: &'a CatalogSnapshot, table: &'a Table) -> Vec<&'a Table
     deciding
 }
 
+/// Verifies the checks that use a routine or an operator, whose body may have been replaced since.
+async fn verify_checks(ctx: &mut DdlContext<'_>, table: &Table) -> Result<(), Error> {
+    let (names, mut to_verify) = (ctx.names(), BTreeSet::new());
+    let catalog = &names.snapshot;
+    let has_body = |oid: u32| catalog.routines.get(oid).is_some() || catalog.objects.get(oid).is_some();
+    for definition in definitions::of(catalog, table.oid) {
+        if let Part::Check(name) = definition.part
+            && uses(definition, &names, true)?.iter().any(|used| has_body(used.oid))
+        {
+            to_verify.insert(name.to_owned());
+        }
+    }
+    for check in &table.checks {
+        if to_verify.contains(&check.name) {
+            verify_check(ctx, table, check).await.map_err(|e| e.with_hint("Restore a copy with AS."))?;
+        }
+    }
+    Ok(())
+}
+
 impl Earlier {
     /// Reads the catalog of a moment.
     pub async fn open(ctx: &mut DdlContext<'_>, ts: Timestamp) -> Result<Earlier, Error> {
@@ -93,6 +116,7 @@ impl Earlier {
         let (now, mut verified) = (ctx.catalog(), BTreeSet::new());
         for old in tables {
             let table = ctx.table(old.oid)?;
+            verify_checks(ctx, &table).await?;
             let mut keys = now.referring_to_rows(&table);
             keys.extend(table.foreign_keys.iter().map(|key| (&table, key)));
             for (child, key) in keys {

@@ -292,3 +292,20 @@ async fn a_time_of_day_names_the_commits_of_a_backup() {
     let exact = format!("RESTORE TABLE t AS c FROM {place} AS OF SYSTEM TIME '{ts}'");
     assert_eq!(warnings(&server, &exact).await, [""; 0]);
 }
+
+#[tokio::test]
+async fn the_rows_must_pass_a_check_whose_function_was_replaced() {
+    let (_dir, _server, client) = start().await;
+    let define = "CREATE OR REPLACE FUNCTION f(int) RETURNS int IMMUTABLE RETURN";
+    let create = "CREATE TABLE t (v int CHECK (f(v) > 0)); INSERT INTO t VALUES (1)";
+    run(&client, &format!("{define} $1\n{create}")).await;
+    let then = as_of_now(&client).await;
+    let script = format!(
+        "DELETE FROM t; {define} -$1
+        RESTORE TABLE t {then} => 23514
+        {define} 2 * $1
+        RESTORE TABLE t {then}
+        TABLE t => 1"
+    );
+    check(&client, &script).await;
+}
