@@ -125,7 +125,9 @@ impl<'a> Undo<'a> {
     /// While a deleted row cannot come back, an inserted row of any table may be its only copy.
     fn keep_only_copies(&mut self) {
         let deletions = self.changes().filter(|(change, _)| change.op == Op::Delete);
-        let Some(obstacle) = deletions.filter_map(|(_, step)| step.as_ref().err()).next().cloned() else {
+        let blocked = deletions.filter_map(|(_, step)| step.as_ref().err()).next().cloned();
+        let freed = self.effect.gaps.iter().find(|gap| gap.is_freed_table);
+        let Some(obstacle) = blocked.or(freed.map(|gap| Obstacle::Schema(gap.reason.clone()))) else {
             return;
         };
         for (change, step) in self.effect.changes.iter().zip(&mut self.steps) {

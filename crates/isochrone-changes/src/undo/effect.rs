@@ -25,6 +25,8 @@ use crate::{Change, Consumer, Event, Op, Table};
 pub(super) struct Gap {
     pub table: String,
     pub reason: String,
+    /// It is a logged table, from which the transaction may have moved rows.
+    pub is_freed_table: bool,
 }
 
 /// What a committed transaction did.
@@ -36,7 +38,7 @@ pub struct Effect {
     /// One for each key whose row it left otherwise than it found it.
     pub(super) changes: Vec<Change>,
     pub(super) gaps: Vec<Gap>,
-    /// Unlogged tables whose history is gone. They keep none when they are emptied, so they are no gaps.
+    /// Unlogged tables whose history is gone. They are no gaps if the undo removes no row.
     pub(super) lost_unlogged: Vec<String>,
     /// Tables without a key that have since been given a row equal to one that it deleted.
     pub(super) refilled: BTreeSet<String>,
@@ -144,15 +146,17 @@ impl Effect {
             return Ok(());
         }
         let catalog = consumer.catalog_at(self.ts).await?;
+        let has_insertions = self.changes.iter().any(|change| change.op == Op::Insert);
         let ids = BTreeSet::from_iter(lost.iter().map(|table| table.descriptor.table_id));
         for table in catalog.tables().filter(|table| ids.contains(&table.table_id)) {
-            if table.replication.is_unlogged {
+            let is_unlogged = table.replication.is_unlogged;
+            if is_unlogged && !has_insertions {
                 self.lost_unlogged.push(super::script::relation(table));
                 continue;
             }
             let table = super::script::relation(table);
             let reason = format!("it may have changed {table}, whose history is gone");
-            self.gaps.push(Gap { table, reason });
+            self.gaps.push(Gap { table, reason, is_freed_table: !is_unlogged });
         }
         Ok(())
     }
@@ -208,6 +212,7 @@ impl Effect {
         self.gaps.extend(has_objects.then(|| Gap {
             table: "pg_catalog.pg_largeobject".to_owned(),
             reason: "it changed large objects".to_owned(),
+            is_freed_table: false,
         }));
         Ok(())
     }

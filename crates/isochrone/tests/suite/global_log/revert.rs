@@ -177,6 +177,9 @@ async fn a_partial_undo_deletes_no_only_copy_and_runs_once() {
     let moved =
         Mistake::commit(&client, "INSERT INTO archive TABLE live; DELETE FROM live; DELETE FROM t").await;
     run(&client, "DROP TABLE live").await;
+    let kept = "changed since by DDL: DELETE FROM ONLY public.archive";
+    assert!(moved.script(&client).await.contains(kept));
+    run(&client, "PURGE DROPPED TABLES").await;
     let script = moved.script(&client).await;
     assert_eq!(answer(&client, &script).await, "");
     check(&client, "TABLE archive => 1\nDELETE FROM t RETURNING a => 2").await;
