@@ -97,16 +97,21 @@ pub async fn clear_name(
         return Ok(());
     }
     difference.is_referenced |= !then.referring_to_rows(old).is_empty();
+    let is_renamed = (&old.schema, &old.name) != (&table.schema, &table.name);
     let mut drops = Drops::since(ctx, Timestamp::MIN).await?;
     let states = match drops.of(ctx, &now, &difference).await {
-        Ok(none) if none.is_empty() && (&old.schema, &old.name) != (&table.schema, &table.name) => {
+        Ok(none) if none.is_empty() && is_renamed => {
             return Ok(());
         }
         // A backup must not depend on the history.
-        Err(error) if error.sqlstate.code() == "72000" => Vec::new(),
+        Err(error) if matches!(error.sqlstate.code(), "72000" | "54000") => {
+            drops.read.clear();
+            Vec::new()
+        }
         states => states?,
     };
-    let is_known = !states.is_empty();
+    // A subscriber may have the rows of the original, whatever has had its name since.
+    let is_known = states.iter().any(|state| is_renamed || state.table.oid == old.oid);
     difference.delete_dropped(ctx, states, is_known).await?;
     difference.warn_of_unsent(ctx);
     drops.check_rows(ctx).await
