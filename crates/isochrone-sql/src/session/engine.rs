@@ -10,7 +10,8 @@ use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::store::table_at_snapshot;
 use isochrone_exec::{Cursor, ExecContext, put_edit, run_to_sink};
 use isochrone_kv::{Isolation, StatementSnapshot};
-use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, TxnStatus};
+use isochrone_pgwire::face::{Notice, Outcome, OutputColumn, RowSink, TxnStatus};
+use isochrone_plan::hierarchy::rerouting_ancestor;
 use isochrone_plan::{Plan, PlanKind};
 use isochrone_syntax::ast;
 use isochrone_syntax::stack::Tree;
@@ -48,6 +49,8 @@ pub struct Planned {
     pub as_of: Option<AsOf>,
     pub(super) clause: Option<as_of::Clause>,
     table_times: Vec<TableTime>,
+    /// It inserts into a hash partition whose siblings may take the rows (ADR 82).
+    may_reroute: bool,
     /// The plan that has taken its place, under newer statistics.
     pub(super) successor: std::sync::RwLock<Option<Arc<Planned>>>,
     /// Its plans for other values of its parameters.
@@ -116,6 +119,10 @@ pub fn make_plan(
     let as_of = clause.filter(|_| view.past(None).is_none()).map(|clause| clause.as_of);
     let plan = isochrone_plan::prepare(tree, text, view, declared, values, settings)?;
     let writes = plan.kind.target().or_else(|| plan.changes.first()?.1.target());
+    let inserted = writes.filter(|_| matches!(plan.kind, PlanKind::Insert(_)));
+    let inserted = view.names().zip(inserted.and_then(|oid| view.snapshot().table_by_oid(oid)));
+    let may_reroute =
+        inserted.is_some_and(|(names, entry)| rerouting_ancestor(names, &entry.table).is_some());
     let locks = lock_table::locks_of(&plan, view.snapshot());
     let entries = plan.tables().iter().filter_map(|oid| view.snapshot().table_by_oid(*oid));
     let valid_from = entries.map(|entry| entry.valid_from).max().unwrap_or(isochrone_base::Timestamp::MIN);
@@ -126,6 +133,7 @@ pub fn make_plan(
         locks,
         as_of,
         clause,
+        may_reroute,
         table_times: table_times::find(tree, text)?,
         successor: Default::default(),
         variants: Default::default(),
@@ -287,6 +295,10 @@ impl Session {
     /// Checks that need the transaction: levels, snapshots, tables loaded in bulk.
     pub(super) async fn admit(&mut self, planned: &Planned, loading: bool) -> Result<(), Error> {
         planned.permitted()?;
+        if planned.may_reroute {
+            let message = "rows go to the hash partition that takes them, which may be a sibling of this one";
+            self.notices.push(Notice::new("NOTICE", "00000", message.to_owned()));
+        }
         let (nested, stable) = (self.nesting.depth > 0, self.nesting.snapshots.stable);
         if !nested || planned.as_of.is_some() {
             self.choose_snapshot(planned)?;

@@ -56,6 +56,7 @@ async fn the_owner_loads_caseless_keys_through_any_hash_partition() {
     ] {
         assert!(c.run(&refused).await.contains("ERROR 23514"), "{refused}");
     }
+    assert!(c.run(&insert("h0", 7)).await.contains("may be a sibling"));
     assert!(c.run("truncate h0").await.contains("loaded into its siblings"));
 }
 
