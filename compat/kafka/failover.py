@@ -78,6 +78,10 @@ def broker() -> int:
     return int(client.list_topics(TOPIC, WAIT_SECONDS).topics[TOPIC].partitions[0].leader)
 
 
+def is_replaced(node: int) -> bool:
+    return broker() not in (-1, node)
+
+
 def transfer(target: int) -> bool:
     ((shard,),) = sql("SELECT shard FROM isochrone.topic_partitions")
     sql(f"ALTER SHARD {shard} TRANSFER LEADER TO {target}")
@@ -94,7 +98,10 @@ def main(options: argparse.Namespace) -> None:
             for turn in range(1, options.kills + 1):
                 victim = until("the partition has a leader", lambda: max(broker(), 0))
                 cluster.kill(victim)
-                epochs.append(clients.exchange(f"after kill {turn}"))
+                clients.exchange(f"after kill {turn}")
+                # A producer at another node may have written before Metadata had named the new leader.
+                until("another node leads", functools.partial(is_replaced, victim))
+                epochs.append(clients.exchange(f"under new leader {turn}"))
                 cluster.restart(victim)
                 until("the node leads again", functools.partial(transfer, victim))
                 epochs.append(clients.exchange(f"after transfer {turn}"))
