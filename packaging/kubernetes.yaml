@@ -75,7 +75,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: isochrone}
       containers:
         - name: isochrone
-          image: isochrone:0.1.0
+          image: isochrone:0.4.0
           args: [start]
           env:
             - name: POD

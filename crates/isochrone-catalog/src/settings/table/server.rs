@@ -6,7 +6,7 @@ use crate::settings::definition::{Category, Setting, boolean, choice, integer, r
 use crate::settings::units::Unit;
 
 /// What `server_version` says. Clients parse the number in front.
-pub const SERVER_VERSION: &str = "15.0 (Isochrone 0.1.0)";
+pub const SERVER_VERSION: &str = concat!("15.0 (Isochrone ", env!("CARGO_PKG_VERSION"), ")");
 /// What `server_version_num` says.
 pub const SERVER_VERSION_NUM: &str = "150000";
 
