@@ -40,10 +40,8 @@ def run(s: Scenario) -> str:
         app_dbos.start_worker(s, worker)
         await_finished(s, (3 * n + 2) * step)
         if nodes := s.nodes:
-            nodes.kill(node)
-            await_finished(s, (3 * n + 3) * step)
-            nodes.start(node)
-            nodes.await_output(node, "ready sql")
+            with nodes.without(node):
+                await_finished(s, (3 * n + 3) * step)
     await_finished(s, WORKFLOWS)
     app_dbos.check(s, WORKFLOWS)
     resumed = s.value("SELECT count(*) FROM dbos.workflow_status WHERE recovery_attempts > 1")

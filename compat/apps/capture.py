@@ -11,12 +11,15 @@ import sys
 
 from proxy import Error, Proxy, Session
 from psycopg.conninfo import conninfo_to_dict
-from run import UNSHARE, application, install
+from run import application, install
 from scenario import Scenario
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "sql"))
 import servers
 from measure import Statement
+
+from harness.checks import require
+from harness.namespaces import isolated
 
 # Strings, quoted names and comments, in which a semicolon does not end a statement.
 QUOTED = r"""'[^']*'|"[^"]*"|(\$[a-zA-Z_]*\$).*?\1|--[^\n]*|/\*.*?\*/"""
@@ -96,7 +99,6 @@ def directory(name: str, cache: pathlib.Path) -> pathlib.Path:
 
 def record(name: str, cache: pathlib.Path) -> None:
     """Runs inside the namespaces that captured() makes."""
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     app, saved = application(name), directory(name, cache)
     shutil.rmtree(saved, ignore_errors=True)
     (saved / "logs").mkdir(parents=True)
@@ -114,7 +116,7 @@ def captured(name: str, cache: pathlib.Path) -> tuple[bytes, list[Statement]]:
     """Returns the dump and the statements. The application runs only if they are not in the cache."""
     saved = directory(name, cache)
     if not (saved / "statements.json").exists():
-        subprocess.run([*UNSHARE, sys.executable, __file__, name, str(cache)], check=True)
+        require(f"{name} could not be captured", isolated(__file__, name, cache) == 0)
     statements = []
     for entry in json.loads((saved / "statements.json").read_text()):
         values = tuple(None if value is None else bytes.fromhex(value) for value in entry["values"])

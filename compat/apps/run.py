@@ -22,18 +22,17 @@ import sys
 import time
 from types import ModuleType
 
-import nodes
 import psycopg
 from proxy import Error, Proxy
-from scenario import Scenario, expect
+from scenario import Scenario, expect, three_nodes
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "sql"))
 import servers
 
+from harness.namespaces import isolated
+
 NAMES = sorted(path.stem[4:].replace("_", "-") for path in pathlib.Path(__file__).parent.glob("app_*.py"))
 SERVERS = "postgres", "isochrone"
-# The namespace of process ids ends whatever an application leaves running.
-UNSHARE = "unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"
 
 
 def application(name: str) -> ModuleType:
@@ -62,8 +61,8 @@ def run(name: str, server: str, cache: pathlib.Path) -> bool:
     shutil.rmtree(work, ignore_errors=True)
     work.mkdir(parents=True)
     with contextlib.ExitStack() as stack:
-        cluster = stack.enter_context(nodes.cluster(work)) if server == "isochrone" else None
-        proxy = Proxy(nodes.SQL_PORTS if cluster else [stack.enter_context(servers.postgres())])
+        cluster = stack.enter_context(three_nodes(work)) if server == "isochrone" else None
+        proxy = Proxy(cluster.ports() if cluster else [stack.enter_context(servers.postgres())])
         scenario = Scenario(
             install(app.INSTALL, cache), work, stack.enter_context(proxy.listening()), cluster
         )
@@ -100,14 +99,12 @@ def main() -> bool:
         parser.error(f"no such application: {', '.join(sorted(unknown))}")
     cache = options.cache.resolve()
     if options.inside:
-        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
         return run(options.names[0], options.only, cache)
     passed = True
     for name in options.names:
         install(application(name).INSTALL, cache)
         for server in [options.only] if options.only else SERVERS:
-            inside = [sys.executable, __file__, "--inside", "--only", server, "--cache", str(cache), name]
-            passed &= subprocess.call([*UNSHARE, *inside]) == 0
+            passed &= isolated(__file__, "--inside", "--only", server, "--cache", cache, name) == 0
     return passed
 
 

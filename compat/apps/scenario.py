@@ -6,21 +6,29 @@ import pathlib
 import shlex
 import signal
 import subprocess
+import sys
 import urllib.request
 from collections.abc import Callable
 from typing import Any
 
 import psycopg
-import waiting
-from nodes import Nodes
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2]))
+from harness.checks import until
+from harness.nodes import Cluster
 
 PROGRAMS = pathlib.Path(__file__).resolve().parent / "programs"
+WAIT_SECONDS_MAX = 600
+
+
+def three_nodes(logs: pathlib.Path) -> Cluster:
+    return Cluster(3, ["--memory=2GB"], init_flags=["--default-isolation=read-committed"], logs=logs)
 
 
 class Scenario:
     """Each process writes to NAME.log in `work`. `nodes` is None with PostgreSQL."""
 
-    def __init__(self, installed: pathlib.Path, work: pathlib.Path, port: int, nodes: Nodes | None) -> None:
+    def __init__(self, installed: pathlib.Path, work: pathlib.Path, port: int, nodes: Cluster | None) -> None:
         self.installed, self.work, self.port, self.nodes = installed, work, port, nodes
         self.url = f"postgresql://root@127.0.0.1:{port}/isochrone"
         self.env = {
@@ -51,7 +59,7 @@ class Scenario:
 
     def finish(self, name: str) -> None:
         """Waits for a process, which must succeed."""
-        waiting.until(f"{name} to finish", lambda: self.running[name].poll() is not None)
+        until(f"{name} to finish", lambda: self.running[name].poll() is not None, 0.5, WAIT_SECONDS_MAX)
         expect(f"the exit status of {name}", self.running.pop(name).returncode, 0)
 
     def call(self, name: str, command: str) -> None:
@@ -80,7 +88,7 @@ class Scenario:
                     raise AssertionError(f"{name} has exited with status {process.returncode}")
             return holds()
 
-        waiting.until(what, check)
+        until(what, check, 0.5, WAIT_SECONDS_MAX)
 
     def until_none(self, sql: str) -> None:
         self.until(f"no rows of {sql}", lambda: not self.rows(sql))

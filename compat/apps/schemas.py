@@ -13,8 +13,7 @@ import subprocess
 import sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "sql"))
-from cluster import cluster
-from servers import POSTGRES, postgres
+from servers import POSTGRES, cluster, postgres
 
 PAGILA, TEMPORAL = "5ba5a57", "6805caea59"
 COUNT_ROWS = r"""SELECT format('SELECT %L, count(*) FROM %I.%I', relname, nspname, relname)

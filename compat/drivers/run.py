@@ -12,6 +12,8 @@ from xml.etree import ElementTree
 HERE = Path(__file__).resolve()
 sys.path.insert(0, str(HERE.parent.parent / "sql"))
 import servers
+from harness.namespaces import isolated
+from harness.nodes import default_port
 
 TEST_SECONDS_MAX = 30
 PORT = 5433  # tokio-postgres knows no other.
@@ -118,8 +120,8 @@ SUITES = {
 }
 
 
-def results(suite, server):
-    with server():
+def results(suite, server, port):
+    with server(port=port):
         client = servers.Client(PORT, "postgres")
         client.ask("CREATE ROLE postgres SUPERUSER LOGIN")
         client.ask("CREATE EXTENSION citext")
@@ -128,12 +130,10 @@ def results(suite, server):
 
 
 def score(name):
-    sh("ip link set lo up")
-    servers.free_ports = lambda n: range(PORT, PORT + n)
     os.environ.update(PGHOST="127.0.0.1", PGPORT=str(PORT), PGUSER="postgres", PGDATABASE="postgres", PGTESTNOSSL="1")
     if not os.path.exists("postgres.json"):
-        results(SUITES[name], servers.postgres)
-    results(SUITES[name], servers.isochrone)
+        results(SUITES[name], servers.postgres, PORT)
+    results(SUITES[name], servers.isochrone, default_port)
     want, got = (json.loads(Path(server + ".json").read_text()) for server in ("postgres", "isochrone"))
     passes = [test for test, failure in want.items() if failure is None]
     print(f"{name}: {sum(got.get(test, 'not run') is None for test in passes)} of the {len(passes)} that PostgreSQL passes")
@@ -154,7 +154,7 @@ def main():
         if not os.path.exists("fetched"):
             SUITES[args.suite].fetch()
             Path("fetched").touch()
-        subprocess.run(["unshare", "-n", sys.executable, "-B", HERE, args.suite, "--isolated"], check=True)
+        sys.exit(isolated(HERE, args.suite, "--isolated"))
 
 
 if __name__ == "__main__":

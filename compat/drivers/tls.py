@@ -10,6 +10,8 @@ from pathlib import Path
 
 import psycopg
 from run import Node, Tokio, outcome, sh
+from harness.namespaces import isolated
+from harness.nodes import Cluster, default_port
 
 HERE = Path(__file__).resolve()
 NODE_TESTS = "client/ssl client/sasl-scram connection-pool/tls gh-issues/2085 gh-issues/2303 gh-issues/2307".split()
@@ -57,20 +59,13 @@ def pgjdbc():
 
 
 def score():
-    sh("ip link set lo up")
     os.environ.update(PGHOST="localhost", PGPORT="5433", PGDATABASE="postgres", PGSSLROOTCERT="certs/ca.crt")
-    with tempfile.TemporaryDirectory() as data, open("log", "w") as log:
-        node = subprocess.Popen([os.environ["ISOCHRONE_BIN"], "start", "--data", data, "--certs", "certs"], stdout=subprocess.PIPE, stderr=log)
-        try:
-            next(line for line in node.stdout if line.startswith(b"ready"))
-            with psycopg.connect("user=root") as root:
-                root.execute("create user postgres; create user ssl_user")
-                for kind in ["pass", "md5", "scram", "cert"]:
-                    root.execute(f"create user {kind}_user password 'password'")
-            results = {driver.__name__: list(driver()) for driver in [tokio_postgres, node_postgres, psycopg_3, pgjdbc]}
-        finally:
-            node.kill()
-            node.wait()
+    with Cluster(flags=["--certs=certs"], port=default_port):
+        with psycopg.connect("user=root") as root:
+            root.execute("create user postgres; create user ssl_user")
+            for kind in ["pass", "md5", "scram", "cert"]:
+                root.execute(f"create user {kind}_user password 'password'")
+        results = {driver.__name__: list(driver()) for driver in [tokio_postgres, node_postgres, psycopg_3, pgjdbc]}
     print(", ".join(f"{name}: {found.count(None)} of {len(found)}" for name, found in results.items()))
     sys.exit("\n".join(f or "timed out" for found in results.values() for f in found if f is not None) or None)
 
@@ -86,4 +81,4 @@ with tempfile.TemporaryDirectory() as temporary, contextlib.chdir((sys.argv[1:] 
             if not os.path.exists("fetched"):
                 suite().fetch()
                 Path("fetched").touch()
-    sys.exit(subprocess.run(["unshare", "-n", sys.executable, "-B", HERE, "--isolated"]).returncode)
+    sys.exit(isolated(HERE, "--isolated"))

@@ -21,10 +21,9 @@ import time
 from collections.abc import Callable, Iterator
 from typing import NamedTuple, TypeVar
 
-from cluster import cluster
 from decoding_streams import PLUGINS, Line, misplaced, must, normalize, peek, position
 from decoding_transactions import PREAMBLE, WEIGHTS, Generator, Step, Transaction
-from servers import Client, postgres
+from servers import Client, cluster, postgres
 
 SEEDS_PER_CLUSTER = 20
 LOGICAL = "-c wal_level=logical"

@@ -21,8 +21,7 @@ import subprocess
 import sys
 
 import definition_cases as cases
-from cluster import cluster
-from servers import POSTGRES, Answer, Client, difference, postgres
+from servers import POSTGRES, Answer, Client, cluster, difference, postgres
 
 DEFINITIONS_AT_FIRST = 15
 STEPS = 40

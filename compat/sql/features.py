@@ -18,8 +18,7 @@ import sys
 from collections.abc import Iterable
 from pathlib import Path
 
-from cluster import cluster
-from servers import Client, difference, postgres
+from servers import Client, cluster, difference, postgres
 
 FEATURES = {path.stem: path for path in sorted(Path(__file__).with_suffix("").glob("*.py"))}
 CONSTRAINT_VIOLATION = "23"

@@ -25,9 +25,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from cluster import cluster
 from interleave import Failure, Follower, Recorder, Rest, Session, Step, abandon
-from servers import postgres
+from servers import cluster, postgres
 
 HERE = Path(__file__).parent
 LEVELS = ["read committed", "repeatable read"]

@@ -25,12 +25,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster import cluster
 from explanations import EXPLANATIONS, RACES, ending, explain, last_statement
 from interleave import Difference, Failure, Follower, Recorder, Rest, Session, Step
 from online_ddl import TABLES, run_round
 from recording import ENDS, FINAL, LEVELS, NODES, Client, Database, Determined, Schedule
-from servers import postgres
+from servers import cluster, postgres
 from workload import FAMILIES, KEYS, Statements
 
 SCHEDULES_PER_DATABASE = 1000  # Old row versions and dropped columns pile up.

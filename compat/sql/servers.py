@@ -1,12 +1,15 @@
-"""Starts PostgreSQL 15 and Isochrone on loopback ports in a temporary directory, and asks them in the simple protocol.
+"""PostgreSQL 15 and Isochrone as the comparisons configure them, and a client that asks them in the simple protocol.
 
 Needs PostgreSQL's server (Debian: postgresql-15) and psycopg 3. ISOCHRONE_BIN names the binary.
 """
-import collections, contextlib, os, select, shutil, socket, subprocess, sys, tempfile, time
+import collections, contextlib, pathlib, select, sys
 
 from psycopg import OperationalError, pq
 
-POSTGRES = os.environ.get("POSTGRES_BINDIR", "/usr/lib/postgresql/15/bin")
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2]))
+from harness.nodes import Cluster
+from harness.postgres import POSTGRES, primary
+
 ANSWER_SECONDS_MAX = 30
 FIRST_USER_OID = 10000  # Oids from here on are generated.
 
@@ -14,47 +17,23 @@ FIRST_USER_OID = 10000  # Oids from here on are generated.
 Answer = collections.namedtuple("Answer", "state message tag names types rows", defaults=("", b"", (), (), ()))
 
 
-def free_ports(n):
-    with contextlib.ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(n)]
+@contextlib.contextmanager
+def postgres(fsync=False, options="", port=0):
+    with primary(f"-c fsync={fsync} -c jit=off -c autovacuum=off -N 500 {options}", locale="C.UTF-8", port=port) as server:
+        Client(server.port, "postgres").ask("CREATE DATABASE isochrone")
+        yield server.port
 
 
 @contextlib.contextmanager
-def postgres(fsync=False, options=""):
-    with tempfile.TemporaryDirectory() as work:
-        (port,), user = free_ports(1), "postgres" if os.getuid() == 0 else None
-        if user:
-            shutil.chown(work, user)
-
-        def run(tool, *args):
-            subprocess.run([f"{POSTGRES}/{tool}", "-D", "data", *args], check=True, stdout=subprocess.DEVNULL, cwd=work, user=user)
-
-        run("initdb", "-N", "-U", "root", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8")
-        run("pg_ctl", "-o", f"-p {port} -h 127.0.0.1 -k '' -c fsync={fsync} -c jit=off -c autovacuum=off -N 500 {options}", "-l", "log", "-w", "start")
-        try:
-            Client(port, "postgres").ask("CREATE DATABASE isochrone")
-            yield port
-        finally:
-            run("pg_ctl", "-m", "immediate", "-w", "stop")
+def isochrone(**options):
+    with Cluster(**options) as node:
+        yield node.ports()[0]
 
 
 @contextlib.contextmanager
-def isochrone():
-    with tempfile.TemporaryDirectory() as work, open(work + "/log", "w") as log:
-        ports = free_ports(3)
-        command = [os.environ.get("ISOCHRONE_BIN", "target/release/isochrone"), "start", "--data", work + "/data"]
-        command += [f"--{name}=127.0.0.1:{port}" for name, port in zip(["sql", "cluster", "http"], ports)]
-        node = subprocess.Popen(command, stdout=log, stderr=log)
-        try:
-            while "ready" not in open(log.name).read():
-                if node.poll() is not None:
-                    sys.exit("Isochrone did not start: " + open(log.name).read())
-                time.sleep(0.05)
-            yield ports[0]
-        finally:
-            node.kill()
-            node.wait()
-            sys.stderr.writelines(line for line in open(log.name) if "panicked" in line)
+def cluster(size):
+    with Cluster(size, ["--memory=1GB"]) as nodes:
+        yield nodes.ports()
 
 
 class Client:

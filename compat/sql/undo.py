@@ -21,8 +21,7 @@ import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import cluster
-from servers import Answer, Client, postgres
+from servers import Answer, Client, cluster, postgres
 from undo_cases import DATABASE, RESTORE, SETTINGS, UNDO, Action, Schema
 
 BATCH_CASES = 20

@@ -20,7 +20,7 @@ pub fn crates() -> Vec<PathBuf> {
 /// The files with one of these extensions, at the top and in the source directories.
 pub fn files(extensions: &[&str]) -> Vec<PathBuf> {
     let mut found = entries(root());
-    let mut pending = [".ci", ".config", "bench", "compat", "crates", "docs", "packaging"]
+    let mut pending = [".ci", ".config", "bench", "compat", "crates", "docs", "harness", "packaging"]
         .map(|dir| root().join(dir))
         .to_vec();
     while let Some(path) = pending.pop() {

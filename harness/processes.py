@@ -1,0 +1,111 @@
+"""Processes and directories that do not outlive the script, even if it is killed."""
+
+import contextlib
+import random
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from .checks import CommandFailure, Failure, until
+
+STOP_SECONDS_MAX = 60
+# Below the ports of outgoing connections, so that none of those takes the port of a node that is down.
+PORTS = iter(random.SystemRandom().sample(range(20_000, 32_000), 12_000))
+
+
+def free_port() -> int:
+    for port in PORTS:
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+    raise Failure("no port is free")
+
+
+def run(*command: str | Path, **options: Any) -> str:
+    """The output of a command that must succeed."""
+    done = subprocess.run(command, capture_output=True, text=True, check=False, **options)
+    if done.returncode:
+        raise CommandFailure(f"{' '.join(map(str, command)):.300} has failed:\n{done.stdout}{done.stderr}")
+    return done.stdout.strip()
+
+
+def attempt(*command: str | Path) -> str | None:
+    with contextlib.suppress(CommandFailure):
+        return run(*command)
+    return None
+
+
+def guard(action: str, *arguments: str | Path) -> subprocess.Popen[bytes]:
+    """A shell that runs the action when its input closes, which is at the latest when this script dies."""
+    command = ["sh", "-c", f"read _; {action}", "guard", *arguments]
+    return subprocess.Popen(command, stdin=subprocess.PIPE, cwd="/", start_new_session=True)
+
+
+@contextlib.contextmanager
+def directory(keep: bool = False) -> Iterator[Path]:
+    """A new directory in $TMPDIR. With `keep` it stays after a failure, and so does one that contains it."""
+    path = Path(tempfile.mkdtemp(prefix="isochrone-"))
+    path.chmod(0o711)  # Some servers run as other users.
+    # A server that is being killed may still create files.
+    with guard('rm -rf "$1" 2>/dev/null || { sleep 2; rm -rf "$1"; }', path) as remover:
+        try:
+            yield path
+        except Exception:
+            if keep:
+                (path / ".kept").touch()
+                print(f"The data and logs are in {path}", file=sys.stderr)
+            raise
+        finally:
+            if (path / ".kept").exists() or any(path.glob("*/.kept")):
+                remover.kill()
+
+
+def show(logs: Iterable[Path]) -> None:
+    for log in sorted(logs):
+        lines = log.read_text(errors="replace").splitlines()[-20:]
+        print(f"The end of {log.name}:", *(f"  {line:.400}" for line in lines), sep="\n", file=sys.stderr)
+
+
+class Process(subprocess.Popen[bytes]):
+    """Appends its output to NAME.log, and gets the signal `stop` at the end of its `with` block."""
+
+    def __init__(
+        self, name: str | Path, command: Sequence[str | Path], stop: int = signal.SIGKILL, **options: Any
+    ) -> None:
+        self.log, self.stop = Path(f"{name}.log").resolve(), stop
+        with self.log.open("ab") as log:
+            self.log_start = log.tell()
+            super().__init__(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, **options)
+        self.guard = guard(f"kill -{stop:d} {self.pid} 2>/dev/null")
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        self.send_signal(self.stop)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self.wait(STOP_SECONDS_MAX)
+        self.kill()
+        self.wait()
+        with self.guard:
+            self.guard.kill()
+
+    def output(self) -> str:
+        with self.log.open("rb") as log:
+            log.seek(self.log_start)
+            return log.read().decode(errors="replace")
+
+    def require_running(self) -> None:
+        if (status := self.poll()) is not None:
+            raise Failure(f"{self.log.stem} has exited with status {status}: {self.output()[-2000:]}")
+
+    def await_output(self, text: str) -> None:
+        def has_printed() -> bool:
+            self.require_running()
+            return text in self.output()
+
+        until(f"{self.log.stem} prints '{text}'", has_printed, pause=0.05)
