@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use isochrone_base::{INIT_INDEX, INIT_TERM, LogIndex, Members, NodeId, ShardId, Term};
+use isochrone_base::{Bytes, INIT_INDEX, INIT_TERM, LogIndex, Members, NodeId, ShardId, Term};
 use raft::eraftpb::{Entry, EntryType, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
@@ -24,6 +24,8 @@ pub(crate) const CACHED_ENTRIES_MAX: usize = 1_024;
 pub(crate) const CACHED_BYTES_MAX: usize = 4 << 20;
 /// Bytes of them that stay when all are applied. Every group that is awake may hold this much.
 const CACHED_APPLIED_BYTES_MAX: usize = 128 << 10;
+/// Bytes of entries that are read at once when only their types are needed.
+pub(crate) const PAGE_BYTES_MAX: u64 = 1 << 20;
 /// Snapshots on their way to followers, of all groups: each holds the engine's files of its moment. At the bound a
 /// follower waits; its leader tries again at the next heartbeat.
 pub(crate) const SNAPSHOTS_OUT_MAX: usize = 4;
@@ -412,6 +414,18 @@ impl GroupStorage {
         Some(upto)
     }
 
+    /// The entries without their payloads, read in pages. raft-rs reads without a bound only to look for
+    /// membership changes before an election, and then it reads all that is not applied (ADR 87).
+    fn headers(&self, low: LogIndex, high: LogIndex) -> raft::Result<Vec<Entry>> {
+        let (mut headers, mut next) = (Vec::new(), low);
+        while next < high {
+            let page = self.entries(next, high, PAGE_BYTES_MAX, GetEntriesContext::empty(false))?;
+            next = page.last().ok_or(raft::Error::Store(StorageError::Unavailable))?.index + 1;
+            headers.extend(page.into_iter().map(|entry| Entry { data: Bytes::new(), ..entry }));
+        }
+        Ok(headers)
+    }
+
     fn cached(&self, index: LogIndex) -> Option<&Entry> {
         let first = self.cache.front()?.index;
         self.cache.get(usize::try_from(index.checked_sub(first)?).ok()?)
@@ -439,7 +453,7 @@ impl Storage for GroupStorage {
         if low < self.first {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
-        let bytes_max = max_size.into().unwrap_or(u64::MAX);
+        let Some(bytes_max) = max_size.into() else { return self.headers(low, high) };
         let mut out = Vec::new();
         let mut bytes = 0u64;
         let cache_first = self.cache.front().map_or(self.last + 1, |e| e.index);

@@ -28,6 +28,8 @@ struct MemLogState {
     /// Per shard: first index, the term before it, entries.
     logs: BTreeMap<ShardId, (LogIndex, Term, BTreeMap<LogIndex, LogEntry>)>,
     hard_states: BTreeMap<ShardId, HardState>,
+    /// The most that one read has returned.
+    read_bytes_max: usize,
 }
 
 impl MemLog {
@@ -89,7 +91,7 @@ impl GroupLog for MemLog {
         high: LogIndex,
         max: u64,
     ) -> Result<Vec<LogEntry>, String> {
-        let s = self.0.lock().unwrap();
+        let mut s = self.0.lock().unwrap();
         let mut bytes = 0;
         let mut out = Vec::new();
         for index in low..high {
@@ -100,6 +102,7 @@ impl GroupLog for MemLog {
             }
             out.push(entry.clone());
         }
+        s.read_bytes_max = s.read_bytes_max.max(out.iter().map(|entry| entry.payload.len()).sum());
         Ok(out)
     }
     fn hard_state(&self, shard: ShardId) -> Option<HardState> {

@@ -2,6 +2,7 @@
 
 mod leases;
 mod members;
+mod raft_fixes;
 mod snapshots;
 mod truncated_logs;
 
@@ -183,32 +184,6 @@ fn followers_answer_heartbeats_without_their_disk_and_acknowledge_only_with_it()
     node.sync();
     let said: Vec<_> = node.step().into_values().flatten().map(|(_, m)| m.msg_type).collect();
     assert_eq!(said, [MessageType::MsgAppendResponse]);
-}
-
-/// raft-rs pull request 557: a rejection that was late lets a probing follower's next index fall to its match index or
-/// below. It costs entries sent twice; it must not cost more.
-#[test]
-fn a_late_rejection_of_a_probe_only_sends_entries_again() {
-    let mut t = Trio::new(3);
-    let leader = t.leader();
-    t.propose(leader, 20);
-    t.for_ms(300);
-    let status = t.status(leader);
-    let f = VOTERS.iter().position(|v| *v == status.followers[0].node).unwrap();
-    let matched = status.followers[0].matched;
-    assert_eq!(matched, status.last_index);
-    t.nodes[leader].handle.unreachable(VOTERS[f]);
-    let mut late = from(f as u64 + 1, leader as u64 + 1, MessageType::MsgAppendResponse, status.term);
-    (late.index, late.reject, late.reject_hint, late.log_term) = (matched, true, INIT_INDEX + 3, status.term);
-    t.nodes[leader].inbox.push(Event::Messages(vec![(SHARD, late)]));
-    let said = t.nodes[leader].step();
-    let again =
-        said[&VOTERS[f]].iter().map(|(_, m)| m).find(|m| m.msg_type == MessageType::MsgAppend).unwrap();
-    assert_eq!(again.index, INIT_INDEX + 3, "it does fall: when raft-rs is fixed, this line has to go");
-    t.propose(leader, 5);
-    t.until("it follows", |t| t.nodes[f].applied().len() == 25);
-    assert!((0..3).all(|i| t.nodes[i].machine.installs.lock().unwrap().is_empty()));
-    assert_eq!(t.leads(), Some(leader));
 }
 
 /// A log may refuse one batch and write the next.
