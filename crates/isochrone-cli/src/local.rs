@@ -11,7 +11,8 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
@@ -40,7 +41,7 @@ const LOG_LINES_SHOWN: usize = 15;
 pub struct ReservedPort {
     port: u16,
     // Bound and never listening: others who look for a port find this one taken.
-    _socket: TcpSocket,
+    _socket: OwnedFd,
 }
 
 impl ReservedPort {
@@ -50,7 +51,13 @@ impl ReservedPort {
         socket.set_reuseaddr(false)?;
         socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
         socket.set_reuseaddr(true)?;
-        Ok(ReservedPort { port, _socket: socket })
+        let held = if cfg!(target_os = "linux") {
+            socket.as_fd().try_clone_to_owned()?
+        } else {
+            // On macOS the server could not bind beside it. UDP's port keeps out those who search as we do.
+            UdpSocket::bind((Ipv4Addr::LOCALHOST, port))?.into()
+        };
+        Ok(ReservedPort { port, _socket: held })
     }
 
     /// Its address.

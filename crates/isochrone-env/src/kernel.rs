@@ -31,6 +31,11 @@ pub(crate) fn since_boot_ns() -> u64 {
     u64::try_from(now).expect("it has not run for 500 years")
 }
 
+/// Nanoseconds that the calling thread has been on a processor.
+pub fn thread_cpu_ns() -> u64 {
+    read(libc::CLOCK_THREAD_CPUTIME_ID).expect("every kernel that we run on has this clock") as u64
+}
+
 /// The processor time of one thread, which any thread of the process can read.
 #[derive(Clone, Copy, Debug)]
 pub struct ThreadClock(libc::clockid_t);
@@ -68,6 +73,7 @@ pub(crate) fn space(dir: &std::path::Path) -> Option<(u64, u64)> {
 }
 
 /// The ioctls of [`crate::fscrypt`], each with its argument.
+#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux has them"))]
 pub(crate) enum Fscrypt<'a> {
     /// `fscrypt_add_key_arg`, and the key.
     AddKey(&'a mut [u8; 80 + crate::fscrypt::KEY_BYTES]),
@@ -107,11 +113,19 @@ pub(crate) fn fscrypt(_: &std::fs::File, _: Fscrypt) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
+fn system_constant(name: libc::c_int) -> Option<usize> {
+    // SAFETY: it takes no pointer, and refuses a name that it does not know.
+    unsafe { libc::sysconf(name) }.try_into().ok()
+}
+
 /// Bytes of a page, in which the kernel counts memory.
 pub(crate) fn page_bytes() -> usize {
-    // SAFETY: it reads a constant of the system.
-    let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
-    usize::try_from(bytes).unwrap_or(4_096)
+    system_constant(libc::_SC_PAGESIZE).unwrap_or(4_096)
+}
+
+/// Bytes of the machine's memory.
+pub(crate) fn physical_bytes() -> Option<u64> {
+    (system_constant(libc::_SC_PHYS_PAGES)? as u64).checked_mul(page_bytes() as u64)
 }
 
 fn checked(result: libc::c_int) -> io::Result<()> {
@@ -161,6 +175,11 @@ pub(crate) fn set_tcp_rto_max(socket: BorrowedFd<'_>, ms: libc::c_int) -> io::Re
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_machine_has_at_least_the_memory_that_is_available() {
+        assert!(physical_bytes().unwrap() >= crate::memory::available().unwrap());
+    }
 
     #[test]
     fn the_monotonic_clock_goes_on() {

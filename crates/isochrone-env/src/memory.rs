@@ -20,7 +20,7 @@ pub use crate::allocator::Allocator;
 pub fn available() -> Option<u64> {
     let read = |path: &Path| std::fs::read_to_string(path).ok();
     let machine = read(Path::new("/proc/meminfo")).and_then(|text| total(&text));
-    machine.into_iter().chain(group_limit(&read)).min()
+    machine.or_else(kernel::physical_bytes).into_iter().chain(group_limit(&read)).min()
 }
 
 /// `MemTotal` of /proc/meminfo, in bytes.

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use isochrone_base::memory::Budget;
 
-pub use crate::kernel::ThreadClock;
+pub use crate::kernel::{ThreadClock, thread_cpu_ns};
 use crate::{Clock, ClockReading, Disk, DiskFile, Env, OpenMode, Random, Timer, kernel};
 
 /// The operating system's world. `clock_error_us` is the clock's error bound; 0 for a cluster of one node, whose
@@ -66,6 +66,7 @@ impl DiskFile for OsFile {
         crate::write_zeros_by(self, kernel::page_bytes(), from, to)
     }
     fn sync_data(&self) -> io::Result<()> {
+        // On macOS, where fsync leaves data in the drive's cache, `std` uses F_FULLFSYNC, also for `sync_all`.
         self.0.sync_data()
     }
     fn set_len(&self, len: u64) -> io::Result<()> {

@@ -9,16 +9,20 @@ use std::process::Command;
 
 use crate::kernel;
 
+/// macOS reports no hard limit, but a process can count only on its `OPEN_MAX`.
+const OPEN_FILES_MAX: libc::rlim_t = if cfg!(target_os = "macos") { 10_240 } else { 1 << 16 };
+
 /// The soft limit of open files.
 pub fn open_files_max() -> io::Result<usize> {
     Ok(usize::try_from(kernel::open_files_limit()?.rlim_cur).unwrap_or(usize::MAX))
 }
 
-/// Raises the soft limit of open files to the hard limit, or to 65,536 if that is less. Never lowers it.
+/// Raises the soft limit of open files to the hard limit, or to `OPEN_FILES_MAX` if that is less. Never
+/// lowers it.
 pub fn raise_open_files_max() -> io::Result<()> {
-    let mut limit = kernel::open_files_limit()?;
-    limit.rlim_cur = limit.rlim_max.min(1 << 16).max(limit.rlim_cur);
-    kernel::set_open_files_limit(limit)
+    let limit = kernel::open_files_limit()?;
+    let rlim_cur = limit.rlim_max.min(OPEN_FILES_MAX).max(limit.rlim_cur);
+    kernel::set_open_files_limit(libc::rlimit { rlim_cur, ..limit })
 }
 
 /// The regular files that standard output and standard error were redirected to.

@@ -11,7 +11,7 @@ mod search;
 use std::time::Duration;
 
 use isochrone_base::bank::Bug;
-use isochrone_env::os::ThreadClock;
+use isochrone_env::os::thread_cpu_ns;
 
 pub use scenario::Scenario;
 pub use schedules::{SCHEDULES, Schedule, prove_by, schedule_of};
@@ -22,7 +22,7 @@ pub fn is_known(bug: &Bug) -> bool {
     schedule_of(bug).is_some() || scenario_of(bug).is_some()
 }
 
-/// CPU time of this thread; zero where the system does not tell.
+/// CPU time of this thread.
 pub(crate) fn cpu_time() -> Duration {
-    Duration::from_nanos(ThreadClock::current().and_then(ThreadClock::used_ns).unwrap_or(0))
+    Duration::from_nanos(thread_cpu_ns())
 }
