@@ -54,6 +54,7 @@ fn request(random: &SplitMix64, key: ApiKey, version: i16) -> Bytes {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn requests_are_read_or_refused_within_a_cap_on_memory() {
     if std::env::var_os("ISOCHRONE_CAPPED").is_none() {
         let mut capped = Command::new("sh");

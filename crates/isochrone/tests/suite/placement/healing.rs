@@ -90,6 +90,7 @@ async fn every_file_heals(nodes: &mut Nodes) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn damaged_files_heal() {
     let mut nodes = three().await;
     let data = nodes.data(3);

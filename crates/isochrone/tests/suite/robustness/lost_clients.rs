@@ -81,6 +81,7 @@ fn vanished_clients_lose_their_locks() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux's TCP options")]
 async fn stricter_settings_end_live_connections_too() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path());

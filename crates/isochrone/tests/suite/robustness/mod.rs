@@ -56,6 +56,7 @@ async fn answer(client: &Client, what: &str, sql: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn statements_that_go_too_far() {
     let dir = tempfile::tempdir().unwrap();
     let mut server = Server::start(dir.path());
@@ -146,6 +147,7 @@ fn query_message(sql: &str) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn a_client_that_does_not_read() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path());
@@ -216,6 +218,7 @@ async fn a_long_statement_is_cancelled() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn idle_costs() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path());

@@ -16,6 +16,7 @@ fn start(dir: &Path, soft: u32, hard: u32, more: &[&str]) -> Result<Server, Stri
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn the_soft_limit_is_raised() {
     let dir = tempfile::tempdir().unwrap();
     let refused = start(dir.path(), 100, 100, &[]).err().expect("too few files");
@@ -27,6 +28,7 @@ fn the_soft_limit_is_raised() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn storage_works_while_both_client_ports_are_full() {
     let dir = tempfile::tempdir().unwrap();
     let server = start(dir.path(), 1_024, 1_024, &["--wal-bytes-max", "100000"]).unwrap();

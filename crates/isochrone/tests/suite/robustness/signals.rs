@@ -16,6 +16,7 @@ fn closed_pipe() -> Stdio {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn sighup_reloads_certificates_and_reopens_logs() {
     let dir = tempfile::tempdir().unwrap();
     let [data, log, audit, other] = ["data", "log", "audit", "other"].map(|name| dir.path().join(name));
@@ -48,6 +49,7 @@ async fn sighup_reloads_certificates_and_reopens_logs() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 async fn closed_pipes_end_no_node_and_fail_no_command() {
     let (dir, ports) = (tempfile::tempdir().unwrap(), reserve_ports(3).unwrap());
     let [sql, http, cluster] = [0, 1, 2].map(|n| ports[n].address());
