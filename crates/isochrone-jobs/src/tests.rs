@@ -6,7 +6,7 @@ use isochrone_base::memory::Budget;
 use isochrone_env::SplitMix64;
 use isochrone_env::fake::{MemDisk, TokioClock};
 use isochrone_env::os::TokioTimer;
-use isochrone_kv::fake::FakeStore;
+use isochrone_test_store::TestStore;
 use tokio::sync::{mpsc, oneshot};
 
 use super::*;
@@ -63,7 +63,7 @@ impl Supervisor {
     }
 }
 
-fn gateways() -> ([Arc<FakeStore>; 2], [Arc<Jobs>; 2]) {
+fn gateways() -> ([TestStore; 2], [Arc<Jobs>; 2]) {
     let env = Env {
         disk: Arc::new(MemDisk::new()),
         clock: Arc::new(TokioClock::new(1_700_000_000_000_000)),
@@ -71,9 +71,9 @@ fn gateways() -> ([Arc<FakeStore>; 2], [Arc<Jobs>; 2]) {
         timer: Arc::new(TokioTimer),
         memory: Budget::new(1 << 20, 1 << 20),
     };
-    let mut cluster = FakeStore::cluster(2, env.clock.clone(), env.timer.clone());
-    let stores = [(); 2].map(|()| Arc::new(cluster.remove(0)));
-    (stores.clone(), stores.map(|store| Jobs::new(store, env.clone())))
+    let mut cluster = TestStore::cluster(2);
+    let stores = [(); 2].map(|()| cluster.remove(0));
+    (stores.clone(), stores.map(|store| Jobs::new(store.kv(), env.clone())))
 }
 
 async fn assign(jobs: &Arc<Jobs>) -> Assignment {

@@ -1,6 +1,6 @@
 //! What front ends see of the layers below: transactions over an ordered key space, and a few services.
 //!
-//! Start at [`KvStore`] and [`KvTxn`]. `isochrone-txn` implements them on shards, and [`fake`] in memory.
+//! Start at [`KvStore`] and [`KvTxn`]. `isochrone-txn` implements them on shards.
 //! Temporary files and the external sort are here because both sides of the interface use them.
 //!
 //! This crate knows nothing of how rows are replicated or stored, and nothing of SQL.
@@ -11,7 +11,6 @@ pub mod changes;
 mod columns;
 mod counter;
 mod error;
-pub mod fake;
 pub mod key_map;
 mod lock;
 mod options;

@@ -65,7 +65,7 @@ pub trait KvStore: Send + Sync {
         let _ = since;
         true
     }
-    /// Is there a global log? Not before the upgrade to it is finished, and not in a fake.
+    /// Is there a global log? Not before the upgrade to it is finished.
     fn has_log(&self) -> bool {
         false
     }

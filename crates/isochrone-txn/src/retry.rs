@@ -85,7 +85,6 @@ mod tests {
     use isochrone_env::fake::NoWait;
 
     use super::*;
-    use isochrone_kv::fake::FakeStore;
 
     fn backoff() -> Backoff {
         let (min, max) = (Duration::from_millis(1), Duration::from_millis(100));
@@ -99,27 +98,6 @@ mod tests {
             let full = Duration::from_millis(1 << attempt.min(20)).min(Duration::from_millis(100));
             let pause = b.pause(attempt);
             assert!(pause >= full / 2 && pause <= full, "{attempt}: {pause:?}");
-        }
-    }
-
-    #[tokio::test]
-    async fn repeats_only_what_is_certainly_aborted() {
-        let store = FakeStore::new();
-        for (error, times) in [
-            (Error::Serialization("".into()), 5),
-            (Error::Deadlock, 5),
-            (Error::SnapshotTooOld(String::new()), 5),
-            (Error::Unknown(String::new()), 1),
-            (Error::Unavailable(String::new()), 1),
-        ] {
-            let mut runs = 0;
-            let got: Result<(), Error> = retry(&store, &backoff(), &TxnOptions::default(), 5, |_txn| {
-                runs += 1;
-                let error = error.clone();
-                async move { Err(error) }
-            })
-            .await;
-            assert_eq!((got, runs), (Err(error), times));
         }
     }
 }

@@ -16,7 +16,6 @@ use isochrone_catalog::descriptor::{
 };
 use isochrone_catalog::relation::{CatalogView, Relation, Sequences, SessionFunction};
 use isochrone_env::fake::TokioClock;
-use isochrone_kv::fake::FakeStore;
 use isochrone_kv::{BoxFuture, Isolation, KvStore, KvTxn, TxnOptions};
 use isochrone_pgwire::face::RowSink;
 use isochrone_plan::bind::types::data_type;
@@ -25,6 +24,7 @@ use isochrone_sched::Activity;
 use isochrone_syntax::ast::{self, ConstraintKind, TableElement};
 use isochrone_syntax::name::Name;
 use isochrone_syntax::parser::{parse_dml, parse_statement};
+use isochrone_test_store::TestStore;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type, text};
 
 use crate::{Cursor, ExecContext, run_to_sink};
@@ -139,7 +139,7 @@ pub(crate) struct Db {
 impl Db {
     fn new() -> Db {
         Db {
-            store: Arc::new(FakeStore::new()),
+            store: TestStore::default().kv(),
             catalog: MapCatalog::default(),
             sequences: MapSequences::default(),
             settings: Settings::default(),

@@ -6,7 +6,8 @@ use isochrone_shard::LocalShards;
 use isochrone_shard::api::{BoxFuture, Error, LockMode, Mode, Piece, Prepared, ShardClient};
 use isochrone_types::pushdown::Edit;
 
-pub(super) fn commit(local: &LocalShards, piece: Piece) -> BoxFuture<'_, Result<Prepared, Error>> {
+/// Commits the piece at a shard that this node leads.
+pub fn commit(local: &LocalShards, piece: Piece) -> BoxFuture<'_, Result<Prepared, Error>> {
     if piece.mode != Mode::Edit {
         return local.commit1(piece);
     }

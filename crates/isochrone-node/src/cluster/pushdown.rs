@@ -1,7 +1,7 @@
 //! Runs the programs that queries push down over the rows of this node's shards (ADR 26).
 //!
 //! Those of its own sessions run in their turns. Those of other nodes run beside the runtime that carries leases and commits,
-//! [`RUNNING_MAX`] at once; further ones wait, as many as the network lets calls in.
+//! `RUNNING_MAX` at once; further ones wait, as many as the network lets calls in.
 
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{Bytes, KeyRange};
@@ -14,7 +14,8 @@ use super::Cluster;
 /// See the module.
 pub(super) const RUNNING_MAX: usize = 4;
 
-pub(super) fn compute(
+/// Runs an encoded program over the first rows of a range, on the caller's thread.
+pub fn compute(
     local: &LocalShards,
     who: ReadAs,
     range: &KeyRange,

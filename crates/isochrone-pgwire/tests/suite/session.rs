@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{SinkExt, TryStreamExt, pin_mut};
 use isochrone_env::os::TokioTimer;
-use isochrone_kv::fake::FakeStore;
 use isochrone_pgwire::{Config, Server, os_secrets};
 use isochrone_sql::SqlBackend;
 use isochrone_sql::session::Frontend;
+use isochrone_test_store::TestStore;
 use tokio::net::TcpListener;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
@@ -17,7 +17,7 @@ use crate::fake::{bind, close, execute, framed, parse, query, sync};
 
 async fn start() -> SocketAddr {
     let env = isochrone_env::os::env(0).expect("entropy");
-    let database = Frontend::new(Arc::new(FakeStore::new()), env, "isochrone");
+    let database = Frontend::new(TestStore::default().kv(), env, "isochrone");
     let server = Server::new(Config::default(), SqlBackend(database), Arc::new(TokioTimer), os_secrets())
         .expect("a configuration");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

@@ -45,6 +45,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("sql", "base placement env kv types sched syntax pgwire jobs log catalog plan changes pg-catalog exec \
              ddl backup"),
     ("node", "kv api base placement env clock wal storage consensus net shard txn types"),
+    ("test-store", "base env clock storage kv shard txn node"),
     ("server",
      "node api base env clock net wal storage consensus placement shard kv txn types sql pgwire syntax \
       sched log catalog changes backup etcd kafka"),

@@ -1,13 +1,11 @@
-//! Validation by column (R45). Each byte of a row is a column. What a client can tell is tested on the fake
-//! store too.
+//! Validation by column (R45). Each byte of a row is a column.
 #![allow(clippy::disallowed_methods, reason = "the time of a paused runtime")]
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Bytes, KeyRange, TxnId};
-use isochrone_kv::fake::FakeStore;
-use isochrone_kv::{Columns, Error, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
+use isochrone_kv::{Columns, Error, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_shard::api::{ReadAs, ShardClient};
 use isochrone_txn::Config;
 use tokio::sync::Notify;
@@ -25,17 +23,11 @@ fn differences(old: &[u8], new: &[u8]) -> u64 {
     old.iter().zip(new).enumerate().map(|(at, (a, b))| u64::from(a != b) << at).sum()
 }
 
-enum Store {
-    Fake(FakeStore),
-    Real(Node),
-}
+struct Store(Node);
 
 impl Store {
     fn begin(&self) -> Box<dyn KvTxn> {
-        match self {
-            Store::Fake(store) => store.begin(BLOCK()),
-            Store::Real(node) => node.coordinator.begin(BLOCK()),
-        }
+        self.0.coordinator.begin(BLOCK())
     }
 
     /// Commits one row; an empty value deletes it.
@@ -50,11 +42,10 @@ fn put(txn: &mut Box<dyn KvTxn>, key: &str, value: &str) {
     txn.put(key.into(), Some(Bytes::from(value.to_owned())).filter(|value| !value.is_empty())).unwrap();
 }
 
-/// The fake, and shards among which the rows `h` and `i` lie with the rows `a` and `z`, with one, or alone.
-async fn stores() -> Vec<Store> {
+/// Shards among which the rows `h` and `i` lie with the rows `a` and `z`, with one, or alone.
+async fn stores() -> [Store; 3] {
     let cuts: [&[&[u8]]; 3] = [&[], &[b"m"], &[b"g", b"i", b"m"]];
-    let real = cuts.map(|cuts| Store::Real(node(&World::new(cuts), 1, Config::default())));
-    let stores = Vec::from_iter(real.into_iter().chain([Store::Fake(FakeStore::new())]));
+    let stores = cuts.map(|cuts| Store(node(&World::new(cuts), 1, Config::default())));
     for store in &stores {
         store.write("h", "00").await;
         store.write("i", "00").await;
@@ -176,7 +167,7 @@ async fn a_write_loses_no_update_of_another_column() {
 /// The row `h` has a shard of its own, and so has each of `a` and `z`.
 async fn cluster() -> (Arc<World>, Store, Node) {
     let world = World::new(&[b"g", b"m"]);
-    let store = Store::Real(node(&world, 1, Config::default()));
+    let store = Store(node(&world, 1, Config::default()));
     store.write("h", "00").await;
     (world.clone(), store, node(&world, 2, Config::default()))
 }

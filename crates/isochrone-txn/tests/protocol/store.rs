@@ -1,4 +1,4 @@
-//! The store's own work on the model: counters, bulk writes.
+//! The store's own work on the model: counters, bulk writes, retries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use isochrone_kv::{
     BoxFuture, Error, Gateway, KvStore, LockRow, NodeInfo, ReplicaInfo, ShardInfo, Told, TxnInfo, WalRow,
     counter_value,
 };
+use isochrone_txn::retry::retry;
 use isochrone_txn::{Config, NodeServices, Store};
 
 use crate::net::{Action, Kind, World, node};
@@ -112,4 +113,26 @@ async fn bulk_writes_are_cut_by_shard_and_size() {
     keys.dedup();
     assert_eq!(keys, [vec![b"a".to_vec()], vec![b"b".to_vec()], vec![b"x".to_vec(), b"y".to_vec()]]);
     world.assert_clean();
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeats_only_what_is_certainly_aborted() {
+    let store = Store::new(node(&World::new(&[]), 1, Config::default()).coordinator, Arc::new(NoServices));
+    let backoff = store.coordinator().backoff();
+    for (error, times) in [
+        (Error::Serialization("".into()), 5),
+        (Error::Deadlock, 5),
+        (Error::SnapshotTooOld(String::new()), 5),
+        (Error::Unknown(String::new()), 1),
+        (Error::Unavailable(String::new()), 1),
+    ] {
+        let mut runs = 0;
+        let got: Result<(), Error> = retry(&store, backoff, &Default::default(), 5, |_txn| {
+            runs += 1;
+            let error = error.clone();
+            async move { Err(error) }
+        })
+        .await;
+        assert_eq!((got, runs), (Err(error), times));
+    }
 }

@@ -8,9 +8,8 @@ async fn pause(d: Duration) {
     tokio::time::sleep(d).await;
 }
 
-fn two_gateways() -> (Vec<FakeStore>, Vec<Arc<Frontend>>) {
-    let clock = Arc::new(TokioClock::new(1_700_000_000_000_000));
-    let stores = FakeStore::cluster(2, clock, Arc::new(TokioTimer));
+fn two_gateways() -> (Vec<TestStore>, Vec<Arc<Frontend>>) {
+    let stores = TestStore::cluster(2);
     let gateways = stores.iter().map(|s| database_on(s.clone())).collect();
     (stores, gateways)
 }
@@ -270,7 +269,7 @@ async fn a_lost_gateway_loses_its_locks_and_its_sessions_hear_of_it() {
 /// A gateway that starts again does not know the sessions of its last life.
 #[tokio::test(start_paused = true)]
 async fn a_restart_ends_all_claims() {
-    let store = FakeStore::default();
+    let store = TestStore::default();
     let db = database_on(store.clone());
     let mut c = Client::new(&db).await;
     c.ok("select pg_advisory_lock(1)").await;

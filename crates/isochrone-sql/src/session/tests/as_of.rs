@@ -17,7 +17,7 @@ async fn exact() {
     for clause in [
         then.clone(),
         format!("'{then}'"),
-        format!("with_min_timestamp({then})"), // the fake has everything here, and now
+        format!("with_min_timestamp({then})"), // the leader has everything here, and now
     ] {
         let rows = c.rows(&format!("select a, b from t as of system time {clause} order by a")).await;
         match clause.starts_with("with") {
@@ -157,7 +157,7 @@ async fn the_schema_of_then() {
 /// A store whose node has everything up to a moment.
 #[tokio::test]
 async fn fresh_enough() {
-    let store = FakeStore::default();
+    let store = TestStore::default();
     let db = database_on(store.clone());
     let mut c = Client::new(&db).await;
     c.ok("create table t (a int primary key); insert into t values (1)").await;

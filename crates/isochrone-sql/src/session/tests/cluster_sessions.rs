@@ -10,14 +10,16 @@ use tokio::task::JoinHandle;
 use super::*;
 
 pub struct Cluster {
-    pub stores: Vec<FakeStore>,
+    pub stores: Vec<TestStore>,
     pub gateways: Vec<Arc<Frontend>>,
 }
 
 impl Cluster {
     pub fn new() -> Cluster {
-        let clock = Arc::new(TokioClock::new(1_700_000_000_000_000));
-        let stores = FakeStore::cluster(3, clock, Arc::new(TokioTimer));
+        Cluster::on(TestStore::cluster(3))
+    }
+
+    pub fn on(stores: Vec<TestStore>) -> Cluster {
         Cluster { gateways: stores.iter().map(|store| database_on(store.clone())).collect(), stores }
     }
 
@@ -153,8 +155,7 @@ async fn a_gateway_that_does_not_answer_is_named() {
 
 #[tokio::test(start_paused = true)]
 async fn no_other_gateway_is_asked_during_an_upgrade() {
-    let cluster = Cluster::new();
+    let cluster = Cluster::on(TestStore::upgrading(3));
     let (mut here, _far) = (cluster.client(0).await, cluster.client(1).await);
-    cluster.stores[0].set_upgrading(true);
     assert_eq!(here.rows("select count(*) from pg_stat_activity").await, ["1"]);
 }

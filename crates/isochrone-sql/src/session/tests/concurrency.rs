@@ -124,8 +124,8 @@ async fn concurrent_ddl_is_serialised() {
 async fn statements_can_be_broken_off() {
     let db = database();
     let mut c = Client::new(&db).await;
-    c.ok("set statement_timeout = '30ms'; create table t (a int primary key)").await;
-    let out = c.run("select count(*) from generate_series(1, 3000) a, generate_series(1, 3000) b, generate_series(1, 3000) d").await;
+    c.ok("create table t (a int primary key)").await;
+    let out = c.run("set statement_timeout = '30ms'; select count(*) from generate_series(1, 3000) a, generate_series(1, 3000) b, generate_series(1, 3000) d").await;
     assert!(out.contains("57014"), "{out}");
     c.ok("set statement_timeout = 0").await;
     let handle = c.session.cancel_handle();

@@ -164,17 +164,13 @@ async fn two_memberships_cannot_close_a_circle() {
     assert_caches_are_right(&nodes).await;
 }
 
-fn stores(count: u32) -> Vec<FakeStore> {
-    FakeStore::cluster(count, Arc::new(TokioClock::new(1_700_000_000_000_000)), Arc::new(TokioTimer))
-}
-
 /// OV1 does not rest on the locks.
 #[tokio::test(start_paused = true)]
 async fn a_conflict_is_noticed_although_its_locks_were_lost() {
     for (first, second) in
         [("create table n ()", "create table n ()"), ("create table s.n ()", "drop schema s")]
     {
-        let store = stores(1).remove(0);
+        let store = TestStore::default();
         let db = database_on(store.clone());
         let (mut a, mut b) = (Client::new(&db).await, Client::new(&db).await);
         a.ok(SETUP).await;
@@ -188,17 +184,16 @@ async fn a_conflict_is_noticed_although_its_locks_were_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn at_cluster_version_2_the_catalog_lock_orders_all_changes() {
-    let stores = stores(2);
+    let stores = TestStore::upgrading(2);
     let nodes: Vec<_> = stores.iter().cloned().map(database_on).collect();
     let (mut a, b, mut c) =
         (Client::new(&nodes[0]).await, Client::new(&nodes[1]).await, Client::new(&nodes[1]).await);
     a.ok("create table t (k int)").await;
-    stores[0].set_upgrading(true);
     a.ok("begin; lock t in share mode; alter table t add v int").await;
     c.ok("set lock_timeout = 10").await;
     assert!(c.run("table t").await.contains("55P03"));
     let waiter = Waiting::on(b, "create table u (k int)").await;
-    stores[0].set_upgrading(false);
+    stores[0].finish_upgrade();
     a.ok("create index on t (v); commit").await;
     waiter.ok().await;
     c.ok("select v from t, u").await;
@@ -209,12 +204,13 @@ async fn at_cluster_version_2_the_catalog_lock_orders_all_changes() {
 #[tokio::test(start_paused = true)]
 async fn a_change_that_is_never_published_is_seen_all_the_same() {
     for is_repeated in [false, true] {
-        let (stores, commit_ms) = (stores(2), Arc::new(std::sync::atomic::AtomicU64::new(0)));
-        let slow = database_over(Arc::new(startup::Slow(Arc::new(stores[0].clone()), commit_ms.clone())));
+        let stores = TestStore::cluster(2);
+        let slow = database_on(stores[0].clone());
         let far = database_on(stores[1].clone());
         let (mut a, mut b) = (Client::new(&slow).await, Client::new(&far).await);
-        commit_ms.store(200, std::sync::atomic::Ordering::Relaxed);
-        let (out, ()) = tokio::join!(a.run("create table t (k int primary key)"), async {
+        a.ok("begin; create table t (k int primary key)").await;
+        stores[0].delay_commits(200);
+        let (out, ()) = tokio::join!(a.run("commit"), async {
             tokio::time::sleep(Duration::from_millis(100)).await;
             stores[0].fail_tells(usize::MAX);
         });

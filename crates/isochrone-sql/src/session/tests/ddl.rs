@@ -65,7 +65,7 @@ async fn ddl_is_transactional() {
 
 #[tokio::test]
 async fn the_catalog_survives_its_cache() {
-    let store = FakeStore::default();
+    let store = TestStore::default();
     let db = database_on(store.clone());
     let mut c = Client::new(&db).await;
     c.ok("create table t (id bigserial primary key, v varchar(10) default 'd'); create index i on t (v desc); insert into t (v) values ('a')").await;
@@ -364,9 +364,9 @@ async fn create_table_as_and_shards() {
         ALTER TABLE
         > show shards from table src
         columns: shard|start_key|end_key|leader|replicas|first_index|last_index|bytes
-        2|/src|/src/primary/1000|1|{1}|1|9|38
-        3|/src/primary/1000|/src/primary/2000|1|{1}|1|9|0
-        4|/src/primary/2000|/max|1|{1}|1|9|52
+        2|/src|/src/primary/1000|1|{1}|1|16|74
+        3|/src/primary/1000|/src/primary/2000|1|{1}|1|12|0
+        4|/src/primary/2000|/max|1|{1}|1|11|88
         SHOW SHARDS
         ",
     )

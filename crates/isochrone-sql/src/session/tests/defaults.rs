@@ -62,12 +62,11 @@ async fn the_level_of_the_cluster_is_the_weakest_default() {
 
 #[tokio::test]
 async fn the_flag_replaces_a_flag_but_not_what_sql_has_set() {
-    let store = FakeStore::default();
+    let store = TestStore::upgrading(1).remove(0);
     let db = database_on(store.clone());
     let offer = async |level| db.offer_default_isolation(level).await.map(Option::unwrap);
-    store.set_upgrading(true);
     assert_eq!(offer("read committed").await.unwrap_err().sqlstate.code(), "55000");
-    store.set_upgrading(false);
+    store.finish_upgrade();
     assert_eq!(offer("read committed").await.unwrap(), "read committed");
     assert_eq!(offer("repeatable read").await.unwrap(), "repeatable read");
     Client::new(&db).await.ok("set cluster setting default_transaction_isolation = 'serializable'").await;

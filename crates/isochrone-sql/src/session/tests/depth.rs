@@ -222,8 +222,7 @@ const LIMITS: [&str; 3] = ["54000", "54001", "54011"];
 
 async fn try_shapes(shapes: &[Shape]) {
     // A budget would refuse the longest texts before they reach the parser.
-    let db =
-        super::database_with(std::sync::Arc::new(super::FakeStore::default()), super::Budget::unlimited());
+    let db = super::database_with(super::TestStore::default().kv(), super::Budget::unlimited());
     let mut client = Client::new(&db).await;
     client.ok("create table j (id int primary key); create table many (a int)").await;
     for shape in shapes {

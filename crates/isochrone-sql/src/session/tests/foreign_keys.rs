@@ -5,11 +5,11 @@ use super::*;
 const ADD: &str = "insert into c values (1, 1)";
 const DELETE: &str = "delete from p where id = 1";
 
-async fn everywhere(action: &str, test: impl AsyncFn(&FakeStore, &mut Client, &mut Client)) {
+async fn everywhere(action: &str, test: impl AsyncFn(&TestStore, &mut Client, &mut Client)) {
     for level in ["read committed", "repeatable read", "serializable"] {
         for (key, index) in [("id", ""), ("id", "unique"), ("u", ""), ("u", "unique")] {
             println!("{level}, {key}, {index}, {action}");
-            let store = FakeStore::default();
+            let store = TestStore::default();
             let db = database_on(store.clone());
             let (mut a, mut b) = (Client::new(&db).await, Client::new(&db).await);
             a.ok("create table p (id int primary key, u int unique, v int); insert into p values (1, 1, 0), (2, 2, 0)").await;
@@ -52,9 +52,9 @@ async fn with_locks_the_second_waits() {
     for (first, second) in [(ADD, DELETE), (DELETE, ADD)] {
         everywhere("", async |_, a, b| {
             let code = match b.rows("show transaction_isolation").await[0].as_str() {
-                "read committed" => "23503",
-                "repeatable read" if first == ADD => "23503",
-                _ => "40001",
+                "repeatable read" if first == DELETE => "40001",
+                // SERIALIZABLE moves its snapshot past the commit, since nothing that it has read has changed.
+                _ => "23503",
             };
             // The first statement of a block would be run again.
             b.ok("select from p where id = 2").await;

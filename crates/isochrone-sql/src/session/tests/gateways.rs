@@ -1,26 +1,24 @@
 //! Several gateways on one store: what one changes, the others see, and nobody commits on what has changed. Time is the
 //! runtime's, and stands still while anybody has something to do.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use isochrone_base::Bytes;
 use isochrone_catalog::database::LEASE_WAIT_MAX;
 use isochrone_catalog::gateways::{FREEZE_FOR, TELL_WAIT_MAX};
-use isochrone_kv::fake::LEASE;
+use isochrone_test_store::LEASE;
 
 use super::*;
 
 struct Cluster {
-    stores: Vec<FakeStore>,
+    stores: Vec<TestStore>,
     gateways: Vec<Arc<Frontend>>,
 }
 
 impl Cluster {
     /// `n` nodes, of which the first `running` have a gateway.
     fn with(n: u32, running: usize) -> Cluster {
-        let clock = Arc::new(TokioClock::new(1_700_000_000_000_000));
-        let stores = FakeStore::cluster(n, clock, Arc::new(TokioTimer));
+        let stores = TestStore::cluster(n);
         let gateways = stores.iter().take(running).map(|s| database_on(s.clone())).collect();
         Cluster { stores, gateways }
     }
@@ -350,49 +348,42 @@ async fn statements_and_readers_of_the_log_wait_while_time_may_be_behind() {
 /// COMMIT was sent in good time and arrives late: what was promised of its timestamp holds without looking again.
 #[tokio::test(start_paused = true)]
 async fn a_late_commit_stays_below_its_lease_and_its_freezes() {
-    let mut cluster = Cluster::new();
-    let slow = |store: &FakeStore| {
-        let store: Arc<dyn KvStore> = Arc::new(store.clone());
-        let commit_ms = Arc::new(AtomicU64::new(0));
-        (database_over(Arc::new(startup::Slow(store, commit_ms.clone()))), commit_ms)
-    };
+    let cluster = Cluster::new();
     let (mut a, mut b) = cluster.two().await;
     a.ok("create table t (id int primary key, n int)").await;
     // One that is cut off while it commits, and waited out.
-    let (db, commit_ms) = slow(&cluster.stores[1]);
-    cluster.gateways[1] = db;
     let mut late = cluster.client(1).await;
-    commit_ms.store(30_000, Ordering::Relaxed);
+    cluster.stores[1].delay_commits(30_000);
     b.ok("select * from t").await;
     let insert = tokio::spawn(async move { late.run("begin; insert into t values (1, 1); commit").await });
     pause(Duration::from_secs(1)).await;
     cluster.stores[1].set_reachable(false);
     a.ok("alter table t add column m int default 3").await;
+    // This read pushes the commit above the lease.
+    a.ok("select * from t").await;
     assert!(!insert.is_finished());
     let out = insert.await.unwrap();
-    assert!(out.contains("40001") && out.contains("commit timestamp"), "{out}");
+    assert!(out.contains("40001") && out.contains("above the highest timestamp allowed"), "{out}");
     cluster.stores[1].set_reachable(true);
     assert_eq!(a.rows("select count(*) from t").await, ["0"]);
     // A change whose freezes end meanwhile, because it cannot prolong them.
-    cluster.gateways[1] = database_on(cluster.stores[1].clone());
+    cluster.stores[1].delay_commits(0);
     let mut b = cluster.client(1).await;
-    let (db, commit_ms) = slow(&cluster.stores[0]);
-    cluster.gateways[0] = db;
     let mut late = cluster.client(0).await;
-    commit_ms.store(30_000, Ordering::Relaxed);
+    cluster.stores[0].delay_commits(30_000);
     let alter = tokio::spawn(async move { late.run("begin; alter table t add column k int; commit").await });
     pause(Duration::from_secs(1)).await;
     cluster.stores[0].fail_tells(usize::MAX);
     b.ok("insert into t values (2, 2, 2)").await;
     assert!(!alter.is_finished());
     let out = alter.await.unwrap();
-    assert!(out.contains("40001") && out.contains("commit timestamp"), "{out}");
+    assert!(out.contains("40001") && out.contains("above the highest timestamp allowed"), "{out}");
     assert_eq!(b.rows("select * from t").await, ["2|2|2"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_gateway_frees_itself_when_the_other_goes_silent() {
-    let mut cluster = Cluster::new();
+    let cluster = Cluster::new();
     let (mut a, mut b) = cluster.two().await;
     a.ok("create table t (id int primary key, n int)").await;
     b.ok("insert into t values (1, 1)").await;
@@ -410,12 +401,8 @@ async fn a_gateway_frees_itself_when_the_other_goes_silent() {
     assert_eq!(b.rows("select * from t order by id").await, ["1|1", "2|2"]);
     // The same, but the change is committed before nobody can be told: everybody else reads it after the end.
     cluster.stores[0].fail_tells(0);
-    let commit_ms = Arc::new(AtomicU64::new(0));
-    cluster.gateways[0] =
-        database_over(Arc::new(startup::Slow(Arc::new(cluster.stores[0].clone()), commit_ms.clone())));
-    let mut a = cluster.client(0).await;
     a.ok("begin; alter table t add column m int default 3; create index tn on t (n)").await;
-    commit_ms.store(200, Ordering::Relaxed);
+    cluster.stores[0].delay_commits(200);
     let (out, ()) = tokio::join!(a.run("commit"), async {
         pause(Duration::from_millis(100)).await;
         cluster.stores[0].fail_tells(usize::MAX);
@@ -582,8 +569,8 @@ async fn the_cluster_is_shown_and_leaders_are_moved() {
         "
         > select * from isochrone.replicas where shard = 2 order by node
         columns: shard|node|role|applied|lag|last_index
-        2|1|leader|2|0|2
-        2|2|follower|2|0|2
+        2|1|leader|11|0|11
+        2|2|follower|11|0|11
         SELECT 2
         > alter shard 2 transfer leader to 2
         ALTER SHARD
@@ -613,6 +600,7 @@ async fn the_cluster_is_shown_and_leaders_are_moved() {
     )
     .await;
     a.ok("begin; create table t (id int)").await;
+    b.ok("begin; create table u (id int)").await;
     let seen = b.rows("select state from isochrone.transactions").await;
     assert!(seen.len() >= 2, "{seen:?}");
     a.ok("rollback; create table shard (id int primary key); alter table shard add column split int").await;

@@ -9,9 +9,9 @@ const FAULTS: &str = "select count(*) from isochrone.index_faults";
 
 /// With little memory, and so many bytes for temporary files.
 async fn client(disk_bytes: u64) -> Client {
-    let store =
-        FakeStore::with_temp_space(TempSpace::new(Arc::new(MemDisk::new()), "/tmp".into(), disk_bytes));
-    Client::new(&database_with(Arc::new(store), Budget::new(64 << 20, 4 << 20))).await
+    let temp = Some(TempSpace::new(Arc::new(MemDisk::new()), "/tmp".into(), disk_bytes));
+    let store = TestStore::with(Options { temp, ..Options::default() });
+    Client::new(&database_with(store.kv(), Budget::new(64 << 20, 4 << 20))).await
 }
 
 #[tokio::test]

@@ -5,10 +5,7 @@ use std::time::Duration;
 use super::*;
 
 async fn two() -> (Client, Client) {
-    // One node of a cluster: it knows the time.
-    let clock = Arc::new(TokioClock::new(1_700_000_000_000_000));
-    let store = FakeStore::cluster(1, clock, Arc::new(TokioTimer)).remove(0);
-    let db = database_on(store);
+    let db = database();
     let (mut a, b) = (Client::new(&db).await, Client::new(&db).await);
     a.ok("create table t (id int primary key, u int unique, n int); insert into t select g, g, 0 from generate_series(1, 5) g").await;
     a.ok("create table q (id int primary key, k int, state text); create index qk on q (k); insert into q select g, g % 3, 'new' from generate_series(1, 9) g").await;
@@ -294,7 +291,7 @@ async fn locks_can_be_seen() {
     let (mut a, mut b) = two().await;
     a.ok("begin; select 1 from t where id = 1 for no key update").await;
     let seen = "select shard, node, \"table\", key, gateway, mode, granted, waiting_since is null from isochrone.locks";
-    assert_eq!(b.rows(seen).await, ["1|1|t|/t/primary/1|1|FOR NO KEY UPDATE|t|t"]);
+    assert_eq!(b.rows(seen).await, ["2|1|t|/t/primary/1|1|FOR NO KEY UPDATE|t|t"]);
     assert_eq!(
         b.rows("select l.mode, c.relname from pg_locks l join pg_class c on c.oid = l.relation and l.locktype = 'tuple'").await,
         ["FOR NO KEY UPDATE|t"]

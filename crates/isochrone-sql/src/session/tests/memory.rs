@@ -6,7 +6,7 @@ const SHARE: usize = 24 << 20;
 
 fn small() -> (Arc<Frontend>, Arc<Budget>) {
     let memory = Budget::new(2 * SHARE, SHARE);
-    (database_with(Arc::new(FakeStore::default()), memory.clone()), memory)
+    (database_with(TestStore::default().kv(), memory.clone()), memory)
 }
 
 /// Each keeps some hundred thousand rows, or some large ones.

@@ -55,8 +55,7 @@ async fn one_of_two_gets_a_deferrable_key() {
 
 #[tokio::test]
 async fn new_forms_wait_for_the_end_of_an_upgrade() {
-    let store = FakeStore::default();
-    store.set_upgrading(true);
+    let store = TestStore::upgrading(1).remove(0);
     let mut c = Client::new(&database_on(store.clone())).await;
     c.ok("create table t (k serial primary key, a int[], u int unique); alter table t owner to root; alter sequence t_k_seq restart 5; create table l (like t including all)").await;
     let forms = [
@@ -82,7 +81,7 @@ async fn new_forms_wait_for_the_end_of_an_upgrade() {
         let out = c.run(sql).await;
         assert!(out.contains("ERROR") && out.contains("upgrade"), "{sql}\n{out}");
     }
-    store.set_upgrading(false);
+    store.finish_upgrade();
     for sql in forms {
         c.ok(sql).await;
     }

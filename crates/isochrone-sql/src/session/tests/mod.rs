@@ -1,4 +1,4 @@
-//! Whole sessions on a store in memory: SQL text in, text out.
+//! Whole sessions on real shards in memory: SQL text in, text out.
 //!
 //! [`Client::run`] prints what a client would see: `columns: a|b`, a line per row, the tag, notices, or
 //! `ERROR code message`, then the transaction's status when it is not idle.
@@ -65,9 +65,9 @@ use isochrone_base::memory::Budget;
 use isochrone_env::fake::{MemDisk, TokioClock};
 use isochrone_env::os::TokioTimer;
 use isochrone_env::{Env, SplitMix64};
-use isochrone_kv::fake::FakeStore;
 use isochrone_kv::{BoxFuture, KvStore};
 use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, ScriptSink};
+use isochrone_test_store::{Options, TestStore};
 use isochrone_types::{Datum, Error, Settings as Eval, Type, text};
 
 use super::*;
@@ -130,11 +130,11 @@ impl ScriptSink for Printer {
 }
 
 pub fn database() -> Arc<Frontend> {
-    database_on(FakeStore::default())
+    database_on(TestStore::default())
 }
 
-pub fn database_on(store: FakeStore) -> Arc<Frontend> {
-    database_over(Arc::new(store))
+pub fn database_on(store: TestStore) -> Arc<Frontend> {
+    database_over(store.kv())
 }
 
 pub fn database_over(store: Arc<dyn KvStore>) -> Arc<Frontend> {

@@ -9,9 +9,7 @@ use isochrone_pgwire::face::Notification;
 use super::*;
 
 async fn two() -> (Client, Client) {
-    let clock = Arc::new(TokioClock::new(1_700_000_000_000_000));
-    let gateways: Vec<_> =
-        FakeStore::cluster(2, clock, Arc::new(TokioTimer)).into_iter().map(database_on).collect();
+    let gateways: Vec<_> = TestStore::cluster(2).into_iter().map(database_on).collect();
     (Client::new(&gateways[0]).await, Client::new(&gateways[1]).await)
 }
 
@@ -61,7 +59,7 @@ async fn a_slow_commit_of_a_sender_that_tells_nobody_arrives() {
 
 #[tokio::test(start_paused = true)]
 async fn a_listener_that_takes_nothing_is_ended_and_stops_nobody() {
-    let db = database_with(Arc::new(FakeStore::default()), Budget::new(64 << 20, 256 << 10));
+    let db = database_with(TestStore::default().kv(), Budget::new(64 << 20, 256 << 10));
     let (mut a, mut b) = (Client::new(&db).await, Client::new(&db).await);
     b.ok("listen c").await;
     for _ in 0..40 {

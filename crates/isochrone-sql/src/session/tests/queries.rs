@@ -335,11 +335,9 @@ async fn what_postgresql_has_and_we_lack_is_not_a_mistake_of_the_client() {
 }
 
 async fn numbers(statement_bytes: usize) -> Client {
-    let mut c = Client::new(&database_with(
-        Arc::new(FakeStore::default()),
-        Budget::new(1 << 30, statement_bytes as _),
-    ))
-    .await;
+    let mut c =
+        Client::new(&database_with(TestStore::default().kv(), Budget::new(1 << 30, statement_bytes as _)))
+            .await;
     c.ok("CREATE TABLE n (i int, g int)").await;
     for from in (0..4000).step_by(200) {
         c.ok(&format!("INSERT INTO n SELECT {from} + i, i % 10 FROM generate_series(1, 200) i")).await;
@@ -400,14 +398,14 @@ async fn views() {
 
 #[tokio::test]
 async fn a_view_and_its_shown_definition_keep_their_meaning() {
-    let store: Arc<dyn KvStore> = Arc::new(FakeStore::default());
-    let mut c = Client::new(&database_over(store.clone())).await;
+    let store = TestStore::default();
+    let mut c = Client::new(&database_on(store.clone())).await;
     c.ok("CREATE TABLE t (a int, b int); INSERT INTO t VALUES (1, 2)").await;
     c.ok("CREATE VIEW v (x) AS SELECT t.a, u.b FROM t, public.t u UNION ALL TABLE t").await;
     for change in ["RENAME a TO z", "ADD a int", "RENAME TO s"] {
         c.ok(&format!("ALTER TABLE t {change}")).await;
         // It reads the catalog from the store.
-        let mut other = Client::new(&database_over(store.clone())).await;
+        let mut other = Client::new(&database_on(store.clone())).await;
         other.ok("SET search_path = ''").await;
         let shown = other.rows("SELECT pg_get_viewdef('public.v'::regclass)").await.concat();
         for sql in ["TABLE public.v", &shown] {

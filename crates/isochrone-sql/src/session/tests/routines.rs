@@ -94,13 +94,13 @@ async fn what_has_committed_is_not_retried() {
 
 #[tokio::test]
 async fn copy_is_one_statement_to_stored_triggers() {
-    let store: Arc<dyn KvStore> = Arc::new(FakeStore::default());
-    let mut c = Client::new(&database_over(store.clone())).await;
+    let store = TestStore::default();
+    let mut c = Client::new(&database_on(store.clone())).await;
     c.ok(COUNTED).await;
     c.ok("CREATE TRIGGER b BEFORE INSERT ON t EXECUTE FUNCTION add()").await;
     c.ok("CREATE TRIGGER c BEFORE INSERT ON t FOR EACH ROW WHEN (NEW.a < 0) EXECUTE FUNCTION add()").await;
     // It reads the catalog from the store.
-    let mut c = Client::new(&database_over(store)).await;
+    let mut c = Client::new(&database_on(store)).await;
     assert_eq!(c.copy("COPY t FROM STDIN", b"1\n-1\n0\n", 2).await, "COPY 2");
     let mut notices = c.session.take_notices();
     assert_eq!(c.copy("COPY t FROM STDIN", b"", 2).await, "COPY 0");
@@ -124,8 +124,7 @@ async fn endless_work_is_cancelled_past_any_handler() {
 
 #[tokio::test]
 async fn what_a_routine_keeps_is_charged() {
-    let mut c =
-        Client::new(&database_with(Arc::new(FakeStore::default()), Budget::new(1 << 30, 1 << 20))).await;
+    let mut c = Client::new(&database_with(TestStore::default().kv(), Budget::new(1 << 30, 1 << 20))).await;
     let large = "repeat('x', 10000 + length(s))";
     for (step, want) in [
         ("RETURN NEXT @", "53200"),

@@ -8,15 +8,17 @@ use isochrone_catalog::sequences::{HANDOVER_AFTER, LEASE, owner_key};
 use super::*;
 
 struct Cluster {
-    stores: Vec<FakeStore>,
+    stores: Vec<TestStore>,
     gateways: Vec<Arc<Frontend>>,
     clients: Vec<Client>,
 }
 
 impl Cluster {
     async fn with(schema: &str) -> Cluster {
-        let clock = Arc::new(TokioClock::new(1_700_000_000_000_000));
-        let stores = FakeStore::cluster(3, clock, Arc::new(TokioTimer));
+        Cluster::on(TestStore::cluster(3), schema).await
+    }
+
+    async fn on(stores: Vec<TestStore>, schema: &str) -> Cluster {
         let gateways: Vec<_> = stores.iter().map(|store| database_on(store.clone())).collect();
         let mut clients = Vec::new();
         for gateway in &gateways {
@@ -40,8 +42,9 @@ impl Cluster {
     }
 
     /// The stored owners of all sequences, as positions among the gateways.
-    fn owners(&self) -> Vec<u8> {
-        self.stores[0].rows(&KeyRange::prefix(&owner_key(0)[..2])).iter().map(|(_, row)| row[0] - 1).collect()
+    async fn owners(&self) -> Vec<u8> {
+        let rows = self.stores[0].rows(KeyRange::prefix(&owner_key(0)[..2])).await;
+        rows.iter().map(|(_, row)| row[0] - 1).collect()
     }
 }
 
@@ -91,12 +94,12 @@ async fn statements_draw_only_what_they_use() {
 async fn the_only_user_becomes_the_owner() {
     let mut c = Cluster::with("create sequence s").await;
     let mut values = c.draw(&[0]).await;
-    assert_eq!(c.owners(), [0]);
+    assert_eq!(c.owners().await, [0]);
     values.extend(c.draw(&[2; HANDOVER_AFTER as usize + 2]).await);
-    assert_eq!(c.owners(), [2]);
+    assert_eq!(c.owners().await, [2]);
     values.extend(c.draw(&[1, 0]).await);
     c.gateways[2].sequences().resign().await;
-    assert!(c.owners().is_empty());
+    assert!(c.owners().await.is_empty());
     values.extend(c.draw(&[1, 0]).await);
     assert_eq!(values, Vec::from_iter(1..=i64::from(HANDOVER_AFTER) + 7));
 }
@@ -107,12 +110,12 @@ async fn a_deposed_owner_drops_its_block() {
     let mut values = c.draw(&[0, 1]).await;
     c.stores[0].set_reachable(false);
     values.extend(c.draw(&[1, 2]).await);
-    assert_eq!(c.owners(), [1]);
+    assert_eq!(c.owners().await, [1]);
     c.stores[0].set_reachable(true);
     values.extend(c.draw(&[0, 1]).await);
     c.stores[1].set_reachable(false);
     values.extend(c.draw(&[0, 2]).await);
-    assert_eq!(c.owners(), [0]);
+    assert_eq!(c.owners().await, [0]);
     assert!(values.is_sorted_by(|a, b| a < b), "{values:?}");
 }
 
@@ -143,14 +146,14 @@ async fn sessions_that_share_rounds_keep_the_order() {
 
 #[tokio::test(start_paused = true)]
 async fn caches_row_ids_and_older_clusters_have_no_owner() {
-    let mut c =
-        Cluster::with("create sequence s cache 50; create sequence old; create table keyless (n int)").await;
+    let mut c = Cluster::on(TestStore::upgrading(3), "create sequence old").await;
+    let before = [c.value(0, "select nextval('old')").await, c.value(1, "select nextval('old')").await];
+    assert_eq!((before, c.owners().await), ([1, 33], vec![]));
+    c.stores[0].finish_upgrade();
+    c.clients[0].ok("create sequence s cache 50; create table keyless (n int)").await;
     assert_eq!(c.draw(&[0, 1, 0]).await, [1, 51, 2]);
     c.clients[1].ok("insert into keyless values (1)").await;
-    c.stores[0].set_upgrading(true);
-    let before = [c.value(0, "select nextval('old')").await, c.value(1, "select nextval('old')").await];
-    assert_eq!((before, c.owners()), ([1, 33], vec![]));
-    c.stores[0].set_upgrading(false);
+    assert!(c.owners().await.is_empty());
     assert_eq!(
         [c.value(0, "select nextval('old')").await, c.value(1, "select nextval('old')").await],
         [65, 66]

@@ -20,8 +20,7 @@ fn essentials(out: &str) -> impl Iterator<Item = String> {
 }
 
 async fn as_recorded(file: &str, level: &str) {
-    let clock = Arc::new(TokioClock::new(1_700_000_000_000_000));
-    let db = database_on(FakeStore::cluster(1, clock, Arc::new(TokioTimer)).remove(0));
+    let db = database();
     let (mut idle, mut busy) = (BTreeMap::new(), BTreeMap::new());
     for name in ["a", "b"] {
         let mut client = Client::new(&db).await;

@@ -48,8 +48,8 @@ const UNORDERED: &[&str] = &[
 async fn spilling(disk_bytes: u64) -> (Client, Arc<Budget>, Arc<TempSpace>) {
     let (memory, temp) =
         (Budget::new(4 * SHARE, SHARE), TempSpace::new(Arc::new(MemDisk::new()), "/tmp".into(), disk_bytes));
-    let mut c =
-        Client::new(&database_with(Arc::new(FakeStore::with_temp_space(temp.clone())), memory.clone())).await;
+    let store = TestStore::with(Options { temp: Some(temp.clone()), ..Options::default() });
+    let mut c = Client::new(&database_with(store.kv(), memory.clone())).await;
     c.ok(TABLES).await;
     (c, memory, temp)
 }

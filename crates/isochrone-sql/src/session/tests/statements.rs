@@ -1,6 +1,5 @@
 //! Statements that are broken off, whatever they are doing. Time is the runtime's, and stands still while anybody works.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::*;
@@ -81,8 +80,8 @@ async fn copy_is_one_statement_from_its_first_byte_to_its_last() {
 
 #[tokio::test(start_paused = true)]
 async fn a_commit_under_way_is_never_called_cancelled() {
-    let commit_ms = Arc::new(AtomicU64::new(0));
-    let db = database_over(Arc::new(startup::Slow(Arc::new(FakeStore::new()), commit_ms.clone())));
+    let store = TestStore::default().slowed();
+    let db = database_on(store.clone());
     let mut c = Client::new(&db).await;
     c.ok("create table t (id int primary key)").await;
     for (id, ms, sql) in [
@@ -91,7 +90,7 @@ async fn a_commit_under_way_is_never_called_cancelled() {
         // Its outcome comes soon enough.
         (3, 1_100, "insert into t values (3)"),
     ] {
-        commit_ms.store(ms, Ordering::Relaxed);
+        store.delay_commits(ms);
         let out = within_a_second(&db, &mut c, sql).await;
         match ms {
             5_000 => {
@@ -99,7 +98,7 @@ async fn a_commit_under_way_is_never_called_cancelled() {
             }
             _ => assert!(out.contains("INSERT 0 1") && !out.contains("ERROR"), "{out}"),
         }
-        commit_ms.store(0, Ordering::Relaxed);
+        store.delay_commits(0);
         tokio::time::sleep(Duration::from_secs(10)).await;
         assert_eq!(c.rows(&format!("select id from t where id = {id}")).await, [id.to_string()]);
     }
@@ -118,8 +117,7 @@ fn cancel_after(c: &Client, turns: usize) -> tokio::task::JoinHandle<()> {
 
 #[tokio::test(start_paused = true)]
 async fn an_index_that_is_cancelled_anywhere_leaves_nothing() {
-    let commit_ms = Arc::new(AtomicU64::new(0));
-    let db = database_over(Arc::new(startup::Slow(Arc::new(FakeStore::new()), commit_ms)));
+    let db = database_on(TestStore::default().slowed());
     let mut c = Client::new(&db).await;
     c.ok("create table t (id int primary key, n int)").await;
     c.ok("insert into t select i, i % 7 from generate_series(1, 16000) i").await;
@@ -148,10 +146,9 @@ async fn an_index_that_is_cancelled_anywhere_leaves_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn an_index_whose_builder_has_died_is_removed_by_anybody() {
-    let clock = Arc::new(TokioClock::new(1_700_000_000_000_000));
-    let stores = FakeStore::cluster(2, clock, Arc::new(TokioTimer));
-    let slow = Arc::new(startup::Slow(Arc::new(stores[0].clone()), Arc::default()));
-    let (first, second) = (database_over(slow), database_on(stores[1].clone()));
+    let stores = TestStore::cluster(2);
+    let slow = stores[0].clone().slowed();
+    let (first, second) = (database_on(slow), database_on(stores[1].clone()));
     let (mut a, mut b) = (Client::new(&first).await, Client::new(&second).await);
     a.ok("create table t (id int primary key, n int)").await;
     a.ok("insert into t select i, i from generate_series(1, 5000) i").await;

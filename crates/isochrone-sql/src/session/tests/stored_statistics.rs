@@ -13,7 +13,7 @@ const DISTINCT: &str = "SELECT n_distinct FROM pg_stats WHERE tablename = 't' AN
 /// More turns of the runtime than the background work of these tests needs.
 const TURNS: usize = 5_000;
 
-async fn gateway(store: &FakeStore) -> Client {
+async fn gateway(store: &TestStore) -> Client {
     Client::new(&database_on(store.clone())).await
 }
 
@@ -22,8 +22,8 @@ async fn create(c: &mut Client, rows: usize) {
     c.ok(&format!("INSERT INTO t SELECT i, i % 5, 0 FROM generate_series(1, {rows}) i")).await;
 }
 
-async fn started(rows: usize) -> (FakeStore, Client) {
-    let store = FakeStore::default();
+async fn started(rows: usize) -> (TestStore, Client) {
+    let store = TestStore::default();
     let mut c = gateway(&store).await;
     create(&mut c, rows).await;
     (store, c)
@@ -38,11 +38,11 @@ fn known(c: &Client) -> (Arc<TableStatistics>, u64) {
 }
 
 /// The stored record, once background work has ended.
-async fn record(store: &FakeStore, table: &TableDescriptor) -> Option<Value> {
+async fn record(store: &TestStore, table: &TableDescriptor) -> Option<Value> {
     for _ in 0..TURNS {
         tokio::task::yield_now().await;
     }
-    store.rows(&KeyRange::prefix(&stored::key(table.table_id))).pop().map(|(_, value)| value)
+    store.rows(KeyRange::prefix(&stored::key(table.table_id))).await.pop().map(|(_, value)| value)
 }
 
 #[tokio::test(start_paused = true)]
@@ -64,8 +64,7 @@ async fn a_restarted_node_loads_instead_of_sampling() {
 
 #[tokio::test(start_paused = true)]
 async fn other_nodes_follow_analyze_at_once() {
-    let stores =
-        FakeStore::cluster(2, Arc::new(TokioClock::new(1_700_000_000_000_000)), Arc::new(TokioTimer));
+    let stores = TestStore::cluster(2);
     let (mut a, mut b) = (gateway(&stores[0]).await, gateway(&stores[1]).await);
     create(&mut a, 200).await;
     a.ok("ANALYZE t").await;
@@ -100,7 +99,9 @@ async fn small_samples_and_older_clusters_store_nothing() {
     let (store, mut c) = started(200).await;
     c.ok(JOIN).await;
     assert_eq!(record(&store, &table(&c)).await, None);
-    store.set_upgrading(true);
+    let store = TestStore::upgrading(1).remove(0);
+    let mut c = gateway(&store).await;
+    create(&mut c, 200).await;
     c.ok("ANALYZE t").await;
     assert_eq!(record(&store, &table(&c)).await, None);
     assert!(known(&c).0.analyzed);
@@ -115,6 +116,7 @@ async fn the_record_goes_with_the_rows() {
         assert!(record(&store, &table).await.is_some());
         c.ok(removal).await;
         assert!(c.rows(DISTINCT).await.is_empty());
+        isochrone_gateway::dropped::purge(c.session.database(), None).await.unwrap();
         assert_eq!(record(&store, &table).await, None);
     }
 }

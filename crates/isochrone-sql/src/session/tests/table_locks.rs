@@ -20,8 +20,7 @@ const MODES: [&str; 8] = [
 
 /// Three gateways, and a client of each.
 pub(super) async fn cluster(setup: &str) -> (Vec<Arc<Frontend>>, [Client; 3]) {
-    let clock = Arc::new(TokioClock::new(1_700_000_000_000_000));
-    let stores = FakeStore::cluster(3, clock, Arc::new(TokioTimer));
+    let stores = TestStore::cluster(3);
     let nodes: Vec<_> = stores.into_iter().map(database_on).collect();
     let mut clients =
         [Client::new(&nodes[0]).await, Client::new(&nodes[1]).await, Client::new(&nodes[2]).await];

@@ -228,7 +228,7 @@ async fn an_advisory_waiter_that_is_gone_holds_up_nobody() {
             Duration::from_millis(1)
         } else {
             cluster.stores[1].set_reachable(false);
-            isochrone_kv::fake::LEASE + Duration::from_secs(2)
+            isochrone_test_store::LEASE + Duration::from_secs(2)
         };
         assert!(!timeout(patience, next).await.unwrap().unwrap().1.contains("ERROR"));
     }
@@ -236,9 +236,8 @@ async fn an_advisory_waiter_that_is_gone_holds_up_nobody() {
 
 #[tokio::test(start_paused = true)]
 async fn one_gateway_ends_its_deadlocks_during_an_upgrade() {
-    let cluster = cluster().await;
+    let cluster = Cluster::on(super::TestStore::upgrading(3));
     let (mut a, mut b) = (cluster.client(0).await, cluster.client(0).await);
-    cluster.stores[0].set_upgrading(true);
     a.ok("begin; select pg_advisory_xact_lock(1)").await;
     b.ok("begin; select pg_advisory_xact_lock(2)").await;
     let a = start(a, "select pg_advisory_xact_lock(2)").await;
