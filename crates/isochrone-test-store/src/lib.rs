@@ -30,6 +30,9 @@ pub use crate::services::LEASE;
 use crate::services::{Cluster, Services};
 use crate::shards::SharedShards;
 
+/// Splits of one call of [`TestStore::split_written`]. They are spread over what was written.
+const SPLITS_MAX: usize = 64;
+
 /// How a cluster differs from one with the product's defaults.
 #[derive(Clone, Default)]
 pub struct Options {
@@ -107,7 +110,8 @@ impl TestStore {
         TestStore::cluster_with(count, Options { upgrading: true, ..Options::default() })
     }
 
-    fn cluster_with(count: u32, options: Options) -> Vec<TestStore> {
+    /// Such a cluster with other options.
+    pub fn cluster_with(count: u32, options: Options) -> Vec<TestStore> {
         let version = if options.upgrading { version::OLDEST } else { version::NEWEST };
         let shards = Arc::new(SharedShards::open(version, options.tiny));
         let recoverer = Recoverer::new(coordinator(Link::new(NodeId(0), shards.clone()), &options));
@@ -172,7 +176,8 @@ impl TestStore {
     /// With [`Options::tiny`], starts shards at some of the keys that were written since the last call.
     pub async fn split_written(&self) {
         let keys = std::mem::take(&mut *lock(&self.link.shards.split_keys));
-        self.split_at(keys).await.expect("shards can be split");
+        let step = keys.len().div_ceil(SPLITS_MAX).max(1);
+        self.split_at(keys.into_iter().step_by(step).collect()).await.expect("shards can be split");
     }
 
     /// How many rows the shards have run this node's programs over.

@@ -3,7 +3,7 @@
 use super::*;
 
 async fn login(db: &Arc<Frontend>, user: &str) -> Client {
-    Client { session: db.connect(user, "isochrone").await.unwrap() }
+    Client::login(db, user, "isochrone").await
 }
 
 #[tokio::test]

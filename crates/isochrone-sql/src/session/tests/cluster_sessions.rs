@@ -31,7 +31,7 @@ impl Cluster {
     }
 
     async fn login(&self, node: usize, user: &str, database: &str) -> Client {
-        Client { session: self.gateways[node].connect(user, database).await.unwrap() }
+        Client::login(&self.gateways[node], user, database).await
     }
 }
 

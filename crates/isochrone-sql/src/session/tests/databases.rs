@@ -3,7 +3,7 @@
 use super::*;
 
 async fn client(db: &Arc<Frontend>, database: &str) -> Client {
-    Client { session: db.connect("root", database).await.expect("the database is there") }
+    Client::login(db, "root", database).await
 }
 
 #[tokio::test]
@@ -119,7 +119,7 @@ async fn a_copy_of_a_template_goes_its_own_way() {
     let mut a = Client::new(&db).await;
     a.ok("create type e as enum ('x'); create table t (k serial unique, v e default 'x'); create view v as select k from t where k > 0; insert into t default values").await;
     a.ok("create database twin template isochrone").await;
-    let mut b = Client { session: db.connect("root", "twin").await.unwrap() };
+    let mut b = Client::login(&db, "root", "twin").await;
     a.ok("begin; insert into t default values").await;
     b.ok("insert into t default values; alter table t add w int").await;
     b.ok("create index on t (v)").await;
@@ -149,9 +149,12 @@ async fn the_locale_decides_the_order_of_texts_and_of_indexes() {
     assert_eq!(first.rows("SELECT 'ä' < 'b'").await, ["f"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_locale_decides_the_order_of_jsonb() {
-    let db = database();
-    Client::new(&db).await.ok("CREATE DATABASE german LOCALE_PROVIDER icu ICU_LOCALE 'de'").await;
-    queries::as_recorded_for(&mut client(&db, "german").await, "german_database").await;
+    for layout in LAYOUTS {
+        let fixture = layout.start(1).await;
+        fixture.client(0).await.ok("CREATE DATABASE german LOCALE_PROVIDER icu ICU_LOCALE 'de'").await;
+        let mut c = fixture.client_in(0, "german").await;
+        assert_eq!(queries::wrong_answers(&mut c, layout, "german_database").await, "");
+    }
 }

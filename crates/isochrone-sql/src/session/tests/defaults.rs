@@ -34,7 +34,7 @@ async fn sessions_begin_with_the_defaults_of_the_database() {
 }
 
 async fn level(db: &Arc<Frontend>, user: &str, database: &str) -> String {
-    let mut client = Client { session: db.connect(user, database).await.unwrap() };
+    let mut client = Client::login(db, user, database).await;
     client.rows("select current_setting('transaction_isolation')").await.remove(0)
 }
 
@@ -53,7 +53,7 @@ async fn the_level_of_the_cluster_is_the_weakest_default() {
     c.ok("alter role ada set default_transaction_isolation = 'serializable'").await;
     assert_eq!(level(&db, "ada", "isochrone").await, "serializable");
     assert!(c.run("set cluster setting default_transaction_isolation = 'strict'").await.contains("22023"));
-    let mut ada = Client { session: db.connect("ada", "isochrone").await.unwrap() };
+    let mut ada = Client::login(&db, "ada", "isochrone").await;
     assert!(ada.run("reset cluster setting default_transaction_isolation").await.contains("42501"));
     assert_eq!(level(&db, "root", "isochrone").await, "read committed");
     c.ok("reset cluster setting default_transaction_isolation").await;

@@ -4,17 +4,17 @@ use super::queries::as_recorded;
 use super::table_locks::{Waiting, cluster};
 use super::{Client, database};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn aggregates() {
     as_recorded("defined_aggregates").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn operators_casts_and_statistics() {
     as_recorded("defined_operators").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn implied_comparisons() {
     as_recorded("defined_equality").await;
 }
@@ -34,7 +34,7 @@ async fn an_operator_that_cannot_be_applied_is_refused_and_not_passed_over() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn large_objects() {
     as_recorded("large_objects").await;
 }

@@ -6,14 +6,22 @@ use isochrone_catalog::store;
 use super::*;
 
 pub(super) async fn replay(file: &str, level: &str) {
-    let script = read_script(file);
-    let db = database();
-    let mut c = Client::new(&db).await;
+    let mut wrong = String::new();
+    for layout in LAYOUTS {
+        wrong += &wrong_answers(layout, &read_script(file), level).await;
+    }
+    assert!(wrong.is_empty(), "{level}\n{wrong}");
+}
+
+async fn wrong_answers(layout: Layout, script: &str, level: &str) -> String {
+    let mut c = layout.client().await;
+    let db = c.session.database().clone();
     c.ok(&format!("set default_transaction_isolation = '{level}'")).await;
     let mut wrong = String::new();
     for step in format!("\n{script}").split("\n> ").skip(1) {
         let mut lines = step.lines().filter(|l| !l.starts_with('#'));
         let (sql, want) = (lines.next().unwrap(), lines.collect::<Vec<_>>());
+        tick().await;
         let out = c.run(sql).await;
         let mut got: Vec<&str> = out.lines().skip_while(|l| !l.starts_with("columns: ")).skip(1).collect();
         got.retain(|l| !l.starts_with("NOTICE ") && *l != "(InBlock)");
@@ -22,7 +30,7 @@ pub(super) async fn replay(file: &str, level: &str) {
             got = vec![&error[..11]];
         }
         if got != want {
-            writeln!(wrong, "> {sql}").unwrap();
+            writeln!(wrong, "{layout:?}> {sql}").unwrap();
             want.iter().filter(|l| !got.contains(l)).for_each(|l| writeln!(wrong, "- {l}").unwrap());
             out.lines().filter(|l| !want.contains(l)).for_each(|l| writeln!(wrong, "+ {l}").unwrap());
         }
@@ -38,17 +46,17 @@ pub(super) async fn replay(file: &str, level: &str) {
             "{sql}"
         );
     }
-    assert!(wrong.is_empty(), "{level}\n{wrong}");
+    wrong
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn foreign_keys() {
     for level in ["serializable", "read committed"] {
         replay("definitions/foreign_keys", level).await;
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn exclusion_constraints() {
     for level in ["serializable", "repeatable read", "read committed"] {
         replay("definitions/exclusion", level).await;
@@ -64,7 +72,7 @@ async fn copy_checks_exclusion_constraints() {
     assert!(out.contains("Key (r)=([7,9)) conflicts with existing key (r)=([6,8))."), "{out}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn system_columns() {
     replay("definitions/system_columns", "serializable").await;
 }
@@ -87,44 +95,44 @@ async fn a_ctid_finds_its_row_only_in_its_session() {
     assert_eq!(a.rows(&delete).await, ["b"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn forms_of_statements() {
     replay("definitions/statements", "serializable").await;
 }
 
 /// PostgreSQL lacks these forms, or has what is refused here: the answers are our own.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn our_own_forms_and_refusals() {
     replay("definitions/own_forms", "serializable").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn index_methods() {
     replay("definitions/index_methods", "serializable").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn indexes() {
     replay("definitions/indexes", "serializable").await;
 }
 
 /// PostgreSQL has no such partitions: the answers are our own.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn partitions() {
     replay("definitions/partitions", "serializable").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn settings() {
     replay("definitions/settings", "serializable").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn columns() {
     replay("definitions/columns", "serializable").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn catalog() {
     replay("definitions/catalog", "serializable").await;
 }
@@ -160,32 +168,32 @@ async fn copy_computes_columns_and_checks_keys_at_its_end() {
     assert!(c.copy("copy t from stdin", b"3\t9\n", 3).await.contains("Key (up)=(9) is not present"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn domains() {
     replay("types/domains", "serializable").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn composites() {
     replay("types/composites", "serializable").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ranges() {
     replay("types/ranges", "serializable").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn assignments() {
     replay("types/assignments", "serializable").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn small_types() {
     replay("types/small_types", "serializable").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn jsonpath() {
     replay("types/jsonpath", "serializable").await;
 }

@@ -653,7 +653,7 @@ async fn drop_database_knows_the_sessions_of_other_gateways() {
     let cluster = Cluster::new();
     let (mut a, _b) = cluster.two().await;
     a.ok("create database d").await;
-    let mut far = Client { session: cluster.gateways[1].connect("root", "d").await.unwrap() };
+    let mut far = Client::login(&cluster.gateways[1], "root", "d").await;
     assert!(a.run("drop database d").await.contains("55006"));
     a.ok("drop database d with (force)").await;
     assert!(far.run("select 1").await.contains("57P01"));

@@ -16,12 +16,12 @@ async fn client() -> Client {
     client
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn answers_equal_those_of_postgresql() {
     as_recorded("hierarchies").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn keys_hash_as_in_postgresql() {
     as_recorded("partition_hashes").await;
 }
@@ -62,12 +62,13 @@ async fn the_owner_loads_caseless_keys_through_any_hash_partition() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiter_follows_what_happened_to_its_row_or_partition() {
-    for line in read_script("queries/partition_waits").lines().skip(1) {
+    let script = read_script("queries/partition_waits");
+    for (line, layout) in script.lines().skip(1).flat_map(|line| LAYOUTS.map(|layout| (line, layout))) {
         let [first, second, answer] = Vec::from_iter(line.split(" => "))[..] else { panic!("{line}") };
-        let cluster = Cluster::new();
+        let cluster = layout.start(2).await;
         let (mut holder, mut waiter) = (cluster.client(0).await, cluster.client(1).await);
         holder.ok(TABLES).await;
-        holder.ok(&format!("begin; {first}")).await;
+        holder.ok(&format!("begin isolation level read committed; {first}")).await;
         // After another conflict than a moved row, the first statement of a transaction would be run again.
         waiter.ok("begin isolation level read committed").await;
         if !(first.starts_with("update") && answer.contains("40001")) {
@@ -76,7 +77,7 @@ async fn a_waiter_follows_what_happened_to_its_row_or_partition() {
         let waiting = start(waiter, second).await;
         holder.ok("commit").await;
         let out = waiting.await.unwrap().1;
-        assert!(out.contains(answer), "{line}: {out}");
+        assert!(out.contains(answer), "{layout:?}, {line}: {out}");
     }
 }
 

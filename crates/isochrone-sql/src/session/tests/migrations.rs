@@ -5,7 +5,7 @@ use super::*;
 
 const LEVELS: [&str; 3] = ["serializable", "repeatable read", "read committed"];
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn as_in_postgresql() {
     replay("definitions/deferrable", LEVELS[2]).await;
     replay("definitions/tables", LEVELS[0]).await;

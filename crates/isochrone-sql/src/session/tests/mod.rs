@@ -26,6 +26,7 @@ mod gateways;
 mod hierarchies;
 mod inlining;
 mod inverted;
+mod layouts;
 mod loads;
 mod locks;
 mod memory;
@@ -70,6 +71,7 @@ use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, ScriptSink};
 use isochrone_test_store::{Options, TestStore};
 use isochrone_types::{Datum, Error, Settings as Eval, Type, text};
 
+use self::layouts::{LAYOUTS, Layout};
 use super::*;
 
 fn assert_send<T: Send>(t: T) -> T {
@@ -154,11 +156,17 @@ pub fn database_with(store: Arc<dyn KvStore>, memory: Arc<Budget>) -> Arc<Fronte
 
 pub struct Client {
     pub session: Session,
+    /// A store with tiny shards, which are split after each message.
+    splits: Option<TestStore>,
 }
 
 impl Client {
     pub async fn new(db: &Arc<Frontend>) -> Client {
-        Client { session: db.connect("root", "isochrone").await.expect("the database is there") }
+        Client::login(db, "root", "isochrone").await
+    }
+
+    pub async fn login(db: &Arc<Frontend>, user: &str, database: &str) -> Client {
+        Client { session: db.connect(user, database).await.expect("the login succeeds"), splits: None }
     }
 
     /// What a client sees of a script.
@@ -183,6 +191,9 @@ impl Client {
                 result
             }
         };
+        if let Some(store) = &self.splits {
+            store.split_written().await;
+        }
         let mut out = printer.out;
         for n in self.session.take_notices() {
             writeln!(out, "{} {} {}", n.severity, n.sqlstate, n.message).expect("a string");
@@ -277,6 +288,11 @@ pub async fn golden(client: &mut Client, script: &str) {
         let got = client.run(&sql).await;
         Client::check(&sql, &got, &want);
     }
+}
+
+/// Moves the paused clock, so that two statements differ in `now()`.
+async fn tick() {
+    tokio::time::advance(std::time::Duration::from_micros(1)).await;
 }
 
 /// Reads a script at run time, so that changing it needs no build.

@@ -11,14 +11,14 @@ const SETUP: &str = "create table t (k int primary key, v int) partition by list
     create table spare (k int not null, v int); insert into t values (1, 1); create table r (k int)";
 const ATTACH: &str = "alter table t attach partition spare for values in (2)";
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn partitioned_tables() {
     for level in ["serializable", "read committed"] {
         replay("definitions/partitioned_tables", level).await;
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn inheritance() {
     replay("definitions/inheritance", "read committed").await;
 }

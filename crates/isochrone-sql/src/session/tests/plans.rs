@@ -12,8 +12,8 @@ const NAIVE: &str = "SET LOCAL disabled_planner_rules = 'all'; SET LOCAL enable_
     SET LOCAL enable_bitmapscan = off; SET LOCAL enable_nestloop = off;
     SET LOCAL plan_cache_mode = force_generic_plan";
 
-async fn shop() -> Client {
-    let mut c = Client::new(&database()).await;
+async fn shop(layout: Layout) -> Client {
+    let mut c = layout.client().await;
     c.ok(&read_script("plans/tables")).await;
     c.ok("ANALYZE").await;
     c
@@ -33,13 +33,15 @@ async fn try_out(c: &mut Client, settings: &str, sql: &str) -> Vec<String> {
 /// Each case must also give the rows of a naive plan. Where its title begins with the name of a rule or of a
 /// setting, turning that off must change the plan.
 async fn as_recorded(file: &str) -> Vec<String> {
-    let (script, mut c) = (read_script(&format!("plans/{file}")), shop().await);
+    let (script, mut c) = (read_script(&format!("plans/{file}")), shop(Layout::Plain).await);
+    let mut tiny = shop(Layout::Tiny).await;
     let (mut recording, mut titles) = (String::new(), Vec::new());
     for case in script.split("\n\n") {
         let [title, sql] = [0, 1].map(|n| &case.lines().nth(n).expect(case)[2..]);
         let (explain, name) = (format!("{EXPLAIN} {sql}"), title.split(':').next().unwrap_or_default());
         let (plan, rows) = (try_out(&mut c, "", &explain).await, try_out(&mut c, "", sql).await);
         assert_eq!(rows, try_out(&mut c, NAIVE, sql).await, "{sql}");
+        assert_eq!(rows, try_out(&mut tiny, "", sql).await, "on tiny shards: {sql}");
         let off = match name.starts_with("enable_") {
             true => Some(format!("SET LOCAL {name} = off")),
             false => Rule::parse_list(name).map(|_| format!("SET LOCAL disabled_planner_rules = '{name}'")),
@@ -89,7 +91,7 @@ async fn values_of_parameters_choose_their_plan() {
     as_recorded("values").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rewrites_keep_guards_and_orders() {
     super::queries::as_recorded("rewrites").await;
 }

@@ -68,7 +68,7 @@ async fn functions_know_what_the_transaction_is_like() {
     assert_eq!(c.rows("select setting from pg_settings where name = 'search_path'").await, ["pg_catalog"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn roles_and_grants_as_in_postgresql() {
     definitions::replay("definitions/roles", "serializable").await;
 }
@@ -82,7 +82,7 @@ async fn a_login_has_its_role_and_its_defaults() {
     c.ok("alter database d set lock_timeout = '1s'; select pg_advisory_lock(1)").await;
     let ask = "select current_setting('lock_timeout'), current_setting('statement_timeout'), pg_get_userbyid(10), datdba::regrole, pg_try_advisory_xact_lock(1) from pg_database where datname = 'd'";
     for (user, want) in [("app", "2s|9s|root|app|t"), ("other", "1s|9s|other|app|t")] {
-        assert_eq!(Client { session: db.connect(user, "d").await.unwrap() }.rows(ask).await, [want]);
+        assert_eq!(Client::login(&db, user, "d").await.rows(ask).await, [want]);
     }
     assert!(c.run("drop role app").await.contains("2BP01"));
     assert!(c.run("alter schema public owner to absent").await.contains("WARNING 42704"));
@@ -100,7 +100,7 @@ async fn a_password_that_was_to_be_hashed_with_md5_draws_a_warning() {
     assert!(!c.run("alter user app password null").await.contains("WARNING"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stored_expressions_and_types_need_usage_of_their_schema() {
     definitions::replay("definitions/usage", "serializable").await;
 }

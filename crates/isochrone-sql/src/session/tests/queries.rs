@@ -5,14 +5,19 @@
 use super::*;
 
 pub(super) async fn as_recorded(file: &str) {
-    as_recorded_for(&mut Client::new(&database()).await, file).await;
+    let mut wrong = String::new();
+    for layout in LAYOUTS {
+        wrong += &wrong_answers(&mut layout.client().await, layout, file).await;
+    }
+    assert!(wrong.is_empty(), "{wrong}");
 }
 
-pub(super) async fn as_recorded_for(c: &mut Client, file: &str) {
+pub(super) async fn wrong_answers(c: &mut Client, layout: Layout, file: &str) -> String {
     let script = read_script(&format!("queries/{file}"));
     let mut wrong = String::new();
     for case in script.split("\n> ").skip(1) {
         let (sql, want) = case.split_once('\n').unwrap_or((case, ""));
+        tick().await;
         let out = c.run(sql).await;
         let aside = |l: &&str| ["NOTICE", "(In", "columns: "].iter().any(|start| l.starts_with(start));
         let got = match out.find("ERROR ") {
@@ -24,104 +29,106 @@ pub(super) async fn as_recorded_for(c: &mut Client, file: &str) {
         if got.trim() != want.trim() {
             writeln!(
                 wrong,
-                "> {sql}\nwant {want}\ngot  {got}\n{}",
+                "{layout:?}> {sql}\nwant {want}\ngot  {got}\n{}",
                 out.find("ERROR").map_or("", |at| &out[at..])
             )
             .unwrap();
         }
     }
-    assert!(wrong.is_empty(), "{wrong}");
+    wrong
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn properties_of_built_in_and_copied_objects() {
     as_recorded("object_properties").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn catalogs_list_extensions_conversions_and_statistics() {
     as_recorded("listed_objects").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_join_runs_only_the_subqueries_that_its_condition_reaches() {
     as_recorded("join_conditions").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_guard_works_wherever_it_is_written() {
     as_recorded("guards").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn distinct_values_reach_aggregates_sorted() {
     as_recorded("distinct_order").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_upsert_tests_its_condition_first_and_knows_its_view() {
     as_recorded("upserts").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_upsert_tells_nothing_of_a_hidden_row() {
     as_recorded("hidden_conflicts").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn triggers_fire_for_generated_columns() {
     as_recorded("generated_triggers").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn statements_of_released_versions_still_run() {
     as_recorded("released_forms").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn composite_types_have_names_among_the_relations() {
     as_recorded("relation_kinds").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_composite_type_hides_later_relations() {
     as_recorded("hidden_relations").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn records_keep_their_collations_between_routines() {
     as_recorded("record_collations").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_untyped_literal_takes_the_domain_of_the_other_arguments() {
     as_recorded("untyped_literals").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn catalogs_that_describe_the_server() {
     as_recorded("server_catalogs").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ilike_follows_the_language_with_and_without_an_index() {
-    let mut c = Client::new(&database()).await;
-    as_recorded_for(&mut c, "language_patterns").await;
-    let plan = c.run("explain select id from t where s ilike '%stanbul'").await;
-    assert!(plan.contains("t_s_idx"), "{plan}");
+    for layout in LAYOUTS {
+        let mut c = layout.client().await;
+        assert_eq!(wrong_answers(&mut c, layout, "language_patterns").await, "");
+        let plan = c.run("explain select id from t where s ilike '%stanbul'").await;
+        assert!(plan.contains("t_s_idx"), "{plan}");
+    }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_dump_names_the_operators_of_citext_or_fails() {
     as_recorded("dumped_citext").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn extensions_as_schemas_use_them() {
     as_recorded("schema_extensions").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ltree_fuzzystrmatch_and_crypt() {
     as_recorded("small_extensions").await;
 }
@@ -134,17 +141,17 @@ async fn a_control_character_in_a_salt_is_an_error() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn explain_shows_changed_settings() {
     as_recorded("explain_settings").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn subqueries_lateral_and_recursion() {
     as_recorded("correlated").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn statements_of_the_session_and_sql_inside_routines() {
     as_recorded("utility").await;
 }
@@ -160,67 +167,67 @@ async fn errors_inside_other_statements_have_their_position_in_the_script() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn types_and_functions_of_text_search() {
     as_recorded("text_search_values").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn configurations_dictionaries_and_triggers_of_text_search() {
     as_recorded("text_search_objects").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn windows_and_groups() {
     as_recorded("windows").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn changes_in_with_and_merge() {
     as_recorded("changes").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn forms_of_the_grammar() {
     as_recorded("grammar").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn system_columns_and_positions_of_cursors() {
     as_recorded("identity").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn patterns_and_documents_in_indexes() {
     as_recorded("keys").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_definitions_keep() {
     as_recorded("kept").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn referential_actions_and_the_routines_they_call() {
     as_recorded("actions").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_case_of_letters_under_a_collate_clause() {
     as_recorded("letter_case").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn values_take_the_collation_of_their_columns() {
     as_recorded("derived_collations").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn collations_that_order_by_code_points_can_be_mixed() {
     as_recorded("mixed_collations").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn declared_types_in_calls_and_results() {
     as_recorded("declared_types").await;
 }
@@ -234,37 +241,37 @@ async fn cursors_and_arrays_of_domains_are_described_as_such() {
     assert!(matches!(types[..], [Type::REFCURSOR, Type::Int4, Type::UserArray(_)]), "{types:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_notation_in_place_of_another() {
     as_recorded("notation").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_can_be_written_through_a_view() {
     as_recorded("updatable").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn values_at_the_edges_of_their_types() {
     as_recorded("edge_values").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn catalogs_report_how_objects_were_defined_and_used() {
     as_recorded("catalog_details").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn arguments_of_lateral_calls_and_distinct_aggregates() {
     as_recorded("call_arguments").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_the_catalog_tells_each_role() {
     as_recorded("introspection").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn texts_that_differ_in_constants_share_a_plan() {
     as_recorded("constants").await;
     let db = database();
@@ -294,27 +301,27 @@ async fn like_uses_indexes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn texts_are_ordered_by_their_language() {
     as_recorded("languages").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nondeterministic_collations_decide_equality() {
     as_recorded("nondeterministic").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn names_of_functions_operators_and_types() {
     as_recorded("names").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn clauses_together() {
     as_recorded("clauses").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn built_in_functions() {
     as_recorded("built_in").await;
 }
@@ -391,7 +398,7 @@ async fn repeated_runs_give_their_memory_back() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn views() {
     as_recorded("views").await;
 }
@@ -431,17 +438,17 @@ async fn views_of_views_are_bounded() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn branches_that_are_not_taken_do_not_run() {
     as_recorded("branches").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rare_characters_convert_as_in_postgresql() {
     as_recorded("rare_characters").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn fine_points_of_equality_snapshots_and_casts() {
     as_recorded("fine_points").await;
 }

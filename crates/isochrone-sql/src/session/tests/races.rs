@@ -24,9 +24,9 @@ fn answer(out: &str) -> String {
 }
 
 /// Runs the steps, and gives them with the answers that they got.
-async fn run_schedule(setup: &str, level: &str, steps: &[&str]) -> Vec<String> {
-    let db = database();
-    Client::new(&db).await.ok(setup).await;
+async fn run_schedule(layout: Layout, setup: &str, level: &str, steps: &[&str]) -> Vec<String> {
+    let fixture = layout.start(1).await;
+    fixture.client(0).await.ok(setup).await;
     let steps = Vec::from_iter(steps.iter().map(|step| {
         let (session, rest) = step.split_once(": ").expect("a step names its session");
         (session, rest.rsplit_once(" => ").expect("a step has an answer").0)
@@ -34,7 +34,7 @@ async fn run_schedule(setup: &str, level: &str, steps: &[&str]) -> Vec<String> {
     let mut idle = BTreeMap::new();
     for (session, _) in &steps {
         if !idle.contains_key(session) {
-            let mut client = Client::new(&db).await;
+            let mut client = fixture.client(0).await;
             client.ok(&format!("SET default_transaction_isolation = '{level}'")).await;
             if *session != "x" {
                 client.ok("BEGIN; SELECT count(*) FROM t").await;
@@ -72,9 +72,12 @@ async fn check(name: &str) {
     for schedule in parts {
         let lines: Vec<&str> = schedule.lines().filter(|line| !line.is_empty()).collect();
         let (level, _) = lines[0].split_once(':').expect("a title names the level");
-        let seen = run_schedule(setup, level, &lines[1..]).await;
-        if seen != lines[1..] {
-            writeln!(wrong, "\n# {}\n--- got\n{}", lines.join("\n"), seen.join("\n")).expect("a string");
+        for layout in LAYOUTS {
+            let seen = run_schedule(layout, setup, level, &lines[1..]).await;
+            if seen != lines[1..] {
+                writeln!(wrong, "\n# {}\n--- {layout:?}\n{}", lines.join("\n"), seen.join("\n"))
+                    .expect("a string");
+            }
         }
     }
     assert!(wrong.is_empty(), "{wrong}");

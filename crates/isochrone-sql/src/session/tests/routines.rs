@@ -3,27 +3,27 @@
 use super::queries::as_recorded;
 use super::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn functions_and_procedures() {
     as_recorded("routines").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn triggers() {
     as_recorded("triggers").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn triggers_take_turns_with_foreign_keys() {
     as_recorded("trigger_order").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn deferred_triggers_take_turns_with_deferred_keys() {
     as_recorded("deferred_order").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn immutable_routines_and_records_follow_collations() {
     as_recorded("routine_collations").await;
 }

@@ -3,20 +3,23 @@
 
 use super::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn as_postgresql() {
-    let mut c = Client::new(&database()).await;
     let mut wrong = String::new();
-    for step in format!("\n{}", read_script("sessions")).split("\n> ").skip(1) {
-        let (sql, want) = step.split_once('\n').unwrap();
-        let out = match sql.split_once(" << ") {
-            Some((copy, data)) => c.copy(copy, data.replace(" << ", "\n").as_bytes(), 3).await,
-            None => c.run(sql).await,
-        };
-        let lines =
-            out.lines().filter(|l| !["columns: ", "(", "DETAIL", "WARNING"].iter().any(|p| l.starts_with(p)));
-        if !lines.map(|l| if l.starts_with("ERROR") { &l[..11] } else { l }).eq(want.lines()) {
-            writeln!(wrong, "> {step}\n--- got\n{out}").unwrap();
+    for layout in LAYOUTS {
+        let mut c = layout.client().await;
+        for step in format!("\n{}", read_script("sessions")).split("\n> ").skip(1) {
+            let (sql, want) = step.split_once('\n').unwrap();
+            let out = match sql.split_once(" << ") {
+                Some((copy, data)) => c.copy(copy, data.replace(" << ", "\n").as_bytes(), 3).await,
+                None => c.run(sql).await,
+            };
+            let lines = out
+                .lines()
+                .filter(|l| !["columns: ", "(", "DETAIL", "WARNING"].iter().any(|p| l.starts_with(p)));
+            if !lines.map(|l| if l.starts_with("ERROR") { &l[..11] } else { l }).eq(want.lines()) {
+                writeln!(wrong, "{layout:?}> {step}\n--- got\n{out}").unwrap();
+            }
         }
     }
     assert!(wrong.is_empty(), "{wrong}");

@@ -20,10 +20,16 @@ fn essentials(out: &str) -> impl Iterator<Item = String> {
 }
 
 async fn as_recorded(file: &str, level: &str) {
-    let db = database();
+    for layout in LAYOUTS {
+        as_recorded_on(layout, file, level).await;
+    }
+}
+
+async fn as_recorded_on(layout: Layout, file: &str, level: &str) {
+    let fixture = layout.start(1).await;
     let (mut idle, mut busy) = (BTreeMap::new(), BTreeMap::new());
     for name in ["a", "b"] {
-        let mut client = Client::new(&db).await;
+        let mut client = fixture.client(0).await;
         client.ok(&format!("SET default_transaction_isolation = '{level}'")).await;
         idle.insert(name, client);
     }
@@ -50,7 +56,7 @@ async fn as_recorded(file: &str, level: &str) {
             writeln!(wrong, "{step}\nwant {want:?}\ngot\n{out}").unwrap();
         }
     }
-    assert!(wrong.is_empty(), "at {level}:\n{wrong}");
+    assert!(wrong.is_empty(), "{layout:?} at {level}:\n{wrong}");
 }
 
 #[tokio::test(start_paused = true)]

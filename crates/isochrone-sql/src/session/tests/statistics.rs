@@ -14,7 +14,7 @@ async fn number(c: &mut Client, sql: &str) -> f64 {
     c.rows(sql).await[0].parse().unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn plans_under_statistics_answer_as_postgresql() {
     super::queries::as_recorded("statistics").await;
 }

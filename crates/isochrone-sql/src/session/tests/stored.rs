@@ -51,12 +51,12 @@ async fn wrong_defaults_and_checks_are_refused_when_they_are_made() {
     assert_eq!(c.rows("select * from t").await, ["1|2"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn definitions_keep_their_meaning() {
     definitions::replay("definitions/meaning", "serializable").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn later_overloads_change_no_stored_expression() {
     definitions::replay("definitions/overloads", "serializable").await;
 }

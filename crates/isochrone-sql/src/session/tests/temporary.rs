@@ -17,7 +17,7 @@ async fn stored_keys(db: &Frontend) -> usize {
     db.store().begin(Default::default()).scan(&range, options).await.unwrap().rows.len()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn as_in_postgresql() {
     definitions::replay("definitions/temporary", "serializable").await;
 }

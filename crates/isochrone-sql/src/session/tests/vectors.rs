@@ -29,7 +29,7 @@ async fn assert_exact(c: &mut Client, condition: &str, limit: usize) {
     assert_eq!(c.rows(&indexed).await, c.rows(&exact).await, "{indexed}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn types_operators_and_definitions() {
     queries::as_recorded("vectors").await;
 }
