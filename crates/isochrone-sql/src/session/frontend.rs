@@ -114,7 +114,8 @@ impl Frontend {
         &self.db
     }
 
-    pub(super) fn plans(&self) -> &PlanCache {
+    /// The plan cache.
+    pub fn plans(&self) -> &PlanCache {
         &self.plans
     }
 
@@ -124,7 +125,7 @@ impl Frontend {
     }
 
     /// Removes the indexes whose builders are gone, without waiting for the next poll.
-    pub(super) async fn clean_up(&self) -> Result<(), Error> {
+    pub async fn clean_up(&self) -> Result<(), Error> {
         self.db.jobs().finish_orphans(self.index_builds.clone()).await
     }
 

@@ -72,9 +72,6 @@ pub mod utility;
 mod variants;
 mod views;
 
-#[cfg(test)]
-mod tests;
-
 use std::sync::Arc;
 
 use isochrone_catalog::advisory::{Claims, SessionAdvisory};

@@ -2,7 +2,7 @@
 //!
 //! Trees grow in depth where things stand inside each other, and where they stand in a row: `a + b + c` is a
 //! sum of a sum. The constants are twice what binding, planning and running were seen to take in a build
-//! without optimisations. The test `session::tests::depth` goes to their limits.
+//! without optimisations. The test `depth` of `isochrone-sql` goes to their limits.
 //!
 //! Invariant
 //!   DP1  Every recursion of the parser passes through [`Parser::nested`], and every loop that makes a tree

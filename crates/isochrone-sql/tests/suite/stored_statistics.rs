@@ -34,7 +34,7 @@ fn table(c: &Client) -> Arc<TableDescriptor> {
 }
 
 fn known(c: &Client) -> (Arc<TableStatistics>, u64) {
-    c.session.db.statistics.get(&table(c)).unwrap()
+    c.session.database().statistics.get(&table(c)).unwrap()
 }
 
 /// The stored record, once background work has ended.
@@ -51,7 +51,7 @@ async fn a_restarted_node_loads_instead_of_sampling() {
         let (store, mut c) = started(2_000).await;
         c.ok(cause).await;
         assert!(record(&store, &table(&c)).await.is_some());
-        assert_eq!(c.session.db.statistics.remote_share(), 0.0);
+        assert_eq!(c.session.database().statistics.remote_share(), 0.0);
         for first in [JOIN, DISTINCT, "SELECT reltuples FROM pg_class", "EXPLAIN SELECT v FROM t WHERE g = 9"]
         {
             c.ok("INSERT INTO t SELECT max(id) + 1 FROM t").await;
@@ -72,7 +72,7 @@ async fn other_nodes_follow_analyze_at_once() {
     a.ok("UPDATE t SET g = id % 7").await;
     a.ok("ANALYZE t").await;
     assert_eq!(b.rows(DISTINCT).await, ["7"]);
-    assert_eq!(b.session.db.statistics.remote_share(), 0.5);
+    assert_eq!(b.session.database().statistics.remote_share(), 0.5);
 }
 
 #[tokio::test(start_paused = true)]

@@ -67,12 +67,12 @@ use isochrone_env::fake::{MemDisk, TokioClock};
 use isochrone_env::os::TokioTimer;
 use isochrone_env::{Env, SplitMix64};
 use isochrone_kv::{BoxFuture, KvStore};
-use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, ScriptSink};
+use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
+use isochrone_sql::session::*;
 use isochrone_test_store::{Options, TestStore};
 use isochrone_types::{Datum, Error, Settings as Eval, Type, text};
 
 use self::layouts::{LAYOUTS, Layout};
-use super::*;
 
 fn assert_send<T: Send>(t: T) -> T {
     t
@@ -80,7 +80,7 @@ fn assert_send<T: Send>(t: T) -> T {
 
 /// Prints what it gets.
 #[derive(Default)]
-pub struct Printer {
+struct Printer {
     pub out: String,
     types: Vec<Type>,
     eval: Eval,
@@ -131,19 +131,19 @@ impl ScriptSink for Printer {
     }
 }
 
-pub fn database() -> Arc<Frontend> {
+fn database() -> Arc<Frontend> {
     database_on(TestStore::default())
 }
 
-pub fn database_on(store: TestStore) -> Arc<Frontend> {
+fn database_on(store: TestStore) -> Arc<Frontend> {
     database_over(store.kv())
 }
 
-pub fn database_over(store: Arc<dyn KvStore>) -> Arc<Frontend> {
+fn database_over(store: Arc<dyn KvStore>) -> Arc<Frontend> {
     database_with(store, Budget::new(1 << 30, 256 << 20))
 }
 
-pub fn database_with(store: Arc<dyn KvStore>, memory: Arc<Budget>) -> Arc<Frontend> {
+fn database_with(store: Arc<dyn KvStore>, memory: Arc<Budget>) -> Arc<Frontend> {
     let env = Env {
         disk: Arc::new(MemDisk::new()),
         clock: Arc::new(TokioClock::new(1_700_000_000_000_000)),
@@ -154,7 +154,7 @@ pub fn database_with(store: Arc<dyn KvStore>, memory: Arc<Budget>) -> Arc<Fronte
     Frontend::new(store, env, "isochrone")
 }
 
-pub struct Client {
+struct Client {
     pub session: Session,
     /// A store with tiny shards, which are split after each message.
     splits: Option<TestStore>,
@@ -268,7 +268,7 @@ impl Client {
 }
 
 /// A script of `> statement` lines, each followed by what it must print.
-pub async fn golden(client: &mut Client, script: &str) {
+async fn golden(client: &mut Client, script: &str) {
     let mut sql = String::new();
     let mut want = String::new();
     let mut pending: Vec<(String, String)> = Vec::new();
@@ -298,5 +298,5 @@ async fn tick() {
 /// Reads a script at run time, so that changing it needs no build.
 #[allow(clippy::disallowed_methods, reason = "a test reads its own cases")]
 fn read_script(name: &str) -> String {
-    std::fs::read_to_string(format!("{}/src/session/tests/{name}.txt", env!("CARGO_MANIFEST_DIR"))).unwrap()
+    std::fs::read_to_string(format!("{}/tests/suite/{name}.txt", env!("CARGO_MANIFEST_DIR"))).unwrap()
 }

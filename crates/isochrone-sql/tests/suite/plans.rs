@@ -55,7 +55,7 @@ async fn as_recorded(file: &str) -> Vec<String> {
     }
     recording.pop();
     if std::env::var_os("ISOCHRONE_RECORD").is_some() {
-        std::fs::write(format!("src/session/tests/plans/{file}.txt"), &recording).unwrap();
+        std::fs::write(format!("tests/suite/plans/{file}.txt"), &recording).unwrap();
         return titles;
     }
     for (got, want) in recording.split("\n\n").zip(script.split("\n\n")) {

@@ -50,7 +50,14 @@ async fn a_slow_commit_of_a_sender_that_tells_nobody_arrives() {
     let store = a.session.database().store().clone();
     let mut txn = store.begin(Default::default());
     let late = [Arc::new(Notification { pid: 1, channel: "c".into(), payload: "late".into() })];
-    isochrone_catalog::notify::enqueue(&mut *txn, store.now(), a.session.database.oid, 1, &late).unwrap();
+    isochrone_catalog::notify::enqueue(
+        &mut *txn,
+        store.now(),
+        isochrone_catalog::snapshot::FIRST_DATABASE,
+        1,
+        &late,
+    )
+    .unwrap();
     a.ok("notify c, 'quick'").await;
     assert_eq!(heard(&mut b, 2_000).await, "quick");
     txn.commit().await.unwrap();

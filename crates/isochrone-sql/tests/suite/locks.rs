@@ -5,8 +5,11 @@ use std::time::Duration;
 use super::*;
 
 async fn two() -> (Client, Client) {
-    let db = database();
-    let (mut a, b) = (Client::new(&db).await, Client::new(&db).await);
+    two_at(&database()).await
+}
+
+async fn two_at(db: &Arc<Frontend>) -> (Client, Client) {
+    let (mut a, b) = (Client::new(db).await, Client::new(db).await);
     a.ok("create table t (id int primary key, u int unique, n int); insert into t select g, g, 0 from generate_series(1, 5) g").await;
     a.ok("create table q (id int primary key, k int, state text); create index qk on q (k); insert into q select g, g % 3, 'new' from generate_series(1, 9) g").await;
     (a, b)
@@ -59,7 +62,8 @@ async fn statements_lock_as_strongly_as_they_must() {
 #[tokio::test]
 async fn skip_locked_takes_what_is_free() {
     for level in ["read committed", "repeatable read", "serializable"] {
-        let (mut a, mut b) = two().await;
+        let db = database();
+        let (mut a, mut b) = two_at(&db).await;
         a.ok(&format!("begin isolation level {level}")).await;
         b.ok(&format!("begin isolation level {level}")).await;
         assert_eq!(a.rows("select id from q order by id limit 2 for update skip locked").await, ["1", "2"]);
@@ -72,7 +76,7 @@ async fn skip_locked_takes_what_is_free() {
         assert_eq!(a.rows("select id from q order by id desc for update skip locked limit 1").await, ["9"]);
         // What others do to rows that were passed, and new rows between, is no conflict.
         b.ok("delete from q where id = 3; commit").await;
-        let mut c = Client::new(&a.session.frontend).await;
+        let mut c = Client::new(&db).await;
         c.ok("insert into q values (0, 0, 'new'); delete from q where id = 8").await;
         a.ok("update q set state = 'done' where id = 1").await;
         assert!(a.run("commit").await.contains("COMMIT"), "{level}");
