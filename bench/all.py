@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the benchmarks that compare Isochrone with PostgreSQL and etcd. Prints one Markdown table and writes an SVG chart.
+"""Runs the benchmarks that compare Isochrone with PostgreSQL. Prints one Markdown table and writes an SVG chart.
 
     cargo build --release && bench/all.py       everything; takes about 40 minutes
     bench/all.py pgbench tpcc                   some parts
@@ -14,13 +14,12 @@ import argparse, collections, html, math, os, pathlib, statistics, subprocess, s
 # Name: title, script, and defaults for its environment.
 PARTS = {
     "pgbench": ("pgbench", "pgbench.sh", {}),
-    "cluster": ("pgbench, three nodes", "cluster.sh", {"CLIENTS": "8 32"}),
+    "cluster": ("pgbench, three nodes", "pgbench.sh", {"NODES": "3", "PROTOCOLS": "prepared", "CLIENTS": "8 32"}),
     "sysbench": ("sysbench, three nodes", "sysbench.sh",
                  {"NODES": "3", "ROWS": "20000", "SCRIPTS": "point_select update_index insert write_only read_write"}),
     "hot": ("read, then write", "hot_rows.sh", {}),
     "tpcc": ("TPC-C", "tpcc.sh", {}),
     "tpch": ("TPC-H", "tpch.sh", {}),
-    "etcd": ("etcd, three nodes", "etcd.sh", {}),
 }
 Row = collections.namedtuple("Row", "title workload clients theirs ours unit ratio errors")
 
@@ -47,7 +46,7 @@ def summarize(title, results):
 
 
 def table(rows):
-    yield "| benchmark | workload | clients | PostgreSQL or etcd | Isochrone | ratio | failed or retried, % |"
+    yield "| benchmark | workload | clients | PostgreSQL | Isochrone | ratio | failed or retried, % |"
     yield "|---|---|---|---|---|---|---|"
     for row in rows:
         theirs, ours = (f"{value:,.{2 if row.unit == 's' else 0}f} {row.unit}" for value in (row.theirs, row.ours))
@@ -69,7 +68,7 @@ def chart(rows):
 
     yield f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{bottom + 10}" font-family="sans-serif" font-size="11">'
     yield '<rect width="100%" height="100%" fill="white"/>'
-    yield text(10, 18, "Isochrone's speed as a ratio to PostgreSQL's or etcd's. Above 1, Isochrone is faster.")
+    yield text(10, 18, "Isochrone's speed as a ratio to PostgreSQL's. Above 1, Isochrone is faster.")
     for power in range(low, high + 1):
         yield f'<path d="M{x(power)} {top}V{bottom}" stroke="{"#ddd" if power else "black"}"/>'
         yield text(x(power), top - 6, str(2**power) if power >= 0 else f"1/{2**-power}", "middle")

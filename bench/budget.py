@@ -8,10 +8,13 @@ One client sends the same seeded transactions each time. The counts are of all t
 calls of memcpy and memmove. Valgrind runs one thread at a time, so context switches are counted in a run without it.
 Needs valgrind, psql and pgbench, and a binary with symbols.
 """
-import argparse, collections, contextlib, os, pathlib, re, socket, subprocess, sys, tempfile, threading
+import argparse, collections, contextlib, os, pathlib, re, subprocess, sys
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from harness.nodes import Cluster
+from harness.processes import directory
 
 ROWS = 10_000
-NODE_SECONDS_MAX = 900  # then it is killed, and the run fails
 TABLES = f"""
 CREATE TABLE accounts (aid int PRIMARY KEY, bid int, abalance int, filler char(84));
 CREATE TABLE tellers (tid int PRIMARY KEY, bid int, tbalance int, filler char(84));
@@ -73,22 +76,11 @@ def run(*command, text=None):
 @contextlib.contextmanager
 def node(binary, *wrapper):
     """A new node with the tables, in the directory that is yielded with its process id."""
-    with tempfile.TemporaryDirectory() as work:
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
-        os.environ.update(PGHOST="127.0.0.1", PGPORT=str(port), PGUSER="root", PGDATABASE="isochrone", PGSSLMODE="disable", ISOCHRONE_LOG="warn")
-        flags = ["--data", "data", "--sql", f"127.0.0.1:{port}", "--http", "127.0.0.1:0", "--cluster", "127.0.0.1:0"]
-        with subprocess.Popen([*wrapper, binary, "start", *flags], cwd=work, stdout=subprocess.PIPE, text=True) as process:
-            deadline = threading.Timer(NODE_SECONDS_MAX, process.kill)
-            deadline.start()
-            try:
-                if not any(line.startswith("ready") for line in process.stdout):
-                    sys.exit("the node has not started")
-                run("psql", "-qX", "-v", "ON_ERROR_STOP=1", text=TABLES)
-                yield pathlib.Path(work), process.pid
-            finally:
-                deadline.cancel()
-                process.kill()
+    os.environ.update(PGHOST="127.0.0.1", PGUSER="root", PGDATABASE="isochrone", PGSSLMODE="disable", ISOCHRONE_LOG="warn")
+    with directory() as work, contextlib.chdir(work), Cluster(binary=binary, wrapper=wrapper, work=work, start_seconds_max=900) as cluster:
+        os.environ["PGPORT"] = str(cluster.ports()[0])
+        run("psql", "-qX", "-v", "ON_ERROR_STOP=1", text=TABLES)
+        yield work, cluster.pids()[0]
 
 
 def send(load, transactions, seed):

@@ -13,7 +13,7 @@
 set -euo pipefail
 ROWS=${ROWS:-1000000} NODES=${NODES:-1} GATEWAY=${GATEWAY:-iso}
 STEPS=${STEPS:-insert scan update scan delete scan copy scan}
-if [ "$NODES" = 1 ]; then . "$(dirname "$0")/lib.sh"; else . "$(dirname "$0")/lib_cluster.sh"; fi
+. "$(dirname "$0")/lib.sh"
 seq "$ROWS" | awk '{ printf "%d\t%d\t%040d\n", $1, $1 % 1000, 0 }' >rows
 statements() {
   local tables=0 t

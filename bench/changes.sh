@@ -6,25 +6,21 @@
 # Only those take NODES=3, and --control, which puts PostgreSQL in Isochrone's place. `delay` needs psycopg 3.
 # ROUNDS: how often `cost` and `slot_cost` run pgbench without and with a follower or a slot, in turns.
 set -euo pipefail
-subject=iso reader=iso http=8542
+PG_SETTINGS='wal_level = logical' here=$(realpath "$(dirname "$0")")
+. "$here/lib.sh"
+subject=iso reader=iso http=${http_ports[0]}
 if [ "${1:-}" = --control ]; then subject=pg && shift; fi
-seconds=${1:-10} parts=${*:2} here=$(realpath "$(dirname "$0")")
+seconds=${1:-10} parts=${*:2}
 if [ "$subject ${NODES:-1}" != "iso 1" ]; then
   parts=${parts:-quick}
   [[ ! " $parts " =~ \ (cost|followers|retention)\  ]] || { echo "this part needs one node of Isochrone" >&2; exit 2; }
 fi
-PG_SETTINGS='wal_level = logical'
-if [ "${NODES:-1}" = 3 ]; then
-  . "$here/lib_cluster.sh"
-  lead_at_node_1
-  reader=via http=8642 # Delays are those at a node that leads no shard.
-else
-  . "$here/lib.sh"
-fi
+lead_at_node_1
+[ "${NODES:-1}" = 1 ] || reader=via http=${http_ports[1]} # Delays are those at a node that leads no shard.
 q() { psql -qXAt -v ON_ERROR_STOP=1 -c "$1"; }
 load() { pgbench -n -N -M prepared --max-tries 10 "$@" | awk '/actually processed/ { print $NF + 0 }'; }
 follow() { # so many times at once
-  seq "$1" | sed 's|.*|url = http://127.0.0.1:8542/changes|' |
+  seq "$1" | sed "s|.*|url = http://127.0.0.1:$http/changes|" |
     curl -sNZ --parallel-immediate --parallel-max 100 -m $((seconds + 2)) -K - 2>/dev/null || true
 }
 delays='import sys, time
@@ -46,7 +42,7 @@ cell() { # followers, arguments of pgbench
   before=$(cpu_us "$iso")
   count=$(load -T "$seconds" "${@:2}")
   echo -n "$shards shards, $1 followers, ${*:2}: $count transactions, $((count / seconds)) a second, $((($(cpu_us "$iso") - before) / count)) us of CPU each"
-  wait $(jobs -p | grep -vx "$iso")
+  wait $(jobs -p)
   cat delays
   [ "$1" = 1 ] || awk -v n=$(($1 - 1)) -v one="$(<one)" '{ printf "; the others got %.1f %% as many bytes", 100 * $1 / n / one }' others
   echo
@@ -68,7 +64,7 @@ cost() {
   for clients in 8 32; do
     for _ in $(seq "${ROUNDS:-15}"); do
       without=$(load -T "$seconds" -c "$clients")
-      curl -sN http://127.0.0.1:8542/changes >/dev/null & follower=$!
+      curl -sN http://127.0.0.1:$http/changes >/dev/null & follower=$!
       with=$(load -T "$seconds" -c "$clients")
       kill "$follower"
       echo "$with $without"
@@ -128,7 +124,7 @@ retention() {
     sleep 1 & q "UPDATE away SET n = n + 1"
     wait $!
     [ $((second % 20)) != 0 ] ||
-      echo "$((second * 5)) MB written, MB on disk: $(cd "$work/iso/data" && du -sm -- */ | xargs), slot $(q 'SELECT wal_status FROM pg_replication_slots')"
+      echo "$((second * 5)) MB written, MB on disk: $(cd "$iso_data" && du -sm -- */ | xargs), slot $(q 'SELECT wal_status FROM pg_replication_slots')"
   done
   ! q "SELECT count(*) FROM pg_logical_slot_peek_changes('away', NULL, NULL)"
 }

@@ -25,7 +25,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from headline import CLIENTS_PER_NODE, SHARDS, split
-from systems import System, isochrone, number, postgres, run
+from systems import System, isochrone, number, postgres
+
+from harness.nodes import BINARY
+from harness.processes import run
 
 # Small enough for PostgreSQL to keep it in the row.
 ROW_BYTES = 1600
@@ -83,7 +86,7 @@ def read_cold(system: System, port: int, rows: int, clients: int, seconds: int) 
     with tempfile.NamedTemporaryFile("w") as script:
         print(SCRIPT.format(last=rows - 1), file=script, flush=True)
         command = ["pgbench", "-n", "-Mprepared", f"-T{seconds}", f"-c{clients}", f"-f{script.name}"]
-        return float(re.findall(r"tps = ([\d.]+)", run([*command, system.address(port)]))[0])
+        return float(re.findall(r"tps = ([\d.]+)", run(*command, system.address(port)))[0])
 
 
 def read_warm(system: System, seconds: int) -> str:
@@ -93,7 +96,7 @@ def read_warm(system: System, seconds: int) -> str:
         for n in range(100 * seconds):
             print(f"SELECT body FROM items WHERE id = {n % WARM_ROWS};\nSELECT pg_sleep(0.004);", file=script)
         script.flush()
-        times = re.findall(r"^Time: ([\d.]+)", run(system.psql("-f", script.name)), re.MULTILINE)[::2]
+        times = re.findall(r"^Time: ([\d.]+)", run(*system.psql("-f", script.name)), re.MULTILINE)[::2]
     percentiles = statistics.quantiles(map(float, times), n=100)
     return f"{percentiles[49]:.2f}, {percentiles[98]:.2f}"
 
@@ -123,7 +126,7 @@ def measure(system: System, rows: int, seconds: int) -> int:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--binary", type=Path, default="target/release/isochrone")
+    parser.add_argument("--binary", type=Path, default=BINARY)
     parser.add_argument("--before", type=Path, help="another build of Isochrone to compare with")
     parser.add_argument("--cap", type=int, default=256, help="memory of a server, in MiB")
     parser.add_argument("--times", type=float, default=10, help="size of the table, as a multiple of the cap")
@@ -133,7 +136,7 @@ def main() -> None:
     rows = int(options.times * options.cap * 2**20 / ROW_BYTES)
     flags = ["--memory", f"{options.cap // 2}MB"]
     builds = {"Before": options.before, "Isochrone": options.binary}
-    starts = [postgres(1, shared_buffers=f"{options.cap // 4}MB")]
+    starts = [postgres(1, f"-c shared_buffers={options.cap // 4}MB")]
     starts += [isochrone(name, path.resolve(), 3, flags) for name, path in builds.items() if path]
     print("|", COLUMNS.replace("|", " | "), "|\n" + "|---" * len(COLUMNS.split("|")) + "|")
     for start in starts:

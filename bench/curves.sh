@@ -8,6 +8,7 @@ set -euo pipefail
 SECS=${SECS:-5} CLIENTS=${CLIENTS-1 8 100 1000} SHARDS=${SHARDS-100 1000} TABLES=${TABLES-10000} ROWS=${ROWS-1000000 10000000 100000000}
 ulimit -n 4096
 . "$(dirname "$0")/lib_turns.sh"
+rival=
 . "$(dirname "$0")/lib.sh"
 server=iso; use iso
 

@@ -14,9 +14,7 @@ import contextlib
 import select
 import statistics
 import struct
-import subprocess
 import sys
-import tempfile
 import time
 from pathlib import Path
 
@@ -24,7 +22,12 @@ import etcd_load as wire
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "compat" / "etcd"))
 
-from cluster import NODES, Cluster, address, enter_namespace
+from cluster import NODES, address, read, three
+
+from harness.checks import require
+from harness.namespaces import isolate
+from harness.nodes import BINARY
+from harness.processes import directory, run
 
 VALUE = "v" * 256
 KEYS = 10_000
@@ -37,11 +40,19 @@ def message(body: bytes) -> bytes:
     return struct.pack(">BI", 0, len(body)) + body
 
 
+def versions() -> int:
+    return sum(key["version"] for key in read("--prefix", "--keys-only", "").get("kvs", ()))
+
+
 def rate(operation: str, nodes: list[int], clients: int, seconds: float) -> float:
     """Requests a second, with so many clients at each of the nodes."""
     command = [sys.executable, "-B", wire.__file__, operation, f"--endpoints={','.join(map(address, nodes))}"]
     command += [f"--keys={KEYS}", f"--value={VALUE}", f"--clients={clients}", f"--seconds={seconds}"]
-    return float(subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.split()[0])
+    before = versions()
+    per_second, count, _ = run(*command).split()
+    puts = 0 if operation == "get" else int(count)
+    require("the versions do not add up to the acknowledged puts", versions() == before + puts)
+    return float(per_second)
 
 
 class Watchers(wire.Connection):
@@ -79,8 +90,7 @@ def watch_delays(leader: int) -> list[float]:
 
 
 def measure(binary: Path | None, seconds: float) -> dict[str, float]:
-    with tempfile.TemporaryDirectory() as work, contextlib.chdir(work), Cluster(binary) as cluster:
-        cluster.form()
+    with directory() as work, contextlib.chdir(work), three(binary) as cluster:
         rate("fill", list(NODES), 64, seconds)
         leader, figures = cluster.leader(), {}
         for operation, name in ("get", "Linearizable reads"), ("put", "Puts"):
@@ -94,12 +104,11 @@ def measure(binary: Path | None, seconds: float) -> dict[str, float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--binary", type=Path, default=Path("target/release/isochrone"))
+    parser.add_argument("--binary", type=Path, default=BINARY)
     parser.add_argument("--seconds", type=float, default=5)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args()
-    enter_namespace(args.inside)
+    isolate()
     systems = (args.binary.resolve(), None)
     rounds = [[measure(system, args.seconds) for system in systems] for _ in range(args.rounds)]
     print("| | Isochrone | etcd | Isochrone / etcd |\n|---|---|---|---|")

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A load generator for etcd.sh and etcd_api.py. Prints requests a second, requests, and failed requests.
+"""A load generator for etcd_api.py. Prints requests a second, requests, and failed requests.
 
 It speaks just enough HTTP/2 and protobuf for etcd's KV.Put and KV.Range. A gRPC library for Python would take much of the CPU
 that etcd needs. As in etcd's own client, concurrent requests share a connection. Each client has one request in flight.

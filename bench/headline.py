@@ -27,7 +27,11 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from systems import System, isochrone, number, postgres, run, until
+from systems import System, isochrone, number, postgres
+
+from harness.checks import until
+from harness.nodes import BINARY
+from harness.processes import run
 
 SHARDS = 10
 CLIENTS_PER_NODE = 10
@@ -68,10 +72,10 @@ class Run:
 def drive(system: System, driver: Driver) -> Run:
     before = system.counters()
     with ThreadPoolExecutor() as pool:
-        report = "\n".join(pool.map(lambda port: run(driver(system, port)), system.ports))
+        report = "\n".join(pool.map(lambda port: run(*driver(system, port)), system.ports))
     if not system.is_isochrone:
         clients = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'"
-        until("PostgreSQL's backends to end", lambda: system.sql(clients) == "1")
+        until("PostgreSQL's backends end", lambda: system.sql(clients) == "1", pause=0.1)
     costs = system.counters() - before
     costs["retries"] = number(r"(?:^total number of retries|ignored errors): +(\d+)", report)
     rates = re.findall(r"^(?:tps = | +transactions: +\d+ +\()([\d.]+)", report, re.MULTILINE)
@@ -151,7 +155,7 @@ class Benchmark:
         rows, loads = 100_000 * self.options.scale, []
         for system in self.systems:
             before, began = system.counters(), time.monotonic()
-            run(["pgbench", "-iq", f"-s{self.options.scale}", system.address()])
+            run("pgbench", "-iq", f"-s{self.options.scale}", system.address())
             require(system, f"count(*) = {rows} FROM pgbench_accounts")
             loads.append(Run(rows / (time.monotonic() - began), rows, system.counters() - before))
             print_row(f"{prefix}load and first scan, in rows", system, loads[-1], loads[0])
@@ -188,7 +192,7 @@ class Benchmark:
             return ["env", option, *command("read_write", "run", system, port)]
 
         for system in self.systems:
-            run(command("read_write", "prepare", system, system.ports[0]))
+            run(*command("read_write", "prepare", system, system.ports[0]))
             split(system, "sbtest1", range(0, rows, rows // SHARDS))
         for script in "read_only", "write_only":
             self.compare(f"sysbench {script}", functools.partial(command, script, "run"))
@@ -210,12 +214,12 @@ class Benchmark:
         def shell(function: str, *arguments: str) -> str:
             variables = [f"{name.upper()}={value}" for name, value in sizes.items()]
             script = f'. "$0" && {function}'
-            return run(["env", *variables, "bash", "-c", script, str(TPCC / "transactions.sh"), *arguments])
+            return run("env", *variables, "bash", "-c", script, str(TPCC / "transactions.sh"), *arguments)
 
         def run_file(system: System, file: str) -> str:
             variables = {**sizes, "last_name": shell("last_name name")}
             return run(
-                system.psql(*(f"-v{name}={value}" for name, value in variables.items()), f"-f{TPCC / file}")
+                *system.psql(*(f"-v{name}={value}" for name, value in variables.items()), f"-f{TPCC / file}")
             )
 
         for system in self.systems:
@@ -260,7 +264,7 @@ def main() -> None:
     }
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("parts", nargs="*", default=[*sharded, "single"])
-    parser.add_argument("--binary", type=Path, default="target/release/isochrone")
+    parser.add_argument("--binary", type=Path, default=BINARY)
     parser.add_argument("--before", type=Path, help="another build of Isochrone to compare with")
     parser.add_argument("--seconds", type=int, default=10, help="length of a run")
     parser.add_argument("--runs", type=int, default=3)

@@ -30,7 +30,9 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parent.parent / "compat" / "kafka"))
 
 import brokers
-from brokers import MIB, RECORD_BYTES, percentile, require, sql
+from brokers import MIB, RECORD_BYTES, percentile, sql
+
+from harness.checks import require
 
 REQUEST_RECORDS = 1000
 NO_LEADER = (5, 6)

@@ -1,46 +1,34 @@
-# Shared by the benchmarks here: PostgreSQL and Isochrone side by side, both with fsync on, in a temporary directory.
-# Sourced, not run. MEMORY is Isochrone's --memory. Sets: work, pg and iso (process ids); port 5541 is PostgreSQL's, 5542 Isochrone's.
-BIN=${BIN:-${CARGO_TARGET_DIR:-target}/release/isochrone}
-PG=$(dirname "$(readlink -f "$(command -v initdb || ls -d /usr/lib/postgresql/*/bin/initdb 2>/dev/null | sort -V | tail -1)")")
-[ -x "$PG/initdb" ] || { echo "PostgreSQL's server is not installed" >&2; exit 2; }
-work=$(mktemp -d)
-as() { if [ "$(id -u)" = 0 ]; then runuser -u postgres -- "$@"; else "$@"; fi; }
-[ "$(id -u)" = 0 ] && chown postgres "$work"
-cleanup() {
-  as "$PG/pg_ctl" -D "$work/pg" -m immediate -w stop >/dev/null 2>&1 || true
-  [ -n "${iso:-}" ] && kill "$iso" 2>/dev/null && wait "$iso" || true
-  rm -rf "$work"
-}
-trap cleanup EXIT
-case $BIN in /*) ;; *) BIN=$PWD/$BIN ;; esac
-cd "$work"
-
-as "$PG/initdb" -D "$work/pg" -U root -A trust -E UTF8 --locale=C >/dev/null
-as tee -a "$work/pg/postgresql.conf" >/dev/null <<CONF
-listen_addresses = '127.0.0.1'
-unix_socket_directories = '$work'
-port = 5541
-shared_buffers = 1GB
-max_wal_size = 4GB
-${PG_SETTINGS:-}
-CONF
-as "$PG/pg_ctl" -D "$work/pg" -l "$work/pg.log" -w start >/dev/null
-pg=$(head -1 "$work/pg/postmaster.pid")
-mkdir "$work/iso"
-ISOCHRONE_LOG=warn "$BIN" start --data "$work/iso/data" --sql 127.0.0.1:5542 --http 127.0.0.1:8542 \
-  --cluster 127.0.0.1:7542 ${MEMORY:+--memory "$MEMORY"} >"$work/iso.log" 2>&1 &
-iso=$!
-for _ in $(seq 500); do grep -q ^ready "$work/iso.log" && break; sleep 0.02; done
+# Shared by the benchmarks here. Sourced, not run: it runs the script again under the harness, in a temporary directory.
+# NODES nodes of BIN, with --memory MEMORY, stand beside as many servers of PostgreSQL, with PG_SETTINGS. All have fsync on.
+# A script can set `rival` to another option of the harness, or to nothing. `use pg|iso|via` chooses PostgreSQL, node 1 or node 2.
+rival=${rival---postgres=${PG_SETTINGS:-}}
+[ -n "${HARNESS_WORK:-}" ] || ISOCHRONE_LOG=warn exec "$(dirname "$0")/../harness/cli.py" servers --nodes "${NODES:-1}" ${rival:+"$rival"} \
+  --binary "${BIN:-${ISOCHRONE_BIN:-${CARGO_TARGET_DIR:-target}/release/isochrone}}" --memory "${MEMORY:-}" -- bash "$0" "$@"
+cd "$HARNESS_WORK"
+PG=$POSTGRES_BINDIR iso=${iso_pids%% *} http_ports=($iso_http)
 
 export PGHOST=127.0.0.1 PGUSER=root PGSSLMODE=disable
 use() {
-  case $1 in
-    pg) export PGPORT=5541 PGDATABASE=postgres; servers=("$pg") ;;
-    iso) export PGPORT=5542 PGDATABASE=isochrone; servers=("$iso") ;;
-  esac
+  local name=${1/via/iso} node=${gateway:-1}
+  local ports=${name}_ports pids=${name}_pids
+  [ "$1" != via ] || node=2
+  servers=(${!pids}) ports=(${!ports})
+  export PGPORT=${ports[node - 1]} PGDATABASE=isochrone
+  [ "$1" != pg ] || PGDATABASE=postgres
 }
-cpu_us() { # of a process, its children, and its reaped children
-  local pids; pids="$1 $(pgrep -P "$1" | tr '\n' ' ' || true)"
+cpu_us() { # of processes, their children, and their reaped children
+  local p pids="$* "
+  for p in "$@"; do pids+="$(pgrep -P "$p" | tr '\n' ' ' || true) "; done
   for p in $pids; do cat "/proc/$p/stat" 2>/dev/null || true; done |
-    awk -v top="$1" '{ s += $14 + $15; if ($1 == top) s += $16 + $17 } END { printf "%.0f\n", s * 10000 }'
+    awk -v tops=" $* " '{ s += $14 + $15; if (index(tops, " " $1 " ")) s += $16 + $17 } END { printf "%.0f\n", s * 10000 }'
+}
+lead_at_node_1() { # every shard, now and later, as PostgreSQL's clients talk to the primary
+  use "${1:-iso}"
+  [ "${NODES:-1}" != 1 ] || return 0
+  psql -qX -c "SET CLUSTER SETTING lease_preferences = '[[+zone=n1]]'"
+  for _ in $(seq 120); do
+    [ "$(psql -XAtc 'SELECT count(*) FROM isochrone.shards WHERE shard > 1 AND leader IS DISTINCT FROM 1')" = 0 ] && return
+    sleep 0.5
+  done
+  echo "node 1 does not lead every shard" >&2; exit 1
 }

@@ -1,4 +1,4 @@
-# Shared by the benchmarks here: measuring in turns, and reporting. Sourced, not run, and before lib.sh or lib_cluster.sh.
+# Shared by the benchmarks here: measuring in turns, and reporting. Sourced, not run, and before lib.sh.
 #
 # A benchmark defines `cell ARGUMENT..`. It runs one load against the server in use, through `metered`, and prints three numbers:
 # transactions a second, transactions, and attempts that failed or were retried. `row` calls it and prints a line of Markdown.

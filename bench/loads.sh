@@ -7,7 +7,8 @@
 set -euo pipefail
 ROWS=${ROWS:-2000000} NODES=${NODES:-1} GATEWAY=${GATEWAY:-iso}
 . "$(dirname "$0")/lib_turns.sh"
-if [ "$NODES" = 1 ]; then . "$(dirname "$0")/lib.sh"; else . "$(dirname "$0")/lib_cluster.sh"; lead_at_node_1; fi
+. "$(dirname "$0")/lib.sh"
+lead_at_node_1
 seq "$ROWS" | awk '{ printf "%d\t%d\t%d\t%040d\n", $1, $1 * 7919 % 1000, $1 * 48271 % 2147483647, $1 }' >rows
 
 step() { # title, commands of psql

@@ -8,7 +8,8 @@ set -euo pipefail
 SECS=${SECS:-10} CLIENTS=${CLIENTS:-10 96 960} TIMEOUT=${TIMEOUT:-200ms} here=$(realpath "$(dirname "$0")")
 ulimit -n 4096
 . "$here/lib_turns.sh"
-. "$here/lib_cluster.sh"
+NODES=3 rival=
+. "$here/lib.sh"
 lead_at_node_1
 # A split would count as an election.
 sql "SET CLUSTER SETTING split_load = 0"
@@ -16,7 +17,7 @@ sql "CREATE TABLE accounts (id int PRIMARY KEY, balance int); INSERT INTO accoun
 sql "ANALYZE"
 settle
 
-elections() { curl -sf "http://127.0.0.1:864[1-3]/metrics" | awk '/^isochrone_consensus_elections_won_total/ { n += $2 } END { print n }'; }
+elections() { curl -sf "http://127.0.0.1:{${iso_http// /,}}/metrics" | awk '/^isochrone_consensus_elections_won_total/ { n += $2 } END { print n }'; }
 before=$(elections) update="UPDATE accounts SET balance = balance + 1 WHERE id = {id}"
 echo "| | clients | done a second | p50, ms | p99, ms | refused a second | first refusal after, p50, ms |"; echo "|---|---|---|---|---|---|---|"
 load() { python3 "$here/overload_load.py" "$PGPORT" "$TIMEOUT" "$SECS" "$CLIENTS" "$@" 3>>done; }

@@ -12,38 +12,27 @@
     idle SHARDS      CPU and memory of idle shards
     regions SAMPLES  three regions, with a proxy that delays what nodes send
 """
-import asyncio, contextlib, os, re, shutil, statistics, subprocess, sys, tempfile, threading, time
+import contextlib, os, pathlib, re, statistics, subprocess, sys, threading, time
 
 import psycopg
 
-BIN = os.environ.get("BIN", "target/release/isochrone")
-PORT = int(os.environ.get("PORT", 25000))
-DIR = tempfile.mkdtemp()
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from harness.faults import delay
+from harness.nodes import BINARY, Cluster
+from harness.processes import directory
+
 os.environ.update(PGSSLMODE="disable", PGHOST="127.0.0.1", PGUSER="root", PGDATABASE="isochrone")
-running, flags = {}, {}
-
-
-def address(node, offset):
-    return f"127.0.0.1:{PORT + offset + node}"
+cluster = Cluster(0, binary=os.environ.get("BIN", BINARY))
+running, kill = cluster.nodes, cluster.kill
 
 
 def start(*nodes):
     for n in nodes:
-        join = ["--join", address(1, 200)] if n > 1 else []
-        ports = ["--sql", address(n, 0), "--http", address(n, 100), "--cluster", address(n, 200)]
-        command = [BIN, "start", "--data", f"{DIR}/{n}", "--stop-with-stdin", *ports, *join, *flags.get(n, [])]
-        log = open(f"{DIR}/{n}.log", "a")
-        running[n] = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
-        assert any(line.startswith("ready") for line in running[n].stdout), f"node {n} does not start"
-
-
-def kill(node):
-    running[node].kill()
-    running.pop(node).wait()
+        cluster.start(n)
 
 
 def connect(node):
-    return psycopg.connect(port=PORT + node, autocommit=True).cursor()
+    return psycopg.connect(port=cluster.port("sql", node), autocommit=True).cursor()
 
 
 def sql(text, node=None):
@@ -80,7 +69,7 @@ def settled():
 
 
 def node_command(*words):
-    subprocess.run([BIN, "node", *map(str, words), "--cluster", address(max(running), 200)], check=True, stdout=subprocess.DEVNULL)
+    cluster.operate("node", *map(str, words), node=max(running), seconds=3600)
 
 
 def used():
@@ -106,7 +95,7 @@ def pgbench(statement, rows, seconds, *more):
         script.write(f"\\set id random(1, {rows})\n{statement};\n")
     command = ["pgbench", "-n", "-Mprepared", "-c2", f"-T{seconds}", f"-f{DIR}/script", "--max-tries=10", *more]
     before = used()
-    runs = [subprocess.Popen([*command, f"-p{PORT + n}"], stdout=subprocess.PIPE, text=True) for n in running]
+    runs = [subprocess.Popen([*command, f"-p{cluster.port('sql', n)}"], stdout=subprocess.PIPE, text=True) for n in running]
     done = sum(int(re.search(r"processed: (\d+)", run.communicate()[0])[1]) for run in runs)
     cpu, written, _ = (b - a for a, b in zip(before, used()))
     return f"{done / seconds:.0f}/s, {cpu / done * 1e6:.0f} us CPU and {written / done:.0f} bytes written each"
@@ -115,7 +104,7 @@ def pgbench(statement, rows, seconds, *more):
 def grow(rows=1_000_000):
     start(1)
     fill(rows, 32)
-    command = f"sysbench oltp_update_non_index --db-driver=pgsql --pgsql-host=127.0.0.1 --pgsql-port={PORT + 1} --pgsql-user=root " \
+    command = f"sysbench oltp_update_non_index --db-driver=pgsql --pgsql-host=127.0.0.1 --pgsql-port={cluster.port('sql', 1)} --pgsql-user=root " \
               f"--pgsql-db=isochrone --table-size={rows} --threads=2 --time=3600 --report-interval=1 --percentile=100 run"
     load = subprocess.Popen(["stdbuf", "-oL", *command.split()], stdout=open(f"{DIR}/load", "w"), stderr=subprocess.STDOUT)
     report = open(f"{DIR}/load")
@@ -271,29 +260,11 @@ def idle(shards=10_000):
     print(f"a node with 2 shards: {cpu:.2%} of a core; with {shards} more: {after[0]:.2%}, and {(after[1] - memory) / shards / 1024:.1f} KiB each")
 
 
-async def delay(nodes, one_way):
-    async def pipe(reader, writer):
-        with contextlib.suppress(OSError):
-            while data := await reader.read(1 << 16):
-                loop.call_later(one_way, writer.write, data)
-        loop.call_later(one_way, writer.close)
-
-    async def serve(reader, writer):
-        try:
-            there = await asyncio.open_connection("127.0.0.1", writer.get_extra_info("sockname")[1] - 100)
-            await asyncio.gather(pipe(reader, there[1]), pipe(there[0], writer))
-        except OSError:
-            writer.close()
-
-    loop = asyncio.get_running_loop()
-    servers = [await asyncio.start_server(serve, "127.0.0.1", PORT + 300 + n) for n in nodes]
-    await servers[0].serve_forever()
-
-
 def regions(samples=11):
-    threading.Thread(target=asyncio.run, args=[delay([1, 2, 3], 0.05)], daemon=True).start()
-    flags.update({n: ["--advertise", address(n, 300), "--locality", f"region=r{n}"] for n in (1, 2, 3)})
-    start(1, 2, 3)
+    for n in 1, 2, 3:
+        delay(cluster.port("proxy", n), cluster.port("cluster", n), 0.05)
+        cluster.flags = ["--advertise", cluster.address("proxy", n), "--locality", f"region=r{n}"]
+        start(n)
     sql("SET CLUSTER SETTING lease_preferences = '[[+region=r1]]'")
     fill(2)
     write, read = "UPDATE sbtest1 SET k = k + 1 WHERE id = 2", "SELECT k FROM sbtest1 WHERE id = 2"
@@ -315,10 +286,7 @@ if __name__ == "__main__":
     scenarios = {f.__name__: f for f in (grow, capacity, heal, refill, failover, hot, idle, regions)}
     if sys.argv[1:2] == [] or sys.argv[1] not in scenarios:
         sys.exit(__doc__)
-    print("data and logs are in", DIR, "until it has succeeded", file=sys.stderr)
-    try:
-        scenarios[sys.argv[1]](*map(int, sys.argv[2:]))
-    finally:
-        for node in list(running):
-            kill(node)
-    shutil.rmtree(DIR)
+    with directory(keep=True) as DIR:
+        cluster.work = DIR
+        with cluster:
+            scenarios[sys.argv[1]](*map(int, sys.argv[2:]))

@@ -11,21 +11,9 @@
 # first.
 set -euo pipefail
 JOBS=${JOBS:-1000000} BATCH=${BATCH:-20000} SAMPLES=${SAMPLES:-500} NODES=${NODES:-1}
-BIN=$(realpath "${BIN:-${CARGO_TARGET_DIR:-target}/release/isochrone}")
-export PGHOST=127.0.0.1 PGPORT=5671 PGUSER=root PGDATABASE=isochrone PGSSLMODE=disable
-work=$(mktemp -d)
-trap 'jobs -p | xargs -r kill -KILL; wait 2>/dev/null; rm -rf "$work"' EXIT
-cd "$work"
-
-join=()
-[ "$NODES" = 1 ] || join=(--join "$(seq -s, -f 127.0.0.1:767%g "$NODES")")
-for i in $(seq "$NODES"); do
-  : >"n$i.log"
-  ISOCHRONE_LOG=warn "$BIN" start --data "n$i" --sql "127.0.0.1:567$i" --http "127.0.0.1:867$i" \
-    --cluster "127.0.0.1:767$i" "${join[@]}" >>"n$i.log" 2>&1 &
-done
-[ "$NODES" = 1 ] || "$BIN" init --cluster 127.0.0.1:7671 >/dev/null
-for i in $(seq "$NODES"); do timeout 30 grep -q -m1 ^ready <(tail -n +1 -f --pid=$$ "n$i.log"); done
+# shellcheck source=/dev/null
+rival='' . "$(dirname "$0")/lib.sh"
+use iso
 
 sql() { psql -qXAt -v ON_ERROR_STOP=1 -c "$1"; }
 

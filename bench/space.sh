@@ -5,6 +5,7 @@
 set -euo pipefail
 MINUTES=${MINUTES:-10} TTL=${TTL:-30} MEMORY=${MEMORY:-512MB}
 . "$(dirname "$0")/lib_turns.sh"
+rival=
 . "$(dirname "$0")/lib.sh"
 use iso
 sql "CREATE TABLE accounts (id int PRIMARY KEY, balance int, filler text);
@@ -13,7 +14,7 @@ sql "ALTER TABLE accounts CONFIGURE ZONE USING gc.ttlseconds = $TTL"
 printf '\\set id random(1, 100000)\nUPDATE accounts SET balance = balance + 1 WHERE id = :id\n' >script
 pgbench -n -T $((MINUTES * 60)) -c 32 -M prepared -f script >load.out & load=$!
 
-megabytes() { { du -sm "iso/data/$1" 2>/dev/null || true; } | cut -f1; } # files come and go
+megabytes() { { du -sm "$iso_data/$1" 2>/dev/null || true; } | cut -f1; } # files come and go
 echo "| minute | updates so far | tables, MB | log, MB | resident, MB |"; echo "|---|---|---|---|---|"
 for minute in $(seq "$MINUTES"); do
   most=$(for _ in $(seq 12); do sleep 5; echo "$(megabytes store) $(megabytes wal) $(($(ps -o rss= -p "$iso") / 1024))"; done |

@@ -12,7 +12,8 @@ set -euo pipefail
 SECS=${SECS:-5} THREADS=${THREADS:-4} ROWS=${ROWS:-100000} NODES=${NODES:-1}
 SCRIPTS=${SCRIPTS:-point_select read_only update_index update_non_index insert delete write_only read_write}
 . "$(dirname "$0")/lib_turns.sh"
-if [ "$NODES" = 1 ]; then . "$(dirname "$0")/lib.sh"; else . "$(dirname "$0")/lib_cluster.sh"; lead_at_node_1; fi
+. "$(dirname "$0")/lib.sh"
+lead_at_node_1
 
 cell() { # threads, script
   local sum rate count errors agrees

@@ -20,6 +20,8 @@ from pathlib import Path
 from headline import CLIENTS_PER_NODE, drive, split
 from systems import isochrone
 
+from harness.nodes import BINARY
+
 SHARDS = 16
 ROWS = 20_000
 SCRIPT = f"""\\set id random(0, {ROWS - 1})
@@ -70,7 +72,7 @@ def report(nodes: list[Times]) -> list[str]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--binary", type=Path, default="target/release/isochrone")
+    parser.add_argument("--binary", type=Path, default=BINARY)
     parser.add_argument("--cores", type=int, default=16)
     parser.add_argument("--seconds", type=int, default=60)
     options = parser.parse_args()

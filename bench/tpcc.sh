@@ -18,7 +18,8 @@ NAMES=$((CUSTOMERS / 3 < 1000 ? CUSTOMERS / 3 : 1000)) DELIVERED=$((CUSTOMERS * 
 bench=$(realpath "$(dirname "$0")")
 . "$bench/lib_turns.sh"
 . "$bench/tpcc/transactions.sh"
-if [ "$NODES" = 1 ]; then . "$bench/lib.sh"; else . "$bench/lib_cluster.sh"; lead_at_node_1; fi
+. "$bench/lib.sh"
+lead_at_node_1
 
 run_file() {
   psql -qXAt -v ON_ERROR_STOP=1 -v warehouses="$WAREHOUSES" -v items="$ITEMS" -v customers="$CUSTOMERS" -v names="$NAMES" \

@@ -16,63 +16,34 @@ import dataclasses
 import json
 import os
 import shutil
-import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+from harness.checks import Failure, check, within
+from harness.namespaces import HUB, add_hosts, isolate
+from harness.nodes import BINARY
+from harness.processes import Process, attempt, directory, run, show
+
 PACKAGING = Path(__file__).resolve().parent.parent / "packaging"
 USER = 65532
 PASSWORD = "first password"
-HUB = "192.0.2.9"
 WAIT_SECONDS_MAX = 150
 
 
-def attempt(*command: str | Path) -> str | None:
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    return None if done.returncode else done.stdout.strip()
-
-
-def run(*command: str | Path) -> str:
-    return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
-
-
 def until(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while not holds():
-        if time.monotonic() > deadline:
-            for log in sorted(Path().glob("*.log")):
-                print(f"The end of {log}:", *log.read_text().splitlines()[-10:], sep="\n")
-            sys.exit(f"FAIL  {what}")
-        time.sleep(0.5)
-    print(f"ok    {what}", flush=True)
-
-
-@contextlib.contextmanager
-def process(name: str, command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
-    with Path(f"{name}.log").open("a") as log, subprocess.Popen(command, stdout=log, stderr=log) as child:
-        try:
-            yield child
-        finally:
-            child.kill()
+    check(what, within(WAIT_SECONDS_MAX, holds, pause=0.5))
 
 
 def make_network() -> None:
     """Three hosts on a bridge, under the names that both deployments give them."""
-    Path("/run/netns").mkdir(exist_ok=True)
-    run("mount", "-t", "tmpfs", "none", "/run/netns")
-    steps = ["link set lo up", "link add hub type bridge", "link set hub up", f"addr add {HUB}/24 dev hub"]
+    add_hosts(3)
     hosts = "127.0.0.1 localhost\n"
     for n in 1, 2, 3:
-        steps += [f"netns add n{n}", f"link add v{n} type veth peer name eth netns n{n}"]
-        steps += [f"link set v{n} master hub up", f"-n n{n} addr add 192.0.2.{n}/24 dev eth"]
-        steps += [f"-n n{n} link set eth up", f"-n n{n} link set lo up"]
         hosts += f"192.0.2.{n} node{n} isochrone-{n - 1}.isochrone-nodes\n"
-    for step in steps:
-        run("ip", *step.split())
     Path("hosts").write_text(hosts + "192.0.2.2 isochrone.default.svc\n")
     run("mount", "--bind", "hosts", "/etc/hosts")
 
@@ -117,7 +88,7 @@ def accepted_stateful_set() -> Any:
         --service-account-issuer=https://localhost"""
     kubectl = ["kubectl", "--cache-dir=cache", "--server=https://127.0.0.1:6443", "--token=token"]
     kubectl += ["--insecure-skip-tls-verify"]
-    with process("etcd", ["etcd", "--unsafe-no-fsync"]), process("kube-apiserver", server.split()):
+    with Process("etcd", ["etcd", "--unsafe-no-fsync"]), Process("kube-apiserver", server.split()):
         until("kube-apiserver starts", lambda: attempt(*kubectl, "get", "namespace", "default"))
         run(*kubectl, "label", "namespace", "default", "pod-security.kubernetes.io/warn=restricted")
         run(
@@ -200,7 +171,7 @@ def check_kubernetes() -> None:
         return sql("isochrone.default.svc", "isochrone-authority", statement)
 
     with contextlib.ExitStack() as stack:
-        nodes = [stack.enter_context(process(f"pod{each.host}", each.command())) for each in containers]
+        nodes = [stack.enter_context(Process(f"pod{each.host}", each.command())) for each in containers]
         until("the pods form a cluster, and their probes pass", are_ready)
         until("root logs in under the service's name", lambda: ask("CREATE TABLE t AS SELECT 7"))
         zones = "SELECT string_agg(locality, ' ' ORDER BY locality) FROM isochrone.nodes WHERE locality <> ''"
@@ -211,7 +182,7 @@ def check_kubernetes() -> None:
             node.terminate()
             if node.wait(spec["template"]["spec"]["terminationGracePeriodSeconds"]):
                 sys.exit(f"FAIL  pod {each.host} has not drained")
-            stack.enter_context(process(f"pod{each.host}", each.command()))
+            stack.enter_context(Process(f"pod{each.host}", each.command()))
             until(f"pod {each.host} drains, and is ready again", are_ready)
         until("the row is still there", lambda: ask("TABLE t") == "7")
 
@@ -227,7 +198,7 @@ def alerts(state: str) -> set[str]:
     return {each["metric"]["alertname"].removeprefix("Isochrone") for each in series}
 
 
-def check_monitoring(nodes: list[subprocess.Popen[bytes]]) -> None:
+def check_monitoring(nodes: list[Process]) -> None:
     shutil.copytree(PACKAGING / "monitoring", "monitoring")
     shutil.copy("authority/ca.crt", "monitoring")
     Path("monitoring/token").write_text(
@@ -239,7 +210,7 @@ def check_monitoring(nodes: list[subprocess.Popen[bytes]]) -> None:
     for statement in "SELECT pg_create_logical_replication_slot('s', 'pgoutput')", backup, "SELECT 1 / 0":
         sql("node1", "authority", statement)
     server = "prometheus --config.file=monitoring/prometheus.yml --storage.tsdb.path=series"
-    with process("prometheus", [*server.split(), "--web.listen-address=127.0.0.1:9090"]):
+    with Process("prometheus", [*server.split(), "--web.listen-address=127.0.0.1:9090"]):
         until("Prometheus scrapes all nodes", lambda: len(query("up == 1")) == 3)
         until("each query of the dashboard has data", lambda: all(map(query, graphs)))
         until("no alert is raised", lambda: not alerts(".*"))
@@ -257,31 +228,37 @@ def check_compose() -> None:
         run(*service(1, config["services"]["authority"]).command())
     with contextlib.ExitStack() as stack:
         containers = [service(n, config["services"][f"node{n}"]) for n in (1, 2, 3)]
-        nodes = [stack.enter_context(process(f"node{each.host}", each.command())) for each in containers]
+        nodes = [stack.enter_context(Process(f"node{each.host}", each.command())) for each in containers]
         live = "SELECT count(*) FROM isochrone.nodes WHERE live"
         until("the compose file forms a cluster", lambda: sql("node3", "authority", live) == "3")
         check_monitoring(nodes)
 
 
-def enter_namespaces(usage: str | None) -> None:
-    """Restarts the script in its own namespaces, in a directory with the binary. Only that run returns."""
+@contextlib.contextmanager
+def workspace(usage: str | None) -> Iterator[None]:
+    """Isolates the script, in a directory with the binary."""
     parser = argparse.ArgumentParser(description=usage, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--binary", type=Path, default="target/release/isochrone")
-    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if not options.inside:
-        with tempfile.TemporaryDirectory() as work:
-            Path(work).chmod(0o755)
-            shutil.copy(options.binary, Path(work, "isochrone"))
-            sys.exit(subprocess.call(["unshare", "-nm", sys.executable, "-B", sys.argv[0], "--inside", work]))
-    os.chdir(options.inside)
+    parser.add_argument("--binary", type=Path, default=BINARY)
+    binary = parser.parse_args().binary.resolve()
+    isolate()
+    with directory() as work, contextlib.chdir(work):
+        shutil.copy(binary, "isochrone")
+        try:
+            yield
+        except Failure as error:
+            show(work.glob("*.log"))
+            sys.exit(f"FAIL  {error}")
+        finally:
+            for mount in run("findmnt", "-lno", "TARGET").splitlines():
+                if Path(mount).parent == work:
+                    run("umount", mount)
 
 
 def main() -> None:
-    enter_namespaces(__doc__)
-    make_network()
-    check_kubernetes()
-    check_compose()
+    with workspace(__doc__):
+        make_network()
+        check_kubernetes()
+        check_compose()
 
 
 if __name__ == "__main__":

@@ -12,21 +12,14 @@ import json
 import os
 import re
 import shutil
-import subprocess
-import sys
 import time
 from pathlib import Path
 
-from deployment import (
-    PACKAGING,
-    attempt,
-    enter_namespaces,
-    get,
-    process,
-    query,
-    run,
-    until,
-)
+from deployment import PACKAGING, get, query, until, workspace
+
+from harness.checks import check
+from harness.nodes import Cluster, fixed_port
+from harness.processes import Process, attempt, run
 
 RUNBOOK = (PACKAGING.parent / "docs/runbook.md").read_text()
 DIGEST = "SELECT count(*), sum(id * total), sum(customer) FROM orders"
@@ -35,7 +28,7 @@ WATCHED = "Isochrone(Node|Shards|Disk|Slot|Backup).*"
 
 
 def url(node: int, database: str = "shop") -> str:
-    return f"postgresql://root@127.0.0.1:{5440 + node}/{database}"
+    return f"postgresql://root@127.0.0.1:{fixed_port('sql', node)}/{database}"
 
 
 def psql(node: int, *statements: str) -> list[str]:
@@ -58,12 +51,6 @@ def follow(section: str, step: int, **values: str) -> str:
     return run("sh", "-c", command)
 
 
-def check(what: str, holds: object) -> None:
-    if not holds:
-        sys.exit(f"FAIL  {what}")
-    print(f"ok    {what}", flush=True)
-
-
 def firing(names: str = WATCHED) -> set[str]:
     series = query(f'ALERTS{{alertname=~"{names}", alertstate="firing"}}')
     return {each["metric"]["alertname"].removeprefix("Isochrone") for each in series}
@@ -73,31 +60,23 @@ def expect_alerts(*names: str) -> None:
     until(f"  Prometheus raises {', '.join(names) or 'nothing'}", lambda: firing() == set(names))
 
 
-class Cluster(contextlib.ExitStack):
-    """Nodes that Prometheus scrapes. They are named by the order of their starts."""
+def add(cluster: Cluster, n: int) -> None:
+    """Starts a node, and has Prometheus scrape those that run."""
+    cluster.start(n)
+    targets = [cluster.address("http", each) for each in cluster.nodes]
+    until(f"node {n} is ready", lambda: all(get(f"http://{each}/health/ready") for each in targets))
+    Path("targets.json").write_text(json.dumps([{"targets": targets}]))
 
-    def __init__(self) -> None:
-        super().__init__()
-        self.nodes: dict[int, subprocess.Popen[bytes]] = {}
 
-    def add(self, n: int) -> None:
-        command = f"""isochrone start --data node{n}/data --memory 256MB --sql 127.0.0.1:{5440 + n}
-            --cluster 127.0.0.1:{7440 + n} --http 127.0.0.1:{8440 + n}""".split()
-        command += ["--join", "127.0.0.1:7441"] if n > 1 else []
-        self.nodes[n] = self.enter_context(process(f"node{n}", command))
-        until(f"node {n} is ready", lambda: get(f"http://127.0.0.1:{8440 + n}/health/ready"))
-        targets = [f"127.0.0.1:{8440 + each}" for each in self.nodes]
-        Path("targets.json").write_text(json.dumps([{"targets": targets}]))
-
-    def start_prometheus(self) -> None:
-        rules = re.sub(r"for: \d+m", "for: 2s", (PACKAGING / "monitoring/alerts.yml").read_text())
-        Path("alerts.yml").write_text(rules.replace("[5m]", "[15s]").replace("> 3600", "> 5"))
-        job = {"job_name": "isochrone", "file_sd_configs": [{"files": ["targets.json"]}]}
-        times = {"scrape_interval": "4s", "evaluation_interval": "1s"}
-        config = {"global": times, "rule_files": ["alerts.yml"], "scrape_configs": [job]}
-        Path("prometheus.yml").write_text(json.dumps(config))
-        server = "prometheus --config.file=prometheus.yml --storage.tsdb.path=series"
-        self.enter_context(process("prometheus", [*server.split(), "--web.listen-address=127.0.0.1:9090"]))
+def prometheus() -> Process:
+    rules = re.sub(r"for: \d+m", "for: 2s", (PACKAGING / "monitoring/alerts.yml").read_text())
+    Path("alerts.yml").write_text(rules.replace("[5m]", "[15s]").replace("> 3600", "> 5"))
+    job = {"job_name": "isochrone", "file_sd_configs": [{"files": ["targets.json"]}]}
+    times = {"scrape_interval": "4s", "evaluation_interval": "1s"}
+    config = {"global": times, "rule_files": ["alerts.yml"], "scrape_configs": [job]}
+    Path("prometheus.yml").write_text(json.dumps(config))
+    server = "prometheus --config.file=prometheus.yml --storage.tsdb.path=series"
+    return Process("prometheus", [*server.split(), "--web.listen-address=127.0.0.1:9090"])
 
 
 def missing_backup() -> None:
@@ -109,10 +88,10 @@ def missing_backup() -> None:
 
 def blocked_writer() -> None:
     update = "UPDATE orders SET total = total + 1 WHERE id = 1"
-    with process("holder", psql(2, "BEGIN", update, "SELECT pg_sleep(600)")):
+    with Process("holder", psql(2, "BEGIN", update, "SELECT pg_sleep(600)")):
         holder = "SELECT pid FROM isochrone.sessions WHERE wait_event = 'PgSleep'"
         until("a session of node 2 holds a row", lambda: sql(holder))
-        with process("writer", psql(3, update)) as writer:
+        with Process("writer", psql(3, update)) as writer:
             until("a writer of node 3 waits", lambda: follow("A blocked writer", 0))
             pid = follow("A blocked writer", 0).split("|")[0]
             check("the runbook finds the blocker", pid == sql(holder))
@@ -169,26 +148,26 @@ def filling_disk() -> None:
 
     def fill_up() -> bool:
         """Leaves 50 MB too little, whatever the log has given back meanwhile."""
-        disk = shutil.disk_usage("node1")
+        disk = shutil.disk_usage("disk")
         if (spare := disk.free - disk.total // 10 + 50_000_000) > 0:
-            run("fallocate", "-l", str(spare), f"node1/ballast{time.monotonic_ns()}")
+            run("fallocate", "-l", str(spare), f"disk/ballast{time.monotonic_ns()}")
         return firing() == {"DiskFilling"}
 
     until("  Prometheus raises DiskFilling", fill_up)
     follow("IsochroneDiskFilling", 0)
     follow("IsochroneDiskFilling", 1)
     # Its newest rows share their files with other data.
-    until("most of the 250 MB are free", lambda: int(run("du", "-sm", "node1/data/store").split()[0]) < 100)
+    until("most of the 250 MB are free", lambda: int(run("du", "-sm", "node1/store").split()[0]) < 100)
     expect_alerts()
-    for ballast in Path("node1").glob("ballast*"):
+    for ballast in Path("disk").glob("ballast*"):
         ballast.unlink()
 
 
 def dead_node(cluster: Cluster) -> None:
     before = sql(DIGEST)
-    cluster.nodes.pop(3).kill()
+    cluster.kill(3)
     expect_alerts("NodeDead", "NodeNotServing", "ShardsUnderReplicated")
-    cluster.add(4)
+    add(cluster, 4)
     (dead,) = (line.split()[0] for line in follow("IsochroneNodeDead", 0).splitlines() if ":7443" in line)
     follow("IsochroneNodeDead", 1, NODE=dead)
     expect_alerts()
@@ -199,7 +178,7 @@ def exporter() -> None:
     sql("CREATE USER exporter IN ROLE pg_monitor", "CREATE EXTENSION pg_stat_statements")
     source = f"DATA_SOURCE_NAME={url(2).replace('root', 'exporter')}?sslmode=disable"
     command = ["env", source, "prometheus-postgres-exporter", "--web.listen-address=127.0.0.1:9187"]
-    with process("exporter", command):
+    with Process("exporter", command):
         until("the exporter answers", lambda: get("http://127.0.0.1:9187/metrics"))
         page = get("http://127.0.0.1:9187/metrics") or ""
     errors = [line for line in Path("exporter.log").read_text().splitlines() if "level=error" in line]
@@ -208,15 +187,16 @@ def exporter() -> None:
 
 
 def main() -> None:
-    enter_namespaces(__doc__)
     os.environ["PATH"] = f"{Path.cwd()}:{os.environ['PATH']}"
-    run("ip", "link", "set", "lo", "up")
-    Path("node1").mkdir()
-    run("mount", "-t", "tmpfs", "-o", "size=3500m", "none", "node1")
-    with Cluster() as cluster:
-        for n in 1, 2, 3:
-            cluster.add(n)
-        cluster.start_prometheus()
+    Path("disk").mkdir()
+    run("mount", "-t", "tmpfs", "-o", "size=3500m", "none", "disk")
+    Path("disk/data").mkdir(mode=0o700)
+    Path("node1").symlink_to("disk/data")
+    cluster = Cluster(1, ["--memory=256MB"], binary=Path.cwd() / "isochrone", port=fixed_port, work=Path())
+    with cluster, contextlib.ExitStack() as stack:
+        for n in 2, 3:
+            add(cluster, n)
+        stack.enter_context(prometheus())
         run("psql", "-X", url(1, "isochrone"), "-cCREATE DATABASE shop")
         sql(
             "CREATE TABLE orders (id int8 PRIMARY KEY, customer int, total int)",
@@ -235,4 +215,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with workspace(__doc__):
+        main()

@@ -14,13 +14,13 @@ first psql -qX -h 192.0.2.1 -U root -c "create user ann password 'pencil' in rol
 ann="host=192.0.2.2 user=ann password=pencil channel_binding=require"
 check "SCRAM with channel binding" "SELECT 1" psql -X "$ann" -c "create table plain_name as select 'plain_value' v"
 check "TLS 1.2" plain_value psql -X "$ann ssl_max_protocol_version=TLSv1.2" -c "table plain_name"
-check "client certificate" plain_value psql -X "host=192.0.2.3 user=ann $("$bin" cert client ann --certs d1/certs)" -c "table plain_name"
+check "client certificate" plain_value psql -X "host=192.0.2.3 user=ann $("$bin" cert client ann --certs node1/certs)" -c "table plain_name"
 check "cancel" "user request" timeout -s INT 2 psql -X "$ann" -c "select pg_sleep(60)"
 check "no root from elsewhere" "authentication failed" psql -X "$ann user=root" -c ""
 check "no login without TLS" "without encryption" psql -X "$ann sslmode=disable" -c ""
 check "no tool from elsewhere" "needs a node's certificate" "$bin" node token --cluster 192.0.2.1:7433
 check "metrics with a login" isochrone_ curl -sS --noproxy '*' --cacert "$ca" -u ann:pencil https://192.0.2.2:8433/metrics
-check "metrics with a token" isochrone_ curl -sS --noproxy '*' --cacert "$ca" --oauth2-bearer "$("$bin" cert monitor m --certs d1/certs)" https://192.0.2.2:8433/metrics
+check "metrics with a token" isochrone_ curl -sS --noproxy '*' --cacert "$ca" --oauth2-bearer "$("$bin" cert monitor m --certs node1/certs)" https://192.0.2.2:8433/metrics
 check "no metrics without" "log in" curl -sS --noproxy '*' --cacert "$ca" https://192.0.2.2:8433/metrics
 check "no HTTP without TLS" "need https" curl -sS --noproxy '*' http://192.0.2.2:8433/health
 sleep 1.5
@@ -55,12 +55,12 @@ check "a removed node is refused" yes eval "await 'was refused.*node 4 was remov
 
 # The steps of docs/security.md.
 "$bin" cert authority new
-for n in 1 2 3; do cat new/ca.crt >>d$n/certs/ca.crt; done && sleep 15
-for n in 1 2 3; do cp new/authority.key d$n/certs && rm d$n/certs/node.crt; done && sleep 15
+for n in 1 2 3; do cat new/ca.crt >>node$n/certs/ca.crt; done && sleep 15
+for n in 1 2 3; do cp new/authority.key node$n/certs && rm node$n/certs/node.crt; done && sleep 15
 for n in 1 2 3; do
-  cp new/ca.crt d$n/certs && restart $n
+  cp new/ca.crt node$n/certs && restart $n
   check "a new authority at node $n" "INSERT 0 1" psql -X "$ann host=192.0.2.$n" -c "insert into plain_name values ('')"
 done
-cp new/ca.crt d4/certs && ISOCHRONE_CERTS=d4/certs "$bin" node ls --cluster 192.0.2.1:7433 &>/dev/null && failed=1
+cp new/ca.crt node4/certs && ISOCHRONE_CERTS=node4/certs "$bin" node ls --cluster 192.0.2.1:7433 &>/dev/null && failed=1
 check "the removed node's keys open nothing" UnknownIssuer cat log1
 exit $failed

@@ -11,7 +11,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from .checks import require, until
+from .checks import WAIT_SECONDS_MAX, require, until
 from .processes import Process, directory, free_port, run, show
 
 BINARY = Path(os.environ.get("ISOCHRONE_BIN", "target/release/isochrone")).resolve()
@@ -39,12 +39,13 @@ def default_port(service: str, _node: int) -> int:
 class Cluster:
     """`size` nodes serve within the `with` block, which fails if one has panicked or exited by itself."""
 
-    size: int = 1
+    size: int = 1  # With 0, the script starts node 1 and those that join it.
     flags: Sequence[str] = ()  # Of `isochrone start`. "{n}" stands for the node's number.
     init_flags: Sequence[str] = ()
     services: Sequence[str] = ()  # Any of "etcd" and "kafka".
     binary: Path = BINARY
     wrapper: Sequence[str] = ()  # A command that executes the binary, such as valgrind. It may have "{n}".
+    start_seconds_max: float = WAIT_SECONDS_MAX
     environment: Mapping[str, str] | None = None
     host: str = "127.0.0.1"  # It may have "{n}".
     port: Ports = dataclasses.field(default_factory=free_ports)
@@ -76,6 +77,8 @@ class Cluster:
         except (Exception, SystemExit) as error:
             if not isinstance(error, SystemExit) or error.code:
                 show(self.log_files())
+            else:
+                self.require_running()
             raise
         finally:
             while self.nodes:
@@ -105,7 +108,7 @@ class Cluster:
             f"--{each}={self.address(each, node)}" for each in ("sql", "http", "cluster", *self.services)
         ]
         if self.size > 1 or node > 1:
-            command += ["--join", ",".join(self.address("cluster", each) for each in self.founders())]
+            command += ["--join", ",".join(self.address("cluster", each) for each in self.founders() or [1])]
         return [word.replace("{n}", str(node)) for word in command]
 
     def form(self) -> None:
@@ -116,9 +119,9 @@ class Cluster:
             self.operate("init", *self.init_flags)
         self.await_service()
 
-    def operate(self, *words: str, node: int = 1) -> str:
+    def operate(self, *words: str, node: int = 1, seconds: float = 120) -> str:
         """Runs a command such as `isochrone node drain`."""
-        return run(self.binary, *words, "--cluster", self.address("cluster", node), timeout=900)
+        return run(self.binary, *words, "--cluster", self.address("cluster", node), timeout=seconds)
 
     def launch(self, *nodes: int) -> None:
         """Starts nodes without waiting for them. A new one joins the cluster."""
@@ -140,7 +143,7 @@ class Cluster:
             self.require_running()
             return all(map(self.serves, list(self.nodes)))
 
-        until(f"nodes {sorted(self.nodes)} serve", serve, pause=0.05)
+        until(f"nodes {sorted(self.nodes)} serve", serve, pause=0.05, seconds=self.start_seconds_max)
 
     def require_running(self) -> None:
         for node, process in list(self.nodes.items()):

@@ -15,6 +15,8 @@ from typing import Any
 import psycopg
 from nodes import brokers
 
+from harness.checks import check, check_sequence, until
+
 ROWS = 6000  # Enough to be written in bulk.
 DROPPED_AT = "SELECT as_of FROM isochrone.dropped_tables WHERE table_name = 'dropped'"
 TABLES = "SELECT tablename FROM pg_tables WHERE schemaname = 'public'"
@@ -65,11 +67,11 @@ def drill(size: int) -> None:
         nodes.kill(1)
         lost.close()
         if size == 1:
-            nodes.restart(1)
+            nodes.start(1)
             survivor = begin_loads(1, 2)
-        brokers.until("the orphans are removed", lambda: len(removed()) >= 3)
+        until("the orphans are removed", lambda: len(removed()) >= 3)
         survivor.execute("COMMIT")
-        brokers.check("a temporary table stays", survivor.execute("TABLE own").fetchall() == [(1,)])
+        check("a temporary table stays", survivor.execute("TABLE own").fetchall() == [(1,)])
         ((as_of,),) = brokers.sql(DROPPED_AT, size)
         brokers.sql(f"RESTORE TABLE dropped AS OF SYSTEM TIME '{as_of}'", size)
         restore_beside_sweeps(size)
@@ -79,8 +81,8 @@ def drill(size: int) -> None:
                 counts = {session.execute(f"SELECT count(*) FROM {table}").fetchone() for (table,) in tables}
                 rest = session.execute("SELECT lo_get(77777), (SELECT count(*) FROM isochrone.index_faults)")
                 found = (counts, rest.fetchone())
-                brokers.check(f"the database {database} is whole", found == ({(ROWS,)}, (b"large", 0)), found)
-        brokers.check_sequence("only the orphans are removed", removed(), ["index", "rows", "rows"])
+                check(f"the database {database} is whole", found == ({(ROWS,)}, (b"large", 0)), found)
+        check_sequence("only the orphans are removed", removed(), ["index", "rows", "rows"])
 
 
 def main(_: argparse.Namespace) -> None:

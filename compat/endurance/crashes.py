@@ -16,12 +16,9 @@ The seed fixes the random choices, but not the timing. Needs root, e2fsprogs, ip
 import argparse
 import collections
 import contextlib
-import fcntl
 import os
 import random
 import re
-import struct
-import subprocess
 import time
 from collections.abc import Iterable
 from pathlib import Path
@@ -29,9 +26,10 @@ from pathlib import Path
 import loads
 from nodes import Nodes, brokers, storage_metrics
 
+from harness.checks import CommandFailure, check, require, within
+from harness.faults import cut_power, disk, restore_power
+
 NODES = (1, 2, 3, 4)
-EXT4_IOC_SHUTDOWN = 0x8004587D
-EXT4_GOING_FLAGS_NOLOGFLUSH = 2
 # Faults between two moves of the replicas, and between two checks of all data.
 MOVE_ROUNDS, CHECK_ROUNDS = 5, 50
 ENGINE_WORK = ("flushes_total", "compactions_total", "ingested_bytes_total")
@@ -42,21 +40,6 @@ COLLECTED_ROWS, FILLS_MAX = 20_000, 5
 HOLDERS = NODES[:3]
 
 
-def run(command: str) -> None:
-    subprocess.run(command.split(), check=True)
-
-
-def cut_power(node: int) -> None:
-    disk = os.open(f"disk{node}", os.O_RDONLY)
-    fcntl.ioctl(disk, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))
-    os.close(disk)
-
-
-def restore_power(node: int) -> None:
-    run(f"umount disk{node}")
-    run(f"mount -o loop disk{node}.img disk{node}")
-
-
 def check_power_cut(node: int) -> None:
     probe = Path(f"disk{node}/probe")
     with probe.open("wb", buffering=0) as file:
@@ -65,37 +48,20 @@ def check_power_cut(node: int) -> None:
         file.write(b" and not synced")
     cut_power(node)
     restore_power(node)
-    brokers.check("a power cut keeps only what was synced", probe.read_bytes() == b"synced", probe.read_bytes())
+    check("a power cut keeps only what was synced", probe.read_bytes() == b"synced", probe.read_bytes())
 
 
 class Machines(Nodes):
     """Each node has a file system of its own."""
 
-    def form(self) -> None:
-        for node in NODES:
-            Path(f"disk{node}").mkdir()
-            run(f"truncate -s 4G disk{node}.img")
-            run(f"mkfs.ext4 -q -b 4096 disk{node}.img")
-            run(f"mount -o loop disk{node}.img disk{node}")
-            self.callback(run, f"umount disk{node}")
-            Path(f"disk{node}/data").mkdir(mode=0o700)
-            Path(f"node{node}").symlink_to(f"disk{node}/data")
-            run(f"sync -f disk{node}")
-        check_power_cut(1)
-        super().form()
-        self.restart(4)
-
     def strike(self, victims: list[int], cuts_power: bool) -> None:
         """The processes stop first, so that none sees its disk go, or outlives another."""
-        self.require_running()
-        for node in victims:
-            self.nodes[node].kill()
-        for node in victims if cuts_power else ():
-            cut_power(node)
-        for node in victims:
-            self.nodes.pop(node).wait()
-            if cuts_power:
+        if cuts_power:
+            self.kill(*victims, then=cut_power)
+            for node in victims:
                 restore_power(node)
+        else:
+            self.kill(*victims)
 
 
 def engine_files(victims: list[int]) -> set[Path]:
@@ -115,7 +81,7 @@ class Faults:
     def note_work(self, nodes: Iterable[int]) -> None:
         """The counters start again with the process."""
         for node in nodes:
-            with contextlib.suppress(brokers.CommandFailure):
+            with contextlib.suppress(CommandFailure):
                 self.counts.update({name: n for name, n in storage_metrics(node).items() if name in ENGINE_WORK})
 
     def strike(self) -> None:
@@ -123,7 +89,7 @@ class Faults:
         victims = chance.sample(NODES, chance.choice((1, 1, 2, 4)))
         self.note_work(victims)
         files = engine_files(victims)
-        if chance.random() < 0.5 and brokers.within(3, lambda: engine_files(victims) - files, pause=0.005):
+        if chance.random() < 0.5 and within(3, lambda: engine_files(victims) - files, pause=0.005):
             self.counts["faults within 30 ms of a new file"] += 1
         time.sleep(chance.uniform(0, 0.025))
         while self.left():
@@ -132,8 +98,7 @@ class Faults:
             self.counts.update(
                 {kind: len(victims), "faults": 1, "faults of all nodes": int(len(victims) == len(NODES))}
             )
-            for node in victims:
-                self.machines.launch(node)
+            self.machines.launch(*victims)
             if chance.random() < 0.75:
                 break
             time.sleep(chance.uniform(0, 1))
@@ -167,7 +132,7 @@ def await_collector(machines: Machines, counter: str, least_bytes: int) -> list[
 
     for _ in range(60):
         before = {node: count(node) for node in HOLDERS}
-        if brokers.within(1, at_work, pause=0.001):
+        if within(1, at_work, pause=0.001):
             return at_work()
     return []
 
@@ -193,22 +158,24 @@ def strike_collectors(machines: Machines, cuts: int) -> None:
             fill()
             if victims := await_collector(machines, counter, least_bytes):
                 break
-        brokers.require(f"no collector {work}", bool(victims), "")
+        require(f"no collector {work}", bool(victims), "")
         time.sleep(random.uniform(0, 0.01))
         machines.strike(victims, cuts_power=True)
-        for node in victims:
-            machines.launch(node)
-        machines.await_service()
+        machines.start(*victims)
         is_whole = loads.rows("SELECT id, body FROM thinned ORDER BY id") == kept
-        brokers.check(f"{len(kept)} rows survive a power cut while a collector {work}", is_whole)
+        check(f"{len(kept)} rows survive a power cut while a collector {work}", is_whole)
         machines.check_replicas()
 
 
 def main(options: argparse.Namespace) -> None:
     print(f"Seed {options.seed}", flush=True)
     random.seed(options.seed)
-    machines = Machines(3, memory="128MB")
-    with brokers.formed(machines):
+    with brokers.workspace(), contextlib.ExitStack() as stack:
+        for node in NODES:
+            stack.enter_context(disk(node))
+        check_power_cut(1)
+        machines = stack.enter_context(Machines(3, memory="128MB"))
+        machines.start(4)
         brokers.sql("SET CLUSTER SETTING gc.ttlseconds = 120")
         work, faults = [loads.Transfers(), loads.Records(), loads.Keys()], Faults(machines, options)
         with loads.running(work, pause=0):
@@ -220,7 +187,7 @@ def main(options: argparse.Namespace) -> None:
             print(f"      {dict(faults.counts)}", flush=True)
         strike_collectors(machines, options.collector_cuts)
         faults.note_work(NODES)
-        brokers.check("the engines have flushed, compacted and ingested", all(map(faults.counts.get, ENGINE_WORK)))
+        check("the engines have flushed, compacted and ingested", all(map(faults.counts.get, ENGINE_WORK)))
 
 
 if __name__ == "__main__":

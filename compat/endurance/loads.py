@@ -15,9 +15,19 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 import psycopg
-from nodes import brokers, cluster, http
+from nodes import NODES, brokers, http
 
-check, require, sql = brokers.check, brokers.require, brokers.sql
+from harness.checks import (
+    CommandFailure,
+    check,
+    check_sequence,
+    repeating,
+    require,
+    until,
+    within,
+)
+
+sql = brokers.sql
 
 
 class Load(abc.ABC):
@@ -44,7 +54,7 @@ class Load(abc.ABC):
     def session(self) -> psycopg.Connection[Any]:
         """The thread's session. After an error it is a new one, at any node."""
         if not hasattr(self.local, "session") or self.local.session.closed:
-            self.local.session = brokers.connect(random.choice(cluster.NODES))
+            self.local.session = brokers.connect(random.choice(NODES))
         return self.local.session
 
     def attempt(self) -> None:
@@ -52,7 +62,7 @@ class Load(abc.ABC):
         try:
             self.step()
             self.steps.append((time.monotonic(), time.monotonic() - began))
-        except (psycopg.OperationalError, brokers.CommandFailure) as error:
+        except (psycopg.OperationalError, CommandFailure) as error:
             code = getattr(error, "sqlstate", None) or "no answer"
             self.errors[code] += 1
             self.last_errors[code] = f"{time.strftime('%T')} {error}"
@@ -66,7 +76,7 @@ class Load(abc.ABC):
 @contextlib.contextmanager
 def running(loads: Sequence[Load], pause: float = 0.05) -> Iterator[None]:
     """Runs the loads beside the block, and then verifies them."""
-    with brokers.repeating(*(load.attempt for load in loads for _ in range(load.clients)), pause=pause):
+    with repeating(*(load.attempt for load in loads for _ in range(load.clients)), pause=pause):
         yield
     for load in loads:
         print(f"      {type(load).__name__}: {len(load.steps)} steps; errors: {dict(load.errors)}", flush=True)
@@ -80,11 +90,11 @@ def await_progress(nodes: brokers.Brokers, loads: Sequence[Load], steps: int = 3
         return len(load.steps) >= goal
 
     for load, goal in [(load, len(load.steps) + steps) for load in loads]:
-        brokers.until(f"{type(load).__name__} goes on", functools.partial(has_reached, load, goal), pause=0.05)
+        until(f"{type(load).__name__} goes on", functools.partial(has_reached, load, goal), pause=0.05)
 
 
 def rows(query: str) -> list[Any]:
-    return brokers.until(query, lambda: [sql(query)])[0]
+    return until(query, lambda: [sql(query)])[0]
 
 
 class Transfers(Load):
@@ -127,10 +137,10 @@ class Transfers(Load):
             balances[payer] -= 1
             balances[payee] += 1
         stored = rows("SELECT id, balance FROM accounts ORDER BY id")
-        brokers.check_sequence("the balances follow from the ledger", stored, list(enumerate(balances)))
+        check_sequence("the balances follow from the ledger", stored, list(enumerate(balances)))
         if self.publishes:
             events = rows("SELECT value_text::bigint FROM topics.transfers ORDER BY 1")
-            brokers.check_sequence("the events equal the ledger", events, [row[:1] for row in ledger])
+            check_sequence("the events equal the ledger", events, [row[:1] for row in ledger])
 
 
 class Records(Load):
@@ -182,14 +192,14 @@ class Keys(Load):
 
     def call(self, name: str, **fields: str) -> Any:
         body = json.dumps({field: base64.b64encode(text.encode()).decode() for field, text in fields.items()})
-        return json.loads(http(f"{cluster.url(random.choice(cluster.NODES))}/v3/kv/{name}", body.encode()))
+        return json.loads(http("etcd", random.choice(NODES), f"/v3/kv/{name}", body.encode()))
 
     def step(self) -> None:
         key = f"k{next(self.numbers)}"
         self.revisions[key] = self.call("put", key=key, value="v")["header"]["revision"]
 
     def verify(self) -> None:
-        found = brokers.until("the keys are read", lambda: self.call("range", key="k", range_end="l"))["kvs"]
+        found = until("the keys are read", lambda: self.call("range", key="k", range_end="l"))["kvs"]
         stored = {base64.b64decode(each["key"]).decode(): each["mod_revision"] for each in found}
         lost = self.revisions.items() - stored.items()
         check(f"all {len(self.revisions)} acknowledged keys have their revisions", not lost, lost)
@@ -221,7 +231,7 @@ class Queue(Load):
 
     def verify(self) -> None:
         waiting = [number for (number,) in rows("SELECT id FROM jobs")]
-        brokers.check_sequence("each job was taken once, or waits", sorted(self.taken + waiting), sorted(self.added))
+        check_sequence("each job was taken once, or waits", sorted(self.taken + waiting), sorted(self.added))
 
 
 class Slot(Load):
@@ -242,6 +252,6 @@ class Slot(Load):
 
     def verify(self) -> None:
         ledger = {number for (number,) in rows("SELECT id FROM ledger")}
-        with brokers.repeating(self.attempt):
-            brokers.within(60, lambda: self.seen >= ledger)
+        with repeating(self.attempt):
+            within(60, lambda: self.seen >= ledger)
         check(f"the slot has given all {len(ledger)} transfers", self.seen == ledger, self.seen ^ ledger)

@@ -16,6 +16,8 @@ from pathlib import Path
 import loads
 from nodes import Nodes, brokers
 
+from harness.checks import check, require
+
 MIB = brokers.MIB
 EARLY, LATE = (2, 5), (7, 10)
 
@@ -38,23 +40,23 @@ def judge(series: list[Series], began: float, seconds: float) -> None:
         early, late = (each.between(marks[start], marks[end]) for start, end in (EARLY, LATE))
         if not late <= early * 1.25 + each.slack:
             risen.append(f"{each.name}: from {early:.1f} to {late:.1f}")
-    brokers.check("latency, memory and disk use stay level", not risen, risen)
+    check("latency, memory and disk use stay level", not risen, risen)
 
 
 def check_backups(place: Path, minutes: int) -> None:
     failed = brokers.sql("SELECT description, error FROM isochrone.jobs WHERE error IS NOT NULL")
-    brokers.check("no job has failed", not failed, failed)
+    check("no job has failed", not failed, failed)
     backups = len(brokers.sql(f"SHOW BACKUPS IN '{place}'"))
-    brokers.check(f"the schedule has taken {backups} backups", backups >= minutes - 1)
+    check(f"the schedule has taken {backups} backups", backups >= minutes - 1)
     brokers.sql(f"RESTORE TABLE accounts AS restored FROM '{place}'")
     restored = brokers.sql("SELECT count(*), sum(balance), bool_or(balance > 0) FROM restored")
-    brokers.check("the last backup is consistent", restored == [(loads.Transfers.ACCOUNTS, 0, True)], restored)
+    check("the last backup is consistent", restored == [(loads.Transfers.ACCOUNTS, 0, True)], restored)
 
 
 def main(options: argparse.Namespace) -> None:
-    brokers.require("--minutes must be at least 12", options.minutes >= 12)
+    require("--minutes must be at least 12", options.minutes >= 12)
     nodes, seconds = Nodes(3, memory="512MB"), options.minutes * 60
-    with brokers.formed(nodes):
+    with brokers.workspace(), nodes:
         brokers.sql(f"SET CLUSTER SETTING gc.ttlseconds = {seconds // 12}")
         work = [loads.Transfers(), loads.Queue(), loads.Records(), loads.Keys(), loads.Slot()]
         place = Path("backups").resolve()
@@ -76,7 +78,7 @@ def main(options: argparse.Namespace) -> None:
         nodes.check_replicas()
         check_backups(place, options.minutes)
         errors = {code: text for load in work for code, text in load.last_errors.items() if code != "40001"}
-        brokers.check("clients have met no error but conflicts", not errors, errors)
+        check("clients have met no error but conflicts", not errors, errors)
 
 
 if __name__ == "__main__":

@@ -9,70 +9,46 @@ Afterwards topics and keys join the load. Needs iproute2, confluent-kafka and ps
 
 import argparse
 import os
-import subprocess
 from pathlib import Path
 
 import loads
-from nodes import Nodes, brokers, cluster
+from nodes import NODES, Nodes, brokers
 
-NEW_FLAGS = ("--kafka", "--etcd")
+from harness.nodes import BINARY
+
 STEPS = 30
 
 
-class Releases(Nodes):
-    """Nodes start the release that `binary` names at that moment."""
+def choose(nodes: Nodes, release: Path) -> None:
+    """The release that starts from now on. Only the new one serves topics and keys."""
+    nodes.binary, nodes.services = release, ["kafka", "etcd"] if release == BINARY else []
 
-    binary: Path | None
 
-    def __init__(self) -> None:
-        super().__init__(3)
-        self.old = Path(os.environ["ISOCHRONE_BEFORE"]).resolve()
-        self.new = Path(str(self.binary))
-        self.binary = self.old
-
-    def command(self, node: int) -> list[str]:
-        command = super().command(node)
-        for flag in NEW_FLAGS if self.binary == self.old else ():
-            at = command.index(flag)
-            del command[at : at + 2]
-        return command
-
-    def await_service(self) -> None:
-        def serve() -> bool:
-            self.require_running()
-            return all(brokers.sql("SELECT count(*) FROM pg_class", node) for node in self.nodes)
-
-        brokers.until("the nodes serve", serve)
-
-    def operate(self, words: str) -> None:
-        command = [str(self.new), *words.split(), "--cluster", cluster.peer(1)]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=120)
-        brokers.require(f"{words} has failed", done.returncode == 0, done.stdout + done.stderr)
-
-    def roll(self, release: Path, work: list[loads.Load]) -> None:
-        self.binary = release
-        for node in cluster.NODES:
-            loads.await_progress(self, work, STEPS)
-            ((number,),) = loads.rows(f"SELECT node FROM isochrone.nodes WHERE address = '{cluster.peer(node)}'")
-            self.operate(f"node drain {number}")
-            process = self.nodes.pop(node)
-            process.terminate()
-            brokers.require(f"node {node} has not stopped in order", process.wait(60) == 0)
-            self.restart(node)
-        print(f"      all nodes run {release}", flush=True)
+def roll(nodes: Nodes, release: Path, work: list[loads.Load]) -> None:
+    for node in NODES:
+        loads.await_progress(nodes, work, STEPS)
+        address = nodes.address("cluster", node)
+        ((number,),) = loads.rows(f"SELECT node FROM isochrone.nodes WHERE address = '{address}'")
+        choose(nodes, BINARY)  # The operator has the new tools.
+        nodes.operate("node", "drain", str(number))
+        nodes.terminate(node)
+        choose(nodes, release)
+        nodes.start(node)
+    print(f"      all nodes run {release}", flush=True)
 
 
 def main(_: argparse.Namespace) -> None:
-    nodes = Releases()
-    with brokers.formed(nodes):
+    nodes, old = Nodes(3), Path(os.environ["ISOCHRONE_BEFORE"]).resolve()
+    choose(nodes, old)
+    with brokers.workspace(), nodes:
         work = [loads.Transfers(publishes=False), loads.Slot()]
         with loads.running(work):
-            for release in nodes.new, nodes.old, nodes.new:
-                nodes.roll(release, work)
-            nodes.operate("upgrade finish")
+            for release in BINARY, old, BINARY:
+                roll(nodes, release, work)
+            nodes.operate("upgrade", "finish")
             added = [loads.Records(), loads.Keys()]
             with loads.running(added):
-                nodes.roll(nodes.new, work + added)
+                roll(nodes, BINARY, work + added)
         nodes.check_replicas()
 
 

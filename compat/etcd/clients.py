@@ -10,11 +10,11 @@ Everything then runs in a network namespace that has only loopback.
 """
 
 import argparse
+import contextlib
 import os
 import shutil
 import subprocess
 import sys
-import tempfile
 import time
 import traceback
 from pathlib import Path
@@ -22,7 +22,12 @@ from pathlib import Path
 import drill_etcdctl
 import drill_kubernetes
 import drill_patroni
-from cluster import Cluster, Failure, passed
+from cluster import three
+
+from harness.checks import Failure, passed
+from harness.namespaces import IS_ISOLATED, isolated
+from harness.nodes import BINARY
+from harness.processes import directory
 
 DRILLS = ("etcdctl", "patroni", "kubernetes")
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").resolve() / "isochrone-ci"
@@ -35,10 +40,9 @@ SYSTEM_PYTHON = "/usr/bin/python3"
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     server = parser.add_mutually_exclusive_group()
-    server.add_argument("--binary", type=Path, default="target/release/isochrone", help="Isochrone's binary")
+    server.add_argument("--binary", type=Path, default=BINARY, help="Isochrone's binary")
     server.add_argument("--real-etcd", action="store_true", help="run against etcd instead")
     parser.add_argument("--objects", type=int, default=5000, help="ConfigMaps to create (default: 5000)")
-    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     parser.add_argument("drills", nargs="*", help=f"any of {', '.join(DRILLS)} (default: all)")
     options = parser.parse_intermixed_args()
     if unknown := set(options.drills) - set(DRILLS):
@@ -91,53 +95,28 @@ def prepare(options: argparse.Namespace) -> None:
         install(KUBERNETES, ["micromamba", "create", "-qy", "-p", KUBERNETES, "-c", "conda-forge", package])
 
 
-def run_in_namespaces(options: argparse.Namespace) -> int:
-    """Restarts the script in its own namespaces. Its directory is kept if it fails."""
-    work = Path(tempfile.mkdtemp(prefix="isochrone-etcd-"))
-    work.chmod(0o755)
-    if not options.real_etcd:
-        shutil.copy(options.binary, work / "isochrone")
-    # No process outlives the PID namespace. The shell is its first process, and reaps the orphans.
-    unshare = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "-c", '"$@"; exit $?', "sh"]
-    # The caller's proxies and client settings must not reach the clients.
-    environment = {"PATH": os.environ["PATH"], "LANG": "C.UTF-8", "ETCDCTL_API": "3"}
-    environment["XDG_CACHE_HOME"] = str(CACHE.parent)
-    script = [sys.executable, "-B", __file__, "--inside", str(work), *sys.argv[1:]]
-    status = subprocess.call([*unshare, *script], env=environment)
-    (work / "isochrone").unlink(missing_ok=True)
-    if not status:
-        shutil.rmtree(work)
-    return status
-
-
 def run_drill(name: str, options: argparse.Namespace) -> None:
-    with Cluster(None if options.real_etcd else options.inside / "isochrone") as cluster:
-        cluster.form()
+    binary = None if options.real_etcd else options.binary.resolve()
+    with directory(keep=True) as work, contextlib.chdir(work), three(binary) as cluster:
         if name == "etcdctl":
             drill_etcdctl.run(cluster)
         elif name == "patroni":
             drill_patroni.run(cluster, PATRONI)
         else:
             drill_kubernetes.run(cluster, KUBERNETES / "bin/kube-apiserver", options.objects)
-        cluster.check_no_crash()
 
 
 def run_drills(options: argparse.Namespace) -> int:
     """Each drill has a new cluster, and stops at its first failure."""
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     failed = 0
     for name in options.drills:
         print(f"== {name}", flush=True)
-        directory, began = options.inside / name, time.monotonic()
-        directory.mkdir()
-        directory.chmod(0o755)
-        os.chdir(directory)
+        began = time.monotonic()
         try:
             run_drill(name, options)
         except Exception as error:  # noqa: BLE001
             failed += 1
             print(f"FAIL  {error if isinstance(error, Failure) else traceback.format_exc()}")
-            print(f"The logs are in {directory}")
         print(f"{name} took {time.monotonic() - began:.0f} s", flush=True)
     print(f"{len(passed)} passed, {failed} failed")
     return 1 if failed else 0
@@ -145,10 +124,13 @@ def run_drills(options: argparse.Namespace) -> int:
 
 def main() -> int:
     options = parse_options()
-    if options.inside:
+    if IS_ISOLATED:
         return run_drills(options)
     prepare(options)
-    return run_in_namespaces(options)
+    # The caller's proxies and client settings must not reach the clients.
+    environment = {"PATH": os.environ["PATH"], "LANG": "C.UTF-8", "ETCDCTL_API": "3"}
+    environment |= {"XDG_CACHE_HOME": str(CACHE.parent), "ISOCHRONE_BIN": str(BINARY)}
+    return isolated(*sys.argv, environment=environment)
 
 
 if __name__ == "__main__":

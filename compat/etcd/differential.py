@@ -11,16 +11,21 @@ import argparse
 import collections
 import contextlib
 import dataclasses
+import os
 import random
 import re
 import sys
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
-import launch
-from cluster import enter_namespace
 from generator import LEASES, Generator, candidates, may_tie
 from watchers import Inbox, Stuck
 from wire import Message, Node, revision_of
+
+sys.path.append(str(Path(__file__).resolve().parents[2]))
+from harness.checks import until
+from harness.namespaces import isolate
+from harness.nodes import Cluster, Etcd
 
 # Isochrone follows etcd 3.5 and later, whereas the reference is Debian's etcd 3.4.
 ALLOWED_DIFFERENCES = {
@@ -317,6 +322,10 @@ class Run:
         print(f"{self.passed} passed, {self.failed} failed", flush=True)
 
 
+def serves(port: int) -> bool:
+    return "header" in Node(port).ask("grpc", "Range", {"key": b"a"})
+
+
 def main() -> bool:
     table = "\n".join(f"  {what:42}{how}" for what, how in ALLOWED_DIFFERENCES.items())
     parser = argparse.ArgumentParser(
@@ -329,11 +338,15 @@ def main() -> bool:
     parser.add_argument("--nodes", type=int, choices=[1, 3], default=1)
     parser.add_argument("--protocol", choices=["grpc", "json", "both"], default="both")
     parser.add_argument("--self-check", action="store_true", help="use a second etcd in place of Isochrone")
-    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
-    enter_namespace(options.inside)
-    second = launch.etcd() if options.self_check else launch.isochrone(options.nodes)
-    with launch.etcd() as (reference,), second as ports:
+    if os.access("/dev/shm", os.W_OK):
+        os.environ.setdefault("TMPDIR", "/dev/shm")
+    isolate()
+    etcd, other = (Etcd(flags=["--unsafe-no-fsync"]) for _ in range(2))
+    second = other if options.self_check else Cluster(options.nodes, ["--memory=1GB"], services=["etcd"])
+    with etcd, second:
+        reference, ports = etcd.port("etcd", 1), second.ports("etcd")
+        until("the keys are served", lambda: all(map(serves, [reference, *ports])))
         run = Run(options, Node(reference), [Node(ports[n % len(ports)]) for n in range(options.nodes)])
         try:
             with contextlib.suppress(Stop):

@@ -18,18 +18,14 @@ from cluster import (
     NODES,
     Cluster,
     ask,
-    check,
-    check_sequence,
     etcdctl,
     etcdctl_command,
-    eventually,
     read,
     refusal,
-    repeating,
-    require,
-    until,
     url,
 )
+
+from harness.checks import check, check_sequence, eventually, repeating, require, until
 
 LEASE_SECONDS = 15
 # This many operations must succeed before a kill, while the node is dead, and after its restart.

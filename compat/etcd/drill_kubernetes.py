@@ -14,21 +14,18 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from cluster import (
-    COMPACTED,
-    NODES,
-    Cluster,
+from cluster import COMPACTED, NODES, Cluster, refusal, url
+
+from harness.checks import (
     CommandFailure,
     check,
     check_sequence,
     eventually,
-    process,
-    refusal,
     repeating,
     require,
     until,
-    url,
 )
+from harness.processes import Process
 
 VERSION = "1.34.3"
 PORT = 6443
@@ -110,7 +107,7 @@ def api_server(binary: Path, *options: str) -> Iterator[None]:
         --service-cluster-ip-range=198.51.100.0/24 --token-auth-file=tokens.csv
         --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key
         --service-account-issuer=https://localhost"""
-    with process("kube-apiserver", [str(binary), *common.split(), *options]) as server:
+    with Process("kube-apiserver", [str(binary), *common.split(), *options]) as server:
 
         def is_ready() -> bool:
             require("kube-apiserver keeps running", server.poll() is None, f"status {server.returncode}")

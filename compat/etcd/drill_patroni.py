@@ -15,22 +15,19 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from cluster import (
-    NODES,
-    Cluster,
+from cluster import NODES, Cluster, address, ask, read
+
+from harness.checks import (
     CommandFailure,
-    address,
-    ask,
     check,
     check_sequence,
     eventually,
-    read,
     require,
     until,
 )
+from harness.postgres import POSTGRES
 
 VERSION = "4.1.6"
-POSTGRES = Path(os.environ.get("POSTGRES_BINDIR", "/usr/lib/postgresql/15/bin"))
 # The TTL and the retry timeout are Patroni's defaults.
 TTL_SECONDS, RETRY_SECONDS, LOOP_SECONDS = 30, 10, 2
 LEADER_KEY = "/service/drill/leader"

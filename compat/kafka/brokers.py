@@ -8,11 +8,8 @@ import argparse
 import contextlib
 import fcntl
 import os
-import shutil
 import subprocess
 import sys
-import tempfile
-import time
 import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -27,31 +24,15 @@ from confluent_kafka import (
     TopicPartition,
 )
 
-sys.path.append(str(Path(__file__).resolve().parent.parent / "etcd"))
-
-from cluster import (
-    NODES,
-    Cluster,
-    CommandFailure,
-    Failure,
-    check,
-    check_sequence,
-    enter_namespace,
-    peer,
-    repeating,
-    require,
-    until,
-)
-
-__all__ = ["CommandFailure", "Failure", "check", "check_sequence", "repeating", "require", "until"]
+sys.path.append(str(Path(__file__).resolve().parents[2]))
+from harness.checks import CommandFailure, Failure, require
+from harness.namespaces import isolate
+from harness.nodes import Cluster, fixed_port
+from harness.processes import directory
 
 RECORD_BYTES = 1024
 BATCH_BYTES = 1_000_000
 MIB = 1 << 20
-
-
-def address(node: int) -> str:
-    return f"127.0.0.1:{9440 + node}"
 
 
 def bootstrap() -> str:
@@ -59,7 +40,7 @@ def bootstrap() -> str:
 
 
 def database(node: int = 1) -> str:
-    return f"postgresql://root@127.0.0.1:{5440 + node}/isochrone?connect_timeout=10"
+    return f"postgresql://root@127.0.0.1:{fixed_port('sql', node)}/isochrone?connect_timeout=10"
 
 
 def connect(node: int = 1) -> psycopg.Connection[Any]:
@@ -87,41 +68,12 @@ class Brokers(Cluster):
     """One node or three. Each is in a zone of its own, so that a constraint can move replicas off it."""
 
     def __init__(self, size: int, memory: str = "1GB") -> None:
-        super().__init__(Path(os.environ.get("ISOCHRONE_BIN", "target/release/isochrone")).resolve())
-        self.size, self.memory = size, memory
-        self.log_starts: dict[int, int] = {}
+        flags = [f"--memory={memory}", "--locality=zone=z{n}"]
+        super().__init__(size, flags, services=["kafka"], port=fixed_port, work=Path())
+        os.environ["KAFKA_BROKERS"] = ",".join(self.address("kafka", node) for node in self.founders())
 
-    def command(self, node: int) -> list[str]:
-        options = f"""start --data node{node} --memory {self.memory} --kafka {address(node)} --locality zone=z{node}
-            --sql 127.0.0.1:{5440 + node} --http 127.0.0.1:{8440 + node} --cluster {peer(node)}"""
-        join = ["--join", ",".join(map(peer, NODES))] if self.size > 1 else []
-        return [str(self.binary), *options.split(), *join]
-
-    def launch(self, node: int) -> None:
-        log = Path(f"node{node}.log")
-        self.log_starts[node] = log.stat().st_size if log.exists() else 0
-        super().launch(node)
-
-    def form(self) -> None:
-        if self.size > 1:
-            super().form()
-        else:
-            self.restart(1)
-        os.environ["KAFKA_BROKERS"] = ",".join(map(address, self.nodes))
-
-    def await_service(self) -> None:
-        def serves(node: int) -> bool:
-            self.require_running()
-            log = Path(f"node{node}.log").read_bytes()[self.log_starts[node] :]
-            return f" kafka={address(node)}".encode() in log and bool(sql("SELECT count(*) FROM pg_class", node))
-
-        until(f"nodes {sorted(self.nodes)} serve", lambda: all(map(serves, self.nodes)))
-
-    def check_no_crash(self) -> None:
-        self.require_running()
-        logs = [log.read_text(errors="replace") for log in Path().glob("node*.log")]
-        panics = [log[log.index("panicked") :] for log in logs if "panicked" in log]
-        require("a node has panicked", not panics, "".join(panics))
+    def serves(self, node: int) -> object:
+        return super().serves(node) and sql("SELECT count(*) FROM pg_class", node)
 
     def figures(self, file: str, node: int = 1) -> dict[str, int]:
         """The numbers in a file of /proc for a node."""
@@ -133,35 +85,25 @@ class Brokers(Cluster):
         return io["write_bytes"] - io["cancelled_write_bytes"]
 
 
-def running(size: int) -> contextlib.AbstractContextManager[Brokers]:
-    return formed(Brokers(size))
+@contextlib.contextmanager
+def workspace() -> Iterator[None]:
+    with directory(keep=True) as work, contextlib.chdir(work):
+        yield
 
 
 @contextlib.contextmanager
-def formed(brokers: Brokers) -> Iterator[Brokers]:
-    work = tempfile.mkdtemp(prefix="isochrone-nodes-")
-    try:
-        with contextlib.chdir(work), brokers:
-            brokers.form()
-            try:
-                yield brokers
-            finally:
-                brokers.check_no_crash()
-    except BaseException:
-        print(f"The data and logs are in {work}", flush=True)
-        raise
-    shutil.rmtree(work)
+def running(size: int) -> Iterator[Brokers]:
+    with workspace(), Brokers(size) as brokers:
+        yield brokers
 
 
 def parser(description: str | None) -> argparse.ArgumentParser:
-    result = argparse.ArgumentParser(description=description, formatter_class=argparse.RawTextHelpFormatter)
-    result.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
-    return result
+    return argparse.ArgumentParser(description=description, formatter_class=argparse.RawTextHelpFormatter)
 
 
 def launch(options: argparse.Namespace, main: Callable[[argparse.Namespace], None]) -> None:
     """Runs `main` in a new namespace."""
-    enter_namespace(options.inside)
+    isolate()
     try:
         main(options)
     except Failure as error:
@@ -240,22 +182,12 @@ def pump(topic: str, more: Callable[[int], bool]) -> int:
 
 def disk_use(root: str) -> int:
     size = 0
-    for directory, _, names in os.walk(root):
+    for folder, _, names in os.walk(root):
         for name in names:
             with contextlib.suppress(FileNotFoundError):
-                size += Path(directory, name).stat().st_blocks * 512
+                size += Path(folder, name).stat().st_blocks * 512
     return size
 
 
 def percentile(values: list[float], percent: int) -> float:
     return sorted(values)[min(len(values) * percent // 100, len(values) - 1)] if values else float("nan")
-
-
-def within(seconds: float, probe: Callable[[], object], pause: float = 0.2) -> bool:
-    """Whether the probe becomes true in time."""
-    deadline = time.monotonic() + seconds
-    while not probe():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(pause)
-    return True

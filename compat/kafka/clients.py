@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Any
 
 import brokers
-from brokers import config, consumer, producer, read, require, sql, total, within
+from brokers import config, consumer, producer, read, sql, total
 from confluent_kafka import (
     ConsumerGroupState,
     ConsumerGroupTopicPartitions,
@@ -35,6 +35,8 @@ from confluent_kafka import (
     TopicPartition,
     admin,
 )
+
+from harness.checks import require, until, within
 
 HERE = Path(__file__).resolve().parent
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -489,7 +491,7 @@ def pin_coordinator() -> None:
     """Clients do not repeat a LeaveGroup that meets a moved coordinator. `faults.py` covers such moves."""
     sql("SET CLUSTER SETTING lease_preferences = '[[+zone=z1]]'")
     leaders = "SELECT DISTINCT locality FROM isochrone.placement LEFT JOIN isochrone.nodes ON node = leader"
-    brokers.until("the first node leads all shards", lambda: sql(leaders) == [("zone=z1",)])
+    until("the first node leads all shards", lambda: sql(leaders) == [("zone=z1",)])
 
 
 def main(options: argparse.Namespace) -> None:

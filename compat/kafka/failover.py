@@ -16,8 +16,10 @@ from typing import Any
 
 import brokers
 import confluent_kafka
-from brokers import check, check_sequence, require, sql, until
+from brokers import sql
 from confluent_kafka import OFFSET_BEGINNING, KafkaException, TopicPartition
+
+from harness.checks import CommandFailure, check, check_sequence, require, until
 
 TOPIC = "failover"
 RECORDS = 50
@@ -58,7 +60,7 @@ class Clients:
         try:
             return not self.member.commit(message=message, asynchronous=False)[0].error
         except KafkaException as error:
-            raise brokers.CommandFailure(str(error)) from None
+            raise CommandFailure(str(error)) from None
 
     def exchange(self, when: str) -> int:
         """Writes records and reads them. Returns the leader epoch of the last one."""
@@ -102,7 +104,7 @@ def main(options: argparse.Namespace) -> None:
                 # A producer at another node may have written before Metadata had named the new leader.
                 until("another node leads", functools.partial(is_replaced, victim))
                 epochs.append(clients.exchange(f"under new leader {turn}"))
-                cluster.restart(victim)
+                cluster.start(victim)
                 until("the node leads again", functools.partial(transfer, victim))
                 epochs.append(clients.exchange(f"after transfer {turn}"))
             check("the leader epoch rises each time", epochs == sorted(set(epochs)), epochs)

@@ -25,8 +25,18 @@ from typing import Any
 
 import brokers
 import psycopg
-from brokers import CommandFailure, Failure, check, check_sequence, require, sql, until
+from brokers import sql
 from confluent_kafka import KafkaException
+
+from harness.checks import (
+    CommandFailure,
+    Failure,
+    check,
+    check_sequence,
+    require,
+    until,
+    within,
+)
 
 PARTITIONS = 6
 PRODUCERS = 2
@@ -46,7 +56,7 @@ SCHEMA = (
 
 def settle(what: str, seen: Callable[[], list[Any]], expected: Callable[[], list[Any]]) -> None:
     """Compares two lists, after up to a minute for the first to catch up."""
-    brokers.within(60, lambda: seen() == expected(), pause=2)
+    within(60, lambda: seen() == expected(), pause=2)
     check_sequence(what, seen(), expected())
 
 
@@ -277,7 +287,7 @@ class Run:
     def faults(self, producers: list[threading.Thread]) -> None:
         chance = random.Random(self.seed)
         until("the topics have shards", self.placement)
-        self.cluster.restart(4)
+        self.cluster.start(4)
         while any(thread.is_alive() for thread in producers):
             faults = ["kills", "kills", "changes of constraints", "splits", *["leader transfers"] * 3]
             for fault in chance.sample(faults, len(faults)):
@@ -306,7 +316,7 @@ class Run:
             require("a record has not its acknowledged offset", self.acknowledged[n] in (offset, -2), seen)
             stored[n], last[stream], ends[partition] = offset, n, offset + 1
         check("no record is lost, stored twice or out of order", -1 not in stored, f"{stored.count(-1)} are lost")
-        brokers.within(60, lambda: self.received == stored, pause=1)
+        within(60, lambda: self.received == stored, pause=1)
         self.count("records that the group has not read", self.received.count(-1))
         check_sequence("the group has read every record", self.received.tolist(), stored.tolist())
 

@@ -16,7 +16,9 @@ import threading
 import time
 
 import brokers
-from brokers import MIB, RECORD_BYTES, check, percentile, require, sql
+from brokers import MIB, RECORD_BYTES, percentile, sql
+
+from harness.checks import check, repeating, require, within
 
 PARTITIONS = 4
 SQL_SECONDS_MAX = 5
@@ -52,7 +54,7 @@ class Passage:
         self.fault = "the consumer has exited"
 
     def await_consumer(self, count: int) -> None:
-        brokers.within(60, lambda: self.fault or self.consumed >= count, pause=0.01)
+        within(60, lambda: self.fault or self.consumed >= count, pause=0.01)
         require(self.fault or f"the consumer is stuck at {self.consumed} records", self.consumed >= count)
 
     def more(self, count: int) -> bool:
@@ -78,7 +80,7 @@ class Passage:
                 self.delays[tenth].append(1000 * (time.monotonic() - sent))
 
             threading.Thread(target=self.follow, args=(kcat,), daemon=True).start()
-            with brokers.repeating(self.sample, pause=0.2), brokers.repeating(query, pause=0.02):
+            with repeating(self.sample, pause=0.2), repeating(query, pause=0.02):
                 self.await_consumer(brokers.pump("firehose", self.more))
         self.report(time.monotonic() - began, self.node.written() - written)
 
@@ -105,7 +107,7 @@ class Passage:
             max(itertools.chain(*self.disk)) < 4 * self.kept / MIB + 1024,
         )
         check("SQL keeps answering", all(self.delays) and max(map(max, self.delays)) < 1000 * SQL_SECONDS_MAX)
-        brokers.within(60, lambda: brokers.total("bytes", "firehose") < 1.25 * self.kept)
+        within(60, lambda: brokers.total("bytes", "firehose") < 1.25 * self.kept)
         kept = brokers.total("bytes", "firehose")
         check("the topic keeps about what it should", 0.75 < kept / self.kept < 1.25, kept)
 

@@ -1,14 +1,17 @@
-"""Three nodes in the current directory. They end with the script."""
-import os
-import subprocess
+"""Three nodes on fixed ports. They end with the script."""
+import pathlib
+import runpy
+import sys
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import psycopg2
 
-BIN = os.environ["ISOCHRONE_BIN"]
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2]))
+from harness.nodes import Cluster, fixed_port
+
 ISO = "host=127.0.0.1,127.0.0.1,127.0.0.1 port=5441,5442,5443 user=root dbname=isochrone"
-nodes = {}
+nodes, servers = Cluster(3, port=fixed_port), ExitStack()
 
 
 def sql(server, text):
@@ -31,20 +34,16 @@ def until(condition, seconds=120):
     raise TimeoutError(error, sql(ISO, "TABLE isochrone.jobs"))
 
 
-def start(n):
-    ports = f"--sql 127.0.0.1:544{n} --http 127.0.0.1:844{n} --cluster 127.0.0.1:744{n}"
-    command = f"start --data node{n} {ports} --join 127.0.0.1:7441,127.0.0.1:7442,127.0.0.1:7443 --stop-with-stdin"
-    nodes[n] = subprocess.Popen([BIN, *command.split()], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=open(f"node{n}.log", "a"))
-
-
 def start_cluster():
-    for n in 1, 2, 3:
-        start(n)
-    until(lambda: subprocess.run([BIN, "init", "--cluster", "127.0.0.1:7441"], stdout=subprocess.DEVNULL).returncode == 0)
+    servers.enter_context(nodes)
 
 
 def crash(n):
     """kill -9, and a new start."""
-    nodes[n].kill()
-    nodes[n].wait()
-    start(n)
+    nodes.kill(n)
+    nodes.launch(n)
+
+
+def run_script(path):
+    with servers:
+        runpy.run_path(path)

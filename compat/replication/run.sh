@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Logical replication clients from PyPI and npm, and a soak against PostgreSQL 15 (soak.py); or backups under kills (backups.py).
-# Needs root, for `unshare -n`.
+# Needs root.
 #   ISOCHRONE_BIN=target/release/isochrone compat/replication/run.sh [soak [SECONDS [ROWS]] | backups]
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 ISOCHRONE_BIN=$(realpath "$ISOCHRONE_BIN")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-chown postgres "$work"
 cd "$work"
 python3 -m pip install --quiet --target python psycopg2-binary
 npm install --silent --ignore-scripts --prefix . pg-logical-replication@2
-PYTHONPATH=$work/python unshare -n sh -c 'ip link set lo up && exec python3 -B "$@"' - "$here/${1:-soak}.py" "${2:-300}" "${3:-100000}"
+PYTHONPATH=$work/python:$here "$here/../../harness/cli.py" hosts 0 -- \
+  python3 -Bc "import cluster; cluster.run_script('$here/${1:-soak}.py')" "${2:-300}" "${3:-100000}"

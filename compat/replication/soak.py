@@ -1,5 +1,4 @@
 """Three nodes and a PostgreSQL follow each other under load, kills and splits. Started by run.sh."""
-import atexit
 import random
 import subprocess
 import sys
@@ -10,18 +9,14 @@ from contextlib import closing, suppress
 import psycopg2
 from psycopg2.extras import LogicalReplicationConnection
 
-from cluster import ISO, crash, sql, start_cluster, until
+from cluster import ISO, crash, servers, sql, start_cluster, until
+from harness.postgres import POSTGRES, primary
 
 SECONDS, ROWS = int(sys.argv[1]), int(sys.argv[2]) // 8
-PG_BIN = "/usr/lib/postgresql/15/bin/"
 PG = "host=127.0.0.1 port=5440 user=root password=soak dbname=postgres"
 SIDES = {"ours": (ISO, PG), "theirs": (PG, ISO)}  # by schema: publisher, subscriber
 PEEK_ABSENT = "SELECT data FROM pg_logical_slot_peek_changes('absent', NULL, 1)"
 score = {}
-
-
-def postgres(tool, *args):
-    subprocess.run(["runuser", "-u", "postgres", "--", PG_BIN + tool, "-D", "pg", *args], check=True, stdout=subprocess.DEVNULL)
 
 
 def digest(server, schema):
@@ -44,11 +39,7 @@ def write(schema):
     return commits
 
 
-with open("password", "w") as file:
-    file.write("soak")
-postgres("initdb", "-N", "-U", "root", "-A", "scram-sha-256", "--pwfile=password", "--locale=C.UTF-8")
-postgres("pg_ctl", "-o", "-p 5440 -k '' -F -c wal_level=logical -c wal_retrieve_retry_interval=500", "-l", "pg.log", "-w", "start")
-atexit.register(postgres, "pg_ctl", "-m", "immediate", "stop")
+servers.enter_context(primary("-F -c wal_level=logical -c wal_retrieve_retry_interval=500", locale="C.UTF-8", port=5440, password="soak"))
 start_cluster()
 until(lambda: sql(ISO, "CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t"))
 
@@ -61,7 +52,7 @@ with closing(psycopg2.connect(ISO, connection_factory=LogicalReplicationConnecti
     sql(ISO, "INSERT INTO t VALUES (7)")
     score["psycopg2"] = [until(cursor.read_message).payload for _ in range(3)][1] == "table public.t: INSERT: id[integer]:7"
 lsn = sql(ISO, "SELECT pg_current_wal_lsn()")[0][0]
-received = subprocess.check_output([PG_BIN + "pg_recvlogical", "-d", ISO, "-S", "recvlogical", "--start", "-E", lsn, "-f", "-"], timeout=60)
+received = subprocess.check_output([POSTGRES / "pg_recvlogical", "-d", ISO, "-S", "recvlogical", "--start", "-E", lsn, "-f", "-"], timeout=60)
 score["pg_recvlogical"] = b"INSERT: id[integer]:7" in received
 score["pg-logical-replication"] = 7 == subprocess.run(["node", "-e", """
     const { LogicalReplicationService, PgoutputPlugin } = require('pg-logical-replication');

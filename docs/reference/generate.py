@@ -16,11 +16,12 @@ import os
 import re
 import subprocess
 import sys
-import tempfile
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2]))
+from harness.nodes import Cluster
 
 HERE = Path(__file__).resolve().parent
 NOTICE = "<!-- Do not edit. Run `docs/reference/generate.py BINARY` to update this page. -->"
@@ -76,23 +77,6 @@ def run(*command: str, executable: Path | None = None) -> str:
 
 def query(url: str, sql: str) -> list[list[str]]:
     return list(csv.reader(run("psql", "-Xt", "--csv", "-c", sql, url).splitlines()))
-
-
-@contextmanager
-def temporary_node(binary: Path) -> Iterator[str]:
-    """Runs an empty node on free loopback ports, and yields its URL."""
-    ports = [f"--{port}=127.0.0.1:0" for port in ("sql", "http", "cluster")]
-    with tempfile.TemporaryDirectory() as directory:
-        command = [str(binary), "start", f"--data={directory}/data", *ports]
-        with subprocess.Popen(command, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True) as node:
-            try:
-                for line in node.stdout or ():
-                    if ready := re.match(r"ready sql=(\S+)", line):
-                        yield f"postgresql://root@{ready[1]}/isochrone?application_name=&sslmode=disable"
-                        return
-                sys.exit("the node exited before it was ready")
-            finally:
-                node.kill()
 
 
 def command_help(binary: Path, *command: str) -> Iterator[str]:
@@ -205,7 +189,8 @@ def main() -> int:
     parser.add_argument("--check", action="store_true")
     arguments = parser.parse_args()
     binary = arguments.binary.resolve()
-    with temporary_node(binary) as url:
+    with Cluster(binary=binary, environment=ENVIRONMENT) as node:
+        url = f"postgresql://root@{node.address('sql')}/isochrone?application_name=&sslmode=disable"
         pages = {
             "commands": list(commands(binary)),
             "settings": list(settings(url)),
