@@ -5,7 +5,6 @@ import argparse
 import contextlib
 import os
 import re
-import subprocess
 import sys
 from pathlib import Path
 
@@ -14,7 +13,7 @@ from harness.checks import Failure
 from harness.namespaces import HOST, ON_HOST, add_hosts, isolate
 from harness.nodes import BINARY, Cluster, default_port
 from harness.postgres import FOR_BENCHMARKS, POSTGRES, primary
-from harness.processes import directory, guard, show
+from harness.processes import Child, directory, show
 
 
 def call(command: list[str], **variables: object) -> None:
@@ -23,8 +22,7 @@ def call(command: list[str], **variables: object) -> None:
         os.environ[name] = " ".join(map(str, value)) if isinstance(value, list) else str(value)
     with directory() as work:
         os.environ["HARNESS_WORK"] = str(work)
-        child = subprocess.Popen(command, stdin=subprocess.DEVNULL, process_group=0)
-        with child, guard(f"kill -KILL -{child.pid} 2>/dev/null"):
+        with Child(command, process_group=0) as child:
             if status := child.wait():
                 show(work.glob("log?"))
                 sys.exit(status)

@@ -1,13 +1,12 @@
 """Linux namespaces that no packet leaves and no process outlives."""
 
 import os
-import subprocess
 import sys
 from collections.abc import Mapping
 from pathlib import Path
 
 from .checks import require
-from .processes import directory, guard, run
+from .processes import Child, directory, run
 
 IS_ISOLATED = "HARNESS_ISOLATED" in os.environ
 HOST, HUB = "192.0.2.{n}", "192.0.2.9"
@@ -24,11 +23,8 @@ def isolated(*arguments: str | Path, environment: Mapping[str, str] = os.environ
     with directory() as temporary:
         temporary.chmod(0o1777)
         variables = {**environment, "HARNESS_ISOLATED": "1", "TMPDIR": str(temporary)}
-        child = subprocess.Popen([*command, *arguments], env=variables)
-        with child, guard(f"kill -KILL {child.pid} 2>/dev/null") as killer:
-            status = child.wait()
-            killer.kill()
-            return status
+        with Child([*command, *arguments], env=variables) as child:
+            return child.wait()
 
 
 def isolate() -> None:

@@ -41,7 +41,7 @@ def attempt(*command: str | Path) -> str | None:
 
 def guard(action: str, *arguments: str | Path) -> subprocess.Popen[bytes]:
     """A shell that runs the action when its input closes, which is at the latest when this script dies."""
-    command = ["sh", "-c", f"read _; {action}", "guard", *arguments]
+    command = ["sh", "-c", f"read input; read _; {action}", "guard", *arguments]
     return subprocess.Popen(command, stdin=subprocess.PIPE, cwd="/", start_new_session=True)
 
 
@@ -70,17 +70,15 @@ def show(logs: Iterable[Path]) -> None:
         print(f"The end of {log.name}:", *(f"  {line:.400}" for line in lines), sep="\n", file=sys.stderr)
 
 
-class Process(subprocess.Popen[bytes]):
-    """Appends its output to NAME.log, and gets the signal `stop` at the end of its `with` block."""
+class Child(subprocess.Popen[bytes]):
+    """Gets the signal `stop` when its `with` block or the script ends. So does its group, if it leads one."""
 
-    def __init__(
-        self, name: str | Path, command: Sequence[str | Path], stop: int = signal.SIGKILL, **options: Any
-    ) -> None:
-        self.log, self.stop = Path(f"{name}.log").resolve(), stop
-        with self.log.open("ab") as log:
-            self.log_start = log.tell()
-            super().__init__(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, **options)
-        self.guard = guard(f"kill -{stop:d} {self.pid} 2>/dev/null")
+    def __init__(self, command: Sequence[str | Path], stop: int = signal.SIGKILL, **options: Any) -> None:
+        self.stop, self.is_leader = stop, options.get("process_group") == 0
+        self.guard = guard(f"test $input && kill -{stop:d} {'-' * self.is_leader}$input 2>/dev/null")
+        # The child gives the guard its id, so that it never runs unguarded.
+        prefix = "sh", "-c", 'echo $$ >&0; exec "$@" </dev/null', "sh"
+        super().__init__([*prefix, *command], stdin=self.guard.stdin, **options)
 
     def __exit__(self, *_: object) -> None:
         self.close()
@@ -92,7 +90,20 @@ class Process(subprocess.Popen[bytes]):
         self.kill()
         self.wait()
         with self.guard:
-            self.guard.kill()
+            if not self.is_leader:
+                self.guard.kill()
+
+
+class Process(Child):
+    """Appends its output to NAME.log."""
+
+    def __init__(
+        self, name: str | Path, command: Sequence[str | Path], stop: int = signal.SIGKILL, **options: Any
+    ) -> None:
+        self.log = Path(f"{name}.log").resolve()
+        with self.log.open("ab") as log:
+            self.log_start = log.tell()
+            super().__init__(command, stop, stdout=log, stderr=log, **options)
 
     def output(self) -> str:
         with self.log.open("rb") as log:

@@ -22,7 +22,9 @@ FAILURES = {
 
 def check_endings(work: Path) -> None:
     def is_clean() -> bool:
-        return os.listdir(work.parent) == [work.name] and not attempt("pgrep", "-f", "postgres|--data|sleep")
+        return os.listdir(work.parent) == [work.name] and not attempt(
+            "pgrep", "-f", "postgres|--data|sleep 6"
+        )
 
     for stop in signal.SIGTERM, signal.SIGKILL:
         command = [*SERVERS, "--postgres=", "--", "sh", "-c", "echo begun; sleep 600"]
