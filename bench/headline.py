@@ -10,6 +10,9 @@ Leaders stay where the cluster puts them, each node has ten clients, and stateme
 run at their default isolation level, unless a row names one. The systems take turns, and a row shows
 the run with the median rate. Costs are per transaction, over all servers. System calls are counted in a run
 of their own, if `perf` may trace them. Needs PostgreSQL 15's server, pgbench and sysbench.
+
+TPC-C follows revision 5.11, but has no keying or think times, screens or foreign keys, and does not queue
+deliveries. Its rate counts all five transactions, of which 45 % are new orders.
 """
 
 import argparse
@@ -22,7 +25,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -66,7 +69,7 @@ Driver = Callable[[System, int], list[str]]
 class Run:
     rate: float
     transactions: int
-    costs: Counter[str]
+    costs: Counter[str]  # Also the transactions of each script in a mix.
 
 
 def drive(system: System, driver: Driver) -> Run:
@@ -78,6 +81,8 @@ def drive(system: System, driver: Driver) -> Run:
         until("PostgreSQL's backends end", lambda: system.sql(clients) == "1", pause=0.1)
     costs = system.counters() - before
     costs["retries"] = number(r"(?:^total number of retries|ignored errors): +(\d+)", report)
+    for script, done in re.findall(r"^SQL script \d+: .*/(\w+)\n.*\n - (\d+) trans", report, re.MULTILINE):
+        costs[script] += int(done)
     rates = re.findall(r"^(?:tps = | +transactions: +\d+ +\()([\d.]+)", report, re.MULTILINE)
     count = number(r"^(?:number of transactions actually processed| +transactions): +(\d+)", report)
     return Run(sum(map(float, rates)), count, costs)
@@ -126,6 +131,7 @@ def require(system: System, condition: str) -> None:
 class Benchmark:
     systems: list[System]
     options: argparse.Namespace
+    totals: dict[str, Counter[str]] = dataclasses.field(default_factory=lambda: defaultdict(Counter))
 
     def compare(self, workload: str, driver: Driver) -> Counter[str]:
         """Prints a row for each system, and gives the number of transactions that each has committed."""
@@ -137,6 +143,7 @@ class Benchmark:
         for system, runs, median in zip(self.systems, zip(*turns), medians):
             calls = traced(system, driver) if shutil.which("perf") else None
             committed[system.name] = sum(each.transactions for each in (*runs, calls) if each)
+            self.totals[system.name] += sum((each.costs for each in (*runs, calls) if each), Counter())
             print_row(workload, system, median, medians[0], calls)
         return committed
 
@@ -245,6 +252,10 @@ class Benchmark:
         for system in self.systems:
             if faults := run_file(system, "check.sql"):
                 sys.exit(f"{system.name} is not consistent:\n{faults}")
+            done = self.totals[system.name]
+            for table, script in ("orders", "new_order"), ("history", "payment"):
+                require(system, f"(SELECT count(*) FROM {table}) - count(*) = {done[script]} FROM customer")
+            require(system, f"sum(c_delivery_cnt) = {10 * done['delivery']} FROM customer")
 
 
 def start(stack: contextlib.ExitStack, options: argparse.Namespace, size: int) -> Benchmark:
@@ -267,6 +278,7 @@ def main() -> None:
     parser.add_argument("--binary", type=Path, default=BINARY)
     parser.add_argument("--before", type=Path, help="another build of Isochrone to compare with")
     parser.add_argument("--seconds", type=int, default=10, help="length of a run")
+    parser.add_argument("--nodes", type=int, choices=(1, 3), default=3)
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--scale", type=int, default=10, help="pgbench's scale factor")
     parser.add_argument("--rows", type=int, default=100_000, help="of sysbench's table")
@@ -280,7 +292,7 @@ def main() -> None:
     print("|", COLUMNS.replace("|", " | "), "|\n" + "|---" * len(COLUMNS.split("|")) + "|")
     if parts := [sharded[name] for name in options.parts if name in sharded]:
         with contextlib.ExitStack() as stack:
-            benchmark = start(stack, options, 3)
+            benchmark = start(stack, options, options.nodes)
             for part in parts:
                 part(benchmark)
     if "single" in options.parts:

@@ -2,16 +2,12 @@
 #
 # A benchmark defines `cell ARGUMENT..`. It runs one load against the server in use, through `metered`, and prints three numbers:
 # transactions a second, transactions, and attempts that failed or were retried. `row` calls it and prints a line of Markdown.
-#
-# If RESULTS names a file, each run adds a line to it for all.py. The fields are separated by tabs:
-# workload, clients, server, value, unit, percentage of attempts that failed or were retried.
-RUNS=${RUNS:-3} RESULTS=$(realpath -m "${RESULTS:-/dev/null}")
+RUNS=${RUNS:-3}
 turns="pg iso" # the other system, then Isochrone
 shopt -s inherit_errexit
 
 fail() { echo "$*" >&2; exit 1; }
 sql() { psql -qXAt -v ON_ERROR_STOP=1 -c "$1"; }
-record() { (IFS=$'\t'; echo "$*" >>"$RESULTS"); }
 
 metered() { # a load generator; leaves its output in load.out, and the servers' CPU time in load.cpu
   local before; before=$(cpu_us "${servers[@]}")
@@ -36,7 +32,6 @@ row() { # workload, clients, further arguments of cell
       read -r rate count errors <<<"$result"
       [ "$count" -gt 0 ] || fail "$name: $server has finished no transaction"
       echo "$rate $count $errors $(<load.cpu)" >>"$server.runs"
-      record "$name" "$1" "$server" "$rate" tx/s "$(awk "BEGIN { print 100 * $errors / ($count + $errors) }")"
     done
   done
   for server in $turns; do median "$server.runs"; done | paste -s | awk -v name="$name" -v clients="$1" \

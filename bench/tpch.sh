@@ -35,13 +35,11 @@ for q in $QUERIES; do
     for server in pg iso; do
       use "$server"
       psql -qXAt -v ON_ERROR_STOP=1 -c "SET statement_timeout = '10min'" -c '\timing on' -f "tpch/q$q.sql" -o "$server.rows" |
-        awk -v q="$q" -v server="$server" -v run="$run" '/^Time:/ { print q, server, $2 / 1000, run }' >>times
+        awk -v q="$q" -v server="$server" '/^Time:/ { print q, server, $2 / 1000 }' >>times
     done
     diff pg.rows iso.rows >&2 || { echo "Q$q: the results differ" >&2; exit 1; }
   done
 done
-awk '{ total[$2 " " $4] += $3 } END { for (run in total) print run, total[run] }' times |
-  while read -r server _ seconds; do record "$(wc -w <<<"$QUERIES") queries, scale $SCALE" 1 "$server" "$seconds" s 0; done
 echo "| TPC-H, scale $SCALE | PostgreSQL s | Isochrone s | times as long |"; echo "|---|---|---|---|"
 awk 'function row(name, pg, iso) { printf "| %s | %.3f | %.3f | %.2f |\n", name, pg, iso, iso / pg }
   !seen[$1]++ { order[++n] = $1 }
