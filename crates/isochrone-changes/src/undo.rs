@@ -17,7 +17,7 @@ use std::collections::btree_map::Entry;
 
 use isochrone_base::Key;
 use isochrone_base::hash::Fnv64;
-use isochrone_kv::{KvTxn, Lock, ScanOptions};
+use isochrone_kv::{BatchRead, KvTxn, Lock};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
@@ -198,10 +198,7 @@ impl<'a> Undo<'a> {
 /// Leaves out the steps whose rows are not as the transaction left them (UN1).
 async fn compare(steps: &mut [Result<Step, Obstacle>], txn: &mut dyn KvTxn, lock: Lock) -> Result<(), Error> {
     let keys = Vec::from_iter(steps.iter().flatten().flat_map(Step::keys));
-    match lock {
-        Lock::None => txn.announce_reads(&keys, &[], ScanOptions { reverse: false, rows_max: 1 }).await,
-        _ => txn.announce_locks(keys, lock),
-    }
+    txn.announce(BatchRead::keys(keys, lock)).await;
     for outcome in steps {
         let Ok(step) = outcome else { continue };
         let mut changed = None;

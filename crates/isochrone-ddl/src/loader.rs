@@ -25,7 +25,7 @@ use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::RowCodec;
 use isochrone_exec::claims::{ANNOUNCED_KEYS_MAX, claim_entry, claim_row};
 use isochrone_exec::moves::note_arrival;
-use isochrone_kv::{BoxFuture, KvStore, KvTxn, Lock, Sorter, TxnOptions};
+use isochrone_kv::{BatchRead, BoxFuture, KvStore, KvTxn, Lock, Sorter, TxnOptions};
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Settings};
@@ -208,7 +208,8 @@ impl Loader {
         let is_pending = self.index_of(&entries[0].0).is_some_and(|codec| codec.index().method.is_vector());
         for some in entries.chunks(ANNOUNCED_KEYS_MAX) {
             if claims {
-                txn.announce_locks(some.iter().map(|(key, _)| key.clone()).collect(), Lock::Delete);
+                let keys = Vec::from_iter(some.iter().map(|(key, _)| key.clone()));
+                txn.announce(BatchRead::keys(keys, Lock::Delete)).await;
             }
             for (key, value) in some {
                 self.settings.interrupt.check()?;

@@ -22,7 +22,7 @@ use isochrone_catalog::locks::Mode;
 use isochrone_catalog::routines::Trigger;
 use isochrone_catalog::rows::{BATCH_ROWS, index_range};
 use isochrone_catalog::snapshot::index_oid;
-use isochrone_kv::{Isolation, KvTxn, Lock, Page, ScanOptions};
+use isochrone_kv::{BatchRead, Isolation, KvTxn, Lock, Page, Read, ScanOptions};
 use isochrone_plan::exclusion::Exclusion;
 use isochrone_plan::hierarchy::Members;
 use isochrone_plan::references::{Link, Side, Values, guard, weight};
@@ -184,10 +184,8 @@ impl<'a> Checker<'a> {
                 some.push((values, key, self.txn.read_ts(), row));
             }
             if some.len() > 1 {
-                self.txn.announce_locks(
-                    some.iter().filter_map(|(.., row)| row.clone()).collect(),
-                    Lock::KeyShare,
-                );
+                let rows = Vec::from_iter(some.iter().filter_map(|(.., row)| row.clone()));
+                self.txn.announce(BatchRead::keys(rows, Lock::KeyShare)).await;
             }
             for (values, key, found_at, row) in some {
                 self.pause(1).await?;
@@ -220,10 +218,11 @@ impl<'a> Checker<'a> {
             return Ok(is_there.then(|| self.txn.read_ts()));
         }
         let Some(row) = row else { return Ok(None) };
-        let is_there = self.txn.lock_row(&row, Lock::KeyShare).await.map_err(kv_error)?.is_some();
+        let found = self.txn.read(&row, Read::LockRow(Lock::KeyShare)).await.map_err(kv_error)?;
+        let is_there = found.value.is_some();
         // A primary key was not read before its lock.
         let since = if row == *key { self.txn.read_ts() } else { found_at };
-        let is_unchanged = is_there && !self.txn.found_newer() && since == self.txn.read_ts();
+        let is_unchanged = is_there && !found.is_newer && since == self.txn.read_ts();
         if is_unchanged || !is_there && row == *key || is_own(self.txn, key)? {
             return Ok(is_there.then_some(since));
         }
@@ -250,7 +249,8 @@ impl<'a> Checker<'a> {
             if row == last.0 {
                 break last.1.then(|| self.txn.read_ts());
             }
-            let is_locked = self.txn.lock_row(&row, Lock::KeyShare).await.map_err(kv_error)?.is_some();
+            let is_locked =
+                self.txn.read(&row, Read::LockRow(Lock::KeyShare)).await.map_err(kv_error)?.value.is_some();
             last = (row, is_locked);
         };
         self.txn.resume_statement(snapshot);

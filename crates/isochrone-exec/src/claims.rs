@@ -11,7 +11,7 @@
 use isochrone_base::Key;
 use isochrone_catalog::descriptor::IndexState;
 use isochrone_catalog::rows::RowCodec;
-use isochrone_kv::{Claim, Isolation, KvTxn, Lock};
+use isochrone_kv::{BatchRead, Claim, Isolation, KvTxn, Lock};
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_plan::table::TableWriter;
 use isochrone_sched::Wait;
@@ -125,7 +125,7 @@ pub(crate) async fn free_ahead(
     };
     for some in changes.chunks(ANNOUNCED_KEYS_MAX) {
         let keys: Vec<Key> = some.iter().filter_map(freeing).collect();
-        x.txn.announce_locks(keys.clone(), Lock::Delete);
+        x.txn.announce(BatchRead::keys(&keys, Lock::Delete)).await;
         for key in keys {
             x.pause(1).await?;
             let _wait = x.activity.waits_for(Wait::Row);
@@ -159,18 +159,18 @@ pub(crate) async fn claim_ahead(
         let new_key = |(old, new): &RowChange| key(new).filter(|new| old.and_then(key).as_ref() != Some(new));
         for some in changes.chunks(ANNOUNCED_KEYS_MAX) {
             let keys: Vec<Key> = some.iter().filter_map(new_key).collect();
-            x.txn.announce_locks(keys.clone(), Lock::Delete);
+            x.txn.announce(BatchRead::keys(&keys, Lock::Delete)).await;
             for key in keys {
                 x.pause(1).await?;
                 let _wait = x.activity.waits_for(Wait::Row);
                 if x.txn.claim(&key).await.map_err(kv_error)? != Claim::Free {
                     // Unless an earlier row frees the key, the statement ends there.
-                    x.txn.announce_locks(Vec::new(), Lock::Delete);
+                    x.txn.announce(BatchRead::keys(Vec::new(), Lock::Delete)).await;
                     return Ok(());
                 }
             }
         }
     }
-    x.txn.announce_locks(Vec::new(), Lock::Delete);
+    x.txn.announce(BatchRead::keys(Vec::new(), Lock::Delete)).await;
     Ok(())
 }

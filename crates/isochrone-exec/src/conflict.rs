@@ -6,7 +6,7 @@
 
 use isochrone_base::{Key, Value};
 use isochrone_catalog::routines::Event;
-use isochrone_kv::{Isolation, KvTxn, Lock, Savepoint};
+use isochrone_kv::{Found, Isolation, KvTxn, Lock, Read, Savepoint};
 use isochrone_plan::node::{Exprs, NodeOp};
 use isochrone_plan::table::TableWriter;
 use isochrone_plan::{ConflictPlan, InsertPlan};
@@ -113,13 +113,13 @@ pub(crate) async fn find_in(
             return Ok(Some(Existing { key, locked: None }));
         }
         let was_held = x.txn.holds_lock(&key);
-        if let Some(value) = lock_newest(&key, lock, x).await? {
+        if let Found { value: Some(value), is_newer, .. } = lock_newest(&key, lock, x).await? {
             let (n, entry) = &keys[at];
             let entry_now = |n: usize| {
                 unique_entry(rows, &writer.indexes[n - 1], &rows.decode(&key, &value)?, x.eval.settings)
             };
             if *n == 0 || entry_now(*n)?.as_ref() == Some(entry) {
-                if x.txn.isolation() == Isolation::RepeatableRead && x.txn.found_newer() {
+                if x.txn.isolation() == Isolation::RepeatableRead && is_newer {
                     return Err(concurrent_update(&key));
                 }
                 return Ok(Some(Existing { key, locked: Some(value) }));
@@ -134,11 +134,11 @@ pub(crate) async fn find_in(
     Err(concurrent_update(&rows.key(row)?))
 }
 
-async fn lock_newest(key: &[u8], lock: Lock, x: &mut Exec<'_>) -> Result<Option<Value>, Error> {
+async fn lock_newest(key: &[u8], lock: Lock, x: &mut Exec<'_>) -> Result<Found, Error> {
     let _wait = x.activity.waits_for(Wait::Row);
     match x.txn.isolation() {
-        Isolation::RepeatableRead => x.txn.get_newest(key, lock).await,
-        _ => x.txn.get(key, lock).await,
+        Isolation::RepeatableRead => x.txn.read(key, Read::Newest(lock)).await,
+        _ => x.txn.read(key, Read::LockKey(lock)).await,
     }
     .map_err(kv_error)
 }

@@ -365,7 +365,7 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
     let mut rounds = Rounds::default();
     while let Some(b) = op.next(&p.input, x).await? {
         let lock = targets::update_lock(p, b.len(), x);
-        let keys = targets::keys(&p.writer, &p.slots, &b, lock.filter(|_| !is_locked), x)?;
+        let keys = targets::keys(&p.writer, &p.slots, &b, lock.filter(|_| !is_locked), x).await?;
         // Written only when the batch was read: see OP3.
         let mut now = Vec::new();
         for (r, key) in keys.into_iter().enumerate() {
@@ -442,7 +442,7 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
     let mut op = Op::new(&p.input);
     let mut rounds = Rounds::default();
     while let Some(b) = op.next(&p.input, x).await? {
-        let keys = targets::keys(&p.writer, &p.slots, &b, (!is_locked).then_some(Lock::Delete), x)?;
+        let keys = targets::keys(&p.writer, &p.slots, &b, (!is_locked).then_some(Lock::Delete), x).await?;
         let mut now = Vec::new();
         for (r, key) in keys.into_iter().enumerate() {
             x.pause(1).await?;

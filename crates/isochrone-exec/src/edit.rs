@@ -9,6 +9,7 @@ use std::sync::Arc;
 use isochrone_base::{Key, version};
 use isochrone_catalog::rows::{check_forms, check_room, damage};
 use isochrone_catalog::stamp;
+use isochrone_kv::Write;
 use isochrone_plan::eval::EvalCx;
 use isochrone_plan::expr::{Expr, Kind};
 use isochrone_plan::node::{NodeOp, Scan};
@@ -49,7 +50,7 @@ pub async fn put_edit(
     let Some((key, edit)) = edit.and_then(|(key, edit)| Some((key, edit.encode()?))) else {
         return Ok(false);
     };
-    x.txn.put_edit(key, edit).map_err(kv_error)?;
+    x.txn.write(key, Write::Edit(edit)).map_err(kv_error)?;
     Ok(true)
 }
 

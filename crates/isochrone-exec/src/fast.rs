@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_base::Key;
-use isochrone_kv::BoxFuture;
+use isochrone_kv::{BoxFuture, Read, Validate};
 use isochrone_pgwire::face::RowSink;
 use isochrone_plan::eval::{RowRef, eval, eval_true};
 use isochrone_plan::node::{KeyPart, Node, NodeOp, Scan};
@@ -175,7 +175,8 @@ pub(crate) async fn run(
             if scan.peek {
                 return Ok(None);
             }
-            let found = x.txn.get_columns(&key, scan.reader.stored).await.map_err(kv_error)?;
+            let how = Read::Unlocked(Validate::Columns(scan.reader.stored));
+            let found = x.txn.read(&key, how).await.map_err(kv_error)?.value;
             x.count_read(scan, 1, found.is_some().into());
             let Some(value) = found else { return done(0) };
             let row = scan.reader.decode(&key, &value)?;

@@ -14,7 +14,7 @@ use isochrone_catalog::journal::Entry;
 use isochrone_catalog::routines::{Event, Timing};
 use isochrone_catalog::rows::check_room;
 use isochrone_catalog::stamp;
-use isochrone_kv::{Lock, Savepoint};
+use isochrone_kv::{BatchRead, Lock, Savepoint};
 use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::check::CheckKind;
 use isochrone_plan::table::TableWriter;
@@ -261,8 +261,8 @@ impl Insertion<'_> {
                 [(0, key)] => Some(std::mem::take(key)),
                 _ => None,
             };
-        let keys = rows.iter().map_while(only_primary).collect();
-        x.txn.announce_locks(keys, Lock::Delete);
+        let keys = Vec::from_iter(rows.iter().map_while(only_primary));
+        x.txn.announce(BatchRead::keys(keys, Lock::Delete)).await;
         let mut found = Vec::with_capacity(rows.len());
         for row in rows {
             x.pause(1).await?;

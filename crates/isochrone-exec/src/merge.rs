@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use isochrone_base::Key;
 use isochrone_catalog::routines::Event;
-use isochrone_kv::{Isolation, Lock, LockMode};
+use isochrone_kv::{BatchRead, Isolation, Lock, LockMode};
 use isochrone_plan::batch::Batch;
 use isochrone_plan::check::CheckKind;
 use isochrone_plan::node::Exprs;
@@ -86,7 +86,7 @@ async fn announce(p: &MergePlan, steps: &[Step<'_>], x: &mut Exec<'_>) -> Result
     if p.writer.generated.is_empty() {
         claims::claim_ahead(&p.writer, &inserts, x).await?;
     }
-    x.txn.announce_locks(keys, mode.unwrap_or_default());
+    x.txn.announce(BatchRead::keys(keys, mode.unwrap_or(Lock::Write))).await;
     Ok(())
 }
 

@@ -18,6 +18,7 @@ use isochrone_catalog::descriptor::{AccessMethod, IndexDescriptor};
 use isochrone_catalog::vector_index::{
     CachedList, Directory, ListHead, PAGE, PENDING_MIN, Part, VectorIndex, parameter,
 };
+use isochrone_kv::BatchRead;
 use isochrone_plan::eval::{RowRef, eval};
 use isochrone_plan::node::Scan;
 use isochrone_types::Error;
@@ -207,7 +208,9 @@ impl Nearest {
     /// Ranks the lists, and compares all pending entries.
     async fn begin(&mut self, x: &mut Exec<'_>) -> Result<Pass, Error> {
         let mut pages = self.index.pages(Part::Pending);
-        x.txn.announce_reads(&[self.index.key(Part::Root, &[])], pages.rest.as_slice(), PAGE).await;
+        x.txn
+            .announce(BatchRead::unlocked(&[self.index.key(Part::Root, &[])], pages.rest.as_slice(), PAGE))
+            .await;
         let directory = self.db.vectors.directory(&self.index, &mut *x.txn).await?;
         let filled = directory.lists.iter().enumerate().filter(|(_, list)| list.header.rows > 0);
         let mut pass = Pass {
@@ -257,7 +260,7 @@ impl Nearest {
         let missing = heads.iter().filter(|(_, cached)| cached.is_none());
         let ranges = Vec::from_iter(missing.filter_map(|(head, _)| self.index.members(head.id).rest));
         if ranges.len() > 1 {
-            x.txn.announce_reads(&[], &ranges, PAGE).await;
+            x.txn.announce(BatchRead::unlocked(&[], &ranges, PAGE)).await;
         }
         for (head, cached) in heads {
             let mut list = match cached {

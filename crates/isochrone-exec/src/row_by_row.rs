@@ -144,7 +144,7 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
             x.pause(1).await?;
             if row == 0 && !change.is_of_view() {
                 lock = update.map_or(Some(Lock::Delete), |p| targets::update_lock(p, rows.len(), x));
-                keys = targets::keys(writer, slots, rows, lock, x)?.into_iter();
+                keys = targets::keys(writer, slots, rows, lock, x).await?.into_iter();
             }
             let mut input = rows.row(row);
             (batch, row) = if row + 1 < rows.len() { (batch, row + 1) } else { (batch + 1, 0) };

@@ -12,7 +12,7 @@ use std::time::Duration;
 use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::RowCodec;
-use isochrone_kv::{self as kv, Conflict, Isolation, KvTxn, Lock, LockMode};
+use isochrone_kv::{self as kv, Conflict, Found, Isolation, KvTxn, Lock, LockMode, Read};
 use isochrone_plan::eval::RowRef;
 use isochrone_plan::filter::all_hold;
 use isochrone_plan::node::{Exprs, Scan};
@@ -103,12 +103,12 @@ pub(crate) async fn lock_found(
 }
 
 impl Request<'_> {
-    /// The outer `None`: another transaction holds the row, which is to be skipped.
-    async fn acquire(self, key: &[u8], x: &mut Exec<'_>) -> Result<Option<Option<Value>>, Error> {
+    /// `None`: another transaction holds the row, which is to be skipped.
+    async fn acquire(self, key: &[u8], x: &mut Exec<'_>) -> Result<Option<Found>, Error> {
         let _wait = (self.wait == LockWait::Wait).then(|| x.activity.waits_for(Wait::Row));
         let found = match self.wait {
-            LockWait::Wait => x.txn.lock_row(key, self.lock).await,
-            LockWait::SkipLocked | LockWait::NoWait => x.txn.try_get(key, self.lock).await,
+            LockWait::Wait => x.txn.read(key, Read::LockRow(self.lock)).await,
+            LockWait::SkipLocked | LockWait::NoWait => x.txn.read(key, Read::TryLockRow(self.lock)).await,
         };
         match (found, self.wait) {
             (Err(kv::Error::LockTimeout(_)), LockWait::SkipLocked) => Ok(None),
@@ -129,10 +129,10 @@ impl Request<'_> {
         x: &mut Exec<'_>,
     ) -> Result<Option<Locked>, Error> {
         let was_held = x.txn.holds_lock(key);
-        let Some(value) = self.acquire(key, x).await? else { return Ok(None) };
+        let Some(Found { value, is_newer, .. }) = self.acquire(key, x).await? else { return Ok(None) };
         let row = value.as_ref().map(|value| codec.decode(key, value)).transpose()?;
         // What the statement itself has written under the key may be another row, too.
-        let is_changed = x.txn.found_newer() || !row.as_deref().is_some_and(&is_as_found);
+        let is_changed = is_newer || !row.as_deref().is_some_and(&is_as_found);
         if !is_changed || x.txn.isolation() == Isolation::Serializable {
             return Ok(row.map(|row| Locked { is_changed, moved_to: None, row }));
         }
@@ -178,7 +178,7 @@ impl Request<'_> {
             x.txn.begin_statement();
             let found = self.acquire(&at, x).await;
             x.txn.resume_statement(snapshot);
-            let Some(value) = found? else { return Ok((None, None)) };
+            let Some(Found { value, .. }) = found? else { return Ok((None, None)) };
             row = value;
         }
     }
@@ -209,14 +209,14 @@ pub(crate) fn has_same_keys(table: &TableDescriptor, old: &[Datum], new: &[Datum
 /// has taken the key since the snapshot does not count.
 pub(crate) async fn lock_by_key(key: &[u8], scan: &Scan, x: &mut Exec<'_>) -> Result<Option<Value>, Error> {
     let lock = scan.lock;
-    let value = {
+    let Found { value, is_newer, awaited_deleter } = {
         let _wait = x.activity.waits_for(Wait::Row);
-        x.txn.lock_row(key, lock).await.map_err(kv_error)?
+        x.txn.read(key, Read::LockRow(lock)).await.map_err(kv_error)?
     };
-    if !x.txn.found_newer() || x.txn.isolation() != Isolation::ReadCommitted {
+    if !is_newer || x.txn.isolation() != Isolation::ReadCommitted {
         return Ok(value);
     }
-    if x.txn.awaited_deleter() {
+    if awaited_deleter {
         let request = Request { table: &scan.table, lock, wait: LockWait::Wait };
         return match Box::pin(request.follow(key, value, false, x)).await? {
             (Some(moved_to), _) => leave_unwritten(&moved_to, x).map(|()| None),

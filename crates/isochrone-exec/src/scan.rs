@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use isochrone_base::memory::Account;
 use isochrone_base::range::prefix_end;
 use isochrone_base::{Bytes, Key, KeyRange, Value};
-use isochrone_kv::{BoxFuture, Columns, KvTxn, Lock, Page, ScanOptions};
+use isochrone_kv::{BatchRead, Columns, Lock, Page, Read, ScanOptions, Validate};
 use isochrone_plan::NodeStats;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch, LOOKUP_ROWS, ROW_BYTES};
 use isochrone_plan::eval::{EvalCx, RowRef, eval_true};
@@ -91,28 +91,19 @@ pub(crate) async fn read_page(
     x: &mut Exec<'_>,
 ) -> Result<Page, Error> {
     let options = ScanOptions { reverse: scan.reverse, rows_max };
-    let page = match columns_at(scan, &range.start) {
-        _ if scan.peek => x.txn.peek_scan(range, options),
-        Some(columns) => x.txn.scan_columns(range, options, columns),
-        None => x.txn.scan(range, options),
-    };
-    page.await.map_err(kv_error)
+    x.txn.read_range(range, options, validation(scan, &range.start)).await.map_err(kv_error)
 }
 
 /// The value of a key, without a lock.
 pub(crate) async fn read_key(scan: &Scan, key: &[u8], x: &mut Exec<'_>) -> Result<Option<Value>, Error> {
-    get(scan, key, &mut *x.txn).await.map_err(kv_error)
+    Ok(x.txn.read(key, Read::Unlocked(validation(scan, key))).await.map_err(kv_error)?.value)
 }
 
-fn get<'a>(
-    scan: &Scan,
-    key: &'a [u8],
-    txn: &'a mut dyn KvTxn,
-) -> BoxFuture<'a, Result<Option<Value>, isochrone_kv::Error>> {
-    match columns_at(scan, key) {
-        _ if scan.peek => txn.peek(key),
-        Some(columns) => txn.get_columns(key, columns),
-        None => txn.get(key, Lock::None),
+fn validation(scan: &Scan, key: &[u8]) -> Validate {
+    if scan.peek {
+        Validate::Nothing
+    } else {
+        columns_at(scan, key).map_or(Validate::Rows, Validate::Columns)
     }
 }
 
@@ -124,7 +115,9 @@ pub(crate) async fn announce(
     x: &mut Exec<'_>,
 ) {
     if keys.len() + ranges.len() > 1 {
-        x.txn.announce_reads(keys, ranges, ScanOptions { reverse: scan.reverse, rows_max }).await;
+        x.txn
+            .announce(BatchRead::unlocked(keys, ranges, ScanOptions { reverse: scan.reverse, rows_max }))
+            .await;
     }
 }
 
@@ -440,7 +433,9 @@ impl ScanRun {
             self.announced.0 -= 1;
             let found = match locks && !scan.peek {
                 true => Ok(Box::pin(crate::row_locks::lock_by_key(&key, scan, x)).await?),
-                false => get(scan, &key, &mut *x.txn).await,
+                false => {
+                    x.txn.read(&key, Read::Unlocked(validation(scan, &key))).await.map(|found| found.value)
+                }
             };
             if let Some(value) = found.map_err(kv_error)? {
                 bytes += value.len();

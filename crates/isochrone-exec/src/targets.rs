@@ -5,7 +5,7 @@
 
 use isochrone_base::Key;
 use isochrone_catalog::routines::{Event, Timing};
-use isochrone_kv::{Isolation, Lock};
+use isochrone_kv::{BatchRead, Isolation, Lock};
 use isochrone_plan::UpdatePlan;
 use isochrone_plan::batch::Batch;
 use isochrone_plan::node::{Exprs, Node, NodeOp};
@@ -18,7 +18,7 @@ use crate::dml::check_row;
 use crate::row_locks::{Locked, has_same_keys, holds, leave_unwritten, lock_found};
 
 /// The keys of the targets of a batch. With a lock, the transaction hears of them, and can lock them together.
-pub(crate) fn keys(
+pub(crate) async fn keys(
     writer: &TableWriter,
     slots: &[usize],
     batch: &Batch,
@@ -33,7 +33,7 @@ pub(crate) fn keys(
     };
     let keys: Vec<Key> = (0..batch.len()).map(key).collect::<Result<_, _>>()?;
     if let Some(lock) = lock.filter(|_| keys.len() > 1) {
-        x.txn.announce_locks(keys.clone(), lock);
+        x.txn.announce(BatchRead::keys(&keys, lock)).await;
     }
     Ok(keys)
 }

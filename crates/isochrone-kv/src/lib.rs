@@ -30,12 +30,12 @@ pub use counter::{counter_bytes, counter_value};
 pub use error::{Conflict, Error};
 pub use lock::{Lock, LockMode};
 pub use options::{ClockWaits, Committed, Isolation, LOCK_WAIT_MAX, Snapshot, TxnOptions};
-pub use read::{Computed, Offer, Page, ReadAs, ScanOptions};
+pub use read::{BatchRead, Computed, Found, Offer, Page, Read, ReadAs, ScanOptions, Validate};
 pub use sort::by_key::{Sorted, Sorter};
 pub use status::{ClockInfo, LockRow, NodeInfo, ReplicaInfo, RowWait, ShardInfo, TxnInfo, WalRow};
 pub use store::{Backfill, Gateway, KvStore, Told};
 pub use temp::{Extent, TempFile, TempSpace, damaged};
-pub use txn::{Claim, KvTxn, Savepoint, StatementSnapshot};
+pub use txn::{Claim, Get, KvTxn, Savepoint, StatementSnapshot, Write};
 
 /// A boxed future, as trait objects need it. Ready at once when nothing has to be waited for.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

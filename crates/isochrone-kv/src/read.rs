@@ -1,9 +1,108 @@
-//! The arguments and results of scans and of pushed-down programs.
+//! The arguments and results of reads and of pushed-down programs.
+
+use std::borrow::Cow;
 
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, Value};
 
+use crate::{Columns, Lock};
 #[cfg(doc)]
-use crate::KvTxn;
+use crate::{Error, KvTxn};
+
+/// How [`KvTxn::read`] reads a key. [`Lock`] says what follows if a locked row has changed. With
+/// [`Lock::None`], all but `Newest` are plain reads of the snapshot.
+#[derive(Clone, Copy, Debug)]
+pub enum Read {
+    /// At the snapshot.
+    Unlocked(Validate),
+    /// The lock is waited for, and kept whether the key exists or not.
+    LockKey(Lock),
+    /// As UPDATE, DELETE and SELECT FOR UPDATE do. It differs from `LockKey` below SERIALIZABLE: a row that
+    /// the snapshot lacks is not waited for, and an absent row is not kept locked.
+    LockRow(Lock),
+    /// As `LockRow`, but it waits neither for the lock nor for a prepared write of the row. Then it is
+    /// [`Error::LockTimeout`], and nothing happened. An absent row is not kept locked at any level.
+    TryLockRow(Lock),
+    /// Locks the key and reads its newest committed value at any level. The snapshot stays, and earlier reads
+    /// of the key are forgotten: a write of it is validated from now on.
+    Newest(Lock),
+}
+
+/// What a read without locks adds to the read set.
+#[derive(Clone, Copy, Debug)]
+pub enum Validate {
+    /// The whole rows, and the gaps between them.
+    Rows,
+    /// The caller uses only these columns. At SERIALIZABLE, changes of the others are no conflict (R45),
+    /// unless the transaction then writes the row without reading all of it.
+    Columns(Columns),
+    /// Nothing, at any level: the read is a peek, as that of SKIP LOCKED before it locks.
+    Nothing,
+}
+
+impl Validate {
+    /// Is it [`Validate::Nothing`]?
+    #[inline]
+    pub fn is_peek(self) -> bool {
+        matches!(self, Validate::Nothing)
+    }
+
+    /// Those of [`Validate::Columns`].
+    #[inline]
+    pub fn columns(self) -> Option<Columns> {
+        if let Validate::Columns(columns) = self { Some(columns) } else { None }
+    }
+}
+
+/// The answer to [`KvTxn::read`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Found {
+    /// `None`: the key is absent.
+    pub value: Option<Value>,
+    /// The read may have met a committed version, or a deletion, above the snapshot.
+    pub is_newer: bool,
+    /// Below SERIALIZABLE, [`Read::LockRow`] found its row in the snapshot, with no version in the
+    /// uncertainty window, and then waited for a holder of [`Lock::Delete`]. What that one did has followed
+    /// the snapshot.
+    pub awaited_deleter: bool,
+}
+
+impl From<Option<Value>> for Found {
+    /// The value of the snapshot, or the transaction's own.
+    #[inline]
+    fn from(value: Option<Value>) -> Found {
+        Found { value, is_newer: false, awaited_deleter: false }
+    }
+}
+
+/// The argument of [`KvTxn::announce`].
+#[derive(Clone, Debug)]
+pub struct BatchRead<'a> {
+    /// The keys. They are locked in this order.
+    pub keys: Cow<'a, [Key]>,
+    /// Their lock. A batch with locks replaces the last such batch.
+    pub lock: Lock,
+    /// The ranges whose first pages are read. A batch with locks has none.
+    pub ranges: &'a [KeyRange],
+    /// How they are scanned.
+    pub options: ScanOptions,
+}
+
+impl<'a> BatchRead<'a> {
+    /// Keys, with or without locks.
+    pub fn keys(keys: impl Into<Cow<'a, [Key]>>, lock: Lock) -> BatchRead<'a> {
+        BatchRead {
+            keys: keys.into(),
+            lock,
+            ranges: &[],
+            options: ScanOptions { reverse: false, rows_max: 1 },
+        }
+    }
+
+    /// Keys and ranges, without locks.
+    pub fn unlocked(keys: &'a [Key], ranges: &'a [KeyRange], options: ScanOptions) -> BatchRead<'a> {
+        BatchRead { keys: keys.into(), lock: Lock::None, ranges, options }
+    }
+}
 
 /// One page of a scan: the reader's own writes are laid over it (R7).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

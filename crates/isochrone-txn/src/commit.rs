@@ -34,7 +34,7 @@ mod follow_ups;
 mod plan;
 
 use std::collections::BTreeSet;
-use std::future::{Future, ready};
+use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -42,10 +42,8 @@ use std::task::{Context, Poll};
 use futures_util::future::{try_join, try_join_all};
 use futures_util::stream::{StreamExt, TryStreamExt, iter};
 use isochrone_base::limits::LOG_ENTRY_BYTES_MAX;
-use isochrone_base::{Key, KeyRange, Timestamp, TxnId, Value, bank, version};
-use isochrone_kv::buffer::Buffered;
-use isochrone_kv::key_map::KeyMap;
-use isochrone_kv::{Backfill, ClockWaits, Committed, Conflict, Error, Isolation, TxnOptions};
+use isochrone_base::{Key, Timestamp, TxnId, Value, bank, version};
+use isochrone_kv::{Backfill, ClockWaits, Committed, Conflict, Error, Isolation};
 use isochrone_shard::api::{
     self, AnchorReply, BoxFuture, Decision, Mode, Piece, PieceId, PieceRef, Prepared, ReadAs, ReadSpan,
     ShardClient, Write,
@@ -60,8 +58,6 @@ use self::plan::{Plan, plan, postpone_deadline};
 use crate::comparison::Comparison;
 use crate::coordinator::{Coordinator, not_committed};
 use crate::heartbeat::Heartbeat;
-use crate::stage;
-use crate::txn::Txn;
 
 /// Bytes of keys and values after which a piece is closed and the next one begins. A single larger write
 /// still is one piece: it fits an entry.
@@ -75,9 +71,6 @@ const PUSHED_MAX: u32 = 3;
 const ABORTED_MAX: u32 = 24;
 /// Locks that one message gives back.
 const UNLOCKS_MAX: usize = 4_096;
-/// Bytes of keys and values that one transaction may write where large ones cannot be staged: they are kept
-/// in memory, and in the logs in few entries.
-const UNSTAGED_BYTES_MAX: usize = 64 << 20;
 /// Resolves and validations under way at once for one transaction.
 const PARALLEL_MAX: usize = 64;
 
@@ -110,9 +103,9 @@ impl<T: 'static> Drop for Detached<T> {
 
 /// Locks until they are given back, at the latest when this is dropped.
 pub(crate) struct Locks {
-    client: Arc<dyn ShardClient>,
-    txn: TxnId,
-    keys: BTreeSet<Key>,
+    pub client: Arc<dyn ShardClient>,
+    pub txn: TxnId,
+    pub keys: BTreeSet<Key>,
 }
 
 impl Locks {
@@ -180,19 +173,19 @@ pub(crate) struct Request {
     /// See [`isochrone_kv::TxnOptions::max_ts`].
     pub max_ts: Timestamp,
     /// R24.
-    external: Option<ClockWaits>,
-    committed: Committed,
-    locks: BTreeSet<Key>,
+    pub external: Option<ClockWaits>,
+    pub committed: Committed,
+    pub locks: BTreeSet<Key>,
     /// A row that others may wait for.
-    contended: Option<Key>,
+    pub contended: Option<Key>,
     /// The mode of its one piece, if that is a backfill (R33) or an edit (R46).
-    special: Option<Mode>,
+    pub special: Option<Mode>,
     /// Rows that must only stay (X11). They are not in `validate`.
-    key_shared: Vec<ReadSpan>,
+    pub key_shared: Vec<ReadSpan>,
     /// The reads by column (CM8). They are not in `validate` either.
-    columns: Option<Box<Comparison>>,
+    pub columns: Option<Box<Comparison>>,
     /// The level, if CM7 applies.
-    retried_at: Option<Isolation>,
+    pub retried_at: Option<Isolation>,
 }
 
 impl Request {
@@ -222,23 +215,6 @@ impl Request {
     }
 }
 
-/// V by level (section 1). Rows in W are left out: `seen` in W is the stronger check (R11.5), and their
-/// prepares keep everybody else away until c.
-fn to_validate(txn: &Txn, written: &KeyMap<Buffered>, wrote: bool) -> Vec<ReadSpan> {
-    let is_written = |k: &[u8]| written.contains_key(k);
-    match txn.options.isolation {
-        Isolation::Serializable if wrote => txn.reads.all_but(is_written),
-        _ => txn.reads.locked_but(is_written),
-    }
-}
-
-/// X11: the rows that nothing else in W or V speaks for.
-fn key_shared(txn: &mut Txn, written: &KeyMap<Buffered>) -> Vec<ReadSpan> {
-    let rows = std::mem::take(&mut txn.key_shared).into_iter().filter(|key| !written.contains_key(key));
-    let span = |key: Key| Some(ReadSpan { seen: txn.reads.seen(&key)?, range: KeyRange::point(&key) });
-    rows.filter_map(span).collect()
-}
-
 /// X11: fails unless each of the rows exists at this timestamp. No later commit can change that (T5).
 pub(crate) async fn require_rows(
     coordinator: &Coordinator,
@@ -252,122 +228,15 @@ pub(crate) async fn require_rows(
     iter(rows.into_iter().map(read).collect::<Vec<_>>()).buffer_unordered(PARALLEL_MAX).try_collect().await
 }
 
-/// W.
-fn writes(txn: &Txn, written: KeyMap<Buffered>) -> impl ExactSizeIterator<Item = Write> {
-    let trusts_locks = bank::has("lock-trusted");
-    let seen = move |key: &Key| match trusts_locks && txn.locks.contains_key(key) {
-        true => None,
-        false => txn.reads.seen(key),
-    };
-    written.into_entries().map(move |(key, write)| Write { seen: seen(&key), key, value: write.value })
-}
-
-/// Is a transaction so large that its writes are staged?
-fn is_large(txn: &Txn) -> bool {
-    let config = &txn.coordinator.config;
-    let exceeds =
-        txn.buffer.bytes() > config.staging.bytes_min || txn.buffer.rows() > config.staging.rows_min;
-    !txn.has_edit && (exceeds && config.version.has(version::STAGING) || !txn.spilled.is_empty())
-}
-
-/// Stages the writes of a large transaction; see [`isochrone_kv::KvTxn::stage`].
-pub(crate) async fn stage_if_large(txn: &mut Txn) -> Result<(), Error> {
-    if txn.staged.is_some() || !is_large(txn) {
-        return Ok(());
-    }
-    let (coordinator, wrote) = (txn.coordinator.clone(), !txn.buffer.is_empty());
-    let (rows, bytes) = (txn.buffer.rows() + txn.spilled.rows, txn.buffer.bytes() + txn.spilled.bytes);
-    let (mut staged, validate);
-    if txn.spilled.is_empty() {
-        let written = txn.buffer.take();
-        txn.forget_lost_locks();
-        validate = to_validate(txn, &written, wrote);
-        staged =
-            stage::stage(&coordinator, txn.id, writes(txn, written).map(Some).map(Ok), rows, bytes).await?;
-    } else {
-        txn.spill()?;
-        let (spilled, none) = (std::mem::take(&mut txn.spilled), txn.buffer.take());
-        staged = stage::stage(&coordinator, txn.id, spilled.writes(&mut txn.reads)?, rows, bytes).await?;
-        // The reads of writes that were rolled back have returned from the files.
-        txn.forget_lost_locks();
-        validate = to_validate(txn, &none, wrote);
-    }
-    // Otherwise all was rolled back, and only its reads were left in the files.
-    if wrote {
-        staged.validate = txn.reads.in_steps(validate);
-        (txn.staged, txn.staged_bytes) = (Some(staged), bytes);
-    }
-    Ok(())
-}
-
-/// Commits a transaction. Goes on when the future is dropped.
-pub(crate) fn commit(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, Error>> {
-    let coordinator = txn.coordinator.clone();
-    if txn.staged.is_some() || is_large(&txn) {
-        return detached(&coordinator.clone(), async move {
-            let result = match stage_if_large(&mut txn).await.map(|()| txn.staged.take()) {
-                Ok(Some(staged)) => commit_staged(&mut txn, staged).await,
-                Ok(None) => return commit(txn).await,
-                Err(e) => Err(e),
-            };
-            answer(&coordinator, result, txn.options.external.take(), &txn.options.committed).await
-        });
-    }
-    if txn.buffer.bytes() > UNSTAGED_BYTES_MAX {
-        let why = format!(
-            "a transaction writes at most {UNSTAGED_BYTES_MAX} bytes until the upgrade of the cluster is finished"
-        );
-        return Box::pin(ready(Err(Error::TooLarge(why))));
-    }
-    let written = txn.buffer.take();
-    let (validate, columns) = if txn.reads.has_columns() && !written.is_empty() {
-        let is_written = |k: &[u8]| written.contains_key(k);
-        let columns = Comparison::new(&coordinator, txn.reads.columns_but(is_written));
-        (txn.reads.whole_but(is_written), Some(Box::new(columns)))
-    } else {
-        (to_validate(&txn, &written, !written.is_empty()), None)
-    };
-    let key_shared = key_shared(&mut txn, &written);
-    let writes = writes(&txn, written).collect();
-    let TxnOptions { isolation, interactive, is_repeatable, .. } = txn.options;
-    let request = Request {
-        txn: txn.id,
-        writes,
-        validate,
-        above: txn.read_ts,
-        max_ts: txn.options.max_ts,
-        external: txn.options.external.clone(),
-        committed: txn.options.committed.clone(),
-        locks: txn.take_locks().collect(),
-        contended: txn.contended.take(),
-        special: txn.has_edit.then_some(Mode::Edit),
-        key_shared,
-        columns,
-        retried_at: (interactive || !is_repeatable || isolation == Isolation::ReadCommitted)
-            .then_some(isolation)
-            .filter(|_| !txn.has_edit),
-    };
-    commit_request(coordinator, request)
-}
-
-async fn commit_staged(txn: &mut Txn, staged: stage::Staged) -> Result<Timestamp, Error> {
-    let coordinator = txn.coordinator.clone();
-    let keys = txn.take_locks().collect();
-    let locks = Locks { client: coordinator.client.clone(), txn: txn.id, keys };
-    let candidate = candidate(&coordinator, txn.read_ts, txn.options.external.is_some());
-    let key_shared = std::mem::take(&mut txn.key_shared);
-    stage::conclude(staged, candidate, txn.options.max_ts, key_shared, locks).await
-}
-
 /// C: above everything the transaction has seen, and for R24 above everything that was acknowledged.
-fn candidate(coordinator: &Coordinator, above: Timestamp, external: bool) -> Timestamp {
+pub(crate) fn candidate(coordinator: &Coordinator, above: Timestamp, external: bool) -> Timestamp {
     coordinator.clock.update(above);
     let now = coordinator.clock.now();
     assert!(now > above, "the clock issues timestamps above what it was told of");
     if external { now.max(coordinator.clock.latest()) } else { now }
 }
 
-/// As [`commit`], for a request made by hand.
+/// Commits a request. Goes on when the future is dropped.
 pub(crate) fn commit_request(
     coordinator: Arc<Coordinator>,
     request: Request,
@@ -375,7 +244,7 @@ pub(crate) fn commit_request(
     detached(&coordinator.clone(), run(coordinator, request))
 }
 
-fn detached<T: Send + 'static>(
+pub(crate) fn detached<T: Send + 'static>(
     coordinator: &Coordinator,
     work: impl Future<Output = T> + Send + 'static,
 ) -> BoxFuture<'static, T> {
@@ -532,7 +401,7 @@ async fn attempt(
 }
 
 /// What is left to do once the outcome is known, before it is said.
-async fn answer(
+pub(crate) async fn answer(
     coordinator: &Coordinator,
     result: Result<Timestamp, Error>,
     external: Option<ClockWaits>,

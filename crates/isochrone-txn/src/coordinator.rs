@@ -13,7 +13,7 @@ use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{KeyRange, Timestamp, TxnId, bank};
 use isochrone_clock::Hlc;
 use isochrone_env::{Random, Timer};
-use isochrone_kv::{Error, KvTxn, TxnOptions};
+use isochrone_kv::Error;
 use isochrone_shard::api::{self, BoxFuture, ReadSpan, ShardClient};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -22,7 +22,6 @@ use crate::config::Config;
 use crate::contention::{HotIndexes, HotRows};
 use crate::metrics::Metrics;
 use crate::retry::Backoff;
-use crate::txn::Txn;
 
 /// Validations that one transaction sends at the same time; the others wait for a place.
 const VALIDATIONS_MAX: usize = 64;
@@ -101,11 +100,6 @@ impl Coordinator {
             changing: HotRows::default(),
             config,
         }))
-    }
-
-    /// Begins a transaction whose snapshot is now.
-    pub fn begin(self: &Arc<Coordinator>, options: TxnOptions) -> Box<dyn KvTxn> {
-        Box::new(Txn::new(self.clone(), options))
     }
 
     /// Transactions with writes that it has committed.

@@ -1,7 +1,7 @@
 //! Transactions: the coordinator, buffered writes, recovery by anyone.
 //!
 //!     store       `isochrone_kv::KvStore` on a node: transactions, bulk writes, counters
-//!     txn         a transaction: reads at a snapshot, read set, write buffer
+//!     txn         a transaction: its snapshot, reads, writes, locks and batched reads
 //!     contention  blocks that keep aborting each other wait in a queue instead
 //!     spill       the writes of a large transaction, in temporary files
 //!     commit      COMMIT: pieces, prepares, decision, what the client hears
@@ -24,11 +24,7 @@ pub mod config;
 mod contention;
 pub mod coordinator;
 mod heartbeat;
-mod lock_ahead;
-mod lookups;
 mod metrics;
-mod prefetch;
-mod read_ahead;
 mod readset;
 pub mod recovery;
 pub mod retry;

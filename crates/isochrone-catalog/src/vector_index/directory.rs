@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use isochrone_base::Value;
 use isochrone_base::memory::Account;
-use isochrone_kv::KvTxn;
+use isochrone_kv::{BatchRead, KvTxn};
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::vector::list::List;
@@ -153,7 +153,7 @@ impl Directory {
                     slot: same.map(|same| same.slot.clone()).unwrap_or_default(),
                 });
             }
-            txn.announce_reads(&Vec::from_iter(missing.keys().cloned()), &[], PAGE).await;
+            txn.announce(BatchRead::unlocked(&Vec::from_iter(missing.keys().cloned()), &[], PAGE)).await;
             for (key, at) in missing {
                 let bytes = txn.peek(&key).await.map_err(kv_error)?.unwrap_or_default();
                 lists[at].centroid = bytes.as_chunks().0.iter().map(|x| f32::from_le_bytes(*x)).collect();

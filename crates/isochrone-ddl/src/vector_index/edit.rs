@@ -7,7 +7,7 @@ use std::sync::Arc;
 use isochrone_base::{Bytes, Key, Timestamp, Value};
 use isochrone_catalog::database::Database;
 use isochrone_catalog::vector_index::{Directory, Header, NULL_LIST, PAGE, Part, Root, VectorIndex};
-use isochrone_kv::{KvTxn, Lock, TxnOptions};
+use isochrone_kv::{BatchRead, KvTxn, Lock, TxnOptions};
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::vector::centroids::nearest;
@@ -106,7 +106,7 @@ impl<'a> Edit<'a> {
 
     async fn announce(&mut self, part: Part, entries: &[(Bytes, Value)]) -> Vec<Key> {
         let keys = Vec::from_iter(entries.iter().map(|(primary, _)| self.index.key(part, primary)));
-        self.txn.announce_reads(&keys, &[], PAGE).await;
+        self.txn.announce(BatchRead::unlocked(&keys, &[], PAGE)).await;
         keys
     }
 

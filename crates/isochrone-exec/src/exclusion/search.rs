@@ -42,7 +42,7 @@ impl<'a> Search<'a> {
             tokio::task::yield_now().await;
         }
         self.settings.interrupt.check()?;
-        let (mut pages, since) = self.txn.peek_each_newest(ranges, PAGE).await.map_err(kv_error)?;
+        let (mut pages, since) = self.txn.scan_newest(ranges, PAGE).await.map_err(kv_error)?;
         *ranges = pages.iter_mut().filter_map(|page| page.rest.take()).collect();
         self.since = self.since.min(since);
         Ok(pages)

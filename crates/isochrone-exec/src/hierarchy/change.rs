@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use isochrone_kv::Lock;
+use isochrone_kv::{BatchRead, Lock};
 use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::node::Exprs;
 use isochrone_plan::{MergeAction, MergePlan, PlanKind};
@@ -79,7 +79,7 @@ pub(super) async fn run(
             let key = |value: &Datum| if let Datum::Bytes(key) = value { key.to_vec() } else { Vec::new() };
             let keys = Vec::from_iter(batch.column(slots[slots.len() - 1]).iter().map(key));
             if keys.len() > 1 {
-                x.txn.announce_locks(keys.clone(), mode);
+                x.txn.announce(BatchRead::keys(&keys, mode)).await;
             }
             for (r, key) in keys.into_iter().enumerate() {
                 x.pause(1).await?;

@@ -2,7 +2,7 @@
 
 use isochrone_base::Value;
 use isochrone_catalog::vector_index::{Directory, PAGE, Part, VectorIndex};
-use isochrone_kv::{KvTxn, Lock};
+use isochrone_kv::{BatchRead, KvTxn, Lock};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::vector::space::REMOVED;
 use isochrone_types::{Datum, Error};
@@ -39,13 +39,13 @@ impl Check<'_> {
         let [locations, pending] = [Part::Location, Part::Pending]
             .map(|part| Vec::from_iter(primaries.iter().map(|primary| index.key(part, primary))));
         let (mut members, mut rows) = (Vec::new(), Vec::new());
-        txn.announce_reads(&locations, &[], PAGE).await;
+        txn.announce(BatchRead::unlocked(&locations, &[], PAGE)).await;
         for primary in primaries {
             members.extend(index.location(txn, primary).await?.map(|list| index.member_key(list, primary)));
             rows.push(self.rows.key_of_entry(primary));
         }
         for keys in [locations, pending, members, rows] {
-            txn.announce_reads(&keys, &[], PAGE).await;
+            txn.announce(BatchRead::unlocked(&keys, &[], PAGE)).await;
         }
         Ok(())
     }

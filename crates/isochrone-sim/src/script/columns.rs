@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use isochrone_base::Key;
-use isochrone_kv::{Columns, Error, KvStore, KvTxn, Lock, TxnOptions};
+use isochrone_kv::{Columns, Error, KvStore, KvTxn, Lock, Read, TxnOptions, Validate};
 use isochrone_node::Node;
 use isochrone_shard::wire::Request::{Commit1, Prepare};
 use tokio::sync::oneshot;
@@ -25,7 +25,7 @@ fn begin(node: &Node) -> Box<dyn KvTxn> {
 }
 
 async fn add(txn: &mut dyn KvTxn, key: Key, amount: i64) -> Result<(), Error> {
-    let row = txn.lock_row(&key, Lock::Write).await?.unwrap_or(bytes(0));
+    let row = txn.read(&key, Read::LockRow(Lock::Write)).await?.value.unwrap_or(bytes(0));
     txn.put(key, Some(bytes(number(&row).map_err(Error::Internal)? + amount)))
 }
 
@@ -68,7 +68,7 @@ pub fn skew_after_a_comparison(seed: u64) -> Result<(), String> {
     stage.wait(MOMENT)?;
     let first = stage.spawn(GATEWAY, |node| async move {
         let mut txn = begin(&node);
-        txn.get_columns(&account_key(4), HIGH).await?;
+        txn.read(&account_key(4), Read::Unlocked(Validate::Columns(HIGH))).await?;
         change_other_column(&node).await?;
         txn.put(account_key(2), Some(bytes(1)))?;
         txn.commit().await
@@ -103,7 +103,7 @@ pub fn readers_of_a_hot_row(seed: u64) -> Result<(), String> {
         stage.spawn(node, |node| async move {
             for _ in 0..20 {
                 let mut txn = begin(&node);
-                txn.get_columns(&account_key(4), HIGH).await?;
+                txn.read(&account_key(4), Read::Unlocked(Validate::Columns(HIGH))).await?;
                 add(&mut *txn, account_key(2), 1).await?;
                 txn.commit().await?;
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use isochrone_base::{Key, KeyRange, NodeId, TxnId};
 use isochrone_consensus::RaftMessageType::{MsgAppend, MsgRequestPreVote};
-use isochrone_kv::{Claim, Error, Isolation, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
+use isochrone_kv::{Claim, Error, Isolation, KvStore, KvTxn, Lock, Read, ScanOptions, TxnOptions};
 use isochrone_node::Node;
 use isochrone_shard::ShardMeta;
 use isochrone_shard::api::{ReadAs, ShardClient};
@@ -32,7 +32,7 @@ fn begin(node: &Node, isolation: Isolation) -> Box<dyn KvTxn> {
 
 /// Locks an account and adds to it.
 async fn add(txn: &mut dyn KvTxn, id: u64, amount: i64) -> Result<(), Error> {
-    let row = txn.lock_row(&account_key(id), Lock::Write).await?;
+    let row = txn.read(&account_key(id), Read::LockRow(Lock::Write)).await?.value;
     let balance = number(&row.unwrap_or_default()).map_err(Error::Internal)?;
     txn.put(account_key(id), Some(bytes(balance + amount)))
 }
@@ -139,7 +139,7 @@ pub fn locks_of_a_returning_leader(seed: u64) -> Result<(), String> {
             let [mut holder, mut other] = [(); 2].map(|()| begin(&node, Isolation::ReadCommitted));
             add(&mut *holder, 4, 1).await?;
             sleep((10 + round) * MOMENT).await;
-            if other.try_get(&key, Lock::Write).await.is_ok() {
+            if other.read(&key, Read::TryLockRow(Lock::Write)).await.is_ok() {
                 return Err(Error::Internal("its lock was granted to another transaction".into()));
             }
         }
@@ -164,7 +164,7 @@ pub fn absent_row_without_a_lease(seed: u64) -> Result<(), String> {
             sleep(Duration::from_micros(200) * n).await;
             let (isolation, lock_wait_max) = (Isolation::ReadCommitted, Duration::from_secs(3));
             let mut txn = node.store.begin(TxnOptions { isolation, lock_wait_max, ..TxnOptions::default() });
-            txn.lock_row(&ledger_key(1), Lock::Write).await
+            txn.read(&ledger_key(1), Read::LockRow(Lock::Write)).await.map(|found| found.value)
         })
     }));
     let transfer =

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use isochrone_base::NodeId;
-use isochrone_kv::{Error, KvStore, TxnOptions};
+use isochrone_kv::{Error, KvStore, TxnOptions, Write};
 use isochrone_shard::wire::Request::Commit1;
 use isochrone_types::pushdown::Edit;
 
@@ -17,7 +17,7 @@ use crate::{SETTLE_MAX, Tuning};
 fn insert(stage: &Stage) -> Part<Result<(), Error>> {
     stage.spawn(GATEWAY, |node| async move {
         let mut txn = node.store.begin(TxnOptions::default());
-        txn.put_edit(ledger_key(1), Edit::Insert(bytes(7)).encode().expect("it is small"))?;
+        txn.write(ledger_key(1), Write::Edit(Edit::Insert(bytes(7)).encode().expect("it is small")))?;
         txn.commit().await.map(drop)
     })
 }

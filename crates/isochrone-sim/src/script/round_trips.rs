@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Key, NodeId, ordered};
-use isochrone_kv::{ClockWaits, Error, KvStore, KvTxn, Lock, Snapshot, TxnOptions};
+use isochrone_kv::{ClockWaits, Error, KvStore, KvTxn, Lock, Read, Snapshot, TxnOptions};
 use isochrone_node::Node;
 
 use super::{LEDGER_TABLE, Stage, account_key, bytes};
@@ -126,7 +126,7 @@ pub fn lock_of_a_changed_row(seed: u64) -> Result<u64, String> {
             node.store.begin(TxnOptions::default()).get(&account_key(5), Lock::None).await?;
         }
         let began_ns = node.clock.monotonic_ns();
-        txn.lock_row(&account_key(4), Lock::Write).await?;
+        txn.read(&account_key(4), Read::LockRow(Lock::Write)).await?;
         Ok::<_, Error>(Duration::from_nanos(node.clock.monotonic_ns() - began_ns))
     })?;
     trips(took.map_err(|e| e.to_string())?)

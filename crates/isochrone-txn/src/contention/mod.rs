@@ -34,7 +34,7 @@ use self::lock::QueueLock;
 use self::rows::Event;
 pub(crate) use self::rows::HotRows;
 use crate::coordinator::Coordinator;
-use crate::txn::Txn;
+use crate::readset::ReadSet;
 
 /// Longest wait for one permit (CQ2).
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -79,17 +79,23 @@ impl Permits {
         self.index = None;
     }
 
-    /// Keeps the permits for as long as the commit needs them.
-    pub(crate) fn commit(mut self, txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, Error>> {
+    /// The block is about to commit. It has locked these of the rows that it queued for.
+    pub(crate) fn note_locks(&self, is_locked: impl Fn(&[u8]) -> bool) {
         for (row, waited, _) in &self.rows {
-            let event = match (txn.locks.contains_key(row), waited) {
+            let event = match (is_locked(row), waited) {
                 (true, true) => Event::Spared,
                 (true, false) => Event::Uncontended,
                 (false, _) => Event::OnlyRead,
             };
             self.coordinator.hot_rows.note(row, event);
         }
-        let mut commit = isochrone_kv::KvTxn::commit(txn);
+    }
+
+    /// Keeps the permits for as long as the commit needs them.
+    pub(crate) fn hold_during(
+        mut self,
+        mut commit: BoxFuture<'static, Result<Timestamp, Error>>,
+    ) -> BoxFuture<'static, Result<Timestamp, Error>> {
         Box::pin(poll_fn(move |cx| {
             let outcome = commit.as_mut().poll(cx);
             // Its writes are on their way. The next block waits only if it meets one (R3). That of another
@@ -125,35 +131,33 @@ impl Permits {
             self.is_index_shared = permit.exclude_other_gateways(lock, wait_max.saturating_sub(waited)).await;
         }
     }
-}
 
-impl Txn {
     /// Before a read that begins at this key. `plain_row`: it is of one row, without a lock.
-    pub(crate) async fn wait_for_permit(&mut self, key: &[u8], plain_row: bool) {
-        let Some(permits) = self.permits.as_mut().filter(|_| self.locks.is_empty()) else { return };
-        let Coordinator { hot_indexes, hot_rows, metrics, .. } = &*self.coordinator;
-        let (mut queued, wait_max) = (false, WAIT_MAX.min(self.options.lock_wait_max));
-        if !std::mem::replace(&mut permits.has_read, true) {
-            permits.index = key.first_chunk().copied();
-            if let Some(index) = permits.index
-                && let Some(queue) = hot_indexes.queue(index)
+    /// True: the block has queued.
+    pub(crate) async fn wait(
+        &mut self,
+        key: &[u8],
+        plain_row: bool,
+        reads: &ReadSet,
+        wait_max: Duration,
+    ) -> bool {
+        let (mut queued, wait_max) = (false, WAIT_MAX.min(wait_max));
+        if !std::mem::replace(&mut self.has_read, true) {
+            self.index = key.first_chunk().copied();
+            if let Some(index) = self.index
+                && let Some(queue) = self.coordinator.hot_indexes.queue(index)
             {
-                Box::pin(permits.queue_for_index(index, &queue, wait_max)).await;
+                Box::pin(self.queue_for_index(index, &queue, wait_max)).await;
                 queued = true;
             }
         }
         if plain_row
-            && hot_rows.is_hot(key)
-            && permits.rows.len() < PERMITS_MAX
-            && self.reads.seen(key).is_none()
+            && self.coordinator.hot_rows.is_hot(key)
+            && self.rows.len() < PERMITS_MAX
+            && reads.seen(key).is_none()
         {
-            queued |= Box::pin(permits.queue_for_row(key, wait_max)).await;
+            queued |= Box::pin(self.queue_for_row(key, wait_max)).await;
         }
-        if queued {
-            metrics.queued.increment(1);
-            let (now, _) = self.now();
-            // CQ1: a block that writes nothing can still commit at its old snapshot.
-            let _or_stays = Box::pin(self.move_up(now)).await;
-        }
+        queued
     }
 }

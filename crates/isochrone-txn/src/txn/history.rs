@@ -6,21 +6,21 @@ use isochrone_base::{Key, KeyRange, Timestamp, version};
 use isochrone_kv::Error;
 use isochrone_shard::changes::ChangeRequest;
 
-use super::Txn;
+use super::context::Context;
 use crate::coordinator::not_committed;
 
 /// Changes that one call may find; more are [`Error::TooLarge`].
 const CHANGES_MAX: usize = 1 << 16;
 
-impl Txn {
+impl Context {
     /// See [`isochrone_kv::KvTxn::deletions`].
     pub(super) async fn deletions_after(
-        &mut self,
+        &self,
         range: &KeyRange,
         after: Timestamp,
     ) -> Result<Vec<(Key, Timestamp)>, Error> {
         let now = self.coordinator.clock.now();
-        match self.coordinator.config.version.has(version::CONCURRENCY) {
+        match self.has(version::CONCURRENCY) {
             true => self.changes_between(range, after, now, true).await,
             false => Ok(Vec::new()),
         }

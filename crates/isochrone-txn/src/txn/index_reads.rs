@@ -27,21 +27,23 @@ fn rows_of(table: u32) -> KeyRange {
 impl Txn {
     /// A claim has found this key free at that timestamp.
     pub(super) fn note_free(&mut self, key: &[u8], at: Timestamp) {
-        if self.above_read_committed() && at > self.read_ts && user_index_of(key).is_some() {
-            self.late_claims.insert(key, at);
+        if self.cx.above_read_committed() && at > self.snapshot.ts() && user_index_of(key).is_some() {
+            self.index_checks.late_claims.insert(key, at);
         }
     }
 
     /// The table of a key in a secondary index, if the transaction has written rows of it.
     fn written_table_of(&self, entry: &[u8]) -> Option<u32> {
-        let (table, _) = user_index_of(entry).filter(|(_, index)| *index > 0 && !self.buffer.is_empty())?;
+        let (table, _) =
+            user_index_of(entry).filter(|(_, index)| *index > 0 && !self.writes.buffer.is_empty())?;
         let rows = rows_of(table);
-        (self.buffer.keys(&rows).next().is_some() || self.spilled.has_index(&rows.start)).then_some(table)
+        (self.writes.buffer.keys(&rows).next().is_some() || self.writes.spilled.has_index(&rows.start))
+            .then_some(table)
     }
 
     /// May this range of a secondary index have entries that claims have replaced?
     fn has_claims(&self, table: u32, range: &KeyRange) -> bool {
-        let claimed = &self.late_claims;
+        let claimed = &self.index_checks.late_claims;
         !claimed.is_empty()
             && claimed.range(&rows_of(table)).chain(claimed.range(range)).next().is_some()
             && !bank::has("refilled-key-keeps-its-entries")
@@ -50,7 +52,7 @@ impl Txn {
     /// Must a read of this key without a lock be a scan? Only a scan tells when an entry was deleted.
     pub(super) fn is_checked_entry(&self, key: &[u8]) -> bool {
         self.written_table_of(key).is_some_and(|table| {
-            self.trusts_locks(self.read_ts) || self.has_claims(table, &KeyRange::point(key))
+            self.trusts_locks(self.snapshot.ts()) || self.has_claims(table, &KeyRange::point(key))
         })
     }
 
@@ -69,7 +71,7 @@ impl Txn {
                 row.extend_from_slice(&primary);
                 if let Some(freed) = self.refilled_at(&row)? {
                     // The new row may have the same entry. This read must not make that write a conflict.
-                    if self.own(&key)?.is_some() && !self.is_serializable() {
+                    if self.writes.get(&key)?.is_some() && !self.cx.is_serializable() {
                         self.reads.point(&key, freed, false);
                     }
                     continue;
@@ -101,11 +103,11 @@ impl Txn {
         let Some(table) = self.written_table_of(&range.start) else { return Ok(true) };
         self.validate_writes(table, newest).await?;
         // Nearly always the claimed keys have been free since the snapshot.
-        let (claimed, seen) = (&mut self.late_claims, self.read_ts);
+        let (claimed, seen) = (&mut self.index_checks.late_claims, self.snapshot.ts());
         let Some(to) = claimed.range(&rows_of(table)).map(|(_, at)| *at).max() else { return Ok(true) };
         let span = |(key, _)| ReadSpan { range: KeyRange::point(key), seen };
         let spans = Vec::from_iter(claimed.range(&rows_of(table)).map(span));
-        if self.coordinator.validate(self.id, spans.clone(), to).await.is_err() {
+        if self.cx.coordinator.validate(self.cx.id, spans.clone(), to).await.is_err() {
             return Ok(false);
         }
         spans.iter().for_each(|span| _ = claimed.remove(&span.range.start));
@@ -114,8 +116,8 @@ impl Txn {
 
     /// For a key that the transaction has written: the moment after the snapshot at which it was free.
     pub(super) fn refilled_at(&mut self, key: &[u8]) -> Result<Option<Timestamp>, Error> {
-        match self.late_claims.get(key) {
-            Some(&at) if at > self.read_ts => Ok(self.own(key)?.map(|_| at)),
+        match self.index_checks.late_claims.get(key) {
+            Some(&at) if at > self.snapshot.ts() => Ok(self.writes.get(key)?.map(|_| at)),
             _ => Ok(None),
         }
     }

@@ -1,4 +1,4 @@
-//! A transaction's row locks (X3), its reads under them, and its claims of unique keys.
+//! A transaction's reads under row locks, and its claims of unique keys.
 //!
 //! A row that has not changed since the snapshot comes with its lock (LA2). For any other the lock brings
 //! the newest version, or a second request reads it. The level decides what follows:
@@ -20,328 +20,287 @@
 
 use std::time::Duration;
 
-use isochrone_base::{Key, KeyRange, Timestamp, Value, bank, version};
-use isochrone_kv::{Claim, Conflict, Error, Isolation, Lock};
-use isochrone_shard::api::{self, BoxFuture, LockIf, LockMode, LockedRow, ReadAs, ReadSpan, Seen};
+use isochrone_base::{KeyRange, Timestamp, bank, version};
+use isochrone_kv::{Claim, Conflict, Error, Found, Isolation, Lock, Validate};
+use isochrone_shard::api::{LockIf, LockMode, ReadAs, ReadSpan, Seen};
 
-use super::{LOCKS_MAX, MOVES_MAX, Txn};
-use crate::coordinator::not_committed;
+use super::Txn;
+use super::locks::{Granted, Request, mode_of};
 
 /// X12 is for transactions with at most so many reads to validate.
 const SKIPPING_READS_MAX: usize = 256;
 
-/// A row, and the timestamp at which it was read.
-type Read = (Option<Seen>, Timestamp);
+/// A committed row, and the timestamp at which it was read. For the rest see [`Found`].
+struct Row {
+    seen: Option<Seen>,
+    at: Timestamp,
+    is_newer: bool,
+    awaited_deleter: bool,
+}
 
-/// What is known of a row when the request for its lock has ended.
-enum Granted {
-    /// Its newest version, which is not above the timestamp of the request.
-    Row(Option<Seen>),
-    /// It has no version above that timestamp.
-    Unchanged,
-    /// Somebody else held it or has changed it. Its newest version may have come with the lock.
-    Waited(Option<Read>),
-    /// No request was needed.
-    Already,
+impl Row {
+    /// Nothing in it was committed above this. When an absent row was deleted is not told.
+    fn newest(&self) -> Timestamp {
+        self.seen.as_ref().map_or(self.at, |seen| seen.ts)
+    }
+
+    fn found(self) -> Found {
+        let awaited_deleter = self.awaited_deleter && !bank::has("waiter-takes-a-refilled-key");
+        Found { value: self.seen.map(|seen| seen.value), is_newer: self.is_newer, awaited_deleter }
+    }
 }
 
 impl Txn {
-    pub(super) fn is_serializable(&self) -> bool {
-        self.options.isolation == Isolation::Serializable
-    }
-
-    /// The mode in which a key is held, not counting a lock that was only taken ahead.
-    pub(super) fn held(&self, key: &[u8]) -> Option<LockMode> {
-        self.announced.held_before(key).unwrap_or_else(|| *self.locks.get(key)?)
-    }
-
-    /// Locks a row that the transaction has not written, and reads it.
-    pub(super) async fn get_locked(
-        &mut self,
-        key: &[u8],
+    /// A request that waits for as long as the transaction allows.
+    pub(super) fn lock_request<'a>(
+        &self,
+        key: &'a [u8],
         mode: LockMode,
-        only_if: LockIf,
-        wait_max: Duration,
-    ) -> Result<Option<Value>, Error> {
+        reads: Option<LockIf>,
+    ) -> Request<'a> {
+        Request { key, mode, reads, wait_max: self.cx.options.lock_wait_max }
+    }
+
+    fn row_of_snapshot(&self, seen: Option<Seen>) -> Row {
+        Row { seen, at: self.snapshot.ts(), is_newer: false, awaited_deleter: false }
+    }
+
+    fn row_of_present(&self, (seen, at): (Option<Seen>, Timestamp)) -> Row {
+        let is_newer = seen.as_ref().is_none_or(|seen| seen.ts > self.snapshot.ts());
+        Row { seen, at, is_newer, awaited_deleter: false }
+    }
+
+    /// Locks a row and reads it.
+    pub(super) async fn get_locked(&mut self, request: Request<'_>) -> Result<Found, Error> {
+        let Request { key, mode, .. } = request;
+        if let Some(own) = self.writes.get(key)? {
+            if self.locks.may_need(key, mode)
+                && (request.wait_max.is_zero() || !self.lock_announced(request).await)
+            {
+                self.lock_unread(request).await?;
+            }
+            return Ok(own.into());
+        }
         self.reads.begin(KeyRange::point(key)); // X1
-        let held = self.held(key);
-        let (seen, at) = self.read_locked(key, mode, only_if, wait_max).await?;
-        if seen.is_none() && only_if == LockIf::Present {
+        let held = self.locks.held(key);
+        let row = self.read_locked(request).await?;
+        if row.seen.is_none() && request.reads == Some(LockIf::Present) {
             self.reads.forget_pending();
-            self.give_back(key, held);
-        } else if mode == LockMode::KeyShare && !self.is_serializable() && seen.is_some() {
-            self.reads.point(key, at, false);
-            self.key_shared.insert(key.to_vec()); // X11
+            self.locks.give_back(&self.cx, key, held);
+        } else if mode == LockMode::KeyShare && !self.cx.is_serializable() && row.seen.is_some() {
+            self.reads.point(key, row.at, false);
+            self.locks.key_shared.insert(key.to_vec()); // X11
         } else {
-            self.note_locked_read(key, at);
+            self.locks.note_read(&mut self.reads, key, row.at);
             // Under KEY SHARE others may have changed the row, which is there still.
-            if held == Some(LockMode::KeyShare) && mode > LockMode::KeyShare && seen.is_some() {
-                self.reads.relocked(key, at);
+            if held == Some(LockMode::KeyShare) && mode > LockMode::KeyShare && row.seen.is_some() {
+                self.reads.relocked(key, row.at);
             }
         }
-        // When an absent row was deleted is not told.
-        self.seen(seen.as_ref().map_or(at, |s| s.ts)).await?;
-        Ok(seen.map(|s| s.value))
+        self.snapshot.before_answer(&self.cx, row.newest()).await?;
+        Ok(row.found())
     }
 
-    fn note_locked_read(&mut self, key: &[u8], at: Timestamp) {
-        // Rows without a lock of their own are too many to log.
-        if self.reads.point(key, at, true) && self.locks.contains_key(key) {
-            self.undo.locked_read(key);
-        }
-    }
-
-    async fn read_locked(
-        &mut self,
-        key: &[u8],
-        mode: LockMode,
-        only_if: LockIf,
-        wait_max: Duration,
-    ) -> Result<Read, Error> {
-        let (who, reads) = (self.at_snapshot(), Some(only_if));
-        let granted = if !wait_max.is_zero() && self.lock_ahead(key, mode).await {
+    async fn read_locked(&mut self, request: Request<'_>) -> Result<Row, Error> {
+        let (who, mut is_newer) = (self.at_snapshot(), false);
+        let granted = if !request.wait_max.is_zero() && self.lock_announced(request).await {
             Granted::Unchanged
-        } else if self.options.isolation == Isolation::RepeatableRead {
-            match self.request_lock(who, key, mode, reads, Duration::ZERO).await {
+        } else if self.cx.options.isolation == Isolation::RepeatableRead {
+            match self.request_lock(who, Request { wait_max: Duration::ZERO, ..request }).await {
                 // A row that has changed already is a conflict, and its holder is not waited for.
                 Err(Error::LockTimeout(_)) => {
-                    Box::pin(self.read_changed(key, mode, only_if, None)).await?;
-                    self.request_lock(self.at_snapshot(), key, mode, reads, wait_max).await?
+                    is_newer = Box::pin(self.read_changed(request, None, false)).await?.is_newer;
+                    self.request_lock(self.at_snapshot(), request).await?
                 }
                 granted => granted?,
             }
         } else {
-            self.request_lock(who, key, mode, reads, wait_max).await?
+            self.request_lock(who, request).await?
         };
-        match (granted, self.options.isolation) {
-            (Granted::Row(seen), _) => return Ok((seen, self.read_ts)),
-            (Granted::Waited(latest), Isolation::Serializable) => {
-                self.move_up_after_wait(key, mode, latest.as_ref().map(|(_, at)| *at)).await?;
-                if let Some(read) = latest.filter(|(_, at)| *at == self.read_ts) {
-                    return Ok(read);
+        let seen = match (granted, self.cx.options.isolation) {
+            (Granted::Row(seen), _) => seen,
+            (Granted::Waited { latest, .. }, Isolation::Serializable) => {
+                self.move_up_after_wait(request, latest.as_ref().map(|(_, at)| *at)).await?;
+                match latest.filter(|(_, at)| *at == self.snapshot.ts()) {
+                    Some((seen, _)) => seen,
+                    None => self.read_at_snapshot(request.key).await?,
                 }
             }
-            (Granted::Unchanged, _) | (Granted::Already, Isolation::Serializable) => {}
-            (Granted::Waited(latest), _) => {
-                return Box::pin(self.read_changed(key, mode, only_if, latest)).await;
+            (Granted::Unchanged, _) | (Granted::Already, Isolation::Serializable) => {
+                self.read_at_snapshot(request.key).await?
             }
-            (Granted::Already, _) => return Box::pin(self.read_changed(key, mode, only_if, None)).await,
-        }
-        self.read_at_snapshot(key).await
+            (Granted::Waited { latest, awaited_deleter }, _) => {
+                return Box::pin(self.read_changed(request, latest, awaited_deleter)).await;
+            }
+            (Granted::Already, _) => return Box::pin(self.read_changed(request, None, false)).await,
+        };
+        Ok(Row { is_newer, ..self.row_of_snapshot(seen) })
     }
 
     /// Below SERIALIZABLE: a locked row that may have changed since the snapshot.
     async fn read_changed(
         &mut self,
-        key: &[u8],
-        mode: LockMode,
-        only_if: LockIf,
-        latest: Option<Read>,
-    ) -> Result<Read, Error> {
-        let (newest, at) = match latest {
-            Some(read) => self.note_newest(read),
+        Request { key, mode, reads, .. }: Request<'_>,
+        latest: Option<(Option<Seen>, Timestamp)>,
+        awaited_deleter: bool,
+    ) -> Result<Row, Error> {
+        let mut newest = match latest {
+            Some(read) => self.row_of_present(read),
             None => self.read_newest(key).await?,
         };
-        let is_in_snapshot = |txn: &Txn| newest.as_ref().is_some_and(|seen| seen.ts <= txn.read_ts);
-        let takes_newest = !self.above_read_committed();
-        let minds_changes = mode > LockMode::KeyShare || self.awaited_deleter;
-        if is_in_snapshot(self) || takes_newest && (minds_changes || newest.is_none()) {
-            return Ok((newest, at));
+        newest.awaited_deleter = awaited_deleter;
+        let takes_newest = !self.cx.above_read_committed();
+        let minds_changes = mode > LockMode::KeyShare || awaited_deleter;
+        if !newest.is_newer || takes_newest && (minds_changes || newest.seen.is_none()) {
+            return Ok(newest);
         }
-        let old = self.read_at_snapshot(key).await?;
-        match (&old.0, &newest) {
+        let old = Row { seen: self.read_at_snapshot(key).await?, at: self.snapshot.ts(), ..newest };
+        match (&old.seen, &newest.seen) {
             // The snapshot has moved, because the change lay in its uncertainty window.
-            _ if is_in_snapshot(self) => Ok((newest, at)),
+            (_, Some(seen)) if seen.ts <= old.at => Ok(newest),
             (Some(_), Some(_)) if mode == LockMode::KeyShare => Ok(old),
-            (None, None) => Ok((None, at)),
-            _ if takes_newest => Ok((newest, at)),
-            (None, Some(_)) if only_if == LockIf::Present => Ok(old),
+            (None, None) => Ok(newest),
+            _ if takes_newest => Ok(newest),
+            (None, Some(_)) if reads == Some(LockIf::Present) => Ok(old),
             (_, Some(_)) => Err(Error::Serialization(Conflict::Updated(key.to_vec()))),
             (_, None) => Err(Error::Serialization(Conflict::Deleted(key.to_vec()))),
         }
     }
 
     /// The newest version, at a timestamp of its own.
-    async fn read_newest(&mut self, key: &[u8]) -> Result<Read, Error> {
-        let read = self.at_present(|who| self.coordinator.client.get(who, key)).await?;
-        Ok(self.note_newest(read))
-    }
-
-    fn note_newest(&mut self, read: Read) -> Read {
-        self.found_newer = read.0.as_ref().is_none_or(|seen| seen.ts > self.read_ts);
-        read
-    }
-
-    /// Runs one read above all that was committed before, and gives the timestamp that it ran at.
-    ///
-    /// A lock passes on before its holder's commit is acknowledged (R23), so that commit may lie beyond the
-    /// uncertainty window. Only the last attempt therefore has a window with an end.
-    pub(super) async fn at_present<'a, T>(
-        &self,
-        read: impl Fn(ReadAs) -> BoxFuture<'a, Result<T, api::Error>>,
-    ) -> Result<(T, Timestamp), Error> {
-        let (mut ts, uncertain_to) = self.now();
-        let mut moves = 0;
-        loop {
-            moves += 1;
-            let is_last = moves > MOVES_MAX || bank::has("next-holder-misses-a-pushed-commit");
-            let who = self.who(ts, if is_last { uncertain_to } else { Timestamp::MAX });
-            match self.coordinator.attempts(|| read(who), || false).await {
-                Ok(answer) => return Ok((answer, ts)),
-                // Nothing is uncertain at the end of the window, however often the rows change.
-                Err(api::Error::Uncertain(at)) if moves <= MOVES_MAX => {
-                    ts = at.max(if moves == MOVES_MAX { uncertain_to } else { self.coordinator.clock.now() });
-                    self.coordinator.wait_for(ts).await;
-                    self.coordinator.clock.update(ts);
-                }
-                Err(e) => return Err(not_committed(e)),
-            }
-        }
+    async fn read_newest(&mut self, key: &[u8]) -> Result<Row, Error> {
+        let read = self.cx.at_present(|who| self.cx.coordinator.client.get(who, key)).await?;
+        Ok(self.row_of_present(read))
     }
 
     /// Locks a key and reads its newest version, whatever the snapshot is.
-    async fn lock_newest(
-        &mut self,
-        key: &[u8],
-        mode: LockMode,
-        only_if: LockIf,
-        wait_max: Duration,
-    ) -> Result<Read, Error> {
-        if self.lock_ahead(key, mode).await {
-            return self.read_at_snapshot(key).await;
+    async fn lock_newest(&mut self, request: Request<'_>) -> Result<Row, Error> {
+        if self.lock_announced(request).await {
+            return self.read_at_snapshot(request.key).await.map(|seen| self.row_of_snapshot(seen));
         }
-        let (ts, uncertain_to) = self.now();
-        match self.request_lock(self.who(ts, uncertain_to), key, mode, Some(only_if), wait_max).await? {
-            Granted::Row(seen) => Ok(self.note_newest((seen, ts))),
-            Granted::Waited(Some(latest)) => Ok(self.note_newest(latest)),
-            _ => self.read_newest(key).await,
+        let (ts, uncertain_to) = self.cx.present();
+        match self.request_lock(self.cx.who(ts, uncertain_to), request).await? {
+            Granted::Row(seen) => Ok(self.row_of_present((seen, ts))),
+            Granted::Waited { latest: Some(latest), .. } => Ok(self.row_of_present(latest)),
+            _ => self.read_newest(request.key).await,
         }
     }
 
     /// Reads a key's newest version when nobody is writing it, and holds its lock if there is none.
-    async fn lock_if_absent(&mut self, key: &[u8], mode: LockMode) -> Result<Read, Error> {
-        let wait_max = self.options.lock_wait_max;
-        match self.lock_newest(key, mode, LockIf::Absent, Duration::ZERO).await {
+    async fn lock_if_absent(&mut self, key: &[u8], mode: LockMode) -> Result<Row, Error> {
+        let request = self.lock_request(key, mode, Some(LockIf::Absent));
+        match self.lock_newest(Request { wait_max: Duration::ZERO, ..request }).await {
             Err(Error::LockTimeout(_)) => {}
             read => return read,
         }
         // Only the writer of a row that exists is waited for (RW6).
-        if self.coordinator.config.version.has(version::CONCURRENCY)
-            && Box::pin(self.read_newest(key)).await?.0.is_some()
-        {
-            Box::pin(self.request_lock(self.at_snapshot(), key, LockMode::Probe, None, wait_max)).await?;
+        if self.cx.has(version::CONCURRENCY) && Box::pin(self.read_newest(key)).await?.seen.is_some() {
+            let probe = self.lock_request(key, LockMode::Probe, None);
+            Box::pin(self.request_lock(self.at_snapshot(), probe)).await?;
             let read = Box::pin(self.read_newest(key)).await?;
-            if read.0.is_some() {
+            if read.seen.is_some() {
                 return Ok(read);
             }
         }
-        Box::pin(self.lock_newest(key, mode, LockIf::Absent, wait_max)).await
+        Box::pin(self.lock_newest(request)).await
     }
 
-    /// See [`isochrone_kv::KvTxn::get_newest`].
-    pub(super) async fn get_newest_at(
-        &mut self,
-        key: &[u8],
-        mode: Option<LockMode>,
-    ) -> Result<Option<Value>, Error> {
-        if self.own(key)?.is_some() {
-            return self.get_at(key, mode, LockIf::Always, self.options.lock_wait_max).await;
-        }
-        let (seen, at) = match mode {
-            Some(mode) => self.lock_newest(key, mode, LockIf::Always, self.options.lock_wait_max).await?,
+    /// See [`isochrone_kv::Read::Newest`].
+    pub(super) async fn get_present(&mut self, key: &[u8], mode: Option<LockMode>) -> Result<Found, Error> {
+        let request = mode.map(|mode| self.lock_request(key, mode, Some(LockIf::Always)));
+        let is_own = self.writes.get(key)?.is_some();
+        let row = match request {
+            Some(request) if is_own => return self.get_locked(request).await,
+            None if is_own => return self.get_at(key, Validate::Rows).await.map(Found::from),
+            Some(request) => self.lock_newest(request).await?,
             None => self.read_newest(key).await?,
         };
         if mode > Some(LockMode::KeyShare) {
-            self.note_locked_read(key, at);
+            self.locks.note_read(&mut self.reads, key, row.at);
         }
-        self.seen(seen.as_ref().map_or(at, |s| s.ts)).await?;
-        Ok(seen.map(|s| s.value))
+        self.snapshot.before_answer(&self.cx, row.newest()).await?;
+        Ok(row.found())
     }
 
     /// X10.
     pub(super) async fn claim_at(&mut self, key: &[u8]) -> Result<Claim, Error> {
-        let (held, mode) = (self.held(key), self.mode(Lock::Delete).unwrap_or(LockMode::Update));
-        match self.own(key)? {
+        let (held, mode) =
+            (self.locks.held(key), mode_of(&self.cx, Lock::Delete).unwrap_or(LockMode::Update));
+        match self.writes.get(key)? {
             Some(Some(value)) => return Ok(Claim::Taken { value, after_snapshot: false }),
             Some(None) => return self.lock(key, mode).await.map(|()| Claim::Free),
             None if held == Some(mode) && self.reads.is_claimed(key) => return Ok(Claim::Free),
             None => {}
         }
         // A span would keep all other inserts out of the index.
-        let is_load = self.has_many_locks() && self.announced.held_before(key).is_none();
-        let unlocked = match is_load || bank::has("claim-takes-no-lock") {
-            // A row of the snapshot may have been deleted since.
-            true => Some(self.read_at_snapshot(key).await?).filter(|(seen, _)| seen.is_none()),
-            false => None,
+        let takes_no_lock = self.locks.would_escalate(&self.cx, key) || bank::has("claim-takes-no-lock");
+        // A row of the snapshot may have been deleted since.
+        let row = match takes_no_lock && self.read_at_snapshot(key).await?.is_none() {
+            true => self.row_of_snapshot(None),
+            false => self.lock_if_absent(key, mode).await?,
         };
-        let (seen, at) = match unlocked {
-            Some(read) => read,
-            None => self.lock_if_absent(key, mode).await?,
-        };
-        self.seen(seen.as_ref().map_or(at, |s| s.ts)).await?;
-        let Some(Seen { value, ts }) = seen else {
+        self.snapshot.before_answer(&self.cx, row.newest()).await?;
+        let Some(Seen { value, ts }) = row.seen else {
             // At SERIALIZABLE the snapshot must lack the key too, because other reads of it go there.
-            self.note_locked_read(key, if self.is_serializable() { self.read_ts } else { at });
+            let known_to = if self.cx.is_serializable() { self.snapshot.ts() } else { row.at };
+            self.locks.note_read(&mut self.reads, key, known_to);
             self.reads.claimed(key);
-            self.note_free(key, at);
+            self.note_free(key, row.at);
             return Ok(Claim::Free);
         };
-        self.give_back(key, held);
-        if ts > self.read_ts
-            && (self.is_serializable() || self.above_read_committed() && ts <= self.uncertain_to)
+        self.locks.give_back(&self.cx, key, held);
+        if ts > self.snapshot.ts()
+            && (self.cx.is_serializable()
+                || self.cx.above_read_committed() && ts <= self.at_snapshot().uncertain_to)
         {
             self.move_up(ts).await?;
         }
         self.check_newest(key, ts).await?;
-        if self.is_serializable() {
-            self.reads.point(key, self.read_ts, false);
+        if self.cx.is_serializable() {
+            self.reads.point(key, self.snapshot.ts(), false);
         }
-        Ok(Claim::Taken { value, after_snapshot: ts > self.read_ts })
-    }
-
-    /// See [`isochrone_kv::KvTxn::lock_and_list`].
-    pub(super) async fn lock_among(&mut self, key: &[u8], range: &KeyRange) -> Result<Vec<Key>, Error> {
-        self.start_on_key(Lock::Exclusive).await?;
-        self.locks.insert(key, None); // X3
-        self.undo.lock(key, None);
-        let (coordinator, id) = (&self.coordinator, self.id);
-        let listed =
-            coordinator.attempts(|| coordinator.client.lock_and_list(id, key, range), || false).await;
-        let listed = listed.map_err(not_committed)?;
-        self.locks.insert(key, Some(LockMode::Update));
-        Ok(listed)
+        Ok(Claim::Taken { value, after_snapshot: ts > self.snapshot.ts() })
     }
 
     /// Locks a row without reading it.
     pub(super) async fn lock(&mut self, key: &[u8], mode: LockMode) -> Result<(), Error> {
-        match self.lock_ahead(key, mode).await {
-            true => Ok(()),
-            false => self.lock_within(key, mode, self.options.lock_wait_max).await,
-        }
+        let request = self.lock_request(key, mode, None);
+        if self.lock_announced(request).await { Ok(()) } else { self.lock_unread(request).await }
     }
 
-    pub(super) async fn lock_within(
-        &mut self,
-        key: &[u8],
-        mode: LockMode,
-        wait_max: Duration,
-    ) -> Result<(), Error> {
-        match self.request_lock(self.at_snapshot(), key, mode, None, wait_max).await? {
-            Granted::Waited(_) if self.is_serializable() => self.move_up_after_wait(key, mode, None).await,
+    async fn lock_unread(&mut self, request: Request<'_>) -> Result<(), Error> {
+        match self.request_lock(self.at_snapshot(), Request { reads: None, ..request }).await? {
+            Granted::Waited { .. } if self.cx.is_serializable() => {
+                self.move_up_after_wait(request, None).await
+            }
             _ => Ok(()),
         }
     }
 
+    /// True: a batch has locked the row, and the snapshot shows its newest version.
+    fn lock_announced<'a>(&'a mut self, request: Request<'a>) -> impl Future<Output = bool> {
+        self.locks.lock_announced(&self.cx, self.snapshot.ts(), request.key, request.mode)
+    }
+
+    async fn request_lock(&mut self, who: ReadAs, request: Request<'_>) -> Result<Granted, Error> {
+        let granted = self.locks.request(&self.cx, who, request).await;
+        if matches!(granted, Err(Error::TooLarge(_) | Error::LockTimeout(_))) {
+            // Nothing happened: the row was not read.
+            self.reads.forget_pending();
+        }
+        granted
+    }
+
     /// X12: takes those rows out of what a moving snapshot validates.
     pub(super) fn skip_written_rows(&mut self, stale: &mut Vec<ReadSpan>) {
-        if !self.is_serializable() || self.buffer.is_marked() || stale.len() > SKIPPING_READS_MAX {
+        if !self.cx.is_serializable() || self.writes.buffer.is_marked() || stale.len() > SKIPPING_READS_MAX {
             return;
         }
         let is_written = |span: &mut ReadSpan| {
             let key = &span.range.start;
             span.range.is_point()
-                && self.buffer.last_write(key).is_some()
-                && self.locks.get(key) >= Some(&Some(LockMode::NoKeyUpdate))
+                && self.writes.buffer.last_write(key).is_some()
+                && self.locks.granted(key) >= Some(LockMode::NoKeyUpdate)
         };
         for span in stale.extract_if(.., is_written) {
             if !bank::has("skipped-row-counts-as-validated") {
@@ -353,80 +312,19 @@ impl Txn {
     /// R5, last sentence. The snapshot moves to `to`, or else to the present.
     async fn move_up_after_wait(
         &mut self,
-        key: &[u8],
-        mode: LockMode,
+        Request { key, mode, .. }: Request<'_>,
         to: Option<Timestamp>,
     ) -> Result<(), Error> {
         // A load would validate all its rows again for each parent that somebody has changed. COMMIT
         // validates what it reads.
-        if mode == LockMode::KeyShare && !self.spilled.is_empty() {
+        if mode == LockMode::KeyShare && !self.writes.spilled.is_empty() {
             return Ok(());
         }
-        let to = to.unwrap_or_else(|| self.now().0);
+        let to = to.unwrap_or_else(|| self.cx.present().0);
         self.move_up(to).await.inspect_err(|_| {
             if let Some(permits) = self.permits.as_mut().filter(|_| self.reads.has_point(key)) {
                 permits.lost(key);
             }
         })
-    }
-
-    /// With `reads`, the answer may be the row, and then the lock is held only if the condition is met.
-    async fn request_lock(
-        &mut self,
-        who: ReadAs,
-        key: &[u8],
-        mode: LockMode,
-        reads: Option<LockIf>,
-        wait_max: Duration,
-    ) -> Result<Granted, Error> {
-        let held = self.locks.get(key).copied().flatten();
-        if mode.is_implied_by(held) {
-            return Ok(Granted::Already);
-        }
-        if self.locks.len() >= LOCKS_MAX {
-            self.reads.forget_pending();
-            return Err(Error::TooLarge(format!("transaction locks more than {LOCKS_MAX} rows")));
-        }
-        self.locks.insert(key, held); // X3
-        self.undo.lock(key, held);
-        let (coordinator, client) = (&self.coordinator, &self.coordinator.client);
-        let has = |version| coordinator.config.version.has(version);
-        let answer = match reads.filter(|_| has(version::LOCKING_READS)) {
-            Some(only_if) => {
-                let only_if = if has(version::CONCURRENCY) { only_if } else { LockIf::Always };
-                coordinator
-                    .attempts(|| client.lock_and_read(who, key, mode, only_if, wait_max), || false)
-                    .await
-            }
-            None => {
-                let lock = || client.lock(who.txn, key, mode, who.ts, wait_max);
-                coordinator.attempts(lock, || false).await.map(LockedRow::Unread)
-            }
-        };
-        let granted = match answer {
-            Ok(LockedRow::Newest(seen)) => Granted::Row(seen),
-            Ok(LockedRow::Unread(locked)) if !locked.waited => Granted::Unchanged,
-            Ok(waited) => {
-                self.contended = Some(key.to_vec());
-                let latest;
-                (latest, self.awaited_deleter) = match waited {
-                    LockedRow::Latest(latest) => (Some((latest.row, latest.at)), latest.awaited_deleter),
-                    unread => (None, unread == LockedRow::Awaited),
-                };
-                Granted::Waited(latest)
-            }
-            Err(e) => {
-                if matches!(e, api::Error::LockTimeout(_)) {
-                    // Nothing happened: the row was not read. It stays in `locks`, in case a copy of the
-                    // request is granted later.
-                    self.reads.forget_pending();
-                }
-                return Err(not_committed(e));
-            }
-        };
-        if mode != LockMode::Probe {
-            self.locks.insert(key, Some(mode.on_top_of(held)));
-        }
-        Ok(granted)
     }
 }

@@ -17,10 +17,9 @@ impl Txn {
         program: Bytes,
     ) -> impl Future<Output = Option<Offer>> + use<> {
         let who = self.at_snapshot();
-        let may = self.coordinator.config.version.has(version::PUSHDOWN)
-            && self.not_before.is_none()
-            && self.spilled.is_empty();
-        let client = may.then(|| self.coordinator.client.clone());
+        let may =
+            self.cx.has(version::PUSHDOWN) && self.snapshot.is_settled() && self.writes.spilled.is_empty();
+        let client = may.then(|| self.cx.coordinator.client.clone());
         async move {
             let computed = client?.compute(who, &range, program).await.ok()?;
             let inside = computed.cuts.iter().all(|key| *key > range.start && range.contains(key));
@@ -36,7 +35,8 @@ impl Txn {
         columns: Option<Columns>,
     ) -> Result<bool, Error> {
         self.start().await?;
-        let has_written = !self.spilled.is_empty() || self.buffer.range(covered).next().is_some();
+        let has_written =
+            !self.writes.spilled.is_empty() || self.writes.buffer.range(covered).next().is_some();
         if has_written || *who != self.at_snapshot() {
             return Ok(false);
         }
@@ -45,9 +45,9 @@ impl Txn {
         }
         if self.tracks_reads() {
             self.reads.scanned(computed.rows as usize, &covered.start);
-            self.reads.columns_of_span(covered.clone(), computed.rows as usize, self.read_ts, columns);
+            self.reads.columns_of_span(covered.clone(), computed.rows as usize, self.snapshot.ts(), columns);
         }
-        self.seen(computed.newest).await.map_err(|e| self.fail(e))?;
+        self.snapshot.before_answer(&self.cx, computed.newest).await.map_err(|e| self.fail(e))?;
         Ok(true)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Bytes, KeyRange, TxnId};
-use isochrone_kv::{Columns, Error, KvTxn, Lock, ScanOptions, TxnOptions};
+use isochrone_kv::{Columns, Error, KvTxn, Lock, Read, ScanOptions, TxnOptions, Validate};
 use isochrone_shard::api::{ReadAs, ShardClient};
 use isochrone_txn::Config;
 use tokio::sync::Notify;
@@ -56,12 +56,15 @@ async fn stores() -> [Store; 3] {
 /// Reads the first column of the rows from `h` to `j`: by key, or in pages of one row.
 async fn read(txn: &mut Box<dyn KvTxn>, by_key: bool) {
     for key in [b"h", b"i", b"j"].into_iter().filter(|_| by_key) {
-        txn.get_columns(key, FIRST).await.unwrap();
+        txn.read(key, Read::Unlocked(Validate::Columns(FIRST))).await.unwrap();
     }
     let mut rest = (!by_key).then(|| KeyRange::new("h", "k"));
     while let Some(range) = rest {
-        rest =
-            txn.scan_columns(&range, ScanOptions { reverse: false, rows_max: 1 }, FIRST).await.unwrap().rest;
+        rest = txn
+            .read_range(&range, ScanOptions { reverse: false, rows_max: 1 }, Validate::Columns(FIRST))
+            .await
+            .unwrap()
+            .rest;
     }
 }
 
@@ -111,7 +114,10 @@ async fn a_later_read_counts_from_the_snapshot_that_it_had() {
             read(&mut txn, by_key).await;
             store.write("h", "01").await;
             txn.refresh().await.unwrap();
-            assert_eq!(txn.get_columns(b"h", SECOND).await.unwrap().unwrap(), "01");
+            assert_eq!(
+                txn.read(b"h", Read::Unlocked(Validate::Columns(SECOND))).await.unwrap().value.unwrap(),
+                "01"
+            );
             store.write("h", last).await;
             assert_eq!(commits(txn).await, is_valid, "{by_key}, {last}");
         }
@@ -129,7 +135,10 @@ async fn a_snapshot_that_cannot_advance_learns_nothing() {
         let savepoint = txn.savepoint();
         assert!(!holds(txn.refresh().await));
         txn.rollback_to(savepoint);
-        assert_eq!(txn.get_columns(b"h", SECOND).await.unwrap().unwrap(), "00");
+        assert_eq!(
+            txn.read(b"h", Read::Unlocked(Validate::Columns(SECOND))).await.unwrap().value.unwrap(),
+            "00"
+        );
         store.write("i", "00").await;
         assert!(!commits(txn).await);
     }
@@ -155,7 +164,9 @@ async fn a_write_loses_no_update_of_another_column() {
             read(&mut txn, by_key).await;
             store.write("h", "01").await;
             match locks {
-                true => assert_eq!(txn.lock_row(b"h", Lock::Write).await.unwrap().unwrap(), "01"),
+                true => {
+                    assert_eq!(txn.read(b"h", Read::LockRow(Lock::Write)).await.unwrap().value.unwrap(), "01")
+                }
                 false => txn.refresh().await.unwrap(),
             }
             put(&mut txn, "h", if locks { "11" } else { "10" });
@@ -179,7 +190,7 @@ async fn rows_are_read_again_only_if_they_change_and_at_once_if_they_keep_changi
     let mut requests = Vec::new();
     for value in ["", "01", "02", "03", "04", "", "", "05"] {
         let mut txn = store.begin();
-        txn.get_columns(b"h", FIRST).await.unwrap();
+        txn.read(b"h", Read::Unlocked(Validate::Columns(FIRST))).await.unwrap();
         if !value.is_empty() {
             store.write("h", value).await;
         }
@@ -197,7 +208,7 @@ async fn a_pushed_commit_compares_again() {
     for (value, is_valid) in [("02", true), ("12", false)] {
         let (world, store, other) = cluster().await;
         let (mut txn, gate) = (store.begin(), Arc::new(Notify::new()));
-        txn.get_columns(b"h", FIRST).await.unwrap();
+        txn.read(b"h", Read::Unlocked(Validate::Columns(FIRST))).await.unwrap();
         store.write("h", "01").await;
         world.script(Kind::Prepare, Some(1), 1, Action::Hold(gate.clone()));
         let commit = tokio::spawn(commits(txn));
@@ -217,7 +228,7 @@ async fn the_outcome_of_a_prepare_is_awaited() {
     for (value, is_valid) in [("01", true), ("10", false)] {
         let (world, store, _) = cluster().await;
         let (mut txn, mut writer, gate) = (store.begin(), store.begin(), Arc::new(Notify::new()));
-        txn.get_columns(b"h", FIRST).await.unwrap();
+        txn.read(b"h", Read::Unlocked(Validate::Columns(FIRST))).await.unwrap();
         put(&mut writer, "h", value);
         put(&mut writer, "y", "1");
         world.script(Kind::Prepare, Some(1), 1, Action::Hold(gate.clone()));
@@ -237,7 +248,7 @@ async fn the_outcome_of_a_prepare_is_awaited() {
 async fn a_conflict_stands_if_the_row_cannot_be_compared() {
     let (world, store, _) = cluster().await;
     let mut txn = store.begin();
-    txn.get_columns(b"h", FIRST).await.unwrap();
+    txn.read(b"h", Read::Unlocked(Validate::Columns(FIRST))).await.unwrap();
     store.write("h", "01").await;
     world.script(Kind::Get, None, 1_000, Action::Lose);
     assert!(!commits(txn).await);
@@ -257,7 +268,7 @@ async fn prepared_commits_do_not_wait_for_each_other_for_long() {
     });
     for (read, written, more) in [(b"a", "h", "y"), (b"h", "a", "z")] {
         let mut txn = store.begin();
-        txn.get_columns(read, FIRST).await.unwrap();
+        txn.read(read, Read::Unlocked(Validate::Columns(FIRST))).await.unwrap();
         put(&mut txn, written, "01");
         put(&mut txn, more, "1");
         both.push(tokio::spawn(txn.commit()));

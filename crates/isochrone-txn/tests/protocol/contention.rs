@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use isochrone_base::{Key, KeyRange};
 use isochrone_env::SplitMix64;
-use isochrone_kv::{Error, KvTxn, Lock, ScanOptions, TxnOptions};
+use isochrone_kv::{Error, KvTxn, Lock, Read, ScanOptions, TxnOptions};
 use isochrone_txn::Config;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
@@ -187,7 +187,7 @@ async fn locks_held_snapshots_and_short_timeouts_keep_a_block_out_of_queues() {
         let Ran { node, .. } = load.run(true).await;
         let [mut idle, mut locker, mut cursor, mut hurried, mut plain] = [(); 5].map(|()| begin(&node, true));
         read(&mut *idle, 0, Lock::None).await.unwrap();
-        locker.try_get(&row(0), Lock::Exclusive).await.unwrap();
+        locker.read(&row(0), Read::TryLockRow(Lock::Exclusive)).await.unwrap();
         cursor.hold_snapshot();
         hurried.set_lock_wait_max(CLIENT_TIME);
         let began = Instant::now();

@@ -6,7 +6,9 @@ use isochrone_base::keyspace::{FIRST_USER_TABLE, index_prefix};
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
 use isochrone_env::fake::MemDisk;
 use isochrone_kv::Isolation::{self, ReadCommitted, RepeatableRead, Serializable};
-use isochrone_kv::{Claim, Computed, Error, KvTxn, Lock, Offer, ReadAs, ScanOptions, TempSpace, TxnOptions};
+use isochrone_kv::{
+    BatchRead, Claim, Computed, Error, KvTxn, Lock, Offer, ReadAs, ScanOptions, TempSpace, TxnOptions,
+};
 use isochrone_shard::api;
 use isochrone_txn::{Config, Staging};
 
@@ -150,7 +152,7 @@ async fn so_does_every_other_read_of_the_rivals_entries() {
             2 => assert_conflict(txn.peek_scan(&index(), PAGE).await),
             3 => assert_conflict(offer(&mut *txn, value).await),
             _ => {
-                txn.announce_reads(&entry, &[], PAGE).await;
+                txn.announce(BatchRead::unlocked(&entry, &[], PAGE)).await;
                 assert_conflict(txn.get(&entry[0], Lock::None).await);
             }
         }
@@ -248,7 +250,7 @@ async fn reads_of_the_present_fail_at_every_level() {
         txn.rollback_to(savepoint);
         assert_conflict(txn.peek_scan_newest(&index(), PAGE).await);
         txn.rollback_to(savepoint);
-        assert_conflict(txn.peek_each_newest(&[10, 11].map(|n| KeyRange::point(&key(1, n))), PAGE).await);
+        assert_conflict(txn.scan_newest(&[10, 11].map(|n| KeyRange::point(&key(1, n))), PAGE).await);
     }
 }
 

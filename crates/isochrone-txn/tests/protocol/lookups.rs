@@ -1,4 +1,4 @@
-//! Announced reads take one request a shard, and change no answer and no conflict (RA3).
+//! Announced reads take one request a shard, and change no answer and no conflict (RA1 to RA3).
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use isochrone_base::memory::Budget;
 use isochrone_base::{ClusterVersion, Key, KeyRange, keyspace, version};
 use isochrone_env::SplitMix64;
-use isochrone_kv::{Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
+use isochrone_kv::{BatchRead, Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_txn::Config;
 
 use crate::net::{Action, Kind, Node, World, node};
@@ -38,7 +38,7 @@ async fn begin(config: Config, isolation: Isolation) -> (Arc<World>, Node, Box<d
 async fn read_announced(txn: &mut dyn KvTxn) {
     let numbers = [22, 3, 14, 22, 4];
     let ranges = [KeyRange::new(key(20), key(30)), KeyRange::new(key(1), key(9))];
-    txn.announce_reads(&numbers.map(key), &ranges, PAGE).await;
+    txn.announce(BatchRead::unlocked(&numbers.map(key), &ranges, PAGE)).await;
     for n in numbers {
         assert_eq!(txn.get(&key(n), Lock::None).await.unwrap().is_some(), n % 2 == 0);
     }
@@ -79,10 +79,10 @@ async fn unused_inner_batches_are_bounded_and_spare_the_outer_one() {
     let memory = Budget::new(64 << 20, 16 << 20);
     let config = Config { memory: memory.clone(), ..Config::default() };
     let (world, _node, mut txn) = begin(config, Isolation::Serializable).await;
-    txn.announce_reads(&[key(2), key(4)], &[], PAGE).await;
+    txn.announce(BatchRead::unlocked(&[key(2), key(4)], &[], PAGE)).await;
     let inner = Vec::from_iter((0..=255).map(|n| [keyspace::index_prefix(101, 0), vec![n]].concat()));
     for _ in 0..100 {
-        txn.announce_reads(&inner, &[], PAGE).await;
+        txn.announce(BatchRead::unlocked(&inner, &[], PAGE)).await;
     }
     assert!((32 << 10..512 << 10).contains(&memory.used()), "{}", memory.used());
     assert!(txn.peek(&key(2)).await.unwrap().is_some());
@@ -98,7 +98,7 @@ async fn history(seed: u64, isolation: Isolation, announces: bool) -> (Vec<Strin
     for step in 0..16 {
         let (n, options) = (random.below(30), ScanOptions { reverse: random.below(3) == 0, ..PAGE });
         if announces && step % 8 == 0 {
-            txn.announce_reads(&keys, &ranges, options).await;
+            txn.announce(BatchRead::unlocked(&keys, &ranges, options)).await;
         }
         match random.below(7) {
             0 => write(&node, [n], "theirs").await,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use isochrone_base::Key;
 use isochrone_base::memory::Budget;
 use isochrone_env::fake::MemDisk;
-use isochrone_kv::{Error, Isolation, KvTxn, Lock, TempSpace, TxnOptions};
+use isochrone_kv::{BatchRead, Error, Isolation, KvTxn, Lock, TempSpace, TxnOptions};
 use isochrone_txn::{Config, Staging};
 
 use crate::net::{Node, World, node};
@@ -32,7 +32,7 @@ fn begin(node: &Node, isolation: Isolation) -> Box<dyn KvTxn> {
 }
 
 async fn update(txn: &mut dyn KvTxn, keys: std::ops::Range<u32>, lock: Lock) -> Result<(), Error> {
-    txn.announce_locks(keys.clone().map(key).collect(), lock);
+    txn.announce(BatchRead::keys(Vec::from_iter(keys.clone().map(key)), lock)).await;
     for key in keys.map(key) {
         txn.get(&key, lock).await?;
         txn.put(key, Some("new".into()))?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Bytes, Timestamp};
-use isochrone_kv::{Error, Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
+use isochrone_kv::{BatchRead, Error, Isolation, KvTxn, Lock, Read, ScanOptions, TxnOptions};
 use isochrone_shard::api::{AnchorReply, Decision, Mode, Record, Recover};
 use isochrone_txn::recovery::Outcome;
 use isochrone_txn::{Config, RecoverInBackground, Staging};
@@ -259,13 +259,16 @@ async fn announced_rows_are_locked_together() {
     writer.commit().await.unwrap();
     holder.get(&key(500), Lock::Exclusive).await.unwrap();
     world.forget_trace();
-    txn.announce_locks((0..600).map(key).collect(), Lock::Exclusive);
+    txn.announce(BatchRead::keys(Vec::from_iter((0..600).map(key)), Lock::Exclusive)).await;
     for k in 0..500 {
         assert_eq!(txn.get(&key(k), Lock::Exclusive).await.unwrap().is_some(), k == 100);
     }
     assert!(world.kinds().len() < 20, "{:?}", world.kinds());
-    assert!(matches!(holder.try_get(&key(499), Lock::Exclusive).await, Err(Error::LockTimeout(_))));
-    holder.try_get(&key(501), Lock::Exclusive).await.unwrap();
+    assert!(matches!(
+        holder.read(&key(499), Read::TryLockRow(Lock::Exclusive)).await,
+        Err(Error::LockTimeout(_))
+    ));
+    holder.read(&key(501), Read::TryLockRow(Lock::Exclusive)).await.unwrap();
     drop((txn, holder));
     assert!(world.state().locks.is_empty());
 }

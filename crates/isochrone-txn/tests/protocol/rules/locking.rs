@@ -1,6 +1,6 @@
 //! Locks by level, claims (X10), what a rollback to a savepoint undoes (X9), and new attempts (CM7).
 
-use isochrone_kv::{Claim, Conflict};
+use isochrone_kv::{Claim, Conflict, Read};
 
 use super::*;
 
@@ -29,7 +29,7 @@ async fn repeatable_read_fails_only_for_the_row_that_it_locks() {
         (b"updated", Err(Error::Serialization(Conflict::Updated(b"updated".to_vec())))),
         (b"deleted", Err(Error::Serialization(Conflict::Deleted(b"deleted".to_vec())))),
     ] {
-        assert_eq!(txn.lock_row(key, Lock::Exclusive).await, expected);
+        assert_eq!(txn.read(key, Read::LockRow(Lock::Exclusive)).await.map(|found| found.value), expected);
         txn.rollback_to(mark);
     }
     assert_eq!(txn.read_ts(), snapshot);
@@ -41,7 +41,7 @@ async fn an_absent_row_is_not_kept_locked_below_serializable() {
     for (isolation, locks) in [(Isolation::ReadCommitted, 0), (Isolation::Serializable, 1)] {
         let (world, n) = setup(&[]);
         let mut txn = begin(&n, isolation);
-        assert_eq!(txn.lock_row(b"k", Lock::Exclusive).await, Ok(None));
+        assert_eq!(txn.read(b"k", Read::LockRow(Lock::Exclusive)).await.map(|found| found.value), Ok(None));
         assert_eq!(world.state().locks.len(), locks);
     }
 }
@@ -51,14 +51,14 @@ async fn x9_a_rollback_releases_locks_and_pins() {
     let (world, n) = setup(&[]);
     write(&n, &[(b"kept", "1"), (b"locked", "1")]).await;
     let mut txn = begin(&n, Isolation::ReadCommitted);
-    txn.lock_row(b"kept", Lock::Exclusive).await.unwrap();
+    txn.read(b"kept", Read::LockRow(Lock::Exclusive)).await.unwrap();
     let mark = txn.savepoint();
-    txn.lock_row(b"kept", Lock::Exclusive).await.unwrap();
-    txn.lock_row(b"locked", Lock::Exclusive).await.unwrap();
+    txn.read(b"kept", Read::LockRow(Lock::Exclusive)).await.unwrap();
+    txn.read(b"locked", Read::LockRow(Lock::Exclusive)).await.unwrap();
     assert_eq!(txn.claim(b"claimed").await, Ok(Claim::Free));
     put(&mut txn, b"claimed", "1");
     txn.scan(&KeyRange::all(), FORWARD).await.unwrap();
-    txn.pin(KeyRange::point(b"pinned")).unwrap();
+    txn.pin_since(KeyRange::point(b"pinned"), txn.read_ts()).unwrap();
     txn.rollback_to(mark);
     assert_eq!(Vec::from_iter(world.state().locks.keys().cloned()), [b"kept"]);
     write(&n, &[(b"locked", "2"), (b"claimed", "2"), (b"pinned", "2")]).await;
@@ -105,7 +105,10 @@ async fn x11_key_share_minds_only_a_deletion() {
             let (world, n) = setup(&[b"m"]);
             write(&n, &[(b"parent", "old")]).await;
             let mut txn = begin(&n, isolation);
-            assert_eq!(txn.lock_row(b"parent", Lock::KeyShare).await, Ok(Some(text("old"))));
+            assert_eq!(
+                txn.read(b"parent", Read::LockRow(Lock::KeyShare)).await.map(|found| found.value),
+                Ok(Some(text("old")))
+            );
             put(&mut txn, b"child", "1");
             // These writers take no lock, as if the holder's had been lost.
             if deletes {
@@ -153,7 +156,7 @@ async fn a_serializable_claim_does_not_hide_a_deletion() {
     let mut txn = serializable(&n);
     delete(&n, b"k").await;
     assert_eq!(txn.claim(b"k").await, Ok(Claim::Free));
-    txn.lock_row(b"k", Lock::Exclusive).await.unwrap();
+    txn.read(b"k", Read::LockRow(Lock::Exclusive)).await.unwrap();
     put(&mut txn, b"k", "updated");
     assert!(is_serialization(txn.commit().await));
     assert_eq!(world.value(b"k"), None);

@@ -1,5 +1,7 @@
 //! Preparing: R9 to R13.
 
+use isochrone_kv::Read;
+
 use super::*;
 
 /// R9. Mistake: only-read shards validated after prepares left (write skew).
@@ -56,10 +58,16 @@ async fn r9_skip_locked_validates_what_it_returns() {
         let page = txn.peek_scan(&range, options).await.unwrap();
         assert!(page.rows.len() >= 3);
         assert!(txn.peek(b"z").await.unwrap().is_some());
-        assert_eq!(txn.try_get(b"a", Lock::Exclusive).await, Err(Error::LockTimeout(Duration::ZERO)));
-        assert_eq!(txn.try_get(b"nothing", Lock::Exclusive).await, Ok(None));
+        assert_eq!(
+            txn.read(b"a", Read::TryLockRow(Lock::Exclusive)).await,
+            Err(Error::LockTimeout(Duration::ZERO))
+        );
+        assert_eq!(
+            txn.read(b"nothing", Read::TryLockRow(Lock::Exclusive)).await.map(|found| found.value),
+            Ok(None)
+        );
         assert!(!world.state().locks.contains_key(b"nothing".as_slice()));
-        assert!(txn.try_get(b"b", Lock::Exclusive).await.unwrap().is_some());
+        assert!(txn.read(b"b", Read::TryLockRow(Lock::Exclusive)).await.unwrap().value.is_some());
         // Everything but what was returned changes meanwhile.
         write(&n, &[(b"c", "2"), (b"d", "2"), (b"nothing", "2"), (b"z", "2")]).await;
         let mut gone = serializable(&n);
@@ -81,7 +89,7 @@ async fn r9_skip_locked_validates_what_it_returns() {
     }
     // What is returned counts.
     let mut txn = begin(&n, Isolation::ReadCommitted);
-    txn.try_get(b"b", Lock::Exclusive).await.unwrap();
+    txn.read(b"b", Read::TryLockRow(Lock::Exclusive)).await.unwrap();
     world.state().locks.clear();
     write(&n, &[(b"b", "9")]).await;
     put(&mut txn, b"q", "2");

@@ -1,0 +1,377 @@
+//! The requests of [`KvTxn`]. Each one that may wait begins with [`Txn::start`], and passes its error through
+//! [`Txn::fail`] (X4).
+
+use std::task::Poll;
+use std::time::Duration;
+
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, version};
+use isochrone_kv::{
+    BatchRead, Claim, Columns, Error, Found, Isolation, KvTxn, Lock, Offer, Page, Read, Savepoint,
+    ScanOptions, Snapshot, StatementSnapshot, Validate, Write,
+};
+use isochrone_shard::api::{BoxFuture, LockIf, LockMode};
+
+use super::batches::Batches;
+use super::committing::{commit, stage_if_large};
+use super::failure::Failure;
+use super::locks::mode_of;
+use super::{Txn, empty_read_set};
+
+/// It has no size, so its box is not allocated.
+fn done() -> BoxFuture<'static, ()> {
+    Box::pin(std::future::poll_fn(|_| Poll::Ready(())))
+}
+
+// Each kind of read has a future of its own, so that a plain one stays small.
+impl Txn {
+    fn read_unlocked<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        validate: Validate,
+    ) -> BoxFuture<'a, Result<Found, Error>> {
+        Box::pin(async move {
+            self.start().await?;
+            if !validate.is_peek() {
+                self.count()?;
+                self.wait_for_permit(key, true).await;
+            }
+            self.get_at(key, validate).await.map(Found::from).map_err(|e| self.fail(e))
+        })
+    }
+
+    fn read_with_lock<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        lock: Lock,
+        only_if: LockIf,
+        waits: bool,
+    ) -> BoxFuture<'a, Result<Found, Error>> {
+        let Some(mode) = mode_of(&self.cx, lock) else { return self.read_unlocked(key, Validate::Rows) };
+        Box::pin(async move {
+            self.start_on_key(true).await?;
+            let mut request = self.lock_request(key, mode, Some(only_if));
+            match waits {
+                true => self.wait_for_permit(key, false).await,
+                false => request.wait_max = Duration::ZERO,
+            }
+            self.get_locked(request).await.map_err(|e| self.fail(e))
+        })
+    }
+
+    /// See [`Write::Entry`].
+    fn note_entry(&mut self, key: &[u8]) {
+        // Whoever wrote the entry last held the row's lock, and has committed below the clock.
+        if !self.cx.is_serializable() && self.reads.seen(key).is_some() {
+            self.reads.point(key, self.cx.coordinator.clock.last(), false);
+        } else if !self.cx.above_read_committed() && self.writes.buffer.is_marked() {
+            // A cursor or a calling statement may yet read it at an older snapshot, with this write hidden.
+            // Until then the write is blind, because an index build writes entries without their rows' locks.
+            self.reads.floor(key, self.cx.coordinator.clock.last());
+        }
+    }
+}
+
+impl KvTxn for Txn {
+    fn id(&self) -> TxnId {
+        self.cx.id
+    }
+
+    fn isolation(&self) -> Isolation {
+        self.cx.options.isolation
+    }
+
+    fn has_version(&self, version: u32) -> bool {
+        self.cx.has(version)
+    }
+
+    fn read_ts(&self) -> Timestamp {
+        self.snapshot.ts()
+    }
+
+    fn begin_statement(&mut self) {
+        self.fold_abandoned();
+        if !self.cx.above_read_committed() && self.cx.options.snapshot == Snapshot::Now {
+            self.take_snapshot();
+        }
+    }
+
+    fn observe(&mut self) -> BoxFuture<'_, ()> {
+        match self.snapshot.begin_observation(&self.cx, !self.writes.buffer.is_empty()) {
+            true => Box::pin(self.observe_clocks()),
+            false => done(),
+        }
+    }
+
+    fn postpone_observation(&mut self) {
+        self.snapshot.postpone_observation();
+    }
+
+    fn statement(&self) -> StatementSnapshot {
+        self.snapshot.statement()
+    }
+
+    fn resume_statement(&mut self, snapshot: StatementSnapshot) {
+        if !self.cx.above_read_committed() {
+            self.snapshot.resume(snapshot);
+        }
+    }
+
+    fn refresh(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            self.start().await?;
+            self.begin_statement();
+            if self.cx.above_read_committed() {
+                if self.cx.options.read_only {
+                    return Err(Error::Serialization("a read-only snapshot cannot advance".into()));
+                }
+                let (now, uncertain_to) = self.cx.present();
+                self.move_up(now).await.map_err(|e| self.fail(e))?;
+                self.snapshot.reopen_window(uncertain_to);
+            }
+            Ok(())
+        })
+    }
+
+    fn restart(&mut self, isolation: Isolation) {
+        self.writes.restart();
+        self.locks.restart();
+        self.index_checks.restart();
+        self.batches = Batches::default();
+        self.reads = empty_read_set(&self.cx.coordinator);
+        self.cx.options.isolation = isolation;
+        self.take_snapshot();
+    }
+
+    fn cap_uncertainty(&mut self, to: Timestamp) {
+        self.snapshot.cap_window(to);
+    }
+
+    fn hold_snapshot(&mut self) {
+        self.permits = None;
+    }
+
+    fn set_max_ts(&mut self, max_ts: Timestamp) {
+        self.cx.options.max_ts = max_ts;
+    }
+
+    fn set_lock_wait_max(&mut self, wait_max: Duration) -> Duration {
+        std::mem::replace(&mut self.cx.options.lock_wait_max, wait_max)
+    }
+
+    fn read<'a>(&'a mut self, key: &'a [u8], how: Read) -> BoxFuture<'a, Result<Found, Error>> {
+        match how {
+            Read::Unlocked(validate) => self.read_unlocked(key, validate),
+            // At SERIALIZABLE the absence is validated, and waiting for who inserts the row saves a conflict.
+            Read::LockRow(lock) if !self.cx.is_serializable() => {
+                self.read_with_lock(key, lock, LockIf::Present, true)
+            }
+            Read::LockKey(lock) | Read::LockRow(lock) => self.read_with_lock(key, lock, LockIf::Always, true),
+            Read::TryLockRow(lock) => self.read_with_lock(key, lock, LockIf::Present, false),
+            Read::Newest(lock) => Box::pin(async move {
+                self.start_on_key(lock != Lock::None).await?;
+                self.get_present(key, mode_of(&self.cx, lock)).await.map_err(|e| self.fail(e))
+            }),
+        }
+    }
+
+    fn read_range<'a>(
+        &'a mut self,
+        range: &'a KeyRange,
+        options: ScanOptions,
+        validate: Validate,
+    ) -> BoxFuture<'a, Result<Page, Error>> {
+        Box::pin(async move {
+            self.start().await?;
+            if !validate.is_peek() {
+                self.wait_for_permit(&range.start, false).await;
+            }
+            self.scan_at(range, options, validate).await.map_err(|e| self.fail(e))
+        })
+    }
+
+    fn scan_newest<'a>(
+        &'a mut self,
+        ranges: &'a [KeyRange],
+        options: ScanOptions,
+    ) -> BoxFuture<'a, Result<(Vec<Page>, Timestamp), Error>> {
+        Box::pin(async move {
+            self.start().await?;
+            self.scan_each_present(ranges, options).await.map_err(|e| self.fail(e))
+        })
+    }
+
+    fn announce<'a>(&'a mut self, batch: BatchRead<'a>) -> BoxFuture<'a, ()> {
+        if let Some(mode) = mode_of(&self.cx, batch.lock) {
+            self.locks.announce(batch.keys, mode);
+        } else if self.failure.check().is_ok() && self.snapshot.is_settled() {
+            let who = self.at_snapshot();
+            return Box::pin(self.batches.read_list(&self.cx, who, batch));
+        }
+        done()
+    }
+
+    fn deletions<'a>(
+        &'a mut self,
+        range: &'a KeyRange,
+        after: Timestamp,
+    ) -> BoxFuture<'a, Result<Vec<(Key, Timestamp)>, Error>> {
+        Box::pin(async move {
+            self.start().await?;
+            self.cx.deletions_after(range, after).await.map_err(|e| self.fail(e))
+        })
+    }
+
+    fn compute(&self, range: KeyRange, program: Bytes) -> BoxFuture<'static, Option<Offer>> {
+        Box::pin(self.offer(range, program))
+    }
+
+    fn accept<'a>(
+        &'a mut self,
+        offer: &'a Offer,
+        columns: Option<Columns>,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        let columns = self.validated_columns(columns);
+        Box::pin(self.take_offer(offer, columns))
+    }
+
+    fn claim<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Claim, Error>> {
+        Box::pin(async move {
+            self.start_on_key(true).await?;
+            self.wait_for_permit(key, false).await;
+            self.claim_at(key).await.map_err(|e| self.fail(e))
+        })
+    }
+
+    fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            self.start_on_key(lock != Lock::None).await?;
+            let Some(mode) = mode_of(&self.cx, lock) else { return Ok(()) };
+            if self.writes.get(key)?.is_some() && !self.locks.may_need(key, mode) {
+                return Ok(());
+            }
+            self.lock(key, mode).await.map_err(|e| self.fail(e))
+        })
+    }
+
+    fn lock_and_list<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        range: &'a KeyRange,
+    ) -> BoxFuture<'a, Result<Vec<Key>, Error>> {
+        Box::pin(async move {
+            self.start_on_key(true).await?;
+            self.locks.lock_and_list(&self.cx, key, range).await.map_err(|e| self.fail(e))
+        })
+    }
+
+    fn holds_lock(&self, key: &[u8]) -> bool {
+        self.locks.may_hold(key)
+    }
+
+    fn release(&mut self, key: &[u8]) {
+        self.reads.take(key);
+        self.index_checks.late_claims.remove(key);
+        self.locks.release(&self.cx, key);
+    }
+
+    fn downgrade(&mut self, key: &[u8], to: fn(LockMode) -> LockMode) {
+        if let Some(held) = self.locks.held(key).filter(|held| to(*held) < *held) {
+            self.locks.give_back(&self.cx, key, Some(to(held)));
+        }
+    }
+
+    fn depend_on(&mut self, range: KeyRange) -> Result<(), Error> {
+        if self.tracks_reads() {
+            self.reads.span(range, self.snapshot.ts());
+        }
+        self.count()
+    }
+
+    fn pin_since(&mut self, range: KeyRange, since: Timestamp) -> Result<(), Error> {
+        self.locks.pin(&mut self.reads, range, since);
+        self.count()
+    }
+
+    fn write(&mut self, key: Key, write: Write) -> Result<(), Error> {
+        let value = match write {
+            Write::Value(value) => value,
+            Write::Entry(value) => {
+                self.note_entry(&key);
+                value
+            }
+            Write::Edit(edit) => {
+                self.writes.has_edit = true;
+                Some(edit)
+            }
+        };
+        self.make_room()?;
+        self.index_checks.note_write(&key, &self.reads, &self.writes.buffer);
+        self.writes.buffer.put(key, value)?;
+        self.count()
+    }
+
+    fn takes_edit(&self, key: &[u8]) -> bool {
+        self.has_version(version::EDITS) && self.cx.coordinator.client.is_remote(key)
+    }
+
+    fn journal(&mut self, key: &dyn Fn() -> Key, entry: &[u8]) -> Result<(), Error> {
+        self.make_room()?;
+        self.writes.buffer.journal(key, entry);
+        self.count()
+    }
+
+    fn label_journal(&mut self, label: Bytes) {
+        self.writes.buffer.label_journal(label);
+    }
+
+    fn has_written(&mut self, key: &[u8], since: Savepoint) -> Result<bool, Error> {
+        self.writes.has_written(key, since)
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        self.writes.bytes()
+    }
+
+    fn mark(&mut self) -> Savepoint {
+        Savepoint { locks: usize::MAX, ..self.writes.buffer.savepoint() }
+    }
+
+    fn savepoint(&mut self) -> Savepoint {
+        Savepoint { locks: self.locks.savepoint(), ..self.writes.buffer.savepoint() }
+    }
+
+    fn rollback_to(&mut self, savepoint: Savepoint) {
+        self.fold_abandoned();
+        self.failure.rollback();
+        self.writes.rollback_to(savepoint);
+        self.locks.rollback_to(&self.cx, &mut self.reads, savepoint.locks);
+    }
+
+    fn hide(&mut self, since: Savepoint) {
+        self.writes.buffer.hide(since);
+    }
+
+    fn show(&mut self) {
+        self.writes.buffer.show();
+    }
+
+    fn stage(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            self.start().await?;
+            self.writes.seal_journal();
+            // If this is dropped, some writes are gone.
+            let given_up = Error::Unavailable("the transaction was given up while it wrote its rows".into());
+            self.failure = Failure::permanent(Some(given_up));
+            let result = stage_if_large(self).await;
+            self.failure = Failure::permanent(result.clone().err());
+            result
+        })
+    }
+
+    fn commit(mut self: Box<Self>) -> BoxFuture<'static, Result<Timestamp, Error>> {
+        self.writes.seal_journal();
+        let Some(permits) = self.permits.take() else { return commit(self) };
+        permits.note_locks(|row| self.locks.contains(row));
+        permits.hold_during(commit(self))
+    }
+}
