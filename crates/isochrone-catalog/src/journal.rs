@@ -9,7 +9,6 @@
 mod entry;
 mod switch;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -20,7 +19,6 @@ use isochrone_jobs::state;
 use isochrone_kv::{BoxFuture, KvTxn};
 use isochrone_log::journal;
 use isochrone_log::slots::Slot;
-use isochrone_sched::Activity;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
 
@@ -132,22 +130,13 @@ async fn turn_on(db: &Database, slot: &mut Slot, waiter: Option<i32>) -> Result<
             return Ok(false);
         }
         polls += 1;
-        if let Some(session) =
-            waiter.and_then(|pid| db.session(pid)).filter(|_| polls.is_multiple_of(POLLS_PER_CHECK))
+        if let Some(pid) = waiter.filter(|_| polls.is_multiple_of(POLLS_PER_CHECK))
+            && waits::closes_cycle(db, pid, writers).await
         {
-            check_for_deadlock(db, &session, writers).await?;
+            return Err(deadlock());
         }
         db.timer().sleep(POLL).await;
     }
-}
-
-/// 40P01 if one of the writers waits for this session, directly or through others.
-async fn check_for_deadlock(db: &Database, session: &Activity, mut writers: Vec<i32>) -> Result<(), Error> {
-    let mut seen = BTreeSet::from_iter(writers.iter().copied());
-    while let Some(pid) = writers.pop() {
-        writers.extend(waits::blockers(db, pid, session).await.into_iter().filter(|pid| seen.insert(*pid)));
-    }
-    if seen.contains(&session.pid()) { Err(deadlock()) } else { Ok(()) }
 }
 
 /// Lets a slot read journals from now on, if that is possible (JN3). The caller holds its claim, so nobody has

@@ -1,4 +1,4 @@
-//! Who waits for whom: one graph of row, table and advisory locks over all nodes. Its vertices are sessions.
+//! The waits of sessions in the [`wait_graph`]: for row, table and advisory locks, over all nodes.
 //!
 //!     every gateway ──▶ its sessions and transactions, its waits for tables and advisory locks ─┐
 //!     leaseholders  ──▶ the waits of those transactions for rows ───────────────────────────────┴─▶ Graph
@@ -14,8 +14,9 @@ pub(crate) mod log;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use isochrone_base::{NodeId, Timestamp, TxnId};
+use isochrone_base::{NodeId, Timestamp, TxnId, bank};
 use isochrone_kv as kv;
+use isochrone_kv::wait_graph::{self, Edges, Reach, WaitGraph};
 use isochrone_sched::{self as sched, Activity, SessionEntry, State};
 use isochrone_types::{EPOCH_2000_US, Error, SqlState};
 
@@ -83,12 +84,6 @@ pub(crate) struct Wait {
     pub earlier: Vec<i32>,
 }
 
-impl Wait {
-    fn blockers(&self) -> impl Iterator<Item = i32> {
-        self.holders.iter().chain(&self.earlier).copied()
-    }
-}
-
 /// What the graph needs to know of a session.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
@@ -115,67 +110,96 @@ pub(crate) struct Report {
     pub waits: Vec<Wait>,
 }
 
-/// The sessions of the cluster, each with its gateway, and their waits, each with the node that keeps it.
-#[derive(Default)]
-struct Graph {
-    members: BTreeMap<i32, (NodeId, Member)>,
-    waits: Vec<(NodeId, Wait)>,
+/// Identifies a wait in the cluster, with what decides whether it is a victim.
+#[derive(Clone, Copy, PartialEq)]
+struct Ticket {
+    /// The node that keeps it.
+    node: NodeId,
+    kind: Kind,
+    number: u64,
+    since: i64,
+    deadlock_timeout: Duration,
 }
 
-impl Graph {
-    /// Joins the gateways' reports. It leaves out requests and locks whose release is only under way.
-    fn new(reports: Vec<(NodeId, Report)>) -> Graph {
-        let mut graph = Graph::default();
+/// Its vertices are pids.
+type Graph = WaitGraph<i32, Ticket>;
+type GraphWait = wait_graph::Wait<i32, Ticket>;
+
+/// The sessions of the cluster, each with its gateway.
+struct Members(BTreeMap<i32, (NodeId, Member)>);
+
+impl Members {
+    /// Joins the gateways' reports.
+    fn with_graph(reports: Vec<(NodeId, Report)>) -> (Members, Graph) {
+        let (mut members, mut waits) = (Members(BTreeMap::new()), Vec::new());
         for (node, report) in reports {
-            graph.members.extend(report.members.into_iter().map(|member| (member.pid, (node, member))));
-            graph.waits.extend(report.waits.into_iter().map(|wait| (node, wait)));
+            members.0.extend(report.members.into_iter().map(|member| (member.pid, (node, member))));
+            waits.extend(report.waits.into_iter().map(|wait| (node, wait)));
         }
-        let is =
-            |pid: &i32, test: &dyn Fn(&Member) -> bool| graph.members.get(pid).is_some_and(|(_, m)| test(m));
-        graph.waits.retain_mut(|(_, wait)| {
+        let is = |pid: &i32, test: &dyn Fn(&Member) -> bool| members.0.get(pid).is_some_and(|(_, m)| test(m));
+        // Requests and locks whose release is only under way are left out.
+        let graph = Graph::new(waits.into_iter().filter_map(|(node, mut wait)| {
             let outlasts_transactions = wait.kind == Kind::Advisory;
             wait.holders
                 .retain(|pid| is(pid, &|m| outlasts_transactions || m.is_active || m.state != State::Idle));
             wait.earlier.retain(|pid| is(pid, &|m| m.is_active));
-            is(&wait.pid, &|m| m.is_active)
-        });
-        graph
+            members.graph_wait(node, wait)
+        }));
+        (members, graph)
     }
 
-    /// Adds the waits of these sessions for rows.
-    async fn add_row_waits(&mut self, db: &Database, of: impl IntoIterator<Item = i32>) {
-        let members = of.into_iter().filter_map(|pid| self.members.get(&pid)).filter(|(_, m)| m.is_active);
-        let txns = BTreeMap::from_iter(members.filter_map(|(node, member)| Some((member.txn?, *node))));
+    fn active(&self, pid: i32) -> Option<&(NodeId, Member)> {
+        self.0.get(&pid).filter(|(_, member)| member.is_active)
+    }
+
+    fn graph_wait(&self, node: NodeId, wait: Wait) -> Option<GraphWait> {
+        let Wait { pid, kind, ticket: number, since, holders, earlier } = wait;
+        let ticket =
+            Ticket { node, kind, number, since, deadlock_timeout: self.active(pid)?.1.deadlock_timeout };
+        Some(GraphWait { waiter: pid, ticket, holders, earlier })
+    }
+
+    /// The waits of these sessions for rows.
+    async fn row_waits(&self, db: &Database, of: Vec<i32>) -> Vec<GraphWait> {
+        let txn_of = |pid| self.active(pid).and_then(|(node, member)| Some((member.txn?, *node)));
+        let txns = BTreeMap::from_iter(of.into_iter().filter_map(txn_of));
         if txns.is_empty() {
-            return;
+            return Vec::new();
         }
+        let waits = db.store().row_waits(txns).await;
         let owners =
-            BTreeMap::from_iter(self.members.values().filter_map(|(node, m)| Some((m.txn?, (*node, m.pid)))));
-        for wait in db.store().row_waits(txns).await {
-            let Some(&(node, pid)) = owners.get(&wait.txn) else { continue };
+            BTreeMap::from_iter(self.0.values().filter_map(|(node, m)| Some((m.txn?, (*node, m.pid)))));
+        let of_session = |wait: kv::RowWait| {
+            let (&(node, pid), kind, ticket) = (owners.get(&wait.txn)?, Kind::Row, wait.ticket);
             // The queues of rows cannot be reordered, so those who are ahead count as holders.
             let holders = wait.blockers.iter().filter_map(|txn| Some(owners.get(txn)?.1)).collect();
-            let (kind, ticket) = (Kind::Row, wait.ticket);
-            self.waits.push((node, Wait { pid, kind, ticket, since: 0, holders, earlier: Vec::new() }));
-        }
+            self.graph_wait(node, Wait { pid, kind, ticket, since: 0, holders, earlier: Vec::new() })
+        };
+        waits.into_iter().filter_map(of_session).collect()
     }
+}
 
-    /// The graph, with those waits for rows that the waits for tables and advisory locks lead to.
-    async fn gather(db: &Database) -> Graph {
-        let mut graph = Graph::new(sessions::gather(db, &Request::Waits { of: None }).await.items);
-        let mut known = BTreeSet::from_iter(graph.waits.iter().map(|(_, wait)| wait.pid));
-        let mut followed = 0;
-        for _ in 0..ROW_LEVELS_MAX {
-            let blockers = graph.waits[followed..].iter().flat_map(|(_, wait)| wait.blockers());
-            let next = Vec::from_iter(blockers.filter(|pid| known.insert(*pid)));
-            if next.is_empty() {
-                break;
-            }
-            followed = graph.waits.len();
-            graph.add_row_waits(db, next).await;
-        }
-        graph
+/// The waits for tables and advisory locks, one more that no gateway reports, and those waits for rows that
+/// all these lead to.
+async fn gather(db: &Database, unreported: Option<GraphWait>) -> Graph {
+    let (members, mut graph) =
+        Members::with_graph(sessions::gather(db, &Request::Waits { of: None }).await.items);
+    if let Some(wait) = unreported {
+        graph.add(wait);
     }
+    if !bank::has("wait-graph-lacks-rows") {
+        let reach = Reach { edges: Edges::All, levels_max: ROW_LEVELS_MAX, vertices_max: usize::MAX };
+        graph.follow(reach, |pids| members.row_waits(db, pids)).await;
+    }
+    graph
+}
+
+/// Whether a session that waits for the end of these others' transactions waits for itself.
+pub(crate) async fn closes_cycle(db: &Database, pid: i32, holders: Vec<i32>) -> bool {
+    let (node, deadlock_timeout) = (db.store().node(), Duration::ZERO);
+    let ticket = Ticket { node, kind: Kind::Table, number: 0, since: 0, deadlock_timeout };
+    let wait = GraphWait { waiter: pid, ticket, holders, earlier: Vec::new() };
+    gather(db, Some(wait)).await.cycle_through(pid, Edges::All).is_some()
 }
 
 /// The sessions that keep this one from getting a lock, in order. `client` is warned of gateways that do not
@@ -192,11 +216,11 @@ pub async fn blockers(db: &Database, pid: i32, client: &Activity) -> Vec<i32> {
     }
     let reports = sessions::gather(db, &Request::Waits { of: Some(pid) }).await;
     reports.warn(client);
-    let mut graph = Graph::new(reports.items);
-    if graph.waits.is_empty() {
-        graph.add_row_waits(db, [pid]).await;
+    let (members, mut graph) = Members::with_graph(reports.items);
+    if graph.waits_of(pid).is_empty() {
+        graph = Graph::new(members.row_waits(db, vec![pid]).await);
     }
-    Vec::from_iter(BTreeSet::from_iter(graph.waits.iter().flat_map(|(_, wait)| wait.blockers())))
+    Vec::from_iter(BTreeSet::from_iter(graph.blockers(pid, Edges::All)))
 }
 
 /// Did a wait for a table or an advisory lock end in a deadlock? Unlike that of rows, its error has a detail.

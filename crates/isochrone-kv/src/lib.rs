@@ -22,6 +22,7 @@ mod status;
 mod store;
 mod temp;
 mod txn;
+pub mod wait_graph;
 
 use std::pin::Pin;
 

@@ -46,8 +46,9 @@ use std::time::Duration;
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{Key, KeyRange, NodeId, Timestamp, TxnId, memory_usage};
 use isochrone_env::Timer;
+use isochrone_kv::wait_graph::shortest_cycle;
 use metrics::Counter;
-use rustc_hash::{FxHashMap, FxHashSet};
+use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, oneshot};
 
 pub use self::moving::MovedLock;
@@ -61,7 +62,7 @@ pub const QUEUE_MAX: usize = 4_096;
 pub const OBSTACLES_MAX: usize = 1_024;
 
 /// Whose lock it is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Owner {
     /// The transaction attempt.
     pub txn: TxnId,
@@ -217,11 +218,9 @@ impl Table<'_> {
 
     /// RW2: does `txn`, which has just begun to wait, wait for itself?
     fn closes_cycle(&self, txn: TxnId) -> bool {
-        let mut seen = FxHashSet::default();
-        let mut todo = vec![txn];
         // How far a queue was looked through, and for which mode: less than that is not looked at again.
         let mut looked: FxHashMap<&[u8], (usize, LockMode)> = FxHashMap::default();
-        while let Some(t) = todo.pop() {
+        let add_blockers = |t: TxnId, blockers: &mut Vec<TxnId>| {
             for key in self.rest.waits.get(&t).into_iter().flatten() {
                 let Some(h) = self.held.get(key) else { continue };
                 let Some(at) = h.position_of(t) else { continue };
@@ -239,30 +238,27 @@ impl Table<'_> {
                     if !w.mode.blocks(strongest) {
                         continue;
                     }
-                    if w.owner.txn == txn {
-                        return true;
-                    }
                     strongest = strongest.max(w.mode);
                     others = others.max(Some(w.mode));
                     // What it waits for here is being looked at.
-                    if self.rest.waits.get(&w.owner.txn).is_some_and(|keys| keys.len() > 1)
-                        && seen.insert(w.owner.txn)
+                    if w.owner.txn == txn
+                        || self.rest.waits.get(&w.owner.txn).is_some_and(|keys| keys.len() > 1)
                     {
-                        todo.push(w.owner.txn);
+                        blockers.push(w.owner.txn);
                     }
                 }
                 for holder in h.holders() {
-                    if holder.owner.txn == txn {
-                        if others.is_some_and(|m| holder.mode.blocks(m)) {
-                            return true;
-                        }
-                    } else if holder.mode.blocks(strongest) && seen.insert(holder.owner.txn) {
-                        todo.push(holder.owner.txn);
+                    let wanted = if holder.owner.txn == txn { others } else { Some(strongest) };
+                    // A holder that does not wait is in no cycle.
+                    if wanted.is_some_and(|m| holder.mode.blocks(m))
+                        && self.rest.waits.contains_key(&holder.owner.txn)
+                    {
+                        blockers.push(holder.owner.txn);
                     }
                 }
             }
-        }
-        false
+        };
+        shortest_cycle(txn, add_blockers).is_some()
     }
 
     fn stop_waiting(&mut self, txn: TxnId, key: &[u8]) {

@@ -5,14 +5,13 @@
 //! session fails. Otherwise one is moved ahead in its queue. If cycles remain after that, the next round
 //! deals with them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use isochrone_base::NodeId;
+use isochrone_kv::wait_graph::Edges;
 
-use super::{Graph, Kind, Wait};
+use super::{Graph, GraphWait, Kind, Ticket};
 
 /// What becomes of a wait.
-#[derive(Clone)]
 pub(super) enum Remedy {
     /// It ends with 40P01. The text describes a cycle that it is in.
     Fail(String),
@@ -20,41 +19,35 @@ pub(super) enum Remedy {
     Pass,
 }
 
-/// From each waiting session to those that it waits for.
-type Edges = BTreeMap<i32, BTreeSet<i32>>;
-
-/// The remedies that are due at `now`, each with its wait and the node that keeps it. No wait for a row is
-/// among them.
-pub(super) fn remedies(graph: &Graph, now: i64) -> Vec<(NodeId, &Wait, Remedy)> {
-    let (mut to_holders, mut to_all) = (Edges::new(), Edges::new());
-    for (_, wait) in &graph.waits {
-        to_holders.entry(wait.pid).or_default().extend(&wait.holders);
-        to_all.entry(wait.pid).or_default().extend(wait.blockers());
-    }
+/// The remedies that are due at `now`, each with its session and wait. No wait for a row is among them.
+pub(super) fn remedies(graph: &Graph, now: i64) -> Vec<(i32, Ticket, Remedy)> {
     let waits_in = |group: &BTreeSet<i32>| {
-        Vec::from_iter(
-            graph.waits.iter().filter(|(_, wait)| wait.kind != Kind::Row && group.contains(&wait.pid)),
-        )
+        let all = group.iter().flat_map(|pid| graph.waits_of(*pid));
+        Vec::from_iter(all.filter(|wait| wait.ticket.kind != Kind::Row))
     };
-    let (mut out, deadlocks) = (Vec::new(), components(&to_holders));
+    let (mut out, deadlocks) = (Vec::new(), graph.components(Edges::Holders));
     for group in &deadlocks {
         let waits = waits_in(group);
-        let Some(victim) = first_to_check(graph, &waits, now) else { continue };
-        let remedy = Remedy::Fail(describe(graph, &cycle_through(&to_holders, victim)));
-        let own = waits.into_iter().filter(|(_, wait)| wait.pid == victim);
-        out.extend(own.map(|(node, wait)| (*node, wait, remedy.clone())));
+        let Some(victim) = first_to_check(&waits, now) else { continue };
+        let cycle = graph.cycle_through(victim, Edges::Holders).unwrap_or_default();
+        let own = waits.into_iter().filter(|wait| wait.waiter == victim);
+        out.extend(own.map(|wait| (victim, wait.ticket, Remedy::Fail(describe(graph, &cycle)))));
     }
-    for group in components(&to_all).iter().filter(|group| deadlocks.iter().all(|d| d.is_disjoint(group))) {
-        let waits = waits_in(group);
+    for group in graph.components(Edges::All) {
+        let waits = waits_in(&group);
+        if deadlocks.iter().any(|d| !d.is_disjoint(&group)) || first_to_check(&waits, now).is_none() {
+            continue;
+        }
         // One that waits for no holder in the group is out of all its cycles once it is at the head of the
         // queue.
-        let only_queued =
-            waits.iter().map(|(_, wait)| wait).filter(|wait| to_holders[&wait.pid].is_disjoint(group));
-        let Some(oldest) = only_queued.min_by_key(|wait| (wait.since, wait.pid)) else { continue };
-        if first_to_check(graph, &waits, now).is_some() {
-            let own = waits.iter().filter(|(_, wait)| wait.pid == oldest.pid && !wait.earlier.is_empty());
-            out.extend(own.map(|(node, wait)| (*node, wait, Remedy::Pass)));
-        }
+        let only_queued = waits
+            .iter()
+            .filter(|wait| !graph.blockers(wait.waiter, Edges::Holders).any(|pid| group.contains(&pid)));
+        let Some((_, oldest)) = only_queued.map(|wait| (wait.ticket.since, wait.waiter)).min() else {
+            continue;
+        };
+        let own = waits.iter().filter(|wait| wait.waiter == oldest && !wait.earlier.is_empty());
+        out.extend(own.map(|wait| (oldest, wait.ticket, Remedy::Pass)));
     }
     out
 }
@@ -62,75 +55,23 @@ pub(super) fn remedies(graph: &Graph, now: i64) -> Vec<(NodeId, &Wait, Remedy)> 
 /// The session that would find the cycle in PostgreSQL, if it has by `now`: the first whose
 /// `deadlock_timeout` ends after the last of these waits began. For one whose timeout ended before, it runs
 /// again from then.
-fn first_to_check(graph: &Graph, waits: &[&(NodeId, Wait)], now: i64) -> Option<i32> {
-    let closed = waits.iter().map(|(_, wait)| wait.since).max()?;
-    let check = |wait: &Wait| {
-        let timeout = i64::try_from(graph.members.get(&wait.pid)?.1.deadlock_timeout.as_micros()).ok()?;
-        let is_late = wait.since.saturating_add(timeout) < closed;
-        Some((if is_late { closed } else { wait.since }.saturating_add(timeout), is_late, wait.pid))
+fn first_to_check(waits: &[&GraphWait], now: i64) -> Option<i32> {
+    let closed = waits.iter().map(|wait| wait.ticket.since).max()?;
+    let check = |wait: &&GraphWait| {
+        let Ticket { since, deadlock_timeout, .. } = wait.ticket;
+        let timeout = i64::try_from(deadlock_timeout.as_micros()).ok()?;
+        let is_late = since.saturating_add(timeout) < closed;
+        Some((if is_late { closed } else { since }.saturating_add(timeout), is_late, wait.waiter))
     };
-    let (due, _, pid) = waits.iter().filter_map(|(_, wait)| check(wait)).min()?;
+    let (due, _, pid) = waits.iter().filter_map(check).min()?;
     (due <= now).then_some(pid)
-}
-
-/// The strongly connected components of more than one session, by Kosaraju's algorithm.
-fn components(edges: &Edges) -> Vec<BTreeSet<i32>> {
-    let (mut finished, mut seen) = (Vec::new(), BTreeSet::new());
-    for (start, next) in edges {
-        let mut path = Vec::from_iter(seen.insert(*start).then(|| (*start, next.iter())));
-        while let Some((at, next)) = path.last_mut() {
-            match next.next() {
-                Some(to) => {
-                    path.extend(edges.get(to).filter(|_| seen.insert(*to)).map(|next| (*to, next.iter())))
-                }
-                None => {
-                    finished.push(*at);
-                    path.pop();
-                }
-            }
-        }
-    }
-    let mut backwards = BTreeMap::<i32, Vec<i32>>::new();
-    for (from, next) in edges {
-        next.iter().for_each(|to| backwards.entry(*to).or_default().push(*from));
-    }
-    let mut out = Vec::new();
-    for start in finished.into_iter().rev() {
-        let (mut group, mut todo) = (BTreeSet::new(), vec![start]);
-        while let Some(at) = todo.pop() {
-            if seen.remove(&at) {
-                group.insert(at);
-                todo.extend(backwards.get(&at).into_iter().flatten());
-            }
-        }
-        out.extend((group.len() > 1).then_some(group));
-    }
-    out
-}
-
-/// A shortest cycle through a session, beginning with it.
-fn cycle_through(edges: &Edges, start: i32) -> Vec<i32> {
-    let (mut came_from, mut todo) = (BTreeMap::new(), std::collections::VecDeque::from([start]));
-    while let Some(at) = todo.pop_front() {
-        for to in edges.get(&at).into_iter().flatten() {
-            if !came_from.contains_key(to) {
-                came_from.insert(*to, at);
-                todo.push_back(*to);
-            }
-        }
-    }
-    let before = |pid: &i32| came_from.get(pid).copied().filter(|before| *before != start);
-    let mut cycle = Vec::from_iter(std::iter::successors(Some(start), before));
-    cycle[1..].reverse();
-    cycle
 }
 
 /// A line for each edge of a cycle.
 fn describe(graph: &Graph, cycle: &[i32]) -> String {
     let line = |(from, to): (&i32, &i32)| {
-        let (_, wait) =
-            graph.waits.iter().find(|(_, wait)| wait.pid == *from && wait.holders.contains(to))?;
-        let lock = match wait.kind {
+        let wait = graph.waits_of(*from).iter().find(|wait| wait.holders.contains(to))?;
+        let lock = match wait.ticket.kind {
             Kind::Table => "a table lock",
             Kind::Advisory => "an advisory lock",
             Kind::Row => "a row lock",
@@ -141,36 +82,30 @@ fn describe(graph: &Graph, cycle: &[i32]) -> String {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use std::time::Duration;
 
-    use isochrone_sched::State;
-    use proptest::prelude::*;
+    use isochrone_base::NodeId;
 
-    use super::super::Member;
     use super::Kind::{Advisory, Row, Table};
     use super::*;
 
     /// A pid, what it waits for, since which millisecond, the holders, and the earlier waiters.
     type Line<'a> = (i32, Kind, i64, &'a [i32], &'a [i32]);
 
-    pub fn graph(waits: &[Line]) -> Graph {
-        let mut graph = Graph::default();
-        for &(pid, kind, since_ms, holders, earlier) in waits {
-            let deadlock_timeout = Duration::from_secs(1);
-            let member = Member { pid, txn: None, state: State::Active, is_active: true, deadlock_timeout };
-            let (since, holders, earlier) = (since_ms * 1_000, holders.to_vec(), earlier.to_vec());
-            graph.members.insert(pid, (NodeId(1), member));
-            graph.waits.push((NodeId(1), Wait { pid, kind, ticket: 1, since, holders, earlier }));
-        }
-        graph
+    fn graph(waits: &[Line]) -> Graph {
+        Graph::new(waits.iter().map(|&(waiter, kind, since_ms, holders, earlier)| {
+            let (since, deadlock_timeout) = (since_ms * 1_000, Duration::from_secs(1));
+            let ticket = Ticket { node: NodeId(1), kind, number: 1, since, deadlock_timeout };
+            GraphWait { waiter, ticket, holders: holders.to_vec(), earlier: earlier.to_vec() }
+        }))
     }
 
-    pub fn outcome(graph: &Graph, now_ms: i64) -> Vec<String> {
+    fn outcome(graph: &Graph, now_ms: i64) -> Vec<String> {
         let word = |remedy| if matches!(remedy, Remedy::Pass) { "passes" } else { "fails" };
         remedies(graph, now_ms * 1_000)
             .into_iter()
-            .map(|(_, w, remedy)| format!("{} {}", w.pid, word(remedy)))
+            .map(|(pid, _, remedy)| format!("{pid} {}", word(remedy)))
             .collect()
     }
 
@@ -182,7 +117,9 @@ pub(super) mod tests {
         assert!(outcome(&two(5_000), 5_999).is_empty());
         assert_eq!(outcome(&two(5_000), 6_000), ["2 fails"]);
         let mut impatient = two(300);
-        impatient.members.get_mut(&2).unwrap().1.deadlock_timeout = Duration::from_millis(10);
+        let mut second = impatient.remove(2).remove(0);
+        second.ticket.deadlock_timeout = Duration::from_millis(10);
+        impatient.add(second);
         assert_eq!(outcome(&impatient, 310), ["2 fails"]);
     }
 
@@ -215,22 +152,5 @@ pub(super) mod tests {
         ]);
         assert!(outcome(&soft, 999).is_empty());
         assert_eq!(outcome(&soft, 1_000), ["1 passes"]);
-    }
-
-    proptest! {
-        #[test]
-        fn components_are_those_who_reach_each_other(pairs in prop::collection::vec((0..8, 0..8), 0..20)) {
-            let mut edges = Edges::new();
-            pairs.iter().for_each(|(from, to)| _ = edges.entry(*from).or_default().insert(*to));
-            let reaches = |from: i32, to: i32| {
-                let step = |at: BTreeSet<i32>, _| {
-                    &at | &pairs.iter().filter(|p| at.contains(&p.0)).map(|p| p.1).collect()
-                };
-                (0..8).fold(BTreeSet::from([from]), step).contains(&to)
-            };
-            let group = |a| BTreeSet::from_iter((0..8).filter(|b| reaches(a, *b) && reaches(*b, a)));
-            let groups = BTreeSet::from_iter((0..8).map(group).filter(|group| group.len() > 1));
-            prop_assert_eq!(BTreeSet::from_iter(components(&edges)), groups);
-        }
     }
 }
