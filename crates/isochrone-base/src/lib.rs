@@ -19,6 +19,7 @@ pub mod backpressure;
 pub mod bank;
 pub mod changes;
 pub mod codec;
+mod event;
 pub mod hash;
 pub mod ids;
 pub mod keyspace;
@@ -35,6 +36,7 @@ pub mod version;
 
 pub use backpressure::Backpressure;
 pub use bytes::Bytes;
+pub use event::Event;
 pub use ids::{INIT_INDEX, INIT_TERM, LogIndex, NodeId, PieceNo, ShardId, Term, TxnId};
 pub use members::Members;
 pub use range::KeyRange;

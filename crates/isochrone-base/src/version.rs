@@ -15,6 +15,8 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use crate::Event;
+
 /// The oldest version that this release speaks. Nodes that say nothing about versions speak this one only.
 pub const OLDEST: u32 = 1;
 /// The newest one.
@@ -140,6 +142,7 @@ impl Speaks {
 pub struct ClusterVersion {
     now: AtomicU32,
     newest: AtomicU32,
+    changed: Event,
 }
 
 impl Default for ClusterVersion {
@@ -152,7 +155,7 @@ impl Default for ClusterVersion {
 impl ClusterVersion {
     /// `now` is the present version, `newest` the newest that this node speaks: [`NEWEST`], but for a simulated older release.
     pub fn new(now: u32, newest: u32) -> ClusterVersion {
-        ClusterVersion { now: AtomicU32::new(now), newest: AtomicU32::new(newest) }
+        ClusterVersion { now: AtomicU32::new(now), newest: AtomicU32::new(newest), changed: Event::new() }
     }
 
     /// The present version.
@@ -178,6 +181,12 @@ impl ClusterVersion {
     /// It is stored that the version is `to` (V3). A lower one changes nothing.
     pub fn raised(&self, to: u32) {
         self.now.fetch_max(to, Ordering::AcqRel);
+        self.changed.notify();
+    }
+
+    /// Resolves when [`ClusterVersion::has`] holds.
+    pub async fn reached(&self, version: u32) {
+        self.changed.until(|| self.has(version)).await;
     }
 }
 

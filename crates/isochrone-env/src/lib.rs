@@ -179,6 +179,24 @@ pub trait Timer: Send + Sync {
     }
 }
 
+impl dyn Timer + '_ {
+    /// The result of `work`, or `None` if it takes longer than `wait_max`.
+    pub fn timeout<F: Future>(
+        &self,
+        wait_max: Duration,
+        work: F,
+    ) -> impl Future<Output = Option<F::Output>> + use<F> {
+        let elapsed = self.sleep(wait_max);
+        async move {
+            tokio::select! {
+                biased;
+                done = work => Some(done),
+                () = elapsed => None,
+            }
+        }
+    }
+}
+
 /// Runs something that blocks (files, the engine) where it does not hold up sockets. On a runtime of one thread, which is a
 /// simulation's, it runs at once: order stays a function of the seed.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {

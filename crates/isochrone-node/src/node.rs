@@ -47,8 +47,6 @@ use crate::services::Services;
 
 /// Longest wait for all shards of a node that is alone to serve at start. Replay is part of it.
 const SERVE_WAIT_MAX: Duration = Duration::from_secs(600);
-/// The pause between two looks while waiting for it.
-const SERVE_POLL: Duration = Duration::from_millis(2);
 /// The pause between two tries to reach the system keys at start, which need a quorum of nodes.
 const QUORUM_POLL: Duration = Duration::from_millis(100);
 /// How often a start without a quorum says that it waits.
@@ -422,19 +420,15 @@ impl Node {
     }
 
     async fn serve_alone(&self) -> anyhow::Result<()> {
-        let mut waited = Duration::ZERO;
-        loop {
-            self.stopped()?;
+        let settled = self.local.shards().changed().until(|| {
             let states = self.local.shards().states_light();
-            if states.iter().all(|s| s.serving) && leave_no_gap(states.iter().map(|s| &s.range)) {
-                return Ok(());
-            }
-            if waited >= SERVE_WAIT_MAX {
-                anyhow::bail!("some shards did not begin to serve within {SERVE_WAIT_MAX:?}");
-            }
-            self.env.timer.sleep(SERVE_POLL).await;
-            waited += SERVE_POLL;
+            states.iter().any(|s| s.stopped.is_some())
+                || states.iter().all(|s| s.serving) && leave_no_gap(states.iter().map(|s| &s.range))
+        });
+        if self.env.timer.timeout(SERVE_WAIT_MAX, settled).await.is_none() {
+            anyhow::bail!("some shards did not begin to serve within {SERVE_WAIT_MAX:?}");
         }
+        self.stopped()
     }
 
     /// Has this node, which holds all shards, given out ids to others?

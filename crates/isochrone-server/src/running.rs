@@ -92,8 +92,6 @@ const GC_EVERY: Duration = Duration::from_secs(10);
 const VOTE_RECOVERY_POLL: Duration = Duration::from_secs(2);
 /// Longest wait for the engine of a node that was dropped in this process.
 const ENGINE_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The pause between two tries.
-const ENGINE_POLL: Duration = Duration::from_millis(5);
 
 /// See the module.
 pub struct Running {
@@ -486,8 +484,9 @@ async fn open_engine(
     path: &Path,
     open_files_max: usize,
 ) -> isochrone_storage::Result<LsmEngine> {
-    let mut waited = Duration::ZERO;
+    let (mut timeout, mut may_wait) = (env.timer.sleep(ENGINE_WAIT_MAX), true);
     loop {
+        let unlocked = isochrone_storage::DIRECTORY_UNLOCKED.listen();
         let parts = Parts::of(config);
         let lsm = LsmConfig {
             cache_bytes: parts.cache,
@@ -498,10 +497,11 @@ async fn open_engine(
             ..LsmConfig::default()
         };
         match LsmEngine::open(path, lsm) {
-            Err(isochrone_storage::Error::Locked(..)) if waited < ENGINE_WAIT_MAX => {
-                env.timer.sleep(ENGINE_POLL).await;
-                waited += ENGINE_POLL;
-            }
+            Err(isochrone_storage::Error::Locked(..)) if may_wait => tokio::select! {
+                biased;
+                () = &mut timeout => may_wait = false,
+                () = unlocked => {}
+            },
             other => return other,
         }
     }

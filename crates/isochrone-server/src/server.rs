@@ -46,9 +46,6 @@ const LEADERS_DRAIN: std::time::Duration = std::time::Duration::from_secs(5);
 /// How often samples of histograms are folded into their summaries.
 const METRICS_FOLD_EVERY: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// How often a node looks whether the upgrade of its cluster is finished.
-const VERSION_POLL: std::time::Duration = std::time::Duration::from_secs(1);
-
 /// The one database of a cluster.
 pub const DATABASE: &str = "isochrone";
 
@@ -96,9 +93,7 @@ fn clock(config: &ServerConfig) -> Result<Arc<dyn Clock>, String> {
 
 /// Lets sessions use streams of their own, as soon as the cluster's version has them.
 async fn open_session_lane(node: Arc<isochrone_node::Node>, transport: Arc<Transport>) {
-    while !node.engine.version().has(isochrone_base::version::SESSION_LANE) {
-        tokio::time::sleep(VERSION_POLL).await;
-    }
+    node.engine.version().reached(isochrone_base::version::SESSION_LANE).await;
     transport.open_session_lane();
 }
 

@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-use isochrone_base::{ShardId, Timestamp};
+use isochrone_base::{Event, ShardId, Timestamp};
 
 use crate::quiet::Quiet;
 use crate::record::Replicated;
@@ -25,6 +25,8 @@ pub struct Activity {
     pub(crate) stopped: AtomicBool,
     pub(crate) quiet: Arc<Quiet>,
     pub(crate) signals: Signals,
+    /// See [`Shards::changed`].
+    pub(crate) changed: Event,
     wake: OnceLock<Box<dyn Fn(ShardId) + Send + Sync>>,
 }
 

@@ -229,6 +229,11 @@ impl Shards {
 }
 
 impl Shard {
+    /// Whether [`Shard::checksum`] would find this checkpoint.
+    pub fn has_checkpoint(&self, number: u64) -> bool {
+        self.lock().checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.number == number)
+    }
+
     /// A hash of the newest versions and the unversioned rows at a checkpoint, once.
     /// `None`: this replica has not reached it, or has dropped it. Blocks.
     ///

@@ -550,6 +550,7 @@ impl Shard {
         self.serving_term.store(g.term, Ordering::Release);
         g.wake(SERVE);
         self.config.activity.signals.served(&g.repl.range);
+        self.config.activity.changed.notify();
     }
 
     /// A snapshot takes this replica's place: nothing is answered or written for it any more.
@@ -569,6 +570,7 @@ impl Shard {
             g.stopped = Some(reason.to_string());
         }
         g.waiters.clear();
+        self.config.activity.changed.notify();
     }
 
     /// Is it served here, in which term? `Ok(None)`: soon.

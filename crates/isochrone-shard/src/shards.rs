@@ -16,8 +16,8 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 use isochrone_base::codec::DecodeError;
 use isochrone_base::ids::{INIT_INDEX, INIT_TERM};
 use isochrone_base::{
-    Bytes, ClusterVersion, Key, KeyRange, LogIndex, Members, NodeId, PieceNo, ShardId, Term, Timestamp,
-    TxnId, keyspace, version,
+    Bytes, ClusterVersion, Event, Key, KeyRange, LogIndex, Members, NodeId, PieceNo, ShardId, Term,
+    Timestamp, TxnId, keyspace, version,
 };
 use isochrone_clock::Hlc;
 use isochrone_storage::mvcc::{self, Space};
@@ -139,7 +139,14 @@ impl Map {
 /// The right to change the map, while others may still read it (TH7).
 pub(crate) struct MapTurn<'a> {
     map: &'a RwLock<Map>,
+    changed: &'a Event,
     _turn: MutexGuard<'a, ()>,
+}
+
+impl Drop for MapTurn<'_> {
+    fn drop(&mut self) {
+        self.changed.notify();
+    }
 }
 
 impl<'a> MapTurn<'a> {
@@ -315,11 +322,18 @@ impl Shards {
     }
 
     pub(crate) fn map_turn(&self) -> MapTurn<'_> {
-        MapTurn { map: &self.map, _turn: self.map_turn.lock().expect("nothing panics while the map changes") }
+        let _turn = self.map_turn.lock().expect("nothing panics while the map changes");
+        MapTurn { map: &self.map, changed: self.changed(), _turn }
     }
 
     pub(crate) fn write_map(&self) -> MapGuard<'_> {
         self.map_turn().write()
+    }
+
+    /// A replica has come or gone, begun to serve or failed, or has applied a split, a step of a merge or a
+    /// checkpoint.
+    pub fn changed(&self) -> &Event {
+        &self.config.activity.changed
     }
 
     /// This node.

@@ -26,5 +26,7 @@ pub use engine::{
     Counted, ENGINE_KEY_BYTES_MAX, Engine, EngineStats, FlushCallback, Reader, ScanIter, Snapshot,
 };
 pub use error::{Error, Result};
-pub use lsm::{DiskWait, L0_RUNS_MAX, LsmConfig, LsmEngine, MEMTABLE_BYTES_MIN, set_disk_wait};
+pub use lsm::{
+    DIRECTORY_UNLOCKED, DiskWait, L0_RUNS_MAX, LsmConfig, LsmEngine, MEMTABLE_BYTES_MIN, set_disk_wait,
+};
 pub use mem::MemEngine;

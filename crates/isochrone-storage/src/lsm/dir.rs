@@ -13,6 +13,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use isochrone_base::Event;
 use isochrone_base::version::{NEWEST, OLDEST};
 
 use crate::{Error, Result};
@@ -26,7 +27,17 @@ const TREE: &str = "tree";
 const TREE_CURRENT: &str = "current";
 
 /// Held while the directory is open; the operating system gives it back when the process ends.
-pub(super) struct DirLock(#[expect(dead_code, reason = "held, not used")] File);
+pub(super) struct DirLock(File);
+
+/// An engine of this process has unlocked its directory.
+pub static DIRECTORY_UNLOCKED: Event = Event::new();
+
+impl Drop for DirLock {
+    fn drop(&mut self) {
+        let _closing_unlocks_it_too = self.0.unlock();
+        DIRECTORY_UNLOCKED.notify();
+    }
+}
 
 pub(super) fn tree_path(path: &Path) -> PathBuf {
     path.join(TREE)

@@ -52,6 +52,7 @@ use lsm_tree::config::{
 use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, SequenceNumberCounter, Tree};
 
 pub use self::blocks::{DiskWait, set_disk_wait};
+pub use self::dir::DIRECTORY_UNLOCKED;
 use self::value_files::{ValueFiles, referenced_file};
 use self::view::View;
 use crate::engine::{Rows, Visitor};

@@ -21,8 +21,8 @@ use crate::services::error;
 const CHECKPOINT_WAIT_MAX: Duration = Duration::from_millis(1_500);
 /// Longest wait for a replica's hash.
 const HASH_WAIT_MAX: Duration = Duration::from_secs(60);
-/// A replica looks for the checkpoint so often, with this pause.
-const LOOKS: (u32, Duration) = (100, Duration::from_millis(20));
+/// Longest wait for a replica to apply the checkpoint.
+const APPLY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl Cluster {
     pub(in crate::cluster) async fn scrub(&self) {
@@ -95,13 +95,14 @@ impl Cluster {
     }
 
     pub(in crate::cluster) async fn checksum(&self, shard: ShardId, number: u64) -> Result<u64, Error> {
-        for _ in 0..LOOKS.0 {
-            let Some(shard) = self.local.shards().get(shard) else { break };
+        let shards = self.local.shards();
+        let applied = shards.changed().until(|| shards.get(shard).is_none_or(|s| s.has_checkpoint(number)));
+        self.env.timer.timeout(APPLY_WAIT_MAX, applied).await;
+        if let Some(shard) = shards.get(shard) {
             let hash = move || shard.checksum(number)?.map(|sum| shard.measure().map(|_| sum)).transpose();
             if let Some(sum) = on_disk(hash).await? {
                 return Ok(sum);
             }
-            self.env.timer.sleep(LOOKS.1).await;
         }
         Err(Error::Unavailable(format!("the replica of shard {shard} has not reached the checkpoint")))
     }

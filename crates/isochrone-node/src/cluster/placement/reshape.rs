@@ -30,8 +30,6 @@ const SWEEP_ROUNDS: u64 = 60;
 const STAGED_MAX: usize = 256;
 /// Longest wait for a step of a merge. Well below what a request for the frozen shard is repeated for.
 const STEP_WAIT_MAX: Duration = Duration::from_millis(1_500);
-/// The pause between two looks at whether an entry is applied here.
-const APPLIED_POLL: Duration = Duration::from_millis(5);
 
 /// What is kept between rounds.
 #[derive(Default)]
@@ -240,9 +238,7 @@ impl Cluster {
         }
         let shards = self.local.shards().clone();
         self.within(STEP_WAIT_MAX, async {
-            while shards.pinned_by(right.0).is_none_or(|id| id.right != right) {
-                self.env.timer.sleep(APPLIED_POLL).await;
-            }
+            shards.changed().until(|| shards.pinned_by(right.0).is_some_and(|id| id.right == right)).await;
             on_disk(move || shards.flush()).await
         })
         .await
