@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use isochrone_base::{Timestamp, bank};
+use isochrone_base::{Event, Timestamp, bank};
 use isochrone_env::{Env, Timer};
 use isochrone_jobs::Jobs;
 use isochrone_kv::{BoxFuture, KvStore, TxnOptions};
@@ -33,8 +33,8 @@ use crate::waits::Detector;
 
 /// How long a statement waits for a schema lease before it fails with 57P03.
 pub const LEASE_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Between two looks at the lease meanwhile: the store can only be asked.
-const LEASE_POLL: Duration = Duration::from_millis(20);
+/// The pause between attempts while the clock is behind, or DDL overtakes the read of the catalog.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Longest wait of a login for what it needs of other nodes.
 pub(crate) const CONNECT_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Sessions of one node; one more is refused with 53300.
@@ -49,6 +49,7 @@ pub struct Database {
     registry: fn() -> &'static Registry,
     interpreter: &'static dyn Interpreter,
     catalog: CatalogCache,
+    pub(crate) lease_changed: Event,
     pub(crate) defaults: Defaults,
     locks: TableLocks,
     freezes: Freezes,
@@ -89,6 +90,8 @@ pub struct Database {
     past_latencies: Mutex<Latencies>,
     next_owner: AtomicU64,
     pids: Pids,
+    /// A session of this gateway has ended.
+    pub session_ended: Event,
     deadlocks: Detector,
     hash_secret: OnceLock<u128>,
     started: i64,
@@ -119,6 +122,7 @@ impl Database {
             registry,
             interpreter,
             catalog: CatalogCache::default(),
+            lease_changed: Event::new(),
             defaults: Defaults::default(),
             locks,
             freezes: Freezes::default(),
@@ -142,6 +146,7 @@ impl Database {
             past_latencies: Mutex::default(),
             next_owner: AtomicU64::new(1),
             pids: Pids::default(),
+            session_ended: Event::new(),
             deadlocks: Detector::default(),
             hash_secret: OnceLock::new(),
             started,
@@ -149,6 +154,15 @@ impl Database {
         db.store.set_gateway(Arc::new(DatabaseGateway(Arc::downgrade(&db))));
         db.deadlocks.start(&db);
         db
+    }
+
+    fn has_lease(&self) -> bool {
+        self.store.schema_lease() > self.store.now()
+    }
+
+    /// Resolves when there is a lease, or waiting for one is of no use.
+    fn lease_or<'a>(&'a self, gives_up: impl Fn() -> bool + Send + 'a) -> BoxFuture<'a, ()> {
+        Box::pin(self.lease_changed.until(move || self.has_lease() || gives_up()))
     }
 
     fn lease_holds(&self) -> bool {
@@ -177,9 +191,13 @@ impl Database {
             if self.lease_holds() && self.refresh().await? {
                 return Ok(());
             }
+            let pause = match self.has_lease() {
+                true => self.env.timer.sleep(RETRY_PAUSE),
+                false => self.lease_or(|| self.in_service().is_err()),
+            };
             tokio::select! {
                 biased;
-                () = self.env.timer.sleep(LEASE_POLL) => {}
+                () = pause => {}
                 () = &mut timeout => return Err(lost_contact(self)),
             }
         }
@@ -216,7 +234,7 @@ impl Database {
             let timeout = timeout.get_or_insert_with(|| self.env.timer.sleep(LEASE_WAIT_MAX));
             tokio::select! {
                 biased;
-                () = self.env.timer.sleep(LEASE_POLL) => {}
+                () = self.lease_or(|| self.catalog.losses() != losses) => {}
                 () = timeout => return Err(lost_contact(self)),
             }
         }
@@ -408,6 +426,7 @@ impl Database {
             activity.add_times(&mut self.past_times.lock().expect("no panic while the lock is held"));
             self.past_latencies.lock().expect("no panic while the lock is held").add(&activity.latencies());
         }
+        self.session_ended.notify();
     }
 
     /// The durations of the statements of all sessions since the start.

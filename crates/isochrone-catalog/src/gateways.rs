@@ -203,6 +203,12 @@ impl Gateway for DatabaseGateway {
             db.lease_lost();
         }
     }
+
+    fn lease_changed(&self) {
+        if let Some(db) = self.0.upgrade() {
+            db.lease_changed.notify();
+        }
+    }
 }
 
 /// Tells every gateway of the enum labels that a version of the catalog is about to add (NL1).

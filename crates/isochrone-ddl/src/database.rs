@@ -31,7 +31,7 @@ use crate::schema::check_version;
 use crate::{Action, DdlContext};
 
 /// A client that has just left may still have its session: so often, and so far apart, sessions are looked for.
-const LEAVING: (usize, Duration) = (50, Duration::from_millis(20));
+const LEAVING: (u32, Duration) = (50, Duration::from_millis(20));
 const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: BATCH_ROWS };
 
 pub(crate) fn missing(name: &str) -> Error {
@@ -156,6 +156,10 @@ async fn vacate(ctx: &mut DdlContext<'_>, database: u32, name: &str, force: bool
     // Before version 3 the roles of the sessions at other gateways are not known, so they were not checked.
     let may_force = ctx.store().has_version(version::CONCURRENCY) || ctx.names().is_superuser();
     let message = Message::Vacate { database, force: force && may_force };
+    let (db, accessed) = (ctx.db, || in_use(format!("database \"{name}\" is being accessed by other users")));
+    let left_here = db.session_ended.until(|| force || db.vacate(database, false));
+    db.timer().timeout(LEAVING.1 * LEAVING.0, left_here).await.ok_or_else(accessed)?;
+    // Other gateways do not announce the end of a session.
     for _ in 0..LEAVING.0 {
         let answers = tell(ctx.store(), &message).await.map_err(kv_error)?;
         if ctx.db.vacate(database, force) && answers.iter().all(|(_, answer)| *answer == Ok(Answer::Done)) {
@@ -163,7 +167,7 @@ async fn vacate(ctx: &mut DdlContext<'_>, database: u32, name: &str, force: bool
         }
         ctx.db.timer().sleep(LEAVING.1).await;
     }
-    Err(in_use(format!("database \"{name}\" is being accessed by other users")))
+    Err(accessed())
 }
 
 /// The current role may end all sessions of a database, at whichever node they are.

@@ -35,6 +35,8 @@ pub trait Gateway: Send + Sync {
     /// since. Called before [`KvStore::schema_lease`] answers with a new one. Quick: the catalog is read
     /// again later.
     fn lease_lost(&self);
+    /// [`KvStore::schema_lease`] has a later end now, or the node is out of service.
+    fn lease_changed(&self);
     /// The keys that each of these has now; none for what does not exist.
     fn spans(&self, _of: Vec<Target>) -> BoxFuture<'static, Result<Spans, String>> {
         Box::pin(std::future::ready(Ok(Spans::new())))

@@ -97,6 +97,9 @@ impl Services {
             gateway.lease_lost();
         }
         self.own(|me| (me.is_cut_off, me.is_revoked) = (!reachable, me.is_revoked && !reachable));
+        if let Some(gateway) = self.own(|me| me.gateway.clone().filter(|_| reachable)) {
+            gateway.lease_changed();
+        }
     }
 
     /// `None`: the node has no lease, or it was waited out.

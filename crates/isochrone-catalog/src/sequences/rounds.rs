@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use isochrone_base::sync::Striped;
-use isochrone_base::{Bytes, NodeId};
+use isochrone_base::{Bytes, Event, NodeId};
 use isochrone_jobs::state::is_transient;
 use isochrone_types::{Error, SqlState};
 use tokio::sync::oneshot;
@@ -74,6 +74,8 @@ pub(super) struct Queues {
     by_counter: Striped<BTreeMap<u32, Queue>>,
     /// The node is stopping, and draws for no other gateway.
     resigned: AtomicBool,
+    /// A task has ended since then.
+    task_ended: Event,
 }
 
 impl Queues {
@@ -96,6 +98,9 @@ impl Queues {
             None => Some(Work::Round(std::mem::take(&mut queue.waiters), queue.owner)),
         };
         queue.running = work.is_some();
+        if !queue.running && self.resigned.load(Ordering::Relaxed) {
+            self.task_ended.notify();
+        }
         work
     }
 
@@ -325,15 +330,7 @@ impl NodeSequences {
         for (counter, base) in owned {
             self.enqueue(counter, base, |queue| queue.successor = Some(None));
         }
-        let idle = async {
-            while self.queues.by_counter.each().any(|some| some.values().any(|queue| queue.running)) {
-                self.timer.sleep(PAUSE_MIN).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = idle => {}
-            () = self.timer.sleep(RESIGN_WAIT_MAX) => {}
-        }
+        let is_idle = || self.queues.by_counter.each().all(|some| some.values().all(|queue| !queue.running));
+        self.timer.timeout(RESIGN_WAIT_MAX, self.queues.task_ended.until(is_idle)).await;
     }
 }

@@ -167,6 +167,13 @@ impl Liveness {
         Timestamp(self.expires.load(Ordering::Acquire))
     }
 
+    fn set_lease(&self, expires: Timestamp) {
+        self.expires.store(expires.0, Ordering::Release);
+        if let Some(gateway) = self.gateway() {
+            gateway.lease_changed();
+        }
+    }
+
     /// The epoch of the lease; 0 without one.
     pub fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Acquire)
@@ -241,7 +248,7 @@ impl Liveness {
         .await;
         match renewed {
             Ok(Some(expires)) => {
-                self.expires.store(expires.0, Ordering::Release);
+                self.set_lease(expires);
                 Ok(true)
             }
             Ok(None) => Ok(false),
@@ -273,7 +280,7 @@ impl Liveness {
         }
         // In this order: who sees the new lease sees its epoch.
         self.epoch.store(epoch, Ordering::Release);
-        self.expires.store(expires.0, Ordering::Release);
+        self.set_lease(expires);
         tracing::info!(node = %self.node, "this node's lease has begun");
         Ok(())
     }

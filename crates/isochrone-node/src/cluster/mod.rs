@@ -366,6 +366,9 @@ impl Cluster {
         if self.clocks.judge() {
             self.local.shards().clock_is_set();
         }
+        if let Some(gateway) = self.liveness.gateway().filter(|_| self.clocks.is_out()) {
+            gateway.lease_changed();
+        }
     }
 
     async fn exchange_once(&self) {
