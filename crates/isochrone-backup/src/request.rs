@@ -21,7 +21,7 @@ use crate::job::{Job, Kind, Options, SUCCEEDED, key};
 use crate::near_commits::NEAR;
 use crate::schedule::{Schedule, interval_us};
 
-/// Between two looks at the job.
+/// Between two looks at a job that its first attempt has not finished. Any node may take it over.
 const POLL: Duration = Duration::from_millis(50);
 /// `max_rate` if none is given, in MiB a second.
 const RATE_DEFAULT: u64 = 64;
@@ -237,9 +237,15 @@ impl Request<'_> {
             Err(error) => return self.record_failure(&error).await.and(Err(error)),
         };
         state::update(store, &key(job.id), |_| Ok(Some(job.encode()))).await?;
-        db.jobs().start(Box::pin(take_up(self.backups.clone(), job.id)));
+        let mut attempt = db.jobs().start(Box::pin(take_up(self.backups.clone(), job.id)));
+        let mut is_attempt_over = false;
         while job.runs() {
-            db.timer().sleep(POLL).await;
+            // Another node may cancel or take over the job, which only its record shows.
+            tokio::select! {
+                biased;
+                _ = &mut attempt, if !is_attempt_over => is_attempt_over = true,
+                () = db.timer().sleep(POLL) => {}
+            }
             match Job::get(store, job.id).await {
                 Err(e) if state::is_transient(&e) => {}
                 stored => job = stored?,
@@ -250,7 +256,7 @@ impl Request<'_> {
             match claims::holder(db.jobs(), &key(job.id)).await {
                 Ok(None) => break,
                 Err(e) if !state::is_transient(&e) => return Err(e),
-                _ => db.timer().sleep(POLL).await,
+                _ => claims::released(db.jobs(), &key(job.id)).await,
             }
         }
         if let Some(warnings) = &mut job.warnings {

@@ -4,6 +4,7 @@
 //! believe in a claim that another has taken: what must not be done twice is checked in the transaction that does it.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use isochrone_base::codec::{Reader, put_u64};
 use isochrone_base::sync::lock;
@@ -13,6 +14,9 @@ use isochrone_types::{Error, SqlState};
 
 use crate::Jobs;
 use crate::state::{self, Space};
+
+/// Between two looks at a claim of another node, which does not announce its release.
+const REMOTE_POLL: Duration = Duration::from_millis(50);
 
 /// Given back when it is dropped.
 pub struct Claim {
@@ -28,7 +32,7 @@ async fn holder_in(jobs: &Jobs, row: Option<Bytes>) -> Result<Option<(u32, i32)>
     let Some(mut r) = row.map(Reader::new) else { return Ok(None) };
     let (node, epoch, pid, token) = (r.u32()?, r.u64()?, r.u32()?, r.u64()?);
     let counts = if node == jobs.store().node().0 {
-        lock(&jobs.claims).contains(&token)
+        lock(&jobs.claims).contains_key(&token)
     } else {
         jobs.store()
             .nodes()
@@ -44,6 +48,17 @@ async fn holder_in(jobs: &Jobs, row: Option<Bytes>) -> Result<Option<(u32, i32)>
 /// Node and session of who uses the row with this key.
 pub async fn holder(jobs: &Jobs, of: &[u8]) -> Result<Option<(u32, i32)>, Error> {
     holder_in(jobs, state::get(jobs.store(), &Space::Claim.key(of)).await?).await
+}
+
+/// Resolves when the claim on the row with this key may have been released.
+pub async fn released(jobs: &Jobs, of: &[u8]) {
+    let key = Space::Claim.key(of);
+    let is_held_here = || lock(&jobs.claims).values().any(|held| *held == key);
+    if is_held_here() {
+        jobs.claim_released.until(|| !is_held_here()).await;
+    } else {
+        jobs.timer().sleep(REMOTE_POLL).await;
+    }
 }
 
 async fn remove(jobs: &Jobs, key: &[u8], row: &Bytes) -> Result<(), Error> {
@@ -69,7 +84,7 @@ impl Claim {
         if let Some((node, pid)) = holder_in(jobs, seen.clone()).await? {
             return Err(in_use(&format!(" for PID {pid} on node {node}")));
         }
-        lock(&jobs.claims).insert(token);
+        lock(&jobs.claims).insert(token, key.clone());
         let claim = Claim { jobs: jobs.clone(), key, token, pid, row: Mutex::default() };
         let row = claim.present_row();
         *lock(&claim.row) = row.clone();
@@ -109,6 +124,7 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         lock(&self.jobs.claims).remove(&self.token);
+        self.jobs.claim_released.notify();
         let (jobs, key, row) = (self.jobs.clone(), self.key.clone(), lock(&self.row).clone());
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {

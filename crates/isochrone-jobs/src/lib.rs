@@ -18,12 +18,12 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, Weak};
 
 use isochrone_base::sync::lock;
-use isochrone_base::{Key, Timestamp};
+use isochrone_base::{Event, Key, Timestamp};
 use isochrone_env::{Env, Timer};
 use isochrone_kv::{BoxFuture, KvStore};
 use isochrone_types::Error;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 
 pub use assignment::Assignment;
 pub use schedule::Schedule;
@@ -93,20 +93,21 @@ pub struct Jobs {
     store: Arc<dyn KvStore>,
     env: Env,
     kinds: Mutex<Vec<Weak<dyn JobKind>>>,
-    /// The tokens of the claims that are held here.
-    claims: Mutex<BTreeSet<u64>>,
+    /// The keys of the claims that are held here, by their tokens.
+    claims: Mutex<BTreeMap<u64, Key>>,
+    claim_released: Event,
     /// The keys of the assignments that are held here.
     assignments: Mutex<BTreeSet<Key>>,
     /// The attempts that polls have started, so that a slow one is not started again.
-    resumed: Mutex<BTreeMap<Ownership, tokio::task::JoinHandle<()>>>,
+    resumed: Mutex<BTreeMap<Ownership, JoinHandle<()>>>,
     changed: watch::Sender<()>,
 }
 
 impl Jobs {
     /// Starts no task; see [`Jobs::supervise`].
     pub fn new(store: Arc<dyn KvStore>, env: Env) -> Arc<Jobs> {
-        let (kinds, claims, assignments, resumed, changed) = Default::default();
-        Arc::new(Jobs { store, env, kinds, claims, assignments, resumed, changed })
+        let (kinds, claims, claim_released, assignments, resumed, changed) = Default::default();
+        Arc::new(Jobs { store, env, kinds, claims, claim_released, assignments, resumed, changed })
     }
 
     /// The store that holds the records.
@@ -144,10 +145,11 @@ impl Jobs {
         Ok(all)
     }
 
-    /// Begins the first attempt at a job whose record was just stored.
-    pub fn start(&self, work: BoxFuture<'static, Result<(), Error>>) {
-        tokio::spawn(attempt(work));
+    /// Begins the first attempt at a job whose record was just stored. It goes on if the handle is dropped.
+    pub fn start(&self, work: BoxFuture<'static, Result<(), Error>>) -> JoinHandle<()> {
+        let task = tokio::spawn(attempt(work));
         self.wake();
+        task
     }
 
     /// Adds a task for each kind, which resumes its orphaned jobs.

@@ -148,3 +148,13 @@ async fn a_damaged_claim_holds_up_no_other_job() {
     assert!(claims::holder(&jobs, OTHER).await.is_err());
     assert!(Supervisor::start(&jobs, Ownership::Claim(KEY.into())).next().await.is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_release_of_a_claim_wakes_its_local_waiter_at_once() {
+    let (_stores, [jobs, _]) = gateways();
+    let claim = Claim::take(&jobs, KEY, 1, "the job").await.unwrap();
+    let mut released = std::pin::pin!(claims::released(&jobs, KEY));
+    assert!(jobs.timer().timeout(Duration::from_secs(60), &mut released).await.is_none());
+    drop(claim);
+    assert!(jobs.timer().timeout(Duration::ZERO, released).await.is_some());
+}

@@ -111,14 +111,20 @@ impl Slot {
     /// Claims a slot's name for a session. If another has it, this waits or fails with 55006.
     pub async fn claim(jobs: &Arc<Jobs>, name: &str, pid: i32, wait: bool) -> Result<Arc<Claim>, Error> {
         let (what, mut attempt) = (format!("replication slot \"{name}\""), 0);
+        let key = Space::Slot.key(name);
         loop {
-            match Claim::take(jobs, &Space::Slot.key(name), pid, &what).await {
+            match Claim::take(jobs, &key, pid, &what).await {
                 Err(e) if e.sqlstate == SqlState::OBJECT_IN_USE && (wait || attempt < LEAVING.0) => {
                     attempt += 1
                 }
                 claim => return claim.map(Arc::new),
             }
-            jobs.timer().sleep(LEAVING.1).await;
+            let released = claims::released(jobs, &key);
+            if wait {
+                released.await;
+            } else {
+                jobs.timer().timeout(LEAVING.1, released).await;
+            }
         }
     }
 

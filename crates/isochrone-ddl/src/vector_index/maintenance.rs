@@ -17,7 +17,7 @@ use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use isochrone_catalog::locks::Relation;
 use isochrone_catalog::rows::BATCH_ROWS;
 use isochrone_catalog::vector_index::{Directory, Header, PENDING_MIN, Pages, Part, Root, VectorIndex};
-use isochrone_jobs::claims::Claim;
+use isochrone_jobs::claims::{self, Claim};
 use isochrone_kv::{BoxFuture, KvTxn, TxnOptions};
 use isochrone_types::vector::centroids::{Sample, Training};
 use isochrone_types::{Error, Interrupt, SqlState};
@@ -37,8 +37,8 @@ const BATCH_BYTES: usize = 512 << 10;
 const MOVES_BETWEEN_MERGES: usize = 16;
 /// A run ends if DDL keeps the table for longer. Others may be waiting for its claim.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
-/// The wait between two attempts to take the claim.
-const CLAIM_POLL: Duration = Duration::from_millis(100);
+/// How soon a wait for the claim notices that it was cancelled.
+const CANCEL_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// A vector index and its table.
 #[derive(Clone)]
@@ -133,7 +133,8 @@ impl<'a> Run<'a> {
             self.interrupt.check()?;
             match Claim::take(self.db.jobs(), &self.index.prefix, self.pid, "index maintenance").await {
                 Err(error) if error.sqlstate == SqlState::OBJECT_IN_USE => {
-                    self.db.timer().sleep(CLAIM_POLL).await
+                    let released = claims::released(self.db.jobs(), &self.index.prefix);
+                    self.db.timer().timeout(CANCEL_CHECK_EVERY, released).await;
                 }
                 result => return result,
             }
