@@ -11,7 +11,7 @@ use isochrone_kv::BoxFuture;
 use isochrone_log::retention;
 use isochrone_syntax::ast::{Backup, BackupOption, BackupSchedule, BackupTask};
 use isochrone_syntax::moment::Moment;
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, SqlState, upgrade};
 
 use crate::Backups;
 use crate::archive::{Archive, CLUSTER, Manifest};
@@ -142,7 +142,7 @@ impl Request<'_> {
             && *task != BackupTask::Show
             && !names.db.store().has_version(version::RECOVERY)
         {
-            return Err(Error::unsupported("this statement on backups before the upgrade is finished"));
+            return Err(upgrade::unsupported("this statement on backups"));
         }
         Ok((job, passphrase))
     }

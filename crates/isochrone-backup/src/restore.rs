@@ -20,7 +20,7 @@ use isochrone_kv::{KvTxn, Lock, Sorter, TxnOptions, counter_value};
 use isochrone_plan::bind::formula::fixed_settings;
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, SqlState, upgrade};
 
 use crate::archive::{CLUSTER, File, Layer};
 use crate::attempt::{Attempt, clear, taken_away};
@@ -351,10 +351,7 @@ impl Attempt {
         }
         let whole = self.job.tables.is_empty();
         // A backup may hold any form of its cluster version (V1).
-        if !kv.has_version(version) {
-            let message = "the backup has a newer cluster version: run `isochrone upgrade finish` first";
-            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
-        }
+        upgrade::require(&**kv, version, "restoring a backup of a newer cluster version")?;
         if whole {
             // Objects keep their oids, which rows hold too.
             store::skip_oids(kv, counter_value(system.get(&store::oid_counter())).map_err(kv_error)?).await?;

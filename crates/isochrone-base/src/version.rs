@@ -98,6 +98,19 @@ pub const DURABLE_CLEANUP: u32 = 4;
 /// The files of a backup name their cluster version.
 pub const BACKUP_VERSIONS: u32 = 4;
 
+/// What to do about a [`refusal`].
+pub const FINISH_HINT: &str = "Once all nodes run the new release: isochrone upgrade finish.";
+
+/// The message that refuses what the present version does not have (V1).
+pub fn refusal(what: &str) -> String {
+    format!("{what} has to wait until the upgrade of the cluster is finished")
+}
+
+/// The same for a protocol whose errors have no field for the hint.
+pub fn refusal_with_hint(what: &str) -> String {
+    format!("{}. {FINISH_HINT}", refusal(what))
+}
+
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Speaks {

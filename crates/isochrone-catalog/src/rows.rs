@@ -20,7 +20,7 @@ use isochrone_types::key::decode_key;
 use isochrone_types::row::{append_column, decode_row, encode_row};
 use isochrone_types::text::to_text;
 use isochrone_types::text_search::TSQUERY;
-use isochrone_types::{Datum, Error, Settings, SqlState, Type};
+use isochrone_types::{Datum, Error, Settings, SqlState, Type, upgrade};
 
 use crate::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
 
@@ -43,9 +43,7 @@ pub fn key_loses(ty: Type) -> bool {
 /// Older releases read arrays of one dimension from 1 only: 0A000 for others while one may be in the cluster.
 pub fn check_forms(row: &[Datum], store: &dyn isochrone_kv::KvStore) -> Result<(), Error> {
     if row.iter().any(|d| matches!(d, Datum::Array(a) if !a.is_plain())) && !store.has_version(CATALOG) {
-        return Err(Error::unsupported(
-            "storing an array of several dimensions or with bounds before the upgrade is finished",
-        ));
+        return Err(upgrade::unsupported("storing an array of several dimensions or with bounds"));
     }
     Ok(())
 }

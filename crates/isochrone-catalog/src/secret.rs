@@ -5,7 +5,7 @@
 
 use isochrone_base::{Bytes, version};
 use isochrone_jobs::state::{self, Space};
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, SqlState, upgrade};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use sha2::{Digest, Sha256};
 
@@ -32,12 +32,7 @@ async fn record(db: &Database) -> Result<Bytes, Error> {
 
 /// A secret for one purpose that all nodes have, with or without the file. It needs cluster version 3.
 pub(crate) async fn derived(db: &Database, purpose: &str) -> Result<[u8; 32], Error> {
-    if !db.store().has_version(version::JOURNALS) {
-        return Err(Error::new(
-            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-            "the upgrade of the cluster is not finished",
-        ));
-    }
+    upgrade::require(&**db.store(), version::JOURNALS, "a secret of the cluster")?;
     create_record(db).await?;
     Ok(Sha256::new().chain_update(purpose).chain_update(record(db).await?).finalize().into())
 }

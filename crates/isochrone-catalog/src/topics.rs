@@ -8,7 +8,7 @@ use isochrone_kv::BoxFuture;
 pub use isochrone_syntax::ast::TOPICS as SCHEMA;
 use isochrone_topics::{Code, Topic, Topics};
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, Error, SqlState, Type};
+use isochrone_types::{Datum, Error, SqlState, Type, upgrade};
 
 use crate::database::Database;
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
@@ -76,7 +76,7 @@ impl Database {
     /// This node's side of the topics. 0A000 before the upgrade is finished, and on a store without a log.
     pub fn topics(&self) -> Result<&Arc<Topics>, Error> {
         let topics = self.topics.as_ref().filter(|_| self.store().has_version(version::TOPICS));
-        topics.ok_or_else(|| Error::unsupported("a topic before the upgrade of the cluster is finished"))
+        topics.ok_or_else(|| upgrade::unsupported("a topic"))
     }
 }
 

@@ -13,7 +13,7 @@ use isochrone_jobs::state::Space;
 use isochrone_syntax::moment::parse_moment;
 use isochrone_syntax::name::Name;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Error, Settings, SqlState};
+use isochrone_types::{Error, Settings, SqlState, upgrade};
 
 use crate::reader::Reader;
 
@@ -42,7 +42,7 @@ impl Consumer {
     pub fn new(names: Names, shared: Arc<SessionShared>, settings: &Settings) -> Result<Consumer, Error> {
         require_access(&names.snapshot, names.role, &shared)?;
         if !names.db.store().has_log() {
-            return Err(Error::unsupported("the global log before the upgrade is finished"));
+            return Err(upgrade::unsupported("the global log"));
         }
         Ok(Consumer { names, shared, settings: settings.clone(), feeds_topic: false })
     }

@@ -16,7 +16,7 @@ use isochrone_log::lsn::{Lsn, lsn_datum, lsn_of, lsn_text};
 use isochrone_plan::bind::log_functions::find;
 use isochrone_types::record::{self, Fields};
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, Error, EvalContext, Packed, Settings, SqlState, Type};
+use isochrone_types::{Datum, Error, EvalContext, Packed, Settings, SqlState, Type, upgrade};
 
 use crate::decoding::Decoding;
 use crate::journals::Record;
@@ -147,7 +147,7 @@ async fn emit(
 ) -> Result<Lsn, Error> {
     let (db, is_transactional) = (&names.db, args[0].is_true());
     if !db.store().has_version(version::JOURNALS) {
-        return Err(Error::unsupported("pg_logical_emit_message before the upgrade is finished"));
+        return Err(upgrade::unsupported("pg_logical_emit_message"));
     }
     let content = if let Datum::Bytes(bytes) = &args[2] { &bytes[..] } else { text(&args[2])?.as_bytes() };
     let entry = Entry::Message(is_transactional, [text(&args[1])?.as_bytes(), content]);

@@ -10,7 +10,7 @@ use isochrone_jobs::state;
 use isochrone_log::lsn::{Lsn, lsn_datum, lsn_of};
 use isochrone_log::origins::{Origin, SessionOrigin};
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, Error, SqlState};
+use isochrone_types::{Datum, Error, SqlState, upgrade};
 
 use crate::Consumer;
 
@@ -27,7 +27,7 @@ pub(crate) async fn call(consumer: &Consumer, verb: &str, args: &[Datum]) -> Res
     let (store, own) = (&**consumer.names.db.store(), &consumer.shared.slots.origin);
     consumer.names.require_attribute("superuser", "use replication origins")?;
     if !store.has_version(version::JOURNALS) {
-        return Err(Error::unsupported("replication origins before the upgrade is finished"));
+        return Err(upgrade::unsupported("a replication origin"));
     }
     let own_name = lock(own).as_ref().map(|own| own.origin.name.clone());
     let place = |remote, time| {

@@ -5,6 +5,7 @@
 
 mod support;
 
+use isochrone_base::version::SCHEMA_FEATURES;
 use isochrone_catalog::routines::aggregate::{Aggregate, Fold};
 use isochrone_catalog::routines::{Declared, Mode, Parameter, Routine};
 use isochrone_plan::bind::signature::{self, bare_type};
@@ -23,7 +24,7 @@ const KNOWN: &str = "basetype sfunc sfunc1 stype stype1 sspace initcond initcond
 
 pub(crate) async fn create(ctx: &mut DdlContext<'_>, statement: &CreateAggregate) -> Result<(), Error> {
     let schema = objects::schema_for(ctx, &statement.name).await?;
-    objects::check_version(ctx, "CREATE AGGREGATE")?;
+    ctx.require_version(SCHEMA_FEATURES, "CREATE AGGREGATE")?;
     let given = Attributes::new(ctx, "aggregate", KNOWN, &statement.attributes);
     if statement.direct.is_some() {
         return Err(Error::unsupported("CREATE AGGREGATE for an ordered set"));

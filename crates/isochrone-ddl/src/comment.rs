@@ -1,6 +1,7 @@
 //! COMMENT ON. The comment on a part of a table is in the table's descriptor; any other has a row of its own. Either way it
 //! follows its object through renames, and goes with it.
 
+use isochrone_base::version::CATALOG;
 use isochrone_catalog::descriptor::{CommentDescriptor, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
@@ -15,7 +16,7 @@ use crate::column::column_at;
 use crate::publication::PG_PUBLICATION;
 use crate::trigger::TriggerChange;
 use crate::types::{comment_on_attribute, comment_on_constraint};
-use crate::{DdlContext, routine, schema, trigger, wrong_kind};
+use crate::{DdlContext, routine, trigger, wrong_kind};
 
 /// Every gateway keeps all comments in memory; a longer one is 54000.
 const COMMENT_BYTES_MAX: usize = 64 << 10;
@@ -38,7 +39,7 @@ pub(crate) async fn run(
         true => ctx.begin_on(name).await?,
         false => ctx.begin().await?,
     }
-    schema::check_version(ctx, "COMMENT")?;
+    ctx.require_version(CATALOG, "COMMENT")?;
     let (class, oid) = match (object, kind) {
         (ObjectRef::Part(_, of, part), _) => return on_part(ctx, kind, of, part, text).await,
         (ObjectRef::Routine(_, routine), _) => (PG_PROC, routine::named(ctx, kind, routine)?.oid),

@@ -27,7 +27,6 @@ use isochrone_types::{Error, SqlState};
 
 use crate::access;
 use crate::collation;
-use crate::schema::check_version;
 use crate::{Action, DdlContext};
 
 /// A client that has just left may still have its session: so often, and so far apart, sessions are looked for.
@@ -92,7 +91,7 @@ async fn create(ctx: &mut DdlContext<'_>, name: &str, options: &[DatabaseOption]
     let given = |name| options.iter().rfind(|option| option.name == name)?.value.as_deref();
     ctx.names().require_attribute("createdb", "create database")?;
     check_free(ctx, name)?;
-    check_version(ctx, "CREATE DATABASE")?;
+    ctx.require_version(version::CATALOG, "CREATE DATABASE")?;
     if given("is_template").and_then(parse_bool) == Some(true) {
         ctx.notice(
             "00000",
@@ -341,8 +340,8 @@ async fn drop_content(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
 
 /// V1, for everything that is stored for a database beside the first.
 pub(crate) fn check_place(ctx: &DdlContext<'_>) -> Result<(), Error> {
-    if ctx.database.oid == FIRST_DATABASE || ctx.store().has_version(version::CATALOG) {
+    if ctx.database.oid == FIRST_DATABASE {
         return Ok(());
     }
-    check_version(ctx, "a change of this database")
+    ctx.require_version(version::CATALOG, "a change of this database")
 }

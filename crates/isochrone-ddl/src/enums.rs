@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use isochrone_base::version::CONCURRENCY;
+use isochrone_base::version::{CATALOG, CONCURRENCY};
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::new_labels::{NEW_LABELS_MAX, Place};
 use isochrone_catalog::snapshot::delta::{Delta, Item};
@@ -21,7 +21,6 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::types::ENUM_OIDS;
 use isochrone_types::{Error, SqlState, Type};
 
-use crate::schema::check_version;
 use crate::types::{check_free, lock_users, schema_for};
 use crate::{DdlContext, topic_source};
 
@@ -81,7 +80,7 @@ async fn add(ctx: &mut DdlContext<'_>, labels: &mut Vec<Label>, at: usize, label
 
 /// CREATE TYPE.
 pub(crate) async fn create(ctx: &mut DdlContext<'_>, name: &Name, given: &[String]) -> Result<(), Error> {
-    check_version(ctx, "CREATE TYPE")?;
+    ctx.require_version(CATALOG, "CREATE TYPE")?;
     let (schema, mut labels) = (schema_for(ctx, name)?, Vec::new());
     let oid = ENUM_OIDS.step_by(2).nth(store::new_oid(ctx.store()).await? as usize);
     let oid = oid.ok_or_else(|| Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "no oid is left for a type"))?;

@@ -10,7 +10,6 @@ use isochrone_types::{Error, Packed, SqlState, Type, resolve_operator};
 
 use crate::create_table::{check_key_count, constraint_name, undefined_key_column};
 use crate::rewrite::fill_index;
-use crate::schema::awaits_upgrade;
 use crate::{DdlContext, index, index_keys};
 
 /// The commutative operators that any operator class has.
@@ -72,9 +71,8 @@ pub(crate) async fn add(ctx: &mut DdlContext<'_>, oid: u32, constraint: &Constra
         return Err(Error::internal("a constraint is of another kind"));
     };
     let table = ctx.table(oid)?;
-    if !ctx.store().has_version(SCHEMA_FEATURES) {
-        return Err(awaits_upgrade("an exclusion constraint"));
-    } else if table.is_partitioned() {
+    ctx.require_version(SCHEMA_FEATURES, "an exclusion constraint")?;
+    if table.is_partitioned() {
         return Err(on_partitioned_table());
     }
     let lacks = |method: AccessMethod, what: &str| {

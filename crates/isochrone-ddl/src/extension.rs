@@ -1,5 +1,6 @@
 //! CREATE, ALTER and DROP EXTENSION. What an extension brings is built in, apart from the domain `earth`.
 
+use isochrone_base::version::{CATALOG, SCHEMA_FEATURES};
 use isochrone_catalog::builtin::EXTENSIONS;
 use isochrone_catalog::descriptor::ExtensionDescriptor;
 use isochrone_catalog::extensions::{BuiltInTrigger, function_key};
@@ -15,7 +16,7 @@ use isochrone_types::function::extension_of;
 use isochrone_types::{Error, SqlState, Type, Volatility, resolve_function};
 
 use crate::drop::depended_on;
-use crate::{DdlContext, index_classes, objects, schema, trigger, types};
+use crate::{DdlContext, index_classes, trigger, types};
 
 /// Each extension that needs another, with that one.
 const REQUIREMENTS: [(&str, &str); 1] = [("earthdistance", "cube")];
@@ -52,7 +53,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, create: &CreateExtension) -
         Some(schema) => return Err(no_schema(&schema)),
         None => ctx.names().schema_for(&Name::bare(name))?,
     };
-    schema::check_version(ctx, "CREATE EXTENSION")?;
+    ctx.require_version(CATALOG, "CREATE EXTENSION")?;
     for (user, required) in REQUIREMENTS {
         if user != name || named(ctx, required).is_ok() {
             continue;
@@ -152,7 +153,7 @@ pub(crate) fn alter_function(
     if !names.is_superuser() {
         names.require_attribute("superuser", "alter a function of an extension")?;
     }
-    objects::check_version(ctx, "ALTER FUNCTION in an extension")?;
+    ctx.require_version(SCHEMA_FEATURES, "ALTER FUNCTION in an extension")?;
     let key = function_key(&function);
     for option in options {
         match option {

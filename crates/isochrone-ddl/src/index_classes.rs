@@ -9,7 +9,6 @@ use isochrone_types::{Error, Packed, SqlState, Type};
 
 use crate::create_table::check_ordered;
 use crate::drop::{depended_on, remove_index};
-use crate::schema::awaits_upgrade;
 use crate::{DdlContext, parameters};
 
 /// The classes of inverted indexes that every cluster version has. They need no extension.
@@ -68,8 +67,8 @@ pub(crate) fn check(
     }
     let is_original = |class: &Class| method.is_ordered() || ORIGINAL_CLASSES.contains(&class.name);
     let class = opclass::resolve(method, name, ty, |c| is_original(c) || has_extension(ctx, c.extension))?;
-    if !is_original(class) && !ctx.store().has_version(SCHEMA_FEATURES) {
-        return Err(awaits_upgrade(&format!("operator class {} of {}", class.name, method.name())));
+    if !is_original(class) {
+        ctx.require_version(SCHEMA_FEATURES, &format!("operator class {} of {}", class.name, method.name()))?;
     }
     Ok((class.name.to_owned(), opclass::find(method, None, ty).is_some_and(|usual| usual.oid == class.oid)))
 }

@@ -65,6 +65,7 @@ mod topic_source;
 mod trigger;
 mod tuning;
 mod types;
+mod upgrade;
 pub mod vector_index;
 pub mod view;
 
@@ -73,7 +74,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::Timestamp;
-use isochrone_base::version::{CATALOG, DEFINITION_DETAILS, TIME_PRECISION};
 use isochrone_catalog::cleanup::Reservation;
 use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::{
@@ -82,7 +82,6 @@ use isochrone_catalog::descriptor::{
 use isochrone_catalog::dropped::Retirement;
 use isochrone_catalog::gateways::Hold;
 use isochrone_catalog::locks::{Mode, Relation, TxnLocks};
-use isochrone_catalog::rows::check_forms;
 use isochrone_catalog::session_state::InDatabase;
 use isochrone_catalog::snapshot::PUBLIC_OID;
 use isochrone_catalog::temporary::{TemporarySchema, is_temporary};
@@ -95,7 +94,7 @@ use isochrone_syntax::Span;
 use isochrone_syntax::ast::ObjectKind;
 use isochrone_syntax::name::Name;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::{Error, SqlState};
 
 use crate::evaluator::Internal;
 
@@ -333,33 +332,7 @@ impl DdlContext<'_> {
     fn write_relation(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
         types::check_table(self, &table)?;
         self.require_types(&table)?;
-        let precise = |t: Type| {
-            matches!(
-                t,
-                Type::Time(Some(_))
-                    | Type::Timestamp(Some(_))
-                    | Type::Timestamptz(Some(_))
-                    | Type::Interval(Some(_))
-            )
-        };
-        if let Some(c) = table.columns.iter().find(|c| precise(c.ty))
-            && !self.store().has_version(TIME_PRECISION)
-        {
-            return Err(Error::unsupported(format!(
-                "a column of type {} before the upgrade is finished",
-                c.ty
-            )));
-        }
-        table.columns.iter().try_for_each(|c| check_forms(c.missing.as_slice(), &**self.store()))?;
-        if !self.store().has_version(CATALOG) {
-            parameters::forget(&mut table);
-        }
-        if !self.store().has_version(DEFINITION_DETAILS) {
-            tuning::forget(&mut table);
-        }
-        if codec::has_records(&table) {
-            schema::check_version(self, "this definition of a table")?;
-        }
+        self.fit_table(&mut table)?;
         temporary::check_uses(self, &table)?;
         hierarchy::rules::forget_dropped(&mut table);
         table.version += 1;
@@ -381,14 +354,9 @@ impl DdlContext<'_> {
 
     /// Writes a sequence's descriptor (DDL2).
     pub fn put_sequence(&mut self, mut sequence: SequenceDescriptor) -> Result<(), Error> {
-        if !self.store().has_version(DEFINITION_DETAILS) {
-            (sequence.ty, sequence.logged) = (sequence.implied_type(), None);
-        }
+        self.fit_sequence(&mut sequence)?;
         let implied = sequence::is_logged_by_default(self, &sequence);
         sequence.logged.take_if(|logged| *logged == implied || is_temporary(&sequence.schema));
-        if sequence.cycle {
-            schema::check_version(self, "a sequence with CYCLE")?;
-        }
         let (row, temporary) = (Some(codec::encode_sequence(&sequence)), is_temporary(&sequence.schema));
         if sequence.owned_by.is_some_and(|(t, _)| self.table(t).is_ok() && self.is_temporary(t) != temporary)
         {

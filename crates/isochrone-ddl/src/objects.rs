@@ -21,12 +21,7 @@ use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::drop::depended_on;
-use crate::{DdlContext, access, dependents, routine, schema};
-
-/// Refuses what earlier releases cannot read, until the upgrade is finished.
-pub(crate) fn check_version(ctx: &DdlContext<'_>, what: &str) -> Result<(), Error> {
-    if ctx.store().has_version(SCHEMA_FEATURES) { Ok(()) } else { Err(schema::awaits_upgrade(what)) }
-}
+use crate::{DdlContext, access, dependents, routine};
 
 /// The oid of the schema that an object of this name is created in.
 pub(crate) async fn schema_for(ctx: &mut DdlContext<'_>, name: &Name) -> Result<u32, Error> {
@@ -68,7 +63,7 @@ pub(crate) fn is_temporary(ctx: &DdlContext<'_>, oid: u32) -> bool {
 /// Writes a new or a changed object (DDL2).
 pub(crate) fn put(ctx: &mut DdlContext<'_>, object: SchemaObject) -> Result<(), Error> {
     let kind = object.definition.kind();
-    check_version(ctx, &format!("CREATE {kind}"))?;
+    ctx.require_version(SCHEMA_FEATURES, &format!("CREATE {kind}"))?;
     if twin(ctx, &object).is_some() {
         let (code, what) = match kind {
             ObjectKind::Operator => (SqlState::DUPLICATE_FUNCTION, format!("operator {}", object.name)),

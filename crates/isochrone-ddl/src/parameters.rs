@@ -3,8 +3,6 @@
 //! Failure: 22023 for a name or a kind of value that PostgreSQL would refuse in a dump. Of the ranges of numbers only those in
 //! `RANGES` are checked. Those of the TOAST table are dropped.
 
-use isochrone_catalog::collations::Collation;
-use isochrone_catalog::descriptor::{KeyOptions, TableDescriptor};
 use isochrone_catalog::settings::parse_bool;
 use isochrone_syntax::ast::{Parameter, ParameterChange};
 use isochrone_types::{Error, unicode};
@@ -120,17 +118,4 @@ pub(crate) fn of_view(written: &[Parameter]) -> Result<Parameters, Error> {
         kept.push((name, value));
     }
     Ok(kept)
-}
-
-/// Before an upgrade is finished: drops what changes no answer, and what the older release accepted and cannot read.
-pub(crate) fn forget(table: &mut TableDescriptor) {
-    let plain =
-        |collation: &mut Option<Collation>| _ = collation.take_if(|c| c.locale().collator().is_none());
-    table.parameters.clear();
-    table.columns.iter_mut().for_each(|c| plain(&mut c.collation));
-    for index in table.named_indexes_mut() {
-        index.parameters.clear();
-        index.keys.values_mut().for_each(|key| plain(&mut key.collation));
-        index.keys.retain(|_, key| *key != KeyOptions::default());
-    }
 }

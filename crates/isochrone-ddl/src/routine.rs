@@ -32,7 +32,7 @@ use isochrone_syntax::stack::Depth;
 use isochrone_types::{Error, SqlState, Type, unicode};
 
 use crate::drop::depended_on;
-use crate::{DdlContext, check_distinct, schema};
+use crate::{DdlContext, check_distinct};
 
 /// Every gateway keeps all routines and triggers in memory; a larger definition is 54000.
 const DEFINITION_BYTES_MAX: usize = 1 << 20;
@@ -68,13 +68,13 @@ pub fn create<'a>(
 ) -> BoxFuture<'a, Result<Option<Arc<Routine>>, Error>> {
     Box::pin(async move {
         ctx.begin_create(&statement.head.name, false).await?;
-        schema::check_version(ctx, &format!("CREATE {}", statement.kind))?;
+        ctx.require_version(version::CATALOG, &format!("CREATE {}", statement.kind))?;
         let mut routine = define(ctx, statement)?;
         let translated = aliases::in_sql(ctx, &routine, &statement.options)?;
         apply(ctx, &mut routine, translated.as_ref().unwrap_or(&statement.options))?;
         check(&routine, statement)?;
         if routine.types().any(Declared::is_any_range) {
-            crate::objects::check_version(ctx, "a polymorphic range")?;
+            ctx.require_version(version::SCHEMA_FEATURES, "a polymorphic range")?;
         }
         let oid = oid_for(ctx, &routine, statement.replace).await?;
         routine.follows_new_rules = ctx.store().has_version(version::SCHEMA_FEATURES)
@@ -461,20 +461,14 @@ fn put_standard(ctx: &mut DdlContext<'_>, given: Routine, settings: &Settings) -
 }
 
 pub(crate) fn put(ctx: &mut DdlContext<'_>, mut routine: Routine) -> Result<(), Error> {
-    // Cluster version 2 cannot store the kind of a body.
-    if !ctx.store().has_version(version::GUARDS) && !ctx.is_temporary(routine.schema) {
-        if routine.names == BodyNames::Restricted && routine.implied_names() == BodyNames::Quoted {
-            return Err(schema::awaits_upgrade("this change of a routine"));
-        }
-        routine.names = routine.implied_names();
-    }
+    ctx.fit_routine(&mut routine)?;
     if twin(ctx, &routine).is_some() {
         return Err(Error::new(
             SqlState::DUPLICATE_FUNCTION,
             format!("function \"{}\" already exists with same argument types", routine.name),
         ));
     }
-    routine.types().try_for_each(|ty| schema::check_type_version(ctx, ty.or(Type::Void)))?;
+    routine.types().try_for_each(|ty| ctx.require_type_version("type", ty.or(Type::Void)))?;
     let bytes = codec::encode_routine(&routine);
     check_size(bytes.len())?;
     let (temporary, names) = (ctx.is_temporary(routine.schema), ctx.names());

@@ -7,30 +7,13 @@ use isochrone_catalog::names::no_schema;
 use isochrone_catalog::snapshot::VIRTUAL_SCHEMAS;
 use isochrone_catalog::store;
 use isochrone_syntax::ast::{CreateSchema, Role};
-use isochrone_types::{Error, SessionInfo, SqlState, Type};
+use isochrone_types::{Error, SessionInfo, SqlState};
 
 use crate::access;
 use crate::relation::relocate;
 use crate::routine::drop_dependents;
 use crate::types::drop_in_schema;
 use crate::{DdlContext, drop, extension};
-
-/// V1: older releases do not read what these statements write.
-pub(crate) fn check_version(ctx: &DdlContext<'_>, what: &str) -> Result<(), Error> {
-    if ctx.store().has_version(version::CATALOG) { Ok(()) } else { Err(awaits_upgrade(what)) }
-}
-
-/// V1: older releases do not read a descriptor that has a type which they lack.
-pub(crate) fn check_type_version(ctx: &DdlContext<'_>, ty: Type) -> Result<(), Error> {
-    if ctx.store().has_version(ty.since()) { Ok(()) } else { Err(awaits_upgrade(&format!("type {ty}"))) }
-}
-
-/// The error for a change that the present cluster version cannot store.
-pub(crate) fn awaits_upgrade(what: &str) -> Error {
-    let message = format!("{what} has to wait until the upgrade of the cluster is finished");
-    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-        .with_hint("Once all nodes run the new release: isochrone upgrade finish.")
-}
 
 /// The name of the schema that a statement creates in this session.
 pub fn schema_name<'a>(create: &'a CreateSchema, session: &'a SessionInfo) -> &'a str {
@@ -64,7 +47,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, create: &CreateSchema) -> R
         }
         other => other?,
     }
-    check_version(ctx, "CREATE SCHEMA")?;
+    ctx.require_version(version::CATALOG, "CREATE SCHEMA")?;
     let oid = store::new_oid(ctx.store()).await?;
     ctx.put_schema(SchemaDescriptor { oid, name: Some(name) })?;
     create.owner.iter().try_for_each(|role| access::first_owner(ctx, oid, Kind::Schema, role))
@@ -104,7 +87,7 @@ pub(crate) async fn drop(
     if schemas.is_empty() {
         return Ok(());
     }
-    check_version(ctx, "DROP SCHEMA")?;
+    ctx.require_version(version::CATALOG, "DROP SCHEMA")?;
     match relations.as_slice() {
         [] => {}
         [one] => ctx.notice("00000", format!("drop cascades to {}", drop::described(ctx, *one))),
@@ -139,7 +122,7 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, old: &str, new: &str) -> Res
         let message = format!("permission denied for schema {old}");
         return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
     }
-    check_version(ctx, "ALTER SCHEMA")?;
+    ctx.require_version(version::CATALOG, "ALTER SCHEMA")?;
     rename(ctx, oid, old, new.to_owned()).await
 }
 

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use isochrone_base::version::CATALOG;
 use isochrone_base::{Bytes, Key};
 use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::TableDescriptor;
@@ -15,7 +16,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use crate::alter::fresh_copy;
-use crate::{Action, DdlContext, DdlState, drop, schema};
+use crate::{Action, DdlContext, DdlState, drop};
 
 /// Memory that a byte of an encoded descriptor takes, in the temporary schema and in the session's catalog, about.
 const DECODED_BYTES: usize = 24;
@@ -60,7 +61,7 @@ impl DdlContext<'_> {
         if let Some(schema) = &self.state.temporary {
             return Ok(schema.name());
         }
-        schema::check_version(self, "a temporary object")?;
+        self.require_version(CATALOG, "a temporary object")?;
         let schema = TemporarySchema::new(self.db, self.database.oid).await?;
         Ok(self.state.temporary.insert(Arc::new(schema)).name())
     }

@@ -107,9 +107,8 @@ pub(crate) async fn create_schema(ctx: &mut DdlContext<'_>) -> Result<(), Error>
 
 pub(crate) async fn create(ctx: &mut DdlContext<'_>, statement: &CreateTopic) -> Result<(), Error> {
     let name = &statement.name;
-    if !ctx.store().has_version(version::TOPICS) {
-        return Err(schema::awaits_upgrade("CREATE TOPIC"));
-    } else if name.schema.as_deref() != Some(SCHEMA) {
+    ctx.require_version(version::TOPICS, "CREATE TOPIC")?;
+    if name.schema.as_deref() != Some(SCHEMA) {
         return Err(Error::new(SqlState::INVALID_NAME, format!("a topic lies in the schema \"{SCHEMA}\""))
             .with_hint("Write a name that has a dot in quotes."));
     }

@@ -4,6 +4,7 @@ mod built_in;
 
 use std::sync::Arc;
 
+use isochrone_base::version::CATALOG;
 use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::locks::Mode;
@@ -23,7 +24,7 @@ use isochrone_types::{Error, SqlState};
 use crate::column::column_at;
 use crate::drop::{depended_on, described};
 use crate::hierarchy::clones;
-use crate::{DdlContext, routine, schema};
+use crate::{DdlContext, routine};
 
 /// A change of one trigger.
 pub(crate) enum TriggerChange<'a> {
@@ -78,7 +79,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, create: &CreateTrigger) -> 
     let &CreateTrigger { ref table, ref columns, ref function, ref when, replace, .. } = create;
     let mut trigger = describe(create)?;
     ctx.begin().await?;
-    schema::check_version(ctx, "CREATE TRIGGER")?;
+    ctx.require_version(CATALOG, "CREATE TRIGGER")?;
     ctx.require_on(table, crate::access::Need::Privilege("t"))?;
     let table = ctx.lock_named(table, Mode::ShareRowExclusive).await?;
     if let Some(n) = (0..columns.len()).find(|n| columns[..*n].contains(&columns[*n])) {

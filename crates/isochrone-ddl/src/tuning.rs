@@ -61,13 +61,6 @@ pub(crate) fn compression(name: &str, ty: Type) -> Result<Option<u8>, Error> {
     letter(&[("pglz", b'p'), ("lz4", b'l')], "compression method", name, ty)
 }
 
-/// Drops what only cluster version 3 can store. Earlier releases accepted and discarded these clauses.
-pub(crate) fn forget(table: &mut TableDescriptor) {
-    table.columns.iter_mut().for_each(|column| column.tuning = Default::default());
-    table.checks.iter_mut().for_each(|check| check.no_inherit = false);
-    table.named_indexes_mut().for_each(|index| (index.clustered, index.statistics) = Default::default());
-}
-
 /// CLUSTER. Rows are always stored in the order of the primary key, so it only marks the index.
 pub(crate) async fn cluster_table(
     ctx: &mut DdlContext<'_>,

@@ -9,6 +9,7 @@ pub(crate) mod users;
 
 use std::sync::Arc;
 
+use isochrone_base::version::{CATALOG, SCHEMA_FEATURES};
 use isochrone_catalog::bound::Address;
 use isochrone_catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::locks::Mode;
@@ -28,7 +29,6 @@ use isochrone_syntax::name::{Name, made_name};
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::create_table::{check_attributes, check_columns, check_expressions};
-use crate::schema::check_version;
 use crate::temporary::check_uses;
 use crate::{DdlContext, topic_source};
 
@@ -172,7 +172,7 @@ pub(crate) fn check_free(ctx: &DdlContext<'_>, ty: Type, schema: u32, name: &str
 
 fn put(ctx: &mut DdlContext<'_>, t: TypeDescriptor) -> Result<(), Error> {
     check_free(ctx, t.ty, t.schema, &t.name)?;
-    t.parts.columns.iter().try_for_each(|part| crate::schema::check_type_version(ctx, part.ty))?;
+    t.parts.columns.iter().try_for_each(|part| ctx.require_type_version("type", part.ty))?;
     let temporary = ctx.is_temporary(t.schema);
     if !temporary {
         check_uses(ctx, &t.parts)?;
@@ -188,7 +188,7 @@ async fn new_type(
     name: &Name,
     nth: impl Fn(u32) -> Result<Type, Error>,
 ) -> Result<TypeDescriptor, Error> {
-    check_version(ctx, "a user-defined type")?;
+    ctx.require_version(CATALOG, "a user-defined type")?;
     let schema = schema_for(ctx, name)?;
     loop {
         let oid = store::new_oid(ctx.store()).await?;
@@ -231,7 +231,7 @@ fn declare(
     if let Some(name) = collation {
         column.collation = ctx.names().declared_collation(name, column.ty)?;
         if ctx.catalog().collator(column.collation.as_ref(), column.ty).is_some() {
-            crate::objects::check_version(ctx, "the collation of a language in a type")?;
+            ctx.require_version(SCHEMA_FEATURES, "the collation of a language in a type")?;
         }
     }
     names.require_type(column.declared())

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_base::version::CATALOG;
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::locks::Mode;
@@ -28,7 +29,7 @@ use isochrone_types::{Error, SqlState};
 
 use crate::create_table::Parts;
 use crate::drop::{described, drop_relations};
-use crate::{Action, DdlContext, create_table, parameters, schema};
+use crate::{Action, DdlContext, create_table, parameters};
 
 /// Every gateway keeps the queries of all views in memory; a longer one is 54000.
 const QUERY_BYTES_MAX: usize = 256 << 10;
@@ -51,8 +52,8 @@ pub fn create_view<'a>(
             Persistence::Unlogged => {
                 return Err(Error::syntax("a view has no storage that could be unlogged"));
             }
-            _ => schema::check_version(
-                ctx,
+            _ => ctx.require_version(
+                CATALOG,
                 if *materialized { "CREATE MATERIALIZED VIEW" } else { "CREATE VIEW" },
             )?,
         }

@@ -134,7 +134,7 @@ impl From<Failure> for Error {
             Failure::Timeout => Error::TIMEOUT,
             Failure::NotUpgraded => Error::new(
                 Code::FAILED_PRECONDITION,
-                "etcd's API needs cluster version 3: finish the upgrade with `isochrone upgrade finish`",
+                isochrone_base::version::refusal_with_hint("etcd's API"),
             ),
         }
     }

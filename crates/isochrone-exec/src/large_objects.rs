@@ -12,7 +12,7 @@ use isochrone_catalog::large_objects::{Header, LargeObjects, Part, SIZE_MAX};
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_kv::{KvTxn, Lock, Savepoint};
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, Error, Settings, SqlState};
+use isochrone_types::{Datum, Error, Settings, SqlState, upgrade};
 
 use crate::Exec;
 
@@ -73,8 +73,7 @@ impl<'a> Call<'a> {
             let message = format!("cannot execute {}() in a read-only transaction", self.name);
             return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
         } else if !self.txn.has_version(SCHEMA_FEATURES) {
-            let message = "a large object has to wait until the upgrade of the cluster is finished";
-            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            return Err(upgrade::refusal("a large object"));
         }
         Ok(())
     }

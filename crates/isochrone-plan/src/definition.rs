@@ -37,7 +37,7 @@ use isochrone_syntax::print::{separated, when};
 use isochrone_syntax::stack::Tree;
 use isochrone_syntax::visit::{Visitor, Walk};
 use isochrone_syntax::{ast, compile, script};
-use isochrone_types::{Error, Settings, Type};
+use isochrone_types::{Error, Settings, Type, upgrade};
 
 pub use self::printing::{Purpose, print};
 use crate::bind::formula::fixed_settings;
@@ -263,9 +263,7 @@ pub fn stored_form(text: BoundText, site: Site, names: &Names) -> Result<(String
     let (mut tree, mut named) = (Node::parse(site, &text.sql)?, NamedArguments(&text, false));
     tree.depth().run(|| tree.walk(&mut named));
     if named.1 {
-        return Err(Error::unsupported(
-            "storing named arguments of a built-in function before the upgrade is finished",
-        ));
+        return Err(upgrade::unsupported("storing named arguments of a built-in function"));
     }
     let names = qualifying(names);
     let sql = print(&text, site, &names, Purpose::Storing)?;

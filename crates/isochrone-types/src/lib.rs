@@ -72,6 +72,7 @@ pub mod text_search;
 pub mod trigram;
 pub mod types;
 pub mod unicode;
+pub mod upgrade;
 pub mod vector;
 mod work;
 

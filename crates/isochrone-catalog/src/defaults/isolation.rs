@@ -8,7 +8,7 @@
 use isochrone_base::{Bytes, Key, keyspace, version};
 use isochrone_kv::{KvStore, KvTxn, Lock, TxnOptions};
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, upgrade};
 
 use crate::database::Database;
 use crate::settings::Settings;
@@ -33,11 +33,7 @@ fn decode(row: &[u8]) -> Result<(u8, String), Error> {
 fn encode(store: &dyn KvStore, source: u8, level: &str) -> Result<Bytes, Error> {
     let mut settings = Settings::default();
     settings.set(NAME, Some(level), false)?;
-    if !store.has_version(version::CONCURRENCY) {
-        let message = format!("the cluster setting {NAME} needs cluster version {}", version::CONCURRENCY);
-        return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_hint("Run \"isochrone upgrade finish\"."));
-    }
+    upgrade::require(store, version::CONCURRENCY, &format!("the cluster setting {NAME}"))?;
     Ok([&[source], settings.get(NAME)?.as_bytes()].concat().into())
 }
 

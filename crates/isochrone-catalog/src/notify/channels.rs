@@ -9,7 +9,7 @@ use std::sync::Arc;
 use isochrone_base::memory::Account;
 use isochrone_base::version;
 use isochrone_pgwire::face::Notification;
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, SqlState, upgrade};
 
 use crate::database::Database;
 use crate::notify;
@@ -48,21 +48,10 @@ pub struct Channels {
 #[derive(Clone, Copy, Default)]
 pub struct Mark(usize, usize);
 
-fn check_version(db: &Database) -> Result<(), Error> {
-    if db.store().has_version(version::CATALOG) {
-        return Ok(());
-    }
-    Err(Error::new(
-        SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-        "NOTIFY has to wait until the upgrade of the cluster is finished",
-    )
-    .with_hint("Once all nodes run the new release: isochrone upgrade finish."))
-}
-
 impl Channels {
     /// NOTIFY and `pg_notify`.
     pub fn notify(&mut self, db: &Database, pid: i32, channel: &str, payload: &str) -> Result<(), Error> {
-        check_version(db)?;
+        upgrade::require(&**db.store(), version::CATALOG, "NOTIFY")?;
         if channel.is_empty() {
             return Err(Error::invalid_parameter("channel name cannot be empty"));
         }

@@ -13,7 +13,6 @@ use isochrone_syntax::ast::{Grant, ObjectKind, ObjectRef, PG_CATALOG};
 use isochrone_types::{Error, SqlState};
 
 use crate::DdlContext;
-use crate::schema::awaits_upgrade;
 
 /// How the names of the functions begin that need a superuser here, and a grant in PostgreSQL.
 const RESTRICTED: [&str; 2] = ["pg_replication_origin_", "pg_show_replication_origin_"];
@@ -56,8 +55,5 @@ pub(super) fn check_grant(
     if !grant.revoke && RESTRICTED.iter().any(|start| name.starts_with(start)) {
         return Err(Error::unsupported(format!("granting {name}, which needs a superuser,")));
     }
-    match ctx.store().has_version(DEFINITION_DETAILS) {
-        true => Ok(()),
-        false => Err(awaits_upgrade("a privilege on a built-in function")),
-    }
+    ctx.require_version(DEFINITION_DETAILS, "a privilege on a built-in function")
 }

@@ -14,7 +14,7 @@ use isochrone_topics::{Authority, Resource};
 use isochrone_types::{Error, SqlState};
 
 use super::grants;
-use crate::{DdlContext, objects, schema, topic};
+use crate::{DdlContext, objects, topic};
 
 /// Is this module the one for such objects?
 pub(crate) fn covers(kind: ObjectKind) -> bool {
@@ -41,9 +41,7 @@ impl<'a> Named<'a> {
     async fn of(ctx: &mut DdlContext<'_>, object: &'a ObjectRef) -> Result<Named<'a>, Error> {
         let resource =
             resource_of(object.kind()).ok_or_else(|| Error::internal("not a resource of Kafka"))?;
-        if !ctx.store().has_version(version::GROUP_GRANTS) {
-            return Err(schema::awaits_upgrade(&format!("a statement on a {}", resource.noun())));
-        }
+        ctx.require_version(version::GROUP_GRANTS, &format!("a statement on a {}", resource.noun()))?;
         Named::lock(ctx, resource, &object.name().name).await
     }
 

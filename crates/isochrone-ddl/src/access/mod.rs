@@ -12,12 +12,13 @@ pub(crate) mod large_objects;
 pub mod policies;
 mod roles;
 
+use isochrone_base::version::CATALOG;
 use isochrone_catalog::permissions;
 use isochrone_catalog::roles::PUBLIC;
 use isochrone_syntax::ast::{Access, Role};
 use isochrone_types::Error;
 
-use crate::{DdlContext, schema};
+use crate::DdlContext;
 
 pub use checks::Need;
 pub use grants::settle;
@@ -114,5 +115,5 @@ impl DdlContext<'_> {
 }
 
 fn check_version(ctx: &DdlContext<'_>) -> Result<(), Error> {
-    schema::check_version(ctx, "a change of roles, privileges or their settings")
+    ctx.require_version(CATALOG, "a change of roles, privileges or their settings")
 }

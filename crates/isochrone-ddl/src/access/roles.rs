@@ -188,10 +188,7 @@ pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) 
 /// The keys of an option ETCD. Only superusers give permissions on keys, since nobody owns those.
 fn etcd_keys(ctx: &DdlContext<'_>, keys: &EtcdKeys) -> Result<etcd::Keys, Error> {
     ctx.names().require_attribute("superuser", "change permissions on the keys of etcd's API")?;
-    if !ctx.store().has_version(SEQUENCES) {
-        let message = "permissions on keys have to wait until the upgrade of the cluster is finished";
-        return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
-    }
+    ctx.require_version(SEQUENCES, "a permission on keys")?;
     let bytes = |literal: &str| match text::parse_text(&Type::Bytea, literal, ctx.settings)? {
         Datum::Bytes(bytes) => Ok(bytes.to_vec()),
         _ => Err(Error::internal("a bytea was expected")),
@@ -307,11 +304,8 @@ pub(crate) async fn set(
         Change::ResetAll => {}
     }
     // Nodes of an older release would ignore the setting, and let the role reset it.
-    if matches!(change, Change::Set(name, _) if name.eq_ignore_ascii_case(HISTORICAL_READS))
-        && !ctx.store().has_version(GUARDS)
-    {
-        let message = format!("{HISTORICAL_READS} has to wait until the upgrade of the cluster is finished");
-        return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    if matches!(change, Change::Set(name, _) if name.eq_ignore_ascii_case(HISTORICAL_READS)) {
+        ctx.require_version(GUARDS, HISTORICAL_READS)?;
     }
     if (oid, database) == (PUBLIC, FIRST_DATABASE) {
         ctx.keep_overlay();

@@ -10,7 +10,7 @@ use isochrone_types::collation::Letters;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
-use crate::{DdlContext, objects};
+use crate::DdlContext;
 
 fn given<'a>(options: &'a [DatabaseOption], name: &str) -> Option<&'a str> {
     options.iter().rfind(|option| option.name == name)?.value.as_deref()
@@ -53,7 +53,7 @@ pub(crate) fn set_locale(
     if locale == template && version.is_none() || is_alike && !ctx.store().has_version(SCHEMA_FEATURES) {
         return Ok(());
     }
-    objects::check_version(ctx, "a database with the locale of a language")?;
+    ctx.require_version(SCHEMA_FEATURES, "a database with the locale of a language")?;
     if !is_alike && catalog.tables().any(|table| table.plain_view().is_none()) {
         return Err(Error::invalid_parameter(
             "the new locale differs from that of the template, which has tables",

@@ -15,7 +15,7 @@ use isochrone_syntax::ast::ObjectKind;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 
-use crate::{DdlContext, schema, wrong_kind};
+use crate::{DdlContext, wrong_kind};
 
 pub(super) type Table = Arc<TableDescriptor>;
 
@@ -70,10 +70,7 @@ pub(super) fn check_alike(ours: &ColumnDescriptor, theirs: &ColumnDescriptor) ->
 impl DdlContext<'_> {
     /// Nodes of earlier releases cannot read the descriptors of a hierarchy.
     pub(super) fn require_hierarchies(&self) -> Result<(), Error> {
-        match self.store().has_version(SCHEMA_FEATURES) {
-            true => Ok(()),
-            false => Err(schema::awaits_upgrade("partitioning or inheritance")),
-        }
+        self.require_version(SCHEMA_FEATURES, "partitioning or inheritance")
     }
 
     /// The table of that name, which must be no view and belong to the current role.

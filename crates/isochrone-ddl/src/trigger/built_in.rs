@@ -1,12 +1,13 @@
 //! Finds the built-in function that a new trigger names, and checks how it is fired.
 
+use isochrone_base::version::SCHEMA_FEATURES;
 use isochrone_catalog::extensions::BuiltInTrigger::{self, *};
 use isochrone_catalog::names::SYSTEM;
 use isochrone_catalog::routines::{Event, Timing, Trigger};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
-use crate::{DdlContext, objects};
+use crate::DdlContext;
 
 /// Its oid. A user's function of that name goes first, as in earlier releases, except for a trigger of text
 /// search that has arguments.
@@ -21,7 +22,7 @@ pub(super) fn find(ctx: &DdlContext<'_>, name: &Name, trigger: &Trigger) -> Resu
     if (!is_search || arguments == 0) && !ctx.names().routines(name).is_empty() {
         return Ok(None);
     }
-    objects::check_version(ctx, function.name())?;
+    ctx.require_version(SCHEMA_FEATURES, function.name())?;
     let precedes_write = trigger.timing == Timing::Before && trigger.row && !trigger.is_on(Event::Delete);
     let fault = match function {
         _ if is_search && !precedes_write => "must be fired BEFORE INSERT or UPDATE, for each row",

@@ -18,7 +18,6 @@ use super::{change_attributes, descriptor};
 use crate::drop::{depended_on, described};
 use crate::rewrite::Reader;
 use crate::routine::before_drop_type;
-use crate::schema::awaits_upgrade;
 use crate::{DdlContext, column, view};
 
 /// Every type that has parts, with them: tables are among these.
@@ -135,9 +134,7 @@ pub(super) fn check_fields(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Resul
         if is_pseudo(c.ty) {
             return invalid(format!("column \"{}\" has pseudo-type {}", c.name, c.ty));
         }
-        if !ctx.store().has_version(c.ty.since()) {
-            return Err(awaits_upgrade(&format!("a column of type {}", c.ty)));
-        }
+        ctx.require_type_version("a column of type", c.ty)?;
     }
     let (names, ty) = (ctx.names(), Type::row_of(new.oid));
     let Some(old) = names.parts_of(ty) else { return Ok(()) };

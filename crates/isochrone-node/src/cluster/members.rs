@@ -269,7 +269,9 @@ impl Cluster {
     /// [`Cluster::replace`] in cluster version 1.
     pub(super) async fn replace_in_common_target(&self, old: NodeId, new: NodeId) -> Result<u32, Error> {
         if self.local.is_alone() {
-            return Err(Error::NoSuch("a node that is alone grows after `isochrone upgrade finish`".into()));
+            return Err(Error::NoSuch(isochrone_base::version::refusal_with_hint(
+                "growing a node that is alone",
+            )));
         }
         let all = freshest(self.services()?.replicas_of_all().await?);
         let Some(meta) = all.get(&META_SHARD) else {

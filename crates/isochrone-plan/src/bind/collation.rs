@@ -10,7 +10,7 @@ use isochrone_catalog::collations::{Collation, applies};
 use isochrone_syntax::ast::{self, Direction};
 use isochrone_syntax::compile;
 use isochrone_types::collation::Order;
-use isochrone_types::{Error, Type};
+use isochrone_types::{Error, Type, upgrade};
 
 use super::Binder;
 use super::derivation::{Derived, common};
@@ -90,9 +90,7 @@ impl Binder<'_> {
         let Some(names) = self.catalog.names() else { return Ok(None) };
         let collator = names.snapshot.collator(self.determined(of, "string comparison")?, ty);
         if collator.is_some() && self.is_new_text() && !names.db.store().has_version(SCHEMA_FEATURES) {
-            return Err(Error::unsupported(
-                "a definition that orders by a language before the upgrade is finished",
-            ));
+            return Err(upgrade::unsupported("a definition that orders by a language"));
         }
         Ok(collator.map(Order::Text))
     }

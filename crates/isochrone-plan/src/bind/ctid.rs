@@ -6,7 +6,7 @@ use isochrone_base::version::SCHEMA_FEATURES;
 use isochrone_catalog::rows::narrow;
 use isochrone_types::key::{decode_key, encode_key};
 use isochrone_types::packed::tid::{self, Address};
-use isochrone_types::{Datum, Error, Packed, Type};
+use isochrone_types::{Datum, Error, Packed, Type, upgrade};
 
 use super::Binder;
 use super::rows::computed;
@@ -118,7 +118,7 @@ impl Binder<'_> {
             } else if let Some(short) = short_tid(key, &types) {
                 return Ok(short);
             } else if store.iter().filter_map(|s| s.upgrade()).any(|s| !s.has_version(SCHEMA_FEATURES)) {
-                return Err(Error::unsupported("ctid of such a primary key before the upgrade is finished"));
+                return Err(upgrade::unsupported("ctid of such a primary key"));
             }
             let mut encoded = Vec::new();
             key.iter().zip(&types).try_for_each(|(value, ty)| encode_key(value, ty, false, &mut encoded))?;

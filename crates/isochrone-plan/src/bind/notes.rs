@@ -10,7 +10,7 @@ use isochrone_syntax::Span;
 use isochrone_syntax::ast::{Ident, ObjectName, TypeName};
 use isochrone_syntax::name::Name;
 use isochrone_types::function::{extension_of_aggregate, extension_of_operator};
-use isochrone_types::{Category, Datum, Error, Type};
+use isochrone_types::{Category, Datum, Error, Type, upgrade};
 
 use super::notation::Notation;
 use super::operands::Operands;
@@ -124,8 +124,7 @@ impl Binder<'_> {
             && self.is_new_text()
             && self.catalog.names().is_some_and(|names| !names.db.store().has_version(ty.since()));
         if is_early {
-            let message = format!("type {ty} has to wait until the upgrade of the cluster is finished");
-            return Err(Error::new(isochrone_types::SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            return Err(upgrade::refusal(&format!("type {ty}")));
         }
         Ok(())
     }

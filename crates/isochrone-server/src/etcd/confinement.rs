@@ -100,7 +100,7 @@ async fn check_grant(db: &Database, roles: &Roles, user: &RoleDescriptor, role: 
         && user.oid != SUPERUSER
         && !db.store().has_version(ETCD_ROLES)
     {
-        let why = "granting the role root needs cluster version 4: run `isochrone upgrade finish`";
+        let why = isochrone_base::version::refusal_with_hint("granting the role root");
         return Err(Error::new(Code::FAILED_PRECONDITION, why));
     }
     check_role(db, roles, role).await

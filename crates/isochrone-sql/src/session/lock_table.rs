@@ -17,7 +17,7 @@ use isochrone_sched::Wait;
 use isochrone_syntax::ast::{LockTables, TableLockMode};
 use isochrone_syntax::name::Name;
 use isochrone_syntax::script;
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, SqlState, upgrade};
 
 use super::definitions::Job;
 use super::engine::{Planned, REPLANS_MAX, too_many_replans};
@@ -242,7 +242,7 @@ impl Session {
             let name = &table.name;
             if !lock.mode.is_weak() && !self.db.store().has_version(CONCURRENCY) {
                 if lock.nowait {
-                    return Err(Error::unsupported("NOWAIT in this mode before the upgrade is finished"));
+                    return Err(upgrade::unsupported("NOWAIT in this mode"));
                 }
                 // The catalog lock orders strong locks then.
                 self.with_ddl(Job::BeforeLock(name)).await?;

@@ -17,7 +17,7 @@ use isochrone_syntax::ast::{Expr, PlacementStatement, Utility, Zone};
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Tree;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{CastContext, Datum, Error, SqlState, Type, cast};
+use isochrone_types::{CastContext, Datum, Error, SqlState, Type, cast, upgrade};
 
 use super::Session;
 use super::run::Reply;
@@ -201,13 +201,7 @@ impl Session {
             TransferLeader { shard, node } => {
                 self.transfer_leader(ShardId(*shard), NodeId(*node)).await.map(|()| "ALTER SHARD")?
             }
-            _ if !store.has_version(version::PLACEMENT) => {
-                let error = Error::new(
-                    SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                    "placement needs cluster version 2",
-                );
-                return Err(error.with_hint("Run \"isochrone upgrade finish\"."));
-            }
+            _ if !store.has_version(version::PLACEMENT) => return Err(upgrade::refusal("placement")),
             SetClusterSetting(name, level) if name == isolation::NAME => {
                 self.db.set_default_isolation(level.as_deref()).await?;
                 "SET CLUSTER SETTING"

@@ -24,7 +24,7 @@ use isochrone_jobs::{JobKind, JobStatus, Ownership, Unfinished, state};
 use isochrone_kv::BoxFuture;
 use isochrone_log::lsn::lsn_text;
 use isochrone_syntax::quoted;
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, SqlState, upgrade};
 
 use crate::session::frontend::{Frontend, WeakFrontend};
 
@@ -109,7 +109,7 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
     }
     new.enabled &= connect;
     if new.needs_version_3() && !store.has_version(version::JOURNALS) {
-        return Err(Error::unsupported("SKIP or origin before the upgrade is finished"));
+        return Err(upgrade::unsupported("SKIP or origin"));
     }
     if new.slot.is_empty() && (new.enabled || create_slot && connect) {
         return Err(Error::new(

@@ -264,8 +264,9 @@ async fn every_form_of_stored_text_keeps_its_meaning() {
 /// How many definitions of `named_arguments.sql` the node refuses.
 fn refused_named_arguments(node: SocketAddr) -> usize {
     let [_, errors] = psql(node, "second", &["-f", &file(2, "named_arguments.sql")]);
-    assert!(errors.lines().all(|line| line.contains("storing named arguments")), "{errors}");
-    errors.lines().count()
+    let refusals = Vec::from_iter(errors.lines().filter(|line| !line.starts_with("HINT:")));
+    assert!(refusals.iter().all(|line| line.contains("storing named arguments")), "{errors}");
+    refusals.len()
 }
 
 async fn check_newer_backup_is_refused(node: SocketAddr) {

@@ -39,7 +39,7 @@ impl Cluster {
     /// Says what may be gone. With `act` it does one round; `Unavailable` until everything is done.
     pub(in crate::cluster) async fn recover(&self, lost: &[NodeId], act: bool) -> Result<Vec<String>, Error> {
         if !self.places() {
-            return Err(Error::NoSuch("this needs cluster version 2".into()));
+            return Err(Error::NoSuch(isochrone_base::version::refusal_with_hint("recovery")));
         }
         if self.env.clock.monotonic_ns() < self.started_ns + SILENT_AFTER.as_nanos() as u64 {
             return Err(Error::Unavailable("this node has just started".into()));

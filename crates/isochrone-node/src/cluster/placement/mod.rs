@@ -125,9 +125,7 @@ impl Cluster {
             let mut new = old.clone();
             change(&mut new).map_err(Error::NoSuch)?;
             if new != old && !self.places() {
-                return Err(Error::NoSuch(
-                    "this needs cluster version 2: run `isochrone upgrade finish`".into(),
-                ));
+                return Err(Error::NoSuch(version::refusal_with_hint("placement")));
             }
             if new.settings != old.settings {
                 txn.put(keyspace::placement_key(), Some(Message::encode(&new.settings).into()))?;

@@ -209,7 +209,7 @@ impl Placement for Cluster {
             let is_new =
                 values.iter().any(|(name, _)| name.starts_with("etcd_") || name.starts_with("kafka_"));
             if is_new && !self.version().has(isochrone_base::version::SEQUENCES) {
-                return Err(Error::Unavailable("the upgrade of the cluster is not finished".into()));
+                return Err(Error::Unavailable(isochrone_base::version::refusal_with_hint("this setting")));
             }
             let set = |stored: &mut super::Stored| {
                 values

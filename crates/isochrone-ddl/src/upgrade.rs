@@ -1,0 +1,100 @@
+//! DDL before an upgrade is finished. Older releases must read all that it stores (V1), so a definition is
+//! either refused or stored as they would have stored it.
+
+use isochrone_base::version::{CATALOG, DEFINITION_DETAILS, GUARDS, TIME_PRECISION};
+use isochrone_catalog::codec;
+use isochrone_catalog::collations::Collation;
+use isochrone_catalog::descriptor::{KeyOptions, SequenceDescriptor, TableDescriptor};
+use isochrone_catalog::routines::{BodyNames, Routine};
+use isochrone_catalog::rows::check_forms;
+use isochrone_types::{Error, Type, upgrade};
+
+use crate::DdlContext;
+
+impl DdlContext<'_> {
+    /// Refuses `what` unless the cluster has this version.
+    pub(crate) fn require_version(&self, version: u32, what: &str) -> Result<(), Error> {
+        upgrade::require(&**self.store(), version, what)
+    }
+
+    /// Refuses a type that older releases lack. The message names it after `what`.
+    pub(crate) fn require_type_version(&self, what: &str, ty: Type) -> Result<(), Error> {
+        if self.store().has_version(ty.since()) {
+            Ok(())
+        } else {
+            Err(upgrade::refusal(&format!("{what} {ty}")))
+        }
+    }
+
+    /// Brings a table into a form of the cluster's version, or refuses it.
+    pub(crate) fn fit_table(&self, table: &mut TableDescriptor) -> Result<(), Error> {
+        let precise = |t: Type| {
+            matches!(
+                t,
+                Type::Time(Some(_))
+                    | Type::Timestamp(Some(_))
+                    | Type::Timestamptz(Some(_))
+                    | Type::Interval(Some(_))
+            )
+        };
+        if let Some(c) = table.columns.iter().find(|c| precise(c.ty))
+            && !self.store().has_version(TIME_PRECISION)
+        {
+            return Err(upgrade::unsupported(&format!("a column of type {}", c.ty)));
+        }
+        table.columns.iter().try_for_each(|c| check_forms(c.missing.as_slice(), &**self.store()))?;
+        if !self.store().has_version(CATALOG) {
+            forget_parameters(table);
+        }
+        if !self.store().has_version(DEFINITION_DETAILS) {
+            forget_tuning(table);
+        }
+        if codec::has_records(table) {
+            self.require_version(CATALOG, "this definition of a table")?;
+        }
+        Ok(())
+    }
+
+    /// The same for a sequence.
+    pub(crate) fn fit_sequence(&self, sequence: &mut SequenceDescriptor) -> Result<(), Error> {
+        if !self.store().has_version(DEFINITION_DETAILS) {
+            (sequence.ty, sequence.logged) = (sequence.implied_type(), None);
+        }
+        if sequence.cycle {
+            self.require_version(CATALOG, "a sequence with CYCLE")?;
+        }
+        Ok(())
+    }
+
+    /// The same for a routine.
+    pub(crate) fn fit_routine(&self, routine: &mut Routine) -> Result<(), Error> {
+        // Cluster version 2 cannot store the kind of a body.
+        if !self.store().has_version(GUARDS) && !self.is_temporary(routine.schema) {
+            if routine.names == BodyNames::Restricted && routine.implied_names() == BodyNames::Quoted {
+                return Err(upgrade::refusal("this change of a routine"));
+            }
+            routine.names = routine.implied_names();
+        }
+        Ok(())
+    }
+}
+
+/// Drops what changes no answer, and what cluster version 1 accepted and cannot read.
+fn forget_parameters(table: &mut TableDescriptor) {
+    let plain =
+        |collation: &mut Option<Collation>| _ = collation.take_if(|c| c.locale().collator().is_none());
+    table.parameters.clear();
+    table.columns.iter_mut().for_each(|c| plain(&mut c.collation));
+    for index in table.named_indexes_mut() {
+        index.parameters.clear();
+        index.keys.values_mut().for_each(|key| plain(&mut key.collation));
+        index.keys.retain(|_, key| *key != KeyOptions::default());
+    }
+}
+
+/// Drops what only cluster version 3 can store. Earlier releases accepted and discarded these clauses.
+fn forget_tuning(table: &mut TableDescriptor) {
+    table.columns.iter_mut().for_each(|column| column.tuning = Default::default());
+    table.checks.iter_mut().for_each(|check| check.no_inherit = false);
+    table.named_indexes_mut().for_each(|index| (index.clustered, index.statistics) = Default::default());
+}
