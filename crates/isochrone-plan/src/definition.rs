@@ -15,13 +15,13 @@ pub(crate) mod extensions;
 mod printing;
 mod spelling;
 mod trigger_rows;
+mod upgrade;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 use std::sync::Arc;
 
-use isochrone_base::version::BOUND_DEFINITIONS;
 use isochrone_catalog::bound::{Address, Binding, BoundText, is_bound, sql_of};
 use isochrone_catalog::descriptor::{TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::relation::CatalogView;
@@ -30,16 +30,17 @@ use isochrone_catalog::routines::body::STATEMENT_END;
 use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::routines::{BodyNames, Routine};
 use isochrone_catalog::store::FIRST_USER_OID;
-use isochrone_catalog::{Names, SessionView, stored};
+use isochrone_catalog::{Names, SessionView};
 use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::parser::{parse_stored_expression, parse_stored_statements};
 use isochrone_syntax::print::{separated, when};
 use isochrone_syntax::stack::Tree;
 use isochrone_syntax::visit::{Visitor, Walk};
 use isochrone_syntax::{ast, compile, script};
-use isochrone_types::{Error, Settings, Type, upgrade};
+use isochrone_types::{Error, Settings, Type};
 
 pub use self::printing::{Purpose, print};
+pub use self::upgrade::stored_form;
 use crate::bind::formula::fixed_settings;
 use crate::bind::notes::Notes;
 use crate::bind::opening::with_quoted_rows;
@@ -251,46 +252,9 @@ pub fn qualifying(names: &Names) -> Names {
     Names { path: [].into(), role: SUPERUSER, ..names.clone() }
 }
 
-/// The text and the sources that the catalog is to have, in the form of the cluster's version.
-pub fn stored_form(text: BoundText, site: Site, names: &Names) -> Result<(String, Vec<ViewSource>), Error> {
-    if names.db.store().has_version(BOUND_DEFINITIONS) {
-        let stored = text.encode();
-        return Ok((
-            stored,
-            text.sources.into_iter().map(|source| ViewSource { places: Vec::new(), ..source }).collect(),
-        ));
-    }
-    let (mut tree, mut named) = (Node::parse(site, &text.sql)?, NamedArguments(&text, false));
-    tree.depth().run(|| tree.walk(&mut named));
-    if named.1 {
-        return Err(upgrade::unsupported("storing named arguments of a built-in function"));
-    }
-    let names = qualifying(names);
-    let sql = print(&text, site, &names, Purpose::Storing)?;
-    if site.sources().is_none() {
-        let routines =
-            text.uses(0).into_iter().filter_map(|used| Some(names.snapshot.routines.get(used.oid)?.oid));
-        return Ok((stored::join(&routines.collect(), &sql), Vec::new()));
-    }
-    let catalog = &SessionView::detached(&names);
-    let binds = Binds { catalog, settings: &fixed_settings(catalog), site, old: None };
-    let sources = binds.pass(&Node::parse(site, &sql)?, &sql)?.sources;
-    Ok((sql, sources))
-}
-
 fn without_position(mut error: Error) -> Error {
     error.position = None;
     error
-}
-
-/// Finds a call of a built-in function with named arguments, which cluster version 2 does not know.
-struct NamedArguments<'a>(&'a BoundText, bool);
-
-impl Visitor for NamedArguments<'_> {
-    fn call(&mut self, call: &mut ast::Call) {
-        let is_known = self.0.at(call.name.span).is_some() || call.name.name == "make_interval";
-        self.1 |= !is_known && call.args.iter().any(|argument| argument.name.is_some());
-    }
 }
 
 impl Binds<'_> {
