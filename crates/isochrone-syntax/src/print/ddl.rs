@@ -11,7 +11,7 @@ mod types;
 
 use std::fmt::{self, Display, Formatter};
 
-use self::clauses::{named, path, spaced};
+use self::clauses::{named, path, spaced, topic};
 use super::{clause, commas, when};
 use crate::ast::{CreateSchema, DatabaseAction, Ddl, ObjectKind};
 use crate::{quote_ident, quote_literal};
@@ -31,7 +31,7 @@ impl Display for Ddl {
                     f,
                     "CREATE TOPIC {}{}",
                     when(create.if_not_exists, "IF NOT EXISTS "),
-                    path(&create.name)
+                    topic(&create.name)
                 )?;
                 write!(f, "{}", clause(" FOR TABLE ", create.source.as_ref().map(path)))?;
                 if create.settings.is_empty() {

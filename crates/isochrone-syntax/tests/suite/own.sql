@@ -44,6 +44,9 @@ start_replication slot s logical 1E5/16B3748 (proto_version '1', "include-xids" 
 start_replication slot s logical A/0; start_replication 0/1A timeline 1; base_backup;
 create topic t; create topic if not exists "a.b" for table s.t with (partitions = 3, "retention.ms" = '-1');
 alter topic t set (retention_ms = 1); alter topic t reset (retention_ms); alter topic t owner to ann;
+create topic 'long.long.long.long.long.long.long.long.long.long.long.long.long.name';
+alter topic 'long.long.long.long.long.long.long.long.long.long.long.long.long.name' reset (a.b);
+drop topic 'long.long.long.long.long.long.long.long.long.long.long.long.long.name';
 drop topic if exists t, "a.b" cascade; comment on topic t is 'c'; grant select, insert on topic t to ann;
 grant usage on consumer group g, 'a.b' to ann; revoke all on transactional id 'pay-1' from ann;
 alter consumer group g owner to ann; drop transactional id if exists 'pay-1', p;

@@ -2,9 +2,10 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use super::clauses::path;
+use super::clauses::{path, topic};
 use crate::ast::{
-    AlterRelation, ColumnAction, NewType, RelationAction, ReplicaIdentity, SequenceOption, WhichTriggers,
+    AlterRelation, ColumnAction, NewType, ObjectKind, RelationAction, ReplicaIdentity, SequenceOption,
+    WhichTriggers,
 };
 use crate::print::{clause, commas, separated, when};
 use crate::quote_ident as ident;
@@ -14,7 +15,10 @@ use crate::spellings::spelling;
 impl Display for AlterRelation {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
         write!(f, "ALTER {} {}", self.kind, when(self.if_exists, "IF EXISTS "))?;
-        write!(f, "{} {}", self.relation, commas(&self.actions))
+        match self.kind {
+            ObjectKind::Topic => write!(f, "{} {}", topic(&self.relation.name), commas(&self.actions)),
+            _ => write!(f, "{} {}", self.relation, commas(&self.actions)),
+        }
     }
 }
 

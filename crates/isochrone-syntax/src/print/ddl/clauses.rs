@@ -5,11 +5,16 @@ use std::fmt::{self, Display, Formatter, from_fn};
 use crate::ast::{ObjectName, Parameter, ParameterChange, SequenceOption};
 use crate::name::Name;
 use crate::print::{clause, commas, enclosed, separated, when};
-use crate::{quote_ident, quote_literal};
+use crate::{IDENTIFIER_BYTES_MAX, quote_ident, quote_literal};
 
 /// A name that may have a schema, with the quotes that it needs.
 pub fn path(name: &Name) -> ObjectName {
     name.clone().into()
+}
+
+/// The name of a topic may be longer than an identifier. It is written as a string then.
+pub fn topic(name: &Name) -> String {
+    if name.name.len() > IDENTIFIER_BYTES_MAX { quote_literal(&name.name) } else { path(name).to_string() }
 }
 
 pub fn idents(names: &[String]) -> impl Iterator<Item = String> + Clone {

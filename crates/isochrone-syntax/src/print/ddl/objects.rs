@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use super::clauses::{columns, named, path, spaced, with};
+use super::clauses::{columns, named, path, spaced, topic, with};
 use super::definitions::symbol;
 use crate::ast::{
     CreateExtension, DatabaseAction, DatabaseOption, DropObjects, ObjectChange, ObjectKind, ObjectRef,
@@ -24,6 +24,7 @@ impl Display for ObjectRef {
             Self::Named(ObjectKind::ConsumerGroup | ObjectKind::TransactionalId, name) => {
                 f.write_str(&quote_literal(&name.name))
             }
+            Self::Named(ObjectKind::Topic, name) => topic(name).fmt(f),
             Self::Named(_, name) => path(name).fmt(f),
             Self::Part(ObjectKind::Column, of, name) => write!(f, "{}.{}", path(of), quote_ident(name)),
             Self::Part(ObjectKind::DomainConstraint, of, name) => {
