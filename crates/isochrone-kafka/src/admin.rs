@@ -1,6 +1,10 @@
 //! The calls that create, grow, trim and delete topics. Definitions run as SQL, in a session of the client's role.
 
-use isochrone_syntax::{quote_literal, quoted};
+use isochrone_syntax::ast::{
+    AlterRelation, CreateTopic, Ddl, DropObjects, ObjectKind, ObjectRef, Parameter, ParameterChange,
+    Relation, RelationAction, TOPICS, TransactionControl, Utility,
+};
+use isochrone_syntax::name::Name;
 use isochrone_topics::{Code, Config, Error, PARTITIONS_MAX, Result, Topic};
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -27,9 +31,16 @@ pub(crate) fn defaults(call: &Call) -> (bool, i32) {
 }
 
 /// With `only_validates`, the statement is rolled back.
-pub(crate) async fn define(call: &Call, statement: String, only_validates: bool) -> Result<()> {
+async fn define(call: &Call, statement: Ddl, only_validates: bool) -> Result<()> {
     let user = call.catalog.roles.name(call.role, None).unwrap_or_default().to_owned();
-    let script = if only_validates { format!("BEGIN; {statement}; ROLLBACK") } else { statement };
+    let script = if only_validates {
+        let begin =
+            Utility::Transaction(TransactionControl::Begin { modes: Default::default(), start: false });
+        let rollback = Utility::Transaction(TransactionControl::Rollback { chain: false });
+        vec![begin.into(), statement.into(), rollback.into()]
+    } else {
+        vec![statement.into()]
+    };
     let done = (call.service.definitions)(user, call.service.database.clone(), script).await;
     done.map_err(|error| {
         let code = match error.sqlstate.code() {
@@ -44,10 +55,42 @@ pub(crate) async fn define(call: &Call, statement: String, only_validates: bool)
     })
 }
 
-/// `name = 'value', ..` of settings that were checked.
-pub(crate) fn assignments<'a>(settings: impl Iterator<Item = &'a (String, String)>) -> String {
-    Vec::from_iter(settings.map(|(name, value)| format!("{} = {}", quoted(name), quote_literal(value))))
-        .join(", ")
+fn parameter((name, value): &(String, String)) -> Parameter {
+    Parameter { namespace: None, name: name.clone(), value: Some(value.clone()) }
+}
+
+/// Changes the settings of a topic. Only the differences are named, so that a change of other settings at the
+/// same time is not undone.
+pub(crate) async fn alter_topic(
+    call: &Call,
+    name: &str,
+    [old, new]: [&[(String, String)]; 2],
+    only_validates: bool,
+) -> Result<()> {
+    let gone = old
+        .iter()
+        .filter(|pair| !new.contains(pair))
+        .map(|pair| Parameter { value: None, ..parameter(pair) });
+    let set = new.iter().filter(|pair| !old.contains(pair)).map(parameter);
+    let mut changes = vec![
+        ParameterChange { reset: true, parameters: gone.collect() },
+        ParameterChange { reset: false, parameters: set.collect() },
+    ];
+    changes.retain(|change| !change.parameters.is_empty());
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let relation = Relation { name: Name::qualified(TOPICS, name).into(), only: false };
+    let actions = changes.into_iter().map(RelationAction::Parameters).collect();
+    let alter = AlterRelation { kind: ObjectKind::Topic, if_exists: false, relation, actions };
+    define(call, Ddl::AlterRelation(alter), only_validates).await
+}
+
+async fn drop_topic(call: &Call, name: &str) -> Result<()> {
+    let kind = ObjectKind::Topic;
+    let objects = vec![ObjectRef::Named(kind, Name::qualified(TOPICS, name))];
+    let drop = DropObjects { kind, concurrently: false, if_exists: false, objects, cascade: false };
+    define(call, Ddl::Drop(drop), false).await
 }
 
 /// -1 stands for the default number of partitions. Returns the number.
@@ -64,10 +107,11 @@ pub(crate) async fn create(
     if !(1..=PARTITIONS_MAX).contains(&partitions) {
         return Err(INVALID_PARTITIONS.because(format!("a topic has 1 to {PARTITIONS_MAX} partitions")));
     }
-    let all = assignments([("partitions".into(), partitions.to_string())].iter().chain(settings));
-    define(call, format!("CREATE TOPIC {} WITH ({all})", quote_literal(name)), only_validates)
-        .await
-        .map(|()| partitions)
+    let settings =
+        [("partitions".into(), partitions.to_string())].iter().chain(settings).map(parameter).collect();
+    let create =
+        CreateTopic { if_not_exists: false, name: Name::qualified(TOPICS, name), source: None, settings };
+    define(call, Ddl::CreateTopic(Box::new(create)), only_validates).await.map(|()| partitions)
 }
 
 async fn create_one(call: &Call, asked: CreatableTopic, only_validates: bool) -> CreatableTopicResult {
@@ -122,8 +166,7 @@ pub(crate) async fn delete_topics(
         let table = call.table(name.as_ref().map_or("", |name| name.as_str()), id, SEE);
         let (name, topic_id) =
             table.as_ref().map_or((name, id), |table| (Some(text(&table.name).into()), call.id_of(table)));
-        let dropped =
-            async { define(call, format!("DROP TOPIC {}", quote_literal(&table?.name)), false).await }.await;
+        let dropped = async { drop_topic(call, &table?.name).await }.await;
         responses.push(message!(DeletableTopicResult {
             name,
             topic_id,
@@ -148,12 +191,8 @@ pub(crate) async fn create_partitions(
                     topic.partitions
                 )));
             }
-            define(
-                call,
-                format!("ALTER TOPIC {} SET (partitions = {})", quote_literal(&topic.name), asked.count),
-                request.validate_only,
-            )
-            .await
+            let count = [("partitions".into(), asked.count.to_string())];
+            alter_topic(call, &topic.name, [&[], &count], request.validate_only).await
         }
         .await;
         results.push(message!(CreatePartitionsTopicResult {

@@ -1,6 +1,5 @@
 //! The calls that show and change the settings of topics. Those of a broker can only be shown.
 
-use isochrone_syntax::{quote_literal, quoted};
 use isochrone_topics::{Code, Config, Result, SETTINGS};
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
@@ -9,7 +8,7 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use crate::admin::{assignments, defaults, define};
+use crate::admin::{alter_topic, defaults};
 use crate::call::{Call, Fatal, SEE, TIMED_OUT, owned, text, why};
 
 /// What the settings of a topic take in an answer.
@@ -106,18 +105,7 @@ async fn store(
     let old = given(call, kind, name)?;
     let new = change(&old)?;
     Config::parse(&new)?;
-    // Only the differences are named, so that a change of other settings at the same time is not undone.
-    let (gone, set) =
-        (old.iter().filter(|pair| !new.contains(pair)), new.iter().filter(|pair| !old.contains(pair)));
-    let (gone, set) =
-        (Vec::from_iter(gone.map(|(name, _)| quoted(name).to_string())).join(", "), assignments(set));
-    let actions = [("RESET", gone), ("SET", set)].into_iter().filter(|(_, list)| !list.is_empty());
-    match Vec::from_iter(actions.map(|(verb, list)| format!("{verb} ({list})"))).join(", ") {
-        actions if actions.is_empty() => Ok(()),
-        actions => {
-            define(call, format!("ALTER TOPIC {} {actions}", quote_literal(name)), only_validates).await
-        }
-    }
+    alter_topic(call, name, [&old, &new], only_validates).await
 }
 
 /// `AlterConfigs` sets what it does not name to its default.

@@ -9,6 +9,7 @@ use isochrone_catalog::database::Database;
 use isochrone_catalog::roles::SUPERUSER;
 use isochrone_kv::BoxFuture;
 use isochrone_net::Security;
+use isochrone_syntax::ast::Statement;
 use isochrone_topics::{Broker, Topics, offsets};
 use tokio::sync::Semaphore;
 
@@ -23,7 +24,9 @@ const LAG_SERIES_MAX: usize = 1_000;
 
 /// Runs statements in a session of a role in a database, both given by name.
 pub type Definitions = Box<
-    dyn Fn(String, String, String) -> BoxFuture<'static, Result<(), isochrone_types::Error>> + Send + Sync,
+    dyn Fn(String, String, Vec<Statement>) -> BoxFuture<'static, Result<(), isochrone_types::Error>>
+        + Send
+        + Sync,
 >;
 
 /// See the module.

@@ -25,9 +25,11 @@ pub(crate) fn serve(
     let (host, number) = port.advertised.rsplit_once(':').context("--advertise-kafka needs a port")?;
     let address = (host.trim_matches(['[', ']']).to_owned(), number.parse()?);
     let (db, sessions) = (frontend.database().clone(), frontend.clone());
-    let definitions: Definitions = Box::new(move |user, database, sql| {
+    let definitions: Definitions = Box::new(move |user, database, statements| {
         let frontend = sessions.clone();
-        Box::pin(async move { own_sql::run(frontend.connect(&user, &database).await?, &sql).await.map(drop) })
+        Box::pin(
+            async move { own_sql::execute(frontend.connect(&user, &database).await?, &statements).await },
+        )
     });
     let service = Service::new(db, database, address, port.security.clone(), definitions);
     Ok(async move {

@@ -3,6 +3,8 @@
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{OutputColumn, RowSink, ScriptSink};
 use isochrone_sql::session::Session;
+use isochrone_syntax::ast::Statement;
+use isochrone_syntax::print::separated;
 use isochrone_types::{Datum, Error, text};
 
 /// They take precedence over the defaults of the role and the database, whose owner may be somebody else.
@@ -23,6 +25,12 @@ pub(crate) async fn run(mut session: Session, sql: &str) -> Result<Vec<Vec<Strin
     SETTINGS.into_iter().try_for_each(|(name, value)| session.set_initial(name, value))?;
     session.run_script(sql, &mut rows).await?;
     Ok(rows.0)
+}
+
+/// Runs statements as one script. They are printed, since the audit log and the views of sessions show text.
+pub(crate) async fn execute(session: Session, statements: &[Statement]) -> Result<(), Error> {
+    let sql = separated(statements, "; ").to_string();
+    run(session, &sql).await.map(drop)
 }
 
 impl RowSink for Rows {

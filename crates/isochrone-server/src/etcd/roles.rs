@@ -12,7 +12,10 @@ use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_etcd::messages::{Permission, key_range};
 use isochrone_etcd::{AuthAnswer, AuthCall, Code, Error, Result};
 use isochrone_sql::session::Frontend;
-use isochrone_syntax::{IDENTIFIER_BYTES_MAX, quote_ident, quote_literal};
+use isochrone_syntax::ast::{
+    Access, Ddl, EtcdKeys, Grant, ROLE_ATTRIBUTES, Role, RoleOption, SettingChange, SettingValue,
+};
+use isochrone_syntax::{IDENTIFIER_BYTES_MAX, quote_ident};
 
 use super::confinement::{self, Caller};
 use super::login::{permission, unavailable};
@@ -43,25 +46,52 @@ fn new_name(name: &str) -> Result<String> {
             IDENTIFIER_BYTES_MAX - ROLE_PREFIX.len()
         )));
     }
-    Ok(quote_ident(name).to_string())
+    Ok(name.to_owned())
 }
 
 /// It is hashed here: SQL would take a text that looks like a verifier for one, and might log it.
-fn password_option(frontend: &Frontend, password: &str) -> Result<String> {
+fn password_option(frontend: &Frontend, password: &str) -> Result<RoleOption> {
     if password.is_empty() {
         return Err(invalid("the password is empty"));
     }
     let salt = frontend.env().random.next_u128().to_be_bytes();
     let verifier =
         isochrone_pgwire::password::hashed(password, &salt).map_err(|error| invalid(&error.message))?;
-    Ok(format!("PASSWORD {}", quote_literal(&verifier)))
+    Ok(RoleOption::Password(Some(verifier)))
 }
 
-fn keys_option(access: &str, Permission { key, range_end, .. }: &Permission) -> String {
-    let literal =
-        |bytes: &[u8]| format!("'\\x{}'", String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))));
-    let end = if range_end.is_empty() { String::new() } else { format!(" TO {}", literal(range_end)) };
-    format!("ETCD {access} KEY {}{end}", literal(key))
+fn keys_option(access: Option<u8>, Permission { key, range_end, .. }: &Permission) -> RoleOption {
+    let bytea =
+        |bytes: &[u8]| format!("\\x{}", String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))));
+    RoleOption::Etcd(access, EtcdKeys::Range(bytea(key), (!range_end.is_empty()).then(|| bytea(range_end))))
+}
+
+fn attribute(name: &str, is_on: bool) -> RoleOption {
+    let at = ROLE_ATTRIBUTES.iter().position(|known| *known == name);
+    RoleOption::Attribute(at.expect("this module names only attributes that exist"), is_on)
+}
+
+fn alter(role: &str, option: RoleOption) -> Access {
+    Access::AlterRole(Role::Named(role.into()), vec![option])
+}
+
+fn drop_role(role: &RoleDescriptor) -> Access {
+    Access::DropRoles { if_exists: false, roles: vec![Role::Named(role.name.clone())] }
+}
+
+/// `None` resets the setting.
+fn set(role: &str, name: &str, value: Option<&str>) -> Access {
+    let change = match value {
+        Some(value) => SettingChange::Set(name.into(), vec![SettingValue::Text(value.into())]),
+        None => SettingChange::Reset(name.into()),
+    };
+    Access::Setting(Some(Role::Named(role.into())), None, change)
+}
+
+/// GRANT or REVOKE.
+fn membership(user: &RoleDescriptor, role: &str, is_member: bool) -> Access {
+    let (what, grantees) = (vec![(role.into(), Vec::new())], vec![Role::Named(user.name.clone())]);
+    Access::Membership(Grant { revoke: !is_member, option: false, what, grantees, by: None, cascade: false })
 }
 
 struct Directory<'a>(&'a Roles);
@@ -97,29 +127,27 @@ impl Directory<'_> {
         user.member_of.keys().filter_map(|oid| self.0.0.get(oid)).any(|role| role.is_etcd_root())
     }
 
-    fn grant_root(&self, user: &RoleDescriptor) -> Result<String> {
-        const ALL_KEYS: &str = "ETCD READWRITE PREFIX ''";
-        let role = quote_ident(etcd::ROOT_ROLE);
-        let grant = format!("GRANT {role} TO {}", quote_ident(&user.name));
+    fn grant_root(&self, user: &RoleDescriptor) -> Result<Vec<Access>> {
+        let all_keys = RoleOption::Etcd(Some(Permission::READWRITE as u8), EtcdKeys::Prefix(String::new()));
+        let (role, grant) = (quote_ident(etcd::ROOT_ROLE), membership(user, etcd::ROOT_ROLE, true));
         match self.0.named(etcd::ROOT_ROLE) {
-            _ if user.oid == SUPERUSER || self.is_member_of_root(user) => Ok(String::new()),
-            None => Ok(format!("CREATE ROLE {role} {ALL_KEYS}; {grant}")),
-            Some(oid) if self.0.0[&oid].is_etcd_root() => Ok(grant),
+            _ if user.oid == SUPERUSER || self.is_member_of_root(user) => Ok(Vec::new()),
+            None => Ok(vec![Access::CreateRole(etcd::ROOT_ROLE.into(), vec![all_keys]), grant]),
+            Some(oid) if self.0.0[&oid].is_etcd_root() => Ok(vec![grant]),
             Some(_) => Err(Error::new(
                 Code::FAILED_PRECONDITION,
                 format_args!(
-                    "check the members of the SQL role {role}, and run ALTER ROLE {role} {ALL_KEYS}"
+                    "check the members of the SQL role {role}, and run ALTER ROLE {role} {all_keys}"
                 ),
             )),
         }
     }
 
     /// Earlier releases have granted it as the attribute SUPERUSER.
-    fn revoke_root(&self, user: &RoleDescriptor) -> String {
-        let (role, name) = (quote_ident(etcd::ROOT_ROLE), quote_ident(&user.name));
-        let membership = self.is_member_of_root(user).then(|| format!("REVOKE {role} FROM {name};"));
-        let attribute = user.has("superuser").then(|| format!("ALTER ROLE {name} NOSUPERUSER"));
-        membership.into_iter().chain(attribute).collect()
+    fn revoke_root(&self, user: &RoleDescriptor) -> Vec<Access> {
+        let revoke = self.is_member_of_root(user).then(|| membership(user, etcd::ROOT_ROLE, false));
+        let demote = user.has("superuser").then(|| alter(&user.name, attribute("superuser", false)));
+        revoke.into_iter().chain(demote).collect()
     }
 
     /// `None`: the call changes something.
@@ -150,21 +178,19 @@ impl Directory<'_> {
     }
 
     /// The statements of a call that changes something. There are none if all is as it asks.
-    fn statements(&self, frontend: &Frontend, call: AuthCall) -> Result<String> {
+    fn statements(&self, frontend: &Frontend, call: AuthCall) -> Result<Vec<Access>> {
         let root_has_password = self.0.0[&SUPERUSER].verifier.is_some();
-        let [user_name, role_name] = [Directory::user, Directory::role]
-            .map(|find| move |name: &str| find(self, name).map(|found| quote_ident(&found.name).to_string()));
-        let switch_off = format!("ALTER ROLE root SET {AUTH_SETTING} = 'off'");
+        let switch_off = set(SUPERUSER_NAME, AUTH_SETTING, Some("off"));
         Ok(match call {
             AuthCall::Enable(true) if !root_has_password => return Err(Error::NO_ROOT_USER),
-            AuthCall::Enable(true) => format!("ALTER ROLE root RESET {AUTH_SETTING}"),
-            AuthCall::Enable(false) if root_has_password => switch_off,
+            AuthCall::Enable(true) => vec![set(SUPERUSER_NAME, AUTH_SETTING, None)],
+            AuthCall::Enable(false) if root_has_password => vec![switch_off],
             AuthCall::UserAdd { user, .. } if user.is_empty() => return Err(Error::USER_EMPTY),
             // As in etcd, nobody has to log in before the call that enables it.
             AuthCall::UserAdd { user, password: Some(password) }
                 if user == SUPERUSER_NAME && !root_has_password =>
             {
-                format!("ALTER ROLE root {}; {switch_off}", password_option(frontend, &password)?)
+                vec![alter(SUPERUSER_NAME, password_option(frontend, &password)?), switch_off]
             }
             AuthCall::UserAdd { user, .. } if self.0.named(&user).is_some() => {
                 return Err(Error::USER_EXISTS);
@@ -177,26 +203,24 @@ impl Directory<'_> {
                 let password = password.map_or_else(isochrone_net::certs::secret, Ok);
                 let password = password.map_err(|error| Error::new(Code::UNAVAILABLE, error))?;
                 let (name, password) = (new_name(&user)?, password_option(frontend, &password)?);
-                format!(
-                    "CREATE ROLE {name} LOGIN {password}; ALTER ROLE {name} SET {} = 'on'",
-                    quote_ident(USER_SETTING)
-                )
+                let create = Access::CreateRole(name, vec![attribute("login", true), password]);
+                vec![create, set(&user, USER_SETTING, Some("on"))]
             }
             AuthCall::UserDelete(user) if user == SUPERUSER_NAME => {
                 return Err(Error::INVALID_AUTH_MANAGEMENT);
             }
-            AuthCall::UserDelete(user) => format!("DROP ROLE {}", user_name(&user)?),
+            AuthCall::UserDelete(user) => vec![drop_role(self.user(&user)?)],
             AuthCall::UserChangePassword { user, password } => {
-                format!("ALTER ROLE {} {}", user_name(&user)?, password_option(frontend, &password)?)
+                vec![alter(&self.user(&user)?.name, password_option(frontend, &password)?)]
             }
             AuthCall::UserGrantRole { user, role } if role == ROOT_ROLE => {
                 self.grant_root(self.user(&user)?)?
             }
             AuthCall::UserGrantRole { user, role } if self.roles_of(self.user(&user)?).contains(&role) => {
-                String::new()
+                Vec::new()
             }
             AuthCall::UserGrantRole { user, role } => {
-                format!("GRANT {1} TO {0}", user_name(&user)?, role_name(&role)?)
+                vec![membership(self.user(&user)?, &self.role(&role)?.name, true)]
             }
             AuthCall::UserRevokeRole { user, role } => match role == ROOT_ROLE {
                 _ if !self.roles_of(self.user(&user)?).contains(&role) => {
@@ -204,29 +228,31 @@ impl Directory<'_> {
                 }
                 true if user == SUPERUSER_NAME => return Err(Error::INVALID_AUTH_MANAGEMENT),
                 true => self.revoke_root(self.user(&user)?),
-                false => format!("REVOKE {} FROM {}", role_name(&role)?, user_name(&user)?),
+                false => vec![membership(self.user(&user)?, &self.role(&role)?.name, false)],
             },
             AuthCall::RoleAdd(role) if role.is_empty() => return Err(Error::ROLE_EMPTY),
             AuthCall::RoleAdd(role) if self.role(&role).is_ok() => return Err(Error::ROLE_EXISTS),
             AuthCall::RoleAdd(role) if role != ROOT_ROLE => {
-                format!("CREATE ROLE {}", new_name(&format!("{ROLE_PREFIX}{role}"))?)
+                vec![Access::CreateRole(new_name(&format!("{ROLE_PREFIX}{role}"))?, Vec::new())]
             }
             AuthCall::RoleDelete(role) if role == ROOT_ROLE => return Err(Error::INVALID_AUTH_MANAGEMENT),
-            AuthCall::RoleDelete(role) => format!("DROP ROLE {}", role_name(&role)?),
+            AuthCall::RoleDelete(role) => vec![drop_role(self.role(&role)?)],
             AuthCall::RoleGrantPermission(role, granted) if role != ROOT_ROLE => {
                 let is_valid =
                     !granted.key.is_empty() && !key_range(&granted.key, &granted.range_end).is_empty();
-                let access = KEY_ACCESS.get(granted.perm_type as usize).filter(|_| is_valid);
-                let option = keys_option(access.ok_or(Error::INVALID_AUTH_MANAGEMENT)?, &granted);
-                format!("ALTER ROLE {} {option}", role_name(&role)?)
+                let access = u8::try_from(granted.perm_type)
+                    .ok()
+                    .filter(|at| is_valid && usize::from(*at) < KEY_ACCESS.len());
+                let option = keys_option(Some(access.ok_or(Error::INVALID_AUTH_MANAGEMENT)?), &granted);
+                vec![alter(&self.role(&role)?.name, option)]
             }
             AuthCall::RoleRevokePermission(role, revoked) => {
                 if !self.role(&role)?.keys.contains_key(&(revoked.key.to_vec(), revoked.range_end.to_vec())) {
                     return Err(Error::PERMISSION_NOT_GRANTED);
                 }
-                format!("ALTER ROLE {} {}", role_name(&role)?, keys_option("NONE", &revoked))
+                vec![alter(&self.role(&role)?.name, keys_option(None, &revoked))]
             }
-            _ => String::new(),
+            _ => Vec::new(),
         })
     }
 }
@@ -267,10 +293,11 @@ pub(super) async fn administer(
             audit(&session.pid().to_string());
             session
         };
-        own_sql::run(session, &statements).await
+        let statements = Vec::from_iter(statements.into_iter().map(|access| Ddl::Access(access).into()));
+        own_sql::execute(session, &statements).await
     };
     match run.await {
-        Ok(_) => Ok(AuthAnswer::default()),
+        Ok(()) => Ok(AuthAnswer::default()),
         Err(error) if matches!(&error.sqlstate.code()[..2], "40" | "53" | "57") => Err(unavailable(error)),
         Err(error) => Err(Error::new(Code::FAILED_PRECONDITION, &error.message)),
     }
