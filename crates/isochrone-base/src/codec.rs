@@ -3,7 +3,7 @@
 //! Integers are LEB128 varints, byte strings carry their length in front. [`Reader`] checks every length against
 //! what is there before it touches or allocates anything, so that bytes from disk or network never panic.
 
-use crate::{Bytes, Timestamp, TxnId};
+use crate::{Bytes, Timestamp, TxnId, varint};
 
 /// Why bytes could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,12 +20,8 @@ pub enum DecodeError {
 }
 
 /// Appends an unsigned varint.
-pub fn put_u64(out: &mut Vec<u8>, mut v: u64) {
-    while v >= 0x80 {
-        out.push((v as u8) | 0x80);
-        v >>= 7;
-    }
-    out.push(v as u8);
+pub fn put_u64(out: &mut Vec<u8>, v: u64) {
+    varint::write(v, |byte| out.push(byte));
 }
 
 /// Appends a length and the bytes.
@@ -89,19 +85,14 @@ impl Reader {
 
     /// An unsigned varint.
     pub fn u64(&mut self) -> Result<u64, DecodeError> {
-        let mut v = 0u64;
-        for shift in (0..64).step_by(7) {
-            let b = self.u8()?;
-            let part = u64::from(b & 0x7f);
-            if shift == 63 && part > 1 {
-                return Err(DecodeError::Invalid("varint"));
+        match varint::split_exact(&self.buf[self.at..]) {
+            Some((v, rest)) => {
+                self.at = self.buf.len() - rest.len();
+                Ok(v)
             }
-            v |= part << shift;
-            if b < 0x80 {
-                return Ok(v);
-            }
+            None if self.remaining() < varint::BYTES_MAX => Err(DecodeError::Truncated(self.buf.len())),
+            None => Err(DecodeError::Invalid("varint")),
         }
-        Err(DecodeError::Invalid("varint"))
     }
 
     /// An unsigned varint that fits 32 bits.
@@ -154,6 +145,15 @@ impl Reader {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn a_varint_has_at_most_64_bits() {
+        let read = |end: &[u8]| Reader::new([&[0xff; 9][..], end].concat().into()).u64();
+        assert_eq!(read(&[1]), Ok(u64::MAX));
+        assert_eq!(read(&[]), Err(DecodeError::Truncated(9)));
+        assert_eq!(read(&[2]), Err(DecodeError::Invalid("varint")));
+        assert_eq!(read(&[0x81, 0]), Err(DecodeError::Invalid("varint")));
+    }
 
     proptest! {
         #[test]

@@ -32,6 +32,7 @@ pub mod range;
 pub mod sync;
 pub mod timestamp;
 pub mod trace;
+pub mod varint;
 pub mod version;
 
 pub use backpressure::Backpressure;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::{Buf, BytesMut};
 use isochrone_base::changes::{self as raw, Position};
 use isochrone_base::memory::Account;
-use isochrone_base::{Bytes, ShardId, Timestamp, bank, keyspace};
+use isochrone_base::{Bytes, ShardId, Timestamp, bank, keyspace, varint};
 use isochrone_catalog::journal::Entry;
 use isochrone_catalog::{CatalogSnapshot, codec, store};
 use isochrone_kv::buffer::Head;
@@ -241,8 +241,8 @@ impl Journals {
 
     /// The next entry, if the stream has all of it.
     fn next_entry(&mut self) -> Option<Bytes> {
-        let digits = 1 + self.stream.iter().take(5).position(|byte| *byte < 0x80)?;
-        let length = self.stream[..digits].iter().rev().fold(0, |n, byte| n << 7 | usize::from(byte & 0x7f));
+        let head = &self.stream[..self.stream.len().min(5)];
+        let (length, digits) = varint::split(head).map(|(n, rest)| (n as usize, head.len() - rest.len()))?;
         (self.stream.len() >= digits + length).then(|| {
             self.stream.advance(digits);
             self.stream.split_to(length).freeze()

@@ -12,6 +12,7 @@ use std::io;
 use bytes::{Buf, Bytes, BytesMut};
 use isochrone_base::NodeId;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
+use isochrone_base::varint;
 
 use crate::api::Hello;
 use crate::limits::{
@@ -117,14 +118,11 @@ impl Head {
         assert!(payload.len() <= PAYLOAD_BYTES_MAX, "whoever sends checks the payload's length");
         let mut bytes = [0; PREFIX_BYTES + HEAD_BYTES_MAX];
         bytes[PREFIX_BYTES] = kind as u8;
-        let (mut len, mut rest) = (PREFIX_BYTES + 1, call);
-        while rest >= 0x80 {
-            bytes[len] = rest as u8 | 0x80;
-            rest >>= 7;
+        let mut len = PREFIX_BYTES + 1;
+        varint::write(call, |byte| {
+            bytes[len] = byte;
             len += 1;
-        }
-        bytes[len] = rest as u8;
-        len += 1;
+        });
         let counted = (len - PREFIX_BYTES + payload.len()) as u32;
         let checksum = crc32c::crc32c_append(crc32c::crc32c(&bytes[PREFIX_BYTES..len]), payload);
         bytes[..4].copy_from_slice(&counted.to_le_bytes());
@@ -196,32 +194,18 @@ impl Input {
             return Err(Fault::Checksum);
         }
         let kind = Kind::from_byte(body[0]).ok_or(DecodeError::Invalid("kind"))?;
-        let (call, call_bytes) = varint(&body[1..])?;
-        let payload = &body[1 + call_bytes..];
-        let payload = if payload.len() <= COPY_BYTES_MAX {
+        let (call, payload) = varint::split_exact(&body[1..]).ok_or(DecodeError::Invalid("call id"))?;
+        let payload_bytes = payload.len();
+        let payload = if payload_bytes <= COPY_BYTES_MAX {
             let payload = Bytes::copy_from_slice(payload);
             self.buf.advance(end);
             payload
         } else {
-            self.buf.advance(PREFIX_BYTES + 1 + call_bytes);
-            self.buf.split_to(len - 1 - call_bytes).freeze()
+            self.buf.advance(end - payload_bytes);
+            self.buf.split_to(payload_bytes).freeze()
         };
         Ok(Some(Frame { kind, call, payload }))
     }
-}
-
-fn varint(bytes: &[u8]) -> Result<(u64, usize), DecodeError> {
-    let mut v = 0u64;
-    for (i, &b) in bytes.iter().enumerate().take(10) {
-        if i == 9 && b > 1 {
-            break;
-        }
-        v |= u64::from(b & 0x7f) << (7 * i);
-        if b < 0x80 {
-            return Ok((v, i + 1));
-        }
-    }
-    Err(DecodeError::Invalid("call id"))
 }
 
 /// What a stream is for, as told by the dialler.

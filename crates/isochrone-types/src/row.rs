@@ -13,6 +13,7 @@ use crate::array::Dimension;
 use crate::error::{Error, Result};
 use crate::{Array, Datum, Interval, Numeric, Type};
 use isochrone_base::codec::DecodeError;
+use isochrone_base::varint;
 use isochrone_kv::Columns;
 
 pub(crate) const VERSION: u8 = 1;
@@ -56,12 +57,8 @@ pub(crate) mod tag {
 }
 
 #[inline]
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut v: u64) {
-    while v >= 0x80 {
-        out.push(v as u8 | 0x80);
-        v >>= 7;
-    }
-    out.push(v as u8);
+pub(crate) fn put_varint(out: &mut Vec<u8>, v: u64) {
+    varint::write(v, |byte| out.push(byte));
 }
 
 #[inline]
@@ -234,25 +231,9 @@ fn take_array<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], DecodeError>
 
 #[inline(always)]
 pub(crate) fn take_varint(input: &mut &[u8]) -> Result<u64, DecodeError> {
-    let (value, rest) = match **input {
-        [a @ ..0x80, ref rest @ ..] => (u64::from(a), rest),
-        [a, b @ ..0x80, ref rest @ ..] => (u64::from(a & 0x7f) | u64::from(b) << 7, rest),
-        _ => long_varint(input).ok_or(DecodeError::Invalid("varint"))?,
-    };
+    let (value, rest) = varint::split(input).ok_or(DecodeError::Invalid("varint"))?;
     *input = rest;
     Ok(value)
-}
-
-#[inline]
-fn long_varint(input: &[u8]) -> Option<(u64, &[u8])> {
-    let mut v = 0u64;
-    for (i, &b) in input.iter().enumerate().take(10) {
-        v |= ((b & 0x7f) as u64).checked_shl(7 * i as u32).unwrap_or(0);
-        if b < 0x80 {
-            return Some((v, &input[i + 1..]));
-        }
-    }
-    None
 }
 
 #[inline(always)]

@@ -7,8 +7,8 @@ use std::pin::Pin;
 use bytes::BytesMut;
 use futures_util::{Stream, StreamExt};
 use isochrone_base::Bytes;
-use isochrone_base::codec::Reader;
 use isochrone_base::memory::Account;
+use isochrone_base::varint;
 
 use super::{Format, PREFIX_BYTES};
 use crate::error::{Code, Error, Result};
@@ -72,30 +72,18 @@ impl JsonScanner {
 }
 
 /// Calls `visit` for the fields of a message that have a length.
-fn for_each_field(message: Bytes, mut visit: impl FnMut(u64, Bytes) -> Result<()>) -> Result<()> {
-    let mut r = Reader::new(message);
-    // Protocol Buffers allow numbers that are longer than they need be.
-    let number = |r: &mut Reader| {
-        let mut number = 0;
-        for shift in (0..70).step_by(7) {
-            let byte = r.u8().ok()?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some(number);
-            }
-        }
-        None
-    };
-    while r.remaining() > 0 {
-        let field = number(&mut r).and_then(|key| {
-            let length = match key & 7 {
-                0 => number(&mut r).map(|_| 0)?,
-                1 => 8,
-                2 => number(&mut r)?.try_into().ok()?,
-                5 => 4,
+fn for_each_field(mut message: &[u8], mut visit: impl FnMut(u64, &[u8]) -> Result<()>) -> Result<()> {
+    while !message.is_empty() {
+        let field = varint::split(message).and_then(|(key, rest)| {
+            let (length, rest) = match key & 7 {
+                0 => (0, varint::split(rest)?.1),
+                1 => (8, rest),
+                2 => varint::split(rest)?,
+                5 => (4, rest),
                 _ => return None,
             };
-            Some((key, r.take(length).ok()?))
+            message = rest;
+            Some((key, message.split_off(..usize::try_from(length).ok()?)?))
         });
         match field.ok_or_else(|| malformed("the request is not a message of Protocol Buffers"))? {
             (key, value) if key & 7 == 2 => visit(key >> 3, value)?,
@@ -106,7 +94,7 @@ fn for_each_field(message: Bytes, mut visit: impl FnMut(u64, Bytes) -> Result<()
 }
 
 /// Counts the comparisons and operations of a transaction: two bytes of them can decode to hundreds.
-fn count_parts(txn: Bytes, depth: usize, count: &mut usize) -> Result<()> {
+fn count_parts(txn: &[u8], depth: usize, count: &mut usize) -> Result<()> {
     for_each_field(txn, |field, part| {
         *count += 1;
         if *count > TXN_PARTS_MAX || depth > 128 {
@@ -194,7 +182,7 @@ impl Inbound {
         let (bytes, mut parts) =
             (self.buffer.split_to(length).freeze(), std::mem::take(&mut self.scanner).values);
         if self.format == Format::Grpc && TypeId::of::<M>() == TypeId::of::<TxnRequest>() {
-            count_parts(bytes.slice(PREFIX_BYTES..), 0, &mut parts)?;
+            count_parts(&bytes[PREFIX_BYTES..], 0, &mut parts)?;
         }
         // It is copied on its way to the sequencer.
         self.memory.grow(2 * length + parts * PART_BYTES)?;
