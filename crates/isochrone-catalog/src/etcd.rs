@@ -1,10 +1,11 @@
 //! What the catalog has to do with etcd's API: the permissions of roles on keys, the tokens of logins, and the way
 //! to the keys for views and backups.
 
+use hmac::{Hmac, KeyInit, Mac};
 use isochrone_base::{Bytes, Key, KeyRange};
 use isochrone_kv::BoxFuture;
 use isochrone_types::Error;
-use ring::hmac;
+use sha2::Sha256;
 
 use crate::database::Database;
 use crate::roles::{RoleDescriptor, Roles};
@@ -73,29 +74,29 @@ impl Roles {
 
 /// Makes and checks the tokens of logins. A token names a role and its own end, and is signed together with the
 /// role's verifier. So every node takes it, until it ends or the password changes.
-pub struct Tokens(hmac::Key);
+pub struct Tokens(Hmac<Sha256>);
 
 impl Tokens {
     /// With the cluster's key, which is made at its first use.
     pub async fn open(db: &Database) -> Result<Tokens, Error> {
         let secret = crate::secret::derived(db, "tokens of etcd's API").await?;
-        Ok(Tokens(hmac::Key::new(hmac::HMAC_SHA256, &secret)))
+        Ok(Tokens::with_key(&secret))
     }
 
-    fn signed(role: &RoleDescriptor, ends: i64) -> Vec<u8> {
-        [&role.oid.to_be_bytes()[..], &ends.to_be_bytes(), role.verifier.as_deref().unwrap_or("").as_bytes()]
-            .concat()
+    fn with_key(key: &[u8]) -> Tokens {
+        Tokens(Hmac::new_from_slice(key).expect("a key may have any length"))
+    }
+
+    fn signature(&self, role: &RoleDescriptor, ends: i64) -> Hmac<Sha256> {
+        let state = self.0.clone().chain_update(role.oid.to_be_bytes()).chain_update(ends.to_be_bytes());
+        state.chain_update(role.verifier.as_deref().unwrap_or(""))
     }
 
     /// For a login at `now`.
     pub fn issue(&self, role: &RoleDescriptor, now: i64) -> String {
         let ends = now + TOKEN_LIFE_US;
-        let tag = hmac::sign(&self.0, &Tokens::signed(role, ends));
-        format!(
-            "{}.{ends}.{}",
-            role.oid,
-            String::from_iter(tag.as_ref().iter().map(|byte| format!("{byte:02x}")))
-        )
+        let tag = self.signature(role, ends).finalize().into_bytes();
+        format!("{}.{ends}.{}", role.oid, String::from_iter(tag.iter().map(|byte| format!("{byte:02x}"))))
     }
 
     /// The role of a token that was valid at `now`.
@@ -104,7 +105,7 @@ impl Tokens {
         let (role, ends) = (roles.0.get(&parts.next()?.parse().ok()?)?, parts.next()?.parse().ok()?);
         let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
         let tag: Vec<u8> = parts.next()?.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?;
-        (hmac::verify(&self.0, &Tokens::signed(role, ends), &tag).is_ok() && now < ends).then_some(role.oid)
+        (self.signature(role, ends).verify_slice(&tag).is_ok() && now < ends).then_some(role.oid)
     }
 }
 
@@ -204,7 +205,7 @@ mod tests {
 
     #[test]
     fn a_token_ends_with_its_time_and_with_the_password() {
-        let tokens = Tokens(hmac::Key::new(hmac::HMAC_SHA256, b"key"));
+        let tokens = Tokens::with_key(b"key");
         let role = RoleDescriptor { verifier: Some("one".into()), ..RoleDescriptor::new(20_000, "app") };
         let roles_with = |role: &RoleDescriptor| {
             let mut roles = Roles::default();

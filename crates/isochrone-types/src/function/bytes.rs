@@ -1,5 +1,8 @@
 //! Bytes as text and back, and `hashtext`.
 
+use base64::Engine;
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
+
 use super::args::*;
 use super::registry::*;
 use crate::text::{parse_escape, parse_hex, write_escape, write_hex};
@@ -7,7 +10,8 @@ use crate::{Datum, Error, EvalContext, Result};
 
 type Ctx<'a> = EvalContext<'a>;
 
-const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
 fn encode(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let write: fn(&[u8], &mut Vec<u8>) = match short_text(&a[1])?.to_ascii_lowercase().as_str() {
@@ -34,13 +38,38 @@ fn encode(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 const LINE_BYTES: usize = 57;
 
 fn write_base64(line: &[u8], out: &mut Vec<u8>) {
-    for chunk in line.chunks(3) {
-        let n = chunk.iter().fold(0u32, |n, x| n << 8 | *x as u32) << (8 * (3 - chunk.len()));
-        out.extend(
-            (0..4).map(|k| if k <= chunk.len() { BASE64[(n >> (18 - 6 * k) & 63) as usize] } else { b'=' }),
-        );
-    }
+    let mut symbols = [0; LINE_BYTES / 3 * 4];
+    let written = BASE64.encode_slice(line, &mut symbols).expect("a line fits");
+    out.extend_from_slice(&symbols[..written]);
     out.extend((line.len() == LINE_BYTES).then_some(b'\n'));
+}
+
+/// The symbols are checked here, for PostgreSQL's errors. They are decoded in pieces, to spare a copy.
+fn parse_base64(text: &str, ctx: &Ctx<'_>) -> Result<Vec<u8>> {
+    const PIECE_SYMBOLS: usize = 4 << 10;
+    let (mut out, mut piece, mut is_padded) = (Vec::with_capacity(text.len() / 4 * 3), Vec::new(), false);
+    let mut symbols = text.bytes().filter(|c| !c.is_ascii_whitespace()).peekable();
+    while symbols.peek().is_some() {
+        piece.clear();
+        for c in symbols.by_ref().take(PIECE_SYMBOLS) {
+            ctx.settings.interrupt.check()?;
+            match c {
+                b'=' if piece.len() % 4 >= 2 => is_padded = true,
+                b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'+' | b'/' if !is_padded => {}
+                _ => {
+                    let why =
+                        format!("invalid symbol \"{}\" found while decoding base64 sequence", c as char);
+                    return Err(Error::invalid_parameter(why));
+                }
+            }
+            piece.push(c);
+        }
+        BASE64.decode_vec(&piece, &mut out).map_err(|_| {
+            Error::invalid_parameter("invalid base64 end sequence")
+                .with_hint("Input data is missing padding, is truncated, or is otherwise corrupted.")
+        })?;
+    }
+    Ok(out)
 }
 
 fn decode(a: &[Datum], ctx: &Ctx<'_>) -> Result<Datum> {
@@ -48,37 +77,7 @@ fn decode(a: &[Datum], ctx: &Ctx<'_>) -> Result<Datum> {
     Ok(Datum::bytes(match short_text(&a[1])?.to_ascii_lowercase().as_str() {
         "hex" => parse_hex(s, ctx.settings)?,
         "escape" => parse_escape(s, ctx.settings)?,
-        "base64" => {
-            let mut out = Vec::with_capacity(s.len() / 4 * 3);
-            let (mut n, mut have, mut padding) = (0u32, 0, 0);
-            for c in s.bytes().filter(|c| !c.is_ascii_whitespace()) {
-                ctx.settings.interrupt.check()?;
-                let digit = match (c, BASE64.iter().position(|d| *d == c)) {
-                    (b'=', _) if have >= 2 => {
-                        padding += 1;
-                        0
-                    }
-                    (_, Some(d)) if padding == 0 => d as u32,
-                    _ => {
-                        return Err(Error::invalid_parameter(format!(
-                            "invalid symbol \"{}\" found while decoding base64 sequence",
-                            c as char
-                        )));
-                    }
-                };
-                n = n << 6 | digit;
-                have += 1;
-                if have == 4 {
-                    out.extend_from_slice(&n.to_be_bytes()[1..4 - padding.min(2)]);
-                    (n, have) = (0, 0);
-                }
-            }
-            if have != 0 {
-                return Err(Error::invalid_parameter("invalid base64 end sequence")
-                    .with_hint("Input data is missing padding, is truncated, or is otherwise corrupted."));
-            }
-            out
-        }
+        "base64" => parse_base64(s, ctx)?,
         other => return Err(Error::invalid_parameter(format!("unrecognized encoding: \"{other}\""))),
     }))
 }

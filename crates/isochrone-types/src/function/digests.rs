@@ -1,5 +1,7 @@
 //! Digests, and what the extensions pgcrypto and uuid-ossp make of them. An algorithm that is not here is 22023.
 
+use hmac::digest::block_api::BlockSizeUser;
+use hmac::{KeyInit, Mac, SimpleHmac};
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 
 use super::args::*;
@@ -9,6 +11,7 @@ use crate::{Datum, Error, EvalContext, Result};
 
 type Ctx<'a> = EvalContext<'a>;
 type Hash = fn(&[&[u8]], &Ctx<'_>) -> Result<Vec<u8>>;
+type Sign = fn(&[u8], &[u8], &Ctx<'_>) -> Result<Vec<u8>>;
 
 /// The digest of the parts in a row.
 fn hash<D: Digest>(parts: &[&[u8]], c: &Ctx<'_>) -> Result<Vec<u8>> {
@@ -18,6 +21,17 @@ fn hash<D: Digest>(parts: &[&[u8]], c: &Ctx<'_>) -> Result<Vec<u8>> {
         state.update(piece);
     }
     Ok(state.finalize().to_vec())
+}
+
+fn sign<D: Digest + BlockSizeUser>(key: &[u8], message: &[u8], c: &Ctx<'_>) -> Result<Vec<u8>> {
+    // The library would hash a long key too, but could not be interrupted.
+    let key = if key.len() > D::block_size() { hash::<D>(&[key], c)? } else { key.to_vec() };
+    let mut state = SimpleHmac::<D>::new_from_slice(&key).expect("a key may have any length");
+    for piece in message.chunks(STEP_BYTES) {
+        c.settings.interrupt.check()?;
+        state.update(piece);
+    }
+    Ok(state.finalize().into_bytes().to_vec())
 }
 
 /// The bytes of a text or a `bytea`.
@@ -35,15 +49,15 @@ fn md5_hex(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     Ok(Datum::text(String::from_utf8_lossy(&out)))
 }
 
-/// The algorithm of this name, and the bytes of its block.
-fn algorithm(name: &Datum) -> Result<(Hash, usize)> {
+/// The digest and the HMAC of the algorithm of this name.
+fn algorithm(name: &Datum) -> Result<(Hash, Sign)> {
     Ok(match &*short_text(name)?.to_ascii_lowercase().replace("sha-", "sha") {
-        "md5" => (hash::<md5::Md5>, 64),
-        "sha1" => (hash::<sha1::Sha1>, 64),
-        "sha224" => (hash::<Sha224>, 64),
-        "sha256" => (hash::<Sha256>, 64),
-        "sha384" => (hash::<Sha384>, 128),
-        "sha512" => (hash::<Sha512>, 128),
+        "md5" => (hash::<md5::Md5>, sign::<md5::Md5>),
+        "sha1" => (hash::<sha1::Sha1>, sign::<sha1::Sha1>),
+        "sha224" => (hash::<Sha224>, sign::<Sha224>),
+        "sha256" => (hash::<Sha256>, sign::<Sha256>),
+        "sha384" => (hash::<Sha384>, sign::<Sha384>),
+        "sha512" => (hash::<Sha512>, sign::<Sha512>),
         other => return Err(Error::invalid_parameter(format!("no such hash algorithm: \"{other}\""))),
     })
 }
@@ -52,13 +66,8 @@ fn digest(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     algorithm(&a[1])?.0(&[content(&a[0])?], c).map(Datum::bytes)
 }
 
-/// RFC 2104.
 fn hmac(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
-    let ((hash, block), key) = (algorithm(&a[2])?, content(&a[1])?);
-    let mut key = if key.len() > block { hash(&[key], c)? } else { key.to_vec() };
-    key.resize(block, 0);
-    let padded = |pad: u8| key.iter().map(|b| b ^ pad).collect::<Vec<_>>();
-    hash(&[&padded(0x5c), &hash(&[&padded(0x36), content(&a[0])?], c)?], c).map(Datum::bytes)
+    algorithm(&a[2])?.1(content(&a[1])?, content(&a[0])?, c).map(Datum::bytes)
 }
 
 /// The first 16 bytes, with the version and the variant of RFC 4122.
