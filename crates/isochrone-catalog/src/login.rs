@@ -1,7 +1,7 @@
 //! What a front end needs of the catalog to admit a client. The protocol checks the credentials.
 
-use isochrone_pgwire::backend::LoginRole;
-use isochrone_pgwire::password::Verifier;
+use isochrone_auth::LoginRole;
+use isochrone_auth::password::Verifier;
 use isochrone_types::{Error, SqlState};
 
 use crate::database::{CONNECT_WAIT_MAX, Database, lost_contact};

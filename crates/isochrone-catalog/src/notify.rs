@@ -30,7 +30,7 @@ use isochrone_base::sync::lock;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};
 use isochrone_env::Timer;
 use isochrone_kv::{KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
-use isochrone_pgwire::face::Notification;
+use isochrone_types::output::Notification;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 use tokio::sync::{Notify, watch};

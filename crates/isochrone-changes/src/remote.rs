@@ -7,7 +7,7 @@ use std::sync::Arc;
 use isochrone_base::Timestamp;
 use isochrone_base::codec::{Reader, put_bytes, put_u64};
 use isochrone_jobs::state;
-use isochrone_pgwire::face::OutputColumn;
+use isochrone_types::output::OutputColumn;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, text};
 
 use crate::publisher::{Publisher, Wire, literal, malformed};

@@ -13,7 +13,6 @@ use isochrone_catalog::descriptor::{
 use isochrone_catalog::store;
 use isochrone_catalog::temporary::is_temporary;
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::{Notice, OutputColumn};
 use isochrone_plan::bind::check_stored;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::bind::types::resolve_declared;
@@ -24,6 +23,7 @@ use isochrone_syntax::ast::{
     TypeName,
 };
 use isochrone_syntax::name::{made_name, numbered};
+use isochrone_types::output::{Notice, OutputColumn};
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::collation::indexes::with_sort_keys;

@@ -13,9 +13,9 @@ use isochrone_catalog::grants::Kind;
 use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::locks::Mode;
 use isochrone_catalog::names::no_schema;
-use isochrone_pgwire::face::Notice;
 use isochrone_syntax::ast::{DropObjects, ObjectKind, Truncate};
 use isochrone_syntax::name::Name;
+use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState};
 
 use crate::access::Need;

@@ -89,10 +89,10 @@ use isochrone_catalog::{CatalogSnapshot, Found, Names, Object, codec, store};
 use isochrone_exec::checks::{Deferred, DeferredMark};
 use isochrone_exec::firing::DeferredTriggers;
 use isochrone_kv::{BoxFuture, Isolation, KvStore, KvTxn};
-use isochrone_pgwire::face::Notice;
 use isochrone_syntax::Span;
 use isochrone_syntax::ast::ObjectKind;
 use isochrone_syntax::name::Name;
+use isochrone_types::output::Notice;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 

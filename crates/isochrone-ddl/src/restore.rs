@@ -22,8 +22,8 @@ use isochrone_catalog::descriptor::{
 use isochrone_catalog::journal::Journal;
 use isochrone_catalog::{CatalogSnapshot, Names, past, store};
 use isochrone_jobs::state;
-use isochrone_pgwire::face::Notice;
 use isochrone_syntax::name::Name;
+use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState};
 
 pub use self::counterparts::Counterparts;

@@ -9,9 +9,9 @@ use isochrone_catalog::publication::flag;
 use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC};
 use isochrone_catalog::store;
 use isochrone_catalog::topics::{COLUMNS, SCHEMA, sql_error};
-use isochrone_pgwire::face::Notice;
 use isochrone_syntax::ast::{CreateSchema, CreateTopic, ObjectChange, Parameter, RelationAction};
 use isochrone_topics::{Config, PARTITIONS_MAX};
+use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState};
 
 use crate::{Action, DdlContext, access, schema, topic_source};

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use isochrone_base::Key;
 use isochrone_kv::{BoxFuture, Read, Validate};
-use isochrone_pgwire::face::RowSink;
 use isochrone_plan::eval::{RowRef, eval, eval_true};
 use isochrone_plan::node::{KeyPart, Node, NodeOp, Scan};
 use isochrone_plan::{InsertColumn, InsertPlan, Plan, PlanKind};
 use isochrone_syntax::stack::Depth;
 use isochrone_types::key::encode_key;
+use isochrone_types::output::RowSink;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
 

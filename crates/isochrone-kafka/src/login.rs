@@ -4,12 +4,12 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use isochrone_auth::password::Verifier;
+use isochrone_auth::scram::Exchange;
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::grants::Kind;
 use isochrone_net::tls::Channel;
 use isochrone_net::{Origin, certs};
-use isochrone_pgwire::password::Verifier;
-use isochrone_pgwire::scram::Exchange;
 
 use crate::call::Fatal;
 use crate::service::Service;

@@ -10,6 +10,8 @@ use std::io;
 use std::net::SocketAddr;
 
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
+use isochrone_auth::LoginRole;
+use isochrone_auth::password::Verifier;
 use isochrone_net::keepalive::{ClientStream, Monitor};
 use isochrone_net::tls::{self, Channel, Port, Socket};
 use isochrone_net::{Origin, Security, certs};
@@ -17,13 +19,11 @@ use isochrone_types::{Encoding, Error, SqlState};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::backend::LoginRole;
 use crate::connection::Link;
 use crate::encode;
 use crate::error::{Failure, protocol};
 use crate::frontend::Reader;
 use crate::output::Output;
-use crate::password::Verifier;
 
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 const GSSENC_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 48];

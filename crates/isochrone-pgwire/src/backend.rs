@@ -8,15 +8,16 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use isochrone_auth::LoginRole;
 use isochrone_base::memory::{Account, Budget};
 use isochrone_env::tcp::Timeouts;
 use isochrone_kv::BoxFuture;
+use isochrone_types::output::{Notice, Notification, OutputColumn, RowSink};
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Encoding, Error, Type};
 use tokio::sync::watch;
 
-use crate::face::{Formats, Notice, Notification, Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
-use crate::password::Verifier;
+use crate::face::{Formats, Outcome, ScriptSink, TxnStatus};
 
 /// Who connects, from the startup packet.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -37,25 +38,6 @@ pub struct ClientInfo {
     pub server: Option<SocketAddr>,
     /// Settings given at startup, in order: parameters of the packet and `-c name=value` of its `options`.
     pub settings: Vec<(String, String)>,
-}
-
-/// What holds for a login under one name.
-#[derive(Default)]
-pub struct LoginRole {
-    /// The role of that name, or else the first superuser.
-    pub oid: u32,
-    /// A role has that name. Other names are for trusted clients only.
-    pub exists: bool,
-    /// Even a trusted client has to prove who it is.
-    pub has_password: bool,
-    /// `None`: no password is right. It has none, it has expired, or it is an MD5 hash.
-    pub verifier: Option<Verifier>,
-    /// LOGIN.
-    pub can_login: bool,
-    /// SUPERUSER.
-    pub is_superuser: bool,
-    /// It has the privileges of `pg_monitor`.
-    pub is_monitor: bool,
 }
 
 /// Breaks off the running statement of one session, if there is one; may be called at any time from any thread.

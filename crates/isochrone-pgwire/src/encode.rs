@@ -1,8 +1,9 @@
 //! Encoding of the server's messages into one buffer. A message's length is patched in at its end.
 
+use isochrone_types::output::{Notice, Notification, OutputColumn};
 use isochrone_types::{Encoding, Error, Type};
 
-use crate::face::{Formats, Notice, Notification, OutputColumn, TxnStatus};
+use crate::face::{Formats, TxnStatus};
 
 /// The protocol version we speak: 3.0.
 pub(crate) const PROTOCOL_VERSION: i32 = 3 << 16;

@@ -1,51 +1,7 @@
-//! The words in which the wire protocol and the embedded library talk with a session: columns, rows, outcomes.
+//! The words in which the wire protocol and the embedded library talk with a session: formats and outcomes.
 
-use isochrone_kv::BoxFuture;
-use isochrone_types::{Datum, Error, Type};
-
-/// A column of a result.
-#[derive(Clone, PartialEq, Debug)]
-pub struct OutputColumn {
-    /// Name.
-    pub name: String,
-    /// Type with its modifier.
-    pub ty: Type,
-    /// Oid of the table it comes from, 0 if none.
-    pub table_oid: u32,
-    /// Number of the column in that table, 0 if none.
-    pub attnum: i16,
-    /// Type as it is declared, where that is known. It may be `refcursor` or an array of a domain.
-    pub declared: Option<Type>,
-}
-
-impl OutputColumn {
-    /// The type that the protocol reports.
-    pub fn described(&self) -> Type {
-        self.declared.filter(|ty| ty.is_described_apart()).unwrap_or(self.ty)
-    }
-}
-
-/// Takes result rows as they are made. `row` only encodes into a buffer; `ready` waits while the buffer is over its
-/// bound and the other side is slow, so that a large result needs bounded memory.
-pub trait RowSink: Send {
-    /// One row, as many datums as the result has columns.
-    fn row(&mut self, row: &[Datum]) -> Result<(), Error>;
-    /// One row of COPY TO STDOUT, or its header: clients take each call's data for a row.
-    fn copy_data(&mut self, data: &[u8]) -> Result<(), Error>;
-    /// COPY TO STDOUT begins: number of columns (text format).
-    fn copy_out(&mut self, columns: usize) -> Result<(), Error>;
-    /// The same in binary format.
-    fn copy_out_binary(&mut self, columns: usize) -> Result<(), Error> {
-        self.copy_out(columns)
-    }
-    /// Resolves when more rows may come. Called between batches.
-    fn ready<'a>(&'a mut self) -> BoxFuture<'a, Result<(), Error>>;
-    /// Could rows given to this sink have reached the client already? While not, the session may retry a statement
-    /// after calling [`RowSink::reset`].
-    fn sent(&self) -> bool;
-    /// Forgets the rows of the running statement (before a retry).
-    fn reset(&mut self);
-}
+use isochrone_types::Error;
+use isochrone_types::output::{OutputColumn, RowSink};
 
 /// Takes the results of the statements of a script: the columns of each come before its rows.
 pub trait ScriptSink: RowSink {
@@ -55,17 +11,6 @@ pub trait ScriptSink: RowSink {
     fn binary_columns(&mut self, columns: &[OutputColumn]) -> Result<(), Error> {
         self.columns(columns)
     }
-}
-
-/// What NOTIFY sends.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Notification {
-    /// The sender's `pg_backend_pid()`.
-    pub pid: i32,
-    /// The channel.
-    pub channel: String,
-    /// The payload.
-    pub payload: String,
 }
 
 /// The formats of a result's columns.
@@ -115,24 +60,4 @@ pub enum TxnStatus {
     InBlock,
     /// In a failed transaction block: 'E'.
     Failed,
-}
-
-/// A NOTICE or WARNING for the client.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Notice {
-    /// `NOTICE`, `WARNING`, `INFO`.
-    pub severity: &'static str,
-    /// SQLSTATE.
-    pub sqlstate: &'static str,
-    /// Text.
-    pub message: String,
-    /// Detail, hint and the other optional fields, as an error holds them.
-    pub fields: Option<Error>,
-}
-
-impl Notice {
-    /// One without optional fields.
-    pub fn new(severity: &'static str, sqlstate: &'static str, message: String) -> Notice {
-        Notice { severity, sqlstate, message, fields: None }
-    }
 }

@@ -2,6 +2,7 @@
 
 use isochrone_kv::BoxFuture;
 use isochrone_types::binary::write_binary;
+use isochrone_types::output::RowSink;
 use isochrone_types::text::write_text;
 use isochrone_types::{Datum, Error, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -9,7 +10,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::backend::Session;
 use crate::connection::{Connection, Link, MessageError, stays};
 use crate::extended::parameters;
-use crate::face::RowSink;
 use crate::input::Frame;
 use crate::{encode, frontend};
 

@@ -26,8 +26,6 @@
 pub mod backend;
 pub mod face;
 pub mod limits;
-pub mod password;
-pub mod scram;
 
 mod auth;
 mod cancel;

@@ -4,13 +4,13 @@ use std::future::Future;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use isochrone_auth::LoginRole;
 use isochrone_env::Timer;
 use isochrone_types::Error as SqlError;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::backend::LoginRole;
 use crate::backend::{Backend, ClientInfo, Session};
 use crate::connection::Phase;
 use crate::error::Error;

@@ -1,9 +1,10 @@
 //! Rows and COPY data on their way into the output buffer, in the formats the client asked for.
 
-use crate::face::{Formats, OutputColumn, RowSink};
+use crate::face::Formats;
 use isochrone_base::Bytes;
 use isochrone_kv::BoxFuture;
 use isochrone_types::binary::write_binary;
+use isochrone_types::output::{OutputColumn, RowSink};
 use isochrone_types::settings::Settings;
 use isochrone_types::text::write_text;
 use isochrone_types::{Datum, Error, SqlState};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_kv::Lock;
-use isochrone_pgwire::face::OutputColumn;
 use isochrone_types::Error;
+use isochrone_types::output::OutputColumn;
 
 use crate::bind::{BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
 use crate::build::{Planner, slot};

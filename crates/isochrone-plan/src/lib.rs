@@ -70,11 +70,11 @@ use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::variables::FieldCollations;
-use isochrone_pgwire::face::OutputColumn;
 use isochrone_syntax::ast;
 use isochrone_syntax::compile;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_syntax::visit::Walk;
+use isochrone_types::output::OutputColumn;
 use isochrone_types::{Datum, Error, Settings, Type};
 
 use crate::bind::routine::Procedure;

@@ -1,10 +1,11 @@
 //! Runs the server's own statements in a session, as a client would.
 
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::{OutputColumn, RowSink, ScriptSink};
+use isochrone_pgwire::face::ScriptSink;
 use isochrone_sql::session::Session;
 use isochrone_syntax::ast::Statement;
 use isochrone_syntax::print::separated;
+use isochrone_types::output::{OutputColumn, RowSink};
 use isochrone_types::{Datum, Error, text};
 
 /// They take precedence over the defaults of the role and the database, whose owner may be somebody else.

@@ -54,6 +54,7 @@ pub mod inverted;
 pub mod json;
 pub mod key;
 pub mod numeric;
+pub mod output;
 pub mod packed;
 pub mod partition_hash;
 pub mod planner;

@@ -37,13 +37,14 @@ use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 pub use isochrone_base::Timestamp;
 use isochrone_base::memory::Account;
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face;
-use isochrone_pgwire::face::{Outcome, RowSink};
+use isochrone_pgwire::face::Outcome;
 use isochrone_server::Running;
 use isochrone_sql::session::{self, Portal, Session};
 use isochrone_syntax::ast::{TransactionControl, Utility};
 pub use isochrone_syntax::stack::STACK_BYTES_MIN;
 use isochrone_types as engine;
+use isochrone_types::output;
+use isochrone_types::output::RowSink;
 pub use isochrone_types::{Error, Interval, Numeric, SqlState};
 
 /// Parameters of a statement: `params![1, "ada", None::<i32>]`.
@@ -121,7 +122,7 @@ struct RowLayout {
 }
 
 impl RowLayout {
-    fn new(columns: &[face::OutputColumn]) -> RowLayout {
+    fn new(columns: &[output::OutputColumn]) -> RowLayout {
         RowLayout {
             columns: OutputColumn::from_engine(columns),
             types: columns.iter().map(|c| c.ty).collect(),

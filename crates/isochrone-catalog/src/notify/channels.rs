@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use isochrone_base::memory::Account;
 use isochrone_base::version;
-use isochrone_pgwire::face::Notification;
 use isochrone_types::{Error, SqlState, upgrade};
+use isochrone_types::output::Notification;
 
 use crate::database::Database;
 use crate::notify;

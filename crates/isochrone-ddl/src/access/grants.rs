@@ -9,9 +9,9 @@ use isochrone_catalog::roles::{PUBLIC, SUPERUSER};
 use isochrone_catalog::snapshot::VIRTUAL_SCHEMAS;
 use isochrone_catalog::store::FIRST_USER_OID;
 use isochrone_catalog::{Found, Object, codec, store};
-use isochrone_pgwire::face::Notice;
 use isochrone_plan::bind::signature;
 use isochrone_syntax::ast::{Grant, GrantObjects, ObjectKind, ObjectRef, PG_CATALOG, Role};
+use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::{built_in, check_version};

@@ -3,6 +3,7 @@
 use std::mem::discriminant;
 use std::sync::Arc;
 
+use isochrone_auth::password;
 use isochrone_base::range::prefix_end;
 use isochrone_base::version::{GUARDS, SEQUENCES};
 use isochrone_catalog::defaults::{self, Change};
@@ -13,9 +14,8 @@ use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::store::{self, FIRST_USER_OID};
 use isochrone_catalog::{codec, etcd};
 use isochrone_kv::{Isolation, Lock};
-use isochrone_pgwire::face::Notice;
-use isochrone_pgwire::password;
 use isochrone_syntax::ast::{EtcdKeys, Grant, Role, RoleOption, SettingChange};
+use isochrone_types::output::Notice;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState, Type, text};
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use isochrone_catalog::builtin;
 use isochrone_catalog::routines::{Declared, Routine, Shape};
-use isochrone_pgwire::face::Notice;
 use isochrone_syntax::ast::DefinedAttribute;
 use isochrone_syntax::name::Name;
+use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState, Type, function};
 
 use crate::DdlContext;

@@ -3,9 +3,9 @@
 use isochrone_catalog::objects::{Cast, Definition, SchemaObject, is_built_in};
 use isochrone_catalog::routines::Declared;
 use isochrone_catalog::{builtin, store};
-use isochrone_pgwire::face::Notice;
 use isochrone_plan::bind::signature::{self, bare_type};
 use isochrone_syntax::ast::{CastMethod, CreateCast, DeclaredType, ObjectKind, RoutineName, TypeName};
+use isochrone_types::output::Notice;
 use isochrone_types::{CastContext, Error, SqlState, Type, can_cast};
 
 use super::attributes::{exact_function, is_binary_coercible};

@@ -6,11 +6,11 @@ use isochrone_catalog::Object;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::objects::{Definition, ExtendedStatistics};
-use isochrone_pgwire::face::Notice;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::definition::Site;
 use isochrone_syntax::ast::{CreateStatistics, ObjectKind, ObjectRef};
 use isochrone_syntax::name::{Name, made_name, numbered};
+use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState, Type, resolve_operator};
 
 use crate::DdlContext;

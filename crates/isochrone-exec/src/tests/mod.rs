@@ -17,7 +17,6 @@ use isochrone_catalog::descriptor::{
 use isochrone_catalog::relation::{CatalogView, Relation, Sequences, SessionFunction};
 use isochrone_env::fake::TokioClock;
 use isochrone_kv::{BoxFuture, Isolation, KvStore, KvTxn, TxnOptions};
-use isochrone_pgwire::face::RowSink;
 use isochrone_plan::bind::types::data_type;
 use isochrone_plan::{Plan, Shown, explained, prepare};
 use isochrone_sched::Activity;
@@ -25,6 +24,7 @@ use isochrone_syntax::ast::{self, ConstraintKind, TableElement};
 use isochrone_syntax::name::Name;
 use isochrone_syntax::parser::{parse_dml, parse_statement};
 use isochrone_test_store::TestStore;
+use isochrone_types::output::RowSink;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type, text};
 
 use crate::{Cursor, ExecContext, run_to_sink};

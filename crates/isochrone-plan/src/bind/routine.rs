@@ -5,10 +5,10 @@ use std::sync::Arc;
 use isochrone_catalog::Names;
 use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::routines::{Mode, Routine};
-use isochrone_pgwire::face::OutputColumn;
 use isochrone_syntax::ast;
 use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_syntax::stack::Depth;
+use isochrone_types::output::OutputColumn;
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type};
 
 use super::derivation::Derived;

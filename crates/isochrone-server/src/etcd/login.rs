@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use axum::http::HeaderValue;
 use axum::http::request::Parts;
+use isochrone_auth::password::Verifier;
 use isochrone_catalog::etcd::Tokens;
 use isochrone_catalog::roles::{NOBODY, Roles, SUPERUSER};
 use isochrone_etcd::messages::{AuthenticateRequest, Permission};
@@ -15,7 +16,6 @@ use isochrone_etcd::{AuthAnswer, AuthCall, Client, Code, Error, Grants, Result};
 use isochrone_kv::BoxFuture;
 use isochrone_net::tls::{Channel, Port};
 use isochrone_net::{Origin, Security};
-use isochrone_pgwire::password::Verifier;
 use isochrone_sql::session::Frontend;
 use tokio::sync::{OnceCell, Semaphore, watch};
 

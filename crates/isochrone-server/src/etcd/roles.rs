@@ -56,7 +56,7 @@ fn password_option(frontend: &Frontend, password: &str) -> Result<RoleOption> {
     }
     let salt = frontend.env().random.next_u128().to_be_bytes();
     let verifier =
-        isochrone_pgwire::password::hashed(password, &salt).map_err(|error| invalid(&error.message))?;
+        isochrone_auth::password::hashed(password, &salt).map_err(|error| invalid(&error.message))?;
     Ok(RoleOption::Password(Some(verifier)))
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use isochrone_env::SplitMix64;
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::RowSink;
+use isochrone_types::output::RowSink;
 use isochrone_types::{Datum, Error};
 
 use super::sql::{Client, heard, insist, int};

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::{Outcome, RowSink};
+use isochrone_pgwire::face::Outcome;
 use isochrone_sql::session::{Frontend, Session};
+use isochrone_types::output::RowSink;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::{Gateway, Heard, LOCK_WAIT_MAX, RETRY, gone};

@@ -8,13 +8,13 @@ use std::sync::{Arc, PoisonError};
 use isochrone_base::memory::Account;
 use isochrone_catalog::variables::{FieldCollations, Use, Value, Variable, Variables};
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::{OutputColumn, RowSink};
 use isochrone_plan::PlanKind;
 use isochrone_plan::batch::ROW_BYTES;
 use isochrone_plan::expr::Expr;
 use isochrone_plan::node::NodeOp;
 use isochrone_syntax::stack::Depth;
 use isochrone_syntax::{compile, script};
+use isochrone_types::output::{OutputColumn, RowSink};
 use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, Volatility, text};
 

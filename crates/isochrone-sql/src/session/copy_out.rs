@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_exec::copy::CopyWriter;
-use isochrone_pgwire::face::{Outcome, RowSink};
+use isochrone_pgwire::face::Outcome;
 use isochrone_sched::CopyProgress;
 use isochrone_syntax::ast::{CopySource, CopyStatement, Dml, Relation, Utility};
 use isochrone_syntax::builder;
 use isochrone_syntax::stack::Tree;
+use isochrone_types::output::RowSink;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::Session;

@@ -21,10 +21,11 @@ use isochrone_catalog::session_objects::{CursorEntry, CursorOptions, Position};
 use isochrone_catalog::session_state::{NAMED_MAX, SessionShared};
 use isochrone_catalog::variables::FieldCollations;
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::{Formats, Outcome, OutputColumn, RowSink, TxnStatus};
+use isochrone_pgwire::face::{Formats, Outcome, TxnStatus};
 use isochrone_plan::batch::ROW_BYTES;
 use isochrone_syntax::ast::{Declare, Dml, Fetch, Utility};
 use isochrone_syntax::stack::Tree;
+use isochrone_types::output::{OutputColumn, RowSink};
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::portal::{Portal, PortalState};

@@ -12,12 +12,13 @@ use isochrone_ddl::temporary::on_commit;
 use isochrone_ddl::{DdlContext, OnlineIndex, Statement as _, routine, view};
 use isochrone_jobs::assignment::Assignment;
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::{OutputColumn, TxnStatus};
+use isochrone_pgwire::face::TxnStatus;
 use isochrone_syntax::ast::{
     CreateIndex, CreateTableAs, DatabaseAction, Ddl, DetachMode, Dml, RelationAction, TableSource,
 };
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::{Deep, Depth, Tree};
+use isochrone_types::output::OutputColumn;
 use isochrone_types::{Error, SqlState};
 
 use super::portal::Portal;

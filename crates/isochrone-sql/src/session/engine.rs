@@ -10,11 +10,12 @@ use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::store::table_at_snapshot;
 use isochrone_exec::{Cursor, ExecContext, put_edit, run_to_sink};
 use isochrone_kv::{Isolation, StatementSnapshot};
-use isochrone_pgwire::face::{Notice, Outcome, OutputColumn, RowSink, TxnStatus};
+use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_plan::hierarchy::rerouting_ancestor;
 use isochrone_plan::{Plan, PlanKind};
 use isochrone_syntax::ast;
 use isochrone_syntax::stack::Tree;
+use isochrone_types::output::{Notice, OutputColumn, RowSink};
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
 
 use super::as_of::{self, AsOf};

@@ -6,8 +6,9 @@ use isochrone_base::Timestamp;
 use isochrone_catalog::notify;
 use isochrone_catalog::notify::channels::Change;
 use isochrone_kv::{BoxFuture, TxnOptions};
-use isochrone_pgwire::face::{Notification, TxnStatus};
+use isochrone_pgwire::face::TxnStatus;
 use isochrone_types::Error;
+use isochrone_types::output::Notification;
 
 use super::Session;
 

@@ -85,9 +85,10 @@ use isochrone_catalog::snapshot::{FIRST_DATABASE, PUBLIC};
 use isochrone_catalog::temporary::TemporarySchema;
 use isochrone_catalog::{CatalogSnapshot, Names, SessionView};
 use isochrone_env::tcp::Timeouts;
-use isochrone_pgwire::face::{Notice, TxnStatus};
+use isochrone_pgwire::face::TxnStatus;
 use isochrone_plan::bind::session_names::SessionNames;
 use isochrone_sched::{Activity, Admitted, CancelHandle, SchedulerEntry};
+use isochrone_types::output::Notice;
 use isochrone_types::{Error, SessionInfo, SqlState};
 
 use transaction::Txn;

@@ -17,12 +17,13 @@ use isochrone_catalog::variables::Variables;
 use isochrone_exec::host::Running;
 use isochrone_exec::{Cursor, ExecContext, Host, HostSession, RunOutcome};
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::{Outcome, RowSink, TxnStatus};
+use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_plan::eval::{EvalCx, RowRef, eval};
 use isochrone_plan::expr::Expr;
 use isochrone_syntax::ast::{self, SettingStatement, Utility};
 use isochrone_syntax::script;
 use isochrone_syntax::stack::{Depth, Tree};
+use isochrone_types::output::RowSink;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState};
 
 use super::Session;

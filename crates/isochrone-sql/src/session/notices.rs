@@ -1,7 +1,7 @@
 //! The bounded queue of notices that wait for the client.
 
 use isochrone_catalog::settings::Settings;
-use isochrone_pgwire::face::Notice;
+use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState};
 
 /// The server's own notices are dropped once so many wait.

@@ -13,10 +13,10 @@ use std::sync::{Arc, RwLock};
 
 use isochrone_base::memory::{Account, Budget, OutOfMemory};
 use isochrone_base::sync::{read, write};
-use isochrone_pgwire::face::OutputColumn;
 use isochrone_syntax::ast::Utility;
 use isochrone_syntax::lexer::{Lexer, Token};
 use isochrone_types::Type;
+use isochrone_types::output::OutputColumn;
 use rustc_hash::{FxHashMap, FxHasher};
 
 use super::utility::Statement;

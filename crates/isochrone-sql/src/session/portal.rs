@@ -10,11 +10,12 @@ use std::time::Duration;
 use isochrone_base::memory::Account;
 use isochrone_exec::HostSession;
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
+use isochrone_pgwire::face::{Outcome, ScriptSink, TxnStatus};
 use isochrone_sched::Wait;
 use isochrone_syntax::ast::{TransactionControl, Utility};
 use isochrone_syntax::parser::{Parser, parse_with};
 use isochrone_syntax::{compile, script};
+use isochrone_types::output::{OutputColumn, RowSink};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::engine::Running;

@@ -7,8 +7,8 @@ use isochrone_catalog::routines::call::Call;
 use isochrone_exec::Cursor;
 use isochrone_exec::host::EachRow;
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::RowSink;
 use isochrone_syntax::{compile, script};
+use isochrone_types::output::RowSink;
 use isochrone_types::text::try_to_text;
 use isochrone_types::{Datum, Error, SqlState, Type, Volatility};
 

@@ -8,10 +8,10 @@ use isochrone_base::Timestamp;
 use isochrone_catalog::dropped::{self, Dropped};
 use isochrone_changes::Consumer;
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::Notice;
 use isochrone_syntax::ast::{Backup, BackupTask, Expr, ExprKind, Literal, Recovery, Utility};
 use isochrone_syntax::moment::{Moment, number};
 use isochrone_syntax::name::Name;
+use isochrone_types::output::Notice;
 use isochrone_types::{Datum, EPOCH_2000_US, Error, Interval, SqlState, Type};
 
 use super::definitions::Job;

@@ -10,9 +10,9 @@ use isochrone_catalog::Object;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::{Found, no_schema};
-use isochrone_pgwire::face::Notice;
 use isochrone_syntax::ast::{Ddl, ObjectKind, Reindex};
 use isochrone_syntax::name::Name;
+use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState};
 
 use super::Session;

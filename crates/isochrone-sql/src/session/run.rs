@@ -8,13 +8,14 @@ use isochrone_catalog::settings::{Mark, Settings, UNCOMMITTED, parse_bool, parse
 use isochrone_catalog::{Found, Object};
 use isochrone_ddl::routine::is_plpgsql;
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, TxnStatus};
+use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_sched::State;
 use isochrone_syntax::ast::{
     Discard, Execute, PlacementStatement, SettingStatement, TransactionControl, Utility,
 };
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Tree;
+use isochrone_types::output::{OutputColumn, RowSink};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::cursor::Rows;

@@ -67,9 +67,10 @@ use isochrone_env::fake::{MemDisk, TokioClock};
 use isochrone_env::os::TokioTimer;
 use isochrone_env::{Env, SplitMix64};
 use isochrone_kv::{BoxFuture, KvStore};
-use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
+use isochrone_pgwire::face::{Outcome, ScriptSink, TxnStatus};
 use isochrone_sql::session::*;
 use isochrone_test_store::{Options, TestStore};
+use isochrone_types::output::{OutputColumn, RowSink};
 use isochrone_types::{Datum, Error, Settings as Eval, Type, text};
 
 use self::layouts::{LAYOUTS, Layout};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use isochrone_base::KeyRange;
 use isochrone_kv::ScanOptions;
-use isochrone_pgwire::face::Notification;
+use isochrone_types::output::Notification;
 
 use super::*;
 

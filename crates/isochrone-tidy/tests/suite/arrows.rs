@@ -31,23 +31,24 @@ const ARROWS: &[(&str, &str)] = &[
     ("types", "base kv"),
     ("sched", "base env types"),
     ("syntax", "base kv types"),
-    ("pgwire", "base env net kv types"),
+    ("auth", "types"),
+    ("pgwire", "base env net kv types auth"),
     ("jobs", "base env kv types"),
     ("log", "base kv types jobs"),
-    ("catalog", "base placement env kv types sched syntax pgwire jobs log topics"),
-    ("kafka", "base env net kv types syntax pgwire topics catalog"),
-    ("plan", "base kv types syntax pgwire catalog"),
+    ("catalog", "base placement env kv types auth sched syntax jobs log topics"),
+    ("kafka", "base env net kv types auth syntax topics catalog"),
+    ("plan", "base kv types syntax catalog"),
     ("changes", "base kv types sched syntax pgwire jobs log topics catalog plan"),
     ("pg-catalog", "base placement kv types sched syntax jobs log topics catalog plan"),
-    ("exec", "base env kv types sched syntax pgwire topics catalog plan changes"),
-    ("ddl", "base kv types sched syntax pgwire jobs topics catalog plan exec"),
+    ("exec", "base env kv types sched syntax topics catalog plan changes"),
+    ("ddl", "base kv types auth sched syntax jobs topics catalog plan exec"),
     ("backup", "base env kv types syntax jobs log topics catalog plan changes ddl"),
-    ("sql", "base placement env kv types sched syntax pgwire jobs log catalog plan changes pg-catalog exec \
+    ("sql", "base placement env kv types auth sched syntax pgwire jobs log catalog plan changes pg-catalog exec \
              ddl backup"),
     ("node", "kv api base placement env clock wal storage consensus net shard txn types"),
     ("test-store", "base env clock storage kv shard txn node"),
     ("server",
-     "node api base env clock net wal storage consensus placement shard kv txn types sql pgwire syntax \
+     "node api base env clock net wal storage consensus placement shard kv txn types auth sql pgwire syntax \
       sched log catalog changes backup etcd kafka"),
     ("cli", "api base env net wal shard syntax"),
     ("sim", "base env check clock net wal storage consensus placement shard kv txn types sql node pgwire \

@@ -8,6 +8,7 @@ const CRATES: &[&str] = &[
     "syntax",
     "pgwire",
     "catalog",
+    "auth",
     "plan",
     "changes",
     "pg-catalog",

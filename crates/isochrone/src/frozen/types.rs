@@ -3,8 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
-use isochrone_pgwire::face;
-use isochrone_types::{self as engine, Category, IntervalModifier};
+use isochrone_types::{self as engine, Category, IntervalModifier, output};
 
 use super::packed::Packed;
 
@@ -22,8 +21,8 @@ pub struct OutputColumn {
 }
 
 impl OutputColumn {
-    pub(crate) fn from_engine(columns: &[face::OutputColumn]) -> Arc<[OutputColumn]> {
-        let convert = |column: &face::OutputColumn| OutputColumn {
+    pub(crate) fn from_engine(columns: &[output::OutputColumn]) -> Arc<[OutputColumn]> {
+        let convert = |column: &output::OutputColumn| OutputColumn {
             name: column.name.clone(),
             ty: Type::from_engine(column.ty),
             table_oid: column.table_oid,

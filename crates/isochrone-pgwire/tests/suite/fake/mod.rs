@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use isochrone_env::os::TokioTimer;
-use isochrone_pgwire::face::{Formats, Notice, Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
+use isochrone_pgwire::face::{Formats, Outcome, ScriptSink, TxnStatus};
 use isochrone_pgwire::{Backend, ClientInfo, Config, Error as ServerError, Server, Session};
+use isochrone_types::output::{Notice, OutputColumn, RowSink};
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Error, SqlState, Type};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

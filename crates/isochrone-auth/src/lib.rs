@@ -1,0 +1,27 @@
+//! Password verifiers and the SCRAM exchange, which the logins of all protocols share.
+//!
+//! This crate knows neither a protocol's messages nor the catalog.
+
+pub mod password;
+pub mod scram;
+
+use crate::password::Verifier;
+
+/// What holds for a login under one name.
+#[derive(Default)]
+pub struct LoginRole {
+    /// The role of that name, or else the first superuser.
+    pub oid: u32,
+    /// A role has that name. Other names are for trusted clients only.
+    pub exists: bool,
+    /// Even a trusted client has to prove who it is.
+    pub has_password: bool,
+    /// `None`: no password is right. It has none, it has expired, or it is an MD5 hash.
+    pub verifier: Option<Verifier>,
+    /// LOGIN.
+    pub can_login: bool,
+    /// SUPERUSER.
+    pub is_superuser: bool,
+    /// It has the privileges of `pg_monitor`.
+    pub is_monitor: bool,
+}
