@@ -9,8 +9,8 @@ use isochrone_catalog::publication::flag;
 use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC};
 use isochrone_catalog::store;
 use isochrone_catalog::topics::{COLUMNS, SCHEMA, sql_error};
+use isochrone_kv::topic_config::{Config, PARTITIONS_MAX};
 use isochrone_syntax::ast::{CreateSchema, CreateTopic, ObjectChange, Parameter, RelationAction};
-use isochrone_topics::{Config, PARTITIONS_MAX};
 use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState};
 
@@ -72,7 +72,7 @@ fn configure(
             }
         }
     }
-    topic.config = Config::parse(&topic.settings).map_err(sql_error)?;
+    topic.config = Config::parse(&topic.settings).map_err(|why| Error::invalid_parameter(why.0))?;
     Ok(())
 }
 
@@ -135,7 +135,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, statement: &CreateTopic) ->
         source: source.map(|table| table.oid),
         has_schema: false,
         settings: Vec::new(),
-        config: Config::parse(&[]).map_err(sql_error)?,
+        config: Config::parse(&[]).map_err(|why| Error::invalid_parameter(why.0))?,
     };
     configure(&mut topic, &statement.settings, false, true)?;
     let (oid, table_id) = (store::new_oid(ctx.store()).await?, store::new_table_id(ctx.store()).await?);

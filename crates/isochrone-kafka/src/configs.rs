@@ -1,6 +1,7 @@
 //! The calls that show and change the settings of topics. Those of a broker can only be shown.
 
-use isochrone_topics::{Code, Config, Result, SETTINGS};
+use isochrone_topics::{Code, Result};
+use isochrone_kv::topic_config::{Config, SETTINGS};
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
 };
@@ -150,7 +151,8 @@ fn apply(settings: &mut Settings, config: &incremental_alter_configs_request::Al
     };
     settings.retain(|(name, _)| config.name != **name);
     settings.extend(value.map(|value| (owned(&config.name), value)));
-    Config::parse(settings).map(drop)
+    Config::parse(settings)?;
+    Ok(())
 }
 
 pub(crate) async fn alter(

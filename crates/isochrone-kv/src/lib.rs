@@ -21,6 +21,7 @@ pub mod sort;
 mod status;
 mod store;
 mod temp;
+pub mod topic_config;
 mod txn;
 pub mod wait_graph;
 

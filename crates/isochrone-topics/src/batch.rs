@@ -9,9 +9,9 @@
 use isochrone_base::Bytes;
 use isochrone_base::codec::{DecodeError, Reader};
 use isochrone_base::memory::Account;
+use isochrone_kv::topic_config::Config;
 
 use crate::compression;
-use crate::config::Config;
 use crate::error::{Code, Result};
 use crate::stored::{Decoded, Stored, stored_struct};
 

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, Timestamp};
 use isochrone_kv::sequence::Rows;
+use isochrone_kv::topic_config::Config;
 
 use crate::batch::Placed;
-use crate::config::Config;
 use crate::error::Result;
 use crate::log::{Entry, Isolation, Log, Page, Request, Rewrite, entries, millis, search};
 use crate::partition::Partition;

@@ -4,6 +4,7 @@ use std::fmt;
 
 use isochrone_base::codec::{DecodeError, Reader};
 use isochrone_base::memory::OutOfMemory;
+use isochrone_kv::topic_config::InvalidConfig;
 use isochrone_sequencer::Failure;
 
 use crate::stored::{Decoded, Stored};
@@ -148,5 +149,11 @@ impl From<Failure> for Error {
             Failure::Timeout => "the leader of the partition has not answered in time",
         };
         Error::Store(isochrone_kv::Error::Unavailable(why.into()))
+    }
+}
+
+impl From<InvalidConfig> for Error {
+    fn from(InvalidConfig(why): InvalidConfig) -> Error {
+        Code::INVALID_CONFIG.because(why)
     }
 }

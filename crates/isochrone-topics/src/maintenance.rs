@@ -13,8 +13,8 @@ use isochrone_base::Key;
 use isochrone_env::Timer;
 use isochrone_kv::BoxFuture;
 use isochrone_kv::sequence::{Rows, Wakeups};
+use isochrone_kv::topic_config::Config;
 
-use crate::config::Config;
 use crate::error::Result;
 use crate::log::{Log, Request, entries, millis, open_transactions, search};
 use crate::service::Topics;

@@ -1,12 +1,10 @@
 //! A topic as its partitions need to know it, and which partition a key belongs to.
 
 use isochrone_base::{Key, keyspace};
+use isochrone_kv::topic_config::Config;
 
-use crate::config::Config;
 use crate::error::{Code, Result};
 
-/// Partitions of a topic.
-pub const PARTITIONS_MAX: i32 = 10_000;
 const NAME_BYTES_MAX: usize = 249;
 
 /// See the module.

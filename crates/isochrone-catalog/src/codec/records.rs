@@ -258,11 +258,11 @@ fn put_topic(out: &mut Vec<u8>, topic: &TopicDescriptor) {
 
 fn get_topic(r: &mut Reader) -> Result<TopicDescriptor, DecodeError> {
     let partitions =
-        i32::try_from(r.u32()?).ok().filter(|n| (1..=isochrone_topics::PARTITIONS_MAX).contains(n));
+        i32::try_from(r.u32()?).ok().filter(|n| (1..=isochrone_kv::topic_config::PARTITIONS_MAX).contains(n));
     let (created_ms, source, [has_schema], settings) =
         (r.u64()? as i64, get_ids(r)?.pop(), get_flags(r)?, get_pairs(r)?);
     let (partitions, config) = partitions
-        .zip(isochrone_topics::Config::parse(&settings).ok())
+        .zip(isochrone_kv::topic_config::Config::parse(&settings).ok())
         .ok_or(DecodeError::Invalid("topic"))?;
     Ok(TopicDescriptor { partitions, created_ms, source, has_schema, settings, config })
 }

@@ -1,6 +1,7 @@
 //! What makes a table's descriptor that of a topic. Its keys hold partitions and the offsets of groups, and no rows.
 
-use isochrone_topics::{Config, Topic};
+use isochrone_kv::topic_config::Config;
+use isochrone_topics::Topic;
 
 use super::TableDescriptor;
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use isochrone_base::memory::Budget;
 use isochrone_base::{Bytes, NodeId};
 use isochrone_kv::sequence::Scan;
+use isochrone_kv::topic_config::Config;
 use isochrone_sequencer::{Draft, Machine};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -14,7 +15,6 @@ use proptest::prelude::*;
 use super::*;
 use crate::batch::{Producer, Record};
 use crate::compaction::{Round, due};
-use crate::config::Config;
 use crate::error::Code;
 use crate::maintenance::retained_from;
 

@@ -1,7 +1,7 @@
-//! The settings of a topic, under Kafka's names.
+//! The settings of a topic, under Kafka's names. The catalog checks and stores them, and partitions obey them.
 
-use crate::error::{Code, Result};
-
+/// Partitions of a topic.
+pub const PARTITIONS_MAX: i32 = 10_000;
 /// The most that `max.message.bytes` can be.
 pub const BATCH_BYTES_MAX: usize = 8 << 20;
 /// Longest value of a setting.
@@ -48,31 +48,46 @@ pub const SETTINGS: &[(&str, &str)] = &[
     ("unclean.leader.election.enable", "false"),
 ];
 
+/// Why settings were refused.
+#[derive(Debug)]
+pub struct InvalidConfig(pub String);
+
 /// What the settings mean. `docs/kafka.md` explains each.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Config {
-    pub(crate) compacts: bool,
-    pub(crate) deletes: bool,
-    pub(crate) retention_ms: Option<i64>,
-    pub(crate) retention_bytes: Option<u64>,
-    pub(crate) segment_ms: i64,
-    pub(crate) segment_bytes: u64,
-    pub(crate) dirty_ratio_min: f64,
-    pub(crate) compaction_lag_ms: (i64, i64),
-    pub(crate) delete_retention_ms: i64,
-    pub(crate) batch_bytes_max: usize,
-    pub(crate) uses_append_time: bool,
+    /// `cleanup.policy` includes `compact`.
+    pub compacts: bool,
+    /// It includes `delete`.
+    pub deletes: bool,
+    /// `retention.ms`, if it applies.
+    pub retention_ms: Option<i64>,
+    /// `retention.bytes`, if it applies.
+    pub retention_bytes: Option<u64>,
+    /// `segment.ms`.
+    pub segment_ms: i64,
+    /// `segment.bytes`.
+    pub segment_bytes: u64,
+    /// `min.cleanable.dirty.ratio`.
+    pub dirty_ratio_min: f64,
+    /// `min.compaction.lag.ms` and `max.compaction.lag.ms`.
+    pub compaction_lag_ms: (i64, i64),
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: i64,
+    /// `max.message.bytes`.
+    pub batch_bytes_max: usize,
+    /// `message.timestamp.type` is `LogAppendTime`.
+    pub uses_append_time: bool,
     /// How far a timestamp may lie before the clock, and after it.
-    pub(crate) timestamp_window_ms: (i64, i64),
+    pub timestamp_window_ms: (i64, i64),
 }
 
 impl Config {
     /// Of these names and values, and the defaults of the others.
-    pub fn parse(settings: &[(String, String)]) -> Result<Config> {
+    pub fn parse(settings: &[(String, String)]) -> Result<Config, InvalidConfig> {
         if let Some((name, _)) =
             settings.iter().find(|(name, _)| SETTINGS.iter().all(|known| known.0 != name))
         {
-            return Err(Code::INVALID_CONFIG.because(format!("unrecognized setting \"{name}\" of a topic")));
+            return Err(InvalidConfig(format!("unrecognized setting \"{name}\" of a topic")));
         }
         let text = |name: &str| {
             let given = settings.iter().map(|(name, value)| (&**name, &**value));
@@ -80,8 +95,7 @@ impl Config {
         };
         let invalid = |name: &str, expected: &str| {
             let value = &text(name)[..text(name).floor_char_boundary(VALUE_BYTES_MAX)];
-            Code::INVALID_CONFIG
-                .because(format!("invalid value \"{value}\" for \"{name}\": expected {expected}"))
+            InvalidConfig(format!("invalid value \"{value}\" for \"{name}\": expected {expected}"))
         };
         let within = |name: &str, min: i64, max: i64| {
             let number = text(name).parse().ok().filter(|number| (min..=max).contains(number));
