@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use isochrone_base::{KeyRange, keyspace};
-use isochrone_catalog::database::Database;
+use isochrone_gateway::database::Database;
 use isochrone_jobs::claims::Claim;
 use isochrone_jobs::state;
 use isochrone_kv::KvStore;

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
 use isochrone_base::keyspace::ETCD;
 use isochrone_base::{Bytes, Timestamp};
-use isochrone_catalog::etcd::{KeyLease, KeyStore, KeyVersion, RestoreStep};
+use isochrone_gateway::etcd::{KeyLease, KeyStore, KeyVersion, RestoreStep};
 use isochrone_types::{Error, SqlState};
 
 use crate::archive::{CLUSTER, File};

@@ -30,8 +30,8 @@ mod writer;
 
 use std::sync::Arc;
 
-use isochrone_catalog::database::Database;
 use isochrone_changes::Consumer;
+use isochrone_gateway::database::Database;
 use isochrone_jobs::{JobKind, JobStatus, Ownership, Unfinished, state};
 use isochrone_kv::BoxFuture;
 use isochrone_types::Error;

@@ -86,7 +86,7 @@ impl Request<'_> {
             BackupTask::Database(name) => {
                 names
                     .database_oid(name)
-                    .map_or(Ok(()), |oid| check_empty(&names.db.catalog().current().of(oid), name))?;
+                    .map_or(Ok(()), |oid| check_empty(&names.db.committed().of(oid), name))?;
                 job.target.clone_from(&name.value);
             }
             BackupTask::Tables(tables) => {

@@ -7,14 +7,15 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::{Bytes, Key, Timestamp, keyspace};
 use isochrone_catalog::codec::{self, Descriptor};
-use isochrone_catalog::defaults::isolation;
 use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
 use isochrone_catalog::grants::Grants;
 use isochrone_catalog::large_objects::LargeObjects;
 use isochrone_catalog::roles::Roles;
 use isochrone_catalog::rows::{RowCodec, index_range};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
-use isochrone_catalog::{CatalogSnapshot, Names, SessionView, sequences, store};
+use isochrone_catalog::{CatalogSnapshot, Names, SessionView, store};
+use isochrone_gateway::defaults::isolation;
+use isochrone_gateway::sequences;
 use isochrone_jobs::state;
 use isochrone_kv::{KvTxn, Lock, Sorter, TxnOptions, counter_value};
 use isochrone_plan::bind::formula::fixed_settings;

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
+use isochrone_catalog::Names;
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::{Names, past};
 use isochrone_ddl::DdlContext;
 use isochrone_ddl::restore::{Earlier, warn};
+use isochrone_gateway::past;
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use isochrone_base::codec::{Reader, put_bytes, put_u64};
 use isochrone_base::{Bytes, Timestamp};
-use isochrone_catalog::database::Database;
-use isochrone_catalog::secret::Secret;
 use isochrone_changes::Consumer;
+use isochrone_gateway::database::Database;
+use isochrone_gateway::secret::Secret;
 use isochrone_jobs::state::{self, Space};
 use isochrone_jobs::{JobStatus, Ownership, Unfinished};
 use isochrone_kv::{BoxFuture, KvStore, Lock, TxnOptions};

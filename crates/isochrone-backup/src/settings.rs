@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use isochrone_base::{Bytes, Key, KeyRange, keyspace, version};
-use isochrone_catalog::defaults::isolation;
 use isochrone_catalog::roles::{PUBLIC, Roles};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
+use isochrone_gateway::defaults::isolation;
 
 use crate::archive::CLUSTER;
 

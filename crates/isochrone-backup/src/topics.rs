@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use isochrone_base::Timestamp;
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::topics::sql_error;
+use isochrone_gateway::topics::{AsTopic, sql_error};
 use isochrone_log::retention;
 use isochrone_log::slots::Slot;
 use isochrone_types::Error;

@@ -76,7 +76,8 @@ pub enum Descriptor {
     Object(crate::objects::SchemaObject),
 }
 
-pub(crate) fn put_str(out: &mut Vec<u8>, s: &str) {
+/// Appends a text with its length.
+pub fn put_str(out: &mut Vec<u8>, s: &str) {
     put_bytes(out, s.as_bytes());
 }
 
@@ -257,7 +258,8 @@ pub fn encode_extension(e: &ExtensionDescriptor) -> Vec<u8> {
     out
 }
 
-pub(crate) fn get_str(r: &mut Reader) -> Result<String, DecodeError> {
+/// Reads what [`put_str`] wrote.
+pub fn get_str(r: &mut Reader) -> Result<String, DecodeError> {
     String::from_utf8(r.bytes()?.to_vec()).map_err(|_| DecodeError::Invalid("text"))
 }
 

@@ -199,7 +199,7 @@ impl Names {
         let collation = check_applies(ty).and_then(|()| self.collation(name))?;
         if self
             .schema_name(self.snapshot.objects.get(collation.oid()).map_or(0, |object| object.schema))
-            .is_some_and(crate::temporary::is_temporary)
+            .is_some_and(crate::schemas::is_temporary)
         {
             return Err(Error::unsupported("a temporary collation in a declaration"));
         }

@@ -513,6 +513,11 @@ pub struct SequenceDescriptor {
 }
 
 impl SequenceDescriptor {
+    /// Of some values, the one that it would give last.
+    pub fn furthest(&self, values: impl IntoIterator<Item = i64>) -> Option<i64> {
+        if self.increment > 0 { values.into_iter().max() } else { values.into_iter().min() }
+    }
+
     /// Its type where none is stored: the one that holds both bounds and ends at one of them.
     pub fn implied_type(&self) -> Type {
         match self.max.max(-1 - self.min) {

@@ -14,10 +14,10 @@ use isochrone_syntax::name::Name;
 use isochrone_syntax::quote_ident;
 use isochrone_types::{Error, SqlState, Type};
 
-use crate::database::Database;
+use crate::host::Host;
 use crate::registry::SystemTable;
+use crate::schemas::ALIAS;
 use crate::snapshot::{CatalogSnapshot, Object, VIRTUAL_SCHEMAS, index_oid};
-use crate::temporary::ALIAS;
 
 /// The schema of what is built in.
 pub const SYSTEM: &str = "pg_catalog";
@@ -48,8 +48,8 @@ impl Found {
 /// The names of one catalog under one search path.
 #[derive(Clone)]
 pub struct Names {
-    /// The node's database.
-    pub db: Arc<Database>,
+    /// The gateway.
+    pub db: Arc<dyn Host>,
     /// The catalog of the session's database.
     pub snapshot: Arc<CatalogSnapshot>,
     /// The name of that database.
@@ -67,7 +67,7 @@ pub struct Names {
 impl Names {
     /// All databases that one can connect to: name and oid.
     pub fn databases(&self) -> Vec<(Arc<str>, u32)> {
-        let root = self.db.catalog().current();
+        let root = self.db.committed();
         let others = root.databases().filter(|(name, _)| ***name != *self.db.name());
         std::iter::once((self.db.name().into(), root.database))
             .chain(others.map(|(name, oid)| (name.clone(), oid)))
@@ -79,7 +79,7 @@ impl Names {
         if database == self.snapshot.database {
             self.snapshot.clone()
         } else {
-            self.db.catalog().current().of(database)
+            self.db.committed().of(database)
         }
     }
 

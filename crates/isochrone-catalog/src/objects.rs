@@ -1,5 +1,5 @@
 //! The small named objects of a database: operators, casts, statistics objects, collations, the
-//! dictionaries and configurations of text search, and [`crate::kafka_resources`].
+//! dictionaries and configurations of text search, and Kafka's groups and transactional ids.
 //!
 //! They share one descriptor, and so their storage, their lookup, their owners and their dependencies. An
 //! object is told from others of its kind by its schema, its name and its [`Definition::operands`].
@@ -18,7 +18,7 @@ use crate::bound::{Address, BoundText};
 use crate::collations::{self, CollationDefinition};
 use crate::names::SYSTEM;
 use crate::routines::Declared;
-use crate::temporary::is_temporary;
+use crate::schemas::is_temporary;
 use crate::{Names, builtin, oids};
 
 /// See the module.
@@ -49,8 +49,10 @@ pub enum Definition {
     Configuration(Mapping),
     /// CREATE COLLATION.
     Collation(CollationDefinition),
-    /// A consumer group or a transactional id that is registered.
-    Kafka(isochrone_topics::Resource),
+    /// A consumer group that is registered.
+    ConsumerGroup,
+    /// A transactional id that is registered.
+    TransactionalId,
 }
 
 /// An operator. Other objects are given by their oids, where 0 is none.
@@ -110,7 +112,8 @@ impl Definition {
             Definition::Configuration(_) => ObjectKind::TextSearchConfiguration,
             Definition::Collation(_) => ObjectKind::Collation,
             Definition::Statistics(_) => ObjectKind::Statistics,
-            Definition::Kafka(resource) => crate::kafka_resources::kind_of(*resource),
+            Definition::ConsumerGroup => ObjectKind::ConsumerGroup,
+            Definition::TransactionalId => ObjectKind::TransactionalId,
         }
     }
 
@@ -129,7 +132,7 @@ impl Definition {
                 .into_iter()
                 .map(|oid| Address::of(*oid))
                 .collect(),
-            Definition::Collation(_) | Definition::Kafka(_) => Vec::new(),
+            Definition::Collation(_) | Definition::ConsumerGroup | Definition::TransactionalId => Vec::new(),
         };
         let types = self.operands().into_iter().filter_map(Type::from_oid);
         types.map(|ty| Address::of(ty.element().unwrap_or(ty).oid())).chain(own).collect()

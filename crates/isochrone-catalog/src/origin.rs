@@ -15,7 +15,7 @@ use isochrone_types::types::ENUM_OIDS;
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::roles::SUPERUSER;
-use crate::temporary::is_temporary;
+use crate::schemas::is_temporary;
 use crate::{CatalogSnapshot, Names};
 
 /// The age and the owner of a definition.

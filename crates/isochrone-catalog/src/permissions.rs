@@ -10,10 +10,10 @@ use isochrone_types::{Error, SqlState, Type};
 use crate::descriptor::TableDescriptor;
 use crate::grants::{Grants, Kind, bits};
 use crate::roles::{DATABASE_OWNER, MONITOR, READ_ALL_STATS, Roles, SIGNAL_BACKEND, SUPERUSER};
+use crate::schemas::is_temporary;
 use crate::settings::Settings;
 use crate::snapshot::PUBLIC_OID;
 use crate::store::FIRST_USER_OID;
-use crate::temporary::is_temporary;
 use crate::{CatalogSnapshot, Names};
 
 /// Tables of the schema `isochrone` that `pg_monitor` may read. The others show keys or values.

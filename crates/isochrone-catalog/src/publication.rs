@@ -10,9 +10,9 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 
 use crate::CatalogSnapshot;
 use crate::descriptor::{Generated, IndexDescriptor, TableDescriptor};
+use crate::schemas::is_temporary;
 use crate::settings::parse_bool;
 use crate::stored::node;
-use crate::temporary::is_temporary;
 
 /// The words of [`Publication::operations`].
 pub const OPERATIONS: [&str; 4] = ["insert", "update", "delete", "truncate"];

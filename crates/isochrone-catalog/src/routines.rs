@@ -13,7 +13,7 @@ use isochrone_types::{Type, Volatility};
 
 use crate::descriptor::ViewSource;
 use crate::names::SYSTEM;
-use crate::temporary::is_temporary;
+use crate::schemas::is_temporary;
 use crate::type_names::object_name;
 use crate::{Names, builtin};
 

@@ -44,7 +44,7 @@ impl VirtualTable for SequenceTable {
     fn rows<'a>(&'a self, context: VirtualContext<'a>) -> BoxFuture<'a, Result<Vec<Vec<Datum>>, Error>> {
         Box::pin(async move {
             let names = context.catalog.names().ok_or_else(|| Error::internal("there is no session"))?;
-            let stands = names.db.sequences().positions(&[&self.sequence]).await?;
+            let stands = names.db.position(&self.sequence).await?;
             let row = |(last, called)| {
                 let all = [Datum::Int8(last), Datum::Int8(0), Datum::Bool(called)];
                 context.columns.iter().map(|at| all[*at].clone()).collect()

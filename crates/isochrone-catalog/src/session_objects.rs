@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use isochrone_types::{Datum, Error, SqlState, Type};
 
+use crate::channels::Channels;
 use crate::large_objects::descriptors::Descriptors;
-use crate::notify::channels::Channels;
 use crate::session_state::SessionShared;
 
 /// The objects of one session.

@@ -12,7 +12,7 @@
 mod checks;
 mod definition;
 mod frequent;
-mod history;
+pub mod history;
 mod listed;
 pub mod logging;
 mod table;

@@ -345,7 +345,7 @@ impl CatalogSnapshot {
 
     /// The name of the temporary schema for its alias; any other as it is.
     pub fn resolve<'a>(&'a self, schema: &'a str) -> &'a str {
-        self.temporary.as_deref().filter(|_| schema == crate::temporary::ALIAS).unwrap_or(schema)
+        self.temporary.as_deref().filter(|_| schema == crate::schemas::ALIAS).unwrap_or(schema)
     }
 
     /// A table by schema and name.

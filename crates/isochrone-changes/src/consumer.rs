@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
-use isochrone_catalog::database::settled_now;
 use isochrone_catalog::permissions::denied;
 use isochrone_catalog::roles::SUPERUSER;
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::{CatalogSnapshot, Found, Names, Object};
+use isochrone_gateway::database::{Database, settled_now};
 use isochrone_jobs::state::Space;
 use isochrone_syntax::moment::parse_moment;
 use isochrone_syntax::name::Name;
@@ -20,6 +20,8 @@ use crate::reader::Reader;
 /// A session that may read the log of its database.
 #[derive(Clone)]
 pub struct Consumer {
+    /// The gateway.
+    pub db: Arc<Database>,
     /// The session's catalog and role.
     pub names: Names,
     /// The session's state.
@@ -44,16 +46,22 @@ impl Consumer {
         if !names.db.store().has_log() {
             return Err(upgrade::unsupported("the global log"));
         }
-        Ok(Consumer { names, shared, settings: settings.clone(), feeds_topic: false })
+        Ok(Consumer {
+            db: Database::shared(&names),
+            names,
+            shared,
+            settings: settings.clone(),
+            feeds_topic: false,
+        })
     }
 
     pub(crate) fn audit(&self, event: &str, fields: &[(&str, &str)]) {
-        self.names.db.audit(self.shared.pid, self.names.role, event, fields);
+        self.db.audit(self.shared.pid, self.names.role, event, fields);
     }
 
     /// Checks the role against the current catalog. A stream does so before it sends what it has read.
     pub(crate) async fn check_access(&self) -> Result<(), Error> {
-        let Names { db, snapshot, role, .. } = &self.names;
+        let (db, Names { snapshot, role, .. }) = (&self.db, &self.names);
         // The first superuser always stays one.
         if *role == SUPERUSER {
             return Ok(());
@@ -65,7 +73,7 @@ impl Consumer {
     /// Checks the owner of a change topic against the current catalog. Its job runs as a superuser, and does
     /// so before it appends what it has read.
     pub(crate) async fn check_owner_of(&self, topic: u32) -> Result<(), Error> {
-        let Names { db, snapshot, .. } = &self.names;
+        let (db, snapshot) = (&self.db, &self.names.snapshot);
         db.settle().await?;
         let catalog = db.catalog().current().of(snapshot.database);
         if !catalog.is_change_topic(topic) {
@@ -84,20 +92,20 @@ impl Consumer {
     /// A moment as AS OF SYSTEM TIME takes it, or `now`; 22023 for others.
     pub async fn moment(&self, text: &str) -> Result<Timestamp, Error> {
         if text == "now" {
-            return settled_now(&self.names.db).await;
+            return settled_now(&self.db).await;
         }
         let moment = parse_moment(text)?;
-        match moment.resolve(self.names.db.store().now()) {
+        match moment.resolve(self.db.store().now()) {
             // It may come from a node whose clock is ahead.
-            Err(_) => moment.resolve(settled_now(&self.names.db).await?),
+            Err(_) => moment.resolve(settled_now(&self.db).await?),
             past => past,
         }
     }
 
     /// A number that tells this cluster from others, drawn when it is first asked for.
     pub async fn system_id(&self) -> Result<u64, Error> {
-        let (store, key) = (&**self.names.db.store(), Space::SystemId.key([]));
-        let drawn = isochrone_kv::counter_bytes(self.names.db.env().random.next_u64() >> 1);
+        let (store, key) = (&**self.db.store(), Space::SystemId.key([]));
+        let drawn = isochrone_kv::counter_bytes(self.db.env().random.next_u64() >> 1);
         isochrone_jobs::state::update(store, &key, |row| Ok(row.or(Some(drawn.clone())))).await?;
         isochrone_kv::counter_value(isochrone_jobs::state::get(store, &key).await?.as_ref()).map_err(kv_error)
     }

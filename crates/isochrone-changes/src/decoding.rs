@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
-use isochrone_catalog::database::settled_now;
-use isochrone_catalog::journal;
+use isochrone_gateway::database::settled_now;
+use isochrone_gateway::journal;
 use isochrone_jobs::claims::Claim;
 use isochrone_kv::BoxFuture;
 use isochrone_log::journal::Checkpoint;
@@ -67,7 +67,7 @@ impl Decoding {
         options: &'a Options,
     ) -> BoxFuture<'a, Result<Decoding, Error>> {
         Box::pin(async move {
-            let ((slot, claim), db) = (consumer.acquire_slot(slot, "read").await?, &consumer.names.db);
+            let ((slot, claim), db) = (consumer.acquire_slot(slot, "read").await?, &consumer.db);
             if from > db.store().now().max(slot.confirmed) && from.prev() > settled_now(db).await? {
                 let message = "the requested starting point is in the future";
                 return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
@@ -134,7 +134,7 @@ impl Decoding {
                 Source::NetEffects(effects) => effects,
             };
             if upto >= self.start_due {
-                Box::pin(journal::start(&self.consumer.names.db, &mut self.slot, None)).await?;
+                Box::pin(journal::start(&self.consumer.db, &mut self.slot, None)).await?;
                 self.start_due = upto.plus_micros(START_EVERY_US);
             }
             let last = self.slot.journals_begin().prev();

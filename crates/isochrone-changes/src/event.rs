@@ -184,12 +184,12 @@ impl Table {
 impl Consumer {
     /// The catalog that its database had.
     pub(crate) async fn catalog_at(&self, ts: Timestamp) -> Result<Arc<CatalogSnapshot>, Error> {
-        let root = store::load(&mut *state::at(&**self.names.db.store(), ts)).await.map_err(gone)?;
+        let root = store::load(&mut *state::at(&**self.db.store(), ts)).await.map_err(gone)?;
         Ok(Arc::new(root).of(self.names.snapshot.database))
     }
 
     /// The most that it may read ahead.
     pub(crate) fn window_bytes(&self) -> usize {
-        WINDOW_BYTES_MAX.min(self.names.db.env().memory.share() / 4)
+        WINDOW_BYTES_MAX.min(self.db.env().memory.share() / 4)
     }
 }

@@ -6,9 +6,9 @@ use isochrone_base::memory::Account;
 use isochrone_base::sync::lock;
 use isochrone_base::{Timestamp, version};
 use isochrone_catalog::Names;
-use isochrone_catalog::database::settled_now;
-use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::session_state::SessionShared;
+use isochrone_gateway::database::{Database, settled_now};
+use isochrone_gateway::journal::{Entry, Journal};
 use isochrone_kv::buffer::Head;
 use isochrone_kv::{BoxFuture, KvTxn, TxnOptions};
 use isochrone_log::journal::Checkpoint;
@@ -58,7 +58,11 @@ fn text(arg: &Datum) -> Result<&str, Error> {
 /// The LSN in an argument, or the end of the log if that comes first.
 async fn lsn_or_end(names: &Names, arg: &Datum) -> Result<Timestamp, Error> {
     let given = lsn_of(arg).unwrap_or(Lsn::MAX);
-    Ok(if given <= names.db.store().now() { given } else { given.min(settled_now(&names.db).await?.next()) })
+    Ok(if given <= names.db.store().now() {
+        given
+    } else {
+        given.min(settled_now(Database::of(names)).await?.next())
+    })
 }
 
 /// Runs a call. Rows come as an array of records.
@@ -130,7 +134,7 @@ pub fn call<'a>(
             _ => {
                 // The caller may wait until a consumer has come so far.
                 let end = lsn_or_end(names, &Datum::Null).await?;
-                names.db.log().note_commit(end);
+                Database::of(names).log().note_commit(end);
                 return Ok(lsn_datum(end));
             }
         }
@@ -145,7 +149,7 @@ async fn emit(
     args: &[Datum],
     txn: &mut dyn KvTxn,
 ) -> Result<Lsn, Error> {
-    let (db, is_transactional) = (&names.db, args[0].is_true());
+    let (db, is_transactional) = (Database::of(names), args[0].is_true());
     if !db.store().has_version(version::JOURNALS) {
         return Err(upgrade::unsupported("pg_logical_emit_message"));
     }
@@ -243,7 +247,7 @@ async fn decode(consumer: &Consumer, name: &str, args: &[Datum], rows: &mut Rows
         }
     }
     if name.contains("get") {
-        decoding.slot.confirm(&**consumer.names.db.store(), decoding.position, decoding.checkpoint).await?;
+        decoding.slot.confirm(&**consumer.db.store(), decoding.position, decoding.checkpoint).await?;
     }
     Ok(())
 }

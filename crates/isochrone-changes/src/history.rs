@@ -28,7 +28,7 @@ async fn check(consumer: &Consumer, after: Timestamp) -> Result<(), Error> {
     let covers = |slot: &Slot| {
         slot.database == consumer.names.snapshot.database && slot.journals_begin().prev() <= after
     };
-    if Slot::all(&**consumer.names.db.store()).await?.iter().any(covers) {
+    if Slot::all(&**consumer.db.store()).await?.iter().any(covers) {
         return Ok(());
     }
     let message = format!("the history of changes after {after} is not kept");

@@ -13,8 +13,8 @@ use bytes::{Buf, BytesMut};
 use isochrone_base::changes::{self as raw, Position};
 use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, ShardId, Timestamp, bank, keyspace, varint};
-use isochrone_catalog::journal::Entry;
 use isochrone_catalog::{CatalogSnapshot, codec, store};
+use isochrone_gateway::journal::Entry;
 use isochrone_kv::buffer::Head;
 use isochrone_kv::changes::WindowRequest;
 use isochrone_log::journal::{self, Checkpoint};
@@ -134,7 +134,7 @@ impl Journals {
             consumer: consumer.clone(),
             wanted,
             from,
-            shared: consumer.names.db.log().windows(),
+            shared: consumer.db.log().windows(),
             window: None,
             taken: 0,
             position: Position::at(start.ts),
@@ -184,7 +184,7 @@ impl Journals {
     }
 
     async fn fetch(&mut self, upto: Timestamp, bytes_max: usize) -> Result<(), Error> {
-        let (db, database) = (&self.consumer.names.db, self.consumer.names.snapshot.database);
+        let (db, database) = (&self.consumer.db, self.consumer.names.snapshot.database);
         let spans = vec![store::descriptors_of(database), journal::span(database)];
         let request =
             WindowRequest { spans, interval: self.position.clone()..Position::at(upto.next()), bytes_max };

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::sync::lock;
 use isochrone_base::{keyspace, version};
-use isochrone_catalog::subscription::{Subscription, origins};
+use isochrone_gateway::subscription::{Subscription, origins};
 use isochrone_jobs::claims::Claim;
 use isochrone_jobs::state;
 use isochrone_log::lsn::{Lsn, lsn_datum, lsn_of};
@@ -24,7 +24,7 @@ fn wrong_state(message: &str) -> Error {
 
 /// Runs the function whose name ends with `verb`. No argument is NULL.
 pub(crate) async fn call(consumer: &Consumer, verb: &str, args: &[Datum]) -> Result<Datum, Error> {
-    let (store, own) = (&**consumer.names.db.store(), &consumer.shared.slots.origin);
+    let (store, own) = (&**consumer.db.store(), &consumer.shared.slots.origin);
     consumer.names.require_attribute("superuser", "use replication origins")?;
     if !store.has_version(version::JOURNALS) {
         return Err(upgrade::unsupported("a replication origin"));
@@ -59,7 +59,7 @@ pub(crate) async fn call(consumer: &Consumer, verb: &str, args: &[Datum]) -> Res
 }
 
 async fn by_name(consumer: &Consumer, verb: &str, name: &str, lsn: Option<Lsn>) -> Result<Datum, Error> {
-    let (db, store) = (&consumer.names.db, &**consumer.names.db.store());
+    let (db, store) = (&consumer.db, &**consumer.db.store());
     let (all, what) = (origins(store).await?, format!("replication origin \"{name}\""));
     consumer.shared.slots.changed.store(true, Relaxed);
     let origin = match (verb, all.iter().find(|origin| origin.name == name)) {
@@ -89,7 +89,7 @@ async fn by_name(consumer: &Consumer, verb: &str, name: &str, lsn: Option<Lsn>) 
 }
 
 async fn create(consumer: &Consumer, name: &str, others: usize) -> Result<Datum, Error> {
-    let store = &**consumer.names.db.store();
+    let store = &**consumer.db.store();
     if name.starts_with("pg_") {
         return Err(Error::new(
             SqlState::RESERVED_NAME,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Timestamp, version};
-use isochrone_catalog::commits::CommitWatch;
-use isochrone_catalog::database::Database;
+use isochrone_gateway::commits::CommitWatch;
+use isochrone_gateway::database::Database;
 use isochrone_jobs::state;
 use isochrone_types::Error;
 

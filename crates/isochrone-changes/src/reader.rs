@@ -126,7 +126,7 @@ impl Reader {
         wanted: Wanted,
     ) -> BoxFuture<'_, Result<Reader, Error>> {
         Box::pin(async move {
-            let db = &consumer.names.db;
+            let db = &consumer.db;
             let catalog = consumer.catalog_at(after).await?;
             let mut reader = Reader {
                 window_bytes: consumer.window_bytes(),
@@ -186,7 +186,7 @@ impl Reader {
     }
 
     async fn fetch(&self, request: WindowRequest) -> Result<(Arc<SharedWindow>, Position), Error> {
-        self.shared.fetch(&**self.consumer.names.db.store(), request, self.window_bytes / 4).await
+        self.shared.fetch(&**self.consumer.db.store(), request, self.window_bytes / 4).await
     }
 
     fn descriptors(&self) -> KeyRange {
@@ -242,7 +242,7 @@ impl Reader {
                 bytes_max: self.window_bytes,
             })
             .await?;
-        let lost = window.gone(&**self.consumer.names.db.store()).await? & &ids;
+        let lost = window.gone(&**self.consumer.db.store()).await? & &ids;
         let is_whole = [&self.position, &end].iter().all(|at| **at == Position::at(at.ts));
         let is_plain = is_whole && schemas.is_empty() && lost.is_empty();
 
@@ -326,7 +326,7 @@ impl Reader {
                 (change.op, change.shard) = (*op, Some(*shard));
             }
             Item::Rows(rows, rest) => {
-                let store = &**self.consumer.names.db.store();
+                let store = &**self.consumer.db.store();
                 if let Some((key, value)) = rows.next() {
                     return Ok(Some(Change { new: Some(table.codec.decode(&key, &value)?), ..change }));
                 } else if let Some(range) = rest {
@@ -424,7 +424,7 @@ impl Reader {
     pub(crate) async fn follow_in_steps(&mut self) -> Result<Step, Error> {
         loop {
             let read = self.step(self.pace.upto, true).await;
-            if let Some(step) = self.pace.after(&self.consumer.names.db, read).await? {
+            if let Some(step) = self.pace.after(&self.consumer.db, read).await? {
                 return Ok(step);
             }
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use isochrone_base::Timestamp;
 use isochrone_base::memory::Account;
-use isochrone_catalog::database::Database;
+use isochrone_gateway::database::Database;
 use isochrone_jobs::claims::Claim;
 use isochrone_jobs::state;
 use isochrone_kv::BoxFuture;
@@ -134,7 +134,7 @@ impl Sender {
     }
 
     fn new(consumer: &Consumer, sent: Timestamp, mut source: Source) -> Sender {
-        let (db, (queue, batches)) = (consumer.names.db.clone(), mpsc::channel(1));
+        let (db, (queue, batches)) = (consumer.db.clone(), mpsc::channel(1));
         let mut sender = Sender {
             slot: None,
             task: JoinSet::new(),
@@ -153,7 +153,7 @@ impl Sender {
         let consumer = consumer.clone();
         sender.task.spawn(async move {
             while let Ok(place) = queue.reserve().await {
-                let batch = batch(&mut source, &consumer.names.db).await;
+                let batch = batch(&mut source, &consumer.db).await;
                 place.send(consumer.check_access().await.and(batch));
             }
         });

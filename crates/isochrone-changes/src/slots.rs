@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::Timestamp;
 use isochrone_base::sync::lock;
-use isochrone_catalog::database::settled_now;
-use isochrone_catalog::journal;
+use isochrone_gateway::database::settled_now;
+use isochrone_gateway::journal;
 use isochrone_jobs::claims::Claim;
 use isochrone_kv::BoxFuture;
 use isochrone_log::journal::Checkpoint;
@@ -35,12 +35,12 @@ impl Consumer {
         if let Some(own) = lock(&self.shared.slots.temporary).get(name) {
             return Ok(own.clone());
         }
-        Slot::claim(self.names.db.jobs(), name, self.shared.pid, wait).await
+        Slot::claim(self.db.jobs(), name, self.shared.pid, wait).await
     }
 
     /// With its claim in hand: the slot of that name. One that another session has left behind is none.
     async fn claimed_slot(&self, name: &str) -> Result<Option<Slot>, Error> {
-        let slot = Slot::get(&**self.names.db.store(), name).await?;
+        let slot = Slot::get(&**self.db.store(), name).await?;
         Ok(slot.filter(|slot| !slot.temporary || lock(&self.shared.slots.temporary).contains_key(name)))
     }
 
@@ -53,7 +53,7 @@ impl Consumer {
         temporary: bool,
     ) -> BoxFuture<'a, Result<Slot, Error>> {
         Box::pin(async move {
-            let (db, store) = (&self.names.db, &**self.names.db.store());
+            let (db, store) = (&self.db, &**self.db.store());
             let exists = || {
                 Error::new(SqlState::DUPLICATE_OBJECT, format!("replication slot \"{name}\" already exists"))
             };
@@ -82,8 +82,8 @@ impl Consumer {
 
     /// A checkpoint above all commits so far, from which a new slot counts LSNs as the older ones do (JN2).
     async fn present_checkpoint(&self, new: &Slot) -> Result<Checkpoint, Error> {
-        let (store, now) = (&**self.names.db.store(), self.names.db.store().now());
-        let (slots, ts) = (Slot::all(store).await?, settled_now(&self.names.db).await?.next());
+        let (store, now) = (&**self.db.store(), self.db.store().now());
+        let (slots, ts) = (Slot::all(store).await?, settled_now(&self.db).await?.next());
         let is_guide = |slot: &&Slot| {
             slot.database == new.database
                 && slot.journals_begin() < new.journals_begin()
@@ -111,7 +111,7 @@ impl Consumer {
     /// `wait`: for whoever uses it.
     pub async fn drop_slot(&self, name: &str, wait: bool) -> Result<(), Error> {
         let _claim = self.claim_slot(name, "drop", wait).await?;
-        self.claimed_slot(name).await?.ok_or_else(|| missing(name))?.remove(&**self.names.db.store()).await?;
+        self.claimed_slot(name).await?.ok_or_else(|| missing(name))?.remove(&**self.db.store()).await?;
         lock(&self.shared.slots.temporary).remove(name);
         Ok(())
     }

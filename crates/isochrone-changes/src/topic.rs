@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use isochrone_base::{Bytes, Timestamp};
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::topics::sql_error;
+use isochrone_gateway::topics::{AsTopic, sql_error};
 use isochrone_jobs::claims::Claim;
 use isochrone_log::slots::Slot;
 use isochrone_topics::batch::{Batch, Record as Message};
@@ -112,7 +112,7 @@ impl Feed {
         };
         let mut outlets = Vec::new();
         for number in 0..topic.partitions {
-            let partition = consumer.names.db.topics()?.partition(&topic, number).map_err(sql_error)?;
+            let partition = consumer.db.topics()?.partition(&topic, number).map_err(sql_error)?;
             let Log { changes: position, end, .. } = partition.latest().await.map_err(sql_error)?;
             let is_restored = end > 0 && position == ChangePosition::default();
             outlets.push(Outlet {
@@ -251,7 +251,7 @@ impl Feed {
 
     async fn feed(&mut self, progressed: impl Fn()) -> Result<(), Error> {
         self.copy_rows().await?;
-        let (db, mut end) = (self.consumer.names.db.clone(), self.slot.confirmed);
+        let (db, mut end) = (self.consumer.db.clone(), self.slot.confirmed);
         let mut passed = (end, self.slot.checkpoint_for(end));
         let mut journals = Journals::open(&self.consumer, passed.1, end, self.wanted.clone()).await?;
         let (mut pace, mut transaction, mut confirm_due) =

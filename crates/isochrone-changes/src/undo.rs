@@ -186,7 +186,7 @@ impl<'a> Undo<'a> {
             }
             self.warnings.insert(0, format!("the undo is partial: {reason}"));
         }
-        record::write(self.effect, &**consumer.names.db.store(), txn).await
+        record::write(self.effect, &**consumer.db.store(), txn).await
     }
 
     /// The steps that are not left out.

@@ -7,7 +7,7 @@ use isochrone_catalog::descriptor::{
     CheckDescriptor, IndexState, ROW_ID, SequenceDescriptor, TableDescriptor,
 };
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::locks::Mode;
+use isochrone_gateway::locks::Mode;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_syntax::ast::{
     ColumnAction, Constraint, ConstraintAttributes, ConstraintKind, ObjectChange, ObjectKind, RelationAction,

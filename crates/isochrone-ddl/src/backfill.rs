@@ -16,11 +16,11 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::{Key, KeyRange, Timestamp, Value, bank, version};
-use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::locks::{Mode, Relation, TxnLocks};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, index_range};
+use isochrone_gateway::database::Database;
+use isochrone_gateway::locks::{Mode, Relation, TxnLocks};
 use isochrone_kv::{self as kv, Backfill, BoxFuture, Lock, ScanOptions, Snapshot, Sorter, TxnOptions};
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_sched::Activity;

@@ -9,8 +9,8 @@
 use std::sync::Arc;
 
 use isochrone_base::{Key, keyspace};
-use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::IndexState;
+use isochrone_gateway::database::Database;
 use isochrone_jobs::assignment::Assignment;
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;

@@ -10,8 +10,8 @@ use isochrone_catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, IndexDescriptor, IndexState, ROW_ID, ROW_ID_COLUMN,
     SequenceDescriptor, TableDescriptor,
 };
+use isochrone_catalog::schemas::is_temporary;
 use isochrone_catalog::store;
-use isochrone_catalog::temporary::is_temporary;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::bind::check_stored;
 use isochrone_plan::bind::formula::Yields;

@@ -8,11 +8,12 @@
 use std::sync::Arc;
 
 use isochrone_base::version::{CATALOG, CONCURRENCY};
-use isochrone_catalog::locks::Mode;
-use isochrone_catalog::new_labels::{NEW_LABELS_MAX, Place};
 use isochrone_catalog::snapshot::delta::{Delta, Item};
 use isochrone_catalog::types::EnumDescriptor;
-use isochrone_catalog::{codec, gateways, store};
+use isochrone_catalog::{codec, store};
+use isochrone_gateway::gateways;
+use isochrone_gateway::locks::Mode;
+use isochrone_gateway::new_labels::{NEW_LABELS_MAX, Place};
 use isochrone_syntax::IDENTIFIER_BYTES_MAX;
 use isochrone_syntax::ast::{LabelChange, LabelPosition};
 use isochrone_syntax::name::Name;

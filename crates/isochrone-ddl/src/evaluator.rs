@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::database::Database;
-use isochrone_catalog::sequences::SessionSequences;
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::{Names, SessionView};
+use isochrone_gateway::database::Database;
+use isochrone_gateway::sequences::SessionSequences;
 use isochrone_plan::bind::formula::Formula;
 use isochrone_types::{Datum, Error, EvalContext, SessionInfo, Settings};
 

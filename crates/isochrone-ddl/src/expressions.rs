@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::bound::{Address, BoundText};
 use isochrone_catalog::descriptor::{Generated, IndexDescriptor, TableDescriptor};
-use isochrone_catalog::temporary::is_temporary;
+use isochrone_catalog::schemas::is_temporary;
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::definition::{self, Purpose, Site};
 use isochrone_syntax::ast::{Expr, ExprKind};

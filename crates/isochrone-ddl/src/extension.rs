@@ -127,7 +127,7 @@ pub(crate) fn relocate(ctx: &mut DdlContext<'_>, name: &str, schema: &str) -> Re
     let old = named(ctx, name)?;
     if !ctx.names().has_schema(schema) {
         return Err(no_schema(schema));
-    } else if old.oid < store::FIRST_USER_OID || isochrone_catalog::temporary::is_temporary(schema) {
+    } else if old.oid < store::FIRST_USER_OID || isochrone_catalog::schemas::is_temporary(schema) {
         return Err(Error::unsupported(format!("moving extension \"{name}\" to schema \"{schema}\"")));
     }
     if let Some(domain) = ctx.names().extension_domain(&old).filter(|_| old.schema != schema) {

@@ -16,16 +16,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_base::Key;
-use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::{IndexState, TableDescriptor, ViewSource};
 use isochrone_catalog::grants::Grants;
-use isochrone_catalog::locks::{Mode, Relation};
 use isochrone_catalog::roles::SUPERUSER;
 use isochrone_catalog::routines::Routine;
 use isochrone_catalog::snapshot::delta::{CLUSTER, Change, Delta, Item};
 use isochrone_catalog::store::{FIRST_USER_OID, object_lock_key};
 use isochrone_catalog::type_names::extension_of;
 use isochrone_catalog::{CatalogSnapshot, Names};
+use isochrone_gateway::database::Database;
+use isochrone_gateway::locks::{Mode, Relation};
 use isochrone_kv::Lock;
 use isochrone_types::Type;
 

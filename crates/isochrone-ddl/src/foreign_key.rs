@@ -9,8 +9,8 @@ use isochrone_catalog::descriptor::{
     ForeignKeyDescriptor, Generated, IndexDescriptor, IndexState, ReferentialAction, TableDescriptor,
 };
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::locks::Mode;
 use isochrone_catalog::store;
+use isochrone_gateway::locks::Mode;
 use isochrone_plan::references::{Link, Side, alike};
 use isochrone_syntax::ast;
 use isochrone_syntax::name::made_name;

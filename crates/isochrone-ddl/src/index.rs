@@ -7,7 +7,7 @@
 //!     2. the entries of the rows that are there are written, in batches ([`crate::backfill`])
 //!     3. a transaction makes it Public
 //!
-//! Over several gateways: step 1 has frozen the table on all of them ([`isochrone_catalog::gateways`]), and returns when
+//! Over several gateways: step 1 has frozen the table on all of them ([`isochrone_gateway::gateways`]), and returns when
 //! each has read the catalog with the new index, or has lost its schema lease, so no writer misses it. The batches take
 //! a weak lock at their own gateway only. That is enough: writers elsewhere may go on, because they maintain the
 //! index, and a batch is validated against their writes like any transaction; and who wants to *change* the table, on any
@@ -22,8 +22,8 @@
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
-use isochrone_catalog::locks::Mode;
 use isochrone_catalog::store;
+use isochrone_gateway::locks::Mode;
 use isochrone_jobs::assignment::Assignment;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::references::Lookup;

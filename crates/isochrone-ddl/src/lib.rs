@@ -15,7 +15,7 @@
 //! * `rewrite` moves a table's rows to a new id or fills an index, in bounded batches
 //!
 //! Invariants
-//!   DDL1  A table's descriptor is changed only under a lock, at all gateways ([`isochrone_catalog::gateways`]), that keeps
+//!   DDL1  A table's descriptor is changed only under a lock, at all gateways ([`isochrone_gateway::gateways`]), that keeps
 //!         out every transaction whose plans the change would make wrong.
 //!   DDL2  The overlay and the rows written say the same.
 
@@ -74,20 +74,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::Timestamp;
-use isochrone_catalog::cleanup::Reservation;
-use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::{
     ExtensionDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
-use isochrone_catalog::dropped::Retirement;
-use isochrone_catalog::gateways::Hold;
-use isochrone_catalog::locks::{Mode, Relation, TxnLocks};
+use isochrone_catalog::schemas::is_temporary;
 use isochrone_catalog::session_state::InDatabase;
 use isochrone_catalog::snapshot::PUBLIC_OID;
-use isochrone_catalog::temporary::{TemporarySchema, is_temporary};
 use isochrone_catalog::{CatalogSnapshot, Found, Names, Object, codec, store};
 use isochrone_exec::checks::{Deferred, DeferredMark};
 use isochrone_exec::firing::DeferredTriggers;
+use isochrone_gateway::cleanup::Reservation;
+use isochrone_gateway::database::Database;
+use isochrone_gateway::dropped::Retirement;
+use isochrone_gateway::gateways::Hold;
+use isochrone_gateway::locks::{Mode, Relation, TxnLocks};
+use isochrone_gateway::temporary::TemporarySchema;
 use isochrone_kv::{BoxFuture, Isolation, KvStore, KvTxn};
 use isochrone_syntax::Span;
 use isochrone_syntax::ast::ObjectKind;
@@ -411,7 +412,7 @@ impl DdlContext<'_> {
         if let Some(sequence) = self.catalog().sequence_by_oid(oid).filter(|_| !self.is_temporary(oid)) {
             self.txn.put(store::sequence_key(sequence.counter), None).map_err(kv_error)?;
             self.txn
-                .put(isochrone_catalog::sequences::owner_key(sequence.counter), None)
+                .put(isochrone_gateway::sequences::owner_key(sequence.counter), None)
                 .map_err(kv_error)?;
             self.state.on_commit.push(Action::ForgetSequence(sequence.counter));
         }

@@ -11,7 +11,7 @@
 //!   LD3  After a load in bulk the transaction's snapshot moves above it, so that it reads those rows like any others.
 //!
 //! Failure: 23505 names the key; 54000 when the transaction's buffer is full. What a crash leaves of
-//! a load is removed by [`isochrone_catalog::cleanup`], so the caller must have reserved the table id (SW3).
+//! a load is removed by [`isochrone_gateway::cleanup`], so the caller must have reserved the table id (SW3).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,12 +20,12 @@ use isochrone_base::keyspace::index_prefix;
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::RowCodec;
 use isochrone_exec::claims::{ANNOUNCED_KEYS_MAX, claim_entry, claim_row};
 use isochrone_exec::moves::note_arrival;
 use isochrone_kv::{BatchRead, BoxFuture, KvStore, KvTxn, Lock, Sorter, TxnOptions};
+use isochrone_gateway::journal::{Entry, Journal};
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Settings};

@@ -16,11 +16,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_catalog::database::Database;
-use isochrone_catalog::dropped::Retirement;
-use isochrone_catalog::locks::Mode;
 use isochrone_catalog::snapshot::delta::{CLUSTER, Delta, Item};
-use isochrone_catalog::{CatalogSnapshot, gateways, store};
+use isochrone_catalog::{CatalogSnapshot, store};
+use isochrone_gateway::database::Database;
+use isochrone_gateway::dropped::Retirement;
+use isochrone_gateway::gateways;
+use isochrone_gateway::locks::Mode;
 use isochrone_kv::{BoxFuture, Lock, Savepoint};
 use isochrone_plan::bind::session_names::SessionNames;
 use isochrone_sched::Wait;

@@ -179,7 +179,7 @@ async fn list(
             let (name, filter) = (&relation.name, &filter.as_ref().map(|f| ctx.source(f.span).to_owned()));
             if filter.is_some() {
                 // Open writers have not put the old rows into their journals.
-                ctx.lock_in(ctx.named(name)?.oid, isochrone_catalog::locks::Mode::Share).await?;
+                ctx.lock_in(ctx.named(name)?.oid, isochrone_gateway::locks::Mode::Share).await?;
             }
             let table = ctx.named(name)?;
             let mut next = TableDescriptor::clone(&table);

@@ -15,12 +15,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
-use isochrone_catalog::database::settled_now;
 use isochrone_catalog::descriptor::{
     IndexState, Inheritance, PartitionBound, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
-use isochrone_catalog::journal::Journal;
-use isochrone_catalog::{CatalogSnapshot, Names, past, store};
+use isochrone_catalog::{CatalogSnapshot, Names, store};
+use isochrone_gateway::database::settled_now;
+use isochrone_gateway::journal::Journal;
+use isochrone_gateway::past;
 use isochrone_jobs::state;
 use isochrone_syntax::name::Name;
 use isochrone_types::output::Notice;

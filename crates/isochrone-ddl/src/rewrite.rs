@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::{KeyRange, Timestamp, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::locks::Mode;
 use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, index_range};
 use isochrone_exec::exclusion::Search;
 use isochrone_exec::unique::UniqueKey;
+use isochrone_gateway::locks::Mode;
 use isochrone_kv::{Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_plan::bind::formula::Formula;
 use isochrone_plan::exclusion::Exclusion;

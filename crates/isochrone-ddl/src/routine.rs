@@ -9,14 +9,14 @@ mod aliases;
 use std::sync::Arc;
 
 use isochrone_base::version;
-use isochrone_catalog::defaults::Change;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
 use isochrone_catalog::routines::{BodyNames, Declared, Mode, Parameter, Routine};
+use isochrone_catalog::schemas::ALIAS;
 use isochrone_catalog::settings::Settings;
-use isochrone_catalog::temporary::ALIAS;
 use isochrone_catalog::{Names, codec, store};
+use isochrone_gateway::defaults::Change;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::bind::Binder;
 use isochrone_plan::bind::routine::check_default;
@@ -473,7 +473,7 @@ pub(crate) fn put(ctx: &mut DdlContext<'_>, mut routine: Routine) -> Result<(), 
     check_size(bytes.len())?;
     let (temporary, names) = (ctx.is_temporary(routine.schema), ctx.names());
     let is_temporary =
-        |ty: Declared| isochrone_catalog::temporary::is_temporary(names.type_name(ty.or(Type::Void)).0);
+        |ty: Declared| isochrone_catalog::schemas::is_temporary(names.type_name(ty.or(Type::Void)).0);
     if !temporary && routine.types().any(is_temporary) {
         return Err(Error::unsupported("a permanent routine that uses a temporary type"));
     }

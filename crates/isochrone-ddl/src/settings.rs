@@ -1,6 +1,6 @@
 //! From a SET or RESET clause to the text that its setting takes.
 
-use isochrone_catalog::defaults::Change;
+use isochrone_gateway::defaults::Change;
 use isochrone_plan::bind::types::data_type;
 use isochrone_syntax::ast::{SettingChange, SettingValue};
 use isochrone_syntax::quote_ident;

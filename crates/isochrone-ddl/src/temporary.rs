@@ -1,4 +1,4 @@
-//! DDL on temporary objects ([`isochrone_catalog::temporary`]): which statements go without the catalog's lock, where a
+//! DDL on temporary objects ([`isochrone_gateway::temporary`]): which statements go without the catalog's lock, where a
 //! descriptor is written, ON COMMIT and DISCARD TEMP.
 
 use std::sync::Arc;
@@ -7,9 +7,10 @@ use isochrone_base::version::CATALOG;
 use isochrone_base::{Bytes, Key};
 use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::journal::{Journal, enrol};
-use isochrone_catalog::temporary::{Stored, TemporarySchema, is_temporary};
+use isochrone_catalog::schemas::is_temporary;
 use isochrone_catalog::{CatalogSnapshot, store};
+use isochrone_gateway::journal::{Journal, enrol};
+use isochrone_gateway::temporary::{Stored, TemporarySchema};
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
 use isochrone_types::store_error::kv_error;

@@ -8,7 +8,7 @@ use isochrone_catalog::grants::{Kind, bits};
 use isochrone_catalog::publication::flag;
 use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC};
 use isochrone_catalog::store;
-use isochrone_catalog::topics::{COLUMNS, SCHEMA, sql_error};
+use isochrone_catalog::topics::{COLUMNS, SCHEMA};
 use isochrone_kv::topic_config::{Config, PARTITIONS_MAX};
 use isochrone_syntax::ast::{CreateSchema, CreateTopic, ObjectChange, Parameter, RelationAction};
 use isochrone_types::output::Notice;

@@ -2,7 +2,7 @@
 //! and schema tools find them.
 
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::locks::Mode;
+use isochrone_gateway::locks::Mode;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 

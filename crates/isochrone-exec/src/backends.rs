@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use isochrone_catalog::sessions::{self, BackendCall, Signal};
-use isochrone_catalog::{Names, waits};
+use isochrone_catalog::Names;
+use isochrone_catalog::waiting::BackendCall;
+use isochrone_gateway::database::Database;
+use isochrone_gateway::sessions::Signal;
+use isochrone_gateway::{sessions, waits};
 use isochrone_sched::{Activity, SessionEntry, Wait};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
@@ -33,14 +36,14 @@ pub(crate) async fn call(
                 None => false,
             })
         }
-        (BackendCall::BlockingPids, _) => array(waits::blockers(&names.db, pid, client).await),
+        (BackendCall::BlockingPids, _) => array(waits::blockers(Database::of(names), pid, client).await),
         // No transaction waits for a safe snapshot: a reader's snapshot is safe from the start.
         (BackendCall::SafeSnapshotBlockingPids, _) => array(Vec::new()),
         (BackendCall::IsBlocked, Some(Datum::Array(among))) => {
             if among.items.iter().any(Datum::is_null) {
                 return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array must not contain nulls"));
             }
-            let blockers = waits::blockers(&names.db, pid, client).await;
+            let blockers = waits::blockers(Database::of(names), pid, client).await;
             Datum::Bool(
                 among.items.iter().any(|pid| matches!(pid, Datum::Int4(pid) if blockers.contains(pid))),
             )
@@ -59,10 +62,10 @@ async fn signal(
     names: &Names,
     client: &Activity,
 ) -> Result<Option<SessionEntry>, Error> {
-    let reached = match sessions::find(&names.db, pid).await {
+    let reached = match sessions::find(Database::of(names), pid).await {
         Ok(Some(session)) => {
             names.require_signal(session.role)?;
-            sessions::signal(&names.db, &session, signal).await.map(|hit| hit.then_some(session))
+            sessions::signal(Database::of(names), &session, signal).await.map(|hit| hit.then_some(session))
         }
         none => none,
     };
@@ -75,7 +78,7 @@ async fn signal(
 }
 
 async fn ends_within(session: &SessionEntry, timeout_ms: u64, names: &Names, client: &Activity) -> bool {
-    let (db, pid, _wait) = (&names.db, session.pid, client.waits_for(Wait::Sleep));
+    let (db, pid, _wait) = (Database::of(names), session.pid, client.waits_for(Wait::Sleep));
     let ended = async {
         db.session_ended.until(|| db.session(pid).is_none()).await;
         // Other gateways do not announce the end of a session.

@@ -1,6 +1,8 @@
 //! Counts the use of tables and indexes for the `pg_stat_` views, and resets those.
 
-use isochrone_catalog::usage::{self, Question};
+use isochrone_gateway::database::Database;
+use isochrone_gateway::usage;
+use isochrone_gateway::usage::Question;
 use isochrone_plan::PlanKind;
 use isochrone_plan::node::Scan;
 use isochrone_sched::tally::{StatementKey, TABLE, Tally};
@@ -31,7 +33,7 @@ pub(crate) async fn reset(name: &str, args: &[Datum], x: &mut Exec<'_>) -> Resul
         "pg_stat_reset" => Question::ResetDatabase(names.snapshot.database),
         _ => Question::ResetStatements(StatementKey { query, role: role as u32, database: database as u32 }),
     };
-    usage::reset(&names.db, question, x.activity).await;
+    usage::reset(Database::of(names), question, x.activity).await;
     Ok("".into())
 }
 

@@ -9,9 +9,10 @@ use std::collections::VecDeque;
 
 use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::rows::{check_forms, check_room};
 use isochrone_catalog::{permissions, stamp};
+use isochrone_gateway::database::Database;
+use isochrone_gateway::journal::{Entry, Journal};
 use isochrone_kv::{Lock, Savepoint};
 use isochrone_plan::batch::{BATCH_ROWS, Batch, ROW_BYTES};
 use isochrone_plan::check::CheckKind;
@@ -206,7 +207,7 @@ impl<'a> Exec<'a> {
     /// The journal that gets this table's changes.
     pub(crate) fn journal(&self, writer: &TableWriter) -> Option<Journal<'a>> {
         let names = self.catalog.names()?;
-        Journal::of_table(&names.db, names.snapshot.database, &writer.table)
+        Journal::of_table(Database::of(names), names.snapshot.database, &writer.table)
     }
 
     /// Is an old row needed for more than its index entries? If it was left out and journals have begun since,

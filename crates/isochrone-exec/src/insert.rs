@@ -10,11 +10,11 @@
 use std::collections::VecDeque;
 
 use isochrone_base::Key;
-use isochrone_catalog::journal::Entry;
 use isochrone_catalog::routines::{Event, Timing};
 use isochrone_catalog::rows::check_room;
 use isochrone_catalog::stamp;
 use isochrone_kv::{BatchRead, Lock, Savepoint};
+use isochrone_gateway::journal::Entry;
 use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::check::CheckKind;
 use isochrone_plan::table::TableWriter;

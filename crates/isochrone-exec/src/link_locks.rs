@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::locks::{Mode, Relation, TxnLocks};
+use isochrone_gateway::database::Database;
+use isochrone_gateway::locks::{Mode, Relation, TxnLocks};
 use isochrone_kv::{Isolation, KvTxn};
 use isochrone_plan::references::Link;
 use isochrone_sched::{Activity, Wait};

@@ -13,12 +13,12 @@ use std::sync::Arc;
 
 use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, KeyRange, Timestamp};
-use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::{AccessMethod, IndexDescriptor};
 use isochrone_catalog::vector_index::{
     CachedList, Directory, ListHead, PAGE, PENDING_MIN, Part, VectorIndex, parameter,
 };
 use isochrone_kv::BatchRead;
+use isochrone_gateway::database::Database;
 use isochrone_plan::eval::{RowRef, eval};
 use isochrone_plan::node::Scan;
 use isochrone_types::Error;
@@ -158,7 +158,7 @@ impl Nearest {
             return Err(Error::internal("a search has no vector index"));
         };
         Ok(index.space.query(&eval(&nearest.to, row, &x.cx())?).map(|query| Nearest {
-            db: names.db.clone(),
+            db: Database::shared(names),
             index,
             query,
             pass: None,

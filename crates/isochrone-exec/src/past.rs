@@ -1,6 +1,7 @@
 //! Runs a part of a statement that reads the past.
 
-use isochrone_catalog::past::check_rows;
+use isochrone_gateway::database::Database;
+use isochrone_gateway::past::check_rows;
 use isochrone_kv::{BoxFuture, KvTxn, Snapshot, TxnOptions};
 use isochrone_plan::batch::Batch;
 use isochrone_plan::bind::past::PastQuery;
@@ -44,7 +45,7 @@ impl PastRun {
             let batch = self.cursor.next_batch(&mut context).await?;
             // After each batch, because the statement may not ask for another (PT2).
             if let Some(names) = query.catalog.names() {
-                check_rows(&names.db, query.ts, &names.snapshot, query.plan.tables()).await?;
+                check_rows(Database::of(names), query.ts, &names.snapshot, query.plan.tables()).await?;
             }
             Ok(batch)
         })

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, KeyRange};
+use isochrone_gateway::database::Database;
 use isochrone_kv::Offer;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use isochrone_plan::eval::RowRef;
@@ -268,7 +269,7 @@ impl Pushdown {
         if self.compiled.is_none() {
             self.compiled = Compiled::of(scan, keys, self, x).map(Arc::new);
         }
-        let (compiled, db) = (self.compiled.clone()?, x.catalog.names()?.db.clone());
+        let (compiled, db) = (self.compiled.clone()?, Database::shared(x.catalog.names()?));
         let bytes = x.state.memory.budget().share() / 4;
         let earned = if self.ends_early {
             0

@@ -406,7 +406,7 @@ impl ScanRun {
         if read > scan.table_rows * OUTGROWN_FACTOR + OUTGROWN_ROWS
             && let Some(names) = x.catalog.names()
         {
-            names.db.statistics.outgrown(&scan.table, read);
+            names.db.statistics().outgrown(&scan.table, read);
         }
         self.rows = rows.into_iter();
         x.pause(u32::from(goes_on) + BATCH_WORK.min(self.rows.len() as u32 / 4)).await.map(|()| goes_on)

@@ -71,7 +71,7 @@ fn ranges(function: &str, args: &[Datum], names: &Names) -> Result<Option<Vec<Ke
         ("pg_tablespace_size", _) => {
             match builtin::entries("pg_tablespace").find(|t| is_meant(t.text("spcname"), t.oid("oid"))) {
                 Some(t) if t.text("spcname") == "pg_global" => Vec::new(),
-                Some(_) => names.db.catalog().current().everywhere().flat_map(all).collect(),
+                Some(_) => names.db.committed().everywhere().flat_map(all).collect(),
                 None => return Err(missing(SqlState::UNDEFINED_OBJECT, "tablespace")),
             }
         }

@@ -5,7 +5,10 @@ pub(crate) mod scan;
 
 use isochrone_catalog::Names;
 use isochrone_catalog::rows::check_room;
-use isochrone_catalog::topics::{COLUMNS, sql_error};
+use isochrone_catalog::topics::COLUMNS;
+use isochrone_gateway::database::Database;
+use isochrone_gateway::kafka_resources::Resources;
+use isochrone_gateway::topics::{sql_error, topic_named};
 use isochrone_plan::bind::log_functions::{CONSUME, PUBLISH};
 use isochrone_topics::offsets::{self, Offset};
 use isochrone_topics::{Code, Topic};
@@ -25,9 +28,13 @@ pub(crate) async fn call(name: &str, args: &[Datum], x: &mut Exec<'_>) -> Result
         let message = format!("cannot execute {name}() in a read-only transaction");
         return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
     }
-    let (topics, role) = (names.db.topics()?, session.role());
-    let topic =
-        names.topic(required(args[0].as_str(), "topic")?, role, if name == PUBLISH { "a" } else { "r" })?;
+    let (topics, role) = (Database::of(names).topics()?, session.role());
+    let topic = topic_named(
+        names,
+        required(args[0].as_str(), "topic")?,
+        role,
+        if name == PUBLISH { "a" } else { "r" },
+    )?;
     let partition = |at: usize| args.get(at).and_then(Datum::as_i64).map(|number| number as i32);
     if name == PUBLISH {
         check_room(&**x.store)?;
@@ -39,7 +46,10 @@ pub(crate) async fn call(name: &str, args: &[Datum], x: &mut Exec<'_>) -> Result
     }
     let group = required(args[1].as_str(), "group")?;
     x.txn.observe().await;
-    topics.take_group(&mut *x.txn, &names.snapshot.caller(role), group).await.map_err(sql_error)?;
+    topics
+        .take_group(&mut *x.txn, &Resources::of(&names.snapshot).caller(role), group)
+        .await
+        .map_err(sql_error)?;
     if name == CONSUME {
         let limit = usize::try_from(required(args[2].as_i64(), "number of records")?);
         let limit =
@@ -78,7 +88,7 @@ async fn consume(
         if rows.len() == limit {
             break;
         }
-        let partition = names.db.topics()?.partition(topic, number).map_err(sql_error)?;
+        let partition = Database::of(names).topics()?.partition(topic, number).map_err(sql_error)?;
         let from = |log: &isochrone_topics::Log| {
             stored.get(&number).map_or(log.start, |offset| offset.next)..log.end
         };

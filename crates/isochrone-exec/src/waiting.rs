@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use isochrone_catalog::relation::WaitingCall;
+use isochrone_catalog::waiting::WaitingCall;
 use isochrone_changes::functions;
+use isochrone_gateway::database::Database;
 use isochrone_plan::bind::log_functions::REVERT;
 use isochrone_sched::Wait;
 use isochrone_types::{Datum, Error, SqlState};
@@ -28,7 +29,7 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
         WaitingCall::Log(name) => {
             let (names, shared) = x.catalog.names().zip(x.catalog.session()).ok_or_else(no_session)?;
             if let ("pg_logical_emit_message", (_, Some(own))) = (name, x.txn.with_locks()) {
-                isochrone_catalog::journal::enrol(own.db, own.locks, own.database);
+                isochrone_gateway::journal::enrol(own.db, own.locks, own.database);
             }
             return functions::call(name, &args, names, shared.clone(), x.eval, &mut *x.txn).await;
         }
@@ -51,7 +52,7 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
         let _wait = x.activity.waits_for(Wait::Advisory);
         return x.sequences.advisory().ok_or_else(no_session)?.call(call, args).await;
     }
-    let db = &x.catalog.names().ok_or_else(no_session)?.db;
+    let db = Database::of(x.catalog.names().ok_or_else(no_session)?);
     let _wait = x.activity.waits_for(Wait::Sleep);
     let micros = match args[..] {
         [Datum::Float8(seconds)] => (seconds * 1e6).ceil() as i128,
@@ -83,7 +84,7 @@ fn named_sequence(function: &str, args: &[Datum], x: &Exec<'_>) -> Result<Option
 async fn sequence_position(args: &[Datum], x: &mut Exec<'_>) -> Result<Datum, Error> {
     let sequence = named_sequence("currval", args, x)?.and_then(|oid| x.catalog.sequence(oid));
     let Some((sequence, names)) = sequence.zip(x.catalog.names()) else { return Ok(Datum::Null) };
-    let (last, is_called) = names.db.sequences().positions(&[&*sequence]).await?[0];
+    let (last, is_called) = Database::of(names).sequences().positions(&[&*sequence]).await?[0];
     Ok(if is_called { Datum::Int8(last) } else { Datum::Null })
 }
 

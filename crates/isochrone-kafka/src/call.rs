@@ -7,6 +7,8 @@ use isochrone_base::memory::Account;
 use isochrone_base::sync::lock;
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_gateway::kafka_resources::Resources;
+use isochrone_gateway::topics::AsTopic;
 use isochrone_net::tls::Port;
 use isochrone_topics::{Broker, Caller, Code, Error, Result, Topic, Topics};
 use kafka_protocol::protocol::StrBytes;
@@ -66,7 +68,7 @@ impl Call {
     }
 
     pub fn caller(&self) -> Caller {
-        self.catalog.caller(self.role)
+        Resources::of(&self.catalog).caller(self.role)
     }
 
     /// The code for a result. `unavailable` stands for a failure that may pass.

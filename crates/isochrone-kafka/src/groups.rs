@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use isochrone_gateway::topics::AsTopic;
 use isochrone_topics::groups::{Group, Identity, Join, Joined, Member, State};
 use isochrone_topics::{Code, Resource, Result, offsets};
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_gateway::topics::AsTopic;
 use isochrone_topics::{Broker, Code, Leader, Result};
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;

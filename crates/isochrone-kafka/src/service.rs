@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_catalog::CatalogSnapshot;
-use isochrone_catalog::database::Database;
 use isochrone_catalog::roles::SUPERUSER;
+use isochrone_gateway::database::Database;
+use isochrone_gateway::kafka_resources::Resources;
+use isochrone_gateway::topics::AsTopic;
 use isochrone_kv::BoxFuture;
 use isochrone_net::Security;
 use isochrone_syntax::ast::Statement;
@@ -114,7 +116,7 @@ impl Service {
             let coordinates = topics.coordinates(database);
             // The lead may have left and come back between two rounds.
             if coordinates && (!rounds.coordinates || number.is_multiple_of(CLEANING_ROUNDS / 60)) {
-                topics.resume_groups(&catalog.caller(SUPERUSER)).await?;
+                topics.resume_groups(&Resources::of(&catalog).caller(SUPERUSER)).await?;
             }
             rounds.coordinates = coordinates;
             if number.is_multiple_of(LAG_ROUNDS) {

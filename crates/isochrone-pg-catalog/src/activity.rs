@@ -1,8 +1,9 @@
 //! Sessions and settings as PostgreSQL's views show them.
 
 use isochrone_base::NodeId;
-use isochrone_catalog::sessions::{self, Gathered};
 use isochrone_catalog::settings::Listed;
+use isochrone_gateway::sessions;
+use isochrone_gateway::sessions::Gathered;
 
 use isochrone_sched::SessionEntry;
 use isochrone_types::{Datum, Type, text};
@@ -12,7 +13,7 @@ use crate::{Rows, Source};
 impl Source<'_> {
     /// The items, after warning the client of the nodes whose items are missing.
     pub(crate) fn warn_of<T>(&self, gathered: Gathered<T>) -> Vec<(NodeId, T)> {
-        if let Some(activity) = self.context.catalog.session().and_then(|s| self.names.db.session(s.pid)) {
+        if let Some(activity) = self.context.catalog.session().and_then(|s| self.db.session(s.pid)) {
             gathered.warn(&activity);
         }
         gathered.items
@@ -20,7 +21,7 @@ impl Source<'_> {
 
     /// The sessions of all nodes.
     pub(crate) async fn sessions(&self) -> impl Iterator<Item = SessionEntry> + use<> {
-        self.warn_of(sessions::list(&self.names.db).await).into_iter().map(|(_, entry)| entry)
+        self.warn_of(sessions::list(self.db).await).into_iter().map(|(_, entry)| entry)
     }
 }
 

@@ -16,8 +16,8 @@ const WAL_ROWS_MAX: usize = 100_000;
 
 /// The sessions of all nodes, with what they hold and what they wait for.
 pub(crate) async fn sessions(s: &Source<'_>) -> Rows {
-    let sessions = s.warn_of(isochrone_catalog::sessions::list(&s.names.db).await);
-    let now = s.names.db.now();
+    let sessions = s.warn_of(isochrone_gateway::sessions::list(s.db).await);
+    let now = s.db.now();
     let long = |d: Duration| span(i64::try_from(d.as_micros()).unwrap_or(i64::MAX));
     let row = |(node, e): (NodeId, SessionEntry)| {
         let wait = e.wait.map(|(wait, _)| wait.names());

@@ -2,7 +2,8 @@
 
 use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, KeyRange};
-use isochrone_catalog::etcd::{KEY_ACCESS, KeyVersion, range_of};
+use isochrone_catalog::etcd::{KEY_ACCESS, range_of};
+use isochrone_gateway::etcd::KeyVersion;
 use isochrone_types::Datum::{self, Float8, Int4, Int8, Null};
 use isochrone_types::Error;
 
@@ -67,7 +68,7 @@ fn bytea(bytes: &[u8]) -> Datum {
 }
 
 pub(crate) async fn keys(s: &Source<'_>) -> Rows {
-    let Some(store) = s.names.db.key_store() else { return Ok(Vec::new()) };
+    let Some(store) = s.db.key_store() else { return Ok(Vec::new()) };
     let (revision, mut found, mut next) =
         (store.status().await?.revision, Versions::new(s), Some(Bytes::new()));
     while let Some(from) = next {
@@ -79,7 +80,7 @@ pub(crate) async fn keys(s: &Source<'_>) -> Rows {
 }
 
 pub(crate) async fn history(s: &Source<'_>) -> Rows {
-    let Some(store) = s.names.db.key_store() else { return Ok(Vec::new()) };
+    let Some(store) = s.db.key_store() else { return Ok(Vec::new()) };
     let (status, mut found) = (store.status().await?, Versions::new(s));
     let mut from = status.oldest_revision;
     while from <= status.revision {
@@ -91,7 +92,7 @@ pub(crate) async fn history(s: &Source<'_>) -> Rows {
 }
 
 pub(crate) async fn leases(s: &Source<'_>) -> Rows {
-    let Some(store) = s.names.db.key_store() else { return Ok(Vec::new()) };
+    let Some(store) = s.db.key_store() else { return Ok(Vec::new()) };
     let leases = store.leases().await?.1.into_iter();
     Ok(leases
         .map(|lease| vec![Int8(lease.id), Int8(lease.ttl), Float8(lease.remaining_ms as f64 / 1e3)])
@@ -99,7 +100,7 @@ pub(crate) async fn leases(s: &Source<'_>) -> Rows {
 }
 
 pub(crate) async fn status(s: &Source<'_>) -> Rows {
-    let Some(store) = s.names.db.key_store() else { return Ok(Vec::new()) };
+    let Some(store) = s.db.key_store() else { return Ok(Vec::new()) };
     let status = store.status().await?;
     let numbers = [
         status.revision,

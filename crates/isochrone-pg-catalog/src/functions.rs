@@ -10,6 +10,7 @@ use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::settings::SERVER_VERSION;
 use isochrone_catalog::type_names::format_type;
 use isochrone_catalog::{Names, builtin};
+use isochrone_gateway::database::Database;
 use isochrone_log::lsn::snapshot_name;
 use isochrone_syntax::moment::FOLLOWER_READ_LAG_US;
 use isochrone_syntax::name::Name as NameOf;
@@ -55,7 +56,7 @@ fn size_pretty(a: &[Datum], _: &EvalContext) -> Result<Datum, Error> {
 pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared>) -> Option<Found> {
     use Type::{Bool, Int4, Int8, Name, Oid, Text};
     let n = args.len();
-    let db = &names.db;
+    let db = Database::of(names);
     let (roles, alias) = (names.snapshot.roles.clone(), names.alias.clone());
     let constant = |args: Vec<Type>, result: Type, value: Datum| {
         found(args, result, false, false, Arc::new(move |_, _| Ok(value.clone())))

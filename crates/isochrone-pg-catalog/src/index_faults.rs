@@ -27,7 +27,7 @@ use crate::{Rows, Source, keys};
 const FAULTS_MAX: usize = 1_000;
 
 pub(crate) async fn index_faults(s: &Source<'_>) -> Rows {
-    let committed = || s.names.db.catalog().current().of(s.names.snapshot.database);
+    let committed = || s.names.db.committed().of(s.names.snapshot.database);
     let view = SessionView::detached(&Names { snapshot: committed(), ..s.names.clone() });
     let (mut txn, mut out) = (begin(s.names).await, Vec::new());
     for table in Vec::from_iter(view.snapshot().tables()) {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use isochrone_base::TxnId;
 use isochrone_base::keyspace::table_of;
-use isochrone_catalog::waits::{self, Lock, Object};
+use isochrone_gateway::waits;
+use isochrone_gateway::waits::{Lock, Object};
 use isochrone_kv::{LockMode, LockRow};
 use isochrone_sched::SessionEntry;
 use isochrone_types::Datum::{self, Bool, Int4, Null};
@@ -53,8 +54,7 @@ pub(crate) async fn row_locks(s: &Source<'_>) -> Rows {
 
 /// `virtualtransaction` is the id that `isochrone.locks` shows: no transaction has a number of 32 bits.
 pub(crate) async fn pg_locks(s: &Source<'_>) -> Rows {
-    let (rows, others, sessions) =
-        tokio::join!(s.context.store.locks(), waits::locks(&s.names.db), s.sessions());
+    let (rows, others, sessions) = tokio::join!(s.context.store.locks(), waits::locks(s.db), s.sessions());
     let sessions = Vec::from_iter(sessions);
     let mut out = tuple_locks(s, rows.map_err(kv_error)?, &by_transaction(&sessions));
     let txns = BTreeMap::from_iter(sessions.iter().filter_map(|session| Some((session.pid, session.txn?))));
@@ -81,7 +81,7 @@ pub(crate) async fn pg_locks(s: &Source<'_>) -> Rows {
 /// Rows have no place in a page. `page` and `tuple` hold a hash of the key instead, so that a waiter can be
 /// joined with the holders of its row.
 fn tuple_locks(s: &Source<'_>, locks: Vec<LockRow>, pids: &BTreeMap<TxnId, i32>) -> Vec<Row> {
-    let root = s.names.db.catalog().current();
+    let root = s.names.db.committed();
     let mut tables = BTreeMap::new();
     let mut relation = |id: u32| {
         let mut catalogs = std::iter::once(&*s.names.snapshot).chain(root.everywhere());
@@ -91,7 +91,7 @@ fn tuple_locks(s: &Source<'_>, locks: Vec<LockRow>, pids: &BTreeMap<TxnId, i32>)
     };
     let row = |l: LockRow| {
         let (database, oid) = table_of(&l.key).and_then(&mut relation).unzip();
-        let hash = s.names.db.secret_hash(&l.key);
+        let hash = s.db.secret_hash(&l.key);
         row!(s; locktype: "tuple", database: database, relation: oid, page: (hash >> 33) as i32,
             tuple: (hash & 0x7fff) as i16, virtualtransaction: l.txn.to_string(),
             pid: pids.get(&l.txn).copied(), mode: mode_words(l.mode), granted: l.waiting_since.is_none(),

@@ -1,7 +1,7 @@
 //! The tables of the schema `isochrone` about placement and healing.
 
 use isochrone_base::{NodeId, keyspace};
-use isochrone_catalog::dropped::Dropped;
+use isochrone_gateway::dropped::Dropped;
 use isochrone_placement::{Descriptor, Intent, Shard, Survey, explain};
 use isochrone_types::Datum::{Bool, Float8, Int4, Null};
 use isochrone_types::store_error::kv_error;
@@ -139,7 +139,7 @@ pub(crate) async fn checksums(s: &Source<'_>) -> Rows {
 }
 
 pub(crate) async fn dropped_tables(s: &Source<'_>) -> Rows {
-    let (db, databases) = (&s.names.db, s.names.databases());
+    let (db, databases) = (s.db, s.names.databases());
     let Some(placement) = db.store().placement() else { return Ok(Vec::new()) };
     let settings = placement.settings().await.map_err(kv_error)?;
     let time = |ts: isochrone_base::Timestamp| {

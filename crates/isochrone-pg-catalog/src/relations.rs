@@ -4,10 +4,10 @@ use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{Generated, IndexDescriptor, IndexState, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::publication::Identity;
+use isochrone_catalog::schemas::is_temporary;
 use isochrone_catalog::sequence_table::COLUMNS;
 use isochrone_catalog::snapshot::index_oid;
 use isochrone_catalog::stored::node;
-use isochrone_catalog::temporary::is_temporary;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_types::Type;
@@ -47,7 +47,7 @@ pub(crate) fn filenode(table: &TableDescriptor) -> Option<u32> {
 /// The rows that statistics know of, in a table or in its partitions.
 fn known_rows(s: &Source, table: &TableDescriptor) -> Option<f64> {
     let leaves = s.names.snapshot.leaves(table.oid).into_iter();
-    leaves.filter_map(|leaf| s.names.db.statistics.rows(leaf)).reduce(|a, b| a + b)
+    leaves.filter_map(|leaf| s.names.db.statistics().rows(leaf)).reduce(|a, b| a + b)
 }
 
 fn table_class(s: &Source, table: &TableDescriptor) -> Row {
@@ -101,7 +101,7 @@ pub(crate) fn pg_class(s: &Source) -> Rows {
                 relhassubclass: s.names.snapshot.children(table.oid).any(|c| c.index_attached_to(i.id).is_some()));
             set!(s, row; relam: i.method.oid(), reloptions: options(&i.parameters),
                 relpersistence: persistence(table),
-                reltuples: s.names.db.statistics.rows(table).unwrap_or(0.0) as f32);
+                reltuples: s.names.db.statistics().rows(table).unwrap_or(0.0) as f32);
             out.push(row);
         }
     }

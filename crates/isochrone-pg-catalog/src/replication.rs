@@ -2,7 +2,7 @@
 
 use isochrone_base::Timestamp;
 use isochrone_catalog::publication::listed;
-use isochrone_catalog::subscription::{Subscription, UNCOPIED};
+use isochrone_gateway::subscription::{Subscription, UNCOPIED};
 use isochrone_jobs::JobStatus;
 use isochrone_log::lsn::{lsn_datum, time_of};
 use isochrone_log::slots::Slot;
@@ -57,9 +57,8 @@ pub(crate) async fn slots(s: &Source<'_>) -> Rows {
     let (store, databases, mut rows) = (&**s.context.store, s.names.databases(), Vec::new());
     for slot in Slot::all(store).await? {
         let catalog = s.names.catalog_of(slot.database);
-        let spans = || isochrone_catalog::journal::spans_of_slots(&catalog);
-        let (holder, status) =
-            (slot.holder(s.names.db.jobs()).await?, slot.status(s.names.db.log(), spans).await?);
+        let spans = || isochrone_gateway::journal::spans_of_slots(&catalog);
+        let (holder, status) = (slot.holder(s.db.jobs()).await?, slot.status(s.db.log(), spans).await?);
         if slot.temporary && holder.is_none() {
             continue;
         }
@@ -115,7 +114,7 @@ pub(crate) async fn pg_stat_replication(s: &Source<'_>) -> Rows {
 
 /// `pg_replication_origin` and `pg_replication_origin_status`.
 pub(crate) async fn origins(s: &Source<'_>) -> Rows {
-    let rows = isochrone_catalog::subscription::origins(&**s.context.store).await?.into_iter().map(|o| {
+    let rows = isochrone_gateway::subscription::origins(&**s.context.store).await?.into_iter().map(|o| {
         row!(s; roident: o.id, roname: &o.name, local_id: o.id, external_id: &o.name,
             remote_lsn: lsn_datum(o.remote), local_lsn: lsn_datum(o.local))
     });
@@ -131,9 +130,9 @@ fn secret(s: &Source, text: String) -> String {
 pub(crate) async fn subscriptions(s: &Source<'_>) -> Rows {
     let mut rows = Vec::new();
     for x in Subscription::all(&**s.context.store).await? {
-        let (holder, lsn) = (x.holder(&s.names.db).await?, lsn_datum(Timestamp(x.position)));
+        let (holder, lsn) = (x.holder(s.db).await?, lsn_datum(Timestamp(x.position)));
         let is_shown = s.table.name == "pg_subscription" && s.names.snapshot.roles.is_superuser(s.names.role);
-        let connection = if is_shown { x.connection.open(&s.names.db).await? } else { String::new() };
+        let connection = if is_shown { x.connection.open(s.db).await? } else { String::new() };
         rows.push(row!(s; oid: x.oid, subid: x.oid, subdbid: x.database, subname: x.name, subowner: crate::ROLE_OID,
             subenabled: x.enabled, subskiplsn: lsn_datum(Timestamp(x.skip)), subtwophasestate: "d", subsynccommit: "on",
             subconninfo: connection, subslotname: Some(x.slot).filter(|slot| !slot.is_empty()),
@@ -170,5 +169,5 @@ pub(crate) async fn jobs(s: &Source<'_>) -> Rows {
             Some(secret(s, job.error)).filter(|e| !e.is_empty()).datum(),
         ]
     };
-    Ok(s.names.db.jobs().list().await?.into_iter().map(row).collect())
+    Ok(s.db.jobs().list().await?.into_iter().map(row).collect())
 }

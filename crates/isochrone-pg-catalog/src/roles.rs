@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use isochrone_catalog::defaults;
 use isochrone_catalog::roles::{PUBLIC, SUPERUSER};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
+use isochrone_gateway::defaults;
 use isochrone_types::{Datum, Type};
 
 use crate::source::array;

@@ -14,7 +14,7 @@ pub(crate) fn pg_sequence(s: &Source) -> Rows {
 
 pub(crate) async fn pg_sequences(s: &Source<'_>) -> Rows {
     let sequences: Vec<&SequenceDescriptor> = s.sequences().map(|q| &**q).collect();
-    let positions = s.names.db.sequences().positions(&sequences).await?;
+    let positions = s.db.sequences().positions(&sequences).await?;
     let rows = sequences.into_iter().zip(positions).map(|(q, (last, called))| {
         row!(s; schemaname: &q.schema, sequencename: &q.name, sequenceowner: s.role_name(s.owner(q.oid)),
             data_type: q.ty.oid(), start_value: q.start, min_value: q.min, max_value: q.max,

@@ -9,6 +9,7 @@ use isochrone_catalog::registry::Found;
 use isochrone_catalog::session_objects::Position;
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::snapshot::index_oid;
+use isochrone_gateway::database::Database;
 use isochrone_plan::bind::CURSOR_POSITION;
 use isochrone_sched::SessionEntry;
 use isochrone_types::text::parse_text;
@@ -65,12 +66,12 @@ pub(crate) async fn pg_stat_progress_create_index(s: &Source<'_>) -> Rows {
 }
 
 pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShared>) -> Option<Found> {
-    let (db, shared) = (names.db.clone(), shared.clone());
+    let (db, shared) = (Database::shared(names), shared.clone());
     match (name, n) {
         ("pg_notify", 2) => {
             let call = move |a: &[Datum], _: &EvalContext| {
                 let [channel, payload] = [&a[0], &a[1]].map(|d| d.as_str().unwrap_or_default());
-                shared.objects.channels().notify(&db, shared.pid, channel, payload).map(|()| Datum::text(""))
+                shared.objects.channels().notify(&*db, shared.pid, channel, payload).map(|()| Datum::text(""))
             };
             let mut f = found(vec![Type::Text; 2], Type::Void, false, true, Arc::new(call))?;
             f.function.stable = false;

@@ -10,6 +10,7 @@ use isochrone_catalog::Names;
 use isochrone_catalog::descriptor::{ColumnDescriptor, SequenceDescriptor, TableDescriptor};
 use isochrone_catalog::registry::SystemTable;
 use isochrone_catalog::relation::{VirtualContext, VirtualTable};
+use isochrone_gateway::database::Database;
 use isochrone_types::{Datum, Error, Type};
 
 pub(crate) type Row = Vec<Datum>;
@@ -82,6 +83,7 @@ pub(crate) const RELATION_KEYS: &[(&str, &[&str])] = &[
 /// One reading of a computed table.
 pub(crate) struct Source<'a> {
     pub context: VirtualContext<'a>,
+    pub db: &'a Database,
     pub names: &'a Names,
     pub(crate) table: &'a SystemTable,
     read: Vec<&'a ColumnDescriptor>,
@@ -145,6 +147,7 @@ impl<'a> Source<'a> {
             });
         Source {
             context,
+            db: Database::of(names),
             names,
             table,
             blank: read.iter().map(blank).collect(),

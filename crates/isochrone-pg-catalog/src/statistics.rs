@@ -2,7 +2,7 @@
 //!
 //! They hold values of rows. So a role sees only the columns that it may read, and none of a table whose policies bind it.
 
-use isochrone_catalog::statistics::stored;
+use isochrone_gateway::statistics;
 use isochrone_types::{Datum, Error, Type, text};
 
 use crate::source::array;
@@ -25,12 +25,12 @@ pub(crate) async fn load(s: &Source<'_>) -> Result<(), Error> {
     {
         return Ok(());
     }
-    let (db, clock) = (&s.names.db, &s.names.db.env().clock);
+    let (db, clock) = (s.db, &s.db.env().clock);
     let began = clock.monotonic_ns();
-    let due = Vec::from_iter(s.tables().filter(|table| stored::needs_load(db, table, began)));
+    let due = Vec::from_iter(s.tables().filter(|table| statistics::needs_load(db, table, began)));
     for table in due {
         s.context.eval.settings.interrupt.check()?;
-        if stored::load(db, table).await.is_none() || clock.monotonic_ns() > began + LOAD_TIME_MAX_NS {
+        if statistics::load(db, table).await.is_none() || clock.monotonic_ns() > began + LOAD_TIME_MAX_NS {
             break;
         }
     }
@@ -41,7 +41,7 @@ pub(crate) fn pg_stats(s: &Source) -> Rows {
     let (catalog, role) = (&s.names.snapshot, s.names.role);
     let mut rows = Vec::new();
     for table in s.tables().filter(|table| !catalog.policies_apply(role, table)) {
-        let Some((statistics, _)) = s.names.db.statistics.get(table) else { continue };
+        let Some((statistics, _)) = s.names.db.statistics().get(table) else { continue };
         for column in &table.columns {
             let Some(c) = statistics.column(column) else { continue };
             if column.hidden || !catalog.allows_columns(role, table.oid, "r", &[column.id]) {

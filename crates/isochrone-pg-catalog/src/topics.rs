@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use isochrone_base::keyspace::{partition_key, table_range};
-use isochrone_catalog::topics::sql_error;
+use isochrone_gateway::kafka_resources::Resources;
+use isochrone_gateway::topics::{AsTopic, sql_error};
 use isochrone_topics::groups::State;
 use isochrone_topics::{Log, Resource, Topic};
 use isochrone_types::store_error::kv_error;
@@ -23,7 +24,7 @@ fn chosen(s: &Source<'_>, column: usize) -> Vec<Topic> {
 
 async fn log(s: &Source<'_>, topic: &Topic, partition: i32) -> Result<Log, Error> {
     s.context.eval.settings.interrupt.check()?;
-    s.names.db.topics()?.partition(topic, partition).map_err(sql_error)?.latest().await.map_err(sql_error)
+    s.db.topics()?.partition(topic, partition).map_err(sql_error)?.latest().await.map_err(sql_error)
 }
 
 pub(crate) fn topics(s: &Source) -> Rows {
@@ -62,10 +63,10 @@ pub(crate) async fn partitions(s: &Source<'_>) -> Rows {
 }
 
 pub(crate) async fn groups(s: &Source<'_>) -> Rows {
-    let Ok(topics) = s.names.db.topics() else { return Ok(Vec::new()) };
+    let Ok(topics) = s.db.topics() else { return Ok(Vec::new()) };
     let rows = topics.groups(s.names.snapshot.database).await.map_err(sql_error)?.into_iter().map(
         |(name, group)| {
-            let owner = s.names.snapshot.resource_owner(Resource::Group, &name, Some(group.owner));
+            let owner = Resources::of(&s.names.snapshot).owner(Resource::Group, &name, Some(group.owner));
             let (owner, state) = (owner.and_then(|owner| s.names.role_name(owner)), State::of(&group).name());
             let (protocol, members) = (group.protocol.replace('\0', ""), group.members.len() as i32);
             vec![
@@ -82,11 +83,11 @@ pub(crate) async fn groups(s: &Source<'_>) -> Rows {
 }
 
 pub(crate) async fn privileges(s: &Source<'_>) -> Rows {
-    let Ok(topics) = s.names.db.topics() else { return Ok(Vec::new()) };
+    let Ok(topics) = s.db.topics() else { return Ok(Vec::new()) };
     let (catalog, mut rows) = (&s.names.snapshot, Vec::new());
     for resource in Resource::ALL {
-        for (name, owner) in catalog.resource_owners(&mut *topics.reader(), resource).await? {
-            let oid = catalog.resource_oid(resource, &name);
+        for (name, owner) in Resources::of(catalog).owners(&mut *topics.reader(), resource).await? {
+            let oid = Resources::of(catalog).oid(resource, &name);
             let acl = oid.and_then(|oid| catalog.shown_acl(oid, 0, s.names.alias.as_deref()));
             let (name, owner) = (name.replace('\0', ""), s.names.role_name(owner));
             rows.push(vec![resource.noun().datum(), name.datum(), owner.datum(), acl.unwrap_or(Datum::Null)]);
@@ -98,7 +99,7 @@ pub(crate) async fn privileges(s: &Source<'_>) -> Rows {
 pub(crate) async fn offsets(s: &Source<'_>) -> Rows {
     let mut rows = Vec::new();
     for topic in chosen(s, 1) {
-        let (mut txn, mut logs) = (s.names.db.topics()?.reader(), BTreeMap::new());
+        let (mut txn, mut logs) = (s.db.topics()?.reader(), BTreeMap::new());
         for (group, number, offset) in
             isochrone_topics::offsets::of_topic(&mut *txn, &topic).await.map_err(sql_error)?
         {

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use isochrone_catalog::sessions::Gathered;
 use isochrone_catalog::snapshot::index_oid;
-use isochrone_catalog::usage::{self, DatabaseCounts};
+use isochrone_gateway::sessions::Gathered;
+use isochrone_gateway::usage;
+use isochrone_gateway::usage::DatabaseCounts;
 use isochrone_sched::Wait;
 use isochrone_sched::tally::{Accesses, StatementCounts, TABLE};
 use isochrone_types::{Datum, Type, text};
@@ -52,7 +53,7 @@ macro_rules! counters {
 
 /// The items, after warning the client of the nodes whose items are missing.
 fn answers<T>(s: &Source, gathered: Gathered<T>) -> impl Iterator<Item = T> + use<T> {
-    if let Some(client) = s.context.catalog.session().and_then(|session| s.names.db.session(session.pid)) {
+    if let Some(client) = s.context.catalog.session().and_then(|session| s.db.session(session.pid)) {
         gathered
             .missing
             .iter()
@@ -63,7 +64,7 @@ fn answers<T>(s: &Source, gathered: Gathered<T>) -> impl Iterator<Item = T> + us
 
 pub(crate) async fn statements(s: &Source<'_>) -> Rows {
     let mut all = BTreeMap::<_, StatementCounts>::new();
-    answers(s, usage::statements(&s.names.db).await)
+    answers(s, usage::statements(s.db).await)
         .for_each(|counts| all.entry(counts.key).or_default().add(counts));
     let row = |c: StatementCounts| {
         let (is_visible, calls) = (s.names.sees_sessions_of(c.key.role), c.calls.max(1) as f64);
@@ -96,7 +97,7 @@ pub(crate) async fn statements(s: &Source<'_>) -> Rows {
 }
 
 pub(crate) async fn statements_info(s: &Source<'_>) -> Rows {
-    let (evictions, resets): (Vec<_>, Vec<_>) = answers(s, usage::evictions(&s.names.db).await).unzip();
+    let (evictions, resets): (Vec<_>, Vec<_>) = answers(s, usage::evictions(s.db).await).unzip();
     let (evictions, reset) = (evictions.into_iter().fold(0, u64::saturating_add), resets.into_iter().max());
     Ok(vec![row!(s; dealloc: evictions, stats_reset: reset.map(Datum::Timestamptz))])
 }
@@ -106,7 +107,7 @@ async fn accesses(s: &Source<'_>) -> BTreeMap<(u32, u32), Accesses> {
     let (mut all, is_counter) =
         (BTreeMap::<_, Accesses>::new(), |name: &str| name.contains("_tup_") || name.ends_with("_scan"));
     if s.context.columns.iter().any(|at| is_counter(&s.table.columns[*at].name)) {
-        for (place, counts) in answers(s, usage::accesses(&s.names.db, s.names.snapshot.database).await) {
+        for (place, counts) in answers(s, usage::accesses(s.db, s.names.snapshot.database).await) {
             all.entry(place).or_default().add(&counts);
         }
     }
@@ -123,7 +124,7 @@ indexes.get_or_insert_default().add(&all.get(&(t.oid, index.id)).copied().unwrap
 counters!(s; relid: t.oid, schemaname: &t.schema, relname: &t.name, seq_scan: own.scans,
             seq_tup_read: own.read, idx_scan: indexes.map(|i| i.scans), idx_tup_fetch: indexes.map(|i| i.read),
             n_tup_ins: own.inserted, n_tup_upd: own.updated, n_tup_del: own.deleted,
-            n_live_tup: s.names.db.statistics.rows(t).unwrap_or(0.0) as i64,
+            n_live_tup: s.names.db.statistics().rows(t).unwrap_or(0.0) as i64,
             n_mod_since_analyze: Datum::Null, analyze_count: Datum::Null, autoanalyze_count: Datum::Null)
 });
     Ok(rows.collect())
@@ -151,7 +152,7 @@ pub(crate) fn sequences(s: &Source) -> Rows {
 
 pub(crate) async fn databases(s: &Source<'_>) -> Rows {
     let (sessions, mut all) = (Vec::from_iter(s.sessions().await), BTreeMap::<_, DatabaseCounts>::new());
-    for (oid, counts) in answers(s, usage::databases(&s.names.db).await) {
+    for (oid, counts) in answers(s, usage::databases(s.db).await) {
         let sum = all.entry(oid).or_default();
         sum.totals.add(&counts.totals);
         sum.tables.add(&counts.tables);
@@ -168,7 +169,7 @@ pub(crate) async fn databases(s: &Source<'_>) -> Rows {
             active_time: totals.active_us as f64 / 1e3, checksum_failures: Datum::Null,
             session_time: Datum::Null, idle_in_transaction_time: Datum::Null, sessions_abandoned: Datum::Null,
             sessions_fatal: Datum::Null, sessions_killed: Datum::Null,
-            stats_reset: Datum::Timestamptz(reset.unwrap_or(s.names.db.started())))
+            stats_reset: Datum::Timestamptz(reset.unwrap_or(s.db.started())))
     });
     Ok(rows.collect())
 }
@@ -180,5 +181,5 @@ pub(crate) fn conflicts(s: &Source) -> Rows {
 
 /// The one row of a process of PostgreSQL's that does not exist here.
 pub(crate) fn idle_process(s: &Source) -> Rows {
-    Ok(vec![counters!(s; stats_reset: Datum::Timestamptz(s.names.db.started()))])
+    Ok(vec![counters!(s; stats_reset: Datum::Timestamptz(s.db.started()))])
 }

@@ -1,6 +1,6 @@
 //! Finds the nodes whose rows have side effects, such as locks. The executor computes those only on demand.
 
-use isochrone_catalog::relation::WaitingCall::{Size, TriggerDepth, UserName};
+use isochrone_catalog::waiting::WaitingCall::{Size, TriggerDepth, UserName};
 use isochrone_types::Volatility;
 
 use crate::build::Planner;

@@ -49,7 +49,7 @@ pub(crate) struct Estimates<'a> {
 
 impl<'a> Estimates<'a> {
     pub fn new(binder: &Binder<'a>, params: &'a [Datum]) -> Estimates<'a> {
-        let all = binder.catalog.names().map(|names| &names.db.statistics);
+        let all = binder.catalog.names().map(|names| names.db.statistics());
         let (mut tables, mut informed, mut known) = (BTreeMap::new(), false, Distributions::default());
         for (table, _) in &binder.instances {
             known.has_hidden_rows |= table.row_security.enabled
@@ -171,7 +171,7 @@ impl<'a> Estimates<'a> {
 
     /// From now on, these columns of a hierarchy have the values of one member.
     pub fn note_member(&mut self, binder: &Binder, member: &TableDescriptor, cols: &[ColId]) {
-        if let Some(found) = binder.catalog.names().and_then(|names| names.db.statistics.get(member)) {
+        if let Some(found) = binder.catalog.names().and_then(|names| names.db.statistics().get(member)) {
             self.tables.entry(member.table_id).or_insert(found);
         }
         self.known.expressions.retain(|(key, _)| !key.refers_to(cols));

@@ -9,7 +9,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_catalog::relation::{SessionFunction, WaitingCall};
+use isochrone_catalog::relation::SessionFunction;
+use isochrone_catalog::waiting::WaitingCall;
 use isochrone_syntax::compile;
 use isochrone_types::{CastContext, Datum, ResolvedFunction, Type, Volatility};
 use rustc_hash::FxHashSet;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use isochrone_catalog::relation::WaitingCall;
+use isochrone_catalog::waiting::WaitingCall;
 use isochrone_types::planner::Method;
 use isochrone_types::{Error, Type};
 

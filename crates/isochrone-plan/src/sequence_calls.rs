@@ -4,7 +4,7 @@
 //! operator that reserves nothing, for a call that may not be reached, for the argument of another item, or beside
 //! `setval`. Then all calls of the list on sequences become items, which run one by one from left to right.
 
-use isochrone_catalog::relation::WaitingCall;
+use isochrone_catalog::waiting::WaitingCall;
 
 use crate::branches::{Branch, Branching};
 use crate::build::Planner;

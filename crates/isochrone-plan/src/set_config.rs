@@ -3,7 +3,7 @@
 //! An Apply runs the routines of a list before the rest of the list. So where a statement calls `set_config`,
 //! the calls that change or read settings move into the Apply too, which runs its items from left to right.
 
-use isochrone_catalog::relation::WaitingCall;
+use isochrone_catalog::waiting::WaitingCall;
 
 use crate::bind::users::names_session_user;
 use crate::build::Planner;

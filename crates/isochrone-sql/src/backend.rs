@@ -47,7 +47,7 @@ impl Backend for SqlBackend {
     }
 
     async fn forward_cancel(&self, process_id: i32, secret: u32) -> bool {
-        isochrone_catalog::sessions::forward_cancel(&self.0, process_id, secret).await
+        isochrone_gateway::sessions::forward_cancel(&self.0, process_id, secret).await
     }
 }
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use isochrone_base::{Bytes, Timestamp};
 use isochrone_catalog::codec::{self, Descriptor};
-use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::store::descriptor_key;
 use isochrone_changes::topic::Feed;
+use isochrone_gateway::database::Database;
 use isochrone_jobs::state::{self, Space};
 use isochrone_jobs::{JobKind, JobStatus, Ownership, Unfinished};
 use isochrone_kv::BoxFuture;

@@ -7,6 +7,8 @@ use tracing_subscriber::EnvFilter;
 
 /// Each alias, and the module that it stands for.
 const ALIASES: &[(&str, &str)] = &[
+    ("isochrone_catalog", "isochrone_gateway"),
+    ("isochrone_catalog::statistics::stored", "isochrone_gateway::statistics"),
     ("isochrone_server::cluster", "isochrone_node::cluster"),
     ("isochrone_server::cluster::duties", "isochrone_node::cluster::background"),
     ("isochrone_server::gc", "isochrone_node::gc"),
@@ -14,13 +16,13 @@ const ALIASES: &[(&str, &str)] = &[
     ("isochrone_server::node", "isochrone_node::node"),
     ("isochrone_server::quarantine", "isochrone_node::quarantine"),
     ("isochrone_server::services", "isochrone_node::services"),
-    ("isochrone_sql::catalog", "isochrone_catalog"),
+    ("isochrone_sql::catalog", "isochrone_gateway"),
     ("isochrone_sql::ddl", "isochrone_ddl"),
     ("isochrone_sql::ddl::builds", "isochrone_sql::session::online_index"),
     ("isochrone_sql::log", "isochrone_jobs"),
     ("isochrone_sql::log", "isochrone_log"),
     ("isochrone_sql::log::subscription", "isochrone_sql::subscription"),
-    ("isochrone_sql::notify", "isochrone_catalog::notify"),
+    ("isochrone_sql::notify", "isochrone_gateway::notify"),
     ("isochrone_sql::session::database", "isochrone_sql::session::frontend"),
 ];
 

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use isochrone_base::{Bytes, keyspace};
 use isochrone_catalog::codec::Descriptor;
-use isochrone_catalog::defaults::{self, Change};
 use isochrone_catalog::etcd;
 use isochrone_catalog::grants::{Grants, Kind};
 use isochrone_catalog::roles::{ATTRIBUTES, PUBLIC, RoleDescriptor, SUPERUSER};
@@ -15,6 +14,8 @@ use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{codec, store};
 use isochrone_ddl::DdlContext;
 use isochrone_ddl::access::put_role;
+use isochrone_gateway::defaults;
+use isochrone_gateway::defaults::Change;
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 

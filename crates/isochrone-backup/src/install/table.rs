@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{SequenceDescriptor, TableDescriptor};
-use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::rows::index_range;
-use isochrone_catalog::{Names, past, store};
+use isochrone_catalog::{Names, past_checks, store};
 use isochrone_ddl::{DdlContext, expressions, index_keys, restore};
+use isochrone_gateway::journal::{Entry, Journal};
 use isochrone_jobs::state::PAGE;
 use isochrone_syntax::name::{Name, made_name};
 use isochrone_types::store_error::kv_error;
@@ -38,7 +38,7 @@ pub(crate) fn check_types(
         let message = "the table's collations are not what they were at that time";
         return Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint(OTHER_WAYS));
     }
-    past::check_types(types, then, now).map_err(|e| e.with_hint(OTHER_WAYS))
+    past_checks::check_types(types, then, now).map_err(|e| e.with_hint(OTHER_WAYS))
 }
 
 impl TableCopy {

@@ -9,9 +9,9 @@ use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::index_range;
 use isochrone_catalog::store;
-use isochrone_catalog::versions::Versions;
 use isochrone_ddl::DdlContext;
 use isochrone_ddl::restore::{Earlier, warn};
+use isochrone_gateway::versions::Versions;
 use isochrone_log::retention::TOO_OLD;
 use isochrone_types::Error;
 

@@ -2,7 +2,6 @@
 
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
 use isochrone_syntax::ast::{CastMethod, CastUse};
-use isochrone_topics::Resource;
 
 use super::collations;
 use super::records::{get_choice, get_flags, get_ids, get_list, put_choice, put_flags, put_ids, put_list};
@@ -36,8 +35,8 @@ pub fn encode_object(object: &SchemaObject) -> Vec<u8> {
         Definition::Dictionary(dictionary) => text_search::put_dictionary(&mut out, dictionary),
         Definition::Configuration(mapping) => text_search::put_configuration(&mut out, mapping),
         Definition::Statistics(statistics) => put_statistics(&mut out, statistics),
-        Definition::Kafka(Resource::Group) => out.push(CONSUMER_GROUP),
-        Definition::Kafka(Resource::TransactionalId) => out.push(TRANSACTIONAL_ID),
+        Definition::ConsumerGroup => out.push(CONSUMER_GROUP),
+        Definition::TransactionalId => out.push(TRANSACTIONAL_ID),
     }
     out
 }
@@ -51,8 +50,8 @@ pub(super) fn get_object(r: &mut Reader) -> Result<SchemaObject, DecodeError> {
         text_search::DICTIONARY => Definition::Dictionary(text_search::get_dictionary(r)?),
         text_search::CONFIGURATION => Definition::Configuration(text_search::get_configuration(r)?),
         STATISTICS => Definition::Statistics(get_statistics(r)?),
-        CONSUMER_GROUP => Definition::Kafka(Resource::Group),
-        TRANSACTIONAL_ID => Definition::Kafka(Resource::TransactionalId),
+        CONSUMER_GROUP => Definition::ConsumerGroup,
+        TRANSACTIONAL_ID => Definition::TransactionalId,
         _ => return Err(DecodeError::Invalid("kind of object")),
     };
     Ok(SchemaObject { oid, schema, name, definition })

@@ -1,7 +1,6 @@
 //! What makes a table's descriptor that of a topic. Its keys hold partitions and the offsets of groups, and no rows.
 
 use isochrone_kv::topic_config::Config;
-use isochrone_topics::Topic;
 
 use super::TableDescriptor;
 
@@ -23,13 +22,6 @@ pub struct TopicDescriptor {
 }
 
 impl TableDescriptor {
-    /// The topic that it describes, if it does.
-    pub fn as_topic(&self) -> Option<Topic> {
-        let TopicDescriptor { partitions, created_ms, source, ref config, .. } = **self.topic.as_ref()?;
-        let (id, name, config) = (self.table_id, self.name.clone(), config.clone());
-        Some(Topic { id, name, partitions, created_ms, has_source: source.is_some(), config })
-    }
-
     /// The oid of the table whose changes it holds, if it is a change topic.
     pub fn topic_source(&self) -> Option<u32> {
         self.topic.as_ref()?.source

@@ -6,38 +6,19 @@
 use isochrone_types::Error;
 
 use super::{HISTORICAL_READS, Settings};
-use crate::database::Database;
-use crate::grants::Kind;
+use crate::CatalogSnapshot;
 use crate::permissions::denied;
 use crate::roles::PUBLIC;
-use crate::snapshot::FIRST_DATABASE;
-use crate::{CatalogSnapshot, defaults};
 
 /// Whether the most specific default for this role says `off`. `of_database` is the default of the first
 /// database, which is stored apart from the catalog.
-fn is_off_for(catalog: &CatalogSnapshot, role: u32, of_database: Option<&String>) -> bool {
+pub fn is_off_for(catalog: &CatalogSnapshot, role: u32, of_database: Option<&String>) -> bool {
     let default =
         |(role, database)| catalog.roles.0.get(&role)?.settings.get(&(database, HISTORICAL_READS.to_owned()));
     let scopes = [(role, catalog.database), (role, 0), (PUBLIC, catalog.database)];
     let value = scopes.into_iter().find_map(default).or(of_database).or_else(|| default((PUBLIC, 0)));
     // A dropped role has lost its defaults.
     !catalog.roles.0.contains_key(&role) || value.is_some_and(|value| value == "off")
-}
-
-impl Database {
-    /// Whether a new session of this role could read the changes of the catalog's database.
-    pub async fn may_read_changes(&self, catalog: &CatalogSnapshot, role: u32) -> Result<bool, Error> {
-        if catalog.roles.is_superuser(role) {
-            return Ok(true);
-        }
-        let stored = match catalog.database {
-            FIRST_DATABASE => defaults::read(self.store()).await?,
-            _ => Vec::new(),
-        };
-        let of_database = stored.iter().find(|(name, _)| name == HISTORICAL_READS).map(|(_, value)| value);
-        let may_connect = catalog.allows(role, catalog.database, Kind::Database, "c");
-        Ok(may_connect && catalog.roles.has(role, "replication") && !is_off_for(catalog, role, of_database))
-    }
 }
 
 impl Settings {

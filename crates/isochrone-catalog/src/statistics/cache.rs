@@ -177,11 +177,12 @@ impl Statistics {
     }
 
     /// Is the caller to count the nodes? Then nobody else is for a while.
-    pub(super) fn claim_count(&self, now_ns: u64) -> bool {
+    pub fn claim_count(&self, now_ns: u64) -> bool {
         postpone(&self.count_ns, now_ns, ASK_AGAIN_NS)
     }
 
-    pub(super) fn counted(&self, other_nodes: usize) {
+    /// Keeps the number of the other nodes.
+    pub fn counted(&self, other_nodes: usize) {
         self.other_nodes.store(other_nodes, Ordering::Relaxed);
     }
 
@@ -267,24 +268,26 @@ impl Statistics {
     }
 
     /// Another gateway says that a table's stored statistics were true at this time.
-    pub(crate) fn announce(&self, table_id: u32, taken: Timestamp) {
+    pub fn announce(&self, table_id: u32, taken: Timestamp) {
         self.update(table_id, |entry, _| {
             (entry.load_ns, entry.announced) = (0, entry.announced.max(Some(taken)))
         });
     }
 
-    pub(super) fn announced(&self, table: &TableDescriptor) -> Option<Timestamp> {
+    /// The latest time that another gateway has announced for the table.
+    pub fn announced(&self, table: &TableDescriptor) -> Option<Timestamp> {
         self.read().tables.get(&table.table_id)?.announced
     }
 
-    pub(super) fn needs_load(&self, table: &TableDescriptor, now_ns: u64) -> bool {
+    /// Is the table's stored record due to be read?
+    pub fn needs_load(&self, table: &TableDescriptor, now_ns: u64) -> bool {
         let is_due = |e: &Entry| e.load_ns <= now_ns || e.row_estimate != table.row_estimate;
         self.read().tables.get(&table.table_id).is_none_or(is_due)
     }
 
     /// Keeps what was read from the store, unless the gateway has a later sample. `announced` is what
     /// [`Statistics::announced`] said before the read. Returns whether the statistics have changed.
-    pub(super) fn loaded(
+    pub fn loaded(
         &self,
         table: &TableDescriptor,
         stored: Option<TableStatistics>,
@@ -308,7 +311,8 @@ impl Statistics {
         })
     }
 
-    pub(super) fn load_failed(&self, table: &TableDescriptor, now_ns: u64) {
+    /// Postpones the next read of the record.
+    pub fn load_failed(&self, table: &TableDescriptor, now_ns: u64) {
         self.update(table.table_id, |entry, _| {
             entry.follow(table);
             entry.load_ns = now_ns + ASK_AGAIN_NS;

@@ -24,7 +24,8 @@ const DISTRIBUTIONS_MAX: usize = 2_048;
 const ROWS_MAX: f64 = 1e24;
 const EMPTY_LISTS: [u8; 2] = [0, 0];
 
-pub(super) fn encode(statistics: &TableStatistics) -> Bytes {
+/// The record of a table.
+pub fn encode(statistics: &TableStatistics) -> Bytes {
     let columns = statistics.columns.iter().map(|(id, c)| (0, u64::from(*id), c));
     let expressions = statistics.expressions.iter().map(|((index, key), c)| (*index, *key as u64, c));
     let all = columns.chain(expressions).take(DISTRIBUTIONS_MAX);
@@ -74,7 +75,8 @@ fn lists(c: &ColumnStatistics) -> Vec<u8> {
     out
 }
 
-pub(super) fn decode(bytes: Bytes) -> Result<TableStatistics, DecodeError> {
+/// Reads a record.
+pub fn decode(bytes: Bytes) -> Result<TableStatistics, DecodeError> {
     let mut r = Reader::new(bytes);
     if r.u8()? != VERSION {
         return Err(DecodeError::Invalid("version of the encoding"));

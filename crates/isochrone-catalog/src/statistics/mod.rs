@@ -1,7 +1,7 @@
 //! What the planner knows of the rows of tables: their number, and the distribution of each column.
 //!
 //! A gateway samples a table, sums the sample up (`column`) and stores the result for the cluster
-//! ([`stored`], `codec`). Each gateway keeps what it has sampled or loaded in memory (`cache`). Writes pay
+//! (`codec`). Each gateway keeps what it has sampled or loaded in memory (`cache`). Writes pay
 //! nothing: a sample is taken again when it is old, or when a scan meets far more rows than it promised.
 //!
 //! Invariants
@@ -13,9 +13,8 @@
 //! Failure: an automatic sample or a load that fails or is too slow is left out, and tried again later.
 
 mod cache;
-mod codec;
+pub mod codec;
 mod column;
-pub mod stored;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,12 +72,13 @@ impl TableStatistics {
     }
 
     /// Are they equal but for their age?
-    fn says_the_same(&self, other: &TableStatistics) -> bool {
+    pub fn says_the_same(&self, other: &TableStatistics) -> bool {
         (self.rows, self.last_index, self.analyzed) == (other.rows, other.last_index, other.analyzed)
             && (&self.columns, &self.expressions) == (&other.columns, &other.expressions)
     }
 
-    fn is_small(&self) -> bool {
+    /// Is the table too small for an automatic sample to be stored?
+    pub fn is_small(&self) -> bool {
         self.rows < SMALL_ROWS
     }
 

@@ -88,7 +88,8 @@ impl ListHead {
 }
 
 impl VectorCache {
-    pub(crate) fn new(memory: Arc<Budget>) -> VectorCache {
+    /// An empty one, which takes its memory from this budget.
+    pub fn new(memory: Arc<Budget>) -> VectorCache {
         let (indexes, list_bytes, was_full) = Default::default();
         VectorCache { indexes, memory, list_bytes, was_full }
     }

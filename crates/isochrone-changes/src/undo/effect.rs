@@ -200,7 +200,7 @@ impl Effect {
         while !interval.is_empty() {
             consumer.settings.interrupt.check()?;
             let request = WindowRequest { spans: spans.clone(), interval: interval.clone(), bytes_max };
-            let window = consumer.names.db.store().changes(request).await.map_err(|e| gone(kv_error(e)))?;
+            let window = consumer.db.store().changes(request).await.map_err(|e| gone(kv_error(e)))?;
             for (_, change) in window.changes.iter().filter(|(_, change)| change.at.writer == txn) {
                 match change.at.key.starts_with(&objects.start) {
                     true => has_objects = true,

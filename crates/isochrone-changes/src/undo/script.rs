@@ -117,7 +117,7 @@ pub(crate) async fn script(
     consumer.settings.date_style = plain.date_style;
     consumer.settings.extra_float_digits = 1;
     let effect = Effect::find(&consumer, txn, after).await?;
-    let mut present = state::at(&**consumer.names.db.store(), effect.now);
+    let mut present = state::at(&**consumer.db.store(), effect.now);
     let undo = Undo::new(&effect, &consumer, &mut *present, Lock::None).await?;
     let writers = last_writers(&undo, &consumer, effect.now).await?;
 

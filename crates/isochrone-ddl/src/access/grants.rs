@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_catalog::grants::{Grants, Kind, OWNER, bits, privilege};
+use isochrone_catalog::host::Host;
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::roles::{PUBLIC, SUPERUSER};
 use isochrone_catalog::snapshot::VIRTUAL_SCHEMAS;

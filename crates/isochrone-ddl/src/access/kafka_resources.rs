@@ -1,14 +1,15 @@
-//! Statements on consumer groups and transactional ids ([`isochrone_catalog::kafka_resources`]).
+//! Statements on consumer groups and transactional ids ([`isochrone_gateway::kafka_resources`]).
 
 use isochrone_base::version;
 use isochrone_catalog::grants::{Grants, Kind};
-use isochrone_catalog::kafka_resources::resource_of;
 use isochrone_catalog::names::no_schema;
-use isochrone_catalog::objects::{Definition, SchemaObject};
+use isochrone_catalog::objects::SchemaObject;
 use isochrone_catalog::permissions::denied;
 use isochrone_catalog::roles::SUPERUSER;
 use isochrone_catalog::store;
-use isochrone_catalog::topics::{SCHEMA, sql_error};
+use isochrone_catalog::topics::SCHEMA;
+use isochrone_gateway::kafka_resources::{Resources, definition_of, resource_of};
+use isochrone_gateway::topics::{AsTopic, sql_error};
 use isochrone_syntax::ast::{Grant, ObjectKind, ObjectRef, Role};
 use isochrone_topics::{Authority, Resource};
 use isochrone_types::{Error, SqlState};
@@ -35,7 +36,7 @@ impl<'a> Named<'a> {
     async fn lock(ctx: &mut DdlContext<'_>, resource: Resource, name: &'a str) -> Result<Named<'a>, Error> {
         ctx.settings.interrupt.check()?;
         let stored = resource.lock(ctx.txn, ctx.database.oid, name).await.map_err(sql_error)?;
-        Ok(Named { resource, name, stored, oid: ctx.catalog().resource_oid(resource, name) })
+        Ok(Named { resource, name, stored, oid: Resources::of(&ctx.catalog()).oid(resource, name) })
     }
 
     async fn of(ctx: &mut DdlContext<'_>, object: &'a ObjectRef) -> Result<Named<'a>, Error> {
@@ -52,11 +53,11 @@ impl<'a> Named<'a> {
 
     /// Its owner, as whom the current role must be able to act. One that has none goes to that role.
     fn require_owner(&self, ctx: &DdlContext<'_>) -> Result<u32, Error> {
-        let (catalog, role) = (ctx.catalog(), ctx.role(&Role::Current)?);
-        match catalog.resource_owner(self.resource, self.name, self.stored) {
-            Some(owner) if catalog.acts_as(role, owner) => Ok(owner),
+        let (resources, role) = (Resources::of(&ctx.catalog()), ctx.role(&Role::Current)?);
+        match resources.owner(self.resource, self.name, self.stored) {
+            Some(owner) if resources.acts_as(role, owner) => Ok(owner),
             Some(_) => Err(denied(format!("must be owner of {} {}", self.resource.noun(), self.name))),
-            None => catalog.caller(role).admit(self.resource, self.name, None).map_err(sql_error),
+            None => resources.caller(role).admit(self.resource, self.name, None).map_err(sql_error),
         }
     }
 
@@ -72,7 +73,7 @@ impl<'a> Named<'a> {
         // Otherwise the object would go to the current role when the statement ends.
         grants::settle(ctx)?;
         let schema = ctx.catalog().schema_oid(SCHEMA).ok_or_else(|| no_schema(SCHEMA))?;
-        let (oid, definition) = (store::new_oid(ctx.store()).await?, Definition::Kafka(self.resource));
+        let (oid, definition) = (store::new_oid(ctx.store()).await?, definition_of(self.resource));
         objects::put(ctx, SchemaObject { oid, schema, name: self.name.to_owned(), definition })?;
         let initial = Grants::initial(oid, Kind::Object, owner);
         grants::put(ctx, oid, Some(initial.clone()))?;
@@ -141,7 +142,7 @@ pub(crate) async fn remove(
     }
     named.require_owner(ctx)?;
     if named.resource == Resource::Group {
-        let caller = ctx.catalog().caller(SUPERUSER);
+        let caller = Resources::of(&ctx.catalog()).caller(SUPERUSER);
         ctx.db.topics()?.take_group(ctx.txn, &caller, named.name).await.map_err(sql_error)?;
     }
     named.remove_rows(ctx).await?;
@@ -157,7 +158,7 @@ async fn owned_by(
     let (catalog, mut owned) = (ctx.root().of(database), Vec::new());
     if ctx.db.topics().is_ok() {
         for resource in Resource::ALL {
-            let all = catalog.resource_owners(ctx.txn, resource).await?;
+            let all = Resources::of(&catalog).owners(ctx.txn, resource).await?;
             owned.extend(
                 all.into_iter().filter(|(_, owner)| *owner == role).map(|(name, _)| (resource, name)),
             );
@@ -171,7 +172,7 @@ pub(super) async fn disown(ctx: &mut DdlContext<'_>, role: u32, heir: Option<u32
     for (resource, name) in owned_by(ctx, ctx.database.oid, role).await? {
         let named = Named::lock(ctx, resource, &name).await?;
         match heir {
-            _ if ctx.catalog().resource_owner(resource, &name, named.stored) != Some(role) => {}
+            _ if Resources::of(&ctx.catalog()).owner(resource, &name, named.stored) != Some(role) => {}
             Some(heir) => named.set_stored_owner(ctx, heir).await?,
             None => _ = named.remove_rows(ctx).await?,
         }

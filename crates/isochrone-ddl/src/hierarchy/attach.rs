@@ -5,7 +5,7 @@
 
 use isochrone_base::keyspace::table_range;
 use isochrone_catalog::descriptor::ForeignKeyDescriptor;
-use isochrone_catalog::locks::Mode;
+use isochrone_gateway::locks::Mode;
 use isochrone_plan::hierarchy::PartitionCheck;
 use isochrone_plan::references::{Link, Side};
 use isochrone_syntax::ast::{DetachMode, ObjectKind, PartitionBound};

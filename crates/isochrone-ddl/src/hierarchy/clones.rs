@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{CheckDescriptor, ForeignKeyDescriptor, TableDescriptor};
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::locks::Mode;
 use isochrone_catalog::routines::Trigger;
 use isochrone_catalog::store;
+use isochrone_gateway::locks::Mode;
 use isochrone_plan::definition::Site;
 use isochrone_types::{Error, Type};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::bound::is_bound;
 use isochrone_catalog::descriptor::{ColumnDescriptor, ColumnTuning, Generated, TableDescriptor};
-use isochrone_catalog::temporary::is_temporary;
+use isochrone_catalog::schemas::is_temporary;
 use isochrone_plan::definition::Site;
 use isochrone_syntax::ast::{ColumnDefinition, ConstraintKind, CreateTable, PartitionBy, TableElement};
 use isochrone_types::{Error, SqlState, Type};

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use isochrone_catalog::Object;
 use isochrone_catalog::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::locks::Mode;
+use isochrone_gateway::locks::Mode;
 use isochrone_plan::definition::Site;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};

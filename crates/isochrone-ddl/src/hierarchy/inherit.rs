@@ -1,7 +1,7 @@
 //! ALTER TABLE .. INHERIT and NO INHERIT.
 
 use isochrone_catalog::descriptor::Generated;
-use isochrone_catalog::locks::Mode;
+use isochrone_gateway::locks::Mode;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use isochrone_catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::locks::Mode;
+use isochrone_gateway::locks::Mode;
 use isochrone_plan::definition::Site;
 use isochrone_syntax::ast::{ColumnAction, Constraint, ConstraintKind, RelationAction, WhichTriggers};
 use isochrone_types::{Error, SqlState, Type};

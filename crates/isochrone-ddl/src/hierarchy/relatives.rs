@@ -8,7 +8,7 @@ use isochrone_catalog::bound::{Address, Binding, OWN_TABLE};
 use isochrone_catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::hierarchy::DEPTH_MAX;
-use isochrone_catalog::locks::Mode;
+use isochrone_gateway::locks::Mode;
 use isochrone_plan::definition::{self, Site};
 use isochrone_plan::deparse;
 use isochrone_syntax::ast::ObjectKind;

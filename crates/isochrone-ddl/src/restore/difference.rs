@@ -13,11 +13,12 @@ use std::sync::Arc;
 
 use isochrone_base::{Key, Timestamp, Value};
 use isochrone_catalog::descriptor::{Generated, TableDescriptor};
-use isochrone_catalog::dropped::Dropped;
-use isochrone_catalog::journal::{Entry, Journal};
 use isochrone_catalog::publication::{OPERATIONS, Publication};
 use isochrone_catalog::rows::RowCodec;
-use isochrone_catalog::{CatalogSnapshot, Names, SessionView, past, store};
+use isochrone_catalog::{CatalogSnapshot, Names, SessionView, store};
+use isochrone_gateway::dropped::Dropped;
+use isochrone_gateway::journal::{Entry, Journal};
+use isochrone_gateway::past;
 use isochrone_jobs::state;
 use isochrone_plan::bind::formula::fixed_settings;
 use isochrone_plan::index_codec::IndexCodec;

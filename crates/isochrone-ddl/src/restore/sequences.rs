@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use isochrone_catalog::Names;
 use isochrone_catalog::bound::sql_of;
-use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::{ColumnDescriptor, SequenceDescriptor};
+use isochrone_gateway::database::Database;
 use isochrone_plan::definition::{Site, bound};
 use isochrone_types::{Datum, Error};
 

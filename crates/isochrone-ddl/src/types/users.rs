@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
-use isochrone_catalog::locks::Mode;
 use isochrone_catalog::types::is_of;
+use isochrone_gateway::locks::Mode;
 use isochrone_plan::bind::formula::Formula;
 use isochrone_syntax::ast::AttributeChange;
 use isochrone_types::{Error, SqlState, Type};

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_base::{Bytes, Key, Timestamp, Value};
-use isochrone_catalog::database::Database;
 use isochrone_catalog::vector_index::{Directory, Header, NULL_LIST, PAGE, Part, Root, VectorIndex};
 use isochrone_kv::{BatchRead, KvTxn, Lock, TxnOptions};
+use isochrone_gateway::database::Database;
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::vector::centroids::nearest;

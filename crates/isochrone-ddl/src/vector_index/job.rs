@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use isochrone_base::Key;
 use isochrone_base::sync::lock;
-use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::IndexState;
+use isochrone_gateway::database::Database;
 use isochrone_jobs::{JobKind, Ownership, Schedule, Unfinished};
 use isochrone_kv::BoxFuture;
 use isochrone_types::{Error, Interrupt};

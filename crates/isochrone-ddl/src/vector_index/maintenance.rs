@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Bytes, Value};
-use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
-use isochrone_catalog::locks::Relation;
 use isochrone_catalog::rows::BATCH_ROWS;
 use isochrone_catalog::vector_index::{Directory, Header, PENDING_MIN, Pages, Part, Root, VectorIndex};
 use isochrone_jobs::claims::{self, Claim};
+use isochrone_gateway::database::Database;
+use isochrone_gateway::locks::Relation;
 use isochrone_kv::{BoxFuture, KvTxn, TxnOptions};
 use isochrone_types::vector::centroids::{Sample, Training};
 use isochrone_types::{Error, Interrupt, SqlState};

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use isochrone_base::Key;
-use isochrone_catalog::locks::Mode;
 use isochrone_catalog::routines::Event;
+use isochrone_gateway::locks::Mode;
 use isochrone_kv::Lock;
 use isochrone_plan::check::CheckKind;
 use isochrone_plan::hierarchy::{Member, Members};

@@ -3,7 +3,9 @@
 use std::ops::Range;
 
 use isochrone_base::Timestamp;
-use isochrone_catalog::topics::{TopicTable, sql_error};
+use isochrone_catalog::topics::TopicTable;
+use isochrone_gateway::database::Database;
+use isochrone_gateway::topics::{AsTopic, sql_error};
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use isochrone_plan::eval::{EvalCx, RowRef, eval_true};
 use isochrone_plan::expr::{Comparison, Expr, Kind};
@@ -78,7 +80,7 @@ impl TopicScan {
             let Some((number, cursor)) = &mut self.current else {
                 let Some(number) = self.partitions.pop() else { return Ok(None) };
                 let offsets = |log: &Log| self.offsets.start.max(log.start)..self.offsets.end;
-                let partition = names.db.topics()?.partition(topic, number).map_err(sql_error)?;
+                let partition = Database::of(names).topics()?.partition(topic, number).map_err(sql_error)?;
                 self.current =
                     Some((number, partition.cursor(ts, offsets).await.map_err(sql_error)?.skipping_later()));
                 continue;

@@ -3,6 +3,7 @@
 use isochrone_base::Value;
 use isochrone_catalog::vector_index::{Directory, PAGE, Part, VectorIndex};
 use isochrone_kv::{BatchRead, KvTxn, Lock};
+use isochrone_gateway::database::Database;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::vector::space::REMOVED;
 use isochrone_types::{Datum, Error};
@@ -58,7 +59,8 @@ impl Check<'_> {
     ) -> Result<(), Error> {
         // The snapshot cannot move past maintenance once the root has been read.
         get(txn, &index.key(Part::Root, &[])).await?;
-        let (directory, [mut table, _]) = (self.names.db.vectors.directory(index, txn).await?, self.ranges());
+        let (directory, [mut table, _]) =
+            (Database::of(self.names).vectors.directory(index, txn).await?, self.ranges());
         while out.len() < FAULTS_MAX
             && let Some(rows) = self.page(txn, &mut table).await?
         {

@@ -1,6 +1,6 @@
 //! The signatures of the SQL functions that read the global log, and of those on topics.
 
-use isochrone_catalog::relation::WaitingCall;
+use isochrone_catalog::waiting::WaitingCall;
 use isochrone_types::Type::{Bool, Bytea, Int4, Int8, Jsonb, Name, Oid, Text, Void};
 use isochrone_types::{Packed, Type};
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use isochrone_base::Timestamp;
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor, ViewSource};
-use isochrone_catalog::past::{check_existed, check_types};
+use isochrone_catalog::past_checks::{check_existed, check_types};
 use isochrone_catalog::relation::{CatalogView, VirtualContext, VirtualTable};
-use isochrone_catalog::temporary::is_temporary;
+use isochrone_catalog::schemas::is_temporary;
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::ast::{self, ExprKind, Literal};
 use isochrone_syntax::builder;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::{SYSTEM, no_schema};
-use isochrone_catalog::new_labels::Place;
 use isochrone_catalog::text_search::{CONFIGURATION, DICTIONARY};
 use isochrone_catalog::type_names::{object_name, signature};
 use isochrone_catalog::{Names, builtin};
@@ -167,11 +166,11 @@ impl Catalog for SessionNames {
     }
 
     fn newest_labels(&self, ty: u32) -> Option<Arc<[Label]>> {
-        self.0.db.catalog().current().of(self.0.snapshot.database).enums.get(&ty).map(|e| e.labels.clone())
+        self.0.db.committed().of(self.0.snapshot.database).enums.get(&ty).map(|e| e.labels.clone())
     }
 
     fn newer_label(&self, ty: u32, order: f32) -> Option<String> {
-        self.0.db.newest_label(Place { database: self.0.snapshot.database, ty, order: order.to_bits() })
+        self.0.db.newest_label(self.0.snapshot.database, ty, order)
     }
 
     fn labels(&self, ty: u32) -> Option<Arc<[Label]>> {

@@ -1,9 +1,7 @@
 //! Binding of the functions that may wait: advisory locks, `pg_sleep` and their like. 42883 for other argument types.
 
-use isochrone_catalog::advisory::Mode;
 use isochrone_catalog::large_objects::functions as large_objects;
-use isochrone_catalog::relation::{AdvisoryCall, WaitingCall};
-use isochrone_catalog::sessions::BackendCall;
+use isochrone_catalog::waiting::{AdvisoryCall, BackendCall, Mode, WaitingCall};
 use isochrone_types::text_search::TSQUERY;
 use isochrone_types::{CastContext, Error, Type, can_cast};
 

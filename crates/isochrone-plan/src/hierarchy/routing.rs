@@ -52,7 +52,7 @@ pub fn rerouting_ancestor(names: &Names, partition: &TableDescriptor) -> Option<
     // A grant on one partition must not open the others.
     let may_write_all = catalog.owns(names.role, top.oid) && !catalog.policies_apply(names.role, top);
     // A parallel restore truncates each partition as it loads it, which would lose the rows sent there.
-    let committed = names.db.catalog().current().of(catalog.database);
+    let committed = names.db.committed().of(catalog.database);
     let is_truncated = |leaf: &Arc<TableDescriptor>| {
         committed.table_by_oid(leaf.oid).is_some_and(|old| old.table.table_id != leaf.table_id)
     };

@@ -5,11 +5,12 @@
 
 use isochrone_base::version::ETCD_ROLES;
 use isochrone_catalog::CatalogSnapshot;
-use isochrone_catalog::database::Database;
 use isochrone_catalog::etcd::{ROLE_PREFIX, ROOT_ROLE, USER_SETTING};
 use isochrone_catalog::large_objects::LargeObjects;
 use isochrone_catalog::roles::{ATTRIBUTES, RoleDescriptor, Roles, SUPERUSER, SUPERUSER_NAME};
 use isochrone_etcd::{AuthCall, Code, Error, Result};
+use isochrone_gateway::database::Database;
+use isochrone_gateway::kafka_resources::Resources;
 use isochrone_kv::TxnOptions;
 
 use super::login::unavailable;
@@ -55,7 +56,7 @@ async fn has_sql_privileges(db: &Database, role: u32) -> Result<bool> {
         let found =
             LargeObjects(database).find(&mut *txn, 1, |grants| roles.iter().any(|r| grants.mentions(*r)));
         if !found.await.map_err(unavailable)?.is_empty()
-            || root.of(database).has_resource_of(&mut *txn, &roles).await.map_err(unavailable)?
+            || Resources::of(&root.of(database)).has_one_of(&mut *txn, &roles).await.map_err(unavailable)?
         {
             return Ok(true);
         }

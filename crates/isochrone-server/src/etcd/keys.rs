@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use isochrone_base::{Bytes, KeyRange};
-use isochrone_catalog::etcd::{KeyLease, KeyPage, KeyStatus, KeyStore, KeyVersion, RestoreStep};
 use isochrone_etcd::messages::KeyValue;
 use isochrone_etcd::store::{Import, LeaseRecord};
 use isochrone_etcd::{Code, Store};
+use isochrone_gateway::etcd::{KeyLease, KeyPage, KeyStatus, KeyStore, KeyVersion, RestoreStep};
 use isochrone_kv::BoxFuture;
 use isochrone_types::{Error, SqlState};
 

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use isochrone_catalog::database::Database;
+use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::etcd::ROLE_PREFIX;
 use isochrone_catalog::grants::{Kind, bits};
 use isochrone_catalog::roles::{PUBLIC, RoleDescriptor, Roles, SUPERUSER};
-use isochrone_catalog::{CatalogSnapshot, defaults};
+use isochrone_gateway::database::Database;
+use isochrone_gateway::defaults;
 
 use crate::etcd::has_catalog_privileges;
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{KeyRange, NodeId, Timestamp, keyspace};
-use isochrone_catalog::dropped::Dropped;
-use isochrone_catalog::{cleanup, store};
+use isochrone_catalog::store;
+use isochrone_gateway::cleanup;
+use isochrone_gateway::dropped::Dropped;
 use isochrone_kv::{ScanOptions, TxnOptions};
 use isochrone_sql::session::Frontend;
 use isochrone_types::Error;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use isochrone_catalog::SessionView;
-use isochrone_catalog::locks::Mode;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::store::table_at_snapshot;
 use isochrone_exec::{Cursor, ExecContext, put_edit, run_to_sink};
+use isochrone_gateway::locks::Mode;
 use isochrone_kv::{Isolation, StatementSnapshot};
 use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_plan::hierarchy::rerouting_ancestor;

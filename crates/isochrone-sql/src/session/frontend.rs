@@ -3,11 +3,11 @@
 use std::sync::{Arc, Weak};
 
 use isochrone_backup::{BackupOptions, Backups, OpenSession};
-use isochrone_catalog::database::Database;
-use isochrone_catalog::login::Login;
 use isochrone_changes::publisher::Dial;
 use isochrone_ddl::vector_index::VectorMaintenance;
 use isochrone_env::Env;
+use isochrone_gateway::database::Database;
+use isochrone_gateway::login::Login;
 use isochrone_kv::{BoxFuture, KvStore};
 use isochrone_types::{Error, SqlState};
 

@@ -1,10 +1,10 @@
-//! LISTEN, UNLISTEN and NOTIFY in a session. They take effect at COMMIT; [`isochrone_catalog::notify`] has the queue and its invariants.
+//! LISTEN, UNLISTEN and NOTIFY in a session. They take effect at COMMIT; [`isochrone_gateway::notify`] has the queue and its invariants.
 
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
-use isochrone_catalog::notify;
-use isochrone_catalog::notify::channels::Change;
+use isochrone_catalog::channels::Change;
+use isochrone_gateway::notify;
 use isochrone_kv::{BoxFuture, TxnOptions};
 use isochrone_pgwire::face::TxnStatus;
 use isochrone_types::Error;
@@ -28,7 +28,7 @@ impl Session {
 
     pub(super) fn notify(&mut self, channel: &str, payload: &str) -> Result<(), Error> {
         self.transaction();
-        self.shared.objects.channels().notify(&self.db, self.pid, channel, payload)
+        self.shared.objects.channels().notify(&*self.db, self.pid, channel, payload)
     }
 
     /// Before COMMIT: listens to both the old and the new channels, and writes the notifications.

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use isochrone_base::version::CONCURRENCY;
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::locks::{Mode, Relation, TABLE_LOCK_WAIT_MAX};
+use isochrone_catalog::schemas::is_temporary;
 use isochrone_catalog::settings::{Freshness, parse_bool};
-use isochrone_catalog::temporary::is_temporary;
 use isochrone_catalog::{CatalogSnapshot, Found, Names};
+use isochrone_gateway::locks::{Mode, Relation, TABLE_LOCK_WAIT_MAX};
 use isochrone_kv::Isolation;
 use isochrone_pgwire::face::TxnStatus;
 use isochrone_plan::node::{Node, NodeOp};

@@ -6,8 +6,8 @@
 //!
 //! Invariants
 //!   SE1  A transaction holds a lock on every table it used until it has ended, and its plans were made under
-//!        a catalog that still holds when the lock was got ([`isochrone_catalog::locks`]), under a schema lease that is
-//!        unbroken from before those plans to the transaction's commit timestamp ([`isochrone_catalog::gateways`]).
+//!        a catalog that still holds when the lock was got ([`isochrone_gateway::locks`]), under a schema lease that is
+//!        unbroken from before those plans to the transaction's commit timestamp ([`isochrone_gateway::gateways`]).
 //!   SE2  A statement is run again by the session only while nothing of it can have reached the client, and nothing
 //!        ran before it in its transaction.
 //!   SE3  Whatever fails in a block leaves the session in [`TxnStatus::Failed`] until ROLLBACK (or to a savepoint).
@@ -74,17 +74,17 @@ mod views;
 
 use std::sync::Arc;
 
-use isochrone_catalog::advisory::{Claims, SessionAdvisory};
-use isochrone_catalog::database::Database;
-use isochrone_catalog::locks::TxnLocks;
-use isochrone_catalog::notify::Listener;
-use isochrone_catalog::sequences::SessionSequences;
 use isochrone_catalog::session_state::{InDatabase, SessionShared};
 use isochrone_catalog::settings::Settings;
 use isochrone_catalog::snapshot::{FIRST_DATABASE, PUBLIC};
-use isochrone_catalog::temporary::TemporarySchema;
 use isochrone_catalog::{CatalogSnapshot, Names, SessionView};
 use isochrone_env::tcp::Timeouts;
+use isochrone_gateway::advisory::{Claims, SessionAdvisory};
+use isochrone_gateway::database::Database;
+use isochrone_gateway::locks::TxnLocks;
+use isochrone_gateway::notify::Listener;
+use isochrone_gateway::sequences::SessionSequences;
+use isochrone_gateway::temporary::TemporarySchema;
 use isochrone_pgwire::face::TxnStatus;
 use isochrone_plan::bind::session_names::SessionNames;
 use isochrone_sched::{Activity, Admitted, CancelHandle, SchedulerEntry};

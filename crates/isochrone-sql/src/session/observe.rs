@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isochrone_base::trace::{self, Context, Span};
 use isochrone_base::version;
-use isochrone_catalog::usage;
+use isochrone_gateway::usage;
 use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_plan::Shown;
 use isochrone_sched::Wait;

@@ -151,7 +151,7 @@ fn has_other_links(then: Option<&TableDescriptor>, now: &TableDescriptor) -> boo
 
 async fn is_empty(txn: &mut dyn KvTxn, table: &TableDescriptor) -> Result<bool, Error> {
     let mut rows = table_range(table.table_id);
-    rows.end = isochrone_catalog::statistics::stored::key(table.table_id);
+    rows.end = isochrone_gateway::statistics::key(table.table_id);
     let (mut rest, first) = (Some(rows), ScanOptions { reverse: false, rows_max: 1 });
     while let Some(range) = rest {
         let page = txn.peek_scan(&range, first).await.map_err(kv_error)?;

@@ -1,7 +1,8 @@
 //! The moment that a statement or a block reads AS OF SYSTEM TIME. Its catalog is loaded before planning.
 
 use isochrone_catalog::SessionView;
-use isochrone_catalog::past::{Past, check_existed, check_rows};
+use isochrone_catalog::past_checks::check_existed;
+use isochrone_gateway::past::{Past, check_rows};
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::ast::{CopySource, Utility};
 use isochrone_types::Error;

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::{Key, KeyRange, NodeId, ShardId, keyspace, version};
-use isochrone_catalog::defaults::isolation;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::settings::isolation_name;
 use isochrone_catalog::{CatalogSnapshot, Found, Object};
+use isochrone_gateway::defaults::isolation;
 use isochrone_kv::placement::Placement;
 use isochrone_kv::{Isolation, KvStore};
 use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, TableRef, Target, ZONE_SETTINGS};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use isochrone_catalog::CatalogSnapshot;
-use isochrone_catalog::locks::Mode;
 use isochrone_changes::Consumer;
+use isochrone_gateway::locks::Mode;
 use isochrone_kv::Isolation;
 use isochrone_sched::Wait;
 use isochrone_types::store_error::kv_error;

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use isochrone_base::memory::Account;
 use isochrone_catalog::Names;
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::statistics::stored::{self, Cause};
 use isochrone_catalog::statistics::{BACKGROUND_TIME_MAX, Due, TableStatistics, expression_indexes};
 use isochrone_exec::sample::{Effort, Sampler};
+use isochrone_gateway::database::Database;
+use isochrone_gateway::statistics;
+use isochrone_gateway::statistics::Cause;
 use isochrone_types::Error;
 
 /// Samples a table that the caller has claimed. Returns false if the deadline came first.
@@ -20,9 +22,9 @@ pub(super) async fn refresh(
     mut memory: Account,
     deadline: impl Future<Output = ()>,
 ) -> bool {
-    let db = &names.db;
+    let db = Database::of(names);
     // The caller's transaction may have added or dropped columns, and may yet roll back.
-    let table = &stored::committed(db, table).unwrap_or_else(|| table.clone());
+    let table = &statistics::committed(db, table).unwrap_or_else(|| table.clone());
     let began = db.env().clock.monotonic_ns();
     let (new, in_time) = tokio::select! {
         biased;
@@ -35,8 +37,8 @@ pub(super) async fn refresh(
     db.statistics.put(table, new.ok().flatten().map(Arc::new), began, db.env().clock.monotonic_ns());
     // Confirmed statistics are offered too, as the stored ones may have been too young to replace before.
     if has_succeeded && let Some((statistics, _)) = db.statistics.get(table) {
-        let (db, table) = (db.clone(), table.clone());
-        drop(tokio::spawn(async move { stored::save(&db, &table, &statistics, Cause::Automatic).await }));
+        let (db, table) = (Database::shared(names), table.clone());
+        drop(tokio::spawn(async move { statistics::save(&db, &table, &statistics, Cause::Automatic).await }));
     }
     in_time
 }
@@ -44,10 +46,10 @@ pub(super) async fn refresh(
 /// Checks statistics that have aged, without making a statement wait.
 pub(super) fn refresh_in_background(names: Names, table: Arc<TableDescriptor>) {
     drop(tokio::spawn(async move {
-        let db = &names.db;
+        let db = Database::of(&names);
         let (began, deadline) = (db.env().clock.monotonic_ns(), db.timer().sleep(BACKGROUND_TIME_MAX));
         // Another gateway may have done the work.
-        if stored::load(db, &table).await == Some(false) {
+        if statistics::load(db, &table).await == Some(false) {
             refresh(&names, &table, Due::InBackground, db.env().memory.account(), deadline).await;
         }
         db.statistics.end_background(began, db.env().clock.monotonic_ns());
@@ -61,10 +63,10 @@ async fn changed_statistics(
     due: Due,
     memory: &mut Account,
 ) -> Result<Option<TableStatistics>, Error> {
-    stored::count_nodes(&names.db).await;
+    statistics::count_nodes(Database::of(names)).await;
     let sampler = Sampler { names, table, interrupt: None };
     let mut new = sampler.committed(Effort::AUTOMATIC, memory).await?;
-    let Some((old, _)) = names.db.statistics.get(table) else { return Ok(Some(new)) };
+    let Some((old, _)) = names.db.statistics().get(table) else { return Ok(Some(new)) };
     // The difference may be the error of the smaller sample.
     if due == Due::InBackground && old.analyzed && !old.is_confirmed_by(&new) {
         new = sampler.committed(Effort::ANALYZE, memory).await?;

@@ -3,8 +3,7 @@
 //! A savepoint takes no snapshot. One that comes before the block's first query marks the start of the
 //! transaction that this query begins.
 
-use isochrone_catalog::notify::channels;
-use isochrone_catalog::settings;
+use isochrone_catalog::{channels, settings};
 use isochrone_ddl::DdlMark;
 use isochrone_kv::Savepoint;
 use isochrone_pgwire::face::TxnStatus;

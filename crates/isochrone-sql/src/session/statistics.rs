@@ -12,8 +12,10 @@ use std::time::Duration;
 use isochrone_base::sync::{read, write};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::statistics::Due;
-use isochrone_catalog::statistics::stored::{self, Cause};
 use isochrone_exec::sample::{Effort, Sampler};
+use isochrone_gateway::database::Database;
+use isochrone_gateway::statistics;
+use isochrone_gateway::statistics::Cause;
 use isochrone_plan::Plan;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
@@ -34,7 +36,7 @@ impl Session {
         tables: Vec<Arc<TableDescriptor>>,
         alone: bool,
     ) -> Result<(), Error> {
-        stored::count_nodes(&self.db).await;
+        statistics::count_nodes(&self.db).await;
         for table in tables {
             if ![table.oid, self.database.oid]
                 .iter()
@@ -53,9 +55,9 @@ impl Session {
 
     async fn analyze_table(&mut self, table: Arc<TableDescriptor>, alone: bool) -> Result<(), Error> {
         let (names, mut memory) = (self.names(), self.activity.account());
-        let (db, interrupt) = (&names.db, Some(self.settings.eval().interrupt.clone()));
+        let (db, interrupt) = (Database::of(&names), Some(self.settings.eval().interrupt.clone()));
         // All sessions share statistics, so uncommitted rows and columns count only in a table that no other can see.
-        let committed = stored::committed(db, &table);
+        let committed = statistics::committed(db, &table);
         let is_private = committed.is_none() && !self.reads_the_past();
         let table = committed.unwrap_or(table);
         let sampler = Sampler { names: &names, table: &table, interrupt };
@@ -67,7 +69,7 @@ impl Session {
         };
         drop(memory);
         if !is_private {
-            stored::save(db, &table, &statistics, Cause::Analyze).await;
+            statistics::save(db, &table, &statistics, Cause::Analyze).await;
         }
         let (rows, mut row_estimate) = (statistics.rows as u64, table.row_estimate);
         if alone && rows.abs_diff(row_estimate) * 10 > row_estimate {
@@ -90,7 +92,7 @@ impl Session {
         let (mut deadline, txn) = (None, self.txn.as_ref().map(|txn| txn.kv.id()));
         for (table, _) in planned.statistics.iter().filter(|_| samples) {
             let now = db.env().clock.monotonic_ns();
-            if stored::needs_load(&db, table, now) && stored::load(&db, table).await.is_none() {
+            if statistics::needs_load(&db, table, now) && statistics::load(&db, table).await.is_none() {
                 break;
             }
             match db.statistics.claim(table, now, planned.is_short, txn) {

@@ -1,7 +1,7 @@
 //! FOR SYSTEM_TIME AS OF: the moments at which a statement reads single tables.
 
-use isochrone_catalog::database::Database;
-use isochrone_catalog::past::Past;
+use isochrone_gateway::database::Database;
+use isochrone_gateway::past::Past;
 use isochrone_syntax::ast::{Dml, FromItem};
 use isochrone_syntax::moment::Moment;
 use isochrone_syntax::stack::Tree;

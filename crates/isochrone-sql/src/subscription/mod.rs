@@ -14,11 +14,12 @@ use std::time::Duration;
 use isochrone_base::{Key, Timestamp, version};
 use isochrone_catalog::Names;
 use isochrone_catalog::publication::flag;
-use isochrone_catalog::secret::Secret;
 use isochrone_catalog::store::new_oid;
-use isochrone_catalog::subscription::{Subscription, UNCOPIED, key};
 use isochrone_changes::plugin::{Options, is_only_local};
 use isochrone_changes::publisher::Publisher;
+use isochrone_gateway::database::Database;
+use isochrone_gateway::secret::Secret;
+use isochrone_gateway::subscription::{Subscription, UNCOPIED, key};
 use isochrone_jobs::claims::Claim;
 use isochrone_jobs::{JobKind, JobStatus, Ownership, Unfinished, state};
 use isochrone_kv::BoxFuture;
@@ -56,7 +57,7 @@ fn missing(name: &str) -> Error {
 
 /// CREATE and ALTER SUBSCRIPTION.
 pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definition) -> Result<(), Error> {
-    let (db, store, database) = (&names.db, &**names.db.store(), names.snapshot.database);
+    let (db, store, database) = (Database::of(names), &**names.db.store(), names.snapshot.database);
     let exists =
         || Error::new(SqlState::DUPLICATE_OBJECT, format!("subscription \"{}\" already exists", d.name));
     let old = match (Subscription::get(store, &key(database, &d.name)).await?, d.create) {
@@ -166,7 +167,7 @@ pub(crate) async fn remove(
     if !old.slot.is_empty() {
         let hint = "To leave the slot behind: ALTER SUBSCRIPTION .. DISABLE, then SET (slot_name = NONE).";
         let mut publisher =
-            Publisher::connect(frontend.dial.as_ref(), &old.connection.open(&names.db).await?)
+            Publisher::connect(frontend.dial.as_ref(), &old.connection.open(Database::of(names)).await?)
                 .await
                 .map_err(|e| e.with_hint(hint))?;
         old.change(store, |now| Subscription { enabled: false, altered: store.now(), ..now }).await?;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use isochrone_catalog::sessions::forward_cancel;
+use isochrone_gateway::sessions::forward_cancel;
 use tokio::task::JoinHandle;
 
 use super::*;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use isochrone_catalog::gateways::FREEZE_FOR;
 use isochrone_catalog::snapshot::delta::Delta;
 use isochrone_catalog::store;
+use isochrone_gateway::gateways::FREEZE_FOR;
 
 use super::table_locks::{Waiting, cluster, conflicts};
 use super::*;

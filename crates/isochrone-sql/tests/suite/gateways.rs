@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use isochrone_base::Bytes;
-use isochrone_catalog::database::LEASE_WAIT_MAX;
-use isochrone_catalog::gateways::{FREEZE_FOR, TELL_WAIT_MAX};
 use isochrone_test_store::LEASE;
+use isochrone_gateway::database::LEASE_WAIT_MAX;
+use isochrone_gateway::gateways::{FREEZE_FOR, TELL_WAIT_MAX};
 
 use super::*;
 
@@ -331,7 +331,7 @@ async fn statements_and_readers_of_the_log_wait_while_time_may_be_behind() {
             a.ok("select * from t").await;
             now() - began
         },
-        async { isochrone_catalog::database::settled_now(db).await.map(|_| now() - began).unwrap() },
+        async { isochrone_gateway::database::settled_now(db).await.map(|_| now() - began).unwrap() },
         async {
             pause(UNCERTAIN_FOR).await;
             store.set_time_may_be_behind(false);
@@ -342,7 +342,7 @@ async fn statements_and_readers_of_the_log_wait_while_time_may_be_behind() {
         "{statement:?} {reader:?}"
     );
     store.set_time_may_be_behind(true);
-    assert!(isochrone_catalog::database::settled_now(db).await.is_err(), "the wait has a bound");
+    assert!(isochrone_gateway::database::settled_now(db).await.is_err(), "the wait has a bound");
 }
 
 /// COMMIT was sent in good time and arrives late: what was promised of its timestamp holds without looking again.
@@ -616,7 +616,7 @@ async fn bad_messages_are_refused_and_harm_nobody() {
     let oid: u32 = a.rows("select 't'::regclass::oid").await[0].parse().unwrap();
     let freeze = |held: Vec<u32>, until| {
         let more = if held.is_empty() { vec![oid] } else { Vec::new() };
-        isochrone_catalog::messages::Message::Freeze { id, held, more, until, wait_ms: 5 }.encode()
+        isochrone_gateway::messages::Message::Freeze { id, held, more, until, wait_ms: 5 }.encode()
     };
     let cases = [
         (Bytes::from_static(b""), Err(())),
@@ -640,7 +640,7 @@ async fn bad_messages_are_refused_and_harm_nobody() {
         let answers = cluster.stores[0].tell_gateways(message, TELL_WAIT_MAX).await.unwrap();
         assert_eq!(answers[0].1.as_ref().unwrap()[..], [1, 1]);
     }
-    let release = isochrone_catalog::messages::Message::Release { id }.encode();
+    let release = isochrone_gateway::messages::Message::Release { id }.encode();
     let answers = cluster.stores[0].tell_gateways(release, TELL_WAIT_MAX).await.unwrap();
     assert_eq!(answers[0].1.as_ref().map(|b| b[..].to_vec()), Ok(vec![1, 4]));
     let late = cluster.stores[0].tell_gateways(freeze(Vec::new(), now.plus_micros(9_000_000)), TELL_WAIT_MAX);

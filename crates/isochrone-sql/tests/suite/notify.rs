@@ -50,7 +50,7 @@ async fn a_slow_commit_of_a_sender_that_tells_nobody_arrives() {
     let store = a.session.database().store().clone();
     let mut txn = store.begin(Default::default());
     let late = [Arc::new(Notification { pid: 1, channel: "c".into(), payload: "late".into() })];
-    isochrone_catalog::notify::enqueue(
+    isochrone_gateway::notify::enqueue(
         &mut *txn,
         store.now(),
         isochrone_catalog::snapshot::FIRST_DATABASE,

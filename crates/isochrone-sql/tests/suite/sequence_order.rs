@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use isochrone_base::KeyRange;
-use isochrone_catalog::sequences::{HANDOVER_AFTER, LEASE, owner_key};
+use isochrone_gateway::sequences::{HANDOVER_AFTER, LEASE, owner_key};
 
 use super::*;
 

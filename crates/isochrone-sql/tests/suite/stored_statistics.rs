@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use isochrone_base::{KeyRange, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::statistics::{TableStatistics, stored};
+use isochrone_catalog::statistics::TableStatistics;
+use isochrone_gateway::statistics;
 
 use super::*;
 
@@ -42,7 +43,7 @@ async fn record(store: &TestStore, table: &TableDescriptor) -> Option<Value> {
     for _ in 0..TURNS {
         tokio::task::yield_now().await;
     }
-    store.rows(KeyRange::prefix(&stored::key(table.table_id))).await.pop().map(|(_, value)| value)
+    store.rows(KeyRange::prefix(&statistics::key(table.table_id))).await.pop().map(|(_, value)| value)
 }
 
 #[tokio::test(start_paused = true)]
@@ -124,7 +125,7 @@ async fn the_record_goes_with_the_rows() {
 #[tokio::test(start_paused = true)]
 async fn a_damaged_record_is_replaced() {
     let (store, mut c) = started(200).await;
-    store.bulk_write(vec![(stored::key(table(&c).table_id), vec![1, 1, 255].into())]).await.unwrap();
+    store.bulk_write(vec![(statistics::key(table(&c).table_id), vec![1, 1, 255].into())]).await.unwrap();
     assert!(c.rows(DISTINCT).await.is_empty());
     c.ok("ANALYZE t").await;
     assert_eq!(gateway(&store).await.rows(DISTINCT).await, ["5"]);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use isochrone_catalog::locks::LockEntry;
+use isochrone_gateway::locks::LockEntry;
 use tokio::task::JoinHandle;
 
 use super::*;

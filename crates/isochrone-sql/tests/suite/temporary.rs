@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use isochrone_base::KeyRange;
-use isochrone_catalog::temporary::sweep_all;
+use isochrone_gateway::temporary::sweep_all;
 use isochrone_kv::ScanOptions;
 
 use super::*;

@@ -9,6 +9,7 @@ const CRATES: &[&str] = &[
     "pgwire",
     "catalog",
     "auth",
+    "gateway",
     "plan",
     "changes",
     "pg-catalog",

@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use isochrone_base::sync::lock;
 use isochrone_catalog::roles::SUPERUSER;
-use isochrone_catalog::topics::{background_tasks, sql_error};
 use isochrone_env::SplitMix64;
+use isochrone_gateway::kafka_resources::Resources;
+use isochrone_gateway::topics::{AsTopic, background_tasks, sql_error};
 use isochrone_topics::{Broker, Caller, Isolation, Partition, Read, Topic, Topics};
 
 use self::book::{Place, Told, Value};
@@ -107,7 +108,7 @@ impl Client {
     }
 
     fn caller(&self) -> Caller {
-        self.node.database.database().catalog().current().caller(SUPERUSER)
+        Resources::of(&self.node.database.database().catalog().current()).caller(SUPERUSER)
     }
 
     fn some_partition(&self) -> i32 {

@@ -1,0 +1,39 @@
+//! What name resolution and planning need of the gateway that they run at (ADR 84).
+
+use std::any::Any;
+use std::sync::Arc;
+
+use isochrone_env::Env;
+use isochrone_kv::{BoxFuture, KvStore};
+use isochrone_types::Error;
+
+use crate::CatalogSnapshot;
+use crate::descriptor::SequenceDescriptor;
+use crate::registry::Registry;
+use crate::routines::call::Interpreter;
+use crate::statistics::Statistics;
+
+/// A gateway, as the crates below it see it.
+pub trait Host: Any + Send + Sync {
+    /// The name of the first database.
+    fn name(&self) -> &str;
+    /// The layers below.
+    fn store(&self) -> &Arc<dyn KvStore>;
+    /// The outside world.
+    fn env(&self) -> &Env;
+    /// The committed catalog of all databases.
+    fn committed(&self) -> Arc<CatalogSnapshot>;
+    /// The name of any label of an enum that a committed row can hold (NL1).
+    fn newest_label(&self, database: u32, ty: u32, order: f32) -> Option<String>;
+    /// The system tables and functions.
+    fn registry(&self) -> &'static Registry;
+    /// What runs the bodies of routines.
+    fn interpreter(&self) -> &'static dyn Interpreter;
+    /// The samples of tables.
+    fn statistics(&self) -> &Statistics;
+    /// A sequence's `last_value` and `is_called`.
+    fn position<'a>(
+        &'a self,
+        sequence: &'a SequenceDescriptor,
+    ) -> BoxFuture<'a, Result<Option<(i64, bool)>, Error>>;
+}

@@ -1,0 +1,201 @@
+//! The gateway's cached snapshot of the catalog.
+//!
+//! Invariants
+//!   CAT2  The cached snapshot never goes back: `publish` keeps the higher version.
+//!   CAT3  A DDL statement's transaction has returned only after its snapshot was published here, and every other gateway
+//!         was told of it or has lost its schema lease ([`crate::gateways`]).
+//!   CAT4  Nobody uses a stale snapshot: it is fresh when the catalog has been read after the invalidation, not when
+//!         somebody begins to read.
+//!   CAT5  The first reading under a new schema lease (at the start, or after one was lost) comes behind a write of the
+//!         version key, the *fence*: a DDL transaction that was committing, and may not have told this gateway, is
+//!         waited for or fails by CAT1; one that reads the version later finds our lease.
+//!
+//! Failure: a COMMIT whose outcome is unknown marks the cache as stale; the next statement reads the catalog again.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, RwLock};
+use std::time::Duration;
+
+use isochrone_base::Timestamp;
+use isochrone_catalog::snapshot::CatalogSnapshot;
+use isochrone_catalog::store::{decode_version, load, version_key};
+use isochrone_kv as kv;
+use isochrone_kv::{BoxFuture, Isolation, KvStore, Lock, TxnOptions};
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Error, SqlState};
+
+/// How long the fence (CAT5) waits for a DDL transaction that is under way, before it makes it fail.
+const FENCE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// How often the fence is tried again when it meets a DDL transaction that commits; then 40001.
+const FENCE_ATTEMPTS_MAX: usize = 20;
+
+/// CAT5: writes the version key as it is. A commit that holds the key for longer than `wait_max` fails.
+pub(crate) async fn fence(store: &Arc<dyn KvStore>, wait_max: Duration) -> Result<(), Error> {
+    let key = version_key();
+    let mut last = None;
+    for _ in 0..FENCE_ATTEMPTS_MAX {
+        let mut txn = store.begin(TxnOptions {
+            isolation: Isolation::ReadCommitted,
+            lock_wait_max: wait_max,
+            max_ts: store.schema_lease(),
+            ..TxnOptions::default()
+        });
+        // A short DDL transaction is waited for; a long one is not: it is told by its COMMIT, and runs again.
+        let row = match txn.get(&key, Lock::Exclusive).await {
+            Err(kv::Error::LockTimeout(_)) => txn.get(&key, Lock::None).await,
+            other => other,
+        };
+        let version = decode_version(row.map_err(kv_error)?.as_ref())?;
+        txn.put(key.clone(), Some(version.to_be_bytes().to_vec().into())).map_err(kv_error)?;
+        match txn.commit().await {
+            Ok(_) => return Ok(()),
+            // Once more is harmless, whatever became of it.
+            Err(e @ (kv::Error::Serialization(_) | kv::Error::Deadlock | kv::Error::Unknown(_))) => {
+                last = Some(e);
+            }
+            Err(e) => return Err(kv_error(e)),
+        }
+    }
+    Err(last.map_or_else(|| Error::internal("the fence was not tried"), kv_error))
+}
+
+/// The gateway's cached catalog.
+#[derive(Debug)]
+pub struct CatalogCache {
+    current: RwLock<Arc<CatalogSnapshot>>,
+    stamp: AtomicU64,
+    /// Invalidations so far.
+    invalidations: AtomicU64,
+    /// Invalidations before the read of the catalog that `current` came from began.
+    settled: AtomicU64,
+    /// Times that the schema lease was lost; the start counts as one.
+    losses: AtomicU64,
+    /// How many of them the fence (CAT5) is behind.
+    fenced: AtomicU64,
+    /// There is a version at least this high: others told us.
+    version_told: AtomicU64,
+    /// This gateway has told all others of a version at least this high.
+    pub(crate) announced: AtomicU64,
+    /// Held by who reads the catalog: others wait for what comes of it.
+    reading: tokio::sync::Mutex<()>,
+}
+
+impl Default for CatalogCache {
+    fn default() -> CatalogCache {
+        let snapshot = CatalogSnapshot::default();
+        CatalogCache {
+            stamp: AtomicU64::new(snapshot.stamp),
+            current: RwLock::new(Arc::new(snapshot)),
+            invalidations: AtomicU64::new(1),
+            settled: AtomicU64::new(0),
+            losses: AtomicU64::new(1),
+            fenced: AtomicU64::new(0),
+            version_told: AtomicU64::new(0),
+            announced: AtomicU64::new(0),
+            reading: tokio::sync::Mutex::default(),
+        }
+    }
+}
+
+impl CatalogCache {
+    /// The committed catalog. No lock is held across an await: this only clones.
+    pub fn current(&self) -> Arc<CatalogSnapshot> {
+        self.current.read().expect("no panic while the lock is held").clone()
+    }
+
+    /// The stamp of [`CatalogCache::current`], for a check without touching the lock.
+    pub fn stamp(&self) -> u64 {
+        self.stamp.load(Ordering::Acquire)
+    }
+
+    /// Must the catalog be read again before it is used?
+    pub fn is_stale(&self) -> bool {
+        self.settled.load(Ordering::Acquire) != self.invalidations.load(Ordering::Acquire)
+    }
+
+    /// The outcome of a change is not known: the cache cannot be trusted.
+    pub fn mark_stale(&self) {
+        self.invalidations.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Another gateway has committed this version of the catalog: ours is stale until it has been read.
+    pub fn expect_version(&self, version: u64) {
+        self.version_told.fetch_max(version, Ordering::AcqRel);
+        self.mark_stale();
+    }
+
+    /// The schema lease was lost: anything may have changed since.
+    pub fn lease_lost(&self) {
+        self.losses.fetch_add(1, Ordering::AcqRel);
+        self.mark_stale();
+    }
+
+    /// How often the schema lease was lost so far. As long as it stays the same, every lease the store shows belongs to
+    /// one unbroken row of them, because the store says that one was lost before it shows the next.
+    pub fn losses(&self) -> u64 {
+        self.losses.load(Ordering::Acquire)
+    }
+
+    /// CAT2: takes a snapshot with a higher version.
+    pub fn publish(&self, snapshot: Arc<CatalogSnapshot>) {
+        let mut current = self.current.write().expect("no panic while the lock is held");
+        if snapshot.version > current.version {
+            self.stamp.store(snapshot.stamp, Ordering::Release);
+            *current = snapshot;
+        }
+    }
+
+    /// CAT4: reads the catalog from the store if it is stale, or waits for who does. False: the schema lease has ended
+    /// or was lost meanwhile, or our clock is still behind a version that we were told of; to be tried again.
+    /// `under_new_lease` runs behind the fence, before anybody may use the catalog.
+    pub fn refresh<'a>(
+        &'a self,
+        store: &'a Arc<dyn KvStore>,
+        under_new_lease: BoxFuture<'a, Result<(), Error>>,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            if !self.is_stale() {
+                return Ok(true);
+            }
+            let _reading = self.reading.lock().await;
+            // This read does not cover an invalidation that arrives during it.
+            let invalidations = self.invalidations.load(Ordering::Acquire);
+            if self.settled.load(Ordering::Acquire) == invalidations {
+                return Ok(true);
+            }
+            let losses = self.losses();
+            let lease = store.schema_lease();
+            if lease != Timestamp::MAX && self.fenced.load(Ordering::Acquire) != losses {
+                // The fence must stand behind the lease: only who looks for leases after it will find us.
+                if lease <= store.now() || self.losses() != losses {
+                    return Ok(false);
+                }
+                fence(store, FENCE_WAIT_MAX).await?;
+            }
+            if self.fenced.load(Ordering::Acquire) != losses {
+                under_new_lease.await?;
+            }
+            let told = self.version_told.load(Ordering::Acquire);
+            let options =
+                TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
+            let mut txn = store.begin(options);
+            let mut snapshot = match load(&mut *txn).await {
+                Ok(snapshot) if snapshot.version >= told => snapshot,
+                // DDL that commits during the read is no conflict of the statement that waits for it.
+                Err(e) if e.sqlstate != SqlState::SERIALIZATION_FAILURE => return Err(e),
+                _ => return Ok(false),
+            };
+            let mut current = self.current.write().expect("no panic while the lock is held");
+            // Every committed change raises the version (CAT1): at the same one the catalog is the same, and so plans stay.
+            if snapshot.version > current.version {
+                snapshot.keep_valid_from(&current);
+                self.stamp.store(snapshot.stamp, Ordering::Release);
+                *current = Arc::new(snapshot);
+            }
+            self.fenced.store(losses, Ordering::Release);
+            self.settled.store(invalidations, Ordering::Release);
+            Ok(true)
+        })
+    }
+}

@@ -1,0 +1,40 @@
+//! What all front ends of a gateway share, and what gateways send to each other.
+//!
+//! * [`database::Database`] holds the state. [`login`] admits clients.
+//! * [`catalog_cache`] has the committed catalog, and [`past`] earlier ones.
+//! * [`locks`] keeps transactions and DDL apart on one node, and [`gateways`] does so between nodes.
+//! * [`sessions`] lists and signals the sessions of all nodes, and [`waits`] finds their deadlocks.
+//! * [`sequences`], [`advisory`] and [`notify`] serve the SQL features of those names.
+//! * [`dropped`], [`cleanup`], [`temporary`] and [`journal`] each have a task that frees space.
+//!
+//! This crate knows no plans and no protocol of clients, and runs no statement.
+
+pub mod advisory;
+mod audit;
+pub mod catalog_cache;
+pub mod cleanup;
+pub mod commits;
+pub mod database;
+pub mod defaults;
+pub mod dropped;
+pub mod etcd;
+pub mod gateways;
+pub mod journal;
+pub mod kafka_resources;
+pub mod locks;
+pub mod login;
+pub mod messages;
+pub mod new_labels;
+pub mod notify;
+pub mod past;
+mod placement;
+pub mod secret;
+pub mod sequences;
+pub mod sessions;
+pub mod statistics;
+pub mod subscription;
+pub mod temporary;
+pub mod topics;
+pub mod usage;
+pub mod versions;
+pub mod waits;

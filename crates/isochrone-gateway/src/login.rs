@@ -1,0 +1,133 @@
+//! What a front end needs of the catalog to admit a client. The protocol checks the credentials.
+
+use isochrone_auth::LoginRole;
+use isochrone_auth::password::Verifier;
+use isochrone_catalog::CatalogSnapshot;
+use isochrone_catalog::grants::Kind;
+use isochrone_catalog::roles::{MONITOR, NOBODY, Roles, SUPERUSER};
+use isochrone_catalog::session_state::InDatabase;
+use isochrone_catalog::settings::HISTORICAL_READS;
+use isochrone_catalog::settings::history::is_off_for;
+use isochrone_catalog::snapshot::FIRST_DATABASE;
+use isochrone_types::{Error, SqlState};
+
+use crate::database::{CONNECT_WAIT_MAX, Database, lost_contact};
+use crate::defaults::{self, isolation};
+
+/// What a new session starts with.
+pub struct Login {
+    /// The role that logs in.
+    pub role: u32,
+    /// The database that it connects to.
+    pub database: InDatabase,
+    /// The defaults of settings, from the weakest to the strongest.
+    /// Each has its source, its name and its value.
+    pub defaults: Vec<(&'static str, String, String)>,
+    /// Why the defaults may be out of date.
+    pub stale: Option<Error>,
+}
+
+impl Database {
+    /// Looks up a user and a database. Fails with 3D000 for an unknown database, and with 57P03 when the cluster
+    /// cannot be reached in time.
+    pub async fn login(&self, user: &str, database: &str) -> Result<Login, Error> {
+        let ready = async {
+            self.settle().await?;
+            self.defaults.now(self.store()).await
+        };
+        let (defaults, stale) = tokio::select! {
+            biased;
+            ready = ready => ready?,
+            () = self.timer().sleep(CONNECT_WAIT_MAX) => return Err(lost_contact(self)),
+        };
+        let root = self.catalog().current();
+        let oid = match database == self.name() {
+            true => Some(root.database),
+            false => root.databases().find(|(name, _)| ***name == *database).map(|(_, oid)| oid),
+        };
+        let oid = oid.ok_or_else(|| {
+            let message = format!("database \"{database}\" does not exist");
+            Error::new(SqlState::INVALID_CATALOG_NAME, message)
+                .with_hint(format!("The database of this server is named \"{}\".", self.name()))
+        })?;
+        let database = InDatabase { oid, name: database.into() };
+        // From the weakest to the strongest. Those of the first database are stored apart.
+        let (role, all) = (root.roles.at_login(user)?, isochrone_catalog::roles::PUBLIC);
+        let from = |source| move |(name, value)| (source, name, value);
+        let stored = |source, role, database| root.roles.settings(role, database).map(from(source));
+        let cluster =
+            defaults.isolation.map(|level| ("configuration file", isolation::NAME.to_string(), level));
+        let first = defaults.first_database.into_iter().filter(|_| oid == root.database);
+        let defaults: Vec<_> = cluster
+            .into_iter()
+            .chain(stored("global", all, 0))
+            .chain(first.map(from("database")))
+            .chain(stored("database", all, oid))
+            .chain(stored("user", role, 0))
+            .chain(stored("database user", role, oid))
+            .collect();
+        Ok(Login { role, database, defaults, stale })
+    }
+
+    /// By the current catalog; 57P03 when that cannot be had.
+    pub async fn login_role(&self, user: &str) -> Result<LoginRole, Error> {
+        tokio::select! {
+            biased;
+            settled = self.settle() => settled.map(|()| self.last_known_login_role(user)),
+            () = self.timer().sleep(CONNECT_WAIT_MAX) => {
+                Err(lost_contact(self))
+            }
+        }
+    }
+
+    /// By the catalog that this node saw last.
+    pub fn last_known_login_role(&self, user: &str) -> LoginRole {
+        let roles = self.catalog().current().roles.clone();
+        match roles.at_login(user) {
+            Ok(oid) => self.describe_login(&roles, oid, user),
+            // It is refused only after authentication, so that strangers cannot probe for names.
+            Err(_) => LoginRole {
+                oid: NOBODY,
+                has_password: self.describe_login(&roles, SUPERUSER, user).has_password,
+                ..LoginRole::default()
+            },
+        }
+    }
+
+    /// Whether a role that has logged in is still a superuser or, for `monitoring`, a member of `pg_monitor`.
+    /// Monitoring goes by the catalog that this node saw last.
+    pub async fn still_permits(&self, role: u32, monitoring: bool) -> bool {
+        if monitoring {
+            return self.catalog().current().roles.has_privileges_of(role, MONITOR);
+        }
+        role == SUPERUSER || self.settle().await.is_ok() && self.catalog().current().roles.is_superuser(role)
+    }
+
+    /// Whether a new session of this role could read the changes of the catalog's database.
+    pub async fn may_read_changes(&self, catalog: &CatalogSnapshot, role: u32) -> Result<bool, Error> {
+        if catalog.roles.is_superuser(role) {
+            return Ok(true);
+        }
+        let stored = match catalog.database {
+            FIRST_DATABASE => defaults::read(self.store()).await?,
+            _ => Vec::new(),
+        };
+        let of_database = stored.iter().find(|(name, _)| name == HISTORICAL_READS).map(|(_, value)| value);
+        let may_connect = catalog.allows(role, catalog.database, Kind::Database, "c");
+        Ok(may_connect && catalog.roles.has(role, "replication") && !is_off_for(catalog, role, of_database))
+    }
+
+    fn describe_login(&self, roles: &Roles, oid: u32, user: &str) -> LoginRole {
+        let role = &roles.0[&oid];
+        let (exists, is_valid) = (role.name == user, role.valid_until.is_none_or(|until| until > self.now()));
+        LoginRole {
+            oid: role.oid,
+            exists,
+            has_password: role.verifier.is_some(),
+            verifier: role.verifier.as_deref().filter(|_| exists && is_valid).and_then(Verifier::parse),
+            can_login: role.has("login"),
+            is_superuser: role.has("superuser"),
+            is_monitor: roles.has_privileges_of(role.oid, MONITOR),
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The key ranges of the objects that placement rules name.
+
+use std::collections::BTreeMap;
+
+use isochrone_base::{KeyRange, keyspace};
+use isochrone_catalog::CatalogSnapshot;
+use isochrone_placement::{Spans, TableRef, Target};
+
+use crate::dropped::Dropped;
+
+/// The keys that these have in a catalog. They change when a table is truncated or rewritten.
+/// The rows of a dropped table stay in its zone and in that of its database.
+pub(crate) fn spans(root: &CatalogSnapshot, dropped: &[Dropped], of: Vec<Target>) -> Spans {
+    let stored = |of: TableRef| {
+        Some(&root.everywhere().find(|c| c.database == of.database)?.table_by_oid(of.oid)?.table)
+    };
+    // The zone of a partitioned table covers its partitions.
+    let covered = |of: TableRef| {
+        let catalogs = root.everywhere().filter(move |c| c.database == of.database);
+        let tables = catalogs.flat_map(move |c| c.subtree(of.oid).into_iter().map(move |table| (c, table)));
+        tables.filter(move |(_, table)| table.oid == of.oid || table.partition_of().is_some())
+    };
+    let table =
+        |id: u32| KeyRange::new(keyspace::table_prefix(id), keyspace::table_prefix(id.saturating_add(1)));
+    let spans = |target| match target {
+        Target::Database(oid) => {
+            // Ids that no table has count as the table's before them: they need no shard of their own.
+            let all: BTreeMap<u32, u32> = root
+                .everywhere()
+                .flat_map(|c| c.tables().map(|t| (t.table_id, c.database)))
+                .chain(dropped.iter().map(|t| (t.table_id, t.database)))
+                .collect();
+            let ends = all.keys().copied().skip(1).chain([u32::MAX]);
+            let own = all.iter().zip(ends).filter(|((_, database), _)| **database == oid);
+            own.map(|((id, _), end)| KeyRange::new(table(*id).start, table(end).start)).collect()
+        }
+        Target::Table(of) => {
+            let kept = dropped.iter().filter(|t| t.zones().any(|zone| zone == target)).map(|t| t.table_id);
+            covered(of).map(|(_, member)| member.table_id).chain(kept).map(table).collect()
+        }
+        Target::Index(of, index) => {
+            let ids = covered(of).filter_map(|(catalog, member)| {
+                let id =
+                    if member.oid == of.oid { index } else { catalog.index_below(of.oid, index, member)?.id };
+                Some((member.table_id, id))
+            });
+            ids.map(|(table, index)| KeyRange::prefix(&keyspace::index_prefix(table, index))).collect()
+        }
+        Target::Partition(of, partition) => stored(of).map_or_else(Vec::new, |table| {
+            let prefix = |index| keyspace::index_prefix(table.table_id, index);
+            table
+                .named_indexes()
+                .flat_map(|index| index.partitions.spans(&prefix(index.id), partition))
+                .collect()
+        }),
+        Target::Cluster | Target::Node(_) => Vec::new(),
+    };
+    of.into_iter().map(|target| (target, spans(target))).collect()
+}
