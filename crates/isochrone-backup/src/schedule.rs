@@ -171,7 +171,7 @@ impl Schedule {
             String::from_iter(job.cipher.take().into_iter().flat_map(Cipher::encode).map(char::from));
         for (secret, text) in self.secrets.iter_mut().zip([cipher, std::mem::take(&mut job.query)]) {
             if !text.is_empty() {
-                *secret = Secret::seal(db, &text).await?;
+                *secret = Secret::seal(&db.secrets, &text).await?;
             }
         }
         self.job = job;
@@ -186,7 +186,7 @@ impl Schedule {
     async fn job_at(&self, db: &Database, now: Timestamp) -> Result<Job, Error> {
         let mut job = Job { started: now, ..self.job.clone() };
         job.options.full_since = Some(self.period(self.full_every_us, now));
-        match (self.secrets[0].open(db).await, self.secrets[1].open(db).await) {
+        match (self.secrets[0].open(&db.secrets).await, self.secrets[1].open(&db.secrets).await) {
             (Ok(cipher), Ok(query)) => Ok(Job {
                 cipher: Cipher::decode(&Vec::from_iter(cipher.chars().map(|c| c as u8))),
                 query,

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use isochrone_base::memory::Account;
 use isochrone_base::version;
-use isochrone_types::{Error, SqlState, upgrade};
 use isochrone_types::output::Notification;
+use isochrone_types::{Error, SqlState, upgrade};
 
 use crate::host::Host;
 use crate::session_state::NAMED_MAX;
@@ -46,7 +46,6 @@ pub struct Channels {
 /// A savepoint of [`Channels`].
 #[derive(Clone, Copy, Default)]
 pub struct Mark(usize, usize);
-
 
 /// About what a notification takes in memory.
 pub fn weight(n: &Notification) -> usize {

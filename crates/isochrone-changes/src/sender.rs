@@ -120,7 +120,7 @@ impl Sender {
         let mut sender =
             Sender::new(consumer, decoding.position, Source::Slot(decoding.into(), Pace::default()));
         (sender.slot, sender.timeout, sender.activity) =
-            (slot, timeout, sender.db.session(consumer.shared.pid));
+            (slot, timeout, sender.db.sessions().get(consumer.shared.pid));
         sender.show();
         Ok(sender)
     }

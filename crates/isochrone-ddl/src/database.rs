@@ -156,12 +156,15 @@ async fn vacate(ctx: &mut DdlContext<'_>, database: u32, name: &str, force: bool
     let may_force = ctx.store().has_version(version::CONCURRENCY) || ctx.names().is_superuser();
     let message = Message::Vacate { database, force: force && may_force };
     let (db, accessed) = (ctx.db, || in_use(format!("database \"{name}\" is being accessed by other users")));
-    let left_here = db.session_ended.until(|| force || db.vacate(database, false));
+    let left_here =
+        db.sessions().ended.until(|| force || db.sessions().vacate(&db.catalog().current(), database, false));
     db.timer().timeout(LEAVING.1 * LEAVING.0, left_here).await.ok_or_else(accessed)?;
     // Other gateways do not announce the end of a session.
     for _ in 0..LEAVING.0 {
         let answers = tell(ctx.store(), &message).await.map_err(kv_error)?;
-        if ctx.db.vacate(database, force) && answers.iter().all(|(_, answer)| *answer == Ok(Answer::Done)) {
+        if ctx.db.sessions().vacate(&ctx.db.catalog().current(), database, force)
+            && answers.iter().all(|(_, answer)| *answer == Ok(Answer::Done))
+        {
             return Ok(());
         }
         ctx.db.timer().sleep(LEAVING.1).await;

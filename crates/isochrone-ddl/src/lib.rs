@@ -541,7 +541,7 @@ impl DdlContext<'_> {
 
     /// Keeps sweeps away from what the transaction is about to write in bulk (SW3).
     pub(crate) fn reserve(&mut self, table_id: u32) {
-        self.state.reservations.push(Reservation::new(self.db, table_id));
+        self.state.reservations.push(Reservation::new(&self.db.cleanup, table_id));
     }
 
     /// A new id for a table's keys; what is written under it is removed when the transaction does not commit.

@@ -80,7 +80,7 @@ async fn signal(
 async fn ends_within(session: &SessionEntry, timeout_ms: u64, names: &Names, client: &Activity) -> bool {
     let (db, pid, _wait) = (Database::of(names), session.pid, client.waits_for(Wait::Sleep));
     let ended = async {
-        db.session_ended.until(|| db.session(pid).is_none()).await;
+        db.sessions().ended.until(|| db.sessions().get(pid).is_none()).await;
         // Other gateways do not announce the end of a session.
         while !matches!(sessions::find(db, pid).await, Ok(None)) {
             db.timer().sleep(TERMINATE_POLL).await;

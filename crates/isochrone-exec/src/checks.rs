@@ -21,8 +21,8 @@ use isochrone_catalog::descriptor::{ForeignKeyDescriptor, IndexDescriptor, Table
 use isochrone_catalog::routines::Trigger;
 use isochrone_catalog::rows::{BATCH_ROWS, index_range};
 use isochrone_catalog::snapshot::index_oid;
-use isochrone_kv::{BatchRead, Isolation, KvTxn, Lock, Page, Read, ScanOptions};
 use isochrone_gateway::locks::Mode;
+use isochrone_kv::{BatchRead, Isolation, KvTxn, Lock, Page, Read, ScanOptions};
 use isochrone_plan::exclusion::Exclusion;
 use isochrone_plan::hierarchy::Members;
 use isochrone_plan::references::{Link, Side, Values, guard, weight};

@@ -17,8 +17,8 @@ use isochrone_catalog::descriptor::{AccessMethod, IndexDescriptor};
 use isochrone_catalog::vector_index::{
     CachedList, Directory, ListHead, PAGE, PENDING_MIN, Part, VectorIndex, parameter,
 };
-use isochrone_kv::BatchRead;
 use isochrone_gateway::database::Database;
+use isochrone_kv::BatchRead;
 use isochrone_plan::eval::{RowRef, eval};
 use isochrone_plan::node::Scan;
 use isochrone_types::Error;

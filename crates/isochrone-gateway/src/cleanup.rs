@@ -27,7 +27,7 @@ mod reachable;
 mod reservations;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use isochrone_base::sync::lock;
@@ -46,6 +46,7 @@ use self::reservations::Reservations;
 use crate::catalog_cache;
 use crate::database::{Database, settled_now};
 use crate::sessions::{self, Request};
+use crate::temporary::LiveSchemas;
 
 /// How often a gateway checks whether a sweep is due.
 const POLLS: Schedule =
@@ -57,7 +58,10 @@ const BATCH_MAX: usize = 1_000;
 
 /// A gateway's part in the clean-up.
 #[derive(Default)]
-pub(crate) struct Cleanup {
+pub struct Cleanup {
+    /// How long old versions are kept where no zone says so.
+    pub gc_ttl: OnceLock<Duration>,
+    pub(crate) temporary_schemas: LiveSchemas,
     pub(crate) reservations: Arc<Reservations>,
     /// What the last background sweep has covered. `None`: another is due.
     last: Mutex<Option<Swept>>,

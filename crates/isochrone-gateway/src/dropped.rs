@@ -76,9 +76,9 @@ impl Dropped {
     }
 
     /// When its rows go, under the present settings.
-    pub fn expiry(&self, db: &Database, settings: &Settings) -> Timestamp {
+    pub fn expiry(&self, cleanup: &cleanup::Cleanup, settings: &Settings) -> Timestamp {
         let set = self.zones().find_map(|zone| settings.get(zone, "gc.ttlseconds")?.trim().parse().ok());
-        let ttl = set.map(Duration::from_secs).or(db.gc_ttl.get().copied()).unwrap_or(TTL_DEFAULT);
+        let ttl = set.map(Duration::from_secs).or(cleanup.gc_ttl.get().copied()).unwrap_or(TTL_DEFAULT);
         self.at.plus_micros(u64::try_from(ttl.as_micros()).unwrap_or(u64::MAX))
     }
 
@@ -141,7 +141,7 @@ async fn sweep(db: Arc<Database>) -> Result<bool, Error> {
     let settings = placement.settings().await.map_err(isochrone_types::store_error::kv_error)?;
     let (soon, mut is_busy) = (store.now().plus_micros(Schedule::STORED.idle.as_micros() as u64), false);
     for (at, table) in kept.iter().enumerate() {
-        let expiry = table.expiry(&db, &settings);
+        let expiry = table.expiry(&db.cleanup, &settings);
         is_busy |= expiry <= soon;
         if expiry > store.now() {
             if !placement.is_full() && kept.len() - at <= KEPT_MAX {

@@ -1,13 +1,13 @@
 //! The gateway's side of etcd's API: the tokens of logins, and the way to the keys for views and backups.
 
+use hmac::{Hmac, KeyInit, Mac};
 use isochrone_base::Bytes;
 use isochrone_catalog::roles::{RoleDescriptor, Roles};
 use isochrone_kv::BoxFuture;
 use isochrone_types::Error;
-use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
-use crate::database::Database;
+use crate::secret::{Secrets, derived};
 
 /// How long a token is valid, in microseconds.
 const TOKEN_LIFE_US: i64 = 3_600_000_000;
@@ -18,8 +18,8 @@ pub struct Tokens(Hmac<Sha256>);
 
 impl Tokens {
     /// With the cluster's key, which is made at its first use.
-    pub async fn open(db: &Database) -> Result<Tokens, Error> {
-        let secret = crate::secret::derived(db, "tokens of etcd's API").await?;
+    pub async fn open(secrets: &Secrets) -> Result<Tokens, Error> {
+        let secret = derived(secrets, "tokens of etcd's API").await?;
         Ok(Tokens::with_key(&secret))
     }
 
@@ -125,16 +125,6 @@ pub trait KeyStore: Send + Sync {
     fn changes(&self, from: i64, upto: i64) -> BoxFuture<'_, Result<(Vec<KeyVersion>, i64), Error>>;
     /// `attempt` is not 0, and the same for all steps of one attempt.
     fn restore(&self, attempt: i64, step: RestoreStep) -> BoxFuture<'_, Result<(), Error>>;
-}
-
-impl Database {
-    /// The keys of etcd's API, if the node has them and the cluster's version does.
-    pub fn key_store(&self) -> Option<&dyn KeyStore> {
-        self.keys
-            .get()
-            .map(|keys| &**keys)
-            .filter(|_| self.store().has_version(isochrone_base::version::SEQUENCES))
-    }
 }
 
 #[cfg(test)]

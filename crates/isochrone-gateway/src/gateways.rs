@@ -105,7 +105,7 @@ impl Database {
         if before.version < version && !bank::has("published-ddl-not-read") {
             self.catalog().expect_version(version);
         }
-        self.let_go(id);
+        self.freezes().let_go(self.locks(), id);
         tokio::select! {
             biased;
             read = self.settle() => if let Err(e) = read {
@@ -132,11 +132,11 @@ impl Database {
             }
             Message::Publish { id, version } => Ok(self.published(id, version).await),
             Message::Labels { version, labels } => {
-                self.new_labels.remember(version, labels);
+                self.schema.new_labels.remember(version, labels);
                 Ok(Answer::Done)
             }
             Message::Release { id } => {
-                self.let_go(id);
+                self.freezes().let_go(self.locks(), id);
                 Ok(Answer::Done)
             }
             Message::Statistics { table_id, taken } => {
@@ -148,7 +148,8 @@ impl Database {
                 Ok(Answer::Done)
             }
             Message::Vacate { database, force } => {
-                Ok(if self.vacate(database, force) { Answer::Done } else { Answer::Waiting })
+                let is_vacant = self.sessions().vacate(&self.catalog().current(), database, force);
+                Ok(if is_vacant { Answer::Done } else { Answer::Waiting })
             }
             Message::Sequence { oid, epoch, base } => {
                 self.sequences().know(oid, base, epoch);
@@ -163,7 +164,7 @@ impl Database {
         self.advisory().lease_lost();
         self.catalog().lease_lost();
         self.sequences().forget_all();
-        self.thaw_all();
+        self.freezes().thaw_all(self.locks());
     }
 }
 
@@ -206,7 +207,7 @@ impl Gateway for DatabaseGateway {
 
     fn lease_changed(&self) {
         if let Some(db) = self.0.upgrade() {
-            db.lease_changed.notify();
+            db.schema.lease_changed.notify();
         }
     }
 }
@@ -217,7 +218,7 @@ pub async fn announce_labels(
     version: u64,
     labels: Vec<(Place, String)>,
 ) -> Result<(), kv::Error> {
-    db.new_labels.remember(version, labels.clone());
+    db.schema.new_labels.remember(version, labels.clone());
     let is_heard =
         publish_within(db, &Message::Labels { version, labels }, PUBLISH_ATTEMPTS_MAX, PUBLISH_PAUSE).await;
     is_heard

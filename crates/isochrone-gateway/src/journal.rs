@@ -31,6 +31,7 @@ pub use self::entry::Entry;
 pub(crate) use self::switch::Switches;
 use crate::database::{Database, settled_window_end};
 use crate::locks::{Mode, Relation, TxnLocks, deadlock};
+use crate::services::Services;
 use crate::sessions::{self, Request};
 use crate::waits;
 
@@ -43,7 +44,7 @@ const TRIM_EVERY_US: u64 = 60_000_000;
 /// Writes to the journals of a database.
 #[derive(Clone, Copy)]
 pub struct Journal<'a> {
-    db: &'a Database,
+    db: &'a Services,
     database: u32,
 }
 
@@ -150,7 +151,7 @@ pub async fn start(db: &Database, slot: &mut Slot, waiter: Option<i32>) -> Resul
     Ok(())
 }
 
-async fn is_dropped(db: &Database, database: u32) -> Result<bool, Error> {
+async fn is_dropped(db: &Services, database: u32) -> Result<bool, Error> {
     let is_known = database < store::FIRST_USER_OID || database == FIRST_DATABASE;
     Ok(!is_known
         && state::get(&**db.store(), &store::descriptor_key(FIRST_DATABASE, database)).await?.is_none())
@@ -159,7 +160,7 @@ async fn is_dropped(db: &Database, database: u32) -> Result<bool, Error> {
 /// `trimmed`: when this gateway last deleted journals. True: there is something to look after.
 async fn sweep(db: Arc<Database>, trimmed: Arc<AtomicU64>) -> Result<bool, Error> {
     let (store, now) = (&**db.store(), db.store().now());
-    let slots = db.journals.refresh(store, || db.next_owner()).await?;
+    let slots = db.journals.refresh(store, db.locks()).await?;
     let last = Timestamp(trimmed.load(Relaxed));
     if last.plus_micros(TRIM_EVERY_US) <= now
         && db.log().newest_commit() >= last

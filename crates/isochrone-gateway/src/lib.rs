@@ -1,6 +1,6 @@
 //! What all front ends of a gateway share, and what gateways send to each other.
 //!
-//! * [`database::Database`] holds the state. [`login`] admits clients.
+//! * [`database::Database`] joins the parts, on top of [`services`]. [`login`] admits clients.
 //! * [`catalog_cache`] has the committed catalog, and [`past`] earlier ones.
 //! * [`locks`] keeps transactions and DDL apart on one node, and [`gateways`] does so between nodes.
 //! * [`sessions`] lists and signals the sessions of all nodes, and [`waits`] finds their deadlocks.
@@ -21,6 +21,7 @@ pub mod etcd;
 pub mod gateways;
 pub mod journal;
 pub mod kafka_resources;
+pub mod locking;
 pub mod locks;
 pub mod login;
 pub mod messages;
@@ -28,8 +29,10 @@ pub mod new_labels;
 pub mod notify;
 pub mod past;
 mod placement;
+mod schema;
 pub mod secret;
 pub mod sequences;
+pub mod services;
 pub mod sessions;
 pub mod statistics;
 pub mod subscription;

@@ -232,12 +232,18 @@ pub struct TableLocks {
     queues: RwLock<BTreeMap<u32, Queue>>,
     /// By owner, with its pid (TL4). Added to only under the shared lock of `queues`.
     fast: Striped<BTreeMap<(Owner, Relation, Mode), i32>>,
+    owners: AtomicU64,
     tickets: AtomicU64,
     changed: Notify,
     wait_began: Arc<Notify>,
 }
 
 impl TableLocks {
+    /// A name for a transaction, never given before.
+    pub fn next_owner(&self) -> Owner {
+        self.owners.fetch_add(1, Ordering::AcqRel) + 1
+    }
+
     /// The queues with all their holders (TL4). Never held across an await.
     fn queues(&self) -> RwLockWriteGuard<'_, BTreeMap<u32, Queue>> {
         let mut queues = write(&self.queues);

@@ -60,7 +60,7 @@ impl Past {
         Box::pin(async move {
             let version = db.catalog().current().version;
             let present = Past { ts, version, earlier: None };
-            if read(&db.past.newest).is_some_and(|(seen, since)| seen == version && since <= ts) {
+            if read(&db.schema.past.newest).is_some_and(|(seen, since)| seen == version && since <= ts) {
                 return Ok(present);
             }
             let mut txn = state::at(&**db.store(), ts);
@@ -68,10 +68,10 @@ impl Past {
             let then = store::decode_version(row.as_ref())?;
             // A higher one is about to be published, and holds its tables locked until then.
             if then >= version {
-                *write(&db.past.newest) = Some((then, ts));
+                *write(&db.schema.past.newest) = Some((then, ts));
                 return Ok(present);
             }
-            let mut loaded = db.past.loaded.lock().await;
+            let mut loaded = db.schema.past.loaded.lock().await;
             if !loaded.iter().any(|earlier| earlier.root.version == then) {
                 let root = Arc::new(store::load(&mut *txn).await?);
                 loaded.truncate(CACHED_MAX - 1);

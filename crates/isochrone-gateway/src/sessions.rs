@@ -12,6 +12,7 @@
 //!
 //! Before cluster version 3 no other gateway is asked.
 
+mod local;
 mod messages;
 mod pids;
 
@@ -23,11 +24,12 @@ use isochrone_sched::{Activity, SessionEntry};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
+pub use self::local::LocalSessions;
 pub(crate) use self::messages::{Request, encode, is_request};
 use self::messages::{Wire, decode};
-pub(crate) use self::pids::Pids;
 use crate::database::Database;
 use crate::gateways::TELL_WAIT_MAX;
+use crate::services::Services;
 use crate::waits;
 
 /// Longest wait for another gateway's answer.
@@ -103,7 +105,7 @@ pub async fn forward_cancel(db: &Database, pid: i32, secret: u32) -> bool {
 }
 
 /// The other gateways that can be asked.
-pub(crate) async fn others(db: &Database) -> Result<Vec<NodeId>, NoAnswer> {
+pub(crate) async fn others(db: &Services) -> Result<Vec<NodeId>, NoAnswer> {
     if !db.store().has_version(version::CONCURRENCY) {
         return Ok(Vec::new());
     }
@@ -177,16 +179,16 @@ pub(crate) async fn answer(db: &Database, message: Bytes) -> Result<Bytes, Strin
 async fn serve(db: &Database, request: &Request) -> Result<Bytes, String> {
     let reached = |session: Option<std::sync::Arc<Activity>>| encode(session.map(|s| s.pid()).as_slice());
     Ok(match *request {
-        Request::Sessions { of: None } => encode(&db.sessions()),
-        Request::Sessions { of: Some(pid) } => encode(db.session(pid).map(|s| s.entry()).as_slice()),
+        Request::Sessions { of: None } => encode(&db.sessions().list()),
+        Request::Sessions { of: Some(pid) } => encode(db.sessions().get(pid).map(|s| s.entry()).as_slice()),
         Request::Signal { pid, started, signal } => {
-            let session = db.session(pid).filter(|session| session.entry().started == started);
+            let session = db.sessions().get(pid).filter(|session| session.entry().started == started);
             reached(session.inspect(|session| match signal {
                 Signal::Cancel => session.cancel().cancel(),
                 Signal::Terminate => session.cancel().terminate(),
             }))
         }
-        Request::Cancel { pid, secret } => reached(db.session(pid).filter(|s| s.cancel_with(secret))),
+        Request::Cancel { pid, secret } => reached(db.sessions().get(pid).filter(|s| s.cancel_with(secret))),
         Request::Usage(question) => crate::usage::answer(db, question),
         Request::Reservations => encode(&db.cleanup.reservations.table_ids()),
         Request::Locks => encode(&waits::locks_here(db)?),
@@ -196,7 +198,7 @@ async fn serve(db: &Database, request: &Request) -> Result<Bytes, String> {
             () = db.timer().sleep(ANSWER_WAIT_MAX) => return Err("its advisory locks cannot be read".into()),
         },
         Request::Journal { database } => {
-            let first = db.journals.turn_on(database, || db.next_owner());
+            let first = db.journals.turn_on(database, db.locks());
             encode(&db.locks().writers_before(first, database))
         }
         Request::Commit { after } => tokio::select! {

@@ -20,6 +20,7 @@ use tracing::debug;
 
 use crate::database::Database;
 use crate::messages::Message;
+use crate::services::Services;
 
 /// Stands in place of an index id in the record's key.
 const RECORD: u32 = u32::MAX - 1;
@@ -45,7 +46,7 @@ pub fn key(table_id: u32) -> Key {
     index_prefix(table_id, RECORD)
 }
 
-fn can_have_record(db: &Database, table: &TableDescriptor) -> bool {
+fn can_have_record(db: &Services, table: &TableDescriptor) -> bool {
     db.store().has_version(STATISTICS) && table.holds_rows() && !is_temporary(&table.schema)
 }
 
@@ -57,7 +58,7 @@ pub fn committed(db: &Database, table: &TableDescriptor) -> Option<Arc<TableDesc
 }
 
 async fn within<T>(
-    db: &Database,
+    db: &Services,
     wait_max: Duration,
     work: impl Future<Output = Result<T, kv::Error>>,
 ) -> Option<T> {
@@ -69,7 +70,7 @@ async fn within<T>(
 }
 
 async fn read(
-    db: &Database,
+    db: &Services,
     txn: &mut dyn KvTxn,
     table_id: u32,
 ) -> Result<Option<TableStatistics>, kv::Error> {
@@ -170,7 +171,7 @@ fn is_worth_writing(
 }
 
 /// Tries each gateway once. A hint is no reason to revoke a lease, as `tell_gateways` would.
-async fn announce(db: &Database, message: &Message) -> Result<(), kv::Error> {
+async fn announce(db: &Services, message: &Message) -> Result<(), kv::Error> {
     let mut calls = tokio::task::JoinSet::new();
     for node in db.store().gateways().await? {
         let (store, message) = (db.store().clone(), message.encode());

@@ -10,8 +10,8 @@ use isochrone_kv::KvStore;
 use isochrone_log::origins::Origin;
 use isochrone_types::{Error, SqlState};
 
-use crate::database::Database;
 use crate::secret::Secret;
+use crate::services::Services;
 
 /// In place of a table's LSN: it is still to be copied.
 pub const UNCOPIED: u64 = u64::MAX;
@@ -165,7 +165,7 @@ impl Subscription {
     }
 
     /// Node and session of its worker.
-    pub async fn holder(&self, db: &Database) -> Result<Option<(u32, i32)>, Error> {
+    pub async fn holder(&self, db: &Services) -> Result<Option<(u32, i32)>, Error> {
         claims::holder(db.jobs(), &self.key()).await
     }
 }

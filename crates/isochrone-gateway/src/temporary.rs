@@ -68,7 +68,7 @@ struct Guard {
 impl Drop for Guard {
     fn drop(&mut self) {
         let Some(db) = self.db.upgrade() else { return };
-        db.temporary_schemas().lock().remove(&self.oid);
+        db.cleanup.temporary_schemas.lock().remove(&self.oid);
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let range = KeyRange::prefix(&self.prefix);
         drop(runtime.spawn(async move {
@@ -106,7 +106,7 @@ impl TemporarySchema {
     pub async fn new(db: &Arc<Database>, database: u32) -> Result<TemporarySchema, Error> {
         let oid = store::new_oid(db.store()).await?;
         let prefix = [&index_prefix(MARKERS, db.store().node().0)[..], &oid.to_be_bytes()].concat();
-        db.temporary_schemas().lock().insert(oid);
+        db.cleanup.temporary_schemas.lock().insert(oid);
         let guard = Arc::new(Guard { db: Arc::downgrade(db), oid, prefix });
         Ok(TemporarySchema {
             guard,
@@ -200,7 +200,7 @@ async fn sweep(db: &Database, markers: KeyRange) -> Result<(), Error> {
             if !own && nodes.is_empty() {
                 nodes = store.nodes().await.map_err(kv_error)?;
             }
-            if db.temporary_schemas().lock().contains(&schema)
+            if db.cleanup.temporary_schemas.lock().contains(&schema)
                 || !own
                     && nodes.iter().any(|n| {
                         n.node.0 == node

@@ -3,14 +3,13 @@
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::sync::lock;
-use isochrone_base::version;
 use isochrone_catalog::descriptor::{TableDescriptor, TopicDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::{CatalogSnapshot, Names};
 use isochrone_kv::BoxFuture;
-use isochrone_topics::{Code, Topic, Topics};
+use isochrone_topics::{Code, Topic};
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Error, SqlState, upgrade};
+use isochrone_types::{Error, SqlState};
 
 use crate::database::Database;
 
@@ -53,14 +52,6 @@ pub fn sql_error(error: isochrone_topics::Error) -> Error {
         _ => return Error::invalid_parameter(why),
     };
     Error::new(sqlstate, why)
-}
-
-impl Database {
-    /// This node's side of the topics. 0A000 before the upgrade is finished, and on a store without a log.
-    pub fn topics(&self) -> Result<&Arc<Topics>, Error> {
-        let topics = self.topics.as_ref().filter(|_| self.store().has_version(version::TOPICS));
-        topics.ok_or_else(|| upgrade::unsupported("a topic"))
-    }
 }
 
 /// The upkeep of the partitions that this node leads. It ends with the database.

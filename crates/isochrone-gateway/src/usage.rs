@@ -87,7 +87,7 @@ impl Usage {
 
 /// Moves a session's tally to its gateway.
 pub fn collect(db: &Database, session: &Activity) {
-    let (mut tally, counts) = (session.tally(), &mut *write(&db.usage.0));
+    let (mut tally, counts) = (session.tally(), &mut *write(&db.sessions().usage.0));
     tally.statement_bytes = 0;
     for statement in tally.statements.drain(..) {
         counts.statements.add(*statement, BYTES_MAX.min(db.env().memory.limit() / MEMORY_PART));
@@ -133,8 +133,8 @@ pub enum Question {
 /// This gateway's answer, with all that its sessions have counted.
 pub(crate) fn answer(db: &Database, question: Question) -> isochrone_base::Bytes {
     use crate::sessions::encode;
-    db.activities().iter().for_each(|session| collect(db, session));
-    let counts = || read(&db.usage.0);
+    db.sessions().activities().iter().for_each(|session| collect(db, session));
+    let counts = || read(&db.sessions().usage.0);
     match question {
         Question::Statements => {
             let all = Vec::from_iter(counts().statements.all.values().map(|(_, counts)| (**counts).clone()));
@@ -155,7 +155,7 @@ pub(crate) fn answer(db: &Database, question: Question) -> isochrone_base::Bytes
             encode(&Vec::from_iter(counts().accesses.range(range).map(|(key, accesses)| (key.1, *accesses))))
         }
         Question::ResetStatements(which) => {
-            let statements = &mut write(&db.usage.0).statements;
+            let statements = &mut write(&db.sessions().usage.0).statements;
             statements.retain(|key, _| {
                 !([0, key.query].contains(&which.query)
                     && [0, key.role].contains(&which.role)
@@ -167,7 +167,7 @@ pub(crate) fn answer(db: &Database, question: Question) -> isochrone_base::Bytes
             encode::<u8>(&[])
         }
         Question::ResetDatabase(oid) => {
-            let mut counts = write(&db.usage.0);
+            let mut counts = write(&db.sessions().usage.0);
             counts.accesses.retain(|key, _| key.0 != oid);
             counts
                 .databases

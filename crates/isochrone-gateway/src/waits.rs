@@ -242,7 +242,7 @@ pub(crate) fn locks_here(db: &Database) -> Result<Vec<Lock>, String> {
         waiting_since: (!entry.granted).then(|| since_2000(entry.since)),
     };
     // A strong lock is at every gateway; that of its session knows whether it is granted at all of them.
-    let tables = db.locks().list().into_iter().filter(|entry| db.session(entry.pid).is_some());
+    let tables = db.locks().list().into_iter().filter(|entry| db.sessions().get(entry.pid).is_some());
     let all = Vec::from_iter(tables.map(lock).chain(db.advisory().locks()));
     if all.len() > LOCKS_MAX { Err(format!("it has {} locks, too many to list", all.len())) } else { Ok(all) }
 }
@@ -255,7 +255,7 @@ pub(crate) async fn report(db: &Database, of: Option<i32>) -> Result<Report, kv:
         ahead.truncate(EARLIER_MAX);
         Wait { pid, kind: Kind::Table, ticket, since: since_2000(since), holders, earlier: ahead }
     }));
-    Ok(Report { members: db.sessions().iter().map(Member::of).collect(), waits })
+    Ok(Report { members: db.sessions().list().iter().map(Member::of).collect(), waits })
 }
 
 fn since_2000(ts: Timestamp) -> i64 {

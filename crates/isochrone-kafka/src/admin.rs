@@ -1,9 +1,12 @@
 //! The calls that create, grow, trim and delete topics. Definitions run as SQL, in a session of the client's role.
 
-use isochrone_syntax::ast::{AlterRelation, CreateTopic, Ddl, DropObjects, ObjectKind, ObjectRef, Parameter, ParameterChange, Relation, RelationAction, TOPICS, TransactionControl, Utility};
+use isochrone_kv::topic_config::{Config, PARTITIONS_MAX};
+use isochrone_syntax::ast::{
+    AlterRelation, CreateTopic, Ddl, DropObjects, ObjectKind, ObjectRef, Parameter, ParameterChange,
+    Relation, RelationAction, TOPICS, TransactionControl, Utility,
+};
 use isochrone_syntax::name::Name;
 use isochrone_topics::{Code, Error, Result, Topic};
-use isochrone_kv::topic_config::{Config, PARTITIONS_MAX};
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};

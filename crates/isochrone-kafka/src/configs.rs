@@ -1,7 +1,7 @@
 //! The calls that show and change the settings of topics. Those of a broker can only be shown.
 
-use isochrone_topics::{Code, Result};
 use isochrone_kv::topic_config::{Config, SETTINGS};
+use isochrone_topics::{Code, Result};
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
 };

@@ -13,7 +13,7 @@ use crate::{Rows, Source};
 impl Source<'_> {
     /// The items, after warning the client of the nodes whose items are missing.
     pub(crate) fn warn_of<T>(&self, gathered: Gathered<T>) -> Vec<(NodeId, T)> {
-        if let Some(activity) = self.context.catalog.session().and_then(|s| self.db.session(s.pid)) {
+        if let Some(activity) = self.context.catalog.session().and_then(|s| self.db.sessions().get(s.pid)) {
             gathered.warn(&activity);
         }
         gathered.items

@@ -91,7 +91,7 @@ fn tuple_locks(s: &Source<'_>, locks: Vec<LockRow>, pids: &BTreeMap<TxnId, i32>)
     };
     let row = |l: LockRow| {
         let (database, oid) = table_of(&l.key).and_then(&mut relation).unzip();
-        let hash = s.db.secret_hash(&l.key);
+        let hash = s.db.secrets.hash(&l.key);
         row!(s; locktype: "tuple", database: database, relation: oid, page: (hash >> 33) as i32,
             tuple: (hash & 0x7fff) as i16, virtualtransaction: l.txn.to_string(),
             pid: pids.get(&l.txn).copied(), mode: mode_words(l.mode), granted: l.waiting_since.is_none(),

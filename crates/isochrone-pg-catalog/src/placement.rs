@@ -147,7 +147,7 @@ pub(crate) async fn dropped_tables(s: &Source<'_>) -> Rows {
     };
     let row = |table: Dropped| {
         let database = databases.iter().find(|(_, oid)| *oid == table.database).map(|(name, _)| &**name);
-        let (as_of, expiry) = (table.at.prev().to_string(), table.expiry(db, &settings));
+        let (as_of, expiry) = (table.at.prev().to_string(), table.expiry(&db.cleanup, &settings));
         vec![
             database.into(),
             table.schema.into(),

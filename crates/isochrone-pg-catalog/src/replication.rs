@@ -132,7 +132,7 @@ pub(crate) async fn subscriptions(s: &Source<'_>) -> Rows {
     for x in Subscription::all(&**s.context.store).await? {
         let (holder, lsn) = (x.holder(s.db).await?, lsn_datum(Timestamp(x.position)));
         let is_shown = s.table.name == "pg_subscription" && s.names.snapshot.roles.is_superuser(s.names.role);
-        let connection = if is_shown { x.connection.open(s.db).await? } else { String::new() };
+        let connection = if is_shown { x.connection.open(&s.db.secrets).await? } else { String::new() };
         rows.push(row!(s; oid: x.oid, subid: x.oid, subdbid: x.database, subname: x.name, subowner: crate::ROLE_OID,
             subenabled: x.enabled, subskiplsn: lsn_datum(Timestamp(x.skip)), subtwophasestate: "d", subsynccommit: "on",
             subconninfo: connection, subslotname: Some(x.slot).filter(|slot| !slot.is_empty()),

@@ -99,7 +99,7 @@ pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
                 _ => (Type::Int4, |e| Some(e.client?.port().to_string())),
             };
             let call = move |_: &[Datum], c: &EvalContext| {
-                let text = db.session(shared.pid).and_then(|session| part(session.entry()));
+                let text = db.sessions().get(shared.pid).and_then(|session| part(session.entry()));
                 text.map_or(Ok(Datum::Null), |text| parse_text(&ty, &text, c.settings))
             };
             found(vec![], ty, true, true, Arc::new(call))

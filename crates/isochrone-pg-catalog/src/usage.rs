@@ -53,7 +53,7 @@ macro_rules! counters {
 
 /// The items, after warning the client of the nodes whose items are missing.
 fn answers<T>(s: &Source, gathered: Gathered<T>) -> impl Iterator<Item = T> + use<T> {
-    if let Some(client) = s.context.catalog.session().and_then(|session| s.db.session(session.pid)) {
+    if let Some(client) = s.context.catalog.session().and_then(|session| s.db.sessions().get(session.pid)) {
         gathered
             .missing
             .iter()

@@ -118,7 +118,7 @@ async fn storage_failure(stopped: impl Future<Output = String>, grace: std::time
 async fn export_statement_times(database: std::sync::Weak<Frontend>) {
     const NAME: &str = "isochrone_sql_statement_microseconds_total";
     metrics::describe_counter!(NAME, "time of statements on a processor and in each wait event, by stage");
-    while let Some(times) = database.upgrade().map(|database| database.statement_times()) {
+    while let Some(times) = database.upgrade().map(|database| database.sessions().statement_times()) {
         times.into_iter().for_each(|(stage, us)| metrics::counter!(NAME, "stage" => stage).absolute(us));
         isochrone_env::os::tick(METRICS_FOLD_EVERY).await;
     }
@@ -309,12 +309,12 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
             _ = interrupt.recv() => return Ok(1),
         };
     }
-    secret.into_iter().for_each(|secret| _ = database.secret_file.set(secret));
+    secret.into_iter().for_each(|secret| _ = database.secrets.file.set(secret));
     if let Some((_, total)) = node.env.disk.space(&config.node.data_dir) {
         database.log().set_disk_bytes(total);
     }
-    audit.into_iter().for_each(|audit| database.set_audit(audit));
-    database.gc_ttl.get_or_init(|| config.node.gc_ttl);
+    audit.into_iter().for_each(|audit| _ = database.sessions().audit.set(audit));
+    database.cleanup.gc_ttl.get_or_init(|| config.node.gc_ttl);
     let exporter =
         config.otlp.clone().map(|collector| collector.start(node.env.clone(), database.store().node()));
     let _exporting = tokio::task::JoinSet::from_iter(exporter);

@@ -159,7 +159,7 @@ impl Database {
         let running = Running::open(&config.to_engine()).await?;
         let node = running.node();
         let sql = session::Frontend::new(node.store.clone(), node.env.clone(), "isochrone");
-        sql.gc_ttl.get_or_init(|| config.gc_ttl);
+        sql.cleanup.gc_ttl.get_or_init(|| config.gc_ttl);
         running.share_keys(&sql);
         drop(tokio::spawn(sql.background_tasks()));
         Ok(Database { running, sql })

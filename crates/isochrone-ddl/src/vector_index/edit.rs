@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use isochrone_base::{Bytes, Key, Timestamp, Value};
 use isochrone_catalog::vector_index::{Directory, Header, NULL_LIST, PAGE, Part, Root, VectorIndex};
-use isochrone_kv::{BatchRead, KvTxn, Lock, TxnOptions};
 use isochrone_gateway::database::Database;
+use isochrone_kv::{BatchRead, KvTxn, Lock, TxnOptions};
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::vector::centroids::nearest;

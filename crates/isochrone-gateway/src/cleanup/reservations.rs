@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use isochrone_base::sync::lock;
 
-use crate::database::Database;
+use super::Cleanup;
 
 /// How many reservations each table id has.
 #[derive(Default, Debug)]
@@ -30,8 +30,8 @@ pub struct Reservation {
 
 impl Reservation {
     /// Reserves a table id at this gateway. It writes nothing.
-    pub fn new(db: &Database, table_id: u32) -> Reservation {
-        let all = db.cleanup.reservations.clone();
+    pub fn new(cleanup: &Cleanup, table_id: u32) -> Reservation {
+        let all = cleanup.reservations.clone();
         *lock(&all.0).entry(table_id).or_default() += 1;
         Reservation { all, table_id }
     }

@@ -11,7 +11,7 @@ use isochrone_kv::{KvStore, KvTxn, Lock, TxnOptions};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, upgrade};
 
-use crate::database::Database;
+use crate::services::Services;
 
 /// The name of the cluster setting, and of the session setting that it is the default of.
 pub const NAME: &str = "default_transaction_isolation";
@@ -43,7 +43,7 @@ pub(super) async fn read(txn: &mut dyn KvTxn) -> Result<Option<String>, Error> {
     row.map(|row| Ok(decode(&row)?.1)).transpose()
 }
 
-impl Database {
+impl Services {
     /// The cluster's default isolation level, if one is set.
     pub async fn default_isolation(&self) -> Result<Option<String>, Error> {
         read(&mut *self.store().begin(TxnOptions { read_only: true, ..TxnOptions::default() })).await

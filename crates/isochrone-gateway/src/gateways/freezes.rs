@@ -9,7 +9,7 @@ use tracing::warn;
 
 use super::{ANSWER_WAIT, after};
 use crate::database::Database;
-use crate::locks::{Mode, Modes, Owner, Relation, Request};
+use crate::locks::{Mode, Modes, Owner, Relation, Request, TableLocks};
 use crate::messages::{Answer, LockStep, TABLES_MAX};
 
 /// A freeze whose end is farther ahead of our clock is refused: a clock is wrong.
@@ -38,34 +38,40 @@ impl Freeze {
         Ok(())
     }
 
-    fn truncate(&mut self, db: &Database, kept: usize) {
-        db.locks().release(self.owner, self.locks.drain(kept..).map(|r| (r.relation, r.mode)));
+    fn truncate(&mut self, table: &TableLocks, kept: usize) {
+        table.release(self.owner, self.locks.drain(kept..).map(|r| (r.relation, r.mode)));
     }
 
     /// Does what a step says, unless a later one has overtaken it.
-    fn apply(&mut self, db: &Database, step: &LockStep) -> Result<Answer, String> {
+    fn apply(&mut self, table: &TableLocks, step: &LockStep) -> Result<Answer, String> {
         if step.number < self.step {
             return Ok(Answer::Waiting);
         }
         self.step = step.number;
         let held = step.held as usize;
-        let is_held = |r: &Request| db.locks().is_granted(self.owner, r);
+        let is_held = |r: &Request| table.is_granted(self.owner, r);
         if self.locks.get(..held).is_none_or(|locks| !locks.last().is_none_or(is_held)) {
             return Ok(Answer::Lost);
         }
         let is_known = step.wanted.is_some() && self.locks.get(held) == step.wanted.as_ref();
-        self.truncate(db, held + usize::from(is_known));
+        self.truncate(table, held + usize::from(is_known));
         let Some(wanted) = step.wanted else { return Ok(Answer::Frozen) };
         if !is_known {
             self.add(wanted)?;
         }
-        Ok(self.ask(db, &wanted, step.take))
+        Ok(self.ask(table, &wanted, step.take))
     }
 
     /// The same for a gateway at cluster version 2, which names tables by their numbers.
-    fn apply_numbers(&mut self, db: &Database, held: &[u32], more: &[u32]) -> Result<Answer, String> {
+    fn apply_numbers(
+        &mut self,
+        table: &TableLocks,
+        now: Timestamp,
+        held: &[u32],
+        more: &[u32],
+    ) -> Result<Answer, String> {
         let known: BTreeMap<u32, Request> = self.locks.iter().map(|r| (r.relation.oid, *r)).collect();
-        if !held.iter().all(|n| known.get(n).is_some_and(|r| db.locks().is_granted(self.owner, r))) {
+        if !held.iter().all(|n| known.get(n).is_some_and(|r| table.is_granted(self.owner, r))) {
             return Ok(Answer::Lost);
         }
         for &oid in more {
@@ -73,22 +79,22 @@ impl Freeze {
                 relation: Relation { database: 0, oid },
                 mode: Mode::AccessExclusive,
                 pid: 0,
-                since: db.store().now(),
+                since: now,
                 holds: Modes::default(),
                 yields: false,
             });
             if !known.contains_key(&oid) {
                 self.add(request)?;
             }
-            if self.ask(db, &request, true) != Answer::Frozen {
+            if self.ask(table, &request, true) != Answer::Frozen {
                 return Ok(Answer::Waiting);
             }
         }
         Ok(Answer::Frozen)
     }
 
-    fn ask(&self, db: &Database, request: &Request, take: bool) -> Answer {
-        match db.locks().ask(self.owner, request, take) {
+    fn ask(&self, table: &TableLocks, request: &Request, take: bool) -> Answer {
+        match table.ask(self.owner, request, take) {
             Ok(true) => Answer::Frozen,
             Ok(false) => Answer::Waiting,
             Err(_) => Answer::Deadlock,
@@ -120,6 +126,20 @@ impl Freezes {
     fn lock(&self) -> MutexGuard<'_, FreezesState> {
         // Never held across an await. The lock table is locked after it.
         self.0.lock().expect("no panic while the lock is held")
+    }
+
+    /// The other gateway says that its transaction has ended.
+    pub(super) fn let_go(&self, table: &TableLocks, id: TxnId) {
+        let ended = self.lock().end(id);
+        if let Some(mut freeze) = ended {
+            freeze.truncate(table, 0);
+        }
+    }
+
+    /// Ends all freezes, after the catalog was invalidated.
+    pub(super) fn thaw_all(&self, table: &TableLocks) {
+        let freezes = std::mem::take(&mut self.lock().freezes);
+        freezes.into_values().for_each(|mut freeze| freeze.truncate(table, 0));
     }
 
     /// The tables that other gateways have locked here, or wait for, by oid.
@@ -161,7 +181,8 @@ impl Database {
                 if state.freezes.len() >= FREEZES_MAX {
                     return Err("too many transactions lock tables at once".to_string());
                 }
-                let freeze = Freeze { from, owner: self.next_owner(), until, step: 0, locks: Vec::new() };
+                let freeze =
+                    Freeze { from, owner: self.locks().next_owner(), until, step: 0, locks: Vec::new() };
                 state.freezes.insert(id, freeze);
                 drop(tokio::spawn(end_of_freeze(self.clone(), id)));
             }
@@ -174,8 +195,10 @@ impl Database {
                 Some(freeze) => {
                     freeze.until = freeze.until.max(until);
                     match &wanted {
-                        Wanted::Step(step) => freeze.apply(self, step)?,
-                        Wanted::Numbers { held, more } => freeze.apply_numbers(self, held, more)?,
+                        Wanted::Step(step) => freeze.apply(self.locks(), step)?,
+                        Wanted::Numbers { held, more } => {
+                            freeze.apply_numbers(self.locks(), self.store().now(), held, more)?
+                        }
                     }
                 }
             };
@@ -188,20 +211,6 @@ impl Database {
                 () = changed => {}
             }
         }
-    }
-
-    /// The other gateway says that its transaction has ended.
-    pub(super) fn let_go(&self, id: TxnId) {
-        let ended = self.freezes().lock().end(id);
-        if let Some(mut freeze) = ended {
-            freeze.truncate(self, 0);
-        }
-    }
-
-    /// Ends all freezes, after the catalog was invalidated.
-    pub(super) fn thaw_all(&self) {
-        let freezes = std::mem::take(&mut self.freezes().lock().freezes);
-        freezes.into_values().for_each(|mut freeze| freeze.truncate(self, 0));
     }
 }
 
@@ -223,7 +232,7 @@ async fn end_of_freeze(db: Arc<Database>, id: TxnId) {
             let (node, tables) = (freeze.from, freeze.locks.len());
             warn!(%node, tables, "a schema change of another node was not ended in time; its tables are free");
             db.catalog().mark_stale();
-            return freeze.truncate(&db, 0);
+            return freeze.truncate(db.locks(), 0);
         }
         db.timer().sleep(Duration::from_micros(left + 1_000)).await;
     }

@@ -9,7 +9,7 @@ use isochrone_kv::KvStore;
 use isochrone_log::slots::Slot;
 use isochrone_types::Error;
 
-use crate::locks::Owner;
+use crate::locks::{Owner, TableLocks};
 
 #[derive(Default)]
 struct State {
@@ -36,19 +36,15 @@ impl Switches {
     }
 
     /// Gives the first transaction whose journal is certainly complete.
-    pub fn turn_on(&self, database: u32, next_owner: impl Fn() -> Owner) -> Owner {
+    pub fn turn_on(&self, database: u32, locks: &TableLocks) -> Owner {
         let mut state = write(&self.state);
         self.is_any_on.store(true, SeqCst);
         state.turns += 1;
-        *state.on.entry(database).or_insert_with(next_owner)
+        *state.on.entry(database).or_insert_with(|| locks.next_owner())
     }
 
     /// Follows the stored slots, and gives them.
-    pub async fn refresh(
-        &self,
-        store: &dyn KvStore,
-        next_owner: impl Fn() -> Owner,
-    ) -> Result<Vec<Slot>, Error> {
+    pub async fn refresh(&self, store: &dyn KvStore, locks: &TableLocks) -> Result<Vec<Slot>, Error> {
         let turns = read(&self.state).turns;
         let slots = Slot::all(store).await?;
         let wanted = BTreeSet::from_iter(
@@ -62,7 +58,7 @@ impl Switches {
                 self.is_any_on.store(!state.on.is_empty(), SeqCst);
             }
         }
-        wanted.into_iter().for_each(|database| _ = self.turn_on(database, &next_owner));
+        wanted.into_iter().for_each(|database| _ = self.turn_on(database, locks));
         Ok(slots)
     }
 

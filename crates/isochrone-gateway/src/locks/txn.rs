@@ -15,6 +15,7 @@ use tokio::task::JoinHandle;
 use super::{Mode, Modes, Owner, Relation, Request, deadlock, timed_out};
 use crate::database::Database;
 use crate::gateways::{FREEZE_FOR, Hold};
+use crate::services::Services;
 
 /// How long a strong request waits at one gateway before it looks at the others again.
 const POLL: Duration = Duration::from_millis(250);
@@ -56,7 +57,7 @@ impl TxnLocks {
 
     /// The transaction's name in the lock table.
     pub fn owner(&mut self, db: &Database) -> Owner {
-        *self.owner.get_or_insert_with(|| db.next_owner())
+        *self.owner.get_or_insert_with(|| db.locks().next_owner())
     }
 
     /// Whether the transaction has locked the relation in any mode.
@@ -248,7 +249,7 @@ impl Drop for Pending<'_> {
 }
 
 /// Tells how much of a wait is left, or that it is over (55P03).
-fn countdown(db: &Database, wait_max: Duration) -> impl Fn() -> Result<Duration, Error> {
+fn countdown(db: &Services, wait_max: Duration) -> impl Fn() -> Result<Duration, Error> {
     let began_ns = db.env().clock.monotonic_ns();
     move || {
         let waited = Duration::from_nanos(db.env().clock.monotonic_ns().saturating_sub(began_ns));

@@ -14,6 +14,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use isochrone_base::NodeId;
 
+/// Sessions of one node; one more is refused with 53300.
+pub(super) const SESSIONS_MAX: usize = 10_000;
+
 const WIDE_NODES: u32 = 1_000;
 const WIDE_PIDS: u32 = 1_000_000;
 const NARROW_NODES: u32 = 22_000;
@@ -23,7 +26,7 @@ const NARROW_FROM: u32 = (WIDE_NODES + 1) * WIDE_PIDS;
 const PID_US: u64 = 10_000;
 
 const _: () = assert!(NARROW_FROM + NARROW_NODES * NARROW_PIDS <= i32::MAX as u32);
-const _: () = assert!(NARROW_PIDS as usize > crate::database::SESSIONS_MAX);
+const _: () = assert!(NARROW_PIDS as usize > SESSIONS_MAX);
 
 /// The pids of a node's sessions.
 pub(super) fn range_of(node: NodeId) -> Range<i32> {
@@ -41,7 +44,7 @@ pub(crate) struct Pids {
 }
 
 impl Pids {
-    /// The next pid that is not in use. At most [`crate::database::SESSIONS_MAX`] are.
+    /// The next pid that is not in use. At most [`SESSIONS_MAX`] are.
     pub fn next(&self, node: NodeId, now_us: u64, is_in_use: impl Fn(i32) -> bool) -> i32 {
         let range = range_of(node);
         self.serial.fetch_max(now_us / PID_US, Relaxed);

@@ -16,7 +16,7 @@ const POLL: Duration = Duration::from_millis(100);
 
 /// The task. It sleeps while no session has the setting.
 pub(crate) fn run(db: &Arc<Database>) -> BoxFuture<'static, ()> {
-    let (wanted, timer, db) = (db.lock_logging.clone(), db.timer().clone(), Arc::downgrade(db));
+    let (wanted, timer, db) = (db.locking.logging.clone(), db.timer().clone(), Arc::downgrade(db));
     Box::pin(async move {
         let mut logged = BTreeMap::new();
         while let Some(db) = db.upgrade() {
@@ -31,7 +31,7 @@ pub(crate) fn run(db: &Arc<Database>) -> BoxFuture<'static, ()> {
 /// `logged` has the milliseconds of the waits that were logged, by session and wait. False if none is
 /// watched.
 async fn look(db: Arc<Database>, logged: &mut BTreeMap<(i32, u64), u128>) -> bool {
-    let (mut sessions, mut ended) = (db.activities(), std::mem::take(logged));
+    let (mut sessions, mut ended) = (db.sessions().activities(), std::mem::take(logged));
     sessions.retain(|session| session.logs_lock_waits.load(Relaxed));
     for session in &sessions {
         let Some(number) = session.lock_wait() else { continue };

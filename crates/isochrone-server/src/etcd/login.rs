@@ -61,7 +61,10 @@ impl Logins {
     }
 
     async fn tokens(&self) -> Result<&Tokens> {
-        self.tokens.get_or_try_init(|| Box::pin(Tokens::open(&self.frontend))).await.map_err(unavailable)
+        self.tokens
+            .get_or_try_init(|| Box::pin(Tokens::open(&self.frontend.secrets)))
+            .await
+            .map_err(unavailable)
     }
 }
 

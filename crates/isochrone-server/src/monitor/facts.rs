@@ -71,7 +71,10 @@ impl Monitor {
             refusal: self.readiness.health().err(),
             memory: (ThisProcess::open().map_or(0, |process| process.bytes() as u64), self.memory_limit),
             certificates: self.security.expiries(),
-            latencies: self.database().map(|database| database.statement_latencies()).unwrap_or_default(),
+            latencies: self
+                .database()
+                .map(|database| database.sessions().statement_latencies())
+                .unwrap_or_default(),
             ..NodeFacts::default()
         };
         let Some(node) = self.readiness.node() else { return facts };

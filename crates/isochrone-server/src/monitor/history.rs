@@ -37,7 +37,7 @@ impl Monitor {
         loop {
             ticks.tick().await;
             let Some(node) = self.readiness.node() else { continue };
-            let all = self.database().map_or(latencies, |database| database.statement_latencies());
+            let all = self.database().map_or(latencies, |database| database.sessions().statement_latencies());
             let recent = all.since(&std::mem::replace(&mut latencies, all));
             let before = std::mem::replace(&mut commits, node.store.coordinator().commits());
             let point = Point {

@@ -19,7 +19,7 @@ impl Session {
     }
 
     pub(super) fn audit_statement(&mut self, event: &str, text: &str) {
-        if self.db.audit.get().is_some() {
+        if self.db.sessions().audit.get().is_some() {
             // All of it: padding must not hide what a statement does.
             let text = redacted(text);
             let (mut event, mut rest) = (event, &*text);
@@ -39,7 +39,7 @@ impl Session {
             Cow::Owned(text) => self.activity.begins(&text.into()),
         }
         self.current.audited = false;
-        if self.db.audit.get().is_some()
+        if self.db.sessions().audit.get().is_some()
             && matches!(self.settings.get_opt("log_statement").as_deref(), Some("mod" | "all"))
         {
             self.audit_statement("statement", text);

@@ -23,7 +23,7 @@ impl Session {
                 format!("role \"{user}\" is not permitted to log in"),
             ));
         };
-        let open = || self.db.sessions().iter().filter(|s| s.role == role.oid).count();
+        let open = || self.db.sessions().list().iter().filter(|s| s.role == role.oid).count();
         if !role.has("superuser") && usize::try_from(role.connections).is_ok_and(|max| open() > max) {
             return Err(Error::new(
                 SqlState::TOO_MANY_CONNECTIONS,

@@ -337,7 +337,7 @@ impl Session {
         let logs_waits = self.settings.is_turned_on("log_lock_waits");
         if !self.activity.logs_lock_waits.swap(logs_waits, std::sync::atomic::Ordering::Relaxed) && logs_waits
         {
-            self.db.lock_logging.notify_one();
+            self.db.locking.log_waits();
         }
         let timeouts = self.settings.tcp_timeouts();
         self.tcp_timeouts.send_if_modified(|old| std::mem::replace(old, timeouts) != timeouts);

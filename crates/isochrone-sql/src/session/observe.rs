@@ -187,7 +187,7 @@ impl Session {
         let key =
             StatementKey { query: fingerprint.id, role: self.observed.role, database: self.database.oid };
         let at = tally.statements.binary_search_by(|counts| counts.key.cmp(&key)).unwrap_or_else(|at| {
-            let (text, plan_ms) = (fingerprint.text.clone(), self.db.usage.plan_ms(&key));
+            let (text, plan_ms) = (fingerprint.text.clone(), self.db.sessions().usage.plan_ms(&key));
             tally.statement_bytes += size_of::<StatementCounts>() + text.len();
             tally
                 .statements

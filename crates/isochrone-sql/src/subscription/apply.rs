@@ -213,8 +213,10 @@ pub(super) async fn run(
 ) -> Result<Infallible, Error> {
     session.set_initial("session_replication_role", "replica")?;
     let db = session.database().clone();
-    let (publisher, applied) =
-        (Publisher::connect(dial, &subscription.connection.open(&db).await?).await?, subscription.position);
+    let (publisher, applied) = (
+        Publisher::connect(dial, &subscription.connection.open(&db.secrets).await?).await?,
+        subscription.position,
+    );
     let mut worker = Worker {
         db,
         shared: session.consumer()?.shared,

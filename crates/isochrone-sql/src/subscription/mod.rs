@@ -79,7 +79,7 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
     };
     let mut new = Subscription { altered: store.now(), error: String::new(), ..old.clone() };
     if let Some(connection) = &d.connection {
-        new.connection = Secret::seal(db, connection).await?;
+        new.connection = Secret::seal(&db.secrets, connection).await?;
     }
     new.skip = d.skip.unwrap_or(new.skip);
     if d.skip.is_some_and(|lsn| (1..old.position).contains(&lsn)) {
@@ -120,7 +120,7 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
     }
     if refresh && connect {
         let mut publisher =
-            Publisher::connect(frontend.dial.as_ref(), &new.connection.open(db).await?).await?;
+            Publisher::connect(frontend.dial.as_ref(), &new.connection.open(&db.secrets).await?).await?;
         let local = |(schema, name): (String, String)| {
             Ok((apply::target(&names.snapshot, &schema, &name)?.oid, if copy { UNCOPIED } else { 0 }))
         };
@@ -166,10 +166,12 @@ pub(crate) async fn remove(
     };
     if !old.slot.is_empty() {
         let hint = "To leave the slot behind: ALTER SUBSCRIPTION .. DISABLE, then SET (slot_name = NONE).";
-        let mut publisher =
-            Publisher::connect(frontend.dial.as_ref(), &old.connection.open(Database::of(names)).await?)
-                .await
-                .map_err(|e| e.with_hint(hint))?;
+        let mut publisher = Publisher::connect(
+            frontend.dial.as_ref(),
+            &old.connection.open(&Database::of(names).secrets).await?,
+        )
+        .await
+        .map_err(|e| e.with_hint(hint))?;
         old.change(store, |now| Subscription { enabled: false, altered: store.now(), ..now }).await?;
         match publisher.query(&format!("DROP_REPLICATION_SLOT {} WAIT", quoted(&old.slot))).await {
             Err(e) if e.sqlstate != SqlState::UNDEFINED_OBJECT => return Err(e.with_hint(hint)),
@@ -230,7 +232,7 @@ impl JobKind for Subscriptions {
             };
             let (db, all) = (frontend.database(), Subscription::all(store).await?);
             for old in &all {
-                let sealed = old.connection.upgraded(db).await?;
+                let sealed = old.connection.upgraded(&db.secrets).await?;
                 if sealed != old.connection {
                     old.change(store, |now| Subscription {
                         connection: sealed.clone(),

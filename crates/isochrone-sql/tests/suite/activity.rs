@@ -36,14 +36,14 @@ async fn a_terminated_session_runs_nothing_more() {
     let (mut a, mut b) = (Client::new(&db).await, Client::new(&db).await);
     a.ok("create table t (a int primary key)").await;
     a.ok("begin; insert into t values (1)").await;
-    assert!(db.terminate(a.session.pid()) && !db.terminate(77));
+    assert!(db.sessions().terminate(a.session.pid()) && !db.sessions().terminate(77));
     assert_eq!(a.session.terminated().await.sqlstate.code(), "57P01");
     for sql in ["select 1", "insert into t values (2)", "commit"] {
         assert!(a.run(sql).await.contains("ERROR 57P01"), "{sql}");
     }
     drop(a);
     assert_eq!(b.rows("select count(*) from t").await, ["0"]);
-    assert_eq!(db.sessions().len(), 1);
+    assert_eq!(db.sessions().list().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

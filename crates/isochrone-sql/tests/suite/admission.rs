@@ -26,16 +26,21 @@ async fn ad3_new_transactions_wait_or_are_refused_and_those_that_have_begun_go_o
     assert!(late.run("insert into t default values").await.contains("ERROR 57014"));
 
     // A block that is tried again and again is slowed as much as a statement.
-    let (mut eager, before) = (Client::new(&db).await, db.statement_times()["ConflictRetry"]);
+    let (mut eager, before) = (Client::new(&db).await, db.sessions().statement_times()["ConflictRetry"]);
     eager.ok("set admission_timeout = 1").await;
     for _ in 0..5 {
         assert!(eager.run("begin; table t").await.contains("ERROR 53000"));
         eager.ok("rollback").await;
     }
-    assert!(db.statement_times()["ConflictRetry"] - before >= (4 + 32 + 256 + 500) * 1_000);
+    assert!(db.sessions().statement_times()["ConflictRetry"] - before >= (4 + 32 + 256 + 500) * 1_000);
 
     let ends = async {
-        while !db.sessions().iter().any(|s| matches!(s.wait, Some((isochrone_sched::Wait::Admission, _)))) {
+        while !db
+            .sessions()
+            .list()
+            .iter()
+            .any(|s| matches!(s.wait, Some((isochrone_sched::Wait::Admission, _))))
+        {
             tokio::task::yield_now().await;
         }
         blocks[0].ok("insert into t default values; commit").await;
@@ -45,5 +50,5 @@ async fn ad3_new_transactions_wait_or_are_refused_and_those_that_have_begun_go_o
         ["1"],
         "its snapshot is from after the wait"
     );
-    assert!(db.statement_times()["Admission"] >= 80_000_000);
+    assert!(db.sessions().statement_times()["Admission"] >= 80_000_000);
 }

@@ -154,7 +154,7 @@ async fn a_dropped_session_gives_everything_back() {
     drop(a);
     let mut b = Client::new(&db).await;
     b.ok("drop table t; create table u (y int)").await;
-    assert_eq!(db.sessions().len(), 1);
+    assert_eq!(db.sessions().list().len(), 1);
 }
 
 #[tokio::test]

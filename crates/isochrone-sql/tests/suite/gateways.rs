@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use isochrone_base::Bytes;
-use isochrone_test_store::LEASE;
 use isochrone_gateway::database::LEASE_WAIT_MAX;
 use isochrone_gateway::gateways::{FREEZE_FOR, TELL_WAIT_MAX};
+use isochrone_test_store::LEASE;
 
 use super::*;
 

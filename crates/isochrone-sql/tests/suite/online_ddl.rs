@@ -37,7 +37,7 @@ async fn a_key_that_a_unique_index_still_lacks_passes_from_one_writer_to_another
         let (nodes, [mut builder, mut first, mut second]) = cluster(SETUP).await;
         // The build stands still when this is no longer polled.
         let mut build = std::pin::pin!(builder.ok("create unique index concurrently on t (u)"));
-        while nodes[0].sessions().iter().all(|session| session.index.is_none()) {
+        while nodes[0].sessions().list().iter().all(|session| session.index.is_none()) {
             tokio::select! {
                 biased;
                 () = &mut build => panic!("the build has not paused"),

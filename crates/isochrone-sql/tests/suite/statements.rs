@@ -141,7 +141,7 @@ async fn an_index_that_is_cancelled_anywhere_leaves_nothing() {
         c.ok(&format!("alter table t add column c{turns} int")).await;
     }
     assert!(cancelled > 20 && built > 0, "{cancelled} cancelled, {built} built");
-    assert_eq!(db.sessions().len(), 1);
+    assert_eq!(db.sessions().list().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
