@@ -8,6 +8,7 @@ use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::collations::DEFAULT_OID;
 use isochrone_catalog::descriptor::DatabaseDescriptor;
 use isochrone_catalog::large_objects::{Header, LargeObjects, Part, SCAN};
+use isochrone_catalog::oids;
 use isochrone_catalog::roles::RoleDescriptor;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{CatalogSnapshot, store};
@@ -120,7 +121,7 @@ async fn whole_database(
 async fn make_room(ctx: &mut DdlContext<'_>, restored: &RestoredDatabase) -> Result<(), Error> {
     for (suffix, _) in &restored.descriptors {
         let key = [&store::descriptors_of(FIRST_DATABASE).start[..], suffix].concat();
-        if key < store::descriptor_key(FIRST_DATABASE, store::FIRST_USER_OID) {
+        if key < store::descriptor_key(FIRST_DATABASE, oids::FIRST_USER_OID) {
             continue;
         }
         match ctx.txn.peek(&key).await.map_err(kv_error)?.map(codec::decode).transpose()? {

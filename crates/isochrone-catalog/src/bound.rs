@@ -17,7 +17,6 @@ use isochrone_syntax::Span;
 use isochrone_types::row::{decode_value, encode_value};
 use isochrone_types::{Datum, Error, Type};
 
-use crate::Names;
 use crate::descriptor::ViewSource;
 
 /// No SQL begins like this, so no text of an earlier release is taken for a bound one.
@@ -207,24 +206,6 @@ fn decode_binding(item: &str) -> Option<(u32, Binding)> {
         _ => return None,
     };
     Some((at.parse().ok()?, binding))
-}
-
-impl Names {
-    /// The name of a column, or of an object that a user has made, without its schema.
-    pub fn name_at(&self, Address { oid, column }: Address) -> Option<&str> {
-        let catalog = &self.snapshot;
-        if column != 0 {
-            return Some(&catalog.table_or_parts(oid)?.column(column)?.name);
-        }
-        if oid == isochrone_types::text_search::built_in::UNACCENT {
-            return catalog.unaccent().map(|extension| &*extension.name);
-        }
-        let place = catalog.name_of(oid).or_else(|| self.type_place(Type::from_oid(oid)?));
-        let routine = || Some(&*catalog.routines.get(oid)?.name);
-        let schema = || self.schema_name(oid).filter(|_| oid >= crate::store::FIRST_USER_OID);
-        let object = || Some(&*catalog.objects.get(oid)?.name);
-        place.map(|(_, name)| name).or_else(routine).or_else(object).or_else(schema)
-    }
 }
 
 #[cfg(test)]

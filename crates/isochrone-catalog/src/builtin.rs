@@ -2,7 +2,7 @@
 //!
 //! `crates/isochrone-pg-catalog/src/data/generate.sql` writes the list.
 
-mod extensions;
+pub(crate) mod extensions;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

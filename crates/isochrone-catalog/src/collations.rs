@@ -7,26 +7,20 @@
 
 mod locale;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_base::hash::Fnv64;
-use isochrone_syntax::ast::{Meaning, ObjectKind, ObjectName};
-use isochrone_syntax::name::Name;
-use isochrone_syntax::quote_ident;
-use isochrone_types::collation::Collator;
 use isochrone_types::{Error, SqlState, Type};
 
 pub use self::locale::Locale;
 use crate::descriptor::TableDescriptor;
 use crate::objects::{Definition, SchemaObject};
-use crate::{CatalogSnapshot, Names};
 
 /// The oid of the collation "default".
 pub const DEFAULT_OID: u32 = 100;
 
 /// Those that have no language: oid, name and locale.
-const PLAIN: [(u32, &str, &str); 6] = [
+pub(crate) const PLAIN: [(u32, &str, &str); 6] = [
     (DEFAULT_OID, "default", "C.utf8"),
     (950, "C", "C"),
     (951, "POSIX", "POSIX"),
@@ -36,7 +30,7 @@ const PLAIN: [(u32, &str, &str); 6] = [
 ];
 
 /// The languages that are listed even if nothing uses them.
-const LISTED: &str =
+pub(crate) const LISTED: &str =
     "und ar cs da de el en en-GB en-US es fi fr he hi hu it ja ko nb nl pl pt ro ru sv th tr uk vi zh";
 
 /// A collation, as a column or an expression has it.
@@ -76,7 +70,7 @@ pub fn is_plain(name: &str) -> bool {
     PLAIN.iter().any(|plain| plain.1 == name)
 }
 
-fn missing(name: &str) -> Error {
+pub(crate) fn missing(name: &str) -> Error {
     Error::new(
         SqlState::UNDEFINED_OBJECT,
         format!("collation \"{name}\" for encoding \"UTF8\" does not exist"),
@@ -160,82 +154,4 @@ impl TableDescriptor {
         let parts = self.inheritance.key.iter().flat_map(|key| &key.parts).flat_map(|part| &part.collation);
         self.columns.iter().flat_map(|c| &c.collation).chain(keys).chain(parts)
     }
-}
-
-impl CatalogSnapshot {
-    /// The locale of the database, unless that is "C".
-    pub fn locale(&self) -> Option<&Locale> {
-        Some(&self.objects.get(DEFAULT_OID)?.as_collation()?.locale)
-    }
-
-    /// What orders the texts of a type under a collation; `None` if their code points do.
-    pub fn collator(&self, collation: Option<&Collation>, ty: Type) -> Option<Collator> {
-        let locale = match collation {
-            _ if !applies(ty) => return None,
-            Some(collation) if !collation.is_default() => collation.locale(),
-            None if ty.element().unwrap_or(ty) == Type::Name => return None,
-            _ => self.locale()?,
-        };
-        locale.collator().cloned()
-    }
-}
-
-impl Names {
-    /// The collation that a name stands for.
-    pub fn collation(&self, name: &ObjectName) -> Result<Collation, Error> {
-        let object = match name.meaning {
-            Meaning::Object(oid) => Some(self.snapshot.objects.get(oid).ok_or_else(|| missing(&name.name))?),
-            Meaning::BuiltIn => None,
-            _ => {
-                let found = self.find_object(ObjectKind::Collation, &name.parts, is_plain(&name.name));
-                found.map(|found| self.require_usage(&name.parts).map(|()| found)).transpose()?
-            }
-        };
-        object.and_then(|object| Collation::of(object)).map_or_else(|| Collation::built_in(&name.name), Ok)
-    }
-
-    /// What is kept of a COLLATE clause on something of this type; `None` for the default.
-    pub fn declared_collation(&self, name: &ObjectName, ty: Type) -> Result<Option<Collation>, Error> {
-        let collation = check_applies(ty).and_then(|()| self.collation(name))?;
-        if self
-            .schema_name(self.snapshot.objects.get(collation.oid()).map_or(0, |object| object.schema))
-            .is_some_and(crate::schemas::is_temporary)
-        {
-            return Err(Error::unsupported("a temporary collation in a declaration"));
-        }
-        Ok(Some(collation).filter(|collation| !collation.is_default()))
-    }
-
-    /// The present name of a collation, without its schema.
-    pub fn collation_name<'a>(&'a self, collation: &'a Collation) -> &'a str {
-        let defined = || Some(&*self.snapshot.objects.get(collation.oid())?.name);
-        collation.built_in_name().or_else(defined).unwrap_or_default()
-    }
-
-    /// The same as SQL, with its schema where it needs that.
-    pub fn shown_collation(&self, collation: &Collation) -> String {
-        let Some(name) = collation.built_in_name() else {
-            return self
-                .snapshot
-                .objects
-                .get(collation.oid())
-                .map(|o| self.object_shown(o))
-                .unwrap_or_default();
-        };
-        match self.find_object(ObjectKind::Collation, &Name::bare(name), is_plain(name)) {
-            Some(_) => format!("pg_catalog.{}", quote_ident(name)),
-            None => quote_ident(name),
-        }
-    }
-}
-
-/// The rows of `pg_collation`, by their oids. Of the languages, it has the common ones and those in use.
-pub fn listed(catalog: &CatalogSnapshot) -> BTreeMap<u32, Collation> {
-    static ALWAYS: std::sync::LazyLock<Vec<Collation>> = std::sync::LazyLock::new(|| {
-        let names = LISTED.split(' ').map(|tag| format!("{tag}-x-icu")).chain(PLAIN.map(|c| c.1.to_owned()));
-        names.filter_map(|name| Collation::built_in(&name).ok()).collect()
-    });
-    let defined = catalog.objects.all().filter_map(|object| Collation::of(object));
-    let used = catalog.tables_and_parts().flat_map(|table| table.collations());
-    defined.chain(used.chain(ALWAYS.iter()).cloned()).map(|collation| (collation.oid(), collation)).collect()
 }

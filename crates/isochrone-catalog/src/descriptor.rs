@@ -120,14 +120,6 @@ impl ColumnDescriptor {
         self.domain.unwrap_or(self.ty)
     }
 
-    /// Gives it a type, which may be a domain.
-    pub fn declare(&mut self, ty: Type, names: &crate::Names) -> Result<(), isochrone_types::Error> {
-        self.collation = names.domain_collation(ty).cloned();
-        let is_kept = ty.has_domain() && ty != Type::REFCURSOR;
-        (self.ty, self.domain) = (names.plain(ty)?, is_kept.then_some(ty));
-        Ok(())
-    }
-
     /// Is it GENERATED .. AS IDENTITY?
     pub fn is_identity(&self) -> bool {
         matches!(self.generated, Generated::ByDefault | Generated::Always)

@@ -1,8 +1,8 @@
 //! The roles of etcd's API, and their permissions on keys.
 
-use isochrone_base::{Key, KeyRange};
+use isochrone_base::KeyRange;
 
-use crate::roles::{RoleDescriptor, Roles};
+use crate::roles::{Keys, RoleDescriptor, Roles};
 
 /// The words for what a role may do with some keys. etcd numbers them in this order.
 pub const KEY_ACCESS: [&str; 3] = isochrone_syntax::ast::KEY_ACCESS;
@@ -19,10 +19,7 @@ pub const ROLE_PREFIX: &str = "etcd:";
 /// etcd's role `root`. It is created when it is first granted.
 pub const ROOT_ROLE: &str = "etcd:root";
 
-/// Some keys, as etcd names them: the first and the end. Without an end it is one key, and the end 0 means none.
-pub type Keys = (Key, Key);
-
-/// The same as a range.
+/// Some keys as a range.
 pub fn range_of((key, end): &Keys) -> KeyRange {
     match end[..] {
         [] => KeyRange::point(key),

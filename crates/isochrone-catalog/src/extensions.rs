@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use isochrone_types::{Packed, ResolvedFunction, Type};
 
+use crate::CatalogSnapshot;
 use crate::descriptor::ExtensionDescriptor;
 use crate::routines::{Declared, Routine};
-use crate::{CatalogSnapshot, Names};
 
 /// The functions of extensions that have oids, so that aggregates and operators can name them. Each combines
 /// two values of its type.
@@ -91,12 +91,5 @@ impl CatalogSnapshot {
             (routine.oid, routine.schema) = (oid, self.schema_oid(&extension.schema)?);
         }
         Some(routine.into())
-    }
-}
-
-impl Names {
-    /// The domain that was created with an extension.
-    pub fn extension_domain(&self, extension: &ExtensionDescriptor) -> Option<Type> {
-        (extension.name == "earthdistance").then(|| self.type_in(&extension.schema, "earth"))?
     }
 }

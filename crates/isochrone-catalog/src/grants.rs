@@ -4,16 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use isochrone_types::{Datum, Type};
-
-use crate::CatalogSnapshot;
-use crate::permissions::is_restricted;
-use crate::roles::{PUBLIC, READ_ALL, SUPERUSER, WRITE_ALL};
-use crate::snapshot::PUBLIC_OID;
-use crate::store::FIRST_USER_OID;
+use crate::oids::FIRST_USER_OID;
+use crate::roles::{PUBLIC, SUPERUSER};
 
 /// Letters and names of privileges, by their stored bits.
-const PRIVILEGES: [(char, &str); 12] = [
+pub(crate) const PRIVILEGES: [(char, &str); 12] = [
     ('a', "insert"),
     ('r', "select"),
     ('w', "update"),
@@ -212,95 +207,6 @@ impl Grants {
     }
 }
 
-impl CatalogSnapshot {
-    /// Everything in the database that has an owner, by oid: its kind and the oid of its schema, or 0.
-    pub fn owned_objects(&self) -> BTreeMap<u32, (Kind, u32)> {
-        let schemas: BTreeMap<&str, u32> = self.schemas().collect();
-        let schema = |name: &str| schemas.get(name).copied().unwrap_or(0);
-        let mut all = BTreeMap::from([(self.database, (Kind::Database, 0))]);
-        all.extend(schemas.values().map(|oid| (*oid, (Kind::Schema, 0))));
-        all.extend(self.routines.all().map(|r| (r.oid, (Kind::Routine, r.schema))));
-        all.extend(self.objects.all().filter(|o| o.schema != 0).map(|o| (o.oid, (Kind::Object, o.schema))));
-        all.extend(self.tables().map(|t| (t.oid, (Kind::Table, schema(&t.schema)))));
-        all.extend(
-            self.sequences()
-                .filter(|s| !self.is_row_id(s.oid))
-                .map(|s| (s.oid, (Kind::Sequence, schema(&s.schema)))),
-        );
-        all.extend(self.enums.values().map(|e| (e.oid, (Kind::Type, e.schema))));
-        all.extend(self.types.values().map(|t| (t.ty.oid(), (Kind::Type, t.schema))));
-        all
-    }
-
-    /// What holds for an object.
-    pub fn grants_on(&self, oid: u32, kind: Kind) -> Grants {
-        match self.grants.get(&oid) {
-            Some(grants) => Grants::clone(grants),
-            None => Grants::initial(oid, kind, self.owner(oid)),
-        }
-    }
-
-    /// The owner of an object. That of an index is its table's, and so is that of a column's new sequence.
-    pub fn owner(&self, oid: u32) -> u32 {
-        let oid = self.index_by_oid(oid).map_or(oid, |(table, _)| table.oid);
-        let table = || self.grants.get(&self.sequence_by_oid(oid)?.owned_by?.0);
-        self.grants.get(&oid).or_else(table).map_or(SUPERUSER, |grants| grants.owner)
-    }
-
-    /// The privileges that a role has on an object or on any of these columns, and those that it may grant.
-    pub fn privileges(&self, role: u32, grants: &Grants, columns: impl Fn(u32) -> bool) -> (u32, u32) {
-        if self.roles.is_superuser(role) {
-            return (u32::MAX, u32::MAX);
-        }
-        let mut roles = self.effective_roles(role);
-        // A large object can have any oid.
-        let is_large = grants.kind == Kind::LargeObject;
-        roles.extend(
-            (grants.oid == PUBLIC_OID && !is_large && self.owns(role, PUBLIC_OID)).then_some(grants.owner),
-        );
-        let mut acl = grants.acl(0);
-        acl.0.extend(grants.acls.iter().filter(|(id, _)| columns(**id)).flat_map(|(_, acl)| &acl.0));
-        let usage = if grants.kind == Kind::Schema { bits("U") } else { 0 };
-        acl.0.push([grants.owner, 0, u32::MAX, OWNER]);
-        if !is_large && !self.needs_own_grant(grants.oid) {
-            acl.0.extend([
-                [READ_ALL, bits("r") | usage, 0, OWNER],
-                [WRITE_ALL, bits("awd") | usage, 0, OWNER],
-            ]);
-        }
-        acl.0
-            .iter()
-            .filter(|item| item[0] == PUBLIC || roles.contains(&item[0]))
-            .fold((0, 0), |sum, item| (sum.0 | item[1], sum.1 | item[2]))
-    }
-
-    /// The value of a column such as `relacl`, in a session with this alias.
-    pub fn shown_acl(&self, oid: u32, column: u32, alias: Option<&str>) -> Option<Datum> {
-        // Where `public` lacks its usual privileges, pg_dump writes a REVOKE.
-        let grants =
-            if oid == PUBLIC_OID { &self.grants_on(oid, Kind::Schema) } else { &**self.grants.get(&oid)? };
-        self.shown_grants(grants, column, alias)
-    }
-
-    /// The same for given grants.
-    pub fn shown_grants(&self, grants: &Grants, column: u32, alias: Option<&str>) -> Option<Datum> {
-        let name = |role| acl_name(self.roles.name(role, alias).unwrap_or_default());
-        let item = |&[role, privileges, options, grantor]: &[u32; 4]| {
-            let held = PRIVILEGES.iter().enumerate().filter(|(n, _)| (privileges >> n) & 1 == 1);
-            let letters: String = held
-                .flat_map(|(n, (letter, _))| [Some(*letter), ((options >> n) & 1 == 1).then_some('*')])
-                .flatten()
-                .collect();
-            Datum::from(format!(
-                "{}={letters}/{}",
-                name(role),
-                name(if grantor == OWNER { grants.owner } else { grantor })
-            ))
-        };
-        Some(Datum::array(Type::Text, grants.acls.get(&column)?.0.iter().map(item).collect()))
-    }
-}
-
 /// The name of a role as an item of an ACL has it.
 pub fn acl_name(name: &str) -> String {
     if name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
@@ -308,4 +214,10 @@ pub fn acl_name(name: &str) -> String {
     } else {
         isochrone_syntax::quoted(name)
     }
+}
+
+/// Is this relation of the system closed until it is granted? `pg_authid`, `pg_largeobject`, `pg_shadow`,
+/// and all of the schema `isochrone`.
+pub(crate) fn is_restricted(oid: u32) -> bool {
+    matches!(oid, 1_260 | 2_613 | 12_005 | 15_000..FIRST_USER_OID)
 }

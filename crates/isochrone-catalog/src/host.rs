@@ -8,9 +8,9 @@ use isochrone_kv::{BoxFuture, KvStore};
 use isochrone_types::Error;
 
 use crate::CatalogSnapshot;
+use crate::call::Interpreter;
 use crate::descriptor::SequenceDescriptor;
 use crate::registry::Registry;
-use crate::routines::call::Interpreter;
 use crate::statistics::Statistics;
 
 /// A gateway, as the crates below it see it.

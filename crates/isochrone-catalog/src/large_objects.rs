@@ -26,8 +26,8 @@ use isochrone_types::{Error, SqlState};
 use crate::Names;
 use crate::codec::{self, Descriptor};
 use crate::grants::{Grants, Kind, bits};
+use crate::oids::FIRST_USER_OID;
 use crate::permissions::denied;
-use crate::store::FIRST_USER_OID;
 
 /// As in PostgreSQL, whose `pg_largeobject` shows the pages.
 const PAGE_BYTES: u64 = 2048;

@@ -5,10 +5,14 @@
 //! * [`roles`] and [`grants`] control access. [`rows`] encodes and decodes the rows of tables.
 //! * [`host::Host`] is all that this crate and the planner know of a gateway.
 //!
+//! Imports point down through three layers: [`names`] and what belongs to a session, then [`snapshot`], then
+//! the descriptors.
+//!
 //! This crate starts no task, sends no message and knows no plans.
 
 pub mod bound;
 pub mod builtin;
+pub mod call;
 pub mod channels;
 pub mod codec;
 pub mod collations;
@@ -37,6 +41,7 @@ pub mod schemas;
 pub mod sequence_table;
 pub mod session_objects;
 pub mod session_state;
+mod setting_text;
 pub mod settings;
 mod shared_map;
 pub mod snapshot;

@@ -8,6 +8,14 @@
 //!
 //! Names in stored expressions are not the session's: see [`crate::stored`].
 
+mod collations;
+mod extensions;
+mod objects;
+mod permissions;
+mod routines;
+pub mod stored;
+mod types;
+
 use std::sync::Arc;
 
 use isochrone_syntax::name::Name;
@@ -16,11 +24,8 @@ use isochrone_types::{Error, SqlState, Type};
 
 use crate::host::Host;
 use crate::registry::SystemTable;
-use crate::schemas::ALIAS;
+use crate::schemas::{ALIAS, SYSTEM};
 use crate::snapshot::{CatalogSnapshot, Object, VIRTUAL_SCHEMAS, index_oid};
-
-/// The schema of what is built in.
-pub const SYSTEM: &str = "pg_catalog";
 
 /// The extension that gives its schema names for two views of the schema `isochrone`.
 const STATEMENTS: &str = "pg_stat_statements";

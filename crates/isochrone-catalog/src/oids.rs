@@ -1,4 +1,10 @@
-//! The oids of system catalogs. Comments and dependencies name the kind of an object by them.
+//! Fixed oids. Comments and dependencies name the kind of an object by the oid of its system catalog.
+
+/// The schema `public`, as in PostgreSQL.
+pub const PUBLIC_OID: u32 = 2_200;
+
+/// First oid of user objects, as in PostgreSQL.
+pub const FIRST_USER_OID: u32 = 16_384;
 
 /// `pg_type`.
 pub const PG_TYPE: u32 = 1247;

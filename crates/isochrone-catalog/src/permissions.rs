@@ -2,19 +2,16 @@
 //!
 //! Privileges are given by their letters, as `\dp` shows them. Where there are several, one is enough.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use isochrone_syntax::name::Name;
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::{Datum, Error, SqlState, Type};
 
+use crate::CatalogSnapshot;
 use crate::descriptor::TableDescriptor;
-use crate::grants::{Grants, Kind, bits};
-use crate::roles::{DATABASE_OWNER, MONITOR, READ_ALL_STATS, Roles, SIGNAL_BACKEND, SUPERUSER};
-use crate::schemas::is_temporary;
+use crate::grants::{Grants, Kind, OWNER, PRIVILEGES, acl_name, bits, is_restricted};
+use crate::oids::PUBLIC_OID;
+use crate::roles::{DATABASE_OWNER, MONITOR, PUBLIC, READ_ALL, Roles, SUPERUSER, WRITE_ALL};
 use crate::settings::Settings;
-use crate::snapshot::PUBLIC_OID;
-use crate::store::FIRST_USER_OID;
-use crate::{CatalogSnapshot, Names};
 
 /// Tables of the schema `isochrone` that `pg_monitor` may read. The others show keys or values.
 const MONITORED: [&str; 10] = [
@@ -33,12 +30,6 @@ const MONITORED: [&str; 10] = [
 /// 42501.
 pub fn denied(message: impl Into<String>) -> Error {
     Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
-}
-
-/// Is this relation of the system closed until it is granted? `pg_authid`, `pg_largeobject`, `pg_shadow`,
-/// and all of the schema `isochrone`.
-pub(crate) fn is_restricted(oid: u32) -> bool {
-    matches!(oid, 1_260 | 2_613 | 12_005 | 15_000..FIRST_USER_OID)
 }
 
 impl CatalogSnapshot {
@@ -102,139 +93,92 @@ impl CatalogSnapshot {
             && !self.roles.has(role, "bypassrls")
             && (table.row_security.forced || !self.owns(role, table.oid))
     }
-}
 
-impl Names {
-    /// The role of that name; 42704 if there is none.
-    pub fn role_oid(&self, name: &str) -> Result<u32, Error> {
-        self.snapshot.roles.oid(name, self.alias.as_deref())
+    /// Everything in the database that has an owner, by oid: its kind and the oid of its schema, or 0.
+    pub fn owned_objects(&self) -> BTreeMap<u32, (Kind, u32)> {
+        let schemas: BTreeMap<&str, u32> = self.schemas().collect();
+        let schema = |name: &str| schemas.get(name).copied().unwrap_or(0);
+        let mut all = BTreeMap::from([(self.database, (Kind::Database, 0))]);
+        all.extend(schemas.values().map(|oid| (*oid, (Kind::Schema, 0))));
+        all.extend(self.routines.all().map(|r| (r.oid, (Kind::Routine, r.schema))));
+        all.extend(self.objects.all().filter(|o| o.schema != 0).map(|o| (o.oid, (Kind::Object, o.schema))));
+        all.extend(self.tables().map(|t| (t.oid, (Kind::Table, schema(&t.schema)))));
+        all.extend(
+            self.sequences()
+                .filter(|s| !self.is_row_id(s.oid))
+                .map(|s| (s.oid, (Kind::Sequence, schema(&s.schema)))),
+        );
+        all.extend(self.enums.values().map(|e| (e.oid, (Kind::Type, e.schema))));
+        all.extend(self.types.values().map(|t| (t.ty.oid(), (Kind::Type, t.schema))));
+        all
     }
 
-    /// The name of a role, unless it was dropped.
-    pub fn role_name(&self, role: u32) -> Option<&str> {
-        self.snapshot.roles.name(role, self.alias.as_deref())
-    }
-
-    /// Is the current role a superuser?
-    pub fn is_superuser(&self) -> bool {
-        self.snapshot.roles.is_superuser(self.role)
-    }
-
-    /// The current role is a superuser or has this attribute, such as `replication`. `action` follows "to" in the message.
-    pub fn require_attribute(&self, attribute: &str, action: &str) -> Result<(), Error> {
-        if self.snapshot.roles.has(self.role, attribute) {
-            return Ok(());
+    /// What holds for an object.
+    pub fn grants_on(&self, oid: u32, kind: Kind) -> Grants {
+        match self.grants.get(&oid) {
+            Some(grants) => Grants::clone(grants),
+            None => Grants::initial(oid, kind, self.owner(oid)),
         }
-        Err(denied(format!("permission denied to {action}"))
-            .with_detail(format!("It needs {}.", attribute.to_ascii_uppercase())))
     }
 
-    /// Kind and name, for messages.
-    fn describe(&self, oid: u32, kind: Kind) -> String {
-        let catalog = &self.snapshot;
-        let relation = || self.name_of(oid).map(|(_, name)| name);
-        let (word, name) = match kind {
-            Kind::Table => (catalog.table_by_oid(oid).map_or("table", |e| e.table.kind()), relation()),
-            Kind::Sequence => ("sequence", relation()),
-            Kind::Schema => ("schema", self.schema_name(oid).map(str::to_owned)),
-            Kind::Database => {
-                ("database", self.databases().iter().find(|d| d.1 == oid).map(|d| d.0.to_string()))
-            }
-            Kind::Routine => {
-                catalog.routines.get(oid).map_or(("routine", None), |r| (r.kind(), Some(r.name.clone())))
-            }
-            Kind::Object => catalog.objects.get(oid).map_or(("object", None), |object| {
-                (crate::objects::noun(object.definition.kind()), Some(object.name.clone()))
-            }),
-            Kind::LargeObject => ("large object", Some(oid.to_string())),
-            Kind::Type => ("type", Type::from_oid(oid).map(|ty| self.type_name(ty).1)),
+    /// The owner of an object. That of an index is its table's, and so is that of a column's new sequence.
+    pub fn owner(&self, oid: u32) -> u32 {
+        let oid = self.index_by_oid(oid).map_or(oid, |(table, _)| table.oid);
+        let table = || self.grants.get(&self.sequence_by_oid(oid)?.owned_by?.0);
+        self.grants.get(&oid).or_else(table).map_or(SUPERUSER, |grants| grants.owner)
+    }
+
+    /// The privileges that a role has on an object or on any of these columns, and those that it may grant.
+    pub fn privileges(&self, role: u32, grants: &Grants, columns: impl Fn(u32) -> bool) -> (u32, u32) {
+        if self.roles.is_superuser(role) {
+            return (u32::MAX, u32::MAX);
+        }
+        let mut roles = self.effective_roles(role);
+        // A large object can have any oid.
+        let is_large = grants.kind == Kind::LargeObject;
+        roles.extend(
+            (grants.oid == PUBLIC_OID && !is_large && self.owns(role, PUBLIC_OID)).then_some(grants.owner),
+        );
+        let mut acl = grants.acl(0);
+        acl.0.extend(grants.acls.iter().filter(|(id, _)| columns(**id)).flat_map(|(_, acl)| &acl.0));
+        let usage = if grants.kind == Kind::Schema { bits("U") } else { 0 };
+        acl.0.push([grants.owner, 0, u32::MAX, OWNER]);
+        if !is_large && !self.needs_own_grant(grants.oid) {
+            acl.0.extend([
+                [READ_ALL, bits("r") | usage, 0, OWNER],
+                [WRITE_ALL, bits("awd") | usage, 0, OWNER],
+            ]);
+        }
+        acl.0
+            .iter()
+            .filter(|item| item[0] == PUBLIC || roles.contains(&item[0]))
+            .fold((0, 0), |sum, item| (sum.0 | item[1], sum.1 | item[2]))
+    }
+
+    /// The value of a column such as `relacl`, in a session with this alias.
+    pub fn shown_acl(&self, oid: u32, column: u32, alias: Option<&str>) -> Option<Datum> {
+        // Where `public` lacks its usual privileges, pg_dump writes a REVOKE.
+        let grants =
+            if oid == PUBLIC_OID { &self.grants_on(oid, Kind::Schema) } else { &**self.grants.get(&oid)? };
+        self.shown_grants(grants, column, alias)
+    }
+
+    /// The same for given grants.
+    pub fn shown_grants(&self, grants: &Grants, column: u32, alias: Option<&str>) -> Option<Datum> {
+        let name = |role| acl_name(self.roles.name(role, alias).unwrap_or_default());
+        let item = |&[role, privileges, options, grantor]: &[u32; 4]| {
+            let held = PRIVILEGES.iter().enumerate().filter(|(n, _)| (privileges >> n) & 1 == 1);
+            let letters: String = held
+                .flat_map(|(n, (letter, _))| [Some(*letter), ((options >> n) & 1 == 1).then_some('*')])
+                .flatten()
+                .collect();
+            Datum::from(format!(
+                "{}={letters}/{}",
+                name(role),
+                name(if grantor == OWNER { grants.owner } else { grantor })
+            ))
         };
-        format!("{word} {}", name.unwrap_or_default())
-    }
-
-    /// The error for a privilege that is missing.
-    pub fn no_privilege(&self, oid: u32, kind: Kind) -> Error {
-        denied(format!("permission denied for {}", self.describe(oid, kind)))
-    }
-
-    /// The current role has a privilege on an object.
-    pub fn require(&self, oid: u32, kind: Kind, letters: &str) -> Result<(), Error> {
-        if self.snapshot.allows(self.role, oid, kind, letters) {
-            Ok(())
-        } else {
-            Err(self.no_privilege(oid, kind))
-        }
-    }
-
-    /// The current role may act as the owner of an object.
-    pub fn require_owner(&self, oid: u32, kind: Kind) -> Result<(), Error> {
-        let owns = if kind == Kind::Database { self.catalog_of(oid) } else { self.snapshot.clone() }
-            .owns(self.role, oid);
-        if owns { Ok(()) } else { Err(denied(format!("must be owner of {}", self.describe(oid, kind)))) }
-    }
-
-    /// Whether the current role may act as the owner of the object that these grants are on.
-    pub fn owns_grants(&self, grants: &Grants) -> bool {
-        match grants.kind {
-            Kind::LargeObject => {
-                self.is_superuser() || self.snapshot.effective_roles(self.role).contains(&grants.owner)
-            }
-            kind => grants.defaults_in.is_some() || self.require_owner(grants.oid, kind).is_ok(),
-        }
-    }
-
-    /// The current role has a privilege on a schema, if there is one of that name. The temporary one is the session's own.
-    pub fn require_on_schema(&self, schema: &str, letters: &str) -> Result<(), Error> {
-        if self.is_superuser() || is_temporary(schema) {
-            return Ok(());
-        }
-        self.snapshot.schema_oid(schema).map_or(Ok(()), |oid| self.require(oid, Kind::Schema, letters))
-    }
-
-    /// USAGE of the schema that a name is written with. Others are not on the search path.
-    pub fn require_usage(&self, name: &Name) -> Result<(), Error> {
-        name.schema.as_ref().map_or(Ok(()), |schema| self.require_on_schema(schema, "U"))
-    }
-
-    /// USAGE of a type, for something that will depend on it.
-    pub fn require_type(&self, ty: Type) -> Result<(), Error> {
-        self.require(ty.element().unwrap_or(ty).oid(), Kind::Type, "U")
-    }
-
-    /// The current role may call `nextval`, `currval` or `setval` of a sequence.
-    pub fn require_sequence(&self, oid: u32, function: &str) -> Result<(), Error> {
-        self.require(
-            oid,
-            Kind::Sequence,
-            match function {
-                "nextval" => "Uw",
-                "currval" => "Ur",
-                _ => "w",
-            },
-        )
-    }
-
-    /// May the current role see what the sessions of this user do?
-    pub fn sees_sessions_of(&self, user: u32) -> bool {
-        let roles = &self.snapshot.roles;
-        self.is_superuser()
-            || [user, MONITOR, READ_ALL_STATS].iter().any(|r| roles.has_privileges_of(self.role, *r))
-    }
-
-    /// The current role may cancel or end the sessions of the role `target`.
-    pub fn require_signal(&self, target: u32) -> Result<(), Error> {
-        let roles = &self.snapshot.roles;
-        if roles.is_superuser(target)
-            || ![target, SIGNAL_BACKEND].iter().any(|r| roles.has_privileges_of(self.role, *r))
-        {
-            self.require_attribute("superuser", "signal this session")?;
-        }
-        Ok(())
-    }
-
-    /// The current role may change this setting.
-    pub fn require_setting(&self, name: &str) -> Result<(), Error> {
-        self.snapshot.roles.require_setting(self.role, name)
+        Some(Datum::array(Type::Text, grants.acls.get(&column)?.0.iter().map(item).collect()))
     }
 }
 

@@ -3,15 +3,13 @@
 //! A table's descriptor names the publications that list it, so that its filters follow its columns and go with it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use isochrone_types::array::Array;
-use isochrone_types::{Datum, Error, SqlState, Type};
+use isochrone_types::{Datum, Error, Type};
 
-use crate::CatalogSnapshot;
 use crate::descriptor::{Generated, IndexDescriptor, TableDescriptor};
 use crate::schemas::is_temporary;
-use crate::settings::parse_bool;
+use crate::setting_text::parse_bool;
 use crate::stored::node;
 
 /// The words of [`Publication::operations`].
@@ -84,43 +82,6 @@ pub struct Replication {
     pub listings: BTreeMap<u32, Listing>,
 }
 
-/// All rows and columns.
-static WHOLE: Listing = Listing { oid: 0, columns: Vec::new(), filter: None };
-
-impl Publication {
-    /// The table under whose name it publishes a table's changes, and what it publishes of them.
-    pub fn published_as<'a>(
-        &self,
-        catalog: &'a CatalogSnapshot,
-        table: &'a TableDescriptor,
-    ) -> Option<(&'a TableDescriptor, &'a Listing)> {
-        let path = std::iter::once(table).chain(catalog.partition_ancestors(table).map(|above| &**above));
-        let highest = path.filter_map(|table| Some((table, self.membership(catalog, table)?))).last()?;
-        match table {
-            _ if !table.is_publishable() => None,
-            _ if self.via_root => Some(highest),
-            _ if table.is_partitioned() => None,
-            _ => Some((table, self.membership(catalog, table).unwrap_or(&WHOLE))),
-        }
-    }
-
-    /// What it publishes under a table's own name, if anything.
-    pub fn listing<'a>(
-        &self,
-        catalog: &'a CatalogSnapshot,
-        table: &'a TableDescriptor,
-    ) -> Option<&'a Listing> {
-        self.published_as(catalog, table).filter(|(named, _)| named.oid == table.oid).map(|found| found.1)
-    }
-
-    /// How it lists a table, by name or with its schema.
-    fn membership<'a>(&self, catalog: &CatalogSnapshot, table: &'a TableDescriptor) -> Option<&'a Listing> {
-        let whole = self.all_tables
-            || catalog.schema_oid(&table.schema).is_some_and(|oid| self.schemas.contains(&oid));
-        if whole && table.is_publishable() { Some(&WHOLE) } else { table.replication.listings.get(&self.oid) }
-    }
-}
-
 impl Listing {
     /// Positions of the columns that are sent. A subscriber computes generated ones itself.
     pub fn positions(&self, table: &TableDescriptor) -> Vec<usize> {
@@ -169,15 +130,6 @@ pub fn listed(table: &TableDescriptor, publication: u32, listing: &Listing) -> R
     let ids = Vec::from_iter(listing.columns.iter().map(|id| Datum::Int2(*id as i16)));
     let columns = if ids.is_empty() { Datum::Null } else { Array::new(Type::Int2, ids).to_vector()? };
     Ok([columns, listing.filter.as_ref().map_or(Datum::Null, |_| node("FILTER", table.oid, publication))])
-}
-
-impl CatalogSnapshot {
-    /// The publication of that name; 42704 if there is none.
-    pub fn publication(&self, name: &str) -> Result<&Arc<Publication>, Error> {
-        let missing =
-            || Error::new(SqlState::UNDEFINED_OBJECT, format!("publication \"{name}\" does not exist"));
-        self.publications.values().find(|p| p.name == name).ok_or_else(missing)
-    }
 }
 
 /// The value of an option that is on or off.

@@ -6,8 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_base::Key;
 use isochrone_syntax::IDENTIFIER_BYTES_MAX;
 use isochrone_types::{Error, SqlState, unicode};
+
+/// Some keys, as etcd names them: the first and the end. Without an end it is one key, and the end 0 means none.
+pub type Keys = (Key, Key);
 
 /// The oid of the superuser.
 pub const SUPERUSER: u32 = 10;
@@ -71,7 +75,7 @@ pub struct RoleDescriptor {
     /// A restored object of the first database has the same oid, and has taken the usual key.
     pub is_displaced: bool,
     /// What it may do with keys of etcd's API, by its place in [`crate::etcd::KEY_ACCESS`].
-    pub keys: BTreeMap<crate::etcd::Keys, u8>,
+    pub keys: BTreeMap<Keys, u8>,
 }
 
 impl RoleDescriptor {
@@ -89,13 +93,6 @@ impl RoleDescriptor {
                 .collect(),
             ..RoleDescriptor::default()
         }
-    }
-
-    /// The key of its descriptor.
-    pub fn key(&self) -> isochrone_base::Key {
-        let mut key = crate::store::descriptor_key(crate::snapshot::FIRST_DATABASE, self.oid);
-        key.extend(self.is_displaced.then_some(b'r'));
-        key
     }
 
     /// Has it this one of [`ATTRIBUTES`]?

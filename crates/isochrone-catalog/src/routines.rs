@@ -1,21 +1,14 @@
-//! What the catalog knows of routines and triggers: plain data, and its lookup by name.
+//! What the catalog knows of routines and triggers.
 
 pub mod aggregate;
 pub mod body;
-pub mod call;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use isochrone_syntax::name::Name;
-use isochrone_syntax::quote_ident;
 use isochrone_types::{Type, Volatility};
 
 use crate::descriptor::ViewSource;
-use crate::names::SYSTEM;
-use crate::schemas::is_temporary;
-use crate::type_names::object_name;
-use crate::{Names, builtin};
 
 /// The type of a parameter or a result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -315,87 +308,6 @@ impl Routines {
     /// Those of this name in any schema.
     pub fn named(&self, name: &str) -> impl Iterator<Item = &Arc<Routine>> + use<'_> {
         self.by_name.get(name).into_iter().flatten().map(|oid| &self.by_oid[oid])
-    }
-}
-
-impl Names {
-    /// The routines that a name may stand for. One hides those with its input types in later schemas of the path, and so
-    /// does a built-in function.
-    pub fn routines(&self, name: &Name) -> Vec<Arc<Routine>> {
-        let mut found: Vec<Arc<Routine>> = Vec::new();
-        if self.snapshot.routines.named(&name.name).next().is_none() {
-            return found;
-        }
-        let schemas = name.schema.as_deref().map_or_else(|| self.schemas(true), |s| vec![s]);
-        let mut after_builtins = false;
-        for schema in schemas {
-            after_builtins |= schema == SYSTEM;
-            // A bare name never means a temporary routine.
-            if name.schema.is_none() && is_temporary(schema) {
-                continue;
-            }
-            let (earlier, oid) = (found.len(), self.snapshot.schema_oid(schema));
-            let named = self.snapshot.routines.named(&name.name);
-            for routine in named.filter(|r| Some(r.schema) == oid && self.admits(schema, r.oid)) {
-                let is_hidden = after_builtins
-                    && builtin::has_function(&routine.name, routine.inputs().map(|ty| ty.oid()))
-                    || found[..earlier].iter().any(|r| r.inputs().eq(routine.inputs()));
-                if !is_hidden {
-                    found.push(routine.clone());
-                }
-            }
-        }
-        found
-    }
-
-    /// Does its bare name find it?
-    pub fn is_routine_visible(&self, routine: &Routine) -> bool {
-        // A function of an extension.
-        if routine.oid < crate::store::FIRST_USER_OID {
-            return self.schemas(true).contains(&self.routine_schema(routine));
-        }
-        self.routines(&Name { name: routine.name.clone(), ..Name::default() })
-            .iter()
-            .any(|r| r.oid == routine.oid)
-    }
-
-    /// The name of its schema.
-    pub fn routine_schema(&self, routine: &Routine) -> &str {
-        self.snapshot.schemas().find(|s| s.1 == routine.schema).map_or("", |s| s.0)
-    }
-
-    /// Schema and name, quoted where need be.
-    pub fn qualified_routine(&self, routine: &Routine) -> String {
-        format!("{}.{}", quote_ident(self.routine_schema(routine)), quote_ident(&routine.name))
-    }
-
-    /// As `regproc` shows it.
-    pub fn routine_name(&self, routine: &Routine) -> String {
-        if routine.oid == 0 || self.is_routine_visible(routine) {
-            quote_ident(&routine.name)
-        } else {
-            self.qualified_routine(routine)
-        }
-    }
-
-    /// As `regprocedure` shows it.
-    pub fn signature(&self, routine: &Routine) -> String {
-        let types: Vec<String> = routine.inputs().map(|ty| self.declared_name(ty)).collect();
-        format!("{}({})", self.routine_name(routine), types.join(","))
-    }
-
-    /// As `format_type` shows it.
-    pub fn declared_name(&self, ty: Declared) -> String {
-        match ty {
-            Declared::Type(ty) if ty.is_user_defined() => {
-                object_name(self, Type::Regtype, ty.oid()).unwrap_or_default()
-            }
-            Declared::Type(ty) if ty.extension().is_some() => {
-                crate::type_names::shown(self, ty.oid(), -1).unwrap_or_else(|| ty.base_sql_name())
-            }
-            Declared::Type(ty) => ty.base_sql_name(),
-            _ => quote_ident(PSEUDO_TYPES.iter().find(|p| p.0 == ty).map_or("", |p| p.1)),
-        }
     }
 }
 

@@ -1,5 +1,8 @@
 //! The names of the schemas that the system provides.
 
+/// The schema of what is built in.
+pub const SYSTEM: &str = "pg_catalog";
+
 /// What every session calls its own temporary schema.
 pub const ALIAS: &str = "pg_temp";
 

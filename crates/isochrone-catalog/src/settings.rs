@@ -40,7 +40,9 @@ use table::find;
 pub use table::{HISTORICAL_READS, SEED, SERVER_VERSION, SERVER_VERSION_NUM};
 use units::{parse_ms, parse_real};
 pub use users::Definer;
-pub use words::{Freshness, UNCOMMITTED, isolation_name, parse_bool, parse_isolation, split_path};
+pub use words::{Freshness, UNCOMMITTED, isolation_name, parse_isolation};
+
+pub use crate::setting_text::{parse_bool, split_path};
 
 /// Settings with a dot in their name that a session may make up.
 const CUSTOM_MAX: usize = 256;

@@ -5,19 +5,22 @@
 //! A DDL transaction works on a copy of its own (the overlay) whose `stamp` no other snapshot has, so that a plan made
 //! under an overlay is never taken for one made under the committed catalog.
 
+pub mod collations;
 pub mod delta;
+mod publications;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use isochrone_base::Timestamp;
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, SqlState, Type};
 
 use crate::descriptor::{
     CommentDescriptor, DatabaseDescriptor, ExtensionDescriptor, ForeignKeyDescriptor, IndexDescriptor,
     SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
+use crate::oids::PUBLIC_OID;
 use crate::publication::Publication;
 use crate::routines::Routines;
 use crate::shared_map::SharedMap;
@@ -25,8 +28,6 @@ use crate::types::{EnumDescriptor, TypeDescriptor};
 
 /// The schema that user objects live in.
 pub const PUBLIC: &str = "public";
-/// Its oid, as in PostgreSQL.
-pub const PUBLIC_OID: u32 = 2_200;
 /// Schemas made of virtual tables.
 pub const VIRTUAL_SCHEMAS: [&str; 3] = ["pg_catalog", "information_schema", "isochrone"];
 /// Their oids.
@@ -525,5 +526,17 @@ impl CatalogSnapshot {
                 catalog.set_valid_from(changed, ts);
             }
         }
+    }
+
+    /// All tables, and the [`TypeDescriptor::parts`] of all types.
+    pub fn tables_and_parts(&self) -> impl Iterator<Item = &Arc<TableDescriptor>> {
+        self.tables().chain(self.types.values().map(|t| &t.parts))
+    }
+
+    /// One of those, by its oid.
+    pub fn table_or_parts(&self, oid: u32) -> Option<&Arc<TableDescriptor>> {
+        let of_type =
+            || [Type::row_of(oid), Type::nth_domain(oid)].iter().find_map(|ty| self.types.get(&ty.oid()));
+        self.table_by_oid(oid).map(|e| &e.table).or_else(|| Some(&of_type()?.parts))
     }
 }

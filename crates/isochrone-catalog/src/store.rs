@@ -19,6 +19,8 @@ use isochrone_types::store_error::kv_error;
 
 use crate::codec::{self, Descriptor};
 use crate::descriptor::TableDescriptor;
+use crate::oids::FIRST_USER_OID;
+use crate::roles::RoleDescriptor;
 use crate::snapshot::{CatalogSnapshot, FIRST_DATABASE};
 
 /// Table id of descriptors.
@@ -27,8 +29,6 @@ const DESCRIPTORS: u32 = 1;
 const VERSION: u32 = 2;
 /// Table id of sequence states.
 const SEQUENCES: u32 = 3;
-/// First oid of user objects, as in PostgreSQL.
-pub const FIRST_USER_OID: u32 = 16_384;
 /// Rows per page when the catalog is read.
 const LOAD_PAGE_ROWS: usize = 1_000;
 
@@ -232,4 +232,13 @@ pub async fn table_at_snapshot(
         Some(Descriptor::Table(then)) => Some(then),
         Some(_) | None => None,
     })
+}
+
+impl RoleDescriptor {
+    /// The key of its descriptor.
+    pub fn key(&self) -> Key {
+        let mut key = descriptor_key(FIRST_DATABASE, self.oid);
+        key.extend(self.is_displaced.then_some(b'r'));
+        key
+    }
 }

@@ -8,13 +8,8 @@
 //!        schema may be in that list too.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use isochrone_syntax::name::Name;
-use isochrone_types::{Datum, Type};
-
-use crate::Names;
-use crate::routines::Routine;
+use isochrone_types::Datum;
 
 /// What begins the list of NS2.
 const OIDS: &str = "/*oids ";
@@ -33,20 +28,6 @@ pub fn join(oids: &BTreeSet<u32>, expression: &str) -> String {
         return expression.to_owned();
     }
     format!("{OIDS}{}*/ {expression}", Vec::from_iter(oids.iter().map(u32::to_string)).join(" "))
-}
-
-/// NS2: those of a text's routines that a name in it may stand for.
-pub fn routines(oids: &BTreeSet<u32>, name: &Name, names: &Names) -> Vec<Arc<Routine>> {
-    let schema = name.schema.as_deref().map(|schema| names.snapshot.schema_oid(schema));
-    let named = names.snapshot.routines.named(&name.name);
-    named.filter(|r| oids.contains(&r.oid) && schema.is_none_or(|s| s == Some(r.schema))).cloned().collect()
-}
-
-/// The type among a text's oids that a bare name in it stands for (NS2).
-pub fn listed_type(oids: &BTreeSet<u32>, name: &str, names: &Names) -> Option<Type> {
-    let listed =
-        oids.iter().filter_map(|oid| Type::from_oid(*oid)).filter(|ty| names.type_place(*ty).is_some());
-    listed.flat_map(|ty| [Some(ty), ty.array_of()]).flatten().find(|ty| names.type_name(*ty).1 == name)
 }
 
 /// The part of a name that every text with that name contains, in lower case.

@@ -3,27 +3,20 @@
 use isochrone_syntax::ast::ObjectKind;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::quote_ident;
-use isochrone_types::text_search::built_in::{self, CONFIGURATIONS, DICTIONARIES, Mapping, UNACCENT};
+use isochrone_types::text_search::built_in::{CONFIGURATIONS, DICTIONARIES, Mapping, UNACCENT};
 use isochrone_types::text_search::dictionary::DictionaryDefinition;
 use isochrone_types::{Error, SqlState};
 
 use crate::descriptor::ExtensionDescriptor;
-use crate::names::{SYSTEM, no_schema};
-use crate::objects::Definition;
+use crate::names::no_schema;
+use crate::objects::{Definition, in_system_schema};
+use crate::schemas::SYSTEM;
 use crate::{CatalogSnapshot, Names};
 
 /// The kind of what `regconfig` names.
 pub const CONFIGURATION: ObjectKind = ObjectKind::TextSearchConfiguration;
 /// The kind of what `regdictionary` names.
 pub const DICTIONARY: ObjectKind = ObjectKind::TextSearchDictionary;
-
-/// The oid of the configuration or dictionary that has this name in `pg_catalog`.
-pub(crate) fn in_system_schema(kind: ObjectKind, name: &str) -> Option<u32> {
-    match kind {
-        CONFIGURATION => built_in::configuration_named(name),
-        _ => DICTIONARIES.iter().find(|(oid, own)| own.0 == name && **oid != UNACCENT).map(|(oid, _)| *oid),
-    }
-}
 
 impl CatalogSnapshot {
     /// The extension `unaccent`, if it was created. Its schema has a dictionary and a template of that name.

@@ -68,7 +68,7 @@ pub fn object_name(names: &Names, ty: Type, oid: u32) -> Option<String> {
             names.shown(oid).or_else(|| object_name(names, Type::Regtype, names.composite_at(oid)?.oid()))
         }
         Type::Regcollation => {
-            crate::collations::listed(&names.snapshot).get(&oid).map(|c| names.shown_collation(c))
+            crate::snapshot::collations::listed(&names.snapshot).get(&oid).map(|c| names.shown_collation(c))
         }
         Type::Regconfig => names.text_search_shown(crate::text_search::CONFIGURATION, oid),
         Type::Regdictionary => names.text_search_shown(crate::text_search::DICTIONARY, oid),

@@ -11,6 +11,7 @@ use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::{DatabaseDescriptor, IndexState};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::large_objects::LargeObjects;
+use isochrone_catalog::oids;
 use isochrone_catalog::roles::PUBLIC;
 use isochrone_catalog::rows::BATCH_ROWS;
 use isochrone_catalog::settings::parse_bool;
@@ -201,7 +202,7 @@ fn check_made(ctx: &DdlContext<'_>, oid: u32, name: &str, verb: &str) -> Result<
     if oid == ctx.database.oid {
         return Err(in_use("cannot drop the currently open database".to_string()));
     }
-    if oid < store::FIRST_USER_OID {
+    if oid < oids::FIRST_USER_OID {
         let message = format!("cannot {verb} database {name}, which every cluster has");
         return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
     }

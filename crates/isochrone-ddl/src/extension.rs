@@ -5,7 +5,7 @@ use isochrone_catalog::builtin::EXTENSIONS;
 use isochrone_catalog::descriptor::ExtensionDescriptor;
 use isochrone_catalog::extensions::{BuiltInTrigger, function_key};
 use isochrone_catalog::names::no_schema;
-use isochrone_catalog::store;
+use isochrone_catalog::{oids, store};
 use isochrone_plan::bind::signature::bare_type;
 use isochrone_syntax::ast::{
     CreateExtension, Ddl, DropObjects, ObjectChange, RoutineName, RoutineOption, Statement,
@@ -127,7 +127,7 @@ pub(crate) fn relocate(ctx: &mut DdlContext<'_>, name: &str, schema: &str) -> Re
     let old = named(ctx, name)?;
     if !ctx.names().has_schema(schema) {
         return Err(no_schema(schema));
-    } else if old.oid < store::FIRST_USER_OID || isochrone_catalog::schemas::is_temporary(schema) {
+    } else if old.oid < oids::FIRST_USER_OID || isochrone_catalog::schemas::is_temporary(schema) {
         return Err(Error::unsupported(format!("moving extension \"{name}\" to schema \"{schema}\"")));
     }
     if let Some(domain) = ctx.names().extension_domain(&old).filter(|_| old.schema != schema) {
@@ -216,7 +216,7 @@ pub(crate) async fn remove(
         }
     }
     for ExtensionDescriptor { oid, name, .. } in &going {
-        if *oid < store::FIRST_USER_OID {
+        if *oid < oids::FIRST_USER_OID {
             let message =
                 format!("cannot drop extension {name} because it is required by the database system");
             return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));

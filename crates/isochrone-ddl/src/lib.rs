@@ -77,9 +77,9 @@ use isochrone_base::Timestamp;
 use isochrone_catalog::descriptor::{
     ExtensionDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
+use isochrone_catalog::oids::PUBLIC_OID;
 use isochrone_catalog::schemas::is_temporary;
 use isochrone_catalog::session_state::InDatabase;
-use isochrone_catalog::snapshot::PUBLIC_OID;
 use isochrone_catalog::{CatalogSnapshot, Found, Names, Object, codec, store};
 use isochrone_exec::checks::{Deferred, DeferredMark};
 use isochrone_exec::firing::DeferredTriggers;

@@ -19,8 +19,7 @@ use std::time::Duration;
 use isochrone_base::Timestamp;
 use isochrone_catalog::snapshot::CatalogSnapshot;
 use isochrone_catalog::store::{decode_version, load, version_key};
-use isochrone_kv as kv;
-use isochrone_kv::{BoxFuture, Isolation, KvStore, Lock, TxnOptions};
+use isochrone_kv::{self as kv, BoxFuture, Isolation, KvStore, Lock, TxnOptions};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use isochrone_base::{Timestamp, bank};
+use isochrone_catalog::call::Interpreter;
 use isochrone_catalog::descriptor::SequenceDescriptor;
 use isochrone_catalog::host::Host;
 use isochrone_catalog::registry::Registry;
-use isochrone_catalog::routines::call::Interpreter;
 use isochrone_catalog::session_state::InDatabase;
 use isochrone_catalog::statistics::Statistics;
 use isochrone_catalog::vector_index::VectorCache;

@@ -18,7 +18,7 @@ use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::publication::Identity;
 use isochrone_catalog::rows::{RowCodec, index_range, key_loses};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
-use isochrone_catalog::{CatalogSnapshot, store};
+use isochrone_catalog::{CatalogSnapshot, oids, store};
 use isochrone_jobs::schedule::Schedule;
 use isochrone_jobs::state;
 use isochrone_kv::{BoxFuture, KvTxn};
@@ -152,7 +152,7 @@ pub async fn start(db: &Database, slot: &mut Slot, waiter: Option<i32>) -> Resul
 }
 
 async fn is_dropped(db: &Services, database: u32) -> Result<bool, Error> {
-    let is_known = database < store::FIRST_USER_OID || database == FIRST_DATABASE;
+    let is_known = database < oids::FIRST_USER_OID || database == FIRST_DATABASE;
     Ok(!is_known
         && state::get(&**db.store(), &store::descriptor_key(FIRST_DATABASE, database)).await?.is_none())
 }

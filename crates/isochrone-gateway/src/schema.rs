@@ -1,8 +1,8 @@
 //! What names mean at a gateway: the system's objects, and the catalog as it is, was and is about to be.
 
 use isochrone_base::Event;
+use isochrone_catalog::call::Interpreter;
 use isochrone_catalog::registry::Registry;
-use isochrone_catalog::routines::call::Interpreter;
 
 use crate::catalog_cache::CatalogCache;
 use crate::defaults::Defaults;

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::collations::{self, Collation};
+use isochrone_catalog::collations::Collation;
 use isochrone_catalog::oids::PG_COLLATION;
 use isochrone_catalog::registry::Found;
+use isochrone_catalog::snapshot::collations;
 use isochrone_catalog::{Names, builtin};
 use isochrone_types::{Datum, Error, EvalContext, SqlState, Type};
 

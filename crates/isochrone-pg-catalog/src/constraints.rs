@@ -6,10 +6,10 @@ use isochrone_catalog::builtin;
 use isochrone_catalog::descriptor::{
     AccessMethod, CheckDescriptor, ForeignKeyDescriptor, IndexDescriptor, TableDescriptor,
 };
-use isochrone_catalog::oids::{PG_CLASS, PG_CONSTRAINT, PG_DATABASE, PG_NAMESPACE};
+use isochrone_catalog::oids::{PG_CLASS, PG_CONSTRAINT, PG_DATABASE, PG_NAMESPACE, PUBLIC_OID};
 use isochrone_catalog::opclass::{self, default_of};
 use isochrone_catalog::relation::CatalogView;
-use isochrone_catalog::snapshot::{PUBLIC, PUBLIC_OID, index_oid};
+use isochrone_catalog::snapshot::{PUBLIC, index_oid};
 use isochrone_catalog::stored::node;
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_types::{Datum, Type};

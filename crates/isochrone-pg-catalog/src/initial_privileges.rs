@@ -1,9 +1,8 @@
 //! The privileges that built-in objects begin with. `pg_dump` writes what differs from them.
 
 use isochrone_catalog::grants::{Grants, Kind};
-use isochrone_catalog::names::SYSTEM;
-use isochrone_catalog::oids::{PG_CLASS, PG_NAMESPACE};
-use isochrone_catalog::snapshot::PUBLIC_OID;
+use isochrone_catalog::oids::{PG_CLASS, PG_NAMESPACE, PUBLIC_OID};
+use isochrone_catalog::schemas::SYSTEM;
 use isochrone_types::Datum;
 
 use crate::{ROLE_OID, Rows, SYSTEM_OID, Source};

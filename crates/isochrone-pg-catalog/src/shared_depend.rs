@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::oids::{PG_CLASS, PG_DATABASE, PG_LARGEOBJECT, PG_NAMESPACE, PG_PROC, PG_TYPE};
-use isochrone_catalog::store::FIRST_USER_OID;
+use isochrone_catalog::oids::{
+    FIRST_USER_OID, PG_CLASS, PG_DATABASE, PG_LARGEOBJECT, PG_NAMESPACE, PG_PROC, PG_TYPE,
+};
 
 use crate::depend::Address;
 use crate::policies::PG_POLICY;

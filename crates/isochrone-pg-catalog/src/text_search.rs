@@ -1,9 +1,9 @@
 //! The system catalogs of text search.
 
 use isochrone_catalog::Names;
-use isochrone_catalog::names::SYSTEM;
 use isochrone_catalog::oids::{PG_EXTENSION, PG_TS_DICT};
 use isochrone_catalog::registry::Found;
+use isochrone_catalog::schemas::SYSTEM;
 use isochrone_catalog::text_search::{CONFIGURATION, DICTIONARY};
 use isochrone_syntax::{quote_ident, quote_literal};
 use isochrone_types::Type;

@@ -94,7 +94,7 @@ pub fn collator_of(e: &Expr) -> Option<(&Expr, &Collator)> {
 
 /// Does a node's value depend on the version of ICU4X?
 pub fn is_versioned(e: &Expr) -> bool {
-    let has_language = |call: &Arc<isochrone_catalog::routines::call::Call>| {
+    let has_language = |call: &Arc<isochrone_catalog::call::Call>| {
         call.names.snapshot.collator(call.collation.as_ref(), Type::Text).is_some()
     };
     parts(e).is_some_and(|(f, _)| !matches!(f, Collated::AsciiPattern | Collated::Case(_, Letters::Ascii)))

@@ -23,13 +23,13 @@ use std::fmt::{self, Display, Formatter};
 use std::sync::Arc;
 
 use isochrone_catalog::bound::{Address, Binding, BoundText, is_bound, sql_of};
+use isochrone_catalog::call::Call;
 use isochrone_catalog::descriptor::{TableDescriptor, ViewDescriptor, ViewSource};
+use isochrone_catalog::oids::FIRST_USER_OID;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::roles::SUPERUSER;
 use isochrone_catalog::routines::body::STATEMENT_END;
-use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::routines::{BodyNames, Routine};
-use isochrone_catalog::store::FIRST_USER_OID;
 use isochrone_catalog::{Names, SessionView};
 use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::parser::{parse_stored_expression, parse_stored_statements};

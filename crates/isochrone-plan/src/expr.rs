@@ -46,7 +46,7 @@ pub enum Function {
     /// From the catalog.
     Session(String, Arc<SessionFunction>),
     /// A user's. Unless it is detached, an Apply calls it where one can stand.
-    Routine(Arc<isochrone_catalog::routines::call::Call>),
+    Routine(Arc<isochrone_catalog::call::Call>),
     /// It applies a collation.
     Collated(Collated),
 }

@@ -7,9 +7,9 @@
 
 use std::sync::Arc;
 
+use isochrone_catalog::call::Call;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::VirtualTable;
-use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::waiting::WaitingCall;
 use isochrone_kv::Lock;
 use isochrone_types::AggregateSpec;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_catalog::Names;
+use isochrone_catalog::call::Call;
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::routines::{Event, Trigger};
 use isochrone_types::{Error, Settings, Type};
 

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use isochrone_base::{Bytes, keyspace};
 use isochrone_catalog::codec::Descriptor;
-use isochrone_catalog::etcd;
 use isochrone_catalog::grants::{Grants, Kind};
 use isochrone_catalog::roles::{ATTRIBUTES, PUBLIC, RoleDescriptor, SUPERUSER};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{codec, store};
+use isochrone_catalog::{etcd, oids};
 use isochrone_ddl::DdlContext;
 use isochrone_ddl::access::put_role;
 use isochrone_gateway::defaults;
@@ -113,7 +113,7 @@ pub(super) async fn roles(
     let (here, options, mut map) =
         (ctx.root().roles.clone(), &restored.job.options, RoleMap(BTreeMap::new()));
     for (&oid, role) in &restored.roles.0 {
-        let is_same = |name: &str| restored.same_cluster || name == role.name || oid < store::FIRST_USER_OID;
+        let is_same = |name: &str| restored.same_cluster || name == role.name || oid < oids::FIRST_USER_OID;
         let namesake = here.iter().find(|other| options.matches_roles && other.name == role.name);
         if let Some(same) = here.0.get(&oid).filter(|other| is_same(&other.name)).or(namesake) {
             map.0.insert(oid, same.oid);
@@ -130,7 +130,7 @@ pub(super) async fn roles(
         let mut role = match here.0.get(&oid) {
             Some(_) if !options.cluster => continue,
             Some(role) => {
-                kept.extend((oid >= store::FIRST_USER_OID).then(|| format!("\"{}\"", role.name)));
+                kept.extend((oid >= oids::FIRST_USER_OID).then(|| format!("\"{}\"", role.name)));
                 RoleDescriptor::clone(role)
             }
             None => {

@@ -7,9 +7,9 @@ use super::records::{
 };
 use super::{VERSION, get_i64, get_opt_str, get_str, put_i64, put_opt_str, put_str};
 use crate::descriptor::{Policy, RowSecurity};
-use crate::etcd::{KEY_ACCESS, Keys};
+use crate::etcd::KEY_ACCESS;
 use crate::grants::{Acl, Grants, Kind, OWNER};
-use crate::roles::RoleDescriptor;
+use crate::roles::{Keys, RoleDescriptor};
 
 pub(super) const ROLE: u8 = 6;
 pub(super) const GRANTS: u8 = 7;

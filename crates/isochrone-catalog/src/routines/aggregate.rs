@@ -1,13 +1,7 @@
 //! What makes a routine an aggregate, and the functions that aggregates, operators and casts are made of.
 
-use std::sync::Arc;
-
-use isochrone_syntax::name::Name;
-use isochrone_types::Type;
-
-use crate::names::SYSTEM;
+use crate::builtin;
 use crate::routines::{Declared, Mode, Parameter, Routine};
-use crate::{Names, builtin};
 
 /// A user's aggregate. A function is the oid of a routine or of a built-in function, or 0 for none.
 #[derive(Clone, PartialEq, Debug)]
@@ -88,34 +82,5 @@ impl Routine {
             procedure: false,
             ..Routine::block(String::new())
         })
-    }
-}
-
-impl Names {
-    /// A routine, or the signature of a plain built-in function.
-    pub fn function_by_oid(&self, oid: u32) -> Option<Arc<Routine>> {
-        let Some(f) = builtin::entry("pg_proc", oid).filter(|f| f.text("prokind") == "f") else {
-            return self.snapshot.routine_or_member(oid);
-        };
-        Some(Arc::new(Routine {
-            result: Declared::from_oid(f.oid("prorettype")).unwrap_or(Declared::Type(Type::Unknown)),
-            set: f.text("proretset") == "t",
-            strict: f.text("proisstrict") == "t",
-            ..Routine::taking(oid, f.text("proname"), f.oids("proargtypes"))?
-        }))
-    }
-
-    /// The plain functions that a name may stand for. Those of users come first.
-    pub fn plain_functions(&self, name: &Name) -> Vec<Arc<Routine>> {
-        let mut all = self.routines(name);
-        all.retain(|routine| !routine.procedure && routine.aggregate.is_none());
-        if name.schema.as_deref().is_none_or(|schema| schema == SYSTEM) {
-            all.extend(
-                builtin::functions_named(&name.name).iter().filter_map(|oid| self.function_by_oid(*oid)),
-            );
-        }
-        let members = crate::extensions::COMBINERS.iter().filter(|function| function.1 == name.name);
-        all.extend(members.filter_map(|function| self.function_by_oid(function.0)));
-        all
     }
 }

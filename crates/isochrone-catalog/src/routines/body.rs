@@ -8,7 +8,7 @@ use isochrone_syntax::{compile, script};
 use isochrone_types::Volatility;
 
 use crate::routines::{BodyNames, Declared, Routine, Routines};
-use crate::settings::split_path;
+use crate::setting_text::split_path;
 
 /// What the stored text of `RETURN expression` begins with.
 pub const RETURN_PREFIX: &str = "SELECT ";

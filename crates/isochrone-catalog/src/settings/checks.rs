@@ -7,7 +7,8 @@ use isochrone_types::{Encoding, Error, SqlState, TimeZone};
 
 use super::definition::Setting;
 use super::units::{Unit, show_integer};
-use super::words::{Freshness, merge_date_style, parse_freshness, split_path};
+use super::words::{Freshness, merge_date_style, parse_freshness};
+use crate::setting_text::split_path;
 
 const NAME_BYTES_MAX: usize = 63;
 /// The largest keepalive options that Linux takes.

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use isochrone_types::{Error, SqlState};
 
 use super::units::{Malformed, Unit, parse_integer, parse_real, show_integer, show_real};
-use super::words::parse_bool;
+use crate::setting_text::parse_bool;
 
 /// The greatest value of an integer setting.
 pub(super) const MAX: i32 = i32::MAX;

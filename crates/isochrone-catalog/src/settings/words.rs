@@ -3,23 +3,9 @@
 use std::time::Duration;
 
 use isochrone_kv::Isolation;
-use isochrone_types::unicode;
 
 use super::units::parse_ms;
-
-/// `on`, `true`, `yes`, `1` and their prefixes, as PostgreSQL reads booleans in settings.
-pub fn parse_bool(value: &str) -> Option<bool> {
-    let v = value.to_ascii_lowercase();
-    let is = |word: &str, min: usize| v.len() >= min && word.starts_with(&v);
-    match v.as_str() {
-        "1" => Some(true),
-        "0" => Some(false),
-        "on" => Some(true),
-        _ if is("true", 1) || is("yes", 1) => Some(true),
-        _ if is("false", 1) || is("no", 1) || is("off", 2) => Some(false),
-        _ => None,
-    }
-}
+use crate::setting_text::split_path;
 
 /// How old the state may be that a read-only statement or transaction sees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,22 +81,4 @@ pub(super) fn merge_date_style(old: &str, value: &str) -> Option<String> {
         }
     }
     Some(format!("{}, {}", style.unwrap_or(rest.0), order.unwrap_or(rest.1)))
-}
-
-/// Splits `"$user", public` into names.
-pub fn split_path(path: &str) -> Vec<String> {
-    let mut schemas = vec![(String::new(), false)];
-    let (mut quoted, mut chars) = (false, path.chars().peekable());
-    while let Some(c) = chars.next() {
-        let (schema, was_quoted) = schemas.last_mut().expect("there is always one");
-        match c {
-            '"' if quoted && chars.peek() == Some(&'"') => schema.extend(chars.next()),
-            '"' => (quoted, *was_quoted) = (!quoted, true),
-            ',' if !quoted => schemas.push((String::new(), false)),
-            c if quoted => schema.push(c),
-            c if unicode::is_whitespace(c) => {}
-            c => schema.extend(unicode::full_lower(c)),
-        }
-    }
-    schemas.into_iter().filter(|(s, quoted)| *quoted || !s.is_empty()).map(|(s, _)| s).collect()
 }

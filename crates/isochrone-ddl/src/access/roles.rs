@@ -7,11 +7,12 @@ use isochrone_auth::password;
 use isochrone_base::range::prefix_end;
 use isochrone_base::version::{GUARDS, SEQUENCES};
 use isochrone_catalog::grants::Kind;
+use isochrone_catalog::oids::FIRST_USER_OID;
 use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC, RoleDescriptor, SUPERUSER};
 use isochrone_catalog::settings::HISTORICAL_READS;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
-use isochrone_catalog::store::{self, FIRST_USER_OID};
 use isochrone_catalog::{codec, etcd};
+use isochrone_catalog::{roles, store};
 use isochrone_gateway::defaults;
 use isochrone_gateway::defaults::Change;
 use isochrone_kv::{Isolation, Lock};
@@ -187,7 +188,7 @@ pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) 
 }
 
 /// The keys of an option ETCD. Only superusers give permissions on keys, since nobody owns those.
-fn etcd_keys(ctx: &DdlContext<'_>, keys: &EtcdKeys) -> Result<etcd::Keys, Error> {
+fn etcd_keys(ctx: &DdlContext<'_>, keys: &EtcdKeys) -> Result<roles::Keys, Error> {
     ctx.names().require_attribute("superuser", "change permissions on the keys of etcd's API")?;
     ctx.require_version(SEQUENCES, "a permission on keys")?;
     let bytes = |literal: &str| match text::parse_text(&Type::Bytea, literal, ctx.settings)? {

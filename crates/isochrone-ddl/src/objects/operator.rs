@@ -2,9 +2,9 @@
 //! and kept for dumps.
 
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::names::SYSTEM;
 use isochrone_catalog::objects::{Definition, Operator, SchemaObject, built_in_operator};
 use isochrone_catalog::routines::Declared;
+use isochrone_catalog::schemas::SYSTEM;
 use isochrone_catalog::store;
 use isochrone_syntax::ast::{AttributeValue, Define, DefinedAttribute, ObjectKind, ObjectRef};
 use isochrone_syntax::lexer::Lexer;

@@ -2,8 +2,8 @@
 //!
 //! Schemas use them to declare a stable function IMMUTABLE for an index. Each becomes a function in SQL.
 
-use isochrone_catalog::names::SYSTEM;
 use isochrone_catalog::routines::{Mode, Routine};
+use isochrone_catalog::schemas::SYSTEM;
 use isochrone_syntax::ast::RoutineOption;
 use isochrone_syntax::quote_ident;
 use isochrone_types::Error;

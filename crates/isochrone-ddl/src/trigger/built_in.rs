@@ -2,8 +2,8 @@
 
 use isochrone_base::version::SCHEMA_FEATURES;
 use isochrone_catalog::extensions::BuiltInTrigger::{self, *};
-use isochrone_catalog::names::SYSTEM;
 use isochrone_catalog::routines::{Event, Timing, Trigger};
+use isochrone_catalog::schemas::SYSTEM;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 

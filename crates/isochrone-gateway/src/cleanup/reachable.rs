@@ -20,7 +20,7 @@ use isochrone_base::keyspace::{COORDINATION, TABLE, index_prefix, user_indexes};
 use isochrone_base::{Bytes, KeyRange, Timestamp};
 use isochrone_catalog::codec::Descriptor;
 use isochrone_catalog::large_objects::LargeObjects;
-use isochrone_catalog::{codec, store};
+use isochrone_catalog::{codec, oids, store};
 use isochrone_jobs::state::{self, Space};
 use isochrone_kv::changes::WindowRequest;
 use isochrone_kv::{KvStore, KvTxn};
@@ -34,7 +34,7 @@ use crate::temporary;
 /// Bytes of the catalog's history that are read at a time.
 const WINDOW_BYTES_MAX: usize = 4 << 20;
 /// The oids of created databases.
-const DATABASES: Range<u32> = store::FIRST_USER_OID..1 << 30;
+const DATABASES: Range<u32> = oids::FIRST_USER_OID..1 << 30;
 
 /// Consecutive indexes. Each number is a table id followed by an index id, as in keys.
 pub(super) type Span = Range<u64>;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use isochrone_catalog::Names;
 use isochrone_catalog::grants::Kind;
+use isochrone_catalog::oids::FIRST_USER_OID;
 use isochrone_catalog::routines::Routine;
-use isochrone_catalog::store::FIRST_USER_OID;
 use isochrone_types::{Error, SqlState};
 
 pub(super) use self::casts::assign;

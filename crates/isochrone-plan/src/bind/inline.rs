@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use isochrone_base::sync::lock;
-use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::call::Call;
 use isochrone_catalog::{Names, SessionView, bound};
 use isochrone_syntax::ast;
 use isochrone_syntax::stack::{Depth, SHALLOW_BYTES};

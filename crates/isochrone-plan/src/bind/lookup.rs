@@ -16,10 +16,10 @@ use std::sync::Arc;
 
 use isochrone_catalog::bound::Binding;
 use isochrone_catalog::descriptor::ViewSource;
-use isochrone_catalog::names::SYSTEM;
+use isochrone_catalog::names::stored::listed_type;
 use isochrone_catalog::origin::Origin;
 use isochrone_catalog::routines::{BodyNames, Routine};
-use isochrone_catalog::stored::listed_type;
+use isochrone_catalog::schemas::SYSTEM;
 use isochrone_catalog::types::no_type;
 use isochrone_catalog::{Names, SessionView, builtin};
 use isochrone_syntax::ast::{self, Meaning};
@@ -237,7 +237,7 @@ impl Binder<'_> {
         } else if let Meaning::Object(oid) = name.meaning {
             Vec::from_iter(names.snapshot.routines.get(oid).cloned())
         } else if let Some(stored) = self.old_expression() {
-            isochrone_catalog::stored::routines(&stored.oids, name, names)
+            isochrone_catalog::names::stored::routines(&stored.oids, name, names)
         } else if let Some((_, sources)) = self.recorded_sources() {
             let call = format!("{}()", name.name);
             let meant = sources.iter().filter(|s| s.is_written(name.schema.as_deref(), &call));

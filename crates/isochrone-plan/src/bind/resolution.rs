@@ -13,8 +13,9 @@ use std::sync::Arc;
 
 use isochrone_catalog::bound::is_bound;
 use isochrone_catalog::builtin::{self, Entry};
-use isochrone_catalog::names::{SYSTEM, no_schema};
+use isochrone_catalog::names::no_schema;
 use isochrone_catalog::routines::Routine;
+use isochrone_catalog::schemas::SYSTEM;
 use isochrone_syntax::ast;
 use isochrone_syntax::compile::{self, check_list};
 use isochrone_syntax::name::Name;

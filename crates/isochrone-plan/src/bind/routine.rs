@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_catalog::Names;
-use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::call::Call;
 use isochrone_catalog::routines::{Mode, Routine};
 use isochrone_syntax::ast;
 use isochrone_syntax::parser::parse_stored_expression;

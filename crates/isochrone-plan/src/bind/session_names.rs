@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::names::{SYSTEM, no_schema};
+use isochrone_catalog::names::no_schema;
+use isochrone_catalog::schemas::SYSTEM;
 use isochrone_catalog::text_search::{CONFIGURATION, DICTIONARY};
 use isochrone_catalog::type_names::{object_name, signature};
 use isochrone_catalog::{Names, builtin};

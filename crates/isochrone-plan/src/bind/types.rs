@@ -1,6 +1,6 @@
 //! Type names of the parser's tree to types. Shared with DDL.
 
-use isochrone_catalog::names::SYSTEM;
+use isochrone_catalog::schemas::SYSTEM;
 use isochrone_catalog::{Names, builtin};
 use isochrone_syntax::ast::TypeName;
 use isochrone_syntax::name::Name;

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 use isochrone_catalog::bound::{Address, Binding, BoundText, OWN_TABLE};
 use isochrone_catalog::descriptor::{SourceColumn, TableDescriptor, ViewSource};
-use isochrone_catalog::names::SYSTEM;
 use isochrone_catalog::routines::{Declared, Mode, Routine};
+use isochrone_catalog::schemas::SYSTEM;
 use isochrone_catalog::type_names::extension_of;
 use isochrone_catalog::{Names, SessionView, builtin};
 use isochrone_syntax::ast::{

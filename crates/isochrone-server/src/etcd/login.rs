@@ -191,7 +191,7 @@ impl Call {
     }
 }
 
-pub(super) fn permission(((key, range_end), access): (&isochrone_catalog::etcd::Keys, u8)) -> Permission {
+pub(super) fn permission(((key, range_end), access): (&isochrone_catalog::roles::Keys, u8)) -> Permission {
     Permission { perm_type: access.into(), key: key.clone().into(), range_end: range_end.clone().into() }
 }
 

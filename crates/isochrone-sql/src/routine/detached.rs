@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::call::Call;
 use isochrone_catalog::settings::split_path;
 use isochrone_catalog::variables::Variables;
 use isochrone_catalog::{Names, SessionView};

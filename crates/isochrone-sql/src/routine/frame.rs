@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_base::memory::Account;
+use isochrone_catalog::call::Call;
 use isochrone_catalog::routines::Declared;
-use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::variables::{
     FieldCollations, Transition, Value, fields_of, position, take_collations, unassigned, with_collations,
 };

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_base::memory::Account;
+use isochrone_catalog::call::Call;
 use isochrone_catalog::routines::Declared;
-use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::variables::{Transition, with_collations};
 use isochrone_kv::BoxFuture;
 use isochrone_plan::batch::ROW_BYTES;

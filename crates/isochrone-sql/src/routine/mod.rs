@@ -23,7 +23,7 @@ mod statements;
 
 use std::sync::Arc;
 
-use isochrone_catalog::routines::call::{Call, Compute, Interpreter};
+use isochrone_catalog::call::{Call, Compute, Interpreter};
 use isochrone_catalog::variables::{Variable, Variables};
 use isochrone_types::{Datum, Error, Settings, SqlState};
 

@@ -6,8 +6,8 @@ mod simple;
 mod sql;
 
 use isochrone_catalog::Names;
+use isochrone_catalog::call::Call;
 use isochrone_catalog::routines::Declared;
-use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::variables::Conflict;
 use isochrone_plan::bind::signature::{declared_type, row_type};
 use isochrone_plan::bind::too_many;

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use isochrone_base::memory::Account;
 use isochrone_catalog::Names;
+use isochrone_catalog::call::Call;
 use isochrone_catalog::collations::Collation;
-use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::variables::Conflict;
 use isochrone_syntax::ast::Fetch;
 use isochrone_types::{Error, Settings, SqlState, Type};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::names::SYSTEM;
 use isochrone_catalog::routines::Mode;
+use isochrone_catalog::schemas::SYSTEM;
 use isochrone_syntax::ast::{Call, Dml, ExprKind};
 use isochrone_syntax::builder::{qualified, select};
 use isochrone_syntax::stack::{Depth, Tree};

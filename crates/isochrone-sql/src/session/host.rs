@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_catalog::call::Call;
 use isochrone_catalog::roles::NOBODY;
-use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::settings::users::Definer;
 use isochrone_catalog::variables::Transition;
 use isochrone_changes::Consumer;

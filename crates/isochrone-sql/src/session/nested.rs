@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::Names;
+use isochrone_catalog::call::Call;
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::settings::{self, Definer, parse_bool};
 use isochrone_catalog::variables::Variables;
 use isochrone_exec::host::Running;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use isochrone_catalog::call::Call;
 use isochrone_catalog::routines::Routine;
-use isochrone_catalog::routines::call::Call;
 use isochrone_exec::Cursor;
 use isochrone_exec::host::EachRow;
 use isochrone_kv::BoxFuture;

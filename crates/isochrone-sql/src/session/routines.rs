@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::call::Call;
 use isochrone_catalog::routines::{Event, Routine, Timing};
 use isochrone_exec::firing::Firing;
 use isochrone_kv::{BoxFuture, Savepoint, StatementSnapshot};

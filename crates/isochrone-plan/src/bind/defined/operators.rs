@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use isochrone_catalog::bound::Binding;
 use isochrone_catalog::builtin;
-use isochrone_catalog::names::SYSTEM;
 use isochrone_catalog::objects::{Definition, SchemaObject};
 use isochrone_catalog::routines::Routine;
+use isochrone_catalog::schemas::SYSTEM;
 use isochrone_syntax::ast::{self, Meaning, ObjectKind};
 use isochrone_syntax::compile;
 use isochrone_syntax::name::Name;

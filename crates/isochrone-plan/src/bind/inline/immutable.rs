@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use isochrone_catalog::SessionView;
-use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::call::Call;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::{CastContext, Settings, Volatility};
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::call::Call;
 use isochrone_types::{CastContext, Type, Volatility};
 
 use super::{BODY_BYTES_MAX, NESTING_MAX, is_cheap, nodes};

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use isochrone_base::limits::PARAMETERS_MAX;
+use isochrone_catalog::call::Call;
 use isochrone_catalog::routines::Routine;
-use isochrone_catalog::routines::call::Call;
 use isochrone_types::{CastContext, Error, Type, Volatility};
 
 use super::scalar::Inliner;
