@@ -9,16 +9,11 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use isochrone_host::running::Health;
 use tokio::net::TcpListener;
 
 use crate::http_access::HttpAccess;
 use crate::monitor::Monitor;
-
-/// What the HTTP side asks the node.
-pub trait Health: Send + Sync {
-    /// `Err` says why the node does not serve; `Some` what an operator should know although it does.
-    fn health(&self) -> Result<Option<String>, String>;
-}
 
 /// Serves all routes until `shutdown` resolves.
 pub(crate) async fn serve(

@@ -24,7 +24,7 @@ pub(crate) fn routes(access: Arc<HttpAccess>) -> Router {
 
 async fn open(access: &HttpAccess, uri: &Uri, headers: &HeaderMap) -> Result<Response, Error> {
     let mut query: BTreeMap<_, _> =
-        crate::publisher::query_pairs(&uri.query().unwrap_or_default().replace('+', " ")).collect();
+        isochrone_host::publisher::query_pairs(&uri.query().unwrap_or_default().replace('+', " ")).collect();
     let [from, tables, name, history] =
         ["from", "tables", "database", "history"].map(|name| query.remove(name));
     if let Some(other) = query.keys().next() {

@@ -5,12 +5,10 @@
 
 use std::sync::{Arc, OnceLock};
 
+use isochrone_host::running::{Health, no_majority};
 use isochrone_node::Node;
-use isochrone_node::cluster::Cluster;
 use isochrone_node::cluster::bootstrap::Bootstrap;
 use isochrone_types::{Error, SqlState};
-
-use crate::http::Health;
 
 /// Why a node does not serve, and what to do.
 struct Reason {
@@ -112,21 +110,4 @@ impl Health for Readiness {
             }
         }
     }
-}
-
-/// Among several nodes: says so when most of those that hold the data are not heard.
-pub(crate) fn no_majority(cluster: &Cluster) -> Option<String> {
-    let mut voters = cluster.identity.voters.clone();
-    // Nodes may have taken others' places since the cluster was made.
-    if let Some(shard) = cluster.router.descriptor(&[]) {
-        voters = shard.members.voters;
-    }
-    let live = cluster.live();
-    let heard = voters.iter().filter(|n| live.contains(n)).count();
-    (heard <= voters.len() / 2).then(|| {
-        format!(
-            "this node waits for most of its cluster: it hears {heard} of the {} nodes that hold the data",
-            voters.len()
-        )
-    })
 }

@@ -16,6 +16,9 @@ use isochrone_env::Clock;
 use isochrone_env::clocks::{OffsetClock, SourcedClock};
 use isochrone_env::os::TokioTimer;
 use isochrone_env::process::{self, LogFiles};
+use isochrone_host::file_budget::FileBudget;
+use isochrone_host::memory::Parts;
+use isochrone_host::running::{Place, Running};
 use isochrone_net::tls::Port;
 use isochrone_net::{Network, Transport};
 use isochrone_node::cluster::admission::ConnectionAdmission;
@@ -33,12 +36,9 @@ use tokio::sync::watch;
 use crate::client_port::ClientPort;
 use crate::config::{ServerConfig, Source};
 use crate::default_isolation::IsolationRequests;
-use crate::file_budget::FileBudget;
 use crate::http;
-use crate::memory::Parts;
 use crate::monitor::Monitor;
 use crate::readiness::Readiness;
-use crate::running::{Place, Running};
 use crate::runtimes::SessionThreads;
 
 /// How long leaderships may take to go to other nodes when the server drains.
@@ -141,7 +141,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     isochrone_net::metrics::describe();
     isochrone_etcd::metrics::describe();
     isochrone_kafka::metrics::describe();
-    crate::running::describe_metrics();
+    isochrone_host::running::describe_metrics();
     let sql = listen("SQL clients", "--sql", config.sql).await?;
     let http = listen("HTTP", "--http", config.http).await?;
     let cluster = listen("other nodes", "--cluster", config.cluster).await?;
@@ -194,7 +194,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         monitor: monitor.clone(),
         last_admin: Arc::default(),
     };
-    let processors = crate::threads::Threads::for_cores(config.node.cores).cores;
+    let processors = isochrone_host::Threads::for_cores(config.node.cores).cores;
     let sessions = SessionThreads::start(processors).context("cannot start the threads of sessions")?;
     let net = isochrone_net::Config {
         sessions: Some(sessions.handle().clone()),
@@ -291,7 +291,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let node = running.node().clone();
     let requiring_tls = tokio::spawn(certificates.require_tls_when_possible(node.cluster.clone()));
     let options = FrontendOptions {
-        dial: Some(crate::publisher::dial(node.env.memory.clone())),
+        dial: Some(isochrone_host::publisher::dial(node.env.memory.clone())),
         backups: BackupOptions {
             encrypted_at_rest: config.security.encrypted,
             buckets: Some(crate::s3::open),
@@ -321,7 +321,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let scheduled =
         database.processors().share(processors, sessions.handle().clone(), node.env.memory.clone());
     scheduled.context("cannot start the scheduler's thread")?;
-    sessions.handle().spawn(crate::memory::trim_after_large_work(node.env.memory.clone()));
+    sessions.handle().spawn(isochrone_host::memory::trim_after_large_work(node.env.memory.clone()));
     sessions.handle().spawn(database.background_tasks());
     // Before any login, which might otherwise find root without a password.
     tokio::select! {

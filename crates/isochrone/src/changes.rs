@@ -8,7 +8,7 @@ use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use isochrone_base::Timestamp;
 use isochrone_base::memory::Budget;
 use isochrone_changes::{self as log, RemoteEvent, RemoteReader};
-use isochrone_server::publisher::{dial, has_alternatives};
+use isochrone_host::publisher::{dial, has_alternatives};
 use isochrone_types::{Datum, Settings};
 
 use crate::{Database, Error, Row, RowLayout, SqlState};

@@ -3,12 +3,10 @@
 //!     login       who a client is, by the cluster's roles
 //!     roles       etcd's calls for users and roles, as SQL
 //!     confinement keeps those calls from raising privileges in SQL
-//!     keys        the keys, as views and backups reach them
 //!     authority   lets old Go clients in
 
 mod authority;
 mod confinement;
-mod keys;
 mod login;
 mod roles;
 
@@ -32,7 +30,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub(crate) use self::confinement::has_catalog_privileges;
-pub(crate) use self::keys::Keys;
 use self::login::{Call, Connection, Logins};
 use crate::client_port::ClientPort;
 

@@ -9,13 +9,13 @@ use isochrone_backup::schedule::Schedule;
 use isochrone_base::memory::Process;
 use isochrone_base::{NodeId, Timestamp};
 use isochrone_env::memory::ThisProcess;
+use isochrone_host::running::Health as _;
 use isochrone_log::slots::Slot;
 use isochrone_node::Node;
 use isochrone_placement::{Health, Status};
 use isochrone_sched::Latencies;
 
 use super::Monitor;
-use crate::http::Health as _;
 
 /// Longest wait for the records of jobs and slots.
 const RECORDS_WAIT_MAX: Duration = Duration::from_secs(2);

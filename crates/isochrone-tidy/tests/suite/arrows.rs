@@ -48,13 +48,15 @@ const ARROWS: &[(&str, &str)] = &[
              ddl backup"),
     ("node", "kv api base placement env clock wal storage consensus net shard txn types"),
     ("test-store", "base env clock storage kv shard txn node"),
+    ("host", "base placement env wal storage consensus net shard kv txn log changes types node gateway \
+      etcd sql pgwire"),
     ("server",
-     "node api base env clock net wal storage consensus placement shard kv txn types auth sql pgwire syntax \
+     "host node api base env clock net storage consensus placement kv types auth sql pgwire syntax \
       sched log catalog gateway changes backup etcd kafka"),
     ("cli", "api base env net wal shard syntax"),
     ("sim", "base env check clock net wal storage consensus placement shard kv txn types sql node pgwire \
              log topics catalog gateway changes etcd"),
-    ("isochrone", "base env kv types sql node server cli sim syntax pgwire changes"),
+    ("isochrone", "base env kv types sql node host server cli sim syntax pgwire changes"),
 ];
 
 /// Crates of others that stop at one crate of ours.

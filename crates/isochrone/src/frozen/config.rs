@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use isochrone_server as engine;
+use isochrone_host as engine;
 
 /// Where rows live.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

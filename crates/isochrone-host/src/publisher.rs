@@ -42,7 +42,7 @@ const OPTIONS: &str = "-c datestyle=ISO -c intervalstyle=postgres -c extra_float
 type Parameters = BTreeMap<String, String>;
 
 /// The pairs of a URL's query.
-pub(crate) fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> {
+pub fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> {
     let pairs = query
         .split('&')
         .filter(|pair| !pair.is_empty())

@@ -20,9 +20,9 @@ use isochrone_consensus::shell::{self, Wiring};
 use isochrone_consensus::wal_log::WalSink;
 use isochrone_env::{Env, os};
 use isochrone_net::{BoxFuture, CallError, Lane, Network, PeerStatus};
-use isochrone_node::cluster::NEWS_EVERY;
 use isochrone_node::cluster::liveness::RENEW_EVERY;
 use isochrone_node::cluster::snapshots::ToPeers;
+use isochrone_node::cluster::{Cluster, NEWS_EVERY};
 use isochrone_node::datadir::{self, DirLock, Flag, Identity};
 use isochrone_node::{Assembled, Node, NodeParts, Tuning, quarantine};
 use isochrone_placement::Locality;
@@ -37,7 +37,6 @@ use tokio::task::JoinHandle;
 use crate::config::{NodeConfig, Storage};
 use crate::disk_watch::{self, DiskWatch, Pace};
 use crate::file_budget::FileBudget;
-use crate::http::Health;
 use crate::memory::Parts;
 use crate::threads::Threads;
 
@@ -244,7 +243,7 @@ impl Running {
 
     /// Lets the views and backups of a front end reach them.
     pub fn share_keys(&self, frontend: &isochrone_sql::session::Frontend) {
-        let _second = frontend.keys.set(Arc::new(crate::etcd::Keys(self.keys.clone())));
+        let _second = frontend.keys.set(Arc::new(crate::keys::Keys(self.keys.clone())));
     }
 
     /// Whose directory it is.
@@ -613,7 +612,7 @@ fn export(engine: &dyn Engine) {
 }
 
 /// What these metrics mean, for the recorder.
-pub(crate) fn describe_metrics() {
+pub fn describe_metrics() {
     metrics::describe_gauge!(
         HELD,
         "entries of a queue or table in memory; of queues, the most since the start"
@@ -626,6 +625,12 @@ pub(crate) fn describe_metrics() {
             Kind::Gauge => metrics::describe_gauge!(metric.name, metric.help),
         }
     }
+}
+
+/// What a health check asks the node.
+pub trait Health: Send + Sync {
+    /// `Err` says why the node does not serve; `Some` what an operator should know although it does.
+    fn health(&self) -> Result<Option<String>, String>;
 }
 
 struct NodeHealth {
@@ -657,7 +662,7 @@ impl Health for NodeHealth {
             return Err(format!("out of service: {why}"));
         }
         if !self.node.cluster.has_contact() {
-            let why = crate::readiness::no_majority(&self.node.cluster);
+            let why = no_majority(&self.node.cluster);
             let why = why.or_else(|| self.node.cluster.stalled_shards());
             return Err(why.unwrap_or_else(|| "this node has lost contact with the cluster".into()));
         }
@@ -671,4 +676,21 @@ impl Health for NodeHealth {
             None => Ok(self.node.cluster.stalled_shards().or_else(|| self.node.cluster.clocks().note())),
         }
     }
+}
+
+/// Among several nodes: says so when most of those that hold the data are not heard.
+pub fn no_majority(cluster: &Cluster) -> Option<String> {
+    let mut voters = cluster.identity.voters.clone();
+    // Nodes may have taken others' places since the cluster was made.
+    if let Some(shard) = cluster.router.descriptor(&[]) {
+        voters = shard.members.voters;
+    }
+    let live = cluster.live();
+    let heard = voters.iter().filter(|n| live.contains(n)).count();
+    (heard <= voters.len() / 2).then(|| {
+        format!(
+            "this node waits for most of its cluster: it hears {heard} of the {} nodes that hold the data",
+            voters.len()
+        )
+    })
 }

@@ -102,7 +102,7 @@ impl Parts {
 /// Returns freed memory to the operating system. The allocator keeps it for the thread that had it, while a commit moves its
 /// bytes from thread to thread, long after its client was answered. So this trims whenever the process is above its limit, and
 /// about 1, 2, 4 .. 32 seconds after large work. Never ends.
-pub(crate) async fn trim_after_large_work(budget: Arc<Budget>) {
+pub async fn trim_after_large_work(budget: Arc<Budget>) {
     const TICKS_A_SECOND: u32 = 16;
     const QUIET_TICKS_MAX: u32 = 32 * TICKS_A_SECOND;
     let mut quiet = QUIET_TICKS_MAX;

@@ -1,4 +1,4 @@
-//! The node below SQL: point reads and small commits, latency and CPU per operation. `cargo bench -p isochrone-server`.
+//! The node below SQL: point reads and small commits, latency and CPU per operation. `cargo bench -p isochrone-host`.
 //!
 //! CPU is that of the whole process (gateways, store loop, log writer), so it is what a statement pays below SQL.
 #![allow(missing_docs, reason = "a benchmark")]
@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use isochrone_base::{Bytes, keyspace, ordered};
 use isochrone_env::{Random, SplitMix64};
+use isochrone_host::{NodeConfig, Running};
 use isochrone_kv::{KvStore, Lock, TxnOptions};
-use isochrone_server::{NodeConfig, Running};
 
 const ROWS: u64 = 100_000;
 

@@ -38,7 +38,7 @@ pub struct FileBudget {
 
 impl FileBudget {
     /// For a node that has the process to itself. Raises the soft limit first.
-    pub(crate) fn for_server() -> anyhow::Result<FileBudget> {
+    pub fn for_server() -> anyhow::Result<FileBudget> {
         if let Err(error) = process::raise_open_files_max() {
             tracing::warn!(%error, "cannot raise the limit of open files");
         }
@@ -78,7 +78,7 @@ impl FileBudget {
 
     /// Makes room for the ports of etcd's API and of Kafka's protocol. Those that are open share half of the
     /// temporary files, and a quarter of the HTTP port.
-    pub(crate) fn with_ports(self, etcd: bool, kafka: bool) -> FileBudget {
+    pub fn with_ports(self, etcd: bool, kafka: bool) -> FileBudget {
         let (etcd, kafka) = (usize::from(etcd), usize::from(kafka));
         if etcd + kafka == 0 {
             return self;
