@@ -56,7 +56,8 @@ const ARROWS: &[(&str, &str)] = &[
     ("cli", "api base env net wal shard syntax"),
     ("sim", "base env check clock net wal storage consensus placement shard kv txn types sql node pgwire \
              log topics catalog gateway changes etcd"),
-    ("isochrone", "base env kv types sql node host server cli sim syntax pgwire changes"),
+    ("embedded", "base kv syntax pgwire changes types host sql"),
+    ("isochrone", "env node host server cli sim embedded"),
 ];
 
 /// Crates of others that stop at one crate of ours.
@@ -109,7 +110,7 @@ fn arrows_point_down() {
                 assert!(
                     dependency != *foreign
                         || FOREIGN.contains(&(foreign, &name))
-                        || (name == "isochrone" && CONVERTED.contains(foreign)),
+                        || (name == "isochrone-embedded" && CONVERTED.contains(foreign)),
                     "{foreign} stops at {home}, but {name} uses it"
                 );
             }

@@ -21,8 +21,8 @@ fn selection(args: &[&str]) -> Selection {
     let mut selection = Selection::new();
     for line in String::from_utf8(out.stdout).unwrap().lines() {
         let Some((package, features)) = line.trim_end_matches(" (*)").split_once('|') else { continue };
-        // The library's own features are its users' choice, and no crate depends on it.
-        if !package.starts_with("isochrone v") {
+        // By itself the library has the features that its users choose.
+        if !(package.starts_with("isochrone-embedded v") && args.contains(&"isochrone-embedded")) {
             let features = features.split_terminator(',').map(String::from).collect();
             selection.entry(package.into()).or_default().insert(features);
         }
