@@ -8,9 +8,17 @@ use isochrone_etcd::store::{Import, LeaseRecord};
 use isochrone_etcd::{Code, Store};
 use isochrone_gateway::etcd::{KeyLease, KeyPage, KeyStatus, KeyStore, KeyVersion, RestoreStep};
 use isochrone_kv::BoxFuture;
+use isochrone_node::Node;
 use isochrone_types::{Error, SqlState};
 
 pub(crate) struct Keys(pub Arc<Store>);
+
+impl Keys {
+    /// With the task that sequences their writes.
+    pub(crate) fn open(node: &Node) -> Option<(Keys, BoxFuture<'static, ()>)> {
+        Store::open(node.store.clone(), node.env.clone()).map(|(store, task)| (Keys(store), task))
+    }
+}
 
 fn sql_error(error: isochrone_etcd::Error) -> Error {
     let sqlstate = match error.code {

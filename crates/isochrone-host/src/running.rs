@@ -37,6 +37,7 @@ use tokio::task::JoinHandle;
 use crate::config::{NodeConfig, Storage};
 use crate::disk_watch::{self, DiskWatch, Pace};
 use crate::file_budget::FileBudget;
+use crate::keys::Keys;
 use crate::memory::Parts;
 use crate::threads::Threads;
 
@@ -95,7 +96,7 @@ const ENGINE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// See the module.
 pub struct Running {
     node: Arc<Node>,
-    keys: Arc<isochrone_etcd::Store>,
+    keys: Arc<Keys>,
     identity: Identity,
     durable_engine: bool,
     stop: watch::Sender<bool>,
@@ -194,11 +195,10 @@ impl Running {
         let (stop, stopping) = watch::channel(false);
         let durable_engine = config.storage == Storage::Lsm;
         let running_node = node.clone();
-        let (keys, sequencing) = isochrone_etcd::Store::open(node.store.clone(), env.clone())
-            .context("the node has no sequences")?;
+        let (keys, sequencing) = Keys::open(&node).context("the node has no sequences")?;
         let mut running = Running {
             node: node.clone(),
-            keys,
+            keys: Arc::new(keys),
             identity: place.identity,
             durable_engine,
             stop,
@@ -237,13 +237,14 @@ impl Running {
     }
 
     /// The keys of etcd's API.
+    #[cfg(feature = "etcd")]
     pub fn keys(&self) -> &Arc<isochrone_etcd::Store> {
-        &self.keys
+        &self.keys.0
     }
 
     /// Lets the views and backups of a front end reach them.
     pub fn share_keys(&self, frontend: &isochrone_sql::session::Frontend) {
-        let _second = frontend.keys.set(Arc::new(crate::keys::Keys(self.keys.clone())));
+        let _second = frontend.keys.set(self.keys.clone());
     }
 
     /// Whose directory it is.

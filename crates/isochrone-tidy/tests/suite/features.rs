@@ -64,3 +64,21 @@ fn a_plain_build_selects_the_features_of_the_workspace() {
         "{report}`cargo build` does not use isochrone-features: select these features in a normal dependency."
     );
 }
+
+#[test]
+fn the_library_builds_only_what_it_can_use() {
+    const ETCD: &[&str] = &["isochrone-etcd", "hyper", "prost"];
+    const SERVER: &[&str] =
+        &["isochrone-server", "isochrone-kafka", "kafka-protocol", "axum", "object_store"];
+    let all = [ETCD, SERVER].concat();
+    for (package, features, expected) in [
+        ("isochrone", "--all-features", &all[..]),
+        ("isochrone", "--no-default-features", ETCD),
+        ("isochrone-embedded", "--all-features", &[]),
+    ] {
+        let selection = selection(&["-p", package, features, "--edges=normal,build"]);
+        let mut built = all.clone();
+        built.retain(|name| selection.keys().any(|package| package.starts_with(&format!("{name} v"))));
+        assert_eq!(built, expected, "{package} {features}");
+    }
+}
