@@ -8,17 +8,22 @@
 # Cargo does not notice a change of that variable, so give each value a target directory of its own.
 set -eu
 
-# Symbol names differ between compilers, and a profile knows functions by them.
+# Symbol names differ between compilers and between targets, and a profile knows functions by them.
 profile_of() {
-  compiler=$("$1" -vV | sed -n 's/^host: //p; s/^release: /rust/p; s/^LLVM version: /llvm/p' | paste -sd- -)
-  echo "$(dirname "$0")/$compiler.profdata"
+  target='\1' previous=
+  for argument; do
+    [ "$previous" != --target ] || target=${argument##*/}
+    previous=$argument
+  done
+  name=$("$1" -vV | sed -n "s/^host: \(.*\)/$target/p; s/^release: /rust/p; s/^LLVM version: /llvm/p")
+  echo "$(dirname "$0")/$(echo "$name" | paste -s -d - -).profdata"
 }
 
 case "${ISOCHRONE_PGO:-use} $* " in
-  *" --print-profile ") profile_of "$1" ;;
+  *" --print-profile ") profile_of "$@" ;;
   "record "*" opt-level=3 "*) exec "$@" -Cprofile-generate ;;
   "use "*" opt-level=3 "*)
-    profile=$(profile_of "$1")
+    profile=$(profile_of "$@")
     [ -f "$profile" ] || exec "$@"
     # A function that has changed since the recording is compiled as usual.
     exec "$@" -Cprofile-use="$profile" -Cllvm-args=-no-pgo-warn-mismatch

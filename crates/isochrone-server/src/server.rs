@@ -401,6 +401,9 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     if let Some(level) = level {
         announce!("  {level}");
     }
+    if cfg!(debug_assertions) {
+        announce!("  This is a development build, not the one to measure: use \"cargo build --release\".");
+    }
     let and_etcd = etcd_address.map(|address| format!(" etcd={address}")).unwrap_or_default();
     let and_kafka = kafka_address.map(|address| format!(" kafka={address}")).unwrap_or_default();
     announce!("ready sql={sql_address} http={http_address} cluster={cluster_address}{and_etcd}{and_kafka}");

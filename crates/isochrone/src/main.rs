@@ -11,6 +11,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
+use isochrone_base::version;
 use isochrone_cli::terminal::{self, LogWriter};
 use isochrone_cli::{demo, doctor, eprintln, init, node, placement, println, sql, upgrade, wal};
 use isochrone_env::memory::Allocator;
@@ -65,6 +66,8 @@ enum Command {
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },
+    /// Prints the version, commit and data formats, and how this binary was built.
+    Version,
     /// Prints the completions for a shell.
     Completions {
         shell: clap_complete::Shell,
@@ -247,6 +250,15 @@ fn run(command: Command) -> anyhow::Result<i32> {
         Command::Key(command) => key::run(command),
         Command::Audit { files } => {
             println!("{}", isochrone_server::audit::verify(&files)?);
+            Ok(0)
+        }
+        Command::Version => {
+            println!("isochrone {}", env!("CARGO_PKG_VERSION"));
+            println!("commit: {}", env!("BUILD_COMMIT"));
+            println!("formats: cluster versions {} to {}", version::OLDEST, version::NEWEST);
+            println!("target: {}", env!("BUILD_TARGET"));
+            println!("build: {}", env!("BUILD_KIND"));
+            println!("recorded profile: {}", env!("BUILD_PGO"));
             Ok(0)
         }
         Command::Completions { shell } => {

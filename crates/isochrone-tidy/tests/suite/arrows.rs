@@ -57,7 +57,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("sim", "base env check clock net wal storage consensus placement shard kv txn types sql node pgwire \
              log topics catalog gateway changes etcd"),
     ("embedded", "base kv syntax pgwire changes types host sql"),
-    ("isochrone", "env node host server cli sim embedded"),
+    ("isochrone", "base env node host server cli sim embedded"),
 ];
 
 /// Crates of others that stop at one crate of ours.

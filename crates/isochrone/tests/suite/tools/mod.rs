@@ -4,3 +4,4 @@ mod bank;
 mod demo;
 mod inspection;
 mod shell;
+mod version;
