@@ -17,6 +17,7 @@
 
 pub mod backpressure;
 pub mod bank;
+pub mod bugs;
 pub mod changes;
 pub mod codec;
 mod event;

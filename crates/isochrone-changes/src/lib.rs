@@ -7,6 +7,7 @@
 //!
 //! Everything here needs a superuser or the attribute REPLICATION (42501), and cluster version 2 (0A000).
 
+pub mod bugs;
 mod consumer;
 mod debezium;
 mod decoding;

@@ -33,6 +33,8 @@
 //! just before). Serializability, atomicity and durability do not depend on it.
 #![forbid(unsafe_code)]
 
+pub mod bugs;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;

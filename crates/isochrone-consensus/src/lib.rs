@@ -55,6 +55,7 @@
 
 mod apply;
 mod births;
+pub mod bugs;
 mod early_messages;
 mod group;
 mod inbox;

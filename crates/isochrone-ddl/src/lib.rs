@@ -23,6 +23,7 @@ pub mod access;
 mod aggregate;
 mod alter;
 mod backfill;
+pub mod bugs;
 mod builds;
 mod catalog_lock;
 mod collation;

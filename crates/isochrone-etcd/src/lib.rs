@@ -11,6 +11,7 @@
 //! not. Every other error means that nothing has changed.
 #![forbid(unsafe_code)]
 
+pub mod bugs;
 mod error;
 mod grants;
 pub mod messages;

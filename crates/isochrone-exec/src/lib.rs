@@ -31,6 +31,7 @@
 mod append;
 mod backends;
 mod branches;
+pub mod bugs;
 mod built_in_triggers;
 mod cascade;
 mod changes;

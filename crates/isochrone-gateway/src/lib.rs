@@ -11,6 +11,7 @@
 
 pub mod advisory;
 mod audit;
+pub mod bugs;
 pub mod catalog_cache;
 pub mod cleanup;
 pub mod commits;

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod buffer;
+pub mod bugs;
 pub mod changes;
 mod columns;
 mod counter;

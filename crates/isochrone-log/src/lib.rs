@@ -5,6 +5,7 @@
 //!
 //! This crate knows no table definitions and no roles.
 
+pub mod bugs;
 pub mod journal;
 pub mod lsn;
 pub mod origins;

@@ -546,8 +546,9 @@ mod tests {
 
     #[test]
     fn the_bank_has_these_bugs() {
+        let bank = [isochrone_shard::bugs::BUGS, isochrone_txn::bugs::BUGS].concat();
         for name in findings().iter().filter_map(|f| f.mistake.bug()) {
-            assert!(isochrone_base::bank::find(name).is_some(), "the bug bank has no {name}");
+            assert!(bank.iter().any(|bug| bug.name == name), "the bug bank has no {name}");
         }
     }
 }

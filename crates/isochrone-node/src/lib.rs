@@ -13,6 +13,7 @@
 //!     quarantine   sets damaged data aside
 #![forbid(unsafe_code)]
 
+pub mod bugs;
 pub mod cluster;
 pub mod datadir;
 pub mod encryption;

@@ -22,6 +22,7 @@
 //! time, so all that arrives meanwhile shares the next one.
 #![forbid(unsafe_code)]
 
+pub mod bugs;
 mod calls;
 mod draft;
 mod machine;

@@ -21,6 +21,7 @@ mod apply;
 mod background;
 mod backpressure;
 mod body;
+pub mod bugs;
 pub mod changes;
 pub mod command;
 mod compute;

@@ -17,6 +17,41 @@ pub use scenario::Scenario;
 pub use schedules::{SCHEDULES, Schedule, prove_by, schedule_of};
 pub use search::{SCENARIOS, Verdict, prove, scenario_of};
 
+isochrone_base::bugs! {
+    "clock-sleeps" [SIM11 SIM20 CH5 CH6]
+        "leases are measured by a clock that stands still while the machine sleeps";
+}
+
+/// The bugs of all crates, from the lowest crate up.
+pub fn all() -> impl Iterator<Item = &'static Bug> {
+    let lists = [
+        isochrone_base::bugs::BUGS,
+        isochrone_clock::bugs::BUGS,
+        isochrone_wal::bugs::BUGS,
+        isochrone_storage::bugs::BUGS,
+        isochrone_consensus::bugs::BUGS,
+        isochrone_kv::bugs::BUGS,
+        isochrone_sequencer::bugs::BUGS,
+        isochrone_etcd::bugs::BUGS,
+        isochrone_topics::bugs::BUGS,
+        isochrone_shard::bugs::BUGS,
+        isochrone_txn::bugs::BUGS,
+        isochrone_log::bugs::BUGS,
+        isochrone_gateway::bugs::BUGS,
+        isochrone_changes::bugs::BUGS,
+        isochrone_exec::bugs::BUGS,
+        isochrone_ddl::bugs::BUGS,
+        isochrone_node::bugs::BUGS,
+        BUGS,
+    ];
+    lists.into_iter().flatten()
+}
+
+/// The bug of that name.
+pub fn find(name: &str) -> Option<&'static Bug> {
+    all().find(|bug| bug.name == name)
+}
+
 /// Does the simulator have a way to find this bug?
 pub fn is_known(bug: &Bug) -> bool {
     schedule_of(bug).is_some() || scenario_of(bug).is_some()

@@ -127,7 +127,7 @@ struct Asked {
 /// Runs the command. Exit code 0 or 1; an error is a wrong command line.
 pub fn command(args: &SimArgs) -> Result<i32> {
     if args.bug.as_deref() == Some("list") {
-        for bug in bank::BUGS {
+        for bug in bugs::all() {
             say!("{:<34} {:<14} {}", bug.name, bug.found_by.join(","), bug.what);
         }
         return Ok(0);
@@ -217,7 +217,7 @@ fn read(args: &SimArgs) -> Result<Asked> {
             )
         }
         Some(name) => {
-            Some(bank::find(name).with_context(|| format!("--bug {name}: not in the bank; see --bug list"))?)
+            Some(bugs::find(name).with_context(|| format!("--bug {name}: not in the bank; see --bug list"))?)
         }
     };
     Ok(Asked { wanted, bug })
@@ -286,7 +286,7 @@ fn prove_bugs(args: &SimArgs, known: bool) -> Result<i32> {
     say!("| bug | found by | CPU s | runs | where | without it |");
     say!("|---|---|---|---|---|---|");
     let next = AtomicU64::new(0);
-    let mut asked: Vec<_> = bank::BUGS.iter().filter(|b| bugs::is_known(b) == known).collect();
+    let mut asked: Vec<_> = bugs::all().filter(|b| bugs::is_known(b) == known).collect();
     let cpu_max = args.cpu_seconds.map(Duration::from_secs);
     let (sender, verdicts) = mpsc::sync_channel(1);
     let mut cpu = Vec::new();
@@ -349,7 +349,7 @@ fn threads(args: &SimArgs) -> usize {
 fn on_a_thread<T: Send>(bug: Option<&'static Bug>, work: impl FnOnce() -> T + Send) -> Result<T> {
     std::thread::scope(|scope| {
         let run = move || {
-            bank::inject(bug);
+            bank::inject(bug.map(|bug| bug.name));
             work()
         };
         let thread = std::thread::Builder::new()
@@ -469,7 +469,7 @@ fn many(args: &SimArgs, asked: &Asked) -> Result<Total> {
             let (next, used_ns, running, sender) = (&next, &used_ns, &running, sender.clone());
             let lock = || running.lock().expect("nothing panics while it is held");
             let work = move || {
-                bank::inject(asked.bug);
+                bank::inject(asked.bug.map(|bug| bug.name));
                 let mut before = bugs::cpu_time();
                 loop {
                     let now = bugs::cpu_time();

@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 mod batch;
+pub mod bugs;
 pub mod engine;
 mod error;
 mod lsm;

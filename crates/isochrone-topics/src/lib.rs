@@ -28,6 +28,7 @@ mod access;
 pub mod backup;
 pub mod batch;
 mod brokers;
+pub mod bugs;
 mod compaction;
 mod compression;
 mod cursor;

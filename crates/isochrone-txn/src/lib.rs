@@ -17,6 +17,7 @@
 //! of logs, leases, storage or the network.
 #![forbid(unsafe_code)]
 
+pub mod bugs;
 mod changes;
 mod commit;
 mod comparison;

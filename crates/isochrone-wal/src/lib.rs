@@ -32,6 +32,7 @@
 #![forbid(unsafe_code)]
 
 mod batch;
+pub mod bugs;
 mod config;
 mod error;
 mod format;

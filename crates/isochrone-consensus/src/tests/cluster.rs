@@ -808,9 +808,7 @@ fn three_nodes_agree_whatever_happens_for_long() {
     let from = std::env::var("ISOCHRONE_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
     let count = std::env::var("ISOCHRONE_SEEDS").ok().and_then(|s| s.parse().ok()).unwrap_or(2_000);
     let nodes = std::env::var("ISOCHRONE_NODES").ok().and_then(|s| s.parse().ok()).unwrap_or(3);
-    isochrone_base::bank::inject(
-        std::env::var("ISOCHRONE_BUG").ok().and_then(|b| isochrone_base::bank::find(&b)),
-    );
+    isochrone_base::bank::inject(std::env::var("ISOCHRONE_BUG").ok().map(|name| &*name.leak()));
     let stuck = std::panic::AssertUnwindSafe(std::cell::Cell::new(0));
     let failed: Vec<u64> = (from..from + count)
         .filter(|s| std::panic::catch_unwind(|| stuck.set(stuck.get() + seed(*s, nodes).stuck)).is_err())

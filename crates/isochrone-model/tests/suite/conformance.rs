@@ -684,8 +684,8 @@ fn a_bug_makes_a_difference() {
         "validation-ignores-notices",
         "early-tombstone-not-kept",
     ];
-    let differs = |name: &str| {
-        bank::inject(Some(bank::find(name).unwrap()));
+    let differs = |name: &'static str| {
+        bank::inject(Some(name));
         let mut configs = configs();
         configs.retain(|c| c.notices || !(name.contains("notice") || name.contains("early")));
         let found = configs.into_iter().any(|config| {

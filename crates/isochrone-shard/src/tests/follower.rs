@@ -87,7 +87,7 @@ fn what_was_told_binds_whoever_comes() {
         let mut w = World::in_cluster(config());
         lived(&w);
         if way == "mistake" {
-            bank::inject(bank::find("closed-above-the-read-limit"));
+            bank::inject(Some("closed-above-the-read-limit"));
             w.pass(5_000);
         }
         let closed = told(&w.client.closed_news(), LEFT).unwrap();
@@ -208,7 +208,7 @@ fn the_mistake_of_believing_early() {
     let w = World::in_cluster(config());
     let r = Replica::new(&w);
     let c = lived(&w);
-    bank::inject(bank::find("follower-believes-early"));
+    bank::inject(Some("follower-believes-early"));
     r.client.hear_closed(&w.client.closed_news()[&OTHER]);
     bank::inject(None);
     assert_eq!(r.get("a", c), Ok(None), "an unstable snapshot: `a` was committed at {c}");

@@ -168,7 +168,7 @@ fn every_shard_has_its_turn_while_epochs_keep_changing() {
 fn the_entry_that_ends_the_mark_covers_what_was_told() {
     for way in ["read", "split", "hand-over", "administration", "mistake"] {
         let (mut w, closed) = quiet();
-        bank::inject(bank::find("quiet-ends-without-limit").filter(|_| way == "mistake"));
+        bank::inject((way == "mistake").then_some("quiet-ends-without-limit"));
         match way {
             "read" => drop(w.get(3, "z", w.now()).unwrap()),
             "hand-over" => now(w.client.hand_over(RIGHT)).unwrap(),

@@ -131,7 +131,7 @@ pub fn schedule_of(bug: &Bug) -> Option<Schedule> {
 
 /// Plays a schedule with a bug and without it. Returns the invariant that the bug broke.
 pub fn prove_by(schedule: Schedule, bug: &'static Bug, seed: u64) -> Result<&'static str, String> {
-    bank::inject(Some(bug));
+    bank::inject(Some(bug.name));
     let ended = schedule(seed);
     bank::inject(None);
     let found = ended.err().ok_or("the bug is not found")?;

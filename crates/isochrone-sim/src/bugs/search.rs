@@ -148,7 +148,7 @@ pub fn prove(bug: &'static Bug, cpu_max: Option<Duration>) -> Verdict {
     for place in (1..).flat_map(|seed| scenarios.iter().map(move |scenario| (*scenario, seed))) {
         verdict.place = place;
         verdict.tries += 1;
-        bank::inject(Some(bug));
+        bank::inject(Some(bug.name));
         let ended = run(place.0.options(place.1));
         bank::inject(None);
         verdict.cpu = cpu_time().saturating_sub(began);

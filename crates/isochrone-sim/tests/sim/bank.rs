@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use isochrone_base::bank;
 use isochrone_base::version::{NEWEST, OLDEST};
-use isochrone_sim::bugs::{SCENARIOS, SCHEDULES, Scenario, is_known, prove, prove_by, schedule_of};
+use isochrone_sim::bugs::{self, SCENARIOS, SCHEDULES, Scenario, is_known, prove, prove_by, schedule_of};
 use isochrone_sim::{Fault, Options, run};
 
 use crate::{seeds, soak_seeds};
@@ -16,7 +16,7 @@ fn each_table_names_bugs_of_the_bank_once() {
     for names in [scheduled, SCENARIOS.iter().map(|(name, _)| *name).collect()] {
         let mut seen = BTreeSet::new();
         for name in names {
-            assert!(bank::find(name).is_some() && seen.insert(name), "{name}");
+            assert!(bugs::find(name).is_some() && seen.insert(name), "{name}");
         }
     }
 }
@@ -25,7 +25,7 @@ fn each_table_names_bugs_of_the_bank_once() {
 fn the_manual_names_each_bug_that_the_simulator_does_not_find() {
     let page =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/simulation.md")).unwrap();
-    for bug in bank::BUGS.iter().filter(|bug| !is_known(bug)) {
+    for bug in bugs::all().filter(|bug| !is_known(bug)) {
         assert!(page.contains(&format!("`{}`", bug.name)), "{}", bug.name);
     }
 }
@@ -41,7 +41,7 @@ fn play_schedules(seeds: Range<u64>) {
     let mut failed = Vec::new();
     for (name, schedule) in &chosen {
         for seed in seeds.clone() {
-            if let Err(why) = prove_by(*schedule, bank::find(name).unwrap(), seed) {
+            if let Err(why) = prove_by(*schedule, bugs::find(name).unwrap(), seed) {
                 failed.push(format!("{name}, seed {seed}: {why}"));
             }
         }
@@ -70,7 +70,7 @@ fn schedules_pass_without_a_bug() {
 }
 
 fn search(name: &str) {
-    let verdict = prove(bank::find(name).unwrap(), None);
+    let verdict = prove(bugs::find(name).unwrap(), None);
     let found = verdict.found.as_ref().map(|f| f.to_string());
     println!("{name}: {:?}, {:.1?}", verdict.place, verdict.cpu);
     assert!(verdict.holds(), "{name}: {found:?}, and without it {:?}", verdict.not_clean);
@@ -88,7 +88,7 @@ fn a_wrong_clock_that_serves_is_found() {
 #[ignore = "soak: searches seeds"]
 fn random_faults_find_scheduled_bugs_too() {
     for (name, _) in SCENARIOS {
-        if schedule_of(bank::find(name).unwrap()).is_some() {
+        if schedule_of(bugs::find(name).unwrap()).is_some() {
             search(name);
         }
     }
@@ -98,7 +98,7 @@ fn random_faults_find_scheduled_bugs_too() {
 #[test]
 #[ignore = "soak: searches seeds"]
 fn lost_time_shows_in_many_seeds() {
-    bank::inject(bank::find("leap-is-taken-for-wrong"));
+    bank::inject(Some("leap-is-taken-for-wrong"));
     let shows = |seed: &u64| run(Scenario::Sleeps.options(*seed)).is_err_and(|f| f.found.id == "CH6");
     let found = (1..=40).filter(shows).take(5).count();
     bank::inject(None);

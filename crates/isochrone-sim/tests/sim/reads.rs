@@ -2,14 +2,14 @@
 //! the checker named for it.
 
 use isochrone_base::bank;
-use isochrone_sim::bugs::Scenario;
+use isochrone_sim::bugs::{self, Scenario};
 use isochrone_sim::{Failure, Fault, Options, run};
 
 /// The first failure of these runs that a checker named for the injected bug reports.
 fn first_failure(bug: &str, runs: impl IntoIterator<Item = Options>) -> Option<Box<Failure>> {
-    let bug = bank::find(bug).expect("it is in the bank");
+    let bug = bugs::find(bug).expect("it is in the bank");
     for options in runs {
-        bank::inject(Some(bug));
+        bank::inject(Some(bug.name));
         let ended = run(options);
         bank::inject(None);
         if let Err(failure) = ended

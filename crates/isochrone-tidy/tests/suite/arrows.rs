@@ -55,7 +55,7 @@ const ARROWS: &[(&str, &str)] = &[
       sched log catalog gateway changes backup etcd kafka"),
     ("cli", "api base env net wal shard syntax"),
     ("sim", "base env check clock net wal storage consensus placement shard kv txn types sql node pgwire \
-             log topics catalog gateway changes etcd"),
+             log topics catalog gateway changes etcd sequencer exec ddl"),
     ("embedded", "base kv syntax pgwire changes types host sql"),
     ("isochrone", "base env node host server cli sim embedded"),
 ];

@@ -1,6 +1,7 @@
 //! Checks of the repository itself. They use none of the database's crates, so they build in seconds.
 
 mod arrows;
+mod bugs;
 mod citations;
 mod features;
 mod invariants;

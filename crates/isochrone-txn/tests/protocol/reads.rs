@@ -158,7 +158,7 @@ async fn r24_readers_wait() {
         tokio::time::sleep(Duration::from_millis(1)).await;
         assert!(!commit.is_finished() && world.sent(Kind::Commit1).len() == 1);
         if mistaken {
-            bank::inject(bank::BUGS.iter().find(|b| b.name == "external-readers-do-not-wait"));
+            bank::inject(Some("external-readers-do-not-wait"));
         }
         // The writer has not been answered yet, and its value is seen.
         let (mut first, waits) = external(&quick);

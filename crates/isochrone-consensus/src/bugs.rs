@@ -1,0 +1,27 @@
+//! This crate's part of the bug bank ([`isochrone_base::bank`]).
+
+isochrone_base::bugs! {
+    "append-acked-before-fsync" [SIM2 SIM7 SIM12 SIM13]
+        "a follower acknowledges entries before they are durable";
+    "leader-counts-unsynced" [SIM2 SIM7 SIM12 SIM13]
+        "a leader counts its own entries before they are durable";
+    "vote-not-durable" [SIM4 SIM7 SIM8 SIM10 SIM12] "term and vote are not written before the answer";
+    "blank-replica-votes" [SIM2 SIM7 SIM12 SIM13] "a replica that lost its log votes as if it had been empty";
+    "inbox-has-no-bound" [SIM21] "the store loop's inbox takes every proposal, however many wait";
+    "joint-left-with-an-old-lease" [SIM11 T6 SIM3 SIM5 CH5 CH6]
+        "old and new voters part while a lease of the old ones is left";
+    "sole-voter-keeps-its-lease" [SIM11 CH5 CH6]
+        "the endless lease of a group of one outlasts the arrival of other voters";
+    "followers-not-woken" [SIM8] "followers go on hibernating when their leader's node is silent";
+    "appends-merged-across-shards" [SIM12 SIM14 SIM7]
+        "an append is merged into that of another shard whose log ends at the same place";
+    "lost-vote-forgotten" [SIM10] "a restart forgets that a truncated log may have held a vote";
+    "jobs-overtake" [SIM7] "a shard's next entries go to a worker before the last ones are applied";
+    "snapshot-overtakes-a-job" [SIM7] "a replica takes a snapshot while its entries are applied";
+    "removal-overtakes-a-job" [TH2] "a replica is removed while its entries are applied";
+    "finished-job-wakes-nobody" [TH3] "committed entries wait for a tick behind a finished job";
+    "backlog-has-no-bound" [TH4] "a follower takes entries however far behind it applies";
+    "birth-before-the-commit-index" [TH5] "a split's group starts before a restart can repeat it";
+    "removal-ignores-replays" [TH6] "a replica is removed while another group replays its log";
+    "read-index-not-confirmed" [C17] "a leader gives a read index without asking a quorum";
+}

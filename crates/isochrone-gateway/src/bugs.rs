@@ -1,0 +1,22 @@
+//! This crate's part of the bug bank ([`isochrone_base::bank`]).
+
+isochrone_base::bugs! {
+    "sequence-lease-does-not-end" [SIM61] "the owner of a sequence hands out values after its lease";
+    "deposed-owner-keeps-its-block" [SIM60 SIM61]
+        "a sequence's owner goes on in its old block after another has drawn";
+    "wait-graph-lacks-rows" [SIM70] "a deadlock of row and table locks is not found";
+    "concurrent-index-queues" [SIM70] "writers queue behind CREATE INDEX CONCURRENTLY";
+    "published-ddl-not-read" [SIM71] "a gateway keeps its catalog when it is told of a change";
+    "new-labels-not-told" [SIM71] "a gateway meets an enum label before it has heard of it";
+    "slot-ignores-open-writers" [SIM45] "a slot begins before a transaction that has no journal";
+    "new-gateway-keeps-no-journal" [SIM45] "a gateway that starts does not look for slots";
+    "slot-begins-during-a-leap" [SIM45] "a slot's journals begin only after a leap of the clock";
+    "past-keeps-old-privileges" [PT1] "a dropped table is read with the privileges that it once had";
+    "past-reads-a-dropped-index" [PT2] "a read of the past uses an index whose entries are cleared";
+    "past-ignores-a-purge" [PT2] "a read of the past does not look whether its rows were cleared";
+    "sweep-ignores-reservations" [SW1] "a sweep clears what an open transaction has loaded";
+    "sweep-trusts-its-first-catalog" [SW1] "a sweep clears a table that was committed meanwhile";
+    "sweep-ignores-history" [SW1] "a sweep clears a table that an earlier catalog still has";
+    "drop-writes-no-intent" [SW4] "only its gateway knows which tables a commit has dropped";
+    "setval-repeated" [SIM60] "a statement that is retried sets its sequence again";
+}

@@ -1,0 +1,12 @@
+//! This crate's part of the bug bank ([`isochrone_base::bank`]).
+
+isochrone_base::bugs! {
+    "batch-numbers-start-again" [SEQ4] "a gateway that restarts uses its batch numbers again";
+    "answered-before-applied" [ET1 ET2] "a sequencer answers before its entry is applied";
+    "sequencer-keeps-its-memory" [ET1 ET2]
+        "a sequencer goes on from its memory after another one wrote entries";
+    "repeated-batch-runs-again" [ET1 ET2] "a sequencer evaluates a batch that it has evaluated before";
+    "unanswered-batch-renumbered" [ET1 ET2]
+        "a gateway sends a batch without an answer again under a new number";
+    "read-before-its-head" [ET1] "a follower reads before it has applied what the leader confirmed";
+}

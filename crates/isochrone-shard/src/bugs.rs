@@ -1,0 +1,78 @@
+//! This crate's part of the bug bank ([`isochrone_base::bank`]).
+
+isochrone_base::bugs! {
+    "tombstone-not-kept" [T1 T3 T4 T8 T10 SIM2 SIM7] "a resolved piece that is no anchor leaves no record";
+    "anchor-forgets-on-acks" [T1 T3 T9 SIM3]
+        "an anchor's record goes when all have acknowledged, before the floor passed";
+    "anchor-forgets-at-deadline" [T1 T2 T9 SIM7]
+        "an anchor's record goes with the floor, acknowledged or not";
+    "record-not-checked-again" [T1 T3 T10 SIM7] "application does not look at record, floor and bounds again";
+    "refusal-leaves-no-record" [T1 T3 SIM3 T8] "a refusal is final and is not logged";
+    "later-decision-wins" [T1 T9 SIM3] "a second decision at the anchor replaces the first";
+    "probe-does-not-block" [T1 T2 SIM2 SIM7] "a probe reads absence as abort and logs nothing";
+    "probe-removes-a-prepare" [T1 T2 SIM2 SIM7] "a probe aborts what is prepared";
+    "prepare-evaluated-again" [T4 SIM7] "a repeated prepare gets a new timestamp";
+    "one-step-commit-leaves-no-record" [T3 T8 SIM3 CH6] "a commit in one step leaves no record";
+    "deadline-not-checked" [T1 T3 T8 T10 SIM2 SIM7]
+        "a prepare is accepted although the floor has passed its deadline";
+    "floor-drops-prepares" [T1 T2 SIM2 SIM7] "raising the floor drops prepares";
+    "one-step-pushed-after-validation" [T6]
+        "a commit in one step is pushed after other shards were validated";
+    "closed-ignored" [T7 SIM20] "a write is not pushed above what is closed";
+    "validated-to-candidate" [T6] "a pushed piece is validated up to its candidate only";
+    "validation-ignores-prepares" [T5 T6 SIM1 SIM2] "validation passes foreign prepares";
+    "validation-not-remembered" [T5 T6 SIM1 SIM2] "validation leaves nothing in the timestamp cache";
+    "pushed-over-newer-version" [T6 SIM1 SIM2 CH6] "a write goes over a version that its reader has not seen";
+    "commit-at-own-p" [T1 SIM7] "a piece commits at its own prepare timestamp";
+    "no-low-water-mark" [T5 T6 SIM1 SIM2 CH3 CH6 SIM20]
+        "a new leaseholder does not know how far others have read";
+    "serves-before-its-first-entry" [T5 T6 SIM2 SIM7 SIM13]
+        "a new leader serves before it applied an entry of its term";
+    "reader-ignores-prepares" [T5 T6 SIM1 SIM2] "a read passes prepares below its timestamp";
+    "reader-ignores-in-flight" [T5 T6 SIM1 SIM2] "a read passes proposals in flight below its timestamp";
+    "read-not-remembered" [T5 T6 SIM1 SIM2] "a read leaves nothing in the timestamp cache";
+    "follower-ignores-closed" [SIM1 CH3] "a replica answers at any timestamp";
+    "follower-believes-early" [SIM1 SIM20]
+        "a replica believes a closed timestamp before it has the entries that it is about";
+    "closed-above-the-read-limit" [SIM1 SIM20 T7]
+        "a leaseholder tells others a closed timestamp that binds nobody after it";
+    "uncertainty-ignores-prepares" [CH5 CH6] "the uncertainty window is looked at for versions only";
+    "prepares-forgotten-at-start" [T5 T8 SIM1 SIM2 SIM7]
+        "a restarted replica does not see what was prepared before";
+    "applied-index-apart" [SIM4 SIM7 SIM8] "the applied index is written apart from what was applied";
+    "lease-does-not-end" [SIM11] "a lease once given holds until the leader hears of another one";
+    "snapshot-without-records" [SIM2 SIM6 SIM7 SIM14] "a snapshot of a shard leaves its records out";
+    "split-loses-records" [T1 T2 SIM2 SIM7]
+        "a split's right half begins without what was prepared on its keys";
+    "log-overlooks-prepares" [SIM41] "changes are read without waiting for what is prepared";
+    "log-loses-changes-at-a-split" [SIM41] "a new index of changed keys is taken for complete";
+    "log-resolved-too-early" [SIM41] "an interval is resolved while commits can still land in it";
+    "staged-ignores-reads" [T5 T6 SIM3 SIM5 CH5 CH6]
+        "a staged piece gets its timestamp without a look at who has read its rows";
+    "frozen-shard-applies" [SIM1 SIM2 SIM7 SIM14 SIM6 T1] "the right half of a merge serves and writes on";
+    "merge-forgets-reads" [SIM30] "a merge keeps the read limit and timestamp cache of its left half only";
+    "merge-loses-records" [T1 T3 T9 T10 SIM0 SIM2 SIM3 SIM7] "a merge drops the records of its right half";
+    "quiet-shard-not-fenced" [SIM20] "the new leader of a quiet shard serves without a fence";
+    "quiet-ends-without-limit" [SIM20]
+        "the entry that wakes a quiet shard does not raise the read limit to what was closed";
+    "computed-at-another-snapshot" [T5 T6 SIM1 SIM2]
+        "a program runs over the newest rows instead of those of its snapshot";
+    "split-during-a-transfer" [SIM70] "a shard that splits while it is handed over loses row locks";
+    "notice-visible-at-p" [SIM1] "a noticed piece is visible from its prepare timestamp on";
+    "scan-ignores-notices" [T2] "a scan passes a noticed piece without taking its rows";
+    "scan-ignores-bodies" [T2] "a scan passes a noticed piece whose rows are in its body";
+    "validation-ignores-notices" [T6] "validation passes a noticed piece that it has not seen";
+    "writer-ignores-notices" [T6] "a write replaces a noticed piece that it has not seen";
+    "early-tombstone-not-kept" [T1 T2] "a piece that was resolved early goes with the floor";
+    "follow-up-assumed-done" [T1 T2] "a follow-up is confirmed without a look at its record";
+    "returning-leader-forgets-locks" [SIM70] "a leader that returns at once drops its new locks";
+    "lease-wait-taken-for-a-writer" [SIM70] "under a new leader, an UPDATE waits for a row it cannot see";
+    "declined-edit-leaves-no-record" [T3] "an edit is declined without an abort in the log";
+    "map-locked-over-a-write" [TH7] "a merge keeps the map of shards locked while it writes";
+    "merge-overtakes-a-job" [TH8] "a merge does not wait for the job of its right half";
+    "crowding-counted-by-shard" [SIM22] "each shard may keep as many tombstones as a whole node";
+    "bulk-ignores-compaction" [TH10] "bulk writes are applied while compaction is behind";
+    "resolution-ignores-compaction" [TH10] "staged rows are resolved while compaction is behind";
+    "entry-number-not-checked" [SEQ1] "an entry of a sequence is applied whatever its number is";
+    "snapshot-without-unversioned-rows" [ET1 ET2 SIM14] "a snapshot leaves out the rows of sequences";
+}
