@@ -17,6 +17,8 @@ from harness.nodes import default_port
 
 TEST_SECONDS_MAX = 30
 PORT = 5433  # tokio-postgres knows no other.
+DEBIAN_SOURCE = HERE.parent.parent / "debian_source.sh"
+PYTEST = "pytest==8.4.2 pytest-timeout==2.4.0"
 
 
 def sh(script):
@@ -36,7 +38,7 @@ class Python:
         self.source, self.wheel, self.version, self.options = source, wheel, version, options
 
     def fetch(self):
-        sh(f"""pip -q install --target lib pytest pytest-timeout distro {self.wheel}=={self.version}
+        sh(f"""pip -q install --target lib {PYTEST} distro==1.9.0 {self.wheel}=={self.version}
             pip -q download --no-deps --no-binary {self.source} {self.source}=={self.version}
             tar xf {self.source}-*.tar.gz --strip-components 1 {self.source}-{self.version}/tests""")
 
@@ -44,31 +46,28 @@ class Python:
         command = [sys.executable, "-m", "pytest", "tests", f"--timeout={TEST_SECONDS_MAX}", "--tb=short", "--junitxml=out.xml"]
         env = dict(os.environ, PYTHONPATH=os.path.abspath("lib"), PSYCOPG2_TESTDB="postgres", PSYCOPG2_TEST_FAST="1",
                    PSYCOPG_TEST_DSN="dbname=postgres")
+        Path("out.xml").unlink(missing_ok=True)
         subprocess.run([*command, *self.options], env=env, capture_output=True)
         for case in ElementTree.parse("out.xml").iter("testcase"):
             yield f"{case.get('classname')}.{case.get('name')}", "".join(f"{c.get('message')}\n{c.text}" for c in case) or None
 
 
 class Psycopg(Python):
-    """Its packages have no tests, so they come from its repository."""
+    """Its packages have no tests, so they come from Debian's sources."""
 
     def fetch(self):
-        sh(f"""pip -q install --target lib 'pytest<9' pytest-timeout anyio '{self.wheel}=={self.version}'
-            [ -d tests ] || {{ git clone -q --depth 1 --branch {self.version} {self.source} source && mv source/tests .; }}""")
+        sh(f"""pip -q install --target lib {PYTEST} anyio==4.17.0 '{self.wheel}=={self.version}'
+            source=$('{DEBIAN_SOURCE}' trixie {self.source})
+            cp -r "$source/tests" .""")
 
 
 class Node:
     """The integration tests; each file counts as one. npm's package has no tests, so they come from Debian's sources."""
 
     def fetch(self):
-        sh("""mkdir -p lists/partial
-            echo 'deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian sid main' >s.list
-            apt="apt-get -qq -oDir::Etc::SourceList=$PWD/s.list -oDir::Etc::SourceParts=- -oDir::State::Lists=$PWD/lists -oDir::Cache=$PWD"
-            $apt update
-            $apt source --download-only node-postgres 2>apt.log || true  # Only the first of its archives is needed.
-            tar xf node-postgres_*.orig.tar.gz --strip-components 2 --wildcards '*/packages/pg/'
-            npm install --silent --ignore-scripts --prefix . pg@$(node -p 'require("./pg/package.json").version') async@2 bluebird co pg-copy-streams@0.3
-            cp -r pg/test pg/script node_modules/pg""")
+        sh(f"""source=$('{DEBIAN_SOURCE}' trixie node-postgres)/packages/pg
+            npm install --silent --ignore-scripts --prefix . pg@8.14.1 async@2.6.4 bluebird@3.7.2 co@4.6.0 pg-copy-streams@0.3.0
+            cp -r "$source/test" "$source/script" node_modules/pg""")
 
     def run(self):
         outcome("node", "node_modules/pg/script/create-test-tables.js")
@@ -113,7 +112,7 @@ class Tokio:
 
 SUITES = {
     "asyncpg": Python("asyncpg", "asyncpg", "0.30.0", "--ignore=tests/test__sourcecode.py"),
-    "psycopg": Psycopg("https://github.com/psycopg/psycopg", "psycopg[binary]", "3.2.3", "-m", "not slow", "--ignore=tests/pool", "--ignore=tests/crdb"),
+    "psycopg": Psycopg("psycopg3", "psycopg[binary]", "3.2.6", "-m", "not slow", "--ignore=tests/pool", "--ignore=tests/crdb"),
     "psycopg2": Python("psycopg2", "psycopg2-binary", "2.9.13", "-k", "not test_suite"),
     "node-postgres": Node(),
     "tokio-postgres": Tokio(),
@@ -136,7 +135,10 @@ def score(name):
     results(SUITES[name], servers.isochrone, default_port)
     want, got = (json.loads(Path(server + ".json").read_text()) for server in ("postgres", "isochrone"))
     passes = [test for test, failure in want.items() if failure is None]
-    print(f"{name}: {sum(got.get(test, 'not run') is None for test in passes)} of the {len(passes)} that PostgreSQL passes")
+    failures = {test: why for test in passes if (why := got.get(test, "not run")) is not None}
+    for test, why in failures.items():
+        print(f"  {test}: {' '.join(why.split()) or 'timed out':.200}")
+    print(f"{name}: {len(passes) - len(failures)} of the {len(passes)} that PostgreSQL passes")
 
 
 def main():

@@ -15,7 +15,6 @@ import os
 import random
 import subprocess
 import sys
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -110,10 +109,9 @@ def main() -> None:
     if args.record:
         record(args.record)
         return
-    with tempfile.TemporaryDirectory() as work:
-        directory = os.path.abspath(args.source or fetch(work))
-        files = sorted(Path(directory, "sql").glob("*.sql"))
-        texts = [sql for file in files for sql, _, _ in statements(directory, file.stem)]
+    directory = os.path.abspath(args.source or fetch())
+    files = sorted(Path(directory, "sql").glob("*.sql"))
+    texts = [sql for file in files for sql, _, _ in statements(directory, file.stem)]
     if args.mutations:
         texts = list(mutations(texts, args.mutations, args.seed))
     counts = collections.Counter(dict.fromkeys(AGREEMENTS + FAULTS, 0))

@@ -5,7 +5,7 @@ A statement passes if both servers give the same SQLSTATE, or the same tag, colu
 ends with an ORDER BY). A statement that fails because an earlier one did counts as failed. EXPLAIN runs but is not
 counted, since plans differ. psql's own commands are left out.
 """
-import argparse, glob, json, os, re, subprocess, tempfile, time
+import argparse, json, os, re, subprocess, time
 
 from servers import Client, difference, isochrone, postgres
 
@@ -22,18 +22,9 @@ TOKEN = re.compile(r"""--[^\n]*|/\*.*?\*/|[eE]'(?:[^'\\]|\\.|'')*'|'[^']*'|"[^"]
                    r"""|::|:'\w+'|:?\w[\w$]*|\s+|.""", re.S)
 
 
-def fetch(work):
-    """Unpacks the files from Debian's source package."""
-    os.makedirs(work + "/lists/partial")
-    with open(work + "/sources.list", "w") as f:
-        f.write("deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main\n")
-    apt = ["apt-get", "-qq", f"-oDir::Etc::SourceList={work}/sources.list", "-oDir::Etc::SourceParts=-",
-           f"-oDir::State::Lists={work}/lists", f"-oDir::Cache={work}"]
-    for command in ["update"], ["source", "--download-only", "postgresql-15"]:
-        subprocess.run(apt + command, check=True, cwd=work)
-    archive = glob.glob(work + "/*.orig.tar.bz2")[0]
-    subprocess.run(["tar", "xf", archive, "--strip-components=3", "--wildcards", "*/src/test/regress"], check=True, cwd=work)
-    return work + "/regress"
+def fetch():
+    script = os.path.join(os.path.dirname(__file__), "../debian_source.sh")
+    return subprocess.check_output([script, "bookworm", "postgresql-15"], text=True).strip() + "/src/test/regress"
 
 
 def statements(directory, name):
@@ -73,10 +64,11 @@ def main():
     parser.add_argument("--failures", default=os.devnull, help="a file for the failures, as lines of JSON")
     args = parser.parse_args()
     passed = total = 0
-    with tempfile.TemporaryDirectory() as work, postgres() as pg, isochrone() as iso, open(args.failures, "w") as failures:
-        directory = os.path.abspath(args.source or fetch(work))
+    with postgres() as pg, isochrone() as iso, open(args.failures, "w") as failures:
+        directory = os.path.abspath(args.source or fetch())
         for name in ["test_setup", *args.files]:
             clients, same, began = [Client(port, zone="America/Los_Angeles") for port in (pg, iso)], [], time.time()
+            clients[0].ask("SET statement_timeout = '28s'")  # One query of `aggregates` takes PostgreSQL seconds.
             for sql, outer, copy in statements(directory, name):
                 want, got = (c.ask(sql, copy) for c in clients)
                 if name != "test_setup" and outer[:1] != ["explain"]:
