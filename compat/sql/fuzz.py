@@ -12,6 +12,12 @@ from servers import Client, difference, isochrone, postgres
 
 STATEMENTS_PER_SEED = 1000
 SEEDS_PER_NODE = 50  # Shards do not merge, and idle ones cost time.
+# Of the seeds from 10,000 to 11,049, these have one wrong answer of PostgreSQL 15 each. See docs/compatibility.md.
+POSTGRES_IS_WRONG = {
+    10191, 10254, 10293, 10367, 10564, 10651, 10746, 10790, 10796, 10926,  # outer joins, ROLLUP and CUBE
+    10255, 10629, 10639, 10661, 10733, 10806, 10842,  # EXCLUDE TIES
+    10636,  # WITH TIES
+}
 
 
 def script(seed):
@@ -21,6 +27,7 @@ def script(seed):
 
 
 def run(seed, theirs, ours, counts, refused):
+    excused = seed in POSTGRES_IS_WRONG
     for number, (sql, ordered) in enumerate(script(seed), 1):
         got = ours.ask(sql)
         if " SPLIT AT " in sql:
@@ -39,7 +46,8 @@ def run(seed, theirs, ours, counts, refused):
             why = difference(want, got, ordered) or want.types != got.types and f"types {got.types} | expected {want.types}"
             if not why or str(want.state)[:2] == str(got.state)[:2] == "23":
                 continue
-            counts["differ"] += 1
+            counts["wrong in PostgreSQL" if excused else "differ"] += 1
+            excused = False
             print(f"seed {seed}, statement {number}: {why}\n    {sql}", flush=True)
             if not reads:
                 return  # The tables may differ from here on.
@@ -56,7 +64,7 @@ def main():
     args = parser.parse_args()
     if args.print:
         return print(*(sql + ";" for sql, _ in script(args.seed)), sep="\n")
-    counts = dict.fromkeys(["statements", "with rows", "with errors", "differ"], 0)
+    counts = dict.fromkeys(["statements", "with rows", "with errors", "wrong in PostgreSQL", "differ"], 0)
     refused, seeds = collections.Counter(), range(args.seed, args.seed + args.seeds)
     try:
         for first in range(0, len(seeds), SEEDS_PER_NODE):

@@ -127,23 +127,23 @@ class Session:
         ]
         self.answer.results.append((tag, rows if self.ordered else sorted(rows, key=str)))
 
-    def finish(self) -> Answer:
-        deadline = time.monotonic() + ANSWER_SECONDS_MAX
+    def finish(self, seconds_max: float = ANSWER_SECONDS_MAX) -> Answer:
+        deadline = time.monotonic() + seconds_max
         while self.busy:
             if time.monotonic() > deadline:
                 raise Failure("no answer")
             receive([self], 1)
         return self.answer
 
-    def ask(self, sql: str) -> Answer:
+    def ask(self, sql: str, seconds_max: float = ANSWER_SECONDS_MAX) -> Answer:
         self.send(sql)
         try:
-            return self.finish()
+            return self.finish(seconds_max)
         except Failure as error:
             raise Failure(f"{error} to {sql}") from error
 
-    def must(self, sql: str) -> Answer:
-        if (answer := self.ask(sql)).state:
+    def must(self, sql: str, seconds_max: float = ANSWER_SECONDS_MAX) -> Answer:
+        if (answer := self.ask(sql, seconds_max)).state:
             raise Failure(f"{answer.state} {answer.message}, in: {' '.join(sql.split())[:120]}")
         return answer
 

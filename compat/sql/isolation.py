@@ -31,6 +31,7 @@ from servers import cluster, postgres
 HERE = Path(__file__).parent
 LEVELS = ["read committed", "repeatable read"]
 CONTROL = "(control)"  # The session that runs a spec's own setup and teardown.
+SETUP_SECONDS_MAX = 400  # One spec loads and indexes a million rows.
 TOKEN = re.compile(r'#[^\n]*|(\{[^}]*\}|"[^"]*"|\([^)]*\)|[\w$]+)')
 SERIALIZABLE = re.compile(r"(isolation\s+level\s+|isolation\s*=\s*')serializable", re.IGNORECASE)
 
@@ -120,7 +121,7 @@ class Database:
             sessions = {name: connect(n, name) for n, name in enumerate([CONTROL, *self.spec.sessions])}
             try:
                 for step in self.spec.setup:
-                    sessions[step.session].must(step.text)
+                    sessions[step.session].must(step.text, SETUP_SECONDS_MAX)
                 yield sessions, [connect(n, "monitor") for n in range(len(self.ports))]
             finally:
                 abandon(sessions.values())
