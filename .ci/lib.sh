@@ -105,19 +105,18 @@ against_etcd() {
   ISOCHRONE_BIN=${ISOCHRONE_BIN:-$CARGO_TARGET_DIR/debug/isochrone} compat/etcd/differential.py "$@"
 }
 
-# Prints the steps, the skips and the count, and exits. With --filtered, tests that were not selected do not
-# count as skipped. The harness reports a test that skipped itself as passed, which is corrected here.
+# Prints the steps, the skips and the count, and exits. The harness reports a test that skipped itself as
+# passed, which is corrected here.
 finish() {
   printf '\n== done in %d s\n' "$SECONDS"
   cat "$scratch/steps"
   sed 's/^/skipped: /' "$scratch"/skipped-{tests,checks}
-  awk -v tests="$(wc -l <"$scratch/skipped-tests")" -v checks="$(wc -l <"$scratch/skipped-checks")" \
-    -v filtered="${1:-}" '
+  awk -v tests="$(wc -l <"$scratch/skipped-tests")" -v checks="$(wc -l <"$scratch/skipped-checks")" '
     /^ +Summary \[/ || /^test result:/ {
       for (i = 2; i <= NF; i++) {
         if ($i ~ /^passed/) passed += $(i - 1)
         if ($i ~ /^(failed|timed|exec)/) failed += $(i - 1)
-        if ($i ~ /^(skipped|ignored)/ && !filtered) skipped += $(i - 1)
+        if ($i ~ /^(skipped|ignored)/) skipped += $(i - 1)
       }
     }
     END { printf "tests: %d passed, %d failed, %d skipped\n", passed - tests, failed, skipped + tests + checks }
