@@ -31,7 +31,7 @@ impl Backend for SqlBackend {
             session.set_encrypted();
         }
         if let Some(server) = client.server {
-            session.shared.server.get_or_init(|| server);
+            session.ctx.shared.server.get_or_init(|| server);
         }
         if let Some(address) = client.address {
             session.activity().set_client(address);
@@ -40,9 +40,11 @@ impl Backend for SqlBackend {
             session.set_at_login(name, value)?;
         }
         if client.replication {
-            session.allow_replication()?;
+            // Only who may read the log gets the commands of the replication protocol.
+            session.consumer()?;
+            session.replication.allowed = true;
         }
-        session.log_connection();
+        session.reporter.log_connection(&session.settings);
         Ok(session)
     }
 
@@ -57,7 +59,7 @@ impl Session for SqlSession {
     type Step = Step;
 
     fn parameters(&mut self) -> Vec<(String, String)> {
-        SqlSession::parameters(self)
+        self.settings.report_all()
     }
     fn take_parameter_changes(&mut self) -> Vec<(String, String)> {
         SqlSession::take_parameter_changes(self)
@@ -83,31 +85,31 @@ impl Session for SqlSession {
         SqlSession::take_notification(self)
     }
     fn notified(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
-        SqlSession::notified(self)
+        self.notifications.notified(&self.txn)
     }
     fn encoding(&self) -> Encoding {
-        SqlSession::encoding(self)
+        self.settings.eval().client_encoding
     }
     fn name_statement(&mut self, name: &str, statement: Arc<Prepared>) -> Result<(), Error> {
         SqlSession::name_statement(self, name, statement)
     }
     fn statement(&self, name: &str, runs: bool) -> Result<Arc<Prepared>, Error> {
-        SqlSession::statement(self, name, runs)
+        self.statements.get(name, runs)
     }
     fn close_statement(&mut self, name: &str) {
-        SqlSession::close_statement(self, name);
+        self.statements.close(name);
     }
     fn statement_of(portal: &Portal) -> Arc<Prepared> {
         portal.prepared().clone()
     }
     fn name_portal(&mut self, name: &str, portal: Portal, formats: Formats) -> Result<(), Error> {
-        SqlSession::name_portal(self, name, portal, formats)
+        self.cursors.name_portal(name, portal, formats)
     }
     fn portal(&self, name: &str) -> Result<(Arc<Prepared>, Formats), Error> {
         SqlSession::portal(self, name)
     }
     fn close_portal(&mut self, name: &str) {
-        let _none = self.close(Some(name));
+        let _none = self.cursors.close(Some(name));
     }
     async fn execute_named(
         &mut self,
@@ -139,7 +141,7 @@ impl Session for SqlSession {
         Arc::new(move || handle.terminate())
     }
     fn tcp_timeouts(&self) -> tokio::sync::watch::Receiver<Timeouts> {
-        SqlSession::tcp_timeouts(self)
+        self.settings.watch_tcp_timeouts()
     }
     async fn parse(&mut self, text: &str, parameter_types: &[u32]) -> Result<Arc<Prepared>, Error> {
         let known = parameter_types.iter().map(|oid| match (*oid, Type::from_oid(*oid)) {
@@ -180,7 +182,7 @@ impl Session for SqlSession {
         SqlSession::fail(self);
     }
     fn log_error(&mut self, error: &Error) {
-        self.log_sent_error(error);
+        self.reporter.log_sent_error(&self.settings, error);
     }
     fn script(&mut self, text: &str) -> Result<Vec<Step>, Error> {
         SqlSession::script(self, text)
@@ -189,7 +191,7 @@ impl Session for SqlSession {
         SqlSession::step(self, step, last, sink).await
     }
     fn take_sender(&mut self) -> Option<Box<dyn ReplicationStream>> {
-        Some(Box::new(SqlSession::take_sender(self)?))
+        Some(self.replication.sender.take()?)
     }
     fn copy_end(&self) -> Option<IdleEnd> {
         Some(SqlSession::copy_end(self))

@@ -35,7 +35,7 @@ pub(crate) fn invoke<'a>(
     Box::pin(Roomy::new(async move {
         let entered = session.enter_routine(call)?;
         let work = async {
-            let program = session.nesting.programs.get(call, &session.routine_names(), session.settings())?;
+            let program = session.nesting.programs.get(call, &session.names(), session.settings())?;
             session.nesting.calls.enter(&call.routine, &program);
             let result = match Frame::new(Runner::Session(session), call, &program, arguments) {
                 Ok(frame) => Frame { tables, ..frame }.run().await,
@@ -53,7 +53,7 @@ pub(crate) fn invoke<'a>(
 /// `check_function_bodies`: the syntax, and of an SQL routine that is not polymorphic its queries and its result.
 /// `text` is the statement that creates the routine.
 pub(crate) fn validate(session: &mut Session, call: &Call, text: &str) -> Result<(), Error> {
-    let program = plpgsql::compile(call, true, &session.routine_names(), session.settings())
+    let program = plpgsql::compile(call, true, &session.names(), session.settings())
         .map_err(|e| raise::locate(e, &call.routine.body, text))?;
     if call.routine.plpgsql || call.routine.types().any(|ty| matches!(ty, Declared::Any(..))) {
         return Ok(());
@@ -251,7 +251,8 @@ impl<'a> Frame<'a> {
             Op::Reraise(caught) => return Err(c.caught[caught].0.clone()),
             Op::Fail(e) => return Err(e.clone()),
             Op::Assert(test, message) => {
-                let off = matches!(&self.runner, Runner::Session(s) if s.is_off("plpgsql.check_asserts"));
+                let off =
+                    matches!(&self.runner, Runner::Session(s) if s.settings.is_off("plpgsql.check_asserts"));
                 if !off && !self.value_as(test, Type::Bool).await?.is_true() {
                     let message = if let Some(sql) = message { self.text(sql).await? } else { None };
                     return Err(Error::new(
@@ -281,7 +282,7 @@ impl<'a> Frame<'a> {
                 let mut answer =
                     self.on_cursor(*slot, |cursor| Utility::Fetch { cursor, fetch, skip }).await?;
                 let name = self.values[*slot].0.as_str().unwrap_or_default();
-                let collations = self.runner.session()?.cursor_collations(name);
+                let collations = self.runner.session()?.cursors.collations(name);
                 self.assign_row(into, &answer.columns.unwrap_or_default(), collations, answer.rows.pop())
                     .await?;
                 self.counted(answer.count);
@@ -298,7 +299,7 @@ impl<'a> Frame<'a> {
             return Err(Error::new(SqlState::ERROR_IN_ASSIGNMENT, message));
         }
         let (answer, _) = self.rows(query, CURSOR_ROWS).await?;
-        let name = self.runner.session()?.open_cursor(self.values[slot].0.as_str(), answer)?;
+        let name = self.runner.session()?.cursors.open_answer(self.values[slot].0.as_str(), answer)?;
         self.assign(&Target::from(slot), (name.into(), Type::Text)).await
     }
 

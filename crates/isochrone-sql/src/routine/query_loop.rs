@@ -45,7 +45,7 @@ impl QueryLoop {
             } else if may_commit || cursor.is_some() {
                 portions = [1; 2];
             }
-            position = cursor.and_then(|name| Some(Position::new(&session.shared, name.as_str()?)));
+            position = cursor.and_then(|name| Some(Position::new(&session.ctx.shared, name.as_str()?)));
         }
         Ok(Box::new(QueryLoop {
             columns,

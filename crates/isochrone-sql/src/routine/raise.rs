@@ -163,7 +163,7 @@ impl Frame<'_> {
         e.context = Some(self.place());
         // A detached run has no client.
         if let Ok(session) = self.runner.session() {
-            session.raise_notice(raise.severity, e);
+            session.reporter.raise_notice(&session.settings, raise.severity, e);
         }
         Ok(())
     }

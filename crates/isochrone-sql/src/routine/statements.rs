@@ -22,7 +22,7 @@ use super::detached::{self, Detached};
 use super::frame::{Frame, convert, null};
 use super::program::{Query, Sql};
 use crate::session::utility::{Statement, parse_statement};
-use crate::session::{Planned, Running, Session, statement_bytes};
+use crate::session::{Planned, Running, Session, has_newer_statistics, statement_bytes, variant};
 
 /// As [`Answer::wanted`]: all rows, planned for a cursor ([`isochrone_catalog::relation::CatalogView::is_for_cursor`]).
 pub(super) const CURSOR_ROWS: usize = usize::MAX - 1;
@@ -45,7 +45,7 @@ impl Runner<'_> {
 
     pub fn settings(&self) -> &Settings {
         match self {
-            Runner::Session(session) => session.eval_settings(),
+            Runner::Session(session) => session.settings.eval(),
             Runner::Detached(detached) => detached.eval.settings,
         }
     }
@@ -308,13 +308,13 @@ impl Frame<'_> {
                         }
                         if !std::mem::replace(&mut refreshed, true)
                             && !compiled.planned.statistics.is_empty()
-                            && (Box::pin(session.has_newer_statistics(&compiled.planned)).await
+                            && (Box::pin(has_newer_statistics(session, &compiled.planned)).await
                                 || session.plan_version() != compiled.version)
                         {
                             *sql.compiled.lock().unwrap_or_else(PoisonError::into_inner) = None;
                             continue;
                         }
-                        let planned = &session.variant(compiled.planned.clone(), &parameters, |session| {
+                        let planned = &variant(session, compiled.planned.clone(), &parameters, |session| {
                             let (Some(variables), Statement::Query(tree)) =
                                 (variables, sql.statement.clone()?)
                             else {

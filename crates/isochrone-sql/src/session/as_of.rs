@@ -33,7 +33,7 @@ pub enum AsOf {
 
 /// The AS OF SYSTEM TIME of a statement.
 #[derive(Clone, Copy)]
-pub(super) struct Clause {
+pub(crate) struct Clause {
     pub as_of: AsOf,
     /// The statement writes, and only the queries that have the clause read the past.
     pub feeds: bool,
@@ -45,7 +45,7 @@ pub(super) struct Clause {
 
 impl AsOf {
     /// What the expression after AS OF SYSTEM TIME asks for.
-    pub(super) fn new(expr: &Expr) -> Result<AsOf, Error> {
+    pub(crate) fn new(expr: &Expr) -> Result<AsOf, Error> {
         let Some((name @ ("with_max_staleness" | "with_min_timestamp"), args)) = call(expr) else {
             return moment(expr).map(AsOf::Exact);
         };
@@ -104,7 +104,7 @@ fn moment(expr: &Expr) -> Result<Moment, Error> {
 }
 
 /// Whether a text has the words of the clause, or those of FOR SYSTEM_TIME.
-pub(super) fn is_mentioned(text: &str) -> bool {
+pub(crate) fn is_mentioned(text: &str) -> bool {
     const WORD: &str = "system";
     let mut previous = "";
     text.as_bytes().windows(WORD.len()).any(|word| word.eq_ignore_ascii_case(WORD.as_bytes()))
@@ -164,7 +164,7 @@ impl Visitor for OtherTables {
 }
 
 /// What a statement asks for. `text` is what it was parsed from.
-pub(super) fn find(tree: &Tree<Dml>, text: &str) -> Result<Option<Clause>, Error> {
+pub(crate) fn find(tree: &Tree<Dml>, text: &str) -> Result<Option<Clause>, Error> {
     if !is_mentioned(text) {
         return Ok(None);
     }

@@ -9,9 +9,10 @@
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::roles::SUPERUSER;
 use isochrone_syntax::ast::{Ddl, ObjectKind, SettingChange, SettingStatement, Utility};
-use isochrone_types::Error;
+use isochrone_types::{Error, SqlState};
 
 use super::Session;
+use super::lookup::table_named;
 use super::placement::owners_table;
 use super::utility::Statement;
 
@@ -66,78 +67,50 @@ fn checks_itself(statement: &Ddl) -> bool {
     }
 }
 
-impl Session {
-    /// AU1, for what is not a query.
-    pub(super) async fn authorize(&mut self, statement: &Statement, text: &str) -> Result<(), Error> {
-        // It may have been prepared before a REVOKE through another gateway.
-        let sets = matches!(
-            statement.utility(),
-            Some(Utility::Setting(SettingStatement::Change {
-                change: SettingChange::Set(..) | SettingChange::Default(_) | SettingChange::FromCurrent(_),
-                ..
-            }))
-        ) && self.db.catalog().is_stale();
-        if self.login != SUPERUSER && (sets || statement.needs_catalog()) {
-            Box::pin(self.db.settle()).await?;
-        }
-        if statement.needs_catalog() {
-            self.rebase()?;
-            self.follow_roles();
-        }
-        if statement.utility().is_some_and(is_ordinary) {
-            return Ok(());
-        }
-        self.audit_statement("ddl", text);
-        match statement.utility() {
-            Some(Utility::Placement(placement)) if let Some(name) = owners_table(placement) => {
-                self.names().require_owner(self.table_named(name)?.oid, Kind::Table)
-            }
-            Some(Utility::Replication(_)) => self.names().require_attribute("replication", "read the log"),
-            Some(Utility::Do { .. }) => Ok(()),
-            None if matches!(statement, Statement::Ddl(tree) if checks_itself(tree)) => Ok(()),
-            _ => self.names().require_attribute("superuser", "run this statement"),
-        }
+/// AU1, for what is not a query.
+pub(crate) async fn authorize(session: &mut Session, statement: &Statement, text: &str) -> Result<(), Error> {
+    // It may have been prepared before a REVOKE through another gateway.
+    let sets = matches!(
+        statement.utility(),
+        Some(Utility::Setting(SettingStatement::Change {
+            change: SettingChange::Set(..) | SettingChange::Default(_) | SettingChange::FromCurrent(_),
+            ..
+        }))
+    ) && session.ctx.db.catalog().is_stale();
+    if session.ctx.login != SUPERUSER && (sets || statement.needs_catalog()) {
+        Box::pin(session.ctx.db.settle()).await?;
     }
+    if statement.needs_catalog() {
+        session.txn.rebase()?;
+        session.settings.follow_roles(&session.txn);
+    }
+    if statement.utility().is_some_and(is_ordinary) {
+        return Ok(());
+    }
+    session.reporter.audit_statement(&session.settings, "ddl", text);
+    match statement.utility() {
+        Some(Utility::Placement(placement)) if let Some(name) = owners_table(placement) => {
+            session.names().require_owner(table_named(&session.names(), name)?.oid, Kind::Table)
+        }
+        Some(Utility::Replication(_)) => session.names().require_attribute("replication", "read the log"),
+        Some(Utility::Do { .. }) => Ok(()),
+        None if matches!(statement, Statement::Ddl(tree) if checks_itself(tree)) => Ok(()),
+        _ => session.names().require_attribute("superuser", "run this statement"),
+    }
+}
 
-    /// Updates `current_user`, `session_user` and `$user` after a role was renamed or dropped.
-    pub(super) fn follow_roles(&mut self) {
-        if self.settings.follow_roles(&self.snapshot().roles) {
-            self.settings_changed();
-            self.share_names();
-        }
-    }
+/// What reaches files and other servers is for superusers, and outside of transactions.
+pub(crate) fn check_administration(session: &Session, what: &str) -> Result<(), Error> {
+    session.names().require_attribute("superuser", &format!("run {what}"))?;
+    refuse_transaction(session, what)
+}
 
-    /// Keeps the setting `is_superuser`.
-    pub(super) fn report_superuser(&mut self) {
-        let value = if self.snapshot().roles.is_superuser(self.settings.role()) { "on" } else { "off" };
-        if self.settings.definer().is_none()
-            && self.settings.get_opt("is_superuser").as_deref() != Some(value)
-        {
-            self.settings.set_fixed("is_superuser", value);
-        }
+pub(crate) fn refuse_transaction(session: &Session, what: &str) -> Result<(), Error> {
+    if session.shares_transaction() || session.txn.has_begun() {
+        return Err(Error::new(
+            SqlState::ACTIVE_SQL_TRANSACTION,
+            format!("{what} cannot run inside a transaction block"),
+        ));
     }
-
-    /// Keeps the settings `lc_collate` and `lc_ctype`.
-    pub(super) fn report_locale(&mut self) {
-        let catalog = self.snapshot();
-        let locale = catalog.locale().and_then(|locale| locale.libc_names());
-        for (value, name) in locale.into_iter().flatten().zip(["lc_collate", "lc_ctype"]) {
-            if self.settings.get_opt(name).as_deref() != Some(value) {
-                self.settings.set_fixed(name, value);
-            }
-        }
-    }
-
-    /// Changes when code leaves something that would run later, as the session's own role.
-    pub(super) fn leftovers(&self) -> impl PartialEq + Send + use<> {
-        let prepared: Vec<_> =
-            self.statements.by_name.iter().map(|(name, n)| (name.clone(), n.prepared.text.clone())).collect();
-        let temporary = self.temporary().as_ref().map(|t| t.objects.keys().cloned().collect::<Vec<_>>());
-        (
-            self.txn.as_ref().map(|t| t.ddl.triggers.mark()),
-            temporary,
-            self.shared.objects.cursors().keys().last().copied(),
-            prepared,
-        )
-    }
+    Ok(())
 }

@@ -10,7 +10,7 @@ const LEVEL_HINT: &str = "The transaction might succeed if retried. It ran at SE
      database or the cluster, or start the node with --default-isolation read-committed.";
 
 /// `catalog` is the one that the transaction saw. Other errors pass unchanged.
-pub(super) fn explain(mut error: Error, catalog: &CatalogSnapshot, level_chosen: bool) -> Error {
+pub(crate) fn explain(mut error: Error, catalog: &CatalogSnapshot, level_chosen: bool) -> Error {
     if error.sqlstate != SqlState::SERIALIZATION_FAILURE || error.is_raised() {
         return error;
     }

@@ -5,7 +5,7 @@ use isochrone_syntax::ast::{CopyStatement, CopyValue};
 use isochrone_syntax::compile::check_list;
 use isochrone_types::Error;
 
-pub(super) fn copy_options(copy: &CopyStatement) -> Result<CopyOptions, Error> {
+pub(crate) fn copy_options(copy: &CopyStatement) -> Result<CopyOptions, Error> {
     check_list(copy.options.len())?;
     let (mut options, mut given) = (CopyOptions::default(), Vec::new());
     for (name, value) in &copy.options {

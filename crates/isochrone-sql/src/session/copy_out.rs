@@ -15,56 +15,56 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 use super::Session;
 use super::copy_in::copied_columns;
 use super::copy_options::copy_options;
+use super::lookup::table_named;
 use super::utility::inner_query;
 
-impl Session {
-    /// COPY TO STDOUT.
-    pub(super) async fn copy_to(
-        &mut self,
-        tree: &Tree<Utility>,
-        copy: &CopyStatement,
-        text: &Arc<str>,
-        sink: &mut dyn RowSink,
-    ) -> Result<Outcome, Error> {
-        let options = copy_options(copy)?;
-        let (query, oid) = match &copy.source {
-            CopySource::Query(query) => (inner_query(tree, query, "COPY")?, 0),
-            CopySource::Table(name, columns) => {
-                let table = self.table_named(name)?;
-                if table.is_partitioned() {
-                    let message = format!("cannot copy from partitioned table \"{}\"", table.name);
-                    return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message)
-                        .with_hint("Use COPY (SELECT ...) TO."));
-                }
-                let items = copied_columns(&table, columns)?.into_iter().map(|name| builder::column(&name));
-                let from = builder::qualified(&table.schema, &table.name);
-                let query = builder::select_from(items, Some(Relation { name: from, only: true }), None);
-                (tree.derive(|_| Dml::Query(query)).into(), table.oid)
+/// COPY TO STDOUT.
+pub(crate) async fn copy_to(
+    session: &mut Session,
+    tree: &Tree<Utility>,
+    copy: &CopyStatement,
+    text: &Arc<str>,
+    sink: &mut dyn RowSink,
+) -> Result<Outcome, Error> {
+    let options = copy_options(copy)?;
+    let (query, oid) = match &copy.source {
+        CopySource::Query(query) => (inner_query(tree, query, "COPY")?, 0),
+        CopySource::Table(name, columns) => {
+            let table = table_named(&session.names(), name)?;
+            if table.is_partitioned() {
+                let message = format!("cannot copy from partitioned table \"{}\"", table.name);
+                return Err(
+                    Error::new(SqlState::WRONG_OBJECT_TYPE, message).with_hint("Use COPY (SELECT ...) TO.")
+                );
             }
-        };
-        let mut portal = self.bind_inner(query, text)?;
-        let columns = portal.columns().ok_or_else(|| Error::unsupported("COPY of a query without rows"))?;
-        let types: Vec<Type> = columns.iter().map(|c| c.ty).collect();
-        let names: Vec<String> = columns.iter().map(|c| c.name.clone()).collect();
-        let mut writer = CopyWriter::new(options.resolve(&names, self.settings.eval())?, types);
-        if options.binary { sink.copy_out_binary(names.len()) } else { sink.copy_out(names.len()) }?;
-        let mut out = Vec::new();
-        writer.header(&names, &mut out)?;
-        // Drivers expect the binary header in the message of the first row.
-        if options.header {
-            sink.copy_data(&out)?;
-            out.clear();
+            let items = copied_columns(&table, columns)?.into_iter().map(|name| builder::column(&name));
+            let from = builder::qualified(&table.schema, &table.name);
+            let query = builder::select_from(items, Some(Relation { name: from, only: true }), None);
+            (tree.derive(|_| Dml::Query(query)).into(), table.oid)
         }
-        let settings = self.settings.eval().clone();
-        let progress = self.activity.begins_copy(false, oid);
-        let mut lines = Lines { writer, settings, out, progress, sink };
-        Box::pin(self.run_query(&mut portal, 0, &mut lines)).await?;
-        lines.out.extend_from_slice(lines.writer.trailer());
-        if !lines.out.is_empty() {
-            lines.sink.copy_data(&lines.out)?;
-        }
-        Ok(Outcome::Complete(format!("COPY {}", lines.progress.rows.load(Relaxed))))
+    };
+    let mut portal = session.bind_inner(query, text)?;
+    let columns = portal.columns().ok_or_else(|| Error::unsupported("COPY of a query without rows"))?;
+    let types: Vec<Type> = columns.iter().map(|c| c.ty).collect();
+    let names: Vec<String> = columns.iter().map(|c| c.name.clone()).collect();
+    let mut writer = CopyWriter::new(options.resolve(&names, session.settings.eval())?, types);
+    if options.binary { sink.copy_out_binary(names.len()) } else { sink.copy_out(names.len()) }?;
+    let mut out = Vec::new();
+    writer.header(&names, &mut out)?;
+    // Drivers expect the binary header in the message of the first row.
+    if options.header {
+        sink.copy_data(&out)?;
+        out.clear();
     }
+    let settings = session.settings.eval().clone();
+    let progress = session.ctx.activity.begins_copy(false, oid);
+    let mut lines = Lines { writer, settings, out, progress, sink };
+    Box::pin(session.run_query(&mut portal, 0, &mut lines)).await?;
+    lines.out.extend_from_slice(lines.writer.trailer());
+    if !lines.out.is_empty() {
+        lines.sink.copy_data(&lines.out)?;
+    }
+    Ok(Outcome::Complete(format!("COPY {}", lines.progress.rows.load(Relaxed))))
 }
 
 /// Turns rows into COPY lines on their way.

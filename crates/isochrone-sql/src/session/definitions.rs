@@ -12,27 +12,20 @@ use isochrone_ddl::temporary::on_commit;
 use isochrone_ddl::{DdlContext, OnlineIndex, Statement as _, routine, view};
 use isochrone_jobs::assignment::Assignment;
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::TxnStatus;
-use isochrone_syntax::ast::{
-    CreateIndex, CreateTableAs, DatabaseAction, Ddl, DetachMode, Dml, RelationAction, TableSource,
-};
+use isochrone_syntax::ast::{CreateIndex, CreateTableAs, DatabaseAction, Ddl, DetachMode, RelationAction};
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::{Deep, Depth, Tree};
 use isochrone_types::output::OutputColumn;
 use isochrone_types::{Error, SqlState};
 
-use super::portal::Portal;
-use super::{Session, reindex};
-
-/// The query of CREATE TABLE AS, whose parameters are those of the statement.
-pub(super) fn inner_query(tree: &Tree<Ddl>) -> Option<Tree<Dml>> {
-    let Ddl::CreateTableAs(create) = &**tree else { return None };
-    let TableSource::Query(query) = &create.source else { return None };
-    Some(tree.derive(|_| Dml::Query(query.clone())))
-}
+use super::compound::{create_schema, create_table_as};
+use super::online_index::create_index_online;
+use super::routines::{self, create_routine};
+use super::views::run_view;
+use super::{Portal, Session, reindex};
 
 /// Whether it may run again after a conflict. One that commits as it goes repeats its steps by itself.
-pub(super) fn is_retryable(statement: &Ddl, alone: bool) -> bool {
+pub(crate) fn is_retryable(statement: &Ddl, alone: bool) -> bool {
     match statement {
         Ddl::CreateIndex(_) => !alone,
         Ddl::Reindex(statement) => {
@@ -42,147 +35,150 @@ pub(super) fn is_retryable(statement: &Ddl, alone: bool) -> bool {
     }
 }
 
-impl Session {
-    /// Gives the command tag. The tree's spans refer to the portal's text.
-    pub(super) fn run_ddl<'a>(
-        &'a mut self,
-        tree: &'a Tree<Ddl>,
-        portal: &'a Portal,
-        last: bool,
-    ) -> BoxFuture<'a, Result<String, Error>> {
-        let work: BoxFuture<'a, _> = Box::pin(self.define(tree, portal, last));
-        if tree.depth() == Depth::Deep { Box::pin(Deep::new(work)) } else { work }
-    }
+/// Gives the command tag. The tree's spans refer to the portal's text.
+pub(crate) fn run_ddl<'a>(
+    session: &'a mut Session,
+    tree: &'a Tree<Ddl>,
+    portal: &'a Portal,
+    last: bool,
+) -> BoxFuture<'a, Result<String, Error>> {
+    let work: BoxFuture<'a, _> = Box::pin(define(session, tree, portal, last));
+    if tree.depth() == Depth::Deep { Box::pin(Deep::new(work)) } else { work }
+}
 
-    async fn define(&mut self, tree: &Tree<Ddl>, portal: &Portal, last: bool) -> Result<String, Error> {
-        let job = Job::Statement(tree, &portal.prepared.text);
-        let alone = last && self.block.status == TxnStatus::Idle && self.txn.is_none();
-        match &**tree {
-            Ddl::CreateTableAs(create) => return self.create_table_as(tree, create, portal).await,
-            Ddl::CreateView(_) => {
-                if let Some(rows) = self.run_view(job).await? {
-                    return Ok(format!("SELECT {rows}"));
+pub(crate) async fn define(
+    session: &mut Session,
+    tree: &Tree<Ddl>,
+    portal: &Portal,
+    last: bool,
+) -> Result<String, Error> {
+    let job = Job::Statement(tree, &portal.prepared.text);
+    let alone = last && session.txn.is_idle();
+    match &**tree {
+        Ddl::CreateTableAs(create) => return create_table_as(session, tree, create, portal).await,
+        Ddl::CreateView(_) => {
+            if let Some(rows) = run_view(session, job).await? {
+                return Ok(format!("SELECT {rows}"));
+            }
+        }
+        Ddl::Refresh(_) => drop(run_view(session, job).await?),
+        Ddl::CreateSchema(create) if !create.elements.is_empty() => {
+            create_schema(session, tree, create, portal).await?
+        }
+        Ddl::CreateIndex(create) if alone => {
+            create_index_online(session, create, &portal.prepared.text).await?
+        }
+        Ddl::CreateRoutine(_) => create_routine(session, job).await?,
+        Ddl::Truncate(truncate) => routines::truncate(session, job, truncate).await?,
+        Ddl::Reindex(statement) => reindex::run(session, statement, alone).await?,
+        Ddl::Database(_, DatabaseAction::Create(_) | DatabaseAction::Drop { .. }) if !alone => {
+            let message = format!("{} cannot run inside a transaction block", tree.tag());
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        other => {
+            match other {
+                Ddl::Drop(drop) if drop.concurrently && session.is_alone(last) => {
+                    session.txn.yield_to_traffic()
                 }
-            }
-            Ddl::Refresh(_) => drop(self.run_view(job).await?),
-            Ddl::CreateSchema(create) if !create.elements.is_empty() => {
-                self.create_schema(tree, create, portal).await?
-            }
-            Ddl::CreateIndex(create) if alone => {
-                self.create_index_online(create, &portal.prepared.text).await?
-            }
-            Ddl::CreateRoutine(_) => self.create_routine(job).await?,
-            Ddl::Truncate(truncate) => self.truncate(job, truncate).await?,
-            Ddl::Reindex(statement) => self.reindex(statement, alone).await?,
-            Ddl::Database(_, DatabaseAction::Create(_) | DatabaseAction::Drop { .. }) if !alone => {
-                let message = format!("{} cannot run inside a transaction block", tree.tag());
-                return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
-            }
-            other => {
-                match other {
-                    Ddl::Drop(drop) if drop.concurrently && self.is_alone(last) => {
-                        self.locks.yield_to_traffic(&self.db)
+                Ddl::AlterRelation(alter)
+                    if matches!(
+                        alter.actions[..],
+                        [RelationAction::Detach(_, Some(DetachMode::Concurrently))]
+                    ) =>
+                {
+                    if !session.is_alone(last) {
+                        let message = "DETACH CONCURRENTLY cannot run inside a transaction block";
+                        return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
                     }
-                    Ddl::AlterRelation(alter)
-                        if matches!(
-                            alter.actions[..],
-                            [RelationAction::Detach(_, Some(DetachMode::Concurrently))]
-                        ) =>
-                    {
-                        if !self.is_alone(last) {
-                            let message = "DETACH CONCURRENTLY cannot run inside a transaction block";
-                            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
-                        }
-                        self.locks.yield_to_traffic(&self.db)
-                    }
-                    // A publication needs a cluster that has a log.
-                    Ddl::Publication(..) => drop(self.consumer()?),
-                    _ => {}
+                    session.txn.yield_to_traffic()
                 }
-                self.with_ddl(job).await?;
+                // A publication needs a cluster that has a log.
+                Ddl::Publication(..) => drop(session.consumer()?),
+                _ => {}
             }
+            with_ddl(session, job).await?;
         }
-        Ok(tree.tag())
     }
+    Ok(tree.tag())
+}
 
-    /// Runs a piece of DDL in the session's transaction.
-    pub(super) async fn with_ddl(&mut self, job: Job<'_>) -> Result<Made, Error> {
-        self.share_names();
-        let lock_wait = self.table_lock_wait();
-        let path = self.settings.path().clone();
-        self.transaction();
-        let mut notices = Vec::new();
-        let (db, shared, eval) = (self.db.clone(), self.shared.clone(), self.settings.eval().clone());
-        let query = Internal {
-            db: db.clone(),
-            shared,
-            info: self.info.clone(),
-            roles: [self.settings.session_role(), self.settings.role()],
-            alias: self.settings.alias(),
-            sequences: self.sequences.clone(),
-        };
-        let txn = self.txn.as_mut().expect("it was just begun");
-        if txn.read_only && !matches!(job, Job::BeforeCommit | Job::RaiseVersion) {
-            return Err(Error::new(
-                SqlState::READ_ONLY_SQL_TRANSACTION,
-                format!("cannot execute {} in a read-only transaction", job.word()),
-            ));
-        }
-        if txn.isolation == isochrone_kv::Isolation::ReadCommitted {
-            txn.kv.begin_statement();
-        } else if !self.nesting.is_alone() {
-            // Later statements read at this snapshot (OB1).
-            txn.kv.observe().await;
-        }
-        txn.kv.set_lock_wait_max(self.settings.lock_timeout().unwrap_or(isochrone_kv::LOCK_WAIT_MAX));
-        let mut ctx = DdlContext {
-            activity: &self.activity,
-            db: &db,
-            txn: &mut *txn.kv,
-            state: &mut txn.ddl,
-            locks: &mut self.locks,
-            lock_wait,
-            notices: &mut notices,
-            path: &path,
-            database: self.database.clone(),
-            settings: &eval,
-            session_settings: &self.settings,
-            text: job.text(),
-            query: &query,
-        };
-        // Boxed, so that the future of every other statement stays small.
-        let work: BoxFuture<'_, _> = match job {
-            Job::RaiseVersion => job.attempt(&mut ctx),
-            _ => Box::pin(ctx.execute(&job)),
-        };
-        let result = work.await;
-        txn.ddl.newer_indexes.drain(..).for_each(|(table, index)| txn.older.hide_index(table, index));
-        notices.retain(|notice| self.settings.sends(notice.severity));
-        notices.into_iter().for_each(|notice| self.notices.push(notice));
-        self.view = None;
-        result
+/// Runs a piece of DDL in the session's transaction.
+pub(crate) async fn with_ddl(session: &mut Session, job: Job<'_>) -> Result<Made, Error> {
+    session.settings.share_names(&session.txn);
+    let path = session.settings.path().clone();
+    session.transaction();
+    let mut notices = Vec::new();
+    let (db, shared, eval) =
+        (session.ctx.db.clone(), session.ctx.shared.clone(), session.settings.eval().clone());
+    let query = Internal {
+        db: db.clone(),
+        shared,
+        info: session.settings.info().clone(),
+        roles: [session.settings.session_role(), session.settings.role()],
+        alias: session.settings.alias(),
+        sequences: session.ctx.sequences.clone(),
+    };
+    let (txn, locks) = session.txn.lend(&session.settings).expect("it was just begun");
+    if txn.read_only && !matches!(job, Job::BeforeCommit | Job::RaiseVersion) {
+        return Err(Error::new(
+            SqlState::READ_ONLY_SQL_TRANSACTION,
+            format!("cannot execute {} in a read-only transaction", job.word()),
+        ));
     }
+    if txn.isolation == isochrone_kv::Isolation::ReadCommitted {
+        txn.kv.begin_statement();
+    } else if !session.nesting.is_alone() {
+        // Later statements read at this snapshot (OB1).
+        txn.kv.observe().await;
+    }
+    txn.kv.set_lock_wait_max(session.settings.lock_timeout().unwrap_or(isochrone_kv::LOCK_WAIT_MAX));
+    let mut ctx = DdlContext {
+        activity: &session.ctx.activity,
+        db: &db,
+        txn: &mut *txn.kv,
+        state: &mut txn.ddl,
+        locks: locks.locks,
+        lock_wait: locks.wait_max,
+        notices: &mut notices,
+        path: &path,
+        database: session.ctx.database.clone(),
+        settings: &eval,
+        session_settings: &session.settings,
+        text: job.text(),
+        query: &query,
+    };
+    // Boxed, so that the future of every other statement stays small.
+    let work: BoxFuture<'_, _> = match job {
+        Job::RaiseVersion => job.attempt(&mut ctx),
+        _ => Box::pin(ctx.execute(&job)),
+    };
+    let result = work.await;
+    txn.ddl.newer_indexes.drain(..).for_each(|(table, index)| txn.older.hide_index(table, index));
+    notices.retain(|notice| session.settings.sends(notice.severity));
+    notices.into_iter().for_each(|notice| session.reporter.notices.push(notice));
+    session.settings.forget_view();
+    result
+}
 
-    /// One transaction of its own for a step of an online statement.
-    pub(super) async fn ddl_step(&mut self, job: Job<'_>) -> Result<Made, Error> {
-        let mut attempt = 0;
-        loop {
-            let result = self.with_ddl(job.clone()).await;
-            let result = match result {
-                Ok(value) => self.commit().await.map(|_| value),
-                Err(e) => Err(e),
-            };
-            match result {
-                Err(e) if self.may_retry(&e, attempt, false, true) => {
-                    self.before_retry(attempt).await;
-                    attempt += 1;
-                }
-                Err(e) => {
-                    self.rollback();
-                    return Err(e);
-                }
-                Ok(value) => return Ok(value),
+/// One transaction of its own for a step of an online statement.
+pub(crate) async fn ddl_step(session: &mut Session, job: Job<'_>) -> Result<Made, Error> {
+    let mut attempt = 0;
+    loop {
+        let result = with_ddl(session, job.clone()).await;
+        let result = match result {
+            Ok(value) => session.commit().await.map(|_| value),
+            Err(e) => Err(e),
+        };
+        match result {
+            Err(e) if session.may_retry(&e, attempt, false, true) => {
+                session.before_retry(attempt).await;
+                attempt += 1;
             }
+            Err(e) => {
+                session.rollback();
+                return Err(e);
+            }
+            Ok(value) => return Ok(value),
         }
     }
 }
@@ -190,7 +186,7 @@ impl Session {
 /// A piece of DDL. Closures over a context of many lifetimes would make futures that cannot be sent to other
 /// threads.
 #[derive(Clone)]
-pub(super) enum Job<'a> {
+pub(crate) enum Job<'a> {
     /// With the text that its spans refer to.
     Statement(&'a Ddl, &'a str),
     CreateAs(&'a CreateTableAs, Vec<(OutputColumn, Option<Collation>)>),
@@ -210,7 +206,7 @@ pub(super) enum Job<'a> {
 
 /// What a [`Job`] gives.
 #[expect(clippy::large_enum_variant, reason = "one at a time, and taken apart at once")]
-pub(super) enum Made {
+pub(crate) enum Made {
     Routine(Option<Arc<Routine>>),
     Table(Option<TableDescriptor>),
     Index(Option<(OnlineIndex, Assignment)>),
@@ -235,7 +231,7 @@ impl isochrone_ddl::Statement for Job<'_> {
 }
 
 impl<'a> Job<'a> {
-    pub(super) fn text(&self) -> &'a str {
+    pub(crate) fn text(&self) -> &'a str {
         if let Job::Statement(_, text) | Job::StartIndex(_, text) = self { text } else { "" }
     }
 

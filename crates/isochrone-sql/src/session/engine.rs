@@ -1,35 +1,30 @@
-//! The bridge to planner and executor: plans under a view of the catalog, runs under table locks, inside the
-//! session's transaction.
+//! Runs plans under their table locks, inside the session's transaction.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_catalog::SessionView;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::store::table_at_snapshot;
-use isochrone_exec::{Cursor, ExecContext, put_edit, run_to_sink};
+use isochrone_exec::{Cursor, put_edit, run_to_sink};
 use isochrone_gateway::locks::Mode;
 use isochrone_kv::{Isolation, StatementSnapshot};
-use isochrone_pgwire::face::{Outcome, TxnStatus};
+use isochrone_pgwire::face::Outcome;
 use isochrone_plan::hierarchy::rerouting_ancestor;
 use isochrone_plan::{Plan, PlanKind};
 use isochrone_syntax::ast;
 use isochrone_syntax::stack::Tree;
-use isochrone_types::output::{Notice, OutputColumn, RowSink};
-use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
+use isochrone_types::output::RowSink;
+use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
-use super::as_of::{self, AsOf};
 use super::explain::ExplainOptions;
-use super::host::link_locks;
 use super::older_snapshot::changed_after_snapshot;
-use super::plans::{self, PlanRef, Prepared};
-use super::portal::{Portal, PortalState};
+use super::portal::PortalState;
+use super::rows::Nothing;
+use super::set::set_to;
 use super::table_times::{self, TableTime};
-use super::utility::Statement;
-use super::{Session, lock_table, run};
-
-/// How often a statement is planned again because the catalog changed while it waited for its tables.
-pub(super) const REPLANS_MAX: usize = 100;
+use super::{AsOf, Portal, Prepared, Session, as_of, lock_table, run};
 
 /// A scan may pass over each of the transaction's later writes, so a cursor reads one row ahead for so many of them.
 const WRITES_PER_ROW_AHEAD: usize = 64;
@@ -43,19 +38,19 @@ pub struct Planned {
     /// The table it writes.
     pub writes: Option<u32>,
     /// The relations that it uses, each with the mode of its lock.
-    pub(super) locks: Vec<(u32, Mode)>,
+    pub(crate) locks: Vec<(u32, Mode)>,
     /// The last change of one of its tables by DDL. Later snapshots need no look at each of them.
-    pub(super) valid_from: isochrone_base::Timestamp,
+    pub(crate) valid_from: isochrone_base::Timestamp,
     /// The time that its transaction must read.
     pub as_of: Option<AsOf>,
-    pub(super) clause: Option<as_of::Clause>,
-    table_times: Vec<TableTime>,
+    pub(crate) clause: Option<as_of::Clause>,
+    pub(crate) table_times: Vec<TableTime>,
     /// It inserts into a hash partition whose siblings may take the rows (ADR 82).
     may_reroute: bool,
     /// The plan that has taken its place, under newer statistics.
-    pub(super) successor: std::sync::RwLock<Option<Arc<Planned>>>,
+    pub(crate) successor: std::sync::RwLock<Option<Arc<Planned>>>,
     /// Its plans for other values of its parameters.
-    pub(super) variants: super::variants::Variants,
+    pub(crate) variants: super::variants::Variants,
     /// What is left of an [`EDIT_PAUSE`].
     edit_pause: AtomicU32,
 }
@@ -89,7 +84,7 @@ pub struct Running {
 
 impl Running {
     /// How many rows to compute at least. None is computed early if that would show.
-    pub(super) fn rows_ahead(&self, txn: &mut dyn isochrone_kv::KvTxn) -> usize {
+    pub(crate) fn rows_ahead(&self, txn: &mut dyn isochrone_kv::KvTxn) -> usize {
         let start = self.cursor.view().filter(|_| !self.planned.has_effects_by_row());
         start.map_or(0, |start| txn.mark().writes.saturating_sub(start.writes) / WRITES_PER_ROW_AHEAD)
     }
@@ -143,164 +138,19 @@ pub fn make_plan(
 }
 
 impl Session {
-    /// Plans a statement under the session's catalog. The second: it is for this session alone.
-    pub(super) fn plan(
-        &mut self,
-        tree: &Tree<ast::Dml>,
-        text: &str,
-        declared: &[Option<Type>],
-    ) -> Result<(PlanRef, bool), Error> {
-        self.plan_with(tree, text, declared, &[])
-    }
-
-    /// Another plan of a prepared statement. Its dates and times keep their values, unless they no longer fit.
-    pub(super) fn next_plan(
-        &mut self,
-        prepared: &Prepared,
-        tree: &Tree<ast::Dml>,
-        declared: &[Option<Type>],
-        values: &[Datum],
-    ) -> Result<(PlanRef, bool), Error> {
-        let kept = prepared.plan.as_ref().and_then(|first| first.plan.with_constants(tree));
-        match kept.map(|tree| self.plan_with(&tree, &prepared.text, declared, values)) {
-            Some(Ok(planned)) => Ok(planned),
-            _ => self.plan_with(tree, &prepared.text, declared, values),
-        }
-    }
-
-    /// As [`Session::plan`], for some values of the parameters (PAR1).
-    pub(super) fn plan_with(
-        &mut self,
-        tree: &Tree<ast::Dml>,
-        text: &str,
-        declared: &[Option<Type>],
-        values: &[Datum],
-    ) -> Result<(PlanRef, bool), Error> {
-        self.follow_roles();
-        self.share_names();
-        let mut view = SessionView::new(self.names(), self.shared.clone())
-            .within(self.nesting.variables.clone(), self.settings.is_replica())
-            .for_cursor(std::mem::take(&mut self.nesting.cursor));
-        self.add_past(&mut view);
-        let stamp = CatalogView::version(&view);
-        if self.txn.is_none() && self.block.status == TxnStatus::Idle {
-            // Literals such as 'now' are read while binding.
-            self.settings.set_transaction_time(self.current.arrived);
-        }
-        let planned = make_plan(tree, text, &view, declared, values, self.settings.eval())
-            .inspect_err(|_| self.current.unplanned_tables = view.tables_named())?;
-        let bound = view.is_session_bound() || planned.depends_on_settings();
-        let reference = PlanRef { plan: planned, stamp, fingerprint: self.settings.fingerprint() };
-        Ok((reference, bound))
-    }
-
-    /// The portal's plan, made again if catalog or settings have changed since.
-    fn current_plan(&mut self, prepared: &Arc<Prepared>) -> Result<PlanRef, Error> {
-        let (stamp, fingerprint) = (self.stamp(), self.settings.fingerprint());
-        // Such a plan has its moment in it.
-        let is_fed =
-            |p: &PlanRef| p.plan.clause.is_some_and(|clause| clause.feeds) || !p.plan.table_times.is_empty();
-        if let Some(p) = &prepared.plan
-            && p.stamp == stamp
-            && !is_fed(p)
-            && p.fingerprint == fingerprint
-        {
-            return Ok(p.clone());
-        }
-        let found = self.frontend.plans().get(&prepared.text, &prepared.declared, stamp, fingerprint);
-        if let Some(found) = found
-            && !prepared.is_inner
-            && let Some(p) = &found.plan
-            && !is_fed(p)
-        {
-            check_same(prepared, &p.plan)?;
-            return Ok(p.clone());
-        }
-        let Some(Statement::Query(tree)) = prepared.statement.as_deref() else {
-            // It was found by its text, without its tree.
-            let Statement::Query(tree) = self.parse_text(&prepared.text)? else {
-                return Err(Error::internal("a plan of something that is not a query"));
-            };
-            return self.plan(&tree, &prepared.text, &prepared.declared).map(|(p, _)| p);
-        };
-        let declared: Vec<Option<Type>> = if prepared.params.is_empty() {
-            prepared.declared.clone()
-        } else {
-            // Parameters were told to the client: they stay.
-            prepared.params.iter().map(|t| Some(*t)).collect()
-        };
-        let (p, bound) = self.next_plan(prepared, tree, &declared, &[])?;
-        check_same(prepared, &p.plan)?;
-        if !bound
-            && !prepared.is_inner
-            && declared == prepared.declared
-            && self.txn.as_ref().is_none_or(|t| t.ddl.overlay.is_none())
-        {
-            self.frontend.plans().put(&Arc::new(Prepared {
-                text: prepared.text.clone(),
-                statement: prepared.statement.clone(),
-                is_inner: false,
-                fingerprint: Default::default(),
-                declared,
-                params: p.plan.params().to_vec(),
-                columns: p.plan.columns().map(<[_]>::to_vec),
-                plan: Some(p.clone()),
-                memory: plans::account(&prepared.text, Some(&p), &self.db.env().memory)?,
-            }));
-        }
-        Ok(p)
-    }
-
-    /// SE1: the plan, with its tables locked, under the catalog that holds now.
-    /// It suits these values of its parameters; without them, it is right for any.
-    pub(super) async fn lock_plan(
-        &mut self,
-        prepared: &Arc<Prepared>,
-        params: &[Datum],
-    ) -> Result<Arc<Planned>, Error> {
-        for _ in 0..REPLANS_MAX {
-            let losses = self.db.catalog().losses();
-            self.db.settle().await?;
-            self.rebase()?;
-            let clause = prepared.plan.as_ref().and_then(|first| first.plan.clause);
-            let times = prepared.plan.as_ref().map_or(&[][..], |first| &first.plan.table_times);
-            if clause.is_some() || !times.is_empty() || self.reads_the_past() || self.past.is_some() {
-                self.open_past(clause, times).await?;
-            }
-            let mut reference = self.current_plan(prepared)?;
-            reference.plan.permitted()?;
-            self.lock_relations(&reference.plan, params).await?;
-            if !reference.plan.statistics.is_empty() {
-                reference.plan =
-                    Box::pin(self.follow_statistics(prepared, reference.plan, reference.stamp)).await?;
-                let (shared, stamp) = (reference.plan.clone(), reference.stamp);
-                let again = |session: &mut Session| session.plan_again(prepared, &shared, params, stamp);
-                reference.plan = self.variant(reference.plan, params, again)?;
-                if !Arc::ptr_eq(&reference.plan, &shared) {
-                    self.statements.count_custom_plan(prepared);
-                }
-            }
-            self.rebase()?;
-            let is_past_outdated = self.is_past_outdated()
-                || !times.is_empty() && self.current.table_times.is_outdated(&self.db);
-            // Stale: the table was released, and the outcome of the DDL that froze it is unknown.
-            if reference.stamp == self.stamp() && !self.db.catalog().is_stale() && !is_past_outdated {
-                self.same_lease(losses)?;
-                return Ok(reference.plan);
-            }
-            // DDL came in between; what was locked stays locked.
-        }
-        Err(too_many_replans())
+    fn choose_snapshot(&mut self, planned: &Planned) -> Result<(), Error> {
+        let mut warn = |message: &str| self.reporter.warn(&self.settings, SqlState::WARNING, message);
+        self.txn.choose_snapshot(&self.settings, planned, &mut warn)
     }
 
     /// Checks that need the transaction: levels, snapshots, tables loaded in bulk.
-    pub(super) async fn admit(&mut self, planned: &Planned, loading: bool) -> Result<(), Error> {
+    pub(crate) async fn admit(&mut self, planned: &Planned, loading: bool) -> Result<(), Error> {
         planned.permitted()?;
         if planned.may_reroute {
             let message = "rows go to the hash partition that takes them, which may be a sibling of this one";
-            self.notices.push(Notice::new("NOTICE", "00000", message.to_owned()));
+            self.reporter.inform("NOTICE", message.to_owned());
         }
-        let (nested, stable) = (self.nesting.depth > 0, self.nesting.snapshots.stable);
+        let (nested, stable) = (self.nesting.is_nested(), self.nesting.snapshots.stable);
         if !nested || planned.as_of.is_some() {
             self.choose_snapshot(planned)?;
         }
@@ -320,10 +170,10 @@ impl Session {
         if self.transaction().fixed {
             self.settings.require_historical_reads(snapshot)?;
             self.settings.require_caller_owns_lost(snapshot, planned.tables())?;
-            self.check_past(planned.tables()).await?;
+            self.txn.past.check(&self.ctx, planned.tables()).await?;
         }
         let is_alone = self.nesting.is_alone() && self.current.window_end.is_none();
-        let keeps_writes = !nested && self.saves.is_empty();
+        let keeps_writes = !nested && !self.txn.has_savepoints();
         let txn = self.transaction();
         if txn.read_only && planned.writes.is_some() {
             return Err(Error::new(
@@ -376,16 +226,16 @@ impl Session {
             txn.ddl.dirty.insert(oid);
         }
         txn.ddl.dirty.extend(planned.cascades.iter().chain(&planned.members.written));
-        if self.shared.has_told(read_ts) {
+        if self.ctx.shared.has_told(read_ts) {
             self.transaction().kv.hold_snapshot();
         }
-        self.shared.set_snapshot(read_ts);
-        self.shared.set_transaction(self.block.characteristics(&self.settings));
+        self.ctx.shared.set_snapshot(read_ts);
+        self.ctx.shared.set_transaction(self.txn.characteristics(&self.settings));
         Ok(())
     }
 
     /// Takes a query's locks and snapshot without running it.
-    pub(super) async fn open_query(&mut self, portal: &mut Portal) -> Result<(), Error> {
+    pub(crate) async fn open_query(&mut self, portal: &mut Portal) -> Result<(), Error> {
         let planned = self.lock_plan(&portal.prepared, &portal.params).await?;
         portal.state = PortalState::Running(self.open_plan(planned, portal.params.to_vec()).await?);
         Ok(())
@@ -404,8 +254,8 @@ impl Session {
 
     /// After [`Session::admit`]: fixes what the query sees (CU1).
     fn begin_query(&mut self, planned: Arc<Planned>, params: Vec<Datum>) -> Box<Running> {
-        let mut cursor = Cursor::new(planned.plan.clone(), params, self.activity.account());
-        let (owner, stable) = (self.owner(), self.nesting.snapshots.stable);
+        let mut cursor = Cursor::new(planned.plan.clone(), params, self.ctx.activity.account());
+        let (owner, stable) = (self.txn.owner(), self.nesting.snapshots.stable);
         let txn = &mut *self.transaction().kv;
         // A statement that writes runs to its end at once.
         if planned.writes.is_none() {
@@ -421,11 +271,11 @@ impl Session {
         rows_max: usize,
         sink: &mut dyn RowSink,
     ) -> Result<Ran, Error> {
-        if let Some(txn) = self.txn.as_mut().filter(|txn| txn.owner == query.owner) {
+        if let Some(txn) = self.txn.active_mut().filter(|txn| txn.owner == query.owner) {
             txn.kv.resume_statement(query.snapshot);
         }
         let ran = self.resume(query, rows_max, sink).await;
-        if let Some(txn) = &mut self.txn {
+        if let Some(txn) = self.txn.active_mut() {
             // An uncertain read may have moved it up.
             query.snapshot = txn.kv.statement();
             txn.kv.begin_statement();
@@ -434,7 +284,7 @@ impl Session {
     }
 
     /// Runs a query's portal: all rows, or `rows_max` of them.
-    pub(super) async fn run_query(
+    pub(crate) async fn run_query(
         &mut self,
         portal: &mut Portal,
         rows_max: usize,
@@ -444,24 +294,24 @@ impl Session {
         let mut running = match std::mem::replace(&mut portal.state, PortalState::Done) {
             PortalState::Start => {
                 let planned = self.lock_plan(&prepared, &portal.params).await?;
-                if self.nesting.depth == 0 {
-                    self.observed.plan = Some(planned.clone());
+                if !self.nesting.is_nested() {
+                    self.reporter.note_plan(&planned);
                 }
                 let may_edit = planned.writes.is_some()
                     && self.nesting.is_alone()
-                    && self.is_first_statement()
+                    && self.txn.is_first_statement()
                     && planned.tries_edit(self.current.window_end.is_some());
                 self.admit(&planned, false).await?;
                 if rows_max == 0 {
                     let ran = self.run_whole(&planned, portal.params.to_vec(), may_edit, sink).await?;
-                    self.count_statement();
+                    self.txn.count_statement();
                     return Ok(run::outcome(ran));
                 }
                 self.begin_query(planned, portal.params.to_vec())
             }
             PortalState::Running(running) => {
                 // A rollback to a savepoint may have released its locks.
-                let is_locked = |oid: &u32| self.locks.holds(self.relation(*oid));
+                let is_locked = |oid: &u32| self.txn.locks().holds(self.ctx.relation(*oid));
                 if !running.planned.locked_first.iter().all(is_locked) {
                     return Err(Error::new(
                         SqlState::INVALID_CURSOR_STATE,
@@ -478,7 +328,7 @@ impl Session {
         if ran.is_suspended() {
             portal.state = PortalState::Running(running);
         }
-        self.count_statement();
+        self.txn.count_statement();
         Ok(run::outcome(ran))
     }
 
@@ -486,7 +336,7 @@ impl Session {
     ///
     /// Rows ahead of a long scan keep changing after its snapshot, so every attempt would fail. A dry run at READ COMMITTED
     /// locks each row in its newest version; all else of it is thrown away, like any attempt (SE2).
-    pub(super) async fn lock_rows_first(&mut self, portal: &Portal) -> Result<(), Error> {
+    pub(crate) async fn lock_rows_first(&mut self, portal: &Portal) -> Result<(), Error> {
         let planned = self.lock_plan(&portal.prepared, &portal.params).await?;
         let scans = match &planned.kind {
             PlanKind::Update(p) => !p.locked,
@@ -507,8 +357,8 @@ impl Session {
         let dry_run = self.run_whole(&planned, portal.params.to_vec(), false, &mut Nothing).await;
         self.nesting.running.dry_run = false;
         self.transaction().kv.restart(level);
-        self.shared.objects.channels().rollback();
-        self.claims.undo_statement().await;
+        self.ctx.shared.objects.channels().rollback();
+        self.ctx.claims.undo_statement().await;
         match dry_run {
             Err(e) if e.is_retryable() || e.sqlstate == SqlState::LOCK_NOT_AVAILABLE => Err(e),
             // Whether the data is wrong is for the real run to say.
@@ -516,47 +366,24 @@ impl Session {
         }
     }
 
-    fn count_statement(&mut self) {
-        if let Some(txn) = &mut self.txn {
-            txn.statements += 1;
-        }
-    }
-
-    pub(super) async fn run_whole(
+    pub(crate) async fn run_whole(
         &mut self,
         planned: &Planned,
         params: Vec<Datum>,
         may_edit: bool,
         sink: &mut dyn RowSink,
     ) -> Result<Ran, Error> {
-        if planned.calls || self.nesting.depth > 0 {
-            let mut cursor = Box::new(Cursor::new(planned.plan.clone(), params, self.activity.account()));
+        if planned.calls || self.nesting.is_nested() {
+            let mut cursor = Box::new(Cursor::new(planned.plan.clone(), params, self.ctx.activity.account()));
             return Ok(Ran::Complete(planned.command_tag(self.run_lent(&mut cursor, sink, 0).await?.rows)));
         }
         let view = self.view();
-        let db = self.db.clone();
-        let cancel = self.cancel.clone();
-        let (clock, random) = (|| db.now(), || db.env().random.next_u64());
-        let eval = EvalContext {
-            settings: self.settings.eval(),
-            session: &self.info,
-            statement_time: self.current.arrived,
-            clock: &clock,
-            random: &random,
-        };
-        let locks = link_locks!(self);
-        let txn = self.txn.as_mut().ok_or_else(|| Error::internal("a query runs in a transaction"))?;
-        let mut context = ExecContext {
-            txn: isochrone_exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred, Some(locks)),
-            store: db.store(),
-            catalog: &*view,
-            eval: &eval,
-            sequences: &*self.sequences,
-            cancel: cancel.flag(),
-            activity: &self.activity,
-        };
+        let eval = self.ctx.eval(self.settings.eval(), self.settings.info(), self.current.arrived);
+        let (txn, locks) =
+            self.txn.lend(&self.settings).ok_or_else(|| Error::internal("a query runs in a transaction"))?;
+        let mut context = self.ctx.exec(txn.host(locks), &view, &eval);
         if may_edit && put_edit(&planned.plan, &params, &mut context).await? {
-            self.observed.is_edit = true;
+            self.reporter.note_edit();
             return Ok(Ran::Complete(planned.command_tag(1)));
         }
         let outcome = run_to_sink(&planned.plan, params, &mut context, sink).await?;
@@ -570,7 +397,7 @@ impl Session {
         rows_max: usize,
         sink: &mut dyn RowSink,
     ) -> Result<Ran, Error> {
-        if running.planned.calls && self.txn.as_ref().is_some_and(|t| t.owner == running.owner) {
+        if running.planned.calls && self.txn.active().is_some_and(|t| t.owner == running.owner) {
             let outcome = self.run_lent(&mut running.cursor, sink, rows_max as u64).await?;
             return Ok(if outcome.complete {
                 Ran::Complete(running.planned.command_tag(outcome.rows))
@@ -579,29 +406,12 @@ impl Session {
             });
         }
         let view = self.view();
-        let db = self.db.clone();
-        let cancel = self.cancel.clone();
-        let (clock, random) = (|| db.now(), || db.env().random.next_u64());
-        let eval = EvalContext {
-            settings: self.settings.eval(),
-            session: &self.info,
-            statement_time: self.current.arrived,
-            clock: &clock,
-            random: &random,
-        };
-        let locks = link_locks!(self);
-        let txn = self.txn.as_mut().filter(|t| t.owner == running.owner).ok_or_else(|| {
-            Error::new(SqlState::INVALID_CURSOR_STATE, "the portal's transaction has ended")
-        })?;
-        let mut context = ExecContext {
-            txn: isochrone_exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred, Some(locks)),
-            store: db.store(),
-            catalog: &*view,
-            eval: &eval,
-            sequences: &*self.sequences,
-            cancel: cancel.flag(),
-            activity: &self.activity,
-        };
+        let eval = self.ctx.eval(self.settings.eval(), self.settings.info(), self.current.arrived);
+        let (txn, locks) =
+            self.txn.lend(&self.settings).filter(|(txn, _)| txn.owner == running.owner).ok_or_else(|| {
+                Error::new(SqlState::INVALID_CURSOR_STATE, "the portal's transaction has ended")
+            })?;
+        let mut context = self.ctx.exec(txn.host(locks), &view, &eval);
         let outcome = running.cursor.run_to_sink(&mut context, sink, rows_max as u64).await?;
         self.after_query()?;
         if !outcome.complete {
@@ -611,15 +421,15 @@ impl Session {
     }
 
     /// set_config may have been called.
-    pub(super) fn after_query(&mut self) -> Result<(), Error> {
-        for (name, value, local) in self.shared.take_changes() {
-            self.set_to(&name, value.as_deref(), local)?;
+    pub(crate) fn after_query(&mut self) -> Result<(), Error> {
+        for (name, value, local) in self.ctx.shared.take_changes() {
+            set_to(self, &name, value.as_deref(), local)?;
         }
         Ok(())
     }
 
     /// EXPLAIN's lines. `planning_ns`: when planning began, by the monotonic clock.
-    pub(super) async fn explain_plan(
+    pub(crate) async fn explain_plan(
         &mut self,
         prepared: &Arc<Prepared>,
         explain: &ExplainOptions,
@@ -628,34 +438,34 @@ impl Session {
     ) -> Result<isochrone_plan::Explained, Error> {
         let planned = self.lock_plan(prepared, &params).await?;
         if !explain.analyze {
-            // It takes its block's snapshot, as in PostgreSQL.
-            if self.in_block() && self.block.isolation(&self.settings) == Isolation::RepeatableRead {
+            // It takes its transaction's snapshot, as in PostgreSQL.
+            if self.shares_transaction() && self.txn.isolation(&self.settings) == Isolation::RepeatableRead {
                 self.choose_snapshot(&planned)?;
                 self.transaction().kv.observe().await;
             }
             let mut text =
                 isochrone_plan::explained(&planned.plan, None, explain.shown, self.settings.eval());
             if explain.summary == Some(true) {
-                let planning_ns = self.db.env().clock.monotonic_ns().saturating_sub(planning_ns);
+                let planning_ns = self.ctx.monotonic_ns().saturating_sub(planning_ns);
                 text.time("Planning Time", planning_ns as f64 / 1e6);
             }
             return Ok(text);
         }
         self.admit(&planned, false).await?;
-        let (began, waited) = (self.db.env().clock.monotonic_ns(), self.activity.waited_ns());
+        let (began, waited) = (self.ctx.monotonic_ns(), self.ctx.activity.waited_ns());
         let mut running = self.begin_query(planned.clone(), params);
         running.cursor.analyze();
         let mut nothing = Nothing;
         self.resume(&mut running, 0, &mut nothing).await?;
-        let elapsed = self.db.env().clock.monotonic_ns().saturating_sub(began);
+        let elapsed = self.ctx.monotonic_ns().saturating_sub(began);
         let stats = running.cursor.stats().unwrap_or_default();
         let mut text =
             isochrone_plan::explained(&planned.plan, Some(stats), explain.shown, self.settings.eval());
-        if let Some(waits) = self.txn.as_ref().and_then(|t| t.waits.as_ref()) {
+        if let Some(waits) = self.txn.active().and_then(|t| t.waits.as_ref()) {
             text.time("Read Wait", waits.reads_us() as f64 / 1e3);
         }
         if explain.has_summary() {
-            for ((wait, before), (_, after)) in waited.into_iter().zip(self.activity.waited_ns()) {
+            for ((wait, before), (_, after)) in waited.into_iter().zip(self.ctx.activity.waited_ns()) {
                 if after > before {
                     text.time(&format!("Wait {}", wait.names().1), (after - before) as f64 / 1e6);
                 }
@@ -696,42 +506,4 @@ fn writes_one_key(plan: &Plan) -> bool {
         PlanKind::Query { .. } | PlanKind::Merge(_) => false,
     };
     locks_its_row && isochrone_exec::reads_one_key_at_most(plan)
-}
-
-pub(super) fn too_many_replans() -> Error {
-    Error::new(SqlState::SERIALIZATION_FAILURE, "the catalog changes too fast for this statement")
-}
-
-/// 0A000 when a new plan gives other columns than the client was told.
-fn check_same(prepared: &Prepared, plan: &Plan) -> Result<(), Error> {
-    fn described(columns: &[OutputColumn]) -> Vec<(&str, Type)> {
-        columns.iter().map(|c| (&*c.name, c.described())).collect()
-    }
-    if prepared.columns().map(described) != plan.columns().map(described) {
-        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type")
-            .with_routine("RevalidateCachedQuery"));
-    }
-    Ok(())
-}
-
-/// Takes rows and forgets them.
-struct Nothing;
-
-impl RowSink for Nothing {
-    fn row(&mut self, _: &[Datum]) -> Result<(), Error> {
-        Ok(())
-    }
-    fn copy_data(&mut self, _: &[u8]) -> Result<(), Error> {
-        Ok(())
-    }
-    fn copy_out(&mut self, _: usize) -> Result<(), Error> {
-        Ok(())
-    }
-    fn ready<'a>(&'a mut self) -> isochrone_kv::BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async { Ok(()) })
-    }
-    fn sent(&self) -> bool {
-        false
-    }
-    fn reset(&mut self) {}
 }

@@ -1,19 +1,16 @@
 //! EXPLAIN: its options, and the statement inside it.
 
-use isochrone_catalog::opaque::Opaque;
-use isochrone_pgwire::face::TxnStatus;
 use isochrone_plan::{Format, Shown};
-use isochrone_syntax::ast::{self, Dml, Explain, Utility};
+use isochrone_syntax::ast::{self, Explain, Utility};
 use isochrone_syntax::stack::Tree;
 use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, Type};
 
-use super::Session;
-use super::portal::Portal;
-use super::utility::{inner_query, is_on};
+use super::utility::{is_on, query_of};
+use super::{Portal, Session};
 
 /// What EXPLAIN is to do and to show.
-pub(super) struct ExplainOptions {
+pub(crate) struct ExplainOptions {
     pub analyze: bool,
     /// What to show of each node.
     pub shown: Shown,
@@ -67,69 +64,47 @@ fn format(name: Option<&str>) -> Result<Option<Format>, Error> {
     }
 }
 
-/// The query of an EXPLAIN or a DECLARE, which is `statement`, a part of `tree`.
-pub(super) fn query_of(
+pub(crate) async fn run(
+    session: &mut Session,
     tree: &Tree<Utility>,
-    statement: &Utility,
-) -> Result<Option<Opaque<Tree<Dml>>>, Error> {
-    match statement {
-        Utility::Declare(declare) => Ok(Some(tree.derive(|_| Dml::Query(declare.query.clone())).into())),
-        Utility::Explain(explain) => match &explain.statement {
-            ast::Statement::Dml(dml) => inner_query(tree, dml, "EXPLAIN").map(Some),
-            ast::Statement::Utility(inner) => query_of(tree, inner),
-            ast::Statement::Ddl(ddl) => Err(Error::unsupported(format!("EXPLAIN of {}", ddl.tag()))),
-            ast::Statement::Unsupported(statement) => Err(statement.error()),
-        },
-        _ => Ok(None),
+    statement: &Explain,
+    outer: &Portal,
+    last: bool,
+) -> Result<Vec<Vec<Datum>>, Error> {
+    let began_ns = session.ctx.monotonic_ns();
+    let (explain, text) = (&ExplainOptions::new(statement)?, &outer.prepared.text);
+    let unplanned = || Error::unsupported("EXPLAIN of this statement");
+    let (prepared, params) = if let ast::Statement::Utility(inner) = &statement.statement
+        && let Utility::Execute(execute) = &**inner
+    {
+        let portal = session.bind_execute(tree, execute, text).await?;
+        (portal.prepared, portal.params.to_vec())
+    } else {
+        let query = query_of(tree, tree)?.ok_or_else(unplanned)?;
+        (session.prepare_inner(query, text, outer.parameter_types())?, outer.params.to_vec())
+    };
+    if prepared.plan.is_none() {
+        return Err(unplanned());
     }
-}
-
-impl Session {
-    pub(super) async fn explain(
-        &mut self,
-        tree: &Tree<Utility>,
-        statement: &Explain,
-        outer: &Portal,
-        last: bool,
-    ) -> Result<Vec<Vec<Datum>>, Error> {
-        let began_ns = self.db.env().clock.monotonic_ns();
-        let (explain, text) = (&ExplainOptions::new(statement)?, &outer.prepared.text);
-        let unplanned = || Error::unsupported("EXPLAIN of this statement");
-        let (prepared, params) = if let ast::Statement::Utility(inner) = &statement.statement
-            && let Utility::Execute(execute) = &**inner
-        {
-            let portal = self.bind_execute(tree, execute, text).await?;
-            (portal.prepared, portal.params.to_vec())
-        } else {
-            let query = query_of(tree, tree)?.ok_or_else(unplanned)?;
-            (self.prepare_inner(query, text, outer.parameter_types())?, outer.params.to_vec())
-        };
-        if prepared.plan.is_none() {
-            return Err(unplanned());
+    let mut told = Box::pin(session.explain_plan(&prepared, explain, params, began_ns)).await?;
+    told.settings = explain.settings.then(|| session.settings.explained());
+    // The commit belongs to what the statement costs, and so does its wait for the clock (R24): they come before the answer.
+    let (waits, writes) =
+        session.txn.active().map_or((None, false), |t| (t.waits.clone(), t.kv.buffered_bytes() > 0));
+    if (writes && explain.has_summary() || waits.is_some())
+        && explain.analyze
+        && last
+        && session.txn.is_implicit()
+    {
+        let began_ns = session.ctx.monotonic_ns();
+        session.commit().await?;
+        if writes && explain.has_summary() {
+            told.time("Commit Time", session.ctx.monotonic_ns().saturating_sub(began_ns) as f64 / 1e6);
         }
-        let mut told = Box::pin(self.explain_plan(&prepared, explain, params, began_ns)).await?;
-        told.settings = explain.settings.then(|| self.settings.explained());
-        // The commit belongs to what the statement costs, and so does its wait for the clock (R24): they come before the answer.
-        let (waits, writes) =
-            self.txn.as_ref().map_or((None, false), |t| (t.waits.clone(), t.kv.buffered_bytes() > 0));
-        if (writes && explain.has_summary() || waits.is_some())
-            && explain.analyze
-            && last
-            && self.block.status == TxnStatus::Idle
-        {
-            let began_ns = self.db.env().clock.monotonic_ns();
-            self.commit().await?;
-            if writes && explain.has_summary() {
-                told.time(
-                    "Commit Time",
-                    self.db.env().clock.monotonic_ns().saturating_sub(began_ns) as f64 / 1e6,
-                );
-            }
-            if let Some(waits) = waits {
-                told.time("Commit Wait", waits.commit_us() as f64 / 1e3);
-            }
+        if let Some(waits) = waits {
+            told.time("Commit Wait", waits.commit_us() as f64 / 1e3);
         }
-        let texts = explain.format.map_or_else(|| told.lines(), |format| vec![told.document(format)]);
-        texts.iter().map(|text| Ok(vec![parse_text(&explain.ty(), text, self.settings.eval())?])).collect()
     }
+    let texts = explain.format.map_or_else(|| told.lines(), |format| vec![told.document(format)]);
+    texts.iter().map(|text| Ok(vec![parse_text(&explain.ty(), text, session.settings.eval())?])).collect()
 }

@@ -11,12 +11,14 @@ use isochrone_gateway::login::Login;
 use isochrone_kv::{BoxFuture, KvStore};
 use isochrone_types::{Error, SqlState};
 
+use super::Session;
+use super::context::SessionContext;
 use super::migration::Migration;
 use super::online_index::IndexBuilds;
+use super::plans::PlanCache;
+use super::report::logging::ReportLimit;
 use crate::change_topics::ChangeTopics;
 use crate::routine::Languages;
-use crate::session::Session;
-use crate::session::plans::PlanCache;
 use crate::subscription::Subscriptions;
 
 /// How the front end reaches other servers. The embedded library uses the default, which reaches none.
@@ -32,11 +34,11 @@ pub struct FrontendOptions {
 pub struct Frontend {
     db: Arc<Database>,
     plans: PlanCache,
-    pub(super) reports: super::logging::ReportLimit,
+    pub(crate) reports: ReportLimit,
     /// The node is encrypted at rest, so it logs no values unless it is told to.
-    pub(super) is_encrypted: bool,
+    pub(crate) is_encrypted: bool,
     pub(crate) dial: Option<Dial>,
-    pub(super) backups: Arc<Backups>,
+    pub(crate) backups: Arc<Backups>,
     subscriptions: Arc<Subscriptions>,
     change_topics: Arc<ChangeTopics>,
     index_builds: Arc<IndexBuilds>,
@@ -137,9 +139,9 @@ impl Frontend {
     ) -> BoxFuture<'a, Result<Session, Error>> {
         Box::pin(async move {
             let Login { role, database, defaults, stale } = self.db.login(user, database).await?;
-            let (pid, cancel, activity) = self.db.add_session(user, role, &database)?;
-            let mut session = Session::new(self.clone(), pid, (user, role), database, cancel, activity);
-            session.settings_changed();
+            let (ctx, settings) = SessionContext::open(self.clone(), user, role, database)?;
+            let mut session = Session::new(ctx, settings, user);
+            session.settings.changed(&session.txn);
             for (source, name, value) in defaults {
                 // A newer version may have set what this one does not know.
                 if let Err(error) = session.set_initial_from(source, &name, &value) {

@@ -14,7 +14,7 @@ use super::{Prepared, Session};
 
 /// Prepares `SELECT function($1, ..)` for the function with this oid.
 pub(crate) async fn prepare(session: &mut Session, oid: u32) -> Result<Arc<Prepared>, Error> {
-    session.db.settle().await?;
+    session.ctx.db.settle().await?;
     let names = session.names();
     let missing =
         || Error::new(SqlState::UNDEFINED_FUNCTION, format!("function with OID {oid} does not exist"));

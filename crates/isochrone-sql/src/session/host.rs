@@ -17,24 +17,11 @@ use isochrone_kv::{BoxFuture, KvTxn};
 use isochrone_syntax::stack::Roomy;
 use isochrone_types::{Datum, Error, Type};
 
-use crate::session::Session;
-
-/// A session's [`LinkLocks`]. Unlike a method, it leaves the session's other fields free to be borrowed.
-macro_rules! link_locks {
-    ($session:expr) => {
-        isochrone_exec::link_locks::LinkLocks {
-            wait_max: $session.table_lock_wait(),
-            database: $session.database.oid,
-            db: &$session.db,
-            locks: &mut $session.locks,
-        }
-    };
-}
-pub(super) use link_locks;
+use super::Session;
 
 impl HostSession for Session {
     fn lent(&self) -> &(dyn KvTxn + 'static) {
-        &*self.txn.as_ref().expect("no transaction ends while a plan runs").kv
+        &*self.txn.active().expect("no transaction ends while a plan runs").kv
     }
 
     fn lent_mut(&mut self) -> (&mut (dyn KvTxn + 'static), &mut Deferred) {
@@ -43,8 +30,8 @@ impl HostSession for Session {
     }
 
     fn lent_with_locks(&mut self) -> (&mut (dyn KvTxn + 'static), LinkLocks<'_>) {
-        let locks = link_locks!(self);
-        (&mut *self.txn.as_mut().expect("no transaction ends while a plan runs").kv, locks)
+        let (txn, locks) = self.txn.lend(&self.settings).expect("no transaction ends while a plan runs");
+        (&mut *txn.kv, locks)
     }
 
     fn running(&mut self) -> &mut Running {
@@ -74,12 +61,12 @@ impl HostSession for Session {
     }
 
     fn defer(&mut self, firing: Firing) -> Result<(), Error> {
-        let ddl = &mut self.txn.as_mut().expect("no transaction ends while a plan runs").ddl;
-        ddl.triggers.push(firing, ddl.deferred.position(), &self.activity)
+        let ddl = &mut self.txn.active_mut().expect("no transaction ends while a plan runs").ddl;
+        ddl.triggers.push(firing, ddl.deferred.position(), &self.ctx.activity)
     }
 
     fn act_as_owner(&mut self, oid: u32) -> Definer {
-        let (outer, catalog) = (*self.settings.definer(), self.snapshot());
+        let (outer, catalog) = (*self.settings.definer(), self.txn.catalog());
         // A dropped object has no recorded owner, and would count as the superuser's.
         self.set_definer(Some(catalog.table_by_oid(oid).map_or(NOBODY, |_| catalog.owner(oid))));
         outer
@@ -88,7 +75,7 @@ impl HostSession for Session {
     fn set_definer(&mut self, definer: Definer) {
         if *self.settings.definer() != definer {
             self.settings.set_definer(definer);
-            self.settings_changed();
+            self.settings.changed(&self.txn);
             self.view();
         }
     }

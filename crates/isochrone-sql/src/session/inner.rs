@@ -4,18 +4,15 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::opaque::Opaque;
 use isochrone_syntax::ast::{Dml, Expr, Meaning, TypeName};
 use isochrone_syntax::builder;
 use isochrone_syntax::stack::Tree;
-use isochrone_types::{Datum, Error, SqlState, Type, fit};
+use isochrone_types::{Datum, Error, Type, fit};
 
-use super::cursor::Rows;
-use super::portal::{Portal, PortalState};
-use super::utility::Statement;
+use super::rows::Rows;
 use super::{Prepared, Session};
 
-/// Rows that [`Session::query_rows`] keeps.
+/// Rows that [`query_rows`] keeps.
 const ROWS_MAX: usize = 100_000;
 
 /// A name that stands for this very type.
@@ -27,84 +24,59 @@ fn type_name(ty: Type) -> TypeName {
     name
 }
 
-impl Session {
-    /// Plans a tree whose parameters are those of the statement around it.
-    pub(super) fn prepare_inner(
-        &mut self,
-        tree: impl Into<Opaque<Tree<Dml>>>,
-        text: &Arc<str>,
-        declared: Vec<Option<Type>>,
-    ) -> Result<Arc<Prepared>, Error> {
-        let statement = Arc::new(Statement::Query(tree.into()));
-        let (prepared, _) = self.prepare_uncached(text.clone(), Some(statement), declared)?;
-        Ok(Arc::new(Prepared { is_inner: true, ..prepared }))
-    }
+/// Runs a tree in the session's transaction, and keeps its rows.
+pub(crate) async fn query_rows(
+    session: &mut Session,
+    tree: Tree<Dml>,
+    text: &Arc<str>,
+) -> Result<Vec<Vec<Datum>>, Error> {
+    let (mut portal, mut rows) =
+        (session.bind_inner(tree.into(), text)?, Rows { max: ROWS_MAX, ..Rows::default() });
+    Box::pin(session.run_query(&mut portal, 0, &mut rows)).await?;
+    Ok(rows.rows)
+}
 
-    /// Plans a tree that may have no parameters.
-    pub(super) fn bind_inner(&mut self, tree: Opaque<Tree<Dml>>, text: &Arc<str>) -> Result<Portal, Error> {
-        let prepared = self.prepare_inner(tree, text, Vec::new())?;
-        if !prepared.params.is_empty() {
-            return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
-        }
-        Ok(Portal { prepared, params: Arc::from([]), state: PortalState::Start })
+/// The values of expressions, each cast to its type without the type's modifiers.
+pub(crate) async fn values_as(
+    session: &mut Session,
+    exprs: Tree<Vec<Expr>>,
+    types: &[Type],
+    text: &Arc<str>,
+) -> Result<Vec<Datum>, Error> {
+    let types = types.iter().map(|ty| type_name(*ty));
+    let query = exprs.map(|exprs| {
+        let items = exprs.into_iter().zip(types).map(|(expr, ty)| builder::cast(expr, ty));
+        Dml::Query(builder::select(items, None, None))
+    });
+    match <[_; 1]>::try_from(query_rows(session, query, text).await?) {
+        Ok([row]) => Ok(row),
+        Err(_) => Err(Error::unsupported("a set-returning function in place of one value")),
     }
+}
 
-    /// Runs a tree in the session's transaction, and keeps its rows.
-    pub(super) async fn query_rows(
-        &mut self,
-        tree: Tree<Dml>,
-        text: &Arc<str>,
-    ) -> Result<Vec<Vec<Datum>>, Error> {
-        let (mut portal, mut rows) =
-            (self.bind_inner(tree.into(), text)?, Rows { max: ROWS_MAX, ..Rows::default() });
-        Box::pin(self.run_query(&mut portal, 0, &mut rows)).await?;
-        Ok(rows.rows)
+/// The values of EXECUTE's arguments.
+pub(crate) async fn arguments(
+    session: &mut Session,
+    prepared: &Prepared,
+    args: Tree<Vec<Expr>>,
+    text: &Arc<str>,
+) -> Result<Vec<Datum>, Error> {
+    if args.len() != prepared.params.len() {
+        let detail = format!("Expected {} parameters but got {}.", prepared.params.len(), args.len());
+        return Err(Error::syntax("wrong number of parameters for prepared statement").with_detail(detail));
     }
-
-    /// The values of expressions, each cast to its type without the type's modifiers.
-    pub(super) async fn values_as(
-        &mut self,
-        exprs: Tree<Vec<Expr>>,
-        types: &[Type],
-        text: &Arc<str>,
-    ) -> Result<Vec<Datum>, Error> {
-        let types = types.iter().map(|ty| type_name(*ty));
-        let query = exprs.map(|exprs| {
-            let items = exprs.into_iter().zip(types).map(|(expr, ty)| builder::cast(expr, ty));
-            Dml::Query(builder::select(items, None, None))
-        });
-        match <[_; 1]>::try_from(self.query_rows(query, text).await?) {
-            Ok([row]) => Ok(row),
-            Err(_) => Err(Error::unsupported("a set-returning function in place of one value")),
-        }
+    if args.is_empty() {
+        return Ok(Vec::new());
     }
-
-    /// The values of EXECUTE's arguments.
-    pub(super) async fn arguments(
-        &mut self,
-        prepared: &Prepared,
-        args: Tree<Vec<Expr>>,
-        text: &Arc<str>,
-    ) -> Result<Vec<Datum>, Error> {
-        if args.len() != prepared.params.len() {
-            let detail = format!("Expected {} parameters but got {}.", prepared.params.len(), args.len());
-            return Err(
-                Error::syntax("wrong number of parameters for prepared statement").with_detail(detail)
-            );
-        }
-        if args.is_empty() {
-            return Ok(Vec::new());
-        }
-        // A cast to a domain would cut a value that is too long for it.
-        self.share_names();
-        let plain = prepared.params.iter().map(|ty| self.settings.eval().catalog.plain(*ty));
-        let plain = plain.collect::<Result<Vec<_>, _>>()?;
-        let mut values = self.values_as(args, &plain, text).await?;
-        let settings = self.settings.eval();
-        for (n, domain) in prepared.params.iter().enumerate().filter(|(_, ty)| ty.has_domain()) {
-            values[n] = fit::to_type(std::mem::take(&mut values[n]), &plain[n], settings)?;
-            settings.catalog.check(&values[n], *domain, settings)?;
-        }
-        Ok(values)
+    // A cast to a domain would cut a value that is too long for it.
+    session.settings.share_names(&session.txn);
+    let plain = prepared.params.iter().map(|ty| session.settings.eval().catalog.plain(*ty));
+    let plain = plain.collect::<Result<Vec<_>, _>>()?;
+    let mut values = values_as(session, args, &plain, text).await?;
+    let settings = session.settings.eval();
+    for (n, domain) in prepared.params.iter().enumerate().filter(|(_, ty)| ty.has_domain()) {
+        values[n] = fit::to_type(std::mem::take(&mut values[n]), &plain[n], settings)?;
+        settings.catalog.check(&values[n], *domain, settings)?;
     }
+    Ok(values)
 }

@@ -14,8 +14,9 @@ use isochrone_jobs::{JobKind, Ownership, Unfinished};
 use isochrone_kv::BoxFuture;
 use isochrone_types::Error;
 
-use super::definitions::Job;
-use super::frontend::{Frontend, WeakFrontend};
+use super::Frontend;
+use super::definitions::{Job, ddl_step};
+use super::frontend::WeakFrontend;
 
 /// A poll reads only the cached catalog.
 const POLL: Duration = Duration::from_secs(5);
@@ -49,7 +50,7 @@ impl Migration {
             let step = async {
                 let mut session = frontend.own_session(database).await?;
                 session.set_initial("lock_timeout", "100ms")?;
-                session.ddl_step(Job::Migrate(oid)).await
+                ddl_step(&mut session, Job::Migrate(oid)).await
             };
             result = step.await.map(|_| _ = self.progress().done.insert((database, oid))).and(result);
         }

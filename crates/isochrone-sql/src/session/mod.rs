@@ -1,8 +1,18 @@
 //! Sessions: statements in, rows and outcomes out, transactions around them.
 //!
-//! A statement's way: [`isochrone_syntax::script`] cuts the text; a cached plan is found by it, or [`utility`] and the parser say what
-//! it is; `engine` plans and runs queries; `run` runs everything else; `transaction` begins, retries, commits.
-//! Clients drive a session through `portal`: parse, bind, execute, sync, or a script step by step.
+//! A [`Session`] consists of parts, each of which keeps its own state and undoes it:
+//!
+//!     SessionContext      what never changes: who it is, and its handles to the gateway
+//!     Transaction         status, modes, snapshot, table locks, savepoints, and the catalog that it sees
+//!     SessionSettings     the settings, and what is derived from them
+//!     Reporter            notices, the log, the audit log, statistics and traces
+//!     Statements, Cursors, Notifications, Replication     what the client has opened
+//!     CurrentStatement, Nesting, Admission, CopyIn        the statement that runs
+//!
+//! The session's own methods only lead a statement through them. Clients call `portal`; `planner` finds or
+//! makes a plan; `run` retries and dispatches; `engine` executes queries, and `nested` those of routines;
+//! `control` ends a transaction in every part. Other statements are functions, which take the session only if
+//! they run SQL or use many of its parts.
 //!
 //! Invariants
 //!   SE1  A transaction holds a lock on every table it used until it has ended, and its plans were made under
@@ -10,17 +20,18 @@
 //!        unbroken from before those plans to the transaction's commit timestamp ([`isochrone_gateway::gateways`]).
 //!   SE2  A statement is run again by the session only while nothing of it can have reached the client, and nothing
 //!        ran before it in its transaction.
-//!   SE3  Whatever fails in a block leaves the session in [`TxnStatus::Failed`] until ROLLBACK (or to a savepoint).
+//!   SE3  An error after BEGIN leaves the session in [`TxnStatus::Failed`] until ROLLBACK or ROLLBACK TO.
 //!
 //! Failure: every error is an SQL error with its SQLSTATE ([`isochrone_types::store_error`] for those of the store); dropping a session, or a
 //! future of it half-way, rolls back what is open and gives back its locks.
 
+mod admission;
 mod as_of;
-mod audit;
 mod authorize;
-mod block;
 mod compound;
 mod conflicts;
+mod context;
+mod control;
 mod copy_in;
 mod copy_options;
 mod copy_out;
@@ -35,18 +46,16 @@ mod inner;
 mod listen;
 mod lock_table;
 mod log;
-mod logging;
 mod login;
+mod lookup;
 mod maintenance;
 mod migration;
 mod nested;
-mod next_txn;
 mod notices;
-mod observe;
 mod older_snapshot;
 mod online_index;
-mod past;
 mod placement;
+mod planner;
 mod plans;
 mod portal;
 mod prepared;
@@ -54,13 +63,15 @@ mod read_query;
 mod recovery;
 mod redact;
 mod reindex;
+mod report;
 mod revert;
 mod routines;
+mod rows;
 mod run;
 mod sampling;
-mod savepoints;
 mod select_into;
 mod set;
+mod settings;
 mod shapes;
 mod snapshots;
 mod statement;
@@ -74,360 +85,200 @@ mod views;
 
 use std::sync::Arc;
 
-use isochrone_catalog::session_state::{InDatabase, SessionShared};
 use isochrone_catalog::settings::Settings;
-use isochrone_catalog::snapshot::{FIRST_DATABASE, PUBLIC};
-use isochrone_catalog::{CatalogSnapshot, Names, SessionView};
-use isochrone_env::tcp::Timeouts;
-use isochrone_gateway::advisory::{Claims, SessionAdvisory};
+use isochrone_catalog::{Names, SessionView};
+use isochrone_changes::Consumer;
 use isochrone_gateway::database::Database;
-use isochrone_gateway::locks::TxnLocks;
-use isochrone_gateway::notify::Listener;
-use isochrone_gateway::sequences::SessionSequences;
-use isochrone_gateway::temporary::TemporarySchema;
+use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::TxnStatus;
-use isochrone_plan::bind::session_names::SessionNames;
-use isochrone_sched::{Activity, Admitted, CancelHandle, SchedulerEntry};
-use isochrone_types::output::Notice;
-use isochrone_types::{Error, SessionInfo, SqlState};
+use isochrone_sched::{Activity, CancelHandle};
+use isochrone_types::output::{Notice, Notification};
+use isochrone_types::{Error, SqlState};
 
-use transaction::Txn;
+use self::admission::Admission;
+use self::context::SessionContext;
+use self::cursor::Cursors;
+use self::listen::Notifications;
+use self::log::Replication;
+use self::nested::Nesting;
+use self::prepared::Statements;
+use self::report::Reporter;
+use self::settings::SessionSettings;
+use self::statement::CurrentStatement;
+use self::transaction::{ActiveTxn, Transaction};
 
 pub use as_of::AsOf;
 pub use copy_in::CopyIn;
 pub use cursor::PORTALS_MAX;
 pub(crate) use engine::{Planned, Running, make_plan};
 pub use frontend::{Frontend, FrontendOptions};
+pub(crate) use log::run_own;
 pub(crate) use plans::statement_bytes;
 pub use plans::{PLANS_MAX, PlanCache, Prepared};
 pub use portal::{Portal, Step};
 pub use prepared::{STATEMENTS_BYTES_MAX, STATEMENTS_MAX};
+pub(crate) use statistics::has_newer_statistics;
+pub(crate) use variants::variant;
 
 /// One client's session. Not shared: one call at a time.
 pub struct Session {
-    frontend: Arc<Frontend>,
-    db: Arc<Database>,
-    database: InDatabase,
-    pid: i32,
-    cancel: Arc<CancelHandle>,
-    tcp_timeouts: tokio::sync::watch::Sender<Timeouts>,
-    activity: Arc<Activity>,
-    scheduler: Arc<SchedulerEntry>,
-    admitted: Admitted,
-    /// How long the next refusal for memory or overload is held back.
-    refusal_delay: std::time::Duration,
-    settings: Settings,
-    info: SessionInfo,
-    /// The role that logged in.
-    login: u32,
-    pub(crate) shared: Arc<SessionShared>,
-    sequences: Arc<SessionSequences>,
-    claims: Arc<Claims>,
-    advisory: Arc<SessionAdvisory>,
-    current: statement::CurrentStatement,
-    observed: observe::Observed,
-    /// When its client logged in, if it has one on the network.
-    connected_ns: Option<u64>,
-    txn: Option<Txn>,
-    next_txn: next_txn::NextTxn,
-    /// Table locks and savepoints may come before `txn`, which takes the snapshot.
-    locks: TxnLocks,
-    saves: Vec<savepoints::Save>,
-    /// As the last commit left it.
-    temporary: Option<Arc<TemporarySchema>>,
-    block: block::Block,
-    past: Option<Box<past::Reading>>,
-    /// The highest timestamp of what this session has committed or read (R25, and for reads of replicas).
-    seen: isochrone_base::Timestamp,
-    /// While it listens on any channel.
-    listener: Option<Listener>,
-    statements: prepared::Statements,
-    replication: log::Replication,
-    cursors: cursor::Cursors,
+    pub(crate) ctx: Arc<SessionContext>,
+    pub(crate) settings: SessionSettings,
+    pub(crate) txn: Transaction,
+    pub(crate) reporter: Reporter,
+    pub(crate) statements: Statements,
+    pub(crate) cursors: Cursors,
+    pub(crate) notifications: Notifications,
+    pub(crate) replication: Replication,
+    pub(crate) nesting: Nesting,
+    current: CurrentStatement,
+    admission: Admission,
     copy: Option<Box<CopyIn>>,
-    notices: notices::Notices,
-    pub(crate) nesting: nested::Nesting,
-    /// The view that plans are made with, while neither catalog nor path change.
-    view: Option<Arc<SessionView>>,
 }
 
 impl Session {
-    pub(super) fn new(
-        frontend: Arc<Frontend>,
-        pid: i32,
-        (user, login): (&str, u32),
-        database: InDatabase,
-        cancel: Arc<CancelHandle>,
-        activity: Arc<Activity>,
-    ) -> Session {
-        let db = frontend.database().clone();
-        let mut settings = Settings::default();
-        settings.log_in(user, login);
-        settings.set_interrupt(cancel.interrupt());
-        settings.set_memory(db.env().memory.clone());
-        let info = SessionInfo {
-            current_user: user.to_string(),
-            session_user: user.to_string(),
-            current_database: database.name.to_string(),
-            current_schema: PUBLIC.to_string(),
-        };
-        let shared = Arc::new(SessionShared::new(pid, &settings));
-        let claims = db.advisory().session(activity.clone());
-        let advisory = Arc::new(SessionAdvisory::new(claims.clone(), database.oid));
+    fn new(ctx: Arc<SessionContext>, settings: Settings, user: &str) -> Session {
         Session {
-            sequences: Arc::new(SessionSequences::new(
-                db.sequences().clone(),
-                advisory.clone(),
-                shared.clone(),
-            )),
-            claims,
-            advisory,
-            admitted: Admitted::default(),
-            scheduler: SchedulerEntry::new(db.processors(), &activity),
-            frontend,
-            db,
-            database,
-            pid,
-            cancel,
-            tcp_timeouts: Default::default(),
-            activity,
-            refusal_delay: std::time::Duration::ZERO,
-            settings,
-            login,
-            info,
-            shared,
-            current: Default::default(),
-            observed: Default::default(),
-            connected_ns: None,
-            txn: None,
-            next_txn: Default::default(),
-            locks: TxnLocks::new(pid),
-            saves: Vec::new(),
-            temporary: None,
-            block: block::Block::new(),
-            past: None,
-            seen: isochrone_base::Timestamp::MIN,
-            listener: None,
-            statements: Default::default(),
-            replication: Default::default(),
-            cursors: Default::default(),
+            settings: SessionSettings::new(ctx.clone(), settings, user),
+            txn: Transaction::new(ctx.clone()),
+            reporter: Reporter::new(ctx.clone()),
+            statements: Statements::new(ctx.clone()),
+            cursors: Cursors::new(ctx.clone()),
+            notifications: Notifications::new(ctx.clone()),
+            replication: Replication::default(),
+            nesting: Nesting::default(),
+            current: CurrentStatement::default(),
+            admission: Admission::default(),
             copy: None,
-            notices: Default::default(),
-            nesting: Default::default(),
-            view: None,
+            ctx,
         }
     }
 
     /// The number of the session, as `pg_backend_pid()` says it.
     pub fn pid(&self) -> i32 {
-        self.pid
+        self.ctx.pid
     }
 
     /// The node's database.
     pub fn database(&self) -> &Arc<Database> {
-        &self.db
+        &self.ctx.db
     }
 
     /// Breaks off the running statement, from anywhere.
     pub fn cancel_handle(&self) -> Arc<CancelHandle> {
-        self.cancel.clone()
-    }
-
-    /// The session's TCP settings, for whoever has its socket.
-    pub fn tcp_timeouts(&self) -> tokio::sync::watch::Receiver<Timeouts> {
-        self.tcp_timeouts.subscribe()
+        self.ctx.cancel.clone()
     }
 
     /// What others may see of the session.
     pub fn activity(&self) -> &Arc<Activity> {
-        &self.activity
+        &self.ctx.activity
     }
 
     /// Where the session stands, for ReadyForQuery.
     pub fn status(&self) -> TxnStatus {
-        self.block.status
+        self.txn.status()
     }
 
     /// The settings that text forms depend on.
     pub fn settings(&self) -> &isochrone_types::Settings {
-        self.share_names();
+        self.settings.share_names(&self.txn);
         self.settings.eval()
-    }
-
-    /// `client_encoding`.
-    pub fn encoding(&self) -> isochrone_types::Encoding {
-        self.settings.eval().client_encoding
     }
 
     /// The value of a setting, as SHOW says it.
     pub fn setting(&self, name: &str) -> Result<String, Error> {
-        self.show(name)
+        self.settings.show(&self.txn, name)
     }
 
-    /// A setting of the start-up packet. What PostgreSQL may know and this server does not do is a warning: it keeps nobody out.
-    ///
-    /// # Errors
-    /// The value means nothing, or text would be read and written wrongly without it (`client_encoding`).
-    pub fn set_at_login(&mut self, name: &str, value: &str) -> Result<(), Error> {
-        self.names().require_setting(name)?;
-        let Err(error) = self.set_initial(name, value) else { return Ok(()) };
-        let changes_meaning = matches!(
-            Settings::canonical_name(name),
-            Some("array_nulls" | "standard_conforming_strings" | "transform_null_equals")
-        );
-        if changes_meaning
-            || ![SqlState::FEATURE_NOT_SUPPORTED, SqlState::UNDEFINED_OBJECT].contains(&error.sqlstate)
-        {
-            return Err(error);
-        }
-        let used = self.settings.get_opt(name).map(|v| format!("; it stays \"{v}\"")).unwrap_or_default();
-        let text = format!("the startup option {name}={value} has no effect: {}{used}", error.message);
-        self.warn(error.sqlstate, &text);
-        Ok(())
-    }
-
-    /// A default of the session: RESET goes back to it.
-    pub fn set_initial(&mut self, name: &str, value: &str) -> Result<(), Error> {
-        self.set_initial_from("client", name, value)
-    }
-
-    fn set_initial_from(&mut self, source: &'static str, name: &str, value: &str) -> Result<(), Error> {
-        self.settings.admit_role(&self.snapshot().roles, name, Some(value))?;
-        self.settings.set_initial(name, value)?;
-        self.settings.set_source(name, source);
-        self.settings_changed();
-        Ok(())
-    }
-
-    /// All settings clients are told of.
-    pub fn parameters(&mut self) -> Vec<(String, String)> {
-        self.settings.report_all()
-    }
-
-    /// Those that changed since they were told.
+    /// The reported settings that have changed since the client last received them.
     pub fn take_parameter_changes(&mut self) -> Vec<(String, String)> {
         self.settings.report_changes()
     }
 
     /// Notices since the last call.
     pub fn take_notices(&mut self) -> Vec<Notice> {
-        self.notices.take(&self.settings)
+        self.reporter.notices.take(&self.settings)
+    }
+
+    /// The session waits for its client from now on; resolves with the reason when it has waited for too long:
+    /// `idle_in_transaction_session_timeout`, or `idle_session_timeout` outside of a transaction.
+    pub fn idle_end(&self) -> Option<isochrone_kv::BoxFuture<'static, Error>> {
+        let (limit, state, text) = match self.txn.status() {
+            TxnStatus::Idle => (
+                self.settings.idle_session_timeout()?,
+                SqlState::IDLE_SESSION_TIMEOUT,
+                "terminating connection due to idle-session timeout",
+            ),
+            TxnStatus::InBlock | TxnStatus::Failed => (
+                self.settings.idle_in_transaction_timeout()?,
+                SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
+                "terminating connection due to idle-in-transaction timeout",
+            ),
+        };
+        let sleep = self.ctx.db.timer().sleep(limit);
+        Some(Box::pin(async move {
+            sleep.await;
+            Error::new(state, text)
+        }))
+    }
+
+    /// Resolves when somebody has ended the session (`pg_terminate_backend`), with the reason.
+    pub fn terminated(&self) -> BoxFuture<'static, Error> {
+        let cancel = self.ctx.cancel.clone();
+        Box::pin(async move { cancel.terminated().await })
+    }
+
+    /// Whether the statement shares its transaction: after BEGIN, in a script, or in a routine.
+    pub(crate) fn shares_transaction(&self) -> bool {
+        !self.txn.is_implicit() || self.current.in_script || self.nesting.is_nested()
+    }
+
+    /// The way to the global log; 42501 without the right to read it.
+    pub fn consumer(&self) -> Result<Consumer, Error> {
+        Consumer::new(self.names(), self.ctx.shared.clone(), self.settings.eval())
+    }
+
+    /// Is the statement a transaction by itself?
+    pub(crate) fn is_alone(&self, last: bool) -> bool {
+        last && !self.shares_transaction() && !self.txn.has_begun()
+    }
+
+    /// The oldest notification that waits; none inside a transaction. After an error the session must end.
+    pub fn take_notification(&mut self) -> Result<Option<Arc<Notification>>, Error> {
+        self.notifications.take(&self.txn)
     }
 
     fn warn(&mut self, sqlstate: SqlState, message: &str) {
-        self.log_report(
-            "WARNING",
-            &Error::new(sqlstate, message),
-            self.observed.text.as_deref().unwrap_or(""),
-        );
-        self.notices.push(Notice::new("WARNING", sqlstate.code(), message.to_string()));
-    }
-
-    /// After any change of settings: what depends on them.
-    fn settings_changed(&mut self) {
-        self.settings.follow_roles(&self.snapshot().roles);
-        self.report_superuser();
-        self.report_locale();
-        self.shared.set_settings(&self.settings);
-        [self.info.session_user, self.info.current_user] = self.settings.users();
-        self.view = None;
-        self.advisory.set_wait_max(self.settings.lock_timeout());
-        self.activity
-            .set_deadlock_timeout(self.settings.duration_or_default("deadlock_timeout").unwrap_or_default());
-        let logs_waits = self.settings.is_turned_on("log_lock_waits");
-        if !self.activity.logs_lock_waits.swap(logs_waits, std::sync::atomic::Ordering::Relaxed) && logs_waits
-        {
-            self.db.locking.log_waits();
-        }
-        let timeouts = self.settings.tcp_timeouts();
-        self.tcp_timeouts.send_if_modified(|old| std::mem::replace(old, timeouts) != timeouts);
-        self.activity.set_application(self.settings.get("application_name").unwrap_or_default());
-    }
-
-    /// The catalog as this session sees it now: its own changes, or the committed one.
-    fn snapshot(&self) -> Arc<CatalogSnapshot> {
-        let root = match self.txn.as_ref().and_then(|t| t.ddl.overlay.clone()) {
-            Some(overlay) => overlay,
-            None => self.db.catalog().current(),
-        };
-        let catalog = match self.whole_past() {
-            Some(past) => past.catalog(root.of(self.database.oid)),
-            None => root.of(self.database.oid),
-        };
-        let catalog = TemporarySchema::over(self.temporary().as_deref(), catalog);
-        match &self.txn {
-            Some(txn) => txn.older.adapt(catalog),
-            None => catalog,
-        }
-    }
-
-    /// Lets a transaction that has changed the catalog see what others have committed since.
-    fn rebase(&mut self) -> Result<(), Error> {
-        self.txn.as_mut().map_or(Ok(()), |txn| txn.ddl.rebase(&self.db))
-    }
-
-    fn temporary(&self) -> &Option<Arc<TemporarySchema>> {
-        self.txn.as_ref().map_or(&self.temporary, |t| &t.ddl.temporary)
-    }
-
-    fn stamp(&self) -> u64 {
-        match self.txn.as_ref().filter(|t| t.ddl.overlay.is_some() || t.older.hides_indexes()) {
-            None if self.database.oid == FIRST_DATABASE
-                && self.temporary().is_none()
-                && self.past.is_none() =>
-            {
-                self.db.catalog().stamp()
-            }
-            _ => self.snapshot().stamp,
-        }
+        self.reporter.warn(&self.settings, sqlstate, message);
     }
 
     /// What names stand for in this session now.
-    fn names(&self) -> Names {
-        Names {
-            db: self.db.clone(),
-            snapshot: self.snapshot(),
-            database: self.database.name.clone(),
-            path: self.settings.path().clone(),
-            role: self.settings.role(),
-            origin: None,
-            alias: self.settings.alias(),
-        }
-    }
-
-    /// Lets text forms (`regclass`, enums) see the catalog as the session has it now.
-    fn share_names(&self) {
-        let names = || SessionNames(self.names());
-        self.settings.eval().catalog.set((self.stamp(), self.settings.fingerprint()), names);
+    pub fn names(&self) -> Names {
+        self.txn.names(&self.settings)
     }
 
     /// The view that execution uses.
+    #[inline]
     fn view(&mut self) -> Arc<SessionView> {
-        self.share_names();
-        let stamp = self.stamp();
-        use isochrone_catalog::relation::CatalogView;
-        match &self.view {
-            Some(view) if view.version() == stamp => view.clone(),
-            _ => {
-                self.follow_roles();
-                let names = self.names();
-                self.sequences.set_catalog(&names.snapshot);
-                self.info.current_schema =
-                    names.schemas(false).first().copied().unwrap_or_default().to_string();
-                let view = Arc::new(SessionView::new(names, self.shared.clone()));
-                self.view = Some(view.clone());
-                view
-            }
+        self.settings.view(&self.txn)
+    }
+
+    /// The transaction in the store, which is begun if there is none.
+    #[inline]
+    pub(crate) fn transaction(&mut self) -> &mut ActiveTxn {
+        if !self.txn.has_begun() {
+            self.txn.begin(&mut self.settings, self.current.arrived, self.nesting.is_alone());
         }
+        self.txn.active_mut().expect("it was just begun")
     }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.log_disconnection();
-        self.activity.tally().totals.rollbacks += u64::from(self.block.status != TxnStatus::Idle);
+        self.reporter.log_disconnection(&self.settings);
+        self.ctx.activity.tally().totals.rollbacks += u64::from(!self.txn.is_implicit());
         self.abandon();
-        self.claims.end();
-        self.db.forget_session(self.pid);
+        self.ctx.claims.end();
+        self.ctx.db.forget_session(self.ctx.pid);
     }
 }

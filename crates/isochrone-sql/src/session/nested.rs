@@ -9,32 +9,31 @@
 use std::sync::Arc;
 
 use isochrone_catalog::CatalogSnapshot;
-use isochrone_catalog::Names;
 use isochrone_catalog::call::Call;
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::settings::{self, Definer, parse_bool};
+use isochrone_catalog::settings::{self, Definer};
 use isochrone_catalog::variables::Variables;
 use isochrone_exec::host::Running;
-use isochrone_exec::{Cursor, ExecContext, Host, HostSession, RunOutcome};
+use isochrone_exec::{Cursor, Host, HostSession, RunOutcome};
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::{Outcome, TxnStatus};
+use isochrone_pgwire::face::Outcome;
 use isochrone_plan::eval::{EvalCx, RowRef, eval};
 use isochrone_plan::expr::Expr;
 use isochrone_syntax::ast::{self, SettingStatement, Utility};
 use isochrone_syntax::script;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::output::RowSink;
-use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState};
+use isochrone_types::{Datum, Error, SqlState};
 
-use super::Session;
-use super::engine::Planned;
-use super::portal::{Portal, PortalState};
+use super::context::SessionContext;
+use super::lock_table::lock_relations;
+use super::set::set_to;
 use super::snapshots::{Outer, Snapshots, StatementView};
+use super::transaction::savepoints::SUBTRANSACTION;
 use super::utility::{Modes, Statement};
+use super::{Planned, Portal, Session};
 use crate::routine::{Answer, CallStack, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_deep};
 
-/// The savepoint of a block with handlers. No user's has this name.
-pub(super) const BLOCK: &str = "\0";
 /// Steps of routines between two yields, when no scheduler measures time slices.
 const PAUSE_STEPS: u32 = 1_024;
 
@@ -44,15 +43,15 @@ pub(crate) struct Nesting {
     pub programs: Programs,
     pub running: Running,
     pub calls: CallStack,
-    pub(super) snapshots: Snapshots,
+    pub(crate) snapshots: Snapshots,
     /// Of the statement that is being planned.
-    pub(super) variables: Option<Arc<Variables>>,
+    pub(crate) variables: Option<Arc<Variables>>,
     /// The next plan is a cursor's.
     pub cursor: bool,
-    pub(super) depth: usize,
-    pub(super) has_called: bool,
+    depth: usize,
+    pub(crate) has_called: bool,
     /// NE3.
-    pub(super) committed: bool,
+    pub(crate) committed: bool,
     /// How many of the blocks and routines around forbid COMMIT.
     atomic: usize,
     steps: u32,
@@ -62,7 +61,7 @@ pub(crate) struct Nesting {
 
 impl Nesting {
     /// A client's statement begins; the last one may have been dropped half-way. `alone`: it has a transaction to itself.
-    pub(super) fn reset(&mut self, alone: bool) {
+    pub(crate) fn reset(&mut self, alone: bool) {
         *self = Nesting {
             programs: std::mem::take(&mut self.programs),
             atomic: usize::from(!alone),
@@ -71,8 +70,18 @@ impl Nesting {
     }
 
     /// Is it the client's statement that runs, in a transaction of its own?
-    pub(super) fn is_alone(&self) -> bool {
+    pub(crate) fn is_alone(&self) -> bool {
         self.atomic == 0 && self.depth == 0
+    }
+
+    /// Whether a routine runs.
+    #[inline]
+    pub fn is_nested(&self) -> bool {
+        self.depth > 0
+    }
+
+    fn statement_time(&mut self, ctx: &SessionContext) -> i64 {
+        *self.time.get_or_insert_with(|| ctx.db.now())
     }
 
     /// May the routine that runs end its transaction?
@@ -93,28 +102,8 @@ pub(crate) struct Entered {
 }
 
 impl Session {
-    pub(crate) fn eval_settings(&self) -> &Settings {
-        self.settings.eval()
-    }
-
-    pub(crate) fn routine_names(&self) -> Names {
-        self.names()
-    }
-
     pub(crate) fn plan_version(&self) -> (u64, u128) {
-        (self.stamp(), self.settings.fingerprint())
-    }
-
-    pub(crate) fn is_off(&self, setting: &str) -> bool {
-        self.settings.get_opt(setting).and_then(|value| parse_bool(&value)) == Some(false)
-    }
-
-    /// RAISE below the level of an error.
-    pub(crate) fn raise_notice(&mut self, severity: &'static str, fields: Error) {
-        self.log_report(severity, &fields, self.observed.text.as_deref().unwrap_or(""));
-        if self.settings.sends(severity) {
-            self.notices.raise(severity, fields);
-        }
+        (self.txn.stamp(), self.settings.fingerprint())
     }
 
     /// After each step of a routine.
@@ -138,11 +127,11 @@ impl Session {
         for (name, value) in &routine.config {
             let (old, was_assigned) = (self.settings.get_opt(name), self.settings.is_assigned(name));
             if old.as_ref() != Some(value) && !settings::Settings::is_obsolete(name, value) {
-                self.set_to(name, Some(value), true)?;
+                set_to(self, name, Some(value), true)?;
             }
             settings.push((name.clone(), old, self.settings.session_value(name).cloned(), was_assigned));
         }
-        let txn = self.txn.as_ref().ok_or_else(|| Error::internal("a routine runs in a transaction"))?;
+        let txn = self.txn.active().ok_or_else(|| Error::internal("a routine runs in a transaction"))?;
         let entered = Entered {
             snapshots: self.nesting.snapshots.enter(routine.volatility, &*txn.kv),
             definer,
@@ -161,17 +150,17 @@ impl Session {
 
     pub(crate) fn leave_routine(&mut self, entered: Entered) -> Result<(), Error> {
         self.nesting.depth -= 1;
-        self.nesting.snapshots.leave(entered.snapshots, self.txn.as_mut().map(|txn| &mut *txn.kv));
-        self.txn.iter().for_each(|txn| self.shared.set_snapshot(txn.kv.read_ts()));
+        self.nesting.snapshots.leave(entered.snapshots, self.txn.active_mut().map(|txn| &mut *txn.kv));
+        self.txn.active().iter().for_each(|txn| self.ctx.shared.set_snapshot(txn.kv.read_ts()));
         (self.nesting.atomic, self.nesting.variables) = (entered.atomic, entered.variables);
         for (name, old, of_session, was_assigned) in entered.settings.into_iter().rev() {
             // A plain SET inside the routine outlives it.
             if self.settings.get_opt(&name) != old
                 && self.settings.session_value(&name) == of_session.as_ref()
             {
-                self.set_to(&name, old.as_deref(), true)?;
+                set_to(self, &name, old.as_deref(), true)?;
                 self.settings.note_assigned(&name, was_assigned, true);
-                self.settings_changed();
+                self.settings.changed(&self.txn);
                 self.view();
             }
         }
@@ -179,27 +168,20 @@ impl Session {
         Ok(())
     }
 
-    /// Savepoints are for blocks; a routine has them in an implicit transaction too.
-    fn as_block(&mut self, work: impl FnOnce(&mut Session) -> Result<(), Error>) -> Result<(), Error> {
-        self.transaction();
-        let status = std::mem::replace(&mut self.block.status, TxnStatus::InBlock);
-        let result = work(self);
-        self.block.status = status;
-        result
-    }
-
     pub(crate) fn begin_subtransaction(&mut self) -> Result<(), Error> {
-        self.as_block(|s| s.savepoint(BLOCK)).map(|()| self.nesting.atomic += 1)
+        self.transaction();
+        self.txn.savepoint(&self.settings, &self.cursors, SUBTRANSACTION).map(|()| self.nesting.atomic += 1)
     }
 
     pub(crate) fn end_subtransaction(&mut self, keep: bool) -> Result<(), Error> {
         self.nesting.atomic -= 1;
+        self.transaction();
         if !keep {
-            self.shared.take_changes();
-            self.as_block(|s| s.rollback_to(BLOCK))?;
+            self.ctx.shared.take_changes();
+            self.rollback_to(SUBTRANSACTION)?;
             self.view();
         }
-        self.as_block(|s| s.release(BLOCK))
+        self.txn.release(SUBTRANSACTION)
     }
 
     /// COMMIT, or else ROLLBACK; the next transaction begins. With `chain` it has the same modes.
@@ -215,17 +197,17 @@ impl Session {
                     "invalid transaction termination",
                 ));
             }
-            let modes = if chain { self.current_modes() } else { Modes::default() };
+            let modes = if chain { self.txn.current_modes(&self.settings) } else { Modes::default() };
             if commit {
                 self.commit().await?;
                 self.nesting.committed = true;
             } else {
                 self.rollback();
             }
-            self.current.arrived = self.db.now();
+            self.current.arrived = self.ctx.db.now();
             self.current.window_end = None;
-            self.db.settle().await?;
-            self.set_modes(modes)?;
+            self.ctx.db.settle().await?;
+            self.txn.set_modes(&mut self.settings, modes)?;
             self.transaction();
             self.view();
             Ok(())
@@ -249,58 +231,40 @@ impl Session {
     /// SE1 for an inner statement. True if it has locked a table: the catalog may have changed before.
     pub(crate) async fn lock_nested(&mut self, plan: &Planned, params: &[Datum]) -> Result<bool, Error> {
         plan.permitted()?;
-        let (stamp, locked) = (self.stamp(), self.lock_relations(plan, params).await?);
-        self.db.settle().await?;
-        self.same_lease(self.db.catalog().losses()).map(|()| locked || self.stamp() != stamp)
-    }
-
-    fn statement_time(&mut self) -> i64 {
-        *self.nesting.time.get_or_insert_with(|| self.db.now())
+        let (stamp, locked) = (self.txn.stamp(), lock_relations(self, plan, params).await?);
+        self.ctx.db.settle().await?;
+        self.txn.same_lease(self.ctx.db.catalog().losses()).map(|()| locked || self.txn.stamp() != stamp)
     }
 
     /// An expression that needs no operator.
     pub(crate) fn evaluate(&mut self, e: &Expr, params: &[Datum]) -> Result<Datum, Error> {
-        let (statement_time, db) = (self.statement_time(), &self.db);
-        let (clock, random) = (|| db.now(), || db.env().random.next_u64());
-        let context = EvalContext {
-            settings: self.settings.eval(),
-            session: &self.info,
-            statement_time,
-            clock: &clock,
-            random: &random,
-        };
+        let time = self.nesting.statement_time(&self.ctx);
+        let context = self.ctx.eval(self.settings.eval(), self.settings.info(), time);
         eval(
             e,
             RowRef::NONE,
-            &EvalCx { params, outers: &[], subs: &[], eval: &context, sequences: &*self.sequences },
+            &EvalCx { params, outers: &[], subs: &[], eval: &context, sequences: &*self.ctx.sequences },
         )
     }
 
     /// Runs a cursor that is lent the session; of a CALL, also the procedure.
-    pub(super) fn run_lent<'a>(
+    pub(crate) fn run_lent<'a>(
         &'a mut self,
         cursor: &'a mut Cursor,
         sink: &'a mut dyn RowSink,
         rows_max: u64,
     ) -> BoxFuture<'a, Result<RunOutcome, Error>> {
         Box::pin(async move {
-            let (plan, view, statement_time) = (cursor.plan().clone(), self.view(), self.statement_time());
+            let (plan, view, ctx) = (cursor.plan().clone(), self.view(), self.ctx.clone());
+            let time = self.nesting.statement_time(&ctx);
             if plan.depth() == Depth::Deep
                 && self.nesting.running.plans.iter().filter(|p| p.depth() == Depth::Deep).count()
                     == DEEP_PLANS_MAX
             {
                 return Err(too_deep());
             }
-            let (db, activity, sequences) = (self.db.clone(), self.activity.clone(), self.sequences.clone());
-            let (settings, info) = (self.settings.eval().clone(), self.info.clone());
-            let (clock, random) = (|| db.now(), || db.env().random.next_u64());
-            let eval = EvalContext {
-                settings: &settings,
-                session: &info,
-                statement_time,
-                clock: &clock,
-                random: &random,
-            };
+            let (settings, info) = (self.settings.eval().clone(), self.settings.info().clone());
+            let eval = ctx.eval(&settings, &info, time);
             if let Some(stable) = self.nesting.snapshots.stable {
                 cursor.keep_view(stable.writes);
             }
@@ -310,16 +274,9 @@ impl Session {
             });
             let outer = std::mem::replace(&mut self.nesting.snapshots.caller, caller);
             self.nesting.running.plans.push(plan.clone());
-            let mut context = ExecContext {
-                txn: Host::Session(self),
-                store: db.store(),
-                catalog: &*view,
-                eval: &eval,
-                sequences: &*sequences,
-                cancel: settings.interrupt.flag(),
-                activity: &activity,
-            };
-            let mut arguments = Answer::new(1, activity.account());
+            let mut context = ctx.exec(Host::Session(self), &view, &eval);
+            context.cancel = settings.interrupt.flag();
+            let mut arguments = Answer::new(1, ctx.activity.account());
             let outcome = match plan.procedure {
                 Some(_) => cursor.run_to_sink(&mut context, &mut arguments, 0).await,
                 None => cursor.run_to_sink(&mut context, sink, rows_max).await,
@@ -342,7 +299,7 @@ impl Session {
     }
 
     /// Fires triggers outside a plan, for a statement that has this view.
-    pub(super) async fn fire_with_view(
+    pub(crate) async fn fire_with_view(
         &mut self,
         view: StatementView,
         fire: impl for<'s> FnOnce(&'s mut Session) -> BoxFuture<'s, Result<(), Error>>,
@@ -361,7 +318,7 @@ impl Session {
         answer: &mut Answer,
     ) -> Result<(), Error> {
         self.admit(planned, false).await?;
-        let mut cursor = Cursor::new(planned.plan.clone(), params, self.activity.account());
+        let mut cursor = Cursor::new(planned.plan.clone(), params, self.ctx.activity.account());
         let rows_max = if planned.writes.is_some() { 0 } else { answer.wanted as u64 };
         answer.count = self.run_lent(&mut cursor, answer, rows_max).await?.rows;
         Ok(())
@@ -393,12 +350,11 @@ impl Session {
             let variables = variables
                 .filter(|_| !matches!(statement.utility(), Some(Utility::Prepare(_) | Utility::Execute(_))));
             let (outer, before) =
-                (std::mem::replace(&mut self.nesting.variables, variables), self.snapshot());
+                (std::mem::replace(&mut self.nesting.variables, variables), self.txn.catalog());
             let work = async {
                 let prepared = self.prepare_statement(text.into(), Some(statement.clone()), Vec::new())?;
                 answer.describe(prepared.columns());
-                let mut portal =
-                    Portal { prepared: prepared.clone(), params: Arc::from([]), state: PortalState::Start };
+                let mut portal = Portal::new(prepared.clone(), Arc::from([]));
                 self.run_utility(&mut portal, &prepared, &statement, 0, false, answer).await
             };
             let outcome = work.await;
@@ -415,7 +371,7 @@ impl Session {
                 .iter()
                 .flat_map(|p| p.tables())
                 .filter_map(|oid| before.table_by_oid(*oid));
-            let committed = self.db.catalog().current().of(self.database.oid);
+            let committed = self.ctx.committed_catalog();
             match used.find(|e| {
                 let [now, of_others] = [view.snapshot(), &committed]
                     .map(|catalog| catalog.table_by_oid(e.table.oid).map(|now| now.table.version));

@@ -10,7 +10,7 @@ const NOTICES_MAX: usize = 1_000;
 const NOTICE_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Default)]
-pub(super) struct Notices {
+pub(crate) struct Notices {
     queue: Vec<Notice>,
     /// The size of those that routines have raised.
     raised_bytes: usize,
@@ -18,7 +18,7 @@ pub(super) struct Notices {
 
 /// The state of the queue before an attempt.
 #[derive(Clone, Copy)]
-pub(super) struct NoticeMark {
+pub(crate) struct NoticeMark {
     length: usize,
     raised_bytes: usize,
 }

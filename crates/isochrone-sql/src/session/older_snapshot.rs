@@ -26,7 +26,7 @@ use isochrone_types::{Error, SqlState, Type};
 
 /// What a transaction has found out about such tables.
 #[derive(Default)]
-pub(super) struct OlderSnapshot {
+pub(crate) struct OlderSnapshot {
     /// By oid, and by whether the plan only reads: the version of the table that was examined, and the snapshot
     /// from which on it can be used.
     examined: BTreeMap<(u32, bool), (u64, Timestamp)>,
@@ -36,7 +36,7 @@ pub(super) struct OlderSnapshot {
     adapted: Mutex<Option<(u64, Arc<CatalogSnapshot>)>>,
 }
 
-pub(super) fn changed_after_snapshot(table: &TableDescriptor) -> Error {
+pub(crate) fn changed_after_snapshot(table: &TableDescriptor) -> Error {
     Error::new(
         SqlState::SERIALIZATION_FAILURE,
         format!(

@@ -12,58 +12,57 @@ use isochrone_kv::BoxFuture;
 use isochrone_syntax::ast::CreateIndex;
 use isochrone_types::Error;
 
-use super::Session;
-use super::definitions::{Job, Made};
-use crate::session::frontend::{Frontend, WeakFrontend};
+use super::context::SessionContext;
+use super::definitions::{Job, Made, ddl_step};
+use super::frontend::WeakFrontend;
+use super::{Frontend, Session};
 
 /// How long the answer to a statement that failed waits until what it left behind is gone.
 const CLEANING_MAX: Duration = Duration::from_secs(5);
 /// The same for one that was broken off.
 const CLEANING_MAX_LATE: Duration = Duration::from_millis(300);
 
-impl Session {
-    pub(super) async fn create_index_online(
-        &mut self,
-        create: &CreateIndex,
-        text: &str,
-    ) -> Result<(), Error> {
-        let made = self.ddl_step(Job::StartIndex(create, text)).await?;
-        let Made::Index(Some((online, build))) = made else { return Ok(()) };
-        let eval = self.settings.eval().clone();
-        let built = match isochrone_ddl::build_index_online(
-            &self.db.clone(),
-            &online,
-            &*self.view(),
-            &eval,
-            &self.activity,
-        )
-        .await
-        {
-            Ok(()) => self.ddl_step(Job::FinishIndex(&online)).await,
-            Err(e) => Err(e),
-        };
-        drop(build);
-        built.map(drop)
-    }
+pub(crate) async fn create_index_online(
+    session: &mut Session,
+    create: &CreateIndex,
+    text: &str,
+) -> Result<(), Error> {
+    let made = ddl_step(session, Job::StartIndex(create, text)).await?;
+    let Made::Index(Some((online, build))) = made else { return Ok(()) };
+    let eval = session.settings.eval().clone();
+    let built = match isochrone_ddl::build_index_online(
+        &session.ctx.db.clone(),
+        &online,
+        &*session.view(),
+        &eval,
+        &session.ctx.activity,
+    )
+    .await
+    {
+        Ok(()) => ddl_step(session, Job::FinishIndex(&online)).await,
+        Err(e) => Err(e),
+    };
+    drop(build);
+    built.map(drop)
+}
 
-    /// After DDL has failed: what it left behind goes.
-    pub(super) async fn clean_up(&mut self) {
-        let (db, frontend) = (self.db.clone(), self.frontend.clone());
-        let cleaned = async {
-            if let Err(error) = frontend.clean_up().await {
-                tracing::debug!(%error, "what a schema change left behind is removed later");
-            }
-        };
-        let patience = async {
-            self.cancel.asked().await;
-            db.timer().sleep(CLEANING_MAX_LATE).await;
-        };
-        tokio::select! {
-            biased;
-            () = cleaned => {}
-            () = db.timer().sleep(CLEANING_MAX) => {}
-            () = patience => {}
+/// After DDL has failed: what it left behind goes.
+pub(crate) async fn clean_up(ctx: &SessionContext) {
+    let (db, frontend) = (&ctx.db, &ctx.frontend);
+    let cleaned = async {
+        if let Err(error) = frontend.clean_up().await {
+            tracing::debug!(%error, "what a schema change left behind is removed later");
         }
+    };
+    let patience = async {
+        ctx.cancel.asked().await;
+        db.timer().sleep(CLEANING_MAX_LATE).await;
+    };
+    tokio::select! {
+        biased;
+        () = cleaned => {}
+        () = db.timer().sleep(CLEANING_MAX) => {}
+        () = patience => {}
     }
 }
 
@@ -97,10 +96,7 @@ async fn abandon(
     database: Arc<str>,
     online: isochrone_ddl::OnlineIndex,
 ) -> Result<(), Error> {
-    frontend
-        .connect("root", &database)
-        .await?
-        .ddl_step(Job::AbandonIndex(&online))
+    ddl_step(&mut frontend.connect("root", &database).await?, Job::AbandonIndex(&online))
         .await
         .inspect_err(|error| tracing::debug!(%error, "an index that nobody builds was not removed yet"))?;
     tracing::info!(table = online.table_oid, index = online.index_id, "removed an index that nobody builds");

@@ -5,31 +5,28 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use isochrone_base::memory::Account;
 use isochrone_exec::HostSession;
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::{Outcome, ScriptSink, TxnStatus};
-use isochrone_sched::Wait;
-use isochrone_syntax::ast::{TransactionControl, Utility};
-use isochrone_syntax::parser::{Parser, parse_with};
+use isochrone_pgwire::face::{Formats, Outcome, ScriptSink};
+use isochrone_syntax::ast::Utility;
 use isochrone_syntax::{compile, script};
 use isochrone_types::output::{OutputColumn, RowSink};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
+use super::cursor::fetch::run_cursor;
 use super::engine::Running;
-use super::plans::{self, Prepared};
-use super::shapes::Shape;
-use super::utility::{self, Statement};
-use super::{Session, definitions, explain};
+use super::lock_table::{await_ddl, await_ddl_after};
+use super::shapes::{Shape, bind_shape, cached_shape};
+use super::transaction::aborted;
+use super::utility::Statement;
+use super::{Prepared, Session};
 
 /// How often a query of a script is prepared again because its columns changed while it waited for its tables; then the
 /// client hears that they did (0A000).
 const COLUMNS_ATTEMPTS_MAX: usize = 10;
 
-/// Least and most of the delay in [`Session::back_off`].
-const REFUSAL_DELAY: (Duration, Duration) = (Duration::from_millis(4), Duration::from_millis(500));
 /// Bytes of trees that a script keeps from its syntax check; later statements are parsed twice.
 const SCRIPT_TREE_BYTES_MAX: usize = 256 << 10;
 /// Statements of a script that may run by the plans of their shapes.
@@ -37,13 +34,13 @@ const SCRIPT_SHAPES_MAX: usize = 32;
 
 /// A statement with its parameters, on its way.
 pub struct Portal {
-    pub(super) prepared: Arc<Prepared>,
-    pub(super) params: Arc<[Datum]>,
-    pub(super) state: PortalState,
+    pub(crate) prepared: Arc<Prepared>,
+    pub(crate) params: Arc<[Datum]>,
+    pub(crate) state: PortalState,
 }
 
 /// How far a portal is.
-pub(super) enum PortalState {
+pub(crate) enum PortalState {
     /// Not begun.
     Start,
     /// A query that gave some of its rows.
@@ -55,12 +52,17 @@ pub(super) enum PortalState {
 }
 
 impl Portal {
+    #[inline]
+    pub(crate) fn new(prepared: Arc<Prepared>, params: Arc<[Datum]>) -> Portal {
+        Portal { prepared, params, state: PortalState::Start }
+    }
+
     /// The statement.
     pub fn prepared(&self) -> &Arc<Prepared> {
         &self.prepared
     }
 
-    pub(super) fn parameter_types(&self) -> Vec<Option<Type>> {
+    pub(crate) fn parameter_types(&self) -> Vec<Option<Type>> {
         self.prepared.params.iter().copied().map(Some).collect()
     }
 
@@ -72,7 +74,7 @@ impl Portal {
 
 /// One statement of a script.
 pub struct Step {
-    pub(super) text: Arc<str>,
+    pub(crate) text: Arc<str>,
     /// Its tree and what that takes. `None`: its plan is cached, or it is parsed again when it runs.
     parsed: Option<(Arc<Statement>, Account)>,
     /// Where it has constants that its plan need not know.
@@ -94,7 +96,7 @@ fn shifted(mut e: Error, offset: u32) -> Error {
 impl Session {
     /// Prepares one statement (Parse). Types: what the client said of its parameters.
     pub async fn parse(&mut self, sql: &str, param_types: &[Option<Type>]) -> Result<Arc<Prepared>, Error> {
-        self.observed.read_comment(sql);
+        self.reporter.read_comment(sql);
         let mut pieces = script::statements(sql);
         let range = match (pieces.next(), pieces.next()) {
             (None, _) => 0..0,
@@ -107,25 +109,27 @@ impl Session {
         self.prepare_alone(&sql[range.clone()], None, param_types)
             .await
             .map_err(|e| script::locate(e, sql, range))
-            .inspect_err(|e| self.log_failure(e, sql))
+            .inspect_err(|e| self.reporter.log_failure(&self.settings, e, sql))
     }
 
     /// Prepares the text of one statement, or the tree that the server has `built` and printed as this text.
-    pub(super) async fn prepare_alone(
+    pub(crate) async fn prepare_alone(
         &mut self,
         text: &str,
         built: Option<&Statement>,
         param_types: &[Option<Type>],
     ) -> Result<Arc<Prepared>, Error> {
         self.begin_statement();
-        let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
-        let result =
-            activity.watch(pin!(scheduler.run(pin!(self.prepare_after_ddl(text, built, param_types))))).await;
-        self.end_statement();
+        let ctx = self.ctx.clone();
+        let result = ctx
+            .activity
+            .watch(pin!(ctx.scheduler.run(pin!(self.prepare_after_ddl(text, built, param_types)))))
+            .await;
+        self.current.end(&self.ctx);
         result.map_err(|e| self.fail_with(e))
     }
 
-    /// An error of the client's loop, or of ours outside of a statement: an open block fails.
+    /// An error of the client's loop, or of ours outside of a statement: an open transaction fails.
     pub fn fail(&mut self) {
         self.failed(&Error::new(SqlState::PROTOCOL_VIOLATION, "the client's message could not be used"));
         self.stands();
@@ -133,31 +137,17 @@ impl Session {
 
     fn fail_with(&mut self, e: Error) -> Error {
         if e.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE {
-            self.audit_failure(&e);
+            self.reporter.audit_failure(&self.settings, &e);
         }
-        self.activity.tally().totals.rollbacks += u64::from(self.block.status == TxnStatus::Idle);
+        self.ctx.activity.tally().totals.rollbacks += u64::from(self.txn.is_implicit());
         let e = self.explain_conflict(e);
         self.failed(&e);
-        self.cancel.explain(e)
+        self.ctx.cancel.explain(e)
     }
 
     /// Before the transaction is given up, with the tables that only it knows.
-    pub(super) fn explain_conflict(&self, e: Error) -> Error {
-        super::conflicts::explain(e, &self.snapshot(), self.settings.level_chosen)
-    }
-
-    /// Parses one statement within the bounds on time and memory.
-    pub(crate) fn parse_text(&self, text: &str) -> Result<Statement, Error> {
-        self.parse_counted(text, false).map(|(statement, _)| statement)
-    }
-
-    /// The account holds what the tree takes, from before it is made.
-    fn parse_counted(&self, text: &str, may_be_command: bool) -> Result<(Statement, Account), Error> {
-        compile::bounded(text, self.settings.eval(), || {
-            let memory = plans::account(text, None, &self.db.env().memory)?;
-            let rule = if may_be_command { Parser::replication_command } else { Parser::statement };
-            Ok((utility::lower(parse_with(text, rule)?)?, memory))
-        })
+    pub(crate) fn explain_conflict(&self, e: Error) -> Error {
+        super::conflicts::explain(e, &self.txn.catalog(), self.settings.level_chosen)
     }
 
     /// The client is told the result's columns now, so DDL that is changing them is waited for.
@@ -172,7 +162,7 @@ impl Session {
             Err(e) => Box::pin(self.prepare_again(e, text, built, declared)).await?,
         };
         match prepared.plan.as_ref().filter(|_| prepared.columns.is_some()) {
-            Some(reference) if self.await_ddl(&reference.plan).await? => {
+            Some(reference) if await_ddl(self, &reference.plan).await? => {
                 Box::pin(self.prepare_text(text, built, declared)).await
             }
             _ => Ok(prepared),
@@ -187,7 +177,7 @@ impl Session {
         built: Option<&Statement>,
         declared: &[Option<Type>],
     ) -> Result<Arc<Prepared>, Error> {
-        self.await_ddl_after(error, text).await?;
+        await_ddl_after(self, error, text).await?;
         self.prepare_text(text, built, declared).await
     }
 
@@ -198,13 +188,13 @@ impl Session {
         declared: &[Option<Type>],
     ) -> Result<Arc<Prepared>, Error> {
         let is_query = script::is_query(text);
-        if is_query && !self.reads_the_past() {
-            self.settle().await?;
-            let found = self.frontend.plans().get(text, declared, self.stamp(), self.settings.fingerprint());
+        if is_query && !self.txn.reads_the_past() {
+            self.txn.settle().await?;
+            let found = self.cached_plan(text, declared);
             // The moment decides which columns it has.
             if let Some(found) = found.filter(|found| found.plan.iter().all(|p| p.plan.as_of.is_none())) {
-                if self.block.status == TxnStatus::Failed {
-                    return Err(Session::in_failed_block());
+                if self.txn.has_failed() {
+                    return Err(aborted());
                 }
                 return Ok(found);
             }
@@ -214,91 +204,12 @@ impl Session {
             None if text.is_empty() => None,
             None => Some(Arc::new(self.parse_text(text)?)),
         };
-        self.check_failed(statement.as_deref())?;
+        self.txn.check_failed(statement.as_deref())?;
         if let Some(statement) = statement.as_ref().filter(|s| s.needs_catalog()) {
-            self.settle().await?;
-            self.open_past_of(statement, text).await?;
+            self.txn.settle().await?;
+            self.txn.open_past_of(&self.settings, self.nesting.is_nested(), statement, text).await?;
         }
         self.prepare_statement(text.into(), statement, declared.to_vec())
-    }
-
-    /// Only statements that end the block may run in a failed one.
-    pub(super) fn check_failed(&self, statement: Option<&Statement>) -> Result<(), Error> {
-        use TransactionControl::{Commit, Rollback, RollbackTo};
-        if self.block.status != TxnStatus::Failed {
-            return Ok(());
-        }
-        match statement.map(Statement::utility) {
-            None | Some(Some(Utility::Transaction(Commit { .. } | Rollback { .. } | RollbackTo(_)))) => {
-                Ok(())
-            }
-            _ => Err(Session::in_failed_block()),
-        }
-    }
-
-    /// Plans (queries) or describes (everything else) a statement. The node keeps the plan for others, if it may.
-    pub(super) fn prepare_statement(
-        &mut self,
-        text: Arc<str>,
-        statement: Option<Arc<Statement>>,
-        declared: Vec<Option<Type>>,
-    ) -> Result<Arc<Prepared>, Error> {
-        let (prepared, shareable) = self.prepare_uncached(text, statement, declared)?;
-        let prepared = Arc::new(prepared);
-        if shareable {
-            self.frontend.plans().put(&prepared);
-        }
-        Ok(prepared)
-    }
-
-    /// The same without the node's cache. True: others could use the plan.
-    pub(super) fn prepare_uncached(
-        &mut self,
-        text: Arc<str>,
-        statement: Option<Arc<Statement>>,
-        declared: Vec<Option<Type>>,
-    ) -> Result<(Prepared, bool), Error> {
-        let memory = plans::account(&text, None, &self.db.env().memory)?;
-        let mut prepared = Prepared {
-            text,
-            statement,
-            is_inner: false,
-            fingerprint: Default::default(),
-            declared,
-            params: Vec::new(),
-            columns: None,
-            plan: None,
-            memory,
-        };
-        let mut shareable = false;
-        match prepared.statement.as_deref() {
-            Some(Statement::Query(tree)) => {
-                let (plan, bound) = self.plan(tree, &prepared.text, &prepared.declared)?;
-                prepared.params = plan.plan.params().to_vec();
-                prepared.columns = plan.plan.columns().map(<[OutputColumn]>::to_vec);
-                prepared.memory.grow(plan.plan.extra_bytes)?;
-                prepared.plan = Some(plan);
-                let overlay = self.txn.as_ref().is_some_and(|t| t.ddl.overlay.is_some());
-                shareable = !bound && !overlay;
-            }
-            Some(other) => {
-                prepared.columns = other.utility().map_or(Ok(None), |utility| self.describe(utility))?;
-                // The parameters of the query inside it are its own.
-                let inner = match other {
-                    Statement::Ddl(tree) if prepared.text.contains('$') => {
-                        definitions::inner_query(tree).map(Into::into)
-                    }
-                    Statement::Utility(tree) if prepared.text.contains('$') => explain::query_of(tree, tree)?,
-                    _ => None,
-                };
-                if let Some(query) = inner {
-                    prepared.params =
-                        self.prepare_inner(query, &prepared.text, prepared.declared.clone())?.params.clone();
-                }
-            }
-            None => {}
-        }
-        Ok((prepared, shareable))
     }
 
     /// Gives a statement its parameters (Bind).
@@ -314,14 +225,14 @@ impl Session {
             );
             return Err(self.fail_with(e));
         }
-        self.check_failed(prepared.statement.as_deref())?;
+        self.txn.check_failed(prepared.statement.as_deref())?;
         let mut prepared = prepared.clone();
         // Their columns are those of what the name stands for now.
         if let Some(Utility::Fetch { .. } | Utility::Execute(_)) = prepared.utility() {
             let again = self.prepare_statement(prepared.text.clone(), prepared.statement.clone(), Vec::new());
             prepared = again.map_err(|e| self.fail_with(e))?;
         }
-        Ok(Portal { prepared, params: params.into(), state: PortalState::Start })
+        Ok(Portal::new(prepared, params.into()))
     }
 
     /// Runs a portal until it is complete or gave `rows_max` rows (0: all). `last`: nothing but Sync follows, so that
@@ -336,8 +247,7 @@ impl Session {
         Box::pin(async move {
             self.begin_statement();
             let begun = self.begins(&portal.prepared.text);
-            let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
-            let trace = self.observed.trace();
+            let (ctx, trace) = (self.ctx.clone(), self.reporter.trace());
             let work = pin!(async {
                 let result = match begun {
                     Ok(()) => self.run_portal(portal, rows_max, last, sink).await,
@@ -345,8 +255,13 @@ impl Session {
                 };
                 self.ended(result, last).await
             });
-            activity.watch_in(trace, pin!(scheduler.run(work))).await
+            ctx.activity.watch_in(trace, pin!(ctx.scheduler.run(work))).await
         })
+    }
+
+    /// The statement of a named portal, and the formats of its rows.
+    pub fn portal(&self, name: &str) -> Result<(Arc<Prepared>, Formats), Error> {
+        self.cursors.portal(name).map_err(|e| if self.txn.has_failed() { aborted() } else { e })
     }
 
     /// As [`Session::execute`], for a portal or cursor with a name.
@@ -360,26 +275,25 @@ impl Session {
         Box::pin(async move {
             self.begin_statement();
             let begun = self.portal(name).and_then(|(prepared, _)| self.begins(&prepared.text));
-            let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
-            let trace = self.observed.trace();
+            let (ctx, trace) = (self.ctx.clone(), self.reporter.trace());
             let work = pin!(async {
                 let result = match begun {
-                    Ok(()) => Box::pin(self.run_cursor(name, rows_max, last, sink)).await,
+                    Ok(()) => Box::pin(run_cursor(self, name, rows_max, last, sink)).await,
                     Err(e) => Err(e),
                 };
                 self.ended(result, last).await
             });
-            activity.watch_in(trace, pin!(scheduler.run(work))).await
+            ctx.activity.watch_in(trace, pin!(ctx.scheduler.run(work))).await
         })
     }
 
     /// A statement begins, unless it was broken off already.
     fn begins(&mut self, text: &Arc<str>) -> Result<(), Error> {
-        if self.cancel.is_asked() {
-            return Err(self.cancel.error());
+        if self.ctx.cancel.is_asked() {
+            return Err(self.ctx.cancel.error());
         }
-        self.announce(text);
-        self.observe_start(text);
+        self.reporter.announce(&self.settings, text);
+        self.reporter.observe_start(&self.settings, text);
         Ok(())
     }
 
@@ -387,15 +301,17 @@ impl Session {
     async fn ended(&mut self, result: Result<Outcome, Error>, last: bool) -> Result<Outcome, Error> {
         self.current.in_script = false;
         let result = match result {
-            Ok(outcome) if self.past.is_some() => self.check_past(&[]).await.map(|()| outcome),
+            Ok(outcome) if self.txn.past.is_open() => {
+                self.txn.past.check(&self.ctx, &[]).await.map(|()| outcome)
+            }
             result => result,
         };
-        let result = result.map_err(|e| self.cancel.explain(self.explain_conflict(e)));
+        let result = result.map_err(|e| self.ctx.cancel.explain(self.explain_conflict(e)));
         if let Err(e) = &result {
             self.set_definer(None);
-            self.audit_failure(e);
+            self.reporter.audit_failure(&self.settings, e);
             self.failed(e);
-            self.await_releases().await;
+            self.txn.await_releases().await;
         } else if last {
             self.end_implicit();
         }
@@ -403,43 +319,28 @@ impl Session {
             .as_ref()
             .is_err_and(|e| [SqlState::OUT_OF_MEMORY, SqlState::INSUFFICIENT_RESOURCES].contains(&e.sqlstate))
         {
-            self.back_off().await;
+            self.admission.back_off(&self.ctx).await;
         } else if !matches!(&result, Ok(Outcome::Complete(tag)) if matches!(&**tag, "ROLLBACK" | "BEGIN" | "START TRANSACTION"))
         {
-            // Those are part of a block's retry, and say nothing about room.
-            self.refusal_delay /= 2;
+            // Those are part of a transaction's retry, and say nothing about room.
+            self.admission.relax();
         }
         if !matches!(result, Ok(Outcome::CopyIn { .. })) {
-            self.observe_end(result.as_ref(), last);
-            self.end_statement();
+            self.reporter.observe_end(&self.settings, &self.txn, result.as_ref(), last);
+            self.current.end(&self.ctx);
             self.stands();
         }
         result
     }
 
-    /// Delays the answer to a session that is refused for memory or overload again and again: clients that retry at once would take the
-    /// processors from the work that fits. The first refusal is answered at once.
-    async fn back_off(&mut self) {
-        let next = (self.refusal_delay * 8).clamp(REFUSAL_DELAY.0, REFUSAL_DELAY.1);
-        let delay = std::mem::replace(&mut self.refusal_delay, next);
-        if !delay.is_zero() {
-            let _wait = self.activity.waits_for(Wait::Retry);
-            tokio::select! {
-                biased;
-                () = self.cancel.asked() => {}
-                () = self.db.timer().sleep(delay) => {}
-            }
-        }
-    }
-
     /// Sync: the implicit transaction of a pipeline ends.
     pub async fn sync(&mut self) -> Result<(), Error> {
-        if self.block.status == TxnStatus::Idle && self.txn.is_some() {
+        if self.txn.is_implicit() && self.txn.has_begun() {
             return self.commit_implicit().await;
         }
-        if self.block.status == TxnStatus::Idle {
+        if self.txn.is_implicit() {
             // Parse may have kept some.
-            self.locks.release(&self.db);
+            self.txn.unlock_all();
         }
         self.end_implicit();
         Ok(())
@@ -448,50 +349,43 @@ impl Session {
     fn commit_implicit(&mut self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.begin_statement();
-            let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
-            let result = activity.watch(pin!(scheduler.run(pin!(self.commit())))).await;
+            let ctx = self.ctx.clone();
+            let result = ctx.activity.watch(pin!(ctx.scheduler.run(pin!(self.commit())))).await;
             let result = result.map_err(|e| self.fail_with(e));
-            self.end_statement();
+            self.current.end(&self.ctx);
             match &result {
-                Ok(_) => self.activity.tally().totals.commits += 1,
-                Err(error) => self.log_failure(error, ""),
+                Ok(_) => self.ctx.activity.tally().totals.commits += 1,
+                Err(error) => self.reporter.log_failure(&self.settings, error, ""),
             }
             self.stands();
             result.map(|_| ())
         })
     }
 
-    /// Waits for a schema lease and for the catalog.
-    async fn settle(&mut self) -> Result<(), Error> {
-        self.cancel.guard(self.db.settle()).await?;
-        self.rebase()
-    }
-
     /// Cuts a script into its statements; an error of syntax anywhere means that none runs.
     pub fn script(&mut self, sql: &str) -> Result<Vec<Step>, Error> {
         self.begin_statement();
-        self.observed.read_comment(sql);
+        self.reporter.read_comment(sql);
         let steps =
-            self.scheduler.compute(|| compile::bounded(sql, self.settings.eval(), || self.steps(sql)));
+            self.ctx.scheduler.compute(|| compile::bounded(sql, self.settings.eval(), || self.steps(sql)));
         steps.map_err(|e| {
-            self.end_statement();
-            self.log_failure(&e, sql);
+            self.current.end(&self.ctx);
+            self.reporter.log_failure(&self.settings, &e, sql);
             self.fail_with(e)
         })
     }
 
     fn steps(&self, sql: &str) -> Result<Vec<Step>, Error> {
         let mut steps = Vec::new();
-        let mut memory = self.db.env().memory.account();
+        let mut memory = self.ctx.db.env().memory.account();
         let (mut tree_bytes, mut offset, mut counted) = (0, 0, 0);
         for range in script::statements(sql) {
             offset += sql[std::mem::replace(&mut counted, range.start)..range.start].chars().count() as u32;
             let text = &sql[range.clone()];
-            let cached = script::is_query(text)
-                && self.frontend.plans().get(text, &[], self.stamp(), self.settings.fingerprint()).is_some();
+            let cached = script::is_query(text) && self.cached_plan(text, &[]).is_some();
             // A long script does not keep the shapes of all its statements.
             let shape = if cached || steps.len() >= SCRIPT_SHAPES_MAX { None } else { Shape::of(text) };
-            let cached = cached || shape.as_ref().is_some_and(|shape| self.cached_shape(shape).is_some());
+            let cached = cached || shape.as_ref().is_some_and(|shape| cached_shape(self, shape).is_some());
             let mut step = Step {
                 text: text.into(),
                 parsed: None,
@@ -501,7 +395,7 @@ impl Session {
                 script: None,
             };
             if !cached {
-                let may_be_command = step.first && self.is_replication();
+                let may_be_command = step.first && self.replication.allowed;
                 let (statement, account) =
                     self.parse_counted(text, may_be_command).map_err(|e| script::locate(e, sql, range))?;
                 tree_bytes += account.held();
@@ -528,13 +422,12 @@ impl Session {
     ) -> BoxFuture<'a, Result<Outcome, Error>> {
         Box::pin(async move {
             // A cancel request that came between two statements of a script is for the script.
-            if !step.first && !self.cancel.is_requested() {
+            if !step.first && !self.ctx.cancel.is_requested() {
                 self.begin_statement();
             }
             self.current.in_script = !(step.first && last);
             let (begun, offset) = (self.begins(&step.text), step.offset);
-            let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
-            let trace = self.observed.trace();
+            let (ctx, trace) = (self.ctx.clone(), self.reporter.trace());
             let work = pin!(async {
                 let result = match begun {
                     Ok(()) => self.run_step(step, last, sink).await.map_err(|e| shifted(e, offset)),
@@ -542,7 +435,7 @@ impl Session {
                 };
                 self.ended(result, last).await
             });
-            activity.watch_in(trace, pin!(scheduler.run(work))).await
+            ctx.activity.watch_in(trace, pin!(ctx.scheduler.run(work))).await
         })
     }
 
@@ -552,38 +445,37 @@ impl Session {
         last: bool,
         sink: &mut dyn ScriptSink,
     ) -> Result<Outcome, Error> {
-        if let Some(shape) = step.shape.filter(|_| self.block.status != TxnStatus::Failed) {
-            self.settle().await?;
-            if let Some(mut portal) = self.bind_shape(shape).await? {
+        if let Some(shape) = step.shape.filter(|_| !self.txn.has_failed()) {
+            self.txn.settle().await?;
+            if let Some(mut portal) = bind_shape(self, shape).await? {
                 portal.columns().map_or(Ok(()), |columns| sink.columns(columns))?;
                 return self.run_portal(&mut portal, 0, last, sink).await;
             }
         }
         let statement = match step.parsed {
             Some((s, _memory)) => {
-                self.check_failed(Some(&s))?;
+                self.txn.check_failed(Some(&s))?;
                 if s.needs_catalog() {
-                    self.settle().await?;
+                    self.txn.settle().await?;
                 }
                 s
             }
             None => {
-                self.settle().await?;
-                let found =
-                    self.frontend.plans().get(&step.text, &[], self.stamp(), self.settings.fingerprint());
+                self.txn.settle().await?;
+                let found = self.cached_plan(&step.text, &[]);
                 // The text of a PREPARE finds the statement inside it.
                 if let Some(prepared) = found
-                    && self.block.status != TxnStatus::Failed
+                    && !self.txn.has_failed()
                     && script::is_query(&step.text)
                 {
                     return self.run_prepared(prepared, last, sink).await;
                 }
                 let s = Arc::new(self.parse_text(&step.text)?);
-                self.check_failed(Some(&s))?;
+                self.txn.check_failed(Some(&s))?;
                 s
             }
         };
-        self.open_past_of(&statement, &step.text).await?;
+        self.txn.open_past_of(&self.settings, self.nesting.is_nested(), &statement, &step.text).await?;
         let prepared = match self.prepare_statement(step.text.clone(), Some(statement), Vec::new()) {
             Ok(prepared) => prepared,
             Err(e) => Box::pin(self.prepare_again(e, &step.text, None, &[])).await?,
@@ -603,12 +495,12 @@ impl Session {
         let prepared = self.settle_columns(prepared).await?;
         match (prepared.columns(), prepared.utility()) {
             (None, _) => {}
-            (Some(columns), Some(Utility::Fetch { cursor, .. })) if self.is_binary_cursor(cursor) => {
+            (Some(columns), Some(Utility::Fetch { cursor, .. })) if self.cursors.is_binary(cursor) => {
                 sink.binary_columns(columns)?
             }
             (Some(columns), _) => sink.columns(columns)?,
         }
-        let mut portal = Portal { prepared, params: Arc::from([]), state: PortalState::Start };
+        let mut portal = Portal::new(prepared, Arc::from([]));
         self.run_portal(&mut portal, 0, last, sink).await
     }
 
@@ -619,7 +511,7 @@ impl Session {
             if prepared.plan.is_none() || prepared.columns.is_none() {
                 break;
             }
-            let cancel = self.cancel.clone();
+            let cancel = self.ctx.cancel.clone();
             match cancel.guard(self.lock_plan(&prepared, &[])).await {
                 Err(e) if e.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {
                     let statement = self.parse_text(&prepared.text)?;
@@ -650,5 +542,96 @@ impl Session {
             }
             Ok(out)
         })
+    }
+
+    /// Keeps the result of [`Session::parse`] under a name.
+    pub fn name_statement(&mut self, name: &str, prepared: Arc<Prepared>) -> Result<(), Error> {
+        self.statements.keep(name, prepared, false)
+    }
+
+    /// DL1: a statement begins. It ends with [`CurrentStatement::end`].
+    pub(crate) fn begin_statement(&mut self) {
+        // The last one may have been dropped inside a routine.
+        self.set_definer(None);
+        self.txn.close_past();
+        self.current.begin(&self.ctx, &self.settings);
+    }
+
+    /// COPY FROM STDIN waits for its client: resolves with the reason when the statement is broken off.
+    pub fn copy_end(&self) -> BoxFuture<'static, Error> {
+        let cancel = self.ctx.cancel.clone();
+        Box::pin(async move {
+            cancel.asked().await;
+            cancel.error()
+        })
+    }
+
+    /// COPY FROM STDIN: some bytes, cut anywhere.
+    pub fn copy_data<'a>(&'a mut self, data: &'a [u8]) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let Some(mut copy) = self.copy.take() else {
+                return Err(Error::new(SqlState::PROTOCOL_VIOLATION, "no COPY is in progress"));
+            };
+            let ctx = self.ctx.clone();
+            let fed = copy.feed(data);
+            let work = async {
+                fed?;
+                copy.take_rows(self, false).await
+            };
+            let result = ctx.activity.watch(pin!(ctx.scheduler.run(pin!(ctx.cancel.guard(work))))).await;
+            match result {
+                Ok(()) => self.copy = Some(copy),
+                Err(ref e) => {
+                    self.current.end(&self.ctx);
+                    self.failed(e);
+                    self.reporter.observe_end(&self.settings, &self.txn, Err(e), true);
+                    self.stands();
+                }
+            }
+            result
+        })
+    }
+
+    /// COPY FROM STDIN: the end.
+    pub fn copy_done(&mut self) -> BoxFuture<'_, Result<Outcome, Error>> {
+        Box::pin(async move {
+            let ctx = self.ctx.clone();
+            let result = ctx.activity.watch_in(self.reporter.trace(), pin!(self.end_copy())).await;
+            self.reporter.observe_end(&self.settings, &self.txn, result.as_ref(), true);
+            self.stands();
+            result
+        })
+    }
+
+    async fn end_copy(&mut self) -> Result<Outcome, Error> {
+        let Some(mut copy) = self.copy.take() else {
+            return Err(Error::new(SqlState::PROTOCOL_VIOLATION, "no COPY is in progress"));
+        };
+        let last = copy.last;
+        let ctx = self.ctx.clone();
+        let mut result = ctx.scheduler.run(pin!(ctx.cancel.guard(copy.finish(self)))).await;
+        if result.is_ok() && last && self.txn.is_implicit() {
+            result = ctx.scheduler.run(pin!(self.commit())).await.map(|_| copy.rows);
+        }
+        self.current.end(&self.ctx);
+        match result {
+            Ok(rows) => Ok(Outcome::Complete(format!("COPY {rows}"))),
+            Err(e) => {
+                let e = self.explain_conflict(e);
+                self.failed(&e);
+                Err(e)
+            }
+        }
+    }
+
+    /// COPY FROM STDIN: the client gives up.
+    pub fn copy_fail(&mut self, reason: &str) -> Error {
+        self.current.end(&self.ctx);
+        self.copy = None;
+        let e = Error::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {reason}"));
+        self.failed(&e);
+        self.reporter.observe_end(&self.settings, &self.txn, Err(&e), true);
+        self.stands();
+        e
     }
 }

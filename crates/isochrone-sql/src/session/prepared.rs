@@ -10,13 +10,10 @@ use isochrone_base::limits::STATEMENT_BYTES_MAX;
 use isochrone_base::sync::lock;
 use isochrone_catalog::session_objects::StatementEntry;
 use isochrone_catalog::session_state::NAMED_MAX;
-use isochrone_plan::bind::types::resolve_declared;
-use isochrone_syntax::ast::{Prepare, TypeName, Utility};
-use isochrone_syntax::stack::Tree;
 use isochrone_types::{Error, SqlState};
 
-use super::utility::{Statement, inner_query};
-use super::{Prepared, Session};
+use super::Prepared;
+use super::context::SessionContext;
 
 /// Parse fails in a session that has so many statements.
 pub const STATEMENTS_MAX: usize = 8_192;
@@ -25,14 +22,14 @@ pub const STATEMENTS_BYTES_MAX: usize = 64 << 20;
 // The longest statement can be given a name.
 const _: () = assert!(STATEMENTS_BYTES_MAX > STATEMENT_BYTES_MAX);
 
-pub(super) struct NamedStatement {
-    pub prepared: Arc<Prepared>,
+struct NamedStatement {
+    prepared: Arc<Prepared>,
     entry: Arc<StatementEntry>,
 }
 
-#[derive(Default)]
-pub(super) struct Statements {
-    pub by_name: BTreeMap<String, NamedStatement>,
+pub(crate) struct Statements {
+    ctx: Arc<SessionContext>,
+    by_name: BTreeMap<String, NamedStatement>,
     /// Of their texts.
     bytes: usize,
     /// The one that was given parameters last, until a custom plan is counted for it.
@@ -40,6 +37,20 @@ pub(super) struct Statements {
 }
 
 impl Statements {
+    pub fn new(ctx: Arc<SessionContext>) -> Statements {
+        Statements { ctx, by_name: BTreeMap::new(), bytes: 0, starting: Mutex::default() }
+    }
+
+    pub fn close_all(&mut self) {
+        *self = Statements::new(self.ctx.clone());
+        self.ctx.shared.objects.statements().clear();
+    }
+
+    /// The name and the text of each.
+    pub fn texts(&self) -> Vec<(String, Arc<str>)> {
+        self.by_name.iter().map(|(name, named)| (name.clone(), named.prepared.text.clone())).collect()
+    }
+
     /// Counts the run that starts as one with a custom plan, if it is that of a named statement.
     pub fn count_custom_plan(&self, prepared: &Arc<Prepared>) {
         let mut starting = lock(&self.starting);
@@ -49,12 +60,10 @@ impl Statements {
             entry.custom_runs.fetch_add(1, Relaxed);
         }
     }
-}
 
-impl Session {
     /// The statement of this name. `runs`: it is about to be run, which `pg_prepared_statements` counts.
-    pub fn statement(&self, name: &str, runs: bool) -> Result<Arc<Prepared>, Error> {
-        let found = self.statements.by_name.get(name).ok_or_else(|| {
+    pub fn get(&self, name: &str, runs: bool) -> Result<Arc<Prepared>, Error> {
+        let found = self.by_name.get(name).ok_or_else(|| {
             Error::new(
                 SqlState::INVALID_SQL_STATEMENT_NAME,
                 format!("prepared statement \"{name}\" does not exist"),
@@ -62,55 +71,22 @@ impl Session {
         })?;
         if runs {
             found.entry.runs.fetch_add(1, Relaxed);
-            *lock(&self.statements.starting) =
-                (Arc::downgrade(&found.prepared), Arc::downgrade(&found.entry));
+            *lock(&self.starting) = (Arc::downgrade(&found.prepared), Arc::downgrade(&found.entry));
         }
         Ok(found.prepared.clone())
     }
 
-    /// Keeps the result of [`Session::parse`] under a name.
-    pub fn name_statement(&mut self, name: &str, prepared: Arc<Prepared>) -> Result<(), Error> {
-        self.keep_statement(name, prepared, false)
-    }
-
     /// Forgets a statement, if there is one of this name.
-    pub fn close_statement(&mut self, name: &str) {
-        let statements = &mut self.statements;
-        if let Some(closed) = statements.by_name.remove(name) {
-            statements.bytes -= closed.prepared.text.len();
-            self.shared.objects.statements().remove(name);
+    pub fn close(&mut self, name: &str) {
+        if let Some(closed) = self.by_name.remove(name) {
+            self.bytes -= closed.prepared.text.len();
+            self.ctx.shared.objects.statements().remove(name);
         }
     }
 
-    pub(super) fn close_statements(&mut self) {
-        self.statements = Statements::default();
-        self.shared.objects.statements().clear();
-    }
-
-    /// PREPARE. Its whole text stays with the statement, and is the key of its later plans in the cache.
-    pub(super) fn prepare_named(
-        &mut self,
-        tree: &Tree<Utility>,
-        prepare: &Prepare,
-        text: &Arc<str>,
-    ) -> Result<(), Error> {
-        let statement = Arc::new(Statement::Query(inner_query(tree, &prepare.statement, "PREPARE")?));
-        let names = self.names();
-        let resolve = |ty: &TypeName| match ty.name.name == "unknown" && !ty.is_array {
-            true => Ok(None),
-            false => resolve_declared(ty, &names)
-                .map(|ty| Some(ty.base()))
-                .map_err(|e| ty.name.span.locate(e, text)),
-        };
-        let declared = prepare.types.iter().map(resolve).collect::<Result<_, Error>>()?;
-        let (prepared, _) = self.prepare_uncached(text.clone(), Some(statement), declared)?;
-        self.keep_statement(&prepare.name, Arc::new(prepared), true)
-    }
-
-    fn keep_statement(&mut self, name: &str, prepared: Arc<Prepared>, from_sql: bool) -> Result<(), Error> {
-        let statements = &mut self.statements;
-        let (count, bytes) = (statements.by_name.len(), statements.bytes + prepared.text.len());
-        if statements.by_name.contains_key(name) {
+    pub fn keep(&mut self, name: &str, prepared: Arc<Prepared>, from_sql: bool) -> Result<(), Error> {
+        let (count, bytes) = (self.by_name.len(), self.bytes + prepared.text.len());
+        if self.by_name.contains_key(name) {
             let text = format!("prepared statement \"{name}\" already exists");
             return Err(Error::new(SqlState::DUPLICATE_PREPARED_STATEMENT, text));
         }
@@ -123,18 +99,18 @@ impl Session {
         if count >= NAMED_MAX {
             return Err(Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many prepared statements"));
         }
-        self.db.env().memory.admit_another(count)?;
-        statements.bytes = bytes;
+        self.ctx.db.env().memory.admit_another(count)?;
+        self.bytes = bytes;
         let entry = Arc::new(StatementEntry {
             from_sql,
             text: prepared.text.clone(),
             params: prepared.params.to_vec(),
-            created: self.db.now(),
+            created: self.ctx.db.now(),
             runs: 0.into(),
             custom_runs: 0.into(),
         });
-        self.shared.objects.statements().insert(name.to_string(), entry.clone());
-        statements.by_name.insert(name.to_string(), NamedStatement { prepared, entry });
+        self.ctx.shared.objects.statements().insert(name.to_string(), entry.clone());
+        self.by_name.insert(name.to_string(), NamedStatement { prepared, entry });
         Ok(())
     }
 }

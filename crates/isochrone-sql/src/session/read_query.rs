@@ -16,7 +16,7 @@ use super::utility::{Statement, parse_statement};
 use super::{Session, statement_bytes};
 
 /// 22023 unless the columns have these types, and 0A000 if the query writes.
-pub(super) async fn run(
+pub(crate) async fn run(
     session: &mut Session,
     text: &str,
     types: Option<&[Type]>,
@@ -24,7 +24,7 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     let routine =
         Routine { procedure: false, volatility: Volatility::Stable, ..Routine::block(String::new()) };
-    let call = Call::new(&routine.into(), &session.names(), session.eval_settings(), |_| Ok(Type::Void))?;
+    let call = Call::new(&routine.into(), &session.names(), session.settings.eval(), |_| Ok(Type::Void))?;
     let entered = session.enter_routine(&call)?;
     let result = plan_and_run(session, text, types, each).await.map_err(|mut error| {
         // It is no position in the client's statement.
@@ -43,10 +43,10 @@ async fn plan_and_run(
 ) -> Result<(), Error> {
     let no_query = || Error::new(SqlState::INVALID_CURSOR_DEFINITION, "the text must be one query");
     let mut memory = session.activity().account();
-    memory.grow(compile::bounded(text, session.eval_settings(), || Ok(statement_bytes(text)))?)?;
+    memory.grow(compile::bounded(text, session.settings.eval(), || Ok(statement_bytes(text)))?)?;
     let [range] = <[_; 1]>::try_from(script::split(text)).map_err(|_| no_query())?;
     let text = &text[range];
-    let Statement::Query(tree) = compile::bounded(text, session.eval_settings(), || parse_statement(text))?
+    let Statement::Query(tree) = compile::bounded(text, session.settings.eval(), || parse_statement(text))?
     else {
         return Err(no_query());
     };
@@ -68,7 +68,7 @@ async fn plan_and_run(
     memory.grow(planned.extra_bytes)?;
     session.admit(&planned, false).await?;
     let mut cursor = Cursor::new(planned.plan.clone(), Vec::new(), session.activity().account());
-    let settings = isochrone_types::Settings::clone(session.eval_settings());
+    let settings = isochrone_types::Settings::clone(session.settings.eval());
     let as_text = |(value, ty): (&Datum, &Type)| match value {
         Datum::Null => Ok(Datum::Null),
         _ => try_to_text(value, ty, &settings).map(Datum::text),

@@ -6,21 +6,23 @@ use isochrone_backup::schedule::{self, Schedule};
 use isochrone_backup::{JobSession, Listed, Request, Rewind};
 use isochrone_base::Timestamp;
 use isochrone_changes::Consumer;
-use isochrone_gateway::dropped;
-use isochrone_gateway::dropped::Dropped;
+use isochrone_gateway::dropped::{self, Dropped};
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::ast::{Backup, BackupTask, Expr, ExprKind, Literal, Recovery, Utility};
 use isochrone_syntax::moment::{Moment, number};
 use isochrone_syntax::name::Name;
-use isochrone_types::output::Notice;
 use isochrone_types::{Datum, EPOCH_2000_US, Error, Interval, SqlState, Type};
 
-use super::definitions::Job;
+use super::authorize::check_administration;
+use super::context::SessionContext;
+use super::definitions::{Job, ddl_step};
+use super::report::Reporter;
 use super::run::Reply;
+use super::settings::SessionSettings;
 use super::{AsOf, Session};
 
 /// The columns of the result of such a statement.
-pub(super) fn columns(statement: &Utility) -> &'static [(&'static str, Type)] {
+pub(crate) fn columns(statement: &Utility) -> &'static [(&'static str, Type)] {
     use Type::{Int8, Text};
     const TIME: Type = Type::Timestamptz(None);
     const LENGTH: Type = Type::Interval(None);
@@ -84,103 +86,102 @@ fn backup_row(Listed { job, full, restorable: [from, upto], files, bytes }: List
     vec![kind.into(), time(from), time(upto), upto.to_string().into(), files, bytes, job.to_string().into()]
 }
 
-impl Session {
-    /// A statement on a directory of backups.
-    pub(super) async fn run_backup(&mut self, statement: &Backup) -> Result<Reply, Error> {
-        let tag = match statement.task {
-            BackupTask::Backup { .. } => "BACKUP",
-            BackupTask::Schedule(_) => "CREATE SCHEDULE",
-            BackupTask::Show => "SHOW",
-            BackupTask::Verify => "VERIFY",
-            BackupTask::Cluster | BackupTask::Database(_) | BackupTask::Tables(_) => "RESTORE",
-        };
-        let moment = statement.as_of.as_ref().map(|time| moment(time, tag)).transpose()?;
-        let is_time_of_day = statement.as_of.as_ref().is_some_and(|time| !is_cluster_timestamp(time));
-        let request = Request {
-            statement,
-            moment,
-            is_time_of_day,
-            backups: &self.frontend.backups,
-            consumer: &self.consumer()?,
-        };
-        if statement.task == BackupTask::Show {
-            return Ok((tag, Some(request.list().await?.into_iter().map(backup_row).collect())));
-        }
-        self.check_administration(tag)?;
-        if let BackupTask::Schedule(schedule) = &statement.task {
-            return request.schedule(schedule).await.map(|()| (tag, None));
-        }
-        let job = request.run().await?;
-        job.warnings.iter().flatten().for_each(|text| self.warn(SqlState::WARNING, text));
-        let row = vec![job.id.to_string().into(), job.as_of.to_string().into(), Datum::Int8(job.done as i64)];
-        Ok((tag, Some(vec![row])))
+/// A statement on a directory of backups.
+pub(crate) async fn run_backup(session: &mut Session, statement: &Backup) -> Result<Reply, Error> {
+    let tag = match statement.task {
+        BackupTask::Backup { .. } => "BACKUP",
+        BackupTask::Schedule(_) => "CREATE SCHEDULE",
+        BackupTask::Show => "SHOW",
+        BackupTask::Verify => "VERIFY",
+        BackupTask::Cluster | BackupTask::Database(_) | BackupTask::Tables(_) => "RESTORE",
+    };
+    let moment = statement.as_of.as_ref().map(|time| moment(time, tag)).transpose()?;
+    let is_time_of_day = statement.as_of.as_ref().is_some_and(|time| !is_cluster_timestamp(time));
+    let request = Request {
+        statement,
+        moment,
+        is_time_of_day,
+        backups: &session.ctx.frontend.backups,
+        consumer: &session.consumer()?,
+    };
+    if statement.task == BackupTask::Show {
+        return Ok((tag, Some(request.list().await?.into_iter().map(backup_row).collect())));
     }
-
-    /// One that names no directory.
-    pub(super) async fn recover(&mut self, statement: &Recovery) -> Result<Reply, Error> {
-        let consumer = self.consumer()?;
-        let tag = match statement {
-            Recovery::ShowSchedules => return Ok(("SHOW", Some(schedules(&consumer).await?))),
-            Recovery::Rewind(tables, time) => {
-                self.check_administration("RESTORE")?;
-                let ts = moment(time, "RESTORE")?.resolve(self.db.store().now())?;
-                let tables = tables.iter().map(|(from, to)| (Name::clone(from), Name::clone(to))).collect();
-                let rewind = Rewind { ts, is_time_of_day: !is_cluster_timestamp(time), tables };
-                self.ddl_step(Job::Rewind(&rewind)).await.map(|_| "RESTORE")?
-            }
-            Recovery::Purge(name) => {
-                self.check_administration("PURGE")?;
-                self.purge(name.as_deref()).await.map(|()| "PURGE")?
-            }
-            Recovery::DropSchedule { name, if_exists } => {
-                self.check_administration("DROP SCHEDULE")?;
-                let missing = format!("schedule \"{}\" does not exist", name.value);
-                match schedule::remove(&consumer, name).await? {
-                    true => {}
-                    false if *if_exists => {
-                        self.notices.push(Notice::new("NOTICE", "00000", missing + ", skipping"))
-                    }
-                    false => return Err(Error::new(SqlState::UNDEFINED_OBJECT, missing)),
-                }
-                "DROP SCHEDULE"
-            }
-        };
-        Ok((tag, None))
+    check_administration(session, tag)?;
+    if let BackupTask::Schedule(schedule) = &statement.task {
+        return request.schedule(schedule).await.map(|()| (tag, None));
     }
+    let job = request.run().await?;
+    job.warnings.iter().flatten().for_each(|text| session.warn(SqlState::WARNING, text));
+    let row = vec![job.id.to_string().into(), job.as_of.to_string().into(), Datum::Int8(job.done as i64)];
+    Ok((tag, Some(vec![row])))
+}
 
-    async fn purge(&mut self, name: Option<&Name>) -> Result<(), Error> {
-        let (db, mut only) = (self.db.clone(), None);
-        if let Some(name) = name {
-            let mut all = Dropped::all(&**db.store()).await?;
-            all.retain(|table| table.database == self.database.oid);
-            let schemas = name.schema.as_ref().map_or(&**self.settings.path(), std::slice::from_ref);
-            let named = |schema: &String| {
-                BTreeSet::from_iter(
-                    all.iter()
-                        .filter(|t| (&t.schema, &t.name) == (schema, &name.name))
-                        .flat_map(|t| t.oids.first()),
-                )
-            };
-            let is_here = name.database.as_ref().is_none_or(|database| **database == *self.database.name);
-            let oids =
-                schemas.iter().map(named).find(|oids| is_here && !oids.is_empty()).ok_or_else(|| {
-                    Error::new(SqlState::UNDEFINED_TABLE, format!("no dropped table \"{name}\" is kept"))
-                })?;
-            only = Some(
+/// One that names no directory.
+pub(crate) async fn recover(session: &mut Session, statement: &Recovery) -> Result<Reply, Error> {
+    let consumer = session.consumer()?;
+    let tag = match statement {
+        Recovery::ShowSchedules => return Ok(("SHOW", Some(schedules(&consumer).await?))),
+        Recovery::Rewind(tables, time) => {
+            check_administration(session, "RESTORE")?;
+            let ts = moment(time, "RESTORE")?.resolve(session.ctx.db.store().now())?;
+            let tables = tables.iter().map(|(from, to)| (Name::clone(from), Name::clone(to))).collect();
+            let rewind = Rewind { ts, is_time_of_day: !is_cluster_timestamp(time), tables };
+            ddl_step(session, Job::Rewind(&rewind)).await.map(|_| "RESTORE")?
+        }
+        Recovery::Purge(name) => {
+            check_administration(session, "PURGE")?;
+            purge(&session.ctx, &session.settings, &mut session.reporter, name.as_deref())
+                .await
+                .map(|()| "PURGE")?
+        }
+        Recovery::DropSchedule { name, if_exists } => {
+            check_administration(session, "DROP SCHEDULE")?;
+            let missing = format!("schedule \"{}\" does not exist", name.value);
+            match schedule::remove(&consumer, name).await? {
+                true => {}
+                false if *if_exists => session.reporter.inform("NOTICE", missing + ", skipping"),
+                false => return Err(Error::new(SqlState::UNDEFINED_OBJECT, missing)),
+            }
+            "DROP SCHEDULE"
+        }
+    };
+    Ok((tag, None))
+}
+
+async fn purge(
+    ctx: &SessionContext,
+    settings: &SessionSettings,
+    reporter: &mut Reporter,
+    name: Option<&Name>,
+) -> Result<(), Error> {
+    let (db, mut only) = (ctx.db.clone(), None);
+    if let Some(name) = name {
+        let mut all = Dropped::all(&**db.store()).await?;
+        all.retain(|table| table.database == ctx.database.oid);
+        let schemas = name.schema.as_ref().map_or(&**settings.path(), std::slice::from_ref);
+        let named = |schema: &String| {
+            BTreeSet::from_iter(
                 all.iter()
-                    .filter(|t| t.oids.iter().any(|oid| oids.contains(oid)))
-                    .map(|t| t.table_id)
-                    .collect(),
-            );
-        }
-        if let needed @ 1.. = dropped::purge(&db, only).await? {
-            let text = format!(
-                "the space of {needed} of the tables is freed when all slots in isochrone.slots have passed them"
-            );
-            self.warn(SqlState::WARNING, &text);
-        }
-        Ok(())
+                    .filter(|t| (&t.schema, &t.name) == (schema, &name.name))
+                    .flat_map(|t| t.oids.first()),
+            )
+        };
+        let is_here = name.database.as_ref().is_none_or(|database| **database == *ctx.database.name);
+        let oids = schemas.iter().map(named).find(|oids| is_here && !oids.is_empty()).ok_or_else(|| {
+            Error::new(SqlState::UNDEFINED_TABLE, format!("no dropped table \"{name}\" is kept"))
+        })?;
+        only = Some(
+            all.iter().filter(|t| t.oids.iter().any(|oid| oids.contains(oid))).map(|t| t.table_id).collect(),
+        );
     }
+    if let needed @ 1.. = dropped::purge(&db, only).await? {
+        let text = format!(
+            "the space of {needed} of the tables is freed when all slots in isochrone.slots have passed them"
+        );
+        reporter.warn(settings, SqlState::WARNING, &text);
+    }
+    Ok(())
 }
 
 async fn schedules(session: &Consumer) -> Result<Vec<Vec<Datum>>, Error> {
@@ -213,6 +214,6 @@ impl JobSession for Session {
         &'a mut self,
         restored: &'a isochrone_backup::Restored,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { self.ddl_step(Job::Restore(restored)).await.map(drop) })
+        Box::pin(async move { ddl_step(self, Job::Restore(restored)).await.map(drop) })
     }
 }

@@ -15,12 +15,12 @@ const HIDDEN: &str = "***";
 const DEPTH_MAX: usize = 8;
 
 /// The statement without its secrets. Queries have no clause for one, and stay as they are.
-pub(super) fn redacted(text: &str) -> Cow<'_, str> {
+pub(crate) fn redacted(text: &str) -> Cow<'_, str> {
     if script::is_query(text) || !may_have_secret(text) { text.into() } else { code(text, 0).into() }
 }
 
 /// Whether some statement of a text, which need not parse, may have a secret.
-pub(super) fn may_hide(text: &str) -> bool {
+pub(crate) fn may_hide(text: &str) -> bool {
     may_have_secret(text) && (!script::is_query(text) || code(text, 0) != text)
 }
 

@@ -6,21 +6,22 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::Object;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::{Found, no_schema};
+use isochrone_catalog::{Names, Object};
 use isochrone_syntax::ast::{Ddl, ObjectKind, Reindex};
 use isochrone_syntax::name::Name;
-use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState};
 
 use super::Session;
-use super::definitions::Job;
+use super::definitions::{Job, ddl_step, with_ddl};
+use super::lookup::table_named;
+use super::report::Reporter;
 use super::utility::is_on;
 
 /// Checks the options, and says whether the statement has CONCURRENTLY in either place.
-pub(super) fn is_concurrent(statement: &Reindex) -> Result<bool, Error> {
+pub(crate) fn is_concurrent(statement: &Reindex) -> Result<bool, Error> {
     let mut concurrently = false;
     for option in &statement.options {
         match &*option.name {
@@ -37,125 +38,114 @@ fn rewrite(kind: ObjectKind, name: Name) -> Ddl {
     Ddl::Reindex(Reindex { options: Vec::new(), kind, system: false, concurrently: false, name })
 }
 
-impl Session {
-    /// `alone`: no transaction is open, and no statement follows in its script.
-    pub(super) async fn reindex(&mut self, statement: &Reindex, alone: bool) -> Result<(), Error> {
-        let concurrently = is_concurrent(statement)?;
-        let names = self.names();
-        let found = statement.kind.is_relation().then(|| names.get(&statement.name).ok()).flatten();
-        let table = match found {
-            Some(Found::Stored(Object::Table(oid) | Object::Index(oid, _))) => {
-                names.snapshot.table_by_oid(oid)
-            }
-            _ => None,
+/// `alone`: no transaction is open, and no statement follows in its script.
+pub(crate) async fn run(session: &mut Session, statement: &Reindex, alone: bool) -> Result<(), Error> {
+    let concurrently = is_concurrent(statement)?;
+    let names = session.names();
+    let found = statement.kind.is_relation().then(|| names.get(&statement.name).ok()).flatten();
+    let table = match found {
+        Some(Found::Stored(Object::Table(oid) | Object::Index(oid, _))) => names.snapshot.table_by_oid(oid),
+        _ => None,
+    };
+    let is_catalog = statement.kind == ObjectKind::Table && matches!(found, Some(Found::Computed(_)));
+    if concurrently && alone && (is_catalog || statement.system) {
+        return Err(Error::new(
+            SqlState::FEATURE_NOT_SUPPORTED,
+            "cannot reindex system catalogs concurrently",
+        ));
+    } else if is_catalog && !concurrently {
+        let message = format!("must be owner of table {}", statement.name.name);
+        return names
+            .is_superuser()
+            .then_some(())
+            .ok_or_else(|| Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+    }
+    if statement.kind.is_relation() && !concurrently && table.is_none_or(|e| !e.table.is_partitioned()) {
+        with_ddl(session, Job::Statement(&rewrite(statement.kind, statement.name.clone()), "")).await?;
+        return table
+            .map_or(Ok(()), |entry| report_reindexed(&mut session.reporter, statement, &entry.table));
+    }
+    if !alone {
+        let form = match statement.kind {
+            _ if concurrently => "CONCURRENTLY".to_owned(),
+            _ if statement.system => "SYSTEM".to_owned(),
+            kind => kind.to_string(),
         };
-        let is_catalog = statement.kind == ObjectKind::Table && matches!(found, Some(Found::Computed(_)));
-        if concurrently && alone && (is_catalog || statement.system) {
+        let message = format!("REINDEX {form} cannot run inside a transaction block");
+        return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+    }
+    for oid in tables_to_reindex(&session.names(), statement)? {
+        let (names, settings) = (session.names(), session.settings().clone());
+        let current = |session: &Session| session.txn.catalog().table_by_oid(oid).map(|e| e.table.clone());
+        let Some(table) = current(session) else { continue };
+        let is_current = !table.named_indexes().any(|index| index.is_outdated());
+        if concurrently
+            && is_current
+            && !isochrone_pg_catalog::has_index_faults(&names, &table, &settings).await?
+        {
+            report_reindexed(&mut session.reporter, statement, &table)?;
+            continue;
+        }
+        let name = Name { database: None, schema: Some(table.schema.clone()), name: table.name.clone() };
+        match ddl_step(session, Job::Statement(&rewrite(ObjectKind::Table, name), "")).await {
+            // It was dropped while its lock was waited for.
+            Err(e) if e.sqlstate == SqlState::UNDEFINED_TABLE && current(session).is_none() => {}
+            result => result.and_then(|_| report_reindexed(&mut session.reporter, statement, &table))?,
+        }
+    }
+    Ok(())
+}
+
+/// The messages for a table whose indexes are now sound.
+fn report_reindexed(
+    reporter: &mut Reporter,
+    statement: &Reindex,
+    table: &TableDescriptor,
+) -> Result<(), Error> {
+    let named = &statement.name.name;
+    if statement.kind == ObjectKind::Table && table.name == *named && table.named_indexes().next().is_none() {
+        reporter.inform("NOTICE", format!("table \"{named}\" has no indexes to reindex"));
+    }
+    if statement.options.iter().rfind(|option| &*option.name == "verbose").map_or(Ok(false), is_on)? {
+        let only =
+            table.named_indexes().find(|index| statement.kind == ObjectKind::Index && index.name == *named);
+        for index in table.named_indexes().filter(|index| only.is_none_or(|only| only.id == index.id)) {
+            reporter.inform("INFO", format!("index \"{}\" was reindexed", index.name));
+        }
+    }
+    Ok(())
+}
+
+/// Oids of the tables that it means. 42501 unless the current role owns them all.
+fn tables_to_reindex(names: &Names, statement: &Reindex) -> Result<Vec<u32>, Error> {
+    let name = &statement.name.name;
+    let wrong = |what| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not {what}"));
+    let stored = || names.snapshot.tables().filter(|table| table.holds_rows() && !table.is_partitioned());
+    let oid = |table: &Arc<TableDescriptor>| table.oid;
+    let tables = match statement.kind {
+        ObjectKind::Index => {
+            match names.require_usage(&statement.name).and_then(|()| names.get(&statement.name))? {
+                Found::Stored(Object::Index(table, _)) => vec![table],
+                _ => return Err(wrong("an index")),
+            }
+        }
+        ObjectKind::Table => match table_named(names, &statement.name)? {
+            table if !table.holds_rows() => return Err(wrong("a table")),
+            table => vec![table.oid],
+        },
+        ObjectKind::Schema if !names.has_schema(name) => return Err(no_schema(name)),
+        ObjectKind::Schema => stored().filter(|table| table.schema == *name).map(oid).collect(),
+        _ if names.database_oid(name) != Some(names.snapshot.database) => {
             return Err(Error::new(
                 SqlState::FEATURE_NOT_SUPPORTED,
-                "cannot reindex system catalogs concurrently",
-            ));
-        } else if is_catalog && !concurrently {
-            let message = format!("must be owner of table {}", statement.name.name);
-            return names
-                .is_superuser()
-                .then_some(())
-                .ok_or_else(|| Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
-        }
-        if statement.kind.is_relation() && !concurrently && table.is_none_or(|e| !e.table.is_partitioned()) {
-            self.with_ddl(Job::Statement(&rewrite(statement.kind, statement.name.clone()), "")).await?;
-            return table.map_or(Ok(()), |entry| self.report_reindexed(statement, &entry.table));
-        }
-        if !alone {
-            let form = match statement.kind {
-                _ if concurrently => "CONCURRENTLY".to_owned(),
-                _ if statement.system => "SYSTEM".to_owned(),
-                kind => kind.to_string(),
-            };
-            let message = format!("REINDEX {form} cannot run inside a transaction block");
-            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
-        }
-        for oid in self.tables_to_reindex(statement)? {
-            let (names, settings) = (self.names(), self.settings().clone());
-            let current = |session: &Session| session.snapshot().table_by_oid(oid).map(|e| e.table.clone());
-            let Some(table) = current(self) else { continue };
-            let is_current = !table.named_indexes().any(|index| index.is_outdated());
-            if concurrently
-                && is_current
-                && !isochrone_pg_catalog::has_index_faults(&names, &table, &settings).await?
-            {
-                self.report_reindexed(statement, &table)?;
-                continue;
-            }
-            let name = Name { database: None, schema: Some(table.schema.clone()), name: table.name.clone() };
-            match self.ddl_step(Job::Statement(&rewrite(ObjectKind::Table, name), "")).await {
-                // It was dropped while its lock was waited for.
-                Err(e) if e.sqlstate == SqlState::UNDEFINED_TABLE && current(self).is_none() => {}
-                result => result.and_then(|_| self.report_reindexed(statement, &table))?,
-            }
-        }
-        Ok(())
-    }
-
-    /// The messages for a table whose indexes are now sound.
-    fn report_reindexed(&mut self, statement: &Reindex, table: &TableDescriptor) -> Result<(), Error> {
-        let named = &statement.name.name;
-        if statement.kind == ObjectKind::Table
-            && table.name == *named
-            && table.named_indexes().next().is_none()
-        {
-            self.notices.push(Notice::new(
-                "NOTICE",
-                "00000",
-                format!("table \"{named}\" has no indexes to reindex"),
+                "can only reindex the currently open database",
             ));
         }
-        if statement.options.iter().rfind(|option| &*option.name == "verbose").map_or(Ok(false), is_on)? {
-            let only = table
-                .named_indexes()
-                .find(|index| statement.kind == ObjectKind::Index && index.name == *named);
-            for index in table.named_indexes().filter(|index| only.is_none_or(|only| only.id == index.id)) {
-                self.notices.push(Notice::new(
-                    "INFO",
-                    "00000",
-                    format!("index \"{}\" was reindexed", index.name),
-                ));
-            }
+        _ if statement.system => {
+            names.require_owner(names.snapshot.database, Kind::Database).map(|()| Vec::new())?
         }
-        Ok(())
-    }
-
-    /// Oids of the tables that it means. 42501 unless the current role owns them all.
-    fn tables_to_reindex(&self, statement: &Reindex) -> Result<Vec<u32>, Error> {
-        let (names, name) = (self.names(), &statement.name.name);
-        let wrong = |what| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not {what}"));
-        let stored = || names.snapshot.tables().filter(|table| table.holds_rows() && !table.is_partitioned());
-        let oid = |table: &Arc<TableDescriptor>| table.oid;
-        let tables = match statement.kind {
-            ObjectKind::Index => {
-                match names.require_usage(&statement.name).and_then(|()| names.get(&statement.name))? {
-                    Found::Stored(Object::Index(table, _)) => vec![table],
-                    _ => return Err(wrong("an index")),
-                }
-            }
-            ObjectKind::Table => match self.table_named(&statement.name)? {
-                table if !table.holds_rows() => return Err(wrong("a table")),
-                table => vec![table.oid],
-            },
-            ObjectKind::Schema if !names.has_schema(name) => return Err(no_schema(name)),
-            ObjectKind::Schema => stored().filter(|table| table.schema == *name).map(oid).collect(),
-            _ if names.database_oid(name) != Some(names.snapshot.database) => {
-                return Err(Error::new(
-                    SqlState::FEATURE_NOT_SUPPORTED,
-                    "can only reindex the currently open database",
-                ));
-            }
-            _ if statement.system => {
-                names.require_owner(names.snapshot.database, Kind::Database).map(|()| Vec::new())?
-            }
-            _ => stored().map(oid).collect(),
-        };
-        tables.iter().try_for_each(|oid| names.require_owner(*oid, Kind::Table))?;
-        Ok(tables.into_iter().flat_map(|table| names.snapshot.leaves(table)).map(oid).collect())
-    }
+        _ => stored().map(oid).collect(),
+    };
+    tables.iter().try_for_each(|oid| names.require_owner(*oid, Kind::Table))?;
+    Ok(tables.into_iter().flat_map(|table| names.snapshot.leaves(table)).map(oid).collect())
 }

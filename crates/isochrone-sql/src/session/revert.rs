@@ -11,7 +11,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use super::Session;
-use super::engine::{REPLANS_MAX, too_many_replans};
+use super::transaction::locks::{REPLANS_MAX, too_many_replans};
 
 /// The oids of the tables that an undo may use.
 #[derive(Default, PartialEq)]
@@ -38,7 +38,7 @@ impl Footprint {
 }
 
 /// See [`isochrone_exec::HostSession::begin_revert`].
-pub(super) async fn begin(session: &mut Session, tables: BTreeSet<u32>) -> Result<Consumer, Error> {
+pub(crate) async fn begin(session: &mut Session, tables: BTreeSet<u32>) -> Result<Consumer, Error> {
     let txn = session.transaction();
     if txn.read_only || txn.fixed {
         let message = "cannot undo a transaction in a read-only transaction";
@@ -66,19 +66,19 @@ pub(super) async fn begin(session: &mut Session, tables: BTreeSet<u32>) -> Resul
 async fn lock(session: &mut Session, tables: &BTreeSet<u32>) -> Result<Footprint, Error> {
     let mut locked = Footprint::default();
     for _ in 0..REPLANS_MAX {
-        let losses = session.db.catalog().losses();
-        session.db.settle().await?;
-        session.rebase()?;
-        session.same_lease(losses)?;
-        let wanted = Footprint::new(&session.snapshot(), tables);
+        let losses = session.ctx.db.catalog().losses();
+        session.ctx.db.settle().await?;
+        session.txn.rebase()?;
+        session.txn.same_lease(losses)?;
+        let wanted = Footprint::new(&session.txn.catalog(), tables);
         if wanted == locked {
             return Ok(locked);
         }
-        let (wait_max, _waiting) = (session.table_lock_wait(), session.activity.waits_for(Wait::Table));
+        let (wait_max, _waiting) =
+            (session.ctx.table_lock_wait(&session.settings), session.ctx.activity.waits_for(Wait::Table));
         for oid in wanted.written.union(&wanted.linked) {
             let mode = if wanted.written.contains(oid) { Mode::RowExclusive } else { Mode::AccessShare };
-            let relation = session.relation(*oid);
-            session.locks.acquire(&session.db, relation, mode, wait_max).await?;
+            session.txn.lock(*oid, mode, wait_max).await?;
         }
         locked = wanted;
     }

@@ -3,37 +3,45 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::settings::{Mark, Settings, UNCOMMITTED, parse_bool, parse_isolation};
-use isochrone_catalog::{Found, Object};
+use isochrone_catalog::settings::Settings;
 use isochrone_ddl::routine::is_plpgsql;
+use isochrone_ddl::temporary;
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_sched::State;
-use isochrone_syntax::ast::{
-    Discard, Execute, PlacementStatement, SettingStatement, TransactionControl, Utility,
-};
-use isochrone_syntax::name::Name;
+use isochrone_syntax::ast::{Discard, Execute, PlacementStatement, SettingStatement, Utility};
 use isochrone_syntax::stack::Tree;
 use isochrone_types::output::{OutputColumn, RowSink};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
-use super::cursor::Rows;
+use super::authorize::authorize;
+use super::copy_in::copy_from;
+use super::copy_out::copy_to;
+use super::cursor::fetch;
+use super::definitions::{self, run_ddl};
 use super::engine::Ran;
-use super::explain::ExplainOptions;
-use super::notices::NoticeMark;
-use super::plans::Prepared;
-use super::portal::{Portal, PortalState};
-use super::utility::{Modes, Statement};
-use super::{Session, definitions, log, placement};
+use super::explain::{self, ExplainOptions};
+use super::inner::arguments;
+use super::lock_table::lock_tables;
+use super::log::{self, cancel_job, run_replication, run_subscription};
+use super::maintenance::maintain;
+use super::online_index::clean_up;
+use super::portal::PortalState;
+use super::recovery::{recover, run_backup};
+use super::routines::run_block;
+use super::rows::{Rows, give_rows, start_rows};
+use super::set::run_setting;
+use super::tables::set_constraints;
+use super::utility::Statement;
+use super::{Portal, Prepared, Session, listen, placement};
 use crate::routine;
 
 /// The command tag of a statement, and its rows if it has columns.
-pub(super) type Reply = (&'static str, Option<Vec<Vec<Datum>>>);
+pub(crate) type Reply = (&'static str, Option<Vec<Vec<Datum>>>);
 
 impl Session {
     /// The columns of a statement that the session runs by itself.
-    pub(super) fn describe(&self, statement: &Utility) -> Result<Option<Vec<OutputColumn>>, Error> {
+    pub(crate) fn describe(&self, statement: &Utility) -> Result<Option<Vec<OutputColumn>>, Error> {
         let columns = match statement {
             Utility::Setting(SettingStatement::Show(Some(name))) => {
                 vec![(Settings::canonical_name(name).unwrap_or(name), Type::Text)]
@@ -44,10 +52,10 @@ impl Session {
             Utility::Placement(statement) => placement::columns(statement),
             Utility::Explain(explain) => vec![("QUERY PLAN", ExplainOptions::new(explain)?.ty())],
             Utility::Execute(execute) => {
-                return Ok(self.statement(&execute.name, false).ok().and_then(|p| p.columns.clone()));
+                return Ok(self.statements.get(&execute.name, false).ok().and_then(|p| p.columns.clone()));
             }
             Utility::Fetch { cursor, skip: false, .. } => {
-                return Ok(self.portal(cursor).ok().and_then(|(p, _)| p.columns.clone()));
+                return Ok(self.cursors.portal(cursor).ok().and_then(|(p, _)| p.columns.clone()));
             }
             Utility::Backup(_) | Utility::Recovery(_) => super::recovery::columns(statement).to_vec(),
             other => log::columns(other).to_vec(),
@@ -63,7 +71,7 @@ impl Session {
     }
 
     /// Runs a portal, whatever it holds.
-    pub(super) async fn run_portal(
+    pub(crate) async fn run_portal(
         &mut self,
         portal: &mut Portal,
         rows_max: usize,
@@ -74,8 +82,8 @@ impl Session {
         let Some(statement) = prepared.statement.as_deref() else {
             return Ok(Outcome::Empty);
         };
-        self.observe_portal(portal, rows_max);
-        self.check_failed(Some(statement))?;
+        self.reporter.observe_portal(&self.settings, &self.txn, &self.statements, portal, rows_max);
+        self.txn.check_failed(Some(statement))?;
         if let PortalState::Rows(rows, at, tag) = &mut portal.state {
             return give_rows(rows, at, tag, rows_max, sink).await;
         }
@@ -90,12 +98,15 @@ impl Session {
             None => matches!(statement.utility(), Some(Utility::Execute(_) | Utility::Copy(_))),
         };
         if uses_tables
-            && self.txn.as_ref().is_none_or(|txn| txn.kv.buffered_bytes() == 0)
-            && !self.admitted.at_once(&self.scheduler)
+            && self.txn.active().is_none_or(|txn| txn.kv.buffered_bytes() == 0)
+            && !self.admission.admitted.at_once(&self.ctx.scheduler)
         {
-            let admitted =
-                self.admitted.wait(&self.scheduler, self.db.env(), self.settings.admission_timeout());
-            Box::pin(self.cancel.guard(admitted)).await?;
+            let admitted = self.admission.admitted.wait(
+                &self.ctx.scheduler,
+                self.ctx.db.env(),
+                self.settings.admission_timeout(),
+            );
+            Box::pin(self.ctx.cancel.guard(admitted)).await?;
         }
         if prepared
             .plan
@@ -104,37 +115,37 @@ impl Session {
                 !p.plan.is_short
             })
         {
-            self.scheduler.before_long_work().await;
+            self.ctx.scheduler.before_long_work().await;
         }
-        self.claims.check()?;
-        self.claims.begin_statement();
+        self.ctx.claims.check()?;
+        self.ctx.claims.begin_statement();
         self.current.window_end = None;
-        self.nesting.reset(last && !self.in_block() && self.txn.is_none());
-        let cancel = self.cancel.clone();
+        self.nesting.reset(self.is_alone(last));
+        let cancel = self.ctx.cancel.clone();
         // Pinned here: it has kilobytes, and would be copied.
         let result =
             cancel.guard(pin!(self.run_attempts(portal, &prepared, statement, rows_max, last, sink))).await;
-        if result.is_err() && matches!(statement, Statement::Ddl(_)) && self.block.status == TxnStatus::Idle {
+        if result.is_err() && matches!(statement, Statement::Ddl(_)) && self.txn.is_implicit() {
             self.abandon();
-            self.clean_up().await;
+            clean_up(&self.ctx).await;
         }
         // Its statement was broken off because its locks are gone.
-        let result = if result.is_err() { self.claims.check().and(result) } else { result };
-        for message in self.activity.take_warnings() {
+        let result = if result.is_err() { self.ctx.claims.check().and(result) } else { result };
+        for message in self.ctx.activity.take_warnings() {
             self.warn(SqlState::WARNING, &message);
         }
         result
     }
 
     /// Lets others see where the session stands now, and have its admission if its transaction is over.
-    pub(super) fn stands(&mut self) {
-        if self.txn.is_none() {
-            self.admitted.end();
-            self.activity.set_transaction(None);
+    pub(crate) fn stands(&mut self) {
+        if !self.txn.has_begun() {
+            self.admission.admitted.end();
+            self.ctx.activity.set_transaction(None);
         }
-        self.activity.stands(match self.block.status {
+        self.ctx.activity.stands(match self.txn.status() {
             // The implicit transaction ends with the pipeline or script.
-            TxnStatus::Idle if self.txn.is_some() => State::Active,
+            TxnStatus::Idle if self.txn.has_begun() => State::Active,
             TxnStatus::Idle => State::Idle,
             TxnStatus::InBlock => State::InTransaction,
             TxnStatus::Failed => State::Aborted,
@@ -151,10 +162,10 @@ impl Session {
         last: bool,
         sink: &mut dyn RowSink,
     ) -> Result<Outcome, Error> {
-        let start = (self.notices.mark(), self.settings.mark(), self.cursors.declared);
+        let start = (self.reporter.notices.mark(), self.settings.mark(), self.cursors.mark());
         if let Statement::Query(_) = statement {
             let fresh = matches!(portal.state, PortalState::Start);
-            let first = fresh && self.is_first_statement();
+            let first = fresh && self.txn.is_first_statement();
             let mut attempt = 0;
             loop {
                 let locked = if attempt > 0 { Box::pin(self.lock_rows_first(portal)).await } else { Ok(()) };
@@ -164,8 +175,8 @@ impl Session {
                 };
                 let result = match result {
                     Ok(outcome)
-                        if (last || self.ends_with_its_statement())
-                            && self.block.status == TxnStatus::Idle
+                        if (last || self.txn.ends_with_its_statement())
+                            && self.txn.is_implicit()
                             && outcome != Outcome::Suspended =>
                     {
                         self.commit().await.map(|_| outcome)
@@ -184,16 +195,16 @@ impl Session {
                 }
             }
         }
-        let first = self.is_first_statement();
-        let alone = last && self.block.status == TxnStatus::Idle;
+        let first = self.txn.is_first_statement();
+        let alone = last && self.txn.is_implicit();
         let mut attempt = 0;
         loop {
             let result = self.run_utility(portal, prepared, statement, rows_max, last, sink).await;
-            let ends_here = (last || self.ends_with_its_statement())
-                && self.block.status == TxnStatus::Idle
+            let ends_here = (last || self.txn.ends_with_its_statement())
+                && self.txn.is_implicit()
                 && !matches!(result, Ok(Outcome::CopyIn { .. }));
             let result = match result {
-                Ok(outcome) if ends_here && self.txn.is_some() => self.commit().await.map(|_| outcome),
+                Ok(outcome) if ends_here && self.txn.has_begun() => self.commit().await.map(|_| outcome),
                 other => other,
             };
             match result {
@@ -206,9 +217,7 @@ impl Session {
                     attempt += 1;
                 }
                 Ok(outcome) => {
-                    if let Some(txn) = &mut self.txn {
-                        txn.statements += 1;
-                    }
+                    self.txn.count_statement();
                     return Ok(outcome);
                 }
                 Err(e) => return Err(e),
@@ -216,18 +225,8 @@ impl Session {
         }
     }
 
-    /// Undoes what the routines of an attempt did beside their transaction: notices, settings, cursors.
-    fn forget_attempt(&mut self, (notices, settings, cursors): &(NoticeMark, Mark, u64)) {
-        if self.nesting.has_called {
-            self.notices.rollback_to(*notices);
-            self.settings.restore(settings);
-            self.settings_changed();
-            self.cursors.close_after(*cursors);
-        }
-    }
-
     /// One attempt at a statement that is not for the planner.
-    pub(super) async fn run_utility(
+    pub(crate) async fn run_utility(
         &mut self,
         portal: &mut Portal,
         prepared: &Arc<Prepared>,
@@ -237,20 +236,20 @@ impl Session {
         sink: &mut dyn RowSink,
     ) -> Result<Outcome, Error> {
         let text = &prepared.text;
-        self.authorize(statement, text).await?;
-        self.open_past_of(statement, text).await?;
+        authorize(self, statement, text).await?;
+        self.txn.open_past_of(&self.settings, self.nesting.is_nested(), statement, text).await?;
         let tree: &Tree<Utility> = match statement {
             Statement::Query(_) => return Err(Error::internal("queries do not come here")),
-            Statement::Ddl(tree) => return self.run_ddl(tree, portal, last).await.map(Outcome::Complete),
+            Statement::Ddl(tree) => return run_ddl(self, tree, portal, last).await.map(Outcome::Complete),
             Statement::Utility(tree) => tree,
         };
         let (tag, rows) = match &**tree {
             Utility::Transaction(control) => (self.control_transaction(control).await?, None),
-            Utility::Setting(setting) => self.run_setting(setting)?,
+            Utility::Setting(setting) => run_setting(self, setting)?,
             Utility::Execute(execute) => {
                 let mut inner = self.bind_execute(tree, execute, text).await?;
-                if self.nesting.depth == 0 {
-                    self.observed.prepared = Some(inner.prepared.clone());
+                if !self.nesting.is_nested() {
+                    self.reporter.note_executed(&inner.prepared);
                 }
                 let outcome = Box::pin(self.run_inner(&mut inner, rows_max, last, sink)).await?;
                 if outcome == Outcome::Suspended {
@@ -260,22 +259,27 @@ impl Session {
             }
             Utility::Fetch { cursor, fetch, skip } => {
                 let mut kept =
-                    Rows { max: usize::MAX, memory: Some(self.activity.account()), rows: Vec::new() };
-                let rows =
-                    Box::pin(self.fetch(cursor, *fetch, *skip, if rows_max == 0 { sink } else { &mut kept }))
-                        .await?;
+                    Rows { max: usize::MAX, memory: Some(self.ctx.activity.account()), rows: Vec::new() };
+                let rows = Box::pin(fetch::run(
+                    self,
+                    cursor,
+                    *fetch,
+                    *skip,
+                    if rows_max == 0 { sink } else { &mut kept },
+                ))
+                .await?;
                 let tag = format!("{} {rows}", if *skip { "MOVE" } else { "FETCH" });
-                return self.start_rows(portal, kept.rows, &tag, rows_max, sink).await;
+                return start_rows(portal, kept.rows, &tag, rows_max, sink).await;
             }
-            Utility::Copy(copy) if copy.from => return self.copy_from(copy, text, last).await,
-            Utility::Copy(copy) => return self.copy_to(tree, copy, text, sink).await,
+            Utility::Copy(copy) if copy.from => return copy_from(self, copy, text, last).await,
+            Utility::Copy(copy) => return copy_to(self, tree, copy, text, sink).await,
             _ => {
                 let work: BoxFuture<'_, _> = Box::pin(self.reply_to(tree, portal, last));
                 work.await?
             }
         };
         match rows {
-            Some(rows) => self.start_rows(portal, rows, tag, rows_max, sink).await,
+            Some(rows) => start_rows(portal, rows, tag, rows_max, sink).await,
             None => Ok(Outcome::Complete(tag.to_owned())),
         }
     }
@@ -285,48 +289,52 @@ impl Session {
         let text = &portal.prepared.text;
         let tag = match &**tree {
             Utility::Explain(explain) => {
-                return Ok(("EXPLAIN", Some(self.explain(tree, explain, portal, last).await?)));
+                return Ok(("EXPLAIN", Some(explain::run(self, tree, explain, portal, last).await?)));
             }
-            Utility::Placement(statement) => return Box::pin(self.place(tree, statement, text)).await,
-            Utility::Backup(backup) => return Box::pin(self.run_backup(backup)).await,
-            Utility::Replication(command) => return Box::pin(self.run_replication(command)).await,
-            Utility::Recovery(statement) => return Box::pin(self.recover(statement)).await,
-            Utility::CancelJob(id) => self.cancel_job(*id).await?,
-            Utility::Subscription(name, action) => Box::pin(self.run_subscription(name, action)).await?,
+            Utility::Placement(statement) => {
+                return Box::pin(placement::run(self, tree, statement, text)).await;
+            }
+            Utility::Backup(backup) => return Box::pin(run_backup(self, backup)).await,
+            Utility::Replication(command) => return Box::pin(run_replication(self, command)).await,
+            Utility::Recovery(statement) => return Box::pin(recover(self, statement)).await,
+            Utility::CancelJob(id) => cancel_job(self, *id).await?,
+            Utility::Subscription(name, action) => Box::pin(run_subscription(self, name, action)).await?,
             Utility::SetConstraints { names, deferred } => {
-                self.set_constraints(names, *deferred, last).await.map(|()| "SET CONSTRAINTS")?
+                set_constraints(self, names, *deferred, last).await.map(|()| "SET CONSTRAINTS")?
             }
-            Utility::Lock(lock) => Box::pin(self.lock_tables(lock, last)).await.map(|()| "LOCK TABLE")?,
-            Utility::Maintenance(maintenance) => Box::pin(self.maintain(maintenance, last)).await?,
+            Utility::Lock(lock) => Box::pin(lock_tables(self, lock, last)).await.map(|()| "LOCK TABLE")?,
+            Utility::Maintenance(maintenance) => Box::pin(maintain(self, maintenance, last)).await?,
             Utility::Do { language: Some(language), .. } if !is_plpgsql(language)? => {
                 return Err(Error::unsupported(format!("DO in the language {}", language.value)));
             }
             Utility::Do { body, .. } => {
-                self.run_block(body).await.map(|()| "DO").map_err(|e| routine::locate(e, body, text))?
+                run_block(self, body).await.map(|()| "DO").map_err(|e| routine::locate(e, body, text))?
             }
             Utility::Prepare(prepare) => self.prepare_named(tree, prepare, text).map(|()| "PREPARE")?,
             Utility::Deallocate(None) => {
-                self.close_statements();
+                self.statements.close_all();
                 "DEALLOCATE ALL"
             }
             Utility::Deallocate(Some(name)) => {
-                self.statement(name, false)?;
-                self.close_statement(name);
+                self.statements.get(name, false)?;
+                self.statements.close(name);
                 "DEALLOCATE"
             }
             Utility::Discard(what) => {
                 let tag = self.discard(*what)?;
-                self.claims.settled().await;
+                self.ctx.claims.settled().await;
                 tag
             }
             Utility::Declare(declare) => {
-                self.declare(tree, declare, portal).await.map(|()| "DECLARE CURSOR")?
+                fetch::declare(self, tree, declare, portal).await.map(|()| "DECLARE CURSOR")?
             }
-            Utility::Close(None) => self.close(None).map(|()| "CLOSE CURSOR ALL")?,
-            Utility::Close(name) => self.close(name.as_deref()).map(|()| "CLOSE CURSOR")?,
-            Utility::Listen(channel) => self.listen(channel).map(|()| "LISTEN")?,
-            Utility::Unlisten(channel) => self.unlisten(channel.as_deref()).map(|()| "UNLISTEN")?,
-            Utility::Notify { channel, payload } => self.notify(channel, payload).map(|()| "NOTIFY")?,
+            Utility::Close(None) => self.cursors.close(None).map(|()| "CLOSE CURSOR ALL")?,
+            Utility::Close(name) => self.cursors.close(name.as_deref()).map(|()| "CLOSE CURSOR")?,
+            Utility::Listen(channel) => listen::listen(self, channel).map(|()| "LISTEN")?,
+            Utility::Unlisten(channel) => listen::unlisten(self, channel.as_deref()).map(|()| "UNLISTEN")?,
+            Utility::Notify { channel, payload } => {
+                listen::notify(self, channel, payload).map(|()| "NOTIFY")?
+            }
             Utility::Checkpoint => "CHECKPOINT",
             Utility::Transaction(_)
             | Utility::Setting(_)
@@ -339,56 +347,24 @@ impl Session {
         Ok((tag, None))
     }
 
-    async fn control_transaction(&mut self, control: &TransactionControl) -> Result<&'static str, Error> {
-        match control {
-            TransactionControl::Begin { modes, start } => {
-                self.begin_block(Modes::new(modes)?)?;
-                Ok(if *start { "START TRANSACTION" } else { "BEGIN" })
-            }
-            TransactionControl::Commit { chain } | TransactionControl::Rollback { chain } => {
-                let modes = self.chain_modes(*chain)?;
-
-                if self.block.status == TxnStatus::Idle {
-                    self.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
-                }
-                let tag = if let TransactionControl::Commit { .. } = control {
-                    self.commit().await?
-                } else {
-                    self.rollback();
-                    self.await_releases().await;
-                    "ROLLBACK"
-                };
-                self.close_past();
-                self.begin_chained(modes).map(|()| tag)
-            }
-            TransactionControl::Savepoint(name) => self.savepoint(name).map(|()| "SAVEPOINT"),
-            TransactionControl::Release(name) => self.release(name).map(|()| "RELEASE"),
-            TransactionControl::RollbackTo(name) => {
-                self.rollback_to(name)?;
-                self.await_releases().await;
-                Ok("ROLLBACK")
-            }
-        }
-    }
-
     /// The statement that an EXECUTE names, with its arguments.
-    pub(super) async fn bind_execute(
+    pub(crate) async fn bind_execute(
         &mut self,
         tree: &Tree<Utility>,
         execute: &Execute,
         text: &Arc<str>,
     ) -> Result<Portal, Error> {
-        let prepared = self.statement(&execute.name, true)?;
+        let prepared = self.statements.get(&execute.name, true)?;
         // Parse can name an EXECUTE, even of itself.
         if let Some(Utility::Execute(_)) = prepared.utility() {
             return Err(Error::unsupported("EXECUTE of an EXECUTE"));
         }
         // It can also name a COMMIT or a ROLLBACK TO, which would undo a definer's role.
-        if self.nesting.depth > 0 && prepared.plan.is_none() {
+        if self.nesting.is_nested() && prepared.plan.is_none() {
             return Err(Error::unsupported("EXECUTE of a utility statement in a routine"));
         }
-        let params = self.arguments(&prepared, tree.derive(|_| execute.args.clone()), text).await?;
-        Ok(Portal { prepared, params: params.into(), state: PortalState::Start })
+        let params = arguments(self, &prepared, tree.derive(|_| execute.args.clone()), text).await?;
+        Ok(Portal::new(prepared, params.into()))
     }
 
     /// What EXECUTE runs; its retry and commit are those of the EXECUTE.
@@ -407,151 +383,43 @@ impl Session {
         }
     }
 
-    fn chain_modes(&self, chain: bool) -> Result<Option<Modes>, Error> {
-        if !chain {
-            return Ok(None);
-        }
-        if self.block.status == TxnStatus::Idle {
-            return Err(Error::new(
-                SqlState::NO_ACTIVE_SQL_TRANSACTION,
-                "COMMIT AND CHAIN can only be used in transaction blocks",
-            ));
-        }
-        Ok(Some(self.current_modes()))
-    }
-
-    /// The modes that AND CHAIN passes on.
-    pub(super) fn current_modes(&self) -> Modes {
-        let modes = self.block.characteristics(&self.settings);
-        Modes {
-            isolation: Some(modes.isolation),
-            uncommitted: modes.uncommitted,
-            read_only: Some(modes.read_only),
-            deferrable: Some(modes.deferrable),
-            ..Modes::default()
-        }
-    }
-
-    fn begin_chained(&mut self, modes: Option<Modes>) -> Result<(), Error> {
-        match modes {
-            Some(modes) => self.begin_block(modes),
-            None => Ok(()),
-        }
-    }
-
-    pub(super) fn show(&self, name: &str) -> Result<String, Error> {
-        match self.block.characteristics(&self.settings).get(name) {
-            Some(value) => Ok(value.to_string()),
-            None => self.settings.get(name),
-        }
-    }
-
-    pub(super) fn set(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<(), Error> {
-        if local && !self.in_block() {
-            self.warn(
-                SqlState::NO_ACTIVE_SQL_TRANSACTION,
-                "SET LOCAL can only be used in transaction blocks",
-            );
-            return Ok(());
-        }
-        self.set_to(name, value, local)
-    }
-
-    /// SET and set_config().
-    pub(super) fn set_to(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<(), Error> {
-        let Some(before) = self.block.characteristics(&self.settings).get(name) else {
-            self.settings.set_checked(&self.snapshot().roles, name, value, local)?;
-            self.settings_changed();
-            return Ok(());
-        };
-        // Checks the value. It is the transaction's, and not the session's.
-        self.settings.clone().set(name, value, local)?;
-        if !self.in_block() {
-            return Ok(());
-        }
-        let value = value.unwrap_or(before);
-        let on = parse_bool(value);
-        let uncommitted = value.eq_ignore_ascii_case(UNCOMMITTED);
-        let mut modes = Modes { uncommitted, ..Modes::default() };
-        match name.to_ascii_lowercase().as_str() {
-            "transaction_isolation" => modes.isolation = parse_isolation(value),
-            "transaction_read_only" => modes.read_only = on,
-            _ => modes.deferrable = on,
-        }
-        self.set_modes(modes)
-    }
-
     fn discard(&mut self, what: Discard) -> Result<&'static str, Error> {
         match what {
             Discard::All => {
-                if self.block.status != TxnStatus::Idle {
+                if !self.txn.is_implicit() {
                     return Err(Error::new(
                         SqlState::ACTIVE_SQL_TRANSACTION,
                         "DISCARD ALL cannot run inside a transaction block",
                     ));
                 }
-                self.cursors.open.clear();
-                self.unlisten(None)?;
-                self.close_statements();
-                self.sequences.discard();
-                self.claims.unlock_all();
+                self.cursors.close(None)?;
+                listen::unlisten(self, None)?;
+                self.statements.close_all();
+                self.ctx.sequences.discard();
+                self.ctx.claims.unlock_all();
                 self.discard_temporary()?;
                 for name in ["session_authorization", "role"] {
                     self.settings.set(name, None, false)?;
                 }
                 self.settings.reset_all();
-                self.settings_changed();
+                self.settings.changed(&self.txn);
                 Ok("DISCARD ALL")
             }
             Discard::Plans => Ok("DISCARD PLANS"),
             Discard::Sequences => {
-                self.sequences.discard();
+                self.ctx.sequences.discard();
                 Ok("DISCARD SEQUENCES")
             }
             Discard::Temp => self.discard_temporary().map(|()| "DISCARD TEMP"),
         }
     }
 
-    async fn start_rows(
-        &mut self,
-        portal: &mut Portal,
-        rows: Vec<Vec<Datum>>,
-        tag: &str,
-        rows_max: usize,
-        sink: &mut dyn RowSink,
-    ) -> Result<Outcome, Error> {
-        portal.state = PortalState::Rows(rows, 0, tag.to_string());
-        let PortalState::Rows(rows, at, tag) = &mut portal.state else {
-            return Err(Error::internal("the state was just set"));
-        };
-        give_rows(rows, at, tag, rows_max, sink).await
-    }
-
-    /// The table of that name in this session's catalog.
-    pub(super) fn table_named(&self, name: &Name) -> Result<Arc<TableDescriptor>, Error> {
-        let names = self.names();
-        names.require_usage(name)?;
-        match names.get(name)? {
-            Found::Stored(Object::Table(oid)) => names
-                .snapshot
-                .table_by_oid(oid)
-                .map(|e| e.table.clone())
-                .ok_or_else(|| Error::internal("a name without its table")),
-            Found::Computed(_) => Err(Error::new(
-                SqlState::INSUFFICIENT_PRIVILEGE,
-                format!("permission denied: \"{}\" is a system catalog", name.name),
-            )),
-            Found::Stored(_) => {
-                Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name)))
-            }
+    /// DISCARD TEMP.
+    pub(crate) fn discard_temporary(&mut self) -> Result<(), Error> {
+        if self.txn.temporary().is_none() {
+            return Ok(());
         }
-    }
-
-    /// The stored tables among those named; tables of the system have no statistics.
-    pub(super) fn tables_named(&self, names: &[Name]) -> Result<Vec<Arc<TableDescriptor>>, Error> {
-        let known = self.names();
-        let is_stored = |n: &&Name| !matches!(known.find(n), Ok(Some(Found::Computed(_))));
-        names.iter().filter(is_stored).map(|n| self.table_named(n)).collect()
+        temporary::discard(&mut self.transaction().ddl)
     }
 }
 
@@ -576,31 +444,8 @@ fn retryable(statement: &Statement, alone: bool) -> bool {
     )
 }
 
-async fn give_rows(
-    rows: &[Vec<Datum>],
-    at: &mut usize,
-    tag: &str,
-    rows_max: usize,
-    sink: &mut dyn RowSink,
-) -> Result<Outcome, Error> {
-    let mut given = 0;
-    while *at < rows.len() {
-        if rows_max > 0 && given == rows_max {
-            return Ok(Outcome::Suspended);
-        }
-        sink.row(&rows[*at])?;
-        *at += 1;
-        given += 1;
-        if given % 1_024 == 0 {
-            sink.ready().await?;
-        }
-    }
-    let tag = if tag.is_empty() { format!("SELECT {given}") } else { tag.to_string() };
-    Ok(Outcome::Complete(tag))
-}
-
 /// How a query of the engine ended, for [`Session::run_query`].
-pub(super) fn outcome(ran: Ran) -> Outcome {
+pub(crate) fn outcome(ran: Ran) -> Outcome {
     match ran {
         Ran::Complete(tag) => Outcome::Complete(tag),
         Ran::Suspended => Outcome::Suspended,

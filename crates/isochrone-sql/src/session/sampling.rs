@@ -15,7 +15,7 @@ use isochrone_gateway::statistics::Cause;
 use isochrone_types::Error;
 
 /// Samples a table that the caller has claimed. Returns false if the deadline came first.
-pub(super) async fn refresh(
+pub(crate) async fn refresh(
     names: &Names,
     table: &Arc<TableDescriptor>,
     due: Due,
@@ -44,7 +44,7 @@ pub(super) async fn refresh(
 }
 
 /// Checks statistics that have aged, without making a statement wait.
-pub(super) fn refresh_in_background(names: Names, table: Arc<TableDescriptor>) {
+pub(crate) fn refresh_in_background(names: Names, table: Arc<TableDescriptor>) {
     drop(tokio::spawn(async move {
         let db = Database::of(&names);
         let (began, deadline) = (db.env().clock.monotonic_ns(), db.timer().sleep(BACKGROUND_TIME_MAX));

@@ -19,7 +19,7 @@ fn take_target(mut query: &mut Query) -> Option<Box<SelectInto>> {
 }
 
 /// The CREATE TABLE AS for a SELECT INTO, or any other statement as it is.
-pub(super) fn resolve(mut tree: Tree<Dml>) -> Statement {
+pub(crate) fn resolve(mut tree: Tree<Dml>) -> Statement {
     let into = if let Dml::Query(query) = &mut *tree { take_target(query) } else { None };
     let (Some(into), Dml::Query(query)) = (into, &*tree) else { return Statement::Query(tree.into()) };
     let create = tree.derive(|_| {

@@ -13,8 +13,7 @@ use std::sync::Arc;
 use isochrone_syntax::lexer::{Kind, Lexer, Token};
 use isochrone_types::{Category, Datum, Error, Settings, Type, text, unicode};
 
-use super::portal::{Portal, PortalState};
-use super::{Prepared, Session};
+use super::{Portal, Prepared, Session};
 
 /// Longer statements seldom have the same shape twice.
 const TEXT_BYTES_MAX: usize = 4 << 10;
@@ -37,7 +36,7 @@ const LAST_WORDS: [&str; 13] = [
 
 /// A statement, apart from its constants.
 #[derive(Default)]
-pub(super) struct Shape {
+pub(crate) struct Shape {
     text: String,
     /// Those of numbers; a string gets its type from its place.
     types: Vec<Option<Type>>,
@@ -140,36 +139,35 @@ impl Shape {
     }
 }
 
-impl Session {
-    /// The plan of a shape, if the node has it.
-    pub(super) fn cached_shape(&self, shape: &Shape) -> Option<Arc<Prepared>> {
-        self.frontend.plans().get(&shape.text, &shape.types, self.stamp(), self.settings.fingerprint())
-    }
+/// The plan of a shape, if the node has it.
+pub(crate) fn cached_shape(session: &Session, shape: &Shape) -> Option<Arc<Prepared>> {
+    session.cached_plan(&shape.text, &shape.types)
+}
 
-    /// The statement by the plan of its shape, with its tables locked. `None`: see SH1.
-    pub(super) async fn bind_shape(&mut self, shape: Shape) -> Result<Option<Portal>, Error> {
-        let prepared = self.cached_shape(&shape).or_else(|| {
-            let statement = self
-                .parse_text(&shape.text)
-                .ok()
-                .filter(|s| matches!(s, super::utility::Statement::Query(_)))?;
-            self.prepare_statement(shape.text.as_str().into(), Some(statement.into()), shape.types.clone())
-                .ok()
-        });
-        let Some(prepared) = prepared else { return Ok(None) };
-        self.share_names();
-        let Some(params) = shape.arguments(&prepared, self.settings.eval()) else { return Ok(None) };
-        let cancel = self.cancel.clone();
-        match cancel.guard(self.lock_plan(&prepared, &params)).await {
-            // DDL came in between: the constants may have other types now.
-            _ if prepared.plan.as_ref().is_none_or(|p| p.stamp != self.stamp()) && !cancel.is_asked() => {
-                Ok(None)
-            }
-            Err(e) if !e.is_retryable() => Err(e),
-            Err(_) => Ok(None),
-            Ok(planned) if planned.wants_constants => Ok(None),
-            Ok(_) => Ok(Some(Portal { prepared, params: params.into(), state: PortalState::Start })),
+/// The statement by the plan of its shape, with its tables locked. `None`: see SH1.
+pub(crate) async fn bind_shape(session: &mut Session, shape: Shape) -> Result<Option<Portal>, Error> {
+    let prepared = cached_shape(session, &shape).or_else(|| {
+        let statement = session
+            .parse_text(&shape.text)
+            .ok()
+            .filter(|s| matches!(s, super::utility::Statement::Query(_)))?;
+        session
+            .prepare_statement(shape.text.as_str().into(), Some(statement.into()), shape.types.clone())
+            .ok()
+    });
+    let Some(prepared) = prepared else { return Ok(None) };
+    session.settings.share_names(&session.txn);
+    let Some(params) = shape.arguments(&prepared, session.settings.eval()) else { return Ok(None) };
+    let cancel = session.ctx.cancel.clone();
+    match cancel.guard(session.lock_plan(&prepared, &params)).await {
+        // DDL came in between: the constants may have other types now.
+        _ if prepared.plan.as_ref().is_none_or(|p| p.stamp != session.txn.stamp()) && !cancel.is_asked() => {
+            Ok(None)
         }
+        Err(e) if !e.is_retryable() => Err(e),
+        Err(_) => Ok(None),
+        Ok(planned) if planned.wants_constants => Ok(None),
+        Ok(_) => Ok(Some(Portal::new(prepared, params.into()))),
     }
 }
 

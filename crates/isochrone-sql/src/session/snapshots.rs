@@ -19,7 +19,7 @@ use isochrone_types::Volatility;
 
 /// What a statement sees.
 #[derive(Clone, Copy)]
-pub(super) struct StatementView {
+pub(crate) struct StatementView {
     pub snapshot: StatementSnapshot,
     /// It sees the writes of its transaction up to here.
     pub writes: Savepoint,
@@ -34,7 +34,7 @@ impl StatementView {
 
 /// The views of the innermost routine and of the statement that runs in it.
 #[derive(Default)]
-pub(super) struct Snapshots {
+pub(crate) struct Snapshots {
     /// Of the statement that runs, if it may call routines.
     pub caller: Option<StatementView>,
     /// NE4: of all statements of the routine. `None` in a volatile one, and outside routines.
@@ -42,7 +42,7 @@ pub(super) struct Snapshots {
 }
 
 /// What [`Snapshots::leave`] puts back.
-pub(super) struct Outer {
+pub(crate) struct Outer {
     snapshots: Snapshots,
     /// `None` for DO and CALL, which read nothing afterwards, and whose transaction may end.
     snapshot: Option<StatementSnapshot>,

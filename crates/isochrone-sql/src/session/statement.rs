@@ -13,32 +13,26 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use isochrone_base::Timestamp;
-use isochrone_exec::HostSession;
-use isochrone_kv::BoxFuture;
-use isochrone_types::Error;
+use isochrone_catalog::settings::Settings;
 
-use super::Session;
-use super::table_times::TableTimes;
+use super::context::SessionContext;
 
 /// How much longer than its statement may last a COMMIT is waited for.
-pub(super) const COMMIT_PATIENCE: Duration = Duration::from_millis(200);
+pub(crate) const COMMIT_PATIENCE: Duration = Duration::from_millis(200);
 
 /// The statement that runs, or that ran last.
 #[derive(Default)]
-pub(super) struct CurrentStatement {
+pub(crate) struct CurrentStatement {
     /// The timer of `statement_timeout`.
     deadline: Option<Deadline>,
     /// When it arrived, in microseconds since 2000.
     pub arrived: i64,
-    /// It is in the audit log.
-    pub audited: bool,
     /// Where the uncertainty window of its first attempt ended. Later attempts keep to it.
     pub window_end: Option<Timestamp>,
-    /// It is one of several in a message, which form an implicit block.
+    /// It is one of several in a message, which form an implicit transaction.
     pub in_script: bool,
     /// If it could not be planned, the oids of the tables that were found until then.
     pub unplanned_tables: Vec<u32>,
-    pub table_times: TableTimes,
 }
 
 /// The timer of a statement, which ends with it.
@@ -50,20 +44,17 @@ impl Drop for Deadline {
     }
 }
 
-impl Session {
-    /// DL1: a statement begins. It ends with [`Session::end_statement`].
-    pub(super) fn begin_statement(&mut self) {
-        // The last one may have been dropped inside a routine.
-        self.set_definer(None);
-        self.close_past();
-        self.current.arrived = self.db.now();
-        self.current.unplanned_tables.clear();
-        self.shared.slots.changed.store(false, Ordering::Relaxed);
-        self.sequences.begin_attempt(false);
-        let number = self.cancel.begin();
+impl CurrentStatement {
+    /// DL1: a statement arrives.
+    pub fn begin(&mut self, ctx: &SessionContext, settings: &Settings) {
+        self.arrived = ctx.db.now();
+        self.unplanned_tables.clear();
+        ctx.shared.slots.changed.store(false, Ordering::Relaxed);
+        ctx.sequences.begin_attempt(false);
+        let number = ctx.cancel.begin();
         // In a task of its own, so that it reaches work that never waits.
-        self.current.deadline = self.settings.statement_timeout().map(|limit| {
-            let (cancel, timer) = (self.cancel.clone(), self.db.timer().sleep(limit));
+        self.deadline = settings.statement_timeout().map(|limit| {
+            let (cancel, timer) = (ctx.cancel.clone(), ctx.db.timer().sleep(limit));
             Deadline(tokio::spawn(async move {
                 timer.await;
                 cancel.time_out(number);
@@ -71,17 +62,8 @@ impl Session {
         });
     }
 
-    pub(super) fn end_statement(&mut self) {
-        self.current.deadline = None;
-        self.sequences.release();
-    }
-
-    /// COPY FROM STDIN waits for its client: resolves with the reason when the statement is broken off.
-    pub fn copy_end(&self) -> BoxFuture<'static, Error> {
-        let cancel = self.cancel.clone();
-        Box::pin(async move {
-            cancel.asked().await;
-            cancel.error()
-        })
+    pub fn end(&mut self, ctx: &SessionContext) {
+        self.deadline = None;
+        ctx.sequences.release();
     }
 }

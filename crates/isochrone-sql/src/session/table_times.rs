@@ -1,20 +1,18 @@
 //! FOR SYSTEM_TIME AS OF: the moments at which a statement reads single tables.
 
-use isochrone_gateway::database::Database;
-use isochrone_gateway::past::Past;
 use isochrone_syntax::ast::{Dml, FromItem};
 use isochrone_syntax::moment::Moment;
 use isochrone_syntax::stack::Tree;
 use isochrone_syntax::visit::{Visitor, Walk};
 use isochrone_types::{Error, SqlState};
 
-use super::as_of::{self, AsOf};
+use super::{AsOf, as_of};
 
 /// The different times of one statement, each of which may load a catalog. One more is 54000.
 const TIMES_MAX: usize = 8;
 
 /// A time as the binder prints it, and what it asks for.
-pub(super) type TableTime = (String, Moment);
+pub(crate) type TableTime = (String, Moment);
 
 struct Finder(Vec<Result<TableTime, Error>>);
 
@@ -28,7 +26,7 @@ impl Visitor for Finder {
 }
 
 /// The times of a statement's tables. `text` is what it was parsed from.
-pub(super) fn find(tree: &Tree<Dml>, text: &str) -> Result<Vec<TableTime>, Error> {
+pub(crate) fn find(tree: &Tree<Dml>, text: &str) -> Result<Vec<TableTime>, Error> {
     if !as_of::is_mentioned(text) {
         return Ok(Vec::new());
     }
@@ -42,30 +40,4 @@ pub(super) fn find(tree: &Tree<Dml>, text: &str) -> Result<Vec<TableTime>, Error
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
     Ok(times)
-}
-
-/// The moments of the running statement, each under the text of its time.
-#[derive(Default)]
-pub(super) struct TableTimes(pub Vec<(String, Past)>);
-
-impl TableTimes {
-    /// Fixes the moments and loads their catalogs. A time that is open already keeps its moment.
-    pub async fn open(&mut self, db: &Database, times: &[TableTime]) -> Result<(), Error> {
-        let (now, mut opened) = (db.store().now(), Vec::new());
-        for (text, moment) in times {
-            let past = match self.0.iter().find(|open| open.0 == *text) {
-                Some((_, past)) if !past.is_outdated(db) => past.clone(),
-                Some((_, past)) => Past::open(db, past.ts).await?,
-                None => Past::open(db, moment.resolve(now)?).await?,
-            };
-            opened.push((text.clone(), past));
-        }
-        self.0 = opened;
-        Ok(())
-    }
-
-    /// Whether DDL has come since they were opened.
-    pub fn is_outdated(&self, db: &Database) -> bool {
-        self.0.iter().any(|(_, past)| past.is_outdated(db))
-    }
 }

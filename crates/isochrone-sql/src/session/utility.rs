@@ -3,13 +3,12 @@
 use isochrone_catalog::opaque::Opaque;
 use isochrone_catalog::settings::parse_bool;
 use isochrone_kv::Isolation;
-use isochrone_syntax::ast::{self, IsolationLevel, TransactionModes, Utility};
+use isochrone_syntax::ast::{self, Ddl, Dml, IsolationLevel, TableSource, TransactionModes, Utility};
 use isochrone_syntax::parser;
 use isochrone_syntax::stack::Tree;
 use isochrone_types::Error;
 
-use super::as_of::AsOf;
-use super::select_into;
+use super::{AsOf, select_into};
 
 /// How a transaction is to be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -27,7 +26,7 @@ pub struct Modes {
 }
 
 impl Modes {
-    pub(super) fn new(written: &TransactionModes) -> Result<Modes, Error> {
+    pub(crate) fn new(written: &TransactionModes) -> Result<Modes, Error> {
         let as_of = written.as_of.as_deref().map(AsOf::new).transpose()?;
         if as_of.is_some() && written.read_only == Some(false) {
             return Err(Error::syntax("AS OF SYSTEM TIME specified with READ WRITE mode"));
@@ -92,7 +91,7 @@ pub(crate) fn lower(tree: Tree<ast::Statement>) -> Result<Statement, Error> {
 }
 
 /// A copy of the statement inside PREPARE, EXPLAIN or COPY, which is the `verb`. It must be for the planner.
-pub(super) fn inner_query(
+pub(crate) fn inner_query(
     outer: &Tree<Utility>,
     inner: &ast::Dml,
     verb: &str,
@@ -104,7 +103,31 @@ pub(super) fn inner_query(
 }
 
 /// The value of a Boolean option, which is true if none is given.
-pub(super) fn is_on(option: &ast::UtilityOption) -> Result<bool, Error> {
+pub(crate) fn is_on(option: &ast::UtilityOption) -> Result<bool, Error> {
     let value = option.value.as_deref().map_or(Some(true), parse_bool);
     value.ok_or_else(|| Error::syntax(format!("{} requires a Boolean value", option.name.value)))
+}
+
+/// The query of CREATE TABLE AS, whose parameters are those of the statement.
+pub(crate) fn query_of_ddl(tree: &Tree<Ddl>) -> Option<Tree<Dml>> {
+    let Ddl::CreateTableAs(create) = &**tree else { return None };
+    let TableSource::Query(query) = &create.source else { return None };
+    Some(tree.derive(|_| Dml::Query(query.clone())))
+}
+
+/// The query of an EXPLAIN or a DECLARE, which is `statement`, a part of `tree`.
+pub(crate) fn query_of(
+    tree: &Tree<Utility>,
+    statement: &Utility,
+) -> Result<Option<Opaque<Tree<Dml>>>, Error> {
+    match statement {
+        Utility::Declare(declare) => Ok(Some(tree.derive(|_| Dml::Query(declare.query.clone())).into())),
+        Utility::Explain(explain) => match &explain.statement {
+            ast::Statement::Dml(dml) => inner_query(tree, dml, "EXPLAIN").map(Some),
+            ast::Statement::Utility(inner) => query_of(tree, inner),
+            ast::Statement::Ddl(ddl) => Err(Error::unsupported(format!("EXPLAIN of {}", ddl.tag()))),
+            ast::Statement::Unsupported(statement) => Err(statement.error()),
+        },
+        _ => Ok(None),
+    }
 }

@@ -29,7 +29,7 @@ use isochrone_syntax::{builder, quoted};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState, Type};
 
-use crate::session::Session;
+use crate::session::{Session, run_own};
 
 /// Between two status updates, and two commits at most while transactions keep arriving.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
@@ -253,10 +253,10 @@ impl Worker {
     ) -> Result<(), Error> {
         if !std::mem::replace(&mut self.open, true) {
             let begin = TransactionControl::Begin { modes: Default::default(), start: false };
-            self.session.run_own(Utility::Transaction(begin).into(), &[]).await?;
-            self.session.run_own(DEFER.into(), &[]).await?;
+            run_own(&mut self.session, Utility::Transaction(begin).into(), &[]).await?;
+            run_own(&mut self.session, DEFER.into(), &[]).await?;
         }
-        self.session.run_own(statement, parameters).await
+        run_own(&mut self.session, statement, parameters).await
     }
 
     /// Makes the checks that were put off.
@@ -270,7 +270,7 @@ impl Worker {
 
     /// GL9.
     async fn commit(&mut self, mut next: Subscription) -> Result<(), Error> {
-        let (key, txn) = (next.key(), self.session.own_transaction());
+        let (key, txn) = (next.key(), &mut *self.session.transaction().kv);
         if txn.get(&key, Lock::Exclusive).await.map_err(kv_error)? != Some(self.subscription.encode()) {
             return Err(Error::new(SqlState::OBJECT_IN_USE, "the subscription was changed meanwhile"));
         }

@@ -31,7 +31,7 @@ async fn started(rows: usize) -> (TestStore, Client) {
 }
 
 fn table(c: &Client) -> Arc<TableDescriptor> {
-    c.session.snapshot().tables().find(|t| t.name == "t").unwrap().clone()
+    c.session.names().snapshot.tables().find(|t| t.name == "t").unwrap().clone()
 }
 
 fn known(c: &Client) -> (Arc<TableStatistics>, u64) {

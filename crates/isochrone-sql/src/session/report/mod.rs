@@ -1,22 +1,32 @@
-//! Measures each statement of a client, and hands the result to the statistics, the log and the trace.
+//! What a session reports. It measures each statement of its client for the statistics, the log and the
+//! trace, writes the audit log, and queues notices.
+
+mod audit;
+pub(crate) mod logging;
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use isochrone_base::trace::{self, Context, Span};
 use isochrone_base::version;
+use isochrone_catalog::settings::Settings;
 use isochrone_gateway::usage;
-use isochrone_pgwire::face::{Outcome, TxnStatus};
+use isochrone_pgwire::face::Outcome;
 use isochrone_plan::Shown;
 use isochrone_sched::Wait;
 use isochrone_sched::tally::{StatementCounts, StatementKey, Tally};
 use isochrone_syntax::fingerprint::Fingerprint;
+use isochrone_types::output::Notice;
 use isochrone_types::{Datum, Error, SqlState};
 
-use super::engine::Planned;
+use super::context::SessionContext;
+use super::notices::Notices;
 use super::plans::CACHED_TEXT_BYTES_MAX;
-use super::portal::{Portal, PortalState};
-use super::{Prepared, Session};
+use super::portal::PortalState;
+use super::prepared::Statements;
+use super::settings::SessionSettings;
+use super::transaction::Transaction;
+use super::{Planned, Portal, Prepared};
 
 /// The text of a plan is cut after so many bytes. A plan with more operators, or with larger constants, has
 /// none.
@@ -24,69 +34,55 @@ const PLAN_BYTES_MAX: usize = 4 << 10;
 const PLAN_NODES_MAX: usize = 500;
 const PLAN_EXTRA_BYTES_MAX: usize = 1 << 20;
 
+/// See the module.
+pub(crate) struct Reporter {
+    ctx: Arc<SessionContext>,
+    pub notices: Notices,
+    /// When the client logged in, if it came over the network.
+    connected_ns: Option<u64>,
+    observed: Observed,
+}
+
 /// The client's statement that runs.
 #[derive(Default)]
-pub(super) struct Observed {
+struct Observed {
     /// `None` between statements.
-    pub text: Option<Arc<str>>,
+    text: Option<Arc<str>>,
     began_ns: u64,
     /// What the session had waited before it.
     waited_ns: [u64; Wait::ALL.len()],
     /// That of an EXECUTE is the one that it names.
-    pub prepared: Option<Arc<Prepared>>,
-    pub plan: Option<Arc<Planned>>,
+    prepared: Option<Arc<Prepared>>,
+    plan: Option<Arc<Planned>>,
     /// Only while they may be logged.
-    pub params: Option<Arc<[Datum]>>,
+    params: Option<Arc<[Datum]>>,
     rows_max: usize,
     /// It goes on with a portal that was suspended.
-    pub is_resumed: bool,
+    is_resumed: bool,
     /// The current role when it began.
     role: u32,
-    pub retries: u64,
+    retries: u64,
     /// Its present attempt is an edit.
-    pub is_edit: bool,
+    is_edit: bool,
     span: Option<Span>,
     /// The `traceparent` in a comment of the last message.
     commented: Option<(Context, bool)>,
     /// Whether `log_transaction_sample_rate` has chosen its transaction.
-    pub is_sampled: bool,
+    is_sampled: bool,
     /// The error that the client gets next has been offered to the log.
-    pub has_logged_error: bool,
+    has_logged_error: bool,
+    /// It is in the audit log.
+    is_audited: bool,
 }
 
 /// What a statement has cost.
-pub(super) struct Cost {
-    pub ms: f64,
-    pub rows: u64,
-    pub rows_read: u64,
-    pub temp_bytes: u64,
+struct Cost {
+    ms: f64,
+    rows: u64,
+    rows_read: u64,
+    temp_bytes: u64,
     /// By [`Wait`].
-    pub waited_ns: [u64; Wait::ALL.len()],
-}
-
-impl Observed {
-    pub fn trace(&self) -> Option<Context> {
-        self.span.as_ref().map(|span| span.0.context)
-    }
-
-    /// Notes the context that sqlcommenter puts into a message.
-    #[inline]
-    pub fn read_comment(&mut self, sql: &str) {
-        if trace::EXPORTER.get().is_some() {
-            self.commented = sql
-                .rsplit_once("traceparent='")
-                .and_then(|(_, rest)| Context::parse(rest.split_once('\'')?.0));
-        }
-    }
-
-    pub fn fingerprint(&self, text: &str) -> Cow<'_, Fingerprint> {
-        match &self.prepared {
-            Some(prepared) => {
-                Cow::Borrowed(prepared.fingerprint.get_or_init(|| Fingerprint::of(&prepared.text)))
-            }
-            None => Cow::Owned(Fingerprint::of(text)),
-        }
-    }
+    waited_ns: [u64; Wait::ALL.len()],
 }
 
 /// The number at the end of a command tag.
@@ -94,23 +90,90 @@ fn rows_in(tag: &str) -> u64 {
     tag.bytes().fold(0, |rows, c| if c.is_ascii_digit() { rows * 10 + u64::from(c - b'0') } else { 0 })
 }
 
-impl Session {
-    /// True with this probability.
-    pub(super) fn samples(&self, rate: f64) -> bool {
-        rate > 0.0 && self.db.env().random.next_u64() as f64 <= rate * u64::MAX as f64
+impl Reporter {
+    pub fn new(ctx: Arc<SessionContext>) -> Reporter {
+        Reporter { ctx, notices: Notices::default(), connected_ns: None, observed: Observed::default() }
     }
 
-    pub(super) fn observe_start(&mut self, text: &Arc<str>) {
+    /// Sends a warning to the client, and offers it to the log.
+    pub fn warn(&mut self, settings: &SessionSettings, sqlstate: SqlState, message: &str) {
+        let text = self.observed.text.as_deref().unwrap_or("");
+        self.log_report(settings, "WARNING", &Error::new(sqlstate, message), text);
+        self.notices.push(Notice::new("WARNING", sqlstate.code(), message.to_string()));
+    }
+
+    /// Sends a notice that is not logged.
+    pub fn inform(&mut self, severity: &'static str, message: String) {
+        self.notices.push(Notice::new(severity, "00000", message));
+    }
+
+    /// The statement is an EXECUTE of this one.
+    pub fn note_executed(&mut self, prepared: &Arc<Prepared>) {
+        self.observed.prepared = Some(prepared.clone());
+    }
+
+    #[inline]
+    pub fn note_plan(&mut self, plan: &Arc<Planned>) {
+        self.observed.plan = Some(plan.clone());
+    }
+
+    /// The present attempt is a single-row write at the leader.
+    pub fn note_edit(&mut self) {
+        self.observed.is_edit = true;
+    }
+
+    pub fn note_retry(&mut self) {
+        self.observed.retries += 1;
+        self.observed.is_edit = false;
+    }
+
+    pub fn trace(&self) -> Option<Context> {
+        self.observed.span.as_ref().map(|span| span.0.context)
+    }
+
+    /// Notes the context that sqlcommenter puts into a message.
+    #[inline]
+    pub fn read_comment(&mut self, sql: &str) {
+        if trace::EXPORTER.get().is_some() {
+            self.observed.commented = sql
+                .rsplit_once("traceparent='")
+                .and_then(|(_, rest)| Context::parse(rest.split_once('\'')?.0));
+        }
+    }
+
+    fn fingerprint(&self, text: &str) -> Cow<'_, Fingerprint> {
+        match &self.observed.prepared {
+            Some(prepared) => {
+                Cow::Borrowed(prepared.fingerprint.get_or_init(|| Fingerprint::of(&prepared.text)))
+            }
+            None => Cow::Owned(Fingerprint::of(text)),
+        }
+    }
+
+    /// RAISE below the level of an error.
+    pub fn raise_notice(&mut self, settings: &SessionSettings, severity: &'static str, fields: Error) {
+        self.log_report(settings, severity, &fields, self.observed.text.as_deref().unwrap_or(""));
+        if settings.sends(severity) {
+            self.notices.raise(severity, fields);
+        }
+    }
+
+    /// True with this probability.
+    fn samples(&self, rate: f64) -> bool {
+        rate > 0.0 && self.ctx.db.env().random.next_u64() as f64 <= rate * u64::MAX as f64
+    }
+
+    pub fn observe_start(&mut self, settings: &Settings, text: &Arc<str>) {
         let observed = &mut self.observed;
         (observed.text, observed.prepared) = (Some(text.clone()), None);
-        (observed.began_ns, observed.retries) = (self.db.env().clock.monotonic_ns(), 0);
-        (observed.role, observed.is_resumed) = (self.settings.role(), false);
-        self.activity.read_waits(&mut observed.waited_ns);
+        (observed.began_ns, observed.retries) = (self.ctx.monotonic_ns(), 0);
+        (observed.role, observed.is_resumed) = (settings.role(), false);
+        self.ctx.activity.read_waits(&mut observed.waited_ns);
         if trace::EXPORTER.get().is_some() {
-            let logging = self.settings.logging();
+            let logging = settings.logging();
             let (parent, is_sampled) = self.observed.commented.or(logging.trace_parent).unzip();
             if is_sampled.unwrap_or_else(|| self.samples(logging.trace_rate))
-                && self.db.store().has_version(version::TRACES)
+                && self.ctx.db.store().has_version(version::TRACES)
             {
                 self.observed.span = Span::begin(parent, trace::Kind::Server, "");
             }
@@ -119,26 +182,39 @@ impl Session {
 
     /// The statement has been prepared, and is about to run.
     #[inline]
-    pub(super) fn observe_portal(&mut self, portal: &Portal, rows_max: usize) {
+    pub fn observe_portal(
+        &mut self,
+        settings: &SessionSettings,
+        txn: &Transaction,
+        statements: &Statements,
+        portal: &Portal,
+        rows_max: usize,
+    ) {
         if self.observed.prepared.is_none() {
             (self.observed.prepared, self.observed.rows_max) = (Some(portal.prepared.clone()), rows_max);
             self.observed.is_resumed = !matches!(portal.state, PortalState::Start);
-            if self.settings.logging().is_on {
-                self.log_start(portal);
+            if settings.logging().is_on {
+                self.log_start(settings, txn, statements, portal);
             }
         }
     }
 
     /// The statement has ended. `last`: an implicit transaction has ended with it.
-    pub(super) fn observe_end(&mut self, result: Result<&Outcome, &Error>, last: bool) {
+    pub fn observe_end(
+        &mut self,
+        settings: &SessionSettings,
+        txn: &Transaction,
+        result: Result<&Outcome, &Error>,
+        last: bool,
+    ) {
         let Some(text) = self.observed.text.take() else { return };
-        let ns = self.db.env().clock.monotonic_ns().saturating_sub(self.observed.began_ns);
+        let ns = self.ctx.monotonic_ns().saturating_sub(self.observed.began_ns);
         let (tag, rows) = match result {
             Ok(Outcome::Complete(tag)) => (&**tag, rows_in(tag)),
             Ok(Outcome::Suspended) => ("", self.observed.rows_max as u64),
             _ => ("", 0),
         };
-        let mut tally = self.activity.tally();
+        let mut tally = self.ctx.activity.tally();
         if std::mem::take(&mut self.observed.is_edit)
             && let (Some(plan), Ok(_)) = (&self.observed.plan, result)
         {
@@ -148,7 +224,7 @@ impl Session {
             (std::mem::take(&mut tally.rows_read), std::mem::take(&mut tally.temp_bytes));
         let mut cost =
             Cost { ms: ns as f64 / 1e6, rows, rows_read, temp_bytes, waited_ns: Default::default() };
-        self.activity.read_waits(&mut cost.waited_ns);
+        self.ctx.activity.read_waits(&mut cost.waited_ns);
         cost.waited_ns.iter_mut().zip(&self.observed.waited_ns).for_each(|(now, before)| *now -= before);
         let totals = &mut tally.totals;
         totals.rows_read += rows_read;
@@ -156,23 +232,23 @@ impl Session {
         totals.temp_bytes += temp_bytes;
         totals.spills += u64::from(temp_bytes > 0);
         totals.deadlocks += u64::from(result.is_err_and(|e| e.sqlstate == SqlState::DEADLOCK_DETECTED));
-        if self.txn.is_none() && (self.block.status == TxnStatus::Idle || tag == "COMMIT") {
+        if !txn.has_begun() && (txn.is_implicit() || tag == "COMMIT") {
             match result.is_err() || tag == "ROLLBACK" {
                 true => totals.rollbacks += 1,
                 false => totals.commits += u64::from(last || tag == "COMMIT"),
             }
         }
-        if self.settings.logging().counts_statements && !text.is_empty() && tag != "PREPARE" {
-            self.count_call(&mut tally, &text, &cost, result.is_ok());
+        if settings.logging().counts_statements && !text.is_empty() && tag != "PREPARE" {
+            self.count_call(settings, &mut tally, &text, &cost, result.is_ok());
         }
         let is_full = tally.is_full();
         drop(tally);
         if is_full {
-            usage::collect(&self.db, &self.activity);
+            usage::collect(&self.ctx.db, &self.ctx.activity);
         }
         match result {
-            Err(error) => self.log_failure(error, &text),
-            Ok(_) if self.settings.logging().is_on => self.log_end(&text, &cost),
+            Err(error) => self.log_failure(settings, error, &text),
+            Ok(_) if settings.logging().is_on => self.log_end(settings, &text, &cost),
             Ok(_) => {}
         }
         if let Some(span) = self.observed.span.take() {
@@ -182,12 +258,19 @@ impl Session {
         self.observed.commented.take_if(|_| last || result.is_err());
     }
 
-    fn count_call(&self, tally: &mut Tally, text: &str, cost: &Cost, has_succeeded: bool) {
-        let fingerprint = self.observed.fingerprint(text);
+    fn count_call(
+        &self,
+        settings: &Settings,
+        tally: &mut Tally,
+        text: &str,
+        cost: &Cost,
+        has_succeeded: bool,
+    ) {
+        let fingerprint = self.fingerprint(text);
         let key =
-            StatementKey { query: fingerprint.id, role: self.observed.role, database: self.database.oid };
+            StatementKey { query: fingerprint.id, role: self.observed.role, database: self.ctx.database.oid };
         let at = tally.statements.binary_search_by(|counts| counts.key.cmp(&key)).unwrap_or_else(|at| {
-            let (text, plan_ms) = (fingerprint.text.clone(), self.db.sessions().usage.plan_ms(&key));
+            let (text, plan_ms) = (fingerprint.text.clone(), self.ctx.db.sessions().usage.plan_ms(&key));
             tally.statement_bytes += size_of::<StatementCounts>() + text.len();
             tally
                 .statements
@@ -214,7 +297,7 @@ impl Session {
         }
         // A new maximum becomes ever rarer, and with it the cost of the text.
         if cost.ms > counts.plan_ms
-            && let Some(plan) = self.plan_text(text)
+            && let Some(plan) = self.plan_text(settings, text)
         {
             tally.statement_bytes += plan.len();
             (counts.plan, counts.plan_ms) = (Some(plan.into()), cost.ms);
@@ -222,7 +305,7 @@ impl Session {
     }
 
     /// What EXPLAIN would say of the plan that has run, without its constants.
-    pub(super) fn plan_text(&self, text: &str) -> Option<String> {
+    fn plan_text(&self, settings: &Settings, text: &str) -> Option<String> {
         let plan = &self.observed.plan.as_ref()?.plan;
         if text.len() > CACHED_TEXT_BYTES_MAX
             || plan.nodes > PLAN_NODES_MAX
@@ -235,24 +318,24 @@ impl Session {
             Some((label, expression)) => format!("{label}: {}", Fingerprint::of(expression).text),
             None => line,
         };
-        let lines = isochrone_plan::explained(plan, None, shown, self.settings.eval()).lines();
+        let lines = isochrone_plan::explained(plan, None, shown, settings.eval()).lines();
         let mut text = Vec::from_iter(lines.into_iter().map(without_constants)).join("\n");
         text.truncate(text.floor_char_boundary(PLAN_BYTES_MAX));
         Some(text)
     }
 
     fn end_span(&self, mut span: Span, text: &str, cost: &Cost, error: Option<&Error>) {
-        let fingerprint = self.observed.fingerprint(text);
+        let fingerprint = self.fingerprint(text);
         span.0.name = isochrone_syntax::script::first_word(&fingerprint.text).to_ascii_uppercase();
         span.0.has_failed = error.is_some();
         span.0
             .attributes
             .extend(error.map(|error| ("db.response.status_code", error.sqlstate.code().into())));
         span.with("db.system.name", "postgresql")
-            .with("db.namespace", &self.database.name)
+            .with("db.namespace", &self.ctx.database.name)
             .with("db.query.text", &fingerprint.text)
             .with("isochrone.queryid", fingerprint.id)
-            .with("isochrone.pid", self.pid)
+            .with("isochrone.pid", self.ctx.pid)
             .with("isochrone.rows", cost.rows)
             .with("isochrone.rows_read", cost.rows_read)
             .with("isochrone.retries", self.observed.retries);

@@ -1,0 +1,279 @@
+//! A session's transaction.
+//!
+//! It is explicit after BEGIN, and otherwise implicit. Either kind begins in the store only when a statement
+//! needs a snapshot. Modes, table locks and savepoints may come before that.
+//!
+//! Not here: what its end means for the session's other parts (`session::control`).
+
+mod catalog;
+pub(crate) mod commit;
+pub(crate) mod locks;
+mod modes;
+mod past;
+pub(crate) mod savepoints;
+mod snapshot;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use isochrone_base::Timestamp;
+use isochrone_catalog::session_state::Characteristics;
+use isochrone_catalog::settings::Settings;
+use isochrone_ddl::DdlState;
+use isochrone_exec::Host;
+use isochrone_exec::checks::Checker;
+use isochrone_exec::link_locks::LinkLocks;
+use isochrone_gateway::locks::{Owner, TxnLocks};
+use isochrone_gateway::temporary::TemporarySchema;
+use isochrone_kv::{self as kv, BoxFuture, ClockWaits, Isolation, KvTxn, Snapshot, TxnOptions};
+use isochrone_pgwire::face::TxnStatus;
+use isochrone_syntax::ast::{TransactionControl, Utility};
+use isochrone_types::{Error, SqlState};
+
+use self::commit::run_actions;
+use self::past::PastReads;
+use self::savepoints::Save;
+use super::AsOf;
+use super::context::SessionContext;
+use super::older_snapshot::OlderSnapshot;
+use super::utility::Statement;
+
+/// The running transaction, and what the last one has left for the next.
+pub(crate) struct Transaction {
+    ctx: Arc<SessionContext>,
+    status: TxnStatus,
+    modes: Characteristics,
+    /// SET TRANSACTION has set the modes of an implicit transaction.
+    overrides_defaults: bool,
+    /// AS OF SYSTEM TIME as it was written, and the timestamp that it meant then.
+    as_of: Option<(AsOf, Timestamp)>,
+    pub past: PastReads,
+    next: NextTxn,
+    active: Option<ActiveTxn>,
+    locks: TxnLocks,
+    saves: Vec<Save>,
+    /// As the last commit left it.
+    temporary: Option<Arc<TemporarySchema>>,
+    /// The highest timestamp of what this session has committed or read (R25, and for reads of replicas).
+    seen: Timestamp,
+}
+
+/// The next transaction takes these over when it begins.
+#[derive(Default)]
+struct NextTxn {
+    /// LOCK TABLE has run. This stays until the transaction ends.
+    has_locked: bool,
+    /// See `ActiveTxn::losses`.
+    losses: Option<u64>,
+    /// What it reads, where its first statement decides that.
+    snapshot: Option<Snapshot>,
+    /// See `ActiveTxn::own`.
+    own: Option<Option<AsOf>>,
+}
+
+/// A transaction that has begun in the store.
+pub(crate) struct ActiveTxn {
+    pub kv: Box<dyn KvTxn>,
+    pub isolation: Isolation,
+    pub read_only: bool,
+    pub owner: Owner,
+    /// How often the schema lease had been lost when the transaction's first plan was made.
+    losses: u64,
+    pub ddl: DdlState,
+    pub older: OlderSnapshot,
+    /// R24: how long it waited for the clock.
+    pub waits: Option<ClockWaits>,
+    committed: kv::Committed,
+    /// It reads at a given timestamp, and the schema must be the one of then.
+    pub fixed: bool,
+    /// An implicit transaction of one statement, which asked for what it reads; with its AS OF SYSTEM TIME, if it had one.
+    own: Option<Option<AsOf>>,
+    /// The highest commit timestamp that its notifications allow.
+    pub notify_deadline: Timestamp,
+    /// Statements that ran to their end.
+    statements: u32,
+    /// The store has given up on it.
+    dead: bool,
+}
+
+impl ActiveTxn {
+    /// Lends it to a plan that calls no routine.
+    #[inline]
+    pub fn host<'a>(&'a mut self, locks: LinkLocks<'a>) -> Host<'a> {
+        Host::Txn(&mut *self.kv, &mut self.ddl.deferred, Some(locks))
+    }
+}
+
+/// The error of a statement in a failed transaction (SE3).
+pub(crate) fn aborted() -> Error {
+    Error::new(
+        SqlState::IN_FAILED_SQL_TRANSACTION,
+        "current transaction is aborted, commands ignored until end of transaction block",
+    )
+}
+
+impl Transaction {
+    pub fn new(ctx: Arc<SessionContext>) -> Transaction {
+        Transaction {
+            status: TxnStatus::Idle,
+            modes: Characteristics::default(),
+            overrides_defaults: false,
+            as_of: None,
+            past: PastReads::default(),
+            next: NextTxn::default(),
+            active: None,
+            locks: TxnLocks::new(ctx.pid),
+            saves: Vec::new(),
+            temporary: None,
+            seen: Timestamp::MIN,
+            ctx,
+        }
+    }
+
+    #[inline]
+    pub fn status(&self) -> TxnStatus {
+        self.status
+    }
+
+    /// Whether no BEGIN is in effect.
+    #[inline]
+    pub fn is_implicit(&self) -> bool {
+        matches!(self.status, TxnStatus::Idle)
+    }
+
+    #[inline]
+    pub fn has_failed(&self) -> bool {
+        matches!(self.status, TxnStatus::Failed)
+    }
+
+    /// Whether it has begun in the store.
+    #[inline]
+    pub fn has_begun(&self) -> bool {
+        self.active.is_some()
+    }
+
+    /// Whether the session is between transactions.
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        self.is_implicit() && !self.has_begun()
+    }
+
+    #[inline]
+    pub fn active(&self) -> Option<&ActiveTxn> {
+        self.active.as_ref()
+    }
+
+    #[inline]
+    pub fn active_mut(&mut self) -> Option<&mut ActiveTxn> {
+        self.active.as_mut()
+    }
+
+    /// Begins it in the store, for a statement that `arrived` then. `is_alone`: it will have no other.
+    pub fn begin(&mut self, settings: &mut Settings, arrived: i64, is_alone: bool) {
+        let isolation = self.isolation(settings);
+        let snapshot = self.snapshot_to_read(settings, isolation);
+        let fixed = matches!(snapshot, Snapshot::At(_));
+        let read_only = self.read_only(settings) || fixed;
+        let waits = (!fixed && settings.externally_consistent()).then(ClockWaits::default);
+        let losses = self.next.losses.take().unwrap_or_else(|| self.ctx.db.catalog().losses());
+        let max_ts = self.ctx.db.store().schema_lease();
+        let mut options = TxnOptions {
+            isolation,
+            read_only: fixed || self.stays_read_only(settings),
+            max_ts,
+            snapshot,
+            external: waits.clone(),
+            memory: Some(self.ctx.activity.memory().clone()),
+            interactive: !self.is_implicit(),
+            is_repeatable: is_alone,
+            ..TxnOptions::default()
+        };
+        let committed = options.committed.clone();
+        if let Some(wait) = settings.lock_timeout() {
+            options.lock_wait_max = wait;
+        }
+        if self.is_implicit() {
+            settings.set_transaction_time(arrived);
+        }
+        let kv = self.ctx.db.store().begin(options);
+        self.ctx.activity.set_transaction(Some(kv.id()));
+        self.active = Some(ActiveTxn {
+            kv,
+            isolation,
+            read_only,
+            owner: self.locks.owner(&self.ctx.db),
+            losses,
+            ddl: DdlState { isolation, temporary: self.temporary.clone(), ..DdlState::default() },
+            older: OlderSnapshot::default(),
+            waits,
+            committed,
+            fixed,
+            own: self.next.own.take(),
+            notify_deadline: Timestamp::MAX,
+            statements: 0,
+            dead: false,
+        });
+        self.mark_early_savepoints();
+    }
+
+    /// A statement has run to its end.
+    pub fn count_statement(&mut self) {
+        if let Some(txn) = &mut self.active {
+            txn.statements += 1;
+        }
+    }
+
+    /// Is the running transaction over with the statement that began it?
+    pub fn ends_with_its_statement(&self) -> bool {
+        self.is_implicit() && self.active().is_some_and(|t| t.own.is_some())
+    }
+
+    /// Whether nothing has run in the transaction that a retry would have to repeat (SE2).
+    pub fn is_first_statement(&self) -> bool {
+        self.active().is_none_or(|txn| txn.statements == 0) && !self.has_savepoints() && !self.next.has_locked
+    }
+
+    /// Forgets what may have come before the transaction's snapshot.
+    fn forget_early_state(&mut self) {
+        (self.next.losses, self.next.has_locked) = (None, false);
+        self.saves.clear();
+    }
+
+    /// Rolls it back in the store and releases its table locks. Its status and modes stay, for a retry.
+    pub fn discard(&mut self) {
+        self.forget_early_state();
+        if let Some(txn) = self.active.take() {
+            txn.kv.rollback();
+            run_actions(&self.ctx.db, txn.ddl.on_rollback);
+        }
+        self.locks.release(&self.ctx.db);
+    }
+
+    /// Only statements that end the transaction may run in a failed one.
+    pub fn check_failed(&self, statement: Option<&Statement>) -> Result<(), Error> {
+        use TransactionControl::{Commit, Rollback, RollbackTo};
+        if !self.has_failed() {
+            return Ok(());
+        }
+        match statement.map(Statement::utility) {
+            None | Some(Some(Utility::Transaction(Commit { .. } | Rollback { .. } | RollbackTo(_)))) => {
+                Ok(())
+            }
+            _ => Err(aborted()),
+        }
+    }
+
+    /// Runs those deferred checks at these positions that need not wait any more, or `all` of them.
+    pub async fn check_keys(
+        &mut self,
+        settings: &Settings,
+        positions: Range<usize>,
+        all: bool,
+    ) -> Result<(), Error> {
+        let (catalog, ctx) = (self.catalog(), self.ctx.clone());
+        let Some((txn, locks)) = self.lend(settings) else { return Ok(()) };
+        let mut checker = Checker::new(&mut *txn.kv, Some(locks), settings.eval(), &ctx.activity);
+        let work: BoxFuture<'_, _> = Box::pin(txn.ddl.deferred.check(&mut checker, &catalog, positions, all));
+        ctx.cancel.guard_always(work).await
+    }
+}

@@ -1,0 +1,185 @@
+//! The past moments that a statement or a transaction reads. Their catalogs are loaded before planning.
+
+use isochrone_catalog::SessionView;
+use isochrone_catalog::past_checks::check_existed;
+use isochrone_catalog::settings::Settings;
+use isochrone_gateway::database::Database;
+use isochrone_gateway::past::{Past, check_rows};
+use isochrone_kv::BoxFuture;
+use isochrone_syntax::ast::{CopySource, Utility};
+use isochrone_types::Error;
+
+use super::Transaction;
+use crate::session::AsOf;
+use crate::session::as_of::{self, Clause};
+use crate::session::context::SessionContext;
+use crate::session::table_times::{self, TableTime};
+use crate::session::utility::{Statement, query_of, query_of_ddl};
+
+/// The moments that are open.
+#[derive(Default)]
+pub(crate) struct PastReads {
+    /// AS OF SYSTEM TIME.
+    reading: Option<Box<Reading>>,
+    /// FOR SYSTEM_TIME AS OF in the running statement, each under the text of its time.
+    of_tables: Vec<(String, Past)>,
+}
+
+struct Reading {
+    clause: Clause,
+    past: Past,
+    /// The oids of the tables that its plans have read.
+    tables: Vec<u32>,
+}
+
+/// The clause of a statement, or of the query inside it, and the times of its tables.
+fn times_of(statement: &Statement, text: &str) -> Result<(Option<Clause>, Vec<TableTime>), Error> {
+    let query = match statement {
+        Statement::Query(tree) => Some(tree.clone()),
+        Statement::Ddl(tree) => query_of_ddl(tree).map(Into::into),
+        Statement::Utility(tree) => match &***tree {
+            Utility::Prepare(prepare) => Some(tree.derive(|_| prepare.statement.clone()).into()),
+            Utility::Copy(copy) if let CopySource::Query(query) = &copy.source => {
+                Some(tree.derive(|_| query.clone()).into())
+            }
+            other => query_of(tree, other)?,
+        },
+    };
+    let Some(query) = query else { return Ok((None, Vec::new())) };
+    let clause = as_of::find(&query, text)?
+        .map(|clause| Clause { feeds: clause.feeds || matches!(statement, Statement::Ddl(_)), ..clause });
+    Ok((clause, table_times::find(&query, text)?))
+}
+
+impl PastReads {
+    /// Whether an AS OF SYSTEM TIME is open.
+    #[inline]
+    pub fn is_open(&self) -> bool {
+        self.reading.is_some()
+    }
+
+    /// Whether DDL has come since it was opened.
+    #[inline]
+    pub fn is_outdated(&self, db: &Database) -> bool {
+        self.reading.as_ref().is_some_and(|open| open.past.is_outdated(db))
+    }
+
+    /// The moment from which the client's statement takes rows to write.
+    pub fn feeding(&self, is_nested: bool) -> Option<&Past> {
+        self.reading.as_ref().filter(|open| open.clause.feeds && !is_nested).map(|open| &open.past)
+    }
+
+    /// Before a plan reads these tables, and without any at the end of a statement: fails if rows are gone
+    /// (PT2).
+    pub fn check<'a>(
+        &'a mut self,
+        ctx: &'a SessionContext,
+        tables: &'a [u32],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let Some(open) = self.reading.as_mut().filter(|open| !open.clause.feeds) else { return Ok(()) };
+            let catalog = open.past.catalog(ctx.committed_catalog());
+            tables.iter().filter_map(|oid| catalog.table_by_oid(*oid)).try_for_each(check_existed)?;
+            open.tables.extend(tables);
+            open.tables.sort_unstable();
+            open.tables.dedup();
+            check_rows(&ctx.db, open.past.ts, &catalog, &open.tables).await
+        })
+    }
+
+    /// Fixes the moments and loads their catalogs. A time that is open already keeps its moment.
+    async fn open_tables(&mut self, db: &Database, times: &[TableTime]) -> Result<(), Error> {
+        let (now, mut opened) = (db.store().now(), Vec::new());
+        for (text, moment) in times {
+            let past = match self.of_tables.iter().find(|open| open.0 == *text) {
+                Some((_, past)) if !past.is_outdated(db) => past.clone(),
+                Some((_, past)) => Past::open(db, past.ts).await?,
+                None => Past::open(db, moment.resolve(now)?).await?,
+            };
+            opened.push((text.clone(), past));
+        }
+        self.of_tables = opened;
+        Ok(())
+    }
+
+    /// Whether DDL has come since the moments of tables were opened.
+    pub fn are_tables_outdated(&self, db: &Database) -> bool {
+        self.of_tables.iter().any(|(_, past)| past.is_outdated(db))
+    }
+}
+
+impl Transaction {
+    /// [`Transaction::open_past`] for a statement that has no plan yet.
+    pub async fn open_past_of(
+        &mut self,
+        settings: &Settings,
+        is_nested: bool,
+        statement: &Statement,
+        text: &str,
+    ) -> Result<(), Error> {
+        if statement.needs_catalog() && (self.reads_the_past() || as_of::is_mentioned(text)) {
+            let (cancel, (clause, times)) = (self.ctx.cancel.clone(), times_of(statement, text)?);
+            cancel.guard(self.open_past(settings, is_nested, clause, &times)).await?;
+        }
+        Ok(())
+    }
+
+    /// Fixes the transaction's moment, or else the clause's, and those of tables. Loads their catalogs.
+    pub fn open_past<'a>(
+        &'a mut self,
+        settings: &'a Settings,
+        is_nested: bool,
+        clause: Option<Clause>,
+        times: &'a [TableTime],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if !times.is_empty() && !is_nested {
+                settings.require_historical_reads(&self.catalog())?;
+                self.past.open_tables(&self.ctx.db, times).await?;
+            }
+            let (clause, ts) = match (&self.past.reading, self.as_of, clause) {
+                (Some(open), ..) if self.past.is_outdated(&self.ctx.db) => (open.clause, open.past.ts),
+                (None, Some((as_of @ AsOf::Exact(_), ts)), _) => {
+                    (Clause { as_of, feeds: false, has_other_tables: false, has_other_calls: false }, ts)
+                }
+                (None, None, Some(clause @ Clause { as_of: AsOf::Exact(moment), .. })) if !is_nested => {
+                    (clause, moment.resolve(self.ctx.db.store().now())?)
+                }
+                _ => return Ok(()),
+            };
+            settings.require_historical_reads(&self.catalog())?;
+            let past = Past::open(&self.ctx.db, ts).await?;
+            let tables = self.past.reading.take().map(|open| open.tables).unwrap_or_default();
+            self.past.reading = Some(Box::new(Reading { clause, past, tables }));
+            Ok(())
+        })
+    }
+
+    /// Between statements: the moment lasts only as long as a transaction that reads it.
+    pub fn close_past(&mut self) {
+        self.past.of_tables.clear();
+        if self.past.is_open() && !self.active().is_some_and(|txn| txn.fixed) {
+            self.past.reading = None;
+        }
+    }
+
+    /// The moment that the whole statement reads.
+    pub(super) fn whole_past(&self) -> Option<&Past> {
+        let open = self.past.reading.as_ref().filter(|open| !open.clause.feeds)?;
+        self.active().is_none_or(|txn| txn.fixed).then_some(&open.past)
+    }
+
+    /// Gives a view the moments that parts of the client's statement read.
+    pub fn add_past(&self, is_nested: bool, view: &mut SessionView) {
+        let of_tables = self.past.of_tables.iter().filter(|_| !is_nested);
+        let of_tables = of_tables.map(|(time, past)| (Some(time.clone()), past));
+        for (time, past) in of_tables.chain(self.past.feeding(is_nested).map(|past| (None, past))) {
+            let catalog = past.catalog(self.ctx.committed_catalog());
+            view.add_past(
+                time,
+                past.ts,
+                self.temporary().as_ref().map(|own| own.merge(&catalog)).unwrap_or(catalog),
+            );
+        }
+    }
+}
