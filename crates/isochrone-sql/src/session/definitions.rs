@@ -161,26 +161,28 @@ pub(crate) async fn with_ddl(session: &mut Session, job: Job<'_>) -> Result<Made
 }
 
 /// One transaction of its own for a step of an online statement.
-pub(crate) async fn ddl_step(session: &mut Session, job: Job<'_>) -> Result<Made, Error> {
-    let mut attempt = 0;
-    loop {
-        let result = with_ddl(session, job.clone()).await;
-        let result = match result {
-            Ok(value) => session.commit().await.map(|_| value),
-            Err(e) => Err(e),
-        };
-        match result {
-            Err(e) if session.may_retry(&e, attempt, false, true) => {
-                session.before_retry(attempt).await;
-                attempt += 1;
+pub(crate) fn ddl_step<'a>(session: &'a mut Session, job: Job<'a>) -> BoxFuture<'a, Result<Made, Error>> {
+    Box::pin(async move {
+        let mut attempt = 0;
+        loop {
+            let result = with_ddl(session, job.clone()).await;
+            let result = match result {
+                Ok(value) => session.commit().await.map(|_| value),
+                Err(e) => Err(e),
+            };
+            match result {
+                Err(e) if session.may_retry(&e, attempt, false, true) => {
+                    session.before_retry(attempt).await;
+                    attempt += 1;
+                }
+                Err(e) => {
+                    session.rollback();
+                    return Err(e);
+                }
+                Ok(value) => return Ok(value),
             }
-            Err(e) => {
-                session.rollback();
-                return Err(e);
-            }
-            Ok(value) => return Ok(value),
         }
-    }
+    })
 }
 
 /// A piece of DDL. Closures over a context of many lifetimes would make futures that cannot be sent to other

@@ -122,8 +122,8 @@ impl Frontend {
     }
 
     /// Feeds the change topics that no node feeds, until one fails, without waiting for the next poll.
-    pub async fn feed_topics(&self) -> Result<(), Error> {
-        self.db.jobs().finish_orphans(self.change_topics.clone()).await
+    pub fn feed_topics(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move { self.db.jobs().finish_orphans(self.change_topics.clone()).await })
     }
 
     /// Removes the indexes whose builders are gone, without waiting for the next poll.
@@ -162,25 +162,31 @@ impl Frontend {
     }
 
     /// A superuser's session for a job, on which the defaults of the database's owner have no bearing.
-    pub async fn own_session(self: &Arc<Frontend>, database: u32) -> Result<Session, Error> {
-        self.db.settle().await?;
-        let root = self.db.catalog().current();
-        let name = root.databases().find(|(_, oid)| *oid == database).map(|(name, _)| name.to_string());
-        let name = name.unwrap_or_else(|| {
-            if database == root.database { self.db.name().to_owned() } else { format!("with oid {database}") }
-        });
-        let mut session = self.connect("root", &name).await?;
-        for (name, value) in [
-            ("session_authorization", "root"),
-            ("role", "none"),
-            ("search_path", "pg_catalog"),
-            ("client_encoding", "UTF8"),
-            ("statement_timeout", "0"),
-            ("default_transaction_isolation", "read committed"),
-            ("default_transaction_read_only", "off"),
-        ] {
-            session.set_initial(name, value)?;
-        }
-        Ok(session)
+    pub fn own_session(self: &Arc<Frontend>, database: u32) -> BoxFuture<'_, Result<Session, Error>> {
+        Box::pin(async move {
+            self.db.settle().await?;
+            let root = self.db.catalog().current();
+            let name = root.databases().find(|(_, oid)| *oid == database).map(|(name, _)| name.to_string());
+            let name = name.unwrap_or_else(|| {
+                if database == root.database {
+                    self.db.name().to_owned()
+                } else {
+                    format!("with oid {database}")
+                }
+            });
+            let mut session = self.connect("root", &name).await?;
+            for (name, value) in [
+                ("session_authorization", "root"),
+                ("role", "none"),
+                ("search_path", "pg_catalog"),
+                ("client_encoding", "UTF8"),
+                ("statement_timeout", "0"),
+                ("default_transaction_isolation", "read committed"),
+                ("default_transaction_read_only", "off"),
+            ] {
+                session.set_initial(name, value)?;
+            }
+            Ok(session)
+        })
     }
 }

@@ -159,7 +159,7 @@ impl Session {
     ) -> Result<Arc<Prepared>, Error> {
         let prepared = match self.prepare_text(text, built, declared).await {
             Ok(prepared) => prepared,
-            Err(e) => Box::pin(self.prepare_again(e, text, built, declared)).await?,
+            Err(e) => self.prepare_again(e, text, built, declared).await?,
         };
         match prepared.plan.as_ref().filter(|_| prepared.columns.is_some()) {
             Some(reference) if await_ddl(self, &reference.plan).await? => {
@@ -170,15 +170,17 @@ impl Session {
     }
 
     /// The error of a first attempt stands, unless DDL on the statement's tables was open.
-    async fn prepare_again(
-        &mut self,
+    fn prepare_again<'a>(
+        &'a mut self,
         error: Error,
-        text: &str,
-        built: Option<&Statement>,
-        declared: &[Option<Type>],
-    ) -> Result<Arc<Prepared>, Error> {
-        await_ddl_after(self, error, text).await?;
-        self.prepare_text(text, built, declared).await
+        text: &'a str,
+        built: Option<&'a Statement>,
+        declared: &'a [Option<Type>],
+    ) -> BoxFuture<'a, Result<Arc<Prepared>, Error>> {
+        Box::pin(async move {
+            await_ddl_after(self, error, text).await?;
+            self.prepare_text(text, built, declared).await
+        })
     }
 
     async fn prepare_text(
@@ -478,7 +480,7 @@ impl Session {
         self.txn.open_past_of(&self.settings, self.nesting.is_nested(), &statement, &step.text).await?;
         let prepared = match self.prepare_statement(step.text.clone(), Some(statement), Vec::new()) {
             Ok(prepared) => prepared,
-            Err(e) => Box::pin(self.prepare_again(e, &step.text, None, &[])).await?,
+            Err(e) => self.prepare_again(e, &step.text, None, &[]).await?,
         };
         self.run_prepared(prepared, last, sink).await
     }

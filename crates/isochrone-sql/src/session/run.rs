@@ -127,7 +127,7 @@ impl Session {
             cancel.guard(pin!(self.run_attempts(portal, &prepared, statement, rows_max, last, sink))).await;
         if result.is_err() && matches!(statement, Statement::Ddl(_)) && self.txn.is_implicit() {
             self.abandon();
-            clean_up(&self.ctx).await;
+            Box::pin(clean_up(&self.ctx)).await;
         }
         // Its statement was broken off because its locks are gone.
         let result = if result.is_err() { self.ctx.claims.check().and(result) } else { result };
@@ -271,8 +271,8 @@ impl Session {
                 let tag = format!("{} {rows}", if *skip { "MOVE" } else { "FETCH" });
                 return start_rows(portal, kept.rows, &tag, rows_max, sink).await;
             }
-            Utility::Copy(copy) if copy.from => return copy_from(self, copy, text, last).await,
-            Utility::Copy(copy) => return copy_to(self, tree, copy, text, sink).await,
+            Utility::Copy(copy) if copy.from => return Box::pin(copy_from(self, copy, text, last)).await,
+            Utility::Copy(copy) => return Box::pin(copy_to(self, tree, copy, text, sink)).await,
             _ => {
                 let work: BoxFuture<'_, _> = Box::pin(self.reply_to(tree, portal, last));
                 work.await?
