@@ -6,6 +6,7 @@
 
 use isochrone_catalog::session_objects::Position;
 use isochrone_catalog::variables::FieldCollations;
+use isochrone_pgwire::face::Outcome;
 use isochrone_syntax::ast::{Dml, Utility};
 use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error};
@@ -65,7 +66,8 @@ impl QueryLoop {
             let [rows, later] = self.portions;
             (self.answer, self.at, self.portions) =
                 (Answer::new(usize::MAX, runner.account()), 0, [later; 2]);
-            if Box::pin(runner.session()?.go_on(&mut query, rows, &mut self.answer)).await?.is_suspended() {
+            let ran = Box::pin(runner.session()?.go_on(&mut query, rows, &mut self.answer)).await?;
+            if ran == Outcome::Suspended {
                 self.answer.rest = Some(query);
             }
         }

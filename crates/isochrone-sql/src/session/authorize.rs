@@ -9,11 +9,12 @@
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::roles::SUPERUSER;
 use isochrone_syntax::ast::{Ddl, ObjectKind, SettingChange, SettingStatement, Utility};
-use isochrone_types::{Error, SqlState};
+use isochrone_types::Error;
 
 use super::Session;
 use super::lookup::table_named;
 use super::placement::owners_table;
+use super::transaction::inside_transaction;
 use super::utility::Statement;
 
 /// It concerns the session alone, or runs queries.
@@ -107,10 +108,7 @@ pub(crate) fn check_administration(session: &Session, what: &str) -> Result<(), 
 
 pub(crate) fn refuse_transaction(session: &Session, what: &str) -> Result<(), Error> {
     if session.shares_transaction() || session.txn.has_begun() {
-        return Err(Error::new(
-            SqlState::ACTIVE_SQL_TRANSACTION,
-            format!("{what} cannot run inside a transaction block"),
-        ));
+        return Err(inside_transaction(what));
     }
     Ok(())
 }

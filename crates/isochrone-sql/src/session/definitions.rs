@@ -21,6 +21,7 @@ use isochrone_types::{Error, SqlState};
 use super::compound::{create_schema, create_table_as};
 use super::online_index::create_index_online;
 use super::routines::{self, create_routine};
+use super::transaction::inside_transaction;
 use super::views::run_view;
 use super::{Portal, Session, reindex};
 
@@ -72,8 +73,7 @@ pub(crate) async fn define(
         Ddl::Truncate(truncate) => routines::truncate(session, job, truncate).await?,
         Ddl::Reindex(statement) => reindex::run(session, statement, alone).await?,
         Ddl::Database(_, DatabaseAction::Create(_) | DatabaseAction::Drop { .. }) if !alone => {
-            let message = format!("{} cannot run inside a transaction block", tree.tag());
-            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            return Err(inside_transaction(&tree.tag()));
         }
         other => {
             match other {
@@ -87,8 +87,7 @@ pub(crate) async fn define(
                     ) =>
                 {
                     if !session.is_alone(last) {
-                        let message = "DETACH CONCURRENTLY cannot run inside a transaction block";
-                        return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+                        return Err(inside_transaction("DETACH CONCURRENTLY"));
                     }
                     session.txn.yield_to_traffic()
                 }

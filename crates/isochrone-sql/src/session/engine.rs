@@ -24,7 +24,7 @@ use super::portal::PortalState;
 use super::rows::Nothing;
 use super::set::set_to;
 use super::table_times::{self, TableTime};
-use super::{AsOf, Portal, Prepared, Session, as_of, lock_table, run};
+use super::{AsOf, Portal, Prepared, Session, as_of, lock_table};
 
 /// A scan may pass over each of the transaction's later writes, so a cursor reads one row ahead for so many of them.
 const WRITES_PER_ROW_AHEAD: usize = 64;
@@ -87,18 +87,6 @@ impl Running {
     pub(crate) fn rows_ahead(&self, txn: &mut dyn isochrone_kv::KvTxn) -> usize {
         let start = self.cursor.view().filter(|_| !self.planned.has_effects_by_row());
         start.map_or(0, |start| txn.mark().writes.saturating_sub(start.writes) / WRITES_PER_ROW_AHEAD)
-    }
-}
-
-/// How a run ended.
-pub enum Ran {
-    Complete(String),
-    Suspended,
-}
-
-impl Ran {
-    pub(crate) fn is_suspended(&self) -> bool {
-        matches!(self, Ran::Suspended)
     }
 }
 
@@ -270,7 +258,7 @@ impl Session {
         query: &mut Running,
         rows_max: usize,
         sink: &mut dyn RowSink,
-    ) -> Result<Ran, Error> {
+    ) -> Result<Outcome, Error> {
         if let Some(txn) = self.txn.active_mut().filter(|txn| txn.owner == query.owner) {
             txn.kv.resume_statement(query.snapshot);
         }
@@ -305,7 +293,7 @@ impl Session {
                 if rows_max == 0 {
                     let ran = self.run_whole(&planned, portal.params.to_vec(), may_edit, sink).await?;
                     self.txn.count_statement();
-                    return Ok(run::outcome(ran));
+                    return Ok(ran);
                 }
                 self.begin_query(planned, portal.params.to_vec())
             }
@@ -325,11 +313,11 @@ impl Session {
             }
         };
         let ran = self.go_on(&mut running, rows_max, sink).await?;
-        if ran.is_suspended() {
+        if ran == Outcome::Suspended {
             portal.state = PortalState::Running(running);
         }
         self.txn.count_statement();
-        Ok(run::outcome(ran))
+        Ok(ran)
     }
 
     /// Before an UPDATE or DELETE of many rows is run again after a conflict: locks its rows, then takes the snapshot.
@@ -372,10 +360,12 @@ impl Session {
         params: Vec<Datum>,
         may_edit: bool,
         sink: &mut dyn RowSink,
-    ) -> Result<Ran, Error> {
+    ) -> Result<Outcome, Error> {
         if planned.calls || self.nesting.is_nested() {
             let mut cursor = Box::new(Cursor::new(planned.plan.clone(), params, self.ctx.activity.account()));
-            return Ok(Ran::Complete(planned.command_tag(self.run_lent(&mut cursor, sink, 0).await?.rows)));
+            return Ok(Outcome::Complete(
+                planned.command_tag(self.run_lent(&mut cursor, sink, 0).await?.rows),
+            ));
         }
         let view = self.view();
         let eval = self.ctx.eval(self.settings.eval(), self.settings.info(), self.current.arrived);
@@ -384,11 +374,11 @@ impl Session {
         let mut context = self.ctx.exec(txn.host(locks), &view, &eval);
         if may_edit && put_edit(&planned.plan, &params, &mut context).await? {
             self.reporter.note_edit();
-            return Ok(Ran::Complete(planned.command_tag(1)));
+            return Ok(Outcome::Complete(planned.command_tag(1)));
         }
         let outcome = run_to_sink(&planned.plan, params, &mut context, sink).await?;
         self.after_query()?;
-        Ok(Ran::Complete(planned.command_tag(outcome.rows)))
+        Ok(Outcome::Complete(planned.command_tag(outcome.rows)))
     }
 
     async fn resume(
@@ -396,13 +386,13 @@ impl Session {
         running: &mut Running,
         rows_max: usize,
         sink: &mut dyn RowSink,
-    ) -> Result<Ran, Error> {
+    ) -> Result<Outcome, Error> {
         if running.planned.calls && self.txn.active().is_some_and(|t| t.owner == running.owner) {
             let outcome = self.run_lent(&mut running.cursor, sink, rows_max as u64).await?;
             return Ok(if outcome.complete {
-                Ran::Complete(running.planned.command_tag(outcome.rows))
+                Outcome::Complete(running.planned.command_tag(outcome.rows))
             } else {
-                Ran::Suspended
+                Outcome::Suspended
             });
         }
         let view = self.view();
@@ -415,9 +405,9 @@ impl Session {
         let outcome = running.cursor.run_to_sink(&mut context, sink, rows_max as u64).await?;
         self.after_query()?;
         if !outcome.complete {
-            return Ok(Ran::Suspended);
+            return Ok(Outcome::Suspended);
         }
-        Ok(Ran::Complete(running.planned.command_tag(outcome.rows)))
+        Ok(Outcome::Complete(running.planned.command_tag(outcome.rows)))
     }
 
     /// set_config may have been called.

@@ -13,6 +13,7 @@ use isochrone_types::{Error, SqlState};
 use super::Session;
 use super::lookup::tables_named;
 use super::statistics::analyze_tables;
+use super::transaction::inside_transaction;
 use super::utility::is_on;
 
 /// Checks the options, and tells whether statistics are wanted.
@@ -40,10 +41,7 @@ pub(crate) async fn maintain(
     let tag = if statement.vacuum { "VACUUM" } else { "ANALYZE" };
     let (analyzes, ends_here) = (analyzes(statement, tag)?, last && session.txn.is_implicit());
     if statement.vacuum && !ends_here {
-        return Err(Error::new(
-            SqlState::ACTIVE_SQL_TRANSACTION,
-            "VACUUM cannot run inside a transaction block",
-        ));
+        return Err(inside_transaction("VACUUM"));
     }
     let is_alone = statement.vacuum || ends_here && !session.txn.has_begun();
     let tables = tables_to_maintain(session, statement).await?;

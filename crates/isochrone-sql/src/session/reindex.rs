@@ -18,6 +18,7 @@ use super::Session;
 use super::definitions::{Job, ddl_step, with_ddl};
 use super::lookup::table_named;
 use super::report::Reporter;
+use super::transaction::inside_transaction;
 use super::utility::is_on;
 
 /// Checks the options, and says whether the statement has CONCURRENTLY in either place.
@@ -71,8 +72,7 @@ pub(crate) async fn run(session: &mut Session, statement: &Reindex, alone: bool)
             _ if statement.system => "SYSTEM".to_owned(),
             kind => kind.to_string(),
         };
-        let message = format!("REINDEX {form} cannot run inside a transaction block");
-        return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        return Err(inside_transaction(&format!("REINDEX {form}")));
     }
     for oid in tables_to_reindex(&session.names(), statement)? {
         let (names, settings) = (session.names(), session.settings().clone());

@@ -19,7 +19,6 @@ use super::copy_in::copy_from;
 use super::copy_out::copy_to;
 use super::cursor::fetch;
 use super::definitions::{self, run_ddl};
-use super::engine::Ran;
 use super::explain::{self, ExplainOptions};
 use super::inner::arguments;
 use super::lock_table::lock_tables;
@@ -32,6 +31,7 @@ use super::routines::run_block;
 use super::rows::{Rows, give_rows, start_rows};
 use super::set::run_setting;
 use super::tables::set_constraints;
+use super::transaction::inside_transaction;
 use super::utility::Statement;
 use super::{Portal, Prepared, Session, listen, placement};
 use crate::routine;
@@ -387,10 +387,7 @@ impl Session {
         match what {
             Discard::All => {
                 if !self.txn.is_implicit() {
-                    return Err(Error::new(
-                        SqlState::ACTIVE_SQL_TRANSACTION,
-                        "DISCARD ALL cannot run inside a transaction block",
-                    ));
+                    return Err(inside_transaction("DISCARD ALL"));
                 }
                 self.cursors.close(None)?;
                 listen::unlisten(self, None)?;
@@ -442,12 +439,4 @@ fn retryable(statement: &Statement, alone: bool) -> bool {
                 | Utility::Placement(PlacementStatement::Split(..))
         )
     )
-}
-
-/// How a query of the engine ended, for [`Session::run_query`].
-pub(crate) fn outcome(ran: Ran) -> Outcome {
-    match ran {
-        Ran::Complete(tag) => Outcome::Complete(tag),
-        Ran::Suspended => Outcome::Suspended,
-    }
 }

@@ -9,13 +9,13 @@ use isochrone_base::Timestamp;
 use isochrone_catalog::descriptor::{TableDescriptor, ViewDescriptor};
 use isochrone_catalog::{Names, SessionView, permissions};
 use isochrone_exec::HostSession;
+use isochrone_pgwire::face::Outcome;
 use isochrone_syntax::ast::{Delete, Dml, ExprKind};
 use isochrone_syntax::builder;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::Error;
 
 use super::definitions::{Job, Made, with_ddl};
-use super::engine::Ran;
 use super::rows::Rows;
 use super::transaction::locks::{REPLANS_MAX, too_many_replans};
 use super::{Planned, Session, make_plan};
@@ -71,7 +71,7 @@ async fn fill_view(session: &mut Session, mut table: TableDescriptor) -> Result<
             lock_refresh(session, &Tree::new(Depth::Shallow, || statement), [&table, &query]).await?;
         session.admit(&planned, false).await?;
         let ran = session.run_whole(&planned, Vec::new(), false, &mut Rows::default()).await?;
-        if let Ran::Complete(tag) = ran {
+        if let Outcome::Complete(tag) = ran {
             rows = tag.rsplit(' ').next().map(str::to_owned);
         }
     }

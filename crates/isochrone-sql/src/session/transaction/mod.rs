@@ -112,6 +112,11 @@ pub(crate) fn aborted() -> Error {
     )
 }
 
+/// The error of a statement that must have a transaction to itself.
+pub(crate) fn inside_transaction(what: &str) -> Error {
+    Error::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("{what} cannot run inside a transaction block"))
+}
+
 impl Transaction {
     pub fn new(ctx: Arc<SessionContext>) -> Transaction {
         Transaction {

@@ -76,16 +76,14 @@ impl Transaction {
             return Ok(());
         }
         self.override_defaults(settings);
+        let refuse = |why: &str| Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, why));
         let began = self.has_begun();
         if !began && self.has_savepoints() {
             self.check_modes_in_savepoint(settings, &modes)?;
         }
         if let Some(isolation) = modes.isolation {
             if began && isolation != self.isolation(settings) {
-                return Err(Error::new(
-                    SqlState::ACTIVE_SQL_TRANSACTION,
-                    "SET TRANSACTION ISOLATION LEVEL must be called before any query",
-                ));
+                return refuse("SET TRANSACTION ISOLATION LEVEL must be called before any query");
             }
             settings.level_chosen = true;
             self.modes.isolation = isolation;
@@ -93,19 +91,13 @@ impl Transaction {
         }
         if let Some(deferrable) = modes.deferrable {
             if began && deferrable != self.modes.deferrable {
-                return Err(Error::new(
-                    SqlState::ACTIVE_SQL_TRANSACTION,
-                    "SET TRANSACTION [NOT] DEFERRABLE must be called before any query",
-                ));
+                return refuse("SET TRANSACTION [NOT] DEFERRABLE must be called before any query");
             }
             self.modes.deferrable = deferrable;
         }
         if let Some(as_of) = modes.as_of {
             if began {
-                return Err(Error::new(
-                    SqlState::ACTIVE_SQL_TRANSACTION,
-                    "AS OF SYSTEM TIME must be set before any query",
-                ));
+                return refuse("AS OF SYSTEM TIME must be set before any query");
             }
             settings.require_historical_reads(&self.catalog())?;
             let (AsOf::Exact(moment) | AsOf::Since(moment)) = as_of;
@@ -117,10 +109,7 @@ impl Transaction {
         }
         if let Some(read_only) = modes.read_only {
             if began && !read_only && self.read_only(settings) {
-                return Err(Error::new(
-                    SqlState::ACTIVE_SQL_TRANSACTION,
-                    "transaction read-write mode must be set before any query",
-                ));
+                return refuse("transaction read-write mode must be set before any query");
             }
             if let (true, Some(txn)) = (read_only, self.active.as_mut()) {
                 txn.read_only = true;
