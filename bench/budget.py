@@ -64,7 +64,7 @@ STAGES = {
 }
 CALLS = {"allocations": r"mi_w?(malloc|zalloc|realloc)(_small|_aligned)?\b", "copies": r"_*mem(cpy|move)", "clock reads": r"_*clock_gettime"}
 # Certificates are read again, and aged statistics are checked, by time and not by load.
-LEFT_OUT = r"isochrone_net::(certs|security|tls::(Credentials|Connector|Verifier))|isochrone_sql::session::sampling::refresh_in_background"
+LEFT_OUT = r"isochrone_net::(certs|security|tls::(Credentials|Connector|Verifier))|isochrone_sql::session::plan::sampling::refresh_in_background"
 
 
 def run(*command, text=None):

@@ -21,12 +21,15 @@ const ALIASES: &[(&str, &str)] = &[
     ("isochrone_server::services", "isochrone_node::services"),
     ("isochrone_sql::catalog", "isochrone_gateway"),
     ("isochrone_sql::ddl", "isochrone_ddl"),
-    ("isochrone_sql::ddl::builds", "isochrone_sql::session::online_index"),
+    ("isochrone_sql::ddl::builds", "isochrone_sql::session::ddl::online_index"),
     ("isochrone_sql::log", "isochrone_jobs"),
     ("isochrone_sql::log", "isochrone_log"),
     ("isochrone_sql::log::subscription", "isochrone_sql::subscription"),
     ("isochrone_sql::notify", "isochrone_gateway::notify"),
     ("isochrone_sql::session::database", "isochrone_sql::session::frontend"),
+    ("isochrone_sql::session::migration", "isochrone_sql::session::ddl::migration"),
+    ("isochrone_sql::session::online_index", "isochrone_sql::session::ddl::online_index"),
+    ("isochrone_sql::session::sampling", "isochrone_sql::session::plan::sampling"),
 ];
 
 /// The filter, if the variable is set and valid.

@@ -12,8 +12,8 @@ use isochrone_syntax::ast::{Ddl, ObjectKind, SettingChange, SettingStatement, Ut
 use isochrone_types::Error;
 
 use super::Session;
-use super::lookup::table_named;
-use super::placement::owners_table;
+use super::commands::lookup::table_named;
+use super::commands::placement::owners_table;
 use super::transaction::inside_transaction;
 use super::utility::Statement;
 

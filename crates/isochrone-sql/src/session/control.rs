@@ -14,13 +14,14 @@ use isochrone_syntax::ast::TransactionControl;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
+use super::Session;
+use super::commands::constraints::before_commit;
+use super::commands::listen;
 use super::cursor::fetch::fill_held_cursors;
-use super::definitions::{Job, with_ddl};
-use super::notices::NoticeMark;
-use super::tables::before_commit;
+use super::ddl::{Job, with_ddl};
+use super::report::notices::NoticeMark;
 use super::transaction::commit::Heard;
 use super::utility::Modes;
-use super::{Session, listen};
 
 /// How often a statement is run again after a conflict, before the client hears of it: with the waits below about
 /// two seconds. With 12, 14 of about 420 updates of the same eleven rows by six clients failed.

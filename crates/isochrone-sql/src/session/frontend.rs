@@ -13,9 +13,9 @@ use isochrone_types::{Error, SqlState};
 
 use super::Session;
 use super::context::SessionContext;
-use super::migration::Migration;
-use super::online_index::IndexBuilds;
-use super::plans::PlanCache;
+use super::ddl::migration::Migration;
+use super::ddl::online_index::IndexBuilds;
+use super::plan::cache::PlanCache;
 use super::report::logging::ReportLimit;
 use crate::change_topics::ChangeTopics;
 use crate::routine::Languages;

@@ -9,8 +9,8 @@
 //!     Statements, Cursors, Notifications, Replication     what the client has opened
 //!     CurrentStatement, Nesting, Admission, CopyIn        the statement that runs
 //!
-//! The session's own methods only lead a statement through them. Clients call `portal`; `planner` finds or
-//! makes a plan; `run` retries and dispatches; `engine` executes queries, and `nested` those of routines;
+//! The session's own methods only lead a statement through them. Clients call `portal`; `plan` finds or
+//! makes a plan; `run` retries and dispatches; `execute` runs queries, also those of routines;
 //! `control` ends a transaction in every part. Other statements are functions, which take the session only if
 //! they run SQL or use many of its parts.
 //!
@@ -26,62 +26,26 @@
 //! future of it half-way, rolls back what is open and gives back its locks.
 
 mod admission;
-mod as_of;
 mod authorize;
-mod compound;
-mod conflicts;
+mod commands;
 mod context;
 mod control;
-mod copy_in;
-mod copy_options;
-mod copy_out;
+mod copy;
 mod cursor;
-mod definitions;
-mod engine;
-mod explain;
+mod ddl;
+mod execute;
 pub(crate) mod frontend;
 pub(crate) mod function_call;
-mod host;
-mod inner;
-mod listen;
-mod lock_table;
-mod log;
 mod login;
-mod lookup;
-mod maintenance;
-mod migration;
-mod nested;
-mod notices;
-mod older_snapshot;
-mod online_index;
-mod placement;
-mod planner;
-mod plans;
+mod plan;
 mod portal;
 mod prepared;
-mod read_query;
-mod recovery;
-mod redact;
-mod reindex;
 mod report;
-mod revert;
-mod routines;
-mod rows;
 mod run;
-mod sampling;
-mod select_into;
-mod set;
 mod settings;
-mod shapes;
-mod snapshots;
 mod statement;
-mod statistics;
-mod table_times;
-mod tables;
 mod transaction;
 pub mod utility;
-mod variants;
-mod views;
 
 use std::sync::Arc;
 
@@ -96,29 +60,29 @@ use isochrone_types::output::{Notice, Notification};
 use isochrone_types::{Error, SqlState};
 
 use self::admission::Admission;
+use self::commands::listen::Notifications;
+use self::commands::replication::Replication;
 use self::context::SessionContext;
 use self::cursor::Cursors;
-use self::listen::Notifications;
-use self::log::Replication;
-use self::nested::Nesting;
+use self::execute::nested::Nesting;
 use self::prepared::Statements;
 use self::report::Reporter;
 use self::settings::SessionSettings;
 use self::statement::CurrentStatement;
 use self::transaction::{ActiveTxn, Transaction};
 
-pub use as_of::AsOf;
-pub use copy_in::CopyIn;
+pub(crate) use commands::replication::run_own;
+pub use copy::from::CopyIn;
 pub use cursor::PORTALS_MAX;
-pub(crate) use engine::{Planned, Running, make_plan};
+pub(crate) use execute::{Planned, Running, make_plan};
 pub use frontend::{Frontend, FrontendOptions};
-pub(crate) use log::run_own;
-pub(crate) use plans::statement_bytes;
-pub use plans::{PLANS_MAX, PlanCache, Prepared};
+pub use plan::as_of::AsOf;
+pub(crate) use plan::cache::statement_bytes;
+pub use plan::cache::{PLANS_MAX, PlanCache, Prepared};
+pub(crate) use plan::statistics::has_newer_statistics;
+pub(crate) use plan::variants::variant;
 pub use portal::{Portal, Step};
 pub use prepared::{STATEMENTS_BYTES_MAX, STATEMENTS_MAX};
-pub(crate) use statistics::has_newer_statistics;
-pub(crate) use variants::variant;
 
 /// One client's session. Not shared: one call at a time.
 pub struct Session {

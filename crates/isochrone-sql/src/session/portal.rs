@@ -16,10 +16,10 @@ use isochrone_types::output::{OutputColumn, RowSink};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::cursor::fetch::run_cursor;
-use super::engine::Running;
-use super::lock_table::{await_ddl, await_ddl_after};
-use super::shapes::{Shape, bind_shape, cached_shape};
-use super::transaction::aborted;
+use super::execute::Running;
+use super::execute::lock_table::{await_ddl, await_ddl_after};
+use super::plan::shapes::{Shape, bind_shape, cached_shape};
+use super::transaction::{aborted, conflicts};
 use super::utility::Statement;
 use super::{Prepared, Session};
 
@@ -147,7 +147,7 @@ impl Session {
 
     /// Before the transaction is given up, with the tables that only it knows.
     pub(crate) fn explain_conflict(&self, e: Error) -> Error {
-        super::conflicts::explain(e, &self.txn.catalog(), self.settings.level_chosen)
+        conflicts::explain(e, &self.txn.catalog(), self.settings.level_chosen)
     }
 
     /// The client is told the result's columns now, so DDL that is changing them is waited for.

@@ -15,25 +15,26 @@ use isochrone_types::output::{OutputColumn, RowSink};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::authorize::authorize;
-use super::copy_in::copy_from;
-use super::copy_out::copy_to;
+use super::commands::constraints::set_constraints;
+use super::commands::explain::{self, ExplainOptions};
+use super::commands::maintenance::maintain;
+use super::commands::recovery::{self, recover, run_backup};
+use super::commands::replication::{self, cancel_job, run_replication, run_subscription};
+use super::commands::set::run_setting;
+use super::commands::{listen, placement};
+use super::copy::from::copy_from;
+use super::copy::to::copy_to;
 use super::cursor::fetch;
-use super::definitions::{self, run_ddl};
-use super::explain::{self, ExplainOptions};
-use super::inner::arguments;
-use super::lock_table::lock_tables;
-use super::log::{self, cancel_job, run_replication, run_subscription};
-use super::maintenance::maintain;
-use super::online_index::clean_up;
+use super::ddl::online_index::clean_up;
+use super::ddl::routines::run_block;
+use super::ddl::{self, run_ddl};
+use super::execute::inner::arguments;
+use super::execute::lock_table::lock_tables;
+use super::execute::rows::{Rows, give_rows, start_rows};
 use super::portal::PortalState;
-use super::recovery::{recover, run_backup};
-use super::routines::run_block;
-use super::rows::{Rows, give_rows, start_rows};
-use super::set::run_setting;
-use super::tables::set_constraints;
 use super::transaction::inside_transaction;
 use super::utility::Statement;
-use super::{Portal, Prepared, Session, listen, placement};
+use super::{Portal, Prepared, Session};
 use crate::routine;
 
 /// The command tag of a statement, and its rows if it has columns.
@@ -57,8 +58,8 @@ impl Session {
             Utility::Fetch { cursor, skip: false, .. } => {
                 return Ok(self.cursors.portal(cursor).ok().and_then(|(p, _)| p.columns.clone()));
             }
-            Utility::Backup(_) | Utility::Recovery(_) => super::recovery::columns(statement).to_vec(),
-            other => log::columns(other).to_vec(),
+            Utility::Backup(_) | Utility::Recovery(_) => recovery::columns(statement).to_vec(),
+            other => replication::columns(other).to_vec(),
         };
         let column = |&(name, ty): &(&str, Type)| OutputColumn {
             name: name.to_owned(),
@@ -424,7 +425,7 @@ impl Session {
 /// its steps are run again by themselves.
 fn retryable(statement: &Statement, alone: bool) -> bool {
     if let Statement::Ddl(tree) = statement {
-        return definitions::is_retryable(tree, alone);
+        return ddl::is_retryable(tree, alone);
     }
     matches!(
         statement.utility(),

@@ -8,7 +8,8 @@ use isochrone_syntax::parser;
 use isochrone_syntax::stack::Tree;
 use isochrone_types::Error;
 
-use super::{AsOf, select_into};
+use super::AsOf;
+use super::ddl::select_into;
 
 /// How a transaction is to be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -10,8 +10,8 @@ use isochrone_types::output::RowSink;
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::{Cursor, Window, cannot_run, forward_only};
+use crate::session::execute::rows::row_bytes;
 use crate::session::portal::PortalState;
-use crate::session::rows::row_bytes;
 use crate::session::{Portal, Session};
 
 pub(crate) async fn declare(

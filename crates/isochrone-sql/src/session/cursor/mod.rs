@@ -27,8 +27,8 @@ use isochrone_types::output::{OutputColumn, RowSink};
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::context::SessionContext;
+use super::execute::rows::row_bytes;
 use super::portal::PortalState;
-use super::rows::row_bytes;
 use super::{Portal, Prepared};
 
 /// Bind fails with 54000 in a session that has so many cursors.

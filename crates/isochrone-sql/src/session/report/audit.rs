@@ -1,6 +1,6 @@
 //! What sessions tell the audit log: a statement before it runs, and then if it fails.
 //!
-//! Neither the log nor other sessions see a statement's secrets ([`crate::session::redact`]).
+//! Neither the log nor other sessions see a statement's secrets ([`crate::session::report::redact`]).
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use isochrone_catalog::settings::Settings;
 use isochrone_types::{Error, SqlState};
 
 use super::Reporter;
-use crate::session::redact::redacted;
+use super::redact::redacted;
 
 /// Of a statement in one event. The rest follows in further ones.
 const PART_BYTES_MAX: usize = 8 << 10;

@@ -1,7 +1,7 @@
 //! PostgreSQL's logging settings: the lines that a session writes to the node's log.
 //!
 //! What a client has written stands only in quoted fields, so it cannot forge a line. Secrets are left out
-//! as in the audit log ([`crate::session::redact`]).
+//! as in the audit log ([`crate::session::report::redact`]).
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -13,9 +13,9 @@ use isochrone_sched::Wait;
 use isochrone_syntax::ast::{self, Utility};
 use isochrone_types::{Error, text};
 
+use super::redact::redacted;
 use super::{Cost, Reporter};
 use crate::session::prepared::Statements;
-use crate::session::redact::redacted;
 use crate::session::settings::SessionSettings;
 use crate::session::transaction::Transaction;
 use crate::session::utility::Statement;
@@ -207,7 +207,7 @@ impl Reporter {
         let (left_out, code) = ((left_out > 0).then_some(left_out), report.sqlstate.code());
         let has_text = !text.is_empty() && settings.logs("log_min_error_statement", severity);
         // A message can quote any value, and a text that does not parse may have its secret anywhere.
-        if self.ctx.frontend.is_encrypted || crate::session::redact::may_hide(text) {
+        if self.ctx.frontend.is_encrypted || crate::session::report::redact::may_hide(text) {
             let statement = has_text.then(|| match self.observed.text {
                 Some(_) => self.fingerprint(text).text.to_string(),
                 None => isochrone_syntax::script::first_word(text).to_string(),

@@ -3,6 +3,8 @@
 
 mod audit;
 pub(crate) mod logging;
+pub(crate) mod notices;
+mod redact;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -19,9 +21,9 @@ use isochrone_syntax::fingerprint::Fingerprint;
 use isochrone_types::output::Notice;
 use isochrone_types::{Datum, Error, SqlState};
 
+use self::notices::Notices;
 use super::context::SessionContext;
-use super::notices::Notices;
-use super::plans::CACHED_TEXT_BYTES_MAX;
+use super::plan::cache::CACHED_TEXT_BYTES_MAX;
 use super::portal::PortalState;
 use super::prepared::Statements;
 use super::settings::SessionSettings;

@@ -16,7 +16,7 @@ use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
 use super::{ActiveTxn, Transaction};
-use crate::session::lookup::table_named;
+use crate::session::commands::lookup::table_named;
 
 /// How often a statement is planned again because the catalog changed while it waited for its tables.
 pub(crate) const REPLANS_MAX: usize = 100;

@@ -7,8 +7,10 @@
 
 mod catalog;
 pub(crate) mod commit;
+pub(crate) mod conflicts;
 pub(crate) mod locks;
 mod modes;
+pub(crate) mod older_snapshot;
 mod past;
 pub(crate) mod savepoints;
 mod snapshot;
@@ -31,11 +33,11 @@ use isochrone_syntax::ast::{TransactionControl, Utility};
 use isochrone_types::{Error, SqlState};
 
 use self::commit::run_actions;
+use self::older_snapshot::OlderSnapshot;
 use self::past::PastReads;
 use self::savepoints::Save;
 use super::AsOf;
 use super::context::SessionContext;
-use super::older_snapshot::OlderSnapshot;
 use super::utility::Statement;
 
 /// The running transaction, and what the last one has left for the next.

@@ -11,9 +11,9 @@ use isochrone_types::Error;
 
 use super::Transaction;
 use crate::session::AsOf;
-use crate::session::as_of::{self, Clause};
 use crate::session::context::SessionContext;
-use crate::session::table_times::{self, TableTime};
+use crate::session::plan::as_of::{self, Clause};
+use crate::session::plan::table_times::{self, TableTime};
 use crate::session::utility::{Statement, query_of, query_of_ddl};
 
 /// The moments that are open.
