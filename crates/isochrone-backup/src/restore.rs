@@ -416,12 +416,6 @@ impl Attempt {
         if restores_keys {
             self.restore_keys(&keys, attempt).await?;
         }
-        session.install(&restored).await?;
-        for RestoredDatabase { names, .. } in restored.databases.iter().filter(|_| whole) {
-            for table in Vec::from_iter(names.snapshot.tables()) {
-                self.import_topic(table).await?;
-            }
-        }
-        Ok(())
+        session.install(&restored).await
     }
 }

@@ -32,17 +32,6 @@ impl Attempt {
         Ok(())
     }
 
-    /// Has the partitions of a restored topic take in their batches. Otherwise the first reader would do so,
-    /// after its snapshot, in which their Kafka transactions would then count as open.
-    pub(crate) async fn import_topic(&self, table: &TableDescriptor) -> Result<(), Error> {
-        let Some(topic) = table.as_topic() else { return Ok(()) };
-        for number in 0..topic.partitions {
-            let partition = self.db.topics()?.partition(&topic, number).map_err(sql_error)?;
-            partition.latest().await.map_err(sql_error)?;
-        }
-        Ok(())
-    }
-
     /// Writes the batches that a layer adds to a topic.
     pub(crate) async fn save_topic(
         &self,

@@ -36,11 +36,7 @@ impl Partition {
         let Range { start, end } = choose(&log);
         let mut end = end.min(Isolation::Committed.end(&log));
         if log.appended > ts {
-            // A Kafka transaction that has ended since then still counts as open.
-            let read =
-                Read { from: Start::After { ts }, bytes_max: 1, ..Read::page(0, Isolation::Uncommitted) };
-            let later = self.read(read).await?.entries;
-            end = later.first().and_then(|entry| entry.first_open).map_or(end, |open| end.min(open));
+            end = self.stable_at(ts, end).await?;
         }
         let (offsets, memory) = (start..end, self.env.memory.account());
         Ok(Cursor {
@@ -53,6 +49,33 @@ impl Partition {
             records: None,
             memory,
         })
+    }
+
+    /// Lowers `end` to the first offset of the Kafka transactions that were open at this timestamp.
+    ///
+    /// A transaction ends with the commit of its marker, which may be appended much later: when a reader
+    /// drains the inbox, or imports a restored log. Markers lie in the order of their commits.
+    async fn stable_at(&self, ts: Timestamp, end: i64) -> Result<i64> {
+        let mut read =
+            Read { from: Start::After { ts }, bytes_max: 1, ..Read::page(0, Isolation::Uncommitted) };
+        // No transaction that had begun by the timestamp has its first offset here or later.
+        let mut limit = end;
+        loop {
+            let page = self.read(read).await?;
+            for entry in &page.entries {
+                if entry.committed > ts {
+                    limit = limit.min(entry.batch.base_offset());
+                }
+                let stable = entry.first_open.unwrap_or(entry.batch.base_offset());
+                if stable >= limit {
+                    return Ok(end);
+                } else if entry.committed > ts && entry.batch.marks_commit().is_some() {
+                    return Ok(stable);
+                }
+            }
+            let Some(next) = page.next_offset() else { return Ok(end) };
+            read = Read::page(next, Isolation::Uncommitted);
+        }
     }
 }
 

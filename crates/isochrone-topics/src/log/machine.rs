@@ -200,10 +200,9 @@ impl Writer<'_> {
                     for open in
                         open_transactions(self.draft)?.into_iter().filter(|open| open.name.1.is_empty())
                     {
-                        self.end_transaction(
-                            Batch::marker(open.producer, false, millis(self.now)),
-                            self.now,
-                        )?;
+                        // It has ended in every snapshot that sees the restored topic.
+                        let marker = Batch::marker(open.producer, false, millis(self.now));
+                        self.end_transaction(marker, Timestamp::MIN)?;
                     }
                     self.log.end = self.log.end.max(offset);
                     self.trim(offset)?;
