@@ -1,10 +1,9 @@
 //! An ordered map whose copies share what neither has changed, so that DDL does not copy a large catalog.
 //!
 //! Invariant
-//!   SM1  The chunks are in the order of their keys; each has from one to [`CHUNK_MAX`] entries.
+//!   SM1  All entries are in the order of their keys; each chunk has from one to [`CHUNK_MAX`] entries.
 
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A change copies so many entries at most.
@@ -12,7 +11,7 @@ const CHUNK_MAX: usize = 256;
 
 /// Has the methods of a `BTreeMap` that the catalog needs. A clone copies one pointer for each chunk.
 #[derive(Clone, Debug)]
-pub struct SharedMap<K, V>(Vec<Arc<BTreeMap<K, V>>>);
+pub struct SharedMap<K, V>(Vec<Arc<Vec<(K, V)>>>);
 
 impl<K, V> Default for SharedMap<K, V> {
     fn default() -> Self {
@@ -21,14 +20,13 @@ impl<K, V> Default for SharedMap<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
-    /// The chunk that has the key, or would get it.
-    fn place<Q: Ord + ?Sized>(&self, key: &Q) -> usize
+    /// The chunk that has the key, or would get it, and the result of a binary search in that chunk.
+    fn place<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
     where
         K: Borrow<Q>,
     {
-        self.0
-            .partition_point(|c| c.keys().next().is_some_and(|first| first.borrow() <= key))
-            .saturating_sub(1)
+        let at = self.0.partition_point(|chunk| chunk[0].0.borrow() <= key).saturating_sub(1);
+        (at, self.0.get(at).map_or(Err(0), |chunk| chunk.binary_search_by(|(k, _)| k.borrow().cmp(key))))
     }
 
     /// The value of a key.
@@ -36,21 +34,24 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.0.get(self.place(key))?.get(key)
+        let (at, found) = self.place(key);
+        found.ok().map(|index| &self.0[at][index].1)
     }
 
     /// Adds or replaces an entry.
     pub fn insert(&mut self, key: K, value: V) {
+        let (at, found) = self.place(&key);
         if self.0.is_empty() {
             self.0.push(Arc::default());
         }
-        let at = self.place(&key);
         let chunk = Arc::make_mut(&mut self.0[at]);
-        chunk.insert(key, value);
-        if chunk.len() > CHUNK_MAX
-            && let Some(middle) = chunk.keys().nth(CHUNK_MAX / 2).cloned()
-        {
-            let upper = chunk.split_off(&middle);
+        match found {
+            Ok(index) => chunk[index].1 = value,
+            Err(index) => chunk.insert(index, (key, value)),
+        }
+        if chunk.len() > CHUNK_MAX {
+            let upper = chunk.split_off(CHUNK_MAX / 2);
+            chunk.shrink_to_fit();
             self.0.insert(at + 1, Arc::new(upper));
         }
     }
@@ -60,13 +61,12 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.get(key)?;
-        let at = self.place(key);
-        let value = Arc::make_mut(&mut self.0[at]).remove(key);
+        let (at, Ok(index)) = self.place(key) else { return None };
+        let (_, value) = Arc::make_mut(&mut self.0[at]).remove(index);
         if self.0[at].is_empty() {
             self.0.remove(at);
         }
-        value
+        Some(value)
     }
 
     /// Has it no entry?
@@ -76,30 +76,34 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 
     /// In the order of their keys.
     pub fn values(&self) -> impl Iterator<Item = &V> {
-        self.0.iter().flat_map(|chunk| chunk.values())
+        self.0.iter().flat_map(|chunk| chunk.iter()).map(|(_, value)| value)
     }
 
     /// The keys from this one on.
     pub fn keys_from(&self, first: K) -> impl Iterator<Item = &K> {
-        self.0[self.place(&first)..].iter().flat_map(move |c| c.range(first.clone()..).map(|(key, _)| key))
+        let (at, Ok(index) | Err(index)) = self.place(&first);
+        self.0[at..].iter().flat_map(|chunk| chunk.iter()).skip(index).map(|(key, _)| key)
     }
 
     /// The values but for the chunks that `other` shares: all that differ from it, and some more.
     pub fn unshared<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a V> {
-        let shared = |chunk: &Arc<BTreeMap<K, V>>| {
-            chunk
-                .keys()
-                .next()
-                .and_then(|first| other.0.get(other.place(first)))
-                .is_some_and(|c| Arc::ptr_eq(c, chunk))
+        let shared = |chunk: &Arc<Vec<(K, V)>>| {
+            other.0.get(other.place(&chunk[0].0).0).is_some_and(|c| Arc::ptr_eq(c, chunk))
         };
-        self.0.iter().filter(move |chunk| !shared(chunk)).flat_map(|chunk| chunk.values())
+        self.0
+            .iter()
+            .filter(move |chunk| !shared(chunk))
+            .flat_map(|chunk| chunk.iter())
+            .map(|(_, value)| value)
     }
 
     /// The values that are wanted, to change them.
     pub fn values_mut(&mut self, wanted: impl Fn(&V) -> bool + Copy) -> impl Iterator<Item = &mut V> {
-        let chunks = self.0.iter_mut().filter(move |chunk| chunk.values().any(wanted));
-        chunks.flat_map(|chunk| Arc::make_mut(chunk).values_mut()).filter(move |value| wanted(value))
+        let chunks = self.0.iter_mut().filter(move |chunk| chunk.iter().any(|(_, value)| wanted(value)));
+        chunks
+            .flat_map(|chunk| Arc::make_mut(chunk).iter_mut())
+            .map(|(_, value)| value)
+            .filter(move |value| wanted(value))
     }
 }
 
@@ -117,6 +121,8 @@ impl<K: PartialEq, V: PartialEq> PartialEq for SharedMap<K, V> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     #[test]
