@@ -97,7 +97,8 @@ async fn the_logging_settings_do_what_they_say() {
     tokio::join!(run(&client, "UPDATE t SET v = 5 WHERE k = 1"), release);
     until(&holder, "SELECT count(*) FROM isochrone.pg_stat_statements WHERE lock_wait_time >= 1000", "1")
         .await;
-    let script = r#"SELECT 'hush'
+    let script = r#"SET log_min_duration_statement = '1h'
+        SELECT 'hush'
         CREATE ROLE ann PASSWORD 'hush'
         CREATE ROLE bob PASSWORD hush => 42601
         DO $$BEGIN RAISE WARNING E'one\nforged'; END$$
