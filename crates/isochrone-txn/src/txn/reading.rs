@@ -30,10 +30,8 @@ impl Txn {
         } else if tracked {
             self.reads.point(key, at, false);
         }
-        if !validate.is_peek() {
-            // When an absent row was deleted is not told.
-            self.snapshot.before_answer(&self.cx, seen.as_ref().map_or(at, |s| s.ts)).await?;
-        }
+        // The answer does not say when an absent row was deleted.
+        self.snapshot.before_answer(&self.cx, seen.as_ref().map_or(at, |s| s.ts)).await?;
         Ok(seen.map(|s| s.value))
     }
 

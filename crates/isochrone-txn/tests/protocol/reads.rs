@@ -230,12 +230,13 @@ async fn r24_statements_of_read_committed() {
 async fn a_snapshot_from_before_a_leap_of_time_answers_nothing() {
     let config = Config { uncertainty: Duration::from_millis(375), ..Config::default() };
     let n = node(&World::new(&[]), 1, config);
-    let mut txn = n.coordinator.begin(TxnOptions::default());
+    let [mut txn, mut peeking] = [(); 2].map(|()| n.coordinator.begin(TxnOptions::default()));
     tokio::time::sleep(Duration::from_secs(5)).await;
     n.clock.update(n.clock.now().plus_micros(375_000));
     assert_eq!(txn.get(b"a", Lock::None).await, Ok(None));
     n.clock.update(n.clock.now().plus_micros(2_000_000));
     assert!(matches!(txn.get(b"a", Lock::None).await, Err(Error::Serialization(_))));
+    assert!(matches!(peeking.peek(b"a").await, Err(Error::Serialization(_))));
 }
 
 /// H8: the machine stood still for 600 ms, of which its monotonic clock knows nothing. Its wall clock is right.
