@@ -31,6 +31,7 @@ pub mod memory_usage;
 pub mod ordered;
 pub mod range;
 pub mod sync;
+pub mod task;
 pub mod timestamp;
 pub mod trace;
 pub mod varint;

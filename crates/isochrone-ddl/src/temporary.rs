@@ -83,6 +83,14 @@ impl DdlContext<'_> {
         temporary: bool,
         edit: impl FnOnce(&mut CatalogSnapshot),
     ) -> Result<(), Error> {
+        if self.store_row(key, row, temporary)? {
+            self.edit(edit);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the row went to the store.
+    fn store_row(&mut self, key: Key, row: Option<Vec<u8>>, temporary: bool) -> Result<bool, Error> {
         let schema = self.state.temporary.clone().filter(|t| temporary || t.objects.contains_key(&key));
         let Some(schema) = schema else {
             if self.state.overlay.is_none() {
@@ -95,8 +103,7 @@ impl DdlContext<'_> {
                 journal.define(self.txn, &key, row.as_deref())?;
             }
             self.txn.put(key, row.map(Bytes::from)).map_err(kv_error)?;
-            self.edit(edit);
-            return Ok(());
+            return Ok(true);
         };
         if row.is_some() && !temporary {
             return Err(Error::unsupported("moving an object out of the temporary schema"));
@@ -124,7 +131,7 @@ impl DdlContext<'_> {
             Some(new) => _ = schema.objects.insert(key, Arc::new((new, memory))),
             None => _ = schema.objects.remove(&key),
         });
-        Ok(())
+        Ok(false)
     }
 }
 

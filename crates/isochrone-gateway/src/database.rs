@@ -5,7 +5,7 @@ use std::any::Any;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use isochrone_base::{Timestamp, bank};
+use isochrone_base::{Timestamp, bank, task};
 use isochrone_catalog::call::Interpreter;
 use isochrone_catalog::descriptor::SequenceDescriptor;
 use isochrone_catalog::host::Host;
@@ -234,13 +234,13 @@ impl Database {
             let mut tasks = tokio::task::JoinSet::new();
             if let Some(db) = this.upgrade() {
                 db.jobs().supervise(&mut tasks);
-                tasks.spawn(db.log().sweeper());
-                tasks.spawn(crate::waits::log::run(&db));
-                tasks.spawn(crate::journal::sweeper(&db));
-                tasks.spawn(crate::dropped::sweeper(&db));
-                tasks.spawn(crate::cleanup::sweeper(&db));
+                tasks.spawn(task::boxed(db.log().sweeper()));
+                tasks.spawn(task::boxed(crate::waits::log::run(&db)));
+                tasks.spawn(task::boxed(crate::journal::sweeper(&db)));
+                tasks.spawn(task::boxed(crate::dropped::sweeper(&db)));
+                tasks.spawn(task::boxed(crate::cleanup::sweeper(&db)));
                 crate::topics::background_tasks(&db).into_iter().for_each(|task| drop(tasks.spawn(task)));
-                tasks.spawn(keep_sweeping(this, db.timer().clone()));
+                tasks.spawn(task::boxed(keep_sweeping(this, db.timer().clone())));
             }
             // The first task that finds the database gone ends the others.
             while let Some(Err(_)) = tasks.join_next().await {}

@@ -25,7 +25,7 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
 use isochrone_base::memory::Account;
 use isochrone_base::sync::lock;
-use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace, task};
 use isochrone_catalog::channels::weight;
 use isochrone_env::Timer;
 use isochrone_kv::{KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
@@ -274,7 +274,7 @@ impl Notifier {
                 position: watch::Sender::new(Timestamp::MIN),
             });
             *current = Arc::downgrade(&new);
-            drop(tokio::spawn(self.clone().follow(current.clone(), woken)));
+            drop(task::spawn(self.clone().follow(current.clone(), woken)));
             new
         });
         let inbox = Inbox {
@@ -350,10 +350,10 @@ impl Notifier {
     /// This gateway has committed notifications: the others are woken, and the rows are removed in time.
     pub fn committed(self: &Arc<Notifier>, at: Timestamp) {
         if raise(&self.untold, at) {
-            drop(tokio::spawn(self.clone().tell()));
+            drop(task::spawn(self.clone().tell()));
         }
         if raise(&self.unswept, at.plus_micros(2 * COMMIT_US)) {
-            drop(tokio::spawn(Notifier::sweep(Arc::downgrade(self), self.timer.clone())));
+            drop(task::spawn(Notifier::sweep(Arc::downgrade(self), self.timer.clone())));
         }
     }
 

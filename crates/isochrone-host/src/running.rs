@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use isochrone_base::memory_usage::MemoryUsage;
-use isochrone_base::{Bytes, NodeId};
+use isochrone_base::{Bytes, NodeId, task};
 use isochrone_consensus::Handle;
 use isochrone_consensus::shell::{self, Wiring};
 use isochrone_consensus::wal_log::WalSink;
@@ -204,12 +204,12 @@ impl Running {
             stop,
             // Leases of shards are due at once: others wait for what this node leads.
             tasks: vec![
-                tokio::spawn(keep_ticking(node.clone(), config.clone(), durable_engine, stopping.clone())),
-                tokio::spawn(exchange_news(node.clone(), stopping.clone())),
+                task::spawn(keep_ticking(node.clone(), config.clone(), durable_engine, stopping.clone())),
+                task::spawn(exchange_news(node.clone(), stopping.clone())),
                 place.sessions.spawn(until(stopping.clone(), sequencing)),
-                tokio::spawn(until(stopping.clone(), watch_disk(node.clone(), watch))),
-                tokio::spawn(until(stopping.clone(), crate::memory::shrink_when_idle(node.clone()))),
-                tokio::spawn(finish_vote_recovery(
+                task::spawn(until(stopping.clone(), watch_disk(node.clone(), watch))),
+                task::spawn(until(stopping.clone(), crate::memory::shrink_when_idle(node.clone()))),
+                task::spawn(finish_vote_recovery(
                     running_node,
                     config.data_dir.clone(),
                     log_was_truncated,
@@ -226,7 +226,7 @@ impl Running {
             node.cluster
                 .background_tasks()
                 .into_iter()
-                .map(|task| tokio::spawn(until(stopping.clone(), task))),
+                .map(|task| task::spawn(until(stopping.clone(), task))),
         );
         Ok(Opened { running, gc_ttl: config.gc_ttl, stopping })
     }
@@ -331,9 +331,9 @@ impl Opened {
         let shards = node.serve().await?;
         tracing::info!(shards, "serving");
         running.tasks.extend([
-            tokio::spawn(collect_garbage(node.clone(), gc_ttl, stopping.clone())),
-            tokio::spawn(keep_lease(node.clone(), stopping.clone())),
-            tokio::spawn(until(stopping, async move { node.cluster.watch_deadlocks().await })),
+            task::spawn(collect_garbage(node.clone(), gc_ttl, stopping.clone())),
+            task::spawn(keep_lease(node.clone(), stopping.clone())),
+            task::spawn(until(stopping, async move { node.cluster.watch_deadlocks().await })),
         ]);
         Ok(running)
     }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use isochrone_base::memory::Budget;
-use isochrone_base::{NodeId, ShardId};
+use isochrone_base::{NodeId, ShardId, task};
 use isochrone_env::{Clock, Env, SplitMix64};
 use isochrone_node::cluster::liveness::RENEW_EVERY;
 use isochrone_node::cluster::{CLOCK_ERROR_MAX, NEWS_EVERY};
@@ -149,7 +149,7 @@ impl Life {
         let log_was_truncated = several && has_flag(Flag::VoteRecovery)?;
         let new_replicas_recover_votes = log_was_truncated || has_flag(Flag::Amnesic)?;
         wiring.run(world, &node, groups, log);
-        tokio::spawn(receive(world.clone(), id, mailbox.clone(), node.cluster.clone()));
+        task::spawn(receive(world.clone(), id, mailbox.clone(), node.cluster.clone()));
         let state = Arc::new(State { whole: AtomicBool::new(!log_was_truncated), ..State::default() });
         for task in [
             ticks(world.clone(), node.clone(), draw),
@@ -160,9 +160,9 @@ impl Life {
         .into_iter()
         .chain(node.cluster.background_tasks())
         {
-            tokio::spawn(task);
+            task::spawn(task);
         }
-        tokio::spawn({
+        task::spawn({
             let (world, node, state) = (world.clone(), node.clone(), state.clone());
             async move {
                 let _recoverer = recoverer;
@@ -212,7 +212,7 @@ impl Life {
 
     /// Runs a part of a script as one of the node's tasks; it ends with the node.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let _ends_by_itself = self.tasks.runtime.spawn(task);
+        let _ends_by_itself = self.tasks.runtime.spawn(task::boxed(task));
     }
 
     /// When it began.
@@ -314,8 +314,8 @@ fn news(node: Arc<Node>, several: bool) -> BackgroundTask {
 fn start_serving_tasks(world: &World, node: &Arc<Node>, life: u64) {
     if world.options.nodes > 1 {
         let (node, cluster) = (node.clone(), node.cluster.clone());
-        tokio::spawn(async move { cluster.watch_deadlocks().await });
-        tokio::spawn(async move {
+        task::spawn(async move { cluster.watch_deadlocks().await });
+        task::spawn(async move {
             loop {
                 sleep(RENEW_EVERY).await;
                 let _tried_again = node.keep_lease().await;
@@ -325,7 +325,7 @@ fn start_serving_tasks(world: &World, node: &Arc<Node>, life: u64) {
     if world.options.rate(Fault::Collect) > 0 {
         let (node, ttl) = (node.clone(), Duration::from_millis(world.options.tuning.ttl_ms));
         let draw = SplitMix64::split(world.options.seed, &format!("collect {}.{life}", node.id));
-        tokio::spawn(async move {
+        task::spawn(async move {
             loop {
                 sleep(TICK).await;
                 if draw.below(100) == 0 {

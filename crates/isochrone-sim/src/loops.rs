@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use isochrone_base::{Backpressure, NodeId, ShardId};
+use isochrone_base::{Backpressure, NodeId, ShardId, task};
 use isochrone_consensus::shell::Transport;
 use isochrone_consensus::wal_log::to_wal_batch;
 use isochrone_consensus::{Event, Handle, Inbox, Job, LogBatch, Output, Store};
@@ -105,12 +105,12 @@ impl Wiring {
         let to_peers = ToPeers::new(&node.cluster);
         let shared = Arc::new(Shared { world: world.clone(), node: node.clone(), to_peers, draw: self.draw });
         let (to_disk, writes) = mpsc::channel(BATCHES_MAX);
-        tokio::spawn(shared.clone().write_log(log, writes));
+        task::spawn(shared.clone().write_log(log, writes));
         if shared.has_slow_disk() {
-            tokio::spawn(shared.clone().compact());
+            task::spawn(shared.clone().compact());
         }
         for (store, (inbox, notify)) in stores.into_iter().zip(self.loops) {
-            tokio::spawn(shared.clone().raft_loop(store, inbox, notify, to_disk.clone()));
+            task::spawn(shared.clone().raft_loop(store, inbox, notify, to_disk.clone()));
         }
     }
 }
@@ -151,7 +151,7 @@ impl Shared {
             out.messages.into_iter().for_each(|(to, messages)| self.to_peers.send(to, messages));
             inbox.await_jobs(store.awaits_jobs());
             for job in out.jobs {
-                tokio::spawn(self.clone().run_job(job, inbox.clone()));
+                task::spawn(self.clone().run_job(job, inbox.clone()));
             }
             out.births.into_iter().for_each(|birth| self.node.groups.bear(birth));
             if let Some((number, batch)) = out.log {

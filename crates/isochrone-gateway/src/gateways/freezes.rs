@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use isochrone_base::{NodeId, Timestamp, TxnId};
+use isochrone_base::{NodeId, Timestamp, TxnId, task};
 use tracing::warn;
 
 use super::{ANSWER_WAIT, after};
@@ -184,7 +184,7 @@ impl Database {
                 let freeze =
                     Freeze { from, owner: self.locks().next_owner(), until, step: 0, locks: Vec::new() };
                 state.freezes.insert(id, freeze);
-                drop(tokio::spawn(end_of_freeze(self.clone(), id)));
+                drop(task::spawn(end_of_freeze(self.clone(), id)));
             }
         }
         let mut timeout = self.timer().sleep(Duration::from_millis(wait_ms).min(ANSWER_WAIT));

@@ -27,6 +27,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use isochrone_base::ShardId;
+use isochrone_base::task;
 use isochrone_env::SplitMix64;
 use isochrone_etcd::{Store, Watches};
 use isochrone_kv::KvStore;
@@ -138,8 +139,8 @@ impl Gateway {
             Store::open(node.store.clone(), node.env.clone()).expect("a node has sequences");
         let watches = Watches::new(keys.clone());
         let watching = watches.clone();
-        tokio::spawn(sequencing);
-        tokio::spawn(async move { watching.run().await });
+        task::spawn(sequencing);
+        task::spawn(async move { watching.run().await });
         Arc::new(Gateway { node: node.clone(), database, keys, watches })
     }
 }
