@@ -11,9 +11,7 @@ skipped=77 # The exit code of a skipped step.
 
 export PATH=$cache/tools/bin:$PATH
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$cache/target}
-export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
-# Without incremental builds, more units only compile inline functions again.
-if [ "$CARGO_INCREMENTAL" = 0 ]; then export CARGO_PROFILE_DEV_CODEGEN_UNITS=1; fi
+export CARGO_TERM_COLOR=never
 export ISOCHRONE_SKIPS=$scratch/skipped-tests
 if [ -n "${ISOCHRONE_ALLOW_SKIPS:-}" ]; then unset ISOCHRONE_CI; else export ISOCHRONE_CI=1; fi
 

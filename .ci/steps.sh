@@ -121,7 +121,7 @@ use_release() {
   local tree=$cache/build-$1
   mkdir -p "$tree"
   git archive "$1" | tar -x -C "$tree"
-  env -u CARGO_PROFILE_DEV_CODEGEN_UNITS CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
+  CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
     cargo build --locked --manifest-path "$tree/Cargo.toml" --target-dir "$tree/target" -p isochrone
   mv "$tree/target/debug/isochrone" "$ISOCHRONE_BEFORE"
   rm -rf "$tree"
