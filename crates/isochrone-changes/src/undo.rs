@@ -1,4 +1,4 @@
-//! What reverts one transaction (ADR 79). `isochrone.undo` prints it, and `exec::revert` applies it.
+//! What reverts one transaction (ADR 79). `isochrone.undo` prints it, and `exec::writes::revert` applies it.
 //!
 //!     the log ──▶ effect ──today's catalog──▶ steps ──today's rows──▶ Undo ──▶ script
 //!

@@ -13,7 +13,9 @@ use isochrone_types::output::RowSink;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
 
-use crate::{Exec, ExecContext, RunOutcome, State, cascade, dml, insert, row_locks, targets};
+use crate::constraints::cascade;
+use crate::writes::{dml, insert, row_locks, targets};
+use crate::{Exec, ExecContext, RunOutcome, State};
 
 /// One key of the primary key, with a value for each column?
 pub(crate) fn point(scan: &Scan) -> bool {
@@ -138,7 +140,9 @@ pub fn insert_each<'a>(
         };
         let made = made.await;
         match &insert.writer.members {
-            Some(members) => crate::hierarchy::copy_rows(insert, members, &rows, locate, &mut x).await?,
+            Some(members) => {
+                crate::writes::hierarchy::copy_rows(insert, members, &rows, locate, &mut x).await?
+            }
             None => insert::insert_rows(&insert.writer, &rows, locate, &mut x).await?,
         }
         made.map_err(|e| locate(e, rows.len()))?;

@@ -12,9 +12,9 @@ use isochrone_kv::{BoxFuture, KvTxn};
 use isochrone_plan::Plan;
 use isochrone_types::{Datum, Error, Type};
 
-use crate::checks::Deferred;
-use crate::firing::Firing;
-use crate::link_locks::LinkLocks;
+use crate::constraints::checks::Deferred;
+use crate::constraints::link_locks::LinkLocks;
+use crate::triggers::firing::Firing;
 
 /// What the plans that run inside each other know of one another.
 #[derive(Default)]

@@ -12,7 +12,7 @@
 //!   row
 //! * `append` reads the partitions or children of a table, and `hierarchy` changes them
 //! * `cascade` foreign keys; `triggers`; `queue` what both leave for a statement's end, which `drain` runs
-//! * [`claims`] unique keys; `row_locks` rows that changed while they were waited for; [`moves`] where they
+//! * [`constraints::claims`] unique keys; `row_locks` rows that changed while they were waited for; [`writes::moves`] where they
 //!   went
 //!
 //! Invariants
@@ -28,75 +28,22 @@
 //!   OP6  An operator gives no more rows than are asked of it, and has no side effects for others (`demand`).
 //!        Sorts, groupings, windows and the built side of a join still read their whole input.
 
-mod append;
-mod backends;
-mod branches;
 pub mod bugs;
-mod built_in_triggers;
-mod cascade;
-mod changes;
-pub mod checks;
-mod children;
-pub mod claims;
-mod computed;
-mod conflict;
+pub mod constraints;
 pub mod copy;
 mod counting;
-mod crosstab;
-mod deferral;
-mod demand;
-mod distinct;
-mod dml;
-mod drain;
-mod edit;
-mod entries;
-pub mod exclusion;
 mod fast;
-pub mod firing;
-mod fold;
-mod function;
-mod group;
-mod hierarchy;
+mod functions;
 pub mod host;
-mod insert;
-mod join;
+mod operators;
 pub mod sample;
-pub mod unique;
+mod searches;
+pub mod writes;
 
-mod large_objects;
-pub mod link_locks;
-mod lookup;
-mod memo;
-mod merge;
-pub mod moves;
-mod nearest;
-mod nearest_page;
-mod ops;
-mod past;
-mod postings;
-mod pushdown;
-mod query_functions;
-mod queue;
-mod repeat;
-mod revert;
-mod row_by_row;
-mod row_locks;
-mod runs;
-mod scan;
-mod segments;
-mod size;
-mod sorter;
-mod spans;
-mod spool;
-mod targets;
 #[cfg(test)]
 mod tests;
-mod topics;
-mod triggers;
-mod tsvector_trigger;
+pub mod triggers;
 mod view;
-mod waiting;
-mod window;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -117,13 +64,13 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use ops::Op;
+use operators::ops::Op;
 
-pub use changes::{CopyBacklog, CopyStep};
 pub use counting::count_edit;
-pub use edit::put_edit;
 pub use fast::{insert_each, reads_one_key_at_most};
 pub use host::{Host, HostSession, Running};
+pub use writes::changes::{CopyBacklog, CopyStep};
+pub use writes::edit::put_edit;
 
 /// What an execution works on.
 pub struct ExecContext<'a> {
@@ -149,19 +96,19 @@ pub(crate) struct State {
     outers: Vec<Datum>,
     subs: Vec<Option<SubAnswer>>,
     /// By the number of the node that fills them.
-    spools: FxHashMap<usize, Box<spool::Spool>>,
-    memo: memo::Memo,
+    spools: FxHashMap<usize, Box<operators::spool::Spool>>,
+    memo: operators::memo::Memo,
     /// Of the recursive unions in progress.
     work_tables: FxHashMap<usize, Vec<Batch>>,
     /// The part of `memory` that stays until the execution ends, in bytes.
     lasting: usize,
     /// While a statement runs that has several changes, or calls routines.
-    changes: Option<Box<changes::Changes>>,
+    changes: Option<Box<writes::changes::Changes>>,
     memory: Account,
     stats: Option<Vec<NodeStats>>,
-    noted: cascade::Noted,
+    noted: constraints::cascade::Noted,
     /// Only a statement with triggers has one, or a step of a COPY.
-    queue: Option<Box<queue::Queue>>,
+    queue: Option<Box<triggers::queue::Queue>>,
     copy_step: Option<CopyStep>,
     /// Oids of tables.
     written_by_routines: std::collections::BTreeSet<u32>,
@@ -171,7 +118,7 @@ pub(crate) struct State {
     spilled: u64,
     /// Rows that are asked of the operator that is called next (OP6). Never 0.
     demand: usize,
-    /// The scan of the running change locks its rows ([`dml::locks_while_reading`]).
+    /// The scan of the running change locks its rows ([`writes::dml::locks_while_reading`]).
     scan_locks: bool,
 }
 
@@ -182,19 +129,19 @@ impl State {
             outers: vec![Datum::Null; plan.outers],
             subs: (0..plan.subs.len()).map(|_| None).collect(),
             spools: FxHashMap::default(),
-            memo: memo::Memo::default(),
+            memo: operators::memo::Memo::default(),
             work_tables: FxHashMap::default(),
             lasting: 0,
             changes: None,
             memory,
             stats: None,
-            noted: cascade::Noted::default(),
+            noted: constraints::cascade::Noted::default(),
             queue: None,
             copy_step: None,
             written_by_routines: Default::default(),
             work: 0,
             spilled: 0,
-            demand: demand::ALL,
+            demand: operators::demand::ALL,
             scan_locks: false,
         }
     }
@@ -370,7 +317,8 @@ impl<'a> Exec<'a> {
     /// Runs a subquery with the outer columns as they are bound now. Only its answer stays charged.
     pub async fn run_sub(&mut self, number: usize, kind: &SubKind) -> Result<SubAnswer, Error> {
         let stops_early = matches!(kind, SubKind::Exists) && self.plan.subs[number].node.has_effects;
-        let outer = std::mem::replace(&mut self.state.demand, if stops_early { 1 } else { demand::ALL });
+        let outer =
+            std::mem::replace(&mut self.state.demand, if stops_early { 1 } else { operators::demand::ALL });
         let answer = self.answer_sub(number, kind).await;
         self.state.demand = outer;
         answer
@@ -379,7 +327,7 @@ impl<'a> Exec<'a> {
     async fn answer_sub(&mut self, number: usize, kind: &SubKind) -> Result<SubAnswer, Error> {
         let plan = self.plan;
         let sub = &plan.subs[number];
-        let mut op = repeat::Scoped::new(&sub.node);
+        let mut op = operators::repeat::Scoped::new(&sub.node);
         let mut rows: Vec<Vec<Datum>> = Vec::new();
         let mut charged = 0;
         while let Some(b) = op.next(&sub.node, self).await? {
@@ -445,11 +393,11 @@ impl<'a> Exec<'a> {
         mut row: Vec<Datum>,
     ) -> Result<Vec<Datum>, Error> {
         for item in items {
-            let v = ops::apply_item(item, RowRef::Slice(&row), self).await?;
+            let v = operators::ops::apply_item(item, RowRef::Slice(&row), self).await?;
             row.push(v);
         }
         self.reserve(reserve, 1).await?;
-        ops::eval_all(exprs, RowRef::Slice(&row), self)
+        operators::ops::eval_all(exprs, RowRef::Slice(&row), self)
     }
 }
 
@@ -574,8 +522,8 @@ impl Cursor {
             }
             Progress::Changed { returning, .. } => returning.pop_front(),
             Progress::Waiting => {
-                exec.state.demand = demand::ALL;
-                let (rows, mut returning) = changes::run(&plan, &mut exec).await?;
+                exec.state.demand = operators::demand::ALL;
+                let (rows, mut returning) = writes::changes::run(&plan, &mut exec).await?;
                 let first = returning.pop_front();
                 self.progress = Progress::Changed { rows, returning };
                 first
@@ -613,7 +561,7 @@ impl Cursor {
         let mut given = 0u64;
         let mut row: Vec<Datum> = Vec::new();
         loop {
-            self.state.demand = demand::of_client(rows_max, given);
+            self.state.demand = operators::demand::of_client(rows_max, given);
             let Some(mut batch) = self.next_batch(context).await? else {
                 let rows = match &self.progress {
                     Progress::Changed { rows, .. } => *rows,

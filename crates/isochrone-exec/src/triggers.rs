@@ -1,5 +1,12 @@
 //! When triggers fire, in PostgreSQL's order: BEFORE STATEMENT; for each row BEFORE or INSTEAD OF, then constraints and the
-//! write. AFTER ROW and then AFTER STATEMENT wait in the [`crate::queue`].
+//! write. AFTER ROW and then AFTER STATEMENT wait in the [`crate::triggers::queue`].
+
+pub(crate) mod built_in_triggers;
+pub(crate) mod deferral;
+pub(crate) mod drain;
+pub mod firing;
+pub(crate) mod queue;
+pub(crate) mod tsvector_trigger;
 
 use std::collections::BTreeSet;
 
@@ -10,8 +17,8 @@ use isochrone_plan::table::TableWriter;
 use isochrone_types::{Datum, Error};
 
 use crate::Exec;
-use crate::firing::{Firing, Rows};
-use crate::queue::{Queue, Subject};
+use crate::triggers::firing::{Firing, Rows};
+use crate::triggers::queue::{Queue, Subject};
 
 /// What is done to a table.
 #[derive(Clone, Copy)]
@@ -109,7 +116,13 @@ impl Change<'_> {
                 && let Some(new) = &mut new
             {
                 let update = old.map(|old| (old, self.set));
-                if !crate::built_in_triggers::run(function, &firing.bound, update, new, x.eval.settings)? {
+                if !crate::triggers::built_in_triggers::run(
+                    function,
+                    &firing.bound,
+                    update,
+                    new,
+                    x.eval.settings,
+                )? {
                     return Ok(false);
                 }
                 continue;

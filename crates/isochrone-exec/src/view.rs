@@ -5,7 +5,7 @@ use isochrone_kv::Savepoint;
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 
-use crate::changes::Changes;
+use crate::writes::changes::Changes;
 use crate::{Cursor, Exec};
 
 impl Cursor {

@@ -1,5 +1,5 @@
 //! INSERT, UPDATE and DELETE in WITH. All of them see the tables as they were before the statement
-//! (`exec::changes`).
+//! (`exec::writes::changes`).
 
 use super::{Binder, Bound, CteDef};
 use crate::rel::{OutCol, Rel};

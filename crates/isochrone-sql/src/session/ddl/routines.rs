@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::call::Call;
 use isochrone_catalog::routines::{Event, Routine, Timing};
-use isochrone_exec::firing::Firing;
+use isochrone_exec::triggers::firing::Firing;
 use isochrone_kv::{BoxFuture, Savepoint, StatementSnapshot};
 use isochrone_plan::triggers::BoundTrigger;
 use isochrone_syntax::ast::Truncate;

@@ -8,7 +8,7 @@ use isochrone_catalog::grants::Kind;
 use isochrone_catalog::schemas::is_temporary;
 use isochrone_catalog::settings::{Settings, parse_bool};
 use isochrone_catalog::{Found, Names};
-use isochrone_exec::link_locks::LinkLocks;
+use isochrone_exec::constraints::link_locks::LinkLocks;
 use isochrone_gateway::locks::{Mode, Owner, TxnLocks};
 use isochrone_kv::BoxFuture;
 use isochrone_sched::Wait;
