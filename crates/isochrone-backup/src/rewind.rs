@@ -9,7 +9,7 @@ use isochrone_base::Timestamp;
 use isochrone_catalog::Names;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_ddl::DdlContext;
-use isochrone_ddl::restore::{Earlier, warn};
+use isochrone_ddl::bulk::restore::{Earlier, warn};
 use isochrone_gateway::past;
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;

@@ -15,7 +15,8 @@ use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::drop::{depended_on, described, drop_relations, remove_index};
-use crate::{DdlContext, column, foreign_key, objects, types, view};
+use crate::tables::{column, foreign_key};
+use crate::{DdlContext, objects, types, view};
 
 const ATTRIBUTES: [&str; 7] =
     ["from", "locale", "lc_collate", "lc_ctype", "provider", "deterministic", "version"];

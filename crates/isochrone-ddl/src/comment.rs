@@ -11,9 +11,9 @@ use isochrone_syntax::ast::{ObjectKind, ObjectRef};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
-use crate::alter::no_constraint;
-use crate::column::column_at;
-use crate::publication::PG_PUBLICATION;
+use crate::streams::publication::PG_PUBLICATION;
+use crate::tables::alter::no_constraint;
+use crate::tables::column::column_at;
 use crate::trigger::TriggerChange;
 use crate::types::{comment_on_attribute, comment_on_constraint};
 use crate::{DdlContext, routine, trigger, wrong_kind};

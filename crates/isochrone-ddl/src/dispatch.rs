@@ -6,10 +6,13 @@ use isochrone_syntax::ast::{Access, Ddl, DropObjects, ObjectChange, ObjectKind, 
 use isochrone_types::Error;
 
 use crate::access::policies;
+use crate::indexes::index;
+use crate::streams::publication;
+use crate::tables::create_table;
 use crate::trigger::TriggerChange;
 use crate::{
-    DdlContext, access, comment, create_table, database, drop, extension, index, objects, publication,
-    relation, routine, schema, sequence, text_search, trigger, types,
+    DdlContext, access, comment, database, drop, extension, objects, relation, routine, schema, sequence,
+    text_search, trigger, types,
 };
 
 /// Runs one statement in the session's transaction. Those that also run or check a query have functions of
@@ -19,7 +22,7 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, statement: &'a Ddl) -> BoxFuture<'a,
         Ddl::CreateTable(create) => Box::pin(create_table::run(ctx, create)),
         Ddl::CreateIndex(create) => Box::pin(index::run(ctx, create)),
         Ddl::CreateSequence(new, options) => Box::pin(sequence::create(ctx, new, options)),
-        Ddl::CreateTopic(create) => Box::pin(crate::topic::create(ctx, create)),
+        Ddl::CreateTopic(create) => Box::pin(crate::streams::topic::create(ctx, create)),
         Ddl::AlterRelation(alter) => Box::pin(relation::alter(ctx, alter)),
         Ddl::Truncate(truncate) => Box::pin(drop::truncate(ctx, truncate)),
         Ddl::Define(define) if define.kind == ObjectKind::Collation => {
@@ -30,7 +33,9 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, statement: &'a Ddl) -> BoxFuture<'a,
         Ddl::CreateSchema(create) => Box::pin(schema::create(ctx, create)),
         Ddl::CreateExtension(create) => Box::pin(extension::create(ctx, create)),
         Ddl::UpdateExtension(name, version) => Box::pin(extension::update(ctx, name, version.as_deref())),
-        Ddl::Cluster(table, index) => Box::pin(crate::tuning::cluster_table(ctx, table, index.as_deref())),
+        Ddl::Cluster(table, index) => {
+            Box::pin(crate::tables::tuning::cluster_table(ctx, table, index.as_deref()))
+        }
         Ddl::Database(name, action) => Box::pin(database::run(ctx, name, action)),
         Ddl::Publication(name, action) => Box::pin(publication::run(ctx, name, action)),
         Ddl::CreateType(name, definition) => Box::pin(types::create(ctx, name, definition)),
@@ -51,7 +56,7 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, statement: &'a Ddl) -> BoxFuture<'a,
         Ddl::AlterObject(object, change) => Box::pin(alter_object(ctx, object, change)),
         Ddl::Drop(statement) => Box::pin(drop_objects(ctx, statement)),
         Ddl::Comment(object, text) => Box::pin(comment::run(ctx, object, text.as_deref())),
-        Ddl::CreateAggregate(create) => Box::pin(crate::aggregate::create(ctx, create)),
+        Ddl::CreateAggregate(create) => Box::pin(crate::routine::aggregate::create(ctx, create)),
         Ddl::CreateCast(create) => Box::pin(objects::cast::create(ctx, create)),
         Ddl::CreateStatistics(create) => Box::pin(objects::statistics::create(ctx, create)),
         Ddl::StatisticsTarget { name, if_exists, target } => {

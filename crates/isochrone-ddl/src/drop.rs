@@ -22,10 +22,12 @@ use crate::access::Need;
 use crate::hierarchy::indexes;
 use crate::routine::before_drop_type;
 use crate::sequence::SequenceChange;
+use crate::streams::topic_source;
+use crate::tables::foreign_key;
 use crate::trigger::refuse_pending;
 use crate::types::before_drop_tables;
 use crate::view::with_dependents;
-use crate::{Action, DdlContext, foreign_key, topic_source, wrong_kind};
+use crate::{Action, DdlContext, wrong_kind};
 
 fn missing(ctx: &DdlContext<'_>, kind: &str, name: &Name) -> Error {
     if let Some(schema) = name.schema.as_ref().filter(|s| !ctx.names().has_schema(s)) {
@@ -220,7 +222,7 @@ async fn drop_index(ctx: &mut DdlContext<'_>, oid: u32, id: u32, cascade: bool) 
         let what = format!("index {}", index.name);
         foreign_key::drop_referring(ctx, oid, &what, cascade, |_, key| key.parent_index == index.id).await?;
         match index.id {
-            0 => crate::alter::drop_primary_key(ctx, oid).await?,
+            0 => crate::tables::alter::drop_primary_key(ctx, oid).await?,
             id => remove_index(ctx, &ctx.table(oid)?, id)?,
         }
     }

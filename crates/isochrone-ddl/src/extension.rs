@@ -16,7 +16,8 @@ use isochrone_types::function::extension_of;
 use isochrone_types::{Error, SqlState, Type, Volatility, resolve_function};
 
 use crate::drop::depended_on;
-use crate::{DdlContext, index_classes, trigger, types};
+use crate::indexes::index_classes;
+use crate::{DdlContext, trigger, types};
 
 /// Each extension that needs another, with that one.
 const REQUIREMENTS: [(&str, &str); 1] = [("earthdistance", "cube")];

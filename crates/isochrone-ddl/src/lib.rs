@@ -20,54 +20,32 @@
 //!   DDL2  The overlay and the rows written say the same.
 
 pub mod access;
-mod aggregate;
-mod alter;
-mod backfill;
 pub mod bugs;
-mod builds;
-mod catalog_lock;
+pub mod bulk;
 mod collation;
-mod column;
 mod comment;
-mod create_table;
+mod concurrency;
 pub mod database;
 pub mod dependents;
 mod dispatch;
 mod drop;
-mod enums;
 pub mod evaluator;
-mod exclusion;
-pub mod expressions;
 mod extension;
-mod footprint;
-mod foreign_key;
 mod hierarchy;
-mod index;
-mod index_classes;
-pub mod index_keys;
-mod like;
-mod loader;
+pub mod indexes;
 mod objects;
-mod overlay;
-mod parameters;
-mod partition;
-mod publication;
 mod relation;
-pub mod restore;
-mod rewrite;
 pub mod routine;
 mod schema;
 mod sequence;
 mod settings;
+mod streams;
+pub mod tables;
 pub mod temporary;
 mod text_search;
-mod topic;
-mod topic_source;
 mod trigger;
-mod tuning;
 mod types;
 mod upgrade;
-pub mod vector_index;
 pub mod view;
 
 use std::collections::BTreeSet;
@@ -100,16 +78,16 @@ use isochrone_types::{Error, SqlState};
 
 use crate::evaluator::Internal;
 
-pub use backfill::build_index_online;
-pub use builds::building;
-pub use create_table::create_as;
+pub use bulk::loader::{Loader, Target};
+pub use concurrency::overlay::Statement;
 pub use dispatch::{cascades, run};
-pub use index::{OnlineIndex, abandon_index, finish_index, start_index};
-pub use loader::{Loader, Target};
-pub use overlay::Statement;
+pub use indexes::backfill::build_index_online;
+pub use indexes::builds::building;
+pub use indexes::index::{OnlineIndex, abandon_index, finish_index, start_index};
 pub use schema::schema_name;
 pub use settings::setting_text;
-pub use tuning::check_tablespace;
+pub use tables::create_table::create_as;
+pub use tables::tuning::check_tablespace;
 
 /// Something to do when a transaction has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -317,16 +295,16 @@ impl DdlContext<'_> {
     pub(crate) fn put_table(&mut self, table: TableDescriptor) -> Result<(), Error> {
         trigger::check_change(self, &table)?;
         view::check_change(self, &table)?;
-        publication::check_change(self, &table)?;
-        topic_source::check_change(self, &table)?;
-        partition::check_change(self, &table)?;
+        streams::publication::check_change(self, &table)?;
+        streams::topic_source::check_change(self, &table)?;
+        tables::partition::check_change(self, &table)?;
         hierarchy::rules::check(&table)?;
         self.write_table(table)
     }
 
     /// Stores a table's descriptor, and shows it in the transaction's catalog.
     pub fn write_table(&mut self, table: TableDescriptor) -> Result<(), Error> {
-        topic::refuse(&table)?;
+        streams::topic::refuse(&table)?;
         self.write_relation(table)
     }
 
@@ -455,7 +433,7 @@ impl DdlContext<'_> {
     pub(crate) fn named(&self, name: &Name) -> Result<Arc<TableDescriptor>, Error> {
         match self.find(name)? {
             Some(Object::Table(oid)) => {
-                self.table(oid).and_then(|table| topic::refuse(&table).map(|()| table))
+                self.table(oid).and_then(|table| streams::topic::refuse(&table).map(|()| table))
             }
             Some(_) => {
                 Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name)))

@@ -12,10 +12,11 @@ use isochrone_syntax::ast::{
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 
-use crate::alter::{fresh_copy, rename_index};
-use crate::rewrite::rewrite_table;
+use crate::bulk::rewrite::rewrite_table;
 use crate::sequence::{self, SequenceChange};
-use crate::{DdlContext, access, bare_name, parameters, partition, tuning, wrong_kind};
+use crate::tables::alter::{fresh_copy, rename_index};
+use crate::tables::{parameters, partition, tuning};
+use crate::{DdlContext, access, bare_name, wrong_kind};
 
 /// ALTER of a relation. ALTER TABLE takes one of any kind, and so does the renaming of a column.
 pub(crate) async fn alter(ctx: &mut DdlContext<'_>, statement: &AlterRelation) -> Result<(), Error> {
@@ -40,11 +41,11 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, statement: &AlterRelation) -
         || kind == ObjectKind::Index && matches!(actions[..], [RelationAction::Rename(_)]);
     match object {
         Object::Table(oid) if ctx.table(oid)?.topic.is_some() && (takes_any || kind == ObjectKind::Topic) => {
-            crate::topic::alter(ctx, oid, actions).await?
+            crate::streams::topic::alter(ctx, oid, actions).await?
         }
         Object::Table(oid) if takes_any || kind.word() == ctx.table(oid)?.kind() => {
-            crate::alter::run(ctx, oid, actions, statement.relation.only).await?;
-            crate::topic_source::check_actions(ctx, oid, actions).await?
+            crate::tables::alter::run(ctx, oid, actions, statement.relation.only).await?;
+            crate::streams::topic_source::check_actions(ctx, oid, actions).await?
         }
         Object::Index(table, id) if takes_any || kind == ObjectKind::Index => {
             for action in actions {
@@ -154,7 +155,7 @@ pub(crate) async fn reindex_table(ctx: &mut DdlContext<'_>, oid: u32) -> Result<
     crate::collation::indexes::renew_sort_keys(ctx, &mut next)?;
     // By this an older snapshot tells it from TRUNCATE (OS2).
     next.next_index_id += 1;
-    next.indexes.iter_mut().for_each(|index| crate::index_classes::use_newest_terms(ctx, index));
+    next.indexes.iter_mut().for_each(|index| crate::indexes::index_classes::use_newest_terms(ctx, index));
     rewrite_table(ctx, &table, &next.clone().into(), None, &Ok).await?;
     ctx.write_table(next)
 }

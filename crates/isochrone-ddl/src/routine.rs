@@ -4,6 +4,7 @@
 //! and a SQL-standard one on all that it names ([`crate::dependents`]).
 //! Triggers and definitions depend on the routines that they call (2BP01).
 
+pub(crate) mod aggregate;
 mod aliases;
 
 use std::sync::Arc;

@@ -16,7 +16,7 @@ use isochrone_syntax::name::Name;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
-use crate::alter::fresh_copy;
+use crate::tables::alter::fresh_copy;
 use crate::{Action, DdlContext, DdlState, drop};
 
 /// Memory that a byte of an encoded descriptor takes, in the temporary schema and in the session's catalog, about.

@@ -21,9 +21,9 @@ use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::{Error, SqlState};
 
-use crate::column::column_at;
 use crate::drop::{depended_on, described};
 use crate::hierarchy::clones;
+use crate::tables::column::column_at;
 use crate::{DdlContext, routine};
 
 /// A change of one trigger.

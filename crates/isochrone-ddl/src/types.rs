@@ -5,6 +5,7 @@
 //! Failure: 0A000 for dropping or retyping an attribute of a type whose values are stored, for a new constraint on a domain
 //! whose values are stored inside arrays or rows, and for a range with a canonical function.
 
+pub(crate) mod enums;
 pub(crate) mod users;
 
 use std::sync::Arc;
@@ -28,9 +29,10 @@ use isochrone_syntax::ast::{
 use isochrone_syntax::name::{Name, made_name};
 use isochrone_types::{Error, SqlState, Type};
 
-use crate::create_table::{check_attributes, check_columns, check_expressions};
+use crate::DdlContext;
+use crate::streams::topic_source;
+use crate::tables::create_table::{check_attributes, check_columns, check_expressions};
 use crate::temporary::check_uses;
-use crate::{DdlContext, topic_source};
 
 pub(crate) use users::{before_drop_tables, check_table, drop_in_schema, lock_users, remove};
 
@@ -42,7 +44,7 @@ pub(crate) async fn create(
 ) -> Result<(), Error> {
     ctx.begin_create(name, false).await?;
     match definition {
-        TypeDefinition::Enum(labels) => crate::enums::create(ctx, name, labels).await,
+        TypeDefinition::Enum(labels) => crate::types::enums::create(ctx, name, labels).await,
         TypeDefinition::Range(options) => create_range(ctx, name, options).await,
         TypeDefinition::Composite(attributes) => {
             check_columns(attributes.len())?;
@@ -62,7 +64,7 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, name: &Name, change: &TypeCh
     }
     ctx.begin().await?;
     match change {
-        TypeChange::Label(change) => crate::enums::alter(ctx, name, change).await,
+        TypeChange::Label(change) => crate::types::enums::alter(ctx, name, change).await,
         TypeChange::Attributes(changes) => {
             let old = composite(ctx, name)?;
             lock_users(ctx, old.ty, Mode::AccessExclusive).await?;
@@ -81,8 +83,13 @@ async fn alter_relation(
     ctx.begin_on(name).await?;
     match (ctx.find(name)?, changes) {
         (Some(Object::Table(oid)), [AttributeChange::Rename(old, new)]) => {
-            crate::alter::run(ctx, oid, &[RelationAction::RenameColumn(old.clone(), new.clone())], false)
-                .await
+            crate::tables::alter::run(
+                ctx,
+                oid,
+                &[RelationAction::RenameColumn(old.clone(), new.clone())],
+                false,
+            )
+            .await
         }
         _ => {
             Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a composite type", name.name)))
@@ -214,7 +221,7 @@ pub(crate) fn relocate(ctx: &mut DdlContext<'_>, ty: Type, change: &ObjectChange
         return Err(Error::unsupported("moving a type into the temporary schema"));
     }
     match names.snapshot.enums.get(&ty.oid()) {
-        Some(e) => crate::enums::put(ctx, EnumDescriptor { schema, name, ..EnumDescriptor::clone(e) }),
+        Some(e) => crate::types::enums::put(ctx, EnumDescriptor { schema, name, ..EnumDescriptor::clone(e) }),
         None => put(ctx, TypeDescriptor { schema, name, ..descriptor(ctx, ty)? }),
     }
 }
@@ -303,7 +310,7 @@ async fn change_domain(
                 .map(|value| ctx.source(value.span))
                 .filter(|text| !text.eq_ignore_ascii_case("null"));
             parts.columns[0].default = text.map(str::to_owned);
-            crate::expressions::define_columns(ctx, &mut parts, 0..1)?;
+            crate::tables::expressions::define_columns(ctx, &mut parts, 0..1)?;
             check_expressions(ctx, &parts)?;
         }
         DomainChange::NotNull(set) => {

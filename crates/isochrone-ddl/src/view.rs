@@ -27,9 +27,10 @@ use isochrone_syntax::builder;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
-use crate::create_table::Parts;
 use crate::drop::{described, drop_relations};
-use crate::{Action, DdlContext, create_table, parameters};
+use crate::tables::create_table::Parts;
+use crate::tables::{create_table, parameters};
+use crate::{Action, DdlContext};
 
 /// Every gateway keeps the queries of all views in memory; a longer one is 54000.
 const QUERY_BYTES_MAX: usize = 256 << 10;

@@ -10,7 +10,7 @@ use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::index_range;
 use isochrone_catalog::store;
 use isochrone_ddl::DdlContext;
-use isochrone_ddl::restore::{Earlier, warn};
+use isochrone_ddl::bulk::restore::{Earlier, warn};
 use isochrone_gateway::versions::Versions;
 use isochrone_log::retention::TOO_OLD;
 use isochrone_types::Error;

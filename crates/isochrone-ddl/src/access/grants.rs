@@ -16,8 +16,9 @@ use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::{built_in, check_version};
+use crate::tables::column;
 use crate::types::users::drop_named;
-use crate::{DdlContext, column, database, drop, schema, wrong_kind};
+use crate::{DdlContext, database, drop, schema, wrong_kind};
 
 fn get(ctx: &DdlContext<'_>, oid: u32, kind: Kind) -> Grants {
     if kind == Kind::Database { ctx.root().of(oid) } else { ctx.catalog() }.grants_on(oid, kind)

@@ -15,7 +15,8 @@ use isochrone_topics::{Authority, Resource};
 use isochrone_types::{Error, SqlState};
 
 use super::grants;
-use crate::{DdlContext, objects, topic};
+use crate::streams::topic;
+use crate::{DdlContext, objects};
 
 /// Is this module the one for such objects?
 pub(crate) fn covers(kind: ObjectKind) -> bool {

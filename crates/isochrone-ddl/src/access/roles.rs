@@ -22,7 +22,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState, Type, text};
 
 use super::check_version;
-use crate::footprint::{Class, Target};
+use crate::concurrency::footprint::{Class, Target};
 use crate::{DdlContext, check_distinct};
 
 /// Every gateway keeps all roles in memory. More of them, or more bytes in one, are 54000.

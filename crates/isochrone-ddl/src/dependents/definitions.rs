@@ -10,7 +10,8 @@ use isochrone_plan::definition::{self, Site};
 use isochrone_types::{Error, Type};
 
 use crate::drop::{described, drop_relations};
-use crate::{Action, DdlContext, column, routine, types, view};
+use crate::tables::column;
+use crate::{Action, DdlContext, routine, types, view};
 
 /// Which part of its table or routine a definition is.
 #[derive(Clone, Copy, PartialEq)]

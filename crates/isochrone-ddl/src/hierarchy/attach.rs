@@ -14,7 +14,7 @@ use isochrone_types::{Error, SqlState};
 
 use super::relatives::{Table, column_named, mismatch, wrong_object};
 use super::{clones, indexes, inherit, keys};
-use crate::rewrite::Reader;
+use crate::bulk::rewrite::Reader;
 use crate::{DdlContext, wrong_kind};
 
 fn check_partitioned(parent: &Table) -> Result<(), Error> {

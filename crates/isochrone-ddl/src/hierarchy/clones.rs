@@ -12,8 +12,9 @@ use isochrone_plan::definition::Site;
 use isochrone_types::{Error, Type};
 
 use super::relatives::{Table, column_in, invalid_object};
-use crate::create_table::{WantedCheck, add_checks, constraint_name};
-use crate::{DdlContext, alter, foreign_key, trigger};
+use crate::tables::create_table::{WantedCheck, add_checks, constraint_name};
+use crate::tables::{alter, foreign_key};
+use crate::{DdlContext, trigger};
 
 /// Refuses a table's own check as a stand-in for one with the same condition.
 pub(super) fn check_mergeable(

@@ -15,8 +15,8 @@ use isochrone_types::{Error, SqlState, Type};
 use super::relatives::{Table, check_alike, column_named, invalid_object, mismatch};
 use super::{attach, clones, inherit, keys};
 use crate::DdlContext;
-use crate::column::column_at;
-use crate::create_table::{Parts, WantedKey, check_columns, duplicate_column};
+use crate::tables::column::column_at;
+use crate::tables::create_table::{Parts, WantedKey, check_columns, duplicate_column};
 
 /// The parents of a new table. It may have none.
 pub(crate) struct Lineage<'a> {

@@ -13,9 +13,11 @@ use isochrone_types::{Error, SqlState, Type};
 
 use super::keys::not_partitioned;
 use super::relatives::{Table, column_in, invalid_object, invalid_table};
-use crate::create_table::WantedKey;
-use crate::rewrite::fill_index;
-use crate::{DdlContext, alter, expressions, index, index_keys};
+use crate::DdlContext;
+use crate::bulk::rewrite::fill_index;
+use crate::indexes::{index, index_keys};
+use crate::tables::create_table::WantedKey;
+use crate::tables::{alter, expressions};
 
 fn index_of(table: &TableDescriptor, id: u32) -> Result<&IndexDescriptor, Error> {
     table.named_indexes().find(|index| index.id == id).ok_or_else(|| Error::internal("an index is missing"))

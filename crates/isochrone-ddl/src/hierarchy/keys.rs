@@ -13,8 +13,9 @@ use isochrone_syntax::ast::{self, Expr, IndexKey};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::relatives::{Table, invalid_object, invalid_table, mismatch};
-use crate::create_table::check_column_name;
-use crate::{DdlContext, index_keys};
+use crate::DdlContext;
+use crate::indexes::index_keys;
+use crate::tables::create_table::check_column_name;
 
 /// The parts of a partition key, as in PostgreSQL. More are 54011.
 const PARTS_MAX: usize = 32;

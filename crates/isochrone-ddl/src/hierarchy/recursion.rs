@@ -17,8 +17,9 @@ use super::relatives::{
     Table, check_alike, column_named, inheritable_check, invalid_object, invalid_table, wrong_object,
 };
 use super::{clones, indexes, rules};
-use crate::create_table::Parts;
-use crate::{DdlContext, column};
+use crate::DdlContext;
+use crate::tables::column;
+use crate::tables::create_table::Parts;
 
 /// What children inherit by name.
 #[derive(Clone, Copy)]

@@ -6,7 +6,7 @@ use isochrone_catalog::descriptor::{IndexDescriptor, PartitionKey, PartitionKeyP
 use isochrone_types::{Error, SqlState};
 
 use super::relatives::{invalid_table, wrong_object};
-use crate::expressions;
+use crate::tables::expressions;
 
 /// Refuses what a table in a hierarchy cannot have.
 pub(crate) fn check(table: &TableDescriptor) -> Result<(), Error> {

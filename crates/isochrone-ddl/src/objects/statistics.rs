@@ -14,7 +14,7 @@ use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState, Type, resolve_operator};
 
 use crate::DdlContext;
-use crate::column::column_at;
+use crate::tables::column::column_at;
 
 /// As in PostgreSQL. More keys are 54011, and a higher target is lowered.
 const KEYS_MAX: usize = 8;

@@ -15,10 +15,11 @@ use isochrone_syntax::ast::AttributeChange;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::{change_attributes, descriptor};
+use crate::bulk::rewrite::Reader;
 use crate::drop::{depended_on, described};
-use crate::rewrite::Reader;
 use crate::routine::before_drop_type;
-use crate::{DdlContext, column, view};
+use crate::tables::column;
+use crate::{DdlContext, view};
 
 /// Every type that has parts, with them: tables are among these.
 fn holders(catalog: &CatalogSnapshot) -> impl Iterator<Item = (Type, &Arc<TableDescriptor>)> {

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use isochrone_backup::{BackupOptions, Backups, OpenSession};
 use isochrone_changes::publisher::Dial;
-use isochrone_ddl::vector_index::VectorMaintenance;
+use isochrone_ddl::indexes::vector_index::VectorMaintenance;
 use isochrone_env::Env;
 use isochrone_gateway::database::Database;
 use isochrone_gateway::login::Login;

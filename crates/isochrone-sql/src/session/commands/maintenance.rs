@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::Names;
 use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
-use isochrone_ddl::vector_index::{self, Target};
+use isochrone_ddl::indexes::vector_index::{self, Target};
 use isochrone_syntax::ast::{Ident, Maintenance};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};

@@ -28,7 +28,7 @@ use isochrone_types::{Datum, Error, SqlState, text};
 use super::counterparts::with_parts;
 use super::{Earlier, Table, warn};
 use crate::DdlContext;
-use crate::rewrite::Reader;
+use crate::bulk::rewrite::Reader;
 
 /// The drops, unsent truncations and rewrites of one name that a restore can follow, each with its catalog in
 /// memory. One more is 54000.

@@ -27,11 +27,13 @@ use isochrone_types::output::{Notice, OutputColumn};
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::collation::indexes::with_sort_keys;
-use crate::foreign_key::WantedForeignKey;
 use crate::hierarchy::create::Lineage;
-use crate::like::Like;
+use crate::indexes::index_keys;
 use crate::sequence::SequenceChange;
-use crate::{DdlContext, expressions, foreign_key, index_keys, parameters, partition, sequence, tuning};
+use crate::tables::foreign_key::WantedForeignKey;
+use crate::tables::like::Like;
+use crate::tables::{expressions, foreign_key, parameters, partition, tuning};
+use crate::{DdlContext, sequence};
 
 /// Row ids a node takes at once: every insert needs one, and a block costs a commit.
 const ROW_ID_BLOCK: u32 = 1_024;
@@ -609,7 +611,7 @@ pub(crate) async fn finish(
     parts.parameters = parameters::new("heap", &storage.parameters)?;
     let table = create_from_parts(ctx, name, parts, new.if_not_exists).await?;
     if let Some(table) = table.as_ref().filter(|_| new.persistence == Persistence::Unlogged) {
-        crate::publication::set_unlogged(ctx, table.oid, true)?;
+        crate::streams::publication::set_unlogged(ctx, table.oid, true)?;
     }
     if let (Some(table), Some(action @ (OnCommit::Drop | OnCommit::DeleteRows))) = (&table, storage.on_commit)
     {
@@ -682,7 +684,7 @@ async fn create_from_parts(
     check_expressions(ctx, &table)?;
     ctx.put_table(table.clone())?;
     for constraint in &parts.exclusions {
-        crate::exclusion::add(ctx, oid, constraint).await?;
+        crate::tables::exclusion::add(ctx, oid, constraint).await?;
     }
     for key in &parts.foreign_keys {
         foreign_key::add(ctx, oid, key, false).await?;

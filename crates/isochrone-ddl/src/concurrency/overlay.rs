@@ -28,8 +28,9 @@ use isochrone_sched::Wait;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
-use crate::footprint::{Class, Footprint, Target, is_relation};
-use crate::{Action, DdlContext, DdlMark, DdlState, access, database, dependents, enums};
+use crate::concurrency::footprint::{Class, Footprint, Target, is_relation};
+use crate::types::enums;
+use crate::{Action, DdlContext, DdlMark, DdlState, access, database, dependents};
 
 /// How often a statement runs again because of DDL that it has waited for; then 40001.
 const ATTEMPTS_MAX: usize = 100;

@@ -13,7 +13,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::vector::centroids::nearest;
 use isochrone_types::vector::space::REMOVED;
 
-use crate::backfill::{InUse, batch_error};
+use crate::indexes::backfill::{InUse, batch_error};
 
 /// The coordinates that are compared before other tasks may run.
 const SLICE_WORK: usize = 1 << 20;

@@ -1,4 +1,4 @@
-//! Fills an index while transactions write its table and maintain it: step 2 of [`crate::index`].
+//! Fills an index while transactions write its table and maintain it: step 2 of [`crate::indexes::index`].
 //!
 //! The first rows are indexed by a serializable transaction, which is all that a small table needs. The entries of the others are
 //! sorted and written as a backfill (R33, ADR 30). Where that cannot be done, further transactions index them in the table's order.
@@ -27,8 +27,8 @@ use isochrone_sched::Activity;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, Settings, SqlState};
 
-use crate::index::{OnlineIndex, gone};
-use crate::vector_index;
+use crate::indexes::index::{OnlineIndex, gone};
+use crate::indexes::vector_index;
 
 /// Rows of the first transaction.
 const FIRST_ROWS: usize = 256;

@@ -7,9 +7,10 @@ use isochrone_syntax::ast::{CreateIndex, IndexKey, Parameter};
 use isochrone_types::inverted::KeyKind;
 use isochrone_types::{Error, Packed, SqlState, Type};
 
-use crate::create_table::check_ordered;
+use crate::DdlContext;
 use crate::drop::{depended_on, remove_index};
-use crate::{DdlContext, parameters};
+use crate::tables::create_table::check_ordered;
+use crate::tables::parameters;
 
 /// The classes of inverted indexes that every cluster version has. They need no extension.
 const ORIGINAL_CLASSES: [&str; 4] = ["array_ops", "jsonb_ops", "jsonb_path_ops", TRIGRAMS];

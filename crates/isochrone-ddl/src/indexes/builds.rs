@@ -16,7 +16,7 @@ use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 
 use crate::DdlContext;
-use crate::index::OnlineIndex;
+use crate::indexes::index::OnlineIndex;
 
 impl OnlineIndex {
     /// The key of the build's assignment.

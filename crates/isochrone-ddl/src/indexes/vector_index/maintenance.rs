@@ -23,7 +23,7 @@ use isochrone_types::vector::centroids::{Sample, Training};
 use isochrone_types::{Error, Interrupt, SqlState};
 
 use super::edit::Edit;
-use crate::backfill::InUse;
+use crate::indexes::backfill::InUse;
 
 /// The entries that a list should have at least, on average.
 const LIST_ROWS_MIN: u64 = 64;

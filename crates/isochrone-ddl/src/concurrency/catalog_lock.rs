@@ -1,6 +1,6 @@
 //! The catalog lock, which is the row lock of the version key (CAT1).
 //!
-//! A transaction takes it at COMMIT ([`crate::overlay`]). At cluster version 2, gateways know no locks on
+//! A transaction takes it at COMMIT ([`crate::concurrency::overlay`]). At cluster version 2, gateways know no locks on
 //! objects, so there it orders all DDL from the first statement on. Its holder then delays every REVOKE.
 //!
 //! Invariants
@@ -18,7 +18,7 @@ use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 
 use crate::DdlContext;
-use crate::overlay::concurrent_change;
+use crate::concurrency::overlay::concurrent_change;
 
 impl DdlContext<'_> {
     /// Whether the transaction locks single objects, and not the whole catalog.

@@ -10,8 +10,10 @@ use isochrone_syntax::name::made_name;
 use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_types::{Error, SqlState, Type};
 
-use crate::create_table::check_key_count;
-use crate::{DdlContext, index_classes, parameters, tuning};
+use crate::DdlContext;
+use crate::indexes::index_classes;
+use crate::tables::create_table::check_key_count;
+use crate::tables::{parameters, tuning};
 
 /// The index, with the name that it gets if the statement gives none. Its id is not set.
 pub(crate) fn describe(
@@ -45,7 +47,7 @@ pub(crate) fn describe(
         index.predicate =
             Some(ctx.immutable(table, &predicate.to_string(), Yields::Condition, "index predicate")?.0);
     }
-    crate::vector_index::check(table, &index)?;
+    crate::indexes::vector_index::check(table, &index)?;
     index.name = made_index_name(ctx, table, &index)?;
     crate::collation::indexes::with_sort_keys(ctx, table, index)
 }
@@ -134,8 +136,8 @@ pub(crate) fn add_key(
 /// A column has another type: the indexes are checked as if they were new.
 pub(crate) fn check_keys(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Result<(), Error> {
     for index in table.named_indexes() {
-        crate::exclusion::check(table, index)?;
-        crate::vector_index::check(table, index)?;
+        crate::tables::exclusion::check(table, index)?;
+        crate::indexes::vector_index::check(table, index)?;
         for (n, ty) in table.key_types(index).enumerate() {
             index_classes::check(ctx, index.method, index.class(n), ty)?;
             if index.keys.get(&n).is_some_and(|key| key.collation.is_some()) {

@@ -8,9 +8,10 @@ use isochrone_syntax::ast::{Constraint, ConstraintKind, CreateIndex, Meaning, Ob
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, Packed, SqlState, Type, resolve_operator};
 
-use crate::create_table::{check_key_count, constraint_name, undefined_key_column};
-use crate::rewrite::fill_index;
-use crate::{DdlContext, index, index_keys};
+use crate::DdlContext;
+use crate::bulk::rewrite::fill_index;
+use crate::indexes::{index, index_keys};
+use crate::tables::create_table::{check_key_count, constraint_name, undefined_key_column};
 
 /// The commutative operators that any operator class has.
 const COMMUTATIVE: [&str; 5] = ["=", "<>", "&&", "-|-", "~="];

@@ -16,19 +16,18 @@ use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::access::policies;
-use crate::create_table::{
+use crate::bulk::rewrite::{Reader, check_not_null, contains_null, fill_index, rewrite_table};
+use crate::hierarchy::{attach, inherit, recursion};
+use crate::indexes::index;
+use crate::streams::publication::{set_identity, set_unlogged};
+use crate::tables::create_table::{
     Parts, WantedKey, add_checks, add_row_id, check_attributes, check_expressions, constraint_name,
     make_index,
 };
-use crate::hierarchy::{attach, inherit, recursion};
-use crate::partition::in_the_way;
-use crate::publication::{set_identity, set_unlogged};
-use crate::rewrite::{Reader, check_not_null, contains_null, fill_index, rewrite_table};
+use crate::tables::partition::in_the_way;
+use crate::tables::{column, foreign_key, parameters, partition, tuning};
 use crate::view::before_alter;
-use crate::{
-    Action, DdlContext, bare_name, column, drop, foreign_key, index, parameters, partition, relation,
-    trigger, tuning, view, wrong_kind,
-};
+use crate::{Action, DdlContext, bare_name, drop, relation, trigger, view, wrong_kind};
 
 /// When an action runs: what goes makes room for what comes, and that is there before it is used.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -299,7 +298,7 @@ pub(crate) async fn add_constraints(
         add_key(ctx, oid, key).await?;
     }
     for constraint in &parts.exclusions {
-        crate::exclusion::add(ctx, oid, constraint).await?;
+        crate::tables::exclusion::add(ctx, oid, constraint).await?;
     }
     if !parts.checks.is_empty() {
         let table = ctx.table(oid)?;

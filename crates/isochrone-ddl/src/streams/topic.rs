@@ -14,7 +14,8 @@ use isochrone_syntax::ast::{CreateSchema, CreateTopic, ObjectChange, Parameter, 
 use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState};
 
-use crate::{Action, DdlContext, access, schema, topic_source};
+use crate::streams::topic_source;
+use crate::{Action, DdlContext, access, schema};
 
 /// The partitions of all topics of a database. Each node looks at all of them now and then.
 const ALL_PARTITIONS_MAX: i32 = 100_000;

@@ -30,11 +30,12 @@ use isochrone_types::{Error, SqlState};
 pub use self::counterparts::Counterparts;
 pub use self::difference::clear_name;
 use self::sequences::Sequences;
-use crate::alter::verify_check;
+use crate::bulk::rewrite::{Reader, finish_load};
 use crate::dependents::definitions::{self, Part};
 use crate::dependents::uses;
-use crate::rewrite::{Reader, finish_load};
-use crate::{Action, DdlContext, Loader, Target, access, foreign_key, sequence};
+use crate::tables::alter::verify_check;
+use crate::tables::foreign_key;
+use crate::{Action, DdlContext, Loader, Target, access, sequence};
 
 type Table = Arc<TableDescriptor>;
 

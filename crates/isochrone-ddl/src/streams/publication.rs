@@ -68,7 +68,7 @@ pub(crate) async fn run(
         }
     }
     if let Create { parameters, .. } | Parameters(parameters) = action {
-        for (name, value) in crate::parameters::read(parameters, false)? {
+        for (name, value) in crate::tables::parameters::read(parameters, false)? {
             set(&mut p, &name, &value.unwrap_or_default())?;
         }
     }
@@ -277,7 +277,7 @@ pub(crate) fn check_change(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Resul
                 || listing
                     .filter
                     .as_ref()
-                    .map_or(Ok(false), |text| crate::expressions::uses(&old, text, at))?
+                    .map_or(Ok(false), |text| crate::tables::expressions::uses(&old, text, at))?
             {
                 let message = format!(
                     "cannot drop or alter column {} of table {}: a publication depends on it",

@@ -15,9 +15,11 @@ use isochrone_syntax::ast::LikeOption;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, Type};
 
-use crate::create_table::{Parts, WantedCheck, WantedKey, check_columns, duplicate_column};
+use crate::indexes::{index, index_keys};
 use crate::sequence::SequenceChange;
-use crate::{DdlContext, drop, expressions, index, index_keys};
+use crate::tables::create_table::{Parts, WantedCheck, WantedKey, check_columns, duplicate_column};
+use crate::tables::expressions;
+use crate::{DdlContext, drop};
 
 /// One such clause.
 pub(crate) struct Like {
@@ -172,7 +174,7 @@ impl Like {
             expressions::define_index(ctx, &table, &mut new, |text, ty| {
                 ctx.translate(Site::Row(&self.source, ty), text, &table).map(Some)
             })?;
-            crate::exclusion::check(&table, &new)?;
+            crate::tables::exclusion::check(&table, &new)?;
             new.name = index_keys::made_index_name(ctx, &table, &new)?;
             index::add(ctx, &table, new).await?;
         }

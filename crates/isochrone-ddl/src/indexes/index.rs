@@ -4,7 +4,7 @@
 //!
 //!     1. a transaction adds the index in state Building; when it has committed, every transaction maintains it
 //!        (the table's SHARE lock waited for the writers that did not know of it)
-//!     2. the entries of the rows that are there are written, in batches ([`crate::backfill`])
+//!     2. the entries of the rows that are there are written, in batches ([`crate::indexes::backfill`])
 //!     3. a transaction makes it Public
 //!
 //! Over several gateways: step 1 has frozen the table on all of them ([`isochrone_gateway::gateways`]), and returns when
@@ -16,7 +16,7 @@
 //! change waits for the end of its schema lease, and a batch never commits above the lease it began under.
 //!
 //! Whatever ends the build early leaves an index that is maintained and never read: it is removed within seconds, by
-//! any gateway ([`crate::builds`]). Inside a block, or on a table of the same transaction, the table stays locked and the
+//! any gateway ([`crate::indexes::builds`]). Inside a block, or on a table of the same transaction, the table stays locked and the
 //! index is filled at once.
 
 use std::sync::Arc;
@@ -30,9 +30,10 @@ use isochrone_plan::references::Lookup;
 use isochrone_syntax::ast::CreateIndex;
 use isochrone_types::{Error, SqlState};
 
+use crate::bulk::rewrite::fill_index;
 use crate::drop::remove_index;
-use crate::rewrite::fill_index;
-use crate::{Action, DdlContext, bare_name, builds, index_keys};
+use crate::indexes::{builds, index_keys};
+use crate::{Action, DdlContext, bare_name};
 
 /// An index that is being built.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -80,7 +81,7 @@ async fn prepare(
         if state == IndexState::Public { mode_to_publish(&table, &index, Mode::Share) } else { Mode::Share };
     let table = ctx.lock_table_in(table.oid, mode).await?;
     ctx.state.deferred.refuse("CREATE INDEX", &table, false)?;
-    crate::index_classes::notify(ctx, &table, &index, &name);
+    crate::indexes::index_classes::notify(ctx, &table, &index, &name);
     add(ctx, &table, IndexDescriptor { name, state, ..index }).await.map(Some)
 }
 
@@ -146,7 +147,7 @@ pub fn start_index<'a>(
         };
         if table.is_partitioned() {
             // It has just taken the name of an ordinary table.
-            return Err(crate::overlay::concurrent_change());
+            return Err(crate::concurrency::overlay::concurrent_change());
         }
         let online = OnlineIndex { table_oid: table.oid, index_id };
         let build = builds::begin(ctx, &online)?;

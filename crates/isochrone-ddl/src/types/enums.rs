@@ -22,8 +22,9 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::types::ENUM_OIDS;
 use isochrone_types::{Error, SqlState, Type};
 
+use crate::DdlContext;
+use crate::streams::topic_source;
 use crate::types::{check_free, lock_users, schema_for};
-use crate::{DdlContext, topic_source};
 
 /// Most labels of an enum; more are 54000.
 const LABELS_MAX: usize = 10_000;

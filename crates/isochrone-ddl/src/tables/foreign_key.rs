@@ -17,9 +17,9 @@ use isochrone_syntax::name::made_name;
 use isochrone_types::{CastContext, Error, SqlState, cast};
 
 use crate::DdlContext;
-use crate::create_table::{KEYS_MAX, constraint_name};
+use crate::bulk::rewrite::{Reader, is_private};
 use crate::drop::{depended_on, described};
-use crate::rewrite::{Reader, is_private};
+use crate::tables::create_table::{KEYS_MAX, constraint_name};
 
 fn action(action: Option<ast::ReferentialAction>) -> ReferentialAction {
     match action {

@@ -18,16 +18,19 @@ use isochrone_syntax::ast::{ColumnAction, ColumnDefinition, Expr, ExprKind, NewT
 use isochrone_syntax::quoted;
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, can_cast};
 
-use crate::alter::{add_constraints, drop_primary_key, fresh_copy, verify_check};
-use crate::create_table::{
+use crate::bulk::rewrite::{check_not_null, contains_null, find_row, rewrite_table};
+use crate::indexes::index_keys;
+use crate::sequence::SequenceChange;
+use crate::streams::topic_source;
+use crate::tables::alter::{add_constraints, drop_primary_key, fresh_copy, verify_check};
+use crate::tables::create_table::{
     Parts, add_owned_sequence, check_column_name, check_columns, check_expressions, check_identity_type,
     identity_kind,
 };
-use crate::expressions;
-use crate::rewrite::{check_not_null, contains_null, find_row, rewrite_table};
-use crate::sequence::SequenceChange;
+use crate::tables::expressions;
+use crate::tables::{foreign_key, parameters, tuning};
 use crate::trigger::drop_using;
-use crate::{Action, DdlContext, drop, foreign_key, index_keys, parameters, sequence, topic_source, tuning};
+use crate::{Action, DdlContext, drop, sequence};
 
 fn about(state: SqlState, table: &TableDescriptor, column: &str, what: &str) -> Error {
     Error::new(state, format!("column \"{column}\" of relation \"{}\" {what}", table.name))

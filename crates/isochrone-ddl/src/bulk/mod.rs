@@ -1,0 +1,5 @@
+//! Writes the rows of whole tables: loads, rewrites and restores.
+
+pub(crate) mod loader;
+pub mod restore;
+pub(crate) mod rewrite;

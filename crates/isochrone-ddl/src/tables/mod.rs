@@ -1,0 +1,12 @@
+//! Creates and alters tables, with their columns and constraints.
+
+pub(crate) mod alter;
+pub(crate) mod column;
+pub(crate) mod create_table;
+pub(crate) mod exclusion;
+pub mod expressions;
+pub(crate) mod foreign_key;
+pub(crate) mod like;
+pub(crate) mod parameters;
+pub(crate) mod partition;
+pub(crate) mod tuning;
