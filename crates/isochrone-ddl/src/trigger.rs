@@ -13,7 +13,7 @@ use isochrone_gateway::locks::Mode;
 use isochrone_plan::bind::Binder;
 use isochrone_plan::bind::signature;
 use isochrone_plan::definition::Site;
-use isochrone_plan::triggers::bind_when;
+use isochrone_plan::writes::triggers::bind_when;
 use isochrone_syntax::ast::{
     CreateTrigger, Firing, ObjectName, RoutineName, Transition, TriggerEvent, TriggerTiming, WhichTriggers,
 };

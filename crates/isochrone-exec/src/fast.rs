@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use isochrone_base::Key;
 use isochrone_kv::{BoxFuture, Read, Validate};
-use isochrone_plan::eval::{RowRef, eval, eval_true};
 use isochrone_plan::node::{KeyPart, Node, NodeOp, Scan};
+use isochrone_plan::scalar::eval::{RowRef, eval, eval_true};
 use isochrone_plan::{InsertColumn, InsertPlan, Plan, PlanKind};
 use isochrone_syntax::stack::Depth;
 use isochrone_types::key::encode_key;

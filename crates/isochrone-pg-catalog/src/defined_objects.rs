@@ -79,7 +79,7 @@ pub(crate) fn pg_statistic_ext(s: &Source) -> Rows {
 fn expressions(statistics: &ExtendedStatistics, names: &Names, pretty: bool) -> Option<Vec<String>> {
     let table = &names.snapshot.table_by_oid(statistics.table)?.table;
     let shown = |text: &String| {
-        isochrone_plan::deparse::shown(&SessionView::detached(names), table, text, Type::Text, pretty)
+        isochrone_plan::scalar::deparse::shown(&SessionView::detached(names), table, text, Type::Text, pretty)
     };
     statistics.expressions.first().map(|_| statistics.expressions.iter().map(shown).collect())
 }

@@ -4,7 +4,7 @@ use isochrone_catalog::descriptor::AccessMethod;
 use isochrone_catalog::oids::{PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE, PG_TYPE};
 use isochrone_catalog::stored::node;
 use isochrone_catalog::types::TypeDescriptor;
-use isochrone_plan::deparse;
+use isochrone_plan::scalar::deparse;
 use isochrone_types::Type;
 
 use crate::constraints::constraints;

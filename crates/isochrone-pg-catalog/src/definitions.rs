@@ -9,7 +9,7 @@ use isochrone_catalog::registry::Found;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::{Names, SessionView};
-use isochrone_plan::deparse::shown;
+use isochrone_plan::scalar::deparse::shown;
 use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Settings, Type};

@@ -10,7 +10,7 @@ use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::snapshot::index_oid;
 use isochrone_catalog::stored::node;
 use isochrone_plan::definition::Site;
-use isochrone_plan::deparse::shown;
+use isochrone_plan::scalar::deparse::shown;
 use isochrone_syntax::ast::ExprKind;
 use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_syntax::quote_ident;

@@ -44,7 +44,7 @@ pub(crate) fn pg_publication_tables(s: &Source) -> Rows {
     let pairs = s.names.snapshot.publications.values().flat_map(|p| s.tables().map(move |table| (p, table)));
     let rows = pairs.filter_map(|(p, table)| {
         let listing = p.listing(&s.names.snapshot, table)?;
-        let shown = |text| isochrone_plan::deparse::shown(s.context.catalog, table, text, Type::Bool, false);
+        let shown = |text| isochrone_plan::scalar::deparse::shown(s.context.catalog, table, text, Type::Bool, false);
         Some(row!(s; pubname: &p.name, schemaname: &table.schema, tablename: &table.name,
             attnames: array(Type::Name, listing.positions(table).into_iter().map(|at| &table.columns[at].name)),
             rowfilter: listing.filter.as_deref().map(shown)))

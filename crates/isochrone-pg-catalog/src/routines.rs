@@ -45,7 +45,7 @@ fn default(r: &Routine, p: &Parameter, names: &Names) -> Option<String> {
     Some(match p.ty.or(Type::Void) {
         // A literal for a polymorphic parameter has no type.
         Type::Void => shown(names, Site::Default(&home, Type::Unknown), text).ok()?,
-        ty => isochrone_plan::deparse::shown(
+        ty => isochrone_plan::scalar::deparse::shown(
             &isochrone_catalog::SessionView::detached(names),
             &home,
             text,

@@ -63,7 +63,7 @@ pub(crate) fn is_leakproof(e: &Expr) -> bool {
                 !(matches!((from.ty, e.ty), (Type::Int2, Type::Int4) | (Type::Int2 | Type::Int4, Type::Int8))
                     || from.ty.is_string() && e.ty == Type::Text)
             }
-            Call(..) if crate::collated::collator_of(e).is_some() => false,
+            Call(..) if crate::scalar::collated::collator_of(e).is_some() => false,
             Call(..) => !is_session_value(e) && !is_near_now(e),
             _ => true,
         })

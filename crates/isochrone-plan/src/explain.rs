@@ -12,7 +12,7 @@ use isochrone_types::Settings;
 
 use self::document::{Figures, Step, Value};
 use self::expressions::Namer;
-use crate::cost::Cost;
+use crate::costs::cost::Cost;
 use crate::expr::{ColId, Expr, Kind};
 use crate::node::{ApplyItem, Exprs, Node, NodeOp, Scan, SortNodeKey};
 use crate::rel::{JoinKind, SetOpKind};

@@ -15,9 +15,9 @@ use isochrone_syntax::compile;
 use isochrone_types::{CastContext, Datum, ResolvedFunction, Type, Volatility};
 use rustc_hash::FxHashSet;
 
-use crate::collated::Collated;
-use crate::references::alike;
 use crate::rel::Rel;
+use crate::scalar::collated::Collated;
+use crate::writes::references::alike;
 
 /// A column anywhere in a statement. Never reused within one.
 pub type ColId = u32;

@@ -28,7 +28,7 @@ pub use self::routing::{PartitionCheck, rerouting_ancestor};
 pub use self::scan::Append;
 use crate::Plan;
 use crate::bind::Binder;
-use crate::values::Values;
+use crate::costs::values::Values;
 
 /// The ids of the columns with the member's oid and with the row's key in the store.
 const MEMBER_COLUMN: u32 = u32::MAX - 100;

@@ -1,10 +1,10 @@
 //! Planning: from a syntax tree to an immutable [`Plan`] that is shared by every execution.
 //!
-//! * [`bind`] resolves names and types; [`eval`] computes expressions; [`table`] and [`index_codec`] encode rows
+//! * [`bind`] resolves names and types; [`scalar::eval`] computes expressions; [`table`] and [`index_codec`] encode rows
 //! * [`expr`], [`rel`] what the binder makes
-//! * `rules` rewrites, each with a name; [`filter`] the order of conditions
-//! * `build` relational trees to [`node`]s, for a `goal` and by [`cost`]; `lift` their expressions
-//! * `access` ways to read a table; `join`, `sort`, `group`, `set_operations`, [`window`] the other operators
+//! * `rules` rewrites, each with a name; [`scalar::filter`] the order of conditions
+//! * `build` relational trees to [`node`]s, for a `goal` and by [`costs::cost`]; `lift` their expressions
+//! * `access` ways to read a table; `join`, `sort`, `group`, `set_operations`, [`physical::window`] the other operators
 //! * `correlated` what runs once for each row of something else; `hoist` what runs once before
 //! * `estimate`, `selectivity` rows, from statistics; `values`, `assumptions` what parameters say
 //! * `dml` INSERT, UPDATE, DELETE; `merge`; `locking` FOR UPDATE and its relatives
@@ -13,55 +13,23 @@
 //!
 //! Missing: statistics of several columns together, merge joins, joins in parallel or at the shards.
 
-mod access;
-mod assumptions;
 mod barrier;
 pub mod batch;
 pub mod bind;
-pub mod branches;
-mod build;
-mod cascade;
-pub mod check;
-pub mod collated;
-mod correlated;
-pub mod cost;
-mod decimal;
+pub mod costs;
 pub mod definition;
-pub mod deparse;
-mod dml;
-mod effects;
-mod estimate;
-pub mod eval;
-pub mod exclusion;
 pub mod explain;
 pub mod expr;
-pub mod filter;
 pub mod fold;
-mod goal;
-mod group;
 pub mod hierarchy;
-mod hoist;
-pub mod implies;
 pub mod index_codec;
-mod join;
-mod lift;
-mod locking;
-mod merge;
-pub mod nearest;
 pub mod node;
-pub mod references;
+pub mod physical;
 pub mod rel;
-pub mod revert;
 mod rules;
-mod selectivity;
-mod sequence_calls;
-mod set_config;
-mod set_operations;
-mod sort;
+pub mod scalar;
 pub mod table;
-pub mod triggers;
-mod values;
-pub mod window;
+pub mod writes;
 
 use std::sync::Arc;
 
@@ -82,11 +50,11 @@ use crate::bind::{Binder, Bound};
 use crate::table::TableWriter;
 use node::{Node, NodeOp, SubPlan};
 
-pub use cascade::Cascade;
-pub use dml::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, UpdatePlan};
 pub use explain::{Explained, Format, NodeStats, Shown, explained};
-pub use locking::{LockPlan, LockTarget};
-pub use merge::{MergeAction, MergeClause, MergePlan};
+pub use physical::locking::{LockPlan, LockTarget};
+pub use writes::cascade::Cascade;
+pub use writes::dml::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, UpdatePlan};
+pub use writes::merge::{MergeAction, MergeClause, MergePlan};
 
 /// What a plan does at the top.
 #[derive(Debug)]
@@ -155,12 +123,12 @@ pub struct PlanTree {
     /// Changes that run first, each with its number as a WITH query.
     pub changes: Vec<(usize, PlanKind)>,
     /// Those that it may fire.
-    pub triggers: triggers::Triggers,
+    pub triggers: writes::triggers::Triggers,
     /// The values of further parameters, behind the client's.
     pub hoisted: Vec<node::Exprs>,
     /// The partitions and children that it may use.
     pub members: hierarchy::MemberUses,
-    assumptions: assumptions::Assumptions,
+    assumptions: costs::assumptions::Assumptions,
 }
 
 /// A prepared statement: immutable, shared by all its executions.
@@ -240,7 +208,7 @@ impl Plan {
     /// Is it a plan for these values, which have the types of its parameters? One that was made for other values
     /// must not run unless it is (PAR1).
     pub fn suits(&self, params: &[Datum], settings: &Settings) -> bool {
-        self.depth().run(|| self.assumptions.hold(values::Values { params, settings }))
+        self.depth().run(|| self.assumptions.hold(costs::values::Values { params, settings }))
     }
 
     /// 42501 if the role that it was made for may not run it.
@@ -361,7 +329,7 @@ fn plan_bound<'a>(
     };
     let mut changes = std::mem::take(&mut binder.changes);
     let used = rules::rewrite(binder, changes.iter_mut().map(|(_, change)| change).chain([&mut bound]))?;
-    let mut planner = build::Planner::new(binder, used, values);
+    let mut planner = physical::build::Planner::new(binder, used, values);
     planner.plan_ctes()?;
     let changes = changes
         .into_iter()
@@ -382,8 +350,17 @@ fn plan_bound<'a>(
     let labels = explain::Labels::of(&planner);
     let mut members = std::mem::take(&mut planner.members);
     members.add_referenced(planner.binder);
-    let build::Planner { ctes, subs, outers, nodes, locks, hoisted, estimates, discarded_bytes, .. } =
-        planner;
+    let physical::build::Planner {
+        ctes,
+        subs,
+        outers,
+        nodes,
+        locks,
+        hoisted,
+        estimates,
+        discarded_bytes,
+        ..
+    } = planner;
     let roots = changes.iter().map(|(_, change)| change).chain([&kind]).map(PlanKind::root);
     let roots = roots.chain(ctes.iter().flatten()).chain(subs.iter().map(|sub| &sub.node));
     let is_short = roots.map(rows_max).all(|rows| rows < SHORT_ROWS) && !calls && procedure.is_none();
@@ -451,7 +428,7 @@ fn has_constants_in_keys(table: &TableDescriptor) -> bool {
 
 /// The plan of a query or a change, and the columns that it returns.
 fn plan_part(
-    planner: &mut build::Planner,
+    planner: &mut physical::build::Planner,
     bound: Bound,
 ) -> Result<(PlanKind, Option<Vec<OutputColumn>>), Error> {
     Ok(match bound {
@@ -473,20 +450,21 @@ fn plan_part(
                 })
                 .collect();
             let node = planner.plan_whole(q.rel)?;
-            let slots = q.out.iter().map(|o| build::slot(&node.cols, o.col)).collect::<Result<_, _>>()?;
+            let slots =
+                q.out.iter().map(|o| physical::build::slot(&node.cols, o.col)).collect::<Result<_, _>>()?;
             (PlanKind::Query { node: Box::new(node), slots }, Some(columns))
         }
         Bound::Insert(i) => {
-            let columns = dml::returning_columns(planner, i.returning.as_deref());
+            let columns = writes::dml::returning_columns(planner, i.returning.as_deref());
             (PlanKind::Insert(Box::new(planner.insert(*i)?)), columns)
         }
         Bound::Update(u) => {
-            let columns = dml::returning_columns(planner, u.returning.as_deref());
+            let columns = writes::dml::returning_columns(planner, u.returning.as_deref());
             (PlanKind::Update(Box::new(planner.update(*u)?)), columns)
         }
         Bound::Merge(m) => (PlanKind::Merge(Box::new(planner.merge(*m)?)), None),
         Bound::Delete(d) => {
-            let columns = dml::returning_columns(planner, d.returning.as_deref());
+            let columns = writes::dml::returning_columns(planner, d.returning.as_deref());
             (PlanKind::Delete(Box::new(planner.delete(*d)?)), columns)
         }
     })

@@ -16,12 +16,12 @@ use isochrone_types::AggregateSpec;
 use isochrone_types::inverted::Strategy;
 
 use crate::LockPlan;
-use crate::branches::Branching;
-use crate::cost::Cost;
+use crate::costs::cost::Cost;
 use crate::expr::{ColId, Comparison, Expr, SubKind};
+use crate::physical::window::Window;
 use crate::rel::{GroupingSet, JoinKind, SetCall, SetOpKind};
+use crate::scalar::branches::Branching;
 use crate::table::TableReader;
-use crate::window::Window;
 
 /// An operator and what is known of its output.
 #[derive(Debug)]
@@ -208,7 +208,7 @@ pub enum ApplyItem {
         binds: Vec<(usize, Expr)>,
     },
     /// CASE, COALESCE, AND or OR, with its operands.
-    Branches(Branching, Vec<crate::branches::Branch>),
+    Branches(Branching, Vec<crate::scalar::branches::Branch>),
     /// A user's function, its arguments, and the sequences that these take from.
     Routine(Arc<Call>, Vec<Expr>, Reserve),
     /// setval.

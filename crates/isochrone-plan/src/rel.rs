@@ -18,7 +18,7 @@ use isochrone_types::function::sets::SetFunction;
 use isochrone_types::{AggregateSpec, Datum, Type};
 
 use crate::expr::{ColId, Expr, Kind};
-use crate::window::Window;
+use crate::physical::window::Window;
 
 /// Kinds of joins. RIGHT is LEFT with its sides exchanged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

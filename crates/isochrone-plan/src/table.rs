@@ -15,11 +15,11 @@ use isochrone_types::{Datum, Error, Type};
 
 use crate::Cascade;
 use crate::bind::formula::{Formula, Yields};
-use crate::exclusion::Exclusion;
 use crate::expr::{Expr, Kind};
 use crate::hierarchy::{Members, PartitionCheck, keeps_constraints};
 use crate::index_codec::IndexCodec;
-use crate::references::Link;
+use crate::writes::exclusion::Exclusion;
+use crate::writes::references::Link;
 
 /// A key column and where it goes, if anywhere.
 type KeyColumn = (Type, bool, Option<usize>);

@@ -12,7 +12,7 @@ use isochrone_exec::constraints::unique::UniqueKey;
 use isochrone_gateway::locks::Mode;
 use isochrone_kv::{Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_plan::bind::formula::Formula;
-use isochrone_plan::exclusion::Exclusion;
+use isochrone_plan::writes::exclusion::Exclusion;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 

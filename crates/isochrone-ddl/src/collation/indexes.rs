@@ -6,7 +6,7 @@ use std::sync::Arc;
 use isochrone_base::version::SCHEMA_FEATURES;
 use isochrone_catalog::descriptor::{AccessMethod, IndexDescriptor, SortKeys, TableDescriptor};
 use isochrone_plan::bind::formula::Yields;
-use isochrone_plan::collated::is_versioned;
+use isochrone_plan::scalar::collated::is_versioned;
 use isochrone_types::collation::{Collator, VERSION};
 use isochrone_types::{Error, SqlState, Type};
 

@@ -7,7 +7,7 @@ use isochrone_base::keyspace::table_range;
 use isochrone_catalog::descriptor::ForeignKeyDescriptor;
 use isochrone_gateway::locks::Mode;
 use isochrone_plan::hierarchy::PartitionCheck;
-use isochrone_plan::references::{Link, Side};
+use isochrone_plan::writes::references::{Link, Side};
 use isochrone_syntax::ast::{DetachMode, ObjectKind, PartitionBound};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};

@@ -10,7 +10,7 @@ use isochrone_catalog::grants::Kind;
 use isochrone_catalog::hierarchy::DEPTH_MAX;
 use isochrone_gateway::locks::Mode;
 use isochrone_plan::definition::{self, Site};
-use isochrone_plan::deparse;
+use isochrone_plan::scalar::deparse;
 use isochrone_syntax::ast::ObjectKind;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};

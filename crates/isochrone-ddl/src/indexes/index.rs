@@ -26,7 +26,7 @@ use isochrone_catalog::store;
 use isochrone_gateway::locks::Mode;
 use isochrone_jobs::assignment::Assignment;
 use isochrone_kv::BoxFuture;
-use isochrone_plan::references::Lookup;
+use isochrone_plan::writes::references::Lookup;
 use isochrone_syntax::ast::CreateIndex;
 use isochrone_types::{Error, SqlState};
 

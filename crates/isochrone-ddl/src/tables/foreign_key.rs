@@ -1,7 +1,7 @@
 //! Foreign keys in DDL: made, validated, and dropped with what they depend on.
 //!
 //! Child and parent are both locked against writers while a foreign key is added, so no row changes meanwhile, and every later
-//! writer knows of it (FK4 of [`isochrone_plan::references`]).
+//! writer knows of it (FK4 of [`isochrone_plan::writes::references`]).
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use isochrone_catalog::descriptor::{
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::store;
 use isochrone_gateway::locks::Mode;
-use isochrone_plan::references::{Link, Side, alike};
+use isochrone_plan::writes::references::{Link, Side, alike};
 use isochrone_syntax::ast;
 use isochrone_syntax::name::made_name;
 use isochrone_types::{CastContext, Error, SqlState, cast};

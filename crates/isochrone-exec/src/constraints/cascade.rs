@@ -1,4 +1,4 @@
-//! What foreign keys ask of a statement ([`isochrone_plan::references`]): every written row is noted, and at the end the actions
+//! What foreign keys ask of a statement ([`isochrone_plan::writes::references`]): every written row is noted, and at the end the actions
 //! run, and then the checks.
 //!
 //! Actions run in waves, without recursion: the rows that one wave changes are noted for the next. What is noted is
@@ -18,8 +18,8 @@ use isochrone_catalog::snapshot::index_oid;
 use isochrone_kv::{BoxFuture, Isolation, Lock};
 use isochrone_plan::Cascade;
 use isochrone_plan::batch::ROW_BYTES;
-use isochrone_plan::references::{Link, Side, Values, guard, weight};
 use isochrone_plan::table::TableWriter;
+use isochrone_plan::writes::references::{Link, Side, Values, guard, weight};
 use isochrone_sched::Wait;
 use isochrone_types::datum::are_identical;
 use isochrone_types::record::unkeyed;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use isochrone_base::Key;
 use isochrone_kv::KvTxn;
-use isochrone_plan::references::{Link, Values};
+use isochrone_plan::writes::references::{Link, Values};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, Settings};
 

@@ -1,4 +1,4 @@
-//! Enforces exclusion constraints. [`isochrone_plan::exclusion`] defines groups, guards and reservations.
+//! Enforces exclusion constraints. [`isochrone_plan::writes::exclusion`] defines groups, guards and reservations.
 //!
 //! Invariants
 //!   XL1  No two committed rows conflict. A transaction that gives a row its keys finds no rival among the
@@ -21,9 +21,9 @@ use std::sync::Arc;
 
 use isochrone_base::{Key, Timestamp};
 use isochrone_kv::{Isolation, KvTxn, Lock};
-use isochrone_plan::exclusion::{Exclusion, Probe};
-use isochrone_plan::references::Values;
 use isochrone_plan::table::TableWriter;
+use isochrone_plan::writes::exclusion::{Exclusion, Probe};
+use isochrone_plan::writes::references::Values;
 use isochrone_sched::Wait;
 use isochrone_types::datum::are_identical;
 use isochrone_types::store_error::kv_error;

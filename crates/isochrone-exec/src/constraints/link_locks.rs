@@ -10,7 +10,7 @@ use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_gateway::database::Database;
 use isochrone_gateway::locks::{Mode, Relation, TxnLocks};
 use isochrone_kv::{Isolation, KvTxn};
-use isochrone_plan::references::Link;
+use isochrone_plan::writes::references::Link;
 use isochrone_sched::{Activity, Wait};
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;

@@ -15,7 +15,7 @@ use isochrone_base::{Bytes, KeyRange, Timestamp, Value, version};
 use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use isochrone_catalog::rows::{BATCH_ROWS, unique_violation};
 use isochrone_kv::{KvTxn, Lock, LockMode, ScanOptions};
-use isochrone_plan::references::{Lookup, Values};
+use isochrone_plan::writes::references::{Lookup, Values};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Settings, SqlState};
 

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 
 use isochrone_base::memory::Account;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use isochrone_plan::eval::{RowRef, eval, eval_batch};
 use isochrone_plan::hierarchy::Append;
+use isochrone_plan::scalar::eval::{RowRef, eval, eval_batch};
 use isochrone_types::{Datum, Error};
 
 use crate::Exec;

@@ -1,9 +1,9 @@
-//! Expressions whose operands run only when they are reached ([`isochrone_plan::branches`]).
+//! Expressions whose operands run only when they are reached ([`isochrone_plan::scalar::branches`]).
 
 use isochrone_kv::BoxFuture;
-use isochrone_plan::branches::{Branch, Branching};
-use isochrone_plan::eval::{RowRef, SubAnswer, eval, eval_true};
 use isochrone_plan::expr::{Expr, Kind, SubKind};
+use isochrone_plan::scalar::branches::{Branch, Branching};
+use isochrone_plan::scalar::eval::{RowRef, SubAnswer, eval, eval_true};
 use isochrone_types::{Datum, Error};
 
 use crate::Exec;

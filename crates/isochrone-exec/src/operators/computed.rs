@@ -2,8 +2,8 @@
 
 use isochrone_catalog::relation::{VirtualContext, VirtualTable};
 use isochrone_plan::batch::{BATCH_ROWS, Batch, ROW_BYTES};
-use isochrone_plan::eval::{EvalCx, RowRef, eval, eval_true};
 use isochrone_plan::expr::{Comparison, Expr, Kind, QuantOp};
+use isochrone_plan::scalar::eval::{EvalCx, RowRef, eval, eval_true};
 use isochrone_types::{Datum, Error};
 
 use crate::functions::large_objects::listing::Listing;

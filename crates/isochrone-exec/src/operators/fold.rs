@@ -2,9 +2,9 @@
 //! can wait.
 
 use isochrone_plan::bind::routine::called;
-use isochrone_plan::eval::{RowRef, eval};
 use isochrone_plan::expr::Kind;
 use isochrone_plan::fold::{Fold, Step};
+use isochrone_plan::scalar::eval::{RowRef, eval};
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::Exec;

@@ -1,9 +1,9 @@
 //! Functions as sources of rows. Their arguments are charged while they run; their rows are made a batch at a time.
 
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use isochrone_plan::eval::RowRef;
 use isochrone_plan::node::{ApplyItem, Reserve};
 use isochrone_plan::rel::SetCall;
+use isochrone_plan::scalar::eval::RowRef;
 use isochrone_types::function::sets::SetRows;
 use isochrone_types::{Datum, Error};
 

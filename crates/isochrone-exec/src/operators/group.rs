@@ -6,10 +6,10 @@ use std::cmp::Ordering;
 use std::collections::VecDeque;
 
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch, ROW_BYTES};
-use isochrone_plan::eval::{EvalCx, RowRef, at_hand, eval, eval_true};
 use isochrone_plan::expr::Expr;
 use isochrone_plan::node::{AggregateNode, Node, NodeOp, SortNodeKey};
 use isochrone_plan::rel::GroupingSet;
+use isochrone_plan::scalar::eval::{EvalCx, RowRef, at_hand, eval, eval_true};
 use isochrone_types::pushdown::Output;
 use isochrone_types::{AggState, Datum, Error, Interrupt};
 use rustc_hash::{FxHashMap, FxHashSet};

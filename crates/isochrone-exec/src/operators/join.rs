@@ -5,10 +5,10 @@ mod parts;
 use std::hash::Hasher;
 
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use isochrone_plan::eval::{RowRef, eval_batch, eval_true};
 use isochrone_plan::expr::{Expr, Kind};
 use isochrone_plan::node::{Node, NodeOp};
 use isochrone_plan::rel::JoinKind;
+use isochrone_plan::scalar::eval::{RowRef, eval_batch, eval_true};
 use isochrone_types::pushdown::Bloom;
 use isochrone_types::{Datum, Error, hash};
 use rustc_hash::{FxHashMap, FxHasher};

@@ -1,9 +1,9 @@
 //! Joins that look up the partners of their left side's rows in an index, for many rows at once.
 
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch, LOOKUP_ROWS};
-use isochrone_plan::eval::{RowRef, eval_true};
 use isochrone_plan::node::{Node, NodeOp};
 use isochrone_plan::rel::JoinKind;
+use isochrone_plan::scalar::eval::{RowRef, eval_true};
 use isochrone_types::Error;
 
 use crate::Exec;

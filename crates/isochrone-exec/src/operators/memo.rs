@@ -6,7 +6,7 @@
 //! Failure: none. Past a part of the statement's memory no more answers are kept, and the subquery runs again.
 
 use isochrone_plan::batch::ROW_BYTES;
-use isochrone_plan::eval::SubAnswer;
+use isochrone_plan::scalar::eval::SubAnswer;
 use isochrone_types::Datum;
 use rustc_hash::FxHashMap;
 

@@ -2,10 +2,10 @@
 
 use isochrone_kv::BoxFuture;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use isochrone_plan::eval::{RowRef, eval, eval_filter, eval_some, sub_value};
 use isochrone_plan::expr::Expr;
 use isochrone_plan::node::{ApplyItem, Node, NodeOp, Scan};
 use isochrone_plan::rel::SetOpKind;
+use isochrone_plan::scalar::eval::{RowRef, eval, eval_filter, eval_some, sub_value};
 use isochrone_syntax::ast::LockWait;
 use isochrone_types::{Datum, Error, SqlState};
 

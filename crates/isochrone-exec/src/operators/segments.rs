@@ -2,9 +2,9 @@
 //! itself. Rows with equal keys are in one segment. Without keys, all rows are.
 
 use isochrone_plan::batch::Batch;
-use isochrone_plan::eval::RowRef;
 use isochrone_plan::expr::Expr;
 use isochrone_plan::node::Node;
+use isochrone_plan::scalar::eval::RowRef;
 use isochrone_types::{Datum, Error};
 
 use crate::Exec;

@@ -8,9 +8,9 @@ use std::hash::Hasher;
 
 use isochrone_kv::sort::{Runs, stable_order};
 use isochrone_plan::batch::{BATCH_ROWS, Batch};
-use isochrone_plan::eval::eval_batch;
 use isochrone_plan::expr::Kind;
 use isochrone_plan::node::{Node, NodeOp};
+use isochrone_plan::scalar::eval::eval_batch;
 use isochrone_types::{Datum, Error, Interrupt, compare, hash};
 use rustc_hash::FxHasher;
 

@@ -3,9 +3,9 @@
 use isochrone_base::range::prefix_end;
 use isochrone_base::{Key, KeyRange};
 use isochrone_catalog::rows::narrow;
-use isochrone_plan::eval::{EvalCx, RowRef, eval};
 use isochrone_plan::expr::Comparison;
 use isochrone_plan::node::{Bound, COMBINATIONS_MAX, KeyPart, Scan, Span};
+use isochrone_plan::scalar::eval::{EvalCx, RowRef, eval};
 use isochrone_types::function::like_range;
 use isochrone_types::key::encode_key;
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, cast};

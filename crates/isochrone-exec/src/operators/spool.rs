@@ -6,9 +6,9 @@
 //! reads the input again. No lookup begins anew midway: rows that spill may come in another order the next time.
 
 use isochrone_plan::batch::{BATCH_ROWS, Batch, ROW_BYTES};
-use isochrone_plan::eval::RowRef;
 use isochrone_plan::expr::Expr;
 use isochrone_plan::node::Node;
+use isochrone_plan::scalar::eval::RowRef;
 use isochrone_syntax::stack::Tree;
 use isochrone_types::{Datum, Error};
 use rustc_hash::FxHashMap;

@@ -6,11 +6,11 @@
 use std::ops::Range;
 
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch, ROW_BYTES};
-use isochrone_plan::eval::{RowRef, eval, eval_true};
 use isochrone_plan::expr::Expr;
 use isochrone_plan::fold::Fold;
 use isochrone_plan::node::Node;
-use isochrone_plan::window::{Window, WindowCall, WindowFunction};
+use isochrone_plan::physical::window::{Window, WindowCall, WindowFunction};
+use isochrone_plan::scalar::eval::{RowRef, eval, eval_true};
 use isochrone_syntax::ast::Exclusion;
 use isochrone_types::{
     AggState, AggregateSpec, CastContext, Datum, Error, ResolvedFunction, SqlState, Type, cast, compare,

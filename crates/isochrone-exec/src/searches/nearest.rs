@@ -19,8 +19,8 @@ use isochrone_catalog::vector_index::{
 };
 use isochrone_gateway::database::Database;
 use isochrone_kv::BatchRead;
-use isochrone_plan::eval::{RowRef, eval};
 use isochrone_plan::node::Scan;
+use isochrone_plan::scalar::eval::{RowRef, eval};
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::vector::SearchSettings;

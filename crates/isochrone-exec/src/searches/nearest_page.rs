@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use isochrone_plan::batch::Batch;
-use isochrone_plan::nearest::candidates;
+use isochrone_plan::physical::nearest::candidates;
 use isochrone_types::{Datum, compare};
 
 /// The memory for one free rank.

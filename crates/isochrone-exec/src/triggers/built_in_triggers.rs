@@ -1,7 +1,7 @@
 //! The trigger functions that are no routines. All fire before a row is written.
 
 use isochrone_catalog::extensions::BuiltInTrigger;
-use isochrone_plan::triggers::BoundTrigger;
+use isochrone_plan::writes::triggers::BoundTrigger;
 use isochrone_types::datum::are_identical;
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, cast};
 

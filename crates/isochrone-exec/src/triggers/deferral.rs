@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use isochrone_catalog::snapshot::index_oid;
-use isochrone_plan::references::{Side, Values};
+use isochrone_plan::writes::references::{Side, Values};
 use isochrone_types::Error;
 
 use crate::Exec;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use isochrone_base::Key;
 use isochrone_catalog::descriptor::ReferentialAction;
-use isochrone_plan::references::{Link, Side, Values, weight};
+use isochrone_plan::writes::references::{Link, Side, Values, weight};
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 

@@ -6,7 +6,7 @@ use isochrone_base::memory::Account;
 use isochrone_catalog::routines::{Event, Trigger};
 use isochrone_catalog::variables::Transition;
 use isochrone_plan::batch::ROW_BYTES;
-use isochrone_plan::triggers::BoundTrigger;
+use isochrone_plan::writes::triggers::BoundTrigger;
 use isochrone_sched::Activity;
 use isochrone_types::array::Array;
 use isochrone_types::{Datum, Error, Settings, Type, record};

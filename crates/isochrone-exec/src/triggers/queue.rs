@@ -15,7 +15,7 @@ use isochrone_catalog::routines::Event;
 use isochrone_catalog::snapshot::index_oid;
 use isochrone_catalog::variables::Transition;
 use isochrone_plan::batch::ROW_BYTES;
-use isochrone_plan::references::{Link, Side, Values, weight};
+use isochrone_plan::writes::references::{Link, Side, Values, weight};
 use isochrone_types::{Datum, Error};
 
 use crate::constraints::checks::{Checks, Deferred};

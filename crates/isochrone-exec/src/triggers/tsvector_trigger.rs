@@ -1,7 +1,7 @@
 //! `tsvector_update_trigger` and `tsvector_update_trigger_column`, which compute a column from text columns.
 
 use isochrone_catalog::extensions::BuiltInTrigger;
-use isochrone_plan::triggers::BoundTrigger;
+use isochrone_plan::writes::triggers::BoundTrigger;
 use isochrone_syntax::name::Name;
 use isochrone_types::text::parse_text;
 use isochrone_types::text_search::TSVECTOR;

@@ -10,8 +10,8 @@ use isochrone_base::Key;
 use isochrone_catalog::routines::Event;
 use isochrone_kv::{BatchRead, Isolation, Lock, LockMode};
 use isochrone_plan::batch::Batch;
-use isochrone_plan::check::CheckKind;
 use isochrone_plan::node::Exprs;
+use isochrone_plan::writes::check::CheckKind;
 use isochrone_plan::{MergeAction, MergeClause, MergePlan};
 use isochrone_types::{Datum, Error, SqlState};
 

@@ -13,7 +13,7 @@ use isochrone_catalog::{Names, SessionView};
 use isochrone_changes::Consumer;
 use isochrone_changes::undo::{Effect, Row, Step, Undo};
 use isochrone_kv::{BoxFuture, Lock};
-use isochrone_plan::revert::RevertPlan;
+use isochrone_plan::writes::revert::RevertPlan;
 use isochrone_sched::Wait;
 use isochrone_syntax::stack::{Deep, Depth, Tree};
 use isochrone_types::datum::are_identical;

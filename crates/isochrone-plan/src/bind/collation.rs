@@ -1,4 +1,4 @@
-//! Applies collations to what compares, sorts or groups texts ([`crate::collated`]).
+//! Applies collations to what compares, sorts or groups texts ([`crate::scalar::collated`]).
 //!
 //! Invariant
 //!   CO1  What leaves the binder compares by code points. A value with the collation of a language is
@@ -14,9 +14,9 @@ use isochrone_types::{Error, Type, upgrade};
 
 use super::Binder;
 use super::derivation::{Derived, common};
-use crate::collated::{self, Collated, keyed, sort_key};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{Aggregate, OutCol, Rel};
+use crate::scalar::collated::{self, Collated, keyed, sort_key};
 
 /// What values are compared for.
 #[derive(Clone, Copy, PartialEq)]

@@ -13,7 +13,7 @@ use isochrone_types::{Error, SqlState, Type};
 
 use super::{Binder, Entry, Scope, Stored};
 use crate::expr::{ColId, Expr};
-use crate::implies::{implies, normal};
+use crate::physical::implies::{implies, normal};
 
 impl Binder<'_> {
     /// A key or the predicate of the clause.

@@ -13,10 +13,10 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 use super::assign::Parts;
 use super::from::check_aliases;
 use super::{Binder, Entry, Scope, Stored};
-use crate::check::CheckKind;
 use crate::expr::{ColId, Expr};
 use crate::hierarchy::{self, rerouting_ancestor};
 use crate::rel::{JoinKind, Rel};
+use crate::writes::check::CheckKind;
 
 /// INSERT. Expressions over the new row refer to `cols`.
 pub struct BoundInsert {

@@ -11,9 +11,9 @@ use isochrone_types::{CastContext, Datum, Error, ResolvedFunction, SqlState, Typ
 
 use super::Binder;
 use super::formula::{Formula, Yields};
-use crate::collated::{self, Collated};
 use crate::expr::{ColId, Expr, Function, Kind, SubKind};
 use crate::rel::OutCol;
+use crate::scalar::collated::{self, Collated};
 
 /// The name of that call. Its arguments are the value and the domain's oid.
 const CHECK: &str = "domain check";

@@ -17,8 +17,8 @@ use isochrone_types::{Datum, Error, EvalContext, Settings, Type, Volatility};
 
 use super::{Binder, Stored};
 use crate::bind::session_names::SessionNames;
-use crate::eval::{EvalCx, RowRef, eval};
 use crate::expr::{ColId, Expr, Kind, QuantOp};
+use crate::scalar::eval::{EvalCx, RowRef, eval};
 
 /// What a [`Formula`] must give.
 #[derive(Clone, Copy)]

@@ -11,9 +11,9 @@ use super::overloads::{Argument, no_match};
 use super::parameters::by_position;
 use super::routine::Resolved;
 use super::{json, sets};
-use crate::collated::sort_key;
 use crate::expr::{Expr, Function, Kind};
 use crate::rel::{Aggregate, SortKey};
+use crate::scalar::collated::sort_key;
 
 /// A sequence that is named so need not exist until the call runs. Old dumps rely on that.
 fn is_cast_to_text(e: &ast::Expr) -> bool {
@@ -479,7 +479,7 @@ impl Binder<'_> {
         let filter = call.filter.as_ref().map(|f| self.condition(f, "FILTER")).transpose()?;
         let keys = self.sort_keys(&call.order_by)?;
         let is_argument = |k: &SortKey| {
-            let key = crate::collated::sort_key_of(&k.expr).map_or(&k.expr, |of| of.0);
+            let key = crate::scalar::collated::sort_key_of(&k.expr).map_or(&k.expr, |of| of.0);
             coerced.iter().any(|a| a.is_same(key) || matches!(&a.kind, Kind::Cast(a, _) if **a == *key))
         };
         if distinct && !keys.iter().all(is_argument) {

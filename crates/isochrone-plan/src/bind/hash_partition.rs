@@ -7,7 +7,7 @@ use isochrone_types::{Datum, Error, Settings, Type};
 use super::Binder;
 use super::rows::computed;
 use crate::expr::Expr;
-use crate::references::alike;
+use crate::writes::references::alike;
 
 pub(super) const NAME: &str = "satisfies_hash_partition";
 /// The types of the arguments before the key.

@@ -10,8 +10,8 @@ use rustc_hash::FxHashSet;
 use super::Binder;
 use super::collation::Need;
 use super::operators::comparable;
-use crate::collated::sort_key;
 use crate::expr::{Expr, HashedList, Kind};
+use crate::scalar::collated::sort_key;
 
 /// Constant IN lists longer than this are hashed.
 const LIST_HASHED_FROM: usize = 8;

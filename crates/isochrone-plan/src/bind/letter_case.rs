@@ -10,8 +10,8 @@ use isochrone_types::{Error, Type};
 
 use super::Binder;
 use super::derivation::Derived;
-use crate::collated::{self, Collated};
 use crate::expr::Expr;
+use crate::scalar::collated::{self, Collated};
 
 /// An operand of an ILIKE as it was written, if its trigrams can stand for those of its lower case.
 pub(crate) fn unfolded(e: &Expr) -> Option<&Expr> {

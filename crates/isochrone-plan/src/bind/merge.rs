@@ -12,9 +12,9 @@ use isochrone_types::Error;
 
 use super::from::check_aliases;
 use super::{Binder, Bound, BoundInsert, Scope};
-use crate::check::CheckKind;
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{JoinKind, Rel};
+use crate::writes::check::CheckKind;
 
 /// MERGE.
 pub struct BoundMerge {

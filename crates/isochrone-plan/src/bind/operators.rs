@@ -8,9 +8,9 @@ use isochrone_types::{Datum, Error, SqlState, Type, Volatility, common_type, res
 use super::Binder;
 use super::derivation::{Derived, common};
 use super::rows::{constructed, opaque};
-use crate::collated::sort_key;
 use crate::expr::{Comparison, Expr, Function, Kind, QuantOp, Sub, SubKind};
 use crate::rel::Rel;
+use crate::scalar::collated::sort_key;
 
 /// Wider rows are compared without an expression that nests as deep as they are wide.
 const ROW_NESTED_MAX: usize = 8;

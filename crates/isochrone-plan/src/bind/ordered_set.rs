@@ -15,9 +15,9 @@ use super::Binder;
 use super::collation::Need;
 use super::derivation::{Derived, common};
 use super::function::no_function;
-use crate::collated::sort_key;
 use crate::expr::{Expr, Function, Kind};
 use crate::rel::{Aggregate, SortKey};
+use crate::scalar::collated::sort_key;
 
 /// A call of a function that is made for it. Calls with equal names and arguments must be equal.
 fn call(

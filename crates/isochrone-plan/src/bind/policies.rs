@@ -20,9 +20,9 @@ use isochrone_types::{CastContext, Error, Type};
 use super::opening::open;
 use super::{Binder, Bound, BoundConflictAction, Scope};
 use crate::barrier;
-use crate::check::CheckKind;
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{LockedTable, Rel};
+use crate::writes::check::CheckKind;
 
 /// A row of a table, and who wants it.
 #[derive(Clone, Copy)]

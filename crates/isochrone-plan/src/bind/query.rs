@@ -8,9 +8,9 @@ use isochrone_types::{Error, SqlState, Type};
 use super::derivation::{Derived, common};
 use super::locking::not_lockable;
 use super::{Binder, BoundQuery, Entry, Scope};
-use crate::collated::sort_key;
 use crate::expr::{ColId, Expr};
 use crate::rel::{OutCol, Rel, SortKey};
+use crate::scalar::collated::sort_key;
 
 /// Descending? NULLs first?
 pub(crate) fn direction(o: &ast::SortKey) -> Result<(bool, bool), Error> {

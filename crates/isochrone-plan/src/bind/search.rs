@@ -10,9 +10,9 @@ use isochrone_types::{Datum, Error, SqlState, Type, common_type};
 use super::collation::Need;
 use super::rows::{computed, construct};
 use super::{Binder, BoundQuery};
-use crate::collated::sort_key;
 use crate::expr::{Comparison, Expr, Kind, QuantOp};
 use crate::rel::{OutCol, Rel};
+use crate::scalar::collated::sort_key;
 
 /// What an item of FROM calls the WITH query of this name, if it reads that directly.
 fn alias_in<'q>(item: &'q ast::FromItem, query: &'q str) -> Option<&'q str> {

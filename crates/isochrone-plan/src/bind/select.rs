@@ -14,10 +14,10 @@ use super::locking::not_lockable;
 use super::query::{check_comparable, direction, output_column};
 use super::sets::{refuse_conditional, take_needed};
 use super::{Binder, BoundQuery, Scope};
-use crate::collated::sort_key;
 use crate::expr::{ColId, Expr, Kind};
+use crate::physical::window::Window;
 use crate::rel::{OutCol, Rel, SetCall, SortKey};
-use crate::window::Window;
+use crate::scalar::collated::sort_key;
 
 /// The clauses that follow WHERE. A key comes with the item of the select list that it stands for.
 #[derive(Default)]

@@ -8,9 +8,9 @@ use isochrone_types::{Error, Type};
 use super::collation::Need;
 use super::derivation::common;
 use super::{Binder, BoundQuery};
-use crate::collated::{Collated, keyed};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{OutCol, Rel, SetOpKind};
+use crate::scalar::collated::{Collated, keyed};
 
 impl Binder<'_> {
     /// Set operations in a row, from the left. Those of one kind become a tree as shallow as can be.

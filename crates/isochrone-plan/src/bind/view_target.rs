@@ -17,9 +17,9 @@ use isochrone_types::{Error, Settings, SqlState, Type};
 
 use super::{Binder, Bound, BoundConflictAction, Entry};
 use crate::barrier;
-use crate::check::CheckKind;
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::Rel;
+use crate::writes::check::CheckKind;
 
 /// A view that shows rows of one table.
 pub(super) struct Layer {

@@ -13,10 +13,10 @@ use isochrone_types::{
 use super::Binder;
 use super::collation::{Need, keyed_result, unkeyed};
 use super::function::no_function;
-use crate::collated::sort_key;
 use crate::expr::{ColId, Expr};
+use crate::physical::window::{Frame, FrameBound, Window, WindowCall, WindowFunction};
 use crate::rel::SortKey;
-use crate::window::{Frame, FrameBound, Window, WindowCall, WindowFunction};
+use crate::scalar::collated::sort_key;
 
 /// The windows of one query level.
 #[derive(Default)]

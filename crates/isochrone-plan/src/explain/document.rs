@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::NodeStats;
-use crate::cost::Cost;
+use crate::costs::cost::Cost;
 
 /// Reading a row in a scan costs about this much in PostgreSQL's unit, in which costs are shown.
 const COST_UNIT: f64 = 0.02;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use isochrone_syntax::quote_ident;
 use isochrone_types::{Settings, Type, text, unicode};
 
-use crate::build::Planner;
 use crate::expr::{ColId, Expr, Kind, QuantOp, SubKind};
+use crate::physical::build::Planner;
 
 /// Bytes of a value of which nothing is known, as PostgreSQL counts them.
 const WIDTH_UNKNOWN: usize = 32;
@@ -83,7 +83,7 @@ impl Namer<'_> {
             Kind::Slot(s) => names.get(*s).cloned().unwrap_or_else(|| format!("slot {s}")),
             Kind::Outer(k) => Namer { bare: None, ..*self }.column(self.labels.outers[*k]),
             Kind::Param(n) => format!("${}", n + 1),
-            Kind::Call(..) if let Some((f, value)) = crate::collated::parts(e) => {
+            Kind::Call(..) if let Some((f, value)) = crate::scalar::collated::parts(e) => {
                 f.shown(&self.expr(value, names))
             }
             Kind::Call(f, args) => match list(args).as_slice() {

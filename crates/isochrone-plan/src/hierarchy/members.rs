@@ -18,12 +18,12 @@ use isochrone_types::{Datum, Error, Settings, SqlState};
 use super::routing::{PartitionCheck, Router};
 use super::{derived_row_id, like_root, table_in};
 use crate::bind::Binder;
-use crate::build::Planner;
-use crate::cascade::{Changes, Losses};
-use crate::check::CheckKind;
-use crate::dml::changed_indexes;
 use crate::node::Exprs;
+use crate::physical::build::Planner;
 use crate::table::TableWriter;
+use crate::writes::cascade::{Changes, Losses};
+use crate::writes::check::CheckKind;
+use crate::writes::dml::changed_indexes;
 
 /// A check with a longer text may need a larger stack, which only the statement can ask for.
 const LATE_CHECK_BYTES_MAX: usize = 200;

@@ -15,14 +15,14 @@ use isochrone_types::{Datum, Error, Settings, Type};
 
 use super::routing::{Router, find};
 use super::table_in;
-use crate::access::Term;
 use crate::bind::formula::{Formula, Yields};
-use crate::build::Planner;
-use crate::collated::{sort_key, sort_key_of};
+use crate::costs::values::Values;
 use crate::expr::{ColId, Comparison, Expr, Kind};
-use crate::implies::{implies, normal};
-use crate::references::alike;
-use crate::values::Values;
+use crate::physical::access::Term;
+use crate::physical::build::Planner;
+use crate::physical::implies::{implies, normal};
+use crate::scalar::collated::{sort_key, sort_key_of};
+use crate::writes::references::alike;
 
 /// Combinations of the values of several parts of a key that are looked up. Further parts are left open.
 const COMBINATIONS_MAX: usize = 4_096;
@@ -169,7 +169,7 @@ impl Conjunction {
         let tests = self.tests.iter().filter(|(.., operands)| is_open(operands));
         let tests = tests.map(|(_, test, operands)| match test {
             Test::In | Test::Same => operands.len() as f64 / count,
-            Test::Element => crate::selectivity::ELEMENTS_UNKNOWN / count,
+            Test::Element => crate::costs::selectivity::ELEMENTS_UNKNOWN / count,
             Test::Compare(_) | Test::Converted(_) => 1.0,
         });
         let choices = self.choices.iter().map(|any| any.iter().map(|branch| branch.share(count)).sum());

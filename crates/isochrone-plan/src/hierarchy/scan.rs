@@ -13,13 +13,13 @@ use isochrone_types::{Datum, Error, Type};
 use super::pruning::{Scanned, Selection};
 use super::{MEMBER_COLUMN, ROW_KEY_COLUMN, derived_row_id, like_root};
 use crate::bind::computed;
-use crate::build::Planner;
-use crate::cost::{self, Cost};
+use crate::costs::cost::{self, Cost};
 use crate::expr::{ColId, Expr};
-use crate::goal::Goal;
 use crate::node::{Node, NodeOp, SortNodeKey};
+use crate::physical::build::Planner;
+use crate::physical::goal::Goal;
+use crate::physical::sort::node_keys;
 use crate::rel::Rel;
-use crate::sort::node_keys;
 
 /// A merge holds a batch of each member. More members than this are merged only for their first rows.
 const MERGED_MAX: f64 = 32.0;
@@ -52,7 +52,7 @@ impl Planner<'_, '_> {
         self.binder.cols[cols[cols.len() - 1] as usize].name = "row_key".into();
         let hidden =
             Vec::from_iter(cols.iter().zip(&table.columns).filter(|(_, c)| c.hidden).map(|(col, _)| *col));
-        crate::filter::cheap_first(&mut predicates);
+        crate::scalar::filter::cheap_first(&mut predicates);
         // A condition may be the guard of a later one.
         let mut is_guarded = false;
         let (above, conditions): (Vec<Expr>, Vec<Expr>) = predicates.into_iter().partition(|p| {

@@ -9,10 +9,10 @@ use isochrone_types::{Datum, Type};
 use super::equalities::implied_by_exists;
 use super::fold::fold;
 use crate::barrier::is_leakproof;
-use crate::estimate::Estimates;
+use crate::costs::estimate::Estimates;
 use crate::expr::{Comparison, Expr, HashedList, Kind, QuantOp, Sub, SubKind};
-use crate::references::alike;
 use crate::rel::Rel;
+use crate::writes::references::alike;
 
 /// Conjuncts of an OR's shortest branch that are looked for in the others; further ones stay where they are.
 const FACTORS_MAX: usize = 32;

@@ -3,8 +3,8 @@
 use isochrone_types::Type;
 
 use crate::expr::{ColId, Comparison, Expr, Kind, Sub, SubKind};
-use crate::references::alike;
 use crate::rel::{JoinKind, Rel};
+use crate::writes::references::alike;
 
 /// Among more conjuncts, no contradictions are looked for.
 const COMPARED_MAX: usize = 64;

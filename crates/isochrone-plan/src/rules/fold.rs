@@ -7,9 +7,9 @@ use std::borrow::Cow;
 
 use isochrone_types::{Datum, Type};
 
-use crate::estimate::Estimates;
+use crate::costs::estimate::Estimates;
+use crate::costs::values::is_determined;
 use crate::expr::{Expr, Kind};
-use crate::values::is_determined;
 
 /// The result has the same value for every row, NULL included.
 pub(super) fn fold(e: &mut Expr, estimates: &Estimates) {

@@ -8,8 +8,8 @@ use isochrone_types::Datum;
 use isochrone_types::planner::{PlannerSettings, Rule};
 
 use crate::expr::{ColId, Expr, Kind, SubKind};
-use crate::references::alike;
 use crate::rel::{JoinKind, LockedTable, Rel, SetOpKind};
+use crate::writes::references::alike;
 
 pub(super) struct Pruner {
     pub settings: PlannerSettings,

@@ -6,8 +6,8 @@ use isochrone_catalog::rows::key_loses;
 use isochrone_types::planner::Rule;
 
 use crate::barrier::is_leakproof;
-use crate::build::Planner;
 use crate::expr::{ColId, Expr, Kind};
+use crate::physical::build::Planner;
 
 /// Nodes by which an expression may grow when it moves below a projection; it could double at each one.
 const COPIED_MAX: usize = 256;

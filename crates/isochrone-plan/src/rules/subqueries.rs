@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::push::substituted;
-use crate::estimate::Estimates;
+use crate::costs::estimate::Estimates;
 use crate::expr::{ColId, Expr, Kind, Sub, SubKind};
 use crate::rel::{JoinKind, Rel};
 

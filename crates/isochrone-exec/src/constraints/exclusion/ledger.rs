@@ -10,7 +10,7 @@ use isochrone_base::{Key, KeyRange, Timestamp, bank};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use isochrone_kv::{self as kv, KvTxn, Lock};
-use isochrone_plan::exclusion::{Exclusion, Probe};
+use isochrone_plan::writes::exclusion::{Exclusion, Probe};
 use isochrone_sched::Activity;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, Settings};

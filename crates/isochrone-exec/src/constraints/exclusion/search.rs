@@ -3,8 +3,8 @@
 use isochrone_base::{Key, KeyRange, Timestamp};
 use isochrone_catalog::rows::index_range;
 use isochrone_kv::{Claim, KvTxn, Lock, Page, ScanOptions};
-use isochrone_plan::exclusion::{Exclusion, Probe};
-use isochrone_plan::references::Values;
+use isochrone_plan::writes::exclusion::{Exclusion, Probe};
+use isochrone_plan::writes::references::Values;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Settings};
 

@@ -7,8 +7,8 @@ use isochrone_catalog::topics::TopicTable;
 use isochrone_gateway::database::Database;
 use isochrone_gateway::topics::{AsTopic, sql_error};
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use isochrone_plan::eval::{EvalCx, RowRef, eval_true};
 use isochrone_plan::expr::{Comparison, Expr, Kind};
+use isochrone_plan::scalar::eval::{EvalCx, RowRef, eval_true};
 use isochrone_topics::{Cursor, Log, Topic};
 use isochrone_types::{Datum, Error};
 

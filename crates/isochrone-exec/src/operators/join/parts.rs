@@ -2,8 +2,8 @@
 //! after the other. The rows of the right side that have one key must fit.
 
 use isochrone_plan::batch::Batch;
-use isochrone_plan::eval::eval_batch;
 use isochrone_plan::expr::Expr;
+use isochrone_plan::scalar::eval::eval_batch;
 use isochrone_types::{Datum, Error};
 
 use super::{hash_of, right_bytes};

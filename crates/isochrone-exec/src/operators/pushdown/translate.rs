@@ -2,9 +2,9 @@
 //!
 //! What is the same for all rows is computed here, and travels as a constant.
 
-use isochrone_plan::eval::{EvalCx, RowRef, eval};
 use isochrone_plan::expr::{Comparison, Expr, Function, Kind, QuantOp};
 use isochrone_plan::node::{AggregateNode, SortNodeKey};
+use isochrone_plan::scalar::eval::{EvalCx, RowRef, eval};
 use isochrone_types::pushdown::{self as program, CONSTANT_BYTES_MAX, DEPTH_MAX, Op, Output, SortKey};
 use isochrone_types::row::is_storable;
 use isochrone_types::vector::Metric;

@@ -14,8 +14,8 @@ use isochrone_types::{
 use crate::bind::Binder;
 use crate::bind::formula::NoSequences;
 use crate::bind::rows::computed;
-use crate::eval::{EvalCx, RowRef, eval};
 use crate::expr::{Expr, Kind};
+use crate::scalar::eval::{EvalCx, RowRef, eval};
 
 /// Reads the text or the binary form of a value as one of another type.
 fn reread(

@@ -7,7 +7,7 @@ use isochrone_catalog::call::Call;
 use isochrone_catalog::routines::{Event, Routine, Timing};
 use isochrone_exec::triggers::firing::Firing;
 use isochrone_kv::{BoxFuture, Savepoint, StatementSnapshot};
-use isochrone_plan::triggers::BoundTrigger;
+use isochrone_plan::writes::triggers::BoundTrigger;
 use isochrone_syntax::ast::Truncate;
 use isochrone_types::{Error, Type, Volatility};
 

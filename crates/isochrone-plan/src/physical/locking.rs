@@ -1,0 +1,76 @@
+//! The plan of a locking clause: one operator locks the rows of all its tables, and then judges them
+//! together.
+
+use isochrone_catalog::rows::RowCodec;
+use isochrone_kv::Lock;
+use isochrone_syntax::ast::LockWait;
+use isochrone_types::Error;
+
+use crate::expr::Expr;
+use crate::hierarchy::{Members, is_hierarchy};
+use crate::node::{Exprs, Node, NodeOp};
+use crate::physical::build::Planner;
+use crate::physical::goal::Goal;
+use crate::rel::{Derivation, Rel};
+
+/// Which rows to lock, and what they must satisfy if one of them has changed.
+#[derive(Debug)]
+pub struct LockPlan {
+    /// In the order of the FROM clause.
+    pub targets: Vec<LockTarget>,
+    /// [`crate::rel::Locking::derived`], with the slots of those columns that are in the input.
+    pub derived: Vec<(Derivation, Exprs, Vec<Option<usize>>)>,
+    /// What must hold after that.
+    pub recheck: Exprs,
+}
+
+/// A table whose rows are locked.
+#[derive(Debug)]
+pub struct LockTarget {
+    /// Its rows.
+    pub codec: RowCodec,
+    /// Of a hierarchy: the tables that store them.
+    pub members: Option<Members>,
+    /// For each of its columns the slot in the input, if it is there. Key columns always are.
+    pub slots: Vec<Option<usize>>,
+    /// How strongly.
+    pub lock: Lock,
+    /// What to do about rows that others hold.
+    pub wait: LockWait,
+}
+
+impl Planner<'_, '_> {
+    pub(crate) fn plan_lock(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
+        let Rel::Lock { input, locking } = rel else { unreachable!("it is called for locking clauses") };
+        self.locks = true;
+        let skipping = locking.tables.iter().filter(|t| t.wait == LockWait::SkipLocked);
+        self.peeked.extend(skipping.filter_map(|t| t.cols.first()));
+        // Rows may change or go while they are waited for, so neither their order nor their number is certain.
+        let inner = self.before_filter(goal, &predicates).through(|_| None).scaled(1.0);
+        let input = self.plan(*input, Vec::new(), &inner)?;
+        let slot = |col| input.cols.iter().position(|c| *c == col);
+        let mut targets = Vec::new();
+        for t in locking.tables {
+            let slots = t.cols.into_iter().map(slot).collect();
+            let members = is_hierarchy(&t.table).then(|| self.scanned_members(&t.table)).transpose()?;
+            let codec = RowCodec::new(&t.table)?;
+            targets.push(LockTarget { codec, members, slots, lock: t.lock, wait: t.wait });
+        }
+        let mut derived = Vec::new();
+        for (how, exprs, cols) in locking.derived {
+            let exprs = match how {
+                Derivation::Projection => self.exprs(exprs, &input.cols)?,
+                Derivation::OuterJoin | Derivation::Filter => self.row_filter(exprs, &input.cols)?,
+            };
+            derived.push((how, exprs, cols.into_iter().map(slot).collect()));
+        }
+        let recheck = self.row_filter(locking.predicates, &input.cols)?;
+        let prices = self.estimates.prices;
+        let cost =
+            input.cost.plus(input.rows * (2.0 * prices.point + prices.round_trip) * targets.len() as f64);
+        let plan = Box::new(LockPlan { targets, derived, recheck });
+        let node = Node { cost, ..self.over(input, |input| NodeOp::Lock { input, plan }) };
+        // What comes from above decides about rows as they are under the lock.
+        self.filter(node, predicates)
+    }
+}

@@ -1,0 +1,149 @@
+//! The plan of MERGE: one join of source and target, and the clauses over its rows.
+
+use std::collections::BTreeSet;
+
+use isochrone_catalog::routines::Event;
+use isochrone_types::Error;
+
+use crate::bind::{BoundMerge, BoundMergeAction, BoundMergeClause};
+use crate::expr::ColId;
+use crate::node::{Exprs, Node};
+use crate::physical::build::{Planner, slot};
+use crate::table::TableWriter;
+use crate::writes::cascade::Changes;
+use crate::writes::check::CheckKind;
+use crate::writes::dml::changed_indexes;
+
+/// MERGE.
+#[derive(Debug)]
+pub struct MergePlan {
+    /// The target's codecs.
+    pub writer: TableWriter,
+    /// The rows of the source, each with its target.
+    pub input: Node,
+    /// Slots of the target's columns in the input.
+    pub slots: Vec<usize>,
+    /// That of a column of its primary key, which is NULL where there is no target.
+    pub key_slot: usize,
+    /// The join's condition, for a target that has changed meanwhile.
+    pub on: Exprs,
+    /// WHEN MATCHED, in order.
+    pub matched: Vec<MergeClause>,
+    /// WHEN NOT MATCHED, in order.
+    pub unmatched: Vec<MergeClause>,
+    /// Positions of the columns that any clause sets.
+    pub set: Vec<usize>,
+}
+
+/// A WHEN clause. Its expressions are over the input.
+#[derive(Debug)]
+pub struct MergeClause {
+    /// What must hold.
+    pub condition: Exprs,
+    /// `None`: DO NOTHING.
+    pub action: Option<MergeAction>,
+}
+
+/// What a clause does.
+#[derive(Debug)]
+pub enum MergeAction {
+    /// INSERT.
+    Insert {
+        /// For each column.
+        values: Exprs,
+        /// CHECK constraints, over the new row.
+        checks: Vec<(CheckKind, Exprs)>,
+    },
+    /// UPDATE.
+    Update {
+        /// Positions set.
+        set: Vec<usize>,
+        /// Their values.
+        values: Exprs,
+        /// CHECK constraints, over the new row.
+        checks: Vec<(CheckKind, Exprs)>,
+        /// Indexes (n: the n-th secondary one) whose entries can change.
+        indexes: Vec<usize>,
+    },
+    /// DELETE.
+    Delete,
+}
+
+impl MergePlan {
+    /// What its clauses do, in the order in which statement triggers fire.
+    pub(crate) fn events(&self) -> Vec<(Event, &[usize])> {
+        let mut events = [None; 3];
+        for action in self.matched.iter().chain(&self.unmatched).flat_map(|clause| &clause.action) {
+            match action {
+                MergeAction::Insert { .. } => events[0] = Some((Event::Insert, &[][..])),
+                MergeAction::Update { .. } => events[1] = Some((Event::Update, &self.set[..])),
+                MergeAction::Delete => events[2] = Some((Event::Delete, &[][..])),
+            }
+        }
+        events.into_iter().flatten().collect()
+    }
+}
+
+impl Planner<'_, '_> {
+    pub(crate) fn merge(&mut self, m: BoundMerge) -> Result<MergePlan, Error> {
+        let mut writer = TableWriter::new(&m.table, self.binder.catalog)?;
+        let (mut changes, mut set) = (Changes::default(), BTreeSet::new());
+        for action in m.matched.iter().chain(&m.unmatched).flat_map(|clause| &clause.action) {
+            match action {
+                BoundMergeAction::Insert { .. } => changes.inserts = true,
+                BoundMergeAction::Update { set: own, .. } => set.extend(own.iter().map(|(at, _)| *at)),
+                BoundMergeAction::Delete => changes.deletes = true,
+            }
+        }
+        changes.updates = writer.with_generated(set.clone());
+        let input = self.plan_whole(m.rel)?;
+        self.link(&mut writer, &changes)?;
+        let slots = m.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
+        let key = m.table.primary.columns.first().and_then(|(id, _)| m.table.position(*id));
+        let mut clauses = |clauses: Vec<BoundMergeClause>| -> Result<Vec<MergeClause>, Error> {
+            clauses
+                .into_iter()
+                .map(|clause| self.merge_clause(clause, &writer, &m.cols, &input.cols))
+                .collect()
+        };
+        Ok(MergePlan {
+            matched: clauses(m.matched)?,
+            unmatched: clauses(m.unmatched)?,
+            on: self.row_filter(vec![m.on], &input.cols)?,
+            key_slot: slots[key.ok_or_else(|| Error::internal("a key column is missing"))?],
+            set: set.into_iter().collect(),
+            writer,
+            input,
+            slots,
+        })
+    }
+
+    fn merge_clause(
+        &mut self,
+        clause: BoundMergeClause,
+        writer: &TableWriter,
+        target: &[ColId],
+        input: &[ColId],
+    ) -> Result<MergeClause, Error> {
+        let condition = self.row_filter(Vec::from_iter(clause.condition), input)?;
+        let action = match clause.action {
+            None => None,
+            Some(BoundMergeAction::Delete) => Some(MergeAction::Delete),
+            Some(BoundMergeAction::Insert { values, cols, checks }) => Some(MergeAction::Insert {
+                values: self.exprs(values, input)?,
+                checks: self.checks(checks, &cols)?,
+            }),
+            Some(BoundMergeAction::Update { set, checks }) => {
+                let (set, values): (Vec<usize>, Vec<_>) = set.into_iter().unzip();
+                let changed = writer.with_generated(set.iter().copied().collect());
+                Some(MergeAction::Update {
+                    set,
+                    values: self.exprs(values, input)?,
+                    checks: self.checks(checks, target)?,
+                    indexes: changed_indexes(writer, &changed).1,
+                })
+            }
+        };
+        Ok(MergeClause { condition, action })
+    }
+}
