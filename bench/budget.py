@@ -50,7 +50,7 @@ LOADS = [
 ]
 # A cost goes to the first stage that is anywhere on its stack. So callees stand before their callers.
 STAGES = {
-    "apply": r"isochrone_shard::(apply|shards::Shards::apply)",
+    "apply": r"isochrone_shard::(replica::apply|shards::Shards::apply)",
     "log and sync": r"isochrone_wal::",
     "propose": r"isochrone_consensus::|raft::",
     "evaluate": r"isochrone_shard::",

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use isochrone_base::ShardId;
 use isochrone_env::Disk;
 use isochrone_env::os::OsDisk;
-use isochrone_shard::command;
+use isochrone_shard::replica::command;
 use isochrone_wal::inspect::{self, RecordInfo};
 use isochrone_wal::{Kind, Position, Tail};
 

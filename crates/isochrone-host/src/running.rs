@@ -179,7 +179,7 @@ impl Running {
             Box::new(move |reason: String| {
                 tracing::error!(reason, "the store loop has ended");
                 local.shards().stop(&reason);
-                if reason.ends_with(isochrone_shard::merge::RIGHT_HALF_LOST) {
+                if reason.ends_with(isochrone_shard::lifecycle::merge::RIGHT_HALF_LOST) {
                     cluster.found_damage(reason.clone());
                 }
                 // Other loops may fail because of the first.

@@ -250,7 +250,7 @@ impl KeyState {
     }
 }
 
-/// What a proposal does when it is applied; names as in `isochrone_shard::command::Command`.
+/// What a proposal does when it is applied; names as in `isochrone_shard::replica::command::Command`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, PartialOrd, Ord, Debug)]
 pub enum Kind {
     /// No proposal.

@@ -8,7 +8,7 @@ use isochrone_base::{Backpressure, Bytes, LogIndex, ShardId, Term, bank};
 use isochrone_consensus as consensus;
 use isochrone_env::Disk;
 use isochrone_shard::api::BoxFuture;
-use isochrone_shard::snapshot::{ShardSnapshot, SnapshotError, StagedReader};
+use isochrone_shard::replica::snapshot::{ShardSnapshot, SnapshotError, StagedReader};
 use isochrone_shard::{Applied, ProposeError, Proposer, ShardMeta, Shards};
 
 /// Applies committed entries to the shards, remembers how far the engine's visible state goes, and installs snapshots.
@@ -42,14 +42,14 @@ impl Staging {
 
     /// Removes a staged snapshot.
     pub fn discard(&self, path: &Path) {
-        if let Err(error) = isochrone_shard::snapshot::remove_staged(&*self.disk, path) {
+        if let Err(error) = isochrone_shard::replica::snapshot::remove_staged(&*self.disk, path) {
             tracing::warn!(path = %path.display(), %error, "a staged snapshot was not removed; the next start does it");
         }
     }
 
     /// The complete files.
     pub fn files(&self) -> Result<Vec<PathBuf>, SnapshotError> {
-        isochrone_shard::snapshot::staged_files(&*self.disk, &self.dir)
+        isochrone_shard::replica::snapshot::staged_files(&*self.disk, &self.dir)
     }
 }
 
@@ -139,7 +139,7 @@ impl consensus::StateMachine for Machine {
     }
 
     fn is_for_members_only(&self, payload: &Bytes) -> bool {
-        isochrone_shard::merge::is_commit(payload) && !bank::has("former-member-merges")
+        isochrone_shard::lifecycle::merge::is_commit(payload) && !bank::has("former-member-merges")
     }
 
     fn is_awaited_everywhere(&self, payload: &Bytes) -> bool {
@@ -165,7 +165,7 @@ impl consensus::StateMachine for Machine {
     fn install(&self, shard: ShardId, snapshot: consensus::SnapshotMeta, done: consensus::InstallDone) {
         let (shards, staging, written) = (self.shards.clone(), self.staging.clone(), self.written.clone());
         let _goes_on = self.runtime.spawn(async move {
-            let path = isochrone_shard::snapshot::staged_path(&staging.dir, shard, snapshot.index);
+            let path = isochrone_shard::replica::snapshot::staged_path(&staging.dir, shard, snapshot.index);
             let installed = crate::blocking(move || staging.install(&shards, &path)).await;
             let installed = installed.and_then(|r| r.map_err(|e| e.to_string()));
             if let Ok(meta) = &installed {
@@ -190,7 +190,7 @@ impl consensus::StateMachine for Machine {
     }
 
     fn discard(&self, shard: ShardId, snapshot: consensus::SnapshotMeta) {
-        self.staging.discard(&isochrone_shard::snapshot::staged_path(
+        self.staging.discard(&isochrone_shard::replica::snapshot::staged_path(
             &self.staging.dir,
             shard,
             snapshot.index,

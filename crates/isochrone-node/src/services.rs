@@ -12,9 +12,10 @@ use isochrone_kv::{
     ClockInfo, Error, Gateway, LockRow, NodeInfo, ReplicaInfo, RowWait, ShardInfo, TxnInfo, WalRow,
 };
 use isochrone_placement::leave_no_gap;
+use isochrone_shard::LocalShards;
 use isochrone_shard::api::{BoxFuture, Record, ShardClient};
 use isochrone_shard::locks::LockInfo;
-use isochrone_shard::{LocalShards, command};
+use isochrone_shard::replica::command;
 pub(crate) use isochrone_txn::coordinator::not_committed as error;
 use isochrone_txn::{NodeServices, Store};
 use isochrone_wal::{Kind, LogReader};

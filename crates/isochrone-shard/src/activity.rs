@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use isochrone_base::{Event, ShardId, Timestamp};
 
-use crate::quiet::Quiet;
-use crate::record::Replicated;
+use crate::reads::quiet::Quiet;
+use crate::replica::record::Replicated;
 use crate::sequence::Signals;
 use crate::shard::Shard;
 use crate::shards::Shards;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, PieceNo, ShardId, Timestamp, TxnId, Value};
 pub use isochrone_kv::{BoxFuture, Computed, Conflict, LockMode, ReadAs};
 
-use crate::changes::{ChangePage, ChangeRequest};
-pub use crate::lookups::{Answers, Lookups};
+use crate::reads::changes::{ChangePage, ChangeRequest};
+pub use crate::reads::lookups::{Answers, Lookups};
 
 /// One version as a reader sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]

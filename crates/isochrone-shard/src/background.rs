@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use isochrone_base::{Timestamp, bank};
 
-use crate::admin::Admin;
 use crate::api::Error;
-use crate::command::Command;
 use crate::config::us;
-use crate::record::RecordKey;
+use crate::lifecycle::admin::Admin;
+use crate::replica::command::Command;
+use crate::replica::record::RecordKey;
 use crate::service::LocalShards;
 use crate::shard::{Inner, Proposal, Shard};
 

@@ -4,11 +4,11 @@
 use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{Key, Timestamp, TxnId};
 
-use crate::follower::PENDING_MAX;
-use crate::record::{PreparedPiece, RecordKey, Tombstone};
+use crate::reads::follower::PENDING_MAX;
+use crate::reads::tscache::{POINTS_MAX, SEGMENTS_MAX};
+use crate::replica::record::{PreparedPiece, RecordKey, Tombstone};
 use crate::service::LocalShards;
 use crate::shard::{INFLIGHT_MAX, InFlight};
-use crate::tscache::{POINTS_MAX, SEGMENTS_MAX};
 
 /// A read in the timestamp cache: a hash or a key, and who read when.
 const READ_BYTES: usize = size_of::<(u64, Timestamp, Option<TxnId>)>();

@@ -19,10 +19,10 @@ use isochrone_storage::{Snapshot, WriteBatch};
 use tokio::sync::Notify;
 
 use crate::api::Error;
-use crate::apply::Versions;
-use crate::command::{Command, LoggedPiece, SEQUENCED, VERSION_PIGGYBACKED, take_value};
-use crate::outcome::Outcome;
-use crate::record::Replicated;
+use crate::replica::apply::Versions;
+use crate::replica::command::{Command, LoggedPiece, SEQUENCED, VERSION_PIGGYBACKED, take_value};
+use crate::replica::outcome::Outcome;
+use crate::replica::record::Replicated;
 use crate::service::LocalShards;
 use crate::shard::{Effect, Shard};
 use crate::shards::Shards;

@@ -24,18 +24,18 @@ use crate::api::{
     AnchorReply, Answers, BoxFuture, Decision, Error, Fix, FollowUp, LockIf, LockMode, Locked, LockedRow,
     Lookups, Mode, Page, Piece, PieceId, Prepared, ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
 };
-use crate::changes::{ChangePage, ChangeRequest};
-use crate::command::{Command, LoggedPiece, find_key};
 use crate::config::us;
-use crate::evaluate::Evaluated;
-use crate::heartbeat::Heartbeats;
 use crate::locks::{LockManager, Owner};
-use crate::outcome::Outcome;
-use crate::proposer::{Applied, ProposeError, Proposer};
-use crate::read::Step;
+use crate::reads::changes::{ChangePage, ChangeRequest};
+use crate::reads::read::Step;
+use crate::replica::command::{Command, LoggedPiece, find_key};
+use crate::replica::outcome::Outcome;
 use crate::shard::{LeftAlone, Proposal, Shard};
 use crate::shards::Shards;
 use crate::waiting::{Blocked, LIMIT, Obstacle};
+use crate::writes::evaluate::Evaluated;
+use crate::writes::heartbeat::Heartbeats;
+use crate::writes::proposer::{Applied, ProposeError, Proposer};
 
 /// Pause before a request that was not served is routed again.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);

@@ -42,22 +42,22 @@ use isochrone_storage::mvcc::DeadSpans;
 use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 
-use crate::admin::Checkpoint;
 use crate::api::{BoxFuture, Error, ReadAs, Suspect};
-use crate::command::{Command, Entry, LoggedPiece};
 use crate::config::{Config, us};
-use crate::follower::Following;
-use crate::outcome::Outcome;
-use crate::overtaken::Overtaken;
-use crate::pending_writes::{Latch, PendingWrite, PendingWrites};
-use crate::piggyback::{Queue, Resolving};
-use crate::proposer::{Applied, ProposeError};
-use crate::quiet::Quiet;
-use crate::record::{PreparedPiece, RecordKey, Replicated};
+use crate::lifecycle::admin::Checkpoint;
+use crate::lifecycle::usage::Meter;
+use crate::reads::follower::Following;
+use crate::reads::overtaken::Overtaken;
+use crate::reads::quiet::Quiet;
+use crate::reads::tscache::{TsCache, key_hash};
+use crate::replica::command::{Command, Entry, LoggedPiece};
+use crate::replica::outcome::Outcome;
+use crate::replica::record::{PreparedPiece, RecordKey, Replicated};
 pub use crate::state::ShardState;
-use crate::tscache::{TsCache, key_hash};
-use crate::usage::Meter;
 use crate::waiting::{APPLIED, Blocked, IDLE, LEASE, LIMIT, Obstacle, SERVE, piece_hash};
+use crate::writes::pending_writes::{Latch, PendingWrite, PendingWrites};
+use crate::writes::piggyback::{Queue, Resolving};
+use crate::writes::proposer::{Applied, ProposeError};
 
 /// Proposals of one shard that may be in flight; one more is answered "not served" (the caller backs off).
 pub const INFLIGHT_MAX: usize = 65_536;
@@ -176,7 +176,7 @@ pub(crate) struct Inner {
     pub(crate) meter: Meter,
     pub(crate) checkpoint: Option<Box<Checkpoint>>,
     /// While somebody follows the global log here.
-    pub(crate) changes: Option<crate::changes::ChangeIndex>,
+    pub(crate) changes: Option<crate::reads::changes::ChangeIndex>,
     /// Since when it serves, by the monotonic clock.
     pub(crate) serving_since_ns: u64,
     /// Where the next look for suspects goes on.

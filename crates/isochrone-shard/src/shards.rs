@@ -25,12 +25,12 @@ use isochrone_storage::{Engine, WriteBatch};
 
 use crate::api::{Mode, PieceRef, Record};
 use crate::config::Config;
-use crate::merge::{MergeId, MergeStep};
-use crate::outcome::{ApplyError, ApplyResult, OpenError};
-use crate::record::{APPLIED, INSTALLING, REMOVED, Replicated, SHARD};
-use crate::rows::Gather;
+use crate::lifecycle::merge::{MergeId, MergeStep};
+use crate::replica::outcome::{ApplyError, ApplyResult, OpenError};
+use crate::replica::record::{APPLIED, INSTALLING, REMOVED, Replicated, SHARD};
+use crate::replica::rows::Gather;
+use crate::replica::snapshot::decode_mark;
 use crate::shard::{Shard, ShardState};
-use crate::snapshot::decode_mark;
 
 /// [`Shards::apply_entries`] writes a batch when it holds this much.
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -472,7 +472,7 @@ impl Shards {
             term,
             reason: "no such shard on this node".into(),
         })?;
-        if payload.get(1) == Some(&crate::command::ADMIN) {
+        if payload.get(1) == Some(&crate::replica::command::ADMIN) {
             if !batch.is_empty() {
                 return Ok(ApplyResult::Cut);
             }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use isochrone_base::{KeyRange, LogIndex, Members, NodeId, ShardId, Term, Timestamp};
 
-use crate::merge::{MergeId, MergeStep};
+use crate::lifecycle::merge::{MergeId, MergeStep};
 use crate::shard::Shard;
 
 /// What inspection shows of a shard.

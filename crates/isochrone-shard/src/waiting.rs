@@ -7,8 +7,8 @@ use isochrone_base::{PieceNo, ShardId, TxnId};
 use tokio::sync::oneshot;
 
 use crate::api::Suspect;
-use crate::pending_writes::PendingWrite;
 use crate::shard::Inner;
+use crate::writes::pending_writes::PendingWrite;
 
 /// What waits for the shard to serve, for its read limit to rise, for the lease, for nothing to be in flight,
 /// and for the next entry to be applied.

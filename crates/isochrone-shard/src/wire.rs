@@ -23,8 +23,8 @@ use crate::api::{
     BoxFuture, Decision, Error, Fix, FollowUp, LockIf, LockMode, Lookups, Mode, Piece, PieceId, ReadAs,
     ReadSpan, ShardClient, Write,
 };
-use crate::changes::{Change, ChangeKind, ChangeRequest, Position};
-use crate::command::{mode_byte, mode_of, put_pieces, take_pieces};
+use crate::reads::changes::{Change, ChangeKind, ChangeRequest, Position};
+use crate::replica::command::{mode_byte, mode_of, put_pieces, take_pieces};
 
 /// The version of the encoding.
 pub const VERSION: u8 = 1;

@@ -10,8 +10,8 @@ use isochrone_base::{Bytes, KeyRange, LogIndex, Members, NodeId, PieceNo, ShardI
 use isochrone_node::Node;
 use isochrone_placement::leave_no_gap;
 use isochrone_shard::api::Record;
-use isochrone_shard::command::{Command, Entry};
-use isochrone_shard::merge::MergeStep;
+use isochrone_shard::lifecycle::merge::MergeStep;
+use isochrone_shard::replica::command::{Command, Entry};
 use isochrone_shard::{ShardMeta, ShardState, Shards};
 use isochrone_storage::mvcc;
 use rustc_hash::FxHashMap;

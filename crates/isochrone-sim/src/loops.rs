@@ -143,7 +143,7 @@ impl Shared {
             inbox.drain(&mut events);
             let mut out = Output::default();
             if let Err(e) = store.step(self.node.env.clock.monotonic_ns(), &mut events, &mut out) {
-                let lost = isochrone_shard::merge::RIGHT_HALF_LOST;
+                let lost = isochrone_shard::lifecycle::merge::RIGHT_HALF_LOST;
                 assert_eq!(e.reason, lost, "a state machine could not apply: {e}");
                 self.node.groups.stop();
                 return drop(self.node.cluster.restart().set(e.reason));

@@ -11,8 +11,8 @@ use isochrone_shard::api::{
     AnchorReply, Answers, BoxFuture, Computed, Decision, Error, Fix, FollowUp, LockIf, LockMode, Locked,
     LockedRow, Lookups, Mode, Page, Piece, PieceId, Prepared, ReadAs, ReadSpan, Record, Seen, ShardClient,
 };
-use isochrone_shard::changes::{ChangePage, ChangeRequest};
 use isochrone_shard::locks::Owner;
+use isochrone_shard::reads::changes::{ChangePage, ChangeRequest};
 
 use crate::shards::{LEADER, SharedShards};
 

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 use isochrone_base::sync::lock;
 use isochrone_base::{Bytes, LogIndex, ShardId, Term};
 use isochrone_kv::{BoxFuture, WalRow};
-use isochrone_shard::{Applied, ProposeError, Proposer, ShardMeta, Shards, command};
+use isochrone_shard::replica::command;
+use isochrone_shard::{Applied, ProposeError, Proposer, ShardMeta, Shards};
 
 /// Entries that are kept for [`Log::newest`]; older ones are dropped.
 const KEPT_MAX: usize = 256;

@@ -21,7 +21,7 @@ use isochrone_base::{KeyRange, ShardId, Timestamp, bank};
 use isochrone_env::Timer;
 use isochrone_kv::changes::{Window, WindowRequest};
 use isochrone_kv::{Error, TempSpace};
-use isochrone_shard::changes::ChangeRequest;
+use isochrone_shard::reads::changes::ChangeRequest;
 
 pub(crate) use self::backlog::Backlogs;
 use self::backlog::{Backlog, Runs};

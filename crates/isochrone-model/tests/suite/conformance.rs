@@ -35,7 +35,7 @@ use isochrone_shard::api::{
     AnchorReply, BoxFuture, Decision, Error, Fix, Mode, Piece, PieceId, PieceRef, Prepared, ReadAs, ReadSpan,
     Record, ShardClient, Write,
 };
-use isochrone_shard::command::{Command, Entry};
+use isochrone_shard::replica::command::{Command, Entry};
 use isochrone_shard::{Applied, LocalShards, NewShard, ProposeError, Proposer, Routing, Shards};
 use isochrone_storage::{MemEngine, mvcc};
 

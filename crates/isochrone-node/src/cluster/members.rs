@@ -16,7 +16,7 @@ use isochrone_consensus::Step;
 use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, current};
 use isochrone_shard::Shard;
-use isochrone_shard::merge::MergeStep;
+use isochrone_shard::lifecycle::merge::MergeStep;
 
 use super::Cluster;
 use super::background::ended;

@@ -1,5 +1,5 @@
 //! The epochs by which nodes close the timestamps of their quiet shards: read by their node, fenced by its successors. The rules are
-//! QS1 to QS4 in `isochrone_shard::quiet`.
+//! QS1 to QS4 in `isochrone_shard::reads::quiet`.
 //!
 //!     key `e` node id     the number of its epoch; no row: 0
 //!
@@ -13,7 +13,7 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
 use isochrone_base::{NodeId, Timestamp, keyspace, version};
 use isochrone_kv::{Error, KvStore, KvTxn, Lock, Snapshot, TxnOptions};
-use isochrone_shard::quiet::{Epoch, QuietNews};
+use isochrone_shard::reads::quiet::{Epoch, QuietNews};
 
 use super::Cluster;
 use super::background::OFTEN;

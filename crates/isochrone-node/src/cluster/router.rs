@@ -35,7 +35,7 @@ use isochrone_shard::api::{
     LockedRow, Lookups, Observation, Page, Piece, PieceId, Prepared, ReadAs, ReadSpan, Record, Seen,
     ShardClient,
 };
-use isochrone_shard::changes::{ChangePage, ChangeRequest};
+use isochrone_shard::reads::changes::{ChangePage, ChangeRequest};
 use isochrone_shard::wire::{Request, Response};
 
 use super::healing::stalls::Stalls;

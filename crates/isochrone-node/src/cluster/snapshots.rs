@@ -20,7 +20,7 @@ use isochrone_base::{Bytes, NodeId, ShardId};
 use isochrone_consensus::{Handle, OutgoingSnapshot, RaftMessage, SnapshotMeta, shell, wire};
 use isochrone_env::Env;
 use isochrone_net::{CallError, Lane, Network};
-use isochrone_shard::snapshot::Staged;
+use isochrone_shard::replica::snapshot::Staged;
 use tokio::sync::Semaphore;
 
 use super::Cluster;

@@ -8,7 +8,7 @@ use isochrone_base::KeyRange;
 use isochrone_kv::key_map::KeyMap;
 
 use super::LockHolders;
-use crate::tscache::key_hash;
+use crate::reads::tscache::key_hash;
 
 /// Each wait locks all of them.
 const STRIPES: usize = 16;

@@ -137,7 +137,7 @@ fn an_evaluation_that_loses_its_term_leaves_nothing_behind() {
     });
     let r = now(w.client.commit1(one(1, &[("a", "x")], None, w.now())));
     assert!(matches!(r, Err(Error::NotServed(_))), "{r:?}");
-    w.log_command(LEFT, crate::command::Command::Close);
+    w.log_command(LEFT, crate::replica::command::Command::Close);
     w.put(2, "a", "y");
     assert_eq!(w.shards.get(LEFT).unwrap().state().inflight, 0);
 }

@@ -12,7 +12,7 @@ use isochrone_storage::MemEngine;
 
 use super::harness::*;
 use crate::api::*;
-use crate::command::Command;
+use crate::replica::command::Command;
 use crate::wire::{Request, Response};
 use crate::{Config, HAND_OVER_MAX, NewShard, ShardState, Shards};
 
@@ -518,7 +518,7 @@ fn a_release_of_an_old_term_takes_no_limit_back() {
     let t = w.now();
     w.get(1, "a", t).unwrap();
     let limit = state(&w, LEFT).read_limit;
-    let entry = crate::command::Entry::decode(&release).unwrap().unwrap();
+    let entry = crate::replica::command::Entry::decode(&release).unwrap().unwrap();
     w.log_command_of(LEFT, entry.term, entry.command, Timestamp::MIN);
     assert_eq!(state(&w, LEFT).read_limit, limit);
 }
@@ -550,7 +550,7 @@ fn truncation_is_agreed_on_and_monotone() {
     w.log_command(LEFT, Command::Truncate { upto: u64::MAX });
     assert_eq!(state(&w, LEFT).truncate_to, at - 1, "what is applied when it is");
     let shown = w.log.state().logs[&LEFT].last().unwrap().2.clone();
-    assert_eq!(crate::command::show(&shown).kind, "truncate");
+    assert_eq!(crate::replica::command::show(&shown).kind, "truncate");
 }
 
 // Several replicas.
@@ -589,7 +589,7 @@ fn splits_look_the_same_on_every_replica() {
     w.new_term(ShardId(3), &[]);
     let later = w.put(9, "f", "later");
     let f = follower(&w);
-    let split = log.iter().position(|e| crate::command::show(&e.2).kind == "split").unwrap();
+    let split = log.iter().position(|e| crate::replica::command::show(&e.2).kind == "split").unwrap();
     f.shards.apply_entries(LEFT, &log[..split]).unwrap();
     f.plant(&w, ShardId(3));
     let f = f.reopened(&w);
@@ -603,7 +603,7 @@ fn splits_look_the_same_on_every_replica() {
     // An id that another shard has stops the replica: it is never guessed.
     let f = follower(&w);
     let bad = Command::Split { at: Key::from("e"), right: RIGHT, born_at: INIT_INDEX, sticky: true };
-    let entry = crate::command::Entry {
+    let entry = crate::replica::command::Entry {
         term: 1,
         seq: 1,
         closed: Timestamp::MIN,
@@ -632,7 +632,7 @@ fn shards_of_the_first_builds_split_as_they_did() {
     // Their logs begin at the first index, and so do those of the right halves that their logs create.
     let f = follower(&World::new());
     let old = Command::Split { at: Key::from("e"), right: ShardId(3), born_at: 0, sticky: true };
-    let entry = crate::command::Entry {
+    let entry = crate::replica::command::Entry {
         term: 1,
         seq: 1,
         closed: Timestamp::MIN,

@@ -1,4 +1,4 @@
-//! R6 and the closed timestamps that go from node to node: the invariants F1 to F4 of [`crate::follower`].
+//! R6 and the closed timestamps that go from node to node: the invariants F1 to F4 of [`crate::reads::follower`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use isochrone_base::{KeyRange, LogIndex, NodeId, ShardId, Timestamp, bank};
 
 use super::harness::*;
 use crate::api::*;
-use crate::command::Command;
-use crate::follower::ClosedNews;
+use crate::reads::follower::ClosedNews;
+use crate::replica::command::Command;
 use crate::{Closed, Config, LocalShards, Routing, ShardState};
 
 const LEADER: NodeId = NodeId(1);

@@ -21,7 +21,7 @@ use isochrone_storage::{
 use tokio::sync::oneshot;
 
 use crate::api::*;
-use crate::command::Entry;
+use crate::replica::command::Entry;
 use crate::{Applied, Config, LocalShards, NewShard, ProposeError, Proposer, Routing, Shards};
 
 pub(super) const LEFT: ShardId = ShardId(1);
@@ -59,7 +59,7 @@ pub(super) struct DelayedProposal {
 
 impl DelayedProposal {
     pub(super) fn kind(&self) -> &'static str {
-        crate::command::show(&self.payload).kind
+        crate::replica::command::show(&self.payload).kind
     }
 }
 
@@ -361,8 +361,9 @@ impl World {
 
     /// The follow-ups that each held proposal carries.
     pub(super) fn carried(&self) -> Vec<Vec<&'static str>> {
-        let kinds =
-            |payload| crate::command::show_piggybacked(payload).iter().map(|item| item.kind).collect();
+        let kinds = |payload| {
+            crate::replica::command::show_piggybacked(payload).iter().map(|item| item.kind).collect()
+        };
         let state = self.log.state();
         state.held.iter().map(|held| &held.payload).map(kinds).collect()
     }
@@ -470,11 +471,11 @@ impl World {
 
     /// Raises the floor of a shard, whether or not that drops something.
     pub(super) fn raise_floor(&self, shard: ShardId, to: Timestamp) {
-        self.log_command(shard, crate::command::Command::RaiseFloor { to });
+        self.log_command(shard, crate::replica::command::Command::RaiseFloor { to });
     }
 
     /// Puts a command straight into the log, as if it had been evaluated in the present term.
-    pub(super) fn log_command(&self, shard: ShardId, command: crate::command::Command) {
+    pub(super) fn log_command(&self, shard: ShardId, command: crate::replica::command::Command) {
         let term = self.log.state().terms[&shard];
         self.log_command_of(shard, term, command, Timestamp::MIN);
     }
@@ -483,7 +484,7 @@ impl World {
         &self,
         shard: ShardId,
         evaluated: Term,
-        command: crate::command::Command,
+        command: crate::replica::command::Command,
         closed: Timestamp,
     ) {
         let term = self.log.state().terms[&shard];

@@ -6,9 +6,9 @@ use isochrone_storage::mvcc::DeadSpanLimits;
 use super::harness::*;
 use super::snapshot::open_staged;
 use crate::api::*;
-use crate::command::Command;
-use crate::merge::MergeId;
-use crate::merge::MergeStep::{self, *};
+use crate::lifecycle::merge::MergeId;
+use crate::lifecycle::merge::MergeStep::{self, *};
+use crate::replica::command::Command;
 use crate::{Admin, Config};
 
 const ID: MergeId = MergeId { left: (LEFT, 1), right: (RIGHT, 1) };

@@ -31,7 +31,7 @@ use isochrone_base::{Timestamp, TxnId};
 
 use super::harness::*;
 use crate::api::*;
-use crate::command::Command;
+use crate::replica::command::Command;
 
 #[test]
 fn late_copies_find_the_tombstone() {

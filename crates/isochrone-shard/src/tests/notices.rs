@@ -8,7 +8,7 @@ use isochrone_env::SplitMix64;
 
 use super::harness::*;
 use crate::api::*;
-use crate::merge::{MergeId, MergeStep};
+use crate::lifecycle::merge::{MergeId, MergeStep};
 use crate::{Admin, Config};
 
 /// Prepares transaction 1: its anchor on the left, and these writes on the right. Returns the right piece and

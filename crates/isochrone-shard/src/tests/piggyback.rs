@@ -8,7 +8,7 @@ use isochrone_storage::MemEngine;
 
 use super::harness::*;
 use crate::api::*;
-use crate::piggyback::WAIT_MAX;
+use crate::writes::piggyback::WAIT_MAX;
 use crate::{NewShard, Shards};
 
 /// Both pieces of a transaction are prepared at the timestamp.

@@ -1,4 +1,4 @@
-//! The invariants QS1 to QS4 of [`crate::quiet`]. A test stands in for the meta range.
+//! The invariants QS1 to QS4 of [`crate::reads::quiet`]. A test stands in for the meta range.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use isochrone_base::{NodeId, ShardId, Timestamp, bank};
 use super::harness::*;
 use crate::ShardState;
 use crate::api::*;
-use crate::quiet::Epoch;
+use crate::reads::quiet::Epoch;
 use crate::waiting::Obstacle;
 
 const EPOCH: Epoch = Epoch { node: NodeId(1), number: 7 };

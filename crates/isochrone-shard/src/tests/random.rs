@@ -22,7 +22,7 @@ use isochrone_env::{Clock, SplitMix64};
 use super::harness::*;
 use super::snapshot::{open_staged, rows};
 use crate::api::*;
-use crate::command::{Entry, Transition};
+use crate::replica::command::{Entry, Transition};
 use crate::{Config, LocalShards, SnapshotError};
 
 const SEEDS: u64 = 200;

@@ -7,7 +7,7 @@ use isochrone_base::{Key, KeyRange, ShardId, Timestamp, TxnId};
 
 use super::harness::*;
 use crate::api::*;
-use crate::command::Command;
+use crate::replica::command::Command;
 use crate::{Config, ShardState};
 
 fn state(w: &World, shard: ShardId) -> ShardState {
@@ -93,7 +93,7 @@ fn r2_an_entry_of_another_term_does_nothing() {
     drop(f);
     w.new_term(LEFT, &[]);
     // The old term's proposal, logged under the new term all the same.
-    let entry = crate::command::Entry::decode(&payload).unwrap().unwrap();
+    let entry = crate::replica::command::Entry::decode(&payload).unwrap().unwrap();
     w.log_command_of(LEFT, entry.term, entry.command, Timestamp::MIN);
     assert_eq!((w.record(&p), w.versions("a").len()), (Record::None, 0));
 }
@@ -590,7 +590,7 @@ fn r17_impossible_entries_stop_the_shard() {
     let (_, b) = pair(1, w.now(), Mode::AtMax);
     w.prepare(&b);
     let bad = Command::Resolve { id: id(&b, 1), decision: Decision::Commit(b.candidate.prev()) };
-    let e = crate::command::Entry {
+    let e = crate::replica::command::Entry {
         term: 1,
         seq: 1,
         closed: Timestamp::MIN,

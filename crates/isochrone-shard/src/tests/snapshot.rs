@@ -17,11 +17,11 @@ use isochrone_storage::{
 
 use super::harness::*;
 use crate::api::*;
-use crate::shards::{NewShard, Shards};
-use crate::snapshot::{
+use crate::replica::snapshot::{
     ShardSnapshot, SnapshotError, SnapshotMeta, Staged, StagedReader, encode_chunk, remove_staged,
     staged_files,
 };
+use crate::shards::{NewShard, Shards};
 
 const DIR: &str = "/data/snapshots";
 
@@ -232,7 +232,8 @@ fn older(w: &World, engine: &dyn Engine, rng: &SplitMix64) {
     f.shards.apply_entries(RIGHT, &log).unwrap();
     let log = w.log.state().logs[&LEFT].clone();
     // Before the first split: SN1 has a test of its own.
-    let split = log.iter().position(|e| crate::command::show(&e.2).kind == "split").unwrap_or(log.len());
+    let split =
+        log.iter().position(|e| crate::replica::command::show(&e.2).kind == "split").unwrap_or(log.len());
     f.shards.apply_entries(LEFT, &log[..rng.below(split as u64 + 1) as usize]).unwrap();
     let mut batch = WriteBatch::new();
     let left = f.shards.get(LEFT).unwrap().range();

@@ -15,7 +15,7 @@ use super::notices::scan;
 use super::staging::{commit, staged};
 use crate::Config;
 use crate::api::*;
-use crate::command::{Command, Entry};
+use crate::replica::command::{Command, Entry};
 
 fn world() -> World {
     World::with(

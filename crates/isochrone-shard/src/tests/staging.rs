@@ -119,7 +119,7 @@ fn r29_nothing_is_committed_before_it_is_fixed() {
     assert!(matches!(w.decide(&all[0], c), Err(Error::Invalid(_))));
     assert!(matches!(w.resolve(&all[1], c), Err(Error::Invalid(_))));
     for (p, shard) in all.iter().zip([LEFT, RIGHT]) {
-        let command = crate::command::Command::Resolve { id: id(p, p.piece), decision: c };
+        let command = crate::replica::command::Command::Resolve { id: id(p, p.piece), decision: c };
         w.log_command(shard, command);
         assert_eq!(w.record(p), Record::Staged);
     }
@@ -262,8 +262,11 @@ fn r31_a_body_is_as_good_as_writes_in_memory() {
     assert!(now(w.client.split(b"f", ShardId(9))).is_err());
     assert_eq!(now(w.client.split(b"c", ShardId(9))), Ok(true));
     w.lead_new();
-    w.log_command(ShardId(9), crate::command::Command::ClearRange { range: KeyRange::new("c", "d") });
-    w.log_command(ShardId(9), crate::command::Command::DropRange { range: KeyRange::new("c", "d") });
+    w.log_command(
+        ShardId(9),
+        crate::replica::command::Command::ClearRange { range: KeyRange::new("c", "d") },
+    );
+    w.log_command(ShardId(9), crate::replica::command::Command::DropRange { range: KeyRange::new("c", "d") });
     w.engine.flush().unwrap();
     w.restart(true, &[]);
     assert_eq!(parts(&w), 1);

@@ -12,7 +12,7 @@ use super::{
 use crate::api::{
     AnchorReply, Answers, Computed, Conflict, Error, Latest, Locked, LockedRow, Page, Prepared, Record, Seen,
 };
-use crate::changes::ChangePage;
+use crate::reads::changes::ChangePage;
 
 /// What a [`super::Request`] answers.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -8,7 +8,7 @@ use isochrone_base::{Bytes, KeyRange, NodeId};
 use isochrone_env::Env;
 use isochrone_env::fake::MemDisk;
 use isochrone_node::datadir::{Flag, has_flag, set_flag};
-use isochrone_shard::merge::RIGHT_HALF_LOST;
+use isochrone_shard::lifecycle::merge::RIGHT_HALF_LOST;
 use isochrone_storage::{Engine, Reader, WriteBatch};
 use isochrone_wal::Position;
 

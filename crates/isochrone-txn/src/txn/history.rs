@@ -4,7 +4,7 @@
 use isochrone_base::changes::Position;
 use isochrone_base::{Key, KeyRange, Timestamp, version};
 use isochrone_kv::Error;
-use isochrone_shard::changes::ChangeRequest;
+use isochrone_shard::reads::changes::ChangeRequest;
 
 use super::context::Context;
 use crate::coordinator::not_committed;

@@ -10,7 +10,7 @@ use isochrone_shard::api::{
     AnchorReply, Conflict, Decision, Error, Fix, Mode, Page, Piece, PieceId, Prepared, ReadAs, ReadSpan,
     Record, Seen, Suspect,
 };
-use isochrone_shard::changes::{Change, ChangePage, ChangeRequest, Position};
+use isochrone_shard::reads::changes::{Change, ChangePage, ChangeRequest, Position};
 use tokio::time::Instant;
 
 #[derive(Clone, Debug)]

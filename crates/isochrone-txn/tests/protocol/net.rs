@@ -16,7 +16,7 @@ use isochrone_shard::api::{
     AnchorReply, Answers, BoxFuture, Decision, Error, Fix, FollowUp, LockMode, Locked, Lookups, Page, Piece,
     PieceId, Prepared, ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
 };
-use isochrone_shard::changes::{ChangePage, ChangeRequest};
+use isochrone_shard::reads::changes::{ChangePage, ChangeRequest};
 use isochrone_txn::{Config, Coordinator, RecoverInBackground, Recoverer};
 use tokio::sync::Notify;
 

@@ -30,7 +30,7 @@ fn messages_come_back() {
         ahead_us: 0,
     });
     there_and_back(News { version: 70_000, ahead_us: -3_600_000_000, ..News::default() });
-    there_and_back(isochrone_shard::quiet::QuietNews {
+    there_and_back(isochrone_shard::reads::quiet::QuietNews {
         closed: Timestamp(1 << 60),
         shards: vec![(ShardId(3), 99)],
     });

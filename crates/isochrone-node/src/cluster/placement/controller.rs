@@ -12,7 +12,7 @@ use isochrone_base::{Members, NodeId};
 use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, Health, Intent, Memory, Plan, Survey, plan};
 use isochrone_shard::Admin;
-use isochrone_shard::merge::{MergeId, MergeStep};
+use isochrone_shard::lifecycle::merge::{MergeId, MergeStep};
 
 use crate::cluster::Cluster;
 use crate::cluster::background::{SECOND, tried};

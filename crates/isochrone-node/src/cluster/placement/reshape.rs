@@ -1,5 +1,5 @@
 //! What the leader of a shard does about its range: it splits by zone, size and load, and takes the steps of a merge
-//! (`isochrone_shard::merge`). The shard of the system keys and the catalog is left as it is.
+//! (`isochrone_shard::lifecycle::merge`). The shard of the system keys and the catalog is left as it is.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use isochrone_base::{Key, ShardId, bank, keyspace};
 use isochrone_kv::{Error, KvStore, Lock};
 use isochrone_placement::{Locality, Policy};
 use isochrone_shard::api::Error as ShardError;
-use isochrone_shard::merge::{MergeId, MergeStep};
+use isochrone_shard::lifecycle::merge::{MergeId, MergeStep};
 use isochrone_shard::{Admin, Shard, ShardMeta};
 
 use crate::cluster::Cluster;

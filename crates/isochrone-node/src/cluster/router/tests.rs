@@ -5,7 +5,7 @@ use isochrone_base::{Bytes, TxnId};
 use isochrone_env::fake::{ManualClock, NoWait};
 use isochrone_net::PeerStatus;
 use isochrone_shard::api::{Mode, PieceRef, Write};
-use isochrone_shard::command::{Command, Entry, LoggedPiece};
+use isochrone_shard::replica::command::{Command, Entry, LoggedPiece};
 use isochrone_shard::{
     Applied, Closed, ClosedNews, Config, NewShard, ProposeError, Proposer, Routing, Shards,
 };

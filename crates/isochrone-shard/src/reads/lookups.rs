@@ -12,10 +12,10 @@ use isochrone_kv::ScanOptions;
 use isochrone_storage::mvcc::Newest;
 
 use crate::api::{Error, Page, ReadAs, Seen};
-use crate::read::{Step, join, row_for, stops_unless_visible, without};
+use crate::reads::read::{Step, join, row_for, stops_unless_visible, without};
+use crate::reads::tscache::key_hash;
+use crate::reads::view::{NoticedPieces, View};
 use crate::shard::{Inner, Shard};
-use crate::tscache::key_hash;
-use crate::view::{NoticedPieces, View};
 
 /// What a row takes in memory beside its key and value.
 const ROW_BYTES: usize = size_of::<(Bytes, Bytes)>();

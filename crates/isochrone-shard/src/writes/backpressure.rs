@@ -7,7 +7,7 @@ use isochrone_base::backpressure::DELAY;
 use isochrone_base::{Backpressure, ShardId, bank, keyspace};
 
 use crate::api::{Mode, PieceId};
-use crate::record::RecordKey;
+use crate::replica::record::RecordKey;
 use crate::service::LocalShards;
 use crate::shard::Shard;
 use crate::shards::Shards;

@@ -18,10 +18,10 @@ use isochrone_storage::mvcc::ChangeScan;
 pub use isochrone_storage::mvcc::{Change, ChangeKind, Position};
 
 use crate::api::{Error, ReadAs};
-use crate::command::LoggedPiece;
-use crate::read::{Step, storage};
+use crate::reads::read::{Step, storage};
+use crate::reads::tscache::key_hash;
+use crate::replica::command::LoggedPiece;
 use crate::shard::Inner;
-use crate::tscache::key_hash;
 use crate::{LocalShards, Shard};
 
 /// The indexes of a node together. Past it, a shard with more than [`INDEX_BYTES_MIN`] forgets its oldest keys.

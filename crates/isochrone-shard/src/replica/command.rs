@@ -22,9 +22,9 @@ use isochrone_base::{
 };
 use isochrone_kv::sequence::Append;
 
-use crate::admin::Admin;
 use crate::api::{Decision, Mode, Piece, PieceId, PieceRef};
-use crate::record::RecordKey;
+use crate::lifecycle::admin::Admin;
+use crate::replica::record::RecordKey;
 
 /// The version of the encoding.
 pub const VERSION: u8 = 1;

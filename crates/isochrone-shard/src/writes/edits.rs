@@ -12,8 +12,8 @@ use std::time::Duration;
 use isochrone_base::{Bytes, Key, Timestamp, TxnId, Value, bank};
 
 use crate::api::{AnchorReply, Decision, Error, LockMode, Mode, Piece, Prepared, ReadAs, ShardClient, Write};
-use crate::command::LoggedPiece;
 use crate::locks::{LockManager, Owner};
+use crate::replica::command::LoggedPiece;
 use crate::service::LocalShards;
 
 /// Longest wait behind other edits of the row.

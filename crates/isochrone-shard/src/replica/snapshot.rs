@@ -43,9 +43,9 @@ use isochrone_env::{Disk, DiskFile, OpenMode};
 use isochrone_storage::mvcc::{self, Space};
 use isochrone_storage::{ScanIter, Snapshot};
 
-use crate::merge::{MergeId, MergeStep};
-use crate::record::{APPLIED, Replicated, SHARD};
-use crate::rows::Gather;
+use crate::lifecycle::merge::{MergeId, MergeStep};
+use crate::replica::record::{APPLIED, Replicated, SHARD};
+use crate::replica::rows::Gather;
 use crate::shards::Shards;
 
 /// Version 1 of a file's description had voters in place of members.

@@ -10,7 +10,7 @@
 //! most 300 ms ahead of the clock and closed timestamps behind it: an entry that raises the limit gives room for about a
 //! second. A shard that is read anyway has such entries; one that was written to, or read at a replica, in the last
 //! [`crate::Config::closed_keep`] gets them for that (`background`). Any other goes quiet, and is closed by
-//! its node's epoch ([`crate::quiet`]), up to a second later. Who reads it more freshly asks the leaseholder
+//! its node's epoch ([`crate::reads::quiet`]), up to a second later. Who reads it more freshly asks the leaseholder
 //! once, which wakes it.
 //!
 //! Invariants
@@ -36,11 +36,11 @@ use isochrone_storage::mvcc;
 
 use crate::api::{Error, Page, ReadAs, Seen};
 use crate::config::us;
-use crate::pending_writes::PendingWrite;
-use crate::read::{ReadPage, join, last_key_side, outside, storage};
+use crate::reads::read::{ReadPage, join, last_key_side, outside, storage};
+use crate::reads::view::NoticedPieces;
 use crate::service::LocalShards;
 use crate::shard::{Inner, Shard};
-use crate::view::NoticedPieces;
+use crate::writes::pending_writes::PendingWrite;
 
 /// A closed timestamp is told again when it has risen by this much.
 const TELL_STEP_US: u64 = 100_000;

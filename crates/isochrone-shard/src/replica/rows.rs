@@ -13,7 +13,7 @@ use isochrone_base::codec::DecodeError;
 use isochrone_base::{Bytes, Key};
 use isochrone_storage::{WriteBatch, mvcc::PART_BYTES};
 
-use crate::command::LoggedPiece;
+use crate::replica::command::LoggedPiece;
 
 /// In the place of a record's version: it lies in parts.
 const LONG: u8 = 3;
@@ -119,7 +119,7 @@ mod tests {
 
     use super::*;
     use crate::api::Mode;
-    use crate::command::Change;
+    use crate::replica::command::Change;
 
     fn piece(value: usize) -> LoggedPiece {
         let write = |n: u8| Change { key: vec![n; 3], value: Some(vec![n; value].into()) };

@@ -6,8 +6,8 @@ use isochrone_base::{Bytes, KeyRange, ShardId};
 use isochrone_storage::{WriteBatch, mvcc};
 
 use super::{CLEAR_BATCH_KEYS, FILL_BATCH_BYTES, SnapshotError, StagedReader, VERSION, damaged, encode_mark};
-use crate::merge::MergeStep;
-use crate::record::{APPLIED, INSTALLING, REMOVED, Replicated, SHARD};
+use crate::lifecycle::merge::MergeStep;
+use crate::replica::record::{APPLIED, INSTALLING, REMOVED, Replicated, SHARD};
 use crate::shard::Shard;
 use crate::shards::{ShardMeta, Shards};
 

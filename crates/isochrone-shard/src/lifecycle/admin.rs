@@ -11,11 +11,11 @@ use isochrone_base::{Bytes, KeyRange, LogIndex, Term, Timestamp, bank, version};
 use isochrone_storage::{Snapshot, WriteBatch, mvcc};
 
 use crate::api::Error;
-use crate::command::{Command, Entry};
-use crate::merge::{MergeId, MergeStep};
-use crate::outcome::Outcome;
-use crate::overtaken::Overtaken;
-use crate::quiet::Epoch;
+use crate::lifecycle::merge::{MergeId, MergeStep};
+use crate::reads::overtaken::Overtaken;
+use crate::reads::quiet::Epoch;
+use crate::replica::command::{Command, Entry};
+use crate::replica::outcome::Outcome;
 use crate::service::LocalShards;
 use crate::shard::{Effect, Shard};
 use crate::shards::Shards;
@@ -32,7 +32,7 @@ pub enum Admin {
     Sticky(bool),
     /// Every replica keeps its state at this entry under this number, for [`Shard::checksum`].
     Checkpoint(u64),
-    /// Until the next command, timestamps are closed by this epoch (see [`crate::quiet`]).
+    /// Until the next command, timestamps are closed by this epoch (see [`crate::reads::quiet`]).
     Quiet(Epoch),
 }
 

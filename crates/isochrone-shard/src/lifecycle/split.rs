@@ -5,12 +5,12 @@ use std::sync::Arc;
 use isochrone_base::{ShardId, Timestamp, keyspace};
 
 use crate::api::{Error, Mode};
-use crate::command::Command;
-use crate::evaluate::Evaluated;
-use crate::outcome::Outcome;
-use crate::record::PreparedPiece;
+use crate::replica::command::Command;
+use crate::replica::outcome::Outcome;
+use crate::replica::record::PreparedPiece;
 use crate::service::LocalShards;
 use crate::shard::Shard;
+use crate::writes::evaluate::Evaluated;
 
 impl LocalShards {
     /// Cuts the shard that holds `at` so that `at` starts the new shard `right`. Harmless if `at` starts a shard already:

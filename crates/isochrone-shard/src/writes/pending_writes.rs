@@ -16,7 +16,7 @@ use isochrone_base::{Key, KeyRange, Timestamp, TxnId};
 use isochrone_kv::key_map::KeyMap;
 use isochrone_storage::Engine;
 
-use crate::record::PreparedPiece;
+use crate::replica::record::PreparedPiece;
 
 /// Keys from which a piece is a run. Low, so that simulated transactions are runs too.
 const RUN_KEYS_MIN: usize = 3;
@@ -292,7 +292,7 @@ mod tests {
                     for reverse in [false, true].into_iter().filter(|_| !range.is_empty()) {
                         let mut near = Vec::new();
                         let rest = index.nearest(&range, reverse, 2, &mut |s| near.push(s.txn()));
-                        let part = crate::read::without(&range, rest.as_ref(), reverse);
+                        let part = crate::reads::read::without(&range, rest.as_ref(), reverse);
                         let mut inside = list.iter().filter(|s| s.keys().any(|k| part.contains(k)));
                         prop_assert!(!part.is_empty() && inside.all(|s| near.contains(&s.txn())));
                     }

@@ -22,11 +22,11 @@ use isochrone_storage::mvcc::{Overflow, PART_BYTES};
 use isochrone_storage::{Engine, WriteBatch};
 
 use crate::api::{Error, PieceId, Prepared, Record, Write};
-use crate::command::{BodySize, Change, Command, LoggedPiece};
 use crate::config::Config;
-use crate::outcome::Outcome;
-use crate::record::{PreparedPiece, RecordKey, Replicated};
-use crate::rows;
+use crate::replica::command::{BodySize, Change, Command, LoggedPiece};
+use crate::replica::outcome::Outcome;
+use crate::replica::record::{PreparedPiece, RecordKey, Replicated};
+use crate::replica::rows;
 use crate::service::LocalShards;
 
 /// What a key takes in a body beside its bytes.

@@ -24,14 +24,14 @@ use std::time::Duration;
 use isochrone_base::{ShardId, Term, Timestamp};
 
 use crate::api::Error;
-use crate::command::Command;
 use crate::config::us;
-use crate::evaluate::Evaluated;
 use crate::locks::LockManager;
-use crate::outcome::Outcome;
+use crate::replica::command::Command;
+use crate::replica::outcome::Outcome;
 use crate::service::LocalShards;
 use crate::shard::{INFLIGHT_MAX, Shard};
 use crate::waiting::{Blocked, IDLE, Obstacle};
+use crate::writes::evaluate::Evaluated;
 
 /// Longest wait for proposals in flight; then the hand-over is given up.
 pub const IDLE_WAIT_MAX: Duration = Duration::from_secs(1);

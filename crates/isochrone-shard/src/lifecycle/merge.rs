@@ -25,13 +25,13 @@ use isochrone_base::codec::{DecodeError, Reader, put_u64};
 use isochrone_base::{Bytes, ShardId, Timestamp, TxnId, bank};
 use isochrone_storage::{WriteBatch, mvcc};
 
-use crate::admin::Admin;
-use crate::command::{Command, Entry};
-use crate::outcome::Outcome;
-use crate::record::{APPLIED, Replicated, SHARD};
+use crate::lifecycle::admin::Admin;
+use crate::lifecycle::usage::Meter;
+use crate::replica::command::{Command, Entry};
+use crate::replica::outcome::Outcome;
+use crate::replica::record::{APPLIED, Replicated, SHARD};
 use crate::shard::{Inner, Shard};
 use crate::shards::{Map, Shards};
-use crate::usage::Meter;
 
 /// Why a replica cannot apply a merge. Its node has to be refilled.
 pub const RIGHT_HALF_LOST: &str = "M2: this node has lost the right half of a merge";

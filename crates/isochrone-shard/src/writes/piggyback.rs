@@ -14,8 +14,8 @@ use isochrone_base::{Timestamp, bank};
 use tokio::sync::oneshot;
 
 use crate::api::{FollowUp, Mode, PieceId};
-use crate::command::{Command, LoggedPiece, Piggybacked, Transition};
-use crate::record::{PreparedPiece, RecordKey};
+use crate::replica::command::{Command, LoggedPiece, Piggybacked, Transition};
+use crate::replica::record::{PreparedPiece, RecordKey};
 use crate::service::LocalShards;
 use crate::shard::{Inner, Shard};
 

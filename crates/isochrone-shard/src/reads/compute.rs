@@ -10,9 +10,9 @@ use isochrone_base::{Bytes, KeyRange, Timestamp, bank};
 use isochrone_storage::mvcc::{self, CopiedRows, Space};
 
 use crate::api::{Computed, Error, Page, ReadAs};
-use crate::read::{Step, storage};
+use crate::reads::read::{Step, storage};
+use crate::reads::view::View;
 use crate::service::LocalShards;
-use crate::view::View;
 
 /// Noticed pieces that make a part of some thousand rows.
 const BODIES_A_PART: usize = 8;

@@ -34,10 +34,10 @@ use isochrone_base::{
 use isochrone_storage::mvcc;
 
 use crate::api::{Mode, PieceId, PieceRef, Record, Suspect};
-use crate::body::Body;
-use crate::command::{BodySize, LoggedPiece, mode_byte, mode_of, put_pieces, take_pieces};
-use crate::merge::{MergeId, MergeStep};
-use crate::quiet::Epoch;
+use crate::lifecycle::merge::{MergeId, MergeStep};
+use crate::reads::quiet::Epoch;
+use crate::replica::body::Body;
+use crate::replica::command::{BodySize, LoggedPiece, mode_byte, mode_of, put_pieces, take_pieces};
 
 const VERSION: u8 = 1;
 /// Of the records of staged transactions, which older builds cannot read.
@@ -118,7 +118,7 @@ impl RecordKey {
 pub(crate) struct PreparedPiece {
     /// `MAX`: staged.
     p: AtomicU64,
-    /// The p of a [`crate::command::Command::Fix`] in flight; `MAX`: there is none.
+    /// The p of a [`crate::replica::command::Command::Fix`] in flight; `MAX`: there is none.
     promised: AtomicU64,
     /// Its commit timestamp, by a notice to this node (R34).
     noticed: OnceLock<Timestamp>,

@@ -16,10 +16,10 @@ use isochrone_storage::mvcc::{self, Overlay, OverlayPiece, Skipping, Versions};
 use isochrone_storage::{Error, Snapshot};
 
 use crate::api::ReadAs;
-use crate::body;
-use crate::pending_writes::PendingWrite;
-use crate::record::{PreparedPiece, RecordKey};
+use crate::replica::body;
+use crate::replica::record::{PreparedPiece, RecordKey};
 use crate::shard::{Inner, Shard};
+use crate::writes::pending_writes::PendingWrite;
 
 /// Pending writes that a read looks at in each level of their index. It ends before the next one.
 const LISTED_MAX: usize = 128;

@@ -20,13 +20,13 @@ use isochrone_base::{
 use isochrone_storage::{WriteBatch, mvcc};
 
 use crate::api::{Decision, Mode, PieceId, Record};
-use crate::body::Body;
-use crate::command::{self, Command, Entry, LoggedPiece, Piggybacked, Transition, find_key};
-use crate::outcome::{ApplyError, ApplyResult, Outcome};
-use crate::pending_writes::PendingWrite;
-use crate::record::{APPLIED, PreparedPiece, RecordKey, Replicated, SHARD, Tombstone};
-use crate::rows;
+use crate::replica::body::Body;
+use crate::replica::command::{self, Command, Entry, LoggedPiece, Piggybacked, Transition, find_key};
+use crate::replica::outcome::{ApplyError, ApplyResult, Outcome};
+use crate::replica::record::{APPLIED, PreparedPiece, RecordKey, Replicated, SHARD, Tombstone};
+use crate::replica::rows;
 use crate::shard::{Effect, Inner, Shard};
+use crate::writes::pending_writes::PendingWrite;
 
 /// Keys one `clear` entry removes, about; the rest needs another entry. Few, because commits of every shard of the
 /// node wait while it is applied: 10,000 keys held them up for 150 ms, these for a few.

@@ -17,16 +17,16 @@ use isochrone_base::{Term, Timestamp, bank};
 use isochrone_storage::mvcc;
 
 use crate::api::{AnchorReply, Conflict, Decision, Error, Fix, Mode, Piece, PieceId, Prepared, Record};
-use crate::body;
-use crate::command::{BodySize, Command, LoggedPiece, find_key};
 use crate::config::us;
-use crate::pending_writes::PendingWrite;
-use crate::piggyback::{can_carry, early_resolution};
-use crate::read::storage;
-use crate::record::RecordKey;
+use crate::reads::read::storage;
+use crate::reads::tscache::key_hash;
+use crate::replica::body;
+use crate::replica::command::{BodySize, Command, LoggedPiece, find_key};
+use crate::replica::record::RecordKey;
 use crate::shard::{INFLIGHT_MAX, Inner, Proposal, Shard};
-use crate::tscache::key_hash;
 use crate::waiting::{Blocked, piece_hash};
+use crate::writes::pending_writes::PendingWrite;
+use crate::writes::piggyback::{can_carry, early_resolution};
 
 /// What evaluation of a request came to.
 #[derive(Debug)]

@@ -22,11 +22,11 @@ use isochrone_storage::mvcc::{self, Skipping};
 use isochrone_storage::{Counted, Reader};
 
 use crate::api::{Conflict, Error, Page, ReadAs, ReadSpan, Seen};
-use crate::pending_writes::PendingWrite;
+use crate::reads::tscache::key_hash;
+use crate::reads::view::{NoticedPieces, View};
 use crate::shard::{Inner, Shard};
-use crate::tscache::key_hash;
-use crate::view::{NoticedPieces, View};
 use crate::waiting::Blocked;
+use crate::writes::pending_writes::PendingWrite;
 
 /// What an attempt came to.
 #[derive(Debug)]

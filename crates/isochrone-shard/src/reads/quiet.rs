@@ -27,7 +27,7 @@ use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{LogIndex, NodeId, ShardId, Timestamp, bank, keyspace};
 use tokio::sync::Notify;
 
-use crate::follower::Closed;
+use crate::reads::follower::Closed;
 use crate::shard::{Inner, Shard};
 use crate::shards::Shards;
 

@@ -9,10 +9,10 @@ use isochrone_storage::mvcc;
 
 use crate::api::{BoxFuture, Error, Latest, LockIf, LockMode, Locked, LockedRow, ReadAs, Seen, ShardClient};
 use crate::locks::{MovedLock, Owner, TryLock};
-use crate::pending_writes::PendingWrite;
-use crate::read::{Step, storage};
+use crate::reads::read::{Step, storage};
 use crate::service::{LocalShards, ready};
 use crate::shard::Shard;
+use crate::writes::pending_writes::PendingWrite;
 
 fn wants(only_if: LockIf, row: Option<&Seen>) -> bool {
     only_if == LockIf::Always || row.is_some() == (only_if == LockIf::Present)

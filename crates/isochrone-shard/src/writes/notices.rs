@@ -18,12 +18,12 @@ use std::sync::Arc;
 use isochrone_base::{PieceNo, Timestamp, TxnId, bank, version};
 
 use crate::api::{Conflict, LockMode, Mode, PieceId, ReadSpan, Seen};
-use crate::command::Change;
-use crate::pending_writes::PendingWrite;
-use crate::record::{PreparedPiece, RecordKey};
+use crate::reads::tscache::key_hash;
+use crate::replica::command::Change;
+use crate::replica::record::{PreparedPiece, RecordKey};
 use crate::service::LocalShards;
 use crate::shard::{Inner, Shard};
-use crate::tscache::key_hash;
+use crate::writes::pending_writes::PendingWrite;
 
 impl Shard {
     /// Does it take notices and follow-ups for this piece now?
