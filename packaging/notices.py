@@ -10,7 +10,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 NOTICE = re.compile(r"(?i)((un)?licen[cs]e|copying|copyright|notice)(?!.*\.rs$)")
-DATA = {"Data for text search": "crates/isochrone-types/src/text_search/data/README.md"}
+DATA = {"Data for text search": "crates/isochrone-types/src/search/text_search/data/README.md"}
 
 
 def run(command: str) -> str:

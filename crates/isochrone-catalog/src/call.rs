@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isochrone_types::record::Fields;
+use isochrone_types::containers::record::Fields;
 use isochrone_types::{Datum, Error, EvalContext, Type};
 
 use crate::Names;

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_syntax::ast::{CastMethod, CastUse, ObjectKind};
-use isochrone_types::text_search::built_in::{self, DICTIONARIES, Mapping, UNACCENT};
-use isochrone_types::text_search::dictionary::{DictionaryDefinition, Template};
+use isochrone_types::search::text_search::built_in::{self, DICTIONARIES, Mapping, UNACCENT};
+use isochrone_types::search::text_search::dictionary::{DictionaryDefinition, Template};
 use isochrone_types::{CastContext, Type};
 
 use crate::bound::{Address, BoundText};

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use isochrone_types::array::Array;
+use isochrone_types::containers::array::Array;
 use isochrone_types::{Datum, Error, Type};
 
 use crate::descriptor::{Generated, IndexDescriptor, TableDescriptor};

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use isochrone_base::Key;
 use isochrone_syntax::IDENTIFIER_BYTES_MAX;
-use isochrone_types::{Error, SqlState, unicode};
+use isochrone_types::strings::unicode;
+use isochrone_types::{Error, SqlState};
 
 /// Some keys, as etcd names them: the first and the end. Without an end it is one key, and the end 0 means none.
 pub type Keys = (Key, Key);

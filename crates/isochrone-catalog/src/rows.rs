@@ -18,8 +18,8 @@ use isochrone_kv::placement::Placement;
 use isochrone_types::fit::{Misfit, misfit};
 use isochrone_types::key::decode_key;
 use isochrone_types::row::{append_column, decode_row, encode_row};
+use isochrone_types::search::text_search::TSQUERY;
 use isochrone_types::text::to_text;
-use isochrone_types::text_search::TSQUERY;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, upgrade};
 
 use crate::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};

@@ -1,6 +1,6 @@
 //! Booleans and lists of names, as both settings and descriptors hold them.
 
-use isochrone_types::unicode;
+use isochrone_types::strings::unicode;
 
 /// `on`, `true`, `yes`, `1` and their prefixes, as PostgreSQL reads booleans in settings.
 pub fn parse_bool(value: &str) -> Option<bool> {

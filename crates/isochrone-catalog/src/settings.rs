@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use isochrone_base::memory::Budget;
 use isochrone_types::planner::PlannerSettings;
-use isochrone_types::trigram::Measure;
+use isochrone_types::search::trigram::Measure;
 use isochrone_types::{
     ByteaOutput, DateOrder, DateStyle, Encoding, Error, IntervalStyle, SqlState, TimeZone,
 };
@@ -386,7 +386,7 @@ impl Settings {
                 _ => DateOrder::Mdy,
             },
             pushdown_after_rows: get("pushdown_after_rows").parse().unwrap_or(0),
-            vector_search: isochrone_types::vector::SearchSettings {
+            vector_search: isochrone_types::search::vector::SearchSettings {
                 ef_search: get("hnsw.ef_search").parse().unwrap_or(1),
                 probes: get("ivfflat.probes").parse().unwrap_or(1),
             },

@@ -3,8 +3,8 @@
 use isochrone_syntax::ast::ObjectKind;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::quote_ident;
-use isochrone_types::text_search::built_in::{CONFIGURATIONS, DICTIONARIES, Mapping, UNACCENT};
-use isochrone_types::text_search::dictionary::DictionaryDefinition;
+use isochrone_types::search::text_search::built_in::{CONFIGURATIONS, DICTIONARIES, Mapping, UNACCENT};
+use isochrone_types::search::text_search::dictionary::DictionaryDefinition;
 use isochrone_types::{Error, SqlState};
 
 use crate::descriptor::ExtensionDescriptor;

@@ -6,7 +6,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use isochrone_kv::BoxFuture;
-use isochrone_types::record::{Collations, Fields};
+use isochrone_types::containers::record::{Collations, Fields};
 use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
 use crate::CatalogSnapshot;

@@ -21,9 +21,9 @@ use isochrone_base::keyspace::index_prefix;
 use isochrone_base::{Bytes, Key, KeyRange, Value};
 use isochrone_kv::{KvTxn, ScanOptions};
 use isochrone_types::Error;
+use isochrone_types::search::vector::Metric;
+use isochrone_types::search::vector::space::Space;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::vector::Metric;
-use isochrone_types::vector::space::Space;
 
 pub use self::cache::{CachedList, VectorCache};
 pub use self::directory::{Directory, Header, ListHead, Root};

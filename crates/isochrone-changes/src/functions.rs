@@ -14,7 +14,7 @@ use isochrone_kv::{BoxFuture, KvTxn, TxnOptions};
 use isochrone_log::journal::Checkpoint;
 use isochrone_log::lsn::{Lsn, lsn_datum, lsn_of, lsn_text};
 use isochrone_plan::bind::log_functions::find;
-use isochrone_types::record::{self, Fields};
+use isochrone_types::containers::record::{self, Fields};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, EvalContext, Packed, Settings, SqlState, Type, upgrade};
 

@@ -6,7 +6,7 @@ use isochrone_base::{Bytes, Timestamp};
 use isochrone_kv::BoxFuture;
 use isochrone_log::windows::{SharedWindow, Styles, Text};
 use isochrone_syntax::quote_ident;
-use isochrone_types::json::object::ObjectShape;
+use isochrone_types::containers::json::object::ObjectShape;
 use isochrone_types::{Datum, Error, Settings, Type};
 
 use crate::reader::Step;

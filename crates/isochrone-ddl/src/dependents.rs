@@ -129,7 +129,7 @@ pub(crate) fn describe(names: &Names, address: Address) -> String {
         format!("{} {}", routine.kind(), names.signature(routine))
     } else if let Some(object) = catalog.objects.get(oid) {
         names.describe_object(object)
-    } else if oid == isochrone_types::text_search::built_in::UNACCENT {
+    } else if oid == isochrone_types::search::text_search::built_in::UNACCENT {
         format!("extension {name}")
     } else if let Some(shown) = names.shown(oid) {
         let other = if catalog.sequence_by_oid(oid).is_some() { "sequence" } else { "index" };

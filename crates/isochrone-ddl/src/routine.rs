@@ -30,7 +30,8 @@ use isochrone_syntax::ast::{
 use isochrone_syntax::compile::check_list;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Depth;
-use isochrone_types::{Error, SqlState, Type, unicode};
+use isochrone_types::strings::unicode;
+use isochrone_types::{Error, SqlState, Type};
 
 use crate::drop::depended_on;
 use crate::{DdlContext, check_distinct};

@@ -14,10 +14,11 @@ use isochrone_catalog::text_search::{CONFIGURATION, DICTIONARY};
 use isochrone_plan::bind::session_names::SessionNames;
 use isochrone_syntax::ast::{AlterMapping, Define, DefinedAttribute, MappingChange, ObjectRef};
 use isochrone_syntax::name::Name;
-use isochrone_types::text_search::built_in::Mapping;
-use isochrone_types::text_search::dictionary::{Dictionary, DictionaryDefinition, Template};
-use isochrone_types::text_search::parser::TokenType;
-use isochrone_types::{Error, SqlState, Type, unicode};
+use isochrone_types::search::text_search::built_in::Mapping;
+use isochrone_types::search::text_search::dictionary::{Dictionary, DictionaryDefinition, Template};
+use isochrone_types::search::text_search::parser::TokenType;
+use isochrone_types::strings::unicode;
+use isochrone_types::{Error, SqlState, Type};
 
 use crate::{DdlContext, objects, relation};
 

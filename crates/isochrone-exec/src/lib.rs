@@ -360,7 +360,11 @@ impl<'a> Exec<'a> {
             }
             SubKind::Array(element) => {
                 let items = rows.into_iter().filter_map(|mut r| r.pop()).map(Ok);
-                SubAnswer::Value(isochrone_types::array::construct(*element, items, self.eval.settings)?)
+                SubAnswer::Value(isochrone_types::containers::array::construct(
+                    *element,
+                    items,
+                    self.eval.settings,
+                )?)
             }
             SubKind::In | SubKind::Quantified(..) => {
                 // The set has the rows once more.

@@ -45,7 +45,7 @@ fn class_of(s: &Source, used: bound::Address) -> u32 {
         oid if used.column != 0 || catalog.name_of(oid).is_some() => PG_CLASS,
         oid if catalog.routines.get(oid).is_some() => PG_PROC,
         oid if let Some(object) = catalog.objects.get(oid) => object.definition.class(),
-        isochrone_types::text_search::built_in::UNACCENT => isochrone_catalog::oids::PG_TS_DICT,
+        isochrone_types::search::text_search::built_in::UNACCENT => isochrone_catalog::oids::PG_TS_DICT,
         oid if Type::from_oid(oid).is_some() => PG_TYPE,
         _ => PG_NAMESPACE,
     }

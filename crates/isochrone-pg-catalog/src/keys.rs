@@ -60,7 +60,7 @@ pub fn show(key: &[u8], catalog: &CatalogSnapshot, settings: &Settings) -> Strin
                 let (index, n) = n.checked_sub(i.columns.len()).map_or((i, n), |n| (&t.primary, n));
                 let ty = index.stored_type(n, t.columns[at].ty);
                 // Its key does not tell its text.
-                if ty == isochrone_types::text_search::TSQUERY {
+                if ty == isochrone_types::search::text_search::TSQUERY {
                     break;
                 }
                 match decode_key(&ty, *descending, &mut rest) {

@@ -7,8 +7,8 @@ use isochrone_catalog::schemas::SYSTEM;
 use isochrone_catalog::text_search::{CONFIGURATION, DICTIONARY};
 use isochrone_syntax::{quote_ident, quote_literal};
 use isochrone_types::Type;
-use isochrone_types::text_search::built_in::{CONFIGURATIONS, DICTIONARIES, PARSER, UNACCENT};
-use isochrone_types::text_search::dictionary::Template;
+use isochrone_types::search::text_search::built_in::{CONFIGURATIONS, DICTIONARIES, PARSER, UNACCENT};
+use isochrone_types::search::text_search::dictionary::Template;
 
 use crate::depend::dependency;
 use crate::functions::oid;

@@ -11,7 +11,7 @@ use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::{RowCodec, check_length, damage, refused, unique_violation};
 use isochrone_types::fit::{Misfit, misfit};
-use isochrone_types::inverted::{Layout, Lookup, Probe, Query, Strategy};
+use isochrone_types::search::inverted::{Layout, Lookup, Probe, Query, Strategy};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Settings, Type};
 

@@ -13,7 +13,7 @@ use isochrone_catalog::relation::VirtualTable;
 use isochrone_catalog::waiting::WaitingCall;
 use isochrone_kv::Lock;
 use isochrone_types::AggregateSpec;
-use isochrone_types::inverted::Strategy;
+use isochrone_types::search::inverted::Strategy;
 
 use crate::LockPlan;
 use crate::costs::cost::Cost;

@@ -1,6 +1,6 @@
 //! How identifiers are folded when read, and how they and strings are quoted when written.
 
-use isochrone_types::unicode;
+use isochrone_types::strings::unicode;
 
 use crate::keywords::{self, Category};
 

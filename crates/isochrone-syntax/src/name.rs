@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use isochrone_types::{Error, SqlState, unicode};
+use isochrone_types::strings::unicode;
+use isochrone_types::{Error, SqlState};
 
 use crate::IDENTIFIER_BYTES_MAX;
 

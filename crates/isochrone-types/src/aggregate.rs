@@ -4,15 +4,16 @@
 //! ([`AggState::merge`]), and gives the result ([`AggState::finish`]). The order of rows is seen only by `string_agg`
 //! and `array_agg`, and in the last digits by sums of floats.
 
-use crate::datetime::interval as ival;
+use crate::containers::{array, range};
+use crate::pushdown::Fold;
+use crate::scalars::datetime::interval as ival;
+use crate::scalars::{bits, packed::money};
 use crate::{
-    CastContext, Datum, Error, Interval, Numeric, Packed, Result, Settings, SqlState, Type, array, cast,
-    compare, range,
+    CastContext, Datum, Error, Interval, Numeric, Packed, Result, Settings, SqlState, Type, cast, compare,
 };
-use crate::{bits, packed::money, pushdown::Fold};
 use std::cmp::Ordering;
 
-use crate::vector::{self, Vector};
+use crate::search::vector::{self, Vector};
 
 mod regression;
 pub use regression::takes_pairs;
@@ -658,7 +659,11 @@ impl AggState {
                 array::construct(t, items.into_iter().map(Ok), settings)?
             }
             (Kind::Json { object, binary }, Acc::Items(items)) => {
-                let write = if object { crate::json::write::object_of } else { crate::json::write::array_of };
+                let write = if object {
+                    crate::containers::json::write::object_of
+                } else {
+                    crate::containers::json::write::array_of
+                };
                 write(&items, true, binary, settings)?
             }
             (Kind::RangeUnion(t), Acc::Items(items)) => range::construct(t, &items, settings)?,

@@ -2,16 +2,16 @@
 //!
 //! All lengths are checked before anything is read or allocated: wrong bytes are 22P03, never a panic.
 
-use crate::array::{self, Dimension, Items};
 use crate::cast;
 use crate::catalog::to_domain;
-use crate::datetime::{
+use crate::containers::array::{self, Dimension, Items};
+use crate::datum::{DATE_INFINITY, DATE_NEG_INFINITY};
+use crate::error::{Error, Result, SqlState};
+use crate::scalars::datetime::{
     DATE_MAX, DATE_MIN, DAY_MICROS, check_timestamp, date_out_of_range, is_infinite,
     parse_interval::cut_interval, round_micros, round_stamp, timestamp_out_of_range,
 };
-use crate::datum::{DATE_INFINITY, DATE_NEG_INFINITY};
-use crate::error::{Error, Result, SqlState};
-use crate::numeric::{self, SCALE_MAX};
+use crate::scalars::numeric::{self, SCALE_MAX};
 use crate::text::parse_text;
 use crate::work::reserve;
 use crate::{CastContext, Datum, Interval, Numeric, Settings, Type};
@@ -44,7 +44,7 @@ pub fn parse_binary(ty: &Type, bytes: &[u8], settings: &Settings) -> Result<Datu
         Type::Name => Datum::text(cast::truncate_name(&decode(bytes)?)),
         Type::InternalChar => {
             let [b] = fixed::<1>(ty, bytes)?;
-            crate::internal_char::from_byte(b)
+            crate::scalars::internal_char::from_byte(b)
         }
         Type::Bytea => Datum::Bytes(bytes.into()),
         Type::Numeric(m) => {
@@ -101,16 +101,17 @@ pub fn parse_binary(ty: &Type, bytes: &[u8], settings: &Settings) -> Result<Datu
         }
         Type::Inet | Type::Cidr => match (bytes, bytes.len()) {
             ([2, prefix, _, 4, address @ ..], 8) | ([3, prefix, _, 16, address @ ..], 20) => Datum::Inet(
-                crate::inet::Inet::new(address, *prefix, *ty == Type::Cidr).ok_or_else(|| bad(ty))?,
+                crate::scalars::inet::Inet::new(address, *prefix, *ty == Type::Cidr)
+                    .ok_or_else(|| bad(ty))?,
             ),
             _ => return Err(bad(ty)),
         },
 
-        Type::Bit(_) | Type::Varbit(_) => crate::bits::receive(*ty, bytes)?,
+        Type::Bit(_) | Type::Varbit(_) => crate::scalars::bits::receive(*ty, bytes)?,
         Type::Packed(kind) => kind.receive(bytes, settings)?,
-        Type::Dimensioned(kind, _) => crate::vector::fit(kind.receive(bytes, settings)?, *ty)?,
-        Type::Composite(_) => crate::record::nested(|| parse_record(ty, bytes, settings))?,
-        Type::Range(_) | Type::Multirange(_) => crate::range::receive(*ty, bytes, settings)?,
+        Type::Dimensioned(kind, _) => crate::search::vector::fit(kind.receive(bytes, settings)?, *ty)?,
+        Type::Composite(_) => crate::containers::record::nested(|| parse_record(ty, bytes, settings))?,
+        Type::Range(_) | Type::Multirange(_) => crate::containers::range::receive(*ty, bytes, settings)?,
         Type::Domain(_) => to_domain(*ty, settings, |ty| parse_binary(ty, bytes, settings))?,
         Type::UserArray(_) if ty.has_domain() => {
             to_domain(*ty, settings, |ty| parse_binary(ty, bytes, settings))?
@@ -166,7 +167,7 @@ fn parse_record(ty: &Type, mut bytes: &[u8], settings: &Settings) -> Result<Datu
         }
     });
     let values = Items::of(values, settings)?;
-    if bytes.is_empty() { crate::record::stored(*ty, values.items) } else { Err(bad(ty)) }
+    if bytes.is_empty() { crate::containers::record::stored(*ty, values.items) } else { Err(bad(ty)) }
 }
 
 fn parse_array(ty: &Type, element: Type, bytes: &[u8], settings: &Settings) -> Result<Datum> {
@@ -214,7 +215,7 @@ fn parse_numeric(ty: &Type, bytes: &[u8]) -> Result<Numeric> {
         if d > 9_999 {
             return Err(bad(ty));
         }
-        crate::datetime::format::put_padded(d as i64, 4, &mut digits);
+        crate::scalars::datetime::format::put_padded(d as i64, 4, &mut digits);
     }
     if n == 0 {
         return Ok(Numeric::from_parts(0, scale));
@@ -277,7 +278,7 @@ pub fn write_binary(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec
         Datum::Float4(v) => out.extend_from_slice(&v.to_be_bytes()),
         Datum::Float8(v) => out.extend_from_slice(&v.to_be_bytes()),
         Datum::Numeric(n) => write_numeric(n, out),
-        Datum::Text(s) if *ty == Type::InternalChar => out.push(crate::internal_char::to_byte(s)),
+        Datum::Text(s) if *ty == Type::InternalChar => out.push(crate::scalars::internal_char::to_byte(s)),
         Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) => {
             out.extend_from_slice(s.as_bytes());
             settings.client_encoding.encode_tail(out, from)?;
@@ -295,7 +296,7 @@ pub fn write_binary(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec
             settings.catalog.write_label(*ty, *order, out)?;
             settings.client_encoding.encode_tail(out, from)?;
         }
-        Datum::Bits(s) => crate::bits::send(s, out),
+        Datum::Bits(s) => crate::scalars::bits::send(s, out),
         Datum::Packed(kind, bytes) => kind.send(bytes, settings, out)?,
         Datum::Ranges(r) => r.send(settings, out)?,
         Datum::Record(r) => {

@@ -3,12 +3,12 @@
 //!
 //! Any type converts to text on assignment and from text explicitly, through its text form.
 
-use crate::array::Items;
-use crate::datetime::{self, DAY_MICROS, parse_interval::cut_interval, round_micros, round_stamp};
+use crate::containers::array::Items;
+use crate::containers::json::Kind;
 use crate::datum::{DATE_INFINITY, DATE_NEG_INFINITY};
 use crate::error::{Error, Result, SqlState};
-use crate::internal_char;
-use crate::json::Kind;
+use crate::scalars::datetime::{self, DAY_MICROS, parse_interval::cut_interval, round_micros, round_stamp};
+use crate::scalars::internal_char;
 use crate::text::{NAME_BYTES_MAX, parse_text, try_to_text};
 use crate::work::admit;
 use crate::{Category, Datum, Interval, Numeric, Settings, Type};
@@ -66,7 +66,7 @@ pub fn cast_kind(from: &Type, to: &Type) -> Option<CastKind> {
         }
         (Bit(_), Varbit(_)) | (Varbit(_), Bit(_)) => Implicit,
         (Bit(_), Int4 | Int8) | (Int4 | Int8, Bit(_)) => Explicit,
-        _ if let Some((kind, _)) = crate::packed::conversion(from, to) => kind,
+        _ if let Some((kind, _)) = crate::scalars::packed::conversion(from, to) => kind,
         (Record, Composite(_)) | (Composite(_), Record) => Implicit,
         (Range(_), Multirange(_)) if from.range_family() == to.range_family() => Explicit,
         (Citext, Text | Varchar(_)) | (Cidr, Inet) | (Time(_), Timetz(_)) => Implicit,
@@ -312,19 +312,21 @@ pub fn cast(
             return cast(Datum::text(internal_char::shown(s)), &Type::Text, to, context, settings);
         }
         (Datum::Citext(s), _) => return cast(Datum::Text(s.clone()), &Type::Text, to, context, settings),
-        (Datum::Bits(s), Type::Bit(_) | Type::Varbit(_)) => crate::bits::fit(s, *to, context)?,
+        (Datum::Bits(s), Type::Bit(_) | Type::Varbit(_)) => crate::scalars::bits::fit(s, *to, context)?,
         (Datum::Text(s) | Datum::Bpchar(s), Type::Bit(Some(_)) | Type::Varbit(Some(_))) => {
             cast(parse_text(&to.base(), s, settings)?, &to.base(), to, context, settings)?
         }
-        (Datum::Bits(s), Type::Int4 | Type::Int8) => crate::bits::to_integer(s, *to)?,
-        (_, Type::Bit(n)) if let Some(v) = datum.as_i64() => crate::bits::from_integer(v, n.unwrap_or(1)),
-        _ if let Some((_, convert)) = crate::packed::conversion(*from, *to) => {
+        (Datum::Bits(s), Type::Int4 | Type::Int8) => crate::scalars::bits::to_integer(s, *to)?,
+        (_, Type::Bit(n)) if let Some(v) = datum.as_i64() => {
+            crate::scalars::bits::from_integer(v, n.unwrap_or(1))
+        }
+        _ if let Some((_, convert)) = crate::scalars::packed::conversion(*from, *to) => {
             convert(&datum, *to, settings)?
         }
         (Datum::Record(_), Type::Record) => datum,
         (Datum::Record(r), Type::Composite(_)) if r.ty() != *to => r.cast(*to, context, settings)?,
         (Datum::Ranges(r), Type::Multirange(_)) if r.ty.range_family() == to.range_family() => {
-            crate::range::of(*to, r.spans.clone())
+            crate::containers::range::of(*to, r.spans.clone())
         }
         (Datum::Json(s), Type::Jsonb) => parse_text(to, s, settings)?,
         (Datum::Jsonb(s), Type::Json) => Datum::Json(s.clone()),

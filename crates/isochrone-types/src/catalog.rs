@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use rustc_hash::FxHashMap;
 
-use crate::record::{Fields, nested};
-use crate::text_search::built_in::Mapping;
-use crate::text_search::configuration::{self, Configuration};
-use crate::text_search::dictionary::DictionaryDefinition;
+use crate::containers::record::{Fields, nested};
+use crate::search::text_search::built_in::Mapping;
+use crate::search::text_search::configuration::{self, Configuration};
+use crate::search::text_search::dictionary::DictionaryDefinition;
 use crate::{Datum, Error, Result, Settings, SqlState, Type};
 
 /// A label of an enum.

@@ -4,11 +4,11 @@
 //! itself and is the largest number, blanks at the end of `character(n)` do not count, `-0` equals `0`, numerics of
 //! equal value are equal whatever their scale, intervals compare by their length with months of 30 days.
 
-use crate::array::Array;
-use crate::numeric::Numeric;
-use crate::packed::Packed;
+use crate::containers::array::Array;
+use crate::scalars::numeric::Numeric;
+use crate::scalars::packed::Packed;
+use crate::strings::unicode;
 use crate::types::Type;
-use crate::unicode;
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -85,24 +85,24 @@ pub enum Datum {
     Array(Arc<Array>),
     /// json: valid JSON, as it was written
     Json(Arc<str>),
-    /// jsonb: in the canonical form of [`crate::json`]
+    /// jsonb: in the canonical form of [`crate::containers::json`]
     Jsonb(Arc<str>),
     /// citext
     Citext(Arc<str>),
     /// timetz: as time, and the seconds that its zone lies east of Greenwich
     Timetz(i64, i32),
     /// inet, cidr
-    Inet(crate::inet::Inet),
+    Inet(crate::scalars::inet::Inet),
     /// an enum: the oid of its type, and its label's place in the order
     Enum(u32, f32),
     /// record, a composite type
-    Record(Arc<crate::record::Record>),
+    Record(Arc<crate::containers::record::Record>),
     /// bit, varbit: the digits 0 and 1
     Bits(Arc<str>),
-    /// see [`crate::packed`]
+    /// see [`crate::scalars::packed`]
     Packed(Packed, Arc<[u8]>),
     /// a range, a multirange
-    Ranges(Arc<crate::range::Ranges>),
+    Ranges(Arc<crate::containers::range::Ranges>),
 }
 
 impl Datum {
@@ -346,7 +346,7 @@ fn compare_other(a: &Datum, b: &Datum) -> Ordering {
         (Datum::Uuid(x), Datum::Uuid(y)) => x.cmp(y),
         (Datum::Oid(x), Datum::Oid(y)) => x.cmp(y),
         (Datum::Json(x), Datum::Json(y)) => x.cmp(y),
-        (Datum::Jsonb(x), Datum::Jsonb(y)) => crate::json::compare(x, y),
+        (Datum::Jsonb(x), Datum::Jsonb(y)) => crate::containers::json::compare(x, y),
         (Datum::Citext(x), Datum::Citext(y)) => folded(x).cmp(folded(y)),
         (Datum::Timetz(x, e), Datum::Timetz(y, f)) => at_greenwich(*x, *e).cmp(&at_greenwich(*y, *f)),
         (Datum::Inet(x), Datum::Inet(y)) => x.rank().cmp(&y.rank()),
@@ -425,7 +425,7 @@ pub fn hash(d: &Datum, h: &mut impl Hasher) {
         Datum::Interval(v) => h.write_i128(v.span()),
         Datum::Uuid(v) => h.write(v),
         Datum::Json(s) => s.hash(h),
-        Datum::Jsonb(s) => crate::json::hash(s, h),
+        Datum::Jsonb(s) => crate::containers::json::hash(s, h),
         Datum::Citext(s) => folded(s).for_each(|c| c.hash(h)),
         Datum::Timetz(t, east) => (t, east).hash(h),
         Datum::Inet(v) => v.rank().hash(h),

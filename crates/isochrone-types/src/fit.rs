@@ -3,11 +3,11 @@
 //! [`misfit`] only looks; [`to_type`] converts what a program hands over, as an assignment would.
 
 use crate::cast::{self, CastContext};
-use crate::datetime::{
-    DATE_MAX, DATE_MIN, DAY_MICROS, check_timestamp, is_infinite, parse_interval::cut_interval, round_micros,
-};
 use crate::datum::{DATE_INFINITY, DATE_NEG_INFINITY};
 use crate::error::{Error, Result, SqlState};
+use crate::scalars::datetime::{
+    DATE_MAX, DATE_MIN, DAY_MICROS, check_timestamp, is_infinite, parse_interval::cut_interval, round_micros,
+};
 use crate::text::{NAME_BYTES_MAX, checked_text};
 use crate::{Datum, Settings, Type};
 
@@ -53,7 +53,7 @@ pub fn misfit(datum: &Datum, ty: &Type) -> Option<Misfit> {
             None
         }
         (Datum::Packed(own, _), Type::Dimensioned(kind, n)) if own == kind => {
-            modifier(crate::vector::Vector::of(datum).dimensions() == *n as usize)
+            modifier(crate::search::vector::Vector::of(datum).dimensions() == *n as usize)
         }
         (Datum::Bits(s), Type::Bit(n)) => modifier(n.is_none_or(|n| s.len() == n as usize)),
         (Datum::Bits(s), Type::Varbit(n)) => modifier(n.is_none_or(|n| s.len() <= n as usize)),

@@ -20,8 +20,8 @@
 
 pub(crate) mod jsonb;
 
-use crate::datetime::DAY_MICROS;
 use crate::error::{Error, Result, SqlState};
+use crate::scalars::datetime::DAY_MICROS;
 use crate::{CastContext, Datum, Interval, Numeric, Type, cast};
 use isochrone_base::codec::DecodeError;
 use isochrone_base::limits::KEY_BYTES_MAX;
@@ -166,7 +166,7 @@ fn decode_parts(input: &mut &[u8]) -> Result<Vec<Datum>> {
             [NULL] => Datum::Null,
             _ => {
                 let ty = Type::from_oid(u32::from_be_bytes(take(input)?)).unwrap_or(Type::Void);
-                crate::record::nested(|| decode(&ty, input))?
+                crate::containers::record::nested(|| decode(&ty, input))?
             }
         });
     }
@@ -262,14 +262,16 @@ fn decode(ty: &Type, input: &mut &[u8]) -> Result<Datum> {
         Type::Bit(_) | Type::Varbit(_) => Datum::Bits(take_str(input)?.into()),
         Type::Packed(kind @ (crate::Packed::Vector | crate::Packed::Halfvec | crate::Packed::Sparsevec))
         | Type::Dimensioned(kind, _) => {
-            crate::vector::order::from_sortable(*kind, &ordered::take_bytes(input)?)?
+            crate::search::vector::order::from_sortable(*kind, &ordered::take_bytes(input)?)?
         }
         Type::Packed(crate::Packed::Tsquery) => {
-            crate::text_search::query::from_sort_key(&ordered::take_bytes(input)?)
+            crate::search::text_search::query::from_sort_key(&ordered::take_bytes(input)?)
         }
         Type::Packed(kind) => kind.value(kind.sortable(&ordered::take_bytes(input)?)),
-        Type::Composite(_) => crate::record::stored(*ty, decode_parts(input)?)?,
-        Type::Range(_) | Type::Multirange(_) => crate::range::from_parts(*ty, &decode_parts(input)?),
+        Type::Composite(_) => crate::containers::record::stored(*ty, decode_parts(input)?)?,
+        Type::Range(_) | Type::Multirange(_) => {
+            crate::containers::range::from_parts(*ty, &decode_parts(input)?)
+        }
         Type::Jsonb => jsonb::decode(input)?,
         Type::Citext => Datum::Citext(take_str(input)?.into()),
         Type::Enum(oid) => Datum::Enum(*oid, ordered::take_f64(input)? as f32),
@@ -281,7 +283,7 @@ fn decode(ty: &Type, input: &mut &[u8]) -> Result<Datum> {
             let n = usize::from(take::<1>(input)?[0] / 8);
             let value = input
                 .split_off(..2 * n + 1)
-                .and_then(|b| crate::inet::Inet::new(&b[n + 1..], b[n], *ty == Type::Cidr));
+                .and_then(|b| crate::scalars::inet::Inet::new(&b[n + 1..], b[n], *ty == Type::Cidr));
             Datum::Inet(value.ok_or(DecodeError::Invalid("address in a key"))?)
         }
         t if let Some(element) = &t.element() => {

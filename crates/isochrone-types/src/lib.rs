@@ -11,7 +11,7 @@
 //! * [`Error`] is the one SQL error up to the wire, [`SqlState`] the table of its codes.
 //!
 //! Nothing here parses SQL, holds a catalog, reads a clock or does I/O: what a function needs of the session comes in
-//! an [`EvalContext`]. Text sorts as bytes; [`collation`] has the orders of languages.
+//! an [`EvalContext`]. Text sorts as bytes; [`strings::collation`] has the orders of languages.
 //!
 //! Missing: localised output.
 #![forbid(unsafe_code)]
@@ -34,63 +34,47 @@ macro_rules! reg_types {
 }
 
 pub mod aggregate;
-pub mod array;
-pub mod assign;
 pub mod binary;
-pub mod bits;
 pub mod cast;
 pub mod catalog;
-pub mod collation;
-pub mod condition;
-pub mod datetime;
+pub mod containers;
 pub mod datum;
-pub mod encoding;
 pub mod error;
 pub mod fit;
 pub mod function;
-pub mod inet;
-mod internal_char;
-pub mod inverted;
-pub mod json;
 pub mod key;
-pub mod numeric;
 pub mod output;
-pub mod packed;
 pub mod partition_hash;
 pub mod planner;
 #[cfg(test)]
 mod proptests;
 pub mod pushdown;
 pub mod random;
-pub mod range;
-pub mod record;
-mod regex;
 pub mod row;
+pub mod scalars;
+pub mod search;
 pub mod settings;
 pub mod store_error;
+pub mod strings;
 pub mod text;
-pub mod text_search;
-pub mod trigram;
 pub mod types;
-pub mod unicode;
 pub mod upgrade;
-pub mod vector;
 mod work;
 
 pub use aggregate::{AggState, AggregateSpec};
-pub use array::Array;
 pub use cast::{CastContext, CastKind, can_cast, cast, cast_kind, common_type, common_type_with};
+pub use containers::array::Array;
 pub use datum::{Datum, Interval, compare, hash, is_distinct};
-pub use encoding::Encoding;
 pub use error::{Error, Result, SqlState};
 pub use function::{ResolvedFunction, ScalarFn, Volatility, resolve_function, resolve_operator};
-pub use numeric::Numeric;
-pub use packed::Packed;
+pub use scalars::numeric::Numeric;
+pub use scalars::packed::Packed;
 pub use settings::{
     ByteaOutput, DateOrder, DateStyle, EvalContext, ForeignLocales, Interrupt, IntervalStyle, Scheduler,
     SessionInfo, Settings, TimeZone,
 };
+pub use strings::encoding::Encoding;
 pub use types::{Category, IntervalFields, IntervalModifier, Type};
 
 /// Microseconds from 1970 to 2000, where PostgreSQL's time begins.
-pub const EPOCH_2000_US: i64 = datetime::EPOCH_SECONDS * 1_000_000;
+pub const EPOCH_2000_US: i64 = scalars::datetime::EPOCH_SECONDS * 1_000_000;

@@ -7,10 +7,11 @@
 //! Failure: 0A000 for a type whose hash is not built.
 
 use crate::binary::write_binary;
+use crate::containers::json::{self, Kind, Tokens};
+use crate::containers::range::{Cut, Span};
 use crate::datum::folded;
-use crate::json::{self, Kind, Tokens};
-use crate::range::{Cut, Span};
-use crate::{Datum, Error, Interrupt, Numeric, Packed, Result, Settings, Type, internal_char};
+use crate::scalars::internal_char;
+use crate::{Datum, Error, Interrupt, Numeric, Packed, Result, Settings, Type};
 
 const SEED: u64 = 0x7a5b_2236_7996_dcfd;
 

@@ -1,6 +1,6 @@
 //! Values for property tests: of every type, with the extremes made likely; and the round trips.
 
-use crate::datetime::{DATE_MAX, DATE_MIN, DAY_MICROS, TIMESTAMP_END, TIMESTAMP_MIN};
+use crate::scalars::datetime::{DATE_MAX, DATE_MIN, DAY_MICROS, TIMESTAMP_END, TIMESTAMP_MIN};
 use crate::*;
 use proptest::prelude::*;
 
@@ -63,7 +63,7 @@ fn other_value(t: Type) -> BoxedStrategy<Datum> {
         pattern.prop_map(move |s| text::parse_text(&t, &s, &Settings::default()).unwrap()).boxed()
     };
     let made = move |args: Vec<Datum>| {
-        range::construct(t, &args, &Settings::default()).unwrap_or(range::of(t, None))
+        containers::range::construct(t, &args, &Settings::default()).unwrap_or(containers::range::of(t, None))
     };
     match (t, t.range_family()) {
         (Type::Range(_), Some((.., subtype))) => (value(subtype), value(subtype), r"[\[(][\])]")
@@ -129,7 +129,7 @@ pub(crate) fn value(t: Type) -> BoxedStrategy<Datum> {
 Type::Timetz(_) => (0..=DAY_MICROS, -57_599..57_599).prop_map(|(t, east)| Datum::Timetz(t, east)).boxed(),
 Type::Enum(oid) => (-3i8..3).prop_map(move |n| Datum::Enum(oid, n.into())).boxed(),
 Type::Inet | Type::Cidr => r"([01]\.[0-9]\.0\.[01]|[1f]::[01])/[12][0-9]".prop_map(move |s| {
-let v = inet::Inet::parse(&s, false).unwrap();
+let v = scalars::inet::Inet::parse(&s, false).unwrap();
 Datum::Inet(if t == Type::Cidr { v.network() } else { v })
 }).boxed(),
 Type::Json | Type::Jsonb => r#"\[(1,|"a",|\[\],){0,3}null\]|\{"[abé]":(1|null|\{"a":\[2\]\})\}|1\.0|"b""#.prop_map(move |s| text::parse_text(&t, &s, &Settings::default()).unwrap()).boxed(),

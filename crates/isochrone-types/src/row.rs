@@ -9,7 +9,7 @@
 //!
 //! Failure: bytes that are no row are XX001; nothing panics and no length is believed before it is checked.
 
-use crate::array::Dimension;
+use crate::containers::array::Dimension;
 use crate::error::{Error, Result};
 use crate::{Array, Datum, Interval, Numeric, Type};
 use isochrone_base::codec::DecodeError;
@@ -122,7 +122,7 @@ pub fn encode_value(d: &Datum, out: &mut Vec<u8>) {
         Datum::Json(s) => put_bytes(out, tag::JSON, s.as_bytes()),
         Datum::Jsonb(s) => put_bytes(out, tag::JSONB, s.as_bytes()),
         Datum::Citext(s) => put_bytes(out, tag::CITEXT, s.as_bytes()),
-        Datum::Bits(s) => put_typed(tag::BINARY, d, out, |out| crate::bits::send(s, out)),
+        Datum::Bits(s) => put_typed(tag::BINARY, d, out, |out| crate::scalars::bits::send(s, out)),
         Datum::Packed(_, bytes) => put_typed(tag::BINARY, d, out, |out| out.extend_from_slice(bytes)),
         Datum::Record(r) => {
             put_typed(tag::PARTS, d, out, |out| r.values().iter().for_each(|v| encode_value(v, out)))
@@ -277,7 +277,7 @@ pub fn decode_value(input: &mut &[u8]) -> Result<Datum> {
             let scale = take_varint(input)?;
             let scale = u16::try_from(scale)
                 .ok()
-                .filter(|s| *s <= crate::numeric::SCALE_MAX)
+                .filter(|s| *s <= crate::scalars::numeric::SCALE_MAX)
                 .ok_or_else(|| invalid("scale"))?;
             Datum::Numeric(Numeric::from_parts(take_zigzag(input)?, scale))
         }
@@ -313,18 +313,22 @@ fn take_typed(input: &mut &[u8], tag: u8) -> Result<Datum> {
     match (tag, ty) {
         (tag::AS_KEY, _) => return crate::key::decode_key(&ty, false, &mut inner),
         (tag::BINARY, Type::Packed(kind)) => return Ok(kind.value(inner)),
-        (tag::BINARY, _) => return crate::bits::receive(ty, inner).map_err(|_| invalid("bit string")),
+        (tag::BINARY, _) => {
+            return crate::scalars::bits::receive(ty, inner).map_err(|_| invalid("bit string"));
+        }
         _ => {}
     }
     let mut parts = Vec::new();
     while !inner.is_empty() {
-        parts.push(crate::record::nested(|| decode_value(&mut inner))?);
+        parts.push(crate::containers::record::nested(|| decode_value(&mut inner))?);
     }
     match ty {
-        Type::Composite(_) => crate::record::stored(ty, parts),
+        Type::Composite(_) => crate::containers::record::stored(ty, parts),
         // Only temporary files have these.
-        Type::Record if let [key, value] = &parts[..] => crate::record::keyed(key.clone(), value.clone()),
-        Type::Range(_) | Type::Multirange(_) => Ok(crate::range::from_parts(ty, &parts)),
+        Type::Record if let [key, value] = &parts[..] => {
+            crate::containers::record::keyed(key.clone(), value.clone())
+        }
+        Type::Range(_) | Type::Multirange(_) => Ok(crate::containers::range::from_parts(ty, &parts)),
         _ => Err(invalid("type")),
     }
 }

@@ -1,7 +1,7 @@
 //! What of a session changes the meaning of text and the result of functions.
 
-pub use crate::datetime::TimeZone;
 use crate::error::{Error, Result, SqlState};
+pub use crate::scalars::datetime::TimeZone;
 use isochrone_base::memory::Budget;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -172,10 +172,10 @@ pub struct Settings {
     pub transaction_time: i64,
     /// `pushdown_after_rows`: a scan reads so many rows of a range itself, before the shards compute. 0: all.
     pub pushdown_after_rows: u32,
-    /// The values of [`crate::trigram::Measure::SETTINGS`].
+    /// The values of [`crate::search::trigram::Measure::SETTINGS`].
     pub similarity_thresholds: Arc<[f64; 3]>,
     /// What steers the searches of vector indexes.
-    pub vector_search: crate::vector::SearchSettings,
+    pub vector_search: crate::search::vector::SearchSettings,
     /// What steers the planner.
     pub planner: crate::planner::PlannerSettings,
     /// Set when the running statement is to stop.
@@ -187,7 +187,7 @@ pub struct Settings {
     /// After `setseed`, the state of `random()`. Keys and UUIDs never come from it.
     pub seed: Arc<crate::random::Seeded>,
     /// The keys behind the values of `ctid` that the session has shown.
-    pub tids: Arc<crate::packed::tid::Handles>,
+    pub tids: Arc<crate::scalars::packed::tid::Handles>,
 }
 
 impl Settings {

@@ -2,15 +2,17 @@
 //!
 //! Output is exact: floats print their shortest form that reads back the same, numerics all their digits.
 //! Dates print in ISO style only. Reading accepts what PostgreSQL accepts but for what the modules of
-//! [`crate::datetime`] list; names of tables (`regclass`) and labels of enums come from [`crate::catalog`].
+//! [`crate::scalars::datetime`] list; names of tables (`regclass`) and labels of enums come from [`crate::catalog`].
 
 use crate::cast;
 use crate::catalog::to_domain;
-use crate::datetime::{format, parse, parse_interval, round_micros, round_stamp};
+use crate::containers::array;
 use crate::error::{Error, Result, SqlState};
+use crate::scalars::datetime::{format, parse, parse_interval, round_micros, round_stamp};
+use crate::scalars::internal_char;
 use crate::settings::{ByteaOutput, Settings};
 use crate::work::{STEP_BYTES, Text, admit, reserve};
-use crate::{CastContext, Datum, Numeric, Type, array, internal_char};
+use crate::{CastContext, Datum, Numeric, Type};
 
 /// Longest `name`, in bytes.
 pub const NAME_BYTES_MAX: usize = 63;
@@ -52,7 +54,7 @@ pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
                 if settings.interval_style == crate::IntervalStyle::SqlStandard
                     && !rest.split_whitespace().any(|f| f.starts_with(['+', '-'])) =>
             {
-                crate::datetime::interval::neg(&parse_interval::parse_interval(rest, m)?)?
+                crate::scalars::datetime::interval::neg(&parse_interval::parse_interval(rest, m)?)?
             }
             _ => parse_interval::parse_interval(text, m)?,
         }),
@@ -68,22 +70,22 @@ pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
             let items = text.split_ascii_whitespace().map(|t| parse_text(&element, t, settings));
             array::Items::of(items, settings)?.finish_from(element, 0)?
         }
-        Type::Json => crate::json::read::json(text, settings)?,
-        Type::Jsonb => crate::json::read::jsonb(text, settings)?,
+        Type::Json => crate::containers::json::read::json(text, settings)?,
+        Type::Jsonb => crate::containers::json::read::jsonb(text, settings)?,
         Type::Citext => Datum::Citext(checked_text(text)?.into()),
         Type::Timetz(p) => {
             let (micros, east) = parse::parse_timetz(text, settings)?;
             Datum::Timetz(round_micros(micros, p), east)
         }
-        Type::Inet | Type::Cidr => Datum::Inet(crate::inet::Inet::parse(text, *ty == Type::Cidr)?),
+        Type::Inet | Type::Cidr => Datum::Inet(crate::scalars::inet::Inet::parse(text, *ty == Type::Cidr)?),
         Type::Enum(oid) => settings.catalog.read_label(oid, text)?,
 
         Type::Record => return Err(Error::unsupported("input of anonymous composite types")),
-        Type::Bit(_) | Type::Varbit(_) => crate::bits::parse(*ty, text)?,
+        Type::Bit(_) | Type::Varbit(_) => crate::scalars::bits::parse(*ty, text)?,
         Type::Packed(kind) => kind.parse(text, settings)?,
-        Type::Dimensioned(kind, _) => crate::vector::fit(kind.parse(text, settings)?, *ty)?,
-        Type::Composite(_) => crate::record::parse(*ty, text, settings)?,
-        Type::Range(_) | Type::Multirange(_) => crate::range::parse(*ty, text, settings)?,
+        Type::Dimensioned(kind, _) => crate::search::vector::fit(kind.parse(text, settings)?, *ty)?,
+        Type::Composite(_) => crate::containers::record::parse(*ty, text, settings)?,
+        Type::Range(_) | Type::Multirange(_) => crate::containers::range::parse(*ty, text, settings)?,
         Type::Domain(_) => to_domain(*ty, settings, |ty| parse_text(ty, text, settings))?,
         Type::UserArray(_) if ty.has_domain() => {
             to_domain(*ty, settings, |ty| parse_text(ty, text, settings))?

@@ -2,7 +2,7 @@
 //! the names of built-in ones.
 
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
-use isochrone_types::collation::Collator;
+use isochrone_types::strings::collation::Collator;
 
 use super::records::{get_flags, get_list, put_flags, put_list};
 use super::{get_opt_str, get_str, put_opt_str, put_str};

@@ -1,9 +1,9 @@
 //! The definitions of text search dictionaries and configurations as bytes.
 
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
-use isochrone_types::text_search::built_in::Mapping;
-use isochrone_types::text_search::dictionary::{DictionaryDefinition, Template};
-use isochrone_types::text_search::parser::TokenType;
+use isochrone_types::search::text_search::built_in::Mapping;
+use isochrone_types::search::text_search::dictionary::{DictionaryDefinition, Template};
+use isochrone_types::search::text_search::parser::TokenType;
 
 use super::records::{get_choice, get_ids, get_list, put_choice, put_ids, put_list};
 use super::{get_str, put_str};

@@ -2,7 +2,7 @@
 //! nodes have the same order.
 
 use isochrone_types::Error;
-use isochrone_types::collation::{Collator, Letters, VERSION};
+use isochrone_types::strings::collation::{Collator, Letters, VERSION};
 
 /// See the module.
 #[derive(Clone, PartialEq, Debug)]

@@ -1,7 +1,7 @@
 //! The terms that the access method and the operator classes of an inverted index give its keys.
 
 use isochrone_types::Type;
-use isochrone_types::inverted::{KeyKind, Layout};
+use isochrone_types::search::inverted::{KeyKind, Layout};
 
 use super::AccessMethod::{Brin, Gist, Spgist};
 use super::{IndexDescriptor, TableDescriptor};

@@ -65,7 +65,7 @@ impl AccessMethod {
         matches!(self, Self::Btree | Self::Hash)
     }
 
-    /// Has a row an entry for each term of each key ([`isochrone_types::inverted`])?
+    /// Has a row an entry for each term of each key ([`isochrone_types::search::inverted`])?
     pub fn is_inverted(self) -> bool {
         matches!(self, Self::Gin | Self::Gist | Self::Spgist | Self::Brin)
     }

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use isochrone_types::collation::{Collator, VERSION, key_type};
 use isochrone_types::key::encode_key;
+use isochrone_types::strings::collation::{Collator, VERSION, key_type};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::IndexDescriptor;

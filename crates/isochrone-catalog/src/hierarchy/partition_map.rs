@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use isochrone_types::collation::{Collator, key_type};
+use isochrone_types::strings::collation::{Collator, key_type};
 use isochrone_types::{Datum, Error, Settings, partition_hash};
 
 use crate::CatalogSnapshot;

@@ -17,7 +17,7 @@ impl Names {
         if column != 0 {
             return Some(&catalog.table_or_parts(oid)?.column(column)?.name);
         }
-        if oid == isochrone_types::text_search::built_in::UNACCENT {
+        if oid == isochrone_types::search::text_search::built_in::UNACCENT {
             return catalog.unaccent().map(|extension| &*extension.name);
         }
         let place = catalog.name_of(oid).or_else(|| self.type_place(Type::from_oid(oid)?));

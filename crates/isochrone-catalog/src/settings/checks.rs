@@ -2,7 +2,7 @@
 
 use isochrone_syntax::name::Name;
 use isochrone_types::planner::Rule;
-use isochrone_types::text_search::built_in::configuration_named;
+use isochrone_types::search::text_search::built_in::configuration_named;
 use isochrone_types::{Encoding, Error, SqlState, TimeZone};
 
 use super::definition::Setting;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use isochrone_types::Type;
-use isochrone_types::collation::Collator;
+use isochrone_types::strings::collation::Collator;
 
 use crate::CatalogSnapshot;
 use crate::collations::{Collation, DEFAULT_OID, LISTED, Locale, PLAIN, applies};

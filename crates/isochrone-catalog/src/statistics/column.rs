@@ -4,7 +4,7 @@
 
 use std::cmp::{Ordering, Reverse};
 
-use isochrone_types::collation::{Collator, key_type};
+use isochrone_types::strings::collation::{Collator, key_type};
 use isochrone_types::{Datum, Type, compare};
 
 /// Most common values that are kept.

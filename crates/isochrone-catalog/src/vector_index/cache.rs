@@ -13,8 +13,8 @@ use isochrone_base::sync::lock;
 use isochrone_base::{Key, Timestamp};
 use isochrone_kv::KvTxn;
 use isochrone_types::Error;
+use isochrone_types::search::vector::list::List;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::vector::list::List;
 
 use super::directory::{Directory, ListHead, Root};
 use super::{Part, VectorIndex};

@@ -8,8 +8,8 @@ use isochrone_base::Value;
 use isochrone_base::memory::Account;
 use isochrone_kv::{BatchRead, KvTxn};
 use isochrone_types::Error;
+use isochrone_types::search::vector::list::List;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::vector::list::List;
 
 use super::{NULL_LIST, PAGE, Part, VectorIndex};
 

@@ -5,9 +5,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use isochrone_types::array::Dimension;
-use isochrone_types::datetime::{Civil, DAY_MICROS, SECOND_MICROS};
+use isochrone_types::containers::array::Dimension;
 use isochrone_types::datum::{DATE_INFINITY, DATE_NEG_INFINITY, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY};
+use isochrone_types::scalars::datetime::{Civil, DAY_MICROS, SECOND_MICROS};
 use isochrone_types::text::try_to_text;
 use isochrone_types::{Datum, EPOCH_2000_US, Error, Numeric, Packed, Settings, Type};
 

@@ -6,8 +6,8 @@ use isochrone_catalog::grants::Kind;
 use isochrone_catalog::objects::{Definition, SchemaObject};
 use isochrone_catalog::{codec, store};
 use isochrone_syntax::ast::DatabaseOption;
-use isochrone_types::collation::Letters;
 use isochrone_types::store_error::kv_error;
+use isochrone_types::strings::collation::Letters;
 use isochrone_types::{Error, SqlState};
 
 use crate::DdlContext;

@@ -7,7 +7,7 @@ use isochrone_base::version::SCHEMA_FEATURES;
 use isochrone_catalog::descriptor::{AccessMethod, IndexDescriptor, SortKeys, TableDescriptor};
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::scalar::collated::is_versioned;
-use isochrone_types::collation::{Collator, VERSION};
+use isochrone_types::strings::collation::{Collator, VERSION};
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::DdlContext;

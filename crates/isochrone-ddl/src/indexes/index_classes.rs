@@ -4,7 +4,7 @@ use isochrone_base::version::SCHEMA_FEATURES;
 use isochrone_catalog::descriptor::{AccessMethod, IndexDescriptor, TableDescriptor};
 use isochrone_catalog::opclass::{self, Class, TRIGRAMS, default_of};
 use isochrone_syntax::ast::{CreateIndex, IndexKey, Parameter};
-use isochrone_types::inverted::KeyKind;
+use isochrone_types::search::inverted::KeyKind;
 use isochrone_types::{Error, Packed, SqlState, Type};
 
 use crate::DdlContext;

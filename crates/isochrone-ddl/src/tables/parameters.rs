@@ -5,7 +5,8 @@
 
 use isochrone_catalog::settings::parse_bool;
 use isochrone_syntax::ast::{Parameter, ParameterChange};
-use isochrone_types::{Error, unicode};
+use isochrone_types::Error;
+use isochrone_types::strings::unicode;
 
 /// Parameters with their smallest and largest values.
 const RANGES: &[(&str, f64, f64)] = &[

@@ -5,8 +5,8 @@ use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use isochrone_types::inet::Inet;
-use isochrone_types::range::Ranges;
+use isochrone_types::containers::range::Ranges;
+use isochrone_types::scalars::inet::Inet;
 use isochrone_types::text::try_to_text;
 use isochrone_types::{self as engine, Error, Interval, Numeric, Settings};
 

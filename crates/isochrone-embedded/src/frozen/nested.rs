@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isochrone_types::array::Dimension;
+use isochrone_types::containers::array::Dimension;
 use isochrone_types::{self as engine, Error, Settings};
 
 use super::{Datum, Type};
@@ -86,13 +86,13 @@ type Fields = Arc<[(Arc<str>, Type)]>;
 /// A row value.
 #[derive(Debug)]
 pub struct Record {
-    original: Arc<engine::record::Record>,
+    original: Arc<engine::containers::record::Record>,
     values: Vec<Datum>,
 }
 
 impl Record {
     pub(super) fn from_engine(
-        original: Arc<engine::record::Record>,
+        original: Arc<engine::containers::record::Record>,
         settings: &Settings,
     ) -> Result<Record, Error> {
         Ok(Record { values: convert_all(original.values(), settings)?, original })

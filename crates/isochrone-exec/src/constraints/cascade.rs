@@ -21,8 +21,8 @@ use isochrone_plan::batch::ROW_BYTES;
 use isochrone_plan::table::TableWriter;
 use isochrone_plan::writes::references::{Link, Side, Values, guard, weight};
 use isochrone_sched::Wait;
+use isochrone_types::containers::record::unkeyed;
 use isochrone_types::datum::are_identical;
-use isochrone_types::record::unkeyed;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, fit};
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use isochrone_types::record::{self, Fields};
+use isochrone_types::containers::record::{self, Fields};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use crate::Exec;

@@ -1,8 +1,8 @@
 //! `ts_stat` and `ts_rewrite`, which run a query that is given as a text.
 
-use isochrone_types::text_search::rewrite::{normalize, rewrite};
-use isochrone_types::text_search::statistics::Statistics;
-use isochrone_types::text_search::{TSQUERY, TSVECTOR};
+use isochrone_types::search::text_search::rewrite::{normalize, rewrite};
+use isochrone_types::search::text_search::statistics::Statistics;
+use isochrone_types::search::text_search::{TSQUERY, TSVECTOR};
 use isochrone_types::{Datum, Error, Type};
 
 use crate::Exec;

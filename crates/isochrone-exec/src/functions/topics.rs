@@ -79,7 +79,7 @@ async fn consume(
 ) -> Result<Datum, Error> {
     let stored = offsets::of_group(&mut *x.txn, topic, group).await.map_err(sql_error)?;
     let (ts, settings) = (x.txn.read_ts(), x.eval.settings);
-    let fields: isochrone_types::record::Fields =
+    let fields: isochrone_types::containers::record::Fields =
         COLUMNS.iter().map(|(name, ty)| ((*name).into(), *ty)).collect();
     let (mut rows, mut memory) = (Vec::new(), settings.memory.account());
     // Each call begins at another partition, so that none starves.
@@ -105,7 +105,7 @@ async fn consume(
         {
             let row = record::row(number, &placed, 0..COLUMNS.len(), settings)?;
             memory.grow(row.iter().map(Datum::memory_bytes).sum::<usize>() + 128)?;
-            rows.push(isochrone_types::record::construct(fields.clone(), row, settings)?);
+            rows.push(isochrone_types::containers::record::construct(fields.clone(), row, settings)?);
             settings.interrupt.check()?;
         }
         if cursor.position() != before {

@@ -92,7 +92,7 @@ fn is_sorted(a: &AggregateNode) -> bool {
 
 fn remove_sort_keys(args: &mut [Datum]) {
     for arg in args.iter_mut().filter(|arg| matches!(arg, Datum::Record(_))) {
-        *arg = isochrone_types::record::unkeyed(arg).clone();
+        *arg = isochrone_types::containers::record::unkeyed(arg).clone();
     }
 }
 

@@ -22,10 +22,10 @@ use isochrone_kv::BatchRead;
 use isochrone_plan::node::Scan;
 use isochrone_plan::scalar::eval::{RowRef, eval};
 use isochrone_types::Error;
+use isochrone_types::search::vector::SearchSettings;
+use isochrone_types::search::vector::list::List;
+use isochrone_types::search::vector::space::{Query, REMOVED};
 use isochrone_types::store_error::kv_error;
-use isochrone_types::vector::SearchSettings;
-use isochrone_types::vector::list::List;
-use isochrone_types::vector::space::{Query, REMOVED};
 use rustc_hash::FxHashSet;
 
 use crate::{BATCH_WORK, Exec};

@@ -10,8 +10,8 @@ mod merge;
 
 use isochrone_plan::node::{Operands, Scan, Search};
 use isochrone_plan::scalar::eval::{RowRef, eval};
-use isochrone_types::condition::Condition;
-use isochrone_types::inverted::{Lookup, Probe, Spans, Strategy, Window};
+use isochrone_types::search::condition::Condition;
+use isochrone_types::search::inverted::{Lookup, Probe, Spans, Strategy, Window};
 use isochrone_types::{Datum, Error, Type};
 
 use self::merge::Postings;

@@ -8,8 +8,9 @@ use isochrone_catalog::variables::Transition;
 use isochrone_plan::batch::ROW_BYTES;
 use isochrone_plan::writes::triggers::BoundTrigger;
 use isochrone_sched::Activity;
-use isochrone_types::array::Array;
-use isochrone_types::{Datum, Error, Settings, Type, record};
+use isochrone_types::containers::array::Array;
+use isochrone_types::containers::record;
+use isochrone_types::{Datum, Error, Settings, Type};
 
 use crate::HostSession;
 

@@ -3,9 +3,9 @@
 use isochrone_catalog::extensions::BuiltInTrigger;
 use isochrone_plan::writes::triggers::BoundTrigger;
 use isochrone_syntax::name::Name;
+use isochrone_types::search::text_search::TSVECTOR;
+use isochrone_types::search::text_search::configuration::Document;
 use isochrone_types::text::parse_text;
-use isochrone_types::text_search::TSVECTOR;
-use isochrone_types::text_search::configuration::Document;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
 /// Changes the new row. For an UPDATE, `set` has the positions of the columns that it sets; the vector stays

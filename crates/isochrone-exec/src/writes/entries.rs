@@ -7,8 +7,8 @@ use isochrone_kv::Lock;
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_plan::table::TableWriter;
 use isochrone_sched::Wait;
+use isochrone_types::search::vector::space::REMOVED;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::vector::space::REMOVED;
 use isochrone_types::{Datum, Error};
 
 use crate::Exec;

@@ -4,8 +4,8 @@ use isochrone_base::Value;
 use isochrone_catalog::vector_index::{Directory, PAGE, Part, VectorIndex};
 use isochrone_gateway::database::Database;
 use isochrone_kv::{BatchRead, KvTxn, Lock};
+use isochrone_types::search::vector::space::REMOVED;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::vector::space::REMOVED;
 use isochrone_types::{Datum, Error};
 
 use super::{Check, FAULTS_MAX};

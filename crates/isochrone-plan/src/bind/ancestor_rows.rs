@@ -1,7 +1,8 @@
 //! The row of a child or a partition converts implicitly to the row type of any table above it.
 
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_types::{Datum, Type, record};
+use isochrone_types::containers::record;
+use isochrone_types::{Datum, Type};
 
 use super::Binder;
 use super::rows::computed;

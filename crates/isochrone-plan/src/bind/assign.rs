@@ -8,7 +8,7 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use isochrone_syntax::ast;
 use isochrone_syntax::compile::check_list;
-use isochrone_types::assign::{STEPS_MAX, Step, assign};
+use isochrone_types::containers::assign::{STEPS_MAX, Step, assign};
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type};
 
 use super::rows::computed;

@@ -9,7 +9,7 @@ use isochrone_base::version::SCHEMA_FEATURES;
 use isochrone_catalog::collations::{Collation, applies};
 use isochrone_syntax::ast::{self, Direction};
 use isochrone_syntax::compile;
-use isochrone_types::collation::Order;
+use isochrone_types::strings::collation::Order;
 use isochrone_types::{Error, Type, upgrade};
 
 use super::Binder;

@@ -1,7 +1,8 @@
 //! Binding of values that hold others: constructors of arrays, subscripts and slices.
 
 use isochrone_syntax::ast::{self, Step};
-use isochrone_types::{CastContext, Datum, Error, SqlState, Type, array, function};
+use isochrone_types::containers::array;
+use isochrone_types::{CastContext, Datum, Error, SqlState, Type, function};
 
 use super::Binder;
 use crate::expr::{Expr, Function, Kind};

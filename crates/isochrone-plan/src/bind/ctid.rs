@@ -1,11 +1,11 @@
-//! `ctid`, which is a row's primary key as a `tid` ([`isochrone_types::packed::tid`]).
+//! `ctid`, which is a row's primary key as a `tid` ([`isochrone_types::scalars::packed::tid`]).
 //!
 //! Conditions on it become conditions on the key, so that the rows are looked up.
 
 use isochrone_base::version::SCHEMA_FEATURES;
 use isochrone_catalog::rows::narrow;
 use isochrone_types::key::{decode_key, encode_key};
-use isochrone_types::packed::tid::{self, Address};
+use isochrone_types::scalars::packed::tid::{self, Address};
 use isochrone_types::{Datum, Error, Packed, Type, upgrade};
 
 use super::Binder;

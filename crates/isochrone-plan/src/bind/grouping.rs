@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use isochrone_syntax::ast::{self, ExprKind, Grouping};
 use isochrone_syntax::compile::{self, check_list};
-use isochrone_types::collation::Order;
+use isochrone_types::strings::collation::Order;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::collation::Need;

@@ -1,8 +1,8 @@
 //! `json_to_record`, `json_populate_record`, and their forms for sets and `jsonb`. The fields of the result are those of the
 //! first argument, or those that the alias in FROM defines.
 
-use isochrone_types::json::populate;
-use isochrone_types::record::Fields;
+use isochrone_types::containers::json::populate;
+use isochrone_types::containers::record::Fields;
 use isochrone_types::{Datum, Error, Packed, SqlState, Type};
 
 use super::Binder;

@@ -5,7 +5,7 @@
 //! follow only the language of the call or the database.
 
 use isochrone_catalog::collations::applies;
-use isochrone_types::collation::{Case, Letters};
+use isochrone_types::strings::collation::{Case, Letters};
 use isochrone_types::{Error, Type};
 
 use super::Binder;

@@ -95,7 +95,7 @@ use isochrone_syntax::ast;
 use isochrone_syntax::compile;
 use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_syntax::stack::Depth;
-use isochrone_types::record::Fields;
+use isochrone_types::containers::record::Fields;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
 
 use crate::bind::session_names::SessionNames;

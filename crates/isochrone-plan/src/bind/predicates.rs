@@ -4,7 +4,7 @@
 
 use isochrone_syntax::ast::{self, LockWait};
 use isochrone_syntax::compile;
-use isochrone_types::trigram::Measure;
+use isochrone_types::search::trigram::Measure;
 use isochrone_types::{CastContext, Category, Datum, Error, SqlState, Type};
 
 use super::rows::construct;

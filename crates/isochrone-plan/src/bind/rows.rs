@@ -13,7 +13,7 @@ use isochrone_catalog::relation::SessionFunction;
 use isochrone_syntax::ast;
 use isochrone_syntax::compile::check_list;
 use isochrone_syntax::name::Name;
-use isochrone_types::record::{self, Fields};
+use isochrone_types::containers::record::{self, Fields};
 use isochrone_types::{
     CastContext, Datum, Error, EvalContext, ResolvedFunction, ScalarFn, SqlState, Type, Volatility,
 };
@@ -470,7 +470,7 @@ impl Binder<'_> {
             args.push(self.coerce(e, ty)?);
         }
         Ok(self.immutable(RANGE_VALUE, args, ty, |a, c| {
-            isochrone_types::range::construct(type_argument(a), &a[1..], c.settings)
+            isochrone_types::containers::range::construct(type_argument(a), &a[1..], c.settings)
         }))
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use isochrone_syntax::ast;
 use isochrone_syntax::compile::check_list;
-use isochrone_types::collation::Order;
+use isochrone_types::strings::collation::Order;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::collation::Need;

@@ -10,9 +10,9 @@ use isochrone_catalog::type_names::{object_name, signature};
 use isochrone_catalog::{Names, builtin};
 use isochrone_syntax::name::Name;
 use isochrone_types::catalog::{Catalog, DomainCheck, Label};
-use isochrone_types::record::Fields;
-use isochrone_types::text_search::built_in::Mapping;
-use isochrone_types::text_search::dictionary::DictionaryDefinition;
+use isochrone_types::containers::record::Fields;
+use isochrone_types::search::text_search::built_in::Mapping;
+use isochrone_types::search::text_search::dictionary::DictionaryDefinition;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
 use crate::bind::signature::find_written;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use isochrone_syntax::compile::check_list;
 use isochrone_types::function::sets::{SetFunction, is_set_function, resolve_set_function};
-use isochrone_types::text_search::statistics;
+use isochrone_types::search::text_search::statistics;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::Binder;

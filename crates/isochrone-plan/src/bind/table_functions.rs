@@ -6,8 +6,8 @@ use std::sync::Arc;
 use isochrone_catalog::collations::applies;
 use isochrone_syntax::ast::{self, ExprKind};
 use isochrone_syntax::compile::check_list;
+use isochrone_types::containers::record::Fields;
 use isochrone_types::function::sets::SetFunction;
-use isochrone_types::record::Fields;
 use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, SqlState, Type};
 

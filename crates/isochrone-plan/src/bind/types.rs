@@ -5,7 +5,7 @@ use isochrone_catalog::{Names, builtin};
 use isochrone_syntax::ast::TypeName;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::parser::parse_type;
-use isochrone_types::bits::BITS_MAX;
+use isochrone_types::scalars::bits::BITS_MAX;
 use isochrone_types::types::SECOND_DIGITS_MAX;
 use isochrone_types::{Error, IntervalModifier, SqlState, Type};
 
@@ -140,7 +140,7 @@ fn modified(ty: Type, t: &TypeName) -> Result<Type, Error> {
         }
         (_, []) => ty,
         (Type::Packed(kind), _) if kind.has_dimensions() => {
-            isochrone_types::vector::with_modifiers(kind, &numbers)?
+            isochrone_types::search::vector::with_modifiers(kind, &numbers)?
         }
         (Type::Numeric(_), &[precision]) => numeric(precision, 0)?,
         (Type::Numeric(_), &[precision, scale]) => numeric(precision, scale)?,

@@ -2,7 +2,7 @@
 
 use isochrone_catalog::large_objects::functions as large_objects;
 use isochrone_catalog::waiting::{AdvisoryCall, BackendCall, Mode, WaitingCall};
-use isochrone_types::text_search::TSQUERY;
+use isochrone_types::search::text_search::TSQUERY;
 use isochrone_types::{CastContext, Error, Type, can_cast};
 
 use super::Binder;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use isochrone_syntax::quote_ident;
-use isochrone_types::{Settings, Type, text, unicode};
+use isochrone_types::strings::unicode;
+use isochrone_types::{Settings, Type, text};
 
 use crate::expr::{ColId, Expr, Kind, QuantOp, SubKind};
 use crate::physical::build::Planner;

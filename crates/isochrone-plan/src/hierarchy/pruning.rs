@@ -10,7 +10,7 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::{PartitionStrategy, RangeValue, TableDescriptor};
 use isochrone_catalog::hierarchy::PartitionMap;
 use isochrone_syntax::compile;
-use isochrone_types::collation::{Collator, Order};
+use isochrone_types::strings::collation::{Collator, Order};
 use isochrone_types::{Datum, Error, Settings, Type};
 
 use super::routing::{Router, find};

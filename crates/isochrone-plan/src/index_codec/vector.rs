@@ -3,7 +3,7 @@
 use isochrone_base::{Key, Value};
 use isochrone_catalog::rows::{RowCodec, check_length};
 use isochrone_catalog::vector_index::Part;
-use isochrone_types::vector::space::entry;
+use isochrone_types::search::vector::space::entry;
 use isochrone_types::{Datum, Error, Settings};
 
 use super::{IndexCodec, KeySource};

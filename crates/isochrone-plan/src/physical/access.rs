@@ -10,8 +10,8 @@ mod searches;
 mod spans;
 mod terms;
 
-use isochrone_types::inverted::{KeyKind, Strategy};
 use isochrone_types::planner::Method;
+use isochrone_types::search::inverted::{KeyKind, Strategy};
 
 use self::indexes::Direction;
 use self::searches::SearchKey;

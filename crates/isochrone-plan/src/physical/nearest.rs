@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use isochrone_types::function::{ResolvedFunction, Volatility};
-use isochrone_types::vector::Metric;
+use isochrone_types::search::vector::Metric;
 use isochrone_types::{Datum, Error, Type};
 
 use crate::expr::{Expr, Function, Kind};

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use isochrone_types::collation::{Case, Collator, Letters, Order, key_type};
+use isochrone_types::containers::record;
 use isochrone_types::function::ascii_pattern;
-use isochrone_types::{Datum, Error, Settings, Type, record};
+use isochrone_types::strings::collation::{Case, Collator, Letters, Order, key_type};
+use isochrone_types::{Datum, Error, Settings, Type};
 
 use crate::expr::{Expr, Function, Kind};
 

@@ -15,7 +15,8 @@ use isochrone_catalog::{Names, SessionView};
 use isochrone_syntax::quote_ident;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::catalog::Catalog;
-use isochrone_types::{CastContext, Datum, Settings, Type, text, unicode};
+use isochrone_types::strings::unicode;
+use isochrone_types::{CastContext, Datum, Settings, Type, text};
 
 use crate::bind::formula::{Formula, fixed_settings};
 use crate::bind::session_names::SessionNames;

@@ -367,7 +367,7 @@ pub fn eval_ref<'a>(e: &'a Expr, row: RowRef<'a>, cx: &'a EvalCx<'_>) -> Result<
                 _ => Datum::Null,
             }
         }
-        Kind::Array(element, items) => isochrone_types::array::construct(
+        Kind::Array(element, items) => isochrone_types::containers::array::construct(
             *element,
             items.iter().map(|i| eval(i, row, cx)),
             cx.eval.settings,

@@ -14,12 +14,13 @@ use isochrone_base::{Key, KeyRange, TxnId};
 use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::RowCodec;
-use isochrone_types::collation::{Collator, key_type};
 use isochrone_types::key::encode_key;
 use isochrone_types::row::{decode_value, encode_value};
+use isochrone_types::strings::collation::{Collator, key_type};
+use isochrone_types::strings::unicode;
 use isochrone_types::text::to_text;
 use isochrone_types::{
-    Datum, Error, EvalContext, ResolvedFunction, Settings, SqlState, Type, compare, resolve_operator, unicode,
+    Datum, Error, EvalContext, ResolvedFunction, Settings, SqlState, Type, compare, resolve_operator,
 };
 
 use crate::bind::formula::{Formula, Yields};

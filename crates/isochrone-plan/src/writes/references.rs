@@ -32,9 +32,9 @@ use isochrone_base::{Key, KeyRange};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::descriptor::{ForeignKeyDescriptor, IndexDescriptor, IndexState, TableDescriptor};
 use isochrone_catalog::rows::{RowCodec, narrow};
-use isochrone_types::collation::Collator;
+use isochrone_types::containers::record::{keyed, unkeyed};
 use isochrone_types::key::encode_key;
-use isochrone_types::record::{keyed, unkeyed};
+use isochrone_types::strings::collation::Collator;
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, cast, text};
 
 /// In place of an index id, in the keys of marks (FK3) and in those of [`crate::writes::exclusion`].

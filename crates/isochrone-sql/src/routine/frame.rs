@@ -9,9 +9,9 @@ use isochrone_catalog::routines::Declared;
 use isochrone_catalog::variables::{
     FieldCollations, Transition, Value, fields_of, position, take_collations, unassigned, with_collations,
 };
-use isochrone_types::array::check_dimensions;
-use isochrone_types::assign::{Step, assign};
-use isochrone_types::record::{self, Fields};
+use isochrone_types::containers::array::check_dimensions;
+use isochrone_types::containers::assign::{Step, assign};
+use isochrone_types::containers::record::{self, Fields};
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, can_cast, cast, text};
 
 use super::program::{Part, Program, Target};

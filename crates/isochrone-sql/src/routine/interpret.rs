@@ -12,8 +12,8 @@ use isochrone_plan::batch::ROW_BYTES;
 use isochrone_syntax::ast::{Ident, Utility};
 use isochrone_syntax::script;
 use isochrone_syntax::stack::{Depth, Roomy, Tree};
-use isochrone_types::array::Array;
-use isochrone_types::record::{self, Fields};
+use isochrone_types::containers::array::Array;
+use isochrone_types::containers::record::{self, Fields};
 use isochrone_types::store_error::survives_savepoint;
 use isochrone_types::{Datum, Error, SqlState, Type};
 

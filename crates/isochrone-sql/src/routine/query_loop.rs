@@ -8,7 +8,7 @@ use isochrone_catalog::session_objects::Position;
 use isochrone_catalog::variables::FieldCollations;
 use isochrone_pgwire::face::Outcome;
 use isochrone_syntax::ast::{Dml, Utility};
-use isochrone_types::record::Fields;
+use isochrone_types::containers::record::Fields;
 use isochrone_types::{Datum, Error};
 
 use super::frame::Frame;

@@ -14,8 +14,8 @@ use isochrone_plan::expr::Expr;
 use isochrone_plan::node::NodeOp;
 use isochrone_syntax::stack::Depth;
 use isochrone_syntax::{compile, script};
+use isochrone_types::containers::record::Fields;
 use isochrone_types::output::{OutputColumn, RowSink};
-use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, Volatility, text};
 
 use super::detached::{self, Detached};

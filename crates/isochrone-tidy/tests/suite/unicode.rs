@@ -46,7 +46,7 @@ fn asks_the_compiler(text: &str) -> bool {
 fn no_code_asks_the_compiler_about_letters() {
     assert!(asks_the_compiler("name.to_lowercase()") && asks_the_compiler("any(char::is_numeric)"));
     let found = lines().filter(|line| is_in(line, "src/") && asks_the_compiler(line.text));
-    assert_none("use isochrone_types::unicode, or the method for ASCII", found);
+    assert_none("use isochrone_types::strings::unicode, or the method for ASCII", found);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Taking arguments apart. Resolution guarantees the types, so a mismatch is a fault of ours (XX000).
 
-pub(super) use crate::array::Items;
+pub(super) use crate::containers::array::Items;
 pub(super) use crate::work::{Text, check_length};
 use crate::{Array, Datum, Error, EvalContext, Interval, Numeric, Result, SqlState};
 
@@ -27,7 +27,7 @@ getter!(float4, Float4, f32);
 getter!(float8, Float8, f64);
 getter!(date, Date, i32);
 getter!(time, Time, i64);
-getter!(inet, Inet, crate::inet::Inet);
+getter!(inet, Inet, crate::scalars::inet::Inet);
 getter!(timestamp, Timestamp, i64);
 getter!(timestamptz, Timestamptz, i64);
 getter!(interval, Interval, Interval);

@@ -3,7 +3,7 @@
 use super::args::*;
 use super::registry::*;
 use super::{ResolvedFunction, Volatility};
-use crate::array::{self, Dimension, subscript_error};
+use crate::containers::array::{self, Dimension, subscript_error};
 use crate::text::try_to_text;
 use crate::work::Room;
 use crate::{Array, Datum, Error, EvalContext, Result, SqlState, Type};
@@ -178,7 +178,7 @@ fn slice(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 pub fn array_subscript(ty: Type, integers: usize, sliced: bool) -> Option<ResolvedFunction> {
     if (ty, integers) == (Type::Packed(crate::Packed::Point), 1) {
         let coordinate = sig("coordinate of", &[P::Any, I4], F8, |a, _| {
-            Ok(crate::packed::geometry::coordinates(crate::packed::bytes(&a[0]))
+            Ok(crate::scalars::packed::geometry::coordinates(crate::scalars::packed::bytes(&a[0]))
                 .get(int4(&a[1])? as usize)
                 .copied()
                 .into())
@@ -219,13 +219,16 @@ fn trim_array(a: &[Datum], c: &crate::EvalContext<'_>) -> Result<Datum> {
     lengths.resize(lengths.len().max(1), 0);
     lengths[0] =
         usize::try_from(int4(&a[1])?).ok().and_then(|n| lengths[0].checked_sub(n)).ok_or_else(|| {
-            crate::array::subscript_error(&format!(
+            crate::containers::array::subscript_error(&format!(
                 "number of elements to trim must be between 0 and {}",
                 lengths[0]
             ))
         })?;
     let kept = Items::of(whole.items.iter().take(lengths.iter().product()).cloned().map(Ok), c.settings)?;
-    kept.shaped(whole.element, lengths.into_iter().map(crate::array::Dimension::from_one).collect())
+    kept.shaped(
+        whole.element,
+        lengths.into_iter().map(crate::containers::array::Dimension::from_one).collect(),
+    )
 }
 
 pub(super) const FUNCTIONS: &[Sig] = &[

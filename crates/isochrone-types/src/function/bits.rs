@@ -2,7 +2,7 @@
 
 use super::args::{int4, text};
 use super::registry::*;
-use crate::bits::{combine, digits, fit, of};
+use crate::scalars::bits::{combine, digits, fit, of};
 use crate::{CastContext, Datum, EvalContext, Result, Type};
 
 pub(super) const BIT: P = P::T(Type::Bit(None));
@@ -30,7 +30,7 @@ fn as_text(name: &str, a: &[Datum], c: &EvalContext<'_>) -> Result<Datum> {
 fn index(a: &[Datum]) -> Result<usize> {
     match (int4(&a[1])?, digits(&a[0]).len() as i32) {
         (at, length) if (0..length).contains(&at) => Ok(at as usize),
-        (at, length) => Err(crate::array::subscript_error(&format!(
+        (at, length) => Err(crate::containers::array::subscript_error(&format!(
             "bit index {at} out of valid range (0..{})",
             length - 1
         ))),

@@ -87,8 +87,9 @@ fn keywords(_: &[Datum], _: &EvalContext<'_>) -> Result<SetRows> {
 }
 
 fn zones(_: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
-    let now = jiff::Timestamp::from_second(c.statement_time / 1_000_000 + crate::datetime::EPOCH_SECONDS)
-        .unwrap_or_default();
+    let now =
+        jiff::Timestamp::from_second(c.statement_time / 1_000_000 + crate::scalars::datetime::EPOCH_SECONDS)
+            .unwrap_or_default();
     Ok(rows(jiff::tz::db().available().filter_map(move |name| {
         let zone = jiff::tz::db().get(name.as_str()).ok()?;
         let info = zone.to_offset_info(now);
@@ -104,7 +105,7 @@ fn zones(_: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
 
 fn abbreviations(_: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
     let now = c.statement_time;
-    Ok(rows(crate::datetime::abbreviations::TABLE.iter().map(move |(name, abbreviation)| {
+    Ok(rows(crate::scalars::datetime::abbreviations::TABLE.iter().map(move |(name, abbreviation)| {
         let (east, is_dst) = abbreviation.meaning(now, false);
         let offset = Interval { months: 0, days: 0, micros: i64::from(east) * 1_000_000 };
         [name.to_ascii_uppercase().into(), Datum::Interval(offset), is_dst.into()]

@@ -6,7 +6,7 @@ use super::packed::{LSN, MAC, MAC8, MONEY, TID, XID8};
 use super::registry::*;
 use super::vector::{HALFVEC, SPARSEVEC, VECTOR};
 use super::{ScalarFn, args};
-use crate::text_search::{TSQUERY, TSVECTOR};
+use crate::search::text_search::{TSQUERY, TSVECTOR};
 use crate::{Datum, EvalContext, Result, Type, compare};
 
 macro_rules! comparison {

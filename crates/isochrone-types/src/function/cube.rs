@@ -2,9 +2,9 @@
 
 use super::args::{array, float8, int4};
 use super::registry::*;
-use crate::array::subscript_error;
-use crate::packed::bytes;
-use crate::packed::cube::{DIMENSIONS_MAX, Side, extents, is_point, of, sides};
+use crate::containers::array::subscript_error;
+use crate::scalars::packed::bytes;
+use crate::scalars::packed::cube::{DIMENSIONS_MAX, Side, extents, is_point, of, sides};
 use crate::{Datum, EvalContext, Packed, Result, Type, compare};
 
 type Ctx<'a> = EvalContext<'a>;

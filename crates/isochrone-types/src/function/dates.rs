@@ -2,11 +2,11 @@
 
 use super::args::*;
 use super::registry::*;
-use crate::datetime::{
+use crate::datum::{DATE_INFINITY, DATE_NEG_INFINITY};
+use crate::scalars::datetime::{
     self, DAY_MICROS, EPOCH_SECONDS, SECOND_MICROS, days_from_civil, days_in_month, fields, interval as ival,
     is_infinite,
 };
-use crate::datum::{DATE_INFINITY, DATE_NEG_INFINITY};
 use crate::settings::TimeZone;
 use crate::{Datum, Error, EvalContext, Interval, Numeric, Result, SqlState};
 

@@ -8,7 +8,7 @@ use super::args::float8;
 use super::cube::{CUBE, enlarge, euclidean, extent};
 use super::packed::{POINT, flat};
 use super::registry::*;
-use crate::packed::{bytes, cube};
+use crate::scalars::packed::{bytes, cube};
 use crate::{Datum, Error, EvalContext, Result, SqlState};
 
 const RADIUS_METRES: f64 = 6_378_168.0;

@@ -5,9 +5,9 @@ use rustc_hash::FxHashMap;
 use super::args::{Items, Text, array};
 use super::registry::*;
 use super::sets::{SetRows, SetSig};
-use crate::array::{Dimension, subscript_error};
-use crate::json::write;
-use crate::packed::hstore::{Pair, from_array, from_items, of, pair, pairs, to_json};
+use crate::containers::array::{Dimension, subscript_error};
+use crate::containers::json::write;
+use crate::scalars::packed::hstore::{Pair, from_array, from_items, of, pair, pairs, to_json};
 use crate::text::{parse_text, try_to_text};
 use crate::{Datum, EvalContext, Packed, Result, Type};
 

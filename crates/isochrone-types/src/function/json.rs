@@ -3,8 +3,8 @@
 use super::args::*;
 use super::registry::*;
 use super::sets::{SetRows, SetSig};
-use crate::array::subscript_error;
-use crate::json::{Kind, Member, Tokens, compare_tokens, members, nesting, read, write};
+use crate::containers::array::subscript_error;
+use crate::containers::json::{Kind, Member, Tokens, compare_tokens, members, nesting, read, write};
 use crate::{Datum, Error, EvalContext, Result, SqlState, Type};
 
 mod change;

@@ -4,7 +4,7 @@
 use super::ScalarFn;
 use super::registry::*;
 use super::sets::{SetRows, SetSig, rows};
-use crate::json::{Kind, path::Path, write};
+use crate::containers::json::{Kind, path::Path, write};
 use crate::text::try_to_text;
 use crate::{Datum, Error, EvalContext, Packed, Result, SqlState, Type};
 

@@ -2,8 +2,8 @@
 
 use super::args::int4;
 use super::registry::*;
-use crate::array::subscript_error;
-use crate::packed::ltree::{labels, lquery, ltxtquery, parse, text};
+use crate::containers::array::subscript_error;
+use crate::scalars::packed::ltree::{labels, lquery, ltxtquery, parse, text};
 use crate::{Datum, Error, EvalContext, Packed, Result, SqlState, Type};
 
 type Ctx<'a> = EvalContext<'a>;

@@ -241,7 +241,7 @@ fn width_bucket_float(x: f64, low: f64, high: f64, count: i32) -> Result<Datum> 
 /// How many of the sorted thresholds the value reaches.
 fn threshold_bucket(x: &Datum, thresholds: &crate::Array) -> Result<Datum> {
     if thresholds.dimensions().len() > 1 {
-        return Err(crate::array::subscript_error("thresholds must be one-dimensional array"));
+        return Err(crate::containers::array::subscript_error("thresholds must be one-dimensional array"));
     }
     if thresholds.items.iter().any(Datum::is_null) {
         return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "thresholds array must not contain NULLs"));

@@ -2,7 +2,7 @@
 
 use super::args::*;
 use super::registry::*;
-use crate::inet::Inet;
+use crate::scalars::inet::Inet;
 use crate::{Datum, Error, Result, SqlState, Type};
 
 const CIDR: P = P::T(Type::Cidr);

@@ -44,10 +44,9 @@ fn overlay(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 /// The second argument as an index into the first, which has so many units in a byte.
 fn index(a: &[Datum], units: i64) -> Result<usize> {
     let (n, last) = (a[1].as_i64().unwrap_or(-1), bytes(&a[0])?.len() as i64 * units - 1);
-    (0..=last)
-        .contains(&n)
-        .then_some(n as usize)
-        .ok_or_else(|| crate::array::subscript_error(&format!("index {n} out of valid range, 0..{last}")))
+    (0..=last).contains(&n).then_some(n as usize).ok_or_else(|| {
+        crate::containers::array::subscript_error(&format!("index {n} out of valid range, 0..{last}"))
+    })
 }
 
 fn changed(value: &Datum, at: usize, change: impl Fn(u8) -> u8) -> Result<Datum> {

@@ -2,9 +2,9 @@
 
 use super::args::numeric;
 use super::registry::*;
-use crate::packed::geometry::{coordinates, figure, near};
-use crate::packed::money::{cents, checked};
-use crate::packed::{bytes, number};
+use crate::scalars::packed::geometry::{coordinates, figure, near};
+use crate::scalars::packed::money::{cents, checked};
+use crate::scalars::packed::{bytes, number};
 use crate::{Datum, Error, EvalContext, Numeric, Packed, Result, Type};
 
 type Ctx<'a> = EvalContext<'a>;

@@ -3,7 +3,7 @@
 use super::ScalarFn;
 use super::registry::*;
 use super::sets::{SetSig, rows};
-use crate::range::{Cut, Span, construct, difference, family, intersection, of, spans, union};
+use crate::containers::range::{Cut, Span, construct, difference, family, intersection, of, spans, union};
 use crate::{Datum, Error, Result, SqlState, Type};
 
 const R: P = P::Range;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use super::args::*;
 use super::registry::*;
-use crate::regex::{Groups, Options, Regex};
+use crate::strings::regex::{Groups, Options, Regex};
 use crate::{Datum, Error, EvalContext, Interrupt, Result, SqlState, Type};
 
 type Ctx<'a> = EvalContext<'a>;
@@ -24,7 +24,7 @@ pub fn ascii_pattern(pattern: &Datum) -> Result<Datum> {
         Datum::Array(all) => {
             Ok(Datum::array(crate::Type::Record, all.items.iter().map(ascii_pattern).collect::<Result<_>>()?))
         }
-        _ => crate::record::stored(crate::Type::Record, vec![pattern.clone(), Datum::Bool(true)]),
+        _ => crate::containers::record::stored(crate::Type::Record, vec![pattern.clone(), Datum::Bool(true)]),
     }
 }
 
@@ -36,14 +36,14 @@ fn unpacked(pattern: &Datum, options: Options) -> Result<(&str, Options)> {
     })
 }
 
-/// See [`crate::regex::outline`].
+/// See [`crate::strings::regex::outline`].
 pub(crate) fn pattern_outlines(
     pattern: &Datum,
     insensitive: bool,
     settings: &crate::Settings,
-) -> Result<Vec<Vec<crate::trigram::Piece>>> {
+) -> Result<Vec<Vec<crate::search::trigram::Piece>>> {
     let (pattern, options) = unpacked(pattern, Options { insensitive, ..Options::default() })?;
-    crate::regex::outline::outlines(pattern, options, &settings.interrupt)
+    crate::strings::regex::outline::outlines(pattern, options, &settings.interrupt)
 }
 
 fn with_regex<R>(

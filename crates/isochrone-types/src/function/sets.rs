@@ -26,7 +26,7 @@ pub struct SetFunction {
     pub columns: Vec<(&'static str, Type)>,
     open: SetFn,
     /// The fields of its one column, after [`SetFunction::pack`].
-    packed: Option<crate::record::Fields>,
+    packed: Option<crate::containers::record::Fields>,
 }
 
 impl SetFunction {
@@ -45,7 +45,7 @@ impl SetFunction {
     }
 
     /// Makes several columns one row value, as a select list needs it; its fields. `None` when there is one column.
-    pub fn pack(&mut self) -> Option<crate::record::Fields> {
+    pub fn pack(&mut self) -> Option<crate::containers::record::Fields> {
         if self.columns.len() > 1 {
             let columns = std::mem::replace(&mut self.columns, vec![("", Type::Record)]);
             self.packed = Some(columns.into_iter().map(|(name, ty)| (name.into(), ty)).collect());
@@ -66,7 +66,7 @@ impl SetFunction {
             let mut values = Vec::new();
             let more = next(&mut values, c)?;
             if more {
-                out.push(crate::record::construct(fields.clone(), values, c.settings)?);
+                out.push(crate::containers::record::construct(fields.clone(), values, c.settings)?);
             }
             Ok(more)
         }))

@@ -2,8 +2,8 @@
 
 use super::args::*;
 use super::registry::*;
+use crate::strings::unicode::{is_alphanumeric, lower, upper};
 use crate::text::try_to_text;
-use crate::unicode::{is_alphanumeric, lower, upper};
 use crate::work::{Room, find, pieces, split};
 use crate::{Datum, Error, EvalContext, Result, SqlState, Type};
 use rustc_hash::FxHashMap;

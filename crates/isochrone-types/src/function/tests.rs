@@ -190,11 +190,11 @@ fn values_nest_only_so_deep() {
     let nested = |ty, n| crate::text::parse_text(&ty, &("[".repeat(n) + &"]".repeat(n)), &settings);
     let too_deep = |r: Result<Datum>| assert_eq!(r.unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
     too_deep(nested(Type::Json, 100_000));
-    let deepest = nested(Type::Jsonb, crate::json::DEPTH_MAX).unwrap();
+    let deepest = nested(Type::Jsonb, crate::containers::json::DEPTH_MAX).unwrap();
     assert!(call("@>", &[deepest.clone(), deepest.clone()], &settings).unwrap().is_true());
     too_deep(call("jsonb_build_array", &[deepest], &settings));
     let wrap = |row, _| {
-        crate::record::construct(
+        crate::containers::record::construct(
             [("f1".into(), Type::Array(&Type::Record))].into(),
             vec![Datum::array(Type::Record, vec![row])],
             &settings,

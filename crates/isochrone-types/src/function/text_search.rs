@@ -5,12 +5,12 @@ use rustc_hash::FxHashSet;
 use super::args::{Items, array, int4, text};
 use super::registry::*;
 use super::sets::{SetRows, SetSig, rows};
-use crate::text_search::matching::matches;
-use crate::text_search::query::{Item, QueryWriter};
-use crate::text_search::rank::Ranking;
-use crate::text_search::rewrite::rewrite;
-use crate::text_search::vector::{VectorBuilder, weight_of};
-use crate::text_search::{Node, Operator, Position, Query, TSQUERY, TSVECTOR, Vector};
+use crate::search::text_search::matching::matches;
+use crate::search::text_search::query::{Item, QueryWriter};
+use crate::search::text_search::rank::Ranking;
+use crate::search::text_search::rewrite::rewrite;
+use crate::search::text_search::vector::{VectorBuilder, weight_of};
+use crate::search::text_search::{Node, Operator, Position, Query, TSQUERY, TSVECTOR, Vector};
 use crate::work::Room;
 use crate::{Datum, Error, EvalContext, Result, SqlState, Type};
 

@@ -2,7 +2,7 @@
 
 use super::args::*;
 use super::registry::*;
-use crate::datetime::{self, is_infinite};
+use crate::scalars::datetime::{self, is_infinite};
 use crate::{Datum, EvalContext, Result, Type};
 
 mod locale;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::args::text;
 use super::registry::*;
-use crate::trigram::Measure::{self, StrictWord, Whole, Word};
-use crate::trigram::{self, TRIGRAM_BYTES, Trigram};
+use crate::search::trigram::Measure::{self, StrictWord, Whole, Word};
+use crate::search::trigram::{self, TRIGRAM_BYTES, Trigram};
 use crate::work::Room;
 use crate::{Datum, EvalContext, Result, Type};
 

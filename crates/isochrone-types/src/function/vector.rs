@@ -3,7 +3,7 @@
 use super::args::int4;
 use super::bits::BIT;
 use super::registry::*;
-use crate::vector::{Metric, Vector, combine, forms, from_elements};
+use crate::search::vector::{Metric, Vector, combine, forms, from_elements};
 use crate::{Datum, EvalContext, Packed, Result, Type, compare};
 
 type Ctx<'a> = EvalContext<'a>;
@@ -70,7 +70,7 @@ fn normalize(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
 }
 
 fn signs(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
-    Ok(crate::bits::of(Vector::of(&a[0]).elements().into_iter().map(|x| x > 0.0)))
+    Ok(crate::scalars::bits::of(Vector::of(&a[0]).elements().into_iter().map(|x| x > 0.0)))
 }
 
 fn order(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {

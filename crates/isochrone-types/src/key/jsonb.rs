@@ -10,7 +10,7 @@ use isochrone_base::limits::KEY_BYTES_MAX;
 use isochrone_base::ordered;
 
 use super::{decode_numeric, encode_numeric, take, take_str};
-use crate::json::{self, Kind};
+use crate::containers::json::{self, Kind};
 use crate::work::Text;
 use crate::{Datum, Numeric, Result, Settings};
 

@@ -143,7 +143,11 @@ impl Input {
                 Expr::Apply(op, operands)
             }
             3 => Expr::Among(self.number()?, Bloom(self.bytes.bytes().ok().filter(|set| !set.is_empty())?)),
-            4 => Expr::Distance(self.one_of(&crate::vector::Metric::ALL)?, self.number()?, self.vector()?),
+            4 => Expr::Distance(
+                self.one_of(&crate::search::vector::Metric::ALL)?,
+                self.number()?,
+                self.vector()?,
+            ),
             _ => return None,
         })
     }

@@ -3,14 +3,14 @@
 use super::cell::Cell;
 use crate::Datum;
 use crate::row::{self, tag};
-use crate::vector::space::BITS_HEAD;
-use crate::vector::{Metric, Vector};
+use crate::search::vector::space::BITS_HEAD;
+use crate::search::vector::{Metric, Vector};
 
 /// The function that gives the distance of a value that is not NULL. `None` is as in PD1.
 pub(super) fn to<'a>(metric: Metric, constant: &'a Datum) -> impl Fn(Cell<'a>) -> Option<Cell<'a>> {
     let (oid, mut bits) = (u64::from(constant.natural_type().oid()), Vec::new());
     if let Datum::Bits(digits) = constant {
-        crate::bits::send(digits, &mut bits);
+        crate::scalars::bits::send(digits, &mut bits);
     }
     move |cell| {
         let mut bytes = match cell {

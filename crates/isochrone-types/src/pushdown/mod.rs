@@ -107,7 +107,7 @@ pub enum Expr {
     /// May this column's value be in the set?
     Among(usize, Bloom),
     /// From this column to a vector or bit string. Since cluster version 3.
-    Distance(crate::vector::Metric, usize, Datum),
+    Distance(crate::search::vector::Metric, usize, Datum),
 }
 
 /// What is kept of the values of a group, beside how many were not NULL.

@@ -1,6 +1,6 @@
 //! The settings of the extension `pg_trgm`.
 
-use isochrone_types::trigram::Measure;
+use isochrone_types::search::trigram::Measure;
 
 use crate::settings::definition::{Category, Setting, real};
 

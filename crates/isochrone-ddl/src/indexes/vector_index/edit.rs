@@ -9,9 +9,9 @@ use isochrone_catalog::vector_index::{Directory, Header, NULL_LIST, PAGE, Part, 
 use isochrone_gateway::database::Database;
 use isochrone_kv::{BatchRead, KvTxn, Lock, TxnOptions};
 use isochrone_types::Error;
+use isochrone_types::search::vector::centroids::nearest;
+use isochrone_types::search::vector::space::REMOVED;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::vector::centroids::nearest;
-use isochrone_types::vector::space::REMOVED;
 
 use crate::indexes::backfill::{InUse, batch_error};
 

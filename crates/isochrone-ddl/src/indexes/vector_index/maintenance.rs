@@ -19,7 +19,7 @@ use isochrone_gateway::database::Database;
 use isochrone_gateway::locks::Relation;
 use isochrone_jobs::claims::{self, Claim};
 use isochrone_kv::{BoxFuture, KvTxn, TxnOptions};
-use isochrone_types::vector::centroids::{Sample, Training};
+use isochrone_types::search::vector::centroids::{Sample, Training};
 use isochrone_types::{Error, Interrupt, SqlState};
 
 use super::edit::Edit;

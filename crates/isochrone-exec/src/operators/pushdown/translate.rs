@@ -7,7 +7,7 @@ use isochrone_plan::node::{AggregateNode, SortNodeKey};
 use isochrone_plan::scalar::eval::{EvalCx, RowRef, eval};
 use isochrone_types::pushdown::{self as program, CONSTANT_BYTES_MAX, DEPTH_MAX, Op, Output, SortKey};
 use isochrone_types::row::is_storable;
-use isochrone_types::vector::Metric;
+use isochrone_types::search::vector::Metric;
 use isochrone_types::{Datum, Numeric, Type};
 
 /// A longer list is better searched by hash, at the gateway.

@@ -16,8 +16,8 @@ use isochrone_base::memory::Account;
 use isochrone_plan::batch::BATCH_ROWS;
 use isochrone_plan::node::Scan;
 use isochrone_types::Error;
-use isochrone_types::condition::Condition;
-use isochrone_types::inverted::{Lookup, Query, Spans};
+use isochrone_types::search::condition::Condition;
+use isochrone_types::search::inverted::{Lookup, Query, Spans};
 
 use super::admits;
 use super::list::{List, Posting, Reach, SAMPLE_ENTRIES, among};

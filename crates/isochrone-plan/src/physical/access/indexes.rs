@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
 use isochrone_catalog::rows::key_loses;
-use isochrone_types::collation::Order;
+use isochrone_types::strings::collation::Order;
 
 use super::terms::Term;
 use crate::bind::formula::{Formula, Yields};

@@ -2,8 +2,8 @@
 
 use isochrone_catalog::collations::applies;
 use isochrone_kv::Lock;
-use isochrone_types::inverted::KeyKind;
 use isochrone_types::planner::Method;
+use isochrone_types::search::inverted::KeyKind;
 use isochrone_types::{Datum, Error};
 
 use super::indexes::Key;

@@ -1,7 +1,7 @@
 //! What one condition says of one key of an inverted index.
 
 use isochrone_types::Type;
-use isochrone_types::inverted::{KeyKind, Strategy, commutator};
+use isochrone_types::search::inverted::{KeyKind, Strategy, commutator};
 
 use super::terms::{Term, is_value};
 use crate::bind::letter_case::unfolded;

@@ -11,7 +11,8 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use isochrone_syntax::lexer::{Kind, Lexer, Token};
-use isochrone_types::{Category, Datum, Error, Settings, Type, text, unicode};
+use isochrone_types::strings::unicode;
+use isochrone_types::{Category, Datum, Error, Settings, Type, text};
 
 use crate::session::utility::Statement;
 use crate::session::{Portal, Prepared, Session};

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::stamp::{DAYS, MONTHS, ROMAN, pattern};
-use crate::datetime::{SECOND_MICROS, day_of_week, days_from_civil, days_in_month, round_micros};
+use crate::scalars::datetime::{SECOND_MICROS, day_of_week, days_from_civil, days_in_month, round_micros};
 use crate::{Error, Result, SqlState, Type};
 
 #[derive(Clone, Copy)]

@@ -4,8 +4,8 @@
 //! (TH, th: an ordinal; SP, which says nothing). Text between double quotes, and what is no pattern, stands for itself.
 
 use crate::Result;
-use crate::datetime::{Civil, civil_from_days, day_of_week, days_from_civil, fields::iso_week};
 use crate::function::args::check_length;
+use crate::scalars::datetime::{Civil, civil_from_days, day_of_week, days_from_civil, fields::iso_week};
 
 pub(super) const MONTHS: [&str; 12] = [
     "January",
