@@ -16,8 +16,8 @@ use isochrone_kv::BoxFuture;
 use isochrone_log::journal::Checkpoint;
 use isochrone_log::lsn::Lsn;
 use isochrone_log::slots::Slot;
-use isochrone_pgwire::backend::{IdleEnd, ReplicationStream};
 use isochrone_sched::{Activity, StreamProgress};
+use isochrone_types::output::ReplicationStream;
 use isochrone_types::{Error, SqlState};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -275,7 +275,7 @@ impl ReplicationStream for Sender {
     fn next(&mut self) -> BoxFuture<'_, Result<Vec<Vec<u8>>, Error>> {
         Box::pin(Sender::next(self))
     }
-    fn timed_out(&self) -> IdleEnd {
+    fn timed_out(&self) -> BoxFuture<'static, Error> {
         Box::pin(Sender::timed_out(self))
     }
     fn receive(&mut self, message: &[u8]) -> Result<(), Error> {

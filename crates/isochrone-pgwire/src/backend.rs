@@ -11,8 +11,7 @@ use std::sync::Arc;
 use isochrone_auth::LoginRole;
 use isochrone_base::memory::{Account, Budget};
 use isochrone_env::tcp::Timeouts;
-use isochrone_kv::BoxFuture;
-use isochrone_types::output::{Notice, Notification, OutputColumn, RowSink};
+use isochrone_types::output::{Notice, Notification, OutputColumn, ReplicationStream, RowSink};
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Encoding, Error, Type};
 use tokio::sync::watch;
@@ -207,18 +206,4 @@ pub trait Session: Send + 'static {
     fn copy_done(&mut self) -> impl Future<Output = Result<Outcome, Error>> + Send;
     /// COPY FROM STDIN: the client (or the loop, on its behalf) gives up, for this reason. The statement has failed.
     fn copy_fail(&mut self, reason: &Error) -> impl Future<Output = ()> + Send;
-}
-
-/// What follows START_REPLICATION: the contents of CopyData messages in both directions.
-pub trait ReplicationStream: Send {
-    /// The next messages for the client. The future may be dropped. An error ends the stream.
-    fn next(&mut self) -> BoxFuture<'_, Result<Vec<Vec<u8>>, Error>>;
-    /// Resolves when the client has been silent for too long.
-    fn timed_out(&self) -> IdleEnd;
-    /// Takes a message of the client.
-    fn receive(&mut self, message: &[u8]) -> Result<(), Error>;
-    /// Stores the position that the client has flushed, if that is due.
-    fn store(&mut self) -> BoxFuture<'_, Result<(), Error>>;
-    /// Stores that position and frees the slot.
-    fn finish(self: Box<Self>) -> BoxFuture<'static, Result<(), Error>>;
 }

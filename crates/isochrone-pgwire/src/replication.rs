@@ -1,8 +1,9 @@
 //! The stream behind START_REPLICATION: CopyData both ways, until the client says CopyDone or the server drains.
 
+use isochrone_types::output::ReplicationStream;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::backend::{ReplicationStream, Session};
+use crate::backend::Session;
 use crate::connection::{Connection, Link, MessageError};
 use crate::encode;
 use crate::error::{Failure, protocol};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use isochrone_auth::LoginRole;
 use isochrone_base::memory::Account;
 use isochrone_env::tcp::Timeouts;
-use isochrone_pgwire::backend::{Backend, Canceller, ClientInfo, IdleEnd, ReplicationStream, Session};
+use isochrone_pgwire::backend::{Backend, Canceller, ClientInfo, IdleEnd, Session};
 use isochrone_pgwire::face::{Formats, Outcome, ScriptSink, TxnStatus};
-use isochrone_types::output::{Notice, Notification, OutputColumn, RowSink};
+use isochrone_types::output::{Notice, Notification, OutputColumn, ReplicationStream, RowSink};
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Encoding, Error, SqlState, Type};
 

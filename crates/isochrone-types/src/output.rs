@@ -78,3 +78,17 @@ impl Notice {
         Notice { severity, sqlstate, message, fields: None }
     }
 }
+
+/// What follows START_REPLICATION: the contents of CopyData messages in both directions.
+pub trait ReplicationStream: Send {
+    /// The next messages for the client. The future may be dropped. An error ends the stream.
+    fn next(&mut self) -> BoxFuture<'_, Result<Vec<Vec<u8>>, Error>>;
+    /// Resolves when the client has been silent for too long.
+    fn timed_out(&self) -> BoxFuture<'static, Error>;
+    /// Takes a message of the client.
+    fn receive(&mut self, message: &[u8]) -> Result<(), Error>;
+    /// Stores the position that the client has flushed, if that is due.
+    fn store(&mut self) -> BoxFuture<'_, Result<(), Error>>;
+    /// Stores that position and frees the slot.
+    fn finish(self: Box<Self>) -> BoxFuture<'static, Result<(), Error>>;
+}

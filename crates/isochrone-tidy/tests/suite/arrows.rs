@@ -39,13 +39,13 @@ const ARROWS: &[(&str, &str)] = &[
     ("gateway", "base placement env kv types auth sched syntax jobs log topics catalog"),
     ("kafka", "base env net kv types auth syntax topics catalog gateway"),
     ("plan", "base kv types syntax catalog"),
-    ("changes", "base kv types sched syntax pgwire jobs log topics catalog gateway plan"),
+    ("changes", "base kv types sched syntax jobs log topics catalog gateway plan"),
     ("pg-catalog", "base placement kv types sched syntax jobs log topics catalog gateway plan"),
     ("exec", "base env kv types sched syntax topics catalog gateway plan changes"),
     ("ddl", "base kv types auth sched syntax jobs topics catalog gateway plan exec"),
     ("backup", "base env kv types syntax jobs log topics catalog gateway plan changes ddl"),
-    ("sql", "base placement env kv types auth sched syntax pgwire jobs log catalog gateway plan changes pg-catalog exec \
-             ddl backup"),
+    ("sql", "base placement env kv types auth sched syntax pgwire jobs log catalog gateway plan changes \
+             pg-catalog exec ddl backup"),
     ("node", "kv api base placement env clock wal storage consensus net shard txn types"),
     ("test-store", "base env clock storage kv shard txn node"),
     ("host", "base placement env wal storage consensus net shard kv txn log changes types node gateway \
