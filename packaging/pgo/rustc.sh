@@ -8,7 +8,7 @@
 # Cargo does not notice a change of that variable, so give each value a target directory of its own.
 set -eu
 
-# Symbol names differ between compilers and between targets, and a profile knows functions by them.
+# Symbol names differ between releases, compilers and targets, and a profile knows functions by them.
 profile_of() {
   target='\1' previous=
   for argument; do
@@ -16,7 +16,8 @@ profile_of() {
     previous=$argument
   done
   name=$("$1" -vV | sed -n "s/^host: \(.*\)/$target/p; s/^release: /rust/p; s/^LLVM version: /llvm/p")
-  echo "$(dirname "$0")/$(echo "$name" | paste -s -d - -).profdata"
+  release=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$(dirname "$0")/../../Cargo.toml")
+  echo "$(dirname "$0")/$release-$(echo "$name" | paste -s -d - -).profdata"
 }
 
 case "${ISOCHRONE_PGO:-use} $* " in
