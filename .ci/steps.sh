@@ -71,6 +71,7 @@ table() {
   row simulation 30 binary simulate --seed "$seed" --seeds 1000000 --seconds 20 \
     --cpu-seconds $((300 * factor))
   row bug-bank 90 binary simulate --bug all
+  row embedded 30 nothing cargo clippy --locked -p isochrone-embedded -- -D warnings
   row arm64 180 nothing .ci/platforms arm64
   row macos 90 nothing .ci/platforms macos
 }
