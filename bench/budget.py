@@ -58,7 +58,7 @@ STAGES = {
     "parse": r"isochrone_syntax::parser",
     "plan": r"isochrone_plan::(bind|prepare)|isochrone_syntax::compile",
     "execute": r"isochrone_exec::",
-    "session": r"isochrone_(sql|sched|syntax|catalog|plan)::",
+    "session": r"isochrone_(sql|sched|syntax|catalog|gateway|plan)::",
     "protocol": r"isochrone_pgwire::",
     "runtime": r"",
 }
