@@ -14,10 +14,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use isochrone_env::Timer;
+use isochrone_net::Security;
 use isochrone_net::admission::{Admission, Ticket};
 use isochrone_net::keepalive::Monitor;
 use isochrone_net::tls::Port;
-use isochrone_net::{BoxFuture, Security};
 use isochrone_types::{Error as SqlError, SqlState};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -119,32 +119,15 @@ impl<B: Backend> Server<B> {
 
     /// Serves until `shutdown` resolves, then drains; returns when every connection has ended. An error means that
     /// the listening socket is broken; connections are then drained as well.
-    pub fn serve<'a>(
-        &'a self,
-        listener: TcpListener,
-        shutdown: impl Future<Output = ()> + Send + 'a,
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        self.serve_boxed(listener, Box::pin(shutdown))
-    }
-
-    /// Neither generic nor async, so that the code of connections is compiled in this crate alone.
-    #[inline(never)]
-    fn serve_boxed<'a>(
-        &'a self,
-        listener: TcpListener,
-        shutdown: BoxFuture<'a, ()>,
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(self.accept_and_drain(listener, shutdown))
-    }
-
-    async fn accept_and_drain(
+    pub async fn serve(
         &self,
         listener: TcpListener,
-        mut shutdown: BoxFuture<'_, ()>,
+        shutdown: impl Future<Output = ()> + Send,
     ) -> Result<(), Error> {
         let (phase, watch) = watch::channel(Phase::Running);
         let mut tasks = JoinSet::new();
         let result = {
+            let mut shutdown = pin!(shutdown);
             let mut accept = pin!(self.accept_loop(&listener, &watch, &mut tasks));
             tokio::select! {
                 biased;

@@ -371,10 +371,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     drop(serves);
     let sql = turning_away.await.context("answering SQL clients panicked")??;
     readiness.serves(running.health());
-    let sql = sessions.handle().spawn({
-        let end = stopped(stopping);
-        async move { server.serve(sql, end).await }
-    });
+    let sql = sessions.handle().spawn(SqlBackend::serve(server, sql, Box::pin(stopped(stopping))));
 
     let identity = running.identity();
     announce!(

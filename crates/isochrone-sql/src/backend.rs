@@ -6,6 +6,8 @@ use std::sync::Arc;
 use isochrone_auth::LoginRole;
 use isochrone_base::memory::Account;
 use isochrone_env::tcp::Timeouts;
+use isochrone_kv::BoxFuture;
+use isochrone_pgwire::Server;
 use isochrone_pgwire::backend::{Backend, Canceller, ClientInfo, IdleEnd, Session};
 use isochrone_pgwire::face::{Formats, Outcome, ScriptSink, TxnStatus};
 use isochrone_types::output::{Notice, Notification, OutputColumn, ReplicationStream, RowSink};
@@ -16,6 +18,18 @@ use crate::session::{Frontend, Portal, Prepared, Session as SqlSession, Step};
 
 /// A database as the backend of a PostgreSQL listener.
 pub struct SqlBackend(pub Arc<Frontend>);
+
+impl SqlBackend {
+    /// As [`Server::serve`]. The generic code of connections is thus compiled and optimised with this crate.
+    #[inline(never)]
+    pub fn serve(
+        server: Server<SqlBackend>,
+        listener: tokio::net::TcpListener,
+        shutdown: BoxFuture<'static, ()>,
+    ) -> BoxFuture<'static, Result<(), isochrone_pgwire::Error>> {
+        Box::pin(async move { server.serve(listener, shutdown).await })
+    }
+}
 
 impl Backend for SqlBackend {
     type Session = SqlSession;
