@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 
 use crate::api::Error;
 use crate::replica::apply::Versions;
-use crate::replica::command::{Command, LoggedPiece, SEQUENCED, VERSION_PIGGYBACKED, take_value};
+use crate::replica::command::{Change, Command, LoggedPiece, SEQUENCED, VERSION_PIGGYBACKED, take_value};
 use crate::replica::outcome::Outcome;
 use crate::replica::record::Replicated;
 use crate::service::LocalShards;
@@ -105,12 +105,18 @@ impl Signals {
     #[inline]
     pub(crate) fn committed(&self, piece: &LoggedPiece) {
         let mut last = None;
-        for partition in piece.writes.iter().filter_map(|write| keyspace::inbox_of(&write.key)) {
+        for partition in piece.writes.iter().filter_map(inbox_of) {
             if last.replace(partition) != Some(partition) {
                 self.wakeups.inboxes.add(partition.to_vec());
             }
         }
     }
+}
+
+/// The partition to whose inbox a write adds a row. The marks of foreign keys can have keys of the same form,
+/// but they are deletions.
+fn inbox_of(write: &Change) -> Option<&[u8]> {
+    keyspace::inbox_of(&write.key).filter(|_| write.value.is_some())
 }
 
 impl Replicated {
@@ -286,5 +292,18 @@ impl LocalShards {
                 return Err(Error::NotServed("waited too long for entries to be applied".into()));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deletion_wakes_no_inbox() {
+        let partition = keyspace::partition_key(100, 7);
+        let write = |value| Change { key: [&partition[..], &[keyspace::INBOX, 1]].concat(), value };
+        assert_eq!(inbox_of(&write(Some(vec![1].into()))), Some(&partition[..]));
+        assert_eq!(inbox_of(&write(None)), None);
     }
 }
