@@ -76,6 +76,10 @@ def repeating(*actions: Callable[[], object], pause: float = 0.1) -> Iterator[No
         threads = [pool.submit(repeat, action) for action in actions]
         try:
             yield
+        except Exception as error:
+            # An action may hang on the node that has failed.
+            print(f"waiting for the load to end after: {error}", flush=True)
+            raise
         finally:
             stop.set()
             for thread in threads:

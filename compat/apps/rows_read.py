@@ -36,6 +36,8 @@ from measure import (
 )
 from servers import POSTGRES
 
+from harness.namespaces import isolate
+
 CATALOG = re.compile(r"\b(?:FROM|JOIN)\s+\"?(?:pg_|information_schema)", re.IGNORECASE)
 SLOW_FACTOR, SLOW_SECONDS = 10, 0.01
 VERDICTS = "pass", "skipped", "slow", "differ", "offend"
@@ -137,6 +139,10 @@ def main() -> bool:
     options = parser.parse_args()
     if unknown := set(options.names) - set(NAMES):
         parser.error(f"no such application: {', '.join(sorted(unknown))}")
+    # A capture may have to install its application.
+    for name in options.names:
+        captured(name, options.cache.resolve())
+    isolate()
     counts: collections.Counter[str] = collections.Counter()
     for name in options.names:
         counts += check(name, options)

@@ -24,7 +24,7 @@ from wire import Message, Node, revision_of
 
 sys.path.append(str(Path(__file__).resolve().parents[2]))
 from harness.checks import until
-from harness.namespaces import isolate
+from harness.namespaces import IS_ISOLATED, isolate
 from harness.nodes import Cluster, Etcd
 
 # Isochrone follows etcd 3.5 and later, whereas the reference is Debian's etcd 3.4.
@@ -339,8 +339,8 @@ def main() -> bool:
     parser.add_argument("--protocol", choices=["grpc", "json", "both"], default="both")
     parser.add_argument("--self-check", action="store_true", help="use a second etcd in place of Isochrone")
     options = parser.parse_args()
-    if os.access("/dev/shm", os.W_OK):
-        os.environ.setdefault("TMPDIR", "/dev/shm")
+    if not IS_ISOLATED and os.access("/dev/shm", os.W_OK):
+        os.environ["TMPDIR"] = "/dev/shm"
     isolate()
     etcd, other = (Etcd(flags=["--unsafe-no-fsync"]) for _ in range(2))
     second = other if options.self_check else Cluster(options.nodes, ["--memory=1GB"], services=["etcd"])
