@@ -15,8 +15,9 @@
 //! * `rewrite` moves a table's rows to a new id or fills an index, in bounded batches
 //!
 //! Invariants
-//!   DDL1  A table's descriptor is changed only under a lock, at all gateways ([`isochrone_gateway::gateways`]), that keeps
-//!         out every transaction whose plans the change would make wrong.
+//!   DDL1  A table's descriptor is changed only under a lock, at all gateways
+//!         ([`isochrone_gateway::gateways`]), that keeps out every transaction whose plans the change would
+//!         make wrong.
 //!   DDL2  The overlay and the rows written say the same.
 
 pub mod access;

@@ -1,5 +1,5 @@
-//! DDL on temporary objects ([`isochrone_gateway::temporary`]): which statements go without the catalog's lock, where a
-//! descriptor is written, ON COMMIT and DISCARD TEMP.
+//! DDL on temporary objects ([`isochrone_gateway::temporary`]): which statements go without the catalog's
+//! lock, where a descriptor is written, ON COMMIT and DISCARD TEMP.
 
 use std::sync::Arc;
 

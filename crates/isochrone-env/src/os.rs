@@ -66,7 +66,8 @@ impl DiskFile for OsFile {
         crate::write_zeros_by(self, kernel::page_bytes(), from, to)
     }
     fn sync_data(&self) -> io::Result<()> {
-        // On macOS, where fsync leaves data in the drive's cache, `std` uses F_FULLFSYNC, also for `sync_all`.
+        // On macOS, where fsync leaves data in the drive's cache, `std` uses F_FULLFSYNC, also for
+        // `sync_all`.
         self.0.sync_data()
     }
     fn set_len(&self, len: u64) -> io::Result<()> {

@@ -12,8 +12,8 @@
 //!   row
 //! * `append` reads the partitions or children of a table, and `hierarchy` changes them
 //! * `cascade` foreign keys; `triggers`; `queue` what both leave for a statement's end, which `drain` runs
-//! * [`constraints::claims`] unique keys; `row_locks` rows that changed while they were waited for; [`writes::moves`] where they
-//!   went
+//! * [`constraints::claims`] unique keys; `row_locks` rows that changed while they were waited for;
+//!   [`writes::moves`] where they went
 //!
 //! Invariants
 //!   OP1  Rows kept by sorts, hash tables and materialised results are charged to the statement's account before more

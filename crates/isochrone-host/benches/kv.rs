@@ -1,4 +1,5 @@
-//! The node below SQL: point reads and small commits, latency and CPU per operation. `cargo bench -p isochrone-host`.
+//! The node below SQL: point reads and small commits, latency and CPU per operation.
+//! `cargo bench -p isochrone-host`.
 //!
 //! CPU is that of the whole process (gateways, store loop, log writer), so it is what a statement pays below SQL.
 #![allow(missing_docs, reason = "a benchmark")]

@@ -1,4 +1,5 @@
-//! The settings of a topic, under Kafka's names. The catalog checks and stores them, and partitions obey them.
+//! The settings of a topic, under Kafka's names. The catalog checks and stores them, and partitions obey
+//! them.
 
 /// Partitions of a topic.
 pub const PARTITIONS_MAX: i32 = 10_000;

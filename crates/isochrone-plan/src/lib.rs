@@ -1,10 +1,12 @@
 //! Planning: from a syntax tree to an immutable [`Plan`] that is shared by every execution.
 //!
-//! * [`bind`] resolves names and types; [`scalar::eval`] computes expressions; [`table`] and [`index_codec`] encode rows
+//! * [`bind`] resolves names and types; [`scalar::eval`] computes expressions; [`table`] and [`index_codec`]
+//!   encode rows
 //! * [`expr`], [`rel`] what the binder makes
 //! * `rules` rewrites, each with a name; [`scalar::filter`] the order of conditions
 //! * `build` relational trees to [`node`]s, for a `goal` and by [`costs::cost`]; `lift` their expressions
-//! * `access` ways to read a table; `join`, `sort`, `group`, `set_operations`, [`physical::window`] the other operators
+//! * `access` ways to read a table; `join`, `sort`, `group`, `set_operations`, [`physical::window`] the other
+//!   operators
 //! * `correlated` what runs once for each row of something else; `hoist` what runs once before
 //! * `estimate`, `selectivity` rows, from statistics; `values`, `assumptions` what parameters say
 //! * `dml` INSERT, UPDATE, DELETE; `merge`; `locking` FOR UPDATE and its relatives

@@ -6,12 +6,12 @@
 //!
 //! The specification is the commit protocol; its rule ids R.. and invariant ids T.. are cited where they are kept. This
 //! crate keeps the shard's side: R1 to R6, R10 to R13, R16 to R18, R20, R21. The invariants of the code itself are S..
-//! in [`mod@shard`], RD.. in `read`, F.. in [`reads::follower`], TC.. in [`reads::tscache`], RW.. in [`locks`], EN.. in [`replica::command`], HO.. in `handover`, SN.. in
-//! [`replica::snapshot`].
+//! in [`mod@shard`], RD.. in `read`, F.. in [`reads::follower`], TC.. in [`reads::tscache`], RW.. in
+//! [`locks`], EN.. in [`replica::command`], HO.. in `handover`, SN.. in [`replica::snapshot`].
 //!
-//! Between nodes: [`wire`] carries requests and answers of [`api::ShardClient`], [`replica::snapshot`] a replica's whole state.
-//! Merges have their own invariants, M.. in [`lifecycle::merge`], and so have quiet shards, QS.. in [`reads::quiet`].
-//! Rows without versions are in [`sequence`].
+//! Between nodes: [`wire`] carries requests and answers of [`api::ShardClient`], [`replica::snapshot`] a
+//! replica's whole state. Merges have their own invariants, M.. in [`lifecycle::merge`], and so have quiet
+//! shards, QS.. in [`reads::quiet`]. Rows without versions are in [`sequence`].
 #![forbid(unsafe_code)]
 
 mod activity;

@@ -2,7 +2,8 @@
 //!
 //! Output is exact: floats print their shortest form that reads back the same, numerics all their digits.
 //! Dates print in ISO style only. Reading accepts what PostgreSQL accepts but for what the modules of
-//! [`crate::scalars::datetime`] list; names of tables (`regclass`) and labels of enums come from [`crate::catalog`].
+//! [`crate::scalars::datetime`] list; names of tables (`regclass`) and labels of enums come from
+//! [`crate::catalog`].
 
 use crate::cast;
 use crate::catalog::to_domain;

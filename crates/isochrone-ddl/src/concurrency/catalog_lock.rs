@@ -1,7 +1,8 @@
 //! The catalog lock, which is the row lock of the version key (CAT1).
 //!
-//! A transaction takes it at COMMIT ([`crate::concurrency::overlay`]). At cluster version 2, gateways know no locks on
-//! objects, so there it orders all DDL from the first statement on. Its holder then delays every REVOKE.
+//! A transaction takes it at COMMIT ([`crate::concurrency::overlay`]). At cluster version 2, gateways know no
+//! locks on objects, so there it orders all DDL from the first statement on. Its holder then delays every
+//! REVOKE.
 //!
 //! Invariants
 //!   CL1  A statement that changes no permanent object and locks no table does not keep the lock. Neither

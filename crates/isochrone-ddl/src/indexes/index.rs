@@ -7,17 +7,18 @@
 //!     2. the entries of the rows that are there are written, in batches ([`crate::indexes::backfill`])
 //!     3. a transaction makes it Public
 //!
-//! Over several gateways: step 1 has frozen the table on all of them ([`isochrone_gateway::gateways`]), and returns when
-//! each has read the catalog with the new index, or has lost its schema lease, so no writer misses it. The batches take
-//! a weak lock at their own gateway only. That is enough: writers elsewhere may go on, because they maintain the
-//! index, and a batch is validated against their writes like any transaction; and who wants to *change* the table, on any
-//! gateway, must freeze it on this one first, which waits for the running batch and holds back the next. That one
-//! looks at the catalog after it got the lock and when it is fresh. If this gateway is cut off instead, the
-//! change waits for the end of its schema lease, and a batch never commits above the lease it began under.
+//! Over several gateways: step 1 has frozen the table on all of them ([`isochrone_gateway::gateways`]), and
+//! returns when each has read the catalog with the new index, or has lost its schema lease, so no writer
+//! misses it. The batches take a weak lock at their own gateway only. That is enough: writers elsewhere may
+//! go on, because they maintain the index, and a batch is validated against their writes like any
+//! transaction; and who wants to *change* the table, on any gateway, must freeze it on this one first, which
+//! waits for the running batch and holds back the next. That one looks at the catalog after it got the lock
+//! and when it is fresh. If this gateway is cut off instead, the change waits for the end of its schema
+//! lease, and a batch never commits above the lease it began under.
 //!
 //! Whatever ends the build early leaves an index that is maintained and never read: it is removed within seconds, by
-//! any gateway ([`crate::indexes::builds`]). Inside a block, or on a table of the same transaction, the table stays locked and the
-//! index is filled at once.
+//! any gateway ([`crate::indexes::builds`]). Inside a block, or on a table of the same transaction, the table
+//! stays locked and the index is filled at once.
 
 use std::sync::Arc;
 

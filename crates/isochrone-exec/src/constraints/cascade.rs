@@ -1,5 +1,5 @@
-//! What foreign keys ask of a statement ([`isochrone_plan::writes::references`]): every written row is noted, and at the end the actions
-//! run, and then the checks.
+//! What foreign keys ask of a statement ([`isochrone_plan::writes::references`]): every written row is noted,
+//! and at the end the actions run, and then the checks.
 //!
 //! Actions run in waves, without recursion: the rows that one wave changes are noted for the next. What is noted is
 //! charged to the statement (53200). In a statement with triggers, actions and checks take their turns in the

@@ -1,4 +1,5 @@
-//! Enforces exclusion constraints. [`isochrone_plan::writes::exclusion`] defines groups, guards and reservations.
+//! Enforces exclusion constraints. [`isochrone_plan::writes::exclusion`] defines groups, guards and
+//! reservations.
 //!
 //! Invariants
 //!   XL1  No two committed rows conflict. A transaction that gives a row its keys finds no rival among the

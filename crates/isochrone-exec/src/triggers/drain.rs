@@ -1,4 +1,5 @@
-//! Runs the [`crate::triggers::queue`] of a statement with triggers. What an action changes joins the end of the queue.
+//! Runs the [`crate::triggers::queue`] of a statement with triggers. What an action changes joins the end of
+//! the queue.
 //!
 //! Each task takes effect in its turn, but reads are shared: the parents of all waiting children are locked
 //! together, and a child table without an index is read once for all waiting keys. A key that its task leaves

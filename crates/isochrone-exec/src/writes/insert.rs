@@ -3,9 +3,9 @@
 //! Subqueries see the tables as they were before the statement: where they read what it writes, its rows are
 //! hidden from them.
 //!
-//! Each unique key is claimed before it is written ([`crate::constraints::claims`]). Where no routine can tell the
-//! difference, the rows of a batch are made first, and their keys claimed together. Hidden row ids need no
-//! claim: they never repeat.
+//! Each unique key is claimed before it is written ([`crate::constraints::claims`]). Where no routine can
+//! tell the difference, the rows of a batch are made first, and their keys claimed together. Hidden row ids
+//! need no claim: they never repeat.
 
 use std::collections::VecDeque;
 

@@ -1,8 +1,8 @@
 //! Locks the rows that a statement has found in its snapshot, in their newest versions.
 //!
 //! At READ COMMITTED a row may have changed meanwhile. It is followed to a new primary key
-//! ([`crate::writes::moves`]), and the caller judges it again. Above that level the transaction itself refuses such a
-//! row, or moves its snapshot.
+//! ([`crate::writes::moves`]), and the caller judges it again. Above that level the transaction itself
+//! refuses such a row, or moves its snapshot.
 //!
 //! As in PostgreSQL, a locking clause judges a changed row together with the rows that it was joined with. It
 //! looks for no other partners: where the condition of an outer join fails now, the other side becomes NULL.

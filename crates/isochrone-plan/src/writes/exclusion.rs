@@ -1,7 +1,8 @@
 //! Exclusion constraints: when two rows conflict, and where a row's rivals are found.
 //!
 //! Rows that agree in all keys `WITH =` form a *group*. Only rows of one group can conflict.
-//! `exec::constraints::exclusion` keeps the writers of a group apart, with two kinds of keys that never have a value:
+//! `exec::constraints::exclusion` keeps the writers of a group apart, with two kinds of keys that never have
+//! a value:
 //!
 //!     guard         table, MARKS, index id, the group's hash modulo GUARDS
 //!     reservation   guard, the group's hash, transaction, serial number, the row's other keys

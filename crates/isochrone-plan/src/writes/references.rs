@@ -18,7 +18,8 @@
 //! C also locks the parent row FOR KEY SHARE. That makes one wait for the other, as in PostgreSQL, and saves retries;
 //! nothing above relies on it.
 //!
-//! * `exec::constraints::checks` the checks, now or deferred; `exec::constraints::cascade` what statements note, and the actions; `ddl::tables::foreign_key`
+//! * `exec::constraints::checks` the checks, now or deferred; `exec::constraints::cascade` what statements
+//!   note, and the actions; `ddl::tables::foreign_key`
 //!
 //! Failure: 23503 names the key.
 

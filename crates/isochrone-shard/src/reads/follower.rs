@@ -10,8 +10,8 @@
 //! most 300 ms ahead of the clock and closed timestamps behind it: an entry that raises the limit gives room for about a
 //! second. A shard that is read anyway has such entries; one that was written to, or read at a replica, in the last
 //! [`crate::Config::closed_keep`] gets them for that (`background`). Any other goes quiet, and is closed by
-//! its node's epoch ([`crate::reads::quiet`]), up to a second later. Who reads it more freshly asks the leaseholder
-//! once, which wakes it.
+//! its node's epoch ([`crate::reads::quiet`]), up to a second later. Who reads it more freshly asks the
+//! leaseholder once, which wakes it.
 //!
 //! Invariants
 //!   F1  What is told was promised in the same step: `c` is below every write in flight, and `closed_proposed`, above which

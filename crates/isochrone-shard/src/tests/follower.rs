@@ -1,4 +1,5 @@
-//! R6 and the closed timestamps that go from node to node: the invariants F1 to F4 of [`crate::reads::follower`].
+//! R6 and the closed timestamps that go from node to node: the invariants F1 to F4 of
+//! [`crate::reads::follower`].
 
 use std::sync::Arc;
 use std::time::Duration;

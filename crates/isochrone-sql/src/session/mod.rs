@@ -16,8 +16,9 @@
 //!
 //! Invariants
 //!   SE1  A transaction holds a lock on every table it used until it has ended, and its plans were made under
-//!        a catalog that still holds when the lock was got ([`isochrone_gateway::locks`]), under a schema lease that is
-//!        unbroken from before those plans to the transaction's commit timestamp ([`isochrone_gateway::gateways`]).
+//!        a catalog that still holds when the lock was got ([`isochrone_gateway::locks`]), under a schema
+//!        lease that is unbroken from before those plans to the transaction's commit timestamp
+//!        ([`isochrone_gateway::gateways`]).
 //!   SE2  A statement is run again by the session only while nothing of it can have reached the client, and nothing
 //!        ran before it in its transaction.
 //!   SE3  An error after BEGIN leaves the session in [`TxnStatus::Failed`] until ROLLBACK or ROLLBACK TO.

@@ -1,4 +1,5 @@
-//! LISTEN, UNLISTEN and NOTIFY in a session. They take effect at COMMIT; [`isochrone_gateway::notify`] has the queue and its invariants.
+//! LISTEN, UNLISTEN and NOTIFY in a session. They take effect at COMMIT; [`isochrone_gateway::notify`] has
+//! the queue and its invariants.
 
 use std::sync::Arc;
 
