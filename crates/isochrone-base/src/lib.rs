@@ -6,7 +6,7 @@
 //!   the values.
 //! * [`backpressure`] is how storage slows bulk writes down.
 //! * [`bank`] holds the bugs that the simulator must find.
-//! * [`held`] is how a layer says what its queues and tables hold.
+//! * [`memory_usage`] is how a layer says what its queues and tables hold.
 //! * [`memory`] counts what clients' work holds against one budget a node.
 //! * [`members`] says who takes part in a shard's group.
 //! * [`keyspace`] says which system or table a key belongs to.

@@ -431,7 +431,7 @@ impl Store {
         }
     }
 
-    /// Is any group in vote recovery? See [`GroupStatus::recovering`].
+    /// Is any group in vote recovery? See [`crate::GroupStatus::recovering`].
     pub fn is_recovering(&self) -> bool {
         self.groups.values().any(|group| group.is_recovering())
     }

@@ -64,7 +64,7 @@ impl Names {
         }
     }
 
-    /// [`TypeDescriptor::parts`], or the table whose rows have this type.
+    /// [`crate::types::TypeDescriptor::parts`], or the table whose rows have this type.
     pub fn parts_of(&self, ty: Type) -> Option<&Arc<TableDescriptor>> {
         let own = self.snapshot.types.get(&ty.oid()).map(|t| &t.parts);
         own.or_else(|| Some(&self.snapshot.table_by_oid(ty.relation()?)?.table))

@@ -4,7 +4,7 @@
 //!     follower part ──▶ staged file ── last part: synced ──▶ store loop: Raft takes it ──▶ installed in the background
 //!
 //! Invariant: Raft hears of a snapshot only when all of it is in a synced file here. So an install that a crash interrupts can
-//! be done again from the file ([`reinstall`]), and a snapshot of which a part is missing is none.
+//! be done again from the file (`node::reinstall`), and a snapshot of which a part is missing is none.
 //!
 //! Bounds: [`SENDING_MAX`] and [`RECEIVING_MAX`] at once; more are refused, and Raft tries again. Together they keep to
 //! `snapshot_rate`. When the stream breaks the transfer resumes with the same part, [`PART_ATTEMPTS_MAX`] times. A sender

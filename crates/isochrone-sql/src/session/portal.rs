@@ -551,7 +551,7 @@ impl Session {
         self.statements.keep(name, prepared, false)
     }
 
-    /// DL1: a statement begins. It ends with [`CurrentStatement::end`].
+    /// DL1: a statement begins. It ends with [`super::statement::CurrentStatement::end`].
     pub(crate) fn begin_statement(&mut self) {
         // The last one may have been dropped inside a routine.
         self.set_definer(None);

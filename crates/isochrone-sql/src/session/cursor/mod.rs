@@ -238,7 +238,7 @@ impl Cursors {
         self.open.get(name)?.collations.clone()
     }
 
-    /// Keeps the result of [`Session::bind`] under a name. 42P03 for a name in use, 54000 past [`PORTALS_MAX`].
+    /// Keeps the result of `Session::bind` under a name. 42P03 for a name in use, 54000 past [`PORTALS_MAX`].
     pub fn name_portal(&mut self, name: &str, portal: Portal, formats: Formats) -> Result<(), Error> {
         if self.open.len() >= PORTALS_MAX {
             let text = format!("too many portals: at most {PORTALS_MAX} are possible");
