@@ -9,6 +9,7 @@ use tracing_subscriber::EnvFilter;
 const ALIASES: &[(&str, &str)] = &[
     ("isochrone_catalog", "isochrone_gateway"),
     ("isochrone_catalog::statistics::stored", "isochrone_gateway::statistics"),
+    ("isochrone_ddl::backfill", "isochrone_ddl::indexes::backfill"),
     ("isochrone_server::cluster", "isochrone_node::cluster"),
     ("isochrone_server::cluster::duties", "isochrone_node::cluster::background"),
     ("isochrone_server::file_budget", "isochrone_host::file_budget"),
@@ -21,6 +22,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("isochrone_server::services", "isochrone_node::services"),
     ("isochrone_sql::catalog", "isochrone_gateway"),
     ("isochrone_sql::ddl", "isochrone_ddl"),
+    ("isochrone_sql::ddl::backfill", "isochrone_ddl::indexes::backfill"),
     ("isochrone_sql::ddl::builds", "isochrone_sql::session::ddl::online_index"),
     ("isochrone_sql::log", "isochrone_jobs"),
     ("isochrone_sql::log", "isochrone_log"),
