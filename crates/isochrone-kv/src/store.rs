@@ -56,34 +56,21 @@ pub trait KvStore: Send + Sync {
     fn now(&self) -> Timestamp;
     /// Up to which timestamp this node can answer reads of these ranges by itself, without waiting (R6): the
     /// lowest resolved timestamp of its replicas. `None`: it does not have all of them.
-    fn readable_here(&self, ranges: &[KeyRange]) -> Option<Timestamp> {
-        let _ = ranges;
-        None
-    }
+    fn readable_here(&self, ranges: &[KeyRange]) -> Option<Timestamp>;
     /// This node.
     fn node(&self) -> NodeId;
     /// May the formats be written that this cluster version introduced (V1 of `isochrone_base::version`)?
-    fn has_version(&self, since: u32) -> bool {
-        let _ = since;
-        true
-    }
+    fn has_version(&self, since: u32) -> bool;
     /// Is there a global log? Not before the upgrade to it is finished.
-    fn has_log(&self) -> bool {
-        false
-    }
+    fn has_log(&self) -> bool;
     /// A window of the global log.
-    fn changes(&self, request: WindowRequest) -> BoxFuture<'_, Result<Window, Error>> {
-        let _ = request;
-        Box::pin(std::future::ready(Err(Error::Internal("this store has no log".into()))))
-    }
+    fn changes(&self, request: WindowRequest) -> BoxFuture<'_, Result<Window, Error>>;
     /// Until when this node may use its cached catalog; [`Timestamp::MAX`] in a cluster of one. Cheap: an
     /// atomic load.
     fn schema_lease(&self) -> Timestamp;
     /// The epoch of the lease, as the node's record has it; 0 in a cluster of one. A new epoch is told before
     /// its lease, and after [`Gateway::lease_lost`].
-    fn lease_epoch(&self) -> u64 {
-        0
-    }
+    fn lease_epoch(&self) -> u64;
     /// Writes rows outside any transaction: for tables nobody can see yet (bulk loads, index backfill of a
     /// new id). Durable when it returns; atomic per shard only; may be repeated.
     fn bulk_write<'a>(&'a self, rows: Vec<(Key, Value)>) -> BoxFuture<'a, Result<(), Error>>;
@@ -107,42 +94,26 @@ pub trait KvStore: Send + Sync {
     /// The row locks held and waited for anywhere in the cluster, as far as its nodes answer.
     fn locks<'a>(&'a self) -> BoxFuture<'a, Result<Vec<LockRow>, Error>>;
     /// What these transactions, each given with its gateway, wait for, as far as nodes answer.
-    fn row_waits(&self, _txns: BTreeMap<TxnId, NodeId>) -> BoxFuture<'_, Vec<RowWait>> {
-        Box::pin(std::future::ready(Vec::new()))
-    }
+    fn row_waits(&self, txns: BTreeMap<TxnId, NodeId>) -> BoxFuture<'_, Vec<RowWait>>;
     /// The replicas of all shards; every node is asked.
     fn replicas<'a>(&'a self) -> BoxFuture<'a, Result<Vec<ReplicaInfo>, Error>>;
     /// The nodes of the cluster.
     fn nodes<'a>(&'a self) -> BoxFuture<'a, Result<Vec<NodeInfo>, Error>>;
     /// The clocks of the cluster's nodes, as far as they answer.
-    fn clocks<'a>(&'a self) -> BoxFuture<'a, Result<Vec<ClockInfo>, Error>> {
-        Box::pin(std::future::ready(Ok(Vec::new())))
-    }
+    fn clocks<'a>(&'a self) -> BoxFuture<'a, Result<Vec<ClockInfo>, Error>>;
     /// Why this node must not serve, if so: its clock is out of bounds. An atomic load while all is well.
-    fn out_of_service(&self) -> Option<String> {
-        None
-    }
+    fn out_of_service(&self) -> Option<String>;
     /// Why some shards can elect no leader, and what to do, if that is known.
-    fn stalled_shards(&self) -> Option<String> {
-        None
-    }
+    fn stalled_shards(&self) -> Option<String>;
     /// May this node's time be behind the others' (H8)? It ends with the next comparison of clocks: within a
     /// second, or in [`KvStore::out_of_service`].
-    fn time_may_be_behind(&self) -> bool {
-        false
-    }
+    fn time_may_be_behind(&self) -> bool;
     /// Where queries keep rows that do not fit in memory. `None`: nowhere.
-    fn temp_space(&self) -> Option<&Arc<TempSpace>> {
-        None
-    }
+    fn temp_space(&self) -> Option<&Arc<TempSpace>>;
     /// Where shards are, and where they shall be. `None`: this store has no nodes.
-    fn placement(&self) -> Option<&dyn crate::placement::Placement> {
-        None
-    }
+    fn placement(&self) -> Option<&dyn crate::placement::Placement>;
     /// The sequences of unversioned rows. `None`: this store has no log.
-    fn sequences(&self) -> Option<&dyn crate::sequence::Sequences> {
-        None
-    }
+    fn sequences(&self) -> Option<&dyn crate::sequence::Sequences>;
     /// Makes another replica the leader of a shard; returns when it is.
     fn transfer_leader<'a>(&'a self, shard: ShardId, to: NodeId) -> BoxFuture<'a, Result<(), Error>>;
     /// Delivers a message to every *other* node that holds a schema lease at some moment after this call
@@ -151,12 +122,7 @@ pub trait KvStore: Send + Sync {
     /// serves. `Err`: neither was possible within `wait_max`, and some may have heard it.
     fn tell_gateways<'a>(&'a self, message: Bytes, wait_max: Duration) -> BoxFuture<'a, Result<Told, Error>>;
     /// The other nodes whose schema lease runs, in order.
-    fn gateways(&self) -> BoxFuture<'_, Result<Vec<NodeId>, Error>> {
-        Box::pin(async move {
-            let nodes = self.nodes().await?;
-            Ok(nodes.iter().filter(|n| n.live && n.node != self.node()).map(|n| n.node).collect())
-        })
-    }
+    fn gateways(&self) -> BoxFuture<'_, Result<Vec<NodeId>, Error>>;
     /// Delivers a message to one other node ([`Gateway::told`]), in one attempt. `Err`: there is no answer
     /// within `wait_max`, or a refusal; the node may have heard it all the same.
     fn ask_gateway(
