@@ -58,8 +58,6 @@ pub struct ShardState {
     pub quiet: bool,
     /// Unresolved prepares.
     pub prepared: usize,
-    /// Candidate timestamp of the oldest unresolved prepare.
-    pub oldest_prepare: Option<Timestamp>,
     /// Decided records kept.
     pub tombstones: usize,
     /// Proposals in flight.
@@ -113,7 +111,6 @@ impl Shard {
             writes_above: g.cache.low().max(g.promised()),
             quiet: r.quiet.is_some(),
             prepared: r.prepared.len(),
-            oldest_prepare: r.prepared.values().map(|p| p.piece.candidate).min(),
             tombstones: r.tombstones.len(),
             inflight: g.inflight.len(),
             bytes: 0,

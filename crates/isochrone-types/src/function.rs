@@ -462,10 +462,3 @@ pub fn signatures() -> Vec<Signature> {
 pub fn function_exists(name: &str) -> bool {
     TABLES.functions.contains_key(name)
 }
-
-/// The names of all scalar functions, sorted.
-pub fn function_names() -> Vec<&'static str> {
-    let mut names: Vec<_> = TABLES.functions.keys().copied().collect();
-    names.sort_unstable();
-    names
-}

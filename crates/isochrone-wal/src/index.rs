@@ -126,7 +126,6 @@ pub(crate) struct State {
     pub segments: BTreeMap<u64, Segment>,
     /// By generation; absent where nothing is live.
     pub usage: BTreeMap<u64, Usage>,
-    pub entries: u64,
 }
 
 const MARK_BYTES: u64 = RECORD_HEADER_BYTES as u64;
@@ -161,13 +160,12 @@ impl Accounts<'_> {
 impl State {
     /// Takes in one record, in log order. Returns whether something became unneeded.
     pub(crate) fn apply(&mut self, r: &Applied) -> bool {
-        let State { shards, usage, entries, .. } = self;
+        let State { shards, usage, .. } = self;
         let mut usage = Accounts(usage);
         let (shard, generation) = (r.shard, r.at.generation);
         if r.kind == Kind::RemoveShard {
             // The record itself is needed only while older segments exist; they go first, in order (W7).
             let Some(gone) = shards.remove(&shard) else { return false };
-            *entries -= gone.entries.len() as u64;
             gone.entries.values().for_each(|s| usage.free(s.generation, shard, s.record_bytes()));
             gone.mark.iter().for_each(|&g| usage.free(g, shard, MARK_BYTES));
             gone.hard.iter().for_each(|&(_, g)| usage.free(g, shard, HARD_STATE_BYTES));
@@ -188,17 +186,13 @@ impl State {
                 };
                 if r.kind == Kind::Entry && s.last() >= r.index {
                     let gone = s.entries.split_off(&r.index);
-                    *entries -= gone.len() as u64;
                     freed = !gone.is_empty();
                     gone.values().for_each(|o| usage.free(o.generation, shard, o.record_bytes()));
                 }
                 usage.keep(generation, shard, slot.record_bytes());
-                match s.entries.insert(r.index, slot) {
-                    Some(old) => {
-                        usage.free(old.generation, shard, old.record_bytes());
-                        freed = true;
-                    }
-                    None => *entries += 1,
+                if let Some(old) = s.entries.insert(r.index, slot) {
+                    usage.free(old.generation, shard, old.record_bytes());
+                    freed = true;
                 }
             }
             Kind::HardState => {
@@ -216,7 +210,6 @@ impl State {
                     let kept = s.entries.split_off(&r.index);
                     std::mem::replace(&mut s.entries, kept)
                 };
-                *entries -= gone.len() as u64;
                 freed = true;
                 gone.values().for_each(|o| usage.free(o.generation, shard, o.record_bytes()));
                 s.first = r.index;

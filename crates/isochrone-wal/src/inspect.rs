@@ -145,13 +145,6 @@ impl Records {
         Records { files, ready: VecDeque::new(), from: Position::default() }
     }
 
-    /// Leaves out what lies before this position.
-    pub fn starting_at(mut self, from: Position) -> Records {
-        self.files.retain(|(g, _)| *g >= from.generation);
-        self.from = from;
-        self
-    }
-
     fn load(&mut self, generation: u64, segment: &Segment) -> Result<(), Error> {
         let end = usize::try_from(segment.end.min(u64::from(u32::MAX))).unwrap_or(usize::MAX);
         let mut bytes = vec![0; end];

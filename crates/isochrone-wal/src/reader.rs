@@ -209,11 +209,6 @@ impl LogReader {
         state.segments.iter().map(info).collect()
     }
 
-    /// Live entries of all shards.
-    pub fn entry_count(&self) -> u64 {
-        self.0.read().entries
-    }
-
     /// Counters since opening.
     pub fn stats(&self) -> Stats {
         self.0.counters.snapshot()

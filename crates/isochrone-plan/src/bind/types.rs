@@ -19,12 +19,7 @@ pub fn data_type(t: &TypeName) -> Result<Type, Error> {
     with_bounds(built_in_element(t)?, t)
 }
 
-/// As [`data_type`], with the types that users have defined. Of a domain, its base type.
-pub fn resolve_type(t: &TypeName, names: &Names) -> Result<Type, Error> {
-    names.plain(resolve_declared(t, names)?)
-}
-
-/// As [`resolve_type`], but a domain stays one.
+/// As [`data_type`], with the types that users have defined. A domain stays one.
 pub fn resolve_declared(t: &TypeName, names: &Names) -> Result<Type, Error> {
     with_bounds(declared_element(t, names)?, t)
 }

@@ -319,11 +319,6 @@ impl Binder<'_> {
         self.views.open.last().map(|view| &**view)
     }
 
-    /// Binds the query of a view, materialized or not, only to see that it can be bound.
-    pub fn check_view(&mut self, table: &Arc<TableDescriptor>) -> Result<(), Error> {
-        table.view.as_deref().map_or(Ok(()), |view| self.expand(table, view).map(drop))
-    }
-
     /// Records that a new body changes the relation of this name.
     pub(super) fn note_target(&self, name: &ast::ObjectName) {
         if let Some(mut recording) = self.recording() {

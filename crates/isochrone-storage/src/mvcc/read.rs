@@ -190,7 +190,6 @@ pub struct MvccScan {
     snapshot: Arc<dyn Snapshot>,
     rows: Option<ScanIter>,
     ts: Timestamp,
-    newer: u64,
     newest_seen: Timestamp,
     skips_left: usize,
     stopped_at: Option<Bytes>,
@@ -205,11 +204,6 @@ impl MvccScan {
     /// The last key that it looked at, if it ended early.
     pub fn stopped_at(&self) -> Option<&Bytes> {
         self.stopped_at.as_ref()
-    }
-
-    /// Rows passed so far whose newest version is above the timestamp: each cost a seek.
-    pub fn newer(&self) -> u64 {
-        self.newer
     }
 
     /// The highest timestamp of a newest version passed so far, deletions and versions above the timestamp included:
@@ -227,7 +221,6 @@ impl MvccScan {
         let (ts, held) = if newest <= self.ts {
             (newest, held)
         } else {
-            self.newer += 1;
             match history_at(&*self.snapshot, &key, self.ts)? {
                 Some(older) => older,
                 None => return Ok(self.skip_key(key)),
@@ -275,7 +268,6 @@ pub fn scan_at(snapshot: &Arc<dyn Snapshot>, range: &KeyRange, ts: Timestamp, re
         snapshot: snapshot.clone(),
         rows,
         ts,
-        newer: 0,
         newest_seen: Timestamp::MIN,
         skips_left: usize::MAX,
         stopped_at: None,

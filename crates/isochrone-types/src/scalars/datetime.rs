@@ -34,11 +34,6 @@ pub const TIMESTAMP_MIN: i64 = -211_813_488_000_000_000;
 /// The end of timestamps, exclusive: 294277-01-01.
 pub const TIMESTAMP_END: i64 = 9_223_371_331_200_000_000;
 
-/// Microseconds since 2000-01-01 UTC of microseconds since 1970 (saturating).
-pub fn from_unix_micros(micros: i64) -> i64 {
-    micros.saturating_sub(EPOCH_SECONDS * SECOND_MICROS)
-}
-
 /// Days since 2000-01-01 of a date; the month is 1 to 12.
 pub fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     let y = if month <= 2 { year - 1 } else { year };
