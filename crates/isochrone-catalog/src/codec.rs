@@ -503,14 +503,7 @@ mod tests {
             next_column_id: 5,
             next_index_id: 4,
             row_estimate: 12,
-            foreign_keys: Vec::new(),
-            view: None,
-            topic: None,
-            replication: Default::default(),
-            triggers: Default::default(),
-            row_security: Default::default(),
-            inheritance: Default::default(),
-            parameters: Vec::new(),
+            ..Default::default()
         }
     }
 

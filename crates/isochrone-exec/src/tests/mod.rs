@@ -260,14 +260,7 @@ impl Db {
             checks,
             next_index_id: 100,
             row_estimate: 0,
-            foreign_keys: Vec::new(),
-            view: None,
-            replication: Default::default(),
-            triggers: Default::default(),
-            row_security: Default::default(),
-            inheritance: Default::default(),
-            topic: None,
-            parameters: Vec::new(),
+            ..Default::default()
         };
         self.catalog.tables.insert(name, Arc::new(table));
     }
