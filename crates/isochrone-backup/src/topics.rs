@@ -1,4 +1,4 @@
-//! The records of topics in a backup ([`isochrone_topics::backup`]). The offsets of groups are rows like any others.
+//! The records of topics in a backup (`topics::backup`). The offsets of groups are rows like any others.
 
 use std::time::Duration;
 

@@ -30,7 +30,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("model", "base env shard"),
     ("types", "base kv"),
     ("sched", "base env types"),
-    ("syntax", "base kv types"),
+    ("syntax", "base types"),
     ("auth", "types"),
     ("pgwire", "base env net kv types auth"),
     ("jobs", "base env kv types"),
@@ -43,7 +43,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("pg-catalog", "base placement kv types sched syntax jobs log topics catalog gateway plan"),
     ("exec", "base env kv types sched syntax topics catalog gateway plan changes"),
     ("ddl", "base kv types auth sched syntax jobs topics catalog gateway plan exec"),
-    ("backup", "base env kv types syntax jobs log topics catalog gateway plan changes ddl"),
+    ("backup", "base env kv types syntax jobs log catalog gateway plan changes ddl"),
     ("sql", "base placement env kv types auth sched syntax pgwire jobs log catalog gateway plan changes \
              pg-catalog exec ddl backup"),
     ("node", "kv api base placement env clock wal storage consensus net shard txn types"),
