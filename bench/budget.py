@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What short reads, one update and one TPC-B transaction cost a single node, stage by stage, counted by callgrind.
+"""What short reads, an update, a TPC-B transaction and a job of a queue cost a single node, stage by stage, counted by callgrind.
 
     cargo build --profile profiling && bench/budget.py target/profiling/isochrone
     bench/budget.py --check target/debug/isochrone       as CI does: fails if the tests' build takes more instructions than its bounds
@@ -23,6 +23,8 @@ CREATE TABLE history (tid int, bid int, aid int, delta int, mtime timestamp, fil
 INSERT INTO accounts SELECT i, 1, 0, '' FROM generate_series(1, {ROWS}) i;
 INSERT INTO tellers SELECT i, 1, 0 FROM generate_series(1, 10) i;
 INSERT INTO branches VALUES (1, 0);
+CREATE TABLE jobs (id int PRIMARY KEY);
+INSERT INTO jobs SELECT generate_series(1, 1000);
 ANALYZE;
 """
 VARIABLES = f"\\set aid random(1, {ROWS})\n\\set tid random(1, 10)\n\\set delta random(-5000, 5000)\n"
@@ -37,6 +39,11 @@ UPDATE branches SET bbalance = bbalance + :delta WHERE bid = 1;
 INSERT INTO history (tid, bid, aid, delta, mtime) VALUES (:tid, 1, :aid, :delta, CURRENT_TIMESTAMP);
 END;
 """
+JOB = """BEGIN;
+SELECT id FROM jobs ORDER BY id FOR UPDATE SKIP LOCKED LIMIT 1 \\gset
+DELETE FROM jobs WHERE id = :id;
+END;
+"""
 # Bounds only go down. They are for the tests' build on x86-64, a transaction, without the runtime, whose timers depend on the machine's speed.
 Load = collections.namedtuple("Load", "name script protocol transactions instructions_max")
 LOADS = [
@@ -47,6 +54,7 @@ LOADS = [
     Load("join", JOIN, "prepared", 500, 115_000),
     Load("update", UPDATE, "prepared", 500, 172_000),
     Load("TPC-B", TPCB, "prepared", 200, 462_000),
+    Load("job", JOB, "prepared", 200, 552_000),
 ]
 # A cost goes to the first stage that is anywhere on its stack. So callees stand before their callers.
 STAGES = {

@@ -233,7 +233,7 @@ async fn workers_drain_a_queue_exactly_once() {
     let began = Instant::now();
     let workers: Vec<_> =
         (0..WORKERS).map(|w| tokio::spawn(work(cluster.gateways(), w, counts.clone()))).collect();
-    let mut kills = 0;
+    let (mut kills, mut done_before, mut last_progress) = (0, 0, began);
     while !workers.iter().all(tokio::task::JoinHandle::is_finished) {
         let goal = (kills + 1) * JOBS_BETWEEN_KILLS;
         if counts.done.load(Ordering::Relaxed) < goal {
@@ -243,7 +243,11 @@ async fn workers_drain_a_queue_exactly_once() {
             {
                 panic!("worker {failed} has ended early");
             }
-            assert!(began.elapsed() < 2 * PATIENCE, "{} jobs done", counts.done.load(Ordering::Relaxed));
+            let done = counts.done.load(Ordering::Relaxed);
+            if done >= done_before + 100 {
+                (done_before, last_progress) = (done, Instant::now());
+            }
+            assert!(last_progress.elapsed() < PATIENCE / 2, "the workers have stalled after {done} jobs");
             continue;
         }
         let node = (kills % 3) as u32 + 1;

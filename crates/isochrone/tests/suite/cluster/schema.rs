@@ -211,17 +211,25 @@ async fn a_hundred_tables_are_made_quickly() {
     let dir = tempfile::tempdir().unwrap();
     let server = common::Server::start(dir.path());
     let (client, mut times) = (server.connect().await, Vec::new());
+    // Syncs are counted and not timed, because their time is the disk's.
+    let syncs = || common::metric(&server, "isochrone_wal_sync_seconds_count").unwrap();
+    let sync_time =
+        || Duration::from_secs_f64(common::metric(&server, "isochrone_wal_sync_seconds_sum").unwrap());
+    let syncs_before = syncs();
     // The machine may be busy: the quickest hundred count.
     for n in 0..2_000 {
-        let began = tokio::time::Instant::now();
+        let (sync_time_before, began) = (sync_time(), tokio::time::Instant::now());
         client
             .batch_execute(&format!("CREATE TABLE t{n} (k serial PRIMARY KEY, v text UNIQUE)"))
             .await
             .unwrap();
-        times.push(began.elapsed());
+        times.push(began.elapsed().saturating_sub(sync_time() - sync_time_before));
         assert!(n >= 100 || times.iter().sum::<Duration>() < Duration::from_secs(10), "the first hundred");
         times.sort();
         if times.get(..100).is_some_and(|best| best.iter().sum::<Duration>() < Duration::from_secs(1)) {
+            // The fraction is background work.
+            let each = (syncs() - syncs_before) / f64::from(n + 1);
+            assert!(each.floor() <= 4.0, "a table takes {each} syncs");
             return;
         }
     }

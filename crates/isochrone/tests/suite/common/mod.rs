@@ -192,6 +192,12 @@ pub fn http_get_with(http: SocketAddr, path: &str, headers: &str) -> (u16, Strin
     (code, body)
 }
 
+/// The value of a series on the page of metrics.
+pub fn metric(server: &Server, series: &str) -> Option<f64> {
+    let (_, page) = server.http_get("/metrics");
+    page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
+}
+
 impl Server {
     /// See [`http_get`].
     pub fn http_get(&self, path: &str) -> (u16, String) {

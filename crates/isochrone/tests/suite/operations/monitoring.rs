@@ -1,11 +1,6 @@
 //! The metrics for alerts, and the pages of the console.
 
-use crate::common::{Server, eventually, http_get_with};
-
-fn metric(server: &Server, series: &str) -> Option<f64> {
-    let (_, page) = server.http_get("/metrics");
-    page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
-}
+use crate::common::{Server, eventually, http_get_with, metric};
 
 #[tokio::test]
 async fn each_statement_is_timed_once_and_outlasts_its_session() {
