@@ -47,21 +47,17 @@ def guard(action: str, *arguments: str | Path) -> subprocess.Popen[bytes]:
 
 @contextlib.contextmanager
 def directory(keep: bool = False) -> Iterator[Path]:
-    """A new directory in $TMPDIR. With `keep` it stays after a failure, and so does one that contains it."""
+    """A new directory in $TMPDIR. With `keep`, it and its parent stay unless the block runs to its end."""
     path = Path(tempfile.mkdtemp(prefix="isochrone-"))
     path.chmod(0o711)  # Some servers run as other users.
     # A server that is being killed may still create files.
-    with guard('rm -rf "$1" 2>/dev/null || { sleep 2; rm -rf "$1"; }', path) as remover:
-        try:
-            yield path
-        except Exception:
-            if keep:
-                (path / ".kept").touch()
-                print(f"The data and logs are in {path}", file=sys.stderr)
-            raise
-        finally:
-            if (path / ".kept").exists() or any(path.glob("*/.kept")):
-                remover.kill()
+    remove = 'rm -rf "$1" 2>/dev/null || { sleep 2; rm -rf "$1"; }'
+    is_kept = 'find "$1" -maxdepth 2 -name .kept 2>/dev/null | grep -q .'
+    with guard(f'if {is_kept}; then echo "The data and logs are in $1" >&2; else {remove}; fi', path):
+        if keep:
+            (path / ".kept").touch()
+        yield path
+        (path / ".kept").unlink(missing_ok=True)
 
 
 def show(logs: Iterable[Path]) -> None:

@@ -34,6 +34,12 @@ def check_endings(work: Path) -> None:
     for what, (action, shown) in FAILURES.items():
         with Process(work / "script", [*SERVERS, "--", "sh", "-c", action]) as script:
             check(what, script.wait(120) and shown in script.output() and is_clean(), script.output())
+    keeper = "from harness.processes import *\nwith directory(keep=True): print('begun'); signal.pause()"
+    options = {"cwd": Path(__file__).parents[1], "env": os.environ | {"TMPDIR": str(work)}}
+    with Process(work / "script", [sys.executable, "-Buc", keeper], signal.SIGKILL, **options) as script:
+        script.await_output("begun")
+    eventually("a killed script names the directory that it keeps", lambda: "logs are in" in script.output())
+    next(work.glob("*/.kept")).unlink()
 
 
 def check_faults(cluster: Cluster) -> None:
