@@ -4,6 +4,7 @@ use std::fmt;
 
 use isochrone_base::codec::{DecodeError, Reader};
 use isochrone_base::memory::OutOfMemory;
+use isochrone_base::version;
 use isochrone_kv::topic_config::InvalidConfig;
 use isochrone_sequencer::Failure;
 
@@ -145,7 +146,7 @@ impl From<Failure> for Error {
     fn from(failure: Failure) -> Error {
         let why = match failure {
             Failure::Overloaded => "too many requests wait for the partition",
-            Failure::NotUpgraded => "the upgrade of the cluster is not finished",
+            Failure::NotUpgraded => &version::refusal_with_hint("the use of topics"),
             Failure::Timeout => "the leader of the partition has not answered in time",
         };
         Error::Store(isochrone_kv::Error::Unavailable(why.into()))

@@ -106,7 +106,7 @@ impl Sequences for Cluster {
     fn append(&self, append: Append) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             if !self.version().has(version::SEQUENCES) {
-                return Err(Error::Unavailable("the upgrade of the cluster is not finished".into()));
+                return Err(Error::Unavailable(version::refusal_with_hint("the use of topics")));
             }
             self.local.append(append).await.map_err(error)
         })
@@ -129,7 +129,7 @@ impl Sequences for Cluster {
     ) -> BoxFuture<'a, Result<Bytes, Error>> {
         Box::pin(async move {
             if !self.version().has(version::SEQUENCES) {
-                return Err(Error::Unavailable("the upgrade of the cluster is not finished".into()));
+                return Err(Error::Unavailable(version::refusal_with_hint("the use of topics")));
             }
             if !self.router.leads(sequence) {
                 return self.call_leader(sequence, call, wait_max).await;
