@@ -105,7 +105,7 @@ fn put_index(out: &mut Vec<u8>, index: &IndexDescriptor) {
     put_str(out, &index.name);
     let state = match index.state {
         IndexState::Building => 2,
-        IndexState::Public => 0,
+        IndexState::Public | IndexState::Hidden => 0,
     };
     out.push(u8::from(index.unique) | state | (u8::from(index.constraint) << 2));
     put_u64(out, index.columns.len() as u64);

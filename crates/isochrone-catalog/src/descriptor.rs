@@ -134,6 +134,8 @@ pub enum IndexState {
     /// Written and read.
     #[default]
     Public,
+    /// Complete, but not at the snapshot of the transaction whose catalog this is. It is never stored.
+    Hidden,
 }
 
 /// A secondary index, or the primary key (id 0).

@@ -150,7 +150,7 @@ pub(crate) async fn claim_ahead(
     let first = usize::from(writer.table.has_row_id());
     for n in first..=writer.indexes.len() {
         // A key that an earlier row will free may seem free, and the build would then write under the claim.
-        if n > 0 && writer.indexes[n - 1].index().state == IndexState::Building && changes[0].0.is_some() {
+        if n > 0 && writer.indexes[n - 1].index().state != IndexState::Public && changes[0].0.is_some() {
             continue;
         }
         let key = |row: &[Datum]| match n {

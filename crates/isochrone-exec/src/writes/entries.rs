@@ -27,7 +27,7 @@ pub(crate) async fn replace(
     }
     let settings = x.eval.settings;
     if let (Some(old), true) = (old, codec.index().unique)
-        && (new.is_some() || codec.index().state == IndexState::Building)
+        && (new.is_some() || codec.index().state != IndexState::Public)
     {
         Box::pin(lock_freed_key(writer, codec, old, new, x)).await?;
     }
@@ -104,7 +104,7 @@ async fn lock_freed_key(
     if is_plain && new.is_some() {
         x.txn.queue_for(&writer.rows.key(old)?, Lock::Delete).await.map_err(kv_error)?;
     }
-    if unique && (!is_plain || codec.index().state == IndexState::Building) && !x.txn.holds_lock(&freed) {
+    if unique && (!is_plain || codec.index().state != IndexState::Public) && !x.txn.holds_lock(&freed) {
         x.txn.queue_for(&freed, Lock::Delete).await.map_err(kv_error)?;
     }
     Ok(())

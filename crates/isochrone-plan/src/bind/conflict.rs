@@ -1,11 +1,11 @@
 //! Which unique index ON CONFLICT (..) means: the one with exactly these keys, whose predicate follows from the clause's.
-//! 42P10 when there is none.
+//! 42P10 when there is none. An index that is still being built does not count, because it would miss conflicts.
 
 use std::sync::Arc;
 
 use isochrone_catalog::bound;
 use isochrone_catalog::collations::{Collation, DEFAULT_OID};
-use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use isochrone_catalog::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
 use isochrone_catalog::routines::BodyNames;
 use isochrone_syntax::ast;
 use isochrone_syntax::compile::check_list;
@@ -122,7 +122,7 @@ impl Binder<'_> {
         let mut indexes: Vec<_> = std::iter::once(&table.primary)
             .chain(&table.indexes)
             .enumerate()
-            .filter(|(_, i)| i.unique)
+            .filter(|(_, i)| i.unique && i.state != IndexState::Building)
             .collect();
         // Of several, the one that finds the most conflicts.
         indexes.sort_by_key(|(_, i)| {

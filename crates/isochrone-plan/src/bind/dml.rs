@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_catalog::bound::Binding;
-use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, IndexState, TableDescriptor};
 use isochrone_catalog::relation::Relation;
 use isochrone_catalog::routines::Event;
 use isochrone_catalog::snapshot::index_oid;
@@ -418,7 +418,9 @@ impl Binder<'_> {
                     table
                         .indexes
                         .iter()
-                        .position(|i| (i.unique || i.constraint) && i.name == name)
+                        .position(|i| {
+                            (i.unique || i.constraint) && i.name == name && i.state != IndexState::Building
+                        })
                         .map(|i| i + 1)
                 };
                 Some(found.ok_or_else(|| {

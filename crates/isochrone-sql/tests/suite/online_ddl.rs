@@ -44,6 +44,8 @@ async fn a_key_that_a_unique_index_still_lacks_passes_from_one_writer_to_another
                 () = tokio::time::advance(std::time::Duration::from_millis(1)) => {}
             }
         }
+        let upsert = first.run("insert into t values (0, 4999) on conflict (u) do nothing").await;
+        assert!(upsert.contains("ERROR 42P10"), "the index would miss the conflict: {upsert}");
         first.ok(&format!("{BEGIN}; {free}")).await;
         second.ok(BEGIN).await;
         let waiting = Waiting::on(second, "insert into t values (5001, 5000)").await;
@@ -53,4 +55,14 @@ async fn a_key_that_a_unique_index_still_lacks_passes_from_one_writer_to_another
         assert_eq!(first.rows("select id from t where u = 5000").await, ["5001"]);
         assert_eq!(first.rows("select count(*) from isochrone.index_faults").await, ["0"]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_index_that_is_newer_than_the_snapshot_is_an_arbiter() {
+    let (_nodes, [mut builder, mut writer, _]) =
+        cluster("create table other (); create table t (id int primary key, u int)").await;
+    writer.ok("begin isolation level repeatable read; select from other").await;
+    builder.ok("create unique index on t (u)").await;
+    writer.ok("insert into t values (1, 7), (2, 7) on conflict (u) do nothing").await;
+    assert_eq!(writer.rows("select id from t").await, ["1"]);
 }

@@ -76,7 +76,10 @@ impl OlderSnapshot {
                     continue;
                 };
                 let mut table = Arc::unwrap_or_clone(table);
-                table.indexes.iter_mut().filter(|i| i.id == id).for_each(|i| i.state = IndexState::Building);
+                for index in table.indexes.iter_mut().filter(|i| i.id == id && i.state == IndexState::Public)
+                {
+                    index.state = IndexState::Hidden;
+                }
                 next.put_table(table, valid_from);
             }
             (catalog.stamp, Arc::new(next))
