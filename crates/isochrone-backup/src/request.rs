@@ -218,12 +218,13 @@ impl Request<'_> {
         Box::pin(self.start_and_wait())
     }
 
-    /// A backup that cannot reach its directory is listed as failed, so that monitoring sees it.
+    /// A backup that cannot use its directory is listed as failed, so that monitoring sees it.
     async fn record_failure(&self, error: &Error) -> Result<(), Error> {
         let (job, _) = self.job(&self.consumer.names)?;
-        if job.kind() != Kind::Backup
-            || ![SqlState::IO_ERROR, SqlState::UNDEFINED_FILE].contains(&error.sqlstate)
-        {
+        let is_unreachable = [SqlState::IO_ERROR, SqlState::UNDEFINED_FILE].contains(&error.sqlstate);
+        // A malformed location is not recorded, because it may contain a secret.
+        let is_refused = || !state::is_transient(error) && Archive::new(self.backups, &job).is_ok();
+        if job.kind() != Kind::Backup || !(is_unreachable || is_refused()) {
             return Ok(());
         }
         let job = Job { sqlstate: error.sqlstate.code().into(), error: error.message.to_string(), ..job };

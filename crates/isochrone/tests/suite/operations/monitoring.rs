@@ -66,6 +66,11 @@ async fn another_backup_hides_no_failure_of_a_schedule() {
     eventually(|| failing("lost"), Option::is_none).await;
     client.batch_execute(&format!("BACKUP INTO LATEST IN '{place}/none'")).await.unwrap_err();
     eventually(|| failing(""), |value| *value == Some(1.0)).await;
+    client.batch_execute(&format!("BACKUP INTO '{place}/sound'")).await.unwrap();
+    eventually(|| failing(""), |value| *value == Some(0.0)).await;
+    let refused = format!("BACKUP INTO '{place}/sound' WITH encryption_passphrase = 'x'");
+    client.batch_execute(&refused).await.unwrap_err();
+    eventually(|| failing(""), |value| *value == Some(1.0)).await;
 }
 
 fn main_of(page: &str) -> &str {
