@@ -31,7 +31,8 @@ from servers import cluster, postgres
 HERE = Path(__file__).parent
 LEVELS = ["read committed", "repeatable read"]
 CONTROL = "(control)"  # The session that runs a spec's own setup and teardown.
-SETUP_SECONDS_MAX = 400  # One spec loads and indexes a million rows.
+LARGE_SPEC = "multiple-row-versions"  # It loads, indexes and reads a million rows, so it runs alone.
+SETUP_SECONDS_MAX = 400
 TOKEN = re.compile(r'#[^\n]*|(\{[^}]*\}|"[^"]*"|\([^)]*\)|[\w$]+)')
 SERIALIZABLE = re.compile(r"(isolation\s+level\s+|isolation\s*=\s*')serializable", re.IGNORECASE)
 
@@ -298,7 +299,9 @@ def main() -> bool:
         oracle = Oracle(port, args.cache)
         for size in args.nodes or [1, 3]:
             with cluster(size) as ports, ThreadPoolExecutor(args.jobs) as pool:
-                results = list(pool.map(Run(args, exceptions, oracle, ports).check, paths))
+                check = Run(args, exceptions, oracle, ports).check
+                results = list(pool.map(check, [path for path in paths if path.stem != LARGE_SPEC]))
+                results += [check(path) for path in paths if path.stem == LARGE_SPEC]
             specs = collections.Counter(outcome for outcome, _ in results)
             permutations = sum((counts for _, counts in results), collections.Counter[str]())
             for what, counts in ("specs", specs), ("permutations", permutations):
