@@ -10,6 +10,10 @@ PAGES_EACH = 10
 
 
 def add_sections() -> None:
+    # Each save locks its own index entry, and then all whose title has exactly the average length. Two editors
+    # with such titles would deadlock, so a long title keeps the average above theirs.
+    long_title = " ".join(map(str, range(60)))
+    Page.objects.get(slug="home").add_child(instance=HomePage(title=long_title, slug="numbers"))
     for n in range(len(TITLES)):
         Page.objects.get(slug="home").add_child(instance=HomePage(title=f"Section {n}"))
 
