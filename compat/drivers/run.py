@@ -43,7 +43,8 @@ class Python:
             tar xf {self.source}-*.tar.gz --strip-components 1 {self.source}-{self.version}/tests""")
 
     def run(self):
-        command = [sys.executable, "-m", "pytest", "tests", f"--timeout={TEST_SECONDS_MAX}", "--tb=short", "--junitxml=out.xml"]
+        # With other tracebacks pytest parses the source, which can end a run of Python 3.11 with a SystemError.
+        command = [sys.executable, "-m", "pytest", "tests", f"--timeout={TEST_SECONDS_MAX}", "--tb=native", "--junitxml=out.xml"]
         env = dict(os.environ, PYTHONPATH=os.path.abspath("lib"), PSYCOPG2_TESTDB="postgres", PSYCOPG2_TEST_FAST="1",
                    PSYCOPG_TEST_DSN="dbname=postgres")
         Path("out.xml").unlink(missing_ok=True)
