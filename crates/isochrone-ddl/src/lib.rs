@@ -84,7 +84,7 @@ pub use concurrency::overlay::Statement;
 pub use dispatch::{cascades, run};
 pub use indexes::backfill::build_index_online;
 pub use indexes::builds::building;
-pub use indexes::index::{OnlineIndex, abandon_index, finish_index, start_index};
+pub use indexes::index::{IndexStart, OnlineIndex, abandon_index, finish_index, start_index};
 pub use schema::schema_name;
 pub use settings::setting_text;
 pub use tables::create_table::create_as;

@@ -78,6 +78,7 @@ pub struct CatalogCache {
     pub(crate) announced: AtomicU64,
     /// Held by who reads the catalog: others wait for what comes of it.
     reading: tokio::sync::Mutex<()>,
+    changed: tokio::sync::Notify,
 }
 
 impl Default for CatalogCache {
@@ -93,6 +94,7 @@ impl Default for CatalogCache {
             version_told: AtomicU64::new(0),
             announced: AtomicU64::new(0),
             reading: tokio::sync::Mutex::default(),
+            changed: tokio::sync::Notify::new(),
         }
     }
 }
@@ -116,6 +118,12 @@ impl CatalogCache {
     /// The outcome of a change is not known: the cache cannot be trusted.
     pub fn mark_stale(&self) {
         self.invalidations.fetch_add(1, Ordering::AcqRel);
+        self.changed.notify_waiters();
+    }
+
+    /// Completes once the cache has become stale, or has taken a newer snapshot, after this call.
+    pub fn changed(&self) -> tokio::sync::futures::Notified<'_> {
+        self.changed.notified()
     }
 
     /// Another gateway has committed this version of the catalog: ours is stale until it has been read.
@@ -142,6 +150,7 @@ impl CatalogCache {
         if snapshot.version > current.version {
             self.stamp.store(snapshot.stamp, Ordering::Release);
             *current = snapshot;
+            self.changed.notify_waiters();
         }
     }
 
@@ -191,6 +200,7 @@ impl CatalogCache {
                 snapshot.keep_valid_from(&current);
                 self.stamp.store(snapshot.stamp, Ordering::Release);
                 *current = Arc::new(snapshot);
+                self.changed.notify_waiters();
             }
             self.fenced.store(losses, Ordering::Release);
             self.settled.store(invalidations, Ordering::Release);

@@ -126,11 +126,21 @@ async fn build_at_once(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Result
     Ok(())
 }
 
+/// The result of step 1.
+pub enum IndexStart {
+    /// The index existed, or was built at once.
+    Complete,
+    /// The caller has to build it.
+    Assigned(OnlineIndex, Assignment),
+    /// IF NOT EXISTS has found another statement's build, which may still fail.
+    Elsewhere(OnlineIndex),
+}
+
 /// Step 1.
 pub fn start_index<'a>(
     ctx: &'a mut DdlContext<'_>,
     create: &'a CreateIndex,
-) -> BoxFuture<'a, Result<Option<(OnlineIndex, Assignment)>, Error>> {
+) -> BoxFuture<'a, Result<IndexStart, Error>> {
     Box::pin(async move {
         let table = ctx.named(&create.table.name).ok();
         if create.concurrently && table.as_ref().is_some_and(|t| t.is_partitioned()) {
@@ -138,13 +148,22 @@ pub fn start_index<'a>(
                 .with_hint("Use CREATE INDEX ON ONLY, and attach an index of each partition."));
         }
         if table.is_some_and(|t| ctx.is_temporary(t.oid) || t.is_partitioned()) {
-            return build_at_once(ctx, create).await.map(|_| None);
+            return build_at_once(ctx, create).await.map(|_| IndexStart::Complete);
         }
         if create.concurrently {
             ctx.locks.yield_to_traffic(ctx.db);
         }
+        if let (true, Some(name)) = (create.if_not_exists, &create.name) {
+            ctx.begin_on(&create.table.name).await?;
+            let table = ctx.named(&create.table.name)?;
+            if let Some(index) =
+                table.indexes.iter().find(|i| i.state == IndexState::Building && i.name == name.name)
+            {
+                return Ok(IndexStart::Elsewhere(OnlineIndex { table_oid: table.oid, index_id: index.id }));
+            }
+        }
         let Some((table, index_id)) = prepare(ctx, create, IndexState::Building).await? else {
-            return Ok(None);
+            return Ok(IndexStart::Complete);
         };
         if table.is_partitioned() {
             // It has just taken the name of an ordinary table.
@@ -152,7 +171,7 @@ pub fn start_index<'a>(
         }
         let online = OnlineIndex { table_oid: table.oid, index_id };
         let build = builds::begin(ctx, &online)?;
-        Ok(Some((online, build)))
+        Ok(IndexStart::Assigned(online, build))
     })
 }
 

@@ -5,6 +5,17 @@ use super::table_locks::{Waiting, cluster};
 /// A first statement would be run again after a conflict.
 const BEGIN: &str = "begin isolation level read committed; select from other";
 
+/// The build stands still when it is no longer polled.
+async fn poll_until(mut build: impl Future<Output = ()> + Unpin, has_begun: impl Fn() -> bool) {
+    while !has_begun() {
+        tokio::select! {
+            biased;
+            () = &mut build => panic!("the build has not paused"),
+            () = tokio::time::advance(std::time::Duration::from_millis(1)) => {}
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_partition_is_indexed_or_validated_while_a_row_is_on_its_way() {
     const SETUP: &str = "create table other (k int primary key); insert into other values (1);
@@ -35,15 +46,9 @@ async fn a_key_that_a_unique_index_still_lacks_passes_from_one_writer_to_another
         insert into t select g, g from generate_series(1, 5000) g";
     for free in ["delete from t where id = 5000", "update t set u = 0 where id = 5000"] {
         let (nodes, [mut builder, mut first, mut second]) = cluster(SETUP).await;
-        // The build stands still when this is no longer polled.
         let mut build = std::pin::pin!(builder.ok("create unique index concurrently on t (u)"));
-        while nodes[0].sessions().list().iter().all(|session| session.index.is_none()) {
-            tokio::select! {
-                biased;
-                () = &mut build => panic!("the build has not paused"),
-                () = tokio::time::advance(std::time::Duration::from_millis(1)) => {}
-            }
-        }
+        poll_until(&mut build, || nodes[0].sessions().list().iter().any(|session| session.index.is_some()))
+            .await;
         let upsert = first.run("insert into t values (0, 4999) on conflict (u) do nothing").await;
         assert!(upsert.contains("ERROR 42P10"), "the index would miss the conflict: {upsert}");
         first.ok(&format!("{BEGIN}; {free}")).await;
@@ -65,4 +70,25 @@ async fn an_index_that_is_newer_than_the_snapshot_is_an_arbiter() {
     builder.ok("create unique index on t (u)").await;
     writer.ok("insert into t values (1, 7), (2, 7) on conflict (u) do nothing").await;
     assert_eq!(writer.rows("select id from t").await, ["1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn if_not_exists_shares_the_outcome_of_a_running_build() {
+    const CREATE: &str = "create unique index if not exists i on t (u)";
+    for (values, outcome) in [(5000, "CREATE INDEX"), (4999, "ERROR 23505")] {
+        let setup = format!(
+            "create table t (id int primary key, u int);
+            insert into t select g, g % {values} from generate_series(1, 5000) g"
+        );
+        let (nodes, [mut builder, second, mut impatient]) = cluster(&setup).await;
+        let mut build = std::pin::pin!(async { assert!(builder.run(CREATE).await.contains(outcome)) });
+        poll_until(&mut build, || nodes[0].sessions().list().iter().any(|session| session.index.is_some()))
+            .await;
+        impatient.ok("set lock_timeout = 100").await;
+        assert!(impatient.run(CREATE).await.contains("ERROR 55P03"));
+        let waiting = Waiting::on(second, CREATE).await;
+        build.await;
+        let (_, out) = waiting.end().await;
+        assert!(out.contains(outcome), "{out}");
+    }
 }

@@ -17,8 +17,7 @@ use isochrone_catalog::routines::Routine;
 use isochrone_ddl::access::Need;
 use isochrone_ddl::evaluator::Internal;
 use isochrone_ddl::temporary::on_commit;
-use isochrone_ddl::{DdlContext, OnlineIndex, Statement as _, routine, view};
-use isochrone_jobs::assignment::Assignment;
+use isochrone_ddl::{DdlContext, IndexStart, OnlineIndex, Statement as _, routine, view};
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::ast::{CreateIndex, CreateTableAs, DatabaseAction, Ddl, DetachMode, RelationAction};
 use isochrone_syntax::name::Name;
@@ -218,7 +217,7 @@ pub(crate) enum Job<'a> {
 pub(crate) enum Made {
     Routine(Option<Arc<Routine>>),
     Table(Option<TableDescriptor>),
-    Index(Option<(OnlineIndex, Assignment)>),
+    Index(IndexStart),
     Nothing,
 }
 

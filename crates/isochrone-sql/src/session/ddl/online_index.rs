@@ -6,11 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_ddl::{IndexStart, OnlineIndex};
 use isochrone_jobs::schedule::Schedule;
 use isochrone_jobs::{JobKind, Ownership, Unfinished};
 use isochrone_kv::BoxFuture;
+use isochrone_sched::Wait;
 use isochrone_syntax::ast::CreateIndex;
-use isochrone_types::Error;
+use isochrone_types::{Error, SqlState};
 
 use super::{Job, Made, ddl_step};
 use crate::session::context::SessionContext;
@@ -27,8 +29,17 @@ pub(crate) async fn create_index_online(
     create: &CreateIndex,
     text: &str,
 ) -> Result<(), Error> {
-    let made = ddl_step(session, Job::StartIndex(create, text)).await?;
-    let Made::Index(Some((online, build))) = made else { return Ok(()) };
+    let (online, build) = loop {
+        let made = ddl_step(session, Job::StartIndex(create, text)).await?;
+        match made {
+            Made::Index(IndexStart::Assigned(online, build)) => break (online, build),
+            Made::Index(IndexStart::Elsewhere(other)) => {
+                let wait_max = session.ctx.table_lock_wait(&session.settings);
+                await_end_of_build(&session.ctx, &other, wait_max).await?;
+            }
+            _ => return Ok(()),
+        }
+    };
     let eval = session.settings.eval().clone();
     let built = match isochrone_ddl::build_index_online(
         &session.ctx.db.clone(),
@@ -44,6 +55,30 @@ pub(crate) async fn create_index_online(
     };
     drop(build);
     built.map(drop)
+}
+
+/// Waits until the index is complete or gone. One whose builder has died is removed (BU1).
+async fn await_end_of_build(
+    ctx: &SessionContext,
+    index: &OnlineIndex,
+    wait_max: Duration,
+) -> Result<(), Error> {
+    let (mut timeout, _waiting) = (ctx.db.timer().sleep(wait_max), ctx.activity.waits_for(Wait::Table));
+    loop {
+        let changed = ctx.db.catalog().changed();
+        ctx.cancel.guard(ctx.db.settle()).await?;
+        if isochrone_ddl::building(&ctx.db).iter().all(|(_, building)| building != index) {
+            return Ok(());
+        }
+        tokio::select! {
+            biased;
+            () = ctx.cancel.asked() => return Err(ctx.cancel.error()),
+            () = &mut timeout => {
+                return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
+            }
+            () = changed => {}
+        }
+    }
 }
 
 /// After DDL has failed: what it left behind goes.
@@ -82,7 +117,7 @@ impl JobKind for IndexBuilds {
     fn unfinished(self: Arc<Self>) -> BoxFuture<'static, Result<Vec<Unfinished>, Error>> {
         Box::pin(async move {
             let frontend = self.0.upgrade()?;
-            let job = |(database, online): (_, isochrone_ddl::OnlineIndex)| Unfinished {
+            let job = |(database, online): (_, OnlineIndex)| Unfinished {
                 ownership: Ownership::Assignment(online.assignment_key()),
                 resume: Box::pin(abandon(frontend.clone(), database, online)),
             };
@@ -91,11 +126,7 @@ impl JobKind for IndexBuilds {
     }
 }
 
-async fn abandon(
-    frontend: Arc<Frontend>,
-    database: Arc<str>,
-    online: isochrone_ddl::OnlineIndex,
-) -> Result<(), Error> {
+async fn abandon(frontend: Arc<Frontend>, database: Arc<str>, online: OnlineIndex) -> Result<(), Error> {
     ddl_step(&mut frontend.connect("root", &database).await?, Job::AbandonIndex(&online))
         .await
         .inspect_err(|error| tracing::debug!(%error, "an index that nobody builds was not removed yet"))?;
