@@ -5,6 +5,7 @@
 //! A row that changed between being found and being locked is judged again by what it is now
 //! ([`crate::writes::targets`]).
 
+use std::borrow::Borrow;
 use std::collections::VecDeque;
 
 use isochrone_base::{Key, Value};
@@ -139,7 +140,7 @@ fn failing_row(row: &[Datum], table: &TableDescriptor, x: &Exec<'_>) -> String {
 /// Computes the generated columns; then NOT NULL, and the checks that need no session.
 pub(crate) fn check_row(
     writer: &TableWriter,
-    checks: &[(CheckKind, Exprs)],
+    checks: &[impl Borrow<(CheckKind, Exprs)>],
     row: &mut [Datum],
     x: &Exec<'_>,
 ) -> Result<(), Error> {
@@ -167,7 +168,7 @@ pub(crate) fn check_row(
             .with_column(column.clone()));
         }
     }
-    for (kind, check) in checks.iter().filter(|c| c.1.items.is_empty()) {
+    for (kind, check) in checks.iter().map(Borrow::<(_, Exprs)>::borrow).filter(|c| c.1.items.is_empty()) {
         if eval(&check.exprs[0], RowRef::Slice(row), &x.cx())?.as_bool() == Some(false) {
             return Err(check_violation(kind, row, table, x));
         }

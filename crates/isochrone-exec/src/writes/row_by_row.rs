@@ -3,6 +3,7 @@
 //!
 //! Failure: 27000 when a routine changes a row that the statement has yet to write.
 
+use std::borrow::Borrow;
 use std::collections::VecDeque;
 
 use isochrone_base::Key;
@@ -32,10 +33,16 @@ impl Change<'_> {
     }
 
     /// [`dml::check_row`], and the checks that it leaves out.
-    pub async fn check(self, checks: &Checks, row: &mut [Datum], x: &mut Exec<'_>) -> Result<(), Error> {
+    pub async fn check(
+        self,
+        checks: &[impl Borrow<(CheckKind, Exprs)>],
+        row: &mut [Datum],
+        x: &mut Exec<'_>,
+    ) -> Result<(), Error> {
         dml::check_row(self.writer, checks, row, x)?;
-        for (kind, check) in checks.iter().filter(|c| !c.1.items.is_empty()) {
-            if x.exprs(check, row).await?[0].as_bool() == Some(false) {
+        for each in checks {
+            let (kind, check): &(CheckKind, Exprs) = each.borrow();
+            if !check.items.is_empty() && x.exprs(check, row).await?[0].as_bool() == Some(false) {
                 return Err(dml::check_violation(kind, row, &self.writer.table, x));
             }
         }

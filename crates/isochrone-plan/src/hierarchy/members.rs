@@ -4,11 +4,12 @@
 //! there are. What the whole statement must know is planned with it: triggers, checks that call routines,
 //! and the tables that foreign keys lead to.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use isochrone_catalog::bound::objects_in;
-use isochrone_catalog::descriptor::{ForeignKeyDescriptor, ROW_ID, TableDescriptor};
+use isochrone_catalog::descriptor::{CheckDescriptor, ForeignKeyDescriptor, ROW_ID, TableDescriptor};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::routines::{Event, Timing};
 use isochrone_syntax::compile;
@@ -28,13 +29,23 @@ use crate::writes::dml::changed_indexes;
 /// A check with a longer text may need a larger stack, which only the statement can ask for.
 const LATE_CHECK_BYTES_MAX: usize = 200;
 
+/// A CHECK constraint of a member. A later plan for the member can share it.
+#[derive(Clone, Debug)]
+pub struct MemberCheck(Arc<Tree<(CheckKind, Exprs)>>);
+
+impl Borrow<(CheckKind, Exprs)> for MemberCheck {
+    fn borrow(&self) -> &(CheckKind, Exprs) {
+        &self.0
+    }
+}
+
 /// How a statement writes or locks the rows of one member.
 #[derive(Debug)]
 pub struct Member {
     /// Its codecs and foreign keys.
     pub writer: TableWriter,
-    /// Its CHECK constraints.
-    pub checks: Arc<Tree<Vec<(CheckKind, Exprs)>>>,
+    /// Its CHECK constraints in their order, unless the statement makes no new rows.
+    pub checks: Vec<MemberCheck>,
     /// The position and the default of its row id, if it has one and the statement may insert.
     pub row_id: Option<(usize, Exprs)>,
     /// The indexes whose entries an update without triggers can change.
@@ -49,6 +60,14 @@ impl Member {
     /// Its positions of these columns of the root.
     pub fn positions_of(&self, columns: &[usize]) -> Vec<usize> {
         columns.iter().filter_map(|at| self.positions[*at]).collect()
+    }
+
+    /// The plan that it has for a check of a newer definition of its table.
+    fn plan_of(&self, check: &CheckDescriptor, new: &TableDescriptor) -> Option<MemberCheck> {
+        let old = &self.writer.table;
+        let columns = |table: &TableDescriptor| Vec::from_iter(table.columns.iter().map(|c| (c.id, c.ty)));
+        let at = old.checks.iter().position(|c| c.name == check.name && c.expr == check.expr)?;
+        self.checks.get(at).filter(|_| columns(old) == columns(new)).cloned()
     }
 
     /// A row of the root as its own.
@@ -82,19 +101,10 @@ pub struct Members {
     tables: BTreeMap<u32, (Arc<TableDescriptor>, OnceLock<Arc<Member>>)>,
 }
 
-/// Whether its checks must be planned with the statement.
-fn needs_statement(table: &TableDescriptor) -> bool {
-    let is_long = |text: &str| isochrone_catalog::bound::sql_of(text).len() > LATE_CHECK_BYTES_MAX;
-    table.checks.iter().any(|check| is_long(&check.expr) || !objects_in(&check.expr).is_empty())
-}
-
-/// Whether the checks that were planned for one definition are those of the other.
-fn has_same_checks(old: &TableDescriptor, new: &TableDescriptor) -> bool {
-    let [old, new] = [old, new].map(|table| {
-        let columns = Vec::from_iter(table.columns.iter().map(|column| (column.id, column.ty)));
-        (columns, Vec::from_iter(table.checks.iter().map(|check| (&check.name, &check.expr))))
-    });
-    old == new
+/// Whether the check must be planned with the statement.
+fn needs_statement(check: &CheckDescriptor) -> bool {
+    isochrone_catalog::bound::sql_of(&check.expr).len() > LATE_CHECK_BYTES_MAX
+        || !objects_in(&check.expr).is_empty()
 }
 
 impl Members {
@@ -150,18 +160,23 @@ impl Members {
         };
         if old.triggers != new.triggers
             || !old.foreign_keys.iter().map(enforced).eq(new.foreign_keys.iter().map(enforced))
-            || needs_statement(&new) && !has_same_checks(old, &new)
         {
             return Err(Members::changed_meanwhile(&new));
         }
-        if !needs_statement(&new) {
-            return self.plan_apart(&new, view, settings).map(Arc::new);
+        let checks = new.checks.iter().filter(|check| !needs_statement(check)).cloned().collect();
+        let mut member =
+            self.plan_apart(&Arc::new(TableDescriptor { checks, ..(*new).clone() }), view, settings)?;
+        for (at, check) in new.checks.iter().enumerate() {
+            if self.makes_rows() && needs_statement(check) {
+                let plan = planned.plan_of(check, &new).ok_or_else(|| Members::changed_meanwhile(&new))?;
+                member.checks.insert(at, plan);
+            }
         }
-        let unchecked = Arc::new(TableDescriptor { checks: Vec::new(), ..Arc::unwrap_or_clone(new) });
-        Ok(Arc::new(Member {
-            checks: planned.checks.clone(),
-            ..self.plan_apart(&unchecked, view, settings)?
-        }))
+        Ok(Arc::new(member))
+    }
+
+    fn makes_rows(&self) -> bool {
+        self.changes.inserts || !self.changes.updates.is_empty()
     }
 
     /// The error for a partition that DDL changed while a statement ran.
@@ -251,7 +266,7 @@ impl Planner<'_, '_> {
             // One member tells the actions of all foreign keys that refer to a table above it.
             let above = catalog.partition_ancestors(table).chain([table]);
             let new = above.filter(|t| catalog.referring(t.oid).next().is_some() && referenced.insert(t.oid));
-            if new.count() > 0 || needs_statement(table) {
+            if new.count() > 0 || table.checks.iter().any(needs_statement) {
                 let member = self.member(&members, table)?;
                 losses.extend(members.changes.losses(&member.writer));
                 planned.get_or_init(|| Arc::new(member));
@@ -270,7 +285,7 @@ impl Planner<'_, '_> {
         // The member and its sequence must not be locked with the statement's tables.
         let (instances, sequences) = (self.binder.instances.len(), self.binder.sequences.len());
         let (mut checks, mut row_id) = (Vec::new(), None);
-        if changes.inserts || !changes.updates.is_empty() {
+        if members.makes_rows() {
             let cols = self.binder.table_cols(table);
             let bound = self.binder.checks(table, &cols)?;
             checks = self.checks(bound, &cols)?;
@@ -290,7 +305,8 @@ impl Planner<'_, '_> {
         };
         let is_destination = root.is_partitioned() || table.oid == root.oid;
         let arbiter = changes.arbiter.filter(|_| is_destination).map(arbiter).transpose()?;
-        let checks = Arc::new(Tree::new(self.binder.depth, || checks));
+        let share = |check| MemberCheck(Arc::new(Tree::new(self.binder.depth, || check)));
+        let checks = checks.into_iter().map(share).collect();
         Ok(Member { writer, checks, row_id, indexes, arbiter, positions })
     }
 }

@@ -17,14 +17,21 @@ async fn poll_until(mut build: impl Future<Output = ()> + Unpin, has_begun: impl
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_is_indexed_or_validated_while_a_row_is_on_its_way() {
+async fn a_partition_is_indexed_or_constrained_while_a_row_is_on_its_way() {
     const SETUP: &str = "create table other (k int primary key); insert into other values (1);
         create function fits(int) returns bool immutable language plpgsql as 'begin return $1 < 9; end';
         create table p (k int, v int check (fits(v))) partition by list (k);
         create table p1 partition of p for values in (1);
-        alter table p1 add constraint known foreign key (k) references other not valid";
-    for change in ["create index concurrently on p1 (v)", "alter table p1 validate constraint known"] {
-        for (value, answer) in [(1, "INSERT 0 1"), (9, "ERROR 23514")] {
+        alter table p1 add constraint known foreign key (k) references other not valid;
+        alter table p1 add constraint a_bound check (v <> 2)";
+    const TAKEN: &str = "INSERT 0 1";
+    for (change, two, three) in [
+        ("create index concurrently on p1 (v)", "a_bound", TAKEN),
+        ("alter table p1 validate constraint known", "a_bound", TAKEN),
+        ("alter table p1 drop constraint a_bound", TAKEN, TAKEN),
+        ("alter table p1 add constraint z_bound check (v <> 3) not valid", "a_bound", "z_bound"),
+    ] {
+        for (value, answer) in [(1, TAKEN), (2, two), (3, three), (9, "ERROR 23514")] {
             let (_nodes, [mut ddl, mut writer, _]) = cluster(SETUP).await;
             ddl.ok("select pg_advisory_lock(1)").await;
             writer.ok(BEGIN).await;
