@@ -40,6 +40,7 @@ pub mod sequences;
 pub mod sessions;
 pub mod slots;
 pub mod steps;
+pub mod topics;
 pub mod upgrades;
 pub mod write_skew;
 

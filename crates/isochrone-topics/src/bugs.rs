@@ -12,6 +12,7 @@ isochrone_base::bugs! {
     "change-position-not-checked" [TP3] "a second job appends the changes that the first has appended";
     "aborted-range-forgotten" [TP4] "an abort leaves no range that fetches report";
     "stable-offset-ignored" [TP4] "a fetch at read_committed goes past an open transaction";
+    "late-replica-ends-the-log" [TP4] "a reader takes the end of a replica that is behind for the log's end";
     "offset-commit-ignores-generation" [TP5] "a member of an earlier generation may still commit offsets";
     "consume-does-not-take-turns" [TP5] "SQL moves a group's offsets without locking the group";
     "leader-epoch-stays" [TP6] "a partition gets another broker in the same leader epoch";

@@ -14,7 +14,7 @@ use isochrone_kv::topic_config::Config;
 
 use crate::batch::Placed;
 use crate::error::Result;
-use crate::log::{Entry, Isolation, Log, Page, Request, Rewrite, entries, millis, search};
+use crate::log::{Entry, Isolation, Log, Page, Read, Request, Rewrite, entries, millis, search};
 use crate::partition::Partition;
 
 /// The keys of one round. A longer log takes several.
@@ -174,7 +174,7 @@ impl Partition {
         let mut round = Round::new(upto, config, now_ms, self.env.memory.account());
         for (mut offset, rewrites) in [(log.cleaned.max(log.start), false), (log.start, true)] {
             while offset < round.upto {
-                let page = self.page(offset, round.upto, Isolation::Committed).await?;
+                let page = self.read_reaching(Read::page(offset, Isolation::Committed), round.upto).await?;
                 offset = page.next_offset().unwrap_or(if offset < page.log.start {
                     page.log.start
                 } else {

@@ -36,7 +36,7 @@ impl Partition {
         let Range { start, end } = choose(&log);
         let mut end = end.min(Isolation::Committed.end(&log));
         if log.appended > ts {
-            end = self.stable_at(ts, end).await?;
+            end = self.stable_at(ts, end, &log).await?;
         }
         let (offsets, memory) = (start..end, self.env.memory.account());
         Ok(Cursor {
@@ -55,13 +55,13 @@ impl Partition {
     ///
     /// A transaction ends with the commit of its marker, which may be appended much later: when a reader
     /// drains the inbox, or imports a restored log. Markers lie in the order of their commits.
-    async fn stable_at(&self, ts: Timestamp, end: i64) -> Result<i64> {
+    async fn stable_at(&self, ts: Timestamp, end: i64, log: &Log) -> Result<i64> {
         let mut read =
             Read { from: Start::After { ts }, bytes_max: 1, ..Read::page(0, Isolation::Uncommitted) };
         // No transaction that had begun by the timestamp has its first offset here or later.
         let mut limit = end;
         loop {
-            let page = self.read(read).await?;
+            let page = self.read_reaching(read, log.end).await?;
             for entry in &page.entries {
                 if entry.committed > ts {
                     limit = limit.min(entry.batch.base_offset());
@@ -117,10 +117,8 @@ impl Cursor {
                 self.begun += 1;
             } else {
                 tokio::task::coop::consume_budget().await;
-                (self.page, self.begun) = (
-                    self.partition.page(self.offsets.start, self.offsets.end, Isolation::Committed).await?,
-                    0,
-                );
+                let read = Read::page(self.offsets.start, Isolation::Committed);
+                (self.page, self.begun) = (self.partition.read_reaching(read, self.offsets.end).await?, 0);
                 if self.offsets.start < self.page.log.start {
                     let why = format!(
                         "the records from offset {} to {} have been deleted",

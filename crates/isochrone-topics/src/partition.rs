@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use isochrone_base::sync::lock;
-use isochrone_base::{Bytes, Key, Timestamp};
+use isochrone_base::{Bytes, Key, Timestamp, bank};
 use isochrone_env::Env;
 use isochrone_kv::KvStore;
 use isochrone_sequencer::{Consistency, Mode, Priority, Sequence, Submitted};
@@ -202,11 +202,13 @@ impl Partition {
         self.read_with(read, Consistency::Local).await
     }
 
-    /// A page from an offset, of rows that are known to reach `end`. A replica that is far behind would end it early.
-    pub(crate) async fn page(&self, offset: i64, end: i64, isolation: Isolation) -> Result<Page> {
-        match self.read(Read::page(offset, isolation)).await? {
-            page if isolation.end(&page.log) >= end => Ok(page),
-            _ => self.read_with(Read::page(offset, isolation), Consistency::Linearizable).await,
+    /// Reads a log that is known to reach `end`. A replica that is far behind would end the page early.
+    pub(crate) async fn read_reaching(&self, read: Read, end: i64) -> Result<Page> {
+        match self.read(read).await? {
+            page if read.isolation.end(&page.log) >= end || bank::has("late-replica-ends-the-log") => {
+                Ok(page)
+            }
+            _ => self.read_with(read, Consistency::Linearizable).await,
         }
     }
 
@@ -283,7 +285,7 @@ impl Partition {
         // That record is gone, or is a marker.
         let (mut next, mut highest) = (Some(log.start), 0);
         while let Some(offset) = next {
-            let page = self.page(offset, isolation.end(&log), isolation).await?;
+            let page = self.read_reaching(Read::page(offset, isolation), isolation.end(&log)).await?;
             let with_records = page.entries.iter().filter(|entry| entry.batch.marks_commit().is_none());
             highest = with_records.map(|entry| entry.batch.max_timestamp()).fold(highest, i64::max);
             next = page.next_offset();

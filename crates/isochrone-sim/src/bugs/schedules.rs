@@ -4,7 +4,7 @@ use isochrone_base::bank::{self, Bug};
 
 use crate::script::{
     appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, index_reads, jobs,
-    lost_writes, notices, past, queues, races, sequences, sessions, slots, upgrades, write_skew,
+    lost_writes, notices, past, queues, races, sequences, sessions, slots, topics, upgrades, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -27,6 +27,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("entry-number-not-checked", appends::same_number_twice),
     ("read-index-not-confirmed", appends::read_at_a_cut_off_leader),
     ("batch-numbers-start-again", appends::first_write_after_a_restart),
+    ("late-replica-ends-the-log", topics::marker_beyond_a_replica),
     ("setval-repeated", sequences::retry_after_setval),
     ("later-decision-wins", commits::late_commit_answer),
     ("one-step-commit-leaves-no-record", commits::late_commit_answer),
