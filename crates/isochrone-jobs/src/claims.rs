@@ -17,6 +17,8 @@ use crate::state::{self, Space};
 
 /// Between two looks at a claim of another node, which does not announce its release.
 const REMOTE_POLL: Duration = Duration::from_millis(50);
+/// Between two looks at a claim that is held here, since another node may have taken it over.
+const TAKEOVER_POLL: Duration = Duration::from_secs(1);
 
 /// Given back when it is dropped.
 pub struct Claim {
@@ -55,7 +57,7 @@ pub async fn released(jobs: &Jobs, of: &[u8]) {
     let key = Space::Claim.key(of);
     let is_held_here = || lock(&jobs.claims).values().any(|held| *held == key);
     if is_held_here() {
-        jobs.claim_released.until(|| !is_held_here()).await;
+        jobs.timer().timeout(TAKEOVER_POLL, jobs.claim_released.until(|| !is_held_here())).await;
     } else {
         jobs.timer().sleep(REMOTE_POLL).await;
     }

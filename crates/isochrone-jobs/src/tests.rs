@@ -154,7 +154,20 @@ async fn the_release_of_a_claim_wakes_its_local_waiter_at_once() {
     let (_stores, [jobs, _]) = gateways();
     let claim = Claim::take(&jobs, KEY, 1, "the job").await.unwrap();
     let mut released = std::pin::pin!(claims::released(&jobs, KEY));
-    assert!(jobs.timer().timeout(Duration::from_secs(60), &mut released).await.is_none());
+    assert!(jobs.timer().timeout(Duration::from_millis(500), &mut released).await.is_none());
     drop(claim);
     assert!(jobs.timer().timeout(Duration::ZERO, released).await.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_that_was_taken_over_holds_up_no_waiter() {
+    let (stores, [first, second]) = gateways();
+    let _stale = Claim::take(&first, KEY, 1, "the job").await.unwrap();
+    stores[0].set_reachable(false);
+    TokioTimer.sleep(Duration::from_secs(60)).await;
+    let taken = Claim::take(&second, KEY, 2, "the job").await.unwrap();
+    stores[0].set_reachable(true);
+    let released = first.timer().timeout(Duration::from_secs(5), claims::released(&first, KEY));
+    drop(taken);
+    assert!(released.await.is_some());
 }
