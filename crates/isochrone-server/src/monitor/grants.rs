@@ -23,9 +23,10 @@ const ERROR_SETTINGS: [&str; 3] = ["log_min_messages", "log_min_error_statement"
 pub(super) async fn notes(db: &Database) -> String {
     // These need a majority. Without one, `doctor` has more urgent things to say.
     let stored = tokio::time::timeout(DEFAULTS_WAIT_MAX, defaults::read(db.store())).await;
-    let (root, stored) = (&*db.catalog().current(), stored.ok().and_then(Result::ok).unwrap_or_default());
+    let (root, stored) = (&*db.catalog().current(), stored.ok().and_then(Result::ok));
     let of_databases = root.roles.0.get(&PUBLIC).into_iter().flat_map(|all| all.settings.keys());
-    let of_databases = of_databases.map(|(_, name)| name).chain(stored.iter().map(|(name, _)| name));
+    let of_databases =
+        of_databases.map(|(_, name)| name).chain(stored.iter().flatten().map(|(name, _)| name));
     let roles = &*root.roles;
     let names = |test: &dyn Fn(&RoleDescriptor) -> bool| {
         let found = roles.iter().filter(|role| role.oid != SUPERUSER && test(role));
@@ -73,6 +74,11 @@ pub(super) async fn notes(db: &Database) -> String {
             "These settings for the log of errors have defaults, which a database's owner used to be able to set",
             of_databases.filter(|name| ERROR_SETTINGS.contains(&name.as_str())).cloned().collect(),
             "See pg_db_role_setting, and undo with ALTER DATABASE .. RESET what you have not set.",
+        ),
+        note(
+            "These could not be read in time, and were not checked",
+            Vec::from_iter(stored.is_none().then(|| "the first database's default settings".to_owned())),
+            "Run doctor again when a majority of the nodes answers.",
         ),
     ]
     .concat()

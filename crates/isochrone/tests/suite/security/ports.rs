@@ -118,6 +118,8 @@ async fn topics_keys_and_the_past_are_open_only_to_the_roles_of_the_matrix() {
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 
+    run(&root, "CREATE USER bare; ALTER ROLE bare SET log_min_messages = panic").await;
+    run(&root, "ALTER DATABASE isochrone SET log_error_verbosity = terse").await;
     let address = answer(&root, "SELECT address FROM isochrone.nodes").await;
     // The machine may have problems of its own, such as a full disk.
     let report = super::run(&["doctor", "--cluster", &address], None).unwrap_or_else(|report| report);
@@ -127,6 +129,8 @@ async fn topics_keys_and_the_past_are_open_only_to_the_roles_of_the_matrix() {
         r#""team" in "etcd:app""#,
         r#"privileges in SQL: "etcd:mixed"."#,
         r#": "reader" on "changes"."#,
+        r#"need no superuser: "bare"."#,
+        "able to set: log_error_verbosity.",
     ] {
         assert!(report.contains(listed), "{listed} is missing in {report}");
     }
