@@ -266,6 +266,25 @@ async fn a_table_that_was_referenced_is_not_truncated_at_subscribers() {
 }
 
 #[tokio::test]
+async fn an_empty_namesake_does_not_hide_the_freed_rows_from_subscribers() {
+    let (dir, _server, client) = start().await;
+    let place = format!("'{}'", dir.path().join("b").display());
+    let script = format!(
+        "CREATE TABLE t (k int PRIMARY KEY); INSERT INTO t VALUES (1); CREATE PUBLICATION p FOR ALL TABLES
+        BACKUP INTO {place}
+        INSERT INTO t VALUES (2)
+        DROP TABLE t
+        PURGE DROPPED TABLES
+        CREATE TABLE t (k int PRIMARY KEY)
+        DROP TABLE t
+        SELECT pg_create_logical_replication_slot('s', 'test_decoding')
+        RESTORE TABLE t FROM {place}"
+    );
+    run(&client, &script).await;
+    assert_eq!(answer(&client, CHANGES).await, "TRUNCATE: (no-flags)\nINSERT: k[integer]:1");
+}
+
+#[tokio::test]
 async fn a_time_of_day_names_the_commits_of_a_backup() {
     let (dir, server, client) = start().await;
     let place = format!("'{}'", dir.path().join("b").display());
