@@ -119,6 +119,12 @@ async fn what_cannot_be_exact_is_refused() {
         PURGE DROPPED TABLES
         UNDO => P0001
         TABLE u => 1",
+        "CREATE UNLOGGED TABLE t (a int); CREATE TABLE u (a int); INSERT INTO t VALUES (1)
+        ! INSERT INTO u TABLE t; DELETE FROM t
+        DROP TABLE t
+        PURGE DROPPED TABLES
+        UNDO => P0001
+        TABLE u => 1",
     ])
     .await;
 }
@@ -194,5 +200,16 @@ async fn rows_without_a_key_that_may_have_been_copied_back_draw_a_warning() {
     for value in [2, 1] {
         run(&client, &format!("INSERT INTO t VALUES ({value})")).await;
         assert_eq!(deletion.script(&client).await.contains("Warning: rows equal"), value == 1);
+    }
+}
+
+#[tokio::test]
+async fn a_publication_that_leaves_out_operations_draws_a_warning() {
+    let (_dir, _server, client) = start().await;
+    run(&client, "CREATE TABLE t (k int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t").await;
+    let insertion = Mistake::commit(&client, "INSERT INTO t VALUES (1)").await;
+    for (operations, warns) in [("insert, update, delete", false), ("insert, update, truncate", true)] {
+        run(&client, &format!("ALTER PUBLICATION p SET (publish = '{operations}')")).await;
+        assert_eq!(insertion.script(&client).await.contains("Warning: publication p leaves out"), warns);
     }
 }
