@@ -29,6 +29,7 @@ table() {
     --online $((10 * factor))
   row definitions 30 binary fuzzer definitions --seeds $((40 * factor))
   row features 30 binary fuzzer features --seeds $((6 * factor))
+  row pgvector 20 binary pgvector --seeds $((12 * factor))
   row undo 90 binary fuzzer undo --seeds $((2000 * factor))
   row decoding 20 binary fuzzer decoding --seeds $((5 * factor))
   row plan-edge-cases 20 binary fuzzer plans --queries $((600 * factor)) --rows 300 --edge-cases \
@@ -216,6 +217,13 @@ schemas() {
   pagila=$(input pagila)
   temporal=$(input temporal)
   isolated apps/schemas --pagila "$pagila" --temporal "$temporal"
+}
+
+# Debian 12 has no pgvector. This server is not installed in the cache, which its user may be unable to read.
+pgvector() {
+  need micromamba
+  micromamba create -qy -p "$TMPDIR/postgres" -c conda-forge postgresql=18 pgvector=0.8.1
+  POSTGRES_BINDIR=$TMPDIR/postgres/bin fuzzer features vector "$@"
 }
 
 # PostgreSQL is wrong in one seed of 60, and fuzz.py knows those among the 1,050 seeds from 10,000 on.
