@@ -115,15 +115,16 @@ pub(crate) async fn find_in(
             return Ok(Some(Existing { key, locked: None }));
         }
         let was_held = x.txn.holds_lock(&key);
-        if let Found { value: Some(value), is_newer, .. } = lock_newest(&key, lock, x).await? {
+        let Found { value, is_newer, .. } = lock_newest(&key, lock, x).await?;
+        if is_newer && x.txn.isolation() == Isolation::RepeatableRead {
+            return Err(concurrent_update(&key));
+        }
+        if let Some(value) = value {
             let (n, entry) = &keys[at];
             let entry_now = |n: usize| {
                 unique_entry(rows, &writer.indexes[n - 1], &rows.decode(&key, &value)?, x.eval.settings)
             };
             if *n == 0 || entry_now(*n)?.as_ref() == Some(entry) {
-                if x.txn.isolation() == Isolation::RepeatableRead && is_newer {
-                    return Err(concurrent_update(&key));
-                }
                 return Ok(Some(Existing { key, locked: Some(value) }));
             }
         }
