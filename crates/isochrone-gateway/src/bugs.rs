@@ -16,6 +16,7 @@ isochrone_base::bugs! {
     "past-ignores-a-purge" [PT2] "a read of the past does not look whether its rows were cleared";
     "sweep-ignores-reservations" [SW1] "a sweep clears what an open transaction has loaded";
     "sweep-trusts-its-first-catalog" [SW1] "a sweep clears a table that was committed meanwhile";
+    "sweep-misses-a-short-lease" [SW2] "nobody sweeps for a gateway that came and went between two polls";
     "sweep-ignores-history" [SW1] "a sweep clears a table that an earlier catalog still has";
     "drop-writes-no-intent" [SW4] "only its gateway knows which tables a commit has dropped";
     "setval-repeated" [SIM60] "a statement that is retried sets its sequence again";

@@ -72,8 +72,8 @@ struct Swept {
     at: Timestamp,
     /// How often this gateway had lost its lease.
     losses: u64,
-    /// The other gateways that have been seen since.
-    gateways: Vec<NodeId>,
+    /// The node, the epoch and the end of each lease that had ended. Another gateway may have swept for it.
+    ended_leases: Vec<(NodeId, u64, Option<Timestamp>)>,
     /// See [`sweep`].
     awaits: Option<Timestamp>,
 }
@@ -87,34 +87,40 @@ pub fn request_sweep(db: &Database) {
 /// The background task. It ends with the database.
 pub(crate) fn sweeper(db: &Arc<Database>) -> BoxFuture<'static, ()> {
     let weak = Arc::downgrade(db);
-    db.jobs().repeat(POLLS, move || Some(Box::pin(sweep_if_due(weak.upgrade()?))))
+    db.jobs().repeat(POLLS, move || weak.upgrade().map(poll))
 }
 
-/// True: the upgrade is not finished yet.
+/// One turn of the background task. True: the upgrade is not finished yet.
+pub fn poll(db: Arc<Database>) -> BoxFuture<'static, Result<bool, Error>> {
+    Box::pin(sweep_if_due(db))
+}
+
 async fn sweep_if_due(db: Arc<Database>) -> Result<bool, Error> {
     let store = &**db.store();
     if !store.has_version(version::DURABLE_CLEANUP) {
         return Ok(true);
     }
-    let (gateways, losses) = (store.gateways().await.map_err(kv_error)?, db.catalog().losses());
+    let (nodes, losses) = (store.nodes().await.map_err(kv_error)?, db.catalog().losses());
+    let ended_leases = Vec::from_iter(nodes.iter().filter(|n| !n.live).map(|n| (n.node, n.epoch, n.expires)));
     let last = lock(&db.cleanup.last).clone();
     if let Some(last) = last.filter(|last| last.losses == losses) {
-        // The gateway with the lowest id sweeps for one that has failed.
-        let stands_in = last.gateways.iter().any(|node| !gateways.contains(node))
-            && gateways.iter().all(|node| store.node() < *node);
+        // The gateway with the lowest id sweeps for one that has failed, even if it has never seen that one.
+        let stands_in = ended_leases.iter().any(|lease| !last.ended_leases.contains(lease))
+            && nodes.iter().all(|n| !n.live || store.node() <= n.node)
+            && (last.ended_leases.is_empty() || !bank::has("sweep-misses-a-short-lease"));
         let has_expired = match last.awaits {
             Some(ts) => retention::is_collected(db.log(), ts).await?,
             None => false,
         };
         if !stands_in && !has_expired && store.now() < last.at.plus_micros(INTERVAL_MAX_US) {
             if let Some(last) = &mut *lock(&db.cleanup.last) {
-                last.gateways = gateways;
+                last.ended_leases = ended_leases;
             }
             return Ok(false);
         }
     }
     // First, so that a request during the sweep causes another.
-    *lock(&db.cleanup.last) = Some(Swept { at: store.now(), losses, gateways, awaits: None });
+    *lock(&db.cleanup.last) = Some(Swept { at: store.now(), losses, ended_leases, awaits: None });
     let result = sweep(&db).await;
     let mut last = lock(&db.cleanup.last);
     *last = last.take().zip(result.as_ref().ok()).map(|(last, &awaits)| Swept { awaits, ..last });

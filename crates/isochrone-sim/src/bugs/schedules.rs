@@ -96,6 +96,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("past-ignores-a-purge", past::purge_under_a_cursor),
     ("sweep-ignores-reservations", cleanup::sweep_beside_a_load),
     ("sweep-trusts-its-first-catalog", cleanup::commit_during_a_sweep),
+    ("sweep-misses-a-short-lease", cleanup::lease_between_two_polls),
     ("sweep-ignores-history", cleanup::drop_without_a_record),
     ("drop-writes-no-intent", cleanup::death_after_a_drop),
     ("declined-edit-leaves-no-record", edits::copy_of_a_declined_edit),

@@ -111,6 +111,24 @@ pub fn sweep_beside_a_load(seed: u64) -> Result<(), String> {
     }
 }
 
+/// A gateway comes back, loads and fails again between two polls of the one that must sweep for it.
+pub fn lease_between_two_polls(seed: u64) -> Result<(), String> {
+    const LONGER_THAN_A_LEASE: Duration = Duration::from_secs(20);
+    let fail_and_poll = |stage: &mut Stage, indexes: usize| {
+        stage.cut_off(WRITER, true);
+        stage.wait(LONGER_THAN_A_LEASE)?;
+        expect_indexes(stage, "SW1", indexes)?;
+        on(stage, SWEEPER, |db| cleanup::poll(db.database().clone()))
+    };
+    let mut stage = open(seed, BULK_ROWS)?;
+    fail_and_poll(&mut stage, 1)?;
+    stage.cut_off(WRITER, false);
+    stage.wait(Duration::from_secs(5))?;
+    let _loader = session(&mut stage, &["BEGIN", REWRITE])?;
+    fail_and_poll(&mut stage, 2)?;
+    expect_indexes(&mut stage, "SW2", 1)
+}
+
 /// A table is created and filled after a sweep has read the catalog.
 pub fn commit_during_a_sweep(seed: u64) -> Result<(), String> {
     let mut stage = open(seed, 1)?;
