@@ -93,7 +93,7 @@ pub(super) struct Mapping {
 }
 
 impl Mapping {
-    /// Adds a warning for each column that has been dropped, and each publication that may send only a part.
+    /// Adds a warning for a dropped column, a lost parent, and a publication that may send only a part.
     pub fn new(
         then: &TableDescriptor,
         consumer: &Consumer,
@@ -114,14 +114,15 @@ impl Mapping {
             warnings.push(format!("column {name} of {table} was dropped since, and is not restored"));
             replaced.extend(now.position_of(&column.name).map(|_| at));
         }
+        if then.partition_of().is_some() && now.partition_of() != then.partition_of() {
+            warnings.push(format!("{} was detached since, and its old parent stays as it is", relation(now)));
+        }
         for publication in catalog.publications.values().filter(|p| p.published_as(catalog, now).is_some()) {
             // Which operations an undo needs is known only when it runs, but it never truncates.
             let [insert, update, delete, _] = publication.operations;
             if !(insert && update && delete) {
                 let (name, table) = (identifier(&publication.name), relation(now));
-                warnings.push(format!(
-                    "publication {name} leaves out some operations, so its subscribers may not follow in {table}"
-                ));
+                warnings.push(format!("publication {name} leaves out some kinds of changes to {table}"));
             }
         }
         let added = now.columns.iter().filter(|column| then.column(column.id).is_none());

@@ -213,3 +213,12 @@ async fn a_publication_that_leaves_out_operations_draws_a_warning() {
         assert_eq!(insertion.script(&client).await.contains("Warning: publication p leaves out"), warns);
     }
 }
+
+#[tokio::test]
+async fn a_partition_that_was_detached_draws_a_warning() {
+    let (_dir, _server, client) = start().await;
+    run(&client, "CREATE TABLE t (k int) PARTITION BY LIST (k); CREATE TABLE p PARTITION OF t DEFAULT").await;
+    let insertion = Mistake::commit(&client, "INSERT INTO t VALUES (1)").await;
+    run(&client, "ALTER TABLE t DETACH PARTITION p").await;
+    assert!(insertion.script(&client).await.contains("Warning: public.p was detached since"));
+}
