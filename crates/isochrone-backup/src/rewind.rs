@@ -2,7 +2,7 @@
 
 mod near_commits;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
@@ -50,20 +50,9 @@ impl Rewind {
                     return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                         .with_hint("Rename it back, or restore a copy with AS."));
                 }
-                for table in then.snapshot.subtree(old.oid) {
-                    retyped(ctx, &earlier, table)?;
-                    let parents = ctx
-                        .catalog()
-                        .table_by_oid(table.oid)
-                        .map(|now| now.table.inheritance.parents.clone());
-                    if table.oid != old.oid
-                        && parents.is_some_and(|parents| parents != table.inheritance.parents)
-                    {
-                        let message = format!("table \"{}\" has been detached since that time", table.name);
-                        return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                            .with_hint("Attach it again, or name the partitions to restore."));
-                    }
-                    in_place.insert(table.oid, table.clone());
+                for table in with_descendants(ctx, then, &old)? {
+                    retyped(ctx, &earlier, &table)?;
+                    in_place.insert(table.oid, table);
                 }
             }
             if self.is_time_of_day {
@@ -83,6 +72,31 @@ fn find(then: &Names, name: &Name) -> Result<Arc<TableDescriptor>, Error> {
         Error::new(SqlState::UNDEFINED_TABLE, format!("there was no table \"{name}\" at that time"))
             .with_hint("isochrone.dropped_tables has the last moment of each dropped table.")
     })
+}
+
+/// A table and those that were below it. One that was detached since stays apart if its parent is gone.
+fn with_descendants(
+    ctx: &mut DdlContext<'_>,
+    then: &Names,
+    root: &TableDescriptor,
+) -> Result<Vec<Arc<TableDescriptor>>, Error> {
+    let (now, mut all) = (ctx.catalog(), then.snapshot.subtree(root.oid));
+    let mut apart = BTreeSet::new();
+    for table in all.iter().skip(1) {
+        let (parents, present) = (&table.inheritance.parents, now.table_by_oid(table.oid));
+        if apart.contains(&table.oid) || present.is_none_or(|now| now.table.inheritance.parents == *parents) {
+            continue;
+        }
+        let message = format!("table \"{}\" has been detached since that time", table.name);
+        if all.iter().any(|parent| parents.contains(&parent.oid) && now.table_by_oid(parent.oid).is_some()) {
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("Attach it again, or name the partitions to restore."));
+        }
+        warn(ctx, format!("{message}, and is not restored with its parent"));
+        apart.extend(then.snapshot.subtree(table.oid).iter().map(|table| table.oid));
+    }
+    all.retain(|table| !apart.contains(&table.oid));
+    Ok(all.into_iter().cloned().collect())
 }
 
 /// An earlier table with the present types. 42804 if one has changed, or is gone.

@@ -4,10 +4,12 @@
 //! its definition. A dropped one gets back its oid, and with it its zone and all that its definitions name.
 //!
 //! * `counterparts` finds the types and routines that were dropped and created again
+//! * `later_changes` compares a dropped table with what it was at its drop
 //! * `difference` tells slots; `sequences` moves sequences forward; `omissions` names what stays lost
 
 mod counterparts;
 mod difference;
+mod later_changes;
 mod omissions;
 mod sequences;
 
@@ -110,6 +112,7 @@ impl Earlier {
                 false => self.empty(ctx, old).await?,
             }
         }
+        later_changes::follow(ctx, self, &dropped).await?;
         gone.iter().try_for_each(|old| self.counterparts.check_revived(old, &ctx.names()))?;
         let mut sequences = Sequences::default();
         for old in tables {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use isochrone_catalog::Names;
 use isochrone_catalog::bound::Address;
 use isochrone_catalog::descriptor::{Generated, IndexState, TableDescriptor};
-use isochrone_catalog::grants::Kind;
+use isochrone_catalog::grants::{Grants, Kind};
 use isochrone_catalog::objects::Definition;
 use isochrone_catalog::type_names::extension_of;
 use isochrone_plan::definition::qualifying;
@@ -234,6 +234,11 @@ fn altered(old: &TableDescriptor, new: &TableDescriptor) -> Vec<String> {
     parts
 }
 
+/// Whether the owner differs, or any privilege.
+pub(super) fn privileges_differ(was: &Grants, is: &Grants) -> bool {
+    was.owner != is.owner || was.acls.keys().chain(is.acls.keys()).any(|id| was.acl(*id) != is.acl(*id))
+}
+
 /// Warns of all that still differs from the earlier moment around these tables. `schemas` are the oids of
 /// those of their schemas that were dropped.
 pub(super) fn name(
@@ -248,10 +253,7 @@ pub(super) fn name(
     for shown in missing(&was, &is, &(&restored | schemas)) {
         warn(ctx, format!("{shown} is not restored"));
     }
-    let differ = |old: u32, new: u32, kind| {
-        let (was, is) = (then.grants_on(old, kind), now.grants_on(new, kind));
-        was.owner != is.owner || was.acls.keys().chain(is.acls.keys()).any(|id| was.acl(*id) != is.acl(*id))
-    };
+    let differ = |old, new, kind| privileges_differ(&then.grants_on(old, kind), &now.grants_on(new, kind));
     for (name, old) in then.schemas().filter(|(_, oid)| schemas.contains(oid)) {
         if now.schema_oid(name).is_some_and(|new| differ(old, new, Kind::Schema)) {
             warn(ctx, format!("the earlier privileges on schema \"{name}\" are not restored"));

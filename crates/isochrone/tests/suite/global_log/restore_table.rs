@@ -229,6 +229,55 @@ async fn all_that_stays_lost_is_named() {
 }
 
 #[tokio::test]
+async fn a_dropped_table_returns_to_the_publications_of_its_drop() {
+    let (_dir, server, client) = start().await;
+    let setup = "CREATE TABLE added (k int PRIMARY KEY); CREATE TABLE filtered (LIKE added INCLUDING ALL)
+        CREATE TABLE removed (LIKE added INCLUDING ALL); CREATE TABLE widened (LIKE added INCLUDING ALL)
+        CREATE PUBLICATION p FOR TABLE filtered, removed";
+    run(&client, setup).await;
+    let (then, tables) = (as_of_now(&client).await, "added, filtered, removed, widened");
+    let changes = format!(
+        "ALTER TABLE widened ADD n int
+        ALTER PUBLICATION p SET TABLE added, filtered WHERE (k < 5), widened WHERE (n < 5)
+        DROP TABLE {tables}"
+    );
+    run(&client, &changes).await;
+    assert_eq!(
+        warnings(&server, &format!("RESTORE TABLE {tables} {then}")).await,
+        [
+            r#"publication "p" of table "removed" is not restored"#,
+            r#"table "widened" lacks what publication "p" needs: add it again"#,
+        ]
+    );
+    let listed = "SELECT tablename, coalesce(rowfilter, 'all') FROM pg_publication_tables ORDER BY 1";
+    assert_eq!(answer(&client, listed).await, "added|all\nfiltered|(k < 5)");
+}
+
+#[tokio::test]
+async fn what_changed_before_the_drop_is_named() {
+    let (_dir, server, client) = start().await;
+    let setup = "CREATE TABLE t (k int) PARTITION BY LIST (k); GRANT SELECT ON t TO public
+        CREATE TABLE kept PARTITION OF t FOR VALUES IN (1); CREATE TABLE apart PARTITION OF t FOR VALUES IN (2)
+        INSERT INTO t VALUES (1), (2)";
+    run(&client, setup).await;
+    let restore = format!("RESTORE TABLE t {}", as_of_now(&client).await);
+    let changes = "REVOKE SELECT ON t FROM public; ALTER TABLE t ENABLE ROW LEVEL SECURITY
+        ALTER TABLE t DETACH PARTITION apart; CREATE TABLE later PARTITION OF t FOR VALUES IN (3)
+        DROP TABLE t";
+    run(&client, changes).await;
+    assert_eq!(
+        warnings(&server, &restore).await,
+        [
+            r#"table "apart" has been detached since that time, and is not restored with its parent"#,
+            r#"table "later" was attached later and is not restored: subscribers keep its rows"#,
+            r#"table "t" gets its earlier privileges, and not what it had when it was dropped"#,
+            r#"table "t" gets its earlier row security, and not what it had when it was dropped"#,
+        ]
+    );
+    check(&client, "TABLE t => 1\nTABLE apart => 2").await;
+}
+
+#[tokio::test]
 async fn a_time_of_day_names_the_commits_near_it() {
     let (_dir, server, client) = start().await;
     run(&client, "CREATE TABLE t (k int); CREATE TABLE other (k int)\nINSERT INTO t VALUES (1)").await;
