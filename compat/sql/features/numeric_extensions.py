@@ -6,7 +6,7 @@ from random import Random
 SCALARS = {
     "int2": ["-32768", "0", "7"],
     "int8": ["-3", "0", "9223372036854775807"],
-    "float4": ["-1.5", "3e38", "-3e38", "Infinity", "NaN"],
+    "float4": ["-1.5", "3e38", "-3e38"],
     "oid": ["1", "4294967295"],
     "money": ["-1.25", "10"],
     "date": ["2020-02-28", "2021-03-01", "infinity"],
@@ -65,7 +65,9 @@ def of_integers(rng: Random) -> list[str]:
 
 
 def of_scalars(rng: Random) -> list[str]:
-    return [" <-> ".join(f"'{x}'::{name}" for x in rng.choices(xs, k=2)) for name, xs in SCALARS.items()]
+    pairs = [" <-> ".join(f"'{x}'::{name}" for x in rng.choices(xs, k=2)) for name, xs in SCALARS.items()]
+    # PostgreSQL's minor releases disagree about NaN, and about two equal infinities.
+    return [*pairs, "'Infinity'::float4 <-> '-Infinity'::float4, '-1.5'::float4 <-> 'Infinity'::float4"]
 
 
 def statements(rng: Random) -> Iterator[str]:
