@@ -7,6 +7,7 @@ A feature is a file in `features/`. Its function `statements(rng)` yields a few 
 database. SQLSTATEs, tags, column names and rows must agree; where several constraints are violated, either may
 be named. Rows are compared in order if the statement ends with `-- ordered`. A statement with SPLIT AT goes to
 Isochrone alone. A file that sets EXTENSION is skipped, visibly, if that PostgreSQL lacks the extension.
+If it has a function `canonical(value)`, values are compared by their results.
 """
 
 import argparse
@@ -15,8 +16,8 @@ import contextlib
 import random
 import runpy
 import sys
-from collections.abc import Iterable
 from pathlib import Path
+from typing import Any
 
 from servers import Client, cluster, difference, postgres
 
@@ -25,14 +26,19 @@ CONSTRAINT_VIOLATION = "23"
 
 
 def compare(
-    statements: Iterable[str], theirs: Client, ours: Client, counts: collections.Counter[str]
+    feature: dict[str, Any], seed: int, theirs: Client, ours: Client, counts: collections.Counter[str]
 ) -> list[str]:
     """Returns the statements up to the first difference, and then that difference."""
     history = []
-    for sql in statements:
+    for sql in feature["statements"](random.Random(seed)):
         history.append(sql.removesuffix("-- ordered") + ";")
         got = ours.ask(sql)
         want = got._replace(state=None) if " SPLIT AT " in sql else theirs.ask(sql)
+        if canonical := feature.get("canonical"):
+            want, got = (
+                answer._replace(rows=[tuple(value and canonical(value) for value in row) for row in answer.rows])
+                for answer in (want, got)
+            )
         counts.update(
             {"statements": 1, "with rows": int(bool(want.rows)), "with errors": int(bool(want.state))}
         )
@@ -57,7 +63,7 @@ def run(name: str, options: argparse.Namespace, theirs: int, gateways: list[int]
                     sys.exit(answer.message)
                 stack.callback(Client(port).ask, f"DROP DATABASE {database} WITH (FORCE)")
                 clients.append(stack.enter_context(contextlib.closing(Client(port, database))))
-            if report := compare(feature["statements"](random.Random(seed)), clients[0], clients[1], counts):
+            if report := compare(feature, seed, clients[0], clients[1], counts):
                 counts["differ"] += 1
                 print(f"-- {name}, seed {seed}", *(report if options.history else report[-2:]), sep="\n")
     print(f"{name}:", ", ".join(f"{n} {what}" for what, n in counts.items()), flush=True)

@@ -3,12 +3,21 @@
 Elements are small multiples of a quarter, so no sum depends on its order. Searches read whole indexes.
 """
 
+import re
+import struct
 from collections.abc import Iterator
 from random import Random
 
 EXTENSION = "vector"
 TYPES = "vector", "halfvec", "sparsevec"
 CLASSES = {"<->": "l2", "<#>": "ip", "<=>": "cosine", "<+>": "l1"}
+
+
+def canonical(text: bytes) -> bytes:
+    """Two shortest forms of an element can be equally near, and the servers then choose differently (ADR 67)."""
+    if not text.startswith((b"[", b"{")):
+        return text
+    return re.sub(rb"\d+\.\d{6,}", lambda number: struct.pack("f", float(number[0])).hex().encode(), text)
 
 
 def value(rng: Random, ty: str, dimensions: int) -> str:
