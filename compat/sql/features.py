@@ -36,7 +36,7 @@ def compare(
         want = got._replace(state=None) if " SPLIT AT " in sql else theirs.ask(sql)
         if canonical := feature.get("canonical"):
             want, got = (
-                answer._replace(rows=[tuple(value and canonical(value) for value in row) for row in answer.rows])
+                answer._replace(rows=[tuple(v and canonical(v) for v in row) for row in answer.rows])
                 for answer in (want, got)
             )
         counts.update(

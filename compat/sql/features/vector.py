@@ -14,7 +14,7 @@ CLASSES = {"<->": "l2", "<#>": "ip", "<=>": "cosine", "<+>": "l1"}
 
 
 def canonical(text: bytes) -> bytes:
-    """Two shortest forms of an element can be equally near, and the servers then choose differently (ADR 67)."""
+    """Where two shortest texts of an element are equally near, the servers choose differently (ADR 67)."""
     if not text.startswith((b"[", b"{")):
         return text
     return re.sub(rb"\d+\.\d{6,}", lambda number: struct.pack("f", float(number[0])).hex().encode(), text)
