@@ -34,7 +34,6 @@ mod background;
 pub mod bootstrap;
 mod calls;
 pub mod clocks;
-mod common_target;
 pub mod deadlocks;
 pub(crate) mod healing;
 pub mod leaders;

@@ -7,6 +7,7 @@
 //!     reshape     where a shard is led: splits, and the steps of merges
 //!     operator    what SQL and `isochrone node` ask for
 //!     alone       from one node to several, and back
+//!     upgrade     membership and surveys in cluster version 1
 //!
 //! Settings and target replicas change in serializable transactions, so two controllers at once do not both
 //! get their way.
@@ -19,6 +20,7 @@ mod operator;
 mod reshape;
 mod status;
 mod survey;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

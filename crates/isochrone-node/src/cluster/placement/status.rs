@@ -56,14 +56,7 @@ impl Cluster {
 
     async fn survey_without_meta(&self) -> Survey {
         let defaults = || Arc::new(Policy::new(self.placing.defaults.clone(), &BTreeMap::new()));
-        let reports = match self.places() {
-            true => self.reports().await,
-            // Nodes of cluster version 1 give no reports.
-            false => {
-                let (node, shards) = self.report();
-                (self.live().into_iter().map(|id| (id, node.clone())).collect(), shards)
-            }
-        };
+        let reports = if self.places() { self.reports().await } else { self.assumed_reports() };
         self.survey_of(reports, self.placing.known().unwrap_or_else(defaults), BTreeMap::new())
     }
 

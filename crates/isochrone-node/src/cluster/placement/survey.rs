@@ -8,7 +8,7 @@ use isochrone_base::{NodeId, ShardId};
 use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
 use isochrone_placement::{
-    Descriptor, Health, Intent, Locality, Node, Policy, Shard, Survey, TargetReplicas, current,
+    Descriptor, Health, Locality, Node, Policy, Shard, Survey, TargetReplicas, current,
 };
 
 use super::Stored;
@@ -16,7 +16,7 @@ use crate::cluster::calls::Call;
 use crate::cluster::routes::descriptor;
 use crate::cluster::{Cluster, Peer, SILENT_AFTER};
 
-fn unknown(health: Health) -> Node {
+pub(super) fn unknown(health: Health) -> Node {
     Node { locality: Locality::default(), health, intent: None, volatile: false, replicas: 0, commits: 0 }
 }
 
@@ -106,27 +106,5 @@ impl Cluster {
             }
         }
         (nodes, shards)
-    }
-
-    /// Enough to place leaders. Every node counts as volatile, so that no replica moves.
-    async fn reports_of_version_1(&self) -> Result<(BTreeMap<NodeId, Node>, Vec<Shard>), Error> {
-        let target = self.common_target().await?;
-        let replicas = self.services()?.replicas_anywhere().await?;
-        let fit = self.fit_others();
-        let node = |id: NodeId| {
-            let health = match id == self.identity.node {
-                true => self.health(),
-                false if fit.contains(&id) => Health::Live,
-                false => Health::Draining,
-            };
-            let intent =
-                target.as_ref().filter(|voters| !voters.contains(&id)).map(|_| Intent::ReplacedBy(id));
-            (id, Node { volatile: true, intent, ..unknown(health) })
-        };
-        let led = replicas.into_iter().filter(|r| r.leader.is_some_and(|n| r.members.contains(n)));
-        Ok((
-            self.live().into_iter().map(node).collect(),
-            led.map(|r| Shard { applied: r.applied, ..Descriptor::from(r).into() }).collect(),
-        ))
     }
 }

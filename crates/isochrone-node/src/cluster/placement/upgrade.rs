@@ -1,16 +1,19 @@
-//! Membership in cluster version 1, where all shards have the same voters: `isochrone node replace` writes
-//! one target for all (ADR 10).
+//! Placement until the upgrade from cluster version 1 is finished. Nodes give no reports then, and all shards
+//! have the same voters: `isochrone node replace` writes one target for all (ADR 10).
+
+use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use isochrone_base::{Members, NodeId, keyspace};
 use isochrone_kv::{Error, Lock, TxnOptions};
-use isochrone_placement::Descriptor;
+use isochrone_placement::{Descriptor, Health, Intent, Node, Shard};
 
-use super::Cluster;
-use super::background::tried;
-use super::leaders::META_SHARD;
-use super::members::freshest;
-use super::message::Message;
+use super::survey::unknown;
+use crate::cluster::Cluster;
+use crate::cluster::background::tried;
+use crate::cluster::leaders::META_SHARD;
+use crate::cluster::members::freshest;
+use crate::cluster::message::Message;
 
 /// Attempts to read or write the target voters.
 const ATTEMPTS_MAX: u32 = 5;
@@ -35,7 +38,7 @@ fn replaced(now: &[NodeId], old: NodeId, new: NodeId) -> Result<Option<Vec<NodeI
 
 impl Cluster {
     /// The target voters that all shards share. `None`: the initial voters were never changed.
-    pub(super) async fn common_target(&self) -> Result<Option<Vec<NodeId>>, Error> {
+    async fn common_target(&self) -> Result<Option<Vec<NodeId>>, Error> {
         let store = self.store()?;
         let (backoff, options) =
             (store.coordinator().backoff(), TxnOptions { read_only: true, ..TxnOptions::default() });
@@ -112,6 +115,34 @@ impl Cluster {
         };
         let targeted = Members::from(self.replace_target_voter(old, new, &meta.members.voters).await?);
         Ok(all.values().filter(|r| r.members != targeted).count() as u32)
+    }
+
+    /// Enough to place leaders. Every node counts as volatile, so that no replica moves.
+    pub(super) async fn reports_of_version_1(&self) -> Result<(BTreeMap<NodeId, Node>, Vec<Shard>), Error> {
+        let target = self.common_target().await?;
+        let replicas = self.services()?.replicas_anywhere().await?;
+        let fit = self.fit_others();
+        let node = |id: NodeId| {
+            let health = match id == self.identity.node {
+                true => self.health(),
+                false if fit.contains(&id) => Health::Live,
+                false => Health::Draining,
+            };
+            let intent =
+                target.as_ref().filter(|voters| !voters.contains(&id)).map(|_| Intent::ReplacedBy(id));
+            (id, Node { volatile: true, intent, ..unknown(health) })
+        };
+        let led = replicas.into_iter().filter(|r| r.leader.is_some_and(|n| r.members.contains(n)));
+        Ok((
+            self.live().into_iter().map(node).collect(),
+            led.map(|r| Shard { applied: r.applied, ..Descriptor::from(r).into() }).collect(),
+        ))
+    }
+
+    /// Without the meta range, every live node is assumed to be like this one.
+    pub(super) fn assumed_reports(&self) -> (BTreeMap<NodeId, Node>, Vec<Shard>) {
+        let (node, shards) = self.report();
+        (self.live().into_iter().map(|id| (id, node.clone())).collect(), shards)
     }
 }
 
