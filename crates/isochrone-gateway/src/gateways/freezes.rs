@@ -1,5 +1,7 @@
 //! The locks that this gateway keeps for transactions of other gateways.
 
+mod upgrade;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -9,7 +11,7 @@ use tracing::warn;
 
 use super::{ANSWER_WAIT, after};
 use crate::database::Database;
-use crate::locks::{Mode, Modes, Owner, Relation, Request, TableLocks};
+use crate::locks::{Owner, Request, TableLocks};
 use crate::messages::{Answer, LockStep, TABLES_MAX};
 
 /// A freeze whose end is farther ahead of our clock is refused: a clock is wrong.
@@ -60,37 +62,6 @@ impl Freeze {
             self.add(wanted)?;
         }
         Ok(self.ask(table, &wanted, step.take))
-    }
-
-    /// The same for a gateway at cluster version 2, which names tables by their numbers.
-    fn apply_numbers(
-        &mut self,
-        table: &TableLocks,
-        now: Timestamp,
-        held: &[u32],
-        more: &[u32],
-    ) -> Result<Answer, String> {
-        let known: BTreeMap<u32, Request> = self.locks.iter().map(|r| (r.relation.oid, *r)).collect();
-        if !held.iter().all(|n| known.get(n).is_some_and(|r| table.is_granted(self.owner, r))) {
-            return Ok(Answer::Lost);
-        }
-        for &oid in more {
-            let request = known.get(&oid).copied().unwrap_or_else(|| Request {
-                relation: Relation { database: 0, oid },
-                mode: Mode::AccessExclusive,
-                pid: 0,
-                since: now,
-                holds: Modes::default(),
-                yields: false,
-            });
-            if !known.contains_key(&oid) {
-                self.add(request)?;
-            }
-            if self.ask(table, &request, true) != Answer::Frozen {
-                return Ok(Answer::Waiting);
-            }
-        }
-        Ok(Answer::Frozen)
     }
 
     fn ask(&self, table: &TableLocks, request: &Request, take: bool) -> Answer {
