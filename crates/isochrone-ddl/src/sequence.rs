@@ -2,7 +2,6 @@
 
 use std::num::{IntErrorKind, ParseIntError};
 
-use isochrone_base::version::CATALOG;
 use isochrone_catalog::bound::{Binding, BoundText};
 use isochrone_catalog::descriptor::SequenceDescriptor;
 use isochrone_catalog::descriptor::TableDescriptor;
@@ -296,11 +295,7 @@ pub(crate) async fn restart(
 ) -> Result<(), Error> {
     let mut new = with_new_counter(ctx, sequence, position).await?;
     ctx.remove_counter(new.oid)?;
-    // Older releases know a new counter only by a new oid.
-    if !ctx.store().has_version(CATALOG) {
-        ctx.remove_sequence_row(new.oid)?;
-        new.oid = new.counter;
-    }
+    ctx.fit_new_counter(&mut new)?;
     ctx.put_sequence(new)
 }
 

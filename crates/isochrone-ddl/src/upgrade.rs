@@ -1,15 +1,21 @@
 //! DDL before an upgrade is finished. Older releases must read all that it stores (V1), so a definition is
-//! either refused or stored as they would have stored it.
+//! either refused or stored as they would have stored it. It also takes the locks that they rely on.
 
-use isochrone_base::version::{CATALOG, DEFINITION_DETAILS, GUARDS, TIME_PRECISION};
+use isochrone_base::version::{CATALOG, CONCURRENCY, DEFINITION_DETAILS, GUARDS, TIME_PRECISION};
 use isochrone_catalog::codec;
 use isochrone_catalog::collations::Collation;
-use isochrone_catalog::descriptor::{KeyOptions, SequenceDescriptor, TableDescriptor};
+use isochrone_catalog::descriptor::{
+    ColumnDescriptor, Generated, KeyOptions, SequenceDescriptor, TableDescriptor,
+};
+use isochrone_catalog::grants::Kind;
+use isochrone_catalog::roles::SUPERUSER;
 use isochrone_catalog::routines::{BodyNames, Routine};
 use isochrone_catalog::rows::check_forms;
+use isochrone_gateway::locks::Mode;
 use isochrone_types::{Error, Type, upgrade};
 
 use crate::DdlContext;
+use crate::types::lock_users;
 
 impl DdlContext<'_> {
     /// Refuses `what` unless the cluster has this version.
@@ -74,6 +80,52 @@ impl DdlContext<'_> {
                 return Err(upgrade::refusal("this change of a routine"));
             }
             routine.names = routine.implied_names();
+        }
+        Ok(())
+    }
+
+    /// Older releases know a new counter only by a new oid.
+    pub(crate) fn fit_new_counter(&mut self, sequence: &mut SequenceDescriptor) -> Result<(), Error> {
+        if !self.store().has_version(CATALOG) {
+            self.remove_sequence_row(sequence.oid)?;
+            sequence.oid = sequence.counter;
+        }
+        Ok(())
+    }
+
+    /// Older releases store an identity as a serial column.
+    pub(crate) fn fit_identity(&self, column: &mut ColumnDescriptor) {
+        if !self.store().has_version(CATALOG) {
+            column.generated = Generated::Never;
+        }
+    }
+
+    /// Whether the transaction locks single objects, and not the whole catalog.
+    pub(crate) fn locks_objects(&self) -> bool {
+        !self.state.catalog_locked && self.store().has_version(CONCURRENCY)
+    }
+
+    /// Whether the role may take the catalog lock at its first statement (CL2).
+    pub(crate) fn may_hold_lock(&self) -> bool {
+        let (root, [_, role]) = (self.root(), self.query.roles);
+        if root.roles.has(role, "createrole") || root.roles.has(role, "createdb") {
+            return true;
+        }
+        let catalog = root.of(self.database.oid);
+        let roles = catalog.effective_roles(role);
+        roles.contains(&SUPERUSER)
+            || root.everywhere().any(|other| roles.contains(&other.owner(other.database)))
+            || catalog.grants.values().filter(|grants| grants.defaults_in.is_none()).any(|grants| {
+                roles.contains(&grants.owner)
+                    || matches!(grants.kind, Kind::Schema | Kind::Database)
+                        && catalog.allows(role, grants.oid, grants.kind, "C")
+            })
+    }
+
+    /// Statements at older gateways do not learn of new labels (NL1), so the enum's tables are locked.
+    pub(crate) async fn lock_enum_for_older_gateways(&mut self, oid: u32) -> Result<(), Error> {
+        if !self.store().has_version(CONCURRENCY) {
+            lock_users(self, Type::Enum(oid), Mode::AccessExclusive).await?;
         }
         Ok(())
     }

@@ -10,9 +10,6 @@
 //!   CL2  A role that can neither create nor alter a permanent object takes the lock only at COMMIT, or before
 //!        it locks a table. No code of the client runs after COMMIT has taken it.
 
-use isochrone_base::version::CONCURRENCY;
-use isochrone_catalog::grants::Kind;
-use isochrone_catalog::roles::SUPERUSER;
 use isochrone_catalog::store;
 use isochrone_kv::Lock;
 use isochrone_types::Error;
@@ -22,28 +19,6 @@ use crate::DdlContext;
 use crate::concurrency::overlay::concurrent_change;
 
 impl DdlContext<'_> {
-    /// Whether the transaction locks single objects, and not the whole catalog.
-    pub(crate) fn locks_objects(&self) -> bool {
-        !self.state.catalog_locked && self.store().has_version(CONCURRENCY)
-    }
-
-    /// CL2.
-    pub(crate) fn may_hold_lock(&self) -> bool {
-        let (root, [_, role]) = (self.root(), self.query.roles);
-        if root.roles.has(role, "createrole") || root.roles.has(role, "createdb") {
-            return true;
-        }
-        let catalog = root.of(self.database.oid);
-        let roles = catalog.effective_roles(role);
-        roles.contains(&SUPERUSER)
-            || root.everywhere().any(|other| roles.contains(&other.owner(other.database)))
-            || catalog.grants.values().filter(|grants| grants.defaults_in.is_none()).any(|grants| {
-                roles.contains(&grants.owner)
-                    || matches!(grants.kind, Kind::Schema | Kind::Database)
-                        && catalog.allows(role, grants.oid, grants.kind, "C")
-            })
-    }
-
     /// Takes the lock, and bases the transaction's catalog on the newest version.
     pub(crate) async fn lock_catalog(&mut self) -> Result<(), Error> {
         if self.state.catalog_locked {

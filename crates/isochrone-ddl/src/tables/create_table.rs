@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::limits::COLUMNS_MAX;
-use isochrone_base::version::{CATALOG, DEFINITION_DETAILS};
+use isochrone_base::version::DEFINITION_DETAILS;
 use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, IndexDescriptor, IndexState, ROW_ID, ROW_ID_COLUMN,
@@ -462,10 +462,7 @@ pub(crate) async fn add_owned_sequence(
         table.columns[at].ty,
         options,
     )?;
-    // Until an upgrade is finished, an identity is stored as the older release does it: as a serial column.
-    if !ctx.store().has_version(CATALOG) {
-        table.columns[at].generated = Generated::Never;
-    }
+    ctx.fit_identity(&mut table.columns[at]);
     let verb = if ctx.table(table.oid).is_ok() { "ALTER" } else { "CREATE" };
     let message = format!(
         "{verb} TABLE will create implicit sequence \"{name}\" for serial column \"{}.{column}\"",

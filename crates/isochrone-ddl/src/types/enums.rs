@@ -12,7 +12,6 @@ use isochrone_catalog::snapshot::delta::{Delta, Item};
 use isochrone_catalog::types::EnumDescriptor;
 use isochrone_catalog::{codec, store};
 use isochrone_gateway::gateways;
-use isochrone_gateway::locks::Mode;
 use isochrone_gateway::new_labels::{NEW_LABELS_MAX, Place};
 use isochrone_syntax::IDENTIFIER_BYTES_MAX;
 use isochrone_syntax::ast::{LabelChange, LabelPosition};
@@ -24,7 +23,7 @@ use isochrone_types::{Error, SqlState, Type};
 
 use crate::DdlContext;
 use crate::streams::topic_source;
-use crate::types::{check_free, lock_users, schema_for};
+use crate::types::{check_free, schema_for};
 
 /// Most labels of an enum; more are 54000.
 const LABELS_MAX: usize = 10_000;
@@ -115,9 +114,7 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, name: &Name, change: &LabelC
             topic_source::check_type_change(ctx, Type::Enum(e.oid), false)?;
         }
     }
-    if !ctx.store().has_version(CONCURRENCY) {
-        lock_users(ctx, Type::Enum(e.oid), Mode::AccessExclusive).await?;
-    }
+    ctx.lock_enum_for_older_gateways(e.oid).await?;
     put(ctx, EnumDescriptor { labels: labels.into(), ..e })
 }
 
