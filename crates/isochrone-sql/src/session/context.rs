@@ -3,19 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::version::CONCURRENCY;
 use isochrone_catalog::session_state::{InDatabase, SessionShared};
 use isochrone_catalog::settings::Settings;
 use isochrone_catalog::{CatalogSnapshot, SessionView};
 use isochrone_exec::{ExecContext, Host};
 use isochrone_gateway::advisory::{Claims, SessionAdvisory};
 use isochrone_gateway::database::Database;
-use isochrone_gateway::locks::{Relation, TABLE_LOCK_WAIT_MAX};
+use isochrone_gateway::locks::Relation;
 use isochrone_gateway::sequences::SessionSequences;
 use isochrone_sched::{Activity, CancelHandle, SchedulerEntry};
 use isochrone_types::{Error, EvalContext, SessionInfo};
 
-use super::Frontend;
+use super::{Frontend, upgrade};
 
 /// Every part of a session holds one reference to this.
 pub(crate) struct SessionContext {
@@ -125,8 +124,6 @@ impl SessionContext {
 
     /// The longest wait for a table's lock.
     pub fn table_lock_wait(&self, settings: &Settings) -> Duration {
-        let has_wait_graph = self.db.store().has_version(CONCURRENCY);
-        let bound = if has_wait_graph { isochrone_kv::LOCK_WAIT_MAX } else { TABLE_LOCK_WAIT_MAX };
-        settings.lock_timeout().unwrap_or(bound)
+        settings.lock_timeout().unwrap_or_else(|| upgrade::table_lock_wait_max(&self.db))
     }
 }

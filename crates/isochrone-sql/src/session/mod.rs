@@ -46,6 +46,7 @@ mod run;
 mod settings;
 mod statement;
 mod transaction;
+mod upgrade;
 pub mod utility;
 
 use std::sync::Arc;

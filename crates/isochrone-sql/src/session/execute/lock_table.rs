@@ -13,13 +13,13 @@ use isochrone_plan::{Plan, PlanKind};
 use isochrone_sched::Wait;
 use isochrone_syntax::ast::{LockTables, TableLockMode};
 use isochrone_syntax::script;
-use isochrone_types::{Error, SqlState, upgrade};
+use isochrone_types::{Error, SqlState};
 
 use crate::session::ddl::{Job, with_ddl};
 use crate::session::plan::as_of;
 use crate::session::transaction::locks::LockRequest;
 use crate::session::transaction::older_snapshot::OlderSnapshot;
-use crate::session::{Planned, Session};
+use crate::session::{Planned, Session, upgrade};
 
 fn lock_mode(written: TableLockMode) -> Mode {
     match written {
@@ -69,8 +69,7 @@ pub(crate) async fn lock_relations(
     params: &[isochrone_types::Datum],
 ) -> Result<bool, Error> {
     let before = session.txn.locks().mark();
-    // Until the upgrade is finished, DDL on a foreign key locks only one of its tables.
-    let linked = if session.ctx.db.store().has_version(CONCURRENCY) { &[] } else { planned.tables() };
+    let linked = upgrade::linked_tables(&session.ctx.db, planned);
     let linked = Vec::from_iter(linked.iter().map(|oid| (*oid, Mode::AccessShare)));
     let members = planned.members_read(params, session.settings.eval()).into_iter().map(|(root, member)| {
         (member, planned.locks.iter().find(|lock| lock.0 == root).map_or(Mode::AccessShare, |lock| lock.1))
@@ -200,11 +199,7 @@ pub(crate) async fn lock_tables(
     let lock = &LockRequest { mode: lock_mode(statement.mode), nowait: statement.nowait };
     for table in &statement.tables {
         let name = &table.name;
-        if !lock.mode.is_weak() && !session.ctx.db.store().has_version(CONCURRENCY) {
-            if lock.nowait {
-                return Err(upgrade::unsupported("NOWAIT in this mode"));
-            }
-            // The catalog lock orders strong locks then.
+        if upgrade::needs_catalog_lock(&session.ctx.db, lock.mode, lock.nowait)? {
             with_ddl(session, Job::BeforeLock(name)).await?;
         }
         session.txn.lock_named(&session.settings, name, table.only, lock).await?;
