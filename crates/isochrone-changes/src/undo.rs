@@ -4,7 +4,7 @@
 //!
 //! Invariants
 //!   UN1  A row is reverted only while it has the values that the transaction left. It gets the stored values
-//!        of before, which never pass through text.
+//!        of before, which never pass through text. Only generated columns are computed again.
 //!   UN2  An undo is complete, or it leaves out exactly what its caller was shown and has accepted.
 
 mod effect;

@@ -15,6 +15,7 @@ use isochrone_changes::undo::{Effect, Row, Step, Undo};
 use isochrone_kv::{BoxFuture, Lock};
 use isochrone_plan::writes::revert::RevertPlan;
 use isochrone_sched::Wait;
+use isochrone_syntax::quote_ident;
 use isochrone_syntax::stack::{Deep, Depth, Tree};
 use isochrone_types::datum::are_identical;
 use isochrone_types::{Datum, Error, EvalContext, SqlState};
@@ -59,11 +60,11 @@ async fn revert(effect: &Effect, accepted: Option<&str>, outer: &mut Exec<'_>) -
     let mut undo = Undo::new(effect, &consumer, &mut *x.txn, Lock::Delete).await?;
     drop(wait);
     undo.approve(accepted, &consumer, &mut *x.txn).await?;
-    let (warnings, mut steps) = (std::mem::take(&mut undo.warnings), undo.into_steps());
+    let (mut warnings, mut steps) = (std::mem::take(&mut undo.warnings), undo.into_steps());
     let writer = Writer::new(&steps, x)?;
     match writer.plans.values().any(|plan| plan.depth() == Depth::Deep) {
-        true => Deep::new(writer.apply(&mut steps, x)).await?,
-        false => Box::pin(writer.apply(&mut steps, x)).await?,
+        true => Deep::new(writer.apply(&mut steps, &mut warnings, x)).await?,
+        false => Box::pin(writer.apply(&mut steps, &mut warnings, x)).await?,
     }
     warnings.into_iter().for_each(|warning| x.activity.warn(warning));
     Ok(())
@@ -90,10 +91,15 @@ impl Writer {
     }
 
     /// Deletes, then updates, then inserts (UN3).
-    async fn apply(&self, steps: &mut [Step], x: &mut Exec<'_>) -> Result<(), Error> {
+    async fn apply(
+        &self,
+        steps: &mut [Step],
+        warnings: &mut Vec<String>,
+        x: &mut Exec<'_>,
+    ) -> Result<(), Error> {
         for step in steps.iter_mut() {
             x.pause(1).await?;
-            self.complete(step, x).await?;
+            self.complete(step, warnings, x).await?;
         }
         let (mut order, mut updates, mut inserts) = (UpdateOrder::default(), Vec::new(), Vec::new());
         for step in steps.iter() {
@@ -130,7 +136,12 @@ impl Writer {
     }
 
     /// Computes the columns that the restored row lacks, and checks what concerns this row alone.
-    async fn complete(&self, step: &mut Step, x: &mut Exec<'_>) -> Result<(), Error> {
+    async fn complete(
+        &self,
+        step: &mut Step,
+        warnings: &mut Vec<String>,
+        x: &mut Exec<'_>,
+    ) -> Result<(), Error> {
         let Some(row) = &mut step.restored else { return Ok(()) };
         let (plan, settings) = (self.plan(row), x.eval.settings);
         let columns = &plan.writer.table.columns;
@@ -140,10 +151,40 @@ impl Writer {
                 row.values[*at] = x.exprs(default, &[]).await?.swap_remove(0);
             }
         }
+        let stored =
+            Vec::from_iter(plan.writer.generated.iter().map(|(at, _)| (*at, row.values[*at].clone())));
         dml::check_row(&plan.writer, &plan.checks, &mut row.values, x)?;
+        for (at, before) in stored {
+            if !step.added.contains(&columns[at].name) && !are_identical(&[before], &row.values[at..=at]) {
+                note_recomputed(plan, row, &columns[at].name, warnings)?;
+            }
+        }
         let mut values = row.values.iter().zip(columns);
         values.try_for_each(|(value, column)| settings.catalog.check(value, column.declared(), settings))
     }
+}
+
+/// Warns that a generated column has got another value than it had, as after its function was replaced. P0001
+/// if that changes the row's key, because only the key of before was compared and locked.
+fn note_recomputed(
+    plan: &RevertPlan,
+    row: &Row,
+    column: &str,
+    warnings: &mut Vec<String>,
+) -> Result<(), Error> {
+    let table = row.table.name();
+    if plan.writer.rows.key(&row.values)? != row.key {
+        let message =
+            format!("cannot undo the transaction: a row of {table} would get another generated key");
+        return Err(Error::new(SqlState::RAISE_EXCEPTION, message)
+            .with_hint("Give the functions that compute the key their earlier definitions."));
+    }
+    let warning =
+        format!("generated column {} of {table} gets other values than it had", quote_ident(column));
+    if !warnings.contains(&warning) {
+        warnings.push(warning);
+    }
+    Ok(())
 }
 
 /// Writes rows of one table, each with the values that it replaces.

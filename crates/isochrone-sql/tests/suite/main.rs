@@ -55,6 +55,7 @@ mod stored_statistics;
 mod table_locks;
 mod temporary;
 mod transactions;
+mod undo;
 mod values;
 mod vectors;
 mod waits;
