@@ -101,6 +101,7 @@ async fn sweep_if_due(db: Arc<Database>) -> Result<bool, Error> {
         return Ok(true);
     }
     let (nodes, losses) = (store.nodes().await.map_err(kv_error)?, db.catalog().losses());
+    // A node that was removed from the cluster keeps its record, so its last lease is among these.
     let ended_leases = Vec::from_iter(nodes.iter().filter(|n| !n.live).map(|n| (n.node, n.epoch, n.expires)));
     let last = lock(&db.cleanup.last).clone();
     if let Some(last) = last.filter(|last| last.losses == losses) {
