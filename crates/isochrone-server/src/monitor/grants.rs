@@ -9,6 +9,7 @@ use isochrone_catalog::grants::{Kind, bits};
 use isochrone_catalog::roles::{PUBLIC, RoleDescriptor, Roles, SUPERUSER};
 use isochrone_gateway::database::Database;
 use isochrone_gateway::defaults;
+use isochrone_types::Error;
 
 use crate::etcd::has_catalog_privileges;
 
@@ -21,9 +22,16 @@ const ERROR_SETTINGS: [&str; 3] = ["log_min_messages", "log_min_error_statement"
 
 /// A paragraph for each kind. Names are quoted and escaped, so none can forge a line.
 pub(super) async fn notes(db: &Database) -> String {
+    notes_of(&db.catalog().current(), defaults::read(db.store())).await
+}
+
+/// `read` gives the defaults of the first database.
+async fn notes_of(
+    root: &CatalogSnapshot,
+    read: impl Future<Output = Result<Vec<(String, String)>, Error>>,
+) -> String {
     // These need a majority. Without one, `doctor` has more urgent things to say.
-    let stored = tokio::time::timeout(DEFAULTS_WAIT_MAX, defaults::read(db.store())).await;
-    let (root, stored) = (&*db.catalog().current(), stored.ok().and_then(Result::ok));
+    let stored = tokio::time::timeout(DEFAULTS_WAIT_MAX, read).await.ok().and_then(Result::ok);
     let of_databases = root.roles.0.get(&PUBLIC).into_iter().flat_map(|all| all.settings.keys());
     let of_databases =
         of_databases.map(|(_, name)| name).chain(stored.iter().flatten().map(|(name, _)| name));
@@ -121,4 +129,20 @@ fn topic_readers(catalog: &CatalogSnapshot) -> Vec<String> {
         }
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn defaults_that_cannot_be_read_are_named_as_not_checked() {
+        let root = CatalogSnapshot::default();
+        let unchecked = "were not checked: the first database's default settings.";
+        assert!(notes_of(&root, pending()).await.contains(unchecked));
+        assert!(notes_of(&root, ready(Err(Error::internal("no majority")))).await.contains(unchecked));
+        assert!(!notes_of(&root, ready(Ok(Vec::new()))).await.contains(unchecked));
+    }
 }
