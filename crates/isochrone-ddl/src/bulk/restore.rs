@@ -13,7 +13,7 @@ mod later_changes;
 mod omissions;
 mod sequences;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
@@ -22,6 +22,7 @@ use isochrone_catalog::descriptor::{
 };
 use isochrone_catalog::{CatalogSnapshot, Names, store};
 use isochrone_gateway::database::settled_now;
+use isochrone_gateway::dropped::Dropped;
 use isochrone_gateway::journal::Journal;
 use isochrone_gateway::past;
 use isochrone_jobs::state;
@@ -56,6 +57,26 @@ pub struct Earlier {
 /// Sends a warning to the client.
 pub fn warn(ctx: &mut DdlContext<'_>, message: String) {
     ctx.notices.push(Notice::new("WARNING", SqlState::WARNING.code(), message));
+}
+
+/// The catalog that the database had at a moment, under the session's search path.
+async fn names_at(ctx: &mut DdlContext<'_>, ts: Timestamp) -> Result<Names, Error> {
+    let root = Arc::new(store::load(&mut *state::at(&**ctx.db.store(), ts)).await?);
+    Ok(Names { snapshot: root.of(ctx.database.oid), ..ctx.names() })
+}
+
+/// The database's drops, truncations and rewrites after a moment, by the oid of the table and oldest first.
+async fn drops_since(ctx: &mut DdlContext<'_>, ts: Timestamp) -> Result<BTreeMap<u32, Vec<Dropped>>, Error> {
+    let mut records = BTreeMap::<u32, Vec<Dropped>>::new();
+    for record in Dropped::all(&**ctx.db.store()).await? {
+        if record.database == ctx.database.oid
+            && record.at > ts
+            && let Some(&oid) = record.oids.first()
+        {
+            records.entry(oid).or_default().push(record);
+        }
+    }
+    Ok(records)
 }
 
 /// The tables whose bounds decide which rows a partition may hold.
@@ -93,8 +114,7 @@ async fn verify_checks(ctx: &mut DdlContext<'_>, table: &Table) -> Result<(), Er
 impl Earlier {
     /// Reads the catalog of a moment.
     pub async fn open(ctx: &mut DdlContext<'_>, ts: Timestamp) -> Result<Earlier, Error> {
-        let root = Arc::new(store::load(&mut *state::at(&**ctx.db.store(), ts)).await?);
-        let names = Names { snapshot: root.of(ctx.database.oid), ..ctx.names() };
+        let names = names_at(ctx, ts).await?;
         let now = settled_now(ctx.db).await?;
         Ok(Earlier { ts, counterparts: Counterparts::new(&names, &ctx.names()), names, now })
     }

@@ -15,18 +15,17 @@ use isochrone_base::{Key, Timestamp, Value};
 use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::publication::{OPERATIONS, Publication};
 use isochrone_catalog::rows::RowCodec;
-use isochrone_catalog::{CatalogSnapshot, Names, SessionView, store};
+use isochrone_catalog::{CatalogSnapshot, Names, SessionView};
 use isochrone_gateway::dropped::Dropped;
 use isochrone_gateway::journal::{Entry, Journal};
 use isochrone_gateway::past;
-use isochrone_jobs::state;
 use isochrone_plan::bind::formula::fixed_settings;
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::row::encode_value;
 use isochrone_types::{Datum, Error, SqlState, text};
 
 use super::counterparts::with_parts;
-use super::{Earlier, Table, warn};
+use super::{Earlier, Table, drops_since, names_at, warn};
 use crate::DdlContext;
 use crate::bulk::rewrite::Reader;
 
@@ -152,16 +151,7 @@ struct Drops {
 
 impl Drops {
     async fn since(ctx: &mut DdlContext<'_>, ts: Timestamp) -> Result<Drops, Error> {
-        let mut records = BTreeMap::<u32, Vec<Dropped>>::new();
-        for record in Dropped::all(&**ctx.db.store()).await? {
-            if record.database == ctx.database.oid
-                && record.at > ts
-                && let Some(&oid) = record.oids.first()
-            {
-                records.entry(oid).or_default().push(record);
-            }
-        }
-        Ok(Drops { records, read: Vec::new() })
+        Ok(Drops { records: drops_since(ctx, ts).await?, read: Vec::new() })
     }
 
     /// The states whose rows a subscriber may have: those of this table, newest first, and of the dropped
@@ -192,16 +182,13 @@ impl Drops {
                         .with_hint("Restore a copy with AS."));
                 }
                 let known = self.read.iter().find(|known| known.at == at);
-                let snapshot = match known {
-                    Some(known) => known.names.snapshot.clone(),
-                    None => {
-                        let mut txn = state::at(&**ctx.store(), at.prev());
-                        Arc::new(store::load(&mut *txn).await?).of(ctx.database.oid)
-                    }
+                let names = match known {
+                    Some(known) => known.names.clone(),
+                    None => names_at(ctx, at.prev()).await?,
                 };
-                if let Some(table) = snapshot.table_by_oid(oid).map(|entry| entry.table.clone()) {
+                if let Some(table) = names.snapshot.table_by_oid(oid).map(|entry| entry.table.clone()) {
                     successor = Some(table.clone());
-                    self.read.push(LastState { table, names: Names { snapshot, ..ctx.names() }, at });
+                    self.read.push(LastState { table, names, at });
                 }
             }
         }

@@ -4,19 +4,16 @@
 //! privileges, policies and partitions are those of the restored moment, and a warning names each change.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use isochrone_base::Timestamp;
+use isochrone_catalog::Names;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::publication::Listing;
-use isochrone_catalog::{Names, store};
-use isochrone_gateway::dropped::Dropped;
-use isochrone_jobs::state;
 use isochrone_types::Error;
 
 use super::omissions::privileges_differ;
-use super::{Earlier, Table, warn};
+use super::{Earlier, Table, drops_since, names_at, warn};
 use crate::DdlContext;
 use crate::dependents::definitions::{self, Part};
 use crate::dependents::uses;
@@ -30,17 +27,14 @@ pub(super) async fn follow(
     if revived.is_empty() {
         return Ok(());
     }
-    let mut drops = BTreeMap::new();
-    for Dropped { at, database, oids, .. } in Dropped::all(&**ctx.db.store()).await? {
-        if database == ctx.database.oid && at > earlier.ts {
-            drops.extend(oids.first().filter(|oid| revived.contains(oid)).map(|oid| (*oid, at)));
+    let mut by_commit = BTreeMap::<Timestamp, Vec<u32>>::new();
+    for (oid, records) in drops_since(ctx, earlier.ts).await? {
+        if let Some(last) = records.last().filter(|_| revived.contains(&oid)) {
+            by_commit.entry(last.at).or_default().push(oid);
         }
     }
-    let mut by_commit = BTreeMap::<Timestamp, Vec<u32>>::new();
-    drops.into_iter().for_each(|(oid, at)| by_commit.entry(at).or_default().push(oid));
     for (at, oids) in by_commit {
-        let root = Arc::new(store::load(&mut *state::at(&**ctx.db.store(), at.prev())).await?);
-        let last = Names { snapshot: root.of(ctx.database.oid), ..ctx.names() };
+        let last = names_at(ctx, at.prev()).await?;
         for oid in oids {
             let [old, new] = [&earlier.names, &last].map(|names| names.snapshot.table_by_oid(oid));
             if let Some((old, new)) = old.zip(new) {
