@@ -78,25 +78,27 @@ fn find(then: &Names, name: &Name) -> Result<Arc<TableDescriptor>, Error> {
 fn with_descendants(
     ctx: &mut DdlContext<'_>,
     then: &Names,
-    root: &TableDescriptor,
+    root: &Arc<TableDescriptor>,
 ) -> Result<Vec<Arc<TableDescriptor>>, Error> {
-    let (now, mut all) = (ctx.catalog(), then.snapshot.subtree(root.oid));
-    let mut apart = BTreeSet::new();
-    for table in all.iter().skip(1) {
-        let (parents, present) = (&table.inheritance.parents, now.table_by_oid(table.oid));
-        if apart.contains(&table.oid) || present.is_none_or(|now| now.table.inheritance.parents == *parents) {
-            continue;
+    let (now, mut all) = (ctx.catalog(), vec![root.clone()]);
+    let (mut seen, mut next) = (BTreeSet::new(), 0);
+    while let Some(parent) = all.get(next).map(|table| table.oid) {
+        next += 1;
+        for child in then.snapshot.children(parent) {
+            // It may have other parents, which do not matter here.
+            if now.table_by_oid(child.oid).is_none_or(|now| now.table.inheritance.parents.contains(&parent)) {
+                all.extend(seen.insert(child.oid).then(|| child.clone()));
+                continue;
+            }
+            let message = format!("table \"{}\" has been detached since that time", child.name);
+            if now.table_by_oid(parent).is_some() {
+                return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_hint("Attach it again, or name the partitions to restore."));
+            }
+            warn(ctx, format!("{message}, and is not restored with its parent"));
         }
-        let message = format!("table \"{}\" has been detached since that time", table.name);
-        if all.iter().any(|parent| parents.contains(&parent.oid) && now.table_by_oid(parent.oid).is_some()) {
-            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("Attach it again, or name the partitions to restore."));
-        }
-        warn(ctx, format!("{message}, and is not restored with its parent"));
-        apart.extend(then.snapshot.subtree(table.oid).iter().map(|table| table.oid));
     }
-    all.retain(|table| !apart.contains(&table.oid));
-    Ok(all.into_iter().cloned().collect())
+    Ok(all)
 }
 
 /// An earlier table with the present types. 42804 if one has changed, or is gone.

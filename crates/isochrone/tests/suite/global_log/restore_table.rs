@@ -278,6 +278,28 @@ async fn what_changed_before_the_drop_is_named() {
 }
 
 #[tokio::test]
+async fn a_child_is_restored_whatever_became_of_its_other_parents() {
+    let (_dir, _server, client) = start().await;
+    let setup = "CREATE TABLE t (k int); CREATE TABLE a () INHERITS (t); CREATE TABLE b () INHERITS (t)
+        CREATE TABLE child () INHERITS (a, b); CREATE TABLE other (k int)
+        INSERT INTO child VALUES (1)";
+    run(&client, setup).await;
+    let restore = format!("RESTORE TABLE t {}", as_of_now(&client).await);
+    let script = format!(
+        "ALTER TABLE child INHERIT other
+        DELETE FROM child
+        {restore}
+        TABLE t => 1
+        ALTER TABLE a NO INHERIT t
+        {restore} => 55000
+        DROP TABLE t CASCADE
+        {restore}
+        TABLE child => 1"
+    );
+    check(&client, &script).await;
+}
+
+#[tokio::test]
 async fn a_time_of_day_names_the_commits_near_it() {
     let (_dir, server, client) = start().await;
     run(&client, "CREATE TABLE t (k int); CREATE TABLE other (k int)\nINSERT INTO t VALUES (1)").await;
