@@ -18,7 +18,7 @@ mod pids;
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use isochrone_base::{Bytes, NodeId, Timestamp, version};
 use isochrone_sched::{Activity, SessionEntry};
 use isochrone_types::store_error::kv_error;
@@ -176,39 +176,45 @@ pub(crate) async fn answer(db: &Database, message: Bytes) -> Result<Bytes, Strin
     serve(db, &Request::decode(message).map_err(|e| e.to_string())?).await
 }
 
-async fn serve(db: &Database, request: &Request) -> Result<Bytes, String> {
-    let reached = |session: Option<std::sync::Arc<Activity>>| encode(session.map(|s| s.pid()).as_slice());
-    Ok(match *request {
-        Request::Sessions { of: None } => encode(&db.sessions().list()),
-        Request::Sessions { of: Some(pid) } => encode(db.sessions().get(pid).map(|s| s.entry()).as_slice()),
-        Request::Signal { pid, started, signal } => {
-            let session = db.sessions().get(pid).filter(|session| session.entry().started == started);
-            reached(session.inspect(|session| match signal {
-                Signal::Cancel => session.cancel().cancel(),
-                Signal::Terminate => session.cancel().terminate(),
-            }))
-        }
-        Request::Cancel { pid, secret } => reached(db.sessions().get(pid).filter(|s| s.cancel_with(secret))),
-        Request::Usage(question) => crate::usage::answer(db, question),
-        Request::Reservations => encode(&db.cleanup.reservations.table_ids()),
-        Request::Locks => encode(&waits::locks_here(db)?),
-        Request::Waits { of } => tokio::select! {
-            biased;
-            report = waits::report(db, of) => encode(&[report.map_err(|e| e.to_string())?]),
-            () = db.timer().sleep(ANSWER_WAIT_MAX) => return Err("its advisory locks cannot be read".into()),
-        },
-        Request::Journal { database } => {
-            let first = db.journals.turn_on(database, db.locks());
-            encode(&db.locks().writers_before(first, database))
-        }
-        Request::Commit { after } => tokio::select! {
-            biased;
-            ts = db.log().commit_after(Timestamp(after)) => encode(&[ts.0]),
-            () = db.timer().sleep(ANSWER_WAIT_MAX / 2) => reached(None),
-        },
-        Request::Wake { ref sessions } => {
-            db.advisory().wake(sessions);
-            reached(None)
-        }
+fn serve<'a>(db: &'a Database, request: &'a Request) -> BoxFuture<'a, Result<Bytes, String>> {
+    Box::pin(async move {
+        let reached = |session: Option<std::sync::Arc<Activity>>| encode(session.map(|s| s.pid()).as_slice());
+        Ok(match *request {
+            Request::Sessions { of: None } => encode(&db.sessions().list()),
+            Request::Sessions { of: Some(pid) } => {
+                encode(db.sessions().get(pid).map(|s| s.entry()).as_slice())
+            }
+            Request::Signal { pid, started, signal } => {
+                let session = db.sessions().get(pid).filter(|session| session.entry().started == started);
+                reached(session.inspect(|session| match signal {
+                    Signal::Cancel => session.cancel().cancel(),
+                    Signal::Terminate => session.cancel().terminate(),
+                }))
+            }
+            Request::Cancel { pid, secret } => {
+                reached(db.sessions().get(pid).filter(|s| s.cancel_with(secret)))
+            }
+            Request::Usage(question) => crate::usage::answer(db, question),
+            Request::Reservations => encode(&db.cleanup.reservations.table_ids()),
+            Request::Locks => encode(&waits::locks_here(db)?),
+            Request::Waits { of } => tokio::select! {
+                biased;
+                report = waits::report(db, of) => encode(&[report.map_err(|e| e.to_string())?]),
+                () = db.timer().sleep(ANSWER_WAIT_MAX) => return Err("its advisory locks cannot be read".into()),
+            },
+            Request::Journal { database } => {
+                let first = db.journals.turn_on(database, db.locks());
+                encode(&db.locks().writers_before(first, database))
+            }
+            Request::Commit { after } => tokio::select! {
+                biased;
+                ts = db.log().commit_after(Timestamp(after)) => encode(&[ts.0]),
+                () = db.timer().sleep(ANSWER_WAIT_MAX / 2) => reached(None),
+            },
+            Request::Wake { ref sessions } => {
+                db.advisory().wake(sessions);
+                reached(None)
+            }
+        })
     })
 }

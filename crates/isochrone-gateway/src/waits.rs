@@ -204,23 +204,25 @@ pub(crate) async fn closes_cycle(db: &Database, pid: i32, holders: Vec<i32>) -> 
 
 /// The sessions that keep this one from getting a lock, in order. `client` is warned of gateways that do not
 /// answer.
-pub async fn blockers(db: &Database, pid: i32, client: &Activity) -> Vec<i32> {
-    // Monitors ask about every session, and most of them are idle.
-    match sessions::find(db, pid).await {
-        Ok(Some(session)) if Member::of(&session).is_active => {}
-        Ok(_) => return Vec::new(),
-        Err(missing) => {
-            missing.warn(client);
-            return Vec::new();
+pub fn blockers<'a>(db: &'a Database, pid: i32, client: &'a Activity) -> kv::BoxFuture<'a, Vec<i32>> {
+    Box::pin(async move {
+        // Monitors ask about every session, and most of them are idle.
+        match sessions::find(db, pid).await {
+            Ok(Some(session)) if Member::of(&session).is_active => {}
+            Ok(_) => return Vec::new(),
+            Err(missing) => {
+                missing.warn(client);
+                return Vec::new();
+            }
         }
-    }
-    let reports = sessions::gather(db, &Request::Waits { of: Some(pid) }).await;
-    reports.warn(client);
-    let (members, mut graph) = Members::with_graph(reports.items);
-    if graph.waits_of(pid).is_empty() {
-        graph = Graph::new(members.row_waits(db, vec![pid]).await);
-    }
-    Vec::from_iter(BTreeSet::from_iter(graph.blockers(pid, Edges::All)))
+        let reports = sessions::gather(db, &Request::Waits { of: Some(pid) }).await;
+        reports.warn(client);
+        let (members, mut graph) = Members::with_graph(reports.items);
+        if graph.waits_of(pid).is_empty() {
+            graph = Graph::new(members.row_waits(db, vec![pid]).await);
+        }
+        Vec::from_iter(BTreeSet::from_iter(graph.blockers(pid, Edges::All)))
+    })
 }
 
 /// Did a wait for a table or an advisory lock end in a deadlock? Unlike that of rows, its error has a detail.
