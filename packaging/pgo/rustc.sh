@@ -22,7 +22,9 @@ profile_of() {
 
 case "${ISOCHRONE_PGO:-use} $* " in
   *" --print-profile ") profile_of "$@" ;;
-  "record "*" opt-level=3 "*) exec "$@" -Cprofile-generate ;;
+  # The counters are placed before LTO, which would only make the recording build take longer.
+  "record "*" opt-level=3 "*) exec "$@" -Clto=off -Clinker-plugin-lto=no -Cprofile-generate ;;
+  "record "*" linker-plugin-lto "*) exec "$@" -Clinker-plugin-lto=no ;;
   "use "*" opt-level=3 "*)
     profile=$(profile_of "$@")
     [ -f "$profile" ] || exec "$@"
