@@ -54,8 +54,9 @@ install_debian() {
     [ "$(dpkg-query -Wf '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing+=("$package")
   done
   [ "${#missing[@]}" != 0 ] || return 0
-  apt-get update -qq &&
-    DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "${missing[@]}" >/dev/null
+  flock -o "$cache/apt.lock" apt-get update -qq &&
+    DEBIAN_FRONTEND=noninteractive flock -o "$cache/apt.lock" \
+      apt-get install -y --no-install-recommends "${missing[@]}" >/dev/null
 }
 
 install_packages() {
@@ -63,6 +64,24 @@ install_packages() {
     strace xz-utils chromium python3 python3-venv python3-psycopg valgrind shellcheck prometheus \
     prometheus-postgres-exporter etcd-server etcd-client python3-etcd3 python3-grpcio python3-protobuf
 }
+
+# installed KIND PACKAGE..: installs these versions once, in a directory of their own, and prints it.
+installed() (
+  directory=$cache/$1-$(cksum <<<"$*" | cut -d' ' -f1)
+  exec 9>"$directory.lock"
+  flock 9
+  if [ ! -e "$directory/installed" ]; then
+    rm -rf "$directory"
+    case $1 in
+      venv) python3 -m venv "$directory"; "$directory/bin/pip" install --quiet "${@:2}" ;;
+      wheel) python3 -m pip install --quiet --no-deps --target "$directory" "${@:2}" ;;
+      npm) npm install --silent --ignore-scripts --prefix "$directory" "${@:2}" ;;
+      conda) need micromamba; micromamba create -qy -p "$directory" -c conda-forge "${@:2}" ;;
+    esac >&2
+    touch "$directory/installed"
+  fi
+  echo "$directory"
+)
 
 # install_cargo_tool NAME VERSION: conda-forge's build saves about ten minutes of compiling.
 install_cargo_tool() {

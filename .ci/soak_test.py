@@ -60,6 +60,11 @@ class Runner(unittest.TestCase):
         self.assertEqual(self.soak(runs=ALL, ISOCHRONE_SEED="7"), {"7"})
         self.soak("2", runs=ALL)
 
+    def test_soaks_of_different_steps_run_side_by_side(self) -> None:
+        self.write(first=f"{sys.executable} {self.ci}/soak second && echo 10 pass, 2 differ")
+        self.assertEqual(len(self.soak("first", runs=ALL)), 1)
+        self.soak(runs=[], shows="3 passed")
+
     def test_a_score_may_rise_but_not_fall_or_vanish(self) -> None:
         for output, code, shows in [
             ("9 pass, 2 differ", 1, "falls short"),

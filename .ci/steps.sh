@@ -79,23 +79,6 @@ table() {
 
 # Installation
 
-# installed KIND PACKAGE..: installs these versions once, in a directory of their own, and prints it.
-installed() {
-  local directory
-  directory=$cache/$1-$(cksum <<<"$*" | cut -d' ' -f1)
-  if [ ! -e "$directory/installed" ]; then
-    rm -rf "$directory"
-    case $1 in
-      venv) python3 -m venv "$directory"; "$directory/bin/pip" install --quiet "${@:2}" ;;
-      wheel) python3 -m pip install --quiet --no-deps --target "$directory" "${@:2}" ;;
-      npm) npm install --silent --ignore-scripts --prefix "$directory" "${@:2}" ;;
-      conda) need micromamba; micromamba create -qy -p "$directory" -c conda-forge "${@:2}" ;;
-    esac >&2
-    touch "$directory/installed"
-  fi
-  echo "$directory"
-}
-
 # debian TOOL PACKAGE: installs the package unless the machine has the tool.
 debian() {
   have "$1" || install_debian "$2" || true
@@ -123,7 +106,7 @@ use_release() {
   local tree=$cache/build-$1
   mkdir -p "$tree"
   git archive "$1" | tar -x -C "$tree"
-  CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
+  CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_CODEGEN_UNITS=1 \
     cargo build --locked --manifest-path "$tree/Cargo.toml" --target-dir "$tree/target" -p isochrone
   mv "$tree/target/debug/isochrone" "$ISOCHRONE_BEFORE"
   rm -rf "$tree"
