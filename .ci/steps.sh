@@ -102,8 +102,13 @@ workspace() { echo "$cache/$1-$(cat compat/"$1"/*.py | cksum | cut -d' ' -f1)"; 
 # use_release COMMIT: unless ISOCHRONE_BEFORE is given, builds it in the profile of that commit's own tests.
 use_release() {
   export ISOCHRONE_BEFORE=${ISOCHRONE_BEFORE:-$cache/isochrone-$1}
-  [ ! -x "$ISOCHRONE_BEFORE" ] || return 0
+  build_release "$1" 9>"$cache/build-$1.lock"
+}
+
+build_release() {
   local tree=$cache/build-$1
+  flock 9
+  [ ! -x "$ISOCHRONE_BEFORE" ] || return 0
   mkdir -p "$tree"
   git archive "$1" | tar -x -C "$tree"
   CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_CODEGEN_UNITS=1 \
