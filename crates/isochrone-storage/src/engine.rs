@@ -37,6 +37,9 @@ pub type Rows<'a> = dyn Iterator<Item = (Bytes, Bytes)> + 'a;
 /// engine's `flush`.
 pub type FlushCallback = Box<dyn Fn(u64) + Send + Sync>;
 
+/// Blocks until the log holds, durably, all that the engine's batches so far were made from.
+pub type LogBarrier = Box<dyn Fn() -> Result<()> + Send + Sync>;
+
 /// Reads of physical keys: of the latest published state (an engine) or of a fixed one (a snapshot).
 pub trait Reader: Send + Sync {
     /// The value of a key. The bytes may be a view into a cached block: copy what is kept for long.
@@ -149,6 +152,10 @@ pub trait Engine: Reader {
 
     /// Registers a function to be called whenever [`Engine::flushed_seq`] rose.
     fn on_flush(&self, callback: FlushCallback);
+
+    /// Sets the write-ahead rule: a flush passes this barrier after it has chosen its batches, and before it
+    /// stores any of them. An error of the barrier is the flush's. The barrier must not call the engine.
+    fn set_log_barrier(&self, barrier: LogBarrier);
 
     /// Bytes written that are not durable yet, approximately.
     fn memtable_bytes(&self) -> u64;

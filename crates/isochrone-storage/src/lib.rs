@@ -24,7 +24,7 @@ mod sorted_run;
 
 pub use batch::WriteBatch;
 pub use engine::{
-    Counted, ENGINE_KEY_BYTES_MAX, Engine, EngineStats, FlushCallback, Reader, ScanIter, Snapshot,
+    Counted, ENGINE_KEY_BYTES_MAX, Engine, EngineStats, FlushCallback, LogBarrier, Reader, ScanIter, Snapshot,
 };
 pub use error::{Error, Result};
 pub use lsm::{

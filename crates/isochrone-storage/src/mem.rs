@@ -17,9 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use isochrone_base::sync::lock;
 use isochrone_base::{Backpressure, Bytes, ClusterVersion, KeyRange};
 
-use crate::{Engine, EngineStats, FlushCallback, Reader, Result, ScanIter, Snapshot, WriteBatch};
+use crate::{Engine, EngineStats, FlushCallback, LogBarrier, Reader, Result, ScanIter, Snapshot, WriteBatch};
 
 /// Keys with overwritten versions below which no sweep is worth its time.
 const SWEEP_KEYS_MIN: usize = 4_096;
@@ -39,6 +40,7 @@ struct Shared {
     /// How often each batch number is pinned.
     pins: Mutex<Pins>,
     callbacks: Mutex<Vec<FlushCallback>>,
+    log_barrier: Mutex<Option<LogBarrier>>,
     version: Arc<ClusterVersion>,
 }
 
@@ -204,6 +206,7 @@ impl MemEngine {
         pins.counts = BTreeMap::from([(flushed, 1)]);
         drop(pins);
         self.0.callbacks.lock().expect("no panic in a callback").clear();
+        *lock(&self.0.log_barrier) = None;
     }
 
     /// Plays a compaction that is behind, or has caught up.
@@ -395,6 +398,7 @@ impl Engine for MemEngine {
             if state.flushed == state.written {
                 return Ok(state.flushed);
             }
+            lock(&self.0.log_barrier).iter().try_for_each(|barrier| barrier())?;
             state.flush(&mut self.0.pins());
             state.flushed
         };
@@ -406,6 +410,10 @@ impl Engine for MemEngine {
 
     fn flush(&self) -> Result<()> {
         self.request_flush().map(drop)
+    }
+
+    fn set_log_barrier(&self, barrier: LogBarrier) {
+        *lock(&self.0.log_barrier) = Some(barrier);
     }
 
     fn on_flush(&self, callback: FlushCallback) {

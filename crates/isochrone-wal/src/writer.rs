@@ -23,7 +23,7 @@ use crate::metrics::Stats;
 use crate::{Batch, Error, Log, LogReader};
 
 /// Most batches that wait; further callers block.
-pub const QUEUE_BATCHES_MAX: usize = 4096;
+pub const QUEUE_BATCHES_MAX: usize = 65_536;
 /// Most bytes that wait, one batch more at most; further callers block.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 
@@ -147,6 +147,16 @@ impl LogWriter {
         let (q, ticket) = self.inner.queue_up(batch)?;
         self.inner.call_for_leader(q);
         Ok(ticket)
+    }
+
+    /// Returns when every batch that was handed in before is durable. It writes nothing itself.
+    pub fn barrier(&self) -> Result<(), Arc<Error>> {
+        let q = self.inner.lock();
+        if !q.leading && q.batches.is_empty() {
+            return q.failed.clone().map_or(Ok(()), Err);
+        }
+        drop(q);
+        self.append_durable(Batch::new())
     }
 
     /// A reader of what is durable.

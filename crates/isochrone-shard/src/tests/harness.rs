@@ -16,7 +16,7 @@ use isochrone_clock::Hlc;
 use isochrone_env::fake::{ManualClock, NoWait};
 use isochrone_env::{Clock, Timer};
 use isochrone_storage::{
-    Engine, EngineStats, FlushCallback, MemEngine, Reader, ScanIter, Snapshot, WriteBatch, mvcc,
+    Engine, EngineStats, FlushCallback, LogBarrier, MemEngine, Reader, ScanIter, Snapshot, WriteBatch, mvcc,
 };
 use tokio::sync::oneshot;
 
@@ -197,6 +197,9 @@ impl Engine for Hooked {
     }
     fn flush(&self) -> isochrone_storage::Result<()> {
         self.inner.flush()
+    }
+    fn set_log_barrier(&self, barrier: LogBarrier) {
+        self.inner.set_log_barrier(barrier);
     }
     fn on_flush(&self, callback: FlushCallback) {
         self.inner.on_flush(callback);

@@ -11,8 +11,8 @@ use isochrone_clock::Hlc;
 use isochrone_env::fake::{Fault, ManualClock, MemDisk};
 use isochrone_env::{Disk, Random, SplitMix64};
 use isochrone_storage::{
-    Engine, EngineStats, FlushCallback, LsmConfig, LsmEngine, MemEngine, Reader, ScanIter, Snapshot,
-    WriteBatch, mvcc,
+    Engine, EngineStats, FlushCallback, LogBarrier, LsmConfig, LsmEngine, MemEngine, Reader, ScanIter,
+    Snapshot, WriteBatch, mvcc,
 };
 
 use super::harness::*;
@@ -201,6 +201,9 @@ impl Engine for Fragile {
             0 => Err(isochrone_storage::Error::Corruption("the power is off".into())),
             _ => self.inner.flush(),
         }
+    }
+    fn set_log_barrier(&self, barrier: LogBarrier) {
+        self.inner.set_log_barrier(barrier);
     }
     fn on_flush(&self, callback: FlushCallback) {
         self.inner.on_flush(callback);

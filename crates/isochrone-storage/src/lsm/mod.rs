@@ -44,6 +44,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, RwLock};
 
+use isochrone_base::sync::lock;
 use isochrone_base::{Backpressure, Bytes, ClusterVersion, Key, KeyRange, Timestamp, bank, version};
 use lsm_tree::config::{
     BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry,
@@ -56,7 +57,9 @@ pub use self::dir::DIRECTORY_UNLOCKED;
 use self::value_files::{ValueFiles, referenced_file};
 use self::view::View;
 use crate::engine::{Rows, Visitor};
-use crate::{Engine, EngineStats, Error, FlushCallback, Reader, Result, ScanIter, Snapshot, WriteBatch};
+use crate::{
+    Engine, EngineStats, Error, FlushCallback, LogBarrier, Reader, Result, ScanIter, Snapshot, WriteBatch,
+};
 
 /// Runs in level 0 at which bulk writes are delayed. Compaction begins at 4.
 const L0_RUNS_DELAY: u64 = 12;
@@ -139,6 +142,7 @@ struct Shared {
     /// A flush or compaction ended: waiting writers and flushers look again.
     progress: Condvar,
     callbacks: Mutex<Vec<FlushCallback>>,
+    log_barrier: Mutex<Option<LogBarrier>>,
     stopping: Arc<AtomicBool>,
     l0_runs: AtomicU64,
     dead_ranges: purge::DeadRanges,
@@ -451,6 +455,7 @@ impl LsmEngine {
             rounds,
             progress: Condvar::new(),
             callbacks: Mutex::default(),
+            log_barrier: Mutex::default(),
             stopping,
             version: Arc::new(ClusterVersion::new(format, version::NEWEST)),
             raising: Mutex::new(()),
@@ -593,6 +598,10 @@ impl Engine for LsmEngine {
     fn flush(&self) -> Result<()> {
         self.shared.gate().early_bytes = 0;
         self.shared.flush()
+    }
+
+    fn set_log_barrier(&self, barrier: LogBarrier) {
+        *lock(&self.shared.log_barrier) = Some(barrier);
     }
 
     fn on_flush(&self, callback: FlushCallback) {

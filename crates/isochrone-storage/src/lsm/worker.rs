@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use isochrone_base::KeyRange;
+use isochrone_base::sync::lock;
 use lsm_tree::compaction::filter::Context;
 use lsm_tree::compaction::{CompactionFilter, Factory, ItemAccessor, Leveled, Verdict};
 use lsm_tree::{AbstractTree, InternalValue, SeqNo, ValueType};
@@ -60,6 +61,7 @@ pub(super) fn flush_loop(shared: &Shared) -> Result<()> {
             shared.progress.notify_all();
             (gate.sealed, memtable)
         };
+        lock(&shared.log_barrier).iter().try_for_each(|barrier| barrier())?;
         let separates =
             memtable.approximate_bytes(&separable_keys()) >= shared.config.memtable_bytes / SEPARATED_PART;
         let values = add_tables(shared, memtable.scan(&KeyRange::all(), false, SeqNo::MAX), separates)?;

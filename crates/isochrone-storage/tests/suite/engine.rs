@@ -266,6 +266,20 @@ fn callbacks_tell_what_is_durable() {
 }
 
 #[test]
+fn nothing_is_flushed_past_a_log_that_has_failed() {
+    let rigs: [&dyn Rig; 2] = [&MemRig::new(), &LsmRig::new()];
+    for engine in rigs.map(Rig::engine) {
+        for is_durable in [true, false] {
+            engine.set_log_barrier(Box::new(move || is_durable.then_some(()).ok_or(Error::Closed)));
+            let mut batch = WriteBatch::new();
+            batch.put([1], vec![1]);
+            engine.write(batch).unwrap();
+            assert_eq!((engine.flush().is_ok(), engine.flushed_seq()), (is_durable, 1));
+        }
+    }
+}
+
+#[test]
 fn impossible_keys_are_refused_and_write_nothing() {
     let rigs: [&dyn Rig; 2] = [&MemRig::new(), &LsmRig::new()];
     for rig in rigs {
