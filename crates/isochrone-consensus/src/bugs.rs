@@ -23,5 +23,7 @@ isochrone_base::bugs! {
     "backlog-has-no-bound" [TH4] "a follower takes entries however far behind it applies";
     "birth-before-the-commit-index" [TH5] "a split's group starts before a restart can repeat it";
     "removal-ignores-replays" [TH6] "a replica is removed while another group replays its log";
+    "leader-waits-for-its-sync" [SIM90] "a leader applies only what its own disk has stored";
+    "late-disk-stops-the-loop" [SIM90] "a Raft loop sends nothing while a few batches wait for a slow disk";
     "read-index-not-confirmed" [C17] "a leader gives a read index without asking a quorum";
 }

@@ -161,8 +161,8 @@ impl Extent {
 }
 
 impl NewGroup {
-    /// Has the state machine applied an entry that the log has lost? Only durable entries are applied (C1),
-    /// so the log has then lost synced writes, and those of any other group may be among them.
+    /// Has the state machine applied an entry that the log has lost? It stores only the effects of durable
+    /// entries (C1), so the log has then lost synced writes, and those of any other group may be among them.
     pub fn is_ahead_of(&self, log: &dyn GroupLog) -> bool {
         let extent = Extent::of(log, self.shard);
         let is_replaced = extent.first <= self.applied + 1 && !extent.is_of(self, log);
@@ -293,11 +293,11 @@ impl GroupStorage {
         self.members = members;
     }
 
-    /// Applied entries are durable, and only a follower that is behind needs them again.
-    pub(crate) fn set_applied(&mut self, applied: LogIndex) {
+    /// Only a follower that is behind needs applied entries again. Those up to `durable` are in the log.
+    pub(crate) fn set_applied(&mut self, applied: LogIndex, durable: LogIndex) {
         self.applied = applied;
         while self.cache_bytes > CACHED_APPLIED_BYTES_MAX
-            && let Some(gone) = self.cache.pop_front_if(|entry| entry.index <= applied)
+            && let Some(gone) = self.cache.pop_front_if(|entry| entry.index <= applied.min(durable))
         {
             self.cache_bytes -= gone.data.len();
         }
@@ -392,6 +392,7 @@ impl GroupStorage {
                 _ => break,
             }
         }
+        self.set_applied(self.applied, durable);
     }
 
     /// Gives the cache's memory back. Every entry must be durable.

@@ -13,7 +13,9 @@
 //! as tasks.
 //!
 //! Invariants
-//!   C1  An entry is applied only when it is durable here and committed (raft-rs: committed and persisted).
+//!   C1  An entry is applied only when it is committed, and its effects are stored only when it is durable
+//!       here. A leader may apply before its own sync, so whoever runs a store must make the state machine's
+//!       flushes wait for the log. Followers and changes of members wait for the sync.
 //!   C2  A proposer hears `Ok` only after the entry it proposed, with the term it was proposed under, was applied.
 //!   C3  A proposer hears `NotLeader` or `Overloaded` only if its entry is in no log and never will be.
 //!       Five election timeouts after the leadership was lost, one that still waits hears `Ambiguous`.
@@ -58,6 +60,7 @@ mod births;
 pub mod bugs;
 mod early_messages;
 mod group;
+mod in_flight;
 mod inbox;
 mod lease;
 pub mod log;

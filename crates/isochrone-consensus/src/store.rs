@@ -16,6 +16,7 @@ use crate::apply::{Applied, JOBS_BYTES_MAX, Job};
 use crate::births::{Birth, PendingCount};
 use crate::early_messages::EarlyMessages;
 use crate::group::{Extent, GroupStorage, Shared, Slot};
+use crate::in_flight::InFlight;
 use crate::inbox::{Inbox, Proposal, ProposeError};
 use crate::lease::Terms;
 use crate::log::{CONF_CHANGE, GroupLog, LogBatch};
@@ -52,7 +53,8 @@ pub struct StoreConfig {
     /// a dead leader is replaced sooner; leases end sooner when answers are slow. Default 9, and at most one less
     /// than `election_ticks`.
     pub promise_ticks: usize,
-    /// Log batches written but not yet durable; at the bound a group's further entries wait in memory. Default 8.
+    /// Log batches written but not yet durable; at the bound a group's further entries wait in memory,
+    /// unless the disk is late. Default 8.
     pub batches_in_flight_max: usize,
     /// Bytes of a group's entries that wait to be applied; at the bound a follower takes no more (TH4).
     /// Default 64 MiB.
@@ -257,8 +259,7 @@ pub struct Store {
     /// Boxed: the nodes of the map are half empty, and a replica is large.
     groups: BTreeMap<ShardId, Box<Replica>>,
     early_messages: EarlyMessages,
-    next_batch: u64,
-    durable_batch: u64,
+    in_flight: InFlight,
     /// Groups that may have something to do.
     active: BTreeSet<ShardId>,
     /// Bytes of the jobs that are under way.
@@ -320,8 +321,7 @@ impl Store {
             },
             groups: BTreeMap::new(),
             early_messages: EarlyMessages::default(),
-            next_batch: 1,
-            durable_batch: 0,
+            in_flight: InFlight::default(),
             active: BTreeSet::new(),
             jobs_bytes: 0,
             needing_room: RoundRobin::new(),
@@ -470,11 +470,11 @@ impl Store {
 
     /// Is this batch all that the store has to do, with no group that needs ticks?
     pub(crate) fn waits_only_for(&self, batch: u64) -> bool {
-        self.durable_batch + 1 == batch && !self.needs_ticks() && !self.has_work()
+        self.in_flight.is_oldest(batch) && !self.needs_ticks() && !self.has_work()
     }
 
     fn is_held_back(&self) -> bool {
-        self.next_batch - self.durable_batch > self.config().batches_in_flight_max as u64
+        self.in_flight.is_full(self.config().batches_in_flight_max, self.env.now)
     }
 
     fn config(&self) -> &StoreConfig {
@@ -498,8 +498,7 @@ impl Store {
             self.sending.insert((shard, to), slot);
         }
         if !batch.is_empty() && self.failed.is_none() {
-            out.log = Some((self.next_batch, batch));
-            self.next_batch += 1;
+            out.log = Some((self.in_flight.add(&batch, self.env.now), batch));
         }
         if out.stop {
             self.abandon("the node is shutting down");
@@ -622,7 +621,7 @@ impl Store {
         if self.failed.is_some() {
             return Ok(());
         }
-        let (shard, number) = (done.shard, self.next_batch);
+        let (shard, number) = (done.shard, self.in_flight.next_number());
         let group = self.groups.get_mut(&shard).expect("TH2: a replica outlives its job");
         self.jobs_bytes -= group.applying_bytes();
         let births = group.finish_job(done, &self.env, batch)?;
@@ -791,7 +790,7 @@ impl Store {
     }
 
     fn durable(&mut self, upto: u64, out: &mut Output) {
-        self.durable_batch = self.durable_batch.max(upto);
+        self.in_flight.mark_durable(upto);
         let later = self.persisting.split_off(&(upto + 1));
         let done = std::mem::replace(&mut self.persisting, later);
         out.births.extend(self.unborn.extract_if(..=upto, |_, _| true).flat_map(|(_, births)| births));
@@ -834,9 +833,10 @@ impl Store {
         let (is_deferred, bytes_before) = (group.is_deferred(&self.env), group.applying_bytes());
         let has_room = self.jobs_bytes < JOBS_BYTES_MAX && !is_deferred;
         group.size_next_job(&self.env);
+        let number = self.in_flight.next_number();
         while group.has_ready(has_room) {
-            if group.ready(&self.env, has_room, self.next_batch, batch, out)? {
-                self.persisting.entry(self.next_batch).or_default().insert(shard);
+            if group.ready(&self.env, has_room, number, batch, out)? {
+                self.persisting.entry(number).or_default().insert(shard);
             }
         }
         out.jobs.extend(group.snapshot_job(&self.env)?);

@@ -50,9 +50,20 @@ impl Replica {
 
     /// Do committed entries wait for a job?
     pub(crate) fn has_unapplied(&self) -> bool {
+        let log = &self.raft.raft.raft_log;
         self.installing.is_none()
             && !self.needs_snapshot
-            && self.raft.raft.raft_log.has_next_entries_since(self.handed_out())
+            && log.committed.min(self.applicable()) >= log.first_index().max(self.handed_out() + 1)
+    }
+
+    /// The last entry that may be applied once it is committed (C1). At a leader it is enough that the entry
+    /// is on its way to the log, unless the members may change or earlier terms are not applied yet.
+    fn applicable(&self) -> LogIndex {
+        let raft = &self.raft.raft;
+        match self.is_leader() && !raft.has_pending_conf() && !bank::has("leader-waits-for-its-sync") {
+            true => self.raft.store().last(),
+            false => raft.raft_log.persisted,
+        }
     }
 
     /// TH10: does the state machine refuse a job that could begin now? A leader applies what it has proposed,
@@ -99,13 +110,16 @@ impl Replica {
             && !bank::has("backlog-has-no-bound")
     }
 
-    /// Lets raft-rs offer committed entries only if a job may take them (TH1). It has no switch for that, but
-    /// it offers none beyond the persisted index, which making a ready does not use otherwise.
+    /// Lets raft-rs offer committed entries only if a job may take them (TH1).
     pub(super) fn offering<T>(&mut self, has_room: bool, f: fn(&mut RawNode<GroupStorage>) -> T) -> T {
-        let persisted = self.raft.raft.raft_log.persisted;
-        if !has_room || (self.is_applying() && !bank::has("jobs-overtake")) {
-            self.raft.raft.raft_log.persisted = 0;
-        }
+        let takes_a_job = has_room && (!self.is_applying() || bank::has("jobs-overtake"));
+        self.with_apply_limit(if takes_a_job { self.applicable() } else { 0 }, f)
+    }
+
+    /// raft-rs has no setting for how far entries may be applied. It goes by the persisted index, which it
+    /// does not use otherwise while it makes a ready or advances the applied index.
+    fn with_apply_limit<T>(&mut self, limit: LogIndex, f: impl FnOnce(&mut RawNode<GroupStorage>) -> T) -> T {
+        let persisted = std::mem::replace(&mut self.raft.raft.raft_log.persisted, limit);
         let result = f(&mut self.raft);
         self.raft.raft.raft_log.persisted = persisted;
         result
@@ -181,7 +195,8 @@ impl Replica {
         self.applied = last;
         let is_level = last == self.raft.store().last();
         self.backlog_bytes = if is_level { 0 } else { self.backlog_bytes.saturating_sub(bytes) };
-        self.raft.mut_store().set_applied(last);
+        let durable = self.raft.raft.raft_log.persisted;
+        self.raft.mut_store().set_applied(last, durable);
         if let Some(members) = members {
             self.raft.mut_store().set_members(members);
         }
@@ -210,7 +225,7 @@ impl Replica {
             let conf = conf.map_err(|e| ApplyError { shard, index, reason: e.to_string() })?;
             in_raft = membership::members_of(&conf);
         }
-        self.raft.advance_apply_to(index);
+        self.with_apply_limit(index, |raft| raft.advance_apply_to(index));
         if changes.is_empty() {
             return Ok(());
         }

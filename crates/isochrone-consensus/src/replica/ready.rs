@@ -75,7 +75,7 @@ impl Replica {
             return Err(format!("shard {} was installed up to {}, not {index}", new.shard, new.applied));
         }
         (self.applied, self.backlog_bytes) = (index, 0);
-        self.raft.mut_store().set_applied(index);
+        self.raft.mut_store().set_applied(index, index);
         self.raft.advance_apply_to(index);
         self.send(installing.messages, env, out);
         self.role = Role::Follower(0, None);

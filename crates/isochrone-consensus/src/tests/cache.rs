@@ -15,8 +15,8 @@ fn large_entries_leave_memory_when_they_are_applied() {
         storage.append(&[Entry { index, data, ..Entry::default() }]);
     }
     let are_held = || payloads.each_ref().map(|payload| !payload.is_unique());
-    storage.set_applied(INIT_INDEX + 1);
+    storage.set_applied(INIT_INDEX + 1, INIT_INDEX + 3);
     assert_eq!(are_held(), [false, true, true]);
-    storage.set_applied(INIT_INDEX + 3);
+    storage.set_applied(INIT_INDEX + 3, INIT_INDEX + 3);
     assert_eq!(are_held(), [false, false, true]);
 }

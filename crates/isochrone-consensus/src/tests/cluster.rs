@@ -482,6 +482,7 @@ impl World {
                 }
             }
             _ => {
+                self.peers[i].sync(self.cuts); // A flush waits for the log (C1).
                 let engine = self.peers[i].engine.clone();
                 let mut e = engine.lock().unwrap();
                 e.flushed = e.state.clone();
