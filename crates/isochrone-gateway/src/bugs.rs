@@ -20,4 +20,5 @@ isochrone_base::bugs! {
     "sweep-ignores-history" [SW1] "a sweep clears a table that an earlier catalog still has";
     "drop-writes-no-intent" [SW4] "only its gateway knows which tables a commit has dropped";
     "setval-repeated" [SIM60] "a statement that is retried sets its sequence again";
+    "delayed-owner-stays" [SIM90 SIM91] "a delayed gateway keeps the sequences that it owns";
 }

@@ -205,6 +205,12 @@ impl Gateway for DatabaseGateway {
         }
     }
 
+    fn set_delayed(&self, is_delayed: bool) {
+        if let Some(db) = self.0.upgrade() {
+            db.sequences().set_delayed(is_delayed);
+        }
+    }
+
     fn lease_changed(&self) {
         if let Some(db) = self.0.upgrade() {
             db.schema.lease_changed.notify();

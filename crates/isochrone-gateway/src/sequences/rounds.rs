@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use isochrone_base::sync::Striped;
-use isochrone_base::{Bytes, Event, NodeId};
+use isochrone_base::{Bytes, Event, NodeId, bank};
 use isochrone_jobs::state::is_transient;
 use isochrone_types::{Error, SqlState};
 use tokio::sync::oneshot;
@@ -76,6 +76,8 @@ pub(super) struct Queues {
     resigned: AtomicBool,
     /// A task has ended since then.
     task_ended: Event,
+    /// See [`NodeSequences::set_delayed`].
+    is_delayed: AtomicBool,
 }
 
 impl Queues {
@@ -125,10 +127,15 @@ impl NodeSequences {
         drawn.ok_or_else(|| Error::internal("a session's request for a sequence was not passed on"))
     }
 
+    /// A delayed gateway lets its leases run out, and hands each sequence to the next one that asks.
+    pub(crate) fn set_delayed(&self, is_delayed: bool) {
+        self.queues.is_delayed.store(is_delayed && !bank::has("delayed-owner-stays"), Ordering::Relaxed);
+    }
+
     async fn draw_for(self: &Arc<Self>, user: NodeId, counter: u32, start: i128, count: u32) -> Reply {
         let remote = user != self.store.node();
         let served = self.draw_as_owner(counter, count.into());
-        let mut reply = None;
+        let (mut reply, is_delayed) = (None, self.queues.is_delayed.load(Ordering::Relaxed));
         self.enqueue(counter, start, |queue| {
             let streak =
                 queue.streak.filter(|(last, _)| *last == user).map_or(1, |(_, n)| n.saturating_add(1));
@@ -137,7 +144,8 @@ impl NodeSequences {
                 (queue.successor, queue.streak) = (Some(Some(user)), None);
             }
             match &served {
-                Some((_, renew)) => queue.renew |= renew,
+                Some((_, renew)) => queue.renew |= *renew && !is_delayed,
+                None if remote && is_delayed => queue.successor = Some(Some(user)),
                 None => {
                     let (sender, receiver) = oneshot::channel();
                     queue.waiters.push(Waiter { count, remote, reply: sender });
