@@ -1,76 +1,46 @@
-//! A disk that is slow for 10 s costs its node the leaderships; one that is stuck for 20 s ends a node among others.
+//! Times the log's syncs, and finds a disk that has been stuck for 20 s, which ends a node among others.
 //!
-//! Followers answer heartbeats without their disk, so nobody else would notice. Time is counted in looks: a process that stood still
-//! is not taken for a disk that did.
+//! That time is counted in looks: a process that stood still is not taken for a disk that did.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use isochrone_consensus::LogBatch;
 use isochrone_consensus::shell::LogSink;
+use isochrone_node::cluster::mesh::SyncMeter;
 
-/// The pause between two looks. A batch that waits from one to the next is late.
+/// The pause between two looks.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(500);
-const SLOW_LOOKS: u32 = 20;
 const STUCK_LOOKS: u32 = 40;
 
-#[derive(Default)]
-struct Counts {
-    submitted: AtomicU64,
-    done: AtomicU64,
-}
+/// A sink that reports each batch to the meter.
+pub(crate) struct Metered<S>(pub(crate) S, pub(crate) Arc<SyncMeter>);
 
-struct Counting<S>(S, Arc<Counts>);
-
-impl<S: LogSink> LogSink for Counting<S> {
+impl<S: LogSink> LogSink for Metered<S> {
     fn submit(&self, batch: LogBatch, idle: bool, done: Box<dyn FnOnce(Result<(), String>) + Send>) {
-        let counts = self.1.clone();
-        counts.submitted.fetch_add(1, Ordering::Relaxed);
-        let counted = move |result| {
-            counts.done.fetch_add(1, Ordering::Relaxed);
+        let meter = self.1.clone();
+        meter.submitted();
+        let metered = move |result| {
+            meter.completed();
             done(result);
         };
-        self.0.submit(batch, idle, Box::new(counted));
+        self.0.submit(batch, idle, Box::new(metered));
     }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Pace {
-    #[default]
-    Quick,
-    Slow,
-    Stuck,
 }
 
 #[derive(Default)]
 pub(crate) struct DiskWatch {
-    counts: Arc<Counts>,
-    /// Both counts at the last look.
-    before: (u64, u64),
-    /// Up with each late look, down with each other.
-    late: u32,
-    stuck: u32,
-    pace: Pace,
+    waiting_since_ns: Option<u64>,
+    looks: u32,
 }
 
 impl DiskWatch {
-    pub(crate) fn watch(&self, sink: impl LogSink + 'static) -> Box<dyn LogSink> {
-        Box::new(Counting(sink, self.counts.clone()))
-    }
-
-    pub(crate) fn look(&mut self) -> Pace {
-        let now = (self.counts.submitted.load(Ordering::Relaxed), self.counts.done.load(Ordering::Relaxed));
-        let (submitted, done) = std::mem::replace(&mut self.before, now);
-        let is_late = now.1 < submitted;
-        self.late = if is_late { (self.late + 1).min(SLOW_LOOKS) } else { self.late.saturating_sub(1) };
-        self.stuck = if is_late && now.1 == done { self.stuck.saturating_add(1) } else { 0 };
-        self.pace = match self.late {
-            _ if self.stuck >= STUCK_LOOKS => Pace::Stuck,
-            late if late == SLOW_LOOKS || (late > 0 && self.pace != Pace::Quick) => Pace::Slow,
-            _ => Pace::Quick,
-        };
-        self.pace
+    /// Takes [`SyncMeter::waiting_since_ns`] at each look.
+    pub(crate) fn is_stuck(&mut self, waiting_since_ns: Option<u64>) -> bool {
+        let before = std::mem::replace(&mut self.waiting_since_ns, waiting_since_ns);
+        self.looks =
+            if before.is_some() && before == waiting_since_ns { self.looks.saturating_add(1) } else { 0 };
+        self.looks >= STUCK_LOOKS
     }
 }
 
@@ -79,18 +49,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_after_ten_seconds_and_stuck_after_twenty() {
+    fn stuck_after_twenty_seconds_without_progress() {
         let mut watch = DiskWatch::default();
-        let mut after = |looks: u32, submitted: u64, done: u64| {
-            for _ in 0..looks {
-                watch.counts.submitted.fetch_add(submitted, Ordering::Relaxed);
-                watch.counts.done.fetch_add(done, Ordering::Relaxed);
-                watch.look();
-            }
-            watch.pace
-        };
-        assert_eq!([after(100, 0, 0), after(100, 5, 5), after(1, 3, 0), after(19, 1, 1)], [Pace::Quick; 4]);
-        assert_eq!([after(1, 1, 1), after(100, 1, 1), after(39, 0, 0)], [Pace::Slow; 3]);
-        assert_eq!([after(1, 0, 0), after(1, 0, 3), after(19, 0, 0)], [Pace::Stuck, Pace::Slow, Pace::Quick]);
+        assert!(!(0..100).any(|_| watch.is_stuck(None)));
+        assert!(!(0..100).any(|n| watch.is_stuck(Some(n / 40))));
+        assert_eq!((0..100).position(|_| watch.is_stuck(Some(7))), Some(40));
     }
 }

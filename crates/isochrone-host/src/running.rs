@@ -35,7 +35,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::config::{NodeConfig, Storage};
-use crate::disk_watch::{self, DiskWatch, Pace};
+use crate::disk_watch::{self, DiskWatch, Metered};
 use crate::file_budget::FileBudget;
 use crate::keys::Keys;
 use crate::memory::Parts;
@@ -186,8 +186,8 @@ impl Running {
                 failure.lock().expect("nothing panics while it is held").get_or_insert(reason);
             })
         };
-        let watch = DiskWatch::default();
-        let sink = watch.watch(WalSink(writer.clone()));
+        node.engine.set_log_barrier(log_barrier(&writer));
+        let sink = Box::new(Metered(WalSink(writer.clone()), node.cluster.mesh.syncs.clone()));
         let transport = Box::new(ToPeers::new(&node.cluster));
         let parts = shell::Parts { sink, transport, clock: env.clock.clone(), fatal: on_fatal };
         let loop_thread =
@@ -207,7 +207,7 @@ impl Running {
                 task::spawn(keep_ticking(node.clone(), config.clone(), durable_engine, stopping.clone())),
                 task::spawn(exchange_news(node.clone(), stopping.clone())),
                 place.sessions.spawn(until(stopping.clone(), sequencing)),
-                task::spawn(until(stopping.clone(), watch_disk(node.clone(), watch))),
+                task::spawn(until(stopping.clone(), watch_disk(node.clone()))),
                 task::spawn(until(stopping.clone(), crate::memory::shrink_when_idle(node.clone()))),
                 task::spawn(finish_vote_recovery(
                     running_node,
@@ -409,12 +409,21 @@ async fn until(mut stopping: watch::Receiver<bool>, task: impl Future<Output = (
     }
 }
 
-async fn watch_disk(node: Arc<Node>, mut watch: DiskWatch) {
+/// Keeps the stored rows from getting ahead of the log (C1). The engine may outlive the log's writer.
+fn log_barrier(writer: &Arc<LogWriter>) -> isochrone_storage::LogBarrier {
+    use isochrone_storage::Error;
+    let writer = Arc::downgrade(writer);
+    Box::new(move || {
+        let passed = writer.upgrade().ok_or(Error::Closed)?.barrier();
+        passed.map_err(|error| Error::io("wait for the log", std::io::Error::other(error)))
+    })
+}
+
+async fn watch_disk(node: Arc<Node>) {
+    let mut watch = DiskWatch::default();
     loop {
         tokio::time::sleep(disk_watch::LOOK_EVERY).await;
-        let pace = watch.look();
-        node.cluster.set_disk_slow(pace != Pace::Quick);
-        if pace == Pace::Stuck && !node.local.is_alone() {
+        if watch.is_stuck(node.cluster.mesh.syncs.waiting_since_ns()) && !node.local.is_alone() {
             tracing::error!("this node's disk is stuck: it ends, so that others take over");
             std::process::exit(1);
         }
@@ -674,6 +683,9 @@ impl Health for NodeHealth {
         let states = self.node.local.shards().states_light();
         match states.into_iter().find_map(|s| s.stopped.map(|why| (s.shard, why))) {
             Some((shard, why)) => Err(format!("shard {shard} has stopped: {why}")),
+            None if self.node.cluster.is_left_behind() => {
+                Ok(Some("this node is much slower than its peers, and so it is not ready".into()))
+            }
             None => Ok(self.node.cluster.stalled_shards().or_else(|| self.node.cluster.clocks().note())),
         }
     }

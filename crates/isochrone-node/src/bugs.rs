@@ -4,6 +4,20 @@ isochrone_base::bugs! {
     "log-truncated-unflushed" [SIM4 SIM8] "the log forgets what no flush holds";
     "cut-log-not-doubted" [SIM2 SIM7 SIM12 SIM13]
         "a replica whose log was cut votes as if nothing were missing";
+    "cut-link-not-relayed" [SIM90 SIM92] "messages do not go round a cut link";
+    "slow-link-not-relayed" [SIM91] "messages do not go round a slow link";
+    "calls-outlast-their-link" [SIM90] "a call over a silent link waits until its stream ends";
+    "probes-are-small" [SIM90] "probes pass a link that loses large packets";
+    "flapping-link-trusted" [SIM91] "a link is used again as soon as it answers";
+    "stalling-link-trusted" [SIM91] "a link is used although it stalls again and again";
+    "reports-not-passed-on" [SIM90 SIM92] "a node knows only the links of its neighbours";
+    "leaders-stay-at-a-cut" [SIM93] "leaders stay where some nodes reach them only through relays";
+    "cut-off-node-is-ready" [SIM90] "a node that reaches nobody is ready until its lease ends";
+    "slow-node-is-ready" [SIM90 SIM91] "a slow node asks for clients";
+    "slow-node-keeps-its-leaders" [SIM90 SIM91 SIM93] "a slow node goes on leading";
+    "delayed-node-is-observed" [SIM91] "snapshots wait for the clock of a delayed node";
+    "slowness-is-absolute" [HF4] "a node counts as slow although its peers are as slow";
+    "leaders-return-at-once" [SIM93] "a node leads again as soon as it is quick";
     "wrong-clock-serves" [SIM19] "nobody looks at what other nodes' clocks say";
     "upgrade-finished-early" [SIM7 SIM4] "a cluster version is raised although some nodes do not speak it";
     "merge-not-flushed" [SIM31] "a merge commits before every replica holds the frozen half durably";

@@ -35,6 +35,7 @@ use isochrone_wal::{LogReader, Position};
 use crate::cluster::clocks::Clocks;
 use crate::cluster::healing::Healing;
 use crate::cluster::liveness::Liveness;
+use crate::cluster::mesh::Mesh;
 use crate::cluster::observer::Observer;
 use crate::cluster::placement::Placing;
 use crate::cluster::router::Router;
@@ -312,6 +313,8 @@ impl Node {
         let routing = if alone { Routing::Alone } else { Routing::Cluster };
         let proposer = Arc::new(ToConsensus(groups.clone()));
         let local = Arc::new(LocalShards::new(shards, proposer, env.timer.clone(), routing));
+        let mesh = Arc::new(Mesh::new(id, &locality, network, env.clone(), engine.version().clone()));
+        let network: Arc<dyn Network> = mesh.network.clone();
         let observer = Observer::new(id, &locality, clock.clone(), network.clone());
         observer.know(identity.voters.iter().copied().chain(network.peers().into_iter().map(|p| p.node)));
         let router = Arc::new(Router::new(id, local.clone(), clock.clone(), network.clone(), observer));
@@ -346,7 +349,7 @@ impl Node {
             sql,
             env: env.clone(),
             clock: clock.clone(),
-            network,
+            mesh,
             local: local.clone(),
             router,
             groups: groups.clone(),

@@ -1,4 +1,5 @@
-//! Which replica leads: by the zone's preferences, then near the clients, then so that nodes have the same to do.
+//! Which replica leads: one that is not slow, then by the zone's preferences, then near the clients, then
+//! where most nodes reach it directly, then so that nodes have the same to do.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -37,7 +38,7 @@ pub(crate) fn plan(survey: &Survey, is_busy: &[bool]) -> Vec<(ShardId, NodeId, N
             let node = &survey.nodes[&node];
             let preference = preferences.iter().position(|c| c.admit(&node.locality)).unwrap_or(usize::MAX);
             let is_far = shard.clients.is_some() && shard.clients.as_deref() != node.locality.widest();
-            (!node.is_available(), preference, is_far)
+            (!node.is_available(), node.is_slow, preference, is_far, node.detours)
         };
         let voters = shard.at.members.voters.iter().copied().filter(|n| survey.nodes[n].is_available());
         let Some(to) = voters.min_by_key(|n| (rank(*n), weights[n])) else { continue };

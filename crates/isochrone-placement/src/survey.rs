@@ -83,6 +83,10 @@ pub struct Node {
     pub replicas: u64,
     /// Transactions that it has committed as a gateway since it started.
     pub commits: u64,
+    /// It is much slower than its peers, or was so lately. It leads only what no other voter can.
+    pub is_slow: bool,
+    /// Nodes that it reaches, or that reach it, only through others.
+    pub detours: usize,
 }
 
 impl Node {

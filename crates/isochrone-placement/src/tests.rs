@@ -27,6 +27,8 @@ impl Cluster {
             volatile: false,
             replicas: 0,
             commits: 0,
+            is_slow: false,
+            detours: 0,
         };
         let key = |n| if n % shards == 0 { Vec::new() } else { table_prefix(99 + n) };
         let shard = |n| {
@@ -390,4 +392,18 @@ fn only_missing_or_dead_voters_make_a_shard_under_replicated() {
     let mut cluster = Cluster::new(&["", "", ""], 2, 3, &[]);
     cluster.node(3).health = Health::Suspect;
     assert_eq!(count(cluster), 2);
+}
+
+#[test]
+fn leaders_avoid_slow_nodes_first_and_cut_links_second() {
+    let mut cluster = Cluster::new(&[""; 3], 6, 3, &[]);
+    let leaders = |cluster: &mut Cluster| {
+        assert!((0..10).any(|_| !cluster.round(|| 100)));
+        [1, 2, 3].map(|n| cluster.is.shards.iter().filter(|s| s.at.leader == Some(NodeId(n))).count())
+    };
+    assert_eq!(leaders(&mut cluster), [2, 2, 2]);
+    (cluster.node(1).detours, cluster.node(2).detours) = (1, 1);
+    assert_eq!(leaders(&mut cluster), [0, 0, 6]);
+    cluster.node(3).is_slow = true;
+    assert_eq!(leaders(&mut cluster), [3, 3, 0]);
 }

@@ -46,9 +46,9 @@ impl Readiness {
         self.node.get()
     }
 
-    /// Does it serve, and has no operator drained it?
+    /// Does it serve at its usual speed, and has no operator drained it?
     pub fn wants_clients(&self) -> bool {
-        self.node().is_some_and(|node| !node.cluster.liveness.draining()) && self.health().is_ok()
+        self.node().is_some_and(|node| node.cluster.is_ready()) && self.health().is_ok()
     }
 
     /// Says so if shards have lost their majority, although this node may serve the others.

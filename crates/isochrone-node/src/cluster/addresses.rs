@@ -40,7 +40,7 @@ async fn keep_current(bootstrap: Arc<Bootstrap>, cluster: Arc<Cluster>) {
     loop {
         let told = cluster.peers().into_values().flat_map(|peer| peer.news.peers);
         let told = told.map(|peer| (peer.node, peer.address)).collect();
-        look_for_missing(&bootstrap, &*cluster.network, told).await;
+        look_for_missing(&bootstrap, &*cluster.mesh.network.direct, told).await;
         remember(&bootstrap, &*cluster.network, &mut remembered).await;
         bootstrap.env.timer.sleep(ROUND_PAUSE).await;
     }

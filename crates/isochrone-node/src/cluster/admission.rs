@@ -64,7 +64,7 @@ impl Service for ConnectionAdmission {
             cluster.admit(peer.node)?;
             cluster.fits(peer.speaks).map_err(|why| format!("node {}: {why}", peer.node))?;
         }
-        let known = cluster.network.peers().into_iter().find(|p| p.node == peer.node);
+        let known = cluster.mesh.network.direct.peers().into_iter().find(|p| p.node == peer.node);
         match known {
             // B5.
             Some(p)

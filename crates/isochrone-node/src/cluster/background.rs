@@ -26,6 +26,10 @@ impl Cluster {
         let (a, b, c, d, e) = (self.clone(), self.clone(), self.clone(), self.clone(), self.clone());
         vec![
             Box::pin(async move { a.keep_witnesses().await }),
+            Box::pin({
+                let this = self.clone();
+                async move { this.mesh.watch(&this).await }
+            }),
             Box::pin(async move { b.control().await }),
             Box::pin(async move { c.keep_sizes().await }),
             Box::pin(async move { d.scrub().await }),
@@ -40,7 +44,7 @@ impl Cluster {
             self.every(OFTEN, |this| async move { this.drive_merges().await }),
             self.every(OFTEN, |this| async move {
                 if this.version().has(isochrone_base::version::CONCURRENCY) {
-                    this.router.observer.probe(|node| this.is_fenced(node)).await;
+                    this.router.observer.probe(|node| this.is_fenced(node), &this.mesh.paces()).await;
                 }
             }),
             Box::pin(self.clone().fence_predecessors()),
@@ -49,7 +53,7 @@ impl Cluster {
             }),
             self.every(SECOND / 2, |this| async move { this.wake_with_unfit() }),
             self.every(SECOND, |this| async move { this.release_orphans().await }),
-            self.every(SECOND, |this| async move { this.give_away_if_unfit().await }),
+            Box::pin(self.clone().keep_giving_away()),
             self.every(
                 SECOND,
                 |this| async move { _ = tried("removing replicas", this.retire_replicas().await) },

@@ -208,7 +208,7 @@ impl Message for Node {
             .get(usize::from(r.u8()?))
             .ok_or(DecodeError::Invalid("health"))?;
         let (volatile, (replicas, commits)) = Message::take(r)?;
-        Ok(Node { locality, health, intent: None, volatile, replicas, commits })
+        Ok(Node { locality, health, intent: None, volatile, replicas, commits, is_slow: false, detours: 0 })
     }
 }
 

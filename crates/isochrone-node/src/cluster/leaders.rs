@@ -3,22 +3,23 @@
 //! A transfer is graceful (R1): the leaseholder stops serving, writes the highest timestamp it ever served into the log,
 //! and only then lets Raft move the leadership. If that does not happen in time, it serves again.
 //!
-//! A node that drains, or whose clock (CK1) or disk is faulty, gives its own away and is given none. The
-//! allocator leaves a shard alone for [`PINNED_FOR`] after its leader was placed by hand.
+//! A node that drains, is slow (HF4), or has a faulty clock (CK1) or disk, gives its own away and is given
+//! none. The allocator leaves a shard alone for [`PINNED_FOR`] after its leader was placed by hand.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use isochrone_api as api;
-use isochrone_base::{NodeId, ShardId, Term};
+use isochrone_base::{NodeId, ShardId, Term, bank};
 use isochrone_consensus::GroupStatus;
 use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
 use isochrone_placement::{Health, Intent};
 
-use super::background::{ended, tried};
+use super::background::{SECOND, ended, tried};
+use super::mesh::Pace;
 use super::message::Ask;
 use super::{Cluster, liveness};
 
@@ -86,7 +87,8 @@ impl Cluster {
             return Err(Error::Unavailable(format!("node {to} is not up to date with shard {shard}")));
         }
         // With a clock that was never set, nothing was served that the next one would have to know of.
-        if self.clock.is_set() {
+        // A delayed node would pause the shard for longer than the next one waits for the read limit.
+        if self.clock.is_set() && self.mesh.pace() != Pace::Delayed {
             self.local.hand_over(shard).await.map_err(unavailable)?;
             if let Some(leaving) = self.local.shards().get(shard) {
                 self.send_locks(&leaving.range().start, to).await;
@@ -153,26 +155,48 @@ impl Cluster {
         others.filter(|n| peers.get(n).is_some_and(|p| !p.news.draining && !p.news.out_of_service)).collect()
     }
 
+    /// Gives leaderships and sequences away whenever this node should have none. Never ends.
+    pub(super) async fn keep_giving_away(self: Arc<Cluster>) {
+        loop {
+            tokio::select! {
+                biased;
+                () = self.mesh.is_slow.notified() => {}
+                () = self.env.timer.tick(SECOND) => {}
+            }
+            if let Some(gateway) = self.liveness.gateway() {
+                gateway.set_delayed(self.mesh.pace() == Pace::Delayed);
+            }
+            self.give_away_if_unfit().await;
+        }
+    }
+
     /// One attempt for each leadership, if this node should have none.
     pub(super) async fn give_away_if_unfit(&self) {
-        if self.health() == Health::Live || self.led() == 0 {
+        let is_live = self.health() == Health::Live;
+        let is_slow = self.mesh.pace().is_slow() && !bank::has("slow-node-keeps-its-leaders");
+        if (is_live && !is_slow) || self.led() == 0 {
             return;
         }
-        let fit = &self.fit_others();
+        let (fit, paces) = (&self.fit_others(), self.mesh.paces());
+        let is_quick = &|node: &NodeId| paces.get(node).is_none_or(|pace| !pace.is_slow());
         let give = |(shard, _): (ShardId, Term)| async move {
             let given = self.within(ASK_WAIT_MAX, async {
                 let status = self.group(shard).await?;
-                let ready: Vec<NodeId> = status
+                let mut ready: Vec<NodeId> = status
                     .members
                     .voters
                     .iter()
                     .copied()
                     .filter(|n| fit.contains(n) && is_ready(&status, *n))
                     .collect();
-                match (shard.0 as usize).checked_rem(ready.len()) {
-                    Some(at) => self.transfer_here(shard, ready[at]).await,
-                    None => Ok(()),
+                if is_live || ready.iter().any(is_quick) {
+                    ready.retain(is_quick);
                 }
+                if let Some(at) = (shard.0 as usize).checked_rem(ready.len()) {
+                    self.transfer_here(shard, ready[at]).await?;
+                    metrics::counter!("isochrone_slow_node_transfers_total").increment(u64::from(is_slow));
+                }
+                Ok(())
             });
             tried("giving a leadership away", given.await);
         };

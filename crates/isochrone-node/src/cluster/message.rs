@@ -57,6 +57,10 @@ pub enum Kind {
     Traced = 15,
     /// A call to the sequencer of a sequence. Cluster version 3.
     Sequence = 16,
+    /// A probe of the direct link, with reports on links and speed. Cluster version 4.
+    Probe = 17,
+    /// Another payload, on its way through relays. Cluster version 4.
+    Relayed = 18,
 }
 
 impl Kind {
@@ -80,6 +84,8 @@ impl Kind {
             Kind::Quiet,
             Kind::Traced,
             Kind::Sequence,
+            Kind::Probe,
+            Kind::Relayed,
         ];
         let first = *payload.first().ok_or(DecodeError::Truncated(0))?;
         let kind =

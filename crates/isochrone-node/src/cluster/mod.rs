@@ -4,6 +4,9 @@
 //!     bootstrap  how a node gets its identity (init, join)
 //!     addresses  where the other nodes are now
 //!     admission  admits connections on the cluster port and dispatches their messages
+//!     mesh       probes of links, detours round them, and this node's speed beside its peers'
+//!     relay      what other nodes send through this one
+//!     readiness  whether clients should come here
 //!     router     requests for keys, to the leaders of their shards
 //!     routes     where keys live
 //!     pushdown   programs of queries, run over the rows here
@@ -40,12 +43,15 @@ pub mod leaders;
 pub mod liveness;
 mod lock_transfer;
 pub mod members;
+pub mod mesh;
 pub mod message;
 pub mod observer;
 pub mod one_step;
 pub(crate) mod placement;
 pub mod pushdown;
 mod quiet;
+mod readiness;
+mod relay;
 mod removal;
 pub mod router;
 mod routes;
@@ -79,6 +85,7 @@ use self::clocks::Clocks;
 use self::healing::Healing;
 use self::leaders::Pins;
 use self::liveness::Liveness;
+use self::mesh::Mesh;
 use self::message::{Address, Answer, Ask, HeldLock, Kind, Membership, Message, News};
 use self::placement::Placing;
 use self::router::Router;
@@ -162,8 +169,10 @@ pub struct Cluster {
     pub(crate) sql: String,
     pub(crate) env: Env,
     pub(crate) clock: Arc<Hlc>,
-    /// The connections to other nodes.
+    /// The way to other nodes, directly or through relays.
     pub network: Arc<dyn Network>,
+    /// The state of all links, and the speed of all nodes.
+    pub mesh: Arc<Mesh>,
     pub(crate) local: Arc<LocalShards>,
     /// Sends requests to the leaseholders.
     pub router: Arc<Router>,
@@ -194,7 +203,7 @@ pub(crate) struct Parts {
     pub sql: String,
     pub env: Env,
     pub clock: Arc<Hlc>,
-    pub network: Arc<dyn Network>,
+    pub mesh: Arc<Mesh>,
     pub local: Arc<LocalShards>,
     pub router: Arc<Router>,
     pub groups: Handle,
@@ -203,6 +212,19 @@ pub(crate) struct Parts {
     pub clocks: Clocks,
     pub placing: Placing,
     pub healing: Healing,
+}
+
+impl mesh::Owner for Arc<Cluster> {
+    fn is_removed(&self, node: NodeId) -> bool {
+        self.is_fenced(node)
+    }
+
+    fn path_broke(&self, node: NodeId) {
+        tracing::info!(%node, "the path to a node has failed");
+        self.groups.unreachable(node);
+        self.groups.peer_lost(node);
+        self.drop_locks_if_gone(node);
+    }
 }
 
 impl Cluster {
@@ -215,7 +237,8 @@ impl Cluster {
             sql: parts.sql,
             env: parts.env,
             clock: parts.clock,
-            network: parts.network,
+            network: parts.mesh.network.clone(),
+            mesh: parts.mesh,
             local: parts.local,
             router: parts.router,
             groups: parts.groups,
@@ -411,6 +434,7 @@ impl Cluster {
         match Kind::split(&payload) {
             _ if self.is_fenced(from) => {}
             Ok((Kind::Raft, _)) if !self.is_confirmed_by(from) => {}
+            Ok((Kind::Relayed, _)) => self.relay_message(from, payload),
             Ok((Kind::Routes, body)) => match Vec::decode(body) {
                 Ok(heard) => self.router.hear(heard),
                 Err(error) => tracing::warn!(%from, %error, "descriptors that cannot be read were dropped"),
@@ -479,6 +503,8 @@ impl Cluster {
                     }
                     Ok(this.news().encode().into())
                 }
+                Kind::Probe => this.mesh.answer(from.node, body, &this),
+                Kind::Relayed => Ok(this.relay_call(from, payload).await),
                 Kind::Sequence => this.answer_for_sequence(body).await,
                 Kind::Snapshot => snapshots::receive(&this, from.node, body).await,
                 Kind::Gateway => match this.liveness.gateway() {
@@ -648,14 +674,18 @@ impl Cluster {
     /// A stream to this node is open.
     pub fn connected(&self, node: NodeId) {
         tracing::info!(%node, "connected");
+        self.mesh.stream_opened();
         self.router.observer.connected(node);
     }
 
     /// The stream to this node has ended.
     pub fn disconnected(self: &Arc<Cluster>, node: NodeId) {
         tracing::info!(%node, "disconnected");
-        self.groups.unreachable(node);
-        self.groups.peer_lost(node);
+        self.mesh.stream_ended(node, self);
+        self.drop_locks_if_gone(node);
+    }
+
+    fn drop_locks_if_gone(self: &Arc<Cluster>, node: NodeId) {
         // Its transactions' locks go if it does not come back: they are memory, and nobody would give them back.
         let this = self.clone();
         let _ends_by_itself = self.runtime.spawn(async move {
@@ -673,7 +703,7 @@ impl Cluster {
     }
 
     fn is_connected(&self, node: NodeId) -> bool {
-        self.network.peers().iter().any(|p| p.node == node && p.connected)
+        !self.mesh.has_given_up(node)
     }
 
     /// Asks other nodes for locks that their transactions have held here for long: an unlock may have been lost, or a lock

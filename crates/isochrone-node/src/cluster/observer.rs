@@ -13,9 +13,9 @@
 //!        commit that begins there afterwards is not in the snapshot. No clock is raised further than
 //!        [`UNCERTAINTY`] ahead of its physical time, a bound that only clocks at the limit of their skew reach.
 //!
-//! A round waits neither for another region nor for a node that missed the last one. Such nodes are probed in
-//! the background, and reads at them keep their window. A node that has just started does not answer, because
-//! its clock may not have reached what its earlier process acknowledged.
+//! A round waits neither for another region, nor for a delayed node, nor for one that missed the last round.
+//! Such nodes are probed in the background, and reads at them keep their window. A node that has just started
+//! does not answer, because its clock may not have reached what its earlier process acknowledged.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -32,6 +32,7 @@ use isochrone_placement::Locality;
 use isochrone_shard::api::Observation;
 
 use super::calls::Call;
+use super::mesh::Pace;
 use super::message::{Answer, Kind, Message, put_text, take_text};
 use super::{UNCERTAINTY, hear_clock};
 
@@ -71,6 +72,8 @@ enum Peer {
     Near(Timestamp),
     /// It is in another region.
     Far,
+    /// It answers late, and is not asked.
+    Delayed,
     Removed,
 }
 
@@ -196,9 +199,18 @@ impl Observer {
     }
 
     /// Asks the silent nodes, so that later rounds can count on them. To be called several times a second.
-    pub(super) async fn probe(&self, is_removed: impl Fn(NodeId) -> bool) {
+    pub(super) async fn probe(&self, is_removed: impl Fn(NodeId) -> bool, paces: &BTreeMap<NodeId, Pace>) {
         self.know(self.network.peers().into_iter().map(|peer| peer.node));
-        self.peers().iter_mut().filter(|(n, _)| is_removed(**n)).for_each(|(_, peer)| *peer = Peer::Removed);
+        for (node, peer) in self.peers().iter_mut() {
+            let is_delayed =
+                paces.get(node) == Some(&Pace::Delayed) && !bank::has("delayed-node-is-observed");
+            *peer = match *peer {
+                _ if is_removed(*node) => Peer::Removed,
+                Peer::Near(_) | Peer::Silent if is_delayed => Peer::Delayed,
+                Peer::Delayed if !is_delayed => Peer::Silent,
+                unchanged => unchanged,
+            };
+        }
         for (node, heard) in self.ask_all(|peer| peer == Peer::Silent, Timestamp::MIN).await {
             if let Some(Heard { is_near, .. }) = heard {
                 self.peers().insert(node, if is_near { Peer::Near(Timestamp::MAX) } else { Peer::Far });

@@ -58,6 +58,11 @@ impl Cluster {
         self.local.shards().version()
     }
 
+    /// Until nodes exchange reports, a slow one can keep leaderships away only by saying that it drains.
+    pub(super) fn drains_for_slowness(&self) -> bool {
+        !self.version().has(isochrone_base::version::RELAYS) && self.mesh.pace().is_slow()
+    }
+
     /// May a node of this release take part?
     pub(super) fn fits(&self, theirs: Speaks) -> Result<(), String> {
         fits(self.version().now(), theirs)

@@ -54,7 +54,6 @@ pub(crate) struct Healing {
     /// It may have lost writes, and is not yet known to hold all its replicas again.
     refilling: AtomicBool,
     damage: OnceLock<String>,
-    is_slow: AtomicBool,
     is_full: AtomicBool,
     most_are_full: AtomicBool,
     restart: SetOnce<String>,
@@ -80,7 +79,6 @@ impl Healing {
             amnesic,
             refilling: AtomicBool::new(in_vote_recovery && (amnesic || !bank::has("lost-shard-not-missed"))),
             damage: OnceLock::new(),
-            is_slow: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             most_are_full: AtomicBool::new(false),
             restart: SetOnce::new(),
@@ -90,30 +88,15 @@ impl Healing {
     pub(super) fn most_are_full(&self) -> bool {
         self.most_are_full.load(Ordering::Relaxed)
     }
-
-    /// The log's syncs take long, or it has failed.
-    pub(crate) fn set_slow(&self, is_slow: bool) {
-        if self.is_slow.swap(is_slow, Ordering::Relaxed) != is_slow {
-            tracing::warn!(
-                "this node's disk is {}",
-                if is_slow { "slow: its leaderships go to others" } else { "quick again" }
-            );
-        }
-    }
 }
 
 impl Cluster {
-    /// Reports whether this node's disk is slow. While it is, other nodes take over the leaderships.
-    pub fn set_disk_slow(&self, is_slow: bool) {
-        self.healing.set_slow(is_slow);
-    }
-
     /// How this node is.
     pub(crate) fn health(&self) -> Health {
-        let Healing { is_full, is_slow, damage, .. } = &self.healing;
+        let Healing { is_full, damage, .. } = &self.healing;
         let is_unfit = self.liveness.draining()
             || self.clocks.is_out()
-            || is_slow.load(Ordering::Relaxed)
+            || self.drains_for_slowness()
             || damage.get().is_some();
         match is_full.load(Ordering::Relaxed) {
             true => Health::Full,

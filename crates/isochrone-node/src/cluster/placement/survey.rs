@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::{NodeId, ShardId};
+use isochrone_base::{NodeId, ShardId, bank};
 use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
 use isochrone_placement::{
@@ -13,11 +13,35 @@ use isochrone_placement::{
 
 use super::Stored;
 use crate::cluster::calls::Call;
+use crate::cluster::mesh::{Pace, Report};
 use crate::cluster::routes::descriptor;
 use crate::cluster::{Cluster, Peer, SILENT_AFTER};
 
 pub(super) fn unknown(health: Health) -> Node {
-    Node { locality: Locality::default(), health, intent: None, volatile: false, replicas: 0, commits: 0 }
+    Node {
+        locality: Locality::default(),
+        health,
+        intent: None,
+        volatile: false,
+        replicas: 0,
+        commits: 0,
+        is_slow: false,
+        detours: 0,
+    }
+}
+
+/// Marks the nodes that should lead less than others.
+fn add_handicaps(nodes: &mut BTreeMap<NodeId, Node>, reports: &[Report]) {
+    let mut cut = BTreeSet::new();
+    for Report { node, links, vitals, .. } in reports {
+        let relayed = links.iter().filter(|link| link.via.is_some() && !bank::has("leaders-stay-at-a-cut"));
+        cut.extend(relayed.flat_map(|link| [(*node, link.to), (link.to, *node)]));
+        let is_slow = vitals.pace != Pace::Normal && !bank::has("slow-node-keeps-its-leaders");
+        nodes.entry(*node).and_modify(|node| node.is_slow = is_slow);
+    }
+    for (end, _) in cut {
+        nodes.entry(end).and_modify(|node| node.detours += 1);
+    }
 }
 
 impl Cluster {
@@ -37,11 +61,10 @@ impl Cluster {
         };
         let node = Node {
             locality: self.placing.locality.clone(),
-            health: self.health(),
-            intent: None,
             volatile: self.placing.volatile,
             replicas: shards.counts().1 as u64,
             commits: self.store().map_or(0, |store| store.coordinator().commits()),
+            ..unknown(self.health())
         };
         (node, shards.all().iter().filter(|s| s.leads()).map(|s| report(s)).collect())
     }
@@ -91,6 +114,8 @@ impl Cluster {
             peer.into_iter().for_each(|p| p.locality.clone_from(&seen.locality));
         }
         nodes.iter_mut().for_each(|(id, node)| node.intent = node.intent.or(policy.settings.intent(*id)));
+        drop(peers);
+        add_handicaps(&mut nodes, &self.mesh.reports());
         Survey { now: self.clock.physical(), nodes, shards, targets, policy }
     }
 

@@ -1,0 +1,209 @@
+//! What one node knows of all links and of its own speed, and the paths that follow from it. It sends
+//! nothing and reads no clock.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use isochrone_base::{NodeId, bank};
+
+use super::link::{Detector, Median};
+use super::outlier::{Outlier, Sample};
+use super::paths::{self, Graph, Path};
+use super::report::{Link, LinkState, Pace, Probe, Report, Vitals};
+
+/// A report, or a sync time, counts for this long.
+const FRESH_FOR: Duration = Duration::from_secs(3);
+/// A detour is reported after this long. One pause or restart of a node causes only shorter ones.
+const DETOUR_REPORTED_AFTER: Duration = Duration::from_secs(8);
+
+#[derive(Default)]
+struct Peer {
+    detector: Detector,
+    /// It is in this node's region.
+    is_near: bool,
+    /// Its newest report, and the time since that arrived.
+    report: Option<(Report, Duration)>,
+    /// `None`: it is unreachable.
+    path: Option<Path>,
+    /// For how long it has been unreachable, or reachable only through others.
+    unreachable_for: Duration,
+    relayed_for: Duration,
+}
+
+impl Peer {
+    fn report(&self) -> Option<&Report> {
+        self.report.as_ref().filter(|(_, age)| *age < FRESH_FOR).map(|(report, _)| report)
+    }
+
+    fn relay(&self) -> Option<NodeId> {
+        self.path.as_ref().filter(|path| path.len() > 1).map(|path| path[0])
+    }
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Topology {
+    region: String,
+    own: Report,
+    peers: BTreeMap<NodeId, Peer>,
+    timer_lag: Median,
+    sync_age: Duration,
+    outlier: Outlier,
+}
+
+impl Topology {
+    pub(super) fn new(node: NodeId, process: u64, region: String) -> Topology {
+        Topology { region, own: Report { node, process, ..Report::default() }, ..Topology::default() }
+    }
+
+    pub(super) fn vitals(&mut self) -> &mut Vitals {
+        &mut self.own.vitals
+    }
+
+    /// This node's report, and the fresh ones of its peers.
+    pub(super) fn reports(&self) -> impl Iterator<Item = &Report> {
+        [&self.own].into_iter().chain(self.peers.values().filter_map(Peer::report))
+    }
+
+    /// Each peer, with the state of the direct link and the path to it.
+    pub(super) fn paths(&self) -> impl Iterator<Item = (NodeId, LinkState, Option<&Path>)> {
+        self.peers.iter().map(|(node, peer)| (*node, peer.detector.state(), peer.path.as_ref()))
+    }
+
+    pub(super) fn unreachable_for(&self, node: NodeId) -> Duration {
+        self.peers.get(&node).map_or(Duration::ZERO, |peer| peer.unreachable_for)
+    }
+
+    /// Sets the peers, each with whether a stream to it is open.
+    pub(super) fn set_peers(&mut self, streams: &BTreeMap<NodeId, bool>) {
+        self.peers.retain(|node, _| streams.contains_key(node));
+        for (node, is_open) in streams {
+            self.peers.entry(*node).or_insert_with(|| Peer { path: Some(vec![*node]), ..Peer::default() });
+            if !is_open {
+                self.stream_ended(*node);
+            }
+        }
+    }
+
+    /// Returns whether the node is a peer.
+    pub(super) fn stream_ended(&mut self, node: NodeId) -> bool {
+        self.peers.get_mut(&node).map(|peer| peer.detector.fail()).is_some()
+    }
+
+    /// This node has been awake for so long.
+    pub(super) fn advance(&mut self, by: Duration) {
+        let lasting = |time: Duration, lasts: bool| if lasts { time + by } else { Duration::ZERO };
+        for peer in self.peers.values_mut() {
+            peer.detector.advance(by);
+            peer.report.iter_mut().for_each(|(_, age)| *age += by);
+            peer.unreachable_for = lasting(peer.unreachable_for, peer.path.is_none());
+            peer.relayed_for = lasting(peer.relayed_for, peer.relay().is_some());
+        }
+    }
+
+    /// Compares this node with its peers. `assumed_sync` stands in for peers that cannot report.
+    pub(super) fn measure(
+        &mut self,
+        (pause, lag): (Duration, Duration),
+        sync: Option<Duration>,
+        assumed_sync: Option<Duration>,
+    ) {
+        self.timer_lag.add(lag);
+        let delay = self.timer_lag.get().max(self.delay_of_links());
+        let peers = || self.peers.values().filter_map(Peer::report).map(|report| report.vitals);
+        self.outlier.observe(
+            pause + lag,
+            Sample { own: sync, peers: peers().filter_map(|peer| peer.sync).chain(assumed_sync).collect() },
+            Sample { own: Some(delay), peers: peers().map(|peer| peer.delay).collect() },
+        );
+        self.sync_age = if sync.is_some() { Duration::ZERO } else { self.sync_age + pause };
+        let sync = sync.or(self.own.vitals.sync).filter(|_| self.sync_age < FRESH_FOR);
+        let pace = if self.is_unsteady() { Pace::Delayed } else { self.outlier.pace() };
+        self.own.vitals = Vitals { sync, delay, pace, ..self.own.vitals };
+    }
+
+    /// Are all links of this node on probation or down, although other nodes trust theirs?
+    fn is_unsteady(&self) -> bool {
+        let trusts = |report: &Report| {
+            report.links.iter().any(|link| link.state == LinkState::Up && link.to != self.own.node)
+        };
+        !trusts(&self.own) && self.reports().any(trusts)
+    }
+
+    /// What all links within the region have in common. Of a single link, either end may be at fault. A
+    /// delay in one direction only is the queue of a busy stream.
+    fn delay_of_links(&self) -> Duration {
+        let near = self.peers.iter().filter(|(_, peer)| peer.is_near);
+        let excess = |(node, peer): (&NodeId, &Peer)| {
+            let (out, back) = (peer.detector.link(*node), peer.report()?.link(self.own.node)?);
+            (out.state != LinkState::Down).then_some(out.excess.min(back.excess))
+        };
+        let all = Vec::from_iter(near.filter_map(excess));
+        all.iter().copied().min().filter(|_| all.len() > 1).unwrap_or_default()
+    }
+
+    /// Does some node report a link to a running node that is not up? Others may have the same fault.
+    pub(super) fn has_faulty_link(&self) -> bool {
+        let is_running =
+            |node| node == self.own.node || self.peers.get(&node).and_then(Peer::report).is_some();
+        self.reports()
+            .flat_map(|report| &report.links)
+            .any(|link| link.state != LinkState::Up && is_running(link.to))
+    }
+
+    /// A probe for a peer, or the answer to one of its own.
+    pub(super) fn probe(&self, to: NodeId, is_padded: bool) -> Probe {
+        let theirs = self.peers.get(&to).and_then(Peer::report).into_iter().flat_map(|report| &report.links);
+        let missed = theirs.filter(|link| link.state != LinkState::Up && !bank::has("reports-not-passed-on"));
+        let passed_on = missed.filter_map(|link| self.peers.get(&link.to)?.report());
+        let reports = [&self.own].into_iter().chain(passed_on.take(self.peers.len())).cloned().collect();
+        Probe { region: self.region.clone(), reports, is_padded }
+    }
+
+    /// A peer has answered a probe, or refused it. Returns whether that changes the state of its link.
+    pub(super) fn answered(&mut self, from: NodeId, round_trip: Duration, answer: Option<&Probe>) -> bool {
+        let Some(Peer { detector, .. }) = self.peers.get_mut(&from) else { return false };
+        let before = detector.state();
+        detector.answered(round_trip, answer.and_then(|probe| probe.reports.first()).map(|own| own.process));
+        detector.state() != before
+    }
+
+    /// Takes in a probe or an answer. Returns whether it changes the state of some link.
+    pub(super) fn receive(&mut self, from: NodeId, probe: Probe) -> bool {
+        let Some(sender) = self.peers.get_mut(&from) else { return false };
+        sender.is_near = probe.region == self.region;
+        let mut has_changed = false;
+        for report in probe.reports {
+            let Some(peer) = self.peers.get_mut(&report.node) else { continue };
+            let is_newer = match &peer.report {
+                Some((known, _)) if known.process == report.process => report.round > known.round,
+                _ => report.node == from || peer.report().is_none(),
+            };
+            if is_newer {
+                let state = |link: &Link| (link.to, link.state);
+                let differs =
+                    |known: &Report| known.links.iter().map(state).ne(report.links.iter().map(state));
+                has_changed |= peer.report().is_none_or(differs);
+                peer.report = Some((report, Duration::ZERO));
+            }
+        }
+        has_changed
+    }
+
+    /// Renews this node's report and its paths. Returns the peers whose former paths have broken.
+    pub(super) fn reroute(&mut self) -> Vec<NodeId> {
+        let link = |(node, peer): (&NodeId, &Peer)| Link {
+            via: peer.relay().filter(|_| peer.relayed_for >= DETOUR_REPORTED_AFTER),
+            ..peer.detector.link(*node)
+        };
+        self.own.links = self.peers.iter().map(link).collect();
+        self.own.round += 1;
+        let (me, graph) = (self.own.node, Graph::from_iter(self.reports().map(|r| (r.node, &r.links[..]))));
+        let mut chosen = paths::choose(&graph, me, |node| self.peers[&node].relay().is_some());
+        let is_broken =
+            |peer: &Peer| peer.path.as_ref().is_some_and(|path| !paths::is_intact(&graph, me, path));
+        let broken = self.peers.iter().filter(|(_, peer)| is_broken(peer)).map(|(node, _)| *node).collect();
+        self.peers.iter_mut().for_each(|(node, peer)| peer.path = chosen.remove(node));
+        broken
+    }
+}
