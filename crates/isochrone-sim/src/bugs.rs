@@ -18,6 +18,7 @@ pub use schedules::{SCHEDULES, Schedule, prove_by, schedule_of};
 pub use search::{SCENARIOS, Verdict, prove, scenario_of};
 
 isochrone_base::bugs! {
+    "flush-overtakes-the-log" [C1] "rows are flushed before the log holds their entries";
     "clock-sleeps" [SIM11 SIM20 CH5 CH6]
         "leases are measured by a clock that stands still while the machine sleeps";
 }

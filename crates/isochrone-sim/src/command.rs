@@ -100,7 +100,8 @@ pub struct SimArgs {
     pub seconds: u64,
     /// What goes wrong: names, exactly these; all: each seed picks; all,-NAME,..: of all but these; all,NAME:
     /// also clock-beyond and suspend, which all leaves out; none. NAME=N: in every run, every N milliseconds
-    /// on average, or for faults of messages N in a thousand.
+    /// on average, or for faults of messages N in a thousand. lasting: the faults that last, which all leaves
+    /// out too.
     #[arg(long, value_name = "LIST", default_value = "all")]
     pub faults: String,
     /// Writes every event of the run to a file; one seed only.
@@ -223,8 +224,12 @@ fn read(args: &SimArgs) -> Result<Asked> {
     Ok(Asked { wanted, bug })
 }
 
-/// `word` is NAME or NAME=N.
+/// `word` is NAME, NAME=N or `lasting`.
 fn add_fault(wanted: &mut Wanted, word: &str) -> Result<()> {
+    if word == "lasting" {
+        wanted.faults.extend(Fault::LASTING);
+        return Ok(());
+    }
     let (name, number) = word.split_once('=').map_or((word, None), |(name, number)| (name, Some(number)));
     let fault = fault(name)?;
     wanted.faults.insert(fault);

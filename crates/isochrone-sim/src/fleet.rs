@@ -432,6 +432,19 @@ impl Fleet {
         self.places.insert(node, Place::Down(None));
     }
 
+    /// Kills a node's process, and leaves it down.
+    pub(crate) fn kill_for_good(&mut self, node: NodeId) {
+        self.end(node, false);
+        self.places.insert(node, Place::Down(None));
+    }
+
+    /// Checks what the canaries have seen (SIM90, SIM92).
+    pub(crate) fn check_progress(&self) -> Result<(), Found> {
+        let is_ready = |place: &Place| matches!(place, Place::Up(life, _) if life.node.cluster.is_ready());
+        let ready = self.places.iter().filter(|(_, place)| is_ready(place)).map(|(node, _)| *node).collect();
+        isochrone_base::sync::lock(&self.world.progress).look(self.now, &ready)
+    }
+
     /// Nothing fails any more on this node; if it is down, it starts now.
     pub(crate) fn heal(&mut self, node: NodeId) {
         if self.has_failed(node) {

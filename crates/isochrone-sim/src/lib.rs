@@ -56,6 +56,8 @@
 //!   SIM71  The catalog of every node shows all DDL that was acknowledged (CAT3), while clocks keep their bound.
 //!   SIM80  No snapshot shows two rows that an exclusion constraint forbids (XL1).
 //!
+//! Under faults that last (`lasting`), the module `progress` adds SIM90 to SIM92.
+//!
 //! Beside these runs: [`script`] kills a node at a chosen step of one transaction, and changes leaders under
 //! clients of single keys.
 #![forbid(unsafe_code)]
@@ -65,6 +67,7 @@ pub mod bugs;
 mod checks;
 pub mod command;
 mod fleet;
+mod lasting;
 mod life;
 mod loops;
 mod nemesis;
@@ -72,6 +75,7 @@ mod net;
 mod operator;
 mod options;
 mod panics;
+mod progress;
 mod replicas;
 mod rot;
 pub mod script;
@@ -226,9 +230,16 @@ impl Run {
             self.fleet.arm(node);
         }
         let until = self.fleet.now + Duration::from_secs(world.options.seconds);
+        let mut episodes = lasting::Episodes::new(&world.options, self.fleet.now);
+        let checks_progress = world.options.checks_progress();
         while self.fleet.now < until {
+            episodes.act(&mut self.fleet)?;
             self.step()?;
+            if checks_progress && self.fleet.now.as_millis().is_multiple_of(LOOK_EVERY_MS) {
+                self.fleet.check_progress()?;
+            }
         }
+        episodes.end(&mut self.fleet)?;
         self.is_over = true;
         if self.fleet.has_damaged_node() || self.fleet.is_vacant() {
             self.fleet.calm();

@@ -368,7 +368,8 @@ async fn work(world: &Arc<World>, node: &Arc<Node>, life: u64, state: &State) ->
         sleep(isochrone_node::cluster::liveness::RENEW_EVERY).await;
     }
     start_serving_tasks(world, node, life);
-    if world.options.workloads.contains(&crate::options::Workload::Topics) {
+    if world.options.workloads.contains(&crate::options::Workload::Topics) || world.options.checks_progress()
+    {
         workload::topics::start_background_tasks(gateway);
     }
     at("has clients");

@@ -4,19 +4,20 @@
 //! The seed draws the number of loops for each life, and delays each job before it runs and before it is
 //! reported. A script can hold a shard's jobs, or a node's disk, for as long as it likes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use isochrone_base::{Backpressure, NodeId, ShardId, task};
+use isochrone_base::sync::lock;
+use isochrone_base::{Backpressure, NodeId, ShardId, bank, task};
 use isochrone_consensus::shell::Transport;
 use isochrone_consensus::wal_log::to_wal_batch;
-use isochrone_consensus::{Event, Handle, Inbox, Job, LogBatch, Output, Store};
+use isochrone_consensus::{Event, Handle, Inbox, Job, Output, Store};
 use isochrone_env::SplitMix64;
 use isochrone_node::Node;
 use isochrone_node::cluster::snapshots::ToPeers;
-use isochrone_wal::Log;
-use tokio::sync::{Notify, mpsc};
+use isochrone_wal::{Batch, Log};
+use tokio::sync::Notify;
 
 use crate::STEP;
 use crate::options::Fault;
@@ -25,8 +26,6 @@ use crate::world::World;
 
 /// Most loops of a node.
 const LOOPS_MAX: u64 = 4;
-/// Log batches on their way to the disk; the stores hold back more by themselves.
-const BATCHES_MAX: usize = 64;
 /// The longest write of a slow disk, and of an ordinary one, in microseconds.
 const SLOW_DISK_US: u64 = 50_000;
 const DISK_US: u64 = 1_000;
@@ -45,11 +44,15 @@ pub(crate) enum Hold {
 
 /// What is held up now. It outlasts restarts.
 #[derive(Default)]
-pub(crate) struct Holds(Mutex<BTreeSet<(NodeId, Hold)>>);
+pub(crate) struct Holds {
+    held: Mutex<BTreeSet<(NodeId, Hold)>>,
+    /// By how much each sync of these nodes takes longer.
+    pub(crate) slow_syncs: Mutex<BTreeMap<NodeId, Duration>>,
+}
 
 impl Holds {
     fn all(&self) -> MutexGuard<'_, BTreeSet<(NodeId, Hold)>> {
-        self.0.lock().expect("one thread")
+        self.held.lock().expect("one thread")
     }
 
     pub(crate) fn hold(&self, node: NodeId, what: Hold) {
@@ -73,14 +76,30 @@ pub(crate) struct Wiring {
     draw: SplitMix64,
 }
 
-/// A batch, its number, and the inbox of its store.
-type Write = (LogBatch, u64, Arc<Inbox>);
+/// The log, and the batches on their way to it. The stores bound them.
+struct Writer {
+    log: Log,
+    unwritten: Vec<Batch>,
+    /// The number of each batch that is not reported as durable yet, and the inbox of its store.
+    unreported: Vec<(u64, Arc<Inbox>)>,
+}
+
+impl Writer {
+    /// Writes and syncs all but the newest batches.
+    fn sync(&mut self, but: usize) -> Result<(), isochrone_wal::Error> {
+        let count = self.unwritten.len().saturating_sub(but);
+        self.log.append(self.unwritten.drain(..count).as_slice())?;
+        self.log.sync()
+    }
+}
 
 /// What the tasks of a life share.
 struct Shared {
     world: Arc<World>,
     node: Arc<Node>,
     to_peers: ToPeers,
+    writer: Mutex<Writer>,
+    submitted: Notify,
     draw: SplitMix64,
 }
 
@@ -103,14 +122,29 @@ impl Wiring {
     /// Starts the tasks, in the runtime that was entered.
     pub(crate) fn run(self, world: &Arc<World>, node: &Arc<Node>, stores: Vec<Store>, log: Log) {
         let to_peers = ToPeers::new(&node.cluster);
-        let shared = Arc::new(Shared { world: world.clone(), node: node.clone(), to_peers, draw: self.draw });
-        let (to_disk, writes) = mpsc::channel(BATCHES_MAX);
-        task::spawn(shared.clone().write_log(log, writes));
+        let writer = Mutex::new(Writer { log, unwritten: Vec::new(), unreported: Vec::new() });
+        let shared = Arc::new(Shared {
+            world: world.clone(),
+            node: node.clone(),
+            to_peers,
+            writer,
+            submitted: Notify::new(),
+            draw: self.draw,
+        });
+        // A flush takes no time here, so it cannot wait for the log (C1). It hurries the log instead.
+        let of_flushes = Arc::downgrade(&shared);
+        node.engine.set_log_barrier(Box::new(move || {
+            let shared = of_flushes.upgrade().ok_or(isochrone_storage::Error::Closed)?;
+            let synced =
+                lock(&shared.writer).sync(if bank::has("flush-overtakes-the-log") { usize::MAX } else { 0 });
+            synced.map_err(|e| isochrone_storage::Error::io("wait for the log", std::io::Error::other(e)))
+        }));
+        task::spawn(shared.clone().write_log());
         if shared.has_slow_disk() {
             task::spawn(shared.clone().compact());
         }
         for (store, (inbox, notify)) in stores.into_iter().zip(self.loops) {
-            task::spawn(shared.clone().raft_loop(store, inbox, notify, to_disk.clone()));
+            task::spawn(shared.clone().raft_loop(store, inbox, notify));
         }
     }
 }
@@ -120,13 +154,7 @@ impl Shared {
         self.world.options.rate(Fault::SlowDisk) > 0
     }
 
-    async fn raft_loop(
-        self: Arc<Self>,
-        mut store: Store,
-        inbox: Arc<Inbox>,
-        notify: Arc<Notify>,
-        to_disk: mpsc::Sender<Write>,
-    ) {
+    async fn raft_loop(self: Arc<Self>, mut store: Store, inbox: Arc<Inbox>, notify: Arc<Notify>) {
         let mut events = Vec::new();
         let mut tick = sleep(Duration::ZERO);
         loop {
@@ -156,9 +184,11 @@ impl Shared {
             out.births.into_iter().for_each(|birth| self.node.groups.bear(birth));
             if let Some((number, batch)) = out.log {
                 self.world.note("batch", &[number, batch.entries.len() as u64]);
-                if to_disk.send((batch, number, inbox.clone())).await.is_err() {
-                    return;
-                }
+                let mut writer = lock(&self.writer);
+                writer.unwritten.push(to_wal_batch(batch));
+                writer.unreported.push((number, inbox.clone()));
+                self.node.cluster.mesh.syncs.submitted();
+                self.submitted.notify_one();
             }
             out.snapshots.into_iter().for_each(|snapshot| self.to_peers.send_snapshot(snapshot));
             out.installs.into_iter().for_each(|install| install.start(&inbox));
@@ -199,18 +229,26 @@ impl Shared {
     }
 
     /// Everything that waits, one write, one sync.
-    async fn write_log(self: Arc<Self>, mut log: Log, mut writes: mpsc::Receiver<Write>) {
+    async fn write_log(self: Arc<Self>) {
         let slowest_us = if self.has_slow_disk() { SLOW_DISK_US } else { DISK_US };
-        let mut group = Vec::new();
-        while writes.recv_many(&mut group, BATCHES_MAX).await > 0 {
-            let (batches, marks): (Vec<_>, Vec<_>) =
-                group.drain(..).map(|(batch, number, inbox)| (to_wal_batch(batch), (number, inbox))).unzip();
-            sleep(Duration::from_micros(100 + self.draw.below(slowest_us - 100))).await;
+        loop {
+            let group = std::mem::take(&mut lock(&self.writer).unreported);
+            if group.is_empty() {
+                self.submitted.notified().await;
+                continue;
+            }
+            let more = lock(&self.world.holds.slow_syncs).get(&self.node.id).copied().unwrap_or_default();
+            sleep(Duration::from_micros(100 + self.draw.below(slowest_us - 100)) + more).await;
             self.world.holds.pass(self.node.id, Hold::Disk).await;
-            if let Err(e) = log.append(&batches).and_then(|()| log.sync()) {
+            let mut writer = lock(&self.writer);
+            let later = writer.unreported.len();
+            if let Err(e) = writer.sync(later) {
                 return self.node.groups.log_failed(&e.to_string());
             }
-            marks.into_iter().for_each(|(number, inbox)| inbox.push(Event::Durable(Ok(number))));
+            for (number, inbox) in group {
+                self.node.cluster.mesh.syncs.completed();
+                inbox.push(Event::Durable(Ok(number)));
+            }
         }
     }
 }

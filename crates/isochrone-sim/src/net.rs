@@ -8,13 +8,15 @@
 //! stream would. A call may arrive once more, or although its caller was told that it is lost (`call-again`):
 //! the commit protocol asks for no more of a network.
 
+mod streams;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use isochrone_base::hash::fnv64;
-use isochrone_base::version::{GUARDS, OLDEST};
+use isochrone_base::version::{GUARDS, OLDEST, RELAYS};
 use isochrone_base::{Bytes, NodeId};
 use isochrone_env::SplitMix64;
 use isochrone_net::{BoxFuture, CallError, Lane, Network, PeerStatus};
@@ -22,6 +24,8 @@ use isochrone_node::cluster::Cluster;
 use isochrone_node::cluster::message::Kind;
 use tokio::sync::{Notify, oneshot};
 
+use self::streams::Streams;
+pub(crate) use self::streams::{LinkFault, LinkFaults};
 use crate::options::{Fault, Options};
 use crate::script::Watch;
 use crate::time::sleep;
@@ -97,6 +101,7 @@ struct State {
     blocked: BTreeMap<(NodeId, NodeId), u32>,
     /// Directions that hold everything back, and until when.
     clogged: BTreeMap<(NodeId, NodeId), Duration>,
+    streams: Streams,
 }
 
 /// The network of one world. The chances are in a thousand.
@@ -169,7 +174,7 @@ impl SimNet {
         let after =
             after + Duration::from_millis(if self.regions && a != b { ONE_WAY_MS[a + b - 1] } else { 0 });
         let held = s.clogged.get(&(envelope.from, to)).copied().unwrap_or_default();
-        let key = ((s.now + after).max(held), s.sent);
+        let key = ((s.now + after + s.streams.delay(envelope.from, to)).max(held), s.sent);
         s.on_the_way.insert(key, (to, envelope));
     }
 
@@ -184,7 +189,10 @@ impl SimNet {
     /// Do messages between these get through both ways, apart from those that are lost by chance?
     pub(crate) fn in_touch(&self, a: NodeId, b: NodeId) -> bool {
         let s = self.state();
-        let clear = |from, to| s.clogged.get(&(from, to)).is_none_or(|until| *until <= s.now);
+        let clear = |from, to| {
+            s.clogged.get(&(from, to)).is_none_or(|until| *until <= s.now)
+                && !s.streams.faults.contains_key(&(from, to))
+        };
         SimNet::reachable(&s, a, b) && SimNet::reachable(&s, b, a) && clear(a, b) && clear(b, a)
     }
 
@@ -208,6 +216,7 @@ impl SimNet {
         };
         let Some(body) = body else { return };
         let s = &mut *self.state();
+        let Some(body) = s.streams.carry(s.now, (from, to, body)) else { return };
         let lost = self.chance(self.drop) || !SimNet::reachable(s, from, to);
         if lost {
             // Who waits for an answer notices that the stream has ended.
@@ -263,6 +272,9 @@ impl SimNet {
     pub(crate) fn deliver(&self, now: Duration) {
         let s = &mut *self.state();
         s.now = now;
+        for (from, to, body) in s.streams.advance(now) {
+            self.put(s, to, Duration::ZERO, Envelope { from, body });
+        }
         while let Some(entry) = s.on_the_way.first_entry() {
             if entry.key().0 > now {
                 break;
@@ -323,6 +335,11 @@ impl SimNet {
         }
     }
 
+    /// Replaces the lasting faults of links.
+    pub(crate) fn set_link_faults(&self, faults: LinkFaults) {
+        self.state().streams.faults = faults;
+    }
+
     /// Holds everything back in one direction until a moment.
     pub(crate) fn clog(&self, from: NodeId, to: NodeId, until: Duration) {
         let s = &mut *self.state();
@@ -372,7 +389,7 @@ impl Network for Port {
     fn call(
         &self,
         to: NodeId,
-        _lane: Lane,
+        lane: Lane,
         payload: Bytes,
         wait_max: Duration,
     ) -> BoxFuture<'static, Result<Bytes, CallError>> {
@@ -381,12 +398,13 @@ impl Network for Port {
         let id = {
             let s = &mut *net.state();
             let silent = net.watch.as_ref().is_some_and(|w| w.is_silent(to));
-            if !silent && !SimNet::reachable(s, self.node, to) {
-                let error = CallError::NotSent(format!("no stream to node {to}"));
-                return Box::pin(std::future::ready(Err(error)));
-            }
             s.next_call += 1;
-            s.next_call
+            s.streams
+                .call_id(s.next_call, self.node, to, lane)
+                .filter(|_| silent || SimNet::reachable(s, self.node, to))
+        };
+        let Some(id) = id else {
+            return Box::pin(std::future::ready(Err(CallError::NotSent(format!("no stream to node {to}")))));
         };
         self.mailbox.waiting.lock().expect("one thread").insert(id, (to, sender));
         net.post(&self.world, self.node, to, Body::Call(id, payload));
@@ -406,12 +424,14 @@ impl Network for Port {
 
     fn peers(&self) -> Vec<PeerStatus> {
         let s = self.world.net.state();
+        let is_silent = |node| self.world.net.watch.as_ref().is_some_and(|w| w.is_silent(node));
         let others = self.world.nodes().into_iter().filter(|n| *n != self.node);
         others
             .map(|node| PeerStatus {
                 node,
                 address: self.world.address(node),
-                connected: SimNet::reachable(&s, self.node, node),
+                connected: s.streams.is_open(self.node, node, Lane::Main)
+                    && (SimNet::reachable(&s, self.node, node) || is_silent(node)),
                 frames_out: 0,
                 bytes_out: 0,
                 dropped: 0,
@@ -424,6 +444,7 @@ impl Network for Port {
 /// The cluster version that a message needs.
 fn version_of(payload: &Bytes) -> u32 {
     let version = match Kind::split(payload) {
+        Ok((Kind::Probe | Kind::Relayed, _)) => return RELAYS,
         Ok((Kind::News, news)) => news.first().copied(),
         Ok((Kind::Call, call)) if call.first() > Some(&LAST_CALL_OF_VERSION_2) => return GUARDS,
         Ok((Kind::Call | Kind::Routes | Kind::Quiet, _)) => Some(2),

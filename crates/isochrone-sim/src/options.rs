@@ -120,6 +120,20 @@ pub enum Fault {
     /// One machine at a time sleeps for so long, with the slowest clock, that it loses more time than clocks
     /// may differ by. Its network comes back a moment after it.
     Suspend,
+    /// Any pattern of links loses all packets, in one direction or both. This and the following faults last.
+    CutLinks,
+    /// The same for a moment, again and again.
+    Flapping,
+    /// Links lose only large packets.
+    LargeLoss,
+    /// Links delay every packet.
+    SlowLinks,
+    /// One node's syncs take from 50 ms to seconds.
+    SlowSyncs,
+    /// One node's process runs only for a twentieth of the time.
+    Starved,
+    /// One node's process is killed, and stays down.
+    Down,
 }
 
 /// What the number of a fault counts.
@@ -179,6 +193,24 @@ impl Fault {
         (Fault::OldCopy, "old-copy"),
         (Fault::Resize, "resize"),
         (Fault::Suspend, "suspend"),
+        (Fault::CutLinks, "cut-links"),
+        (Fault::Flapping, "flapping"),
+        (Fault::LargeLoss, "large-loss"),
+        (Fault::SlowLinks, "slow-links"),
+        (Fault::SlowSyncs, "slow-syncs"),
+        (Fault::Starved, "starved"),
+        (Fault::Down, "down"),
+    ];
+
+    /// The kinds that last, and take turns.
+    pub const LASTING: [Fault; 7] = [
+        Fault::CutLinks,
+        Fault::Flapping,
+        Fault::LargeLoss,
+        Fault::SlowLinks,
+        Fault::SlowSyncs,
+        Fault::Starved,
+        Fault::Down,
     ];
 
     /// Its name on the command line.
@@ -202,6 +234,7 @@ impl Fault {
             | Fault::Drift
             | Fault::Tuning
             | Fault::Hibernate => Rate::On,
+            _ if Fault::LASTING.contains(&self) => Rate::On,
             _ => Rate::Every,
         }
     }
@@ -618,6 +651,13 @@ impl Options {
         tuning
     }
 
+    /// Are there lasting faults, and no others that could take a shard's healthy majority?
+    pub(crate) fn checks_progress(&self) -> bool {
+        let lasts = |fault: &Fault| Fault::LASTING.contains(fault);
+        let is_harmless = |fault: &Fault| matches!(fault, Fault::Hibernate | Fault::Flush | Fault::Split);
+        self.faults.keys().any(lasts) && self.faults.keys().all(|fault| lasts(fault) || is_harmless(fault))
+    }
+
     /// Invariants that nobody promises in this run.
     pub(crate) fn muted(&self) -> &'static [&'static str] {
         // A node whose clock was set goes on with its monotonic clock, which drifts out of its bound in runs
@@ -666,14 +706,14 @@ pub struct Wanted {
 
 impl Wanted {
     /// Everything there is, as each seed picks; but for clocks beyond their bound, under which less is
-    /// promised, and for suspensions, which take most of a run.
+    /// promised, and for suspensions and lasting faults, which take most of a run.
     pub fn all() -> Wanted {
         Wanted {
             workloads: Workload::ALL.iter().map(|(w, _)| *w).collect(),
             faults: Fault::ALL
                 .iter()
                 .map(|(f, _)| *f)
-                .filter(|f| !matches!(f, Fault::ClockBeyond | Fault::Suspend))
+                .filter(|f| !matches!(f, Fault::ClockBeyond | Fault::Suspend) && !Fault::LASTING.contains(f))
                 .collect(),
             rates: BTreeMap::new(),
             exactly: false,

@@ -26,6 +26,7 @@ pub mod edits;
 pub mod entries;
 pub mod exclusion;
 mod filter;
+pub mod half_failures;
 pub mod index_reads;
 pub mod jobs;
 pub mod lost_writes;

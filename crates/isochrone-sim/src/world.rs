@@ -16,6 +16,7 @@ use isochrone_storage::{Engine, MemEngine};
 
 use crate::loops::Holds;
 use crate::net::SimNet;
+use crate::progress::Progress;
 use crate::skew::Skew;
 use crate::workload::Books;
 use crate::{Fault, Options};
@@ -107,6 +108,7 @@ pub(crate) struct World {
     pub(crate) net: SimNet,
     pub(crate) books: Books,
     pub(crate) holds: Holds,
+    pub(crate) progress: Mutex<Progress>,
     roster: Mutex<Roster>,
     trace: Mutex<Trace>,
     phase: AtomicU8,
@@ -141,6 +143,7 @@ impl World {
             net: SimNet::new(&options),
             books: Books::new(&options),
             holds: Holds::default(),
+            progress: Mutex::default(),
             trace: Mutex::new(Trace { sink, ..Trace::default() }),
             phase: AtomicU8::new(0),
             now_us: AtomicU64::new(0),

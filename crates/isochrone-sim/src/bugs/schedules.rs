@@ -3,8 +3,9 @@
 use isochrone_base::bank::{self, Bug};
 
 use crate::script::{
-    appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, index_reads, jobs,
-    lost_writes, notices, past, queues, races, sequences, sessions, slots, topics, upgrades, write_skew,
+    appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, half_failures,
+    index_reads, jobs, lost_writes, notices, past, queues, races, sequences, sessions, slots, topics,
+    upgrades, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -16,6 +17,24 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("lost-vote-forgotten", lost_writes::lost_vote),
     ("log-behind-rows-trusted", lost_writes::log_behind_rows),
     ("lost-shard-not-missed", lost_writes::lost_shard),
+    ("cut-link-not-relayed", half_failures::cut_link),
+    ("calls-outlast-their-link", half_failures::cut_link),
+    ("leaders-stay-at-a-cut", half_failures::cut_link),
+    ("reports-not-passed-on", half_failures::line),
+    ("cut-off-node-is-ready", half_failures::cut_off),
+    ("probes-are-small", half_failures::large_loss),
+    ("slow-link-not-relayed", half_failures::slow_link),
+    ("flapping-link-trusted", half_failures::flapping::<1_500>),
+    ("stalling-link-trusted", half_failures::flapping::<550>),
+    ("slow-node-is-ready", half_failures::delayed_node),
+    ("slow-node-keeps-its-leaders", half_failures::delayed_node),
+    ("delayed-node-is-observed", half_failures::delayed_node),
+    ("delayed-owner-stays", half_failures::delayed_node),
+    ("leaders-return-at-once", half_failures::slow_disk),
+    ("slowness-is-absolute", half_failures::slow_everywhere),
+    ("leader-waits-for-its-sync", half_failures::commits_without_the_leaders_sync),
+    ("late-disk-stops-the-loop", half_failures::commits_without_the_leaders_sync),
+    ("flush-overtakes-the-log", half_failures::commits_without_the_leaders_sync),
     ("clock-steps-add-up", clock_steps::read_after_small_steps),
     ("lease-does-not-end", races::paused_leader),
     ("clock-sleeps", races::sleeping_leader),

@@ -21,6 +21,7 @@ struct State {
     /// The latest withheld message of each route, rejections aside.
     held: BTreeMap<(NodeId, NodeId, i32), (ShardId, RaftMessage)>,
     muted: Option<NodeId>,
+    parts_gateways: bool,
 }
 
 /// See the module.
@@ -47,6 +48,11 @@ impl Filter {
         self.state().muted = node;
     }
 
+    /// Loses the calls between the query layers of all nodes. A cut link would only be gone round.
+    pub(super) fn part_gateways(&self, parts: bool) {
+        self.state().parts_gateways = parts;
+    }
+
     /// The latest message that was withheld on a route, as the network carries it.
     pub(super) fn held(&self, (from, to, kind): Route) -> Option<Bytes> {
         let message = self.state().held.get(&(from, to, kind as i32))?.clone();
@@ -59,6 +65,7 @@ impl Filter {
         let state = &mut *self.state();
         match (Kind::split(payload), state.rule) {
             (Ok((Kind::Call, _)), _) if state.muted == Some(from) => None,
+            (Ok((Kind::Gateway, _)), _) if state.parts_gateways => None,
             (Ok((Kind::Raft, batch)), Some((shard, rule))) => {
                 let mut passing = Vec::new();
                 for (of, m) in decode_messages(batch).expect("a node has encoded it") {

@@ -54,14 +54,12 @@ pub fn deposed_owner(seed: u64) -> Result<(), String> {
         Ok(())
     });
     stage.until(SET_UP_MAX, "the first value is drawn", |s| s.world.books.counts().committed > 0)?;
-    for (from, to) in [(old, new), (new, old)] {
-        stage.world.net.block(from, to, true);
-    }
+    stage.watch().filter.part_gateways(true);
     draw(&mut stage, new)?;
     // The two still cannot reach each other, so the old owner takes over in its turn.
     let _ = go_on.send(());
     finish(&mut stage, twice)?;
-    stage.world.net.heal();
+    stage.watch().filter.part_gateways(false);
     stage.wait(Duration::from_secs(1))?;
     [new, leader, old].into_iter().try_for_each(|node| draw(&mut stage, node))
 }

@@ -6,6 +6,7 @@
 mod append;
 mod bank;
 mod bookings;
+pub(crate) mod canaries;
 mod catalog;
 pub mod custom;
 mod guests;
@@ -254,6 +255,10 @@ pub(crate) async fn load(world: &Arc<World>, node: &Arc<Gateway>, life: u64) -> 
         }
         tasks.push(Box::pin(custom::auditor(world.clone(), script.clone(), node.clone())));
     }
+    let _canaries = tokio::task::JoinSet::from_iter(
+        (world.options.checks_progress() && goes_on(world))
+            .then(|| canaries::run(world.clone(), node.clone())),
+    );
     if world.options.rate(Fault::Transfer) > 0 {
         tasks.push(Box::pin(mover(world.clone(), node.clone(), life)));
     }
@@ -302,6 +307,9 @@ async fn set_up_all(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found
             && let Some(script) = &world.options.custom
         {
             custom::set_up(script, node).await?;
+        }
+        if next.is_none() && world.options.checks_progress() {
+            canaries::set_up(node).await?;
         }
         if let Some(workload) = next.filter(|w| world.options.workloads.contains(w)) {
             match workload {

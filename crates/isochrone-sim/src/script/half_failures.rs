@@ -1,0 +1,175 @@
+//! One lasting fault each, under the canaries (SIM90 to SIM92). The victim leads the meta range.
+//!
+//! Invariant SIM93: leaders leave a slow node and the ends of a cut link, and return to that node slowly.
+
+use std::time::Duration;
+
+use isochrone_base::NodeId;
+use isochrone_base::sync::lock;
+use isochrone_kv::TxnOptions;
+use isochrone_node::cluster::mesh::Pace;
+
+use super::{Stage, account_key};
+use crate::lasting::{FIRST_CALM, Lasting};
+use crate::loops::Hold;
+use crate::net::{LinkFault, LinkFaults};
+use crate::workload::sql::insist;
+use crate::workload::{canaries, topics};
+use crate::world::Found;
+use crate::{LOOK_EVERY_MS, Options};
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+/// The recovery, and time enough to measure the speed after it.
+const LASTS: Duration = Duration::from_secs(18);
+
+fn said(found: Found) -> String {
+    format!("{}: {}", found.id, found.what)
+}
+
+/// A cluster under the canaries, and its nodes, beginning with the one that leads the meta range and owns
+/// the canaries' sequence.
+fn open<const N: usize>(seed: u64) -> Result<(Stage, [NodeId; N]), String> {
+    let mut stage = Stage::open_with(Options { nodes: N as u32, ..Options::quiet(seed) }, false, &[0; N])?;
+    let gateway = |stage: &Stage, node| stage.fleet.life(node).ok_or("a node is down")?.gateway();
+    let first = gateway(&stage, NodeId(1))?;
+    stage.play(NodeId(1), "tables", |_| async move { canaries::set_up(&first).await })?.map_err(said)?;
+    stage.wait(3 * SECOND)?;
+    let mut nodes = std::array::from_fn(|n| NodeId(n as u32 + 1));
+    nodes.sort_by_key(|node| !stage.leads(*node, &[]));
+    let (owner, insert) = (gateway(&stage, nodes[0])?, "INSERT INTO canary_visits DEFAULT VALUES");
+    stage.play(nodes[0], "a value", |_| async move { insist(&owner, insert, &[]).await })?.map_err(said)?;
+    for node in nodes {
+        let (world, gateway) = (stage.world.clone(), gateway(&stage, node)?);
+        stage.spawn(node, |_| async move {
+            topics::start_background_tasks(&gateway);
+            canaries::run(world, gateway).await
+        });
+    }
+    stage.wait(FIRST_CALM)?;
+    Ok((stage, nodes))
+}
+
+/// The fault in both directions of each link.
+fn both_ways(links: &[(NodeId, NodeId)], fault: LinkFault) -> LinkFaults {
+    links.iter().flat_map(|&(a, b)| [((a, b), fault), ((b, a), fault)]).collect()
+}
+
+impl Stage {
+    fn endure(&mut self, fault: Lasting) -> Result<(), String> {
+        let began = self.now();
+        while self.now() < began + LASTS {
+            let age = self.now() - began;
+            fault.act(&mut self.fleet, age);
+            self.step()?;
+            if age.as_millis().is_multiple_of(LOOK_EVERY_MS) {
+                self.fleet.check_progress().map_err(said)?;
+            }
+        }
+        fault.end(&mut self.fleet).map_err(said)
+    }
+
+    fn led_by(&self, node: NodeId) -> usize {
+        self.node(node).map_or(0, |node| node.local.shards().counts().0)
+    }
+
+    fn leads_nothing(&self, node: NodeId) -> Result<(), String> {
+        match self.led_by(node) {
+            0 => Ok(()),
+            led => Err(format!("SIM93: node {node} leads {led} shards at {:?}", self.now())),
+        }
+    }
+}
+
+/// Two nodes cannot talk, and both reach the third.
+pub fn cut_link(seed: u64) -> Result<(), String> {
+    let (mut stage, [a, b, _]) = open(seed)?;
+    stage.endure(Lasting::Links(both_ways(&[(a, b)], LinkFault::LosesAll)))?;
+    [a, b].into_iter().try_for_each(|node| stage.leads_nothing(node))
+}
+
+/// Each of four nodes reaches only its neighbours in a line.
+pub fn line(seed: u64) -> Result<(), String> {
+    let (mut stage, [a, b, c, d]) = open(seed)?;
+    stage.endure(Lasting::Links(both_ways(&[(a, c), (a, d), (b, d)], LinkFault::LosesAll)))
+}
+
+/// A node's packets reach nobody.
+pub fn cut_off(seed: u64) -> Result<(), String> {
+    let (mut stage, [a, b, c]) = open(seed)?;
+    stage.endure(Lasting::Links([b, c].map(|to| ((a, to), LinkFault::LosesAll)).into()))
+}
+
+/// One link loses only large packets.
+pub fn large_loss(seed: u64) -> Result<(), String> {
+    let (mut stage, [a, b, _]) = open(seed)?;
+    stage.endure(Lasting::Links(both_ways(&[(a, b)], LinkFault::LosesLarge)))
+}
+
+/// One link takes 200 ms for a round trip.
+pub fn slow_link(seed: u64) -> Result<(), String> {
+    let (mut stage, [a, b, _]) = open(seed)?;
+    stage.endure(Lasting::Links(both_ways(&[(a, b)], LinkFault::Delays(100 * MS))))
+}
+
+/// One link fails for `OFF_MS` again and again.
+pub fn flapping<const OFF_MS: u32>(seed: u64) -> Result<(), String> {
+    let (mut stage, [a, b, _]) = open(seed)?;
+    stage.endure(Lasting::Flapping(both_ways(&[(a, b)], LinkFault::LosesAll), OFF_MS * MS, 800 * MS))
+}
+
+/// All links of one node are slow.
+pub fn delayed_node(seed: u64) -> Result<(), String> {
+    let (mut stage, [a, b, c]) = open(seed)?;
+    stage.endure(Lasting::Links(both_ways(&[(a, b), (a, c)], LinkFault::Delays(80 * MS))))
+}
+
+/// One node's syncs take a second, and then are quick again.
+pub fn slow_disk(seed: u64) -> Result<(), String> {
+    let (mut stage, [a, _, _]) = open(seed)?;
+    stage.endure(Lasting::SlowSyncs(a, SECOND))?;
+    stage.wait(20 * SECOND)?;
+    stage.leads_nothing(a)?;
+    stage.until(30 * SECOND, "leaders return", |stage| stage.led_by(a) > 0)
+}
+
+/// All disks are equally slow (HF4).
+pub fn slow_everywhere(seed: u64) -> Result<(), String> {
+    let (mut stage, nodes) = open::<3>(seed)?;
+    lock(&stage.world.holds.slow_syncs).extend(nodes.map(|node| (node, 300 * MS)));
+    stage.wait(10 * SECOND)?;
+    let slow = stage.nodes().into_iter().find(|node| node.cluster.mesh.pace() != Pace::Normal);
+    slow.map_or(Ok(()), |node| Err(format!("HF4: node {} counts as slow", node.id)))
+}
+
+/// A leader commits without its disk, long before anybody finds it slow. It flushes its rows and loses
+/// power. Its log must hold all that its rows do (C1).
+pub fn commits_without_the_leaders_sync(seed: u64) -> Result<(), String> {
+    let (mut stage, leader, key) = (Stage::open(seed, false, [0; 3])?, NodeId(1), account_key(4));
+    stage.place(&[(key.clone(), leader)])?;
+    let shard = stage.shard_of(&key)?;
+    stage.world.holds.hold(leader, Hold::Disk);
+    for n in 0..30 {
+        let written = stage.timed(NodeId(2), TxnOptions::default(), key.clone(), Some(n));
+        if !written.as_ref().is_ok_and(|(time, _)| *time < 200 * MS) {
+            return Err(format!("SIM90: write {n} waits for its leader's disk: {written:?}"));
+        }
+    }
+    let (applied, durable) = stage.play(leader, "a flush", move |node| async move {
+        let applied = node.local.shards().get(shard).map(|shard| shard.meta().applied);
+        (applied, node.engine.flush().ok().and(node.log.last_index(shard).ok()))
+    })?;
+    if durable < applied {
+        return Err(format!(
+            "C1: the rows are stored up to entry {applied:?}, and the log up to {durable:?}"
+        ));
+    }
+    stage.timed(NodeId(2), TxnOptions::default(), key.clone(), Some(30))?;
+    stage.kill(leader);
+    stage.world.holds.release(leader, Hold::Disk);
+    stage.restart(leader);
+    match stage.timed(NodeId(2), TxnOptions::default(), key, None)?.1 {
+        Some(30) => stage.same_replicas(),
+        read => Err(format!("T2: {read:?} is read after 30 was committed")),
+    }
+}
