@@ -36,6 +36,7 @@ impl Rewind {
             ctx.state.settled = None;
             let earlier = Earlier::open(ctx, self.ts).await?;
             let (then, mut in_place, mut all) = (&earlier.names, BTreeMap::new(), BTreeMap::new());
+            let mut detached = BTreeMap::new();
             for (from, to) in &self.tables {
                 let old = find(then, from)?;
                 all.insert(old.oid, old.clone());
@@ -50,10 +51,17 @@ impl Rewind {
                     return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                         .with_hint("Rename it back, or restore a copy with AS."));
                 }
-                for table in with_descendants(ctx, then, &old)? {
+                for table in with_descendants(ctx, then, &old, &mut detached)? {
                     retyped(ctx, &earlier, &table)?;
                     in_place.insert(table.oid, table);
                 }
+            }
+            for (oid, name) in detached {
+                let outcome = match in_place.contains_key(&oid) {
+                    true => "gets back its rows but not its parent",
+                    false => "is not restored with its parent",
+                };
+                warn(ctx, format!("table \"{name}\" has been detached since that time, and {outcome}"));
             }
             if self.is_time_of_day {
                 all.extend(in_place.clone());
@@ -74,11 +82,13 @@ fn find(then: &Names, name: &Name) -> Result<Arc<TableDescriptor>, Error> {
     })
 }
 
-/// A table and those that were below it. One that was detached since stays apart if its parent is gone.
+/// A table and those that were below it. One that was detached since stays apart if its parent is gone, and
+/// `detached` gets its oid and name.
 fn with_descendants(
-    ctx: &mut DdlContext<'_>,
+    ctx: &DdlContext<'_>,
     then: &Names,
     root: &Arc<TableDescriptor>,
+    detached: &mut BTreeMap<u32, String>,
 ) -> Result<Vec<Arc<TableDescriptor>>, Error> {
     let (now, mut all) = (ctx.catalog(), vec![root.clone()]);
     let (mut seen, mut next) = (BTreeSet::new(), 0);
@@ -90,12 +100,15 @@ fn with_descendants(
                 all.extend(seen.insert(child.oid).then(|| child.clone()));
                 continue;
             }
-            let message = format!("table \"{}\" has been detached since that time", child.name);
             if now.table_by_oid(parent).is_some() {
-                return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                    .with_hint("Attach it again, or name the partitions to restore."));
+                let message = format!("table \"{}\" has been detached since that time", child.name);
+                let hint = match child.partition_of() {
+                    Some(_) => "Attach it again, or name the partitions to restore.",
+                    None => "Give it its parent again with ALTER TABLE .. INHERIT.",
+                };
+                return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint));
             }
-            warn(ctx, format!("{message}, and is not restored with its parent"));
+            detached.insert(child.oid, child.name.clone());
         }
     }
     Ok(all)

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use isochrone_base::Timestamp;
 use isochrone_catalog::descriptor::{
-    IndexState, Inheritance, PartitionBound, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
+    IndexState, PartitionBound, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
 use isochrone_catalog::{CatalogSnapshot, Names, store};
 use isochrone_gateway::database::settled_now;
@@ -36,6 +36,7 @@ use self::sequences::Sequences;
 use crate::bulk::rewrite::{Reader, finish_load};
 use crate::dependents::definitions::{self, Part};
 use crate::dependents::uses;
+use crate::hierarchy::inherit::keep_parents;
 use crate::tables::alter::verify_check;
 use crate::tables::foreign_key;
 use crate::{Action, DdlContext, Loader, Target, access, sequence};
@@ -238,12 +239,7 @@ impl Earlier {
             policy.roles.retain(|role| now.roles.0.contains_key(role));
             !policy.roles.is_empty()
         });
-        if !table.inheritance.parents.iter().all(|parent| dropped.contains(parent)) {
-            let Inheritance { key, clones, .. } = std::mem::take(&mut table.inheritance);
-            table.inheritance.key = key;
-            table.triggers.list.retain(|trigger| !clones.contains_key(&trigger.oid));
-            warn(ctx, format!("table \"{}\" is restored without its parent: attach it again", table.name));
-        }
+        self.unlink_lost_parents(ctx, old, &mut table, dropped);
         table.foreign_keys.retain(|key| {
             let [was, is] = [then, &now].map(|catalog| {
                 let mut indexes = catalog.table_by_oid(key.parent)?.table.named_indexes();
@@ -264,6 +260,33 @@ impl Earlier {
         ctx.write_table(table)?;
         ctx.lock(old.oid).await?;
         sequences.iter().map(|s| s.oid).chain([old.oid]).try_for_each(|oid| self.revive_grants(ctx, oid))
+    }
+
+    /// Takes from `table`, which revives `old`, the parents that are not revived with it. One that was never
+    /// dropped may have changed, so that the child no longer fits it (HI1, HI2).
+    fn unlink_lost_parents(
+        &self,
+        ctx: &mut DdlContext<'_>,
+        old: &Table,
+        table: &mut TableDescriptor,
+        revived: &BTreeSet<u32>,
+    ) {
+        let (then, now) = (&self.names.snapshot, ctx.catalog());
+        // As in DETACH PARTITION, the clones of a lost ancestor's triggers go at every level.
+        let path = std::iter::once(old).chain(then.partition_ancestors(old)).map(|level| level.oid);
+        let linked = BTreeSet::from_iter(path.take_while(|oid| revived.contains(oid)));
+        table.triggers.list.retain(|trigger| linked.contains(&then.declaring(old, trigger.oid).oid));
+        let (kept, lost): (Vec<&Table>, Vec<&Table>) =
+            then.parents(old).partition(|parent| revived.contains(&parent.oid));
+        if !lost.is_empty() {
+            keep_parents(table, &kept);
+        }
+        for parent in lost {
+            let action = if parent.is_partitioned() { "ATTACH PARTITION" } else { "INHERIT" };
+            let name = &now.table_by_oid(parent.oid).map_or(parent, |entry| &entry.table).name;
+            let message = format!("table \"{}\" is restored without its parent \"{name}\"", old.name);
+            warn(ctx, format!("{message}: use ALTER TABLE .. {action}"));
+        }
     }
 
     /// The sequences that a table owned.

@@ -1,6 +1,6 @@
 //! ALTER TABLE .. INHERIT and NO INHERIT.
 
-use isochrone_catalog::descriptor::Generated;
+use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_gateway::locks::Mode;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
@@ -98,15 +98,19 @@ pub(super) fn check_child(child: &Table, parent: &Table) -> Result<(), Error> {
     Err(Error::new(SqlState::UNDEFINED_TABLE, message))
 }
 
-/// Takes a parent from a locked child. What no other parent has becomes the child's own.
+/// Takes a parent from a locked child.
 pub(super) fn unlink(ctx: &mut DdlContext<'_>, child: &Table, parent: u32) -> Result<(), Error> {
     let catalog = ctx.catalog();
     let others = Vec::from_iter(catalog.parents(child).filter(|other| other.oid != parent));
-    ctx.edit_table(child.oid, |next| {
-        let record = &mut next.inheritance;
-        record.parents.retain(|oid| *oid != parent);
-        record.columns.retain(|id| others.iter().any(|other| other.column_like(child, *id).is_some()));
-        record.checks.retain(|name| others.iter().any(|other| inheritable_check(other, name).is_some()));
-        (record.bound, record.indexes, record.clones) = Default::default();
-    })
+    ctx.edit_table(child.oid, |next| keep_parents(next, &others))
+}
+
+/// Leaves a child only these of its parents, which must not be all. What none of them has becomes its own.
+pub(crate) fn keep_parents(child: &mut TableDescriptor, kept: &[&Table]) {
+    let mut record = std::mem::take(&mut child.inheritance);
+    record.parents = kept.iter().map(|parent| parent.oid).collect();
+    record.columns.retain(|id| kept.iter().any(|parent| parent.column_like(child, *id).is_some()));
+    record.checks.retain(|name| kept.iter().any(|parent| inheritable_check(parent, name).is_some()));
+    (record.bound, record.indexes, record.clones) = Default::default();
+    child.inheritance = record;
 }

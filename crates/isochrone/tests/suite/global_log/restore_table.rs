@@ -300,6 +300,76 @@ async fn a_child_is_restored_whatever_became_of_its_other_parents() {
 }
 
 #[tokio::test]
+async fn a_dropped_child_keeps_the_parents_that_return_with_it() {
+    let (_dir, server, client) = start().await;
+    let setup = "CREATE TABLE a (x int CHECK (x > 0)); CREATE TABLE b (y int CHECK (y > 0))
+        CREATE TABLE c () INHERITS (a, b); INSERT INTO c VALUES (1, 2)";
+    run(&client, setup).await;
+    let restore = format!("RESTORE TABLE a {}", as_of_now(&client).await);
+    run(&client, "DROP TABLE a CASCADE; ALTER TABLE b RENAME TO renamed").await;
+    assert_eq!(
+        warnings(&server, &restore).await,
+        [r#"table "c" is restored without its parent "renamed": use ALTER TABLE .. INHERIT"#]
+    );
+    let script = "TABLE a => 1
+        SELECT count(*) FROM renamed => 0
+        SELECT attname FROM pg_attribute WHERE attrelid = 'c'::regclass AND NOT attislocal => x
+        SELECT conname FROM pg_constraint WHERE conrelid = 'c'::regclass AND NOT conislocal => a_x_check
+        ALTER TABLE c INHERIT renamed
+        TABLE renamed => 2";
+    check(&client, script).await;
+}
+
+#[tokio::test]
+async fn a_dropped_partition_returns_as_if_it_was_detached() {
+    let (_dir, server, client) = start().await;
+    let setup = "CREATE TABLE t (k int) PARTITION BY LIST (k)
+        CREATE TABLE mid PARTITION OF t DEFAULT PARTITION BY LIST (k)
+        CREATE TABLE leaf PARTITION OF mid DEFAULT; INSERT INTO t VALUES (1); CREATE INDEX i ON ONLY mid (k)
+        CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'
+        CREATE TRIGGER above AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()
+        CREATE TRIGGER own AFTER INSERT ON mid FOR EACH ROW EXECUTE FUNCTION f()";
+    run(&client, setup).await;
+    let restore = format!("RESTORE TABLE mid {}", as_of_now(&client).await);
+    run(&client, "DROP TABLE mid").await;
+    assert_eq!(
+        warnings(&server, &restore).await,
+        [
+            r#"table "mid" is restored without its parent "t": use ALTER TABLE .. ATTACH PARTITION"#,
+            r#"trigger "above" of table "leaf" is not restored"#,
+            r#"trigger "above" of table "mid" is not restored"#,
+        ]
+    );
+    let script = "SELECT indisvalid FROM pg_index WHERE indexrelid = 'i'::regclass => f
+        ALTER TABLE t ATTACH PARTITION mid DEFAULT
+        SELECT tgname FROM pg_trigger WHERE tgrelid = 'leaf'::regclass ORDER BY 1 => above;own
+        TABLE t => 1";
+    check(&client, script).await;
+}
+
+#[tokio::test]
+async fn a_child_that_left_several_parents_is_named_once() {
+    let (_dir, server, client) = start().await;
+    let setup = "CREATE TABLE t (k int); CREATE TABLE a () INHERITS (t); CREATE TABLE b () INHERITS (t)
+        CREATE TABLE c () INHERITS (a, b); INSERT INTO c VALUES (1)";
+    run(&client, setup).await;
+    let then = as_of_now(&client).await;
+    run(&client, "ALTER TABLE c NO INHERIT a; ALTER TABLE c NO INHERIT b; UPDATE c SET k = 2").await;
+    for (tables, outcome, row) in [
+        ("t", "is not restored with its parent", 2),
+        ("t, a, b", "is not restored with its parent", 2),
+        ("t, c", "gets back its rows but not its parent", 1),
+    ] {
+        run(&client, "DROP TABLE t CASCADE").await;
+        assert_eq!(
+            warnings(&server, &format!("RESTORE TABLE {tables} {then}")).await,
+            [format!(r#"table "c" has been detached since that time, and {outcome}"#)]
+        );
+        check(&client, &format!("TABLE c => {row}\nSELECT count(*) FROM t => 0")).await;
+    }
+}
+
+#[tokio::test]
 async fn a_time_of_day_names_the_commits_near_it() {
     let (_dir, server, client) = start().await;
     run(&client, "CREATE TABLE t (k int); CREATE TABLE other (k int)\nINSERT INTO t VALUES (1)").await;
