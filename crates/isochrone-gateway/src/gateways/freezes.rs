@@ -1,5 +1,6 @@
 //! The locks that this gateway keeps for transactions of other gateways.
 
+mod freeze;
 mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -9,10 +10,11 @@ use std::time::Duration;
 use isochrone_base::{NodeId, Timestamp, TxnId, task};
 use tracing::warn;
 
+use self::freeze::Freeze;
 use super::{ANSWER_WAIT, after};
 use crate::database::Database;
-use crate::locks::{Owner, Request, TableLocks};
-use crate::messages::{Answer, LockStep, TABLES_MAX};
+use crate::locks::TableLocks;
+use crate::messages::{Answer, LockStep};
 
 /// A freeze whose end is farther ahead of our clock is refused: a clock is wrong.
 const FREEZE_AHEAD_MAX: Duration = Duration::from_secs(60);
@@ -20,58 +22,6 @@ const FREEZE_AHEAD_MAX: Duration = Duration::from_secs(60);
 const FREEZES_MAX: usize = 100_000;
 /// Ended freezes that are remembered for GW5; the oldest are forgotten (their messages are too late by then).
 const ENDED_MAX: usize = 1_000;
-
-struct Freeze {
-    from: NodeId,
-    owner: Owner,
-    until: Timestamp,
-    /// The newest step that was told.
-    step: u64,
-    /// In the order in which they were asked for. The last may still wait.
-    locks: Vec<Request>,
-}
-
-impl Freeze {
-    fn add(&mut self, request: Request) -> Result<(), String> {
-        if self.locks.len() >= TABLES_MAX {
-            return Err("too many table locks in one transaction".to_string());
-        }
-        self.locks.push(request);
-        Ok(())
-    }
-
-    fn truncate(&mut self, table: &TableLocks, kept: usize) {
-        table.release(self.owner, self.locks.drain(kept..).map(|r| (r.relation, r.mode)));
-    }
-
-    /// Does what a step says, unless a later one has overtaken it.
-    fn apply(&mut self, table: &TableLocks, step: &LockStep) -> Result<Answer, String> {
-        if step.number < self.step {
-            return Ok(Answer::Waiting);
-        }
-        self.step = step.number;
-        let held = step.held as usize;
-        let is_held = |r: &Request| table.is_granted(self.owner, r);
-        if self.locks.get(..held).is_none_or(|locks| !locks.last().is_none_or(is_held)) {
-            return Ok(Answer::Lost);
-        }
-        let is_known = step.wanted.is_some() && self.locks.get(held) == step.wanted.as_ref();
-        self.truncate(table, held + usize::from(is_known));
-        let Some(wanted) = step.wanted else { return Ok(Answer::Frozen) };
-        if !is_known {
-            self.add(wanted)?;
-        }
-        Ok(self.ask(table, &wanted, step.take))
-    }
-
-    fn ask(&self, table: &TableLocks, request: &Request, take: bool) -> Answer {
-        match table.ask(self.owner, request, take) {
-            Ok(true) => Answer::Frozen,
-            Ok(false) => Answer::Waiting,
-            Err(_) => Answer::Deadlock,
-        }
-    }
-}
 
 #[derive(Default)]
 struct FreezesState {
@@ -168,7 +118,7 @@ impl Database {
                     match &wanted {
                         Wanted::Step(step) => freeze.apply(self.locks(), step)?,
                         Wanted::Numbers { held, more } => {
-                            freeze.apply_numbers(self.locks(), self.store().now(), held, more)?
+                            upgrade::apply_numbers(freeze, self.locks(), self.store().now(), held, more)?
                         }
                     }
                 }
