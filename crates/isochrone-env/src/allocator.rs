@@ -4,8 +4,7 @@
 //! left scattered, nearly every allocation then misses the processor's cache. A block that was just freed is
 //! still in it. A thread keeps at most [`CLASSES`] times [`CLASS_BYTES_MAX`], and returns them when it ends.
 //!
-//! Release builds must not inline the cache, or LTO copies it to each of 100,000 allocations and drops. A
-//! development build has no LTO, and saves a call by inlining it into the allocator's entry points.
+//! The cache must not be inlined, or LTO copies it to each of 100,000 allocations and drops.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};
@@ -89,8 +88,7 @@ impl Drop for Cache {
 // SAFETY: a block whose layout has a class is always taken from mimalloc, and given back, with the layout of
 // that class, which is at least as large and as aligned. All other calls are passed on as they are.
 unsafe impl GlobalAlloc for Allocator {
-    #[cfg_attr(debug_assertions, inline)]
-    #[cfg_attr(not(debug_assertions), inline(never))]
+    #[inline(never)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let Some(class) = class_of(layout) else { return unsafe { MiMalloc.alloc(layout) } };
         match CACHE.try_with(|cache| cache.pop(class)) {
@@ -104,8 +102,7 @@ unsafe impl GlobalAlloc for Allocator {
         unsafe { MiMalloc.alloc_zeroed(class_of(layout).map_or(layout, layout_of)) }
     }
 
-    #[cfg_attr(debug_assertions, inline)]
-    #[cfg_attr(not(debug_assertions), inline(never))]
+    #[inline(never)]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         let Some(class) = class_of(layout) else { return unsafe { MiMalloc.dealloc(block, layout) } };
         if CACHE.try_with(|cache| unsafe { cache.push(class, block.cast()) }) != Ok(true) {
