@@ -1,10 +1,13 @@
 """Tests the runner of the soak, in a repository of its own whose steps are scripts that a test writes."""
 
+import fcntl
 import os
+import re
 import shutil
 import subprocess
 import sys
 import tempfile
+import time
 import unittest
 from pathlib import Path
 
@@ -64,6 +67,31 @@ class Runner(unittest.TestCase):
         self.write(first=f"{sys.executable} {self.ci}/soak second && echo 10 pass, 2 differ")
         self.assertEqual(len(self.soak("first", runs=ALL)), 1)
         self.soak(runs=[], shows="3 passed")
+
+    def contend(self, *words: str) -> tuple[list[str], list[int]]:
+        """Lets two soaks wait for the lock of `second`. Returns the steps that ran, and the exit codes."""
+        self.write(ran="")
+        command = [sys.executable, self.ci / "soak", *words]
+        with next(self.home.rglob(".second.lock")).open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            soaks = [subprocess.Popen(command, env=self.env, stdout=subprocess.DEVNULL) for _ in range(2)]
+            for soak in soaks:
+                self.addCleanup(soak.terminate)
+            deadline = time.monotonic() + 60
+            for soak in soaks:
+                while not re.search(rf"-> FLOCK .* WRITE {soak.pid} ", Path("/proc/locks").read_text()):
+                    self.assertLess(time.monotonic(), deadline, "a soak does not wait for the lock")
+                    time.sleep(0.02)
+        codes = [soak.wait(60) for soak in soaks]
+        return (self.home / "ran").read_text().split()[::2], codes
+
+    def test_soaks_that_contend_for_a_step_run_it_once_unless_it_is_named(self) -> None:
+        self.write(second="exit 1")
+        self.soak(runs=ALL, code=1)
+        self.assertEqual(self.contend(), (["second"], [1, 1]))
+        self.write(second="")
+        self.assertEqual(self.contend(), (["second"], [0, 0]))
+        self.assertEqual(self.contend("second"), (["second", "second"], [0, 0]))
 
     def test_a_score_may_rise_but_not_fall_or_vanish(self) -> None:
         for output, code, shows in [
