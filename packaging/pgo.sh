@@ -29,12 +29,7 @@ ISOCHRONE_BIN=$recording bench/shapes.py --rows 50000 --runs 11
 "$recording" sim --seeds 12 --seconds 20
 # A function with counts of zero is optimised for size, and one that is left out for speed. Zeros are kept only
 # for code that parses, plans, changes schemas or manages the cluster, and not for the work on rows.
-cold='isochrone_(api|gateway|host|jobs|node|placement|server|syntax)'
-cold+='|isochrone_plan[.0-9]+(bind|costs|definition|explain|physical|rules)'
-cold+='|isochrone_catalog[.0-9]+(codec|settings|snapshot|store)'
-cold+='|isochrone_sql[.0-9]+session[.0-9]+(commands|ddl|utility)'
-cold+='|isochrone_ddl[.0-9]+(access|collation|concurrency|database|dependents|dispatch|drop|extension|hierarchy'
-cold+='|objects|relation|routine|schema|sequence|streams|tables|text_search|trigger|types|view)'
+cold=$(sed '/^#/d; s/::/[.0-9]+/g' packaging/pgo/cold.txt | paste -sd '|')
 "$profdata" merge --function="_ZN.*($cold)" -o "$out/cold" "$out/runs"
 "$profdata" merge --no-function="_ZN.*($cold)" --sparse -o "$out/others" "$out/runs"
 "$profdata" merge -o "$(packaging/pgo/rustc.sh rustc --print-profile)" "$out/cold" "$out/others"

@@ -7,6 +7,7 @@ mod features;
 mod invariants;
 mod links;
 mod monitoring;
+mod pgo;
 mod repository;
 mod targets;
 mod terms;
