@@ -16,6 +16,7 @@
 //!     snapshots  snapshots of shards, sent and received
 //!     leaders    leaderships: moved, given away before a stop
 //!     members    membership changes; replicas that have left
+//!     node_list  the answer to `isochrone node ls`
 //!     placement  shards move, split and merge
 //!     healing    damage, old copies, lost majorities
 //!     calls      the requests that placement and healing send to other nodes
@@ -45,6 +46,7 @@ mod lock_transfer;
 pub mod members;
 pub mod mesh;
 pub mod message;
+mod node_list;
 pub mod observer;
 pub mod one_step;
 pub(crate) mod placement;
