@@ -111,9 +111,17 @@ pub(crate) async fn replicas(s: &Source<'_>) -> Rows {
 
 pub(crate) async fn nodes(s: &Source<'_>) -> Rows {
     let rows = s.context.store.nodes().await.map_err(kv_error)?;
-    let survey = crate::placement::survey(s).await.unwrap_or_default();
+    let status = match s.context.store.placement() {
+        Some(placement) => Some(placement.status().await),
+        None => None,
+    };
     let row = |n: isochrone_kv::NodeInfo| {
-        let seen = survey.as_ref().and_then(|survey| survey.nodes.get(&n.node));
+        let seen = status.as_ref().and_then(|status| status.survey.nodes.get(&n.node));
+        let replicas = match &status {
+            // The node does not answer, so it has not counted them itself.
+            Some(status) if n.uptime.is_none() => status.replicas_on(n.node) as i32,
+            _ => n.replicas as i32,
+        };
         vec![
             Int4(n.node.0 as i32),
             Datum::text(n.address),
@@ -122,7 +130,7 @@ pub(crate) async fn nodes(s: &Source<'_>) -> Rows {
             count(n.epoch),
             n.expires.map_or(Null, moment),
             Int4(n.leaders as i32),
-            Int4(n.replicas as i32),
+            Int4(replicas),
             Bool(n.draining),
             n.uptime.map_or(Null, |d| span(i64::try_from(d.as_micros()).unwrap_or(i64::MAX))),
             seen.map_or(Null, |n| Datum::text(n.locality.to_string())),

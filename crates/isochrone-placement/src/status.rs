@@ -77,6 +77,13 @@ impl Status {
         self.survey.nodes.iter().filter(|(_, node)| node.intent != Some(Intent::Removed)).map(|(id, _)| *id)
     }
 
+    /// The number of shards that have this node as a member, with or without a leader. The node may be dead.
+    pub fn replicas_on(&self, node: NodeId) -> usize {
+        let led = self.survey.shards.iter().map(|shard| &shard.at);
+        let leaderless = self.unavailable.iter().flat_map(|keys| &keys.last_known);
+        led.chain(leaderless).filter(|at| at.members.contains(node)).count()
+    }
+
     /// The shards that have a leader, but a dead voter or too few voters. A cluster with fewer nodes than
     /// replicas, such as a single node, is taken to be meant that way.
     pub fn under_replicated(&self) -> impl Iterator<Item = &Shard> {

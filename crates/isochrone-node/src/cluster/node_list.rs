@@ -46,6 +46,15 @@ impl Cluster {
                 _ => row.state,
             };
         }
+        // A silent node cannot count its replicas, and 0 would read as "safe to throw away".
+        let is_silent =
+            |row: &api::NodeRow| !live.contains(&row.node) && row.state != api::NodeState::Removed;
+        if rows.values().any(is_silent) {
+            let status = self.status().await;
+            for row in rows.values_mut().filter(|row| is_silent(row)) {
+                row.replicas = status.replicas_on(row.node) as u32;
+            }
+        }
         api::Response::Nodes(rows.into_values().collect())
     }
 }

@@ -73,14 +73,13 @@ fn nodes(status: &Status) -> String {
     let survey = &status.survey;
     let rows = survey.nodes.iter().map(|(id, node)| {
         let held = || survey.shards.iter().filter(|s| s.at.members.contains(*id));
-        let waiting = status.unavailable.iter().flat_map(|keys| &keys.last_known);
         let silent = status.silent.get(id).filter(|_| status.members().any(|member| member == *id));
         [
             id.to_string(),
             silent.map_or(node.state().into(), |silent| format!("dead for {}", time(*silent))),
             node.locality.to_string(),
             held().filter(|s| s.at.leader == Some(*id)).count().to_string(),
-            (held().count() + waiting.filter(|at| at.members.contains(*id)).count()).to_string(),
+            status.replicas_on(*id).to_string(),
             held().filter_map(|s| s.bytes).reduce(|a, b| a + b).map_or("-".into(), bytes),
         ]
     });

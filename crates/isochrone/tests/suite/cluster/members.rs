@@ -30,7 +30,7 @@ fn node(args: &[&str], port: u16) -> (bool, String) {
     (out.status.success(), said)
 }
 
-/// How many replicas each node says it holds, by `isochrone node ls`.
+/// How many replicas each node holds, by `isochrone node ls`.
 fn replicas(port: u16) -> Vec<(u32, u32)> {
     let (ok, said) = node(&["ls"], port);
     assert!(ok, "{said}");
@@ -114,7 +114,9 @@ async fn of_a_node_whose_disk_was_replaced_where_it_was() {
     cluster.restart(2).await;
     let port = cluster.local.join().split(',').next().unwrap().rsplit(':').next().unwrap().parse().unwrap();
     let held = replicas(port);
-    assert!(held.contains(&(4, 0)) && !held.iter().any(|(n, r)| *n == 2 && *r > 0), "{held:?}");
+    assert!(held.contains(&(4, 0)), "{held:?}");
+    let (_, said) = node(&["ls"], port);
+    assert!(said.lines().any(|row| row.trim_start().starts_with("2 ") && row.contains(" dead ")), "{said}");
     let (ok, said) = node(&["replace", "2", "4", "--wait", "60"], port);
     assert!(ok && said.contains("node 4 holds what node 2 held"), "{said}\n{}", cluster.local.logs());
     progress(&load, 50, "after the change").await;

@@ -81,6 +81,33 @@ async fn every_view_tells_of_an_outage() {
 }
 
 #[tokio::test]
+async fn a_dead_node_is_listed_with_its_replicas_until_they_have_moved() {
+    async fn lists(nodes: &Nodes, node: &str, state_leaders_replicas: [&str; 3]) {
+        let is_expected = |line: &str| {
+            let cells = Vec::from_iter(line.split('|').map(str::trim));
+            cells[0] == node && cells.ends_with(&state_leaders_replicas)
+        };
+        eventually(|| nodes.command(1, "node ls").unwrap(), |list| list.lines().any(is_expected)).await;
+    }
+    let of_third = "SELECT replicas FROM isochrone.nodes WHERE node = 3 AND uptime IS NULL";
+    let mut nodes = Nodes::start(3).await;
+    nodes.until(1, PLACED, "{1,2,3}|in place").await;
+    nodes.kill(3);
+    lists(&nodes, "3", ["dead", "0", "2"]).await;
+    nodes.until(1, of_third, "2").await;
+
+    nodes.up(4).await;
+    nodes.command(1, "node replace 3 4 --wait 60").unwrap();
+    lists(&nodes, "3", ["dead", "0", "0"]).await;
+    nodes.until(1, of_third, "0").await;
+
+    // Shards without a leader count too.
+    nodes.kill(2);
+    nodes.kill(4);
+    lists(&nodes, "2", ["dead", "0", "2"]).await;
+}
+
+#[tokio::test]
 async fn the_console_shows_who_blocks_whom_across_nodes() {
     let nodes = Nodes::start(2).await;
     nodes.sql(1, "CREATE TABLE t (k int PRIMARY KEY, v text); INSERT INTO t VALUES (1, '')").await;
