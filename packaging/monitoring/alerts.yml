@@ -28,6 +28,25 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} shards of {{ $labels.job }} lack replicas."
+      # These three faults can come and go, so a short recovery does not start their wait again.
+      - alert: IsochroneLinkFaulty
+        expr: max by (job, link) (max_over_time(isochrone_link_faulty[1m])) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The link between nodes {{ $labels.link }} of {{ $labels.job }} is cut, unstable or slow."
+      - alert: IsochroneSlowDisk
+        expr: max_over_time(isochrone_disk_slow[1m]) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} syncs much more slowly than those of its peers."
+      - alert: IsochroneSlowNode
+        expr: max_over_time(isochrone_node_delayed[1m]) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} answers much later than its peers."
       - alert: IsochroneStatementsSlow
         expr: histogram_quantile(0.99, sum by (job, le) (rate(isochrone_sql_statement_seconds_bucket[5m]))) > 1
         for: 10m

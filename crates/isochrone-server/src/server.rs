@@ -142,6 +142,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     isochrone_etcd::metrics::describe();
     isochrone_kafka::metrics::describe();
     isochrone_host::running::describe_metrics();
+    crate::monitor::describe_counters();
     let sql = listen("SQL clients", "--sql", config.sql).await?;
     let http = listen("HTTP", "--http", config.http).await?;
     let cluster = listen("other nodes", "--cluster", config.cluster).await?;
@@ -274,7 +275,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let _opening_lane =
         tokio::task::JoinSet::from_iter([open_session_lane(opened.node().clone(), transport.clone())]);
     readiness.takes_part(opened.node().clone());
-    let _history = tokio::task::JoinSet::from_iter([monitor.clone().keep_history()]);
+    let _history = tokio::task::JoinSet::from_iter([monitor.clone().keep_history(processors)]);
     let finding = tokio::spawn(addresses::keep(bootstrap.clone(), opened.node().cluster.clone()));
     let adopting = tokio::spawn({
         let bootstrap = bootstrap.clone();

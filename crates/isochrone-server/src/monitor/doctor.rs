@@ -8,6 +8,8 @@ use isochrone_base::NodeId;
 use isochrone_net::Hello;
 use isochrone_placement::{Status, explain};
 
+use super::links::{detours, ends};
+use super::problems::LINK_FAULTY;
 use super::{Monitor, grants, problems};
 
 /// Longest wait for another node.
@@ -33,11 +35,21 @@ impl Monitor {
             all.details += &format!("== Node {id}, Isochrone {}\n\n", env!("CARGO_PKG_VERSION"));
             all.details += &(self.metrics_page() + "\n");
         }
+        let faulty = detours(&node.reports);
         for (id, answer) in others {
             match answer {
                 Ok(Diagnosis { problems, details }) => {
                     all.problems.extend(problems);
                     all.details += &details;
+                }
+                // The question takes no relay, so the node may well serve.
+                Err(_) if node.id.is_some_and(|own| faulty.contains_key(&ends(own, id))) => {
+                    all.problems.push(Problem {
+                        alert: LINK_FAULTY.into(),
+                        is_critical: false,
+                        what: format!("Node {id} could not be checked from here, over a faulty link."),
+                        remedy: "Run \"isochrone doctor\" at that node or at the relay.".into(),
+                    });
                 }
                 Err(why) => all.problems.push(Problem {
                     alert: NODE_NOT_SERVING.into(),

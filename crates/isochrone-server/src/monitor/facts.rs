@@ -12,6 +12,7 @@ use isochrone_env::memory::ThisProcess;
 use isochrone_host::running::Health as _;
 use isochrone_log::slots::Slot;
 use isochrone_node::Node;
+use isochrone_node::cluster::mesh::Report;
 use isochrone_placement::{Health, Status};
 use isochrone_sched::Latencies;
 
@@ -39,6 +40,15 @@ pub(crate) struct NodeFacts {
     pub certificates: Vec<(&'static str, i64)>,
     pub is_compaction_behind: bool,
     pub latencies: Latencies,
+    /// Its own report of links and vitals, and those that it has received lately.
+    pub reports: Vec<Report>,
+}
+
+impl NodeFacts {
+    /// The reports of the nodes that are up. That of a dead node outlasts it for a moment.
+    pub fn live_reports(&self, status: &Status) -> Vec<Report> {
+        self.reports.iter().filter(|report| status.is_up(report.node)).cloned().collect()
+    }
 }
 
 /// What the meta range holds about backups and slots.
@@ -91,6 +101,7 @@ impl Monitor {
             disk: node.env.disk.space(&self.data_dir),
             clock_offset: Duration::from_micros(offset_us),
             is_compaction_behind: node.engine.backpressure() != isochrone_base::Backpressure::None,
+            reports: node.cluster.mesh.reports(),
             ..facts
         }
     }

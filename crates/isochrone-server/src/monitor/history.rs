@@ -10,6 +10,7 @@ use isochrone_env::memory::ThisProcess;
 use isochrone_sched::Latencies;
 
 use super::Monitor;
+use super::processor::ProcessorMeter;
 
 pub(crate) const POINT_EVERY: Duration = Duration::from_secs(10);
 const POINTS_MAX: usize = 6 * 360;
@@ -29,14 +30,18 @@ pub(crate) struct Point {
 pub(crate) type History = VecDeque<Point>;
 
 impl Monitor {
-    /// Adds a point every [`POINT_EVERY`]. Never ends.
-    pub async fn keep_history(self: Arc<Monitor>) {
+    /// Adds a point every [`POINT_EVERY`], and gives the mesh the use of these cores. Never ends.
+    pub async fn keep_history(self: Arc<Monitor>, cores: usize) {
+        let mut processor = ProcessorMeter::new(cores);
         let (mut latencies, mut commits) = (Latencies::default(), 0);
         let mut ticks = tokio::time::interval(POINT_EVERY);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             let Some(node) = self.readiness.node() else { continue };
+            if let Some(percent) = processor.sample(Duration::from_nanos(node.clock.monotonic_ns())) {
+                node.cluster.mesh.set_processor_use(percent);
+            }
             let all = self.database().map_or(latencies, |database| database.sessions().statement_latencies());
             let recent = all.since(&std::mem::replace(&mut latencies, all));
             let before = std::mem::replace(&mut commits, node.store.coordinator().commits());

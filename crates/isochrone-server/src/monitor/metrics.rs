@@ -2,10 +2,22 @@
 //! dropped slot ends.
 
 use isochrone_base::Timestamp;
+use isochrone_node::cluster::mesh::{Link, LinkState, Pace, Report};
 use isochrone_placement::Status;
 use isochrone_sched::{LATENCY_BOUNDS_US, Latencies};
 
 use super::facts::{ClusterFacts, NodeFacts, Records, between};
+use super::links::{detours, ends};
+
+/// Describes the node's counters of partial failures. They start at 0, so that a first event is an increase.
+pub(crate) fn describe_counters() {
+    const RELAYED: &str = "isochrone_relayed_total";
+    const TRANSFERS: &str = "isochrone_slow_node_transfers_total";
+    metrics::describe_counter!(RELAYED, "messages and calls that this node passed on for other nodes");
+    metrics::describe_counter!(TRANSFERS, "leaderships that this node gave away because it was slow");
+    metrics::counter!(RELAYED).increment(0);
+    metrics::counter!(TRANSFERS).increment(0);
+}
 
 #[derive(Default)]
 struct Page(String);
@@ -77,6 +89,47 @@ impl Page {
             "isochrone_certificate_expiry_timestamp_seconds",
             "when each certificate in use expires, by file",
             node.certificates.iter().map(|(file, expiry)| labelled("file", file, *expiry as f64)),
+        );
+    }
+
+    /// Only this node's links and vitals, or a cluster's series would grow with the cube of its nodes.
+    fn mesh(&mut self, Report { node, links, vitals, .. }: &Report, reports: &[Report]) {
+        let faulty = detours(reports);
+        let series = |link: &Link, value: f64| {
+            let (a, b) = ends(*node, link.to);
+            labelled("link", &format!("{a}-{b}"), value)
+        };
+        self.gauge(
+            "isochrone_link_faulty",
+            "1 while messages between this node and a live peer go through a relay, by link, such as 1-2",
+            links.iter().map(|link| series(link, faulty.contains_key(&ends(*node, link.to)).into())),
+        );
+        let measured =
+            links.iter().filter(|link| link.state != LinkState::Down && !link.round_trip.is_zero());
+        self.gauge(
+            "isochrone_link_round_trip_seconds",
+            "the round trip of each direct link of this node that answers",
+            measured.map(|link| series(link, link.round_trip.as_secs_f64())),
+        );
+        self.gauge(
+            "isochrone_disk_slow",
+            "1 while this node's syncs take much longer than those of its peers",
+            only((vitals.pace == Pace::SlowDisk).into()),
+        );
+        self.gauge(
+            "isochrone_node_delayed",
+            "1 while this node answers much later than its peers",
+            only((vitals.pace == Pace::Delayed).into()),
+        );
+        self.gauge(
+            "isochrone_node_delay_seconds",
+            "how late this node answers",
+            only(vitals.delay.as_secs_f64()),
+        );
+        self.gauge(
+            "isochrone_processor_use_ratio",
+            "the share of its cores that the process has used lately, from 0 to 1",
+            only(vitals.processor_percent as f64 / 100.0),
         );
     }
 
@@ -155,9 +208,40 @@ impl Page {
 pub(super) fn render(node: &NodeFacts, cluster: Option<&ClusterFacts>) -> String {
     let mut page = Page::default();
     page.node(node);
+    if let Some(own) = node.reports.iter().find(|report| Some(report.node) == node.id) {
+        page.mesh(own, &node.reports);
+    }
     if let Some(ClusterFacts { status, records, .. }) = cluster {
         page.cluster(status, node.now);
         records.iter().for_each(|records| page.records(records, node.now));
     }
     page.0
+}
+
+#[cfg(test)]
+mod tests {
+    use isochrone_base::NodeId;
+
+    use super::*;
+    use crate::monitor::links::tests::{healthy, set};
+
+    #[test]
+    fn a_node_exports_its_own_links_and_pace() {
+        let mut reports = healthy(3);
+        set(&mut reports, 2, 1, LinkState::Down, Some(3));
+        reports[0].vitals.pace = Pace::SlowDisk;
+        reports[2].vitals.pace = Pace::Delayed;
+        let pages = [1, 2, 3].map(|id| {
+            render(
+                &NodeFacts { id: Some(NodeId(id)), reports: reports.clone(), ..NodeFacts::default() },
+                None,
+            )
+        });
+        let have = |line: &str| pages.each_ref().map(|page| page.contains(&format!("\nisochrone_{line}")));
+        assert_eq!(have("link_faulty{link=\"1-2\"} 1\n"), [true, true, false]);
+        assert_eq!(have("link_faulty{link=\"2-3\"} 0\n"), [false, true, true]);
+        assert_eq!(have("link_round_trip_seconds{link=\"1-2\"}"), [true, false, false]);
+        assert_eq!(have("disk_slow 1\n"), [true, false, false]);
+        assert_eq!(have("node_delayed 1\n"), [false, false, true]);
+    }
 }

@@ -1,6 +1,8 @@
 //! What a node tells operators about itself and its cluster, also while either does not serve.
 //!
 //!     facts     what is gathered
+//!     links     the links that messages go around
+//!     processor how much of its cores the process uses
 //!     problems  what of that needs attention, with remedies
 //!     metrics   the same facts for Prometheus
 //!     history   the last hours of this node, for graphs
@@ -13,8 +15,10 @@ mod doctor;
 mod facts;
 mod grants;
 mod history;
+pub(crate) mod links;
 mod metrics;
 mod problems;
+mod processor;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -27,6 +31,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 
 pub(crate) use self::facts::ClusterFacts;
 pub(crate) use self::history::{History, POINT_EVERY, Point};
+pub(crate) use self::metrics::describe_counters;
 pub(crate) use self::problems::problems;
 use crate::readiness::Readiness;
 

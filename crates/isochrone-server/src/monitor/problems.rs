@@ -7,10 +7,14 @@ use isochrone_api::doctor::{NODE_NOT_SERVING, Problem};
 use isochrone_backup::health::BackupHealth;
 use isochrone_base::Timestamp;
 use isochrone_log::slots::Slot;
+use isochrone_node::cluster::mesh::{Pace, Report, Vitals};
 use isochrone_placement::{Health, Status};
 
 use super::facts::{ClusterFacts, NodeFacts, Records, between};
+use super::links::detours;
 use crate::units::{bytes, count, time};
+
+pub(super) const LINK_FAULTY: &str = "IsochroneLinkFaulty";
 
 const DISK_FREE_PERCENT_MIN: u64 = 10;
 const MEMORY_PERCENT_MAX: u64 = 95;
@@ -36,6 +40,9 @@ pub(crate) fn problems(node: &NodeFacts, cluster: Option<&ClusterFacts>) -> Vec<
     let mut all = cluster.map(|cluster| of_shards_and_nodes(&cluster.status)).unwrap_or_default();
     all.extend(of_node(node));
     all.extend(cluster.and_then(|cluster| cluster.records.as_ref()).into_iter().flat_map(of_records));
+    if let Some(cluster) = cluster {
+        all.extend(of_reports(&node.live_reports(&cluster.status)));
+    }
     all.sort_by_key(|problem| !problem.is_critical);
     all
 }
@@ -91,6 +98,48 @@ fn of_shards_and_nodes(status: &Status) -> Vec<Problem> {
         ));
     }
     all
+}
+
+/// Slow nodes, and then faulty links, of which there can be many.
+fn of_reports(reports: &[Report]) -> Vec<Problem> {
+    let mut all = Vec::from_iter(reports.iter().filter_map(|report| of_pace(report, reports)));
+    for (ends, detour) in detours(reports) {
+        all.push(warning(
+            LINK_FAULTY,
+            detour.describe(ends),
+            "Check the network and the firewalls between the two, in both directions. Stop no relay.",
+        ));
+    }
+    all
+}
+
+fn of_pace(Report { node, vitals, .. }: &Report, reports: &[Report]) -> Option<Problem> {
+    // The node's figure and the lower median of its peers', as far as they have one.
+    let compare = |words: &str, figure: fn(&Vitals) -> Option<Duration>| {
+        let peers = reports.iter().filter(|peer| peer.node != *node);
+        let mut figures = Vec::from_iter(peers.filter_map(|peer| figure(&peer.vitals)));
+        figures.sort_unstable();
+        match (figure(vitals), figures.get(figures.len().saturating_sub(1) / 2)) {
+            (Some(own), Some(usual)) => {
+                format!(": {words} {}, against {} on its peers", time(own), time(*usual))
+            }
+            (Some(own), None) => format!(": {words} {}", time(own)),
+            (None, _) => String::new(),
+        }
+    };
+    match vitals.pace {
+        Pace::Normal | Pace::Recovering => None,
+        Pace::SlowDisk => Some(warning(
+            "IsochroneSlowDisk",
+            format!("The disk of node {node} is slow{}.", compare("a sync takes", |of| of.sync)),
+            "Look for a throttled volume, a failing disk or another writer, for example with \"iostat -x\".",
+        )),
+        Pace::Delayed => Some(warning(
+            "IsochroneSlowNode",
+            format!("Node {node} is slow{}.", compare("its answers are late by", |of| Some(of.delay))),
+            "Check its machine for a processor quota, other busy processes, swapping and a full network.",
+        )),
+    }
 }
 
 const DISK_REMEDY: &str =
@@ -198,8 +247,10 @@ fn of_records(records: &Records) -> Vec<Problem> {
 #[cfg(test)]
 mod tests {
     use isochrone_backup::health::ScheduleHealth;
+    use isochrone_node::cluster::mesh::LinkState;
 
     use super::*;
+    use crate::monitor::links::tests::{healthy, set};
 
     fn hour(n: u64) -> Timestamp {
         Timestamp::from_micros(n * 3_600_000_000)
@@ -233,6 +284,31 @@ mod tests {
             "CompactionBehind",
         ];
         assert_eq!(alerts(of_node(&facts(1))), expected.map(|name| format!("Isochrone{name}")));
+    }
+
+    #[test]
+    fn a_slow_node_is_named_with_its_figure_and_that_of_its_peers() {
+        let mut reports = healthy(4);
+        for (report, (sync, delay)) in reports.iter_mut().zip([(300, 2), (5, 250), (3, 7), (4, 6)]) {
+            report.vitals.sync = Some(Duration::from_millis(sync));
+            report.vitals.delay = Duration::from_millis(delay);
+        }
+        reports[2].vitals.pace = Pace::Recovering;
+        assert_eq!(of_reports(&reports), []);
+        reports[0].vitals.pace = Pace::SlowDisk;
+        reports[1].vitals.pace = Pace::Delayed;
+        set(&mut reports, 3, 4, LinkState::Down, Some(1));
+        let found = of_reports(&reports);
+        assert_eq!(
+            found[0].what,
+            "The disk of node 1 is slow: a sync takes 300 ms, against 4 ms on its peers."
+        );
+        assert_eq!(
+            found[1].what,
+            "Node 2 is slow: its answers are late by 250 ms, against 6 ms on its peers."
+        );
+        assert_eq!(alerts(found), ["IsochroneSlowDisk", "IsochroneSlowNode", "IsochroneLinkFaulty"]);
+        assert_eq!(of_reports(&reports[..1])[0].what, "The disk of node 1 is slow: a sync takes 300 ms.");
     }
 
     #[test]

@@ -1,0 +1,147 @@
+//! Finds the faulty links in the nodes' reports.
+//!
+//! A link is faulty while both of its ends report, and at least one sends its messages for the other through
+//! a relay. So the links of a dead node are not faulty.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use isochrone_base::NodeId;
+use isochrone_node::cluster::mesh::{Link, LinkState, Report};
+
+use crate::units::time;
+
+/// Why messages avoid a link. The worst comes last.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(crate) enum Fault {
+    #[default]
+    Slow,
+    Unstable,
+    Cut,
+}
+
+impl Fault {
+    fn of(link: &Link) -> Fault {
+        match link.state {
+            LinkState::Up => Fault::Slow,
+            LinkState::Recovering => Fault::Unstable,
+            LinkState::Down => Fault::Cut,
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Fault::Slow => "slow",
+            Fault::Unstable => "unstable",
+            Fault::Cut => "cut",
+        }
+    }
+}
+
+/// A faulty link. Where its ends disagree, the worse view counts.
+#[derive(Default)]
+pub(crate) struct Detour {
+    pub fault: Fault,
+    /// The first relay of each direction that has one.
+    relays: BTreeSet<NodeId>,
+    /// The direct round trip, and how far that is above the usual one.
+    times: (Duration, Duration),
+}
+
+/// The two nodes of a link, the lower id first.
+pub(crate) type Ends = (NodeId, NodeId);
+
+pub(crate) fn ends(a: NodeId, b: NodeId) -> Ends {
+    (a.min(b), a.max(b))
+}
+
+pub(crate) fn detours(reports: &[Report]) -> BTreeMap<Ends, Detour> {
+    let reporting = BTreeSet::from_iter(reports.iter().map(|report| report.node));
+    let mut all = BTreeMap::<Ends, Detour>::new();
+    for report in reports {
+        for link in report.links.iter().filter(|link| reporting.contains(&link.to)) {
+            let detour = all.entry(ends(report.node, link.to)).or_default();
+            detour.fault = detour.fault.max(Fault::of(link));
+            detour.relays.extend(link.via);
+            detour.times = detour.times.max((link.round_trip, link.excess));
+        }
+    }
+    all.retain(|_, detour| !detour.relays.is_empty());
+    all
+}
+
+impl Detour {
+    pub fn describe(&self, (a, b): Ends) -> String {
+        let (round_trip, excess) = self.times;
+        let figures = match self.fault {
+            Fault::Slow => {
+                format!(": a round trip takes {}, {} more than usual", time(round_trip), time(excess))
+            }
+            Fault::Unstable | Fault::Cut => String::new(),
+        };
+        let relays = Vec::from_iter(self.relays.iter().map(|relay| format!("node {relay}"))).join(" and ");
+        let fault = self.fault.name();
+        format!("The link between nodes {a} and {b} is {fault}{figures}. Messages go through {relays}.")
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// The reports of a healthy cluster.
+    pub fn healthy(nodes: u32) -> Vec<Report> {
+        let link = |to| Link { to: NodeId(to), round_trip: Duration::from_micros(300), ..Link::default() };
+        let report = |node: u32| Report {
+            node: NodeId(node),
+            links: (1..=nodes).filter(|to| *to != node).map(link).collect(),
+            ..Report::default()
+        };
+        (1..=nodes).map(report).collect()
+    }
+
+    /// Changes what one end reports of a link.
+    pub fn set(
+        reports: &mut [Report],
+        from: usize,
+        to: u32,
+        state: LinkState,
+        via: Option<u32>,
+    ) -> &mut Link {
+        let link = reports[from - 1].links.iter_mut().find(|link| link.to == NodeId(to)).unwrap();
+        (link.state, link.via) = (state, via.map(NodeId));
+        link
+    }
+
+    fn findings(reports: &[Report]) -> Vec<String> {
+        detours(reports).iter().map(|(ends, detour)| detour.describe(*ends)).collect()
+    }
+
+    #[test]
+    fn each_pair_has_one_finding_with_the_worse_view() {
+        let mut reports = healthy(4);
+        set(&mut reports, 1, 2, LinkState::Down, Some(3));
+        set(&mut reports, 2, 1, LinkState::Recovering, Some(4));
+        set(&mut reports, 2, 3, LinkState::Up, Some(4));
+        set(&mut reports, 3, 2, LinkState::Recovering, None);
+        let slow = set(&mut reports, 4, 1, LinkState::Up, Some(3));
+        (slow.round_trip, slow.excess) = (Duration::from_millis(400), Duration::from_millis(390));
+        let expected = [
+            "The link between nodes 1 and 2 is cut. Messages go through node 3 and node 4.",
+            "The link between nodes 1 and 4 is slow: a round trip takes 400 ms, 390 ms more than usual. \
+             Messages go through node 3.",
+            "The link between nodes 2 and 3 is unstable. Messages go through node 4.",
+        ];
+        assert_eq!(findings(&reports), expected);
+    }
+
+    #[test]
+    fn a_faulty_link_has_a_relay_and_two_live_ends() {
+        let mut reports = healthy(3);
+        set(&mut reports, 1, 3, LinkState::Down, None);
+        assert!(findings(&reports).is_empty());
+        set(&mut reports, 1, 3, LinkState::Down, Some(2));
+        assert_eq!(findings(&reports).len(), 1);
+        assert!(findings(&reports[..2]).is_empty());
+    }
+}
