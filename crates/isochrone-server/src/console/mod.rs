@@ -1,6 +1,7 @@
 //! The console: pages that are rendered here, for a browser.
 //!
 //!     overview  `/`: a verdict, graphs, nodes and shards. `/events` sends it anew once a second.
+//!     matrix    the overview's matrix of links
 //!     queries   the pages that list system tables
 //!     commits   the page that follows a commit
 //!     visit     runs the SQL of both as the role that has logged in
@@ -10,6 +11,7 @@
 
 mod commits;
 mod html;
+mod matrix;
 mod overview;
 mod queries;
 mod visit;

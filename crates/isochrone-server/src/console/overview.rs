@@ -4,22 +4,30 @@ use std::time::Duration;
 
 use isochrone_api::doctor::Problem;
 use isochrone_base::sync::lock;
+use isochrone_node::cluster::mesh::{Pace, Report};
 use isochrone_placement::{Shard, Status, Survey, explain};
 
 use super::html::{ROWS_MAX, escape, graph, table};
+use super::matrix;
 use crate::monitor::{ClusterFacts, History, Monitor, POINT_EVERY, Point, problems};
 use crate::units::{bytes, count, time};
 
 const HOT_MAX: usize = 5;
+/// Problems that are listed. The others are counted: a cut between two zones is one for each pair of nodes.
+const PROBLEMS_MAX: usize = 10;
 
 /// With facts of the cluster that are at most this old.
 pub(super) async fn render(monitor: &Monitor, age_max: Duration) -> String {
     let cluster = monitor.cluster_facts(age_max).await;
-    let verdict = verdict(&problems(&monitor.node_facts(), cluster.as_deref()));
+    let node = monitor.node_facts();
+    let verdict = verdict(&problems(&node, cluster.as_deref()));
     let graphs = graphs(&lock(&monitor.history));
     let Some(cluster) = cluster else { return verdict };
     let status = &cluster.status;
-    [verdict, figures(&cluster), graphs, nodes(status), replicas(status), shards(status)].concat()
+    let reports = node.live_reports(status);
+    let links = matrix::render(status.members().collect(), &reports);
+    [verdict, figures(&cluster), graphs, nodes(status, &reports), links, replicas(status), shards(status)]
+        .concat()
 }
 
 fn verdict(problems: &[Problem]) -> String {
@@ -29,10 +37,11 @@ fn verdict(problems: &[Problem]) -> String {
         Some(_) => ("warning", format!("The cluster serves, with {}.", count(problems.len(), "warning"))),
     };
     let item = |p: &Problem| format!("<li>{} <em>{}</em>", escape(&p.what), escape(&p.remedy));
-    format!(
-        "<section class='{class}'><h2>{title}</h2><ul>{}</ul></section>",
-        String::from_iter(problems.iter().map(item))
-    )
+    let mut items = String::from_iter(problems.iter().take(PROBLEMS_MAX).map(item));
+    if let more @ 1.. = problems.len().saturating_sub(PROBLEMS_MAX) {
+        items += &format!("<li>And {more} more. <em>\"isochrone doctor\" lists them all.</em>");
+    }
+    format!("<section class='{class}'><h2>{title}</h2><ul>{items}</ul></section>")
 }
 
 fn figures(ClusterFacts { status, commit_rate, .. }: &ClusterFacts) -> String {
@@ -69,21 +78,32 @@ fn graphs(history: &History) -> String {
     format!("<h2>This node in the last {span}</h2><div class='graphs'>{}</div>", graphs.concat())
 }
 
-fn nodes(status: &Status) -> String {
+fn nodes(status: &Status, reports: &[Report]) -> String {
     let survey = &status.survey;
     let rows = survey.nodes.iter().map(|(id, node)| {
         let held = || survey.shards.iter().filter(|s| s.at.members.contains(*id));
         let silent = status.silent.get(id).filter(|_| status.members().any(|member| member == *id));
+        let vitals = reports.iter().find(|report| report.node == *id).map(|report| report.vitals);
+        let pace = match vitals.unwrap_or_default().pace {
+            Pace::Normal => "",
+            Pace::Recovering => ", was slow lately",
+            Pace::SlowDisk => ", slow disk",
+            Pace::Delayed => ", answers late",
+        };
         [
             id.to_string(),
-            silent.map_or(node.state().into(), |silent| format!("dead for {}", time(*silent))),
+            silent.map_or(node.state().to_owned() + pace, |silent| format!("dead for {}", time(*silent))),
             node.locality.to_string(),
             held().filter(|s| s.at.leader == Some(*id)).count().to_string(),
             status.replicas_on(*id).to_string(),
             held().filter_map(|s| s.bytes).reduce(|a, b| a + b).map_or("-".into(), bytes),
+            vitals.map_or("-".into(), |vitals| format!("{} %", vitals.processor_percent)),
+            vitals.map_or("-".into(), |vitals| vitals.sync.map_or("idle".into(), time)),
+            vitals.map_or("-".into(), |vitals| time(vitals.delay)),
         ]
     });
-    table("Nodes", &["node", "state", "locality", "leaders", "replicas", "size"], rows)
+    let columns = &["node", "state", "locality", "leaders", "replicas", "size", "processor", "sync", "delay"];
+    table("Nodes", columns, rows)
 }
 
 /// A row for each node, a column for each shard.

@@ -108,6 +108,33 @@ async fn a_dead_node_is_listed_with_its_replicas_until_they_have_moved() {
 }
 
 #[tokio::test]
+async fn links_and_vitals_are_shown_and_a_dead_node_is_no_faulty_link() {
+    let mut nodes = Nodes::start(3).await;
+    nodes.until(1, PLACED, "{1,2,3}|in place").await;
+    let healthy = [
+        "\nisochrone_link_faulty{link=\"1-2\"} 0\n",
+        "\nisochrone_link_round_trip_seconds{link=\"2-3\"} 0.",
+        "\nisochrone_disk_slow 0\n",
+        "\nisochrone_node_delayed 0\n",
+        "\nisochrone_relayed_total ",
+        "\nisochrone_slow_node_transfers_total ",
+    ];
+    nodes.shows(2, "/metrics", &healthy).await;
+    if cfg!(target_os = "linux") {
+        nodes.shows(2, "/metrics", &["\nisochrone_processor_use_ratio 0."]).await;
+    }
+    let is_complete = |page: &String| {
+        page.matches(" %<td>").count() == 3 && page.contains("<h2>Links") && !page.contains("class='silent'")
+    };
+    eventually(|| http_get(nodes.addresses(1)[1], "/").1, is_complete).await;
+
+    nodes.kill(3);
+    let report = nodes.diagnosis(1, &["NodeDead", "ShardsUnderReplicated"]).await;
+    assert!(!report.contains("The link between"), "{report}");
+    nodes.shows(1, "/", &["<td class='silent'>×<tr><th>3<td class='silent'>?"]).await;
+}
+
+#[tokio::test]
 async fn the_console_shows_who_blocks_whom_across_nodes() {
     let nodes = Nodes::start(2).await;
     nodes.sql(1, "CREATE TABLE t (k int PRIMARY KEY, v text); INSERT INTO t VALUES (1, '')").await;
