@@ -9,7 +9,6 @@ use isochrone_net::Hello;
 use isochrone_placement::{Status, explain};
 
 use super::links::{detours, ends};
-use super::problems::LINK_FAULTY;
 use super::{Monitor, grants, problems};
 
 /// Longest wait for another node.
@@ -20,7 +19,7 @@ const SHARDS_MAX: usize = 10_000;
 impl Monitor {
     /// `hello`: how this node greets others.
     pub async fn diagnose(&self, request: Diagnose, hello: Hello) -> Diagnosis {
-        let (cluster, others) = match request.whole_cluster {
+        let (cluster, mut others) = match request.whole_cluster {
             true => join(self.cluster_facts(Duration::ZERO), self.ask_others(request, hello)).await,
             false => (None, Vec::new()),
         };
@@ -29,27 +28,30 @@ impl Monitor {
         if let Some(database) = self.database().filter(|_| request.whole_cluster) {
             all.details = grants::notes(&database).await;
         }
+        // The question takes no relay, so a node behind a faulty link may well serve.
+        let faulty = detours(&node.reports);
+        others.retain(|(id, answer)| {
+            let is_cut_off =
+                answer.is_err() && node.id.is_some_and(|own| faulty.contains_key(&ends(own, *id)));
+            if is_cut_off {
+                all.details += &format!(
+                    "note: Node {id} could not be checked over the faulty link.\n  \
+                     Run \"isochrone doctor\" at that node or at the relay.\n\n"
+                );
+            }
+            !is_cut_off
+        });
         if request.details {
             all.details.extend(cluster.map(|cluster| nodes_and_shards(&cluster.status)));
             let id = node.id.map_or("without an id".into(), |id| id.to_string());
             all.details += &format!("== Node {id}, Isochrone {}\n\n", env!("CARGO_PKG_VERSION"));
             all.details += &(self.metrics_page() + "\n");
         }
-        let faulty = detours(&node.reports);
         for (id, answer) in others {
             match answer {
                 Ok(Diagnosis { problems, details }) => {
                     all.problems.extend(problems);
                     all.details += &details;
-                }
-                // The question takes no relay, so the node may well serve.
-                Err(_) if node.id.is_some_and(|own| faulty.contains_key(&ends(own, id))) => {
-                    all.problems.push(Problem {
-                        alert: LINK_FAULTY.into(),
-                        is_critical: false,
-                        what: format!("Node {id} could not be checked from here, over a faulty link."),
-                        remedy: "Run \"isochrone doctor\" at that node or at the relay.".into(),
-                    });
                 }
                 Err(why) => all.problems.push(Problem {
                     alert: NODE_NOT_SERVING.into(),

@@ -14,8 +14,6 @@ use super::facts::{ClusterFacts, NodeFacts, Records, between};
 use super::links::detours;
 use crate::units::{bytes, count, time};
 
-pub(super) const LINK_FAULTY: &str = "IsochroneLinkFaulty";
-
 const DISK_FREE_PERCENT_MIN: u64 = 10;
 const MEMORY_PERCENT_MAX: u64 = 95;
 const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(100);
@@ -105,7 +103,7 @@ fn of_reports(reports: &[Report]) -> Vec<Problem> {
     let mut all = Vec::from_iter(reports.iter().filter_map(|report| of_pace(report, reports)));
     for (ends, detour) in detours(reports) {
         all.push(warning(
-            LINK_FAULTY,
+            "IsochroneLinkFaulty",
             detour.describe(ends),
             "Check the network and the firewalls between the two, in both directions. Stop no relay.",
         ));
