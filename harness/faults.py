@@ -3,10 +3,12 @@
 import asyncio
 import contextlib
 import fcntl
+import itertools
 import os
 import struct
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from .checks import require
@@ -25,6 +27,48 @@ def cut_link(one: int, other: int) -> Iterator[None]:
             run(*table, "replace", *entry, "lladdr", "02:00:00:00:00:00")
             stack.callback(run, *table, "delete", *entry)
         yield
+
+
+@contextlib.contextmanager
+def drop_packets(source: int, target: int, bytes_max: int = 0) -> Iterator[None]:
+    """Drops the packets of one direction that exceed a size, as they arrive. Needs nftables."""
+    nft, table = ("ip", "netns", "exec", f"n{target}", "nft"), f"table ip from{source}"
+    rule = f"ip saddr {HOST.format(n=source)} meta length > {bytes_max} drop"
+    run(*nft, "-f-", input=f"{table} {{ chain arrivals {{ type filter hook input priority 0; {rule}; }}; }}")
+    try:
+        yield
+    finally:
+        run(*nft, f"delete {table}")
+
+
+@contextlib.contextmanager
+def drop_large_packets(one: int, other: int, bytes_max: int) -> Iterator[None]:
+    """Acts as a link with too small an MTU, which nobody reports to the senders."""
+    with drop_packets(one, other, bytes_max), drop_packets(other, one, bytes_max):
+        yield
+
+
+@contextlib.contextmanager
+def intermittent(
+    fault: Callable[[], contextlib.AbstractContextManager[None]], periods: Sequence[tuple[float, float]]
+) -> Iterator[None]:
+    """Cycles through the periods, each of so many seconds with the fault and so many without it."""
+    stop = threading.Event()
+
+    def alternate() -> None:
+        for faulty, sound in itertools.cycle(periods):
+            with fault():
+                stop.wait(faulty)
+            if stop.wait(sound):
+                return
+
+    with ThreadPoolExecutor(1) as pool:
+        thread = pool.submit(alternate)
+        try:
+            yield
+        finally:
+            stop.set()
+            thread.result()
 
 
 def delay(port: int, target: int, seconds: float) -> None:
@@ -46,6 +90,27 @@ def delay(port: int, target: int, seconds: float) -> None:
     loop = asyncio.new_event_loop()
     loop.run_until_complete(asyncio.start_server(serve, "127.0.0.1", port))
     threading.Thread(target=loop.run_forever, daemon=True).start()
+
+
+class SlowDisks:
+    """Delays the syncs of nodes that were started with `wrapper`. Needs a C compiler."""
+
+    def __init__(self, work: Path) -> None:
+        self.work, self.library = work, work / "slow_syncs.so"
+        run("cc", "-shared", "-fPIC", "-o", self.library, Path(__file__).with_name("slow_syncs.c"))
+        self.wrapper = "env", f"LD_PRELOAD={self.library}", f"SYNC_DELAY_FILE={work}/sync-delay{{n}}"
+
+    @contextlib.contextmanager
+    def slow(self, node: int, pid: int, delay_ms: int) -> Iterator[None]:
+        # A static binary ignores the library, and would pass every test.
+        is_loaded = self.library.name in Path(f"/proc/{pid}/maps").read_text()
+        require(f"node {node} has not loaded {self.library}", is_loaded)
+        file = self.work / f"sync-delay{node}"
+        file.write_bytes(bytes(delay_ms))
+        try:
+            yield
+        finally:
+            file.unlink()
 
 
 @contextlib.contextmanager

@@ -1,17 +1,27 @@
 #!/usr/bin/env python3
-"""Checks the promises of the harness with $ISOCHRONE_BIN. Needs root, iproute2, curl and PostgreSQL."""
+"""Checks the promises of the harness with $ISOCHRONE_BIN.
+
+Needs root, iproute2, nftables, a C compiler, curl and PostgreSQL.
+"""
 
 import os
 import signal
 import sys
+import time
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 from harness.checks import check, eventually
-from harness.faults import cut_link
+from harness.faults import (
+    SlowDisks,
+    cut_link,
+    drop_large_packets,
+    drop_packets,
+    intermittent,
+)
 from harness.namespaces import HOST, ON_HOST, add_hosts, isolate
 from harness.nodes import Cluster
-from harness.processes import Process, attempt, directory
+from harness.processes import Process, attempt, directory, run
 
 SERVERS = [sys.executable, "-B", str(Path(__file__).with_name("cli.py")), "servers"]
 FAILURES = {
@@ -43,23 +53,40 @@ def check_endings(work: Path) -> None:
 
 
 def check_faults(cluster: Cluster) -> None:
-    def reaches(source: int, target: int) -> bool:
+    def reaches(source: int, target: int, padding: int = 0) -> bool:
         curl = "curl", "--noproxy", "*", "-m", "3", f"http://{cluster.address('http', target)}/health"
-        return attempt("ip", "netns", "exec", f"n{source}", *curl) is not None
+        return attempt("ip", "netns", "exec", f"n{source}", *curl, "-H", "Pad:" + "x" * padding) is not None
 
     with cut_link(1, 2):
         check("a cut link passes nothing", not reaches(1, 2) and not reaches(2, 1))
         eventually("other links stay", lambda: reaches(3, 1) and reaches(3, 2))
+    with drop_packets(1, 2):
+        check("a link with one direction passes no request", not reaches(1, 2))
+    with drop_large_packets(1, 2, bytes_max=1000):
+        eventually("small packets pass", lambda: reaches(1, 2))
+        check("large packets do not", not reaches(1, 2, padding=1200))
+    eventually("they pass afterwards", lambda: reaches(1, 2, padding=1200))
+    with intermittent(lambda: cut_link(1, 2), [(5, 2)]):
+        eventually("a flapping link fails", lambda: not reaches(1, 2))
+        eventually("and returns", lambda: reaches(1, 2))
     for fault in cluster.paused, cluster.without:
         with fault(2):
             check(f"{fault.__name__}: the node is silent", not reaches(3, 2))
         eventually("it answers afterwards", lambda: reaches(1, 2))
 
 
+def check_slow_disk(disks: SlowDisks) -> None:
+    with Cluster(wrapper=disks.wrapper) as cluster, disks.slow(1, cluster.nodes[1].pid, 1000):
+        start = time.monotonic()
+        run("psql", f"postgresql://root@{cluster.address('sql')}/isochrone", "-Xc", "CREATE TABLE t ()")
+        check("a commit waits for a slow disk", time.monotonic() - start >= 1)
+
+
 if __name__ == "__main__":
     isolate()
     with directory() as scratch:
         check_endings(scratch)
+        check_slow_disk(SlowDisks(scratch))
     add_hosts(3)
     with Cluster(3, ["--insecure"], wrapper=ON_HOST, host=HOST) as nodes:
         check_faults(nodes)
