@@ -69,6 +69,9 @@ table() {
     --power-cuts $((15 * factor)) --collector-cuts $((2 * factor))
   row clean-up 15 binary judge endurance/cleanup
   row steady 15 binary steady
+  row failures-3 90 binary judge failures/drill --nodes 3
+  row failures-5 150 binary judge failures/drill --nodes 5
+  row full-load 25 binary judge failures/full_load
   row simulation 30 binary simulate --seed "$seed" --seeds 1000000 --seconds 20 \
     --cpu-seconds $((300 * factor))
   row bug-bank 90 binary simulate --bug all
