@@ -19,6 +19,17 @@ isochrone_base::bugs! {
     "slowness-is-absolute" [HF4] "a node counts as slow although its peers are as slow";
     "leaders-return-at-once" [SIM93] "a node leads again as soon as it is quick";
     "wrong-clock-serves" [SIM19] "nobody looks at what other nodes' clocks say";
+    "lease-is-never-extended" [LV9] "all gateways stop when the meta range stalls";
+    "minority-extends-a-lease" [LV4] "a node extends its lease by its own promise";
+    "reader-ignores-extensions" [LV5] "a lease counts as over when its record has expired";
+    "promise-after-withdrawal" [LV6] "a supporter extends a lease that it has called over";
+    "forgotten-promises-ignored" [LV7] "a restarted supporter counts as having promised nothing";
+    "starting-node-promises" [LV7] "a restarted supporter promises before its own lease has begun";
+    "restart-ignores-extensions" [LV3] "the lease of an earlier process ends with its record";
+    "proposed-supporters-ignored" [LV8] "supporters that the record no longer names extend a lease";
+    "end-of-lease-not-recorded" [LV10] "a lease that has ended needs its supporters for ever";
+    "lease-outlives-recovery" [LV11] "gateways keep their leases when the meta range loses commits";
+    "removed-node-keeps-its-lease" [LV11] "DDL waits for the supporters of a removed node";
     "upgrade-finished-early" [SIM7 SIM4] "a cluster version is raised although some nodes do not speak it";
     "merge-not-flushed" [SIM31] "a merge commits before every replica holds the frozen half durably";
     "former-member-merges" [SIM31]

@@ -370,7 +370,7 @@ impl Node {
         let store_face = Arc::new(Store::new(coordinator, services.clone()));
         services.set_store(Arc::downgrade(&store_face));
         cluster.set_store(Arc::downgrade(&store_face), Arc::downgrade(&services));
-        liveness.set_store(Arc::downgrade(&store_face));
+        liveness.set_cluster(Arc::downgrade(&cluster));
         let node = Arc::new(Node {
             id,
             env,
@@ -439,7 +439,7 @@ impl Node {
         if !self.cluster.liveness.is_alone() {
             return Ok(false);
         }
-        let (_, records) = self.cluster.liveness.records().await?;
+        let (_, records) = self.cluster.liveness.stored().await?;
         // Its own record is there because an id was about to be given out, whether or not anybody has used it yet.
         Ok(!records.is_empty())
     }

@@ -128,7 +128,7 @@ impl Service for ConnectionAdmission {
                     }
                     let cluster = cluster.ok_or(not_yet)?;
                     if let Some(node) = bootstrap.chosen_at(&address) {
-                        let (_, seen) = cluster.liveness.records().await.map_err(|e| e.to_string())?;
+                        let (_, seen) = cluster.liveness.stored().await.map_err(|e| e.to_string())?;
                         if !seen.iter().any(|record| record.node == node) {
                             return Err(format!(
                                 "{address} was chosen as node {node} when the cluster was made, and that node was never seen: \

@@ -8,6 +8,7 @@ use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
 
 use super::Cluster;
+use super::liveness::support::{EXTEND_EVERY, Support};
 use super::quiet::CLOSE_EVERY;
 
 /// The interval of background tasks that requests may wait for.
@@ -48,6 +49,10 @@ impl Cluster {
                 }
             }),
             Box::pin(self.clone().fence_predecessors()),
+            self.every(EXTEND_EVERY, |this| async move { Support(&this).extend().await }),
+            self.every(SECOND, |this| async move {
+                _ = tried("recording the ends of leases", this.liveness.record_ends().await)
+            }),
             self.every(CLOSE_EVERY, |this| async move {
                 _ = tried("closing quiet shards", this.close_quiet().await)
             }),

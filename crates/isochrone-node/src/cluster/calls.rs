@@ -12,6 +12,7 @@ use isochrone_shard::locks::MovedLock;
 use super::Cluster;
 use super::healing::stalls;
 use super::healing::witness::Mark;
+use super::liveness::support::Support;
 use super::message::{
     Answer, HeldLock, Kind, Message, put_range, put_text, take_bool, take_range, take_text,
 };
@@ -56,6 +57,12 @@ pub(super) enum Call {
     LocksMoved(Vec<HeldLock>),
     /// Send me the locks of the frozen shard that begins with this key.
     SendLocks(Key),
+    /// Extend my lease, which ends then. Answer: `Timestamp`. This and the next two are of cluster version 4.
+    Extend(Timestamp),
+    /// Extend no lease that ends at or below this. Answer: your uptime and your promises.
+    Withdraw(Timestamp),
+    /// Begin a new lease, because the meta range is about to be recovered.
+    CloseLease,
 }
 
 impl Message for Call {
@@ -102,6 +109,9 @@ impl Message for Call {
                 put_bytes(out, key);
             }
             Call::Force(shard) => (11, *shard).put(out),
+            Call::Extend(held) => (25, *held).put(out),
+            Call::Withdraw(at) => (26, *at).put(out),
+            Call::CloseLease => out.push(27),
         }
     }
 
@@ -125,6 +135,9 @@ impl Message for Call {
             16 => Call::AdoptLocks(r.key()?, Vec::take(r)?),
             17 => Call::LocksMoved(Vec::take(r)?),
             18 => Call::SendLocks(r.key()?),
+            25 => Call::Extend(r.ts()?),
+            26 => Call::Withdraw(r.ts()?),
+            27 => Call::CloseLease,
             _ => return Err(DecodeError::Invalid("call")),
         })
     }
@@ -312,6 +325,12 @@ impl Cluster {
             }
             Call::LogEnds => encode(self.log_ends().await),
             Call::Force(shard) => encode(self.force(shard).await),
+            Call::Extend(held) => encode(Support(self).promise(from, held)),
+            Call::Withdraw(at) => encode(Support(self).withdraw(at)),
+            Call::CloseLease => {
+                self.liveness.close();
+                encode(Ok(()))
+            }
         }
     }
 }
@@ -322,7 +341,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_bytes_are_refused_or_come_back(bytes in proptest::collection::vec(0u8..19, 0..40)) {
+        fn any_bytes_are_refused_or_come_back(bytes in proptest::collection::vec(0u8..28, 0..40)) {
             fn check<T: Message + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
                 if let Ok(x) = T::take(&mut Reader::new(Bytes::copy_from_slice(bytes))) {
                     assert_eq!(T::decode(x.encode().into()), Ok(x));

@@ -1,13 +1,15 @@
 //! Nodes' records in the system keys: who is alive, and until when a node may use what it knows of the schema.
 //!
-//!     key `n` node id     epoch, expires, cluster address, SQL address, draining, end of the lease before
+//!     key `n` node id     epoch, expires, cluster address, SQL address, draining, end of the lease before,
+//!                         supporters
 //!
 //! A node renews its record every [`RENEW_EVERY`] for [`LEASE`] from then. The record is the node's schema lease: as long as it
 //! runs, the node may use its cached catalog, and all its transactions have `max_ts` at most at its end (R11.6).
+//! While renewals do not get through, other nodes extend the lease beyond its record (`support`).
 //!
 //! Invariants
-//!   LV1  A renewal commits at or below the end of the lease it renews (`max_ts`): whoever reads a record at T above its
-//!        end knows that this lease is over for good.
+//!   LV1  A renewal commits at or below the end of the lease it renews (`max_ts`): whoever reads at T
+//!        above its end, extensions included, knows that this lease is over for good.
 //!   LV2  A lease that begins (at start, and after a lapse) counts only after the query layer was told that the old one was
 //!        lost ([`Gateway::lease_lost`]): it reads the catalog again, behind a write of the catalog's version that no DDL
 //!        transaction survives that did not know of this node (CAT5).
@@ -21,22 +23,28 @@
 //! A node whose cluster has no other node needs no lease: it ends never, and nothing is written. The first node that
 //! joins changes that ([`Liveness::leave_alone`]) before it gets its id.
 //!
-//! How it fails: without a quorum for the system keys leases end and statements wait, then fail (57P03); they go on
-//! by themselves when the quorum is back.
+//! How it fails: a node that reaches neither the system keys nor most of its supporters loses its lease.
+//! Statements wait, then fail (57P03). A new lease needs the system keys.
 
-use std::collections::BTreeMap;
+mod lease;
+pub(super) mod support;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
-use isochrone_base::{Bytes, KeyRange, NodeId, Timestamp, keyspace};
+use isochrone_base::sync::lock;
+use isochrone_base::{Bytes, Event, KeyRange, NodeId, Timestamp, bank, keyspace};
 use isochrone_env::Timer;
 use isochrone_kv::{Error, Gateway, Isolation, KvStore, Lock, ScanOptions, TxnOptions};
-use isochrone_net::{CallError, Lane, Network};
-use isochrone_txn::Store;
+use isochrone_net::{BoxFuture, CallError, Lane, Network};
 use isochrone_txn::retry::retry;
 
+use self::lease::Lease;
+use self::support::{Promises, Support};
+use super::Cluster;
 use super::message::{Kind, Message};
 
 /// How often a lease is renewed.
@@ -67,6 +75,8 @@ pub struct NodeRecord {
     pub draining: bool,
     /// End of the lease before: what an earlier process of the node sent off may still be done until then (LV3).
     pub before: Timestamp,
+    /// The nodes of which a majority may extend the lease (LV4). None before cluster version 4.
+    pub supporters: Vec<NodeId>,
 }
 
 impl Message for NodeRecord {
@@ -79,6 +89,9 @@ impl Message for NodeRecord {
         put_bytes(out, self.sql.as_bytes());
         out.push(u8::from(self.draining));
         put_ts(out, self.before);
+        if !self.supporters.is_empty() {
+            self.supporters.put(out);
+        }
     }
 
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
@@ -92,12 +105,17 @@ impl Message for NodeRecord {
             draining: r.u8()? != 0,
             // Records were written without it before.
             before: if r.remaining() == 0 { Timestamp::MIN } else { r.ts()? },
+            supporters: if r.remaining() == 0 { Vec::new() } else { Vec::take(r)? },
         })
     }
 }
 
 fn decode(bytes: &Bytes) -> Result<NodeRecord, Error> {
     NodeRecord::decode(bytes.clone()).map_err(|e| Error::Internal(format!("a node's record: {e}")))
+}
+
+fn after(ts: Timestamp, by: Duration) -> Timestamp {
+    ts.plus_micros(by.as_micros() as u64)
 }
 
 /// This node's lease, and the way to the others.
@@ -107,14 +125,18 @@ pub struct Liveness {
     sql: String,
     network: Arc<dyn Network>,
     timer: Arc<dyn Timer>,
-    store: OnceLock<Weak<Store>>,
+    cluster: OnceLock<Weak<Cluster>>,
     gateway: OnceLock<Arc<dyn Gateway>>,
-    /// End of the lease; `MAX`: alone.
+    own: Mutex<Lease>,
+    /// The lease has a later end.
+    prolonged: Event,
+    promises: Mutex<Promises>,
+    /// End of the lease, for readers that take no lock; `MAX`: alone.
     expires: AtomicU64,
     /// The lease's epoch; 0: alone, or it has not begun.
     epoch: AtomicU64,
     draining: AtomicBool,
-    /// Lease changes are made one at a time.
+    /// The record is written by one task at a time.
     changing: tokio::sync::Mutex<()>,
     /// What was read last, for who can do with something old.
     known: Mutex<Vec<NodeRecord>>,
@@ -137,8 +159,11 @@ impl Liveness {
             sql,
             network,
             timer,
-            store: OnceLock::new(),
+            cluster: OnceLock::new(),
             gateway: OnceLock::new(),
+            own: Mutex::default(),
+            prolonged: Event::new(),
+            promises: Mutex::default(),
             expires: AtomicU64::new(expires.0),
             epoch: AtomicU64::new(0),
             draining: AtomicBool::new(false),
@@ -147,9 +172,9 @@ impl Liveness {
         }
     }
 
-    /// The store that holds the records. Once.
-    pub fn set_store(&self, store: Weak<Store>) {
-        let _second = self.store.set(store);
+    /// The way to the records and to the supporters. Once.
+    pub fn set_cluster(&self, cluster: Weak<Cluster>) {
+        let _second = self.cluster.set(cluster);
     }
 
     /// The query layer of this node. Once.
@@ -167,11 +192,30 @@ impl Liveness {
         Timestamp(self.expires.load(Ordering::Acquire))
     }
 
-    fn set_lease(&self, expires: Timestamp) {
-        self.expires.store(expires.0, Ordering::Release);
-        if let Some(gateway) = self.gateway() {
-            gateway.lease_changed();
+    /// Changes the lease, and publishes its end.
+    fn update<T>(&self, change: impl FnOnce(&mut Lease) -> T) -> T {
+        let mut own = lock(&self.own);
+        let result = change(&mut own);
+        let has_moved = self.expires.swap(own.end.0, Ordering::AcqRel) != own.end.0;
+        drop(own);
+        if has_moved {
+            self.prolonged.notify();
+            if let Some(gateway) = self.gateway() {
+                gateway.lease_changed();
+            }
         }
+        result
+    }
+
+    /// Lets the lease run out. The next call of [`Liveness::keep`] begins another one.
+    pub(super) fn close(&self) {
+        lock(&self.own).is_open = false;
+    }
+
+    /// Has this node reached the meta range lately, so that its lease runs without an extension?
+    pub fn is_renewed(&self) -> bool {
+        let recorded = lock(&self.own).recorded;
+        self.is_alone() || self.cluster().is_ok_and(|cluster| recorded > cluster.clock.physical())
     }
 
     /// The epoch of the lease; 0 without one.
@@ -194,93 +238,113 @@ impl Liveness {
         self.draining.load(Ordering::Acquire)
     }
 
-    fn store(&self) -> Result<Arc<Store>, Error> {
-        let store = self.store.get().and_then(Weak::upgrade);
-        store.ok_or_else(|| Error::Unavailable("the node is going down".into()))
+    fn cluster(&self) -> Result<Arc<Cluster>, Error> {
+        let cluster = self.cluster.get().and_then(Weak::upgrade);
+        cluster.ok_or_else(|| Error::Unavailable("the node is going down".into()))
     }
 
-    fn record(&self, epoch: u64, now: Timestamp, before: Timestamp) -> NodeRecord {
+    fn record(
+        &self,
+        epoch: u64,
+        expires: Timestamp,
+        before: Timestamp,
+        supporters: Vec<NodeId>,
+    ) -> NodeRecord {
         NodeRecord {
             node: self.node,
             epoch,
-            expires: now.plus_micros(LEASE.as_micros() as u64),
+            expires,
             address: self.address.clone(),
             sql: self.sql.clone(),
             draining: self.draining(),
             before,
+            supporters,
         }
     }
 
     /// Renews the lease, or begins one. To be called every [`RENEW_EVERY`].
     ///
     /// # Errors
-    /// The system keys cannot be reached: the lease runs on to its end.
+    /// The system keys cannot be reached: the lease runs on to its end, unless it is extended.
     pub async fn keep(&self) -> Result<(), Error> {
         let _one = self.changing.lock().await;
-        let held = self.lease();
-        if held == Timestamp::MAX {
+        if self.is_alone() {
             return Ok(());
         }
-        let store = self.store()?;
-        if held > store.now() && self.renew(&store, held).await? {
+        let cluster = self.cluster()?;
+        if self.is_renewable(cluster.clock.now()) && self.renew(&cluster).await? {
             return Ok(());
         }
-        self.begin(&store).await
+        self.begin(&cluster).await
+    }
+
+    fn is_renewable(&self, now: Timestamp) -> bool {
+        let own = lock(&self.own);
+        own.is_open && own.end > now
     }
 
     /// LV1. False: the lease is over.
-    async fn renew(&self, store: &Arc<Store>, held: Timestamp) -> Result<bool, Error> {
-        let options = TxnOptions { max_ts: held, ..TxnOptions::default() };
+    async fn renew(&self, cluster: &Cluster) -> Result<bool, Error> {
+        let (store, options) = (cluster.store()?, TxnOptions::default());
         let backoff = store.coordinator().backoff();
-        let key = keyspace::node_key(self.node);
-        let renewed = retry(&**store, backoff, &options, ATTEMPTS_MAX, |mut txn| {
-            let key = key.clone();
-            async move {
-                let Some(old) = txn.get(&key, Lock::None).await?.as_ref().map(decode).transpose()? else {
-                    return Ok(None);
-                };
-                let next = self.record(old.epoch, txn.read_ts(), old.before);
-                txn.put(key, Some(next.encode().into()))?;
-                txn.commit().await?;
-                Ok(Some(next.expires))
-            }
+        let renewed = retry(&*store, backoff, &options, ATTEMPTS_MAX, |mut txn| async move {
+            let key = keyspace::node_key(self.node);
+            let old = txn.get(&key, Lock::None).await?.as_ref().map(decode).transpose()?;
+            let Some(old) = old.filter(|_| self.is_renewable(cluster.clock.now())) else { return Ok(None) };
+            let wanted = Support(cluster).candidates();
+            // In one step, so that the record covers all that only the old supporters have promised (LV8).
+            let (held, supporters) = self.update(|lease| (lease.end, lease.propose(wanted)));
+            let next = self.record(old.epoch, after(txn.read_ts(), LEASE).max(held), old.before, supporters);
+            txn.set_max_ts(held);
+            txn.put(key, Some(next.encode().into()))?;
+            txn.commit().await?;
+            Ok::<_, Error>(Some(next))
         })
         .await;
         match renewed {
-            Ok(Some(expires)) => {
-                self.set_lease(expires);
+            Ok(Some(record)) => {
+                self.update(|lease| lease.confirm(record.expires, record.supporters));
                 Ok(true)
             }
             Ok(None) => Ok(false),
             // A renewal that may have happened is no lease; another one follows.
-            Err(_) if held <= store.now() => Ok(false),
+            Err(_) if !self.is_renewable(store.now()) => Ok(false),
             Err(e) => Err(e),
         }
     }
 
     /// LV2.
-    async fn begin(&self, store: &Arc<Store>) -> Result<(), Error> {
+    async fn begin(&self, cluster: &Cluster) -> Result<(), Error> {
+        self.close();
+        let (store, options) = (cluster.store()?, TxnOptions::default());
         let backoff = store.coordinator().backoff();
-        let key = keyspace::node_key(self.node);
-        let options = TxnOptions::default();
-        let begun = retry(&**store, backoff, &options, ATTEMPTS_MAX, |mut txn| {
-            let key = key.clone();
-            async move {
-                let old = txn.get(&key, Lock::None).await?.as_ref().map(decode).transpose()?;
-                let (epoch, before) = old.map_or((1, Timestamp::MIN), |o| (o.epoch + 1, o.expires));
-                let next = self.record(epoch, txn.read_ts(), before);
-                txn.put(key, Some(next.encode().into()))?;
-                txn.commit().await?;
-                Ok::<_, Error>((next.epoch, next.expires))
-            }
+        let begun = retry(&*store, backoff, &options, ATTEMPTS_MAX, |mut txn| async move {
+            let key = keyspace::node_key(self.node);
+            let old = txn.get(&key, Lock::None).await?.as_ref().map(decode).transpose()?;
+            let (at, held) = (txn.read_ts(), lock(&self.own).end);
+            let before = match &old {
+                Some(old) if self.epoch() == 0 => Support(cluster).earlier_end(at, old).await,
+                Some(old) => old.expires.max(held),
+                None => held,
+            };
+            let epoch = old.map_or(1, |old| old.epoch + 1);
+            let next =
+                self.record(epoch, after(at, LEASE).max(before), before, Support(cluster).candidates());
+            txn.put(key, Some(next.encode().into()))?;
+            let committed = txn.commit().await?;
+            Ok::<_, Error>((next, committed))
         });
-        let (epoch, expires) = begun.await?;
+        let (record, committed) = begun.await?;
         if let Some(gateway) = self.gateway.get() {
             gateway.lease_lost();
         }
-        // In this order: who sees the new lease sees its epoch.
-        self.epoch.store(epoch, Ordering::Release);
-        self.set_lease(expires);
+        // In this order: who sees the epoch may promise (LV7), and who sees the new lease sees its epoch.
+        lock(&self.promises).withdraw(committed);
+        self.epoch.store(record.epoch, Ordering::Release);
+        self.update(|lease| {
+            lease.is_open = true;
+            lease.confirm(record.expires, record.supporters);
+        });
         tracing::info!(node = %self.node, "this node's lease has begun");
         Ok(())
     }
@@ -289,15 +353,49 @@ impl Liveness {
     pub async fn leave_alone(&self) -> Result<(), Error> {
         let _one = self.changing.lock().await;
         if self.is_alone() {
-            let store = self.store()?;
-            self.begin(&store).await?;
+            let cluster = self.cluster()?;
+            self.begin(&cluster).await?;
         }
         Ok(())
     }
 
-    /// All records, as they are now, and the timestamp at which they were read.
-    pub async fn records(&self) -> Result<(Timestamp, Vec<NodeRecord>), Error> {
-        let store = self.store()?;
+    /// All records, and the timestamp at which they were read. A lease is over for good if `expires` is not
+    /// above that (LV5).
+    pub fn records(&self) -> BoxFuture<'_, Result<(Timestamp, Vec<NodeRecord>), Error>> {
+        Box::pin(async move {
+            let cluster = self.cluster()?;
+            let (at, mut records) = self.stored().await?;
+            Support(&cluster).add_extensions(at, &mut records).await;
+            Ok((at, records))
+        })
+    }
+
+    /// At the leader of the meta range, writes the ends of the leases that are over to their records (LV10).
+    pub(super) async fn record_ends(&self) -> Result<(), Error> {
+        let cluster = self.cluster()?;
+        let is_due = self.epoch() > 0 && !cluster.clocks.is_out() && cluster.router.leads(&keyspace::NODE);
+        if !is_due || bank::has("end-of-lease-not-recorded") {
+            return Ok(());
+        }
+        let (at, records) = self.records().await?;
+        for record in records {
+            if record.expires > at || record.supporters.is_empty() {
+                continue;
+            }
+            let (key, mut txn) =
+                (keyspace::node_key(record.node), cluster.store()?.begin(TxnOptions::default()));
+            let stored = txn.get(&key, Lock::None).await?.as_ref().map(decode).transpose()?;
+            if stored.is_some_and(|stored| stored.epoch == record.epoch && stored.expires <= at) {
+                txn.put(key, Some(NodeRecord { supporters: Vec::new(), ..record }.encode().into()))?;
+                txn.commit().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The records without extensions, and the timestamp at which they were read.
+    pub(crate) async fn stored(&self) -> Result<(Timestamp, Vec<NodeRecord>), Error> {
+        let store = self.cluster()?.store()?;
         let options =
             TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
         let backoff = store.coordinator().backoff();
@@ -323,13 +421,31 @@ impl Liveness {
         self.known.lock().expect("nothing panics while it is held").clone()
     }
 
-    /// The other nodes whose lease runs.
+    /// The other nodes whose lease runs. While this one lives on an extension, its supporters and the nodes
+    /// that are up stand in for them. Whoever must reach every lease uses [`Liveness::tell`].
     pub async fn others(&self) -> Result<Vec<NodeId>, Error> {
         if self.is_alone() {
             return Ok(Vec::new());
         }
-        let (now, records) = self.records().await?;
-        Ok(records.iter().filter(|r| r.node != self.node && r.expires > now).map(|r| r.node).collect())
+        let cluster = self.cluster()?;
+        let is_extended = || {
+            let own = lock(&self.own);
+            own.end > own.recorded.max(cluster.clock.physical())
+        };
+        let mut nodes: BTreeSet<NodeId> = tokio::select! {
+            biased;
+            () = self.prolonged.until(is_extended) => {
+                let mut nodes = cluster.live();
+                nodes.extend(lock(&self.own).supporters());
+                nodes
+            }
+            read = self.records() => {
+                let (now, records) = read?;
+                records.into_iter().filter(|r| r.expires > now).map(|r| r.node).collect()
+            }
+        };
+        nodes.remove(&self.node);
+        Ok(nodes.into_iter().collect())
     }
 
     /// See `KvStore::ask_gateway`.
@@ -396,5 +512,20 @@ impl Liveness {
             }
         }
         Ok(answers.into_iter().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_without_supporters_keeps_the_form_of_version_3() {
+        let old = Bytes::from([&[1_u8, 2, 3][..], &[0; 8], &[0, 0, 1], &[0; 8]].concat());
+        let mut record = decode(&old).unwrap();
+        assert_eq!((record.node, record.epoch, record.draining), (NodeId(2), 3, true));
+        assert_eq!(record.encode(), old.to_vec());
+        record.supporters = vec![NodeId(1), NodeId(2)];
+        assert_eq!(decode(&record.encode().into()).unwrap(), record);
     }
 }

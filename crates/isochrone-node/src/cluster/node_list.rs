@@ -18,7 +18,7 @@ impl Cluster {
         // Dead nodes are in the records only; without a quorum what was read last has to do.
         let records = tokio::select! {
             biased;
-            read = self.liveness.records() => read.map_or_else(|_| self.liveness.known(), |(_, r)| r),
+            read = self.liveness.stored() => read.map_or_else(|_| self.liveness.known(), |(_, r)| r),
             () = self.env.timer.sleep(RECORDS_WAIT_MAX) => self.liveness.known(),
         };
         let mut rows: BTreeMap<NodeId, api::NodeRow> = BTreeMap::new();

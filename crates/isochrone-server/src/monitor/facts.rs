@@ -109,7 +109,7 @@ impl Monitor {
 
 impl Records {
     async fn read(node: &Node) -> Option<Records> {
-        let store = node.cluster.has_contact().then_some(&*node.store)?;
+        let store = node.cluster.liveness.is_renewed().then_some(&*node.store)?;
         let all = futures_util::future::try_join3(Job::all(store), Schedule::all(store), Slot::all(store));
         let (jobs, schedules, mut slots) = tokio::time::timeout(RECORDS_WAIT_MAX, all).await.ok()?.ok()?;
         slots.retain(|slot| !slot.is_for_backups());

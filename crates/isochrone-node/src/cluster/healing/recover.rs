@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use isochrone_base::{NodeId, ShardId};
+use isochrone_base::{NodeId, ShardId, bank, version};
 use isochrone_consensus::LogEnd;
 use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, current};
 
 use crate::cluster::background::ended;
 use crate::cluster::calls::Call;
+use crate::cluster::leaders::META_SHARD;
 use crate::cluster::routes::descriptor;
 use crate::cluster::{Cluster, SILENT_AFTER};
 
@@ -36,10 +37,20 @@ impl Cluster {
         self.groups.force(shard).await.map_err(ended)?.map_err(Error::Unavailable)
     }
 
+    /// The meta range may lose what gateways hold under their leases, such as advisory locks (LV11).
+    async fn close_leases(&self) -> Result<(), Error> {
+        if !self.version().has(version::LEASE_SUPPORT) || bank::has("lease-outlives-recovery") {
+            return Ok(());
+        }
+        let answers =
+            self.order_all::<()>(Vec::from_iter(self.live()), &Call::CloseLease, SILENT_AFTER).await;
+        answers.into_iter().try_for_each(|(_, answer)| answer)
+    }
+
     /// Says what may be gone. With `act` it does one round; `Unavailable` until everything is done.
-    pub(in crate::cluster) async fn recover(&self, lost: &[NodeId], act: bool) -> Result<Vec<String>, Error> {
+    pub async fn recover(&self, lost: &[NodeId], act: bool) -> Result<Vec<String>, Error> {
         if !self.places() {
-            return Err(Error::NoSuch(isochrone_base::version::refusal_with_hint("recovery")));
+            return Err(Error::NoSuch(version::refusal_with_hint("recovery")));
         }
         if self.env.clock.monotonic_ns() < self.started_ns + SILENT_AFTER.as_nanos() as u64 {
             return Err(Error::Unavailable("this node has just started".into()));
@@ -81,6 +92,9 @@ impl Cluster {
                     complete_us / 1_000_000
                 ));
                 if act {
+                    if shard.shard == META_SHARD {
+                        self.close_leases().await?;
+                    }
                     self.order::<()>(node, &Call::Force(shard.shard), SILENT_AFTER).await?;
                     forced += 1;
                 }

@@ -17,7 +17,7 @@ const SURVEY_WAIT_MAX: Duration = Duration::from_secs(3);
 const LOCATED_MAX: usize = 64;
 
 impl Cluster {
-    /// Has this node reached the meta range lately?
+    /// Has this node reached the meta range or most other nodes lately, so that its lease runs?
     pub fn has_contact(&self) -> bool {
         self.liveness.is_alone() || self.liveness.lease() > self.clock.physical()
     }
@@ -25,7 +25,7 @@ impl Cluster {
     /// See the module.
     pub fn status(&self) -> BoxFuture<'_, Status> {
         Box::pin(async move {
-            let current = match self.has_contact() {
+            let current = match self.liveness.is_renewed() {
                 true => self.within(SURVEY_WAIT_MAX, self.survey()).await.ok(),
                 false => None,
             };
