@@ -14,6 +14,7 @@
 //! * [`quiet`] R32, as a small model of its own.
 //! * [`observation`] and [`claims`]: observed snapshots, and locks that follow their leader, likewise.
 //! * [`columns`] R45, likewise.
+//! * [`support`]: node leases that other nodes extend, likewise.
 //!
 //! Messages are lost, duplicated and late; coordinator and recoverers crash at any step; leases move; floors pass. What is
 //! not modelled is listed in `docs/model.md`.
@@ -36,6 +37,7 @@ mod shard;
 mod shortest;
 pub mod state;
 pub mod suite;
+pub mod support;
 
 pub use config::Config;
 pub use invariants::Invariant;
