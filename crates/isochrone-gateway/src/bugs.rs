@@ -19,6 +19,7 @@ isochrone_base::bugs! {
     "sweep-misses-a-short-lease" [SW2] "nobody sweeps for a gateway that came and went between two polls";
     "sweep-ignores-history" [SW1] "a sweep clears a table that an earlier catalog still has";
     "drop-writes-no-intent" [SW4] "only its gateway knows which tables a commit has dropped";
+    "login-with-outdated-defaults" [DS4] "a session begins with defaults that are older than the catalog";
     "setval-repeated" [SIM60] "a statement that is retried sets its sequence again";
     "delayed-owner-stays" [SIM90 SIM91] "a delayed gateway keeps the sequences that it owns";
 }

@@ -33,7 +33,7 @@ impl Database {
     pub async fn login(&self, user: &str, database: &str) -> Result<Login, Error> {
         let ready = async {
             self.settle().await?;
-            self.schema.defaults.now(self.store()).await
+            self.schema.defaults.now(self).await
         };
         let (defaults, stale) = tokio::select! {
             biased;
