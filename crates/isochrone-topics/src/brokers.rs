@@ -1,6 +1,5 @@
 //! The nodes that have a Kafka port, and which of them coordinates the groups.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::sync::lock;
@@ -52,13 +51,12 @@ impl Topics {
         let now = self.env.clock.monotonic_ns();
         if lock(&self.brokers.0).as_ref().is_none_or(|(read, _)| *read + FRESH_NS < now) {
             let stored = rows::scan::<Broker>(&mut *self.reader(), &rows::key(0, BROKER, &[])).await?;
-            let nodes = BTreeMap::from_iter(
-                self.store.nodes().await?.into_iter().map(|node| (node.node.0, node.live)),
-            );
-            let live = stored
-                .into_iter()
-                .map(|(_, broker)| broker)
-                .filter(|broker| nodes.get(&broker.node) == Some(&true));
+            let mut nodes = Vec::from_iter(self.store.gateways().await?.into_iter().map(|node| node.0));
+            if self.store.schema_lease() > self.store.now() {
+                nodes.push(self.store.node().0);
+            }
+            let live =
+                stored.into_iter().map(|(_, broker)| broker).filter(|broker| nodes.contains(&broker.node));
             *lock(&self.brokers.0) = Some((now, live.collect()));
         }
         Ok(self.known_brokers(database))
