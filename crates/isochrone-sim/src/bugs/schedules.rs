@@ -4,7 +4,7 @@ use isochrone_base::bank::{self, Bug};
 
 use crate::script::{
     appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, half_failures,
-    index_reads, jobs, lost_writes, notices, past, queues, races, sequences, sessions, slots, topics,
+    index_reads, jobs, leases, lost_writes, notices, past, queues, races, sequences, sessions, slots, topics,
     upgrades, write_skew,
 };
 
@@ -38,6 +38,18 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("clock-steps-add-up", clock_steps::read_after_small_steps),
     ("lease-does-not-end", races::paused_leader),
     ("clock-sleeps", races::sleeping_leader),
+    ("lease-is-never-extended", leases::meta_range_stalls),
+    ("minority-extends-a-lease", leases::gateway_is_cut_off),
+    ("reader-ignores-extensions", leases::gateway_is_cut_off),
+    ("promise-after-withdrawal", leases::late_extension),
+    ("forgotten-promises-ignored", leases::supporter_restarts),
+    ("starting-node-promises", leases::supporter_has_no_lease),
+    ("restart-ignores-extensions", leases::holder_restarts),
+    ("proposed-supporters-ignored", leases::supporters_change),
+    ("end-of-lease-not-recorded", leases::supporters_die_later),
+    ("lease-outlives-recovery", leases::meta_range_is_lost),
+    ("removed-node-keeps-its-lease", leases::supporters_are_removed),
+    ("login-with-outdated-defaults", leases::login_after_a_new_default),
     ("upgrade-finished-early", upgrades::finish_after_each_node),
     ("external-readers-do-not-wait", races::reads_during_commit_wait),
     ("recovery-commits-pushed", races::pushed_after_coordinator_died),

@@ -30,10 +30,13 @@ pub(super) enum Action {
 
 /// Chooses an action by sender, receiver and request.
 pub(super) type Rule = fn(NodeId, NodeId, &Request) -> Action;
+/// The same for calls of any kind, by their payload.
+pub(super) type PayloadRule = fn(NodeId, NodeId, &Bytes) -> Action;
 
 #[derive(Default)]
 struct State {
     rule: Option<Rule>,
+    payload_rule: Option<PayloadRule>,
     holds_publish: bool,
     /// Ids of the calls whose answers are to be held.
     answers: BTreeSet<u64>,
@@ -55,6 +58,9 @@ impl Calls {
         let state = &mut *self.state();
         let action = match (&body, state.rule) {
             (Body::Call(_, payload), _) if state.holds_publish && is_publish(payload) => Action::Hold,
+            (Body::Call(_, payload), None) => {
+                state.payload_rule.map_or(Action::Pass, |rule| rule(from, to, payload))
+            }
             (Body::Call(_, payload) | Body::Message(payload), Some(rule)) => {
                 match request(payload).filter(|r| r.key() >= account_key(0).as_slice()) {
                     None => Action::Pass,
@@ -103,7 +109,15 @@ impl Stage {
     }
     /// Replaces the rule, and sends everything that was held again under the new one.
     pub(super) fn intercept_calls(&self, rule: Rule) {
-        let fresh = State { rule: Some(rule), ..State::default() };
+        self.replace_rules(State { rule: Some(rule), ..State::default() });
+    }
+
+    /// The same with a rule that sees every call.
+    pub(super) fn intercept_payloads(&self, rule: PayloadRule) {
+        self.replace_rules(State { payload_rule: Some(rule), ..State::default() });
+    }
+
+    fn replace_rules(&self, fresh: State) {
         let before = std::mem::replace(&mut *self.watch().calls.state(), fresh);
         for (from, to, body) in before.held {
             self.world.net.post(&self.world, from, to, body);
