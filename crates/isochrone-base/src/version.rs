@@ -103,6 +103,8 @@ pub const RELAYS: u32 = 4;
 pub const LOCK_RECLAIMS: u32 = 4;
 /// A majority of the nodes can extend a node's lease while the meta range does not answer.
 pub const LEASE_SUPPORT: u32 = 4;
+/// A sequencer stores the answers to recent batches, for a gateway that repeats one.
+pub const STORED_ANSWERS: u32 = 4;
 
 /// What to do about a [`refusal`].
 pub const FINISH_HINT: &str = "Once all nodes run the new release: isochrone upgrade finish.";

@@ -8,5 +8,6 @@ isochrone_base::bugs! {
     "repeated-batch-runs-again" [ET1 ET2] "a sequencer evaluates a batch that it has evaluated before";
     "unanswered-batch-renumbered" [ET1 ET2]
         "a gateway sends a batch without an answer again under a new number";
+    "answers-not-stored" [SIM90] "a write times out because its first answer was lost";
     "read-before-its-head" [ET1] "a follower reads before it has applied what the leader confirmed";
 }

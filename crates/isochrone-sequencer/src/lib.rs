@@ -14,14 +14,15 @@
 //!   SEQ3  A sequencer starts from the rows alone, with an entry of its own. It starts again after an entry that
 //!         failed, and when the head is not the last one that it wrote.
 //!   SEQ4  A batch is evaluated at most once, however often it arrives: its number is written by the entry that has
-//!         its first effects. A gateway repeats a batch under the same number, and an unknown outcome is a timeout.
-//!         After a restart it goes on above the numbers that it has used.
+//!         its first effects. A gateway repeats a batch under the same number, and gets the stored answers
+//!         or a timeout. After a restart it goes on above the numbers that it has used.
 //!   SEQ5  Linearizable rows hold every entry that was committed before they were asked for, whatever clocks do.
 //!
 //! How it fails: without a leader, requests wait for [`WAIT_MAX`] and then time out. One entry is in flight at a
 //! time, so all that arrives meanwhile shares the next one.
 #![forbid(unsafe_code)]
 
+mod answers;
 pub mod bugs;
 mod calls;
 mod draft;

@@ -46,6 +46,11 @@ impl Mode {
     pub(crate) fn batches_max(self) -> usize {
         if self == Mode::Resident { 2 } else { 1 }
     }
+
+    /// Batches of a gateway whose answers are kept: all that may have overtaken one that is repeated.
+    pub(crate) fn answer_slots(self) -> u8 {
+        if self == Mode::Resident { 64 } else { 1 }
+    }
 }
 
 /// See the crate.

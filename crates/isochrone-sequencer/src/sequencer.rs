@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::{Bytes, bank};
+use isochrone_base::{Bytes, bank, version};
 use isochrone_kv::Error;
 use isochrone_kv::sequence::{Rows, head};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::answers::AnswerSlot;
 use crate::calls::{Batch, Reply};
 use crate::draft::Draft;
 use crate::machine::Machine;
@@ -31,6 +32,7 @@ struct Begun {
     requests: VecDeque<Bytes>,
     answers: Vec<Bytes>,
     answers_bytes: usize,
+    slot: AnswerSlot,
     reply: oneshot::Sender<Reply>,
 }
 
@@ -155,6 +157,11 @@ impl<M: Machine> Sequencer<M> {
         let ends = self.sequence.now() + ENTRY_TIME;
         loop {
             if let Some(done) = self.begun.take_if(|begun| begun.requests.is_empty()) {
+                if self.sequence.store.has_version(version::STORED_ANSWERS)
+                    && !bank::has("answers-not-stored")
+                {
+                    done.slot.write(draft, &done.answers);
+                }
                 replies.push((done.reply, Reply::Done(0, done.answers)));
             }
             if draft.bytes() >= self.sequence.mode.entry_bytes()
@@ -168,11 +175,14 @@ impl<M: Machine> Sequencer<M> {
                 };
                 // SEQ4.
                 let mut window = Window::read(draft, batch.gateway)?;
+                let slot = AnswerSlot::of(batch.gateway, batch.number, self.sequence.mode.answer_slots());
                 if batch.number > 0 && (window.admit(batch.number) || bank::has("repeated-batch-runs-again"))
                 {
                     window.write(draft, batch.gateway);
                     let requests = batch.requests.into();
-                    self.begun = Some(Begun { requests, answers: Vec::new(), answers_bytes: 0, reply });
+                    self.begun = Some(Begun { requests, answers: Vec::new(), answers_bytes: 0, slot, reply });
+                } else if let Some(answers) = slot.read(draft)? {
+                    replies.push((reply, Reply::Done(0, answers)));
                 } else {
                     replies.push((reply, Reply::Repeated(window.highest)));
                 }

@@ -17,9 +17,9 @@ use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
 use isochrone_placement::Health;
 
+use super::Cluster;
 use super::background::{SECOND, ended, tried};
 use super::mesh::Pace;
-use super::Cluster;
 use super::message::Ask;
 
 /// Longest wait for a transfer; past it the old leader serves again.

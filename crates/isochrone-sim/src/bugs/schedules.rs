@@ -20,6 +20,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("cut-link-not-relayed", half_failures::cut_link),
     ("calls-outlast-their-link", half_failures::cut_link),
     ("leaders-stay-at-a-cut", half_failures::cut_link),
+    ("answers-not-stored", half_failures::lost_answers),
     ("reports-not-passed-on", half_failures::line),
     ("cut-off-node-is-ready", half_failures::cut_off),
     ("probes-are-small", half_failures::large_loss),

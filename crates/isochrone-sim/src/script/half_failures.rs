@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use isochrone_base::NodeId;
 use isochrone_base::sync::lock;
+use isochrone_base::{NodeId, keyspace};
 use isochrone_kv::TxnOptions;
 use isochrone_node::cluster::mesh::Pace;
 
@@ -86,6 +86,16 @@ pub fn cut_link(seed: u64) -> Result<(), String> {
     let (mut stage, [a, b, _]) = open(seed)?;
     stage.endure(Lasting::Links(both_ways(&[(a, b)], LinkFault::LosesAll)))?;
     [a, b].into_iter().try_for_each(|node| stage.leads_nothing(node))
+}
+
+/// Requests reach the leader of etcd's keys, and its answers to one node are lost.
+pub fn lost_answers(seed: u64) -> Result<(), String> {
+    let (mut stage, nodes) = open::<3>(seed)?;
+    let leader = nodes
+        .into_iter()
+        .find(|node| stage.leads(*node, &keyspace::ETCD))
+        .ok_or("the keys have no leader")?;
+    stage.endure(Lasting::Links([((leader, NodeId(leader.0 % 3 + 1)), LinkFault::LosesAll)].into()))
 }
 
 /// Each of four nodes reaches only its neighbours in a line.
