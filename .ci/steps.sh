@@ -74,6 +74,10 @@ table() {
   row full-load 25 binary judge failures/full_load
   row simulation 30 binary simulate --seed "$seed" --seeds 1000000 --seconds 20 \
     --cpu-seconds $((300 * factor))
+  for nodes in 3 5; do
+    row "lasting-$nodes" 30 binary simulate --seed "$seed" --seeds 1000000 --nodes "$nodes" --seconds 300 \
+      --faults lasting --clients 1 --workload register,append --cpu-seconds $((300 * factor))
+  done
   row bug-bank 90 binary simulate --bug all
   row embedded 30 nothing cargo clippy --locked -p isochrone-embedded -- -D warnings
   row arm64 180 nothing .ci/platforms arm64
