@@ -14,6 +14,7 @@
 //! * [`quiet`] R32, as a small model of its own.
 //! * [`observation`] and [`claims`]: observed snapshots, and locks that follow their leader, likewise.
 //! * [`columns`] R45, likewise.
+//! * [`reclaims`]: locks that outlive their leader, likewise.
 //!
 //! Messages are lost, duplicated and late; coordinator and recoverers crash at any step; leases move; floors pass. What is
 //! not modelled is listed in `docs/model.md`.
@@ -29,6 +30,7 @@ pub mod model;
 mod notices;
 pub mod observation;
 pub mod quiet;
+pub mod reclaims;
 mod recovery;
 pub mod rules;
 pub mod search;
