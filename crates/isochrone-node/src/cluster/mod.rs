@@ -46,6 +46,7 @@ pub mod one_step;
 pub(crate) mod placement;
 pub mod pushdown;
 mod quiet;
+mod remote_locks;
 mod removal;
 pub mod router;
 mod routes;
@@ -59,17 +60,15 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use isochrone_base::codec::{Reader, put_ts};
-use isochrone_base::sync::Striped;
 use isochrone_base::version::Speaks;
-use isochrone_base::{Bytes, Key, NodeId, Timestamp, TxnId, keyspace};
+use isochrone_base::{Bytes, NodeId, Timestamp, keyspace};
 use isochrone_clock::Hlc;
 use isochrone_consensus::Handle;
 use isochrone_env::Env;
 use isochrone_kv::{Error, KvStore, NodeInfo};
 use isochrone_net::{BoxFuture, Hello, Network};
 use isochrone_placement::{Health, Locality};
-use isochrone_shard::api::{Error as ShardError, LockIf, LockMode, Piece, Prepared, ReadAs, ShardClient};
-use isochrone_shard::locks::Owner;
+use isochrone_shard::api::{Error as ShardError, Prepared, ShardClient};
 use isochrone_shard::wire::{Request, Response};
 use isochrone_shard::{ClosedNews, LocalShards};
 use isochrone_txn::Store;
@@ -79,7 +78,7 @@ use self::clocks::Clocks;
 use self::healing::Healing;
 use self::leaders::Pins;
 use self::liveness::Liveness;
-use self::message::{Address, Answer, Ask, HeldLock, Kind, Membership, Message, News};
+use self::message::{Address, Answer, Ask, Kind, Membership, Message, News};
 use self::placement::Placing;
 use self::router::Router;
 use self::snapshots::Incoming;
@@ -100,15 +99,6 @@ pub const NEWS_EVERY: Duration = Duration::from_millis(500);
 pub const SILENT_AFTER: Duration = Duration::from_secs(2);
 /// Longest wait for an answer to news.
 const NEWS_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Locks of a gateway that cannot be reached any more are kept this long: others wait for them, and what they save is
-/// retries only (T13).
-const LOCKS_KEPT: Duration = Duration::from_millis(300);
-/// Locks of other nodes' transactions are asked about when they are this old.
-const LOCKS_ASKED_AFTER: Duration = Duration::from_secs(1);
-/// Locks asked about in one round and node; the others follow.
-const LOCKS_ASKED_MAX: usize = 1_000;
-/// Locks that the leaseholder gives back by itself after a commit in one step.
-const EARLY_UNLOCKS_MAX: usize = 16;
 /// Counter of node ids beyond the first.
 const NODE_COUNTER: &[u8] = b"node";
 
@@ -183,8 +173,7 @@ pub struct Cluster {
     /// Permits for the programs of other nodes.
     programs: Arc<tokio::sync::Semaphore>,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
-    /// Locks that other nodes' transactions hold here, and since when.
-    remote_locks: Striped<BTreeMap<NodeId, BTreeMap<HeldLock, u64>>>,
+    remote_locks: remote_locks::RemoteLocks,
 }
 
 /// What a [`Cluster`] is made of.
@@ -232,7 +221,7 @@ impl Cluster {
             programs: Arc::new(tokio::sync::Semaphore::new(pushdown::RUNNING_MAX)),
             started_ns,
             peers: Mutex::new(BTreeMap::new()),
-            remote_locks: Striped::default(),
+            remote_locks: Default::default(),
         }
     }
 
@@ -561,88 +550,18 @@ impl Cluster {
         Ok(out.into())
     }
 
-    /// The locks of a small commit pass on at once, a round trip before its gateway would give them back.
-    async fn commit_and_unlock(&self, from: NodeId, piece: Piece) -> Response {
-        let txn = piece.txn;
-        let keys = Vec::from_iter(piece.writes.iter().take(EARLY_UNLOCKS_MAX).map(|write| write.key.clone()));
-        let answer = one_step::commit(&self.local, piece).await;
-        if matches!(answer, Ok(Prepared::Committed(_))) {
-            self.unlock(from, txn, &keys);
-        }
-        answer.map_or_else(Response::Error, Response::Prepared)
-    }
-
     async fn serve(&self, from: NodeId, request: Request) -> Response {
-        if let Request::Commit1(piece) = request {
-            return self.commit_and_unlock(from, piece).await;
-        }
-        match &request {
-            Request::Lock { txn, key, mode, read_ts, wait_max, reads: false } => {
-                let owner = Owner { txn: *txn, gateway: from };
-                let granted = self.local.lock_for(owner, key, *mode, *read_ts, *wait_max).await;
-                let granted = granted.inspect(|_| self.note_granted(owner, std::slice::from_ref(key)));
-                granted.map_or_else(Response::Error, Response::Locked)
-            }
-            Request::Lock { txn, key, mode, read_ts, wait_max, reads: true } => {
-                let who = ReadAs::exactly(*txn, *read_ts);
-                self.lock_and_read(from, who, key, *mode, LockIf::Always, *wait_max).await
-            }
-            Request::LockIf { who, key, mode, only_if, wait_max } => {
-                self.lock_and_read(from, *who, key, *mode, *only_if, *wait_max).await
-            }
-            Request::LockAndList(txn, key, range) => {
-                let owner = Owner { txn: *txn, gateway: from };
-                let listed = self.local.lock_and_list_for(owner, key, range);
-                let listed = listed.inspect(|_| self.note_granted(owner, std::slice::from_ref(key)));
-                listed.map_or_else(Response::Error, Response::Keys)
-            }
-            Request::LockMany { txn, keys, mode, read_ts, escalate } => {
-                let owner = Owner { txn: *txn, gateway: from };
-                let granted = self.local.lock_many_for(owner, keys, *mode, *read_ts, *escalate);
-                let rows = if *escalate { 1 } else { keys.len() };
-                let granted = granted.inspect(|each| self.note_granted(owner, &keys[..each.len().min(rows)]));
-                granted.map_or_else(Response::Error, Response::EachLocked)
-            }
-            Request::Unlock { txn, keys } => {
-                self.unlock(from, *txn, keys);
-                Response::Done
-            }
+        match request {
+            Request::Commit1(piece) => self.commit_and_unlock(from, piece).await,
             Request::Compute(who, range, program) => self
-                .compute_for_peer(*who, range.clone(), program.clone())
+                .compute_for_peer(who, range, program)
                 .await
                 .map_or_else(Response::Error, Response::Computed),
-            _ => request.run(&*self.local).await,
+            request => match self.serve_lock(from, &request).await {
+                Some(response) => response,
+                None => request.run(&*self.local).await,
+            },
         }
-    }
-
-    async fn lock_and_read(
-        &self,
-        gateway: NodeId,
-        who: ReadAs,
-        key: &Key,
-        mode: LockMode,
-        only_if: LockIf,
-        wait_max: Duration,
-    ) -> Response {
-        let granted = self.local.lock_and_read_for(gateway, who, key, mode, only_if, wait_max).await;
-        let owner = Owner { txn: who.txn, gateway };
-        let granted = granted.inspect(|_| self.note_granted(owner, std::slice::from_ref(key)));
-        granted.map_or_else(Response::Error, Response::from)
-    }
-
-    fn note_granted(&self, Owner { txn, gateway }: Owner, keys: &[Key]) {
-        let now = self.env.clock.monotonic_ns();
-        let locks = keys.iter().map(|key| (HeldLock { txn, key: key.clone() }, now));
-        self.remote_locks.of(txn.0).entry(gateway).or_default().extend(locks);
-    }
-
-    fn unlock(&self, from: NodeId, txn: TxnId, keys: &[Key]) {
-        if let Some(held) = self.remote_locks.of(txn.0).get_mut(&from) {
-            for key in keys {
-                held.remove(&HeldLock { txn, key: key.clone() });
-            }
-        }
-        self.local.unlock(txn, keys);
     }
 
     /// A stream to this node is open.
@@ -656,51 +575,11 @@ impl Cluster {
         tracing::info!(%node, "disconnected");
         self.groups.unreachable(node);
         self.groups.peer_lost(node);
-        // Its transactions' locks go if it does not come back: they are memory, and nobody would give them back.
-        let this = self.clone();
-        let _ends_by_itself = self.runtime.spawn(async move {
-            this.env.timer.sleep(LOCKS_KEPT).await;
-            if !this.is_connected(node) {
-                this.local.locks().leave(node);
-                let held = Vec::from_iter(this.remote_locks.each().filter_map(|mut part| part.remove(&node)));
-                for HeldLock { txn, key } in held.into_iter().flat_map(BTreeMap::into_keys) {
-                    this.local.unlock(txn, &[key]);
-                    // There may be millions.
-                    tokio::task::coop::consume_budget().await;
-                }
-            }
-        });
+        let _ends_by_itself = self.runtime.spawn(self.clone().release_if_gone(node));
     }
 
     fn is_connected(&self, node: NodeId) -> bool {
         self.network.peers().iter().any(|p| p.node == node && p.connected)
-    }
-
-    /// Asks other nodes for locks that their transactions have held here for long: an unlock may have been lost, or a lock
-    /// granted to who had given up. A node that cannot be reached is not asked. To be called about once a second.
-    async fn release_orphans(&self) {
-        let now = self.env.clock.monotonic_ns();
-        let old = |since: &u64| now.saturating_sub(*since) > LOCKS_ASKED_AFTER.as_nanos() as u64;
-        let mut suspects: BTreeMap<NodeId, Vec<HeldLock>> = BTreeMap::new();
-        for part in self.remote_locks.each() {
-            for (node, held) in part.iter() {
-                let found = suspects.entry(*node).or_default();
-                let locks = held.iter().filter(|(_, since)| old(since)).map(|(lock, _)| lock.clone());
-                found.extend(locks.take(LOCKS_ASKED_MAX - found.len()));
-            }
-        }
-        for (node, locks) in suspects.into_iter().filter(|(_, locks)| !locks.is_empty()) {
-            // Its request may have waited in a queue and been granted after the stream had ended, and what it held gone.
-            let orphans = if self.is_connected(node) {
-                let asked = self.ask::<Vec<HeldLock>>(node, &Ask::Orphans { locks }, NEWS_WAIT_MAX).await;
-                asked.unwrap_or_default()
-            } else {
-                locks
-            };
-            for HeldLock { txn, key } in orphans {
-                self.unlock(node, txn, &[key]);
-            }
-        }
     }
 
     /// A new node wants to join: it gets the next id.
