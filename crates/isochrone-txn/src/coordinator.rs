@@ -30,6 +30,10 @@ const VALIDATIONS_MAX: usize = 64;
 pub const CLOCK_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Who waits for a clock looks at it at least this often: it may have been set.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A request for a lock that fails only after this time has waited in a leader's queue.
+const QUEUED_AFTER: Duration = Duration::from_millis(500);
+/// Queues that one request for a lock may wait in. From then on each failure counts as an attempt.
+const QUEUES_MAX: u32 = 64;
 
 /// On its way into the logs a staged piece is there several times. So much of the memory that transactions
 /// may hold is under way at once, one part in so many; other pieces wait.
@@ -252,6 +256,37 @@ impl Coordinator {
             }
             self.metrics.resent.increment(1);
             self.backoff.wait(attempt - 1).await;
+        }
+    }
+
+    /// As [`Coordinator::attempts`] for a lock, whose wait may outlast many leaders. The count begins anew
+    /// after an attempt that has waited in a queue.
+    pub(crate) async fn lock_attempts<T, Fut>(&self, mut send: impl FnMut() -> Fut) -> Result<T, api::Error>
+    where
+        Fut: Future<Output = Result<T, api::Error>>,
+    {
+        let (mut attempt, mut queues, mut sent_ns) = (0, 0, None);
+        loop {
+            let error = match send().await {
+                Err(
+                    e @ (api::Error::Ambiguous(_) | api::Error::NotServed(_) | api::Error::NotLeader { .. }),
+                ) => e,
+                answer => return answer,
+            };
+            let waited = sent_ns.map(|ns| Duration::from_nanos(self.clock.monotonic_ns().saturating_sub(ns)));
+            if waited >= Some(QUEUED_AFTER)
+                && queues < QUEUES_MAX
+                && !bank::has("waiter-runs-out-of-attempts")
+            {
+                (attempt, queues) = (0, queues + 1);
+            }
+            attempt += 1;
+            if attempt >= self.config.attempts_max {
+                return Err(error);
+            }
+            self.metrics.resent.increment(1);
+            self.backoff.wait(attempt - 1).await;
+            sent_ns = Some(self.clock.monotonic_ns());
         }
     }
 

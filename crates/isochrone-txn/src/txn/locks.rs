@@ -200,11 +200,11 @@ impl Locks {
         let answer = match reads.and_then(|only_if| older::locking_read(cx, only_if)) {
             Some(only_if) => {
                 let lock = || client.lock_and_read(who, key, mode, only_if, wait_max);
-                coordinator.attempts(lock, || false).await
+                coordinator.lock_attempts(lock).await
             }
             None => {
                 let lock = || client.lock(who.txn, key, mode, who.ts, wait_max);
-                coordinator.attempts(lock, || false).await.map(LockedRow::Unread)
+                coordinator.lock_attempts(lock).await.map(LockedRow::Unread)
             }
         };
         let granted = match answer.map_err(not_committed)? {
