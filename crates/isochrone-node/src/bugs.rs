@@ -16,6 +16,15 @@ isochrone_base::bugs! {
         "a node counts as recovered without a shard whose whole log was truncated away";
     "locks-stay-behind" [SIM70] "a leader hands its shard over without the row locks";
     "merge-commits-elsewhere" [SIM70] "a merge commits under a leader that lacks its row locks";
+    "locks-not-reclaimed" [SIM70] "a new leader asks no gateway for its locks";
+    "grace-period-has-no-end" [LR4] "a new leader waits for a gateway that never answers";
+    "unreachable-gateway-awaited" [LR4] "a new leader waits for a gateway that is down";
+    "reclaim-not-repeated" [LR4] "one lost call costs a gateway its locks";
+    "reclaim-reads-one-page" [LR4] "a gateway with many locks keeps only the first ones";
+    "overtaken-grant-counts" [LR5] "a former leader's grant counts although it arrives after the reclaim";
+    "grant-of-an-earlier-term-counts" [LR5] "an overtaken grant counts if its leader has returned";
+    "new-leader-gets-no-unlock" [LR6] "a reclaimed lock is released only at its former leader";
+    "released-lock-is-reclaimed" [LR6] "a lock stays whose unlock has overtaken its reclaim";
     "silent-node-counts-as-observed" [CH6] "a snapshot drops its window though a node did not answer";
     "snapshot-is-not-announced" [OB6] "a node with a slow clock commits below an earlier snapshot";
     "raised-snapshot-is-not-announced" [OB6] "the nodes hear only of the proposed snapshot";

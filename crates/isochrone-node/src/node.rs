@@ -312,6 +312,7 @@ impl Node {
         let routing = if alone { Routing::Alone } else { Routing::Cluster };
         let proposer = Arc::new(ToConsensus(groups.clone()));
         let local = Arc::new(LocalShards::new(shards, proposer, env.timer.clone(), routing));
+        local.set_reclaims(!alone);
         let observer = Observer::new(id, &locality, clock.clone(), network.clone());
         observer.know(identity.voters.iter().copied().chain(network.peers().into_iter().map(|p| p.node)));
         let router = Arc::new(Router::new(id, local.clone(), clock.clone(), network.clone(), observer));

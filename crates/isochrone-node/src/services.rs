@@ -247,7 +247,9 @@ impl Services {
             mode: l.mode,
             waiting_since: l.waiting_since,
         };
-        self.local.locks().list().into_iter().take(TRANSACTIONS_MAX).map(row).collect()
+        // A former leader keeps the locks of its own transactions (LR3), which the new one shows.
+        let is_led = |l: &LockInfo| self.local.shards().of_key(&l.key).is_some_and(|s| s.leads());
+        self.local.locks().list().into_iter().filter(is_led).take(TRANSACTIONS_MAX).map(row).collect()
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use isochrone_base::{Event, ShardId, Timestamp};
 
+use crate::locks::grace::Reclaims;
 use crate::reads::quiet::Quiet;
 use crate::replica::record::Replicated;
 use crate::sequence::Signals;
@@ -24,6 +25,7 @@ pub struct Activity {
     bound: AtomicU64,
     pub(crate) stopped: AtomicBool,
     pub(crate) quiet: Arc<Quiet>,
+    pub(crate) reclaims: Reclaims,
     pub(crate) signals: Signals,
     /// See [`Shards::changed`].
     pub(crate) changed: Event,

@@ -219,6 +219,13 @@ pub enum LockIf {
     Absent,
 }
 
+impl LockIf {
+    /// Does the row meet the condition?
+    pub fn wants(self, row: Option<&Seen>) -> bool {
+        self == LockIf::Always || row.is_some() == (self == LockIf::Present)
+    }
+}
+
 /// What a round to the other nodes' clocks has shown. This node's clock has been told of their answers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Observation {
@@ -391,7 +398,7 @@ pub trait ShardClient: Send + Sync {
         escalate: bool,
     ) -> BoxFuture<'a, Result<Vec<Locked>, Error>>;
 
-    /// See [`isochrone_kv::KvTxn::lock_and_list`]. It never waits. Since cluster version 3.
+    /// See [`isochrone_kv::KvTxn::lock_and_list`]. It waits for no holder. Since cluster version 3.
     fn lock_and_list<'a>(
         &'a self,
         _txn: TxnId,

@@ -66,6 +66,13 @@ isochrone_base::bugs! {
     "early-tombstone-not-kept" [T1 T2] "a piece that was resolved early goes with the floor";
     "follow-up-assumed-done" [T1 T2] "a follow-up is confirmed without a look at its record";
     "returning-leader-forgets-locks" [SIM70] "a leader that returns at once drops its new locks";
+    "lock-granted-during-grace" [LR1] "a new leader grants locks before it has reclaimed the old ones";
+    "merge-has-no-grace-period" [SIM70] "the locks of a merge's right half are not reclaimed";
+    "split-spares-later-terms" [LR1] "the node that split a shard never reclaims the right half's locks";
+    "lock-granted-without-a-lease" [LR2] "a leader grants locks although it may have a successor";
+    "former-leader-forgets-own-locks" [LR3] "a former leader drops the locks of its own transactions";
+    "returning-leader-keeps-old-grants" [LR3] "a grace period begins with the holders of an earlier term";
+    "first-reclaim-wins" [LR7] "a lock that was lost displaces the one that was granted since";
     "lease-wait-taken-for-a-writer" [SIM70] "under a new leader, an UPDATE waits for a row it cannot see";
     "declined-edit-leaves-no-record" [T3] "an edit is declined without an abort in the log";
     "map-locked-over-a-write" [TH7] "a merge keeps the map of shards locked while it writes";

@@ -23,17 +23,18 @@
 //!        locks made for it go with the row lock that it began with.
 //!   RW6  A probe waits for the holders that write the row, and for nobody else. Nobody waits for it, and it leaves no lock.
 //!
-//! A planned change of leader copies the holders to the new one ([`MovedLock`]). The old leaseholder forgets its locks at its next
-//! tick ([`LockManager::forget`]): who waits there hears `NotServed`, asks the new leaseholder, where the queue begins anew, and
-//! reads the row again. When a leader fails, its locks are lost, and who held one is not told. If somebody else gets the lock at
-//! the new leaseholder and changes the row, the holder's COMMIT finds that out: a locked row is in V, a written one has its
-//! `seen_ts` (R11.5, R11.7). So two transactions may believe for a while that they hold one row; only one of them commits.
+//! A new leader reclaims the holders from their gateways (`grace`). The old one drops its waiters at its next
+//! tick. They get `NotServed` and ask the new leader, where the queue begins anew. A gateway that does not
+//! answer loses its locks without knowing it. If another transaction then changes the row, the holder's
+//! COMMIT finds that out: a locked row is in V, a written one has its `seen_ts` (R11.5, R11.7). So two
+//! transactions may believe for a while that they hold one row, but no update is lost.
 //!
 //! Bounds: a queue holds [`QUEUE_MAX`] waiters, one more is answered `LockTimeout(0)`, and so is who asks when a key has
 //! that many holders (those who wait then may still become holders);
 //! a transaction holds any number of locks, its buffer bounds them. Locks of a gateway that died are given back by whoever
 //! notices; those of a shard whose leadership was lost by the next tick.
 
+pub(crate) mod grace;
 mod listing;
 mod moving;
 mod stripes;
@@ -51,6 +52,7 @@ use metrics::Counter;
 use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, oneshot};
 
+pub use self::grace::GracePeriod;
 pub use self::moving::MovedLock;
 use self::stripes::{AllStripes, Stripe, Stripes};
 use crate::api::{Error, LockMode};
@@ -196,6 +198,21 @@ struct Table<'a> {
 }
 
 impl Table<'_> {
+    /// RW5: widens the transaction's span in the index of `origin`, or begins one with that row lock.
+    fn add_span(&mut self, owner: Owner, mode: LockMode, origin: &Key, (first, last): (&Key, &Key)) {
+        let same_index = |key: &Key| key.get(..INDEX_PREFIX_BYTES) == origin.get(..INDEX_PREFIX_BYTES);
+        let spans = &mut self.rest.spans;
+        match spans.iter_mut().find(|s| s.owner == owner && s.mode == mode && same_index(&s.origin)) {
+            Some(span) => {
+                (span.first, span.last) = (first.min(&span.first).clone(), last.max(&span.last).clone())
+            }
+            None => {
+                let [origin, first, last] = [origin, first, last].map(Key::clone);
+                spans.push(Span { owner, mode, origin, first, last, rows: Vec::new() });
+            }
+        }
+    }
+
     /// RW5: `txn` is about to ask for this lock.
     fn expand_spans(&mut self, txn: TxnId, key: &[u8], mode: LockMode) {
         for span in &mut self.rest.spans {
@@ -489,16 +506,8 @@ impl LockManager {
         let keys = &keys[..1 + keys[1..].iter().take_while(is_free).count()];
         let (first, last) =
             keys.iter().fold((origin, origin), |(first, last), key| (first.min(key), last.max(key)));
-        match t.rest.spans.iter_mut().find(|s| s.owner == owner && s.mode == mode && same_index(&s.origin)) {
-            Some(span) => {
-                (span.first, span.last) = (first.min(&span.first).clone(), last.max(&span.last).clone())
-            }
-            None => {
-                let [origin, first, last] = [origin, first, last].map(Key::clone);
-                t.rest.spans.push(Span { owner, mode, origin, first, last, rows: Vec::new() });
-                self.has_spans.store(true, Relaxed);
-            }
-        }
+        t.add_span(owner, mode, origin, (first, last));
+        self.has_spans.store(true, Relaxed);
         keys.len()
     }
 
@@ -641,18 +650,6 @@ impl LockManager {
                 t.stop_waiting(txn, &key);
             }
             t.settle(&key);
-        }
-    }
-
-    /// Forgets every lock of a range, because its leaseholder changed; waiters hear `NotServed`.
-    pub fn forget(&self, range: &KeyRange) {
-        let mut t = self.lock_table();
-        for key in t.held.keys(range, |_| true) {
-            if let Some(held) = t.held.of(&key).remove(&key) {
-                for w in &held.queue {
-                    t.stop_waiting(w.owner.txn, &key);
-                }
-            }
         }
     }
 

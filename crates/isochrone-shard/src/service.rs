@@ -674,7 +674,7 @@ impl ShardClient for LocalShards {
         key: &'a [u8],
         range: &'a KeyRange,
     ) -> BoxFuture<'a, Result<Vec<Key>, Error>> {
-        ready(self.lock_and_list_for(Owner { txn, gateway: self.shards.node }, key, range))
+        self.lock_and_list_for(Owner { txn, gateway: self.shards.node }, key, range)
     }
 
     fn lock_many<'a>(
@@ -685,7 +685,7 @@ impl ShardClient for LocalShards {
         read_ts: Timestamp,
         escalate: bool,
     ) -> BoxFuture<'a, Result<Vec<Locked>, Error>> {
-        ready(self.lock_many_for(Owner { txn, gateway: self.shards.node }, keys, mode, read_ts, escalate))
+        self.lock_many_for(Owner { txn, gateway: self.shards.node }, keys, mode, read_ts, escalate)
     }
 
     fn unlock(&self, txn: TxnId, keys: &[Key]) {

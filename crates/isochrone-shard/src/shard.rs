@@ -46,6 +46,7 @@ use crate::api::{BoxFuture, Error, ReadAs, Suspect};
 use crate::config::{Config, us};
 use crate::lifecycle::admin::Checkpoint;
 use crate::lifecycle::usage::Meter;
+use crate::locks::grace::Grace;
 use crate::reads::follower::Following;
 use crate::reads::overtaken::Overtaken;
 use crate::reads::quiet::Quiet;
@@ -158,6 +159,7 @@ pub(crate) struct Inner {
     pub(crate) retired: bool,
     /// The leadership was lost, and the locks in memory have not been forgotten yet.
     pub(crate) left: bool,
+    pub(crate) grace: Grace,
     pub(crate) cache: TsCache,
     pub(crate) overtaken: Overtaken,
     next_seq: u64,
@@ -392,6 +394,7 @@ impl Shard {
             handing_over: None,
             retired: false,
             left: false,
+            grace: Grace::default(),
             cache: TsCache::default(),
             overtaken: Overtaken::default(),
             next_seq: 0,
@@ -538,6 +541,7 @@ impl Shard {
             let low = if bank::has("no-low-water-mark") { Timestamp::MIN } else { g.repl.read_limit };
             g.cache = TsCache::new(low);
             g.overtaken = Overtaken::since(self.clock.last());
+            self.begin_grace_of_term(g);
             self.start_serving(g);
         }
     }

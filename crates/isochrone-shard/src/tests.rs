@@ -5,6 +5,7 @@ mod between;
 mod cluster;
 mod dead_spans;
 mod follower;
+mod grace;
 mod harness;
 mod locking;
 mod lookups;

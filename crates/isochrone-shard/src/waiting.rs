@@ -35,6 +35,8 @@ pub(crate) enum Obstacle {
     FirstEntry,
     /// The fence of a predecessor's epoch (QS2).
     Fence,
+    /// The grace period of a new leader (LR1).
+    Grace,
     /// The lease has run out and may be renewed (C7).
     Lease,
     /// Somebody else's renewal of the read limit.
@@ -53,6 +55,7 @@ impl Obstacle {
             Obstacle::Copy => "a copy of the same request",
             Obstacle::FirstEntry => "the first entry of the leader's term",
             Obstacle::Fence => "the meta range, which the new leader of an idle shard needs",
+            Obstacle::Grace => "the gateways to reclaim their locks",
             Obstacle::Lease => "the renewal of the leader's lease",
             Obstacle::Renewal => "the renewal of the read limit",
             Obstacle::Proposals => "proposals in flight",

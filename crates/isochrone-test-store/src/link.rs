@@ -1,6 +1,5 @@
 //! One node's way to the shards, in place of the router and the network.
 
-use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -152,11 +151,11 @@ impl ShardClient for Link {
         read_ts: Timestamp,
         escalate: bool,
     ) -> Reply<'a, Vec<Locked>> {
-        Box::pin(ready(self.shards.local.lock_many_for(self.owner(txn), keys, mode, read_ts, escalate)))
+        self.shards.local.lock_many_for(self.owner(txn), keys, mode, read_ts, escalate)
     }
 
     fn lock_and_list<'a>(&'a self, txn: TxnId, key: &'a [u8], range: &'a KeyRange) -> Reply<'a, Vec<Key>> {
-        Box::pin(ready(self.shards.local.lock_and_list_for(self.owner(txn), key, range)))
+        self.shards.local.lock_and_list_for(self.owner(txn), key, range)
     }
 
     fn prepare(&self, piece: Piece) -> Reply<'_, Prepared> {

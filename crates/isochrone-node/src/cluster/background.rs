@@ -44,6 +44,7 @@ impl Cluster {
                 }
             }),
             Box::pin(self.clone().fence_predecessors()),
+            Box::pin(self.clone().reclaim_locks()),
             self.every(CLOSE_EVERY, |this| async move {
                 _ = tried("closing quiet shards", this.close_quiet().await)
             }),

@@ -13,7 +13,7 @@ use super::Cluster;
 use super::healing::stalls;
 use super::healing::witness::Mark;
 use super::message::{
-    Answer, HeldLock, Kind, Message, put_range, put_text, take_bool, take_range, take_text,
+    Answer, HeldLock, Kind, Message, Reclaim, put_range, put_text, take_bool, take_range, take_text,
 };
 use super::routes::descriptor;
 use crate::services::error;
@@ -56,6 +56,8 @@ pub(super) enum Call {
     LocksMoved(Vec<HeldLock>),
     /// Send me the locks of the frozen shard that begins with this key.
     SendLocks(Key),
+    /// I am the new leader of these keys: send your locks. Answer: `Reclaimed`. Since cluster version 4.
+    Reclaim(Reclaim),
 }
 
 impl Message for Call {
@@ -96,6 +98,10 @@ impl Message for Call {
                 out.push(18);
                 put_bytes(out, key);
             }
+            Call::Reclaim(reclaim) => {
+                out.push(19);
+                reclaim.put(out);
+            }
             Call::Undrain => out.push(12),
             Call::Checkpoint(key) => {
                 out.push(13);
@@ -125,6 +131,7 @@ impl Message for Call {
             16 => Call::AdoptLocks(r.key()?, Vec::take(r)?),
             17 => Call::LocksMoved(Vec::take(r)?),
             18 => Call::SendLocks(r.key()?),
+            19 => Call::Reclaim(Message::take(r)?),
             _ => return Err(DecodeError::Invalid("call")),
         })
     }
@@ -284,11 +291,12 @@ impl Cluster {
                 self.adopt_locks(key, locks).await;
                 encode(Ok(()))
             }
-            Call::LocksMoved(locks) => encode(Ok(self.router.locks_moved(from, locks))),
+            Call::LocksMoved(locks) => encode(Ok(self.locks_moved(from, locks))),
             Call::SendLocks(key) => {
                 self.send_locks(&key, from).await;
                 encode(Ok(()))
             }
+            Call::Reclaim(reclaim) => encode(self.answer_reclaim(from, &reclaim)),
             Call::Survey => encode(Ok(self.report())),
             Call::Expect(shard) => {
                 if shards.ranges(&shard.range).is_empty() {
@@ -322,7 +330,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_bytes_are_refused_or_come_back(bytes in proptest::collection::vec(0u8..19, 0..40)) {
+        fn any_bytes_are_refused_or_come_back(bytes in proptest::collection::vec(0u8..20, 0..40)) {
             fn check<T: Message + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
                 if let Ok(x) = T::take(&mut Reader::new(Bytes::copy_from_slice(bytes))) {
                     assert_eq!(T::decode(x.encode().into()), Ok(x));

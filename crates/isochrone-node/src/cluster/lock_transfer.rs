@@ -1,4 +1,5 @@
-//! Row locks follow a planned change of leader: a transfer, or a merge into a shard that another node leads.
+//! In cluster version 3, row locks follow a planned change of leader: a transfer, or a merge into a shard
+//! that another node leads. Later versions have [`super::lock_reclaims`] instead.
 //!
 //!     old leader, no longer serving ── AdoptLocks ──▶ new leader ── LocksMoved ──▶ each holder's gateway
 //!                                                        ◀── those that were given back meanwhile
@@ -33,11 +34,18 @@ const TELL_WAIT_MAX: Duration = Duration::from_millis(500);
 const LOCKS_AT_ONCE: usize = 1_024;
 
 impl Cluster {
+    /// Locks are copied until both nodes know that they are reclaimed.
+    pub(super) fn copies_locks_with(&self, node: NodeId) -> bool {
+        let ours = self.version().now();
+        let theirs = self.peers_lock().get(&node).map_or(ours, |peer| peer.news.version);
+        ours >= version::CONCURRENCY && ours.min(theirs) < version::LOCK_RECLAIMS
+    }
+
     /// LH1, for the shard that begins with this key. This node leads it, and has stopped serving it.
     pub(super) async fn send_locks(&self, start: &[u8], to: NodeId) {
         let moves = to != self.identity.node && !bank::has("locks-stay-behind");
         let Some(shard) = self.local.shards().of_key(start) else { return };
-        if !moves || !self.version().has(version::CONCURRENCY) {
+        if !moves || !self.copies_locks_with(to) {
             return;
         }
         let locks = self.local.locks().held_in(&shard.range());
@@ -49,6 +57,13 @@ impl Cluster {
             Ok::<_, Error>(())
         });
         tried("sending locks to a new leader", sent.await);
+    }
+
+    /// LH2: a node has adopted these locks of this node's transactions. Gives those that were released.
+    pub(super) fn locks_moved(&self, to: NodeId, mut locks: Vec<HeldLock>) -> Vec<HeldLock> {
+        let table = (to != self.identity.node).then(|| self.local.locks());
+        locks.retain(|lock| !self.router.ledger.note_moved(lock, to, table));
+        locks
     }
 
     /// LH2.
@@ -63,7 +78,7 @@ impl Cluster {
         }
         let tell = |(gateway, locks)| async move {
             let gone = match gateway == self.identity.node {
-                true => Ok(self.router.locks_moved(gateway, locks)),
+                true => Ok(self.locks_moved(gateway, locks)),
                 false => {
                     self.ask_raw(gateway, Kind::Call.wrap(&Call::LocksMoved(locks).encode()), TELL_WAIT_MAX)
                         .await

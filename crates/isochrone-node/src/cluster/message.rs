@@ -12,7 +12,7 @@ use isochrone_kv::{ClockInfo, Error, TxnInfo};
 use isochrone_shard::{Closed, ClosedNews};
 
 mod locks;
-pub use locks::{Blockers, HeldLock, Wait};
+pub use locks::{Blockers, HeldLock, Reclaim, Reclaimed, Wait};
 
 /// Version of the messages that are encoded here.
 const VERSION: u8 = 1;

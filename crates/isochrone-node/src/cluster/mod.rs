@@ -17,6 +17,7 @@
 //!     healing    damage, old copies, lost majorities
 //!     calls      the requests that placement and healing send to other nodes
 //!     background the periodic tasks
+//!     lock_*     row locks across a change of leader; `remote_locks` has those of other gateways
 //!     deadlocks  cycles of transactions that wait for each other at several nodes
 //!     clocks     clocks of other nodes, measured; out of service with a wrong one
 //!     upgrade    which versions the nodes speak, and the end of an upgrade
@@ -38,6 +39,8 @@ pub mod deadlocks;
 pub(crate) mod healing;
 pub mod leaders;
 pub mod liveness;
+mod lock_ledger;
+mod lock_reclaims;
 mod lock_transfer;
 pub mod members;
 pub mod message;

@@ -30,6 +30,12 @@ const EARLY_UNLOCKS_MAX: usize = 16;
 #[derive(Default)]
 pub(super) struct RemoteLocks(Striped<BTreeMap<NodeId, BTreeMap<HeldLock, u64>>>);
 
+impl RemoteLocks {
+    fn granted_ns(&self, gateway: NodeId, lock: &HeldLock) -> Option<u64> {
+        self.0.of(lock.txn.0).get(&gateway)?.get(lock).copied()
+    }
+}
+
 impl Cluster {
     /// The locks of a small commit pass on at once, a round trip before its gateway would give them back.
     pub(super) async fn commit_and_unlock(&self, from: NodeId, piece: Piece) -> Response {
@@ -60,13 +66,13 @@ impl Cluster {
             }
             Request::LockAndList(txn, key, range) => {
                 let owner = Owner { txn: *txn, gateway: from };
-                let listed = self.local.lock_and_list_for(owner, key, range);
+                let listed = self.local.lock_and_list_for(owner, key, range).await;
                 let listed = listed.inspect(|_| self.note_granted(owner, std::slice::from_ref(key)));
                 listed.map_or_else(Response::Error, Response::Keys)
             }
             Request::LockMany { txn, keys, mode, read_ts, escalate } => {
                 let owner = Owner { txn: *txn, gateway: from };
-                let granted = self.local.lock_many_for(owner, keys, *mode, *read_ts, *escalate);
+                let granted = self.local.lock_many_for(owner, keys, *mode, *read_ts, *escalate).await;
                 let rows = if *escalate { 1 } else { keys.len() };
                 let granted = granted.inspect(|each| self.note_granted(owner, &keys[..each.len().min(rows)]));
                 granted.map_or_else(Response::Error, Response::EachLocked)
@@ -136,15 +142,23 @@ impl Cluster {
             }
         }
         for (node, locks) in suspects.into_iter().filter(|(_, locks)| !locks.is_empty()) {
-            // A request may have been granted after its gateway had gone.
-            let orphans = if self.is_connected(node) {
-                let asked = self.ask::<Vec<HeldLock>>(node, &Ask::Orphans { locks }, NEWS_WAIT_MAX).await;
-                asked.unwrap_or_default()
-            } else {
-                locks
-            };
-            for HeldLock { txn, key } in orphans {
-                self.unlock(node, txn, &[key]);
+            self.release_if_orphaned(node, locks).await;
+        }
+    }
+
+    /// Releases those of these locks that their gateway does not know, or all if it is gone.
+    pub(super) async fn release_if_orphaned(&self, node: NodeId, locks: Vec<HeldLock>) {
+        let asked_ns = self.env.clock.monotonic_ns();
+        let orphans = if self.is_connected(node) {
+            let asked = self.ask::<Vec<HeldLock>>(node, &Ask::Orphans { locks }, NEWS_WAIT_MAX).await;
+            asked.unwrap_or_default()
+        } else {
+            locks
+        };
+        for lock in orphans {
+            // After a rollback to a savepoint, the transaction may have taken the lock again.
+            if self.remote_locks.granted_ns(node, &lock) <= Some(asked_ns) {
+                self.unlock(node, lock.txn, &[lock.key]);
             }
         }
     }

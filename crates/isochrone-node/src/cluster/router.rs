@@ -8,9 +8,7 @@
 //! Where a key lives is known from the replicas here; for other keys a node keeps what it heard
 //! ([`Routes`]). Both may be old: every node checks for itself what it serves, a wrong address costs a hop.
 //!
-//! Locks stay where they were granted: the router remembers which nodes were asked for which lock, and gives it back to all
-//! of them. What gets lost on the way is found by the leaseholder, which asks now and then ([`Router::orphans`]). And it
-//! knows which lock a transaction waits for just now, and where: a deadlock's edges ([`Router::waits`]).
+//! Requests for locks at other nodes, and their grants, are recorded in the ledger (`lock_ledger`).
 //!
 //! One call here is one attempt. It answers `NotServed` (nothing was done) or `Ambiguous` (no answer to something that
 //! may have been done), and the coordinator above repeats it within its bounds.
@@ -24,7 +22,7 @@ use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
 use isochrone_base::memory_usage::MemoryUsage;
-use isochrone_base::sync::{Striped, read, write};
+use isochrone_base::sync::{read, write};
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId};
 use isochrone_clock::Hlc;
 use isochrone_net::{CallError, Lane, Network};
@@ -39,6 +37,7 @@ use isochrone_shard::reads::changes::{ChangePage, ChangeRequest};
 use isochrone_shard::wire::{Request, Response};
 
 use super::healing::stalls::Stalls;
+use super::lock_ledger::LockLedger;
 use super::message::{HeldLock, Kind, Message, Wait};
 use super::observer::Observer;
 use super::routes::{ROUTES_MAX, Routes, descriptor};
@@ -63,31 +62,11 @@ pub struct Router {
     routes: RwLock<Routes>,
     /// Who was heard to lead a shard, where the replica here knows it less well.
     leaders: RwLock<BTreeMap<ShardId, NodeId>>,
-    /// Locks of this node's transactions that were asked of others, and of whom. Bounded by the transactions' own bound.
-    asked: Striped<BTreeMap<HeldLock, Vec<NodeId>>>,
+    pub(super) ledger: LockLedger,
     hops: AtomicU64,
-    /// Requests for locks that are under way to others, with their number. A transaction waits for one lock at a time.
-    waiting: Striped<BTreeMap<TxnId, (u64, Wait)>>,
-    waits: AtomicU64,
     /// Shards that are known to wait for a missing voter.
     pub(super) stalls: Stalls,
     pub(super) observer: Arc<Observer>,
-}
-
-/// Takes a request for a lock off the list when it has ended or was dropped.
-struct Waiting<'a> {
-    router: &'a Router,
-    txn: TxnId,
-    number: u64,
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        let mut waiting = self.router.waiting.of(self.txn.0);
-        if waiting.get(&self.txn).is_some_and(|(n, _)| *n == self.number) {
-            waiting.remove(&self.txn);
-        }
-    }
 }
 
 /// Is a request without an answer certainly harmless to repeat, as if it had not been sent?
@@ -117,17 +96,11 @@ impl Router {
     /// What it remembers of shards elsewhere, and of locks asked of others.
     pub fn memory_usage(&self) -> [MemoryUsage; 3] {
         let routes = read(&self.routes).len();
-        let asked = self.asked.each().map(|part| part.len()).sum();
-        let waiting = self.waiting.each().map(|part| part.len()).sum();
+        let [asked, waiting] = self.ledger.memory_usage();
         [
             MemoryUsage::counted("router.routes", routes, ROUTES_MAX, size_of::<(Key, Descriptor)>()),
-            MemoryUsage::counted(
-                "router.locks_asked",
-                asked,
-                usize::MAX,
-                size_of::<(HeldLock, Vec<NodeId>)>(),
-            ),
-            MemoryUsage::counted("router.lock_waits", waiting, usize::MAX, size_of::<(TxnId, u64, Wait)>()),
+            asked,
+            waiting,
         ]
     }
 
@@ -146,64 +119,27 @@ impl Router {
             network,
             routes: RwLock::default(),
             leaders: RwLock::default(),
-            asked: Striped::default(),
+            ledger: LockLedger::default(),
             hops: AtomicU64::new(0),
-            waiting: Striped::default(),
-            waits: AtomicU64::new(0),
             stalls: Stalls::default(),
             observer,
         }
-    }
-
-    fn begins_to_wait(&self, lock: HeldLock, node: NodeId) -> Waiting<'_> {
-        let number = self.waits.fetch_add(1, Ordering::Relaxed);
-        let txn = lock.txn;
-        self.waiting.of(txn.0).insert(txn, (number, Wait { lock, node }));
-        Waiting { router: self, txn, number }
     }
 
     /// What these transactions of this node wait for.
     pub fn waits(&self, txns: &[TxnId]) -> Vec<Wait> {
         let mut out = Vec::new();
         for txn in txns {
-            out.extend(self.waiting.of(txn.0).get(txn).map(|(_, wait)| wait.clone()));
+            out.extend(self.ledger.wait_of(*txn));
             let here = self.local.locks().waits_of(*txn).into_iter();
             out.extend(here.map(|key| Wait { lock: HeldLock { txn: *txn, key }, node: self.node }));
         }
         out
     }
 
-    /// These locks are given back to this node in the end, whatever it answers.
-    fn note_asked(&self, txn: TxnId, keys: &[Key], node: NodeId) {
-        let mut asked = self.asked.of(txn.0);
-        for key in keys {
-            let nodes = asked.entry(HeldLock { txn, key: key.clone() }).or_default();
-            if !nodes.contains(&node) {
-                nodes.push(node);
-            }
-        }
-    }
-
-    /// LH2: a node has taken over these locks of this node's transactions. Gives those that are not held any more.
-    pub(super) fn locks_moved(&self, to: NodeId, mut locks: Vec<HeldLock>) -> Vec<HeldLock> {
-        locks.retain(|lock| {
-            // Held throughout: `unlock` comes here after it has released the lock in this node's table.
-            let mut asked = self.asked.of(lock.txn.0);
-            let is_held =
-                asked.contains_key(lock) || to != self.node && self.local.locks().holds(lock.txn, &lock.key);
-            if is_held {
-                let nodes = asked.entry(lock.clone()).or_default();
-                nodes.retain(|node| *node != to);
-                nodes.push(to);
-            }
-            !is_held
-        });
-        locks
-    }
-
     /// Those of these locks that no transaction of this node holds or waits for.
     pub fn orphans(&self, locks: Vec<HeldLock>) -> Vec<HeldLock> {
-        locks.into_iter().filter(|lock| !self.asked.of(lock.txn.0).contains_key(lock)).collect()
+        self.ledger.orphans(self.local.locks(), locks)
     }
 
     /// What others said of shards.
@@ -305,22 +241,17 @@ impl Router {
                 who.observed = Timestamp::MIN;
             }
             let body = request.encode();
-            let _waiting = match &request {
-                Request::Lock { txn, key, .. } | Request::LockIf { who: ReadAs { txn, .. }, key, .. } => {
-                    self.note_asked(*txn, std::slice::from_ref(key), node);
-                    Some(self.begins_to_wait(HeldLock { txn: *txn, key: key.clone() }, node))
-                }
-                Request::LockAndList(txn, key, _) => {
-                    self.note_asked(*txn, std::slice::from_ref(key), node);
-                    None
-                }
-                Request::LockMany { txn, keys, escalate, .. } => {
-                    self.note_asked(*txn, if *escalate { &keys[..1] } else { keys }, node);
-                    None
-                }
-                _ => None,
-            };
-            match self.call(node, &body, wait_max, super::traces::sending(&request, shard, node)).await {
+            let _waiting = self.ledger.note_request(&request, node);
+            let answer =
+                self.call(node, &body, wait_max, super::traces::sending(&request, shard, node)).await;
+            if let Ok((response, sent)) = &answer
+                && !self.ledger.note_response(&request, response, *sent)
+            {
+                last = Some(Error::NotServed(format!("shard {shard} has a new leader")));
+                next = Some(node); // LR5
+                continue;
+            }
+            match answer.map(|(response, _)| response) {
                 Ok(Response::Error(Error::NotLeader { shard, leader })) => {
                     last = Some(Error::NotServed(format!("node {node} does not lead shard {shard}")));
                     match leader {
@@ -399,13 +330,14 @@ impl Router {
         self.hops.load(Ordering::Relaxed)
     }
 
+    /// Gives the response, and its sender's clock.
     async fn call(
         &self,
         node: NodeId,
         body: &[u8],
         wait_max: Duration,
         span: Option<isochrone_base::trace::Span>,
-    ) -> Result<Response, CallError> {
+    ) -> Result<(Response, Timestamp), CallError> {
         let mut payload = Vec::with_capacity(body.len() + 9);
         super::traces::put_head(&mut payload, span.as_ref());
         self.hops.fetch_add(1, Ordering::Relaxed);
@@ -414,7 +346,8 @@ impl Router {
         let answer = self.network.call(node, Lane::Session, payload.into(), wait_max).await?;
         let (now, response) = super::take_stamp(answer).map_err(CallError::Lost)?;
         super::hear_clock(&self.clock, now).map_err(CallError::Lost)?;
-        self.decode(response).map_err(|e| CallError::Lost(format!("an answer that cannot be read: {e}")))
+        let answer = self.decode(response).map(|response| (response, now));
+        answer.map_err(|e| CallError::Lost(format!("an answer that cannot be read: {e}")))
     }
 
     fn decode(&self, answer: Bytes) -> Result<Response, DecodeError> {
@@ -607,16 +540,7 @@ impl ShardClient for Router {
 
     fn unlock(&self, txn: TxnId, keys: &[Key]) {
         self.local.unlock(txn, keys);
-        let mut remote: BTreeMap<NodeId, Vec<Key>> = BTreeMap::new();
-        {
-            let mut asked = self.asked.of(txn.0);
-            let keys = if asked.is_empty() { &[] } else { keys };
-            for key in keys {
-                for node in asked.remove(&HeldLock { txn, key: key.clone() }).unwrap_or_default() {
-                    remote.entry(node).or_default().push(key.clone());
-                }
-            }
-        }
+        let mut remote = self.ledger.remove(txn, keys);
         // They may have moved here meanwhile.
         if let Some(keys) = remote.remove(&self.node) {
             self.local.unlock(txn, &keys);
@@ -630,8 +554,7 @@ impl ShardClient for Router {
 
     fn downgrade(&self, txn: TxnId, key: &[u8], mode: LockMode) {
         self.local.downgrade(txn, key, mode);
-        let nodes =
-            self.asked.of(txn.0).get(&HeldLock { txn, key: key.to_vec() }).cloned().unwrap_or_default();
+        let nodes = self.ledger.downgrade(txn, key, mode);
         for node in nodes.into_iter().filter(|node| *node != self.node) {
             let body = Request::Downgrade(txn, key.to_vec(), mode).encode();
             let _sent = self.network.send_on(node, Lane::Session, Kind::Unlock.wrap(&body));

@@ -167,9 +167,11 @@ impl Shards {
         let outcome = match admin {
             _ if entry.term != term => Outcome::StaleTerm,
             Admin::Merge(MergeStep::Commit, id) if g.repl.merge == Some((MergeStep::Begin, id)) => {
+                let boundary = g.repl.range.end.clone();
                 absorbed = g.absorb(id, right.as_ref(), &mut batch)?;
                 if absorbed.is_some() {
                     g.overtaken = Overtaken::since(self.clock.last());
+                    shard.begin_grace_of_merge(&mut g, boundary);
                     Outcome::Done
                 } else {
                     Outcome::Rejected("an old prepare is in the way")

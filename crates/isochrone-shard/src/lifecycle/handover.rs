@@ -21,7 +21,7 @@
 
 use std::time::Duration;
 
-use isochrone_base::{ShardId, Term, Timestamp};
+use isochrone_base::{ShardId, Term, Timestamp, bank};
 
 use crate::api::Error;
 use crate::config::us;
@@ -207,7 +207,8 @@ impl Shard {
     pub(crate) fn forget_lost_locks(&self, locks: &LockManager) {
         let mut g = self.lock();
         if std::mem::take(&mut g.left) {
-            locks.forget(&g.repl.range);
+            let keeps_own = self.reclaims_locks() && !bank::has("former-leader-forgets-own-locks"); // LR3
+            locks.retain(&g.repl.range, |owner| keeps_own && owner.gateway == self.node);
         }
     }
 }

@@ -1,14 +1,17 @@
-//! Copies the holders of row locks from one node's table into another's, before the rows get a new leader.
+//! What a change of leader does to the lock table: holders are listed, adopted and dropped.
 //!
-//! Waiters are not copied: they hear that the shard has moved, and ask again.
+//! Waiters do not move. They get `NotServed`, and ask again.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use isochrone_base::{Key, KeyRange, TxnId};
+use isochrone_base::{Key, KeyRange, TxnId, bank};
 
 use super::{LockManager, Owner, Span};
 use crate::api::LockMode;
+
+/// Locks that are adopted while the whole table is locked.
+const ADOPTED_AT_ONCE: usize = 1_024;
 
 /// One holder's lock, on its way to another node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,14 +51,42 @@ impl LockManager {
         out
     }
 
-    /// Makes their owners holders here too.
+    /// Makes their owners holders here too, whoever else holds the keys (LR7).
     pub fn adopt(&self, locks: &[MovedLock]) {
+        for some in locks.chunks(ADOPTED_AT_ONCE) {
+            let mut t = self.lock_table();
+            for MovedLock { owner, key, mode, span } in some {
+                let held = t.held.of(key).entry(key).or_default();
+                if bank::has("first-reclaim-wins") && !held.allows(owner.txn, *mode) {
+                    continue;
+                }
+                held.add(*owner, *mode, 0);
+                if let Some((first, last)) = span {
+                    t.add_span(*owner, *mode, key, (first, last));
+                    self.has_spans.store(true, Relaxed);
+                }
+            }
+        }
+    }
+
+    /// Drops all holders and waiters of a range.
+    pub fn forget(&self, range: &KeyRange) {
+        self.retain(range, |_| false);
+    }
+
+    /// Drops the waiters of a range, and the holders that it does not keep. Spans stay until they are
+    /// unlocked.
+    pub(crate) fn retain(&self, range: &KeyRange, keeps: impl Fn(Owner) -> bool) {
         let mut t = self.lock_table();
-        for MovedLock { owner, key, mode, span } in locks.iter().cloned() {
-            t.held.of(&key).entry(&key).or_default().add(owner, mode, 0);
-            if let Some((first, last)) = span {
-                t.rest.spans.push(Span { owner, mode, origin: key, first, last, rows: Vec::new() });
-                self.has_spans.store(true, Relaxed);
+        for key in t.held.keys(range, |h| !h.queue.is_empty() || !h.holders().all(|h| keeps(h.owner))) {
+            let Some(mut held) = t.held.of(&key).remove(&key) else { continue };
+            for waiter in std::mem::take(&mut held.queue) {
+                t.stop_waiting(waiter.owner.txn, &key);
+            }
+            held.more.retain(|h| keeps(h.owner));
+            held.first = held.first.take().filter(|h| keeps(h.owner)).or_else(|| held.more.pop());
+            if held.first.is_some() {
+                t.held.of(&key).insert(&key, held);
             }
         }
     }

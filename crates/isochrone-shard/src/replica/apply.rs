@@ -306,6 +306,9 @@ impl Shard {
         }
         // A hand-over takes only the left half of a split away, so the right half's locks stay here (LH1).
         let led_here = g.term == term && !(g.handing_over.is_some() && bank::has("split-during-a-transfer"));
+        if led_here && let Some(right) = &effect.created {
+            right.lock().grace = g.grace.of_right_half();
+        }
         drop(guard);
 
         // The engine is read outside the mutex (S1); only this thread applies.

@@ -14,10 +14,6 @@ use crate::service::{LocalShards, ready};
 use crate::shard::Shard;
 use crate::writes::pending_writes::PendingWrite;
 
-fn wants(only_if: LockIf, row: Option<&Seen>) -> bool {
-    only_if == LockIf::Always || row.is_some() == (only_if == LockIf::Present)
-}
-
 impl LocalShards {
     /// [`crate::api::ShardClient::lock`] for a transaction that another node may coordinate.
     pub fn lock_for<'a>(
@@ -58,7 +54,7 @@ impl LocalShards {
                 LockIf::Present | LockIf::Absent => shard.get(who, key),
             };
             match row {
-                Ok(Step::Done(row)) if !wants(only_if, row.as_ref()) => {
+                Ok(Step::Done(row)) if !only_if.wants(row.as_ref()) => {
                     Some(ready(Ok(LockedRow::Newest(row))))
                 }
                 Ok(Step::Done(Some(_))) if only_if == LockIf::Present => Some(self.lock_then(
@@ -68,7 +64,7 @@ impl LocalShards {
                     who.ts,
                     |_| None,
                     move |shard, _, _| {
-                        shard.served(&shard.lock())?;
+                        shard.still_grants(&shard.lock())?;
                         Ok(shard.latest(who, key, self.locks().had_deleter(key)))
                     },
                 )),
@@ -90,7 +86,7 @@ impl LocalShards {
             unwanted,
             move |shard, waited, before| {
                 if !waited && let Some(row) = shard.get_if_newest(txn, key, who.ts) {
-                    if !wants(only_if, row.as_ref()) {
+                    if !only_if.wants(row.as_ref()) {
                         self.locks().restore(txn, key, before);
                     }
                     return Ok(LockedRow::Newest(row));
@@ -111,20 +107,26 @@ impl LocalShards {
         key: &'a [u8],
         (mode, wait_max): (LockMode, Duration),
         read_ts: Timestamp,
-        instead: impl FnOnce(&Shard) -> Option<BoxFuture<'a, Result<T, Error>>>,
+        instead: impl FnOnce(&Shard) -> Option<BoxFuture<'a, Result<T, Error>>> + Send + 'a,
         answer: impl FnOnce(&Shard, bool, Option<LockMode>) -> Result<T, Error> + Send + 'a,
     ) -> BoxFuture<'a, Result<T, Error>> {
         let txn = owner.txn;
-        let is_unresolved = |s: &Shard| {
+        let look = |s: &Shard| {
             let g = s.lock();
-            s.served(&g).map(|_| g.awaited_by_lock(key, mode).is_some())
+            s.admits_locks(&g).map(|admits| (admits, g.awaited_by_lock(key, mode).is_some()))
         };
-        let (is_unresolved, shard) =
-            match self.heard(self.shard_of(key).and_then(|s| Ok((is_unresolved(&s)?, s)))) {
+        let ((admits, is_unresolved), shard) =
+            match self.heard(self.shard_of(key).and_then(|s| Ok((look(&s)?, s)))) {
                 Ok(found) => found,
                 // What stands in the lock table belongs to an earlier leadership.
                 Err(e) => return ready(Err(e)),
             };
+        if !admits {
+            return Box::pin(async move {
+                self.await_admission(key).await?;
+                self.lock_then(owner, key, (mode, wait_max), read_ts, instead, answer).await
+            });
+        }
         let (tried, before) = self.locks().try_lock_from(owner, key, mode);
         let after = move |waited| {
             self.heard(self.shard_of(key).and_then(|shard| answer(&shard, waited, before)))
@@ -152,40 +154,66 @@ impl LocalShards {
     }
 
     /// [`crate::api::ShardClient::lock_many`] for a transaction that another node may coordinate.
-    pub fn lock_many_for(
-        &self,
+    pub fn lock_many_for<'a>(
+        &'a self,
         owner: Owner,
-        keys: &[Key],
+        keys: &'a [Key],
         mode: LockMode,
         read_ts: Timestamp,
         escalate: bool,
-    ) -> Result<Vec<Locked>, Error> {
-        let Some(first) = keys.first() else { return Ok(Vec::new()) };
-        let shard = self.shard_of(first)?;
-        self.heard(shard.served(&shard.lock()))?;
-        let keys = {
-            let g = shard.lock();
-            let is_ready = |key: &&Key| g.repl.range.contains(key) && g.awaited_by_lock(key, mode).is_none();
-            &keys[..keys.iter().take_while(is_ready).count()]
-        };
-        let granted = match escalate {
-            true => self.locks().try_lock_span(owner, keys, mode),
-            false => {
-                keys.iter().take_while(|key| self.locks().try_lock(owner, key, mode) != TryLock::Busy).count()
-            }
-        };
-        let keys = &keys[..granted];
-        // If it cannot be told, each row is asked for by itself.
-        Ok(shard
-            .each_moved_since(owner.txn, keys, read_ts)
-            .unwrap_or_else(|_| vec![Locked { waited: true }; keys.len()]))
+    ) -> BoxFuture<'a, Result<Vec<Locked>, Error>> {
+        let Some(first) = keys.first() else { return ready(Ok(Vec::new())) };
+        self.when_admitted(first, move |shard| {
+            let keys = {
+                let g = shard.lock();
+                let is_ready =
+                    |key: &&Key| g.repl.range.contains(key) && g.awaited_by_lock(key, mode).is_none();
+                &keys[..keys.iter().take_while(is_ready).count()]
+            };
+            let granted = match escalate {
+                true => self.locks().try_lock_span(owner, keys, mode),
+                false => keys
+                    .iter()
+                    .take_while(|key| self.locks().try_lock(owner, key, mode) != TryLock::Busy)
+                    .count(),
+            };
+            let keys = &keys[..granted];
+            // If it cannot be told, each row is asked for by itself.
+            Ok(shard
+                .each_moved_since(owner.txn, keys, read_ts)
+                .unwrap_or_else(|_| vec![Locked { waited: true }; keys.len()]))
+        })
     }
 
     /// [`crate::api::ShardClient::lock_and_list`] for a transaction that another node may coordinate.
-    pub fn lock_and_list_for(&self, owner: Owner, key: &[u8], range: &KeyRange) -> Result<Vec<Key>, Error> {
-        let shard = self.shard_of(key)?;
-        self.heard(shard.served(&shard.lock()))?;
-        self.locks().lock_and_list(owner, key, range)
+    pub fn lock_and_list_for<'a>(
+        &'a self,
+        owner: Owner,
+        key: &'a [u8],
+        range: &'a KeyRange,
+    ) -> BoxFuture<'a, Result<Vec<Key>, Error>> {
+        self.when_admitted(key, move |shard| {
+            let listed = self.locks().lock_and_list(owner, key, range)?;
+            self.heard(shard.still_grants(&shard.lock()))?;
+            Ok(listed)
+        })
+    }
+
+    /// Runs `grant` as soon as the shard of a key admits requests for locks (LR1, LR2).
+    fn when_admitted<'a, T: Send + 'a>(
+        &'a self,
+        key: &'a [u8],
+        grant: impl FnOnce(&Shard) -> Result<T, Error> + Send + 'a,
+    ) -> BoxFuture<'a, Result<T, Error>> {
+        let admits = |s: &Shard| s.admits_locks(&s.lock());
+        match self.heard(self.shard_of(key).and_then(|s| Ok((admits(&s)?, s)))) {
+            Ok((true, shard)) => ready(grant(&shard)),
+            Ok((false, _)) => Box::pin(async move {
+                self.await_admission(key).await?;
+                self.when_admitted(key, grant).await
+            }),
+            Err(e) => ready(Err(e)),
+        }
     }
 
     /// Takes over the locks of the shard that holds this key, from its leader (LH1).
@@ -238,7 +266,7 @@ impl Shard {
     fn moved_since(&self, txn: TxnId, key: &[u8], read_ts: Timestamp) -> Result<bool, Error> {
         {
             let g = self.lock();
-            self.served(&g)?;
+            self.still_grants(&g)?;
             if g.pending_write_on(key, txn, |by| !by.is_visible_at(read_ts)).is_some() {
                 return Ok(true);
             }
@@ -250,7 +278,7 @@ impl Shard {
     fn each_moved_since(&self, txn: TxnId, keys: &[Key], read_ts: Timestamp) -> Result<Vec<Locked>, Error> {
         let mut all: Vec<Locked> = {
             let g = self.lock();
-            self.served(&g)?;
+            self.still_grants(&g)?;
             let is_newer = |by: &PendingWrite| !by.is_visible_at(read_ts);
             keys.iter()
                 .map(|key| Locked { waited: g.pending_write_on(key, txn, is_newer).is_some() })

@@ -1,12 +1,12 @@
-//! Locks and waits, as nodes tell them to each other for `pg_locks` and to find deadlocks.
+//! Locks and waits, as nodes send them to each other for `pg_locks`, deadlocks and changes of leader.
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
-use isochrone_base::{Key, NodeId, ShardId, Timestamp, TxnId};
-use isochrone_kv::LockRow;
+use isochrone_base::{Key, KeyRange, NodeId, ShardId, Timestamp, TxnId};
+use isochrone_kv::{LockMode, LockRow};
 use isochrone_shard::locks::{MovedLock, Owner};
 use isochrone_shard::wire::take_lock_mode;
 
-use super::{Message, put_node, take_node};
+use super::{Message, put_node, put_range, take_node, take_range};
 
 /// A lock in the memory of a leaseholder.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -119,7 +119,72 @@ impl Message for MovedLock {
 
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
         let (owner, key, mode) = (Owner::take(r)?, r.key()?, take_lock_mode(r)?);
+        if mode == LockMode::Probe {
+            return Err(DecodeError::Invalid("mode of a held lock"));
+        }
         let span = if bool::take(r)? { Some((r.key()?, r.key()?)) } else { None };
         Ok(MovedLock { owner, key, mode, span })
+    }
+}
+
+/// A new leader's request for the locks that a gateway's transactions hold.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Reclaim {
+    /// The keys, in ascending and disjoint ranges.
+    pub ranges: Vec<KeyRange>,
+    /// The leader's clock during the grace period (LR5).
+    pub began: Timestamp,
+    /// See [`Reclaimed::resume`].
+    pub resume: Option<(u64, HeldLock)>,
+}
+
+impl Reclaim {
+    /// The request for the first page. The ranges may be empty, overlap, and come in any order.
+    pub fn new(mut ranges: Vec<KeyRange>, began: Timestamp) -> Reclaim {
+        ranges.retain(|range| !range.is_empty());
+        ranges.sort();
+        ranges.dedup_by(|next, kept| {
+            let joins = kept.end.is_empty() || next.start <= kept.end;
+            if joins && !kept.contains_range(next) {
+                kept.end = std::mem::take(&mut next.end);
+            }
+            joins
+        });
+        Reclaim { ranges, began, resume: None }
+    }
+}
+
+impl Message for Reclaim {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_u64(out, self.ranges.len() as u64);
+        self.ranges.iter().for_each(|range| put_range(out, range));
+        put_ts(out, self.began);
+        self.resume.put(out);
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        let ranges = (0..r.count(1)?).map(|_| take_range(r)).collect::<Result<_, _>>()?;
+        let first = Reclaim::new(ranges, r.ts()?);
+        Ok(Reclaim { resume: Message::take(r)?, ..first })
+    }
+}
+
+/// One page of a gateway's answer to a [`Reclaim`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Reclaimed {
+    /// Locks that its transactions hold.
+    pub locks: Vec<MovedLock>,
+    /// Where the next page begins, as a stripe of the gateway's ledger and a lock in it.
+    pub resume: Option<(u64, HeldLock)>,
+}
+
+impl Message for Reclaimed {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.locks.put(out);
+        self.resume.put(out);
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Reclaimed { locks: Vec::take(r)?, resume: Message::take(r)? })
     }
 }

@@ -22,6 +22,7 @@ impl Cluster {
         on_disk(move || datadir::set_alone(&env, &dir, &identity, alone)).await?;
         self.clocks.set_alone(alone, self.local.shards().highest_bound());
         self.local.set_routing(if alone { Routing::Alone } else { Routing::Cluster });
+        self.local.set_reclaims(!alone);
         self.judge_clock();
         tracing::info!(alone, "the cluster {}", if alone { "has shrunk to this node" } else { "grows" });
         Ok(())

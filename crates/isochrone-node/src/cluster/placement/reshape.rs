@@ -186,8 +186,8 @@ impl Cluster {
                     let call = Call::Frozen(id.right.0, id.right.1);
                     let answers = self.order_all::<()>(left.members.all(), &call, STEP_WAIT_MAX).await;
                     answers.into_iter().try_for_each(|(_, answer)| answer)?;
-                    if self.version().has(isochrone_base::version::CONCURRENCY)
-                        && let Some(leader) = self.router.leader(&left.range.end)
+                    if let Some(leader) = self.router.leader(&left.range.end)
+                        && self.copies_locks_with(leader)
                     {
                         let call = Call::SendLocks(left.range.end.clone());
                         tried("fetching locks", self.order::<()>(leader, &call, STEP_WAIT_MAX).await);

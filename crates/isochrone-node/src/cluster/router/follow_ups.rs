@@ -62,7 +62,7 @@ impl Router {
             return self.local.follow_up(items).await;
         }
         match self.call(node, &Request::FollowUps(items).encode(), ANSWER_WAIT_MAX, None).await {
-            Ok(Response::EachDone(done)) => done,
+            Ok((Response::EachDone(done), _)) => done,
             _ => Vec::new(),
         }
     }

@@ -1,0 +1,186 @@
+//! A new leader's grace period, in which its node reclaims the shard's locks from the gateways.
+//!
+//!     begins to serve, or merges ──▶ grace period ── take_grace_periods, adopt, end ──▶ grants locks
+//!
+//! Reads and commits do not wait for it. The messages are in the node's `cluster::lock_reclaims`.
+//!
+//! Invariants
+//!   LR1  A leader grants and refuses no lock until its grace period has ended. Every request waits, also one
+//!        that waits for no holder. Only the right half of a split needs none, in its first term, at the node
+//!        that was granting its locks.
+//!   LR2  A request is admitted only while the shard is served under its lease (C7). So it was sent before
+//!        any later leader's reclaim.
+//!   LR3  A node's table keeps the locks of its own transactions across changes of leader, because they are
+//!        recorded nowhere else. A grace period begins without any other holder, and without waiters.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use isochrone_base::sync::lock;
+use isochrone_base::{Event, INIT_TERM, Key, KeyRange, ShardId, bank, version};
+
+use super::MovedLock;
+use crate::api::Error;
+use crate::service::LocalShards;
+use crate::shard::{Inner, Shard};
+use crate::waiting::{Blocked, Obstacle, SERVE};
+
+/// What the shards of a node share.
+#[derive(Default)]
+pub(crate) struct Reclaims {
+    is_enabled: AtomicBool,
+    /// Shards whose grace periods the node has not taken yet.
+    due: Mutex<BTreeSet<ShardId>>,
+    changed: Event,
+}
+
+/// The state of one shard.
+#[derive(Default)]
+pub(crate) struct Grace {
+    /// During a grace period, the first key whose locks are reclaimed.
+    from: Option<Key>,
+    /// Counts the grace periods.
+    number: u64,
+    /// A split has made the shard while this node was granting its locks.
+    is_inherited: bool,
+}
+
+impl Grace {
+    /// For the right half of a shard that this node leads.
+    pub(crate) fn of_right_half(&self) -> Grace {
+        Grace { is_inherited: self.from.is_none(), ..Grace::default() }
+    }
+}
+
+/// A grace period that the node has to end.
+pub struct GracePeriod {
+    /// The keys whose locks are to be reclaimed. After a split there may be none.
+    pub range: KeyRange,
+    shard: Arc<Shard>,
+    number: u64,
+}
+
+impl GracePeriod {
+    /// The shard grants locks from now on, unless a later grace period has begun.
+    pub fn end(self) {
+        let mut g = self.shard.lock();
+        if g.grace.number == self.number {
+            g.grace.from = None;
+            g.wake(SERVE);
+        }
+    }
+}
+
+impl Shard {
+    pub(crate) fn reclaims_locks(&self) -> bool {
+        self.config.activity.reclaims.is_enabled.load(Ordering::Acquire)
+            && self.engine.version().has(version::LOCK_RECLAIMS)
+    }
+
+    /// The shard is about to be served for the first time in its term.
+    pub(crate) fn begin_grace_of_term(&self, g: &mut Inner) {
+        let is_first = g.term == INIT_TERM + 1 || bank::has("split-spares-later-terms");
+        if !(g.grace.is_inherited && is_first) {
+            self.begin_grace(g, Key::new());
+        }
+    }
+
+    /// The shard has absorbed the keys from this one on.
+    pub(crate) fn begin_grace_of_merge(&self, g: &mut Inner, from: Key) {
+        if (g.serving || g.handing_over.is_some()) && !bank::has("merge-has-no-grace-period") {
+            self.begin_grace(g, from);
+        }
+    }
+
+    fn begin_grace(&self, g: &mut Inner, from: Key) {
+        if self.reclaims_locks() {
+            g.grace.from = g.grace.from.take().into_iter().chain([from]).min();
+            g.grace.number += 1;
+            let reclaims = &self.config.activity.reclaims;
+            lock(&reclaims.due).insert(self.id);
+            reclaims.changed.notify();
+        }
+    }
+
+    /// LR1, LR2: may a request for a lock go to the table now?
+    pub(crate) fn admits_locks(&self, g: &Inner) -> Result<bool, Error> {
+        let admits = self.served(g)?.is_some()
+            && !g.is_in_grace()
+            && (self.leased() || bank::has("lock-granted-without-a-lease"));
+        Ok(admits || !self.reclaims_locks())
+    }
+
+    /// Fails unless a grant may be answered. The leader may have changed since its request was admitted.
+    pub(crate) fn still_grants(&self, g: &Inner) -> Result<(), Error> {
+        if (self.served(g)?.is_none() || g.is_in_grace()) && self.reclaims_locks() {
+            return Err(Error::NotServed(format!("the locks of shard {} are being reclaimed", self.id)));
+        }
+        Ok(())
+    }
+
+    fn wait_admission(&self) -> Result<Option<Blocked>, Error> {
+        let g = &mut *self.lock();
+        Ok(match self.admits_locks(g)? {
+            true => None,
+            false if !g.serving => Some(self.wait_serving(g)),
+            false if g.is_in_grace() => Some(g.blocked(SERVE, Obstacle::Grace)),
+            false => Some(self.wait_lease(g)),
+        })
+    }
+}
+
+impl Inner {
+    fn is_in_grace(&self) -> bool {
+        self.grace.from.is_some() && !bank::has("lock-granted-during-grace")
+    }
+}
+
+impl LocalShards {
+    /// With this, new leaders have grace periods from cluster version 4 on, which the caller has to end.
+    pub fn set_reclaims(&self, is_enabled: bool) {
+        self.shards.config.activity.reclaims.is_enabled.store(is_enabled, Ordering::Release);
+    }
+
+    /// Waits until grace periods have begun, and takes at most `max` of them.
+    pub async fn take_grace_periods(&self, max: usize) -> Vec<GracePeriod> {
+        let reclaims = &self.shards.config.activity.reclaims;
+        reclaims.changed.until(|| !lock(&reclaims.due).is_empty()).await;
+        let mut periods = Vec::new();
+        for _ in 0..max {
+            let Some(id) = lock(&reclaims.due).pop_first() else { break };
+            let Some(shard) = self.shards.get(id) else { continue };
+            let g = shard.lock();
+            let Some(from) = g.grace.from.clone() else { continue };
+            let range = g.repl.range.intersect(&KeyRange::new(from, Key::new()));
+            if !range.is_empty() && !bank::has("returning-leader-keeps-old-grants") {
+                self.locks().retain(&range, |owner| owner.gateway == shard.node); // LR3
+            }
+            periods.push(GracePeriod { range, shard: shard.clone(), number: g.grace.number });
+        }
+        periods
+    }
+
+    /// Another node leads this range now. Ends the waits for its locks here (LR5), and gives the locks that
+    /// this node's transactions hold in it (LR3).
+    pub fn export_locks(&self, range: &KeyRange) -> Vec<MovedLock> {
+        self.locks().retain(range, |_| true);
+        let mut locks = self.locks().held_in(range);
+        // The lock of a single-row write ends with its call.
+        locks.retain(|l| l.owner.gateway == self.shards.node && !self.edit_queues.holds(l.owner.txn, &l.key));
+        locks
+    }
+
+    /// Waits until the shard of a key admits requests for locks.
+    pub(crate) async fn await_admission(&self, key: &[u8]) -> Result<(), Error> {
+        let mut patience = self.patience(self.shards.config.serve_wait_max);
+        loop {
+            let shard = self.shard_of(key)?;
+            let Some(blocked) = self.heard(shard.wait_admission())? else { return Ok(()) };
+            let why = blocked.what.words();
+            if !self.wait(blocked, &mut patience).await {
+                return Err(Error::NotServed(format!("waited too long for {why}")));
+            }
+        }
+    }
+}
