@@ -34,6 +34,7 @@ pub mod past;
 pub mod placement;
 pub mod queues;
 pub mod races;
+pub mod reclaims;
 pub mod registers;
 pub mod round_trips;
 pub mod sequences;

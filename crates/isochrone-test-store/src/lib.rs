@@ -168,7 +168,7 @@ impl TestStore {
         self.link.commit_delay_ms.store(ms, Relaxed);
     }
 
-    /// Forgets all row locks, as a new leaseholder does.
+    /// Forgets all row locks, as a new leaseholder does that reaches no gateway.
     pub fn lose_locks(&self) {
         self.link.shards.local.locks().forget(&KeyRange::all());
     }

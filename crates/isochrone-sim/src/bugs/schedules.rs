@@ -1,10 +1,12 @@
 //! Finds a bug by playing a scripted schedule.
 
 use isochrone_base::bank::{self, Bug};
+use isochrone_base::version::NEWEST;
 
 use crate::script::{
     appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, index_reads, jobs,
-    lost_writes, notices, past, queues, races, sequences, sessions, slots, topics, upgrades, write_skew,
+    lost_writes, notices, past, queues, races, reclaims, sequences, sessions, slots, topics, upgrades,
+    write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -74,17 +76,34 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("exclusion-trusts-locks", exclusion::lost_reservation),
     ("exclusion-takes-no-lock", exclusion::rival_and_neighbour),
     ("claim-takes-no-lock", concurrency::inserts_of_one_key),
-    ("returning-leader-forgets-locks", concurrency::locks_of_a_returning_leader),
-    ("locks-stay-behind", concurrency::locks_across_transfers),
-    ("split-during-a-transfer", concurrency::split_during_a_transfer),
-    ("merge-commits-elsewhere", concurrency::transfer_during_a_merge),
+    ("returning-leader-forgets-locks", concurrency::locks_of_a_returning_leader::<3>),
+    ("locks-stay-behind", concurrency::locks_across_transfers::<3>),
+    ("split-during-a-transfer", concurrency::split_during_a_transfer::<3>),
+    ("merge-commits-elsewhere", concurrency::transfer_during_a_merge::<3>),
+    ("merge-has-no-grace-period", concurrency::locks_across_a_merge::<NEWEST>),
+    ("locks-not-reclaimed", reclaims::killed_leader),
+    ("lock-granted-during-grace", reclaims::nowait_during_the_grace_period),
+    ("split-spares-later-terms", reclaims::right_half_returns),
+    ("lock-granted-without-a-lease", reclaims::leader_without_a_lease),
+    ("former-leader-forgets-own-locks", reclaims::lock_of_the_former_leader),
+    ("returning-leader-keeps-old-grants", reclaims::grant_left_from_an_earlier_term),
+    ("grace-period-has-no-end", reclaims::silent_gateways),
+    ("unreachable-gateway-awaited", reclaims::dead_gateway),
+    ("reclaim-not-repeated", reclaims::lost_reclaim),
+    ("reclaim-reads-one-page", reclaims::many_locks),
+    ("overtaken-grant-counts", reclaims::overtaken_grant),
+    ("grant-of-an-earlier-term-counts", reclaims::grant_of_a_returning_leader),
+    ("new-leader-gets-no-unlock", reclaims::unlock_after_a_reclaim),
+    ("released-lock-is-reclaimed", reclaims::unlock_overtakes_the_answer),
+    ("first-reclaim-wins", reclaims::conflicting_reclaims),
+    ("waiter-runs-out-of-attempts", reclaims::waiter_under_many_leaders),
     ("next-holder-misses-a-pushed-commit", concurrency::waiter_behind_a_pushed_commit),
     ("split-aborts-the-commit", concurrency::commit_across_a_split),
     ("fixes-crowd-each-other-out", concurrency::large_commit_through_a_short_queue),
     ("window-cut-anew", concurrency::reader_beside_a_writer),
     ("snapshot-is-not-announced", concurrency::commit_after_a_snapshot),
     ("raised-snapshot-is-not-announced", concurrency::commit_after_a_raised_snapshot),
-    ("lease-wait-taken-for-a-writer", concurrency::absent_row_without_a_lease),
+    ("lease-wait-taken-for-a-writer", concurrency::absent_row_without_a_lease::<3>),
     ("changes-share-a-position", slots::commits_at_close_timestamps),
     ("journals-share-positions", slots::commits_at_close_timestamps),
     ("journal-survives-a-rollback", slots::rollback_to_a_savepoint),
@@ -100,6 +119,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("sweep-ignores-history", cleanup::drop_without_a_record),
     ("drop-writes-no-intent", cleanup::death_after_a_drop),
     ("declined-edit-leaves-no-record", edits::copy_of_a_declined_edit),
+    ("lock-trusted", concurrency::snapshot_moves_after_a_lost_lock),
     ("skipped-row-counts-as-validated", concurrency::snapshot_moves_after_a_lost_lock),
     ("silent-node-counts-as-observed", concurrency::reader_that_observes_nobody),
     ("wait-graph-lacks-rows", sessions::deadlock_of_three_kinds),

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 
 use isochrone_base::{Bytes, NodeId};
+use isochrone_net::CallError;
 use isochrone_node::cluster::message::Kind;
 use isochrone_shard::wire::Request;
 
@@ -16,12 +17,15 @@ use super::{Stage, account_key};
 use crate::net::Body;
 
 /// What the network does with a call.
+#[derive(Clone, Copy)]
 pub(super) enum Action {
     Pass,
     /// The request waits for [`Stage::release_calls`].
     Hold,
     /// The request is executed, and its answer waits.
     HoldAnswer,
+    /// The request is executed, and the call ends as lost.
+    FailAnswer,
     /// The call passes, and a copy of the request waits.
     Duplicate,
     /// The request is lost, and its caller times out.
@@ -35,6 +39,9 @@ pub(super) type Rule = fn(NodeId, NodeId, &Request) -> Action;
 struct State {
     rule: Option<Rule>,
     holds_publish: bool,
+    reclaims: Option<Action>,
+    /// Ids of the calls that are to end as lost.
+    failing: BTreeSet<u64>,
     /// Ids of the calls whose answers are to be held.
     answers: BTreeSet<u64>,
     /// Sender, receiver and content, in the order of sending.
@@ -55,6 +62,10 @@ impl Calls {
         let state = &mut *self.state();
         let action = match (&body, state.rule) {
             (Body::Call(_, payload), _) if state.holds_publish && is_publish(payload) => Action::Hold,
+            (Body::Call(_, payload), _) if is_reclaim(payload) => state.reclaims.unwrap_or(Action::Pass),
+            (Body::Answer(id, _), _) if state.failing.remove(id) => {
+                return Some(Body::Answer(*id, Err(CallError::Lost("the route has changed".into()))));
+            }
             (Body::Call(_, payload) | Body::Message(payload), Some(rule)) => {
                 match request(payload).filter(|r| r.key() >= account_key(0).as_slice()) {
                     None => Action::Pass,
@@ -72,6 +83,7 @@ impl Calls {
                 return None;
             }
             (Action::HoldAnswer, Body::Call(id, _)) => _ = state.answers.insert(*id),
+            (Action::FailAnswer, Body::Call(id, _)) => _ = state.failing.insert(*id),
             (Action::Duplicate, Body::Call(_, payload)) => {
                 state.held.push((from, to, Body::DuplicateCall(payload.clone())))
             }
@@ -96,7 +108,17 @@ fn is_publish(payload: &Bytes) -> bool {
     matches!(Kind::split(payload), Ok((Kind::Gateway, body)) if body.starts_with(&[1, 2]))
 }
 
+/// Whether a new leader asks a gateway for its locks: call 19, behind the byte of the encoding.
+fn is_reclaim(payload: &Bytes) -> bool {
+    matches!(Kind::split(payload), Ok((Kind::Call, body)) if body.get(1) == Some(&19))
+}
+
 impl Stage {
+    /// What happens to reclaims of locks, until the rule is replaced.
+    pub(super) fn intercept_reclaims(&self, action: Action) {
+        self.watch().calls.state().reclaims = Some(action);
+    }
+
     /// Other gateways hear of no committed schema change until [`Stage::release_calls`].
     pub(super) fn hold_publish(&self) {
         self.watch().calls.state().holds_publish = true;

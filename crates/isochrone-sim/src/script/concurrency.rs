@@ -2,10 +2,14 @@
 //!
 //! Invariant SIM70: on a healthy cluster, a transaction gets no conflict that PostgreSQL would not report.
 //! Inserts of one key and writes of one row wait for each other instead.
+//!
+//! A script with a `VERSION` runs at that cluster version. Version 3 copies locks, and later ones reclaim
+//! them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_base::version::{LOCK_RECLAIMS, NEWEST, OLDEST};
 use isochrone_base::{Key, KeyRange, NodeId, TxnId};
 use isochrone_consensus::RaftMessageType::{MsgAppend, MsgRequestPreVote};
 use isochrone_kv::{Claim, Error, Isolation, KvStore, KvTxn, Lock, Read, ScanOptions, TxnOptions};
@@ -25,6 +29,20 @@ const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const MOMENT: Duration = Duration::from_millis(40);
 /// Clocks that are as far apart as they may be.
 const SKEWED: [i64; 3] = [120_000, 0, -120_000];
+
+/// A cluster that stays at this version.
+fn open_at(version: u32, mut seed: u64, faults: &[Fault]) -> Result<Stage, String> {
+    let mut faults = faults.to_vec();
+    if version < NEWEST {
+        // The seed's remainder selects the older release.
+        seed = seed % (1 << 60) * u64::from(NEWEST - OLDEST) + u64::from(NEWEST - 1 - version);
+        faults.push(Fault::Upgrade);
+    }
+    let faults = faults.into_iter().map(|fault| (fault, 1)).collect();
+    let mut stage = Stage::open_with(Options { nodes: 3, faults, ..Options::quiet(seed) }, false, &[0; 3])?;
+    let is_reached = |stage: &Stage| stage.nodes().iter().all(|n| n.cluster.version().now() == version);
+    stage.until(SETTLE_MAX, "all nodes have the version", is_reached).map(|()| stage)
+}
 
 fn begin(node: &Node, isolation: Isolation) -> Box<dyn KvTxn> {
     node.store.begin(TxnOptions { isolation, interactive: true, ..TxnOptions::default() })
@@ -48,13 +66,17 @@ async fn insert(txn: &mut dyn KvTxn, key: Key) -> Result<bool, Error> {
 
 impl Stage {
     /// The result of a transaction that must not fail (SIM70).
-    fn succeeds<T>(&mut self, who: &str, part: Part<Result<T, Error>>) -> Result<T, String> {
+    pub(super) fn succeeds<T>(&mut self, who: &str, part: Part<Result<T, Error>>) -> Result<T, String> {
         self.until(SETTLE_MAX, who, |_| part.is_done())?;
         part.take().expect("it is done").map_err(|e| format!("SIM70: {who} failed: {e}"))
     }
 
     /// A READ COMMITTED transaction that adds 1 to an account, and commits when the sender is dropped.
-    fn hold_account(&self, node: NodeId, id: u64) -> (oneshot::Sender<()>, Part<Result<(), Error>>) {
+    pub(super) fn hold_account(
+        &self,
+        node: NodeId,
+        id: u64,
+    ) -> (oneshot::Sender<()>, Part<Result<(), Error>>) {
         let (go, may_commit) = oneshot::channel();
         let part = self.spawn(node, |node| async move {
             let mut txn = begin(&node, Isolation::ReadCommitted);
@@ -65,7 +87,7 @@ impl Stage {
         (go, part)
     }
 
-    fn balance(&mut self, id: u64) -> Result<Option<i64>, String> {
+    pub(super) fn balance(&mut self, id: u64) -> Result<Option<i64>, String> {
         Ok(self.timed(NODES[0], TxnOptions::default(), account_key(id), None)?.1)
     }
 }
@@ -117,16 +139,16 @@ fn locks_outlast(mut stage: Stage, change: fn(&mut Stage) -> Result<(), String>)
 }
 
 /// Row locks follow two transfers of the leadership (LH1, LH2).
-pub fn locks_across_transfers(seed: u64) -> Result<(), String> {
-    locks_outlast(Stage::open(seed, false, [0; 3])?, |stage| {
+pub fn locks_across_transfers<const VERSION: u32>(seed: u64) -> Result<(), String> {
+    locks_outlast(open_at(VERSION, seed, &[])?, |stage| {
         stage.place(&[(account_key(4), NODES[1])])?;
         stage.place(&[(account_key(4), NODES[2])])
     })
 }
 
 /// A leadership goes away and returns between two ticks of its node. The locks that it then grants stay.
-pub fn locks_of_a_returning_leader(seed: u64) -> Result<(), String> {
-    let (mut stage, key) = (Stage::open(seed, false, [0; 3])?, account_key(4));
+pub fn locks_of_a_returning_leader<const VERSION: u32>(seed: u64) -> Result<(), String> {
+    let (mut stage, key) = (open_at(VERSION, seed, &[])?, account_key(4));
     stage.place(&[(key.clone(), NODES[0])])?;
     let shard = stage.shard_of(&key)?;
     let part = stage.spawn(NODES[0], |node| async move {
@@ -149,8 +171,8 @@ pub fn locks_of_a_returning_leader(seed: u64) -> Result<(), String> {
 }
 
 /// An update of a row that is being inserted finds nothing, also while the shard's leader is new.
-pub fn absent_row_without_a_lease(seed: u64) -> Result<(), String> {
-    let (mut stage, key) = (Stage::open(seed, false, [0; 3])?, ledger_key(1));
+pub fn absent_row_without_a_lease<const VERSION: u32>(seed: u64) -> Result<(), String> {
+    let (mut stage, key) = (open_at(VERSION, seed, &[])?, ledger_key(1));
     stage.place(&[(key.clone(), NODES[0])])?;
     let inserter = stage.spawn(NODES[2], |node| async move {
         let mut txn = begin(&node, Isolation::ReadCommitted);
@@ -174,8 +196,8 @@ pub fn absent_row_without_a_lease(seed: u64) -> Result<(), String> {
 }
 
 /// A split is applied while its shard is handed over. The right half must be led where its locks are.
-pub fn split_during_a_transfer(seed: u64) -> Result<(), String> {
-    locks_outlast(Stage::open(seed, false, [0; 3])?, |stage| {
+pub fn split_during_a_transfer<const VERSION: u32>(seed: u64) -> Result<(), String> {
+    locks_outlast(open_at(VERSION, seed, &[])?, |stage| {
         let left = stage.shard_of(&account_key(4))?;
         stage.watch().filter.withhold(left, |(_, _, kind)| kind == MsgAppend);
         let split =
@@ -198,11 +220,6 @@ pub fn split_during_a_transfer(seed: u64) -> Result<(), String> {
     })
 }
 
-fn open_with_merges(seed: u64) -> Result<Stage, String> {
-    let options = Options { nodes: 3, faults: [(Fault::Merge, 1)].into(), ..Options::quiet(seed) };
-    Stage::open_with(options, false, &[0; 3])
-}
-
 /// Steps until the shard of account 4 meets a condition.
 fn until_shard(stage: &mut Stage, what: &str, holds: fn(ShardMeta) -> bool) -> Result<(), String> {
     let meta = |node: &Arc<Node>| Some(node.local.shards().of_key(&account_key(4))?.meta());
@@ -210,22 +227,22 @@ fn until_shard(stage: &mut Stage, what: &str, holds: fn(ShardMeta) -> bool) -> R
 }
 
 /// Row locks follow a merge into a shard that another node leads.
-pub fn locks_across_a_merge(seed: u64) -> Result<(), String> {
-    locks_outlast(open_with_merges(seed)?, |stage| {
+pub fn locks_across_a_merge<const VERSION: u32>(seed: u64) -> Result<(), String> {
+    locks_outlast(open_at(VERSION, seed, &[Fault::Merge])?, |stage| {
         stage.play(NODES[0], "a boundary is given up", |node| async move { unsplit(&node, 4).await })?;
         until_shard(stage, "the shards merge", |shard| shard.range.start < account_key(4))
     })
 }
 
 /// The left half of a merge gets another leader while its old leader waits for the right half to freeze.
-pub fn transfer_during_a_merge(seed: u64) -> Result<(), String> {
-    locks_outlast(open_with_merges(seed)?, |stage| {
+pub fn transfer_during_a_merge<const VERSION: u32>(seed: u64) -> Result<(), String> {
+    locks_outlast(open_at(VERSION, seed, &[Fault::Merge])?, |stage| {
         let (left, right) = (stage.shard_of(&account_key(2))?, stage.shard_of(&account_key(4))?);
         stage.play(NODES[0], "a boundary is given up", |node| async move { unsplit(&node, 4).await })?;
         stage.watch().filter.withhold(right, |(_, to, kind)| to == NODES[2] && kind == MsgAppend);
         until_shard(stage, "the right half freezes", |shard| shard.merge.is_some())?;
         // The new leader is too slow to fetch the locks itself.
-        stage.watch().filter.mute(Some(NODES[2]));
+        stage.watch().filter.mute((VERSION < LOCK_RECLAIMS).then_some(NODES[2]));
         let transfer = stage
             .spawn(NODES[1], move |node| async move { node.store.transfer_leader(left, NODES[2]).await });
         stage.succeeds("the transfer", transfer)?;

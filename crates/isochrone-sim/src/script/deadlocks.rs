@@ -3,8 +3,8 @@
 //! * [`cycle`]: each of several transactions, at gateways of their own, holds a row of another leader and then wants the
 //!   next one's. Exactly one gives way, within [`BROKEN_WITHIN`]; the others commit.
 //! * [`queue`]: many wait for one row for long, and nobody gives way.
-//! * [`moved`]: the leader of a locked row fails. Who waits asks the new leader and gets the lock there; who held it is
-//!   found out at COMMIT.
+//! * [`moved`]: a locked row gets a leader that cannot reach the holder's gateway. The waiter gets the lock
+//!   there, and the holder fails at COMMIT.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -137,7 +137,7 @@ pub fn queue(seed: u64, n: usize, held: Duration) -> Result<Report, String> {
 /// How a transaction ended.
 pub type Ended = Result<(), Error>;
 
-/// What became of the holder and of the waiter of a row whose leader failed.
+/// What became of the holder and of the waiter of a row whose lock was lost.
 pub fn moved(seed: u64) -> Result<(Ended, Ended), String> {
     let mut stage = Stage::open(seed, false, [0; 3])?;
     let row = account_key(0);
@@ -171,11 +171,10 @@ pub fn moved(seed: u64) -> Result<(Ended, Ended), String> {
     if waiter.is_done() {
         return Err("the waiter did not wait".into());
     }
-    stage.kill(node(0));
+    stage.place_without_locks(row, node(2))?;
     stage.until(END_MAX, "the waiter has asked the new leader", |_| waiter.is_done())?;
     *go.lock().expect("one thread") = true;
     stage.until(END_MAX, "the holder has ended", |_| holder.is_done())?;
-    stage.restart(node(0));
     stage.same_replicas()?;
     Ok((holder.take().expect("it is done"), waiter.take().expect("it is done")))
 }

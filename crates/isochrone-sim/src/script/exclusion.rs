@@ -21,7 +21,7 @@ pub fn rival_and_neighbour(seed: u64) -> Result<(), String> {
     run(&mut open(seed)?, "SIM70", &[first, rival, neighbour])
 }
 
-/// The node that holds a row's reservation dies, and a rival commits. Then the row's transaction must fail.
+/// A row's reservation is lost, and a rival commits. Then the row's transaction must fail.
 pub fn lost_reservation(seed: u64) -> Result<(), String> {
     let holder: Timetable =
         &[(0, "BEGIN", "0"), (0, "INSERT INTO slots VALUES ('[1,5)')", "0"), (100, "COMMIT", "40001")];

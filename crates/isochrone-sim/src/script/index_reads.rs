@@ -13,8 +13,8 @@ fn open(seed: u64) -> Result<Stage, String> {
     run(&mut stage, "SIM70", &[SET_UP]).map(|()| stage)
 }
 
-/// The node that holds a written row's lock dies, and a rival gives the row another entry. Reads of both
-/// entries fail, until the write is rolled back.
+/// A written row's lock is lost, and a rival gives the row another entry. Reads of both entries fail,
+/// until the write is rolled back.
 pub fn after_a_lost_lock(seed: u64) -> Result<(), String> {
     let holder: Timetable = &[
         (0, "BEGIN", "0"),

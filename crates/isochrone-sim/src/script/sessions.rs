@@ -67,8 +67,8 @@ pub(super) fn play(seed: u64, invariant: &str, timetables: &[Timetable]) -> Resu
     run(&mut stage, invariant, timetables)
 }
 
-/// Runs `holder` at node 1. After a second, the leader of this index of the only table dies, and `rival`
-/// starts at node 2. Gives the holder's outcome.
+/// Runs `holder` at node 1. After a second, this index of the only table gets a leader that cannot reclaim
+/// the holder's locks, and `rival` starts at node 2. Gives the holder's outcome.
 pub(super) fn lose_locks(
     stage: &mut Stage,
     index: u32,
@@ -81,7 +81,7 @@ pub(super) fn lose_locks(
     stage.place(&[(keyspace::node_key(gateway), gateway), (keyspace::index_prefix(table, index), leader)])?;
     let holder = start(stage, gateway, holder)?;
     stage.wait(Duration::from_secs(1))?;
-    stage.kill(leader);
+    stage.place_without_locks(keyspace::index_prefix(table, index), NodeId(2))?;
     run(stage, "SIM8", &[&[], rival])?;
     stage.until(SET_UP_MAX, "the holder ends", |_| holder.is_done())?;
     Ok(holder.take().expect("it is done"))

@@ -99,7 +99,7 @@ async fn transact(world: &World, node: &Gateway, random: &SplitMix64) -> Result<
         client.run(pick(changes), &[room, start, start + length + 1]).await?;
         pause(world, random).await;
     }
-    // Some transactions outlast an election, and so lose their locks unawares.
+    // Some transactions outlast an election, and lose their locks if their gateway misses the reclaim.
     if random.below(16) == 0 {
         sleep(30 * RETRY).await;
     }

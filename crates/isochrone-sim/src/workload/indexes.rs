@@ -88,7 +88,7 @@ async fn transact(world: &World, node: &Gateway, random: &SplitMix64) -> Result<
     client.run(&format!("BEGIN ISOLATION LEVEL {}", LEVELS[pick(LEVELS.len())]), &[]).await?;
     for _ in 0..=random.below(3) {
         client.run(CHANGES[pick(CHANGES.len())], &[value(), value()]).await?;
-        // Some transactions outlast an election, and so lose their locks unawares.
+        // Some transactions outlast an election, and lose their locks if their gateway misses the reclaim.
         match random.below(16) {
             0 => sleep(30 * RETRY).await,
             _ => pause(world, random).await,

@@ -116,6 +116,42 @@ async fn waits_are_seen_and_end() {
     assert!(c.is_closed() || code(&end) == "25P03", "{}", describe(&end));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn row_locks_outlive_a_killed_leader() {
+    const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
+    const TAKE: &str = "UPDATE jobs SET worker = $1 WHERE id =
+        (SELECT id FROM jobs WHERE worker IS NULL ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) RETURNING id";
+    let take = async |client: &Client, worker: i32| {
+        client.batch_execute(BEGIN).await.unwrap();
+        client.query_one(TAKE, &[&worker]).await.unwrap().get::<_, i32>(0)
+    };
+    let mut cluster = Cluster::start(&[]).await;
+    let [first, second] = [cluster.connect(2).await, cluster.connect(3).await];
+    let [third, waiter] = [cluster.connect(2).await, cluster.connect(3).await];
+    first.batch_execute("CREATE TABLE jobs (id int PRIMARY KEY, worker int)").await.unwrap();
+    first.batch_execute("INSERT INTO jobs (id) VALUES (1), (2), (3)").await.unwrap();
+    // A transfer by hand also keeps placement from moving the leader.
+    for leader in [2, 1] {
+        cluster.expect(inspect::spread_leaders(&first, "jobs", &[leader], PATIENCE).await);
+    }
+    assert_eq!([take(&first, 1).await, take(&second, 2).await], [1, 2]);
+    let waited = tokio::spawn(async move {
+        let sql = format!("{BEGIN}; UPDATE jobs SET worker = worker + 10 WHERE id = 1; COMMIT");
+        waiter.batch_execute(&sql).await
+    });
+    tokio::time::timeout(PATIENCE, async { while waiting(&third).await.is_empty() {} }).await.unwrap();
+
+    cluster.kill(1);
+    assert_eq!(take(&third, 3).await, 3, "the jobs that were taken are skipped");
+    assert!(!waited.is_finished());
+    for worker in [&first, &second, &third] {
+        worker.batch_execute("COMMIT").await.unwrap();
+    }
+    tokio::time::timeout(PATIENCE, waited).await.unwrap().unwrap().unwrap();
+    let workers = first.query("SELECT worker FROM jobs ORDER BY id", &[]).await.unwrap();
+    assert_eq!(workers.iter().map(|row| row.get(0)).collect::<Vec<i32>>(), [11, 2, 3]);
+}
+
 /// What a worker does when its node does not answer: asks the next one.
 async fn connect(cluster: &[std::net::SocketAddr], at: &mut usize) -> Client {
     let connected = async {
