@@ -179,6 +179,20 @@ fn r26_heard_from_means_alive_for_a_while() {
 
 /// A coordinator whose anchor took long to be written has had no time for a heartbeat.
 #[test]
+fn r26_a_new_leaseholder_waits_one_heartbeat_for_an_anchor_with_a_timestamp() {
+    let mut w = World::new();
+    let (all, refs) = staged(1, &[&[("a", "x")]], w.now());
+    w.prepare(&all[0]);
+    assert!(matches!(w.fix(&all[0], w.now(), &refs), Prepared::At(_)));
+    w.pass(2_100);
+    w.new_term(LEFT, &[]);
+    for (ms, reply) in [(400, AnchorReply::Alive), (200, AnchorReply::Undecided)] {
+        w.pass(ms);
+        assert_eq!(now(w.client.ask(id(&all[0], 0))), Ok(reply));
+    }
+}
+
+#[test]
 fn r26_an_anchor_that_was_just_staged_is_a_sign_of_life() {
     let w = World::new();
     w.pass(10_000); // the leaseholder is not new

@@ -12,6 +12,8 @@
 //! Answers to decide, resolve, probe and acked that are final already (a tombstone, a passed floor) leave at once;
 //! everything else goes through the log, and the answer is what application found (R2).
 
+use std::time::Duration;
+
 use isochrone_base::limits::LOG_ENTRY_BYTES_MAX;
 use isochrone_base::{Term, Timestamp, bank};
 use isochrone_storage::mvcc;
@@ -466,16 +468,26 @@ impl Shard {
             Ok(_) if heard => Evaluated::Answer(AnchorReply::Alive),
             Ok(Record::None) => Evaluated::Answer(AnchorReply::Unknown),
             // A new leaseholder has heard nobody yet. Long transactions are worth the time that takes.
-            Ok(Record::Staged) if self.serves_for_less_than_a_heartbeat(g) => {
+            Ok(Record::Staged) if self.serves_for_less_than(g, self.config.alive_for) => {
+                Evaluated::Answer(AnchorReply::Alive)
+            }
+            // Readers wait for one that has its timestamp, so it gets only the time for one heartbeat.
+            Ok(Record::Prepared(_))
+                if self.serves_for_less_than(g, self.config.alive_for / 4)
+                    && g.repl
+                        .prepared
+                        .get(&RecordKey::of(id))
+                        .is_some_and(|p| p.piece.mode == Mode::Staged) =>
+            {
                 Evaluated::Answer(AnchorReply::Alive)
             }
             Ok(Record::Staged | Record::Prepared(_)) => Evaluated::Answer(AnchorReply::Undecided),
         })
     }
 
-    fn serves_for_less_than_a_heartbeat(&self, g: &Inner) -> bool {
+    fn serves_for_less_than(&self, g: &Inner, time: Duration) -> bool {
         let served_ns = self.clock.monotonic_ns().saturating_sub(g.serving_since_ns);
-        served_ns < us(self.config.alive_for).saturating_mul(1_000)
+        served_ns < us(time).saturating_mul(1_000)
     }
 
     /// R17.
