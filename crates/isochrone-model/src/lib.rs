@@ -15,6 +15,7 @@
 //! * [`observation`] and [`claims`]: observed snapshots, and locks that follow their leader, likewise.
 //! * [`columns`] R45, likewise.
 //! * [`support`]: node leases that other nodes extend, likewise.
+//! * [`reclaims`]: locks that outlive their leader, likewise.
 //!
 //! Messages are lost, duplicated and late; coordinator and recoverers crash at any step; leases move; floors pass. What is
 //! not modelled is listed in `docs/model.md`.
@@ -30,6 +31,7 @@ pub mod model;
 mod notices;
 pub mod observation;
 pub mod quiet;
+pub mod reclaims;
 mod recovery;
 pub mod rules;
 pub mod search;

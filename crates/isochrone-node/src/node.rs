@@ -313,6 +313,7 @@ impl Node {
         let routing = if alone { Routing::Alone } else { Routing::Cluster };
         let proposer = Arc::new(ToConsensus(groups.clone()));
         let local = Arc::new(LocalShards::new(shards, proposer, env.timer.clone(), routing));
+        local.set_reclaims(!alone);
         let mesh = Arc::new(Mesh::new(id, &locality, network, env.clone(), engine.version().clone()));
         let network: Arc<dyn Network> = mesh.network.clone();
         let observer = Observer::new(id, &locality, clock.clone(), network.clone());

@@ -53,6 +53,7 @@ impl Cluster {
             self.every(SECOND, |this| async move {
                 _ = tried("recording the ends of leases", this.liveness.record_ends().await)
             }),
+            Box::pin(self.clone().reclaim_locks()),
             self.every(CLOSE_EVERY, |this| async move {
                 _ = tried("closing quiet shards", this.close_quiet().await)
             }),

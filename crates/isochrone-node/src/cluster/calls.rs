@@ -14,7 +14,7 @@ use super::healing::stalls;
 use super::healing::witness::Mark;
 use super::liveness::support::Support;
 use super::message::{
-    Answer, HeldLock, Kind, Message, put_range, put_text, take_bool, take_range, take_text,
+    Answer, HeldLock, Kind, Message, Reclaim, put_range, put_text, take_bool, take_range, take_text,
 };
 use super::routes::descriptor;
 use crate::services::error;
@@ -57,6 +57,8 @@ pub(super) enum Call {
     LocksMoved(Vec<HeldLock>),
     /// Send me the locks of the frozen shard that begins with this key.
     SendLocks(Key),
+    /// I am the new leader of these keys: send your locks. Answer: `Reclaimed`. Since cluster version 4.
+    Reclaim(Reclaim),
     /// Extend my lease, which ends then. Answer: `Timestamp`. This and the next two are of cluster version 4.
     Extend(Timestamp),
     /// Extend no lease that ends at or below this. Answer: your uptime and your promises.
@@ -103,6 +105,10 @@ impl Message for Call {
                 out.push(18);
                 put_bytes(out, key);
             }
+            Call::Reclaim(reclaim) => {
+                out.push(19);
+                reclaim.put(out);
+            }
             Call::Undrain => out.push(12),
             Call::Checkpoint(key) => {
                 out.push(13);
@@ -135,6 +141,7 @@ impl Message for Call {
             16 => Call::AdoptLocks(r.key()?, Vec::take(r)?),
             17 => Call::LocksMoved(Vec::take(r)?),
             18 => Call::SendLocks(r.key()?),
+            19 => Call::Reclaim(Message::take(r)?),
             25 => Call::Extend(r.ts()?),
             26 => Call::Withdraw(r.ts()?),
             27 => Call::CloseLease,
@@ -297,11 +304,12 @@ impl Cluster {
                 self.adopt_locks(key, locks).await;
                 encode(Ok(()))
             }
-            Call::LocksMoved(locks) => encode(Ok(self.router.locks_moved(from, locks))),
+            Call::LocksMoved(locks) => encode(Ok(self.locks_moved(from, locks))),
             Call::SendLocks(key) => {
                 self.send_locks(&key, from).await;
                 encode(Ok(()))
             }
+            Call::Reclaim(reclaim) => encode(self.answer_reclaim(from, &reclaim)),
             Call::Survey => encode(Ok(self.report())),
             Call::Expect(shard) => {
                 if shards.ranges(&shard.range).is_empty() {

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 
 use isochrone_base::{Bytes, NodeId};
+use isochrone_net::CallError;
 use isochrone_node::cluster::message::Kind;
 use isochrone_shard::wire::Request;
 
@@ -16,12 +17,15 @@ use super::{Stage, account_key};
 use crate::net::Body;
 
 /// What the network does with a call.
+#[derive(Clone, Copy)]
 pub(super) enum Action {
     Pass,
     /// The request waits for [`Stage::release_calls`].
     Hold,
     /// The request is executed, and its answer waits.
     HoldAnswer,
+    /// The request is executed, and the call ends as lost.
+    FailAnswer,
     /// The call passes, and a copy of the request waits.
     Duplicate,
     /// The request is lost, and its caller times out.
@@ -38,6 +42,9 @@ struct State {
     rule: Option<Rule>,
     payload_rule: Option<PayloadRule>,
     holds_publish: bool,
+    reclaims: Option<Action>,
+    /// Ids of the calls that are to end as lost.
+    failing: BTreeSet<u64>,
     /// Ids of the calls whose answers are to be held.
     answers: BTreeSet<u64>,
     /// Sender, receiver and content, in the order of sending.
@@ -58,6 +65,10 @@ impl Calls {
         let state = &mut *self.state();
         let action = match (&body, state.rule) {
             (Body::Call(_, payload), _) if state.holds_publish && is_publish(payload) => Action::Hold,
+            (Body::Call(_, payload), _) if is_reclaim(payload) => state.reclaims.unwrap_or(Action::Pass),
+            (Body::Answer(id, _), _) if state.failing.remove(id) => {
+                return Some(Body::Answer(*id, Err(CallError::Lost("the route has changed".into()))));
+            }
             (Body::Call(_, payload), None) => {
                 state.payload_rule.map_or(Action::Pass, |rule| rule(from, to, payload))
             }
@@ -78,6 +89,7 @@ impl Calls {
                 return None;
             }
             (Action::HoldAnswer, Body::Call(id, _)) => _ = state.answers.insert(*id),
+            (Action::FailAnswer, Body::Call(id, _)) => _ = state.failing.insert(*id),
             (Action::Duplicate, Body::Call(_, payload)) => {
                 state.held.push((from, to, Body::DuplicateCall(payload.clone())))
             }
@@ -102,7 +114,17 @@ fn is_publish(payload: &Bytes) -> bool {
     matches!(Kind::split(payload), Ok((Kind::Gateway, body)) if body.starts_with(&[1, 2]))
 }
 
+/// Whether a new leader asks a gateway for its locks: call 19, behind the byte of the encoding.
+fn is_reclaim(payload: &Bytes) -> bool {
+    matches!(Kind::split(payload), Ok((Kind::Call, body)) if body.get(1) == Some(&19))
+}
+
 impl Stage {
+    /// What happens to reclaims of locks, until the rule is replaced.
+    pub(super) fn intercept_reclaims(&self, action: Action) {
+        self.watch().calls.state().reclaims = Some(action);
+    }
+
     /// Other gateways hear of no committed schema change until [`Stage::release_calls`].
     pub(super) fn hold_publish(&self) {
         self.watch().calls.state().holds_publish = true;
