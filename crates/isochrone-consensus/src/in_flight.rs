@@ -13,7 +13,7 @@ use crate::log::LogBatch;
 
 /// The disk is late when a batch has waited this long.
 const LATE_AFTER_NS: u64 = 20_000_000;
-/// Batches, and their bytes, that may wait for a late disk. Those of four stores fit the log writer's queue.
+/// Batches, and their bytes, that may wait for a late disk. The log writer's queue bounds all stores together.
 const LATE_BATCHES_MAX: usize = 16_000;
 const LATE_BYTES_MAX: usize = 15 << 20;
 

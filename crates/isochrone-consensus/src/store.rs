@@ -490,6 +490,14 @@ impl Store {
             self.env.started = self.env.now.max(1);
         }
         let mut batch = LogBatch::default();
+        // A slow sync ends thousands of batches at once, and the last of them stands for all.
+        events.dedup_by(|later, earlier| match (later, earlier) {
+            (Event::Durable(Ok(later)), Event::Durable(Ok(earlier))) => {
+                *earlier = (*later).max(*earlier);
+                true
+            }
+            _ => false,
+        });
         for event in events.drain(..) {
             self.take(event, &mut batch, out)?;
         }
