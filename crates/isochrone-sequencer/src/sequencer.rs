@@ -175,7 +175,7 @@ impl<M: Machine> Sequencer<M> {
                 };
                 // SEQ4.
                 let mut window = Window::read(draft, batch.gateway)?;
-                let slot = AnswerSlot::of(batch.gateway, batch.number, self.sequence.mode.answer_slots());
+                let slot = AnswerSlot::of(&batch, self.sequence.mode.answer_slots());
                 if batch.number > 0 && (window.admit(batch.number) || bank::has("repeated-batch-runs-again"))
                 {
                     window.write(draft, batch.gateway);
