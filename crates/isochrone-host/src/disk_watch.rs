@@ -19,7 +19,7 @@ pub(crate) struct Metered<S>(pub(crate) S, pub(crate) Arc<SyncMeter>);
 impl<S: LogSink> LogSink for Metered<S> {
     fn submit(&self, batch: LogBatch, idle: bool, done: Box<dyn FnOnce(Result<(), String>) + Send>) {
         let meter = self.1.clone();
-        meter.submitted();
+        meter.submitted(&batch);
         let metered = move |result| {
             meter.completed();
             done(result);

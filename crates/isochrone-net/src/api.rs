@@ -86,6 +86,8 @@ pub enum Lane {
     /// Requests to shards. Those of sessions have a stream that runs on the sessions' runtime at both ends, so no
     /// other thread is woken for them. Other senders get [`Lane::Main`], as all do while that stream is not open.
     Session,
+    /// Probes, which measure the link and must wait in no queue. They too get [`Lane::Main`] until it is open.
+    Probe,
 }
 
 /// What is known of a peer. Counts are since the peer was set, over all lanes.

@@ -218,6 +218,8 @@ pub(crate) enum Purpose {
     Once = 2,
     /// Since cluster version 3.
     Session = 3,
+    /// Since cluster version 4.
+    Probe = 4,
 }
 
 impl Purpose {
@@ -227,6 +229,7 @@ impl Purpose {
             Purpose::Bulk => "bulk",
             Purpose::Once => "once",
             Purpose::Session => "session",
+            Purpose::Probe => "probe",
         }
     }
 }
@@ -277,6 +280,7 @@ impl Greeting {
             1 => Purpose::Bulk,
             2 => Purpose::Once,
             3 => Purpose::Session,
+            4 => Purpose::Probe,
             _ => return Err(DecodeError::Invalid("purpose of a stream")),
         };
         let expects = NodeId(r.u32()?);
@@ -385,7 +389,7 @@ mod tests {
         #[test]
         fn greetings(cluster: u128, node: u32, expects: u32, address in "[a-z0-9.:]{0,100}") {
             let hello = Hello { cluster, node: NodeId(node), address, ..Hello::default() };
-            for purpose in [Purpose::Main, Purpose::Bulk, Purpose::Once] {
+            for purpose in [Purpose::Main, Purpose::Bulk, Purpose::Once, Purpose::Session, Purpose::Probe] {
                 let greeting = Greeting { hello: hello.clone(), purpose, expects: NodeId(expects) };
                 let bytes = greeting.encode().unwrap();
                 prop_assert_eq!(Greeting::decode(bytes.into()).unwrap(), greeting);

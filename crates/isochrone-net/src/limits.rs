@@ -24,7 +24,7 @@ pub const CALLS_IN_MAX: usize = 4 << 10;
 /// Calls that run for all incoming streams, those of streams that have ended included. Further ones are refused ("busy").
 pub const CALLS_IN_TOTAL_MAX: usize = 16 << 10;
 /// Incoming streams that are past their handshake. Further ones are told so and closed.
-pub const INCOMING_MAX: usize = 384;
+pub const INCOMING_MAX: usize = 512;
 /// Incoming streams in their handshake. A further one evicts one of these ([`crate::admission`]).
 pub const HANDSHAKES_MAX: usize = 64;
 /// Peers that can be set. Further ones are ignored, and logged.

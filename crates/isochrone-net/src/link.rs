@@ -411,5 +411,6 @@ pub(crate) struct Peer {
     pub main: Slot,
     pub bulk: Slot,
     pub session: Slot,
+    pub probe: Slot,
     pub counts: Arc<Counts>,
 }

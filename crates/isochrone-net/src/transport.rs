@@ -50,8 +50,8 @@ struct Shared {
     metrics: Metrics,
     calls_of_all: Arc<Semaphore>,
     complaints: Complaints,
-    /// May streams of [`Lane::Session`] be dialled?
-    has_session_lane: watch::Sender<bool>,
+    /// The kinds of stream that every peer knows, so that they may be dialled.
+    purposes: watch::Sender<Vec<Purpose>>,
 }
 
 impl Transport {
@@ -69,7 +69,7 @@ impl Transport {
             metrics: Metrics::new(),
             calls_of_all: Arc::new(Semaphore::new(CALLS_IN_TOTAL_MAX)),
             complaints: Complaints::default(),
-            has_session_lane: watch::Sender::new(false),
+            purposes: watch::Sender::new(vec![Purpose::Main, Purpose::Bulk]),
         });
         let (stop, stopping) = watch::channel(false);
         tokio::spawn(accept(shared.clone(), listener, stopping));
@@ -85,7 +85,12 @@ impl Transport {
 
     /// Dials the streams of [`Lane::Session`] from now on. Every peer must know that lane.
     pub fn open_session_lane(&self) {
-        self.shared.has_session_lane.send_replace(true);
+        self.shared.purposes.send_modify(|known| known.push(Purpose::Session));
+    }
+
+    /// The same for [`Lane::Probe`].
+    pub fn open_probe_lane(&self) {
+        self.shared.purposes.send_modify(|known| known.push(Purpose::Probe));
     }
 
     fn is_on_session_thread(&self) -> bool {
@@ -104,6 +109,7 @@ impl Transport {
             Lane::Session if self.is_on_session_thread() => of(&peer.session).or_else(|_| of(&peer.main)),
             Lane::Main | Lane::Session => of(&peer.main),
             Lane::Bulk => of(&peer.bulk),
+            Lane::Probe => of(&peer.probe).or_else(|_| of(&peer.main)),
         };
         match link {
             Ok(link) => Ok((link, peer.counts.clone())),
@@ -189,13 +195,12 @@ impl Network for Transport {
             return;
         }
         let not_yet = || -> Slot { Mutex::new(Err(format!("no stream to node {node} yet").into())) };
-        let [main, bulk, session] = [(); 3].map(|()| not_yet());
-        let peer = Arc::new(Peer { node, main, bulk, session, counts: Arc::default() });
+        let [main, bulk, session, probe] = [(); 4].map(|()| not_yet());
+        let peer = Arc::new(Peer { node, main, bulk, session, probe, counts: Arc::default() });
         let (address, watched) = watch::channel(address.to_string());
         let sessions = self.shared.config.sessions.as_ref().map(|runtime| (Purpose::Session, runtime));
-        for (purpose, runtime) in
-            [(Purpose::Main, &self.runtime), (Purpose::Bulk, &self.runtime)].into_iter().chain(sessions)
-        {
+        let others = [Purpose::Main, Purpose::Bulk, Purpose::Probe].map(|purpose| (purpose, &self.runtime));
+        for (purpose, runtime) in others.into_iter().chain(sessions) {
             let dialler = Dialler {
                 shared: self.shared.clone(),
                 peer: peer.clone(),
@@ -256,13 +261,11 @@ impl Dialler {
     async fn keep(mut self) {
         let (min, max) = (self.shared.config.backoff_min, self.shared.config.backoff_max);
         let mut pause = min;
-        if self.purpose == Purpose::Session {
-            let mut is_open = self.shared.has_session_lane.subscribe();
-            tokio::select! {
-                biased;
-                _ = stopped(&mut self.stop) => return,
-                _ = is_open.wait_for(|is_open| *is_open) => {}
-            }
+        let mut purposes = self.shared.purposes.subscribe();
+        tokio::select! {
+            biased;
+            _ = stopped(&mut self.stop) => return,
+            _ = purposes.wait_for(|known| known.contains(&self.purpose)) => {}
         }
         loop {
             let address = self.address.borrow_and_update().clone();
@@ -304,6 +307,7 @@ impl Dialler {
         match self.purpose {
             Purpose::Bulk => &self.peer.bulk,
             Purpose::Session => &self.peer.session,
+            Purpose::Probe => &self.peer.probe,
             Purpose::Main | Purpose::Once => &self.peer.main,
         }
     }

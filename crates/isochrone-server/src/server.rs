@@ -91,10 +91,12 @@ fn clock(config: &ServerConfig) -> Result<Arc<dyn Clock>, String> {
     }
 }
 
-/// Lets sessions use streams of their own, as soon as the cluster's version has them.
-async fn open_session_lane(node: Arc<isochrone_node::Node>, transport: Arc<Transport>) {
+/// Lets sessions and probes use streams of their own, as soon as the cluster's version has them.
+async fn open_lanes(node: Arc<isochrone_node::Node>, transport: Arc<Transport>) {
     node.engine.version().reached(isochrone_base::version::SESSION_LANE).await;
     transport.open_session_lane();
+    node.engine.version().reached(isochrone_base::version::RELAYS).await;
+    transport.open_probe_lane();
 }
 
 /// Replaces the process by a new one with the same arguments, when healing asks for it. Like a kill, it loses nothing.
@@ -272,8 +274,8 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let opened = Running::prepare(&config.node, env, lock, place).await?;
     admission.open(opened.node().cluster.clone());
     tokio::spawn(restart_to_heal(opened.node().cluster.clone()));
-    let _opening_lane =
-        tokio::task::JoinSet::from_iter([open_session_lane(opened.node().clone(), transport.clone())]);
+    let _opening_lanes =
+        tokio::task::JoinSet::from_iter([open_lanes(opened.node().clone(), transport.clone())]);
     readiness.takes_part(opened.node().clone());
     let _history = tokio::task::JoinSet::from_iter([monitor.clone().keep_history(processors)]);
     let finding = tokio::spawn(addresses::keep(bootstrap.clone(), opened.node().cluster.clone()));

@@ -184,10 +184,10 @@ impl Shared {
             out.births.into_iter().for_each(|birth| self.node.groups.bear(birth));
             if let Some((number, batch)) = out.log {
                 self.world.note("batch", &[number, batch.entries.len() as u64]);
+                self.node.cluster.mesh.syncs.submitted(&batch);
                 let mut writer = lock(&self.writer);
                 writer.unwritten.push(to_wal_batch(batch));
                 writer.unreported.push((number, inbox.clone()));
-                self.node.cluster.mesh.syncs.submitted();
                 self.submitted.notify_one();
             }
             out.snapshots.into_iter().for_each(|snapshot| self.to_peers.send_snapshot(snapshot));

@@ -621,6 +621,10 @@ impl Options {
             let resizes = may_resize && (seed.is_multiple_of(4) || wanted.rates.contains_key(&Fault::Resize));
             options.faults.retain(|f, _| if resizes { !needs_three(f) } else { *f != Fault::Resize });
         }
+        // These runs are long, and have the canaries as well.
+        if options.checks_progress() {
+            options.pause_us_max *= 10;
+        }
         let tuning = Tuning::draw(&random);
         if options.faults.contains_key(&Fault::Tuning) {
             options.tuning = tuning;

@@ -69,7 +69,7 @@ impl Service for ConnectionAdmission {
             // B5.
             Some(p)
                 if peer.node.0 != 0
-                    && p.connected
+                    && (p.connected || cluster.mesh.has_detour(p.node))
                     && p.address != peer.address
                     && cluster.live().contains(&p.node) =>
             {

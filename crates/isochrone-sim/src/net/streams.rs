@@ -12,7 +12,7 @@ use super::Body;
 
 /// A longer payload needs a large packet.
 const SMALL_BYTES_MAX: usize = 1_400;
-const LANES: [Lane; 3] = [Lane::Main, Lane::Bulk, Lane::Session];
+const LANES: [Lane; 4] = [Lane::Main, Lane::Bulk, Lane::Session, Lane::Probe];
 
 /// What one direction of a link does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,7 +58,7 @@ impl Streams {
     /// The id of the n-th call, which also names its stream. `None`: no stream is open for it.
     pub(super) fn call_id(&self, n: u64, from: NodeId, to: NodeId, lane: Lane) -> Option<u64> {
         let lane = if self.is_open(from, to, lane) { lane } else { Lane::Main };
-        self.is_open(from, to, lane).then_some(3 * n + lane as u64)
+        self.is_open(from, to, lane).then_some(LANES.len() as u64 * n + lane as u64)
     }
 
     pub(super) fn delay(&self, from: NodeId, to: NodeId) -> Duration {
@@ -71,8 +71,8 @@ impl Streams {
     /// Returns the content if it passes now.
     pub(super) fn carry(&mut self, now: Duration, packet: Packet) -> Option<Body> {
         let stream = match packet {
-            (from, to, Body::Answer(id, _)) => (to, from, LANES[id as usize % 3]),
-            (from, to, Body::Call(id, _)) => (from, to, LANES[id as usize % 3]),
+            (from, to, Body::Answer(id, _)) => (to, from, LANES[id as usize % LANES.len()]),
+            (from, to, Body::Call(id, _)) => (from, to, LANES[id as usize % LANES.len()]),
             (from, to, _) => (from, to, Lane::Main),
         };
         let is_lost = is_lost(&self.faults, &packet);

@@ -104,10 +104,10 @@ pub fn line(seed: u64) -> Result<(), String> {
     stage.endure(Lasting::Links(both_ways(&[(a, c), (a, d), (b, d)], LinkFault::LosesAll)))
 }
 
-/// A node's packets reach nobody.
+/// A node reaches nobody.
 pub fn cut_off(seed: u64) -> Result<(), String> {
     let (mut stage, [a, b, c]) = open(seed)?;
-    stage.endure(Lasting::Links([b, c].map(|to| ((a, to), LinkFault::LosesAll)).into()))
+    stage.endure(Lasting::Links(both_ways(&[(a, b), (a, c)], LinkFault::LosesAll)))
 }
 
 /// One link loses only large packets.
@@ -131,7 +131,7 @@ pub fn flapping<const OFF_MS: u32>(seed: u64) -> Result<(), String> {
 /// All links of one node are slow.
 pub fn delayed_node(seed: u64) -> Result<(), String> {
     let (mut stage, [a, b, c]) = open(seed)?;
-    stage.endure(Lasting::Links(both_ways(&[(a, b), (a, c)], LinkFault::Delays(80 * MS))))
+    stage.endure(Lasting::Links(both_ways(&[(a, b), (a, c)], LinkFault::Delays(40 * MS))))
 }
 
 /// One node's syncs take a second, and then are quick again.

@@ -17,8 +17,10 @@ const SILENCE_MAX: Duration = Duration::from_millis(900);
 const STALL: Duration = Duration::from_millis(200);
 /// So many stalls, each within this time of the one before, put a link on probation.
 const STALLS_MAX: (u32, Duration) = (3, Duration::from_secs(4));
-/// The first probation, which outlasts a stalled stream, and the longest. Each relapse doubles it.
-const PROBATION: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(80));
+/// A probation outlasts a stalled stream. A much longer one would meet the next fault with a link too few.
+const PROBATION: Duration = Duration::from_secs(5);
+/// A failure within this time after the last one is a relapse, whose probation is twice as long.
+const RELAPSE_WITHIN: Duration = Duration::from_secs(60);
 /// A lasting change of the round trip becomes usual by one part in so many: 18 ms an hour.
 const DRIFT_PARTS: u32 = 200_000;
 
@@ -81,8 +83,8 @@ impl Detector {
 
     pub(super) fn fail(&mut self) {
         if self.state != LinkState::Down {
-            let is_relapse = self.answering_for < self.probation + PROBATION.1;
-            self.probation = (self.probation * 2 * u32::from(is_relapse)).clamp(PROBATION.0, PROBATION.1);
+            let is_relapse = !self.probation.is_zero() && self.answering_for < RELAPSE_WITHIN;
+            self.probation = PROBATION * (1 + u32::from(is_relapse));
             (self.state, self.round_trips) = (LinkState::Down, Median::default());
         }
     }
@@ -95,7 +97,7 @@ impl Detector {
             self.stalls = (earlier.saturating_add(1), Duration::ZERO);
             if self.stalls.0 >= STALLS_MAX.0 && !bank::has("stalling-link-trusted") {
                 (self.state, self.answering_for) = (LinkState::Recovering, Duration::ZERO);
-                self.probation = self.probation.max(PROBATION.0);
+                self.probation = self.probation.max(PROBATION);
             }
         }
         self.round_trips.add(round_trip);

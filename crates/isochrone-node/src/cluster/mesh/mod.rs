@@ -36,7 +36,6 @@ use futures_util::stream::FuturesUnordered;
 use isochrone_base::sync::lock;
 use isochrone_base::{Bytes, ClusterVersion, NodeId, bank, version};
 use isochrone_env::Env;
-use isochrone_net::limits::SILENCE_MAX;
 use isochrone_net::{BoxFuture, CallError, Lane, Network};
 use isochrone_placement::Locality;
 use tokio::sync::Notify;
@@ -127,8 +126,15 @@ impl Mesh {
     /// Is a peer unreachable, and more than paused? Its stream has ended, or would have by now.
     pub(super) fn has_given_up(&self, node: NodeId) -> bool {
         let reaches = |network: &dyn Network| network.peers().iter().any(|p| p.node == node && p.connected);
-        !reaches(&*self.network)
-            && (!reaches(&*self.network.direct) || lock(&self.topology).unreachable_for(node) >= SILENCE_MAX)
+        !reaches(&*self.network) && {
+            let has_stream = reaches(&*self.network.direct);
+            lock(&self.topology).is_gone(node, has_stream)
+        }
+    }
+
+    /// Have messages to this peer taken a detour for some seconds?
+    pub(super) fn has_detour(&self, node: NodeId) -> bool {
+        lock(&self.topology).reports().next().and_then(|own| own.link(node)?.via).is_some()
     }
 
     pub(super) fn stream_opened(&self) {
@@ -230,7 +236,7 @@ impl Mesh {
         let topology = lock(&self.topology);
         let has_faulty_link = topology.has_faulty_link();
         let probes = topology.paths().filter(|(node, ..)| streams[node]).map(|(node, state, _)| {
-            // A link may lose only large packets, and stall another stream than that of the probes.
+            // A link may lose only large packets, which stalls the other streams.
             let is_suspect = has_faulty_link || state != LinkState::Up || self.network.awaits(node);
             (node, topology.probe(node, is_suspect && !bank::has("probes-are-small")))
         });
@@ -239,7 +245,7 @@ impl Mesh {
 
     async fn probe(&self, node: NodeId, probe: Probe, owner: &dyn Owner) {
         let (payload, sent_ns) = (Kind::Probe.wrap(&probe.encode()), self.env.clock.monotonic_ns());
-        let answer = match self.network.direct.call(node, Lane::Main, payload, PROBE_WAIT_MAX).await {
+        let answer = match self.network.direct.call(node, Lane::Probe, payload, PROBE_WAIT_MAX).await {
             Ok(answer) => Probe::decode(answer).ok(),
             Err(CallError::Refused(_)) => None,
             Err(CallError::NotSent(_) | CallError::Lost(_)) => return,

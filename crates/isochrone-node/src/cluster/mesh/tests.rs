@@ -1,5 +1,7 @@
+use isochrone_base::ShardId;
 use isochrone_base::codec::Reader;
 use isochrone_base::version::Speaks;
+use isochrone_consensus::{LogBatch, LogEntry};
 use isochrone_env::fake::ManualClock;
 use proptest::prelude::*;
 
@@ -7,13 +9,14 @@ use super::envelope::decode_answer;
 use super::link::Detector;
 use super::outlier::{Outlier, Sample};
 use super::paths::{Graph, choose, is_intact};
+use super::syncs::SyncTime;
 use super::*;
 
 const MS: Duration = Duration::from_millis(1);
 const ROUND: Duration = Duration::from_millis(200);
 
 #[test]
-fn probation_doubles_with_each_relapse_and_ends_with_a_restart_of_the_peer() {
+fn probation_doubles_with_a_relapse_and_ends_with_a_restart_of_the_peer() {
     let mut link = Detector::default();
     link.answered(MS, Some(1));
     let mut seconds_until_up = |process| {
@@ -28,7 +31,7 @@ fn probation_doubles_with_each_relapse_and_ends_with_a_restart_of_the_peer() {
         });
         rounds.unwrap() / 5
     };
-    assert_eq!([1, 1, 1, 1, 1, 1, 2, 2].map(&mut seconds_until_up), [5, 10, 20, 40, 80, 80, 0, 5]);
+    assert_eq!([1, 1, 1, 2, 2].map(&mut seconds_until_up), [5, 10, 10, 0, 5]);
 }
 
 #[test]
@@ -55,12 +58,15 @@ fn only_a_lasting_outlier_is_slow_and_it_recovers_slowly() {
 fn a_sync_counts_once_for_all_its_batches_and_before_it_ends() {
     let clock = Arc::new(ManualClock::new(1));
     let meter = SyncMeter::new(clock.clone());
-    (0..9).for_each(|_| meter.submitted());
+    let entry = LogEntry { index: 1, term: 1, payload: vec![0; 50_000].into() };
+    let batch = LogBatch { entries: vec![(ShardId(1), entry)], ..LogBatch::default() };
+    let time = |total| Some(SyncTime { total, beyond_transfer: total - 9 * MS });
+    (0..9).for_each(|_| meter.submitted(&batch));
     clock.advance(ROUND);
-    assert_eq!(meter.sample(ROUND), Some(ROUND));
+    assert_eq!(meter.sample(ROUND), time(ROUND));
     clock.advance(ROUND);
     (0..9).for_each(|_| meter.completed());
-    assert_eq!(meter.sample(ROUND), Some(2 * ROUND));
+    assert_eq!(meter.sample(ROUND), time(2 * ROUND));
     clock.advance(ROUND);
     assert_eq!((meter.sample(ROUND), meter.waiting_since_ns()), (None, None));
 }
@@ -75,6 +81,26 @@ fn a_working_link_is_left_only_for_a_much_quicker_path() {
     };
     assert_eq!([hops(20, 1, false), hops(200, 60, false), hops(10, 1, true)], [1; 3]);
     assert_eq!([hops(40, 1, false), hops(20, 1, true)], [2; 2]);
+}
+
+#[test]
+fn a_relayed_peer_may_pause_although_its_stream_has_ended() {
+    let is_gone_after = |relayed_rounds: u64, silent_rounds| {
+        let (relay, peer) = (NodeId(2), NodeId(3));
+        let mut topology = Topology::new(NodeId(1), 1, String::new());
+        topology.set_peers(&[(relay, true), (peer, false)].into());
+        for round in 0..relayed_rounds + silent_rounds {
+            let state = if round < relayed_rounds { LinkState::Up } else { LinkState::Down };
+            let links = vec![Link { to: peer, state, ..Link::default() }];
+            let reports = vec![Report { node: relay, round, links, ..Report::default() }];
+            topology.answered(relay, MS, None);
+            topology.receive(relay, Probe { region: String::new(), reports, is_padded: false });
+            topology.reroute();
+            topology.advance(ROUND);
+        }
+        topology.is_gone(peer, false)
+    };
+    assert_eq!([is_gone_after(1, 1), is_gone_after(50, 19), is_gone_after(50, 20)], [true, false, true]);
 }
 
 #[test]

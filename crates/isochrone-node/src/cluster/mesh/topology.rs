@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use isochrone_base::{NodeId, bank};
+use isochrone_net::limits::SILENCE_MAX;
 
 use super::link::{Detector, Median};
 use super::outlier::{Outlier, Sample};
 use super::paths::{self, Graph, Path};
 use super::report::{Link, LinkState, Pace, Probe, Report, Vitals};
+use super::syncs::SyncTime;
 
 /// A report, or a sync time, counts for this long.
 const FRESH_FOR: Duration = Duration::from_secs(3);
@@ -70,8 +72,11 @@ impl Topology {
         self.peers.iter().map(|(node, peer)| (*node, peer.detector.state(), peer.path.as_ref()))
     }
 
-    pub(super) fn unreachable_for(&self, node: NodeId) -> Duration {
-        self.peers.get(&node).map_or(Duration::ZERO, |peer| peer.unreachable_for)
+    /// Is an unreachable peer more than paused? A stream that ended long before says nothing about that.
+    pub(super) fn is_gone(&self, node: NodeId, has_stream: bool) -> bool {
+        self.peers.get(&node).is_none_or(|peer| {
+            peer.unreachable_for >= SILENCE_MAX || (!has_stream && peer.relayed_for < SILENCE_MAX / 2)
+        })
     }
 
     /// Sets the peers, each with whether a stream to it is open.
@@ -97,7 +102,9 @@ impl Topology {
             peer.detector.advance(by);
             peer.report.iter_mut().for_each(|(_, age)| *age += by);
             peer.unreachable_for = lasting(peer.unreachable_for, peer.path.is_none());
-            peer.relayed_for = lasting(peer.relayed_for, peer.relay().is_some());
+            if peer.path.is_some() || peer.unreachable_for >= SILENCE_MAX {
+                peer.relayed_for = lasting(peer.relayed_for, peer.relay().is_some());
+            }
         }
     }
 
@@ -105,7 +112,7 @@ impl Topology {
     pub(super) fn measure(
         &mut self,
         (pause, lag): (Duration, Duration),
-        sync: Option<Duration>,
+        sync: Option<SyncTime>,
         assumed_sync: Option<Duration>,
     ) {
         self.timer_lag.add(lag);
@@ -113,11 +120,14 @@ impl Topology {
         let peers = || self.peers.values().filter_map(Peer::report).map(|report| report.vitals);
         self.outlier.observe(
             pause + lag,
-            Sample { own: sync, peers: peers().filter_map(|peer| peer.sync).chain(assumed_sync).collect() },
+            Sample {
+                own: sync.map(|sync| sync.beyond_transfer),
+                peers: peers().filter_map(|peer| peer.sync).chain(assumed_sync).collect(),
+            },
             Sample { own: Some(delay), peers: peers().map(|peer| peer.delay).collect() },
         );
         self.sync_age = if sync.is_some() { Duration::ZERO } else { self.sync_age + pause };
-        let sync = sync.or(self.own.vitals.sync).filter(|_| self.sync_age < FRESH_FOR);
+        let sync = sync.map(|sync| sync.total).or(self.own.vitals.sync).filter(|_| self.sync_age < FRESH_FOR);
         let pace = if self.is_unsteady() { Pace::Delayed } else { self.outlier.pace() };
         self.own.vitals = Vitals { sync, delay, pace, ..self.own.vitals };
     }
@@ -131,7 +141,7 @@ impl Topology {
     }
 
     /// What all links within the region have in common. Of a single link, either end may be at fault. A
-    /// delay in one direction only is the queue of a busy stream.
+    /// delay in one direction only is the queue of a busy interface.
     fn delay_of_links(&self) -> Duration {
         let near = self.peers.iter().filter(|(_, peer)| peer.is_near);
         let excess = |(node, peer): (&NodeId, &Peer)| {
