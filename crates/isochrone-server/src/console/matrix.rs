@@ -7,7 +7,7 @@ use isochrone_base::NodeId;
 use isochrone_node::cluster::mesh::{Link, LinkState, Report};
 
 use super::html::escape;
-use crate::monitor::links::{Detour, Ends, detours, ends};
+use crate::monitor::links::{Ends, FaultyLink, ends, faulty_links};
 
 /// Columns that fit the page. Of more nodes, those with a faulty link are preferred.
 const NODES_MAX: usize = 32;
@@ -17,7 +17,7 @@ pub(super) fn render(mut nodes: Vec<NodeId>, reports: &[Report]) -> String {
     if nodes.len() < 2 || reports.iter().all(|report| report.links.is_empty()) {
         return String::new();
     }
-    let faulty = detours(reports);
+    let faulty = faulty_links(reports);
     let mut page = String::from("<h2>Links");
     if nodes.len() > NODES_MAX {
         page += &format!(": {NODES_MAX} of {} nodes", nodes.len());
@@ -43,14 +43,14 @@ pub(super) fn render(mut nodes: Vec<NodeId>, reports: &[Report]) -> String {
     page + "</table>"
 }
 
-fn cell(link: &Link, faulty: Option<(&Ends, &Detour)>) -> String {
+fn cell(link: &Link, faulty: Option<(&Ends, &FaultyLink)>) -> String {
     let is_down = link.state == LinkState::Down;
     let direct = if is_down { String::from("×") } else { milliseconds(link.round_trip) };
     match faulty {
-        Some((ends, detour)) => format!(
+        Some((ends, found)) => format!(
             "<td class='{}' title='{}'>{}",
-            detour.fault.name(),
-            escape(&detour.describe(*ends)),
+            found.fault.name(),
+            escape(&found.describe(*ends)),
             link.via.map_or(direct, |relay| format!("→{relay}"))
         ),
         None if is_down => format!("<td class='silent'>{direct}"),

@@ -8,7 +8,7 @@ use isochrone_base::NodeId;
 use isochrone_net::Hello;
 use isochrone_placement::{Status, explain};
 
-use super::links::{detours, ends};
+use super::links::{ends, faulty_links};
 use super::{Monitor, grants, problems};
 
 /// Longest wait for another node.
@@ -29,7 +29,7 @@ impl Monitor {
             all.details = grants::notes(&database).await;
         }
         // The question takes no relay, so a node behind a faulty link may well serve.
-        let faulty = detours(&node.reports);
+        let faulty = faulty_links(&node.reports);
         others.retain(|(id, answer)| {
             let is_cut_off =
                 answer.is_err() && node.id.is_some_and(|own| faulty.contains_key(&ends(own, *id)));

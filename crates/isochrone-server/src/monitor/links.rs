@@ -40,7 +40,7 @@ impl Fault {
 
 /// A faulty link. Where its ends disagree, the worse view counts.
 #[derive(Default)]
-pub(crate) struct Detour {
+pub(crate) struct FaultyLink {
     pub fault: Fault,
     /// The first relay of each direction that has one.
     relays: BTreeSet<NodeId>,
@@ -55,22 +55,22 @@ pub(crate) fn ends(a: NodeId, b: NodeId) -> Ends {
     (a.min(b), a.max(b))
 }
 
-pub(crate) fn detours(reports: &[Report]) -> BTreeMap<Ends, Detour> {
+pub(crate) fn faulty_links(reports: &[Report]) -> BTreeMap<Ends, FaultyLink> {
     let reporting = BTreeSet::from_iter(reports.iter().map(|report| report.node));
-    let mut all = BTreeMap::<Ends, Detour>::new();
+    let mut all = BTreeMap::<Ends, FaultyLink>::new();
     for report in reports {
         for link in report.links.iter().filter(|link| reporting.contains(&link.to)) {
-            let detour = all.entry(ends(report.node, link.to)).or_default();
-            detour.fault = detour.fault.max(Fault::of(link));
-            detour.relays.extend(link.via);
-            detour.times = detour.times.max((link.round_trip, link.excess));
+            let found = all.entry(ends(report.node, link.to)).or_default();
+            found.fault = found.fault.max(Fault::of(link));
+            found.relays.extend(link.via);
+            found.times = found.times.max((link.round_trip, link.excess));
         }
     }
-    all.retain(|_, detour| !detour.relays.is_empty());
+    all.retain(|_, found| !found.relays.is_empty());
     all
 }
 
-impl Detour {
+impl FaultyLink {
     pub fn describe(&self, (a, b): Ends) -> String {
         let (round_trip, excess) = self.times;
         let figures = match self.fault {
@@ -114,7 +114,7 @@ pub(crate) mod tests {
     }
 
     fn findings(reports: &[Report]) -> Vec<String> {
-        detours(reports).iter().map(|(ends, detour)| detour.describe(*ends)).collect()
+        faulty_links(reports).iter().map(|(ends, found)| found.describe(*ends)).collect()
     }
 
     #[test]

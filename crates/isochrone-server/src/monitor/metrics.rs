@@ -7,7 +7,7 @@ use isochrone_placement::Status;
 use isochrone_sched::{LATENCY_BOUNDS_US, Latencies};
 
 use super::facts::{ClusterFacts, NodeFacts, Records, between};
-use super::links::{detours, ends};
+use super::links::{ends, faulty_links};
 
 /// Describes the node's counters of partial failures. They start at 0, so that a first event is an increase.
 pub(crate) fn describe_counters() {
@@ -94,7 +94,7 @@ impl Page {
 
     /// Only this node's links and vitals, or a cluster's series would grow with the cube of its nodes.
     fn mesh(&mut self, Report { node, links, vitals, .. }: &Report, reports: &[Report]) {
-        let faulty = detours(reports);
+        let faulty = faulty_links(reports);
         let series = |link: &Link, value: f64| {
             let (a, b) = ends(*node, link.to);
             labelled("link", &format!("{a}-{b}"), value)

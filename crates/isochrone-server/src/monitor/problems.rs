@@ -11,7 +11,7 @@ use isochrone_node::cluster::mesh::{Pace, Report, Vitals};
 use isochrone_placement::{Health, Status};
 
 use super::facts::{ClusterFacts, NodeFacts, Records, between};
-use super::links::detours;
+use super::links::faulty_links;
 use crate::units::{bytes, count, time};
 
 const DISK_FREE_PERCENT_MIN: u64 = 10;
@@ -101,10 +101,10 @@ fn of_shards_and_nodes(status: &Status) -> Vec<Problem> {
 /// Slow nodes, and then faulty links, of which there can be many.
 fn of_reports(reports: &[Report]) -> Vec<Problem> {
     let mut all = Vec::from_iter(reports.iter().filter_map(|report| of_pace(report, reports)));
-    for (ends, detour) in detours(reports) {
+    for (ends, found) in faulty_links(reports) {
         all.push(warning(
             "IsochroneLinkFaulty",
-            detour.describe(ends),
+            found.describe(ends),
             "Check the network and the firewalls between the two, in both directions. Stop no relay.",
         ));
     }
