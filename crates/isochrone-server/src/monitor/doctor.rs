@@ -6,6 +6,7 @@ use futures_util::future::{join, join_all};
 use isochrone_api::doctor::{Diagnose, Diagnosis, NODE_NOT_SERVING, Problem};
 use isochrone_base::NodeId;
 use isochrone_net::Hello;
+use isochrone_node::cluster::mesh::Report;
 use isochrone_placement::{Status, explain};
 
 use super::links::{ends, faulty_links};
@@ -28,15 +29,14 @@ impl Monitor {
         if let Some(database) = self.database().filter(|_| request.whole_cluster) {
             all.details = grants::notes(&database).await;
         }
-        // The question takes no relay, so a node behind a faulty link may well serve.
-        let faulty = faulty_links(&node.reports);
+        let reports = cluster.as_ref().map(|cluster| node.live_reports(&cluster.status)).unwrap_or_default();
         others.retain(|(id, answer)| {
             let is_cut_off =
-                answer.is_err() && node.id.is_some_and(|own| faulty.contains_key(&ends(own, *id)));
+                answer.is_err() && node.id.is_some_and(|own| is_link_at_fault(&reports, own, *id));
             if is_cut_off {
                 all.details += &format!(
                     "note: Node {id} could not be checked over the faulty link.\n  \
-                     Run \"isochrone doctor\" at that node or at the relay.\n\n"
+                     Run \"isochrone doctor\" at that node.\n\n"
                 );
             }
             !is_cut_off
@@ -83,6 +83,11 @@ impl Monitor {
     }
 }
 
+/// Does a faulty link explain why a peer has not answered? The question takes no relay.
+fn is_link_at_fault(reports: &[Report], own: NodeId, peer: NodeId) -> bool {
+    faulty_links(reports).contains_key(&ends(own, peer))
+}
+
 /// Without keys, which are parts of rows.
 fn nodes_and_shards(status: &Status) -> String {
     let (survey, mut lines) = (&status.survey, vec!["== Nodes\n".to_string()]);
@@ -107,4 +112,21 @@ fn nodes_and_shards(status: &Status) -> String {
         ));
     }
     lines.join("\n") + "\n\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use isochrone_node::cluster::mesh::LinkState;
+
+    use super::*;
+    use crate::monitor::links::tests::{healthy, set};
+
+    #[test]
+    fn a_new_cut_explains_the_silence_of_its_other_end_only() {
+        let mut reports = healthy(3);
+        set(&mut reports, 1, 3, LinkState::Down, None);
+        assert!(is_link_at_fault(&reports, NodeId(1), NodeId(3)));
+        assert!(!is_link_at_fault(&reports, NodeId(1), NodeId(2)));
+        assert!(!is_link_at_fault(&reports[..2], NodeId(1), NodeId(3)));
+    }
 }

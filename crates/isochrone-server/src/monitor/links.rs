@@ -1,7 +1,8 @@
 //! Finds the faulty links in the nodes' reports.
 //!
 //! A link is faulty while both of its ends report, and at least one sends its messages for the other through
-//! a relay. So the links of a dead node are not faulty.
+//! a relay. Relays are reported only after some seconds, so a link that is down between two running nodes is
+//! faulty too. The links of a dead or starting node are not faulty.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,6 +11,10 @@ use isochrone_base::NodeId;
 use isochrone_node::cluster::mesh::{Link, LinkState, Report};
 
 use crate::units::time;
+
+/// The rounds of its report in which a new process and its peers may still be dialling each other: those of
+/// three seconds, and those that the opening of each link adds.
+const START_ROUNDS: (u64, u64) = (15, 5);
 
 /// Why messages avoid a link. The worst comes last.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -55,6 +60,17 @@ pub(crate) fn ends(a: NodeId, b: NodeId) -> Ends {
     (a.min(b), a.max(b))
 }
 
+/// The nodes that are past their start and answer some peer. A report alone may be a dead node's last one.
+fn running(reports: &[Report]) -> BTreeSet<NodeId> {
+    let links = reports.iter().flat_map(|report| &report.links);
+    let answering =
+        BTreeSet::from_iter(links.filter(|link| link.state != LinkState::Down).map(|link| link.to));
+    let started = reports
+        .iter()
+        .filter(|report| report.round >= START_ROUNDS.0 + START_ROUNDS.1 * report.links.len() as u64);
+    started.map(|report| report.node).filter(|node| answering.contains(node)).collect()
+}
+
 pub(crate) fn faulty_links(reports: &[Report]) -> BTreeMap<Ends, FaultyLink> {
     let reporting = BTreeSet::from_iter(reports.iter().map(|report| report.node));
     let mut all = BTreeMap::<Ends, FaultyLink>::new();
@@ -66,11 +82,18 @@ pub(crate) fn faulty_links(reports: &[Report]) -> BTreeMap<Ends, FaultyLink> {
             found.times = found.times.max((link.round_trip, link.excess));
         }
     }
-    all.retain(|_, found| !found.relays.is_empty());
+    let running = running(reports);
+    all.retain(|(a, b), found| {
+        found.is_relayed() || (found.fault == Fault::Cut && running.contains(a) && running.contains(b))
+    });
     all
 }
 
 impl FaultyLink {
+    pub fn is_relayed(&self) -> bool {
+        !self.relays.is_empty()
+    }
+
     pub fn describe(&self, (a, b): Ends) -> String {
         let (round_trip, excess) = self.times;
         let figures = match self.fault {
@@ -80,8 +103,10 @@ impl FaultyLink {
             Fault::Unstable | Fault::Cut => String::new(),
         };
         let relays = Vec::from_iter(self.relays.iter().map(|relay| format!("node {relay}"))).join(" and ");
+        let detour =
+            if self.is_relayed() { format!(" Messages go through {relays}.") } else { String::new() };
         let fault = self.fault.name();
-        format!("The link between nodes {a} and {b} is {fault}{figures}. Messages go through {relays}.")
+        format!("The link between nodes {a} and {b} is {fault}{figures}.{detour}")
     }
 }
 
@@ -94,6 +119,7 @@ pub(crate) mod tests {
         let link = |to| Link { to: NodeId(to), round_trip: Duration::from_micros(300), ..Link::default() };
         let report = |node: u32| Report {
             node: NodeId(node),
+            round: 1_000,
             links: (1..=nodes).filter(|to| *to != node).map(link).collect(),
             ..Report::default()
         };
@@ -136,10 +162,39 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_faulty_link_has_a_relay_and_two_live_ends() {
+    fn a_cut_is_named_before_its_relay_is_reported() {
+        let mut reports = healthy(3);
+        set(&mut reports, 1, 3, LinkState::Recovering, None);
+        assert!(findings(&reports).is_empty());
+        for (from, to) in [(1, 3), (3, 1)] {
+            set(&mut reports, from, to, LinkState::Down, None);
+            assert_eq!(findings(&reports), ["The link between nodes 1 and 3 is cut."]);
+        }
+    }
+
+    #[test]
+    fn the_last_report_of_a_killed_node_makes_no_link_faulty() {
         let mut reports = healthy(3);
         set(&mut reports, 1, 3, LinkState::Down, None);
+        set(&mut reports, 2, 3, LinkState::Down, None);
         assert!(findings(&reports).is_empty());
+    }
+
+    #[test]
+    fn a_starting_node_has_time_to_dial_and_to_be_dialled() {
+        for (from, to) in [(1, 3), (3, 1)] {
+            let mut reports = healthy(3);
+            set(&mut reports, from, to, LinkState::Down, None);
+            for (round, expected) in [(24, 0), (25, 1)] {
+                reports[2].round = round;
+                assert_eq!(findings(&reports).len(), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn a_faulty_link_has_two_live_ends() {
+        let mut reports = healthy(3);
         set(&mut reports, 1, 3, LinkState::Down, Some(2));
         assert_eq!(findings(&reports).len(), 1);
         assert!(findings(&reports[..2]).is_empty());

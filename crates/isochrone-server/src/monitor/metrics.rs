@@ -94,7 +94,9 @@ impl Page {
 
     /// Only this node's links and vitals, or a cluster's series would grow with the cube of its nodes.
     fn mesh(&mut self, Report { node, links, vitals, .. }: &Report, reports: &[Report]) {
-        let faulty = faulty_links(reports);
+        let mut faulty = faulty_links(reports);
+        // No survey has confirmed that these nodes are up, so only lasting faults count.
+        faulty.retain(|_, found| found.is_relayed());
         let series = |link: &Link, value: f64| {
             let (a, b) = ends(*node, link.to);
             labelled("link", &format!("{a}-{b}"), value)
@@ -229,6 +231,7 @@ mod tests {
     fn a_node_exports_its_own_links_and_pace() {
         let mut reports = healthy(3);
         set(&mut reports, 2, 1, LinkState::Down, Some(3));
+        set(&mut reports, 2, 3, LinkState::Down, None);
         reports[0].vitals.pace = Pace::SlowDisk;
         reports[2].vitals.pace = Pace::Delayed;
         let pages = [1, 2, 3].map(|id| {

@@ -1,7 +1,7 @@
 //! What a node tells operators about itself and its cluster, also while either does not serve.
 //!
 //!     facts     what is gathered
-//!     links     the links that messages go around
+//!     links     the links that are cut, unstable or slow
 //!     processor how much of its cores the process uses
 //!     problems  what of that needs attention, with remedies
 //!     metrics   the same facts for Prometheus
