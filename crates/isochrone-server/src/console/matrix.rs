@@ -7,7 +7,7 @@ use isochrone_base::NodeId;
 use isochrone_node::cluster::mesh::{Link, LinkState, Report};
 
 use super::html::escape;
-use crate::monitor::links::{Ends, FaultyLink, ends, faulty_links};
+use crate::monitor::links::{Ends, FaultyLink, ends, faulty_links, has_only_unstable_links};
 
 /// Columns that fit the page. Of more nodes, those with a faulty link are preferred.
 const NODES_MAX: usize = 32;
@@ -21,7 +21,10 @@ pub(super) fn render(mut nodes: Vec<NodeId>, reports: &[Report]) -> String {
     let mut page = String::from("<h2>Links");
     if nodes.len() > NODES_MAX {
         page += &format!(": {NODES_MAX} of {} nodes", nodes.len());
-        let affected = BTreeSet::from_iter(faulty.keys().flat_map(|(a, b)| [*a, *b]));
+        let mut affected = BTreeSet::from_iter(faulty.keys().flat_map(|(a, b)| [*a, *b]));
+        affected.extend(
+            reports.iter().filter(|report| has_only_unstable_links(report)).map(|report| report.node),
+        );
         nodes.sort_by_key(|node| !affected.contains(node));
         nodes.truncate(NODES_MAX);
         nodes.sort_unstable();
@@ -54,6 +57,9 @@ fn cell(link: &Link, faulty: Option<(&Ends, &FaultyLink)>) -> String {
             link.via.map_or(direct, |relay| format!("→{relay}"))
         ),
         None if is_down => format!("<td class='silent'>{direct}"),
+        None if link.state == LinkState::Recovering => {
+            format!("<td class='unstable' title='This link answers, but has failed lately.'>{direct}")
+        }
         None => format!("<td>{direct}"),
     }
 }
@@ -68,8 +74,10 @@ fn milliseconds(round_trip: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
+    use isochrone_node::cluster::mesh::Pace;
+
     use super::*;
-    use crate::monitor::links::tests::{healthy, set};
+    use crate::monitor::links::tests::{flapping, healthy, set};
 
     fn matrix(nodes: u32, reports: &[Report]) -> String {
         render((1..=nodes).map(NodeId).collect(), reports)
@@ -99,5 +107,16 @@ mod tests {
         let page = matrix(50, &reports);
         assert!(page.contains("32 of 50 nodes") && page.contains("<th>30<th>49<th>50<tr>"), "{page}");
         assert_eq!((page.matches("<td").count(), page.matches("→7").count()), (NODES_MAX * NODES_MAX, 1));
+    }
+
+    #[test]
+    fn recovering_links_are_marked_without_a_relay() {
+        let page = matrix(3, &flapping());
+        assert_eq!((page.matches("class='unstable'").count(), page.matches("<td>0.3").count()), (4, 2));
+
+        let mut reports = healthy(50);
+        reports[49].links.iter_mut().for_each(|link| link.state = LinkState::Recovering);
+        reports[49].vitals.pace = Pace::Delayed;
+        assert_eq!(matrix(50, &reports).matches("class='unstable'").count(), NODES_MAX - 1);
     }
 }

@@ -9,6 +9,7 @@ use isochrone_placement::{Shard, Status, Survey, explain};
 
 use super::html::{ROWS_MAX, escape, graph, table};
 use super::matrix;
+use crate::monitor::links::has_only_unstable_links;
 use crate::monitor::{ClusterFacts, History, Monitor, POINT_EVERY, Point, problems};
 use crate::units::{bytes, count, time};
 
@@ -83,11 +84,13 @@ fn nodes(status: &Status, reports: &[Report]) -> String {
     let rows = survey.nodes.iter().map(|(id, node)| {
         let held = || survey.shards.iter().filter(|s| s.at.members.contains(*id));
         let silent = status.silent.get(id).filter(|_| status.members().any(|member| member == *id));
-        let vitals = reports.iter().find(|report| report.node == *id).map(|report| report.vitals);
+        let report = reports.iter().find(|report| report.node == *id);
+        let vitals = report.map(|report| report.vitals);
         let pace = match vitals.unwrap_or_default().pace {
             Pace::Normal => "",
             Pace::Recovering => ", was slow lately",
             Pace::SlowDisk => ", slow disk",
+            Pace::Delayed if report.is_some_and(has_only_unstable_links) => ", unstable links",
             Pace::Delayed => ", answers late",
         };
         [

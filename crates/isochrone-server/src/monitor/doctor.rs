@@ -9,7 +9,7 @@ use isochrone_net::Hello;
 use isochrone_node::cluster::mesh::Report;
 use isochrone_placement::{Status, explain};
 
-use super::links::{ends, faulty_links};
+use super::links::{ends, faulty_links, has_only_unstable_links};
 use super::{Monitor, grants, problems};
 
 /// Longest wait for another node.
@@ -85,7 +85,11 @@ impl Monitor {
 
 /// Does a faulty link explain why a peer has not answered? The question takes no relay.
 fn is_link_at_fault(reports: &[Report], own: NodeId, peer: NodeId) -> bool {
-    faulty_links(reports).contains_key(&ends(own, peer))
+    let report = |node: NodeId| reports.iter().find(|report| report.node == node);
+    let (Some(ours), Some(theirs)) = (report(own), report(peer)) else { return false };
+    has_only_unstable_links(ours)
+        || has_only_unstable_links(theirs)
+        || faulty_links(reports).contains_key(&ends(own, peer))
 }
 
 /// Without keys, which are parts of rows.
@@ -119,7 +123,7 @@ mod tests {
     use isochrone_node::cluster::mesh::LinkState;
 
     use super::*;
-    use crate::monitor::links::tests::{healthy, set};
+    use crate::monitor::links::tests::{flapping, healthy, set};
 
     #[test]
     fn a_new_cut_explains_the_silence_of_its_other_end_only() {
@@ -128,5 +132,12 @@ mod tests {
         assert!(is_link_at_fault(&reports, NodeId(1), NodeId(3)));
         assert!(!is_link_at_fault(&reports, NodeId(1), NodeId(2)));
         assert!(!is_link_at_fault(&reports[..2], NodeId(1), NodeId(3)));
+    }
+
+    #[test]
+    fn flapping_links_explain_silence_in_both_directions() {
+        let explained = [(1, 2), (2, 1), (2, 3)]
+            .map(|(own, peer)| is_link_at_fault(&flapping(), NodeId(own), NodeId(peer)));
+        assert_eq!(explained, [true, true, false]);
     }
 }

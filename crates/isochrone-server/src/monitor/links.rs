@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use isochrone_base::NodeId;
-use isochrone_node::cluster::mesh::{Link, LinkState, Report};
+use isochrone_node::cluster::mesh::{Link, LinkState, Pace, Report};
 
 use crate::units::time;
 
@@ -58,6 +58,11 @@ pub(crate) type Ends = (NodeId, NodeId);
 
 pub(crate) fn ends(a: NodeId, b: NodeId) -> Ends {
     (a.min(b), a.max(b))
+}
+
+/// Does a node count as delayed while none of its links is up? No detour avoids them all.
+pub(crate) fn has_only_unstable_links(Report { links, vitals, .. }: &Report) -> bool {
+    vitals.pace == Pace::Delayed && !links.is_empty() && links.iter().all(|link| link.state != LinkState::Up)
 }
 
 /// The nodes that are past their start and answer some peer. A report alone may be a dead node's last one.
@@ -137,6 +142,16 @@ pub(crate) mod tests {
         let link = reports[from - 1].links.iter_mut().find(|link| link.to == NodeId(to)).unwrap();
         (link.state, link.via) = (state, via.map(NodeId));
         link
+    }
+
+    /// The reports of three nodes, of which the first has flapping links.
+    pub fn flapping() -> Vec<Report> {
+        let mut reports = healthy(3);
+        for (from, to) in [(1, 2), (1, 3), (2, 1), (3, 1)] {
+            set(&mut reports, from, to, LinkState::Recovering, None);
+        }
+        reports[0].vitals.pace = Pace::Delayed;
+        reports
     }
 
     fn findings(reports: &[Report]) -> Vec<String> {

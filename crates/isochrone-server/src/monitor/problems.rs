@@ -11,7 +11,7 @@ use isochrone_node::cluster::mesh::{Pace, Report, Vitals};
 use isochrone_placement::{Health, Status};
 
 use super::facts::{ClusterFacts, NodeFacts, Records, between};
-use super::links::faulty_links;
+use super::links::{faulty_links, has_only_unstable_links};
 use crate::units::{bytes, count, time};
 
 const DISK_FREE_PERCENT_MIN: u64 = 10;
@@ -22,6 +22,8 @@ const BACKUP_AGE_MAX: Duration = Duration::from_secs(26 * 3_600);
 const BACKUP_OVERDUE_MAX: Duration = Duration::from_secs(2 * 3_600);
 const SLOT_LAG_MAX: Duration = Duration::from_secs(3_600);
 const CHANGE_TOPIC_LAG_MAX: Duration = Duration::from_secs(120);
+/// A shorter delay does not make a node slow by itself.
+const DELAY_NAMED_MIN: Duration = Duration::from_millis(20);
 /// Shards, slots or schedules that are named. The others are counted.
 const NAMED_MAX: usize = 5;
 
@@ -111,7 +113,8 @@ fn of_reports(reports: &[Report]) -> Vec<Problem> {
     all
 }
 
-fn of_pace(Report { node, vitals, .. }: &Report, reports: &[Report]) -> Option<Problem> {
+fn of_pace(report: &Report, reports: &[Report]) -> Option<Problem> {
+    let Report { node, vitals, .. } = report;
     // The node's figure and the lower median of its peers', as far as they have one.
     let compare = |words: &str, figure: fn(&Vitals) -> Option<Duration>| {
         let peers = reports.iter().filter(|peer| peer.node != *node);
@@ -125,6 +128,7 @@ fn of_pace(Report { node, vitals, .. }: &Report, reports: &[Report]) -> Option<P
             (None, _) => String::new(),
         }
     };
+    let lateness = || compare("its answers are late by", |of| Some(of.delay));
     match vitals.pace {
         Pace::Normal | Pace::Recovering => None,
         Pace::SlowDisk => Some(warning(
@@ -132,9 +136,20 @@ fn of_pace(Report { node, vitals, .. }: &Report, reports: &[Report]) -> Option<P
             format!("The disk of node {node} is slow{}.", compare("a sync takes", |of| of.sync)),
             "Look for a throttled volume, a failing disk or another writer, for example with \"iostat -x\".",
         )),
+        Pace::Delayed if has_only_unstable_links(report) => {
+            let mut what = format!("All links of node {node} are unstable.");
+            let mut remedy =
+                String::from("Check its network interface, cable and switch port for packet loss.");
+            // A starved processor stalls links too.
+            if vitals.delay >= DELAY_NAMED_MIN {
+                what += &format!(" It is also slow{}.", lateness());
+                remedy += " If they are sound, check that it gets enough processor time.";
+            }
+            Some(warning("IsochroneSlowNode", what, remedy))
+        }
         Pace::Delayed => Some(warning(
             "IsochroneSlowNode",
-            format!("Node {node} is slow{}.", compare("its answers are late by", |of| Some(of.delay))),
+            format!("Node {node} is slow{}.", lateness()),
             "Check its machine for a processor quota, other busy processes, swapping and a full network.",
         )),
     }
@@ -248,7 +263,7 @@ mod tests {
     use isochrone_node::cluster::mesh::LinkState;
 
     use super::*;
-    use crate::monitor::links::tests::{healthy, set};
+    use crate::monitor::links::tests::{flapping, healthy, set};
 
     fn hour(n: u64) -> Timestamp {
         Timestamp::from_micros(n * 3_600_000_000)
@@ -307,6 +322,25 @@ mod tests {
         );
         assert_eq!(alerts(found), ["IsochroneSlowDisk", "IsochroneSlowNode", "IsochroneLinkFaulty"]);
         assert_eq!(of_reports(&reports[..1])[0].what, "The disk of node 1 is slow: a sync takes 300 ms.");
+    }
+
+    #[test]
+    fn flapping_links_are_not_blamed_on_the_processor() {
+        let mut reports = flapping();
+        reports[0].vitals.delay = Duration::from_millis(1);
+        let found = of_reports(&reports);
+        assert_eq!(found[0].what, "All links of node 1 are unstable.");
+        assert!(!found[0].remedy.contains("processor"));
+        assert_eq!(alerts(found), ["IsochroneSlowNode"]);
+
+        reports[0].vitals.delay = Duration::from_millis(200);
+        set(&mut reports, 1, 2, LinkState::Down, None);
+        let found = of_reports(&reports);
+        assert!(found[0].what.contains("unstable. It is also slow: its answers are late by 200 ms"));
+        assert!(found[0].remedy.contains("processor"));
+
+        set(&mut reports, 1, 2, LinkState::Up, None);
+        assert!(of_reports(&reports)[0].what.starts_with("Node 1 is slow"));
     }
 
     #[test]
