@@ -11,6 +11,8 @@ use crate::monitor::links::{Ends, FaultyLink, ends, faulty_links, has_only_unsta
 
 /// Columns that fit the page. Of more nodes, those with a faulty link are preferred.
 const NODES_MAX: usize = 32;
+/// Columns that fit the page at the size of the other tables.
+const WIDE_NODES_MAX: usize = 16;
 
 /// Nothing if no node reports a link.
 pub(super) fn render(mut nodes: Vec<NodeId>, reports: &[Report]) -> String {
@@ -29,8 +31,10 @@ pub(super) fn render(mut nodes: Vec<NodeId>, reports: &[Report]) -> String {
         nodes.truncate(NODES_MAX);
         nodes.sort_unstable();
     }
-    page += "</h2>Round trips in ms, from the row's node to the column's. →3: through node 3. Red: cut. \
-             Orange: unstable or slow. ×: no answer. ?: not known.<table class='links'><tr><th>";
+    page += "</h2>Round trips in ms. Red: cut. Orange: unstable or slow. An arrow points to the relay, \
+             × means no answer, and ? means not known.";
+    let class = if nodes.len() > WIDE_NODES_MAX { "links dense" } else { "links" };
+    page += &format!("<table class='{class}'><tr><th><small>from \\ to</small>");
     page.extend(nodes.iter().map(|to| format!("<th>{to}")));
     for from in &nodes {
         page += &format!("<tr><th>{from}");
@@ -64,8 +68,9 @@ fn cell(link: &Link, faulty: Option<(&Ends, &FaultyLink)>) -> String {
     }
 }
 
-fn milliseconds(round_trip: Duration) -> String {
-    match round_trip.as_micros().div_ceil(100) {
+/// Rounded up to a tenth, which is left out from 10 ms on. Zero stands for no measurement.
+pub(super) fn milliseconds(time: Duration) -> String {
+    match time.as_micros().div_ceil(100) {
         0 => "?".into(),
         tenths @ 1..100 => format!("{}.{}", tenths / 10, tenths % 10),
         tenths => (tenths / 10).to_string(),
@@ -96,7 +101,7 @@ mod tests {
         assert_eq!(rows[0], format!("<th>1<td>{cut}→3<td>0.3<td class='silent'>×"));
         assert_eq!(rows[2], "<th>3<td>72<td>0.3<td><td>0.3");
         assert_eq!(rows[3], format!("<th>4{}<td></table>", "<td class='silent'>?".repeat(3)));
-        assert!(!page.contains('\n'));
+        assert!(!page.contains('\n') && !page.contains("dense"));
         assert_eq!(matrix(3, &healthy(1)), "");
     }
 
@@ -105,6 +110,7 @@ mod tests {
         let mut reports = healthy(50);
         set(&mut reports, 49, 50, LinkState::Down, Some(7));
         let page = matrix(50, &reports);
+        assert!(page.contains("class='links dense'"));
         assert!(page.contains("32 of 50 nodes") && page.contains("<th>30<th>49<th>50<tr>"), "{page}");
         assert_eq!((page.matches("<td").count(), page.matches("→7").count()), (NODES_MAX * NODES_MAX, 1));
     }

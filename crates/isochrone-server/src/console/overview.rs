@@ -81,6 +81,7 @@ fn graphs(history: &History) -> String {
 
 fn nodes(status: &Status, reports: &[Report]) -> String {
     let survey = &status.survey;
+    let in_ms = |time: Duration| matrix::milliseconds(time) + " ms";
     let rows = survey.nodes.iter().map(|(id, node)| {
         let held = || survey.shards.iter().filter(|s| s.at.members.contains(*id));
         let silent = status.silent.get(id).filter(|_| status.members().any(|member| member == *id));
@@ -101,8 +102,8 @@ fn nodes(status: &Status, reports: &[Report]) -> String {
             status.replicas_on(*id).to_string(),
             held().filter_map(|s| s.bytes).reduce(|a, b| a + b).map_or("-".into(), bytes),
             vitals.map_or("-".into(), |vitals| format!("{} %", vitals.processor_percent)),
-            vitals.map_or("-".into(), |vitals| vitals.sync.map_or("idle".into(), time)),
-            vitals.map_or("-".into(), |vitals| time(vitals.delay)),
+            vitals.map_or("-".into(), |vitals| vitals.sync.map_or("idle".into(), in_ms)),
+            vitals.map_or("-".into(), |vitals| in_ms(vitals.delay)),
         ]
     });
     let columns = &["node", "state", "locality", "leaders", "replicas", "size", "processor", "sync", "delay"];
