@@ -46,7 +46,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} answers much later than its peers."
+          summary: "{{ $labels.instance }} answers much later or less steadily than its peers."
       - alert: IsochroneStatementsSlow
         expr: histogram_quantile(0.99, sum by (job, le) (rate(isochrone_sql_statement_seconds_bucket[5m]))) > 1
         for: 10m

@@ -305,6 +305,7 @@ impl Replica {
         let shape = self.shape();
         let mut active = self.raft.tick();
         self.drawn_again(shape, env);
+        self.hurry_if_deposed(shape);
         if active {
             self.try_again_soon(env);
         }

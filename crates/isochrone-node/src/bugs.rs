@@ -13,6 +13,7 @@ isochrone_base::bugs! {
     "reports-not-passed-on" [SIM90 SIM92] "a node knows only the links of its neighbours";
     "leaders-stay-at-a-cut" [SIM93] "leaders stay where some nodes reach them only through relays";
     "cut-off-node-is-ready" [SIM90] "a node that reaches nobody is ready until its lease ends";
+    "unreachable-leader-is-followed" [SIM90] "followers take heartbeats that they cannot answer";
     "slow-node-is-ready" [SIM90 SIM91] "a slow node asks for clients";
     "slow-node-keeps-its-leaders" [SIM90 SIM91 SIM93] "a slow node goes on leading";
     "delayed-node-is-observed" [SIM91] "snapshots wait for the clock of a delayed node";

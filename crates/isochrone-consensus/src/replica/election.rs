@@ -1,7 +1,7 @@
 //! When a replica campaigns: timeouts drawn from the seed, promises waited out (L1), and quick elections once a leader is gone.
 
-use isochrone_base::{NodeId, Term};
-use raft::StateRole;
+use isochrone_base::{NodeId, Term, bank};
+use raft::{INVALID_ID, StateRole};
 
 use super::{Env, Replica};
 
@@ -62,6 +62,16 @@ impl Replica {
         }
     }
 
+    /// A leader that has stepped down for lack of answers campaigns soon. Its log may be the only one that
+    /// can win, and its links may work again through a relay.
+    pub(super) fn hurry_if_deposed(&mut self, (_, before, _): Shape) {
+        let raft = &mut self.raft.raft;
+        if before == StateRole::Leader && raft.state != before && !bank::has("deposed-leader-waits") {
+            raft.election_elapsed = raft.randomized_election_timeout().saturating_sub(HURRY_TICKS_MIN);
+            self.hurry = HURRY_MAX;
+        }
+    }
+
     /// When this replica may vote, as far as promises go.
     pub(super) fn may_vote_at(&self, env: &Env) -> u64 {
         let restart = if self.fresh { 0 } else { env.started.saturating_add(env.terms.restart_ns) };
@@ -77,6 +87,11 @@ impl Replica {
     /// The stream to the leader's node broke. The next election begins as soon as the promise to it is over.
     pub(crate) fn peer_lost(&mut self, node: NodeId, env: &Env) {
         let lost = u64::from(node.0);
+        if self.raft.raft.leader_id == INVALID_ID && self.hurry == 0 {
+            // Requests for votes may have been lost.
+            self.hurry = HURRY_MAX;
+            self.try_again_soon(env);
+        }
         if self.raft.raft.leader_id != lost
             || self.raft.raft.state != StateRole::Follower
             || self.installing.is_some()

@@ -428,6 +428,8 @@ impl Cluster {
         match Kind::split(&payload) {
             _ if self.is_fenced(from) => {}
             Ok((Kind::Raft, _)) if !self.is_confirmed_by(from) => {}
+            // Heartbeats of a leader that gets no answers would only hold up the next election.
+            Ok((Kind::Raft, _)) if self.mesh.network.is_unreachable(from) => {}
             Ok((Kind::Relayed, _)) => self.relay_message(from, payload),
             Ok((Kind::Routes, body)) => match Vec::decode(body) {
                 Ok(heard) => self.router.hear(heard),

@@ -12,9 +12,8 @@ use isochrone_node::cluster::mesh::{Link, LinkState, Pace, Report};
 
 use crate::units::time;
 
-/// The rounds of its report in which a new process and its peers may still be dialling each other: those of
-/// three seconds, and those that the opening of each link adds.
-const START_ROUNDS: (u64, u64) = (15, 5);
+/// For this long a new process and its peers may still be dialling each other.
+const START: Duration = Duration::from_secs(3);
 
 /// Why messages avoid a link. The worst comes last.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -70,9 +69,7 @@ fn running(reports: &[Report]) -> BTreeSet<NodeId> {
     let links = reports.iter().flat_map(|report| &report.links);
     let answering =
         BTreeSet::from_iter(links.filter(|link| link.state != LinkState::Down).map(|link| link.to));
-    let started = reports
-        .iter()
-        .filter(|report| report.round >= START_ROUNDS.0 + START_ROUNDS.1 * report.links.len() as u64);
+    let started = reports.iter().filter(|report| report.uptime >= START);
     started.map(|report| report.node).filter(|node| answering.contains(node)).collect()
 }
 
@@ -124,7 +121,7 @@ pub(crate) mod tests {
         let link = |to| Link { to: NodeId(to), round_trip: Duration::from_micros(300), ..Link::default() };
         let report = |node: u32| Report {
             node: NodeId(node),
-            round: 1_000,
+            uptime: START,
             links: (1..=nodes).filter(|to| *to != node).map(link).collect(),
             ..Report::default()
         };
@@ -200,8 +197,8 @@ pub(crate) mod tests {
         for (from, to) in [(1, 3), (3, 1)] {
             let mut reports = healthy(3);
             set(&mut reports, from, to, LinkState::Down, None);
-            for (round, expected) in [(24, 0), (25, 1)] {
-                reports[2].round = round;
+            for (uptime, expected) in [(START / 2, 0), (START, 1)] {
+                reports[2].uptime = uptime;
                 assert_eq!(findings(&reports).len(), expected);
             }
         }

@@ -120,7 +120,7 @@ impl Page {
         );
         self.gauge(
             "isochrone_node_delayed",
-            "1 while this node answers much later than its peers",
+            "1 while this node answers much later or less steadily than its peers",
             only((vitals.pace == Pace::Delayed).into()),
         );
         self.gauge(

@@ -177,7 +177,6 @@ fn r26_heard_from_means_alive_for_a_while() {
     assert_eq!(now(w.client.ask(anchor)), Ok(AnchorReply::Decided(Decision::Abort)));
 }
 
-/// A coordinator whose anchor took long to be written has had no time for a heartbeat.
 #[test]
 fn r26_a_new_leaseholder_waits_one_heartbeat_for_an_anchor_with_a_timestamp() {
     let mut w = World::new();
@@ -192,6 +191,7 @@ fn r26_a_new_leaseholder_waits_one_heartbeat_for_an_anchor_with_a_timestamp() {
     }
 }
 
+/// A coordinator whose anchor took long to be written has had no time for a heartbeat.
 #[test]
 fn r26_an_anchor_that_was_just_staged_is_a_sign_of_life() {
     let w = World::new();

@@ -24,6 +24,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("answers-not-stored", half_failures::lost_answers),
     ("reports-not-passed-on", half_failures::line),
     ("cut-off-node-is-ready", half_failures::cut_off),
+    ("unreachable-leader-is-followed", half_failures::unanswered_leader),
+    ("deposed-leader-waits", half_failures::deposed_leader),
     ("probes-are-small", half_failures::large_loss),
     ("slow-link-not-relayed", half_failures::slow_link),
     ("flapping-link-trusted", half_failures::flapping::<1_500>),

@@ -110,6 +110,33 @@ pub fn cut_off(seed: u64) -> Result<(), String> {
     stage.endure(Lasting::Links(both_ways(&[(a, b), (a, c)], LinkFault::LosesAll)))
 }
 
+/// A leader's packets arrive, and it gets no answers.
+pub fn unanswered_leader(seed: u64) -> Result<(), String> {
+    let (mut stage, [a, b, c]) = open(seed)?;
+    stage.world.net.set_link_faults([b, c].map(|from| ((from, a), LinkFault::LosesAll)).into());
+    let shards = [a, b, c].map(|node| stage.led_by(node)).iter().sum::<usize>();
+    let elected = stage.until(2_500 * MS, "others lead", |stage| stage.led_by(b) + stage.led_by(c) >= shards);
+    elected.map_err(|why| format!("SIM90: {why}"))
+}
+
+/// A leader with the longest log steps down just before it reaches its only follower again.
+pub fn deposed_leader(seed: u64) -> Result<(), String> {
+    let (mut stage, [a, b, c], key) =
+        (Stage::open(seed, false, [0; 3])?, [1, 2, 3].map(NodeId), account_key(4));
+    stage.place(&[(key.clone(), a)])?;
+    stage.kill(c);
+    stage.wait(3 * SECOND)?;
+    stage.world.net.set_link_faults(both_ways(&[(a, b)], LinkFault::LosesAll));
+    let shard = stage.shard_of(&key)?;
+    // Any entry makes its log the longest.
+    stage.spawn(a, move |node| async move { node.local.hand_over(shard).await });
+    stage.until(3 * SECOND, "it steps down", |stage| !stage.leads(a, &key))?;
+    stage.world.net.set_link_faults(LinkFaults::new());
+    let elected =
+        stage.until(900 * MS, "somebody leads", |stage| stage.leads(a, &key) || stage.leads(b, &key));
+    elected.map_err(|why| format!("SIM90: {why}"))
+}
+
 /// One link loses only large packets.
 pub fn large_loss(seed: u64) -> Result<(), String> {
     let (mut stage, [a, b, _]) = open(seed)?;

@@ -52,6 +52,12 @@ impl Forwarding {
         }
     }
 
+    /// Does no path lead to this peer?
+    pub(in crate::cluster) fn is_unreachable(&self, node: NodeId) -> bool {
+        read(&self.table).get(&node).is_some_and(|entry| entry.path.is_none())
+            && !bank::has("unreachable-leader-is-followed")
+    }
+
     /// Does a call wait for its answer over the direct link to this node?
     pub(super) fn awaits(&self, node: NodeId) -> bool {
         read(&self.table).get(&node).is_some_and(|entry| Arc::strong_count(&entry.is_down) > 1)
@@ -119,7 +125,7 @@ impl Network for Forwarding {
         self.send_on(to, Lane::Main, payload)
     }
 
-    /// Without a path the direct link is tried all the same, so Raft never depends on the failure detector.
+    /// Without a path the direct link is tried all the same, since the peer may only be paused.
     fn send_on(&self, to: NodeId, lane: Lane, payload: Bytes) -> bool {
         let (hop, payload) = self.detour(to, lane, &payload, Duration::ZERO).unwrap_or((to, payload));
         self.direct.send_on(hop, lane, payload)

@@ -34,7 +34,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use isochrone_base::sync::lock;
-use isochrone_base::{Bytes, ClusterVersion, NodeId, bank, version};
+use isochrone_base::{Bytes, ClusterVersion, NodeId, version};
 use isochrone_env::Env;
 use isochrone_net::{BoxFuture, CallError, Lane, Network};
 use isochrone_placement::Locality;
@@ -167,9 +167,9 @@ impl Mesh {
             return Err(version::refusal("a probe"));
         }
         let probe = Probe::decode(body).map_err(|e| e.to_string())?;
-        let is_padded = probe.is_padded;
+        let is_jumbo = probe.is_jumbo;
         self.update(owner, |topology| topology.receive(from, probe));
-        Ok(lock(&self.topology).probe(from, is_padded).encode().into())
+        Ok(lock(&self.topology).probe(from, is_jumbo).encode().into())
     }
 
     /// Probes the links and measures this node. Never ends.
@@ -236,9 +236,9 @@ impl Mesh {
         let topology = lock(&self.topology);
         let has_faulty_link = topology.has_faulty_link();
         let probes = topology.paths().filter(|(node, ..)| streams[node]).map(|(node, state, _)| {
-            // A link may lose only large packets, which stalls the other streams.
+            // A link may lose only jumbo frames, which stalls the other streams.
             let is_suspect = has_faulty_link || state != LinkState::Up || self.network.awaits(node);
-            (node, topology.probe(node, is_suspect && !bank::has("probes-are-small")))
+            (node, topology.probe(node, is_suspect))
         });
         probes.map(|(node, probe)| Box::pin(self.probe(node, probe, owner)) as BoxFuture<'a, ()>).collect()
     }

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use isochrone_base::NodeId;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
+use isochrone_base::{NodeId, bank};
 
 use crate::cluster::message::{Message, put_text, take_text};
 
-/// With this padding a probe fills a packet of any usual size, jumbo frames included.
+/// With all of this padding a probe fills a jumbo frame, and with its first bytes an ordinary one.
 static PADDING: [u8; 9_000] = [0; 9_000];
+const ORDINARY_BYTES: usize = 1_500;
 
 /// What one node has measured.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -19,6 +20,8 @@ pub struct Report {
     pub process: u64,
     /// Orders the reports of one process.
     pub round: u64,
+    /// For how long that process has probed its links.
+    pub uptime: Duration,
     /// Its links, by peer.
     pub links: Vec<Link>,
     /// Its speed.
@@ -98,18 +101,23 @@ pub(super) struct Probe {
     pub(super) region: String,
     /// The sender's own, and those that the receiver cannot get directly.
     pub(super) reports: Vec<Report>,
-    pub(super) is_padded: bool,
+    pub(super) is_jumbo: bool,
 }
 
 impl Message for Probe {
     fn put(&self, out: &mut Vec<u8>) {
         put_text(out, &self.region);
         self.reports.put(out);
-        put_bytes(out, if self.is_padded { &PADDING } else { &[] });
+        let bytes = if self.is_jumbo { PADDING.len() } else { ORDINARY_BYTES.saturating_sub(out.len()) };
+        put_bytes(out, if bank::has("probes-are-small") { &[] } else { &PADDING[..bytes] });
     }
 
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Probe { region: take_text(r)?, reports: Vec::take(r)?, is_padded: !r.bytes()?.is_empty() })
+        Ok(Probe {
+            region: take_text(r)?,
+            reports: Vec::take(r)?,
+            is_jumbo: r.bytes()?.len() > ORDINARY_BYTES,
+        })
     }
 }
 
@@ -145,16 +153,23 @@ impl Message for Link {
 impl Message for Report {
     fn put(&self, out: &mut Vec<u8>) {
         let Vitals { sync, delay, processor_percent, pace } = self.vitals;
-        (self.node, (self.process, self.round)).put(out);
+        ((self.node, self.uptime), (self.process, self.round)).put(out);
         self.links.put(out);
         (sync, (delay, processor_percent)).put(out);
         out.push(pace as u8);
     }
 
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
-        let ((node, (process, round)), links) = Message::take(r)?;
+        let (((node, uptime), (process, round)), links) = Message::take(r)?;
         let (sync, (delay, processor_percent)) = Message::take(r)?;
         let pace = take_variant(r, &[Pace::Normal, Pace::Recovering, Pace::SlowDisk, Pace::Delayed], "pace")?;
-        Ok(Report { node, process, round, links, vitals: Vitals { sync, delay, processor_percent, pace } })
+        Ok(Report {
+            node,
+            process,
+            round,
+            uptime,
+            links,
+            vitals: Vitals { sync, delay, processor_percent, pace },
+        })
     }
 }

@@ -94,7 +94,7 @@ fn a_relayed_peer_may_pause_although_its_stream_has_ended() {
             let links = vec![Link { to: peer, state, ..Link::default() }];
             let reports = vec![Report { node: relay, round, links, ..Report::default() }];
             topology.answered(relay, MS, None);
-            topology.receive(relay, Probe { region: String::new(), reports, is_padded: false });
+            topology.receive(relay, Probe { region: String::new(), reports, is_jumbo: false });
             topology.reroute();
             topology.advance(ROUND);
         }

@@ -97,6 +97,7 @@ impl Topology {
 
     /// This node has been awake for so long.
     pub(super) fn advance(&mut self, by: Duration) {
+        self.own.uptime += by;
         let lasting = |time: Duration, lasts: bool| if lasts { time + by } else { Duration::ZERO };
         for peer in self.peers.values_mut() {
             peer.detector.advance(by);
@@ -132,12 +133,16 @@ impl Topology {
         self.own.vitals = Vitals { sync, delay, pace, ..self.own.vitals };
     }
 
-    /// Are all links of this node on probation or down, although other nodes trust theirs?
+    /// Are all links of this node on probation or down, although other nodes trust theirs? While all are
+    /// down nothing new is known.
     fn is_unsteady(&self) -> bool {
         let trusts = |report: &Report| {
             report.links.iter().any(|link| link.state == LinkState::Up && link.to != self.own.node)
         };
-        !trusts(&self.own) && self.reports().any(trusts)
+        match self.own.links.iter().all(|link| link.state == LinkState::Down) {
+            true => self.own.vitals.pace == Pace::Delayed,
+            false => !trusts(&self.own) && self.reports().any(trusts),
+        }
     }
 
     /// What all links within the region have in common. Of a single link, either end may be at fault. A
@@ -162,12 +167,12 @@ impl Topology {
     }
 
     /// A probe for a peer, or the answer to one of its own.
-    pub(super) fn probe(&self, to: NodeId, is_padded: bool) -> Probe {
+    pub(super) fn probe(&self, to: NodeId, is_jumbo: bool) -> Probe {
         let theirs = self.peers.get(&to).and_then(Peer::report).into_iter().flat_map(|report| &report.links);
         let missed = theirs.filter(|link| link.state != LinkState::Up && !bank::has("reports-not-passed-on"));
         let passed_on = missed.filter_map(|link| self.peers.get(&link.to)?.report());
         let reports = [&self.own].into_iter().chain(passed_on.take(self.peers.len())).cloned().collect();
-        Probe { region: self.region.clone(), reports, is_padded }
+        Probe { region: self.region.clone(), reports, is_jumbo }
     }
 
     /// A peer has answered a probe, or refused it. Returns whether that changes the state of its link.

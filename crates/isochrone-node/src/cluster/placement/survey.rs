@@ -39,7 +39,9 @@ fn add_handicaps(nodes: &mut BTreeMap<NodeId, Node>, reports: &[Report]) {
         let is_slow = vitals.pace != Pace::Normal && !bank::has("slow-node-keeps-its-leaders");
         nodes.entry(*node).and_modify(|node| node.is_slow = is_slow);
     }
-    for (end, _) in cut {
+    // The paths of a faulty node come and go, and it has no clients.
+    let is_healthy = |node: &NodeId| reports.iter().any(|r| r.node == *node && !r.vitals.pace.is_slow());
+    for (end, _) in cut.into_iter().filter(|(_, other)| is_healthy(other)) {
         nodes.entry(end).and_modify(|node| node.detours += 1);
     }
 }
