@@ -51,6 +51,7 @@ isochrone_base::bugs! {
     "grant-of-an-earlier-term-counts" [LR5] "an overtaken grant counts if its leader has returned";
     "new-leader-gets-no-unlock" [LR6] "a reclaimed lock is released only at its former leader";
     "released-lock-is-reclaimed" [LR6] "a lock stays whose unlock has overtaken its reclaim";
+    "grace-period-ends-before-a-detour" [LR4] "a link that is cut under a reclaim costs locks";
     "silent-node-counts-as-observed" [CH6] "a snapshot drops its window though a node did not answer";
     "snapshot-is-not-announced" [OB6] "a node with a slow clock commits below an earlier snapshot";
     "raised-snapshot-is-not-announced" [OB6] "the nodes hear only of the proposed snapshot";

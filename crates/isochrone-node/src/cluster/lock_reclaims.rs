@@ -31,8 +31,9 @@ use super::background::tried;
 use super::calls::Call;
 use super::message::{HeldLock, Reclaim, Reclaimed};
 
-/// Longest wait for the gateways.
-const GRACE_MAX: Duration = Duration::from_secs(1);
+/// Longest wait for the gateways. The mesh takes up to 1,150 ms to notice a cut link, and the call is then
+/// repeated through a relay.
+const GRACE_MAX: Duration = Duration::from_millis(1_500);
 /// Pause before a failed call is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Pause between the starts of two rounds, in which shards gather. It also bounds the rounds under way.
@@ -68,7 +69,13 @@ impl Cluster {
         let begin = |gateway| Progress { gateway, pages: Vec::new(), is_done: false };
         let mut all = Vec::from_iter(gateways.into_iter().map(begin));
         let calls = Vec::from_iter(all.iter_mut().map(|of| self.reclaim_from(of, reclaim.clone())));
-        let wait_max = if bank::has("grace-period-has-no-end") { 3_600 * GRACE_MAX } else { GRACE_MAX };
+        let wait_max = if bank::has("grace-period-has-no-end") {
+            3_600 * GRACE_MAX
+        } else if bank::has("grace-period-ends-before-a-detour") {
+            Duration::from_secs(1)
+        } else {
+            GRACE_MAX
+        };
         self.env.timer.timeout(wait_max, join_all(calls)).await;
         periods.into_iter().for_each(GracePeriod::end);
 

@@ -130,6 +130,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("released-lock-is-reclaimed", reclaims::unlock_overtakes_the_answer),
     ("first-reclaim-wins", reclaims::conflicting_reclaims),
     ("waiter-runs-out-of-attempts", reclaims::waiter_under_many_leaders),
+    ("grace-period-ends-before-a-detour", reclaims::link_cut_under_a_reclaim),
     ("next-holder-misses-a-pushed-commit", concurrency::waiter_behind_a_pushed_commit),
     ("split-aborts-the-commit", concurrency::commit_across_a_split),
     ("fixes-crowd-each-other-out", concurrency::large_commit_through_a_short_queue),

@@ -14,6 +14,7 @@ use isochrone_shard::wire::Request;
 use super::calls::Action::{FailAnswer, Hold, HoldAnswer, Lose, Pass};
 use super::{Part, START_BALANCE, Stage, account_key};
 use crate::SETTLE_MAX;
+use crate::net::LinkFault;
 use crate::time::sleep;
 
 const A: NodeId = NodeId(1);
@@ -26,7 +27,7 @@ const PROBER: TxnId = TxnId(3);
 /// Enough for a few round trips. Ten are well below a grace period, and below the age of an orphaned lock.
 const MOMENT: Duration = Duration::from_millis(40);
 /// Longer than a grace period.
-const PAST_GRACE: Duration = Duration::from_millis(1_200);
+const PAST_GRACE: Duration = Duration::from_millis(1_700);
 
 type Answer = Part<Result<(), Error>>;
 
@@ -78,14 +79,23 @@ fn is_free(stage: &mut Stage, key: Key, mode: LockMode) -> Result<bool, String> 
     release(stage, (B, PROBER), key).map(|()| is_free)
 }
 
-/// Returns a moment after the leader has changed.
-fn transfer(stage: &mut Stage, to: NodeId) -> Result<(), String> {
+fn cut_link(stage: &Stage, a: NodeId, b: NodeId) {
+    stage.world.net.set_link_faults([(a, b), (b, a)].map(|way| (way, LinkFault::LosesAll)).into());
+}
+
+fn begin_transfer(stage: &mut Stage, to: NodeId) -> Result<Part<()>, String> {
     let shard = stage.shard_of(&account_key(4))?;
-    stage.play(to, "the leadership moves", |node| async move {
+    Ok(stage.spawn(to, |node| async move {
         while node.store.transfer_leader(shard, to).await.is_err() {
             sleep(MOMENT).await;
         }
-    })?;
+    }))
+}
+
+/// Returns a moment after the leader has changed.
+fn transfer(stage: &mut Stage, to: NodeId) -> Result<(), String> {
+    let moved = begin_transfer(stage, to)?;
+    stage.until(SETTLE_MAX, "the leadership moves", |_| moved.is_done())?;
     stage.until(SETTLE_MAX, "the new leader is elected", |stage| stage.leads(to, &account_key(4)))?;
     stage.wait(MOMENT)
 }
@@ -249,6 +259,24 @@ pub fn lost_reclaim(seed: u64) -> Result<(), String> {
     stage.wait(5 * MOMENT)?;
     stage.release_calls();
     ensure(!is_free(&mut stage, account_key(4), Update)?, "LR4: a reachable gateway has lost its lock")
+}
+
+/// A gateway's link to the new leader is cut under the reclaim. The later cut is noticed after more than a
+/// second of the grace period, wherever it falls between two probes.
+pub fn link_cut_under_a_reclaim(seed: u64) -> Result<(), String> {
+    for delay in [Duration::ZERO, 8 * MOMENT] {
+        let mut stage = open(seed)?;
+        take(&mut stage, (C, FIRST))?;
+        stage.intercept_reclaims(Hold);
+        begin_transfer(&mut stage, B)?;
+        stage.until_held_from(B)?;
+        stage.wait(delay)?;
+        cut_link(&stage, B, C);
+        stage.release_calls();
+        ensure(!is_free(&mut stage, account_key(4), Update)?, "LR4: a cut link has cost a gateway its lock")?;
+        ensure(stage.leads(B, &account_key(4)), "the leader has changed again")?;
+    }
+    Ok(())
 }
 
 /// Two transactions hold locks that fill three pages.
