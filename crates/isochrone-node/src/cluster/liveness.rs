@@ -16,6 +16,7 @@
 //!
 //!   LV3  A node that starts again may begin a lease while that of its earlier process runs, and what that one sent off may still be
 //!        done under it. The record says when it ends, and until then nobody counts it as over.
+//!   LV12 A node on an extended lease lists no gateway that it has given up and has no news from.
 //!
 //! [`Liveness::tell`] reaches every other node whose lease runs, or waits its lease out: after it, no other node acts
 //! on knowledge from before without having answered.
@@ -421,8 +422,8 @@ impl Liveness {
         self.known.lock().expect("nothing panics while it is held").clone()
     }
 
-    /// The other nodes whose lease runs. While this one lives on an extension, its supporters and the nodes
-    /// that are up stand in for them. Whoever must reach every lease uses [`Liveness::tell`].
+    /// The other nodes whose lease runs. While this one lives on an extension, the nodes that are up stand in
+    /// for them (LV12). Whoever must reach every lease uses [`Liveness::tell`].
     pub async fn others(&self) -> Result<Vec<NodeId>, Error> {
         if self.is_alone() {
             return Ok(Vec::new());
@@ -435,8 +436,9 @@ impl Liveness {
         let mut nodes: BTreeSet<NodeId> = tokio::select! {
             biased;
             () = self.prolonged.until(is_extended) => {
-                let mut nodes = cluster.live();
-                nodes.extend(lock(&self.own).supporters());
+                let mut nodes = BTreeSet::from_iter(lock(&self.own).supporters());
+                nodes.retain(|node| cluster.is_connected(*node) || bank::has("dead-supporters-listed"));
+                nodes.extend(cluster.live());
                 nodes
             }
             read = self.records() => {

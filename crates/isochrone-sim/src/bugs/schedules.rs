@@ -51,6 +51,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("restart-ignores-extensions", leases::holder_restarts),
     ("proposed-supporters-ignored", leases::supporters_change),
     ("end-of-lease-not-recorded", leases::supporters_die_later),
+    ("dead-supporters-listed", leases::gateways_without_the_meta_range),
     ("lease-outlives-recovery", leases::meta_range_is_lost),
     ("removed-node-keeps-its-lease", leases::supporters_are_removed),
     ("login-with-outdated-defaults", leases::login_after_a_new_default),

@@ -1,5 +1,5 @@
 //! Gateways keep their schema leases without the meta range, and no lease counts as over too early (LV3 to
-//! LV11).
+//! LV12).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -183,6 +183,17 @@ pub fn meta_range_is_lost(seed: u64) -> Result<(), String> {
     recover(&mut stage, &LOST)?;
     let are_new = epochs(&stage).into_iter().zip(before).all(|(now, before)| now > before);
     require(are_new, "LV11: a lease outlives the recovery of the meta range")
+}
+
+/// Two of five nodes die, and the meta range with them. The list of gateways names only the survivors.
+pub fn gateways_without_the_meta_range(seed: u64) -> Result<(), String> {
+    let mut stage = five_nodes(seed)?;
+    stage.kill(NodeId(4));
+    stage.kill(NodeId(5));
+    stage.wait(2 * LEASE)?;
+    require(!node(&stage, READER).cluster.liveness.is_renewed(), "the meta range still answers")?;
+    let listed = stage.insist(READER, |node| async move { node.store.gateways().await })?;
+    require(listed == [SUPPORTER, HOLDER], &format!("LV12: the other gateways are {listed:?}"))
 }
 
 fn recover(stage: &mut Stage, lost: &'static [NodeId]) -> Result<(), String> {
