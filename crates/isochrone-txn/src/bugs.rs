@@ -35,6 +35,8 @@ isochrone_base::bugs! {
     "next-holder-misses-a-pushed-commit" [SIM70] "a lock's next holder reads only up to its window";
     "staged-notice-before-decision" [T3] "a staged transaction is noticed once it is fixed";
     "waiter-runs-out-of-attempts" [SIM70] "a wait for a lock fails after some changes of leader";
+    "unserved-lock-has-no-deadline" [LR10] "a request for a lock fails only after minutes";
+    "lock-timeout-starts-again" [LR10] "each new leader gives a waiter its whole timeout";
     "split-aborts-the-commit" [SIM70] "a commit that meets a split is not tried again";
     "fixes-crowd-each-other-out" [SIM70] "a large commit overloads a leader at every attempt";
     "window-cut-anew" [SIM70] "an observed snapshot still moves when it meets a later write";

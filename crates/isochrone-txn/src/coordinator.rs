@@ -4,6 +4,9 @@
 //! a bounded number of times and for a bounded time. What is left when that ends is told apart here once:
 //! *nothing was done* is only what a shard says of itself ([`api::Error::NotServed`],
 //! [`api::Error::NotLeader`]); silence is *unknown*.
+//!
+//! Invariant LR10: a request for a lock fails soon if no leader serves it. Its waits in the queues of
+//! successive leaders share one timeout.
 
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
@@ -30,9 +33,9 @@ const VALIDATIONS_MAX: usize = 64;
 pub const CLOCK_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Who waits for a clock looks at it at least this often: it may have been set.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A request for a lock that fails only after this time has waited in a leader's queue.
-const QUEUED_AFTER: Duration = Duration::from_millis(500);
-/// Queues that one request for a lock may wait in. From then on each failure counts as an attempt.
+/// A request for a lock is not sent again after no leader has served it for this long.
+const UNSERVED_MAX: Duration = Duration::from_secs(6);
+/// Queues that one request for a lock may wait in. It fails when the last one ends.
 const QUEUES_MAX: u32 = 64;
 
 /// On its way into the logs a staged piece is there several times. So much of the memory that transactions
@@ -259,35 +262,50 @@ impl Coordinator {
         }
     }
 
-    /// As [`Coordinator::attempts`] for a lock, whose wait may outlast many leaders. The count begins anew
-    /// after an attempt that has waited in a queue.
-    pub(crate) async fn lock_attempts<T, Fut>(&self, mut send: impl FnMut() -> Fut) -> Result<T, api::Error>
+    /// As [`Coordinator::attempts`] for a lock, whose wait may outlast many leaders (LR10). `send` gets the
+    /// time for which it may wait for the holders.
+    ///
+    /// A failure does not show whether the request was in a queue. So the next attempts wait for no holder,
+    /// and the request joins a queue again only when a leader has answered that the row is busy.
+    pub(crate) async fn lock_attempts<T, Fut>(
+        &self,
+        wait_max: Duration,
+        send: impl Fn(Duration) -> Fut,
+    ) -> Result<T, api::Error>
     where
         Fut: Future<Output = Result<T, api::Error>>,
     {
-        let (mut attempt, mut queues, mut sent_ns) = (0, 0, None);
+        let began_ns = self.clock.monotonic_ns();
+        let elapsed = || Duration::from_nanos(self.clock.monotonic_ns().saturating_sub(began_ns));
+        let mut queues_left = if bank::has("waiter-runs-out-of-attempts") { 8 } else { QUEUES_MAX };
+        let mut wait_left = wait_max;
         loop {
-            let error = match send().await {
-                Err(
-                    e @ (api::Error::Ambiguous(_) | api::Error::NotServed(_) | api::Error::NotLeader { .. }),
-                ) => e,
+            match send(wait_left).await {
+                Err(api::Error::Ambiguous(_) | api::Error::NotServed(_) | api::Error::NotLeader { .. })
+                    if queues_left > 1 =>
+                {
+                    queues_left -= 1
+                }
+                Err(api::Error::LockTimeout(waited)) if waited == wait_left => break,
                 answer => return answer,
-            };
-            let waited = sent_ns.map(|ns| Duration::from_nanos(self.clock.monotonic_ns().saturating_sub(ns)));
-            if waited >= Some(QUEUED_AFTER)
-                && queues < QUEUES_MAX
-                && !bank::has("waiter-runs-out-of-attempts")
-            {
-                (attempt, queues) = (0, queues + 1);
             }
-            attempt += 1;
-            if attempt >= self.config.attempts_max {
-                return Err(error);
-            }
+            // Beyond its timeout, the request cannot have been in a queue.
+            let deadline = elapsed().min(wait_max) + UNSERVED_MAX;
+            let is_over = || elapsed() >= deadline && !bank::has("unserved-lock-has-no-deadline");
             self.metrics.resent.increment(1);
-            self.backoff.wait(attempt - 1).await;
-            sent_ns = Some(self.clock.monotonic_ns());
+            self.backoff.wait(0).await;
+            match self.attempts(|| send(Duration::ZERO), is_over).await {
+                Err(api::Error::LockTimeout(_)) => {}
+                answer => return answer,
+            }
+            if !bank::has("lock-timeout-starts-again") {
+                wait_left = wait_max.saturating_sub(elapsed());
+            }
+            if wait_left.is_zero() {
+                break;
+            }
         }
+        Err(api::Error::LockTimeout(wait_max))
     }
 
     /// As [`Coordinator::attempts`], and silence for longer than `answer_wait_max` is

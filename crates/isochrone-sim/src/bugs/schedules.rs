@@ -132,6 +132,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("first-reclaim-wins", reclaims::conflicting_reclaims),
     ("waiter-runs-out-of-attempts", reclaims::waiter_under_many_leaders),
     ("grace-period-ends-before-a-detour", reclaims::link_cut_under_a_reclaim),
+    ("unserved-lock-has-no-deadline", reclaims::slow_failures),
+    ("lock-timeout-starts-again", reclaims::timeout_under_two_leaders),
     ("next-holder-misses-a-pushed-commit", concurrency::waiter_behind_a_pushed_commit),
     ("split-aborts-the-commit", concurrency::commit_across_a_split),
     ("fixes-crowd-each-other-out", concurrency::large_commit_through_a_short_queue),

@@ -151,6 +151,17 @@ impl Stage {
         self.intercept_calls(|_, _, _| Action::Pass);
     }
 
+    /// Drops what was held. The calls among it end as lost.
+    pub(super) fn fail_held_calls(&self) {
+        let held = std::mem::take(&mut self.watch().calls.state().held);
+        for (from, to, body) in held {
+            if let Body::Call(id, _) = body {
+                let lost = Body::Answer(id, Err(CallError::Lost("the stream has ended".into())));
+                self.world.net.post(&self.world, to, from, lost);
+            }
+        }
+    }
+
     /// Steps until a request or an answer that this node sent is held.
     pub(super) fn until_held_from(&mut self, node: NodeId) -> Result<(), String> {
         self.until(crate::SETTLE_MAX, &format!("a message of node {node} is held"), |stage| {

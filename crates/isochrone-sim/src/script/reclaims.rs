@@ -1,4 +1,4 @@
-//! Row locks across changes of leader, while reclaims and grants are late or lost (LR1 to LR7).
+//! Row locks across changes of leader, while reclaims and grants are late or lost (LR1 to LR7, LR10).
 //!
 //! All rows are in one shard, which node A leads at first. Most scripts send their requests to a gateway's
 //! router, and move the leadership by a transfer: a failure leads to the same reclaim, but at any node.
@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use isochrone_base::{Key, KeyRange, NodeId, Timestamp, TxnId};
-use isochrone_kv::KvStore;
+use isochrone_kv::{self as kv, Isolation, KvStore, Lock, TxnOptions};
 use isochrone_shard::api::LockMode::{self, KeyShare, Probe, Share, Update, Write};
 use isochrone_shard::api::{Error, ShardClient};
 use isochrone_shard::wire::Request;
@@ -371,10 +371,55 @@ pub fn waiter_under_many_leaders(seed: u64) -> Result<(), String> {
     stage.wait(5 * MOMENT)?;
     let waiter = stage.hold_account(A, 4).1;
     for leader in [B, A].repeat(17) {
-        stage.wait(20 * MOMENT)?;
+        stage.wait(10 * MOMENT)?;
         transfer(&mut stage, leader)?;
     }
     drop(go);
     stage.succeeds("the holder", holder)?;
     stage.succeeds("the waiter", waiter)
+}
+
+/// A transaction at node C that locks account 4.
+fn lock_within(stage: &Stage, lock_wait_max: Duration) -> Part<Result<(), kv::Error>> {
+    let options = TxnOptions { isolation: Isolation::ReadCommitted, lock_wait_max, ..TxnOptions::default() };
+    stage.spawn(C, |node| async move {
+        let (mut txn, key) = (node.store.begin(options), account_key(4));
+        txn.get(&key, Lock::Exclusive).await.map(drop)
+    })
+}
+
+/// Each request for a lock fails after five seconds, as at a leader that admits none.
+pub fn slow_failures(seed: u64) -> Result<(), String> {
+    let mut stage = open(seed)?;
+    stage.intercept_calls(|_, _, request| match request {
+        Request::Lock { .. } | Request::LockIf { .. } => Hold,
+        _ => Pass,
+    });
+    for (wait_max, failures) in [(Duration::ZERO, 2), (kv::LOCK_WAIT_MAX, 3)] {
+        let locker = lock_within(&stage, wait_max);
+        for _ in 0..failures {
+            stage.until_held_from(C)?;
+            stage.wait(Duration::from_secs(5))?;
+            stage.fail_held_calls();
+        }
+        stage.wait(MOMENT)?;
+        let answer = locker.take();
+        let has_failed = matches!(answer, Some(Err(kv::Error::Unavailable(_))));
+        ensure(has_failed, &format!("LR10: the answer is {answer:?} after {failures} slow failures"))?;
+    }
+    Ok(())
+}
+
+/// The leader changes when half of a waiter's timeout has passed.
+pub fn timeout_under_two_leaders(seed: u64) -> Result<(), String> {
+    const TIMEOUT: Duration = Duration::from_secs(4);
+    let mut stage = open(seed)?;
+    take(&mut stage, (A, FIRST))?;
+    let (began, waiter) = (stage.now(), lock_within(&stage, TIMEOUT));
+    stage.wait(TIMEOUT / 2)?;
+    transfer(&mut stage, B)?;
+    stage.until(SETTLE_MAX, "the wait ends", |_| waiter.is_done())?;
+    let waited = stage.now() - began;
+    ensure(waiter.take() == Some(Err(kv::Error::LockTimeout(TIMEOUT))), "the waiter has not timed out")?;
+    ensure(waited.abs_diff(TIMEOUT) < 10 * MOMENT, &format!("LR10: the wait has taken {waited:?}"))
 }

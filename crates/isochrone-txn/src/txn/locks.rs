@@ -199,12 +199,12 @@ impl Locks {
         let (coordinator, client) = (&cx.coordinator, &cx.coordinator.client);
         let answer = match reads.and_then(|only_if| older::locking_read(cx, only_if)) {
             Some(only_if) => {
-                let lock = || client.lock_and_read(who, key, mode, only_if, wait_max);
-                coordinator.lock_attempts(lock).await
+                let lock = |wait: Duration| client.lock_and_read(who, key, mode, only_if, wait);
+                coordinator.lock_attempts(wait_max, lock).await
             }
             None => {
-                let lock = || client.lock(who.txn, key, mode, who.ts, wait_max);
-                coordinator.lock_attempts(lock).await.map(LockedRow::Unread)
+                let lock = |wait: Duration| client.lock(who.txn, key, mode, who.ts, wait);
+                coordinator.lock_attempts(wait_max, lock).await.map(LockedRow::Unread)
             }
         };
         let granted = match answer.map_err(not_committed)? {
@@ -234,8 +234,8 @@ impl Locks {
     ) -> Result<Vec<Key>, Error> {
         self.keys.insert(key, None); // X3
         self.undo.push(|| Undo::Lock(key.to_vec(), None));
-        let lock = || cx.coordinator.client.lock_and_list(cx.id, key, range);
-        let listed = cx.coordinator.attempts(lock, || false).await.map_err(not_committed)?;
+        let lock = |_: Duration| cx.coordinator.client.lock_and_list(cx.id, key, range);
+        let listed = cx.coordinator.lock_attempts(Duration::ZERO, lock).await.map_err(not_committed)?;
         self.keys.insert(key, Some(LockMode::Update));
         Ok(listed)
     }
