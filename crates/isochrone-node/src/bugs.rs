@@ -53,6 +53,13 @@ isochrone_base::bugs! {
     "new-leader-gets-no-unlock" [LR6] "a reclaimed lock is released only at its former leader";
     "released-lock-is-reclaimed" [LR6] "a lock stays whose unlock has overtaken its reclaim";
     "grace-period-ends-before-a-detour" [LR4] "a link that is cut under a reclaim costs locks";
+    "late-unlock-counts" [LR8] "an unlock releases a lock that was requested after it";
+    "late-downgrade-counts" [LR8] "a downgrade lowers a lock that was requested after it";
+    "reclaim-has-no-stamp" [LR8] "an unlock releases a lock that was reclaimed after it";
+    "late-list-of-orphans-counts" [LR8] "an orphan is released although it was requested again";
+    "same-locks-checked-again" [LR9] "orphans stay behind the locks of a long transaction";
+    "orphans-go-page-by-page" [LR9] "only one small page of orphans is released each second";
+    "broken-path-leaves-orphans" [LR9] "unlocks that a cut has lost wait for the periodic check";
     "silent-node-counts-as-observed" [CH6] "a snapshot drops its window though a node did not answer";
     "snapshot-is-not-announced" [OB6] "a node with a slow clock commits below an earlier snapshot";
     "raised-snapshot-is-not-announced" [OB6] "the nodes hear only of the proposed snapshot";

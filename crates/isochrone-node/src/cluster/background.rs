@@ -58,7 +58,8 @@ impl Cluster {
                 _ = tried("closing quiet shards", this.close_quiet().await)
             }),
             self.every(SECOND / 2, |this| async move { this.wake_with_unfit() }),
-            self.every(SECOND, |this| async move { this.release_orphans().await }),
+            Box::pin(self.clone().release_orphans()),
+            Box::pin(self.clone().request_lock_checks()),
             Box::pin(self.clone().keep_giving_away()),
             self.every(
                 SECOND,

@@ -57,8 +57,11 @@ pub(super) enum Call {
     LocksMoved(Vec<HeldLock>),
     /// Send me the locks of the frozen shard that begins with this key.
     SendLocks(Key),
-    /// I am the new leader of these keys: send your locks. Answer: `Reclaimed`. Since cluster version 4.
+    /// I am the new leader of these keys: send your locks. Answer: your clock and `Reclaimed`. This and the
+    /// next are of cluster version 4.
     Reclaim(Reclaim),
+    /// My unlocks may have been lost: check all my locks for orphans.
+    CheckLocks,
     /// Extend my lease, which ends then. Answer: `Timestamp`. This and the next two are of cluster version 4.
     Extend(Timestamp),
     /// Extend no lease that ends at or below this. Answer: your uptime and your promises.
@@ -109,6 +112,7 @@ impl Message for Call {
                 out.push(19);
                 reclaim.put(out);
             }
+            Call::CheckLocks => out.push(20),
             Call::Undrain => out.push(12),
             Call::Checkpoint(key) => {
                 out.push(13);
@@ -142,6 +146,7 @@ impl Message for Call {
             17 => Call::LocksMoved(Vec::take(r)?),
             18 => Call::SendLocks(r.key()?),
             19 => Call::Reclaim(Message::take(r)?),
+            20 => Call::CheckLocks,
             25 => Call::Extend(r.ts()?),
             26 => Call::Withdraw(r.ts()?),
             27 => Call::CloseLease,
@@ -310,6 +315,7 @@ impl Cluster {
                 encode(Ok(()))
             }
             Call::Reclaim(reclaim) => encode(self.answer_reclaim(from, &reclaim)),
+            Call::CheckLocks => encode(self.check_all_locks(from).await),
             Call::Survey => encode(Ok(self.report())),
             Call::Expect(shard) => {
                 if shards.ranges(&shard.range).is_empty() {

@@ -61,15 +61,15 @@ impl Entry {
 }
 
 /// What a request would lock.
-struct Wanted<'a> {
-    txn: TxnId,
+pub(super) struct Wanted<'a> {
+    pub txn: TxnId,
     keys: &'a [Key],
     mode: LockMode,
     is_span: bool,
 }
 
 impl<'a> Wanted<'a> {
-    fn of(request: &'a Request) -> Option<Wanted<'a>> {
+    pub fn of(request: &'a Request) -> Option<Wanted<'a>> {
         let (txn, keys, mode, is_span) = match request {
             Request::Lock { txn, key, mode, .. }
             | Request::LockIf { who: ReadAs { txn, .. }, key, mode, .. } => {
@@ -82,10 +82,14 @@ impl<'a> Wanted<'a> {
         Some(Wanted { txn, keys, mode, is_span })
     }
 
-    /// The locks that have to be released one by one.
+    /// The keys whose locks have to be released one by one.
+    pub fn row_keys(&self) -> &'a [Key] {
+        if self.is_span { &self.keys[..self.keys.len().min(1)] } else { self.keys }
+    }
+
     fn rows(&self) -> impl Iterator<Item = HeldLock> {
-        let (txn, count) = (self.txn, if self.is_span { 1 } else { self.keys.len() });
-        self.keys.iter().take(count).map(move |key| HeldLock { txn, key: key.clone() })
+        let txn = self.txn;
+        self.row_keys().iter().map(move |key| HeldLock { txn, key: key.clone() })
     }
 }
 

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use isochrone_base::{NodeId, bank, version};
+use isochrone_base::{NodeId, Timestamp, bank, version};
 use isochrone_kv::Error;
 use isochrone_shard::locks::{GracePeriod, MovedLock};
 use tokio::task::JoinSet;
@@ -97,10 +97,10 @@ impl Cluster {
     async fn reclaim_from(&self, progress: &mut Progress, mut reclaim: Reclaim) {
         while self.may_answer_reclaims(progress.gateway) {
             let call = Call::Reclaim(reclaim.clone());
-            let answer = self.order::<Reclaimed>(progress.gateway, &call, GRACE_MAX).await;
+            let answer = self.order::<(Timestamp, Reclaimed)>(progress.gateway, &call, GRACE_MAX).await;
             match tried("reclaiming locks", answer) {
-                Some(Reclaimed { locks, resume }) => {
-                    self.adopt_page(progress, locks);
+                Some((sent, Reclaimed { locks, resume })) => {
+                    self.adopt_page(progress, sent, locks);
                     if resume.is_none() || bank::has("reclaim-reads-one-page") {
                         break;
                     }
@@ -121,9 +121,13 @@ impl Cluster {
             || bank::has("unreachable-gateway-awaited")
     }
 
-    fn adopt_page(&self, progress: &mut Progress, mut locks: Vec<MovedLock>) {
+    fn adopt_page(&self, progress: &mut Progress, sent: Timestamp, mut locks: Vec<MovedLock>) {
         // A node speaks only for its own transactions.
         locks.retain(|lock| lock.owner.gateway == progress.gateway);
+        let note_all = || locks.iter().for_each(|lock| self.note_adopted(lock.owner, &lock.key, sent));
+        if progress.gateway != self.identity.node {
+            note_all(); // LR8
+        }
         let table = self.local.locks();
         table.adopt(&locks);
         let page = Vec::from_iter(locks.iter().map(|l| HeldLock { txn: l.owner.txn, key: l.key.clone() }));
@@ -132,13 +136,18 @@ impl Cluster {
                 table.unlock(txn, &[key]); // LR6
             }
         } else if !page.is_empty() {
-            locks.iter().for_each(|lock| self.note_granted(lock.owner, std::slice::from_ref(&lock.key)));
+            // An unlock may have come in between, which leaves an orphan.
+            note_all();
             progress.pages.push(page);
         }
     }
 
     /// Answers a new leader, which may be this node.
-    pub(super) fn answer_reclaim(&self, leader: NodeId, reclaim: &Reclaim) -> Result<Reclaimed, Error> {
+    pub(super) fn answer_reclaim(
+        &self,
+        leader: NodeId,
+        reclaim: &Reclaim,
+    ) -> Result<(Timestamp, Reclaimed), Error> {
         if !self.version().has(version::LOCK_RECLAIMS) {
             let raised = self.local.shards().raise_version(version::LOCK_RECLAIMS); // V3
             raised.map_err(|e| Error::Stopped(e.to_string()))?;
@@ -149,6 +158,8 @@ impl Cluster {
                 ledger.copy(self.local.locks(), self.local.export_locks(range));
             }
         }
-        Ok(ledger.report(gateway, leader, reclaim))
+        // The clock is read first, so the unlock of each reported lock has a higher stamp (LR8).
+        let sent = if bank::has("reclaim-has-no-stamp") { Timestamp::MIN } else { self.clock.last() };
+        Ok((sent, ledger.report(gateway, leader, reclaim)))
     }
 }

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use isochrone_base::{Key, NodeId, bank, version};
+use isochrone_base::{Key, NodeId, Timestamp, bank, version};
 use isochrone_kv::Error;
 use isochrone_shard::locks::MovedLock;
 
@@ -72,7 +72,7 @@ impl Cluster {
         let mut by_gateway: BTreeMap<NodeId, Vec<HeldLock>> = BTreeMap::new();
         for MovedLock { owner, key, .. } in locks {
             if owner.gateway != self.identity.node {
-                self.note_granted(owner, std::slice::from_ref(&key));
+                self.note_adopted(owner, &key, Timestamp::MIN);
             }
             by_gateway.entry(owner.gateway).or_default().push(HeldLock { txn: owner.txn, key });
         }
@@ -85,7 +85,7 @@ impl Cluster {
                 }
             };
             for HeldLock { txn, key } in gone.unwrap_or_default() {
-                self.unlock(gateway, txn, &[key]);
+                self.unlock(gateway, txn, vec![key]);
             }
         };
         join_all(by_gateway.into_iter().map(tell)).await;

@@ -61,6 +61,8 @@ pub enum Kind {
     Probe = 17,
     /// Another payload, on its way through relays. Cluster version 4.
     Relayed = 18,
+    /// Locks given back or lowered, after the sender's clock, one way. Cluster version 4.
+    StampedUnlock = 19,
 }
 
 impl Kind {
@@ -86,6 +88,7 @@ impl Kind {
             Kind::Sequence,
             Kind::Probe,
             Kind::Relayed,
+            Kind::StampedUnlock,
         ];
         let first = *payload.first().ok_or(DecodeError::Truncated(0))?;
         let kind =

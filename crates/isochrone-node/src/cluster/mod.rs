@@ -21,7 +21,7 @@
 //!     healing    damage, old copies, lost majorities
 //!     calls      the requests that placement and healing send to other nodes
 //!     background the periodic tasks
-//!     lock_*     row locks across a change of leader; `remote_locks` has those of other gateways
+//!     lock_*     row locks across a change of leader or path; `remote_locks` has those of other gateways
 //!     deadlocks  cycles of transactions that wait for each other at several nodes
 //!     clocks     clocks of other nodes, measured; out of service with a wrong one
 //!     upgrade    which versions the nodes speak, and the end of an upgrade
@@ -44,6 +44,7 @@ pub(crate) mod healing;
 pub mod leaders;
 pub mod liveness;
 mod lock_ledger;
+mod lock_orphans;
 mod lock_reclaims;
 mod lock_transfer;
 pub mod members;
@@ -79,7 +80,7 @@ use isochrone_env::Env;
 use isochrone_kv::{Error, KvStore, NodeInfo};
 use isochrone_net::{BoxFuture, Hello, Network};
 use isochrone_placement::{Health, Locality};
-use isochrone_shard::api::{Error as ShardError, Prepared, ShardClient};
+use isochrone_shard::api::{Error as ShardError, Prepared};
 use isochrone_shard::wire::{Request, Response};
 use isochrone_shard::{ClosedNews, LocalShards};
 use isochrone_txn::Store;
@@ -188,6 +189,7 @@ pub struct Cluster {
     programs: Arc<tokio::sync::Semaphore>,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     remote_locks: remote_locks::RemoteLocks,
+    broken_paths: lock_orphans::BrokenPaths,
 }
 
 /// What a [`Cluster`] is made of.
@@ -217,6 +219,7 @@ impl mesh::Owner for Arc<Cluster> {
         tracing::info!(%node, "the path to a node has failed");
         self.groups.unreachable(node);
         self.groups.peer_lost(node);
+        self.broken_paths.add(node);
         self.drop_locks_if_gone(node);
     }
 }
@@ -250,6 +253,7 @@ impl Cluster {
             started_ns,
             peers: Mutex::new(BTreeMap::new()),
             remote_locks: Default::default(),
+            broken_paths: Default::default(),
         }
     }
 
@@ -440,15 +444,10 @@ impl Cluster {
                     tracing::warn!(%from, %error, "a batch of Raft messages that cannot be read was dropped");
                 }
             }
-            Ok((Kind::Unlock, body)) => match Request::decode(body) {
-                Ok(Request::Unlock { txn, keys }) => self.unlock(from, txn, &keys),
-                Ok(Request::Downgrade(txn, key, mode)) => self.local.downgrade(txn, &key, mode),
-                Ok(Request::Notice(pieces, c)) => {
-                    if hear_clock(&self.clock, c).is_ok() {
-                        self.local.notify_commit(&pieces, c);
-                    }
-                }
-                _ => tracing::warn!(%from, "an unlock that cannot be read was dropped"),
+            Ok((Kind::Unlock, body)) => self.receive_unlock(from, None, body),
+            Ok((Kind::StampedUnlock, body)) => match take_stamp(body) {
+                Ok((stamp, body)) => self.receive_unlock(from, Some(stamp), body),
+                Err(error) => tracing::warn!(%from, %error, "an unlock that cannot be read was dropped"),
             },
             Ok((Kind::Closed, body)) => match ClosedNews::decode(body) {
                 Ok(news) => self.local.hear_closed(&news),
@@ -521,6 +520,7 @@ impl Cluster {
                 | Kind::Adopt
                 | Kind::Raft
                 | Kind::Unlock
+                | Kind::StampedUnlock
                 | Kind::Closed
                 | Kind::Routes
                 | Kind::Quiet
@@ -557,7 +557,7 @@ impl Cluster {
         {
             shard.count_remote(from);
         }
-        let mut response = self.serve(from, request).await;
+        let mut response = self.serve(from, now, request).await;
         if !self.version().has(isochrone_base::version::CONCURRENCY) {
             response.drop_conflict_key();
         }
@@ -583,14 +583,18 @@ impl Cluster {
         Ok(out.into())
     }
 
-    async fn serve(&self, from: NodeId, request: Request) -> Response {
+    async fn serve(&self, from: NodeId, sent: Timestamp, request: Request) -> Response {
         match request {
             Request::Commit1(piece) => self.commit_and_unlock(from, piece).await,
             Request::Compute(who, range, program) => self
                 .compute_for_peer(who, range, program)
                 .await
                 .map_or_else(Response::Error, Response::Computed),
-            request => match self.serve_lock(from, &request).await {
+            Request::Unlock { txn, keys } => {
+                self.unlock(from, txn, keys);
+                Response::Done
+            }
+            request => match self.serve_lock(from, sent, &request).await {
                 Some(response) => response,
                 None => request.run(&*self.local).await,
             },

@@ -23,7 +23,7 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
 use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::sync::{read, write};
-use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId};
+use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, version};
 use isochrone_clock::Hlc;
 use isochrone_net::{CallError, Lane, Network};
 use isochrone_placement::Descriptor;
@@ -350,6 +350,21 @@ impl Router {
         answer.map_err(|e| CallError::Lost(format!("an answer that cannot be read: {e}")))
     }
 
+    /// Sends an unlock or a downgrade. If an unlock is lost, the leader finds the orphan (LR9).
+    fn send_unlock(&self, node: NodeId, request: &Request) {
+        let body = request.encode();
+        let mut payload = Vec::with_capacity(body.len() + 9);
+        if self.local.shards().version().has(version::LOCK_RECLAIMS) {
+            payload.push(Kind::StampedUnlock as u8);
+            // A new timestamp is above the stamps of all earlier requests, and of no later one (LR8).
+            put_ts(&mut payload, self.clock.now());
+        } else {
+            payload.push(Kind::Unlock as u8);
+        }
+        payload.extend_from_slice(&body);
+        let _sent = self.network.send_on(node, Lane::Session, payload.into());
+    }
+
     fn decode(&self, answer: Bytes) -> Result<Response, DecodeError> {
         if answer.first() != Some(&REDIRECT) {
             return Response::decode(answer);
@@ -546,9 +561,7 @@ impl ShardClient for Router {
             self.local.unlock(txn, &keys);
         }
         for (node, keys) in remote {
-            let body = Request::Unlock { txn, keys }.encode();
-            // Lost: the leaseholder asks.
-            let _sent = self.network.send_on(node, Lane::Session, Kind::Unlock.wrap(&body));
+            self.send_unlock(node, &Request::Unlock { txn, keys });
         }
     }
 
@@ -556,8 +569,7 @@ impl ShardClient for Router {
         self.local.downgrade(txn, key, mode);
         let nodes = self.ledger.downgrade(txn, key, mode);
         for node in nodes.into_iter().filter(|node| *node != self.node) {
-            let body = Request::Downgrade(txn, key.to_vec(), mode).encode();
-            let _sent = self.network.send_on(node, Lane::Session, Kind::Unlock.wrap(&body));
+            self.send_unlock(node, &Request::Downgrade(txn, key.to_vec(), mode));
         }
     }
 

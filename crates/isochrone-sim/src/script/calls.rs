@@ -43,6 +43,7 @@ struct State {
     payload_rule: Option<PayloadRule>,
     holds_publish: bool,
     reclaims: Option<Action>,
+    unlocks: Option<Action>,
     /// Ids of the calls that are to end as lost.
     failing: BTreeSet<u64>,
     /// Ids of the calls whose answers are to be held.
@@ -66,6 +67,9 @@ impl Calls {
         let action = match (&body, state.rule) {
             (Body::Call(_, payload), _) if state.holds_publish && is_publish(payload) => Action::Hold,
             (Body::Call(_, payload), _) if is_reclaim(payload) => state.reclaims.unwrap_or(Action::Pass),
+            (Body::Message(payload), _) if payload.starts_with(&[Kind::StampedUnlock as u8]) => {
+                state.unlocks.unwrap_or(Action::Pass)
+            }
             (Body::Answer(id, _), _) if state.failing.remove(id) => {
                 return Some(Body::Answer(*id, Err(CallError::Lost("the route has changed".into()))));
             }
@@ -123,6 +127,11 @@ impl Stage {
     /// What happens to reclaims of locks, until the rule is replaced.
     pub(super) fn intercept_reclaims(&self, action: Action) {
         self.watch().calls.state().reclaims = Some(action);
+    }
+
+    /// What happens to unlocks and downgrades, until the rule is replaced.
+    pub(super) fn intercept_unlocks(&self, action: Action) {
+        self.watch().calls.state().unlocks = Some(action);
     }
 
     /// Other gateways hear of no committed schema change until [`Stage::release_calls`].

@@ -3,6 +3,8 @@
 //! All rows are in one shard, which node A leads at first. Most scripts send their requests to a gateway's
 //! router, and move the leadership by a transfer: a failure leads to the same reclaim, but at any node.
 
+pub mod unlocks;
+
 use std::time::Duration;
 
 use isochrone_base::{Key, KeyRange, NodeId, Timestamp, TxnId};
