@@ -44,6 +44,8 @@ use super::routes::{ROUTES_MAX, Routes, descriptor};
 
 /// Nodes asked for one request before it is "not served".
 const HOPS_MAX: usize = 4;
+/// A request for a lock that is answered later than this has waited in a queue.
+const QUEUED_AFTER_NS: u64 = 500_000_000;
 /// Longest wait for the answer to a request that does not wait for others' locks: longer than a shard waits for what
 /// stands in the way.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(35);
@@ -228,9 +230,9 @@ impl Router {
         let untried = |asked: &[NodeId]| {
             self.shard_at(key)?.1.into_iter().find(|n| *n != self.node && !asked.contains(n))
         };
-        let mut asked = Vec::new();
+        let (mut asked, mut hops_max) = (Vec::new(), HOPS_MAX);
         let (mut next, mut last) = (nodes.into_iter().find(|node| *node != self.node), None);
-        while let Some(node) = next.take().filter(|_| asked.len() < HOPS_MAX) {
+        while let Some(node) = next.take().filter(|_| asked.len() < hops_max) {
             asked.push(node);
             if node == self.node {
                 return Err(Error::NotServed(format!("this node is about to lead shard {shard}")));
@@ -241,9 +243,14 @@ impl Router {
                 who.observed = Timestamp::MIN;
             }
             let body = request.encode();
-            let _waiting = self.ledger.note_request(&request, node);
+            let waiting = self.ledger.note_request(&request, node);
+            let sent_ns = waiting.is_some().then(|| self.clock.monotonic_ns());
             let answer =
                 self.call(node, &body, wait_max, super::traces::sending(&request, shard, node)).await;
+            // Another hop would wait for the whole lock timeout again (LR10).
+            if sent_ns.is_some_and(|ns| self.clock.monotonic_ns() > ns + QUEUED_AFTER_NS) {
+                hops_max = 0;
+            }
             if let Ok((response, sent)) = &answer
                 && !self.ledger.note_response(&request, response, *sent)
             {
