@@ -34,6 +34,11 @@ impl Median {
         self.0.push_front(sample);
     }
 
+    /// The lower of the last two samples, which follows a rise sooner than the median does.
+    pub(super) fn recent(&self) -> Duration {
+        self.0.front().min(self.0.get(1)).copied().unwrap_or_default()
+    }
+
     pub(super) fn get(&self) -> Duration {
         let mut sorted = Vec::from_iter(self.0.iter().copied());
         sorted.sort_unstable();

@@ -71,9 +71,11 @@ impl Outlier {
 
     pub(super) fn observe(&mut self, elapsed: Duration, sync: Sample, delay: Sample) {
         let (was_slow, span) = (self.pace().is_slow(), elapsed.min(SAMPLE_SPAN_MAX));
+        // A delay is that of several samples already.
+        let delay_span = span.max(elapsed.min(delay.own.unwrap_or_default()));
         let weight = 1 + u32::from(delay.own >= Some(SEVERE_DELAY));
         self.disk.add(sync, span);
-        self.delay.add(delay, span * weight);
+        self.delay.add(delay, delay_span * weight);
         let is_slow = self.pace().is_slow();
         if is_slow && !was_slow {
             let is_relapse = self.quick_for < self.probation + PROBATION.1;

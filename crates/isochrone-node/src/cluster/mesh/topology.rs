@@ -117,7 +117,7 @@ impl Topology {
         assumed_sync: Option<Duration>,
     ) {
         self.timer_lag.add(lag);
-        let delay = self.timer_lag.get().max(self.delay_of_links());
+        let delay = self.timer_lag.get().max(self.timer_lag.recent()).max(self.delay_of_links());
         let peers = || self.peers.values().filter_map(Peer::report).map(|report| report.vitals);
         self.outlier.observe(
             pause + lag,
