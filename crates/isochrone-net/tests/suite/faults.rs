@@ -301,6 +301,30 @@ async fn a_clogged_bulk_lane_does_not_hold_up_the_main_lane() {
 }
 
 #[tokio::test]
+async fn a_clogged_main_lane_does_not_hold_up_probes() {
+    let (listener, address) = listener().await;
+    let mut a = node(1).await;
+    a.net.set_peer(NodeId(2), &address);
+    let _unread = raw_accept_both(&listener, 2).await;
+    a.stream(true, NodeId(2)).await;
+    // Nothing else fits the outbox, so a probe is refused until its own stream is open.
+    let fill = |bytes| while a.net.send(NodeId(2), vec![1; bytes].into()) {};
+    a.net.open_probe_lane();
+    let (mut probes, lane) = raw_accept(&listener, 2).await;
+    soon("the stream", async {
+        loop {
+            [1 << 20, 1 << 10, 1].into_iter().for_each(fill);
+            if a.net.send_on(NodeId(2), Lane::Probe, vec![7].into()) {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    assert_eq!((lane, read_raw_told(&mut probes).await), (4, Some((4, 0, vec![7]))));
+}
+
+#[tokio::test]
 async fn an_answer_waits_for_room() {
     let config = Config { outbox_bytes_max: 300_000, ..Config::default() };
     let b = node_at("127.0.0.1:0", hello(2), config).await;
