@@ -158,7 +158,7 @@ pub fn flapping<const OFF_MS: u32>(seed: u64) -> Result<(), String> {
 /// All links of one node are slow.
 pub fn delayed_node(seed: u64) -> Result<(), String> {
     let (mut stage, [a, b, c]) = open(seed)?;
-    stage.endure(Lasting::Links(both_ways(&[(a, b), (a, c)], LinkFault::Delays(40 * MS))))
+    stage.endure(Lasting::Links(both_ways(&[(a, b), (a, c)], LinkFault::Delays(80 * MS))))
 }
 
 /// One node's syncs take a second, and then are quick again.

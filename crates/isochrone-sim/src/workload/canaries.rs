@@ -19,7 +19,8 @@ use super::sql::{Client, insist};
 use crate::time::sleep;
 use crate::world::{Found, World};
 
-const KINDS: [&str; 7] = ["a read", "a scan", "a write", "a transaction", "an insert", "a key", "a record"];
+const KINDS: [&str; 8] =
+    ["a read", "a snapshot", "a scan", "a write", "a transaction", "an insert", "a key", "a record"];
 const SHARDS: u64 = 5;
 const PAUSE_MS_MAX: u64 = 600;
 
@@ -32,6 +33,7 @@ const SET_UP: [&str; 7] = [
     "CREATE TOPIC IF NOT EXISTS canary WITH (partitions = 2)",
     "ALTER TABLE topics.canary SPLIT AT VALUES (1)",
 ];
+const READ: &str = "SELECT note FROM canaries WHERE shard = $1 AND id = 10";
 const ADD: &str = "UPDATE canaries SET n = n + 1 WHERE shard = $1 AND id = $2";
 
 pub(crate) async fn set_up(node: &Arc<Gateway>) -> Result<(), Found> {
@@ -95,7 +97,12 @@ impl Canary {
         let ([shard, other], id) =
             ([(); 2].map(|()| self.random.below(SHARDS) as i64), i64::from(self.node.id.0));
         let statements = match self.kind {
-            "a read" => vec![("SELECT note FROM canaries WHERE shard = $1 AND id = 10", vec![shard])],
+            "a read" => vec![(READ, vec![shard])],
+            "a snapshot" => vec![
+                ("BEGIN ISOLATION LEVEL REPEATABLE READ", vec![]),
+                (READ, vec![shard]),
+                ("COMMIT", vec![]),
+            ],
             "a scan" => vec![("SELECT sum(n) FROM canaries WHERE shard = $1", vec![shard])],
             "a write" => vec![(ADD, vec![shard, -id])],
             "a transaction" => {
@@ -113,7 +120,9 @@ impl Canary {
 
     async fn put_and_get(&self) -> Result<(), String> {
         let (keys, key, root) = (&self.node.keys, Bytes::from_static(b"canary"), Grants::ROOT);
-        self.timed(keys.put(PutRequest { key: key.clone(), ..PutRequest::default() }, &root)).await?;
+        // The checker of the keys knows a request by its value (ET1).
+        let value = format!("canary {} {}", self.node.id, self.world.now_us()).into();
+        self.timed(keys.put(PutRequest { key: key.clone(), value, ..PutRequest::default() }, &root)).await?;
         self.timed(keys.range(RangeRequest { key, ..RangeRequest::default() }, &root)).await.map(drop)
     }
 

@@ -53,6 +53,17 @@ fn sums_at_the_shards_see_one_snapshot() {
     assert_eq!(reports[0], large(1), "SIM5");
 }
 
+/// Ready nodes go on serving under each kind of lasting fault (SIM90 to SIM92).
+#[test]
+fn clusters_make_progress_while_a_fault_lasts() {
+    for (seed, fault) in (1..).zip(Fault::LASTING) {
+        let (nodes, faults) = (3 + seed as u32 % 2 * 2, [(fault, 1)].into());
+        let options = Options { nodes, faults, seconds: 20, pause_us_max: 500_000, ..Options::cluster(seed) };
+        let report = run(options).unwrap_or_else(|failure| panic!("{failure}"));
+        assert!(report.faults > 0 && report.ops > 1_000, "{report:?}");
+    }
+}
+
 /// The storage of a leader failed, and a node that asked it took that for its own storage's end.
 #[test]
 fn seed_23_a_stopped_leader_stops_nobody_else() {
