@@ -100,7 +100,15 @@ install_tools() {
   install_cargo_tool cargo-deny 0.19.0 || echo "cargo-deny could not be installed"
 }
 
-build() { cargo test --workspace --all-features --locked --no-run; }
+build() {
+  # Tests find their files by a path that is compiled in. Cargo does not notice that another checkout built them.
+  local built_in=$CARGO_TARGET_DIR/checkout
+  if [ "$(cat "$built_in" 2>/dev/null)" != "$PWD" ]; then
+    grep -rlZ --include='*.rs' CARGO_MANIFEST_DIR crates/*/tests | xargs -0 touch
+  fi
+  cargo test --workspace --all-features --locked --no-run
+  echo "$PWD" >"$built_in"
+}
 
 # Runs tests, and keeps their output for the final count.
 counted() { "$@" 2>&1 | tee -a "$scratch/tests"; }
