@@ -27,8 +27,10 @@ const PAUSE_MS_MAX: u64 = 600;
 const SET_UP: [&str; 7] = [
     "CREATE TABLE IF NOT EXISTS canaries (shard int8, id int8, n int8, note text, PRIMARY KEY (shard, id))",
     "ALTER TABLE canaries SPLIT AT VALUES (1), (2), (3), (4)",
-    "INSERT INTO canaries SELECT s, i, 0 FROM generate_series(0, 4) s, generate_series(-9, 9) i ON CONFLICT DO NOTHING",
-    "INSERT INTO canaries SELECT s, 10, 0, repeat('large', 500) FROM generate_series(0, 4) s ON CONFLICT DO NOTHING",
+    "INSERT INTO canaries SELECT s, i, 0 FROM generate_series(0, 4) s, generate_series(-9, 9) i
+     ON CONFLICT DO NOTHING",
+    "INSERT INTO canaries SELECT s, 10, 0, repeat('large', 500) FROM generate_series(0, 4) s
+     ON CONFLICT DO NOTHING",
     "CREATE TABLE IF NOT EXISTS canary_visits (id bigserial PRIMARY KEY)",
     "CREATE TOPIC IF NOT EXISTS canary WITH (partitions = 2)",
     "ALTER TABLE topics.canary SPLIT AT VALUES (1)",

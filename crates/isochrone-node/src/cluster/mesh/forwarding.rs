@@ -95,10 +95,11 @@ impl Forwarding {
         }
         let answer = self.direct.call(to, lane, payload, wait_max);
         Box::pin(async move {
+            let ends_with_link = !bank::has("calls-outlast-their-link");
             tokio::select! {
                 biased;
                 answer = answer => answer,
-                _ = is_down.wait(), if !bank::has("calls-outlast-their-link") => Err(CallError::Lost(unreachable(to))),
+                _ = is_down.wait(), if ends_with_link => Err(CallError::Lost(unreachable(to))),
             }
         })
     }

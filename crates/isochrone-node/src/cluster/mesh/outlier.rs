@@ -54,13 +54,16 @@ impl Evidence {
 pub(super) struct Outlier {
     disk: Evidence,
     delay: Evidence,
+    /// All its links fail again and again.
+    pub(super) is_unsteady: bool,
+    was_slow: bool,
     quick_for: Duration,
     probation: Duration,
 }
 
 impl Outlier {
     pub(super) fn pace(&self) -> Pace {
-        match (self.delay.is_proven, self.disk.is_proven) {
+        match (self.delay.is_proven || self.is_unsteady, self.disk.is_proven) {
             // A starved processor makes syncs look slow too.
             (true, _) => Pace::Delayed,
             (_, true) => Pace::SlowDisk,
@@ -70,14 +73,14 @@ impl Outlier {
     }
 
     pub(super) fn observe(&mut self, elapsed: Duration, sync: Sample, delay: Sample) {
-        let (was_slow, span) = (self.pace().is_slow(), elapsed.min(SAMPLE_SPAN_MAX));
+        let span = elapsed.min(SAMPLE_SPAN_MAX);
         // A delay is that of several samples already.
         let delay_span = span.max(elapsed.min(delay.own.unwrap_or_default()));
         let weight = 1 + u32::from(delay.own >= Some(SEVERE_DELAY));
         self.disk.add(sync, span);
         self.delay.add(delay, delay_span * weight);
         let is_slow = self.pace().is_slow();
-        if is_slow && !was_slow {
+        if !std::mem::replace(&mut self.was_slow, is_slow) && is_slow {
             let is_relapse = self.quick_for < self.probation + PROBATION.1;
             self.probation = (self.probation * 2 * u32::from(is_relapse)).clamp(PROBATION.0, PROBATION.1);
         }

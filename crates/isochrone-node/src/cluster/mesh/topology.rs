@@ -10,7 +10,7 @@ use isochrone_net::limits::SILENCE_MAX;
 use super::link::{Detector, Median};
 use super::outlier::{Outlier, Sample};
 use super::paths::{self, Graph, Path};
-use super::report::{Link, LinkState, Pace, Probe, Report, Vitals};
+use super::report::{Link, LinkState, Probe, Report, Vitals};
 use super::syncs::SyncTime;
 
 /// A report, or a sync time, counts for this long.
@@ -117,6 +117,7 @@ impl Topology {
         assumed_sync: Option<Duration>,
     ) {
         self.timer_lag.add(lag);
+        self.outlier.is_unsteady = self.is_unsteady();
         let delay = self.timer_lag.get().max(self.timer_lag.recent()).max(self.delay_of_links());
         let peers = || self.peers.values().filter_map(Peer::report).map(|report| report.vitals);
         self.outlier.observe(
@@ -129,8 +130,7 @@ impl Topology {
         );
         self.sync_age = if sync.is_some() { Duration::ZERO } else { self.sync_age + pause };
         let sync = sync.map(|sync| sync.total).or(self.own.vitals.sync).filter(|_| self.sync_age < FRESH_FOR);
-        let pace = if self.is_unsteady() { Pace::Delayed } else { self.outlier.pace() };
-        self.own.vitals = Vitals { sync, delay, pace, ..self.own.vitals };
+        self.own.vitals = Vitals { sync, delay, pace: self.outlier.pace(), ..self.own.vitals };
     }
 
     /// Are all links of this node on probation or down, although other nodes trust theirs? While all are
@@ -140,7 +140,7 @@ impl Topology {
             report.links.iter().any(|link| link.state == LinkState::Up && link.to != self.own.node)
         };
         match self.own.links.iter().all(|link| link.state == LinkState::Down) {
-            true => self.own.vitals.pace == Pace::Delayed,
+            true => self.outlier.is_unsteady,
             false => !trusts(&self.own) && self.reports().any(trusts),
         }
     }
