@@ -58,7 +58,7 @@ pub fn first_write_after_a_restart(seed: u64) -> Result<(), String> {
         let gateway = |stage: &Stage| stage.fleet.life(node)?.gateway().ok();
         stage.until(SET_UP_MAX, "the node serves", |stage| gateway(stage).is_some())?;
         let keys = gateway(&stage).ok_or("the node is down")?.keys.clone();
-        let put = PutRequest { key: "key".into(), ..PutRequest::default() };
+        let put = PutRequest { key: "key".into(), value: vec![life].into(), ..PutRequest::default() };
         let answer = stage.play(node, "a put ends", |_| async move { keys.put(put, &Grants::ROOT).await })?;
         answer.map_err(|error| format!("SEQ4: the first put of life {life} has failed: {error}"))?;
         stage.fleet.end(node, false);

@@ -243,9 +243,12 @@ pub fn lost_vote(seed: u64) -> Result<(), String> {
     });
     stage.until(AMPLE, "the rival leads", |s| s.leads(RIVAL, &key))?;
 
-    stage.release((CANDIDATE, SUPPORTER, MsgRequestVote))?;
-    stage.until_held((SUPPORTER, CANDIDATE, MsgRequestVoteResponse))?;
+    // Raft messages count only between nodes that reach each other.
     stage.fleet.heal(CANDIDATE);
+    stage.until(SECOND, "the candidate is back", |s| {
+        s.nodes().iter().flat_map(|node| node.cluster.network.peers()).all(|peer| peer.connected)
+    })?;
+    stage.release((CANDIDATE, SUPPORTER, MsgRequestVote))?;
     stage.release((VICTIM, CANDIDATE, MsgRequestVoteResponse))?;
     stage.release((SUPPORTER, CANDIDATE, MsgRequestVoteResponse))?;
     stage.until(SECOND, "the candidate counts its votes", |s| s.leads(CANDIDATE, &key))?;
