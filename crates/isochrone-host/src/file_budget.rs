@@ -8,7 +8,7 @@ use isochrone_env::process;
 
 /// A server does not start with a lower limit.
 const LIMIT_MIN: usize = 128;
-/// Enough for storage, and for the streams of as many peers as a node can have.
+/// Enough for storage, and for the streams of as many peers as a node accepts.
 const RESERVED_MAX: usize = 2_048;
 /// What a node alone needs beside its tables: listeners, event queues, log segments, a compaction.
 const BASIC: usize = 64;
