@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard};
 use isochrone_base::{Bytes, NodeId, ShardId};
 use isochrone_consensus::wire::{decode_messages, encode_messages};
 use isochrone_consensus::{RaftMessage, RaftMessageType};
+use isochrone_node::cluster::mesh::Envelope;
 use isochrone_node::cluster::message::Kind;
 
 use crate::net::Body;
@@ -62,6 +63,15 @@ impl Filter {
     /// What passes of something that a node sends.
     pub(crate) fn apply(&self, from: NodeId, body: Body) -> Option<Body> {
         let (Body::Message(payload) | Body::Call(_, payload)) = &body else { return Some(body) };
+        if let (Body::Message(_), Ok((Kind::Relayed, bytes))) = (&body, Kind::split(payload)) {
+            let mut envelope = Envelope::decode(bytes).expect("a node has encoded it");
+            if let Body::Message(passing) =
+                self.apply(envelope.path[0], Body::Message(envelope.payload.clone()))?
+            {
+                envelope.payload = passing;
+            }
+            return Some(Body::Message(envelope.encode()));
+        }
         let state = &mut *self.state();
         match (Kind::split(payload), state.rule) {
             (Ok((Kind::Call, _)), _) if state.muted == Some(from) => None,

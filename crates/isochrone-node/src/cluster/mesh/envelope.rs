@@ -29,7 +29,8 @@ pub struct Envelope {
 }
 
 impl Envelope {
-    pub(super) fn encode(&self) -> Bytes {
+    /// The payload for its first relay.
+    pub fn encode(&self) -> Bytes {
         let mut out = vec![Kind::Relayed as u8];
         self.path.put(&mut out);
         out.push(self.lane as u8);
