@@ -8,9 +8,9 @@
 //!     call(Bulk) ─► outbox ─► ...═══ bulk stream ═══► ...
 //!
 //! Whoever sends dials: node 1's messages and calls to node 2 travel on streams that node 1 opened, their answers come
-//! back on the same ones, and node 2 opens its own for what it sends. Each pair has four streams a direction, so that
-//! neither large transfers ([`Lane::Bulk`]) nor sessions ([`Lane::Session`]) stand in front of heartbeats,
-//! and nothing in front of probes. `docs/formats/net.md` specifies the bytes.
+//! back on the same ones, and node 2 opens its own for what it sends. Each pair has four streams a
+//! direction, so that neither large transfers ([`Lane::Bulk`]) nor sessions ([`Lane::Session`]) stand in
+//! front of heartbeats, and nothing in front of probes. `docs/formats/net.md` specifies the bytes.
 //!
 //! Invariants
 //!   NET1  No byte from the network panics this crate, nor makes it allocate more than a small multiple of what has

@@ -68,7 +68,12 @@ async fn call(
     loop {
         while let Some(frame) = input.next()? {
             match frame.kind {
-                Kind::Alive => {}
+                // The node ends a silent stream, and its call with it.
+                Kind::Alive => {
+                    out.clear();
+                    put_frame(&mut out, Kind::Alive, 0, &[]);
+                    let _the_answer_may_be_here_already = handshake::send(&mut socket, &out).await;
+                }
                 Kind::Answer if frame.call == 1 => return Ok(Ok((theirs, frame.payload))),
                 Kind::Error if frame.call == 1 => {
                     return Ok(Err(CallError::Refused(frame::text(&frame.payload))));

@@ -190,6 +190,14 @@ async fn an_identity_appears_later() {
 }
 
 #[tokio::test]
+async fn one_call_may_take_longer_than_a_stream_may_be_silent() {
+    let (keepalive, silence_max) = (Duration::from_millis(20), Duration::from_millis(300));
+    let b = node_at("127.0.0.1:0", hello(2), Config { keepalive, silence_max, ..Config::default() }).await;
+    let lost = call_once(&b.address, Hello::default(), "slow".into(), 3 * silence_max).await.unwrap_err();
+    assert!(lost.to_string().ends_with("no answer within 900 ms"), "{lost}");
+}
+
+#[tokio::test]
 async fn one_call_to_an_address() {
     let b = node(2).await;
     let tool = Hello::default();
