@@ -29,9 +29,10 @@ use super::{Drawn, NodeSequences};
 pub(super) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The longest round: several leases and elections.
 const ROUND_WAIT_MAX: Duration = Duration::from_secs(20);
-/// Between two attempts of a round. It doubles from the first to the second.
+/// Between two attempts of a round. It doubles from the first to the second, which is short enough to
+/// meet a starved owner while it runs.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_millis(30);
 /// A gateway gets the sequence after so many requests with none of another between. A handover costs two commits.
 pub const HANDOVER_AFTER: u32 = 16;
 /// How long a node that stops waits for its handovers.
