@@ -52,7 +52,19 @@ fn play_schedules(seeds: Range<u64>) {
 #[test]
 #[cfg_attr(not(debug_assertions), ignore = "a release build cannot inject bugs")]
 fn schedules_find_their_bugs() {
-    play_schedules(1..1 + seeds(3));
+    play_schedules(1..2);
+}
+
+#[test]
+#[cfg_attr(not(debug_assertions), ignore = "a release build cannot inject bugs")]
+fn schedules_find_their_bugs_under_a_second_seed() {
+    play_schedules(2..3);
+}
+
+#[test]
+#[cfg_attr(not(debug_assertions), ignore = "a release build cannot inject bugs")]
+fn schedules_find_their_bugs_under_further_seeds() {
+    play_schedules(3..1 + seeds(3).max(3));
 }
 
 #[test]
