@@ -39,6 +39,8 @@ pub(crate) struct Progress {
     /// The nodes that it has left healthy, and the most hops between two of them.
     healthy: (BTreeSet<NodeId>, u32),
     error: Option<String>,
+    /// How often the table that the canaries scan has been split since it was set up.
+    pub(crate) splits: u64,
 }
 
 impl Progress {
@@ -46,8 +48,15 @@ impl Progress {
         self.waiting.insert(canary, now);
     }
 
-    /// Returns whether the node has been ready since the request was sent.
-    pub(crate) fn answered(&mut self, canary: Canary, now: Duration, error: Option<&String>) -> bool {
+    /// Returns whether the node has been ready since the request was sent. `size` is the work of the request,
+    /// relative to that of the first of its kind.
+    pub(crate) fn answered(
+        &mut self,
+        canary: Canary,
+        now: Duration,
+        size: f64,
+        error: Option<&String>,
+    ) -> bool {
         let Some(since) = self.waiting.remove(&canary) else { return false };
         if let Some(error) = error {
             self.error = Some(format!("{} at node {}, sent at {since:?}: {error}", canary.1, canary.0));
@@ -58,7 +67,7 @@ impl Progress {
             Some(_) => return true,
         };
         let (count, total) = times.entry(canary).or_default();
-        (*count, *total) = (*count + 1, *total + (now - since));
+        (*count, *total) = (*count + 1, *total + (now - since).div_f64(size));
         true
     }
 

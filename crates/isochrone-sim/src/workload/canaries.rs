@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::Bytes;
 use isochrone_base::sync::lock;
+use isochrone_base::{Bytes, keyspace};
 use isochrone_env::SplitMix64;
 use isochrone_etcd::Grants;
 use isochrone_etcd::messages::{PutRequest, RangeRequest};
@@ -45,6 +45,12 @@ pub(crate) async fn set_up(node: &Arc<Gateway>) -> Result<(), Found> {
     Ok(())
 }
 
+/// Is this a key of the table that the canaries scan?
+pub(super) fn is_scanned(node: &Gateway, key: &[u8]) -> bool {
+    let catalog = node.database.catalog().current();
+    catalog.tables().any(|table| table.name == "canaries" && keyspace::table_of(key) == Some(table.table_id))
+}
+
 /// The canaries of a node. They run until this is dropped.
 pub(crate) async fn run(world: Arc<World>, node: Arc<Gateway>) {
     let canary = |kind| {
@@ -79,7 +85,11 @@ impl Canary {
         lock(&self.world.progress).sent(canary, now());
         let answer = request.await.map_err(|e| e.to_string());
         self.world.op();
-        let has_counted = lock(&self.world.progress).answered(canary, now(), answer.as_ref().err());
+        let mut progress = lock(&self.world.progress);
+        // A scan asks one shard after the other.
+        let splits = if self.kind == "a scan" { progress.splits } else { 0 };
+        let size = (SHARDS + splits) as f64 / SHARDS as f64;
+        let has_counted = progress.answered(canary, now(), size, answer.as_ref().err());
         answer.ok().filter(|_| has_counted).ok_or_else(|| "the request was given up".into())
     }
 
