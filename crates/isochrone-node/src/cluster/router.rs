@@ -230,9 +230,13 @@ impl Router {
         let untried = |asked: &[NodeId]| {
             self.shard_at(key)?.1.into_iter().find(|n| *n != self.node && !asked.contains(n))
         };
-        let (mut asked, mut hops_max) = (Vec::new(), HOPS_MAX);
+        let (mut asked, mut has_queued) = (Vec::new(), false);
         let (mut next, mut last) = (nodes.into_iter().find(|node| *node != self.node), None);
-        while let Some(node) = next.take().filter(|_| asked.len() < hops_max) {
+        while let Some(node) = next.take().filter(|_| asked.len() < HOPS_MAX) {
+            // Another hop would wait for the whole lock timeout again (LR10).
+            if has_queued {
+                return Err(Error::NotServed(format!("shard {shard} has a new leader")));
+            }
             asked.push(node);
             if node == self.node {
                 return Err(Error::NotServed(format!("this node is about to lead shard {shard}")));
@@ -247,10 +251,7 @@ impl Router {
             let sent_ns = waiting.is_some().then(|| self.clock.monotonic_ns());
             let answer =
                 self.call(node, &body, wait_max, super::traces::sending(&request, shard, node)).await;
-            // Another hop would wait for the whole lock timeout again (LR10).
-            if sent_ns.is_some_and(|ns| self.clock.monotonic_ns() > ns + QUEUED_AFTER_NS) {
-                hops_max = 0;
-            }
+            has_queued = sent_ns.is_some_and(|ns| self.clock.monotonic_ns() > ns + QUEUED_AFTER_NS);
             if let Ok((response, sent)) = &answer
                 && !self.ledger.note_response(&request, response, *sent)
             {
