@@ -12,6 +12,7 @@ isochrone_base::bugs! {
     "stalling-link-trusted" [SIM91] "a link is used although it stalls again and again";
     "reports-not-passed-on" [SIM90 SIM92] "a node knows only the links of its neighbours";
     "leaders-stay-at-a-cut" [SIM93] "leaders stay where some nodes reach them only through relays";
+    "copy-admitted-at-a-cut" [B5] "a copy takes the place of a node that is reached through a relay";
     "cut-off-node-is-ready" [SIM90] "a node that reaches nobody is ready until its lease ends";
     "unreachable-leader-is-followed" [SIM90] "followers take heartbeats that they cannot answer";
     "slow-node-is-ready" [SIM90 SIM91] "a slow node asks for clients";

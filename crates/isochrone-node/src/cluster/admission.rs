@@ -9,7 +9,7 @@
 use std::sync::{Arc, OnceLock};
 
 use isochrone_api as api;
-use isochrone_base::{Bytes, NodeId};
+use isochrone_base::{Bytes, NodeId, bank};
 use isochrone_kv::Error;
 use isochrone_net::{BoxFuture, Hello, Service};
 
@@ -65,11 +65,12 @@ impl Service for ConnectionAdmission {
             cluster.fits(peer.speaks).map_err(|why| format!("node {}: {why}", peer.node))?;
         }
         let known = cluster.mesh.network.direct.peers().into_iter().find(|p| p.node == peer.node);
+        let is_relayed = |node| cluster.mesh.has_detour(node) && !bank::has("copy-admitted-at-a-cut");
         match known {
             // B5.
             Some(p)
                 if peer.node.0 != 0
-                    && (p.connected || cluster.mesh.has_detour(p.node))
+                    && (p.connected || is_relayed(p.node))
                     && p.address != peer.address
                     && cluster.live().contains(&p.node) =>
             {

@@ -21,6 +21,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("cut-link-not-relayed", half_failures::cut_link),
     ("calls-outlast-their-link", half_failures::cut_link),
     ("leaders-stay-at-a-cut", half_failures::cut_link),
+    ("copy-admitted-at-a-cut", half_failures::copy_of_a_relayed_node),
     ("answers-not-stored", half_failures::lost_answers),
     ("reports-not-passed-on", half_failures::line),
     ("cut-off-node-is-ready", half_failures::cut_off),

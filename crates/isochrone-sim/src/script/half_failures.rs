@@ -2,12 +2,18 @@
 //!
 //! Invariant SIM93: leaders leave a slow node and the ends of a cut link, and return to that node slowly.
 
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::sync::lock;
 use isochrone_base::{NodeId, keyspace};
 use isochrone_kv::TxnOptions;
+use isochrone_net::{Hello, Service};
+use isochrone_node::cluster::admission::ConnectionAdmission;
+use isochrone_node::cluster::bootstrap::Bootstrap;
 use isochrone_node::cluster::mesh::Pace;
+use isochrone_node::datadir::{self, Identity};
 
 use super::{Stage, account_key};
 use crate::lasting::{FIRST_CALM, Lasting};
@@ -16,7 +22,7 @@ use crate::net::{LinkFault, LinkFaults};
 use crate::workload::sql::insist;
 use crate::workload::{canaries, topics};
 use crate::world::Found;
-use crate::{LOOK_EVERY_MS, Options};
+use crate::{CLUSTER, LOOK_EVERY_MS, Options};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -69,6 +75,22 @@ impl Stage {
         fault.end(&mut self.fleet).map_err(said)
     }
 
+    /// A node's answer to a handshake. Simulated streams have none, so this builds the server's admission.
+    fn handshake(&mut self, at: NodeId, peer: Hello) -> Result<Result<(), String>, String> {
+        let identity = Identity { cluster: CLUSTER, node: at, voters: self.world.founders() };
+        let address = self.world.address(at);
+        let answer = self.play(at, "a handshake", |node| async move {
+            let dir = Path::new("/admission");
+            datadir::adopt(&node.env, dir, &identity)?;
+            let bootstrap =
+                Bootstrap::new(node.env.clone(), dir.into(), address, Vec::new(), Arc::default())?;
+            let admission = ConnectionAdmission::new(Arc::new(bootstrap));
+            admission.open(node.cluster.clone());
+            Ok::<_, datadir::Error>(admission.accept(&peer))
+        })?;
+        answer.map_err(|e| e.to_string())
+    }
+
     fn led_by(&self, node: NodeId) -> usize {
         self.node(node).map_or(0, |node| node.local.shards().counts().0)
     }
@@ -86,6 +108,24 @@ pub fn cut_link(seed: u64) -> Result<(), String> {
     let (mut stage, [a, b, _]) = open(seed)?;
     stage.endure(Lasting::Links(both_ways(&[(a, b)], LinkFault::LosesAll)))?;
     [a, b].into_iter().try_for_each(|node| stage.leads_nothing(node))
+}
+
+/// A node is reached only through a relay. Its id is refused at another address until it dies (B5).
+pub fn copy_of_a_relayed_node(seed: u64) -> Result<(), String> {
+    let (mut stage, [a, b]) = (Stage::open(seed, false, [0; 3])?, [1, 2].map(NodeId));
+    let original = stage.world.hello(b);
+    let copy = Hello { address: "elsewhere:7433".into(), ..original.clone() };
+    stage.world.net.block(a, b, true);
+    stage.world.net.block(b, a, true);
+    stage.wait(12 * SECOND)?;
+    let answer = stage.handshake(a, copy.clone())?;
+    if !answer.as_ref().is_err_and(|why| why.contains("a copy of its data directory")) {
+        return Err(format!("B5: a copy of node {b} gets the answer {answer:?}"));
+    }
+    stage.handshake(a, original)?.map_err(|why| format!("the original is refused: {why}"))?;
+    stage.kill(b);
+    stage.wait(3 * SECOND)?;
+    stage.handshake(a, copy)?.map_err(|why| format!("a node that has moved is refused: {why}"))
 }
 
 /// Requests reach the leader of etcd's keys, and its answers to one node are lost.
