@@ -161,15 +161,29 @@ fn serve_through(stage: &mut Stage, fault: impl FnOnce(&mut Stage)) -> Result<()
     require(epochs(stage) == before, "LV9: another lease has begun")
 }
 
-/// No node applies the meta range's entries for a minute. Afterwards the same leases are renewed again.
+/// Whether a login at [`HOLDER`] is warned that its defaults may be out of date.
+fn is_login_warned(stage: &mut Stage) -> Result<bool, String> {
+    let gateway = stage.fleet.life(HOLDER).ok_or("a node is down")?.gateway()?;
+    let database = gateway.database.database().clone();
+    let login =
+        stage.play(HOLDER, "a login", |_| async move { database.login("root", "isochrone").await })?;
+    Ok(login.map_err(|e| e.to_string())?.stale.is_some())
+}
+
+/// No node applies the meta range's entries for a minute. Afterwards the same leases are renewed again, and
+/// logins read the defaults again (DS1).
 pub fn meta_range_stalls(seed: u64) -> Result<(), String> {
     let mut stage = three_nodes(seed)?;
     let before = epochs(&stage);
     serve_through(&mut stage, |stage| hold_meta(stage))?;
+    require(is_login_warned(&mut stage)?, "DS1: a login uses old defaults without a warning")?;
     stage.up().into_iter().for_each(|id| stage.world.holds.release(id, Hold::Jobs(META)));
     stage.until(SET_UP_MAX, "all leases are renewed", |stage| {
         stage.up().into_iter().all(|id| node(stage, id).cluster.liveness.is_renewed())
     })?;
+    // Before the DDL, which makes logins read the defaults in any case.
+    stage.wait(5 * SECOND)?;
+    require(!is_login_warned(&mut stage)?, "DS1: logins still use the defaults from before the stall")?;
     sessions::run(&mut stage, "LV9", &[&[(0, "DROP TABLE u", "0")]])?;
     require(epochs(&stage) == before, "LV9: the return of the meta range has ended a lease")
 }
