@@ -119,6 +119,7 @@ async fn of_a_node_whose_disk_was_replaced_where_it_was() {
     assert!(said.lines().any(|row| row.trim_start().starts_with("2 ") && row.contains(" dead ")), "{said}");
     let (ok, said) = node(&["replace", "2", "4", "--wait", "60"], port);
     assert!(ok && said.contains("node 4 holds what node 2 held"), "{said}\n{}", cluster.local.logs());
+    common::eventually(|| replicas(port), |held| held.contains(&(2, 0))).await;
     progress(&load, 50, "after the change").await;
     cluster.kill(3);
     progress(&load, 50, "with nodes 1 and 4").await;
