@@ -14,7 +14,7 @@ use isochrone_base::bank::Bug;
 use isochrone_env::os::thread_cpu_ns;
 
 pub use scenario::Scenario;
-pub use schedules::{SCHEDULES, Schedule, prove_by, schedule_of};
+pub use schedules::{SCHEDULES, Schedule, find_by, prove_by, schedule_of};
 pub use search::{SCENARIOS, Verdict, prove, scenario_of};
 
 isochrone_base::bugs! {

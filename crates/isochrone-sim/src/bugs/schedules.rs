@@ -196,14 +196,19 @@ pub fn schedule_of(bug: &Bug) -> Option<Schedule> {
     SCHEDULES.iter().find(|(name, _)| *name == bug.name).map(|(_, schedule)| *schedule)
 }
 
-/// Plays a schedule with a bug and without it. Returns the invariant that the bug broke.
-pub fn prove_by(schedule: Schedule, bug: &'static Bug, seed: u64) -> Result<&'static str, String> {
+/// Plays a schedule with a bug. Returns the invariant that the bug broke.
+pub fn find_by(schedule: Schedule, bug: &'static Bug, seed: u64) -> Result<&'static str, String> {
     bank::inject(Some(bug.name));
     let ended = schedule(seed);
     bank::inject(None);
     let found = ended.err().ok_or("the bug is not found")?;
     let id = bug.found_by.iter().find(|id| found.starts_with(&format!("{id}:")));
-    let id = id.ok_or_else(|| format!("with the bug, something else fails: {found}"))?;
+    id.copied().ok_or_else(|| format!("with the bug, something else fails: {found}"))
+}
+
+/// As [`find_by`], and the schedule must also pass without the bug.
+pub fn prove_by(schedule: Schedule, bug: &'static Bug, seed: u64) -> Result<&'static str, String> {
+    let id = find_by(schedule, bug, seed)?;
     schedule(seed).map_err(|found| format!("without the bug: {found}"))?;
     Ok(id)
 }

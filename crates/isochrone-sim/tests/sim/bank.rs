@@ -5,7 +5,9 @@ use std::ops::Range;
 
 use isochrone_base::bank;
 use isochrone_base::version::{NEWEST, OLDEST};
-use isochrone_sim::bugs::{self, SCENARIOS, SCHEDULES, Scenario, is_known, prove, prove_by, schedule_of};
+use isochrone_sim::bugs::{
+    self, SCENARIOS, SCHEDULES, Scenario, Schedule, find_by, is_known, prove, schedule_of,
+};
 use isochrone_sim::{Fault, Options, run};
 
 use crate::{seeds, soak_seeds};
@@ -30,7 +32,14 @@ fn the_manual_names_each_bug_that_the_simulator_does_not_find() {
     }
 }
 
-/// Plays every schedule with its bug, where it must fail, and without it, where it must pass.
+/// Each schedule once, under the name of its first bug. Functions at one address have the same code, and a
+/// function with two addresses only costs a run.
+fn distinct(all: &[(&'static str, Schedule)]) -> Vec<(&'static str, Schedule)> {
+    let mut seen = BTreeSet::new();
+    all.iter().copied().filter(|(_, schedule)| seen.insert(*schedule as usize)).collect()
+}
+
+/// Plays every schedule with each of its bugs, where it must fail, and once without, where it must pass.
 /// `ISOCHRONE_BUG=name` plays only that bug's.
 fn play_schedules(seeds: Range<u64>) {
     let mut chosen = SCHEDULES.to_vec();
@@ -39,9 +48,14 @@ fn play_schedules(seeds: Range<u64>) {
         assert!(!chosen.is_empty(), "ISOCHRONE_BUG={only} has no schedule");
     }
     let mut failed = Vec::new();
-    for (name, schedule) in &chosen {
-        for seed in seeds.clone() {
-            if let Err(why) = prove_by(*schedule, bugs::find(name).unwrap(), seed) {
+    for seed in seeds {
+        for (name, schedule) in distinct(&chosen) {
+            if let Err(why) = schedule(seed) {
+                failed.push(format!("{name}, seed {seed}: without the bug: {why}"));
+            }
+        }
+        for (name, schedule) in &chosen {
+            if let Err(why) = find_by(*schedule, bugs::find(name).unwrap(), seed) {
                 failed.push(format!("{name}, seed {seed}: {why}"));
             }
         }
@@ -76,7 +90,7 @@ fn schedules_find_their_bugs_under_fresh_seeds() {
 /// The half of the schedules that a release build can run too.
 #[test]
 fn schedules_pass_without_a_bug() {
-    for (name, schedule) in SCHEDULES {
+    for (name, schedule) in distinct(SCHEDULES) {
         schedule(0).unwrap_or_else(|why| panic!("the schedule of {name}: {why}"));
     }
 }
