@@ -29,6 +29,10 @@ impl Monitor {
         if let Some(database) = self.database().filter(|_| request.whole_cluster) {
             all.details = grants::notes(&database).await;
         }
+        if let Some(cluster) = &cluster {
+            // A node that has just died was still asked, and is already reported as dead.
+            others.retain(|(id, answer)| answer.is_ok() || !cluster.status.silent.contains_key(id));
+        }
         let reports = cluster.as_ref().map(|cluster| node.live_reports(&cluster.status)).unwrap_or_default();
         others.retain(|(id, answer)| {
             let is_cut_off =

@@ -81,6 +81,18 @@ async fn every_view_tells_of_an_outage() {
 }
 
 #[tokio::test]
+async fn the_doctor_reports_a_node_that_was_just_killed_once() {
+    let mut nodes = Nodes::start(3).await;
+    nodes.until(1, PLACED, "{1,2,3}|in place").await;
+    nodes.diagnosis(1, &[]).await;
+    nodes.kill(3);
+    // Only the first report counts: two seconds later, node 3 is no longer asked.
+    let report = nodes.command(1, "doctor").unwrap_or_else(|report| report);
+    assert_eq!(report.matches("Node 3 is dead").count(), 1, "{report}");
+    assert!(!report.contains("Node 3 could not be checked"), "{report}");
+}
+
+#[tokio::test]
 async fn a_dead_node_is_listed_with_its_replicas_until_they_have_moved() {
     async fn lists(nodes: &Nodes, node: &str, state_leaders_replicas: [&str; 3]) {
         let is_expected = |line: &str| {
