@@ -26,5 +26,6 @@ isochrone_base::bugs! {
     "leader-waits-for-its-sync" [SIM90] "a leader applies only what its own disk has stored";
     "late-disk-stops-the-loop" [SIM90] "a Raft loop sends nothing while a few batches wait for a slow disk";
     "deposed-leader-waits" [SIM90] "a leader that has lost its quorum waits a whole election timeout";
+    "split-vote-waits" [SIM90] "two candidates that have split the vote wait a whole election timeout";
     "read-index-not-confirmed" [C17] "a leader gives a read index without asking a quorum";
 }

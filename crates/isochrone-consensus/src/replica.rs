@@ -424,6 +424,7 @@ impl Replica {
                 }
                 self.acked(from, stamp, env)
             }
+            (MsgRequestVote, _) => self.hurry_if_rivalled(from, term),
             _ => {}
         }
     }

@@ -72,6 +72,19 @@ impl Replica {
         }
     }
 
+    /// Another candidate of this term asks for the vote, which is therefore likely to be split. The one with
+    /// the lower id campaigns again soon, and the other waits for its timeout.
+    pub(super) fn hurry_if_rivalled(&mut self, rival: u64, term: Term) {
+        let raft = &mut self.raft.raft;
+        if (raft.state, raft.term) == (StateRole::Candidate, term)
+            && raft.id < rival
+            && !bank::has("split-vote-waits")
+        {
+            let soon = raft.randomized_election_timeout().saturating_sub(HURRY_TICKS_MIN);
+            raft.election_elapsed = raft.election_elapsed.max(soon);
+        }
+    }
+
     /// When this replica may vote, as far as promises go.
     pub(super) fn may_vote_at(&self, env: &Env) -> u64 {
         let restart = if self.fresh { 0 } else { env.started.saturating_add(env.terms.restart_ns) };

@@ -22,6 +22,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("calls-outlast-their-link", half_failures::cut_link),
     ("leaders-stay-at-a-cut", half_failures::cut_link),
     ("copy-admitted-at-a-cut", half_failures::copy_of_a_relayed_node),
+    ("split-vote-waits", half_failures::split_vote),
     ("answers-not-stored", half_failures::lost_answers),
     ("reports-not-passed-on", half_failures::line),
     ("cut-off-node-is-ready", half_failures::cut_off),

@@ -177,6 +177,29 @@ pub fn deposed_leader(seed: u64) -> Result<(), String> {
     elected.map_err(|why| format!("SIM90: {why}"))
 }
 
+/// The followers of a dead leader ask each other for their votes at the same moment.
+pub fn split_vote(seed: u64) -> Result<(), String> {
+    let (mut stage, [a, b, c], key) =
+        (Stage::open(seed, false, [0; 3])?, [1, 2, 3].map(NodeId), account_key(4));
+    // Now and then one of them is quicker.
+    for _ in 0..4 {
+        stage.place(&[(key.clone(), a)])?;
+        stage.wait(3 * SECOND)?;
+        stage.kill(a);
+        // Both campaign while their link stalls, which is too brief to count as a failure.
+        stage.wait(600 * MS)?;
+        let until = stage.now() + 600 * MS;
+        stage.world.net.clog(b, c, until);
+        stage.world.net.clog(c, b, until);
+        let elected =
+            stage.until(1_300 * MS, "somebody leads", |stage| stage.leads(b, &key) || stage.leads(c, &key));
+        elected.map_err(|why| format!("SIM90: {why}"))?;
+        stage.restart(a);
+        stage.wait(3 * SECOND)?;
+    }
+    Ok(())
+}
+
 /// One link loses only large packets.
 pub fn large_loss(seed: u64) -> Result<(), String> {
     let (mut stage, [a, b, _]) = open(seed)?;
