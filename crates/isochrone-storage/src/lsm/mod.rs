@@ -653,14 +653,17 @@ impl Engine for LsmEngine {
     }
 
     fn stats(&self) -> EngineStats {
-        let tree = &self.shared.tree;
-        let (l0_runs, tables, disk_bytes) = (tree.l0_run_count(), tree.table_count(), tree.disk_space());
-        let value_bytes: u64 = self.shared.view().values.values().map(|file| file.table.file_bytes()).sum();
+        // The tree's own figures are behind a lock that flushes and compactions hold while they sync.
+        let view = self.shared.view();
+        let tables = || view.runs.iter().flat_map(|run| run.iter());
+        let table_bytes: u64 = tables().map(|table| table.file_bytes()).sum();
+        let value_bytes: u64 = view.values.values().map(|file| file.table.file_bytes()).sum();
+        let tables = tables().count() as u64;
         let gate = self.shared.gate();
         EngineStats {
-            l0_runs: l0_runs as u64,
-            tables: tables as u64,
-            disk_bytes: disk_bytes + value_bytes,
+            l0_runs: self.shared.l0_runs.load(Ordering::Acquire),
+            tables,
+            disk_bytes: table_bytes + value_bytes,
             memtable_bytes: gate.active_bytes + gate.sealed_bytes,
             snapshots: self.shared.pins.load(Ordering::Relaxed),
             damage: match gate.poison.as_deref() {
@@ -670,5 +673,35 @@ impl Engine for LsmEngine {
             poisoned: gate.poison.as_ref().map(|e| e.to_string()),
             ..gate.stats.clone()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn reads_writes_and_statistics_do_not_wait_while_the_tree_syncs_a_version() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = LsmEngine::open(dir.path(), LsmConfig::default()).unwrap();
+        let put = || {
+            let mut batch = WriteBatch::new();
+            batch.put(*b"key", &b"value"[..]);
+            engine.write(batch).unwrap();
+        };
+        put();
+        engine.flush().unwrap();
+        let (disk_bytes, (sender, receiver)) = (engine.shared.tree.disk_space(), std::sync::mpsc::channel());
+        std::thread::scope(|scope| {
+            let _syncing = engine.shared.tree.get_version_history_lock();
+            scope.spawn(|| {
+                put();
+                sender.send((engine.get(b"key").unwrap(), engine.stats())).unwrap();
+            });
+            let (value, stats) = receiver.recv_timeout(Duration::from_secs(60)).unwrap();
+            assert_eq!((value, stats.tables, stats.disk_bytes), (Some("value".into()), 1, disk_bytes));
+        });
     }
 }
