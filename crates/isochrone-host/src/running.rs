@@ -384,7 +384,8 @@ async fn finish_vote_recovery(
             Some(false) => continue,
             Some(true) => {}
         }
-        if let Err(error) = quarantine::end(&node.env, &dir) {
+        let end = move || quarantine::end(&node.env, &dir).map_err(|e| e.to_string());
+        if let Err(error) = isochrone_env::blocking(end).await.flatten() {
             tracing::warn!(%error, "vote recovery is over, but its flag could not be cleared; the next start repeats it");
         }
         return;

@@ -70,12 +70,9 @@ impl Incoming {
 
     /// Snapshots that are arriving. Their parts are in files.
     pub(crate) fn memory_usage(&self) -> MemoryUsage {
-        MemoryUsage::counted(
-            "snapshots.arriving",
-            self.receiving().len(),
-            RECEIVING_MAX,
-            size_of::<Receiving>(),
-        )
+        // The lock is held across syncs, and then at least one is arriving.
+        let count = self.receiving.try_lock().map_or(1, |all| all.len());
+        MemoryUsage::counted("snapshots.arriving", count, RECEIVING_MAX, size_of::<Receiving>())
     }
 
     /// Takes one part; the last one gives the snapshot and Raft's message. `pause`: the longest that senders make between parts.
