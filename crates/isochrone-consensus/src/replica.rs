@@ -462,6 +462,11 @@ impl Replica {
     /// A snapshot has arrived. Returns whether Raft wants it.
     pub(crate) fn snapshot(&mut self, meta: &SnapshotMeta, m: Message, env: &Env) -> bool {
         self.wake();
+        // The same one again shares its file with the first, so it must not be discarded.
+        let taken = self.installing.as_ref().map(|installing| installing.meta.index);
+        if taken.or(self.raft.snap().map(|taken| taken.get_metadata().index)) == Some(meta.index) {
+            return true;
+        }
         let sent = SnapshotMeta::of_raft(m.get_snapshot());
         if m.to != env.me()
             || m.msg_type != MessageType::MsgSnapshot

@@ -27,7 +27,7 @@ pub(super) struct Unpersisted {
 
 /// A snapshot that Raft has accepted (C8).
 pub(super) struct Installing {
-    meta: SnapshotMeta,
+    pub(super) meta: SnapshotMeta,
     ready: u64,
     started: bool,
     /// The acknowledgement: leaves when the snapshot is installed.

@@ -543,10 +543,6 @@ impl World {
                 Parcel::Messages(bytes) => peer.handle.deliver(node(from), bytes).unwrap(),
                 Parcel::Snapshot(shard, meta, message, image) => {
                     let mut engine = peer.engine.lock().unwrap();
-                    // One of that name may be being installed.
-                    if engine.staged.contains_key(&(shard, meta.index)) {
-                        continue;
-                    }
                     engine.staged.insert((shard, meta.index), *image);
                     let message = wire::decode_snapshot_message(message).unwrap();
                     peer.handle.snapshot_received(shard, meta, message);

@@ -72,6 +72,11 @@ fn a_blank_replica_is_made_after_a_while_and_filled_by_a_snapshot() {
     assert!(t.status(2).installing && t.nodes[2].applied().is_empty());
     let progress = t.status(leader).followers.into_iter().find(|f| f.node == VOTERS[2]).unwrap();
     assert_eq!(progress.matched, 0, "C8");
+    let mut repeated = from(leader as u64 + 1, 3, MessageType::MsgSnapshot, meta.term);
+    repeated.set_snapshot(meta.to_raft());
+    t.nodes[2].handle.snapshot_received(SHARD, meta.clone(), repeated);
+    t.round();
+    assert!(t.nodes[2].machine.discarded.lock().unwrap().is_empty(), "the install needs that file");
     let members = meta.members.clone();
     done(Ok(NewGroup { shard, members, applied: meta.index, applied_term: 0, campaign: false }));
     t.until("the rest by the log", |t| t.nodes[2].applied().len() == 3);
