@@ -128,7 +128,7 @@ impl Cluster {
         let all = services.replicas_anywhere().await?;
         let mut of_shard = all.into_iter().filter(|r| r.shard == shard).peekable();
         of_shard.peek().ok_or_else(no_shard)?;
-        let leader = of_shard.max_by_key(|r| r.term).and_then(|r| r.leader);
+        let leader = of_shard.max_by_key(|r| (r.term, r.leader)).and_then(|r| r.leader);
         leader.ok_or_else(|| Error::Unavailable(format!("shard {shard} has no leader now; try again")))
     }
 
@@ -163,7 +163,7 @@ impl Cluster {
                 () = self.env.timer.tick(SECOND) => {}
             }
             if let Some(gateway) = self.liveness.gateway() {
-                gateway.set_delayed(self.mesh.pace() == Pace::Delayed);
+                gateway.set_delayed(self.mesh.pace().is_slow());
             }
             self.give_away_if_unfit().await;
         }
