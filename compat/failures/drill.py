@@ -60,6 +60,7 @@ class Fault(NamedTuple):
     title: str
     inject: Callable[[Victim], AbstractContextManager[None]]
     is_of_link: bool = False
+    is_of_disk: bool = False
     needs_first_shard: bool = False
 
 
@@ -78,10 +79,11 @@ FAULTS = {
         lambda victim: faults.intermittent(lambda: faults.cut_link(*victim.link()), FLAPS),
         is_of_link=True,
     ),
-    "slow-disk": Fault("Syncs take 300 ms", lambda victim: victim.slow_syncs(300)),
+    "slow-disk": Fault("Syncs take 300 ms", lambda victim: victim.slow_syncs(300), is_of_disk=True),
     "slow-first-shard": Fault(
         "Syncs take 1 s at the first shard's leader",
         lambda victim: victim.slow_syncs(1000),
+        is_of_disk=True,
         needs_first_shard=True,
     ),
     "starved": Fault(
@@ -124,7 +126,7 @@ def strike(victim: Victim, name: str, seconds: float) -> tuple[float, bool]:
         )
 
     prepare()
-    with load.running(cluster, healthy) as history:
+    with load.running(cluster, healthy, forces_flushes=fault.is_of_disk) as history:
         time.sleep(BEFORE_SECONDS)
         # Leaders may have moved meanwhile.
         led = prepare()

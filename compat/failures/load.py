@@ -30,6 +30,8 @@ PACE_SECONDS = 0.4
 LOCK_SECONDS, LONG_JOB_SECONDS = 0.02, (3, 6)
 # Several packets, even if it is compressed.
 PAYLOAD_BYTES = 4000
+# With rows of this size, each replica flushes its memtable within a minute.
+LARGE_ROW_BYTES = 250_000
 TOKENS = itertools.count(1)
 
 
@@ -40,6 +42,8 @@ def create(cluster: Hosts) -> None:
         "CREATE TABLE jobs (queue int, id bigint, PRIMARY KEY (queue, id))",
         f"INSERT INTO jobs SELECT n % {QUEUES}, -n FROM generate_series(1, {QUEUES * JOBS_PER_QUEUE}) n",
         "CREATE TABLE entries (id bigserial PRIMARY KEY, token bigint, payload bytea)",
+        "CREATE TABLE documents (node int PRIMARY KEY, body text)",
+        f"INSERT INTO documents SELECT generate_series(1, {cluster.size})",
         "CREATE TOPIC events WITH (partitions = 1)",
     ):
         cluster.sql(statement)
@@ -164,6 +168,10 @@ class Client:
         ((key,),) = self.sql("insert", insert, token, random.randbytes(PAYLOAD_BYTES))
         self.history.entries.append((key, token))
 
+    def write_large_row(self) -> None:
+        update = "UPDATE documents SET body = rpad(%s, %s, 'x') WHERE node = %s"
+        self.sql("write large row", update, str(next(TOKENS)), LARGE_ROW_BYTES, self.node)
+
     def read(self) -> None:
         key = random.randrange(ACCOUNTS)
         rows = self.sql("read account", "SELECT id FROM accounts WHERE id = %s", key)
@@ -213,11 +221,12 @@ def probing(cluster: Hosts, unready: list[tuple[int, float]]) -> Iterator[dict[i
 
 
 @contextlib.contextmanager
-def running(cluster: Hosts, healthy: list[int]) -> Iterator[History]:
+def running(cluster: Hosts, healthy: list[int], forces_flushes: bool) -> Iterator[History]:
+    actions = [*Client.ACTIONS, *([Client.write_large_row] if forces_flushes else [])]
     history, stop, threads = History(), threading.Event(), []
     ((offset,),) = cluster.sql("SELECT count(*) FROM topics.events")
     with probing(cluster, history.unready) as ready:
-        for node, action in itertools.product(cluster.founders(), Client.ACTIONS):
+        for node, action in itertools.product(cluster.founders(), actions):
             client = Client(cluster, node, node in healthy, history, offset)
             # A statement that is never answered must not keep the script from ending.
             threads.append(threading.Thread(target=client.run, args=(action, ready, stop), daemon=True))
