@@ -70,8 +70,10 @@ struct Canary {
 impl Canary {
     async fn repeat(self) {
         let mut session = None;
+        // Where other clients are rare, so are the canaries: faults must also meet idle shards and disks.
+        let pause_ms_max = PAUSE_MS_MAX.max(self.world.options.pause_us_max / 1_000);
         loop {
-            sleep(Duration::from_millis(1 + self.random.below(PAUSE_MS_MAX))).await;
+            sleep(Duration::from_millis(1 + self.random.below(pause_ms_max))).await;
             session = self.once(session).await.ok();
         }
     }
