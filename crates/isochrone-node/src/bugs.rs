@@ -15,6 +15,8 @@ isochrone_base::bugs! {
     "copy-admitted-at-a-cut" [B5] "a copy takes the place of a node that is reached through a relay";
     "cut-off-node-is-ready" [SIM90] "a node that reaches nobody is ready until its lease ends";
     "unreachable-leader-is-followed" [SIM90] "followers take heartbeats that they cannot answer";
+    "slow-node-succeeds-a-leader" [SIM93] "a leader that leaves its group hands over to a slow node";
+    "long-stops-need-more-evidence" [SIM90] "a node that runs once a second is ready until its third stop";
     "slow-node-is-ready" [SIM90 SIM91] "a slow node asks for clients";
     "slow-node-keeps-its-leaders" [SIM90 SIM91 SIM93] "a slow node goes on leading";
     "delayed-node-is-observed" [SIM91] "snapshots wait for the clock of a delayed node";

@@ -1,6 +1,6 @@
 //! Leadership transfers. The lease is given up first, and not taken again in that term (L1).
 
-use isochrone_base::{NodeId, Term};
+use isochrone_base::{NodeId, Term, bank};
 use raft::eraftpb::{Message, MessageType};
 use raft::{INVALID_ID, StateRole};
 use tokio::sync::oneshot;
@@ -48,10 +48,16 @@ impl Replica {
         let patience = 3 * env.config.election_ticks;
         let Some(transfer) = &mut self.transfer else { return false };
         transfer.ticks += 1;
-        let raft = &self.raft.raft;
+        let raft = &mut self.raft.raft;
         let leads_still = raft.state == StateRole::Leader && raft.term == transfer.term;
         if (!leads_still || raft.lead_transferee.is_some()) && transfer.ticks <= patience {
-            return false;
+            // A follower ignores the order until it has applied every committed change of the members.
+            let repeats =
+                leads_still && self.given_up_term == transfer.term && !bank::has("transfer-ordered-once");
+            if repeats {
+                raft.send_timeout_now(transfer.to);
+            }
+            return repeats;
         }
         let transfer = self.transfer.take().expect("it is there");
         let _ = transfer.reply.send(Err(format!("node {} did not take over in time", transfer.to)));

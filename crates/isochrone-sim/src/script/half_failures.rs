@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::sync::lock;
-use isochrone_base::{NodeId, keyspace};
-use isochrone_kv::TxnOptions;
+use isochrone_base::{Key, NodeId, keyspace};
+use isochrone_kv::{KvStore, TxnOptions};
 use isochrone_net::{Hello, Service};
 use isochrone_node::cluster::admission::ConnectionAdmission;
 use isochrone_node::cluster::bootstrap::Bootstrap;
@@ -89,6 +89,22 @@ impl Stage {
             Ok::<_, datadir::Error>(admission.accept(&peer))
         })?;
         answer.map_err(|e| e.to_string())
+    }
+
+    /// Begins to move a key's shard to these voters.
+    fn relocate(&mut self, key: &Key, voters: Vec<NodeId>) -> Result<(), String> {
+        let shard = self.shard_of(key)?;
+        self.spawn(NodeId(4), move |node| async move { node.cluster.relocate(shard, voters).await });
+        Ok(())
+    }
+
+    fn settle_on(&mut self, key: &Key, voters: [NodeId; 3], leader: NodeId) -> Result<(), String> {
+        self.relocate(key, voters.to_vec())?;
+        self.until(30 * SECOND, "the shard has moved", |stage| {
+            let shard = stage.node(leader).and_then(|node| node.local.shards().of_key(key));
+            shard.is_some_and(|shard| shard.meta().members == voters.to_vec().into())
+        })?;
+        self.place(&[(key.clone(), leader)])
     }
 
     fn led_by(&self, node: NodeId) -> usize {
@@ -224,6 +240,21 @@ pub fn delayed_node(seed: u64) -> Result<(), String> {
     stage.endure(Lasting::Links(both_ways(&[(a, b), (a, c)], LinkFault::Delays(80 * MS))))
 }
 
+/// A node stands still for a second, again and again. A third stop would exceed the bound of a stall.
+pub fn long_stops(seed: u64) -> Result<(), String> {
+    let (mut stage, victim) = (Stage::open(seed, false, [0; 3])?, NodeId(1));
+    stage.wait(3 * SECOND)?;
+    for is_slow in [false, true] {
+        stage.fleet.pause(victim, SECOND);
+        stage.wait(SECOND + 50 * MS)?;
+        let pace = stage.node(victim).ok_or("the node is down")?.cluster.mesh.pace();
+        if pace.is_slow() != is_slow {
+            return Err(format!("SIM90: the pace is {pace:?} at {:?}", stage.now()));
+        }
+    }
+    Ok(())
+}
+
 /// One node's syncs take a second, and then are quick again.
 pub fn slow_disk(seed: u64) -> Result<(), String> {
     let (mut stage, [a, _, _]) = open(seed)?;
@@ -231,6 +262,34 @@ pub fn slow_disk(seed: u64) -> Result<(), String> {
     stage.wait(20 * SECOND)?;
     stage.leads_nothing(a)?;
     stage.until(30 * SECOND, "leaders return", |stage| stage.led_by(a) > 0)
+}
+
+/// A shard moves away from its leader, and the first of the voters that stay is slow.
+pub fn leader_leaves_a_slow_node(seed: u64) -> Result<(), String> {
+    let (mut stage, [slow, quick, leader, new], key) =
+        (open::<4>(seed)?.0, [1, 2, 3, 4].map(NodeId), account_key(4));
+    stage.settle_on(&key, [slow, quick, leader], leader)?;
+    lock(&stage.world.holds.slow_syncs).insert(slow, 100 * MS);
+    stage.wait(5 * SECOND)?;
+    stage.relocate(&key, vec![slow, quick, new])?;
+    stage.until(10 * SECOND, "another leads", |stage| stage.leads(slow, &key) || stage.leads(quick, &key))?;
+    stage.leads_nothing(slow)
+}
+
+/// A follower is to take over while it has yet to apply a change of the members.
+pub fn transfer_behind_a_change(seed: u64) -> Result<(), String> {
+    let mut stage = Stage::open_with(Options { nodes: 4, ..Options::quiet(seed) }, false, &[0; 4])?;
+    let ([leader, next, old, new], key) = ([1, 2, 3, 4].map(NodeId), account_key(4));
+    // The cluster first balances its replicas.
+    stage.wait(10 * SECOND)?;
+    stage.settle_on(&key, [leader, next, old], leader)?;
+    let shard = stage.shard_of(&key)?;
+    stage.world.holds.hold(next, Hold::Jobs(shard));
+    stage.settle_on(&key, [leader, next, new], leader)?;
+    stage.spawn(leader, move |node| async move { node.store.transfer_leader(shard, next).await });
+    stage.wait(100 * MS)?;
+    stage.world.holds.release(next, Hold::Jobs(shard));
+    stage.until(500 * MS, "it leads", |stage| stage.leads(next, &key)).map_err(|why| format!("SIM90: {why}"))
 }
 
 /// All disks are equally slow (HF4).

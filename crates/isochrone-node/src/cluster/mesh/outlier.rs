@@ -19,6 +19,8 @@ const EVIDENCE: Duration = Duration::from_secs(2);
 const SAMPLE_SPAN_MAX: Duration = Duration::from_millis(300);
 /// From this delay on a statement takes seconds, and the evidence counts twice.
 const SEVERE_DELAY: Duration = Duration::from_millis(150);
+/// Two such stops in a row are proof. They break calls, yet may be too short for an election.
+const LONG_STOP: Duration = Duration::from_millis(500);
 /// The first probation and the longest. Each relapse doubles it.
 const PROBATION: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(960));
 
@@ -78,7 +80,8 @@ impl Outlier {
         let delay_span = span.max(elapsed.min(delay.own.unwrap_or_default()));
         let weight = 1 + u32::from(delay.own >= Some(SEVERE_DELAY));
         self.disk.add(sync, span);
-        self.delay.add(delay, delay_span * weight);
+        let is_proof = delay_span >= LONG_STOP && !bank::has("long-stops-need-more-evidence");
+        self.delay.add(delay, if is_proof { EVIDENCE } else { delay_span * weight });
         let is_slow = self.pace().is_slow();
         if !std::mem::replace(&mut self.was_slow, is_slow) && is_slow {
             let is_relapse = self.quick_for < self.probation + PROBATION.1;
