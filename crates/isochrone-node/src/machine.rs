@@ -190,15 +190,11 @@ impl consensus::StateMachine for Machine {
     }
 
     fn discard(&self, shard: ShardId, snapshot: consensus::SnapshotMeta) {
-        let Staging { disk, dir } = self.staging.clone();
-        // The name may be used again at once, but the Raft loop must not wait for the sync.
-        let removed =
-            disk.remove(&isochrone_shard::replica::snapshot::staged_path(&dir, shard, snapshot.index));
-        let _goes_on = self.runtime.spawn(crate::blocking(move || {
-            if let Err(error) = removed.and_then(|()| disk.sync_dir(&dir)) {
-                tracing::warn!(%shard, %error, "a staged snapshot was not removed; the next start does it");
-            }
-        }));
+        self.staging.discard(&isochrone_shard::replica::snapshot::staged_path(
+            &self.staging.dir,
+            shard,
+            snapshot.index,
+        ));
     }
 
     fn stopped(&self, reason: &str) {
