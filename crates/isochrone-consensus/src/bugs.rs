@@ -27,6 +27,6 @@ isochrone_base::bugs! {
     "late-disk-stops-the-loop" [SIM90] "a Raft loop sends nothing while a few batches wait for a slow disk";
     "deposed-leader-waits" [SIM90] "a leader that has lost its quorum waits a whole election timeout";
     "split-vote-waits" [SIM90] "two candidates that have split the vote wait a whole election timeout";
-    "transfer-ordered-once" [SIM90] "a shard pauses for an election timeout if its next leader misses the order";
+    "transfer-ordered-once" [SIM90] "a shard pauses if its next leader misses the order to take over";
     "read-index-not-confirmed" [C17] "a leader gives a read index without asking a quorum";
 }

@@ -515,10 +515,10 @@ impl World {
             && wire::decode_messages(bytes.clone())
                 .unwrap()
                 .iter()
-                .any(|(_, m)| m.msg_type == MessageType::MsgTimeoutNow)
-            && self.chance(2)
+                .any(|(_, m)| m.msg_type == MessageType::MsgTimeoutNow && m.term % 2 == 0)
         {
-            at += (500 + self.random.below(2_000)) * MS; // the leader will have given it up
+            // The order is late with all its repetitions, so the leader may have given it up.
+            at += (800 + self.random.below(1_700)) * MS;
         }
         if let Parcel::Messages(bytes) = &parcel
             && chaos
@@ -543,6 +543,10 @@ impl World {
                 Parcel::Messages(bytes) => peer.handle.deliver(node(from), bytes).unwrap(),
                 Parcel::Snapshot(shard, meta, message, image) => {
                     let mut engine = peer.engine.lock().unwrap();
+                    // One of that name may be being installed.
+                    if engine.staged.contains_key(&(shard, meta.index)) {
+                        continue;
+                    }
                     engine.staged.insert((shard, meta.index), *image);
                     let message = wire::decode_snapshot_message(message).unwrap();
                     peer.handle.snapshot_received(shard, meta, message);
