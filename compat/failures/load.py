@@ -30,7 +30,7 @@ PACE_SECONDS = 0.4
 LOCK_SECONDS, LONG_JOB_SECONDS = 0.02, (3, 6)
 # Several packets, even if it is compressed.
 PAYLOAD_BYTES = 4000
-# With rows of this size, each replica flushes its memtable within a minute.
+# Large rows fill the memtables, so that flushes meet a slow disk.
 LARGE_ROW_BYTES = 250_000
 TOKENS = itertools.count(1)
 
