@@ -111,7 +111,6 @@ pub fn refresher(db: &Arc<Database>) -> BoxFuture<'static, ()> {
 /// False: this node is alone.
 async fn refresh(db: Arc<Database>) -> Result<bool, Error> {
     if db.store().schema_lease() == Timestamp::MAX {
-        lock(&db.schema.defaults.0).iter_mut().for_each(|last| last.is_overdue = false);
         return Ok(false);
     }
     db.settle().await?;
