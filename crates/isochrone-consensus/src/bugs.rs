@@ -27,6 +27,10 @@ isochrone_base::bugs! {
     "late-disk-stops-the-loop" [SIM90] "a Raft loop sends nothing while a few batches wait for a slow disk";
     "deposed-leader-waits" [SIM90] "a leader that has lost its quorum waits a whole election timeout";
     "split-vote-waits" [SIM90] "two candidates that have split the vote wait a whole election timeout";
+    "rival-ends-an-election" [SIM90] "a candidate with a rival campaigns again before distant votes arrive";
+    "overtaken-candidate-waits" [SIM90] "after a failed election, the longest log waits a whole timeout";
+    "old-leader-interrupts-an-election" [SIM90] "a leader that runs for a moment puts its successor's election off";
+    "followers-seem-absent" [SIM90] "once a second, a leader finds no follower that could take over";
     "transfer-ordered-once" [SIM90] "a shard pauses if its next leader misses the order to take over";
     "read-index-not-confirmed" [C17] "a leader gives a read index without asking a quorum";
 }

@@ -54,6 +54,11 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
+    /// When the last heartbeat left that a follower has answered.
+    pub(crate) fn answered_for(&self, follower: u64) -> Option<u64> {
+        self.acks.get(&follower).copied()
+    }
+
     /// A follower has answered. Returns the new end of the lease if it moved.
     pub(crate) fn ack(
         &mut self,

@@ -144,6 +144,10 @@ pub(crate) struct Replica {
     abstention_batch: Option<u64>,
     transfer: Option<Transfer>,
     hurry: u32,
+    /// The last term in which a candidate with a higher id has asked for its vote.
+    rivalled_term: Term,
+    /// The term whose leader it has given up, and until when by the monotonic clock.
+    ignores_leader: (Term, u64),
     /// C12: it has met an entry that it cannot apply, and does nothing more.
     pub(crate) needs_snapshot: bool,
 }
@@ -216,6 +220,8 @@ impl Replica {
             acknowledged: past.acknowledged,
             transfer: None,
             hurry: if fresh { 0 } else { HURRY_MAX },
+            rivalled_term: 0,
+            ignores_leader: (0, 0),
             needs_snapshot: false,
         };
         replica.draw_timeout(env);
@@ -323,6 +329,9 @@ impl Replica {
         if m.msg_type == MsgAppend && !m.entries.is_empty() && self.has_backlog(env) {
             return; // TH4: the leader sends them again
         }
+        if self.is_from_given_up_leader(&m, env) {
+            return;
+        }
         self.hear_idle(&m, env);
         let asks_for_vote = matches!(m.msg_type, MsgRequestVote | MsgRequestPreVote);
         let forgets = bank::has("blank-replica-votes");
@@ -393,8 +402,9 @@ impl Replica {
                 tracing::debug!(shard = %self.shard, %error, "raft message dropped");
             }
         }
-        if kind == MsgRequestPreVote {
-            self.take_term_of_pre_candidate(term, sent);
+        if kind == MsgRequestPreVote && self.raft.raft.msgs.iter().skip(sent).any(vote_recovery::is_grant) {
+            self.give_up_leader(env);
+            self.take_term_of_pre_candidate(term);
         }
         if led {
             self.fit_window(from, sent);
@@ -413,6 +423,8 @@ impl Replica {
         self.drawn_again(shape, env);
         if leads && self.raft.raft.term == term {
             self.hurry = 0;
+        } else if kind != MsgRequestPreVote {
+            self.hurry_if_overtaken(shape, kind, env);
         }
         match (kind, stamp) {
             (MsgHeartbeat, Some(_)) if self.raft.raft.term == term => {
@@ -424,7 +436,11 @@ impl Replica {
                 }
                 self.acked(from, stamp, env)
             }
-            (MsgRequestVote, _) => self.hurry_if_rivalled(from, term),
+            (MsgRequestVote, _) => {
+                self.note_rival(from, term);
+                self.hurry_if_split(env);
+            }
+            (MsgRequestVoteResponse, _) => self.hurry_if_split(env),
             _ => {}
         }
     }
@@ -690,7 +706,16 @@ impl Replica {
         }
     }
 
-    pub(crate) fn status(&self) -> GroupStatus {
+    /// Has a follower answered within about an election timeout? raft-rs clears its own flag once in each,
+    /// and the next answer may be a long round trip away.
+    fn is_active(&self, follower: u64, env: &Env) -> bool {
+        let timeout_ns = env.config.election_ticks as u64 * env.terms.tick_ns;
+        let is_recent = |sent_ns: u64| env.now < sent_ns + timeout_ns && !bank::has("followers-seem-absent");
+        self.raft.raft.prs().get(follower).is_some_and(|progress| progress.recent_active)
+            || self.lease.answered_for(follower).is_some_and(is_recent)
+    }
+
+    pub(crate) fn status(&self, env: &Env) -> GroupStatus {
         let raft = &self.raft.raft;
         let leading = raft.state == StateRole::Leader;
         let mut followers = Vec::new();
@@ -701,7 +726,7 @@ impl Replica {
                     node,
                     matched: p.matched,
                     next: p.next_idx,
-                    recently_active: p.recent_active,
+                    recently_active: self.is_active(u64::from(node.0), env),
                     pending_snapshot: (p.pending_snapshot != 0).then_some(p.pending_snapshot),
                 });
             }

@@ -31,11 +31,9 @@ pub trait LogSink: Send + Sync {
 /// synced saves more than the thread switches cost.
 const OWN_SYNC_MAX: (usize, usize) = (32, 32 << 10);
 
-/// A truncation is not small: it also occurs while the groups of a cluster hibernate, and their peers must
-/// not wait for this disk.
 fn is_small(batch: &LogBatch) -> bool {
     let bytes = || batch.entries.iter().map(|(_, entry)| entry.payload.len()).sum::<usize>();
-    batch.entries.len() <= OWN_SYNC_MAX.0 && bytes() <= OWN_SYNC_MAX.1 && batch.truncate.is_empty()
+    batch.entries.len() <= OWN_SYNC_MAX.0 && bytes() <= OWN_SYNC_MAX.1
 }
 
 /// Takes what is for peers; drops messages when a peer's outbox is full (Raft repeats itself).

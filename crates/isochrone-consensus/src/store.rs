@@ -280,6 +280,8 @@ pub struct Store {
     first_records: LogBatch,
     /// Groups that need ticks.
     awake: BTreeSet<ShardId>,
+    /// Groups that have other members. A peer may wake such a group at any moment.
+    with_peers: BTreeSet<ShardId>,
     /// Replicas whose state is being removed: no blank one takes their place before that is done, and a
     /// birth waits here.
     removing: BTreeMap<ShardId, Option<Birth>>,
@@ -332,6 +334,7 @@ impl Store {
             persisting: BTreeMap::new(),
             first_records: LogBatch::default(),
             awake: BTreeSet::new(),
+            with_peers: BTreeSet::new(),
             removing: BTreeMap::new(),
             ticks: 0,
             sending: BTreeMap::new(),
@@ -468,9 +471,12 @@ impl Store {
         !self.impatient.is_empty() || !self.needing_room.is_empty()
     }
 
-    /// Is this batch all that the store has to do, with no group that needs ticks?
+    /// Is this batch all that the store has to do, with no group that needs ticks or has to answer peers?
     pub(crate) fn waits_only_for(&self, batch: u64) -> bool {
-        self.in_flight.is_oldest(batch) && !self.needs_ticks() && !self.has_work()
+        self.in_flight.is_oldest(batch)
+            && self.with_peers.is_empty()
+            && !self.needs_ticks()
+            && !self.has_work()
     }
 
     fn is_held_back(&self) -> bool {
@@ -588,7 +594,9 @@ impl Store {
             Event::Expect(shard) => self.create_missing(shard),
             Event::StatusOf(shards, reply) => {
                 let shards = shards.unwrap_or_else(|| self.awake.iter().copied().collect());
-                reply.send(shards.into_iter().filter_map(|s| Some((s, self.groups.get(&s)?.status()))));
+                reply.send(
+                    shards.into_iter().filter_map(|s| Some((s, self.groups.get(&s)?.status(&self.env)))),
+                );
             }
             Event::Removed(RemovedEvent { gone, result }) => {
                 if let Some(birth) = self.removing.remove(&gone.shard).flatten() {
@@ -614,7 +622,7 @@ impl Store {
                     batch.truncate.extend(keep.map(|keep| (shard, keep)));
                 }
             }
-            Event::Status(reply) => reply.send(self.groups.iter().map(|(s, g)| (*s, g.status()))),
+            Event::Status(reply) => reply.send(self.groups.iter().map(|(s, g)| (*s, g.status(&self.env)))),
             Event::Stop => out.stop = true,
         }
         Ok(())
@@ -725,6 +733,7 @@ impl Store {
             Some(_) => {
                 let mut old = self.groups.remove(&shard).expect("it was there");
                 self.awake.remove(&shard);
+                self.with_peers.remove(&shard);
                 self.active.remove(&shard);
                 self.removing.insert(shard, None);
                 old.abandon("the replica is removed from this node");
@@ -860,6 +869,10 @@ impl Store {
         match group.needs_ticks() {
             true => self.awake.insert(shard),
             false => self.awake.remove(&shard),
+        };
+        match group.is_alone() {
+            true => self.with_peers.remove(&shard),
+            false => self.with_peers.insert(shard),
         };
         if group.needs_snapshot && !group.waits_for_disk() && !group.is_applying() {
             let recovering = group.is_recovering();

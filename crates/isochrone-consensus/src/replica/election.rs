@@ -1,9 +1,11 @@
 //! When a replica campaigns: timeouts drawn from the seed, promises waited out (L1), and quick elections once a leader is gone.
 
 use isochrone_base::{NodeId, Term, bank};
+use raft::eraftpb::{Message, MessageType};
 use raft::{INVALID_ID, StateRole};
 
 use super::{Env, Replica};
+use crate::membership::is_quorum;
 
 /// Elections that are tried again after a few ticks instead of a whole timeout, once a leader is known to be gone.
 pub(super) const HURRY_MAX: u32 = 6;
@@ -13,8 +15,15 @@ const HURRY_TICKS_SPREAD: u64 = 5;
 /// By how many ticks the replicas of a lost leader are apart in their first try, so that they do not split the vote.
 const RANK_TICKS: usize = 2;
 
+/// Ticks for which an election that has begun is kept free of the old leader. They cover two ranks' turns.
+const GIVEN_UP_TICKS: u64 = 5;
+
 /// What changes whenever raft-rs draws an election timeout.
 type Shape = (Term, StateRole, u64);
+
+fn hurried_ticks(env: &Env) -> usize {
+    HURRY_TICKS_MIN + env.below(HURRY_TICKS_SPREAD) as usize
+}
 
 impl Replica {
     pub(super) fn shape(&self) -> Shape {
@@ -56,7 +65,7 @@ impl Replica {
     pub(super) fn try_again_soon(&mut self, env: &Env) {
         if self.hurry > 0 && matches!(self.raft.raft.state, StateRole::PreCandidate | StateRole::Candidate) {
             self.hurry -= 1;
-            let ticks = HURRY_TICKS_MIN + env.below(HURRY_TICKS_SPREAD) as usize;
+            let ticks = hurried_ticks(env);
             let timeout = self.raft.raft.randomized_election_timeout();
             self.raft.raft.election_elapsed = timeout.saturating_sub(ticks);
         }
@@ -72,17 +81,65 @@ impl Replica {
         }
     }
 
-    /// Another candidate of this term asks for the vote, which is therefore likely to be split. The one with
-    /// the lower id campaigns again soon, and the other waits for its timeout.
-    pub(super) fn hurry_if_rivalled(&mut self, rival: u64, term: Term) {
+    /// A message has brought a newer term, in which this replica knows no leader and has voted for nobody. The
+    /// election of that term may have failed for lack of its longer log, so it campaigns soon. If the
+    /// message refuses its own campaign as outdated, it repeats that with the next tick.
+    pub(super) fn hurry_if_overtaken(&mut self, (term, ..): Shape, by: MessageType, env: &Env) {
         let raft = &mut self.raft.raft;
-        if (raft.state, raft.term) == (StateRole::Candidate, term)
-            && raft.id < rival
-            && !bank::has("split-vote-waits")
+        let is_undecided =
+            (raft.state, raft.leader_id, raft.vote) == (StateRole::Follower, INVALID_ID, INVALID_ID);
+        if raft.term > term && is_undecided && !bank::has("overtaken-candidate-waits") {
+            let ticks = if by == MessageType::MsgRequestPreVoteResponse { 1 } else { hurried_ticks(env) };
+            raft.election_elapsed = raft.randomized_election_timeout().saturating_sub(ticks);
+            self.hurry = HURRY_MAX;
+        }
+    }
+
+    /// Another candidate of this term asks for the vote.
+    pub(super) fn note_rival(&mut self, rival: u64, term: Term) {
+        if self.raft.raft.id < rival {
+            self.rivalled_term = self.rivalled_term.max(term);
+        }
+    }
+
+    /// A majority has answered without electing this candidate, which has a rival: the vote is likely to be
+    /// split. The one with the lower id campaigns again soon, and the other waits for its timeout. Of three
+    /// voters, the two rivals are that majority.
+    pub(super) fn hurry_if_split(&mut self, env: &Env) {
+        let raft = &mut self.raft.raft;
+        if (raft.state, raft.term) != (StateRole::Candidate, self.rivalled_term)
+            || bank::has("split-vote-waits")
+        {
+            return;
+        }
+        let answered = raft.prs().votes().keys().copied().collect();
+        if is_quorum(raft.store().members(), env.config.node, &answered)
+            || bank::has("rival-ends-an-election")
         {
             let soon = raft.randomized_election_timeout().saturating_sub(HURRY_TICKS_MIN);
             raft.election_elapsed = raft.election_elapsed.max(soon);
         }
+    }
+
+    /// This replica expects an election as soon as its promise is over, and ignores its leader for a moment
+    /// from then on. A leader that runs only briefly would otherwise get new promises between pre-vote and
+    /// vote, and delay the election by another timeout. This happens once for each silence of the leader.
+    pub(super) fn give_up_leader(&mut self, env: &Env) {
+        let raft = &self.raft.raft;
+        let is_new_silence = self.ignores_leader.1 <= self.promised_until;
+        if raft.state == StateRole::Follower && raft.leader_id != INVALID_ID && is_new_silence {
+            let begins_ns = self.may_vote_at(env).max(env.now);
+            self.ignores_leader = (raft.term, begins_ns.saturating_add(GIVEN_UP_TICKS * env.terms.tick_ns));
+        }
+    }
+
+    /// Is this a message of the leader that [`Replica::give_up_leader`] has given up?
+    pub(super) fn is_from_given_up_leader(&self, m: &Message, env: &Env) -> bool {
+        let (term, until_ns) = self.ignores_leader;
+        m.term == term
+            && matches!(m.msg_type, MessageType::MsgAppend | MessageType::MsgHeartbeat)
+            && (self.promised_until..until_ns).contains(&env.now)
+            && !bank::has("old-leader-interrupts-an-election")
     }
 
     /// When this replica may vote, as far as promises go.
@@ -112,6 +169,7 @@ impl Replica {
         {
             return;
         }
+        self.give_up_leader(env);
         let wait_ns = self.may_vote_at(env).saturating_sub(env.now);
         let wait = wait_ns.div_ceil(env.terms.tick_ns.max(1)) as usize;
         // The voters that are left take turns, another one first for every shard.

@@ -30,7 +30,7 @@ impl Replica {
             "leadership of the shard is being transferred already"
         } else if !self.raft.store().members().voters.contains(&node(to)) || follower.is_none() {
             "that node has no vote in the shard"
-        } else if follower.is_some_and(|p| !p.recent_active) {
+        } else if !self.is_active(to, env) {
             "that node was not heard of lately"
         } else {
             self.wake();

@@ -14,7 +14,6 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::{Env, Replica};
 use crate::log::HardState;
-use crate::vote_recovery::is_grant;
 
 /// The stored vote of a replica that abstains in the stored term and in the next one. No node has this id,
 /// so releases that do not know the value read it as a vote that was cast.
@@ -47,11 +46,11 @@ impl Replica {
         HardState { commit: self.raft.store().hard_state().commit, ..self.hard_state_to_store(env) }
     }
 
-    /// Takes the term of a pre-candidate, if the messages from position `sent` on grant its request for the
-    /// term `asked`. The grant leaves when that term is durable (C16).
-    pub(super) fn take_term_of_pre_candidate(&mut self, asked: Term, sent: usize) {
+    /// Takes the term of a pre-candidate whose request for the term `asked` it has granted. The grant leaves
+    /// when that term is durable (C16).
+    pub(super) fn take_term_of_pre_candidate(&mut self, asked: Term) {
         let raft = &mut self.raft.raft;
-        if raft.term + 1 < asked && raft.msgs.iter().skip(sent).any(is_grant) {
+        if raft.term + 1 < asked {
             raft.become_follower(asked - 1, INVALID_ID);
         }
     }

@@ -1,5 +1,6 @@
 //! Several nodes by exact steps: one rule each.
 
+mod elections;
 mod leases;
 mod members;
 mod raft_fixes;
@@ -211,5 +212,26 @@ fn c6_no_acknowledgement_leaves_behind_a_batch_that_failed() {
         let sent = node.step();
         let acknowledges = |m: &RaftMessage| m.msg_type == MessageType::MsgAppendResponse;
         assert_eq!(sent.values().flatten().any(|(_, m)| acknowledges(m)), !fails);
+    }
+}
+
+#[test]
+fn a_loop_with_hibernating_groups_does_not_sync_by_itself() {
+    let mut t = Trio::new(0);
+    for (node, id) in t.nodes.iter_mut().zip(VOTERS) {
+        *node =
+            Node::empty(StoreConfig { hibernate_ticks: Some(2), ..StoreConfig::new(id) }, Arc::default(), 11);
+        node.create(&VOTERS, INIT_INDEX);
+    }
+    let leader = t.leader();
+    t.propose(leader, 3);
+    t.until("the group hibernates", |t| !t.nodes[leader].store.needs_ticks());
+    let mut single = Node::single(Arc::default(), INIT_INDEX);
+    single.settle();
+    for (node, may_wait) in [(&mut t.nodes[leader], false), (&mut single, true)] {
+        node.inbox.push(Event::Truncate(vec![(SHARD, INIT_INDEX + 1)]));
+        node.step();
+        assert!(!node.store.needs_ticks());
+        assert_eq!(node.store.waits_only_for(node.pending[0].0), may_wait);
     }
 }
