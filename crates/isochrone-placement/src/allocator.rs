@@ -302,13 +302,21 @@ impl<'a> Allocator<'a> {
         }
     }
 
+    /// A new replica at such a node could leave the shard without a quick majority, and its snapshot would
+    /// load a slow disk or a relay. Probation does not count: snapshots may slow a new node down again and
+    /// again, and it would wait longer each time.
+    fn is_impaired(&self, node: NodeId, voters: &[NodeId]) -> bool {
+        let node = &self.survey.nodes[&node];
+        node.is_slow || voters.iter().any(|voter| node.detours.contains(voter))
+    }
+
     /// The shard's voters with one replica moved, if that makes nothing worse.
     fn moved(&self, at: usize, from: NodeId, to: NodeId) -> Option<Vec<NodeId>> {
         let shard = &self.survey.shards[at];
         let (now, zone) = (&shard.at.members.voters, self.zone(shard));
         // A second node would only be a second one that must not fail.
         let waits_for_third = now.len() == 1 && zone.replicas > 1;
-        if now.contains(&to) || waits_for_third || !self.is_free(at) {
+        if now.contains(&to) || waits_for_third || !self.is_free(at) || self.is_impaired(to, now) {
             return None;
         }
         let admits = |n: NodeId| {

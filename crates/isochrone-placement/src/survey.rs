@@ -1,6 +1,6 @@
 //! The observed state of a cluster: nodes, shards as their leaders report them, and moves under way.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,13 +83,30 @@ pub struct Node {
     pub replicas: u64,
     /// Transactions that it has committed as a gateway since it started.
     pub commits: u64,
-    /// It is much slower than its peers, or was so lately. It leads only what no other voter can.
+    /// It is much slower than its peers. It gets no replicas for balance.
     pub is_slow: bool,
-    /// Nodes that it reaches, or that reach it, only through others.
-    pub detours: usize,
+    /// It is slow, or was so lately. It leads only what no other voter can.
+    pub is_on_probation: bool,
+    /// The healthy nodes that it reaches, or that reach it, only through others.
+    pub detours: BTreeSet<NodeId>,
 }
 
 impl Node {
+    /// A node of which only its health is known.
+    pub fn unknown(health: Health) -> Node {
+        Node {
+            locality: Locality::default(),
+            health,
+            intent: None,
+            volatile: false,
+            replicas: 0,
+            commits: 0,
+            is_slow: false,
+            is_on_probation: false,
+            detours: BTreeSet::new(),
+        }
+    }
+
     /// May it be given replicas and leaderships?
     pub fn is_available(&self) -> bool {
         self.health == Health::Live && self.intent.is_none()

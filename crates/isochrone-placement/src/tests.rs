@@ -20,16 +20,7 @@ struct Cluster {
 impl Cluster {
     /// All shards are on the first `holders` nodes, and the first one leads.
     fn new(localities: &[&str], shards: u32, holders: u32, settings: &[(&str, &str)]) -> Cluster {
-        let node = |l: &&str| Node {
-            locality: l.parse().unwrap(),
-            health: Health::Live,
-            intent: None,
-            volatile: false,
-            replicas: 0,
-            commits: 0,
-            is_slow: false,
-            detours: 0,
-        };
+        let node = |l: &&str| Node { locality: l.parse().unwrap(), ..Node::unknown(Health::Live) };
         let key = |n| if n % shards == 0 { Vec::new() } else { table_prefix(99 + n) };
         let shard = |n| {
             let (range, members) =
@@ -58,6 +49,11 @@ impl Cluster {
 
     fn node(&mut self, node: u32) -> &mut Node {
         self.is.nodes.get_mut(&NodeId(node)).unwrap()
+    }
+
+    fn cut(&mut self, a: u32, b: u32) {
+        self.node(a).detours.insert(NodeId(b));
+        self.node(b).detours.insert(NodeId(a));
     }
 
     /// Plans five minutes later, with each load at so many percent, and carries the plan out. Returns whether there was one.
@@ -402,8 +398,52 @@ fn leaders_avoid_slow_nodes_first_and_cut_links_second() {
         [1, 2, 3].map(|n| cluster.is.shards.iter().filter(|s| s.at.leader == Some(NodeId(n))).count())
     };
     assert_eq!(leaders(&mut cluster), [2, 2, 2]);
-    (cluster.node(1).detours, cluster.node(2).detours) = (1, 1);
+    cluster.cut(1, 2);
     assert_eq!(leaders(&mut cluster), [0, 0, 6]);
-    cluster.node(3).is_slow = true;
+    cluster.node(3).is_on_probation = true;
     assert_eq!(leaders(&mut cluster), [3, 3, 0]);
+}
+
+#[test]
+fn only_quick_nodes_with_direct_links_get_replicas_for_balance() {
+    let receivers = |fault: fn(&mut Cluster)| {
+        let mut cluster = Cluster::new(&[""; 5], 10, 3, &[]);
+        fault(&mut cluster);
+        let voters = plan(&cluster.is).moves.into_values().flat_map(|target| target.voters);
+        Vec::from_iter(BTreeSet::from_iter(voters.map(|node| node.0).filter(|node| *node > 3)))
+    };
+    assert_eq!(receivers(|cluster| cluster.node(4).is_slow = true), [5]);
+    assert_eq!(receivers(|cluster| cluster.cut(1, 4)), [5]);
+    assert_eq!(receivers(|cluster| cluster.node(4).is_on_probation = true), [4, 5]);
+    assert_eq!(receivers(|cluster| cluster.node(1).is_slow = true), [4, 5]);
+    assert_eq!(receivers(|cluster| cluster.cut(4, 5)), [4, 5]);
+}
+
+#[test]
+fn a_slow_node_still_replaces_a_dead_one() {
+    let mut cluster = Cluster::new(&[""; 4], 1, 3, &[]);
+    (cluster.node(3).health, cluster.node(4).is_slow) = (Health::Dead, true);
+    assert_eq!(plan(&cluster.is).moves[&ShardId(1)].voters, [1, 2, 4].map(NodeId));
+}
+
+#[test]
+fn an_exchange_with_a_slow_node_is_postponed_as_a_whole() {
+    let mut cluster = Cluster::new(&[""; 4], 8, 3, &[]);
+    let voters = [[1, 2, 3], [1, 2, 4], [1, 3, 4], [2, 3, 4]].into_iter().cycle();
+    for (shard, voters) in cluster.is.shards.iter_mut().zip(voters) {
+        (shard.at.members, shard.at.leader) = (voters.map(NodeId).to_vec().into(), Some(NodeId(voters[0])));
+        shard.bytes = Some(if voters == [1, 2, 3] { 1 << 30 } else { 0 });
+    }
+    assert_eq!(plan(&cluster.is).moves.len(), 2);
+    cluster.node(4).is_slow = true;
+    assert!(plan(&cluster.is).moves.is_empty());
+}
+
+#[test]
+fn a_postponed_move_keeps_no_leader_at_a_cut() {
+    let mut cluster = Cluster::new(&[""; 4], 2, 3, &[]);
+    let counts = |plan: Plan| (plan.moves.len(), plan.transfers.len());
+    assert_eq!(counts(plan(&cluster.is)).0, 1);
+    cluster.cut(1, 4);
+    assert_eq!(counts(plan(&cluster.is)), (0, 2));
 }

@@ -233,7 +233,7 @@ impl Message for Node {
             .get(usize::from(r.u8()?))
             .ok_or(DecodeError::Invalid("health"))?;
         let (volatile, (replicas, commits)) = Message::take(r)?;
-        Ok(Node { locality, health, intent: None, volatile, replicas, commits, is_slow: false, detours: 0 })
+        Ok(Node { locality, volatile, replicas, commits, ..Node::unknown(health) })
     }
 }
 

@@ -10,11 +10,10 @@ use std::time::Duration;
 use futures_util::future::{join, join_all, join3};
 use isochrone_base::{Members, NodeId};
 use isochrone_kv::Error;
-use isochrone_placement::{Descriptor, Health, Intent, Memory, Plan, Survey};
+use isochrone_placement::{Descriptor, Health, Intent, Memory, Plan, Survey, plan};
 use isochrone_shard::Admin;
 use isochrone_shard::lifecycle::merge::{MergeId, MergeStep};
 
-use super::faults::plan_round_faults;
 use crate::cluster::Cluster;
 use crate::cluster::background::{SECOND, tried};
 use crate::cluster::calls::Call;
@@ -79,8 +78,7 @@ impl Cluster {
         let read = survey.targets.clone();
         drop_ended_targets(&mut survey);
         memory.steady(&mut survey);
-        let reports = self.mesh.reports();
-        let planned = crate::blocking(move || (plan_round_faults(&survey, &reports), survey)).await;
+        let planned = crate::blocking(move || (plan(&survey), survey)).await;
         let (Plan { moves, merges, transfers }, mut survey) = planned.map_err(Error::Internal)?;
         for (shard, target) in moves {
             tracing::info!(%shard, voters = ?target.voters, why = target.reason.words(), "a shard moves");

@@ -4,7 +4,6 @@
 //!     survey      asking all nodes what is
 //!     status      the same for operators, also without a majority
 //!     controller  where the meta range is led: plans, and carries the plan out
-//!     faults      moves that wait for a slow node or a faulty link
 //!     reshape     where a shard is led: splits, and the steps of merges
 //!     operator    what SQL and `isochrone node` ask for
 //!     alone       from one node to several, and back
@@ -17,7 +16,6 @@
 
 mod alone;
 mod controller;
-mod faults;
 mod operator;
 mod reshape;
 mod status;

@@ -7,9 +7,7 @@ use std::time::Duration;
 use isochrone_base::{NodeId, ShardId, bank};
 use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
-use isochrone_placement::{
-    Descriptor, Health, Locality, Node, Policy, Shard, Survey, TargetReplicas, current,
-};
+use isochrone_placement::{Descriptor, Health, Node, Policy, Shard, Survey, TargetReplicas, current};
 
 use super::Stored;
 use crate::cluster::calls::Call;
@@ -17,32 +15,21 @@ use crate::cluster::mesh::{Pace, Report};
 use crate::cluster::routes::descriptor;
 use crate::cluster::{Cluster, Peer, SILENT_AFTER};
 
-pub(super) fn unknown(health: Health) -> Node {
-    Node {
-        locality: Locality::default(),
-        health,
-        intent: None,
-        volatile: false,
-        replicas: 0,
-        commits: 0,
-        is_slow: false,
-        detours: 0,
-    }
-}
-
-/// Marks the nodes that should lead less than others.
+/// Marks the nodes that should get fewer leaderships and replicas than others.
 fn add_handicaps(nodes: &mut BTreeMap<NodeId, Node>, reports: &[Report]) {
     let mut cut = BTreeSet::new();
     for Report { node, links, vitals, .. } in reports {
         let relayed = links.iter().filter(|link| link.via.is_some() && !bank::has("leaders-stay-at-a-cut"));
         cut.extend(relayed.flat_map(|link| [(*node, link.to), (link.to, *node)]));
-        let is_slow = vitals.pace != Pace::Normal && !bank::has("slow-node-keeps-its-leaders");
-        nodes.entry(*node).and_modify(|node| node.is_slow = is_slow);
+        nodes.entry(*node).and_modify(|node| {
+            node.is_slow = vitals.pace.is_slow();
+            node.is_on_probation = vitals.pace != Pace::Normal && !bank::has("slow-node-keeps-its-leaders");
+        });
     }
     // The paths of a faulty node come and go, and it has no clients.
     let is_healthy = |node: &NodeId| reports.iter().any(|r| r.node == *node && !r.vitals.pace.is_slow());
-    for (end, _) in cut.into_iter().filter(|(_, other)| is_healthy(other)) {
-        nodes.entry(end).and_modify(|node| node.detours += 1);
+    for (end, other) in cut.into_iter().filter(|(_, other)| is_healthy(other)) {
+        nodes.entry(end).and_modify(|node| _ = node.detours.insert(other));
     }
 }
 
@@ -66,7 +53,7 @@ impl Cluster {
             volatile: self.placing.volatile,
             replicas: shards.counts().1 as u64,
             commits: self.store().map_or(0, |store| store.coordinator().commits()),
-            ..unknown(self.health())
+            ..Node::unknown(self.health())
         };
         (node, shards.all().iter().filter(|s| s.leads()).map(|s| report(s)).collect())
     }
@@ -112,7 +99,7 @@ impl Cluster {
             let health =
                 if silent > policy.dead_after.max(SILENT_AFTER) { Health::Dead } else { Health::Suspect };
             let locality = peer.as_ref().map(|p| p.locality.clone()).unwrap_or_default();
-            let seen = nodes.entry(node).or_insert(Node { locality, ..unknown(health) });
+            let seen = nodes.entry(node).or_insert(Node { locality, ..Node::unknown(health) });
             peer.into_iter().for_each(|p| p.locality.clone_from(&seen.locality));
         }
         nodes.iter_mut().for_each(|(id, node)| node.intent = node.intent.or(policy.settings.intent(*id)));

@@ -8,7 +8,6 @@ use isochrone_base::{Members, NodeId, keyspace};
 use isochrone_kv::{Error, Lock, TxnOptions};
 use isochrone_placement::{Descriptor, Health, Intent, Node, Shard};
 
-use super::survey::unknown;
 use crate::cluster::Cluster;
 use crate::cluster::background::tried;
 use crate::cluster::leaders::META_SHARD;
@@ -130,7 +129,7 @@ impl Cluster {
             };
             let intent =
                 target.as_ref().filter(|voters| !voters.contains(&id)).map(|_| Intent::ReplacedBy(id));
-            (id, Node { volatile: true, intent, ..unknown(health) })
+            (id, Node { volatile: true, intent, ..Node::unknown(health) })
         };
         let led = replicas.into_iter().filter(|r| r.leader.is_some_and(|n| r.members.contains(n)));
         Ok((
