@@ -4,6 +4,7 @@ isochrone_base::bugs! {
     "log-truncated-unflushed" [SIM4 SIM8] "the log forgets what no flush holds";
     "cut-log-not-doubted" [SIM2 SIM7 SIM12 SIM13]
         "a replica whose log was cut votes as if nothing were missing";
+    "refused-snapshot-installed" [SN5] "an interrupted install goes on with any staged file of its shard";
     "cut-link-not-relayed" [SIM90 SIM92] "messages do not go round a cut link";
     "slow-link-not-relayed" [SIM91] "messages do not go round a slow link";
     "calls-outlast-their-link" [SIM90] "a call over a silent link waits until its stream ends";
@@ -19,6 +20,8 @@ isochrone_base::bugs! {
     "long-stops-need-more-evidence" [SIM90] "a node that runs once a second is ready until its third stop";
     "slow-node-is-ready" [SIM90 SIM91] "a slow node asks for clients";
     "slow-node-keeps-its-leaders" [SIM90 SIM91 SIM93] "a slow node goes on leading";
+    "transfers-go-in-rounds" [SIM93] "one transfer that hangs keeps a slow node's next leadership there";
+    "delayed-node-is-guessed" [SIM91] "a search for a leader asks a delayed node that nobody has named";
     "delayed-node-is-observed" [SIM91] "snapshots wait for the clock of a delayed node";
     "slowness-is-absolute" [HF4] "a node counts as slow although its peers are as slow";
     "leaders-return-at-once" [SIM93] "a node leads again as soon as it is quick";
@@ -49,6 +52,7 @@ isochrone_base::bugs! {
     "locks-not-reclaimed" [SIM70] "a new leader asks no gateway for its locks";
     "grace-period-has-no-end" [LR4] "a new leader waits for a gateway that never answers";
     "unreachable-gateway-awaited" [LR4] "a new leader waits for a gateway that is down";
+    "delayed-gateway-awaited" [LR4] "a new leader waits for a starved gateway as long as for any other";
     "reclaim-not-repeated" [LR4] "one lost call costs a gateway its locks";
     "reclaim-reads-one-page" [LR4] "a gateway with many locks keeps only the first ones";
     "overtaken-grant-counts" [LR5] "a former leader's grant counts although it arrives after the reclaim";

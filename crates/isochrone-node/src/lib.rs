@@ -7,6 +7,7 @@
 //!     cluster      identity, routing, liveness, snapshots, placement and healing
 //!     gc           garbage collection of old versions
 //!     machine      adapters between consensus and the shards
+//!     staging      the files of snapshots that wait to be installed
 //!     services     what the layers above can ask for besides transactions
 //!     datadir      the data directory's identity, lock and flags
 //!     encryption   encryption at rest
@@ -22,6 +23,7 @@ mod machine;
 mod node;
 pub mod quarantine;
 mod services;
+mod staging;
 
 pub use gc::ReadProtected;
 pub use isochrone_env::blocking;

@@ -1,15 +1,15 @@
 //! Two adapters where the crates meet: consensus applies entries to shards, and shards propose entries to consensus.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::{Backpressure, Bytes, LogIndex, ShardId, Term, bank};
 use isochrone_consensus as consensus;
-use isochrone_env::Disk;
 use isochrone_shard::api::BoxFuture;
-use isochrone_shard::replica::snapshot::{ShardSnapshot, SnapshotError, StagedReader};
+use isochrone_shard::replica::snapshot::{ShardSnapshot, staged_path};
 use isochrone_shard::{Applied, ProposeError, Proposer, ShardMeta, Shards};
+
+use crate::staging::Staging;
 
 /// Applies committed entries to the shards, remembers how far the engine's visible state goes, and installs snapshots.
 pub struct Machine {
@@ -20,37 +20,6 @@ pub struct Machine {
     /// Applied and written to the engine, by shard: what a flush that begins now will hold. Apart from the shards' own
     /// applied index, which runs ahead of the engine for a moment.
     written: Arc<Mutex<BTreeMap<ShardId, LogIndex>>>,
-}
-
-/// Where staged snapshots are.
-#[derive(Clone)]
-pub struct Staging {
-    /// The disk.
-    pub disk: Arc<dyn Disk>,
-    /// The directory.
-    pub dir: PathBuf,
-}
-
-impl Staging {
-    /// Installs a staged snapshot and removes its file. Blocks.
-    pub fn install(&self, shards: &Shards, path: &Path) -> Result<ShardMeta, SnapshotError> {
-        let reader = StagedReader::open(&*self.disk, path)?;
-        let meta = shards.install(&reader)?;
-        self.discard(path);
-        Ok(meta)
-    }
-
-    /// Removes a staged snapshot.
-    pub fn discard(&self, path: &Path) {
-        if let Err(error) = isochrone_shard::replica::snapshot::remove_staged(&*self.disk, path) {
-            tracing::warn!(path = %path.display(), %error, "a staged snapshot was not removed; the next start does it");
-        }
-    }
-
-    /// The complete files.
-    pub fn files(&self) -> Result<Vec<PathBuf>, SnapshotError> {
-        isochrone_shard::replica::snapshot::staged_files(&*self.disk, &self.dir)
-    }
 }
 
 impl Machine {
@@ -165,7 +134,7 @@ impl consensus::StateMachine for Machine {
     fn install(&self, shard: ShardId, snapshot: consensus::SnapshotMeta, done: consensus::InstallDone) {
         let (shards, staging, written) = (self.shards.clone(), self.staging.clone(), self.written.clone());
         let _goes_on = self.runtime.spawn(async move {
-            let path = isochrone_shard::replica::snapshot::staged_path(&staging.dir, shard, snapshot.index);
+            let path = staged_path(&staging.dir, shard, snapshot.index);
             let installed = crate::blocking(move || staging.install(&shards, &path)).await;
             let installed = installed.and_then(|r| r.map_err(|e| e.to_string()));
             if let Ok(meta) = &installed {
@@ -190,11 +159,9 @@ impl consensus::StateMachine for Machine {
     }
 
     fn discard(&self, shard: ShardId, snapshot: consensus::SnapshotMeta) {
-        self.staging.discard(&isochrone_shard::replica::snapshot::staged_path(
-            &self.staging.dir,
-            shard,
-            snapshot.index,
-        ));
+        // The name may be used again at once, but the Raft loop must not wait for the disk.
+        let rest = self.staging.unlink(staged_path(&self.staging.dir, shard, snapshot.index));
+        let _goes_on = self.runtime.spawn(crate::blocking(rest));
     }
 
     fn stopped(&self, reason: &str) {

@@ -27,7 +27,7 @@ use isochrone_kv::Error;
 use isochrone_net::{BoxFuture, Network};
 use isochrone_placement::{Locality, Settings, leave_no_gap};
 use isochrone_shard::api::{Error as ShardError, Recover, Suspect};
-use isochrone_shard::{LocalShards, Routing, Shard, ShardMeta, Shards, SnapshotError, StagedReader};
+use isochrone_shard::{LocalShards, Routing, Shard, ShardMeta, Shards};
 use isochrone_storage::Engine;
 use isochrone_txn::{Coordinator, RecoverInBackground, Recoverer, Store};
 use isochrone_wal::{LogReader, Position};
@@ -43,8 +43,9 @@ use crate::cluster::snapshots::Incoming;
 use crate::cluster::{self, Cluster, Parts};
 use crate::datadir::{self, Flag, Identity};
 use crate::gc::{Collector, ReadProtected};
-use crate::machine::{Machine, Staging, ToConsensus, group};
+use crate::machine::{Machine, ToConsensus, group};
 use crate::services::Services;
+use crate::staging::Staging;
 
 /// Longest wait for all shards of a node that is alone to serve at start. Replay is part of it.
 const SERVE_WAIT_MAX: Duration = Duration::from_secs(600);
@@ -190,51 +191,6 @@ pub struct Assembled {
     pub recoverer: Arc<Recoverer>,
 }
 
-/// Finishes what a crash interrupted, and removes what is not needed.
-fn reinstall(shards: &Shards, staging: &Staging, log: &LogReader) -> anyhow::Result<()> {
-    let mut waiting = Vec::new();
-    for path in staging.files()? {
-        let meta = match StagedReader::open(&*staging.disk, &path) {
-            Ok(reader) => reader.meta().clone(),
-            Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "a staged snapshot cannot be read; another one will come");
-                staging.discard(&path);
-                continue;
-            }
-        };
-        let applied = shards.list().into_iter().find(|m| m.shard == meta.shard).map_or(0, |m| m.applied);
-        // The log begins behind the snapshot: Raft took it, and the rows may be there by half.
-        let taken = log.first_index(meta.shard).is_ok_and(|first| first == meta.index + 1);
-        // Also when the engine itself says that an install of it was interrupted.
-        let interrupted = shards.interrupted().contains(&meta.shard);
-        if (taken && applied < meta.index) || interrupted {
-            tracing::info!(shard = %meta.shard, index = meta.index, "installing a snapshot again");
-            waiting.push(path);
-        } else {
-            staging.discard(&path);
-        }
-    }
-    // What was flushed may be from before a split: the left half still covers the right one's keys, until a snapshot of it
-    // is installed, too, or its log is applied again.
-    loop {
-        let (before, mut refused) = (waiting.len(), Vec::new());
-        for path in waiting {
-            match staging.install(shards, &path) {
-                Ok(_) => {}
-                Err(SnapshotError::Refused(why)) => refused.push((path, why)),
-                Err(e) => return Err(e.into()),
-            }
-        }
-        if refused.len() == before {
-            for (path, why) in refused {
-                tracing::warn!(path = %path.display(), why, "a staged snapshot has to wait; its peers fill the replica");
-            }
-            return Ok(());
-        }
-        waiting = refused.into_iter().map(|(path, _)| path).collect();
-    }
-}
-
 /// Do the rows of some shard show that the log has lost synced writes?
 fn is_behind_rows(log: &LogReader, shards: &Shards) -> bool {
     let log = WalLog(log.clone());
@@ -272,7 +228,7 @@ impl Node {
         let open = || Shards::open(engine.clone(), id, clock.clone(), config.clone());
         let mut shards = open()?;
         let staging = Staging { disk: env.disk.clone(), dir: snapshots.clone() };
-        reinstall(&shards, &staging, &log)?;
+        staging.reinstall(&shards, &log)?;
         shards.finish_removals()?;
         let blank =
             shards.list().is_empty() && shards.interrupted().is_empty() && shards.removed().is_empty();

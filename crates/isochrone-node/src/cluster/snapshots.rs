@@ -4,7 +4,7 @@
 //!     follower part ──▶ staged file ── last part: synced ──▶ store loop: Raft takes it ──▶ installed in the background
 //!
 //! Invariant: Raft hears of a snapshot only when all of it is in a synced file here. So an install that a crash interrupts can
-//! be done again from the file (`node::reinstall`), and a snapshot of which a part is missing is none.
+//! be done again from the file (`staging`), and a snapshot of which a part is missing is none.
 //!
 //! Bounds: [`SENDING_MAX`] and [`RECEIVING_MAX`] at once; more are refused, and Raft tries again. Together they keep to
 //! `snapshot_rate`. When the stream breaks the transfer resumes with the same part, [`PART_ATTEMPTS_MAX`] times. A sender
@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
@@ -56,12 +57,14 @@ struct Receiving {
 pub struct Incoming {
     dir: PathBuf,
     receiving: Mutex<BTreeMap<ShardId, Receiving>>,
+    /// Their number after the last part. The lock is held across syncs, so a report must not wait for it.
+    count: AtomicUsize,
 }
 
 impl Incoming {
     /// Files are staged in this directory.
     pub fn new(dir: PathBuf) -> Incoming {
-        Incoming { dir, receiving: Mutex::new(BTreeMap::new()) }
+        Incoming { dir, receiving: Mutex::default(), count: AtomicUsize::new(0) }
     }
 
     fn receiving(&self) -> MutexGuard<'_, BTreeMap<ShardId, Receiving>> {
@@ -70,8 +73,7 @@ impl Incoming {
 
     /// Snapshots that are arriving. Their parts are in files.
     pub(crate) fn memory_usage(&self) -> MemoryUsage {
-        // The lock is held across syncs, and then at least one is arriving.
-        let count = self.receiving.try_lock().map_or(1, |all| all.len());
+        let count = self.count.load(Ordering::Relaxed);
         MemoryUsage::counted("snapshots.arriving", count, RECEIVING_MAX, size_of::<Receiving>())
     }
 
@@ -138,8 +140,12 @@ pub(crate) async fn receive(cluster: &Arc<Cluster>, from: NodeId, body: Bytes) -
     let this = cluster.clone();
     let pause = pause_after(cluster, PART_BYTES * SENDING_MAX);
     // Writes and syncs a file.
-    let taken = crate::blocking(move || this.incoming.take(&this.env, pause, from, part)).await??;
-    if let Some((meta, message)) = taken {
+    let taken = crate::blocking(move || {
+        let taken = this.incoming.take(&this.env, pause, from, part);
+        this.incoming.count.store(this.incoming.receiving().len(), Ordering::Relaxed);
+        taken
+    });
+    if let Some((meta, message)) = taken.await?? {
         let message = wire::decode_snapshot_message(message).map_err(|e| e.to_string())?;
         tracing::info!(%shard, %from, index = meta.index, "a snapshot has arrived");
         cluster.groups.snapshot_received(shard, meta, message);
