@@ -205,9 +205,9 @@ impl Gateway for DatabaseGateway {
         }
     }
 
-    fn set_delayed(&self, is_delayed: bool) {
+    fn set_slow_nodes(&self, nodes: Vec<NodeId>) {
         if let Some(db) = self.0.upgrade() {
-            db.sequences().set_delayed(is_delayed);
+            db.sequences().set_slow_nodes(nodes);
         }
     }
 

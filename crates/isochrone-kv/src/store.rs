@@ -37,8 +37,8 @@ pub trait Gateway: Send + Sync {
     fn lease_lost(&self);
     /// [`KvStore::schema_lease`] has a later end now, or the node is out of service.
     fn lease_changed(&self);
-    /// Says whether this node answers much later than its peers. They should not depend on it meanwhile.
-    fn set_delayed(&self, _is_delayed: bool) {}
+    /// Names the nodes that are much slower than their peers. Others should not depend on them meanwhile.
+    fn set_slow_nodes(&self, _nodes: Vec<NodeId>) {}
     /// The keys that each of these has now; none for what does not exist.
     fn spans(&self, _of: Vec<Target>) -> BoxFuture<'static, Result<Spans, String>> {
         Box::pin(std::future::ready(Ok(Spans::new())))

@@ -11,11 +11,11 @@
 //! Values whose answer is lost become a gap.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use isochrone_base::sync::Striped;
+use isochrone_base::sync::{Striped, read, write};
 use isochrone_base::{Bytes, Event, NodeId, bank};
 use isochrone_jobs::state::is_transient;
 use isochrone_types::{Error, SqlState};
@@ -61,6 +61,8 @@ struct Queue {
     owner: Option<NodeId>,
     /// Who asked last, and how often in a row.
     streak: Option<(NodeId, u32)>,
+    /// The quick gateway that has asked last while this one is slow.
+    quick_user: Option<NodeId>,
 }
 
 enum Work {
@@ -77,8 +79,10 @@ pub(super) struct Queues {
     resigned: AtomicBool,
     /// A task has ended since then.
     task_ended: Event,
-    /// See [`NodeSequences::set_delayed`].
-    is_delayed: AtomicBool,
+    /// See [`NodeSequences::set_slow_nodes`].
+    slow_nodes: RwLock<Vec<NodeId>>,
+    /// There are any, so that requests in a healthy cluster take no lock for them.
+    has_slow_nodes: AtomicBool,
 }
 
 impl Queues {
@@ -107,6 +111,10 @@ impl Queues {
         work
     }
 
+    fn is_slow(&self, node: NodeId) -> bool {
+        self.has_slow_nodes.load(Ordering::Relaxed) && read(&self.slow_nodes).contains(&node)
+    }
+
     fn set_owner(&self, counter: u32, owner: Option<NodeId>) {
         self.by_counter.of(counter).entry(counter).and_modify(|queue| queue.owner = owner);
     }
@@ -128,30 +136,38 @@ impl NodeSequences {
         drawn.ok_or_else(|| Error::internal("a session's request for a sequence was not passed on"))
     }
 
-    /// A delayed gateway lets its leases run out, and hands each sequence to the next one that asks.
-    pub(crate) fn set_delayed(&self, is_delayed: bool) {
-        self.queues.is_delayed.store(is_delayed && !bank::has("delayed-owner-stays"), Ordering::Relaxed);
+    /// A slow gateway lets its leases run out, and then hands each sequence to a quick one that has asked for
+    /// it. No sequence is handed to a slow gateway, however busy that is.
+    pub(crate) fn set_slow_nodes(&self, nodes: Vec<NodeId>) {
+        self.queues.has_slow_nodes.store(!nodes.is_empty(), Ordering::Relaxed);
+        *write(&self.queues.slow_nodes) = nodes;
     }
 
     async fn draw_for(self: &Arc<Self>, user: NodeId, counter: u32, start: i128, count: u32) -> Reply {
         let remote = user != self.store.node();
         let served = self.draw_as_owner(counter, count.into());
-        let (mut reply, is_delayed) = (None, self.queues.is_delayed.load(Ordering::Relaxed));
+        let is_slow = self.queues.is_slow(self.store.node()) && !bank::has("delayed-owner-stays");
+        let may_succeed = remote && (!self.queues.is_slow(user) || bank::has("slow-user-gets-the-sequence"));
+        let mut reply = None;
         self.enqueue(counter, start, |queue| {
             let streak =
                 queue.streak.filter(|(last, _)| *last == user).map_or(1, |(_, n)| n.saturating_add(1));
             queue.streak = Some((user, streak));
-            if remote && streak >= HANDOVER_AFTER {
+            if may_succeed && streak >= HANDOVER_AFTER {
                 (queue.successor, queue.streak) = (Some(Some(user)), None);
             }
-            match &served {
-                Some((_, renew)) => queue.renew |= *renew && !is_delayed,
-                None if remote && is_delayed => queue.successor = Some(Some(user)),
-                None => {
-                    let (sender, receiver) = oneshot::channel();
-                    queue.waiters.push(Waiter { count, remote, reply: sender });
-                    reply = Some(receiver);
-                }
+            let earlier = queue.quick_user.filter(|_| !bank::has("busy-slow-owner-stays"));
+            queue.quick_user = may_succeed.then_some(user).or(earlier).filter(|_| is_slow);
+            if let Some((_, renew)) = &served {
+                queue.renew |= *renew && !is_slow;
+                return;
+            }
+            let successor = queue.quick_user.take();
+            queue.successor = successor.map(Some).or(queue.successor);
+            if !(remote && successor.is_some()) {
+                let (sender, receiver) = oneshot::channel();
+                queue.waiters.push(Waiter { count, remote, reply: sender });
+                reply = Some(receiver);
             }
         });
         match reply {

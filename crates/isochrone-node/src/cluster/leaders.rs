@@ -6,12 +6,13 @@
 //! A node that drains, is slow (HF4), or has a faulty clock (CK1) or disk, gives its own away and is given
 //! none. The allocator leaves a shard alone for [`PINNED_FOR`] after its leader was placed by hand.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use isochrone_base::{NodeId, ShardId, Term, bank};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use isochrone_base::{NodeId, ShardId, bank};
 use isochrone_consensus::GroupStatus;
 use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
@@ -57,13 +58,21 @@ impl Pins {
 }
 
 /// May this follower become the leader?
-pub(super) fn is_ready(status: &GroupStatus, node: NodeId) -> bool {
+fn is_ready(status: &GroupStatus, node: NodeId) -> bool {
     status.followers.iter().any(|f| {
         f.node == node
             && f.recently_active
             && f.pending_snapshot.is_none()
             && f.matched + BEHIND_MAX >= status.last_index
     })
+}
+
+/// What speaks against a node as the next leader, the worst first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    is_unfit: bool,
+    is_slow: bool,
+    is_on_probation: bool,
 }
 
 impl Cluster {
@@ -154,54 +163,90 @@ impl Cluster {
         others.filter(|n| peers.get(n).is_some_and(|p| !p.news.draining && !p.news.out_of_service)).collect()
     }
 
-    /// Gives leaderships and sequences away whenever this node should have none. Never ends.
+    /// The best of the allowed voters that are up to date, for a leadership that this node gives up. Equals
+    /// take turns by shard.
+    pub(super) fn successor(
+        &self,
+        shard: ShardId,
+        status: &GroupStatus,
+        is_allowed: impl Fn(&NodeId) -> bool,
+    ) -> Option<(Rank, NodeId)> {
+        let (fit, paces) = (self.fit_others(), self.mesh.paces());
+        let ranked = |node: &NodeId| {
+            let pace = paces.get(node).copied().unwrap_or(Pace::Normal);
+            let is_slow = pace.is_slow() != bank::has("slow-node-succeeds-a-leader");
+            (Rank { is_unfit: !fit.contains(node), is_slow, is_on_probation: pace != Pace::Normal }, *node)
+        };
+        let voters = status.members.voters.iter().filter(|node| is_allowed(node) && is_ready(status, **node));
+        let mut equals = Vec::from_iter(voters.map(ranked));
+        let best = equals.iter().min()?.0;
+        equals.retain(|(rank, _)| *rank == best);
+        Some(equals[shard.0 as usize % equals.len()])
+    }
+
+    /// Gives leaderships and sequences away whenever this node should have none. A transfer that takes long
+    /// delays no other. Never ends.
     pub(super) async fn keep_giving_away(self: Arc<Cluster>) {
+        let (mut due, mut busy, mut transfers) = (Vec::new(), BTreeSet::new(), FuturesUnordered::new());
         loop {
-            tokio::select! {
-                biased;
-                () = self.mesh.is_slow.notified() => {}
-                () = self.env.timer.tick(SECOND) => {}
+            let mut pause = self.env.timer.tick(SECOND);
+            loop {
+                while transfers.len() < GIVEN_AT_ONCE
+                    && let Some(shard) = due.pop()
+                {
+                    busy.insert(shard);
+                    transfers.push(self.give_away(shard).map(move |()| shard));
+                }
+                let may_begin = transfers.is_empty() || !bank::has("transfers-go-in-rounds");
+                tokio::select! {
+                    biased;
+                    Some(shard) = transfers.next() => { busy.remove(&shard); }
+                    () = self.mesh.is_slow.notified(), if may_begin => break,
+                    () = &mut pause, if may_begin => break,
+                }
             }
             if let Some(gateway) = self.liveness.gateway() {
-                gateway.set_delayed(self.mesh.pace().is_slow());
+                let slow = self.mesh.paces().into_iter().filter(|(_, pace)| pace.is_slow());
+                gateway.set_slow_nodes(slow.map(|(node, _)| node).collect());
             }
-            self.give_away_if_unfit().await;
+            // The meta range goes first.
+            due = self.unwanted().into_iter().rev().filter(|shard| !busy.contains(shard)).collect();
         }
     }
 
     /// One attempt for each leadership, if this node should have none.
     pub(super) async fn give_away_if_unfit(&self) {
-        let is_live = self.health() == Health::Live;
-        let is_slow = self.mesh.pace().is_slow() && !bank::has("slow-node-keeps-its-leaders");
-        if (is_live && !is_slow) || self.led() == 0 {
-            return;
+        let unwanted = futures_util::stream::iter(self.unwanted());
+        unwanted.for_each_concurrent(GIVEN_AT_ONCE, |shard| self.give_away(shard)).await;
+    }
+
+    fn is_slow(&self) -> bool {
+        self.mesh.pace().is_slow() && !bank::has("slow-node-keeps-its-leaders")
+    }
+
+    /// The shards that this node leads, if it should lead none.
+    fn unwanted(&self) -> Vec<ShardId> {
+        match self.health() != Health::Live || self.is_slow() {
+            true => self.local.shards().leading().into_iter().map(|(shard, _)| shard).collect(),
+            false => Vec::new(),
         }
-        let (fit, paces) = (&self.fit_others(), self.mesh.paces());
-        let is_quick = &|node: &NodeId| paces.get(node).is_none_or(|pace| !pace.is_slow());
-        let give = |(shard, _): (ShardId, Term)| async move {
-            let given = self.within(ASK_WAIT_MAX, async {
-                let status = self.group(shard).await?;
-                let mut ready: Vec<NodeId> = status
-                    .members
-                    .voters
-                    .iter()
-                    .copied()
-                    .filter(|n| fit.contains(n) && is_ready(&status, *n))
-                    .collect();
-                if is_live || ready.iter().any(is_quick) {
-                    ready.retain(is_quick);
-                }
-                if let Some(at) = (shard.0 as usize).checked_rem(ready.len()) {
-                    self.transfer_here(shard, ready[at]).await?;
-                    metrics::counter!("isochrone_slow_node_transfers_total").increment(u64::from(is_slow));
-                }
-                Ok(())
-            });
-            tried("giving a leadership away", given.await);
-        };
-        futures_util::stream::iter(self.local.shards().leading())
-            .for_each_concurrent(GIVEN_AT_ONCE, give)
-            .await;
+    }
+
+    async fn give_away(&self, shard: ShardId) {
+        let (is_live, is_slow) = (self.health() == Health::Live, self.is_slow());
+        let given = self.within(ASK_WAIT_MAX, async {
+            let status = self.group(shard).await?;
+            // One slow node does not pass its leaderships to another.
+            if let Some((rank, to)) = self.successor(shard, &status, |_| true)
+                && !rank.is_unfit
+                && !(rank.is_slow && is_live)
+            {
+                self.transfer_here(shard, to).await?;
+                metrics::counter!("isochrone_slow_node_transfers_total").increment(u64::from(is_slow));
+            }
+            Ok(())
+        });
+        tried("giving a leadership away", given.await);
     }
 
     /// From now on this node leads nothing that others can.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
-use isochrone_base::{LogIndex, Members, NodeId, ShardId, Term, bank};
+use isochrone_base::{LogIndex, Members, NodeId, ShardId, Term};
 use isochrone_consensus::Step;
 use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, current};
@@ -20,8 +20,6 @@ use isochrone_shard::lifecycle::merge::MergeStep;
 
 use super::Cluster;
 use super::background::ended;
-use super::leaders::is_ready;
-use super::mesh::Pace;
 use super::message::{Ask, Message, ReplicaStatus};
 use super::routes::descriptor;
 
@@ -95,14 +93,7 @@ impl Cluster {
                     let status = self.group(shard).await?;
                     // A joint group is left for its new voters, even if the target has changed since.
                     let stays = |n: &NodeId| status.members.is_joint() || target.contains(n);
-                    let voters = status.members.voters.iter().copied().filter(stays);
-                    let (fit, paces) = (self.fit_others(), self.mesh.paces());
-                    let rank = |n: &NodeId| {
-                        let pace = paces.get(n).filter(|_| !bank::has("slow-node-succeeds-a-leader"));
-                        let pace = pace.copied().unwrap_or(Pace::Normal);
-                        (!fit.contains(n), pace.is_slow(), pace != Pace::Normal)
-                    };
-                    if let Some(to) = voters.filter(|n| is_ready(&status, *n)).min_by_key(rank) {
+                    if let Some((_, to)) = self.successor(shard, &status, stays) {
                         return self.transfer_here(shard, to).await;
                     }
                 }
