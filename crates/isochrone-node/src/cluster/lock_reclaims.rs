@@ -9,7 +9,8 @@
 //!
 //! Invariants
 //!   LR4  A grace period ends when each gateway has sent all its locks or is unreachable, and after
-//!        [`GRACE_MAX`] at the latest. Until then a call that fails is repeated.
+//!        [`GRACE_MAX`] at the latest. Until then a call that fails is repeated. A gateway that counts as
+//!        delayed has only [`DELAYED_GRACE_MAX`].
 //!   LR6  A reclaimed lock is released with its transaction. Its gateway sends the unlock to the new leader
 //!        too. That may overtake the answer, so the leader asks again about what it has adopted.
 //!   LR7  Reclaimed locks that conflict are all adopted. One of them was lost or released, and must not
@@ -29,11 +30,14 @@ use tokio::task::JoinSet;
 use super::Cluster;
 use super::background::tried;
 use super::calls::Call;
+use super::mesh::Pace;
 use super::message::{HeldLock, Reclaim, Reclaimed};
 
 /// Longest wait for the gateways. The mesh takes up to 1,150 ms to notice a cut link, and the call is then
 /// repeated through a relay.
 const GRACE_MAX: Duration = Duration::from_millis(1_500);
+/// Longest wait for a delayed gateway. Its stops have held the shard up already, until the election.
+const DELAYED_GRACE_MAX: Duration = Duration::from_millis(500);
 /// Pause before a failed call is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Pause between the starts of two rounds, in which shards gather. It also bounds the rounds under way.
@@ -68,7 +72,7 @@ impl Cluster {
         gateways.retain(|node| !self.is_fenced(*node) && !bank::has("locks-not-reclaimed"));
         let begin = |gateway| Progress { gateway, pages: Vec::new(), is_done: false };
         let mut all = Vec::from_iter(gateways.into_iter().map(begin));
-        let calls = Vec::from_iter(all.iter_mut().map(|of| self.reclaim_from(of, reclaim.clone())));
+        let calls = Vec::from_iter(all.iter_mut().map(|of| self.reclaim_unless_delayed(of, reclaim.clone())));
         let wait_max = if bank::has("grace-period-has-no-end") {
             3_600 * GRACE_MAX
         } else if bank::has("grace-period-ends-before-a-detour") {
@@ -90,6 +94,26 @@ impl Cluster {
         }
         if !bank::has("released-lock-is-reclaimed") {
             join_all(checks).await; // LR6
+        }
+    }
+
+    async fn reclaim_unless_delayed(&self, progress: &mut Progress, reclaim: Reclaim) {
+        let gateway = progress.gateway;
+        let is_delayed = || {
+            gateway != self.identity.node
+                && self.mesh.paces().get(&gateway) == Some(&Pace::Delayed)
+                && !bank::has("delayed-gateway-awaited")
+        };
+        let given_up = async {
+            self.env.timer.sleep(DELAYED_GRACE_MAX).await;
+            while !is_delayed() {
+                self.env.timer.sleep(RETRY_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.reclaim_from(progress, reclaim) => {}
+            () = given_up => {}
         }
     }
 
