@@ -198,6 +198,10 @@ impl Observer {
         join_all(nodes.into_iter().map(|node| async move { (node, self.ask(node, snapshot).await) })).await
     }
 
+    pub(super) fn is_delayed(&self, node: NodeId) -> bool {
+        self.peers().get(&node) == Some(&Peer::Delayed)
+    }
+
     /// Asks the silent nodes, so that later rounds can count on them. To be called several times a second.
     pub(super) async fn probe(&self, is_removed: impl Fn(NodeId) -> bool, paces: &BTreeMap<NodeId, Pace>) {
         self.know(self.network.peers().into_iter().map(|peer| peer.node));

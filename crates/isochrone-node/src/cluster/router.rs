@@ -23,7 +23,7 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
 use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::sync::{read, write};
-use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, version};
+use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, bank, version};
 use isochrone_clock::Hlc;
 use isochrone_net::{CallError, Lane, Network};
 use isochrone_placement::Descriptor;
@@ -195,7 +195,16 @@ impl Router {
             voters.retain(|n| *n != leader);
             voters.insert(0, leader);
         }
+        if likely.is_none_or(|leader| leader == self.node) {
+            voters.sort_by_key(|node| !self.is_worth_a_guess(*node));
+        }
         Some((shard, voters))
+    }
+
+    /// A delayed node gives its leaderships away, and would take long to say so. If it does lead, the other
+    /// replicas name it.
+    pub(super) fn is_worth_a_guess(&self, node: NodeId) -> bool {
+        !self.observer.is_delayed(node) || bank::has("delayed-node-is-guessed")
     }
 
     /// Who leads the shard of a key, as far as this node knows.
@@ -228,14 +237,17 @@ impl Router {
         };
         // Looked up each time: an answer may have brought a newer descriptor.
         let untried = |asked: &[NodeId]| {
-            self.shard_at(key)?.1.into_iter().find(|n| *n != self.node && !asked.contains(n))
+            self.shard_at(key)?
+                .1
+                .into_iter()
+                .find(|n| *n != self.node && !asked.contains(n) && self.is_worth_a_guess(*n))
         };
         let (mut asked, mut has_queued) = (Vec::new(), false);
         let (mut next, mut last) = (nodes.into_iter().find(|node| *node != self.node), None);
         while let Some(node) = next.take().filter(|_| asked.len() < HOPS_MAX) {
             // Another hop would wait for the whole lock timeout again (LR10).
             if has_queued {
-                return Err(Error::NotServed(format!("shard {shard} has a new leader")));
+                return Err(last.expect("an answer that is followed by another hop gives its reason"));
             }
             asked.push(node);
             if node == self.node {

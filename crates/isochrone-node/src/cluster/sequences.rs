@@ -52,8 +52,9 @@ impl Cluster {
             self.router.mark_stale(sequence);
             Error::Unavailable("the shard has no leader that this node can reach".into())
         };
-        let (shard, mut untried) = self.router.shard_at(sequence).ok_or_else(no_leader)?;
-        untried.reverse();
+        let (shard, nodes) = self.router.shard_at(sequence).ok_or_else(no_leader)?;
+        let is_asked = |node: &NodeId| *node == nodes[0] || self.router.is_worth_a_guess(*node);
+        let mut untried = Vec::from_iter(nodes.iter().copied().filter(is_asked).rev());
         let mut payload = vec![Kind::Sequence as u8];
         put_bytes(&mut payload, sequence);
         payload.extend_from_slice(&call);

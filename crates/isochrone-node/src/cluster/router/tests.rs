@@ -200,6 +200,40 @@ async fn who_has_no_replica_any_more_costs_a_hop() {
     }
 }
 
+/// Node 1 no longer has the shard, and node 2 is delayed.
+#[tokio::test]
+async fn a_delayed_node_is_asked_only_if_it_is_said_to_lead() {
+    let clock = Arc::new(Hlc::new(Arc::new(ManualClock::new(1_000_000)), Timestamp::MIN));
+    let shards = Shards::open(Arc::new(MemEngine::new()), NodeId(5), clock.clone(), Config::default());
+    let local = LocalShards::new(shards.unwrap(), Arc::new(Never), Arc::new(NoWait), Routing::Cluster);
+    let network = Arc::new(Holders(Mutex::default(), AtomicBool::new(false)));
+    let observer = Observer::new(NodeId(5), &Default::default(), clock.clone(), network.clone());
+    observer.know([NodeId(2)]);
+    observer.probe(|_| false, &[(NodeId(2), super::super::mesh::Pace::Delayed)].into()).await;
+    let router = Router::new(NodeId(5), Arc::new(local), clock, network.clone(), observer);
+    bank::assert_finds("delayed-node-is-guessed", {
+        let (router, network) = (std::panic::AssertUnwindSafe(&router), &network);
+        let epoch = AtomicU64::new(1);
+        move || {
+            for (leader, expected) in [(Some(1), &[1, 3][..]), (None, &[1, 3]), (Some(2), &[2, 1, 3])] {
+                router.hear(vec![Descriptor {
+                    shard: ShardId(1),
+                    range: KeyRange::all(),
+                    epoch: epoch.fetch_add(1, Ordering::Relaxed),
+                    members: [1, 2, 3].map(NodeId).to_vec().into(),
+                    leader: leader.map(NodeId),
+                    term: 6,
+                }]);
+                let who =
+                    ReadAs { uncertain_to: Timestamp::MAX, ..ReadAs::exactly(TxnId(9), Timestamp::MIN) };
+                assert!(futures_util::FutureExt::now_or_never(router.get(who, b"k")).unwrap().is_err());
+                let asked = std::mem::take(&mut network.0.lock().unwrap().1);
+                assert_eq!(Vec::from_iter(asked.iter().map(|node| node.0)), expected);
+            }
+        }
+    });
+}
+
 #[test]
 fn parts_do_not_overlap_where_a_shard_is_not_known() {
     let known = KeyRange::new(*b"b", *b"f");
