@@ -132,9 +132,9 @@ impl Mesh {
         }
     }
 
-    /// Have messages to this peer taken a detour for some seconds?
+    /// Does this peer run, although only a detour leads to it?
     pub(super) fn has_detour(&self, node: NodeId) -> bool {
-        lock(&self.topology).reports().next().and_then(|own| own.link(node)?.via).is_some()
+        lock(&self.topology).has_detour(node)
     }
 
     pub(super) fn stream_opened(&self) {

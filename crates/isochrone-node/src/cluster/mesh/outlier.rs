@@ -1,6 +1,7 @@
 //! Decides whether this node is much slower than its peers (ADR 91).
 //!
-//!     Normal ── an outlier for 2 s ──▶ slow ── no outlier for 2 s ──▶ Recovering ── probation ──▶ Normal
+//!     Normal ── an outlier for 2 s, ──▶ slow ── no outlier for 2 s ──▶ Recovering ── probation ──▶ Normal
+//!               or two long stops
 //!
 //! Invariant HF4: a node is slow only in comparison with the upper median of its peers. So equal slowness
 //! everywhere makes nobody slow.

@@ -15,6 +15,8 @@ use super::syncs::SyncTime;
 
 /// A report, or a sync time, counts for this long.
 const FRESH_FOR: Duration = Duration::from_secs(3);
+/// A detour to a dead node ends sooner, and a stream over a cut link later.
+const DETOUR_PROVEN_AFTER: Duration = SILENCE_MAX.checked_div(2).expect("two is not zero");
 /// A detour is reported after this long. One pause or restart of a node causes only shorter ones.
 const DETOUR_REPORTED_AFTER: Duration = Duration::from_secs(8);
 
@@ -75,8 +77,14 @@ impl Topology {
     /// Is an unreachable peer more than paused? A stream that ended long before says nothing about that.
     pub(super) fn is_gone(&self, node: NodeId, has_stream: bool) -> bool {
         self.peers.get(&node).is_none_or(|peer| {
-            peer.unreachable_for >= SILENCE_MAX || (!has_stream && peer.relayed_for < SILENCE_MAX / 2)
+            peer.unreachable_for >= SILENCE_MAX || (!has_stream && peer.relayed_for < DETOUR_PROVEN_AFTER)
         })
+    }
+
+    pub(super) fn has_detour(&self, node: NodeId) -> bool {
+        self.peers
+            .get(&node)
+            .is_some_and(|peer| peer.relay().is_some() && peer.relayed_for >= DETOUR_PROVEN_AFTER)
     }
 
     /// Sets the peers, each with whether a stream to it is open.
