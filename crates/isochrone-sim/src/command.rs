@@ -89,6 +89,9 @@ pub struct SimArgs {
     /// Clients of each workload, per node; without it, each seed picks.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100))]
     pub clients: Option<u64>,
+    /// Longest pause of a client between two transactions, in milliseconds; without it, each seed picks.
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    pub pause: Option<u64>,
     /// Nothing goes wrong before the tables are made.
     #[arg(long)]
     pub late: bool,
@@ -169,7 +172,8 @@ fn read(args: &SimArgs) -> Result<Asked> {
     if args.trace.is_some() && args.seeds > 1 {
         bail!("--trace writes one run: leave --seeds away");
     }
-    let mut wanted = Wanted { clients: args.clients, late: args.late, ..Wanted::all() };
+    let mut wanted =
+        Wanted { clients: args.clients, pause_ms_max: args.pause, late: args.late, ..Wanted::all() };
     if args.workload.ends_with(".sql") {
         let text = std::fs::read_to_string(&args.workload)
             .with_context(|| format!("cannot read {}", args.workload))?;
@@ -451,6 +455,9 @@ fn again(args: &SimArgs, options: &Options) -> String {
     }
     if let Some(clients) = args.clients {
         out += &format!(" --clients {clients}");
+    }
+    if let Some(pause) = args.pause {
+        out += &format!(" --pause {pause}");
     }
     if args.late {
         out += " --late";

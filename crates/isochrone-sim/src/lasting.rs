@@ -11,9 +11,10 @@ use isochrone_env::SplitMix64;
 use crate::fleet::Fleet;
 use crate::net::{LinkFault, LinkFaults};
 use crate::options::{Fault, Options};
+use crate::workload::canaries;
 use crate::world::Found;
 
-/// The first calm, in which the leaders spread and the usual speed is measured.
+/// The shortest first calm, in which the leaders spread and the usual speed is measured.
 pub(crate) const FIRST_CALM: Duration = Duration::from_secs(5);
 /// The shortest and longest time of a fault, and of a later calm, in milliseconds.
 const FAULT_MS: (u64, u64) = (20_000, 80_000);
@@ -149,11 +150,13 @@ pub(crate) struct Episodes {
 impl Episodes {
     pub(crate) fn new(options: &Options, now: Duration) -> Episodes {
         let kinds = Fault::LASTING.into_iter().filter(|kind| options.rate(*kind) > 0).collect();
+        // Rare canaries need longer to measure the usual speed, as far as the run has time for that.
+        let measuring = (4 * canaries::pause_max(options)).min(Duration::from_secs(options.seconds) / 4);
         Episodes {
             kinds,
             random: SplitMix64::split(options.seed, "lasting"),
             present: None,
-            until: now + FIRST_CALM,
+            until: now + FIRST_CALM.max(measuring),
         }
     }
 

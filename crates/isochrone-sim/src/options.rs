@@ -625,6 +625,7 @@ impl Options {
         if options.checks_progress() {
             options.pause_us_max *= 10;
         }
+        options.pause_us_max = wanted.pause_ms_max.map_or(options.pause_us_max, |ms| ms * 1_000);
         let tuning = Tuning::draw(&random);
         if options.faults.contains_key(&Fault::Tuning) {
             options.tuning = tuning;
@@ -699,6 +700,8 @@ pub struct Wanted {
     pub every_workload: bool,
     /// So many clients of each, instead of what the seed picks.
     pub clients: Option<u64>,
+    /// Their longest pause in milliseconds, instead of what the seed picks.
+    pub pause_ms_max: Option<u64>,
     /// No faults while tables are made.
     pub late: bool,
     /// A user's workload, instead.
@@ -723,6 +726,7 @@ impl Wanted {
             exactly: false,
             every_workload: false,
             clients: None,
+            pause_ms_max: None,
             late: false,
             custom: None,
             level: None,

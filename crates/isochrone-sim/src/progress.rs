@@ -17,6 +17,8 @@ const STALL_MAX: Duration = Duration::from_secs(3);
 const RECOVERY: Duration = Duration::from_secs(10);
 /// Near the usual time is twice that, once more for each hop between two nodes, and this.
 const MARGIN: Duration = Duration::from_millis(10);
+/// The log names the requests that take longer.
+const LOGGED_AFTER: Duration = Duration::from_millis(50);
 /// Fewer requests give no mean that is worth judging.
 const REQUESTS_MIN: u32 = 10;
 
@@ -39,8 +41,6 @@ pub(crate) struct Progress {
     /// The nodes that it has left healthy, and the most hops between two of them.
     healthy: (BTreeSet<NodeId>, u32),
     error: Option<String>,
-    /// How often the table that the canaries scan has been split since it was set up.
-    pub(crate) splits: u64,
 }
 
 impl Progress {
@@ -49,18 +49,22 @@ impl Progress {
     }
 
     /// Returns whether the node has been ready since the request was sent. `size` is the work of the request,
-    /// relative to that of the first of its kind.
+    /// relative to that of the first of its kind. Without it, the request has no part in SIM91.
     pub(crate) fn answered(
         &mut self,
         canary: Canary,
         now: Duration,
-        size: f64,
+        size: Option<f64>,
         error: Option<&String>,
     ) -> bool {
         let Some(since) = self.waiting.remove(&canary) else { return false };
         if let Some(error) = error {
             self.error = Some(format!("{} at node {}, sent at {since:?}: {error}", canary.1, canary.0));
         }
+        if now - since > LOGGED_AFTER {
+            tracing::debug!(kind = canary.1, ?since, took = ?(now - since), "a canary has waited");
+        }
+        let Some(size) = size else { return true };
         let times = match &self.fault {
             None => &mut self.usual,
             Some((_, began)) if since >= *began + RECOVERY => &mut self.recovered,
@@ -75,17 +79,23 @@ impl Progress {
         (self.fault, self.healthy, self.recovered) = (Some((what, now)), healthy, Times::new());
     }
 
-    /// SIM91.
+    /// SIM91, for each canary and for each kind at all nodes together. Where requests are rare, only the
+    /// latter has enough of them.
     pub(crate) fn fault_ends(&self) -> Result<(), Found> {
-        for ((node, kind), (count, total)) in
-            self.recovered.iter().filter(|(_, times)| times.0 >= REQUESTS_MIN)
-        {
-            let of_kind = self.usual.iter().filter(|(canary, _)| canary.1 == *kind);
+        let mut groups = BTreeMap::<_, (u32, Duration)>::new();
+        for (&(node, kind), (count, total)) in &self.recovered {
+            for at in [Some(node), None] {
+                let group = groups.entry((kind, at)).or_default();
+                *group = (group.0 + count, group.1 + *total);
+            }
+        }
+        for ((kind, at), (count, total)) in groups.into_iter().filter(|(_, times)| times.0 >= REQUESTS_MIN) {
+            let of_kind = self.usual.iter().filter(|(canary, _)| canary.1 == kind);
             let usual = of_kind.map(|(_, (count, total))| *total / *count).max().unwrap_or_default();
-            let mean = *total / *count;
+            let mean = total / count;
             if mean > usual * (2 + self.healthy.1) + MARGIN {
-                return self
-                    .broken("SIM91", format!("{kind} at node {node} takes {mean:?} instead of {usual:?}"));
+                let at = at.map_or("all nodes".to_owned(), |node| format!("node {node}"));
+                return self.broken("SIM91", format!("{kind} at {at} takes {mean:?} instead of {usual:?}"));
             }
         }
         Ok(())
@@ -106,5 +116,27 @@ impl Progress {
     fn broken(&self, id: &'static str, what: String) -> Result<(), Found> {
         let fault = self.fault.as_ref().map(|(fault, began)| format!("; at {began:?} began {fault}"));
         Err(Found::new(id, what + &fault.unwrap_or_default()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rare_requests_are_judged_together() {
+        let verdict = |nodes: u32, time_ms: u64| {
+            let mut progress = Progress::default();
+            let request = |progress: &mut Progress, node, at: Duration, time_ms| {
+                let canary = (NodeId(node), "a read");
+                progress.sent(canary, at);
+                progress.answered(canary, at + Duration::from_millis(time_ms), Some(1.0), None);
+            };
+            request(&mut progress, 1, Duration::ZERO, 2);
+            progress.fault_begins(Duration::ZERO, "a fault".into(), (BTreeSet::new(), 1));
+            (0..4 * nodes).for_each(|n| request(&mut progress, 1 + n % nodes, RECOVERY, time_ms));
+            progress.fault_ends().err().map(|found| found.id)
+        };
+        assert_eq!([verdict(3, 16), verdict(3, 17), verdict(2, 17)], [None, Some("SIM91"), None]);
     }
 }

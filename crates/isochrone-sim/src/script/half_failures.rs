@@ -1,28 +1,34 @@
 //! One lasting fault each, under the canaries (SIM90 to SIM92). The victim leads the meta range.
 //!
-//! Invariant SIM93: leaders leave a slow node and the ends of a cut link, and return to that node slowly.
+//! Invariant SIM93: leaders and sequences leave a slow node, and leaders return to it slowly. They also leave
+//! the ends of a cut link.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_base::codec::Reader;
 use isochrone_base::sync::lock;
-use isochrone_base::{Key, NodeId, keyspace};
-use isochrone_kv::{KvStore, TxnOptions};
+use isochrone_base::{Key, KeyRange, NodeId, Timestamp, keyspace};
+use isochrone_consensus::RaftMessageType;
+use isochrone_gateway::sequences::owner_key;
+use isochrone_kv::{Error, KvStore, TxnOptions};
 use isochrone_net::{Hello, Service};
 use isochrone_node::cluster::admission::ConnectionAdmission;
 use isochrone_node::cluster::bootstrap::Bootstrap;
 use isochrone_node::cluster::mesh::Pace;
 use isochrone_node::datadir::{self, Identity};
+use isochrone_storage::mvcc;
 
-use super::{Stage, account_key};
+use super::{Part, Stage, account_key};
 use crate::lasting::{FIRST_CALM, Lasting};
 use crate::loops::Hold;
 use crate::net::{LinkFault, LinkFaults};
-use crate::workload::sql::insist;
+use crate::time::sleep;
+use crate::workload::sql::{Client, insist};
 use crate::workload::{canaries, topics};
 use crate::world::Found;
-use crate::{CLUSTER, LOOK_EVERY_MS, Options};
+use crate::{CLUSTER, LOOK_EVERY_MS, Options, checks};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -92,19 +98,32 @@ impl Stage {
     }
 
     /// Begins to move a key's shard to these voters.
-    fn relocate(&mut self, key: &Key, voters: Vec<NodeId>) -> Result<(), String> {
+    fn relocate(&mut self, key: &Key, voters: Vec<NodeId>) -> Result<Part<Result<(), Error>>, String> {
         let shard = self.shard_of(key)?;
-        self.spawn(NodeId(4), move |node| async move { node.cluster.relocate(shard, voters).await });
-        Ok(())
+        Ok(self.spawn(NodeId(4), move |node| async move { node.cluster.relocate(shard, voters).await }))
     }
 
     fn settle_on(&mut self, key: &Key, voters: [NodeId; 3], leader: NodeId) -> Result<(), String> {
-        self.relocate(key, voters.to_vec())?;
+        let moving = self.relocate(key, voters.to_vec())?;
         self.until(30 * SECOND, "the shard has moved", |stage| {
             let shard = stage.node(leader).and_then(|node| node.local.shards().of_key(key));
             shard.is_some_and(|shard| shard.meta().members == voters.to_vec().into())
-        })?;
+        })
+        .map_err(|why| format!("{why}; the move has answered {:?}", moving.take()))?;
         self.place(&[(key.clone(), leader)])
+    }
+
+    fn is_balanced(&self) -> bool {
+        let counts = Vec::from_iter(self.nodes().iter().map(|node| node.local.shards().counts().1));
+        counts.iter().all(|most| counts.iter().all(|least| *most <= least + 1))
+            && checks::level(&self.nodes())
+    }
+
+    /// The stored owner of the only sequence.
+    fn sequence_owner(&self, at: NodeId) -> Option<NodeId> {
+        let (rows, owners) = (self.node(at)?.engine.snapshot(), KeyRange::prefix(&owner_key(0)[..2]));
+        let row = mvcc::scan_at(&rows, &owners, Timestamp::MAX, false).next()?.ok()?;
+        Reader::new(row.value).u32().ok().map(NodeId)
     }
 
     fn led_by(&self, node: NodeId) -> usize {
@@ -133,10 +152,13 @@ pub fn copy_of_a_relayed_node(seed: u64) -> Result<(), String> {
     let copy = Hello { address: "elsewhere:7433".into(), ..original.clone() };
     stage.world.net.block(a, b, true);
     stage.world.net.block(b, a, true);
-    stage.wait(12 * SECOND)?;
-    let answer = stage.handshake(a, copy.clone())?;
-    if !answer.as_ref().is_err_and(|why| why.contains("a copy of its data directory")) {
-        return Err(format!("B5: a copy of node {b} gets the answer {answer:?}"));
+    stage.wait(2 * SECOND)?;
+    for _ in 0..10 {
+        stage.wait(SECOND)?;
+        let answer = stage.handshake(a, copy.clone())?;
+        if !answer.as_ref().is_err_and(|why| why.contains("a copy of its data directory")) {
+            return Err(format!("B5: a copy of node {b} gets the answer {answer:?} at {:?}", stage.now()));
+        }
     }
     stage.handshake(a, original)?.map_err(|why| format!("the original is refused: {why}"))?;
     stage.kill(b);
@@ -264,6 +286,29 @@ pub fn slow_disk(seed: u64) -> Result<(), String> {
     stage.until(30 * SECOND, "leaders return", |stage| stage.led_by(a) > 0)
 }
 
+/// A session at a node with a slow disk draws from a sequence far more often than all others.
+pub fn busy_sequence_at_a_slow_node(seed: u64) -> Result<(), String> {
+    let (mut stage, [slow, quick, _]) = open(seed)?;
+    let gateway = stage.fleet.life(slow).ok_or("a node is down")?.gateway()?;
+    let busy: Part<Result<(), isochrone_types::Error>> = stage.spawn(slow, |_| async move {
+        let mut client = Client::connect(&gateway.database).await?;
+        loop {
+            client.run("SELECT nextval('canary_visits_id_seq')", &[]).await?;
+            sleep(2 * MS).await;
+        }
+    });
+    stage.until(5 * SECOND, "the busy node owns it", |stage| stage.sequence_owner(quick) == Some(slow))?;
+    lock(&stage.world.holds.slow_syncs).insert(slow, 100 * MS);
+    stage.wait(10 * SECOND)?;
+    for _ in 0..50 {
+        stage.wait(100 * MS)?;
+        if stage.sequence_owner(quick) == Some(slow) {
+            return Err(format!("SIM93: the slow node {slow} owns the sequence at {:?}", stage.now()));
+        }
+    }
+    busy.take().map_or(Ok(()), |ended| Err(format!("the busy session has ended: {ended:?}")))
+}
+
 /// A shard moves away from its leader, and the first of the voters that stay is slow.
 pub fn leader_leaves_a_slow_node(seed: u64) -> Result<(), String> {
     let (mut stage, [slow, quick, leader, new], key) =
@@ -276,12 +321,27 @@ pub fn leader_leaves_a_slow_node(seed: u64) -> Result<(), String> {
     stage.leads_nothing(slow)
 }
 
+/// A node with a slow disk leads two shards. The transfer of one hangs, and it is then given the other.
+pub fn hanging_transfer(seed: u64) -> Result<(), String> {
+    let (mut stage, [slow, quick, _]) = open(seed)?;
+    let [hanging, other] = [account_key(4), account_key(2)];
+    stage.place(&[(hanging.clone(), slow), (other.clone(), quick)])?;
+    let (withheld, given) = (stage.shard_of(&hanging)?, stage.shard_of(&other)?);
+    stage.watch().filter.withhold(withheld, |(.., kind)| kind == RaftMessageType::MsgTimeoutNow);
+    lock(&stage.world.holds.slow_syncs).insert(slow, 60 * MS);
+    let is_slow = |stage: &Stage| stage.node(slow).is_some_and(|node| node.cluster.mesh.pace().is_slow());
+    stage.until(10 * SECOND, "the node is slow", is_slow)?;
+    stage.spawn(quick, move |node| async move { node.groups.transfer(given, slow).await });
+    stage.until(300 * MS, "the slow node leads", |stage| stage.leads(slow, &other))?;
+    let moved = stage.until(550 * MS, "it gives that away", |stage| !stage.leads(slow, &other));
+    moved.map_err(|why| format!("SIM93: {why}"))
+}
+
 /// A follower is to take over while it has yet to apply a change of the members.
 pub fn transfer_behind_a_change(seed: u64) -> Result<(), String> {
     let mut stage = Stage::open_with(Options { nodes: 4, ..Options::quiet(seed) }, false, &[0; 4])?;
     let ([leader, next, old, new], key) = ([1, 2, 3, 4].map(NodeId), account_key(4));
-    // The cluster first balances its replicas.
-    stage.wait(10 * SECOND)?;
+    stage.until(30 * SECOND, "the replicas are balanced", Stage::is_balanced)?;
     stage.settle_on(&key, [leader, next, old], leader)?;
     let shard = stage.shard_of(&key)?;
     stage.world.holds.hold(next, Hold::Jobs(shard));

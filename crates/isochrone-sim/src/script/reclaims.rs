@@ -252,6 +252,24 @@ pub fn dead_gateway(seed: u64) -> Result<(), String> {
     grants_within(stage, 10 * MOMENT)
 }
 
+/// A gateway stands still again and again, each time too briefly for its links to fail.
+pub fn starved_gateway(seed: u64) -> Result<(), String> {
+    const STOP: Duration = Duration::from_millis(680);
+    let mut stage = open(seed)?;
+    for _ in 0..3 {
+        stage.fleet.pause(C, STOP);
+        stage.wait(STOP + MOMENT)?;
+    }
+    stage.intercept_reclaims(Hold);
+    begin_transfer(&mut stage, B)?;
+    stage.until_held_from(B)?;
+    stage.fleet.pause(C, STOP);
+    stage.release_calls();
+    let answer = ask(&stage, (B, FIRST), account_key(4), Update);
+    stage.wait(STOP - 2 * MOMENT)?;
+    ensure(answer.take() == Some(Ok(())), "LR4: a lock waits for a starved gateway")
+}
+
 /// The first reclaims end as lost calls.
 pub fn lost_reclaim(seed: u64) -> Result<(), String> {
     let mut stage = open(seed)?;

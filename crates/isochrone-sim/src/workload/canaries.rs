@@ -11,18 +11,20 @@ use isochrone_etcd::Grants;
 use isochrone_etcd::messages::{PutRequest, RangeRequest};
 use isochrone_gateway::topics::AsTopic;
 use isochrone_kv::KvStore;
+use isochrone_shard::api::ShardClient;
 use isochrone_topics::batch::{Batch, Record};
 use isochrone_topics::{Isolation, Read};
 
 use super::Gateway;
 use super::sql::{Client, insist};
+use crate::Options;
 use crate::time::sleep;
 use crate::world::{Found, World};
 
 const KINDS: [&str; 8] =
     ["a read", "a snapshot", "a scan", "a write", "a transaction", "an insert", "a key", "a record"];
 const SHARDS: u64 = 5;
-const PAUSE_MS_MAX: u64 = 600;
+const PAUSE_MAX: Duration = Duration::from_millis(600);
 
 const SET_UP: [&str; 7] = [
     "CREATE TABLE IF NOT EXISTS canaries (shard int8, id int8, n int8, note text, PRIMARY KEY (shard, id))",
@@ -45,10 +47,10 @@ pub(crate) async fn set_up(node: &Arc<Gateway>) -> Result<(), Found> {
     Ok(())
 }
 
-/// Is this a key of the table that the canaries scan?
-pub(super) fn is_scanned(node: &Gateway, key: &[u8]) -> bool {
-    let catalog = node.database.catalog().current();
-    catalog.tables().any(|table| table.name == "canaries" && keyspace::table_of(key) == Some(table.table_id))
+/// The longest pause of a canary. Where other clients are rare, so are the canaries: faults must also meet
+/// idle shards and disks.
+pub(crate) fn pause_max(options: &Options) -> Duration {
+    PAUSE_MAX.max(Duration::from_micros(options.pause_us_max))
 }
 
 /// The canaries of a node. They run until this is dropped.
@@ -70,16 +72,31 @@ struct Canary {
 impl Canary {
     async fn repeat(self) {
         let mut session = None;
-        // Where other clients are rare, so are the canaries: faults must also meet idle shards and disks.
-        let pause_ms_max = PAUSE_MS_MAX.max(self.world.options.pause_us_max / 1_000);
+        let pause_ms_max = pause_max(&self.world.options).as_millis() as u64;
         loop {
             sleep(Duration::from_millis(1 + self.random.below(pause_ms_max))).await;
             session = self.once(session).await.ok();
         }
     }
 
-    /// Gives the request up, and with it its session, if the node is not ready before or during it.
+    /// How many shards a scan asks, one after the other, in the mean.
+    fn scanned_shards(&self) -> f64 {
+        let catalog = self.node.database.catalog().current();
+        let table = catalog.tables().find(|table| table.name == "canaries").expect("it was set up");
+        self.node.cluster.router.route(&keyspace::table_range(table.table_id)).len() as f64 / SHARDS as f64
+    }
+
     async fn timed<T, E: ToString>(&self, request: impl Future<Output = Result<T, E>>) -> Result<T, String> {
+        let size = || Some(if self.kind == "a scan" { self.scanned_shards().max(1.0) } else { 1.0 });
+        self.watched(request, size).await
+    }
+
+    /// Gives the request up, and with it its session, if the node is not ready before or during it.
+    async fn watched<T, E: ToString>(
+        &self,
+        request: impl Future<Output = Result<T, E>>,
+        size: impl FnOnce() -> Option<f64>,
+    ) -> Result<T, String> {
         let (canary, now) = ((self.node.id, self.kind), || Duration::from_micros(self.world.now_us()));
         if !self.node.cluster.is_ready() {
             return Err("the node is not ready".into());
@@ -87,11 +104,7 @@ impl Canary {
         lock(&self.world.progress).sent(canary, now());
         let answer = request.await.map_err(|e| e.to_string());
         self.world.op();
-        let mut progress = lock(&self.world.progress);
-        // A scan asks one shard after the other.
-        let splits = if self.kind == "a scan" { progress.splits } else { 0 };
-        let size = (SHARDS + splits) as f64 / SHARDS as f64;
-        let has_counted = progress.answered(canary, now(), size, answer.as_ref().err());
+        let has_counted = lock(&self.world.progress).answered(canary, now(), size(), answer.as_ref().err());
         answer.ok().filter(|_| has_counted).ok_or_else(|| "the request was given up".into())
     }
 
@@ -99,7 +112,7 @@ impl Canary {
         let mut session = match session {
             Some(session) => session,
             None => {
-                let mut session = self.timed(Client::connect(&self.node.database)).await?;
+                let mut session = self.watched(Client::connect(&self.node.database), || None).await?;
                 for setting in
                     ["SET default_transaction_isolation = 'read committed'", "SET lock_timeout = 0"]
                 {

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::sync::lock;
 use isochrone_base::{Key, Timestamp, keyspace};
 use isochrone_env::SplitMix64;
 use isochrone_kv::{Error, KvStore};
 use isochrone_storage::mvcc;
 
-use super::{Gateway, canaries, goes_on, gone, rest};
+use super::{Gateway, goes_on, gone, rest};
 use crate::options::Fault;
 use crate::world::{Found, World};
 
@@ -29,7 +28,6 @@ pub(super) async fn splitter(world: Arc<World>, node: Arc<Gateway>, life: u64) -
             continue;
         }
         let Some(key) = some_key(&node, &random)? else { continue };
-        lock(&world.progress).splits += u64::from(canaries::is_scanned(&node, &key));
         match node.store.split_at(vec![key]).await {
             Ok(()) => world.fault("split", &[u64::from(node.id.0), 1]),
             // Leaders move, shards split under it, a leader is gone: it is or is not split.
