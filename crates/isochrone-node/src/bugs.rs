@@ -5,6 +5,7 @@ isochrone_base::bugs! {
     "cut-log-not-doubted" [SIM2 SIM7 SIM12 SIM13]
         "a replica whose log was cut votes as if nothing were missing";
     "refused-snapshot-installed" [SN5] "an interrupted install goes on with any staged file of its shard";
+    "slow-follower-pins-the-log" [SIM22] "all logs grow for as long as one follower stays behind";
     "cut-link-not-relayed" [SIM90 SIM92] "messages do not go round a cut link";
     "slow-link-not-relayed" [SIM91] "messages do not go round a slow link";
     "calls-outlast-their-link" [SIM90] "a call over a silent link waits until its stream ends";
@@ -21,6 +22,7 @@ isochrone_base::bugs! {
     "slow-node-is-ready" [SIM90 SIM91] "a slow node asks for clients";
     "slow-node-keeps-its-leaders" [SIM90 SIM91 SIM93] "a slow node goes on leading";
     "transfers-go-in-rounds" [SIM93] "one transfer that hangs keeps a slow node's next leadership there";
+    "slow-node-splits" [SIM93] "a slow node begins a split, and so gets one more leadership";
     "delayed-node-is-guessed" [SIM91] "a search for a leader asks a delayed node that nobody has named";
     "delayed-node-is-observed" [SIM91] "snapshots wait for the clock of a delayed node";
     "slowness-is-absolute" [HF4] "a node counts as slow although its peers are as slow";

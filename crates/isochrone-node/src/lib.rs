@@ -4,6 +4,7 @@
 //! simulator runs the same node on a simulated disk, clock and network.
 //!
 //!     node         joins the layers; flushes the engine and truncates the logs
+//!     truncation   how much of a log is kept for followers
 //!     cluster      identity, routing, liveness, snapshots, placement and healing
 //!     gc           garbage collection of old versions
 //!     machine      adapters between consensus and the shards
@@ -24,6 +25,7 @@ mod node;
 pub mod quarantine;
 mod services;
 mod staging;
+mod truncation;
 
 pub use gc::ReadProtected;
 pub use isochrone_env::blocking;

@@ -12,7 +12,7 @@
 //! Invariant LT1: a shard's log is truncated only up to an index whose effects a finished flush holds; with several
 //! replicas also only as far as the log itself says (command `truncate`), which its leader decides by how far the followers are.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{LogIndex, NodeId, ShardId, Timestamp, bank};
 use isochrone_clock::Hlc;
 use isochrone_consensus::wal_log::WalLog;
-use isochrone_consensus::{GroupStatus, Handle, Progress, Store as Groups, StoreConfig};
+use isochrone_consensus::{Handle, Store as Groups, StoreConfig};
 use isochrone_env::Env;
 use isochrone_kv::Error;
 use isochrone_net::{BoxFuture, Network};
@@ -46,6 +46,7 @@ use crate::gc::{Collector, ReadProtected};
 use crate::machine::{Machine, ToConsensus, group};
 use crate::services::Services;
 use crate::staging::Staging;
+use crate::truncation::{Fill, truncate_to};
 
 /// Longest wait for all shards of a node that is alone to serve at start. Replay is part of it.
 const SERVE_WAIT_MAX: Duration = Duration::from_secs(600);
@@ -447,9 +448,10 @@ impl Node {
             }
             if durable_engine {
                 let wal_bytes: u64 = self.log.segments().iter().map(|s| s.live_bytes).sum();
-                let flushed = self.flush_step(wal_bytes > wal_bytes_max)?;
+                let fill = Fill::of(wal_bytes, wal_bytes_max);
+                let flushed = self.flush_step(fill >= Fill::Full)?;
                 let shards = if flushed { self.local.shards().all() } else { active };
-                self.truncate_step(&shards, wal_bytes > wal_bytes_max).await?;
+                self.truncate_step(&shards, fill).await?;
             }
             Ok(())
         })
@@ -501,7 +503,7 @@ impl Node {
     }
 
     /// LT1: truncates logs as far as may be, and lets the leaders of shards with followers decide how far that is.
-    async fn truncate_step(&self, shards: &[Arc<Shard>], force: bool) -> anyhow::Result<()> {
+    async fn truncate_step(&self, shards: &[Arc<Shard>], fill: Fill) -> anyhow::Result<()> {
         let behind: Vec<(ShardMeta, LogIndex, LogIndex)> = {
             let flushes = self.flushes.lock().expect("nothing panics while it is held");
             let open = |s: &Arc<Shard>| {
@@ -536,9 +538,10 @@ impl Node {
                 now.push((meta.shard, allowed));
             }
             let Some(group) = status.get(&meta.shard).filter(|s| s.leader == Some(self.id)) else { continue };
-            let upto = truncate_to(group, &live, flushed, force, self.tuning.keep_for_absent);
+            let upto = truncate_to(group, &live, flushed, fill, self.tuning.keep_for_absent);
             // The entry that says so is not worth another one, nor is the mark of a quiet shard behind it.
-            if upto > meta.truncate_to + 2 && (force || upto >= meta.truncate_to + TRUNCATE_STEP) {
+            if upto > meta.truncate_to + 2 && (fill >= Fill::Full || upto >= meta.truncate_to + TRUNCATE_STEP)
+            {
                 proposals.push((meta.shard, upto));
             }
         }
@@ -599,88 +602,5 @@ impl Node {
         read_protected: ReadProtected,
     ) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move { self.collector.collect(self, ttl, read_protected).await })
-    }
-}
-
-/// How far a leader lets the log go: not beyond what a follower that is there still needs; one that is not there is waited
-/// for within bounds, and gets a snapshot when it comes back later. Who waits for a snapshot needs nothing of what is in it.
-///
-/// A follower is silent while it installs a snapshot. As long as its node is `live`, even a full log (`force`) keeps what follows
-/// the snapshot, within the same bounds: otherwise it would need the next one at once.
-fn truncate_to(
-    group: &GroupStatus,
-    live: &BTreeSet<NodeId>,
-    flushed: LogIndex,
-    force: bool,
-    keep_for_absent: u64,
-) -> LogIndex {
-    let by_snapshot = |f: &Progress| f.matched == 0 || f.matched + 1 < group.first_index;
-    let needs = |f: &Progress| match by_snapshot(f) {
-        // Nothing of it is known yet, or where its snapshot ends.
-        true => f.pending_snapshot.unwrap_or(f.next - 1),
-        false => f.matched.max(f.pending_snapshot.unwrap_or(0)),
-    };
-    let waits_for = |f: &&Progress| {
-        let from_the_log = needs(f) + 1 >= group.first_index;
-        let patient = !force || (by_snapshot(f) && live.contains(&f.node));
-        from_the_log && (f.recently_active || (patient && needs(f) + keep_for_absent > group.last_index))
-    };
-    let needed = group.followers.iter().filter(waits_for).map(needs).min();
-    needed.map_or(flushed, |n| n.min(flushed))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_log_is_kept_for_those_who_get_entries_from_it() {
-        let follower = |matched, next, pending_snapshot| Progress {
-            node: NodeId(2),
-            matched,
-            next,
-            recently_active: true,
-            pending_snapshot,
-        };
-        let upto = |followers: &[Progress], force| {
-            let group = GroupStatus {
-                term: 6,
-                leader: Some(NodeId(1)),
-                leading: true,
-                members: isochrone_base::Members::default(),
-                first_index: 50,
-                last_index: 100,
-                commit: 100,
-                applied: 100,
-                followers: followers.to_vec(),
-                lease_until_ns: 0,
-                installing: false,
-                recovering: false,
-                stalled: false,
-                votes: true,
-                changing: false,
-                hibernates: false,
-                last_term: 6,
-            };
-            truncate_to(&group, &[NodeId(2)].into(), 90, force, 30)
-        };
-        for force in [false, true] {
-            assert_eq!(upto(&[], force), 90);
-            assert_eq!(upto(&[follower(100, 101, None), follower(70, 101, None)], force), 70);
-            // One that has nothing waits for a snapshot, and then for what comes behind it.
-            assert_eq!(upto(&[follower(0, 1, None)], force), 90);
-            assert_eq!(upto(&[follower(0, 1, Some(80))], force), 80);
-            assert_eq!(upto(&[follower(0, 81, None)], force), 80);
-            assert_eq!(upto(&[follower(40, 41, None)], force), 90);
-            assert_eq!(upto(&[follower(40, 41, Some(85))], force), 85);
-        }
-        // Who is not there is waited for within bounds.
-        let away = |matched| Progress { recently_active: false, ..follower(matched, matched + 1, None) };
-        assert_eq!((upto(&[away(75)], false), upto(&[away(75)], true)), (75, 90));
-        assert_eq!(upto(&[away(60)], false), 90);
-        // The snapshot up to 85 was sent, and is being installed.
-        let installs = |node| Progress { node, next: 86, ..away(40) };
-        assert_eq!(upto(&[installs(NodeId(2))], true), 85);
-        assert_eq!(upto(&[installs(NodeId(3))], true), 90, "its node is not live");
     }
 }

@@ -1,0 +1,128 @@
+//! How much of a shard's log its leader keeps for the followers. The others get a snapshot.
+
+use std::collections::BTreeSet;
+
+use isochrone_base::{LogIndex, NodeId, bank};
+use isochrone_consensus::{GroupStatus, Progress};
+
+/// A log is overfull at so many times its intended size.
+const OVERFULL_FACTOR: u64 = 4;
+/// Even an overfull log is kept for a follower that lacks no more flushed entries than this.
+const LAG_TOLERATED: u64 = 1_000;
+
+/// How a node's log compares with its intended size.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Fill {
+    Low,
+    /// It is not kept for absent followers.
+    Full,
+    /// Nor is it kept for followers that answer and stay far behind, as on a slow disk.
+    Overfull,
+}
+
+impl Fill {
+    pub(crate) fn of(bytes: u64, bytes_max: u64) -> Fill {
+        match bytes {
+            _ if bytes > bytes_max.saturating_mul(OVERFULL_FACTOR) => Fill::Overfull,
+            _ if bytes > bytes_max => Fill::Full,
+            _ => Fill::Low,
+        }
+    }
+}
+
+/// How far a leader lets the log go. An absent follower is waited for within `keep_for_absent` entries. One
+/// that waits for a snapshot needs nothing of what is in it.
+///
+/// A follower is silent while it installs a snapshot. As long as its node is `live`, even a full log keeps what
+/// follows the snapshot, within the same bound: otherwise it would need the next one at once.
+pub(crate) fn truncate_to(
+    group: &GroupStatus,
+    live: &BTreeSet<NodeId>,
+    flushed: LogIndex,
+    fill: Fill,
+    keep_for_absent: u64,
+) -> LogIndex {
+    let by_snapshot = |f: &Progress| f.matched == 0 || f.matched + 1 < group.first_index;
+    let needs = |f: &Progress| match by_snapshot(f) {
+        // Nothing of it is known yet, or where its snapshot ends.
+        true => f.pending_snapshot.unwrap_or(f.next - 1),
+        false => f.matched.max(f.pending_snapshot.unwrap_or(0)),
+    };
+    let waits_for = |f: &&Progress| {
+        let from_the_log = needs(f) + 1 >= group.first_index;
+        let patient = fill == Fill::Low || (by_snapshot(f) && live.contains(&f.node));
+        let lags = fill == Fill::Overfull
+            && needs(f) + LAG_TOLERATED < flushed
+            && !bank::has("slow-follower-pins-the-log");
+        from_the_log
+            && ((f.recently_active && !lags) || (patient && needs(f) + keep_for_absent > group.last_index))
+    };
+    let needed = group.followers.iter().filter(waits_for).map(needs).min();
+    needed.map_or(flushed, |n| n.min(flushed))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Fill::*;
+    use super::*;
+
+    fn follower(matched: LogIndex, next: LogIndex, pending_snapshot: Option<LogIndex>) -> Progress {
+        Progress { node: NodeId(2), matched, next, recently_active: true, pending_snapshot }
+    }
+
+    /// The log begins at 50, and ends ten entries behind the flush.
+    fn limit(followers: &[Progress], fill: Fill, flushed: LogIndex) -> LogIndex {
+        let group = GroupStatus {
+            term: 6,
+            leader: Some(NodeId(1)),
+            leading: true,
+            members: isochrone_base::Members::default(),
+            first_index: 50,
+            last_index: flushed + 10,
+            commit: flushed + 10,
+            applied: flushed + 10,
+            followers: followers.to_vec(),
+            lease_until_ns: 0,
+            installing: false,
+            recovering: false,
+            stalled: false,
+            votes: true,
+            changing: false,
+            hibernates: false,
+            last_term: 6,
+        };
+        truncate_to(&group, &[NodeId(2)].into(), flushed, fill, 30)
+    }
+
+    #[test]
+    fn a_log_is_kept_for_those_who_get_entries_from_it() {
+        let upto = |followers: &[Progress], fill| limit(followers, fill, 90);
+        for fill in [Low, Full, Overfull] {
+            assert_eq!(upto(&[], fill), 90);
+            assert_eq!(upto(&[follower(100, 101, None), follower(70, 101, None)], fill), 70);
+            // One that has nothing waits for a snapshot, and then for what comes behind it.
+            assert_eq!(upto(&[follower(0, 1, None)], fill), 90);
+            assert_eq!(upto(&[follower(0, 1, Some(80))], fill), 80);
+            assert_eq!(upto(&[follower(0, 81, None)], fill), 80);
+            assert_eq!(upto(&[follower(40, 41, None)], fill), 90);
+            assert_eq!(upto(&[follower(40, 41, Some(85))], fill), 85);
+        }
+        // Who is not there is waited for within bounds.
+        let away = |matched| Progress { recently_active: false, ..follower(matched, matched + 1, None) };
+        assert_eq!((upto(&[away(75)], Low), upto(&[away(75)], Full)), (75, 90));
+        assert_eq!(upto(&[away(60)], Low), 90);
+        // The snapshot up to 85 was sent, and is being installed.
+        let installs = |node| Progress { node, next: 86, ..away(40) };
+        assert_eq!(upto(&[installs(NodeId(2))], Full), 85);
+        assert_eq!(upto(&[installs(NodeId(3))], Full), 90, "its node is not live");
+    }
+
+    #[test]
+    fn an_overfull_log_is_not_kept_for_a_follower_that_stays_behind() {
+        bank::assert_finds("slow-follower-pins-the-log", || {
+            let upto = |matched, bytes| limit(&[follower(matched, 5_011, None)], Fill::of(bytes, 100), 5_000);
+            assert_eq!([upto(70, 100), upto(70, 400), upto(70, 401)], [70, 70, 5_000]);
+            assert_eq!(upto(4_000, 401), 4_000);
+        });
+    }
+}
