@@ -367,6 +367,11 @@ impl Handle {
         self.tell_all(|| Event::PeerLost(node));
     }
 
+    /// Not even a detour leads to this node. Its return does not interrupt the elections that follow.
+    pub fn peer_cut_off(&self, node: NodeId) {
+        self.tell_all(|| Event::PeerCutOff(node));
+    }
+
     /// The state machine's effects up to these indexes are on durable storage: the logs may forget them.
     pub fn truncate(&self, upto: Vec<(ShardId, LogIndex)>) {
         self.by_loop(upto, |(shard, _)| *shard).for_each(|(inbox, part)| inbox.push(Event::Truncate(part)));

@@ -152,6 +152,8 @@ pub enum Event {
     Unreachable(NodeId),
     /// See [`crate::Handle::peer_lost`].
     PeerLost(NodeId),
+    /// See [`crate::Handle::peer_cut_off`].
+    PeerCutOff(NodeId),
     /// See [`crate::Handle::truncate`].
     Truncate(Vec<(ShardId, LogIndex)>),
     /// See [`crate::Handle::status`].
@@ -616,6 +618,7 @@ impl Store {
                 self.wake_with(&[node]);
                 self.groups.values_mut().for_each(|g| g.peer_lost(node, &self.env));
             }
+            Event::PeerCutOff(node) => self.groups.values_mut().for_each(|g| g.peer_cut_off(node, &self.env)),
             Event::Truncate(list) => {
                 for (shard, upto) in list {
                     let keep = self.groups.get_mut(&shard).and_then(|g| g.truncate(upto));

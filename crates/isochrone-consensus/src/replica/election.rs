@@ -127,9 +127,20 @@ impl Replica {
     pub(super) fn give_up_leader(&mut self, env: &Env) {
         let raft = &self.raft.raft;
         let is_new_silence = self.ignores_leader.1 <= self.promised_until;
-        if raft.state == StateRole::Follower && raft.leader_id != INVALID_ID && is_new_silence {
+        let had_leader = raft.state == StateRole::PreCandidate
+            || (raft.state == StateRole::Follower && raft.leader_id != INVALID_ID);
+        if had_leader && is_new_silence {
             let begins_ns = self.may_vote_at(env).max(env.now);
             self.ignores_leader = (raft.term, begins_ns.saturating_add(GIVEN_UP_TICKS * env.terms.tick_ns));
+        }
+    }
+
+    /// No path leads to this node. A pre-candidate no longer knows which voter has led.
+    pub(crate) fn peer_cut_off(&mut self, node: NodeId, env: &Env) {
+        let raft = &self.raft.raft;
+        let may_have_led = raft.state == StateRole::PreCandidate && raft.store().members().contains(node);
+        if raft.leader_id == u64::from(node.0) || may_have_led {
+            self.give_up_leader(env);
         }
     }
 
@@ -138,7 +149,7 @@ impl Replica {
         let (term, until_ns) = self.ignores_leader;
         m.term == term
             && matches!(m.msg_type, MessageType::MsgAppend | MessageType::MsgHeartbeat)
-            && (self.promised_until..until_ns).contains(&env.now)
+            && (self.may_vote_at(env)..until_ns).contains(&env.now)
             && !bank::has("old-leader-interrupts-an-election")
     }
 
@@ -169,7 +180,6 @@ impl Replica {
         {
             return;
         }
-        self.give_up_leader(env);
         let wait_ns = self.may_vote_at(env).saturating_sub(env.now);
         let wait = wait_ns.div_ceil(env.terms.tick_ns.max(1)) as usize;
         // The voters that are left take turns, another one first for every shard.

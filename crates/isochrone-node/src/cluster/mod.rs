@@ -219,6 +219,9 @@ impl mesh::Owner for Arc<Cluster> {
         tracing::info!(%node, "the path to a node has failed");
         self.groups.unreachable(node);
         self.groups.peer_lost(node);
+        if self.mesh.network.is_unreachable(node) {
+            self.groups.peer_cut_off(node);
+        }
         self.broken_paths.add(node);
         self.drop_locks_if_gone(node);
     }

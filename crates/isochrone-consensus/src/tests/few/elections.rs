@@ -81,7 +81,10 @@ fn a_leader_that_returns_during_an_election_does_not_interrupt_it() {
             t.sent.clear();
             if paths_break {
                 t.for_ms(900);
-                t.nodes.iter().for_each(|node| node.handle.peer_lost(VOTERS[old]));
+                for node in &t.nodes {
+                    node.handle.peer_lost(VOTERS[old]);
+                    node.handle.peer_cut_off(VOTERS[old]);
+                }
             } else {
                 t.until("a pre-vote", |t| t.sent.iter().any(|(.., m)| vote_recovery::is_grant(m)));
             }
@@ -95,6 +98,19 @@ fn a_leader_that_returns_during_an_election_does_not_interrupt_it() {
     }
 }
 
+#[test]
+fn a_pre_candidate_that_has_granted_a_pre_vote_also_grants_the_vote() {
+    bank::assert_finds("old-leader-interrupts-an-election", || {
+        let (mut node, term) = pre_candidate(3);
+        let request = |kind| RaftMessage { index: INIT_INDEX, log_term: INIT_TERM, ..from(2, 1, kind, term) };
+        assert!(node.hear(request(MsgRequestPreVote)).iter().any(vote_recovery::is_grant));
+        let mut heartbeat = from(3, 1, MsgHeartbeat, term - 1);
+        lease::stamp(&mut heartbeat, 1);
+        node.hear(heartbeat);
+        assert!(node.hear(request(MsgRequestVote)).iter().any(vote_recovery::is_grant));
+    });
+}
+
 /// One follower is gone, and the other one's path breaks again and again while the leader is silent.
 #[test]
 fn a_leader_that_was_given_up_is_followed_again_if_nobody_replaces_it() {
@@ -105,7 +121,7 @@ fn a_leader_that_was_given_up_is_followed_again_if_nobody_replaces_it() {
     let node = &mut t.nodes[follower];
     node.now += 1_000 * MS;
     let answers = [(); 7].map(|()| {
-        node.handle.peer_lost(VOTERS[leader]);
+        node.handle.peer_cut_off(VOTERS[leader]);
         let said = node.hear(from(leader as u64 + 1, follower as u64 + 1, MsgHeartbeat, term));
         node.now += 100 * MS;
         said.iter().any(|m| m.msg_type == MsgHeartbeatResponse)
