@@ -9,8 +9,8 @@
 //!
 //! Invariants
 //!   LR4  A grace period ends when each gateway has sent all its locks or is unreachable, and after
-//!        [`GRACE_MAX`] at the latest. Until then a call that fails is repeated. A gateway that counts as
-//!        delayed has only [`DELAYED_GRACE_MAX`].
+//!        [`GRACE_MAX`] at the latest. Until then a call that fails is repeated. Gateways that count as
+//!        delayed keep it open for [`DELAYED_GRACE_MAX`] at most.
 //!   LR6  A reclaimed lock is released with its transaction. Its gateway sends the unlock to the new leader
 //!        too. That may overtake the answer, so the leader asks again about what it has adopted.
 //!   LR7  Reclaimed locks that conflict are all adopted. One of them was lost or released, and must not
@@ -18,10 +18,13 @@
 //!
 //! Failure: locks that arrive too late are lost. COMMIT still validates their rows (T13).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use isochrone_base::{NodeId, Timestamp, bank, version};
 use isochrone_kv::Error;
 use isochrone_shard::locks::{GracePeriod, MovedLock};
@@ -72,7 +75,6 @@ impl Cluster {
         gateways.retain(|node| !self.is_fenced(*node) && !bank::has("locks-not-reclaimed"));
         let begin = |gateway| Progress { gateway, pages: Vec::new(), is_done: false };
         let mut all = Vec::from_iter(gateways.into_iter().map(begin));
-        let calls = Vec::from_iter(all.iter_mut().map(|of| self.reclaim_unless_delayed(of, reclaim.clone())));
         let wait_max = if bank::has("grace-period-has-no-end") {
             3_600 * GRACE_MAX
         } else if bank::has("grace-period-ends-before-a-detour") {
@@ -80,7 +82,7 @@ impl Cluster {
         } else {
             GRACE_MAX
         };
-        self.env.timer.timeout(wait_max, join_all(calls)).await;
+        self.env.timer.timeout(wait_max, self.reclaim_from_all(&mut all, &reclaim)).await;
         periods.into_iter().for_each(GracePeriod::end);
 
         let mut checks = Vec::new();
@@ -97,23 +99,27 @@ impl Cluster {
         }
     }
 
-    async fn reclaim_unless_delayed(&self, progress: &mut Progress, reclaim: Reclaim) {
-        let gateway = progress.gateway;
-        let is_delayed = || {
-            gateway != self.identity.node
-                && self.mesh.paces().get(&gateway) == Some(&Pace::Delayed)
-                && !bank::has("delayed-gateway-awaited")
-        };
-        let given_up = async {
-            self.env.timer.sleep(DELAYED_GRACE_MAX).await;
-            while !is_delayed() {
-                self.env.timer.sleep(RETRY_PAUSE).await;
+    /// Ends when all gateways are done, or when only delayed ones are left and their time is over.
+    async fn reclaim_from_all(&self, all: &mut [Progress], reclaim: &Reclaim) {
+        let mut awaited = BTreeSet::from_iter(all.iter().map(|of| of.gateway));
+        let mut calls = FuturesUnordered::from_iter(all.iter_mut().map(|of| async move {
+            self.reclaim_from(of, reclaim.clone()).await;
+            of.gateway
+        }));
+        let mut pause = self.env.timer.sleep(DELAYED_GRACE_MAX);
+        while !awaited.is_empty() {
+            tokio::select! {
+                biased;
+                Some(gateway) = calls.next() => { awaited.remove(&gateway); }
+                () = &mut pause => {
+                    let paces = self.mesh.paces();
+                    let is_delayed = |n: &NodeId| *n != self.identity.node && paces.get(n) == Some(&Pace::Delayed);
+                    if awaited.iter().all(is_delayed) && !bank::has("delayed-gateway-awaited") {
+                        return;
+                    }
+                    pause = self.env.timer.sleep(RETRY_PAUSE);
+                }
             }
-        };
-        tokio::select! {
-            biased;
-            () = self.reclaim_from(progress, reclaim) => {}
-            () = given_up => {}
         }
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use isochrone_base::{Key, KeyRange, NodeId, Timestamp, TxnId};
 use isochrone_kv::{self as kv, Isolation, KvStore, Lock, TxnOptions};
+use isochrone_node::cluster::mesh::{Pace, Report};
 use isochrone_shard::api::LockMode::{self, KeyShare, Probe, Share, Update, Write};
 use isochrone_shard::api::{Error, ShardClient};
 use isochrone_shard::wire::Request;
@@ -254,12 +255,15 @@ pub fn dead_gateway(seed: u64) -> Result<(), String> {
 
 /// A gateway stands still again and again, each time too briefly for its links to fail.
 pub fn starved_gateway(seed: u64) -> Result<(), String> {
-    const STOP: Duration = Duration::from_millis(680);
+    const STOP: Duration = Duration::from_millis(640);
     let mut stage = open(seed)?;
-    for _ in 0..3 {
+    let is_delayed = |report: &Report| report.node == C && report.vitals.pace == Pace::Delayed;
+    for _ in 0..6 {
         stage.fleet.pause(C, STOP);
         stage.wait(STOP + MOMENT)?;
     }
+    let reports = stage.node(B).ok_or("a node is down")?.cluster.mesh.reports();
+    ensure(reports.iter().any(is_delayed), "the gateway does not count as delayed")?;
     stage.intercept_reclaims(Hold);
     begin_transfer(&mut stage, B)?;
     stage.until_held_from(B)?;
