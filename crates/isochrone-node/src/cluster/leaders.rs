@@ -209,8 +209,10 @@ impl Cluster {
                 let slow = self.mesh.paces().into_iter().filter(|(_, pace)| pace.is_slow());
                 gateway.set_slow_nodes(slow.map(|(node, _)| node).collect());
             }
-            // The meta range goes first.
-            due = self.unwanted().into_iter().rev().filter(|shard| !busy.contains(shard)).collect();
+            if due.is_empty() {
+                // The meta range goes first.
+                due = self.unwanted().into_iter().rev().filter(|shard| !busy.contains(shard)).collect();
+            }
         }
     }
 
@@ -232,8 +234,20 @@ impl Cluster {
         }
     }
 
+    /// Is this node slow, while a quick voter can take the shard over?
+    pub(super) async fn is_about_to_leave(&self, shard: ShardId) -> Result<bool, Error> {
+        if !self.is_slow() {
+            return Ok(false);
+        }
+        let best = self.successor(shard, &self.group(shard).await?, |_| true);
+        Ok(best.is_some_and(|(rank, _)| !rank.is_unfit && !rank.is_slow))
+    }
+
     async fn give_away(&self, shard: ShardId) {
         let (is_live, is_slow) = (self.health() == Health::Live, self.is_slow());
+        if is_live && !is_slow {
+            return;
+        }
         let given = self.within(ASK_WAIT_MAX, async {
             let status = self.group(shard).await?;
             // One slow node does not pass its leaderships to another.

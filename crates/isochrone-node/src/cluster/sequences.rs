@@ -53,13 +53,13 @@ impl Cluster {
             Error::Unavailable("the shard has no leader that this node can reach".into())
         };
         let (shard, nodes) = self.router.shard_at(sequence).ok_or_else(no_leader)?;
-        let is_asked = |node: &NodeId| *node == nodes[0] || self.router.is_worth_a_guess(*node);
-        let mut untried = Vec::from_iter(nodes.iter().copied().filter(is_asked).rev());
+        let (mut named, mut others) = (nodes.first().copied(), nodes.into_iter().skip(1));
+        let mut guess = || others.find(|node| self.router.is_worth_a_guess(*node));
         let mut payload = vec![Kind::Sequence as u8];
         put_bytes(&mut payload, sequence);
         payload.extend_from_slice(&call);
         let (payload, mut asked) = (Bytes::from(payload), vec![self.identity.node]);
-        while let Some(node) = untried.pop().filter(|_| asked.len() <= HOPS_MAX) {
+        while let Some(node) = named.take().or_else(&mut guess).filter(|_| asked.len() <= HOPS_MAX) {
             if asked.contains(&node) {
                 continue;
             }
@@ -71,7 +71,7 @@ impl Cluster {
                 Ok(answer) if has_answered => return Ok(answer.slice(1..)),
                 Ok(answer) => {
                     let mut r = Reader::new(answer);
-                    untried.extend(r.u8().and_then(|_| r.u32()).ok().filter(|n| *n != 0).map(NodeId));
+                    named = r.u8().and_then(|_| r.u32()).ok().filter(|n| *n != 0).map(NodeId);
                 }
                 Err(CallError::NotSent(_)) => {}
                 Err(lost) => {

@@ -20,7 +20,7 @@ use isochrone_node::cluster::mesh::Pace;
 use isochrone_node::datadir::{self, Identity};
 use isochrone_storage::mvcc;
 
-use super::{Part, Stage, account_key};
+use super::{ACCOUNTS, Part, Stage, account_key};
 use crate::lasting::{FIRST_CALM, Lasting};
 use crate::loops::Hold;
 use crate::net::{LinkFault, LinkFaults};
@@ -335,6 +335,32 @@ pub fn hanging_transfer(seed: u64) -> Result<(), String> {
     stage.until(300 * MS, "the slow node leads", |stage| stage.leads(slow, &other))?;
     let moved = stage.until(550 * MS, "it gives that away", |stage| !stage.leads(slow, &other));
     moved.map_err(|why| format!("SIM93: {why}"))
+}
+
+/// A node with a slow disk has just been given a shard, and is asked to split it.
+pub fn split_at_a_slow_node(seed: u64) -> Result<(), String> {
+    let ((mut stage, [slow, quick, _]), at) = (open(seed)?, account_key(6));
+    lock(&stage.world.holds.slow_syncs).insert(slow, 40 * MS);
+    stage.until(20 * SECOND, "the node leads nothing", |stage| stage.led_by(slow) == 0)?;
+    // Now and then it passes the shard on before the split begins.
+    for round in 0..3 {
+        let (at, left) = ([at.clone(), vec![round]].concat(), stage.shard_of(&account_key(ACCOUNTS))?);
+        stage.place(&[(at.clone(), quick)])?;
+        stage.spawn(quick, move |node| async move { node.store.transfer_leader(left, slow).await });
+        stage.until(SECOND, "the slow node leads", |stage| stage.leads(slow, &at))?;
+        let key = at.clone();
+        let split = stage.spawn(slow, |node| async move { node.store.split_at(vec![key]).await });
+        let began = stage.now();
+        while stage.now() < began + 2 * SECOND {
+            stage.step()?;
+            let right = stage.node(slow).and_then(|node| node.local.shards().of_key(&at));
+            if right.is_some_and(|shard| shard.id() != left && shard.leads()) {
+                return Err(format!("SIM93: the slow node {slow} leads a new shard at {:?}", stage.now()));
+            }
+        }
+        split.take().ok_or("the split has not ended")?.map_err(|e| e.to_string())?;
+    }
+    Ok(())
 }
 
 /// A follower is to take over while it has yet to apply a change of the members.

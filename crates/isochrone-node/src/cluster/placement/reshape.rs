@@ -62,7 +62,8 @@ impl Cluster {
 
     async fn split_here(&self, at: &[u8], sticky: bool) -> Result<(), Error> {
         let shard = self.local.shards().of_key(at).filter(|s| s.leads());
-        if shard.ok_or_else(|| Error::Unavailable("the shard is not led here".into()))?.range().start == at {
+        let shard = shard.ok_or_else(|| Error::Unavailable("the shard is not led here".into()))?;
+        if shard.range().start == at {
             return if sticky {
                 self.local.administer(at, Admin::Sticky(true)).await.map_err(error)
             } else {
@@ -74,6 +75,10 @@ impl Cluster {
         }
         let (right, mut attempt) = (self.new_shard_id().await?, 0);
         loop {
+            // The right half would be elected here, and stall for several of this node's round trips.
+            if self.is_about_to_leave(shard.id()).await? && !bank::has("slow-node-splits") {
+                return Err(Error::Unavailable("the shard is about to leave this slow node".into()));
+            }
             match self.local.split_as(at, right, sticky).await {
                 Err(ShardError::Conflict(_)) if attempt < SPLIT_ATTEMPTS_MAX => {
                     self.store()?.coordinator().backoff().wait(attempt).await
