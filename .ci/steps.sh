@@ -77,6 +77,9 @@ table() {
   for nodes in 3 5; do
     row "lasting-$nodes" 30 binary simulate --seed "$seed" --seeds 1000000 --nodes "$nodes" --seconds 300 \
       --faults lasting --clients 1 --workload register,append --cpu-seconds $((300 * factor))
+    row "lasting-idle-$nodes" 30 binary simulate --seed "$seed" --seeds 1000000 --nodes "$nodes" \
+      --seconds 600 --faults lasting,hibernate,flush,split --clients 1 --workload append --pause 5000 \
+      --cpu-seconds $((300 * factor))
   done
   row bug-bank 90 binary simulate --bug all
   row embedded 30 nothing cargo clippy --locked -p isochrone-embedded -- -D warnings
