@@ -46,7 +46,7 @@ use crate::gc::{Collector, ReadProtected};
 use crate::machine::{Machine, ToConsensus, group};
 use crate::services::Services;
 use crate::staging::Staging;
-use crate::truncation::{Fill, truncate_to};
+use crate::truncation::{Fill, Nodes, truncate_to};
 
 /// Longest wait for all shards of a node that is alone to serve at start. Replay is part of it.
 const SERVE_WAIT_MAX: Duration = Duration::from_secs(600);
@@ -526,7 +526,7 @@ impl Node {
                 .map_err(|_| anyhow::anyhow!("the store loop has ended"))?,
             true => BTreeMap::new(),
         };
-        let live = self.cluster.live();
+        let nodes = Nodes { live: self.cluster.live(), slow: self.cluster.mesh.slow_nodes().collect() };
         let (mut now, mut proposals) = (Vec::new(), Vec::new());
         for (meta, flushed, done) in behind {
             if meta.members.is_only(self.id) {
@@ -538,7 +538,7 @@ impl Node {
                 now.push((meta.shard, allowed));
             }
             let Some(group) = status.get(&meta.shard).filter(|s| s.leader == Some(self.id)) else { continue };
-            let upto = truncate_to(group, &live, flushed, fill, self.tuning.keep_for_absent);
+            let upto = truncate_to(group, &nodes, flushed, fill, self.tuning.keep_for_absent);
             // The entry that says so is not worth another one, nor is the mark of a quiet shard behind it.
             if upto > meta.truncate_to + 2 && (fill >= Fill::Full || upto >= meta.truncate_to + TRUNCATE_STEP)
             {

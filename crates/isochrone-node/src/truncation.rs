@@ -16,7 +16,8 @@ pub(crate) enum Fill {
     Low,
     /// It is not kept for absent followers.
     Full,
-    /// Nor is it kept for followers that answer and stay far behind, as on a slow disk.
+    /// Nor is it kept for followers on slow nodes that stay far behind. Others may be catching up after a
+    /// large snapshot, and would need the next one.
     Overfull,
 }
 
@@ -30,14 +31,20 @@ impl Fill {
     }
 }
 
+/// What a leader knows of its followers' nodes.
+pub(crate) struct Nodes {
+    pub(crate) live: BTreeSet<NodeId>,
+    pub(crate) slow: BTreeSet<NodeId>,
+}
+
 /// How far a leader lets the log go. An absent follower is waited for within `keep_for_absent` entries. One
 /// that waits for a snapshot needs nothing of what is in it.
 ///
-/// A follower is silent while it installs a snapshot. As long as its node is `live`, even a full log keeps what
-/// follows the snapshot, within the same bound: otherwise it would need the next one at once.
+/// A follower is silent while it installs a snapshot. As long as its node is live, even a full log keeps
+/// what follows the snapshot, within the same bound: otherwise it would need the next one at once.
 pub(crate) fn truncate_to(
     group: &GroupStatus,
-    live: &BTreeSet<NodeId>,
+    nodes: &Nodes,
     flushed: LogIndex,
     fill: Fill,
     keep_for_absent: u64,
@@ -50,8 +57,9 @@ pub(crate) fn truncate_to(
     };
     let waits_for = |f: &&Progress| {
         let from_the_log = needs(f) + 1 >= group.first_index;
-        let patient = fill == Fill::Low || (by_snapshot(f) && live.contains(&f.node));
+        let patient = fill == Fill::Low || (by_snapshot(f) && nodes.live.contains(&f.node));
         let lags = fill == Fill::Overfull
+            && nodes.slow.contains(&f.node)
             && needs(f) + LAG_TOLERATED < flushed
             && !bank::has("slow-follower-pins-the-log");
         from_the_log
@@ -91,7 +99,8 @@ mod tests {
             hibernates: false,
             last_term: 6,
         };
-        truncate_to(&group, &[NodeId(2)].into(), flushed, fill, 30)
+        let nodes = Nodes { live: [NodeId(2)].into(), slow: [NodeId(2)].into() };
+        truncate_to(&group, &nodes, flushed, fill, 30)
     }
 
     #[test]
@@ -118,11 +127,13 @@ mod tests {
     }
 
     #[test]
-    fn an_overfull_log_is_not_kept_for_a_follower_that_stays_behind() {
+    fn an_overfull_log_is_not_kept_for_a_slow_follower_that_stays_behind() {
         bank::assert_finds("slow-follower-pins-the-log", || {
             let upto = |matched, bytes| limit(&[follower(matched, 5_011, None)], Fill::of(bytes, 100), 5_000);
             assert_eq!([upto(70, 100), upto(70, 400), upto(70, 401)], [70, 70, 5_000]);
             assert_eq!(upto(4_000, 401), 4_000);
+            let quick = Progress { node: NodeId(3), ..follower(70, 5_011, None) };
+            assert_eq!(limit(&[quick], Overfull, 5_000), 70);
         });
     }
 }

@@ -206,8 +206,7 @@ impl Cluster {
                 }
             }
             if let Some(gateway) = self.liveness.gateway() {
-                let slow = self.mesh.paces().into_iter().filter(|(_, pace)| pace.is_slow());
-                gateway.set_slow_nodes(slow.map(|(node, _)| node).collect());
+                gateway.set_slow_nodes(self.mesh.slow_nodes().collect());
             }
             if due.is_empty() {
                 // The meta range goes first.

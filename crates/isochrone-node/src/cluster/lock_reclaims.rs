@@ -113,7 +113,8 @@ impl Cluster {
                 Some(gateway) = calls.next() => { awaited.remove(&gateway); }
                 () = &mut pause => {
                     let paces = self.mesh.paces();
-                    let is_delayed = |n: &NodeId| *n != self.identity.node && paces.get(n) == Some(&Pace::Delayed);
+                    let is_delayed =
+                        |n: &NodeId| *n != self.identity.node && paces.get(n) == Some(&Pace::Delayed);
                     if awaited.iter().all(is_delayed) && !bank::has("delayed-gateway-awaited") {
                         return;
                     }

@@ -113,6 +113,11 @@ impl Mesh {
         lock(&self.topology).reports().map(|report| (report.node, report.vitals.pace)).collect()
     }
 
+    /// The nodes that say they are slow, this one included.
+    pub(crate) fn slow_nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
+        self.paces().into_iter().filter(|(_, pace)| pace.is_slow()).map(|(node, _)| node)
+    }
+
     /// How this node compares with its peers.
     pub fn pace(&self) -> Pace {
         lock(&self.topology).vitals().pace
