@@ -69,6 +69,7 @@ isochrone_base::bugs! {
     "lock-granted-during-grace" [LR1] "a new leader grants locks before it has reclaimed the old ones";
     "merge-has-no-grace-period" [SIM70] "the locks of a merge's right half are not reclaimed";
     "split-spares-later-terms" [LR1] "the node that split a shard never reclaims the right half's locks";
+    "lease-outlasts-a-split" [SIM11] "a leader that applies a split late goes on serving the right half";
     "lock-granted-without-a-lease" [LR2] "a leader grants locks although it may have a successor";
     "former-leader-forgets-own-locks" [LR3] "a former leader drops the locks of its own transactions";
     "returning-leader-keeps-old-grants" [LR3] "a grace period begins with the holders of an earlier term";

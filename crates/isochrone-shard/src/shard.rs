@@ -78,6 +78,8 @@ pub(crate) struct InFlight {
     pub(crate) piece: Option<(TxnId, PieceNo)>,
     /// The staged piece that it gives a timestamp to (R28).
     pub(crate) fixes: Option<Arc<PreparedPiece>>,
+    /// It holds the lease back (L6).
+    pub(crate) is_split: bool,
     done: Option<oneshot::Sender<Outcome>>,
     /// Who waits for the follow-ups that it carries.
     follow_ups: Vec<oneshot::Sender<()>>,
@@ -149,6 +151,8 @@ pub(crate) struct Inner {
     /// Who leads the shard, as far as this node knows.
     pub(crate) leader: Option<NodeId>,
     pub(crate) serving: bool,
+    /// The end of the group's lease in this term. [`Shard::lease_until`] stays behind it during a split (L6).
+    group_lease_ns: u64,
     /// An entry of the own term is visible (R1).
     pub(crate) is_ready: bool,
     /// No mark of a predecessor is left to be fenced in this term (QS2).
@@ -309,8 +313,8 @@ impl Inner {
         if let Some(id) = piece {
             self.by_piece.insert(id, seq);
         }
-        let (fixes, done, follow_ups, resolving) = Default::default();
-        self.inflight.insert(seq, InFlight { latch, piece, fixes, done, follow_ups, resolving });
+        let (fixes, is_split, done, follow_ups, resolving) = Default::default();
+        self.inflight.insert(seq, InFlight { latch, piece, fixes, is_split, done, follow_ups, resolving });
         seq
     }
 
@@ -356,6 +360,7 @@ impl Inner {
     fn forget_leadership(&mut self) {
         self.leave_list();
         self.serving = false;
+        self.group_lease_ns = 0;
         self.is_ready = false;
         self.is_fenced = false;
         self.handing_over = None;
@@ -389,6 +394,7 @@ impl Shard {
             term: 0,
             leader: None,
             serving: false,
+            group_lease_ns: 0,
             is_ready: false,
             is_fenced: false,
             handing_over: None,
@@ -493,6 +499,7 @@ impl Shard {
         g.leader = leader;
         self.touch();
         if g.term == 0 {
+            g.left |= leader.is_some() && g.grace.disinherit();
             return;
         }
         self.stop_serving(&mut g);
@@ -507,8 +514,17 @@ impl Shard {
     pub(crate) fn lease(&self, term: Term, until_ns: u64) {
         let mut g = self.lock();
         if g.term == term && term != 0 {
-            let until_ns = if bank::has("lease-does-not-end") { u64::MAX } else { until_ns };
-            self.lease_until.store(until_ns, Ordering::Release);
+            g.group_lease_ns = if bank::has("lease-does-not-end") { u64::MAX } else { until_ns };
+            self.take_group_lease(&mut g);
+        }
+    }
+
+    fn take_group_lease(&self, g: &mut Inner) {
+        // The endless lease is that of a sole voter, whose right half no other node can lead.
+        if g.group_lease_ns != u64::MAX && g.is_splitting() {
+            self.lease_until.fetch_min(g.group_lease_ns, Ordering::Release); // L6
+        } else {
+            self.lease_until.store(g.group_lease_ns, Ordering::Release);
             g.wake(LEASE);
         }
     }
@@ -684,6 +700,7 @@ impl Shard {
         let (tx, outcome) = oneshot::channel();
         let Queue { items: piggybacked, waiters, resolving } = g.queue.take_for(&command);
         let flight = g.inflight.get_mut(&seq).expect("registered before it is proposed");
+        flight.is_split = matches!(command, Command::Split { .. });
         (flight.done, flight.follow_ups, flight.resolving) = (Some(tx), waiters, resolving);
         let term = g.term;
         Proposal { entry: Entry { term, seq, closed, read_limit, command, piggybacked }, outcome }
@@ -773,6 +790,9 @@ impl Shard {
                 g.is_ready = true;
                 self.serve_if_ready(g);
             }
+        }
+        if shrunk {
+            self.take_group_lease(g);
         }
         self.gc_threshold.store(g.repl.gc_threshold.0, Ordering::Release);
         g.wake(LIMIT);

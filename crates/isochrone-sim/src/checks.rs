@@ -159,6 +159,18 @@ fn held(node: NodeId, all: &[MemoryUsage]) -> Result<(), Found> {
     Ok(())
 }
 
+/// SIM11 across splits and merges, which the nodes apply at different times.
+fn one_leaseholder_per_key(mut leases: Vec<(KeyRange, ShardId, NodeId)>) -> Result<(), Found> {
+    leases.sort_unstable_by(|a, b| a.0.start.cmp(&b.0.start));
+    match leases.array_windows().find(|[left, right]| left.0.overlaps(&right.0)) {
+        Some([(_, left, a), (_, right, b)]) => {
+            let what = format!("node {a} serves keys in shard {left} that node {b} serves in shard {right}");
+            Err(Found::new("SIM11", what))
+        }
+        None => Ok(()),
+    }
+}
+
 impl Checks {
     /// A node's process has begun: what the one before it said about itself does not bind it.
     pub(crate) fn forget_process(&mut self, node: NodeId) {
@@ -169,6 +181,7 @@ impl Checks {
     /// say.
     pub(crate) fn look(&mut self, nodes: &[(Arc<Node>, u64)]) -> Result<(), Found> {
         let mut serve: BTreeMap<ShardId, NodeId> = BTreeMap::new();
+        let mut leases = Vec::new();
         for (node, now_ns) in nodes {
             let seen = self.nodes.entry(node.id).or_default();
             let last = node.clock.last();
@@ -195,7 +208,8 @@ impl Checks {
                         ));
                     }
                 }
-                if state.leads.is_some() && state.serving && state.lease_until_ns > *now_ns {
+                let has_lease = state.leads.is_some() && state.serving && state.lease_until_ns > *now_ns;
+                if has_lease {
                     if let Some(other) = serve.insert(shard, node.id) {
                         return Err(Found::new(
                             "SIM11",
@@ -226,9 +240,12 @@ impl Checks {
                 self.told.entry(shard).or_default().promise(shard, promise)?;
                 let highest = self.applied.entry(shard).or_default();
                 *highest = (*highest).max((state.applied, state.applied_term));
+                if has_lease && !matches!(state.merge, Some((MergeStep::Freeze, _))) {
+                    leases.push((state.range, shard, node.id));
+                }
             }
         }
-        Ok(())
+        one_leaseholder_per_key(leases)
     }
 
     /// A leader that serves has applied everything that anybody had applied in earlier terms.

@@ -1,15 +1,19 @@
 //! Splits, as the leaseholder evaluates and proposes them. What each half gets is in `apply`.
+//!
+//! Invariant L6: a lease is not extended while a split is in flight. The followers may apply the split long
+//! before their leader does, and elect a leader of the right half. They begin that only an election timeout
+//! after the split, when the lease is over, or when the old leader has campaigned, and so has applied it.
 
 use std::sync::Arc;
 
-use isochrone_base::{ShardId, Timestamp, keyspace};
+use isochrone_base::{ShardId, Timestamp, bank, keyspace};
 
 use crate::api::{Error, Mode};
 use crate::replica::command::Command;
 use crate::replica::outcome::Outcome;
 use crate::replica::record::PreparedPiece;
 use crate::service::LocalShards;
-use crate::shard::Shard;
+use crate::shard::{Inner, Shard};
 use crate::writes::evaluate::Evaluated;
 
 impl LocalShards {
@@ -58,6 +62,12 @@ impl LocalShards {
                 _ => Err(Error::NotServed("leadership changed".into())),
             };
         }
+    }
+}
+
+impl Inner {
+    pub(crate) fn is_splitting(&self) -> bool {
+        self.inflight.values().any(|proposal| proposal.is_split) && !bank::has("lease-outlasts-a-split")
     }
 }
 

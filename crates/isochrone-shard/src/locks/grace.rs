@@ -51,6 +51,11 @@ impl Grace {
     pub(crate) fn of_right_half(&self) -> Grace {
         Grace { is_inherited: self.from.is_none(), ..Grace::default() }
     }
+
+    /// Another node leads the shard. Returns whether a split has left its locks in this node's table.
+    pub(crate) fn disinherit(&mut self) -> bool {
+        std::mem::take(&mut self.is_inherited)
+    }
 }
 
 /// A grace period that the node has to end.
@@ -104,7 +109,10 @@ impl Shard {
     }
 
     /// LR1, LR2: may a request for a lock go to the table now?
-    pub(crate) fn admits_locks(&self, g: &Inner) -> Result<bool, Error> {
+    pub(crate) fn admits_locks(&self, g: &Inner, key: &[u8]) -> Result<bool, Error> {
+        if !g.repl.range.contains(key) {
+            return Err(self.not_here(key)); // It was split after the lookup.
+        }
         let admits = self.served(g)?.is_some()
             && !g.is_in_grace()
             && (self.leased() || bank::has("lock-granted-without-a-lease"));
@@ -119,9 +127,9 @@ impl Shard {
         Ok(())
     }
 
-    fn wait_admission(&self) -> Result<Option<Blocked>, Error> {
+    fn wait_admission(&self, key: &[u8]) -> Result<Option<Blocked>, Error> {
         let g = &mut *self.lock();
-        Ok(match self.admits_locks(g)? {
+        Ok(match self.admits_locks(g, key)? {
             true => None,
             false if !g.serving => Some(self.wait_serving(g)),
             false if g.is_in_grace() => Some(g.blocked(SERVE, Obstacle::Grace)),
@@ -176,7 +184,7 @@ impl LocalShards {
         let mut patience = self.patience(self.shards.config.serve_wait_max);
         loop {
             let shard = self.shard_of(key)?;
-            let Some(blocked) = self.heard(shard.wait_admission())? else { return Ok(()) };
+            let Some(blocked) = self.heard(shard.wait_admission(key))? else { return Ok(()) };
             let why = blocked.what.words();
             if !self.wait(blocked, &mut patience).await {
                 return Err(Error::NotServed(format!("waited too long for {why}")));

@@ -113,7 +113,7 @@ impl LocalShards {
         let txn = owner.txn;
         let look = |s: &Shard| {
             let g = s.lock();
-            s.admits_locks(&g).map(|admits| (admits, g.awaited_by_lock(key, mode).is_some()))
+            s.admits_locks(&g, key).map(|admits| (admits, g.awaited_by_lock(key, mode).is_some()))
         };
         let ((admits, is_unresolved), shard) =
             match self.heard(self.shard_of(key).and_then(|s| Ok((look(&s)?, s)))) {
@@ -205,7 +205,7 @@ impl LocalShards {
         key: &'a [u8],
         grant: impl FnOnce(&Shard) -> Result<T, Error> + Send + 'a,
     ) -> BoxFuture<'a, Result<T, Error>> {
-        let admits = |s: &Shard| s.admits_locks(&s.lock());
+        let admits = |s: &Shard| s.admits_locks(&s.lock(), key);
         match self.heard(self.shard_of(key).and_then(|s| Ok((admits(&s)?, s)))) {
             Ok((true, shard)) => ready(grant(&shard)),
             Ok((false, _)) => Box::pin(async move {

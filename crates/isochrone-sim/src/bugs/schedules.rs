@@ -127,6 +127,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("locks-not-reclaimed", reclaims::killed_leader),
     ("lock-granted-during-grace", reclaims::nowait_during_the_grace_period),
     ("split-spares-later-terms", reclaims::right_half_returns),
+    ("lease-outlasts-a-split", reclaims::split_that_its_leader_applies_late),
     ("lock-granted-without-a-lease", reclaims::leader_without_a_lease),
     ("former-leader-forgets-own-locks", reclaims::lock_of_the_former_leader),
     ("returning-leader-keeps-old-grants", reclaims::grant_left_from_an_earlier_term),

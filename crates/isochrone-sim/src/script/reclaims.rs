@@ -190,6 +190,30 @@ pub fn right_half_returns(seed: u64) -> Result<(), String> {
     ensure(!is_free(&mut stage, key, Update)?, "LR1: a locked row was granted again")
 }
 
+/// The leader applies a split only when its followers have long elected a leader of the right half (L6).
+pub fn split_that_its_leader_applies_late(seed: u64) -> Result<(), String> {
+    let (mut stage, [held, free]) = (open(seed)?, [6, 7].map(account_key));
+    let answer = ask(&stage, (C, FIRST), held.clone(), Update);
+    ensure(is_granted(&mut stage, answer)?, "a free row is not granted")?;
+    let jobs = crate::loops::Hold::Jobs(stage.shard_of(&held)?);
+    stage.world.holds.hold(A, jobs);
+    stage.spawn(A, |node| async move { node.store.split_at(vec![account_key(6)]).await });
+    stage.until(SETTLE_MAX, "another node leads", |stage| stage.leads(B, &free) || stage.leads(C, &free))?;
+    let answer = ask(&stage, (C, FIRST), free.clone(), Update);
+    ensure(is_granted(&mut stage, answer)?, "a free row is not granted")?;
+    stage.wait(5 * MOMENT)?;
+    let late = ask(&stage, (A, SECOND), free.clone(), Update);
+    stage.wait(5 * MOMENT)?;
+    stage.world.holds.release(A, jobs);
+    stage.wait(PAST_GRACE)?;
+    ensure(!late.is_done(), "L6: two transactions hold one row")?;
+    ensure(!is_free(&mut stage, held.clone(), Update)?, "LR1: a locked row was granted again")?;
+    let is_left_over = stage.node(A).ok_or("a node is down")?.local.locks().holds(FIRST, &held);
+    ensure(!is_left_over || stage.leads(A, &held), "the former leader keeps another gateway's lock")?;
+    release(&mut stage, (C, FIRST), free)?;
+    ensure(is_granted(&mut stage, late)?, "a free row is not granted")
+}
+
 /// A leader loses contact with its followers, and is asked for a lock before it has stepped down.
 pub fn leader_without_a_lease(seed: u64) -> Result<(), String> {
     let mut stage = open(seed)?;
