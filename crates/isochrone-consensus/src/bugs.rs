@@ -30,6 +30,7 @@ isochrone_base::bugs! {
     "rival-ends-an-election" [SIM90] "a candidate with a rival campaigns again before distant votes arrive";
     "overtaken-candidate-waits" [SIM90] "after a failed election, the longest log waits a whole timeout";
     "old-leader-interrupts-an-election" [SIM90] "a leader that runs for a moment puts its successor's election off";
+    "right-half-awaits-a-slow-node" [SIM90] "a split's right half is elected over slow links";
     "followers-seem-absent" [SIM90] "once a second, a leader finds no follower that could take over";
     "transfer-ordered-once" [SIM90] "a shard pauses if its next leader misses the order to take over";
     "read-index-not-confirmed" [C17] "a leader gives a read index without asking a quorum";

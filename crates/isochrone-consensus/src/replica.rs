@@ -405,6 +405,7 @@ impl Replica {
         if kind == MsgRequestPreVote && self.raft.raft.msgs.iter().skip(sent).any(vote_recovery::is_grant) {
             self.give_up_leader(env);
             self.take_term_of_pre_candidate(term);
+            self.hurry_if_new(node(from), env);
         }
         if led {
             self.fit_window(from, sent);

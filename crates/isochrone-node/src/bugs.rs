@@ -22,7 +22,6 @@ isochrone_base::bugs! {
     "slow-node-is-ready" [SIM90 SIM91] "a slow node asks for clients";
     "slow-node-keeps-its-leaders" [SIM90 SIM91 SIM93] "a slow node goes on leading";
     "transfers-go-in-rounds" [SIM93] "one transfer that hangs keeps a slow node's next leadership there";
-    "slow-node-splits" [SIM93] "a slow node begins a split, and so gets one more leadership";
     "delayed-node-is-guessed" [SIM91] "a search for a leader asks a delayed node that nobody has named";
     "delayed-node-is-observed" [SIM91] "snapshots wait for the clock of a delayed node";
     "slowness-is-absolute" [HF4] "a node counts as slow although its peers are as slow";

@@ -28,7 +28,7 @@
 //!   SIM8   With a majority whole, what was begun ends within 30 virtual seconds and leaves no prepare and no lock (T11),
 //!          and new transactions on every shard succeed.
 //!   SIM10  A shard has one leader in a term (election safety).
-//!   SIM11  A shard has one serving leaseholder at any true time, while clocks keep their bound.
+//!   SIM11  A shard or key has one serving leaseholder at any true time, while clocks keep their bound.
 //!   SIM12  Applied entries are the same on all replicas (log matching).
 //!   SIM13  A leader that serves has applied what anybody applied in earlier terms (leader completeness).
 //!   SIM14  Replicas that applied the same entries have the same newest versions and the same records.

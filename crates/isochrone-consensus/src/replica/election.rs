@@ -1,6 +1,6 @@
 //! When a replica campaigns: timeouts drawn from the seed, promises waited out (L1), and quick elections once a leader is gone.
 
-use isochrone_base::{NodeId, Term, bank};
+use isochrone_base::{INIT_TERM, NodeId, Term, bank};
 use raft::eraftpb::{Message, MessageType};
 use raft::{INVALID_ID, StateRole};
 
@@ -17,6 +17,9 @@ const RANK_TICKS: usize = 2;
 
 /// Ticks for which an election that has begun is kept free of the old leader. They cover two ranks' turns.
 const GIVEN_UP_TICKS: u64 = 5;
+
+/// Ticks for which a new group waits for its first candidate to follow its pre-vote with a vote.
+const FIRST_CANDIDATE_TICKS: usize = 4;
 
 /// What changes whenever raft-rs draws an election timeout.
 type Shape = (Term, StateRole, u64);
@@ -165,6 +168,26 @@ impl Replica {
         raft.election_elapsed + 1 >= raft.randomized_election_timeout()
     }
 
+    /// The voters other than this node take turns to campaign, with another one first for every shard.
+    fn ticks_to_turn(&self, without: NodeId, env: &Env) -> usize {
+        let left = || self.raft.store().members().voters.iter().filter(|voter| **voter != without);
+        let count = left().count().max(1);
+        let mine = left().position(|voter| *voter == env.config.node).unwrap_or(0);
+        (mine + (self.shard.0 % count as u64) as usize) % count * RANK_TICKS
+    }
+
+    /// This replica has granted a pre-vote. In a new group it campaigns soon itself, unless the vote follows:
+    /// the node that split the shard may be slow, and the right half's requests wait for a leader (L6).
+    pub(super) fn hurry_if_new(&mut self, candidate: NodeId, env: &Env) {
+        let is_new = self.fresh && self.shape() == (INIT_TERM, StateRole::Follower, INVALID_ID);
+        if is_new && !bank::has("right-half-awaits-a-slow-node") {
+            let ticks = FIRST_CANDIDATE_TICKS + self.ticks_to_turn(candidate, env);
+            let raft = &mut self.raft.raft;
+            let soon = raft.randomized_election_timeout().saturating_sub(ticks);
+            raft.election_elapsed = raft.election_elapsed.max(soon);
+        }
+    }
+
     /// The stream to the leader's node broke. The next election begins as soon as the promise to it is over.
     pub(crate) fn peer_lost(&mut self, node: NodeId, env: &Env) {
         let lost = u64::from(node.0);
@@ -182,14 +205,8 @@ impl Replica {
         }
         let wait_ns = self.may_vote_at(env).saturating_sub(env.now);
         let wait = wait_ns.div_ceil(env.terms.tick_ns.max(1)) as usize;
-        // The voters that are left take turns, another one first for every shard.
-        let voters = &self.raft.store().members().voters;
-        let left: Vec<NodeId> = voters.iter().copied().filter(|v| *v != node).collect();
-        let count = left.len().max(1);
-        let mine = left.iter().position(|v| *v == env.config.node).unwrap_or(0);
-        let rank = (mine + (self.shard.0 % count as u64) as usize) % count;
         let election = env.config.election_ticks;
-        let ticks = (wait + 1 + rank * RANK_TICKS).min(3 * election - 1);
+        let ticks = (wait + 1 + self.ticks_to_turn(node, env)).min(3 * election - 1);
         // raft-rs honours a leader for one election timeout; our promise is what counts (L1, L3).
         self.raft.raft.set_randomized_election_timeout(election + ticks);
         self.raft.raft.election_elapsed = election;

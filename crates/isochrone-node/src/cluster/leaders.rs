@@ -233,15 +233,6 @@ impl Cluster {
         }
     }
 
-    /// Is this node slow, while a quick voter can take the shard over?
-    pub(super) async fn is_about_to_leave(&self, shard: ShardId) -> Result<bool, Error> {
-        if !self.is_slow() {
-            return Ok(false);
-        }
-        let best = self.successor(shard, &self.group(shard).await?, |_| true);
-        Ok(best.is_some_and(|(rank, _)| !rank.is_unfit && !rank.is_slow))
-    }
-
     async fn give_away(&self, shard: ShardId) {
         let (is_live, is_slow) = (self.health() == Health::Live, self.is_slow());
         if is_live && !is_slow {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use isochrone_base::codec::Reader;
 use isochrone_base::sync::lock;
-use isochrone_base::{Key, KeyRange, NodeId, Timestamp, keyspace};
+use isochrone_base::{Key, KeyRange, NodeId, ShardId, Timestamp, keyspace};
 use isochrone_consensus::RaftMessageType;
 use isochrone_gateway::sequences::owner_key;
 use isochrone_kv::{Error, KvStore, TxnOptions};
@@ -20,7 +20,7 @@ use isochrone_node::cluster::mesh::Pace;
 use isochrone_node::datadir::{self, Identity};
 use isochrone_storage::mvcc;
 
-use super::{ACCOUNTS, Part, Stage, account_key};
+use super::{Part, Stage, account_key};
 use crate::lasting::{FIRST_CALM, Lasting};
 use crate::loops::Hold;
 use crate::net::{LinkFault, LinkFaults};
@@ -337,30 +337,18 @@ pub fn hanging_transfer(seed: u64) -> Result<(), String> {
     moved.map_err(|why| format!("SIM93: {why}"))
 }
 
-/// A node with a slow disk has just been given a shard, and is asked to split it.
-pub fn split_at_a_slow_node(seed: u64) -> Result<(), String> {
-    let ((mut stage, [slow, quick, _]), at) = (open(seed)?, account_key(6));
-    lock(&stage.world.holds.slow_syncs).insert(slow, 40 * MS);
-    stage.until(20 * SECOND, "the node leads nothing", |stage| stage.led_by(slow) == 0)?;
-    // Now and then it passes the shard on before the split begins.
-    for round in 0..3 {
-        let (at, left) = ([at.clone(), vec![round]].concat(), stage.shard_of(&account_key(ACCOUNTS))?);
-        stage.place(&[(at.clone(), quick)])?;
-        stage.spawn(quick, move |node| async move { node.store.transfer_leader(left, slow).await });
-        stage.until(SECOND, "the slow node leads", |stage| stage.leads(slow, &at))?;
-        let key = at.clone();
-        let split = stage.spawn(slow, |node| async move { node.store.split_at(vec![key]).await });
-        let began = stage.now();
-        while stage.now() < began + 2 * SECOND {
-            stage.step()?;
-            let right = stage.node(slow).and_then(|node| node.local.shards().of_key(&at));
-            if right.is_some_and(|shard| shard.id() != left && shard.leads()) {
-                return Err(format!("SIM93: the slow node {slow} leads a new shard at {:?}", stage.now()));
-            }
-        }
-        split.take().ok_or("the split has not ended")?.map_err(|e| e.to_string())?;
-    }
-    Ok(())
+/// All links of a leader become slow as it proposes a split, long before it can be found delayed.
+pub fn split_at_a_delayed_node(seed: u64) -> Result<(), String> {
+    let (mut stage, [slow, b, c], at) =
+        (Stage::open(seed, false, [0; 3])?, [1, 2, 3].map(NodeId), account_key(6));
+    stage.place(&[(at.clone(), slow)])?;
+    stage.world.net.set_link_faults(both_ways(&[(slow, b), (slow, c)], LinkFault::Delays(300 * MS)));
+    let key = at.clone();
+    let split = stage.play(slow, "a split", |node| async move { node.local.split(&key, ShardId(99)).await });
+    split?.map_err(|e| e.to_string())?;
+    let elected =
+        stage.until(SECOND, "a quick node leads", |stage| stage.leads(b, &at) || stage.leads(c, &at));
+    elected.map_err(|why| format!("SIM90: {why}"))
 }
 
 /// A follower is to take over while it has yet to apply a change of the members.

@@ -75,10 +75,6 @@ impl Cluster {
         }
         let (right, mut attempt) = (self.new_shard_id().await?, 0);
         loop {
-            // The right half would be elected here, and stall for several of this node's round trips.
-            if self.is_about_to_leave(shard.id()).await? && !bank::has("slow-node-splits") {
-                return Err(Error::Unavailable("the shard is about to leave this slow node".into()));
-            }
             match self.local.split_as(at, right, sticky).await {
                 Err(ShardError::Conflict(_)) if attempt < SPLIT_ATTEMPTS_MAX => {
                     self.store()?.coordinator().backoff().wait(attempt).await
