@@ -1,4 +1,6 @@
 //! How much of a shard's log its leader keeps for the followers. The others get a snapshot.
+//!
+//! Invariant LT2: no follower makes a node's log grow without a bound, however slowly it follows.
 
 use std::collections::BTreeSet;
 
@@ -7,6 +9,10 @@ use isochrone_consensus::{GroupStatus, Progress};
 
 /// A log is overfull at so many times its intended size.
 const OVERFULL_FACTOR: u64 = 4;
+/// It has reached its limit at so many times that size.
+const LIMIT_FACTOR: u64 = 16;
+/// The lowest limit. A replica catches up only if the log outlasts the transfer of its snapshot.
+const LIMIT_BYTES_MIN: u64 = 1 << 30;
 /// Even an overfull log is kept for a follower that lacks no more flushed entries than this.
 const LAG_TOLERATED: u64 = 1_000;
 
@@ -19,11 +25,14 @@ pub(crate) enum Fill {
     /// Nor is it kept for followers on slow nodes that stay far behind. Others may be catching up after a
     /// large snapshot, and would need the next one.
     Overfull,
+    /// What is flushed is kept for nobody.
+    AtLimit,
 }
 
 impl Fill {
     pub(crate) fn of(bytes: u64, bytes_max: u64) -> Fill {
         match bytes {
+            _ if bytes > bytes_max.saturating_mul(LIMIT_FACTOR).max(LIMIT_BYTES_MIN) => Fill::AtLimit,
             _ if bytes > bytes_max.saturating_mul(OVERFULL_FACTOR) => Fill::Overfull,
             _ if bytes > bytes_max => Fill::Full,
             _ => Fill::Low,
@@ -49,6 +58,9 @@ pub(crate) fn truncate_to(
     fill: Fill,
     keep_for_absent: u64,
 ) -> LogIndex {
+    if fill == Fill::AtLimit && !bank::has("lagging-follower-fills-the-disk") {
+        return flushed;
+    }
     let by_snapshot = |f: &Progress| f.matched == 0 || f.matched + 1 < group.first_index;
     let needs = |f: &Progress| match by_snapshot(f) {
         // Nothing of it is known yet, or where its snapshot ends.
@@ -134,6 +146,18 @@ mod tests {
             assert_eq!(upto(4_000, 401), 4_000);
             let quick = Progress { node: NodeId(3), ..follower(70, 5_011, None) };
             assert_eq!(limit(&[quick], Overfull, 5_000), 70);
+        });
+    }
+
+    #[test]
+    fn a_log_at_its_limit_is_kept_for_nobody() {
+        bank::assert_finds("lagging-follower-fills-the-disk", || {
+            let not_slow = Progress { node: NodeId(3), ..follower(70, 101, None) };
+            for lagging in [[not_slow], [follower(70, 101, None)], [follower(0, 1, Some(70))]] {
+                let upto = |mib: u64, intended: u64| limit(&lagging, Fill::of(mib << 20, intended << 20), 90);
+                assert_eq!([upto(1_600, 100), upto(1_601, 100)], [70, 90]);
+                assert_eq!([upto(1_024, 1), upto(1_025, 1)], [70, 90]);
+            }
         });
     }
 }
