@@ -141,7 +141,8 @@ impl Replica {
     /// No path leads to this node. A pre-candidate no longer knows which voter has led.
     pub(crate) fn peer_cut_off(&mut self, node: NodeId, env: &Env) {
         let raft = &self.raft.raft;
-        let may_have_led = raft.state == StateRole::PreCandidate && raft.store().members().contains(node);
+        let may_have_led =
+            raft.state == StateRole::PreCandidate && raft.store().members().voting().contains(&node);
         if raft.leader_id == u64::from(node.0) || may_have_led {
             self.give_up_leader(env);
         }
