@@ -173,9 +173,10 @@ impl Cluster {
     ) -> Option<(Rank, NodeId)> {
         let (fit, paces) = (self.fit_others(), self.mesh.paces());
         let ranked = |node: &NodeId| {
-            let pace = paces.get(node).copied().unwrap_or(Pace::Normal);
-            let is_slow = pace.is_slow() != bank::has("slow-node-succeeds-a-leader");
-            (Rank { is_unfit: !fit.contains(node), is_slow, is_on_probation: pace != Pace::Normal }, *node)
+            let pace = paces.get(node).filter(|_| !bank::has("slow-node-succeeds-a-leader"));
+            let pace = pace.copied().unwrap_or(Pace::Normal);
+            let (is_unfit, is_slow) = (!fit.contains(node), pace.is_slow());
+            (Rank { is_unfit, is_slow, is_on_probation: pace != Pace::Normal }, *node)
         };
         let voters = status.members.voters.iter().filter(|node| is_allowed(node) && is_ready(status, **node));
         let mut equals = Vec::from_iter(voters.map(ranked));

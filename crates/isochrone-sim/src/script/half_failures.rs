@@ -12,7 +12,7 @@ use isochrone_base::sync::lock;
 use isochrone_base::{Key, KeyRange, NodeId, ShardId, Timestamp, keyspace};
 use isochrone_consensus::RaftMessageType;
 use isochrone_gateway::sequences::owner_key;
-use isochrone_kv::{Error, KvStore, TxnOptions};
+use isochrone_kv::{KvStore, TxnOptions};
 use isochrone_net::{Hello, Service};
 use isochrone_node::cluster::admission::ConnectionAdmission;
 use isochrone_node::cluster::bootstrap::Bootstrap;
@@ -98,18 +98,20 @@ impl Stage {
     }
 
     /// Begins to move a key's shard to these voters.
-    fn relocate(&mut self, key: &Key, voters: Vec<NodeId>) -> Result<Part<Result<(), Error>>, String> {
+    fn relocate(&mut self, key: &Key, voters: Vec<NodeId>) -> Result<(), String> {
         let shard = self.shard_of(key)?;
-        Ok(self.spawn(NodeId(4), move |node| async move { node.cluster.relocate(shard, voters).await }))
+        self.insist(NodeId(4), move |node| {
+            let voters = voters.clone();
+            async move { node.cluster.relocate(shard, voters).await }
+        })
     }
 
     fn settle_on(&mut self, key: &Key, voters: [NodeId; 3], leader: NodeId) -> Result<(), String> {
-        let moving = self.relocate(key, voters.to_vec())?;
+        self.relocate(key, voters.to_vec())?;
         self.until(30 * SECOND, "the shard has moved", |stage| {
             let shard = stage.node(leader).and_then(|node| node.local.shards().of_key(key));
             shard.is_some_and(|shard| shard.meta().members == voters.to_vec().into())
-        })
-        .map_err(|why| format!("{why}; the move has answered {:?}", moving.take()))?;
+        })?;
         self.place(&[(key.clone(), leader)])
     }
 
@@ -309,15 +311,16 @@ pub fn busy_sequence_at_a_slow_node(seed: u64) -> Result<(), String> {
     busy.take().map_or(Ok(()), |ended| Err(format!("the busy session has ended: {ended:?}")))
 }
 
-/// A shard moves away from its leader, and the first of the voters that stay is slow.
+/// A shard moves away from its leader. Of the voters that stay, the one whose turn it is to lead is slow.
 pub fn leader_leaves_a_slow_node(seed: u64) -> Result<(), String> {
-    let (mut stage, [slow, quick, leader, new], key) =
+    let (mut stage, [a, b, leader, new], key) =
         (open::<4>(seed)?.0, [1, 2, 3, 4].map(NodeId), account_key(4));
-    stage.settle_on(&key, [slow, quick, leader], leader)?;
+    let slow = [a, b][stage.shard_of(&key)?.0 as usize % 2];
+    stage.settle_on(&key, [a, b, leader], leader)?;
     lock(&stage.world.holds.slow_syncs).insert(slow, 100 * MS);
     stage.wait(5 * SECOND)?;
-    stage.relocate(&key, vec![slow, quick, new])?;
-    stage.until(10 * SECOND, "another leads", |stage| stage.leads(slow, &key) || stage.leads(quick, &key))?;
+    stage.relocate(&key, vec![a, b, new])?;
+    stage.until(10 * SECOND, "another leads", |stage| stage.leads(a, &key) || stage.leads(b, &key))?;
     stage.leads_nothing(slow)
 }
 
