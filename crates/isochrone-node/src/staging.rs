@@ -35,8 +35,17 @@ fn is_taken(meta: &SnapshotMeta, shards: &Shards, log: &LogReader) -> bool {
 }
 
 impl Staging {
-    /// Installs a staged snapshot and removes its file. Blocks.
+    /// Installs a staged snapshot and removes its file, also if it is refused: the leader then sends one
+    /// snapshot after another, each under a new name. Blocks.
     pub fn install(&self, shards: &Shards, path: &Path) -> Result<ShardMeta, SnapshotError> {
+        let installed = self.install_or_keep(shards, path);
+        if let Err(SnapshotError::Refused(_)) = installed {
+            self.remove(path);
+        }
+        installed
+    }
+
+    fn install_or_keep(&self, shards: &Shards, path: &Path) -> Result<ShardMeta, SnapshotError> {
         let meta = shards.install(&StagedReader::open(&*self.disk, path)?)?;
         self.remove(path);
         Ok(meta)
@@ -88,7 +97,7 @@ impl Staging {
         loop {
             let (before, mut refused) = (waiting.len(), Vec::new());
             for path in waiting {
-                match self.install(shards, &path) {
+                match self.install_or_keep(shards, &path) {
                     Ok(_) => {}
                     Err(SnapshotError::Refused(why)) => refused.push((path, why)),
                     Err(error) => return Err(error),
@@ -160,6 +169,20 @@ mod tests {
         staging.reinstall(&shards, &log.reader()).unwrap();
         assert_eq!(shards.get(SHARD).unwrap().meta().applied, taken.index);
         assert!(disk.list(&staging.dir).unwrap().is_empty());
+    }
+
+    /// The target has yet to apply the split that made the shard, and holds its keys in another one.
+    #[test]
+    fn refused_snapshots_leave_no_files() {
+        let (source, target, voters) = (MemEngine::new(), MemEngine::new(), [1, 2, 3].map(NodeId));
+        let staging = Staging { disk: Arc::new(MemDisk::new()), dir: "/snapshots".into() };
+        let mut initial = Shards::initial(&voters);
+        Shards::bootstrap(&source, &initial).unwrap();
+        initial[1].shard = ShardId(3);
+        Shards::bootstrap(&target, &initial).unwrap();
+        let (path, _) = stage_next(&open(&source), &staging);
+        assert!(matches!(staging.install(&open(&target), &path), Err(SnapshotError::Refused(_))));
+        assert!(staging.disk.list(&staging.dir).unwrap().is_empty());
     }
 
     #[test]
