@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use isochrone_base::{NodeId, ShardId, bank};
+use isochrone_base::{NodeId, ShardId, Term, bank};
 use isochrone_consensus::GroupStatus;
 use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
@@ -65,6 +65,15 @@ fn is_ready(status: &GroupStatus, node: NodeId) -> bool {
             && f.pending_snapshot.is_none()
             && f.matched + BEHIND_MAX >= status.last_index
     })
+}
+
+/// The leader of the highest term that a shard's replicas report. One that has restarted may not know it.
+fn newest_leader(
+    shard: ShardId,
+    reports: impl Iterator<Item = (Term, Option<NodeId>)>,
+) -> Result<NodeId, Error> {
+    let (_, leader) = reports.max().ok_or_else(|| Error::NoSuch(format!("shard {shard} does not exist")))?;
+    leader.ok_or_else(|| Error::Unavailable(format!("shard {shard} has no leader now; try again")))
 }
 
 /// What speaks against a node as the next leader, the worst first.
@@ -132,13 +141,8 @@ impl Cluster {
     }
 
     async fn leader_of(&self, shard: ShardId) -> Result<NodeId, Error> {
-        let no_shard = || Error::NoSuch(format!("shard {shard} does not exist"));
-        let services = self.services()?;
-        let all = services.replicas_anywhere().await?;
-        let mut of_shard = all.into_iter().filter(|r| r.shard == shard).peekable();
-        of_shard.peek().ok_or_else(no_shard)?;
-        let leader = of_shard.max_by_key(|r| (r.term, r.leader)).and_then(|r| r.leader);
-        leader.ok_or_else(|| Error::Unavailable(format!("shard {shard} has no leader now; try again")))
+        let all = self.services()?.replicas_anywhere().await?;
+        newest_leader(shard, all.into_iter().filter(|r| r.shard == shard).map(|r| (r.term, r.leader)))
     }
 
     pub(super) async fn move_leader(&self, shard: ShardId, from: NodeId, to: NodeId) -> Result<(), Error> {
@@ -283,6 +287,14 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn any_replica_of_the_highest_term_may_name_the_leader() {
+        let leader = |reports: &[_]| newest_leader(ShardId(3), reports.iter().copied());
+        assert_eq!(leader(&[(6, Some(NodeId(3))), (7, Some(NodeId(2))), (7, None)]), Ok(NodeId(2)));
+        assert!(matches!(leader(&[(6, Some(NodeId(3))), (7, None)]), Err(Error::Unavailable(_))));
+        assert!(matches!(leader(&[]), Err(Error::NoSuch(_))));
+    }
 
     #[test]
     fn pins_end() {
