@@ -78,8 +78,8 @@ pub(crate) struct InFlight {
     pub(crate) piece: Option<(TxnId, PieceNo)>,
     /// The staged piece that it gives a timestamp to (R28).
     pub(crate) fixes: Option<Arc<PreparedPiece>>,
-    /// It holds the lease back (L6).
-    pub(crate) is_split: bool,
+    /// Of a split: the lease ends here at the latest (L6).
+    lease_max_ns: Option<u64>,
     done: Option<oneshot::Sender<Outcome>>,
     /// Who waits for the follow-ups that it carries.
     follow_ups: Vec<oneshot::Sender<()>>,
@@ -313,8 +313,9 @@ impl Inner {
         if let Some(id) = piece {
             self.by_piece.insert(id, seq);
         }
-        let (fixes, is_split, done, follow_ups, resolving) = Default::default();
-        self.inflight.insert(seq, InFlight { latch, piece, fixes, is_split, done, follow_ups, resolving });
+        let (fixes, lease_max_ns, done, follow_ups, resolving) = Default::default();
+        self.inflight
+            .insert(seq, InFlight { latch, piece, fixes, lease_max_ns, done, follow_ups, resolving });
         seq
     }
 
@@ -519,14 +520,19 @@ impl Shard {
         }
     }
 
+    /// Serves under the group's lease, as far as the splits in flight allow (L6).
     fn take_group_lease(&self, g: &mut Inner) {
-        // The endless lease is that of a sole voter, whose right half no other node can lead.
-        if g.group_lease_ns != u64::MAX && g.is_splitting() {
-            self.lease_until.fetch_min(g.group_lease_ns, Ordering::Release); // L6
-        } else {
-            self.lease_until.store(g.group_lease_ns, Ordering::Release);
-            g.wake(LEASE);
+        let mut until_ns = g.group_lease_ns;
+        if until_ns == self.lease_until.load(Ordering::Acquire) {
+            return;
         }
+        for max_ns in g.inflight.values_mut().filter_map(|split| split.lease_max_ns.as_mut()) {
+            // The endless lease of a sole voter may have been given up since.
+            *max_ns = g.group_lease_ns.min(*max_ns);
+            until_ns = until_ns.min(*max_ns);
+        }
+        self.lease_until.store(until_ns, Ordering::Release);
+        g.wake(LEASE);
     }
 
     /// C7: does the lease hold now?
@@ -700,7 +706,9 @@ impl Shard {
         let (tx, outcome) = oneshot::channel();
         let Queue { items: piggybacked, waiters, resolving } = g.queue.take_for(&command);
         let flight = g.inflight.get_mut(&seq).expect("registered before it is proposed");
-        flight.is_split = matches!(command, Command::Split { .. });
+        if matches!(command, Command::Split { .. }) && !bank::has("lease-outlasts-a-split") {
+            flight.lease_max_ns = Some(g.group_lease_ns);
+        }
         (flight.done, flight.follow_ups, flight.resolving) = (Some(tx), waiters, resolving);
         let term = g.term;
         Proposal { entry: Entry { term, seq, closed, read_limit, command, piggybacked }, outcome }
@@ -739,6 +747,7 @@ impl Shard {
         let mut g = self.lock();
         if g.term == term {
             drop(g.unregister(seq));
+            self.take_group_lease(&mut g);
             g.limit_proposed = g.repl.read_limit;
             g.wake(LIMIT);
         }
@@ -791,9 +800,7 @@ impl Shard {
                 self.serve_if_ready(g);
             }
         }
-        if shrunk {
-            self.take_group_lease(g);
-        }
+        self.take_group_lease(g);
         self.gc_threshold.store(g.repl.gc_threshold.0, Ordering::Release);
         g.wake(LIMIT);
         g.wake(APPLIED);

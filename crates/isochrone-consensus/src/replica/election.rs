@@ -18,8 +18,9 @@ const RANK_TICKS: usize = 2;
 /// Ticks for which an election that has begun is kept free of the old leader. They cover two ranks' turns.
 const GIVEN_UP_TICKS: u64 = 5;
 
-/// Ticks for which a new group waits for its first candidate to follow its pre-vote with a vote.
-const FIRST_CANDIDATE_TICKS: usize = 4;
+/// Ticks for which a new group waits for its first candidate to follow its pre-vote with a vote. They cover
+/// a round trip between continents.
+const FIRST_CANDIDATE_TICKS: usize = 5;
 
 /// What changes whenever raft-rs draws an election timeout.
 type Shape = (Term, StateRole, u64);

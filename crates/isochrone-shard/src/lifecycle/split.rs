@@ -6,14 +6,14 @@
 
 use std::sync::Arc;
 
-use isochrone_base::{ShardId, Timestamp, bank, keyspace};
+use isochrone_base::{ShardId, Timestamp, keyspace};
 
 use crate::api::{Error, Mode};
 use crate::replica::command::Command;
 use crate::replica::outcome::Outcome;
 use crate::replica::record::PreparedPiece;
 use crate::service::LocalShards;
-use crate::shard::{Inner, Shard};
+use crate::shard::Shard;
 use crate::writes::evaluate::Evaluated;
 
 impl LocalShards {
@@ -62,12 +62,6 @@ impl LocalShards {
                 _ => Err(Error::NotServed("leadership changed".into())),
             };
         }
-    }
-}
-
-impl Inner {
-    pub(crate) fn is_splitting(&self) -> bool {
-        self.inflight.values().any(|proposal| proposal.is_split) && !bank::has("lease-outlasts-a-split")
     }
 }
 

@@ -54,7 +54,7 @@ impl Grace {
 
     /// Another node leads the shard. Returns whether a split has left its locks in this node's table.
     pub(crate) fn disinherit(&mut self) -> bool {
-        std::mem::take(&mut self.is_inherited)
+        !bank::has("split-spares-later-terms") && std::mem::take(&mut self.is_inherited)
     }
 }
 
