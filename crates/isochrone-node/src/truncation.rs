@@ -13,6 +13,8 @@ const OVERFULL_FACTOR: u64 = 4;
 const LIMIT_FACTOR: u64 = 16;
 /// The lowest limit. A replica catches up only if the log outlasts the transfer of its snapshot.
 const LIMIT_BYTES_MIN: u64 = 1 << 30;
+/// A shard with no more log than this is not the cause of the limit.
+const SHARD_BYTES_TOLERATED: u64 = 64 << 20;
 /// Even an overfull log is kept for a follower that lacks no more flushed entries than this.
 const LAG_TOLERATED: u64 = 1_000;
 
@@ -37,6 +39,11 @@ impl Fill {
             _ if bytes > bytes_max => Fill::Full,
             _ => Fill::Low,
         }
+    }
+
+    /// What holds for a shard with so much log. Other leaders' shards may keep this node at its limit.
+    pub(crate) fn for_shard(self, bytes: impl FnOnce() -> u64) -> Fill {
+        if self == Fill::AtLimit && bytes() <= SHARD_BYTES_TOLERATED { Fill::Overfull } else { self }
     }
 }
 
@@ -157,6 +164,10 @@ mod tests {
                 let upto = |mib: u64, intended: u64| limit(&lagging, Fill::of(mib << 20, intended << 20), 90);
                 assert_eq!([upto(1_600, 100), upto(1_601, 100)], [70, 90]);
                 assert_eq!([upto(1_024, 1), upto(1_025, 1)], [70, 90]);
+                assert_eq!(
+                    [64, 65].map(|mib| limit(&lagging, AtLimit.for_shard(|| mib << 20), 90)),
+                    [70, 90]
+                );
             }
         });
     }
