@@ -7,6 +7,9 @@ Range N has the seeds from 50 N on, with all workloads and faults. In two ranges
 merges and moves shards. The output of each finished range is a file in the directory, and a new run goes on with
 the missing ones. Delete a file to run its range again. Several machines can start at different ranges, and then
 pool their files.
+
+With --lasting, the faults are those that last, and progress is checked meanwhile. Most of these ranges have a
+light load, so that faults also meet idle shards.
 """
 
 import argparse
@@ -20,6 +23,15 @@ from pathlib import Path
 RANGE_SEEDS = 50
 ALL_FAULTS = "all,clock-beyond,suspend"
 MOVING = ",split=2000,merge=2000,move=2000"
+LASTING = "--late --clients 1 --faults lasting,hibernate,flush"
+LIGHT = "--seconds 600 --workload append --pause 10000"
+# The ranges of --lasting take these options in turn.
+LASTING_RANGES = [
+    f"{LASTING},split --seeds 2 --seconds 150",
+    f"{LASTING},split --seeds 3 {LIGHT} --nodes 5",
+    f"{LASTING},split --seeds 9 {LIGHT}",
+    *[f"{LASTING} --seeds 12 {LIGHT}"] * 4,
+]
 SUMMARY = re.compile(r"^seed=\d+ simulated_s=([\d.]+) .* violations=(\d+)", re.MULTILINE)
 
 
@@ -28,8 +40,14 @@ def faults_of(number: int) -> str:
     return ("all" if number % 5 else ALL_FAULTS) + (MOVING if number % 3 else "")
 
 
-def run_range(number: int, file: Path) -> None:
-    arguments = f"sim --seed {number * RANGE_SEEDS} --seeds {RANGE_SEEDS} --faults {faults_of(number)}"
+def options_of(number: int, is_lasting: bool) -> str:
+    if is_lasting:
+        return LASTING_RANGES[number % len(LASTING_RANGES)]
+    return f"--seeds {RANGE_SEEDS} --faults {faults_of(number)}"
+
+
+def run_range(number: int, is_lasting: bool, file: Path) -> None:
+    arguments = f"sim --seed {number * RANGE_SEEDS} {options_of(number, is_lasting)}"
     command = [os.environ.get("ISOCHRONE_BIN", "target/release/isochrone"), *arguments.split()]
     unfinished = file.with_suffix(".new")
     with unfinished.open("w") as output:
@@ -40,10 +58,10 @@ def run_range(number: int, file: Path) -> None:
     unfinished.rename(file)
 
 
-def report(directory: Path) -> tuple[float, list[str]]:
+def report(directory: Path, kind: str) -> tuple[float, list[str]]:
     """Prints the sums, and returns the hours and the files that have violations."""
     hours, moving, failed = 0.0, 0.0, []
-    for file in directory.glob("range-*.txt"):
+    for file in directory.glob(f"{kind}-*.txt"):
         output = file.read_text()
         ((seconds, violations),) = SUMMARY.findall(output)
         hours += float(seconds) / 3600
@@ -60,14 +78,16 @@ def main() -> None:
     parser.add_argument("directory", type=Path)
     parser.add_argument("--hours", type=float, default=500)
     parser.add_argument("--first-range", type=int, default=1)
+    parser.add_argument("--lasting", action="store_true")
     options = parser.parse_args()
+    kind = "lasting" if options.lasting else "range"
     options.directory.mkdir(parents=True, exist_ok=True)
     for number in itertools.count(options.first_range):
-        if not (file := options.directory / f"range-{number}.txt").exists():
-            hours, failed = report(options.directory)
+        if not (file := options.directory / f"{kind}-{number}.txt").exists():
+            hours, failed = report(options.directory, kind)
             if hours >= options.hours:
                 sys.exit(bool(failed))
-            run_range(number, file)
+            run_range(number, options.lasting, file)
 
 
 if __name__ == "__main__":
