@@ -18,6 +18,7 @@ isochrone_base::bugs! {
     "copy-admitted-at-a-cut" [B5] "a copy takes the place of a node that is reached through a relay";
     "cut-off-node-is-ready" [SIM90] "a node that reaches nobody is ready until its lease ends";
     "unreachable-leader-is-followed" [SIM90] "followers take heartbeats that they cannot answer";
+    "slow-node-ranks-as-recovering" [SIM93] "leaders move to a slow node while the others are on probation";
     "slow-node-succeeds-a-leader" [SIM93] "a leader that leaves its group hands over to a slow node";
     "long-stops-need-more-evidence" [SIM90] "a node that runs once a second is ready until its third stop";
     "slow-node-is-ready" [SIM90 SIM91] "a slow node asks for clients";

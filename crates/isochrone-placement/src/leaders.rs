@@ -38,7 +38,7 @@ pub(crate) fn plan(survey: &Survey, is_busy: &[bool]) -> Vec<(ShardId, NodeId, N
             let node = &survey.nodes[&node];
             let preference = preferences.iter().position(|c| c.admit(&node.locality)).unwrap_or(usize::MAX);
             let is_far = shard.clients.is_some() && shard.clients.as_deref() != node.locality.widest();
-            (!node.is_available(), node.is_on_probation, preference, is_far, node.detours.len())
+            (!node.is_available(), node.is_slow, node.is_on_probation, preference, is_far, node.detours.len())
         };
         let voters = shard.at.members.voters.iter().copied().filter(|n| survey.nodes[n].is_available());
         let Some(to) = voters.min_by_key(|n| (rank(*n), weights[n])) else { continue };

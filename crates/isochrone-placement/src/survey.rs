@@ -83,7 +83,7 @@ pub struct Node {
     pub replicas: u64,
     /// Transactions that it has committed as a gateway since it started.
     pub commits: u64,
-    /// It is much slower than its peers. It gets no replicas for balance.
+    /// It is much slower than its peers. It gets no replicas for balance, and is the last choice of leader.
     pub is_slow: bool,
     /// It is slow, or was so lately. It leads only what no other voter can.
     pub is_on_probation: bool,

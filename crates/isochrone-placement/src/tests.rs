@@ -402,6 +402,9 @@ fn leaders_avoid_slow_nodes_first_and_cut_links_second() {
     assert_eq!(leaders(&mut cluster), [0, 0, 6]);
     cluster.node(3).is_on_probation = true;
     assert_eq!(leaders(&mut cluster), [3, 3, 0]);
+    (1..=3).for_each(|n| cluster.node(n).is_on_probation = true);
+    cluster.node(3).is_slow = true;
+    assert_eq!(leaders(&mut cluster), [3, 3, 0]);
 }
 
 #[test]

@@ -43,6 +43,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("slow-user-gets-the-sequence", half_failures::busy_sequence_at_a_slow_node),
     ("transfers-go-in-rounds", half_failures::hanging_transfer),
     ("right-half-awaits-a-slow-node", half_failures::split_at_a_delayed_node),
+    ("slow-node-ranks-as-recovering", half_failures::slow_disks_in_turn),
     ("leaders-return-at-once", half_failures::slow_disk),
     ("slowness-is-absolute", half_failures::slow_everywhere),
     ("leader-waits-for-its-sync", half_failures::commits_without_the_leaders_sync),

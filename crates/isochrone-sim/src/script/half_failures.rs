@@ -128,6 +128,10 @@ impl Stage {
         Reader::new(row.value).u32().ok().map(NodeId)
     }
 
+    fn is_slow(&self, node: NodeId) -> bool {
+        self.node(node).is_some_and(|node| node.cluster.mesh.pace().is_slow())
+    }
+
     fn led_by(&self, node: NodeId) -> usize {
         self.node(node).map_or(0, |node| node.local.shards().counts().0)
     }
@@ -288,6 +292,22 @@ pub fn slow_disk(seed: u64) -> Result<(), String> {
     stage.until(30 * SECOND, "leaders return", |stage| stage.led_by(a) > 0)
 }
 
+/// Each node's disk is slow in turn. The last stays so, while the others are on probation.
+pub fn slow_disks_in_turn(seed: u64) -> Result<(), String> {
+    let (mut stage, nodes @ [.., last]) = open::<3>(seed)?;
+    for node in nodes {
+        *lock(&stage.world.holds.slow_syncs) = [(node, 100 * MS)].into();
+        stage.until(10 * SECOND, "the node is slow", |stage| stage.is_slow(node))?;
+    }
+    stage.wait(5 * SECOND)?;
+    let began = stage.now();
+    while stage.now() < began + LASTS {
+        stage.step()?;
+        stage.leads_nothing(last)?;
+    }
+    Ok(())
+}
+
 /// A session at a node with a slow disk draws from a sequence far more often than all others.
 pub fn busy_sequence_at_a_slow_node(seed: u64) -> Result<(), String> {
     let (mut stage, [slow, quick, _]) = open(seed)?;
@@ -332,8 +352,7 @@ pub fn hanging_transfer(seed: u64) -> Result<(), String> {
     let (withheld, given) = (stage.shard_of(&hanging)?, stage.shard_of(&other)?);
     stage.watch().filter.withhold(withheld, |(.., kind)| kind == RaftMessageType::MsgTimeoutNow);
     lock(&stage.world.holds.slow_syncs).insert(slow, 60 * MS);
-    let is_slow = |stage: &Stage| stage.node(slow).is_some_and(|node| node.cluster.mesh.pace().is_slow());
-    stage.until(10 * SECOND, "the node is slow", is_slow)?;
+    stage.until(10 * SECOND, "the node is slow", |stage| stage.is_slow(slow))?;
     stage.spawn(quick, move |node| async move { node.groups.transfer(given, slow).await });
     stage.until(300 * MS, "the slow node leads", |stage| stage.leads(slow, &other))?;
     let moved = stage.until(550 * MS, "it gives that away", |stage| !stage.leads(slow, &other));

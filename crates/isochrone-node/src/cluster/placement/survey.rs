@@ -22,8 +22,9 @@ fn add_handicaps(nodes: &mut BTreeMap<NodeId, Node>, reports: &[Report]) {
         let relayed = links.iter().filter(|link| link.via.is_some() && !bank::has("leaders-stay-at-a-cut"));
         cut.extend(relayed.flat_map(|link| [(*node, link.to), (link.to, *node)]));
         nodes.entry(*node).and_modify(|node| {
-            node.is_slow = vitals.pace.is_slow();
-            node.is_on_probation = vitals.pace != Pace::Normal && !bank::has("slow-node-keeps-its-leaders");
+            let pace = if bank::has("slow-node-keeps-its-leaders") { Pace::Normal } else { vitals.pace };
+            node.is_slow = pace.is_slow() && !bank::has("slow-node-ranks-as-recovering");
+            node.is_on_probation = pace != Pace::Normal;
         });
     }
     // The paths of a faulty node come and go, and it has no clients.
