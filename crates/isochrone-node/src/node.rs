@@ -538,7 +538,9 @@ impl Node {
                 now.push((meta.shard, allowed));
             }
             let Some(group) = status.get(&meta.shard).filter(|s| s.leader == Some(self.id)) else { continue };
-            let fill = fill.for_shard(|| self.log.entry_bytes(meta.shard).unwrap_or_default());
+            // The replica may have been removed since.
+            let Ok(bytes) = self.log.entry_bytes(meta.shard) else { continue };
+            let fill = fill.for_shard(bytes);
             let upto = truncate_to(group, &nodes, flushed, fill, self.tuning.keep_for_absent);
             // The entry that says so is not worth another one, nor is the mark of a quiet shard behind it.
             if upto > meta.truncate_to + 2 && (fill >= Fill::Full || upto >= meta.truncate_to + TRUNCATE_STEP)

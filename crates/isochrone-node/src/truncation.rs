@@ -42,8 +42,8 @@ impl Fill {
     }
 
     /// What holds for a shard with so much log. Other leaders' shards may keep this node at its limit.
-    pub(crate) fn for_shard(self, bytes: impl FnOnce() -> u64) -> Fill {
-        if self == Fill::AtLimit && bytes() <= SHARD_BYTES_TOLERATED { Fill::Overfull } else { self }
+    pub(crate) fn for_shard(self, bytes: u64) -> Fill {
+        if self == Fill::AtLimit && bytes <= SHARD_BYTES_TOLERATED { Fill::Overfull } else { self }
     }
 }
 
@@ -164,10 +164,7 @@ mod tests {
                 let upto = |mib: u64, intended: u64| limit(&lagging, Fill::of(mib << 20, intended << 20), 90);
                 assert_eq!([upto(1_600, 100), upto(1_601, 100)], [70, 90]);
                 assert_eq!([upto(1_024, 1), upto(1_025, 1)], [70, 90]);
-                assert_eq!(
-                    [64, 65].map(|mib| limit(&lagging, AtLimit.for_shard(|| mib << 20), 90)),
-                    [70, 90]
-                );
+                assert_eq!([64, 65].map(|mib| limit(&lagging, AtLimit.for_shard(mib << 20), 90)), [70, 90]);
             }
         });
     }

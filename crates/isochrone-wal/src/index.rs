@@ -66,6 +66,8 @@ impl Applied {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ShardIndex {
     pub entries: BTreeMap<LogIndex, Slot>,
+    /// What their records take.
+    pub entry_bytes: u64,
     /// First index of the log; 0 stands for 1, a log that was never truncated.
     first: LogIndex,
     /// Term of the entry before the first.
@@ -150,6 +152,16 @@ impl Accounts<'_> {
         }
     }
 
+    /// Returns the bytes of these entries.
+    fn free_entries<'a>(&mut self, shard: ShardId, slots: impl IntoIterator<Item = &'a Slot>) -> u64 {
+        let mut bytes = 0;
+        for slot in slots {
+            self.free(slot.generation, shard, slot.record_bytes());
+            bytes += slot.record_bytes();
+        }
+        bytes
+    }
+
     fn keep(&mut self, generation: u64, shard: ShardId, bytes: u64) {
         let usage = self.0.entry(generation).or_default();
         usage.live_bytes += bytes;
@@ -166,7 +178,7 @@ impl State {
         if r.kind == Kind::RemoveShard {
             // The record itself is needed only while older segments exist; they go first, in order (W7).
             let Some(gone) = shards.remove(&shard) else { return false };
-            gone.entries.values().for_each(|s| usage.free(s.generation, shard, s.record_bytes()));
+            usage.free_entries(shard, gone.entries.values());
             gone.mark.iter().for_each(|&g| usage.free(g, shard, MARK_BYTES));
             gone.hard.iter().for_each(|&(_, g)| usage.free(g, shard, HARD_STATE_BYTES));
             return true;
@@ -187,11 +199,12 @@ impl State {
                 if r.kind == Kind::Entry && s.last() >= r.index {
                     let gone = s.entries.split_off(&r.index);
                     freed = !gone.is_empty();
-                    gone.values().for_each(|o| usage.free(o.generation, shard, o.record_bytes()));
+                    s.entry_bytes -= usage.free_entries(shard, gone.values());
                 }
                 usage.keep(generation, shard, slot.record_bytes());
+                s.entry_bytes += slot.record_bytes();
                 if let Some(old) = s.entries.insert(r.index, slot) {
-                    usage.free(old.generation, shard, old.record_bytes());
+                    s.entry_bytes -= usage.free_entries(shard, [&old]);
                     freed = true;
                 }
             }
@@ -211,7 +224,7 @@ impl State {
                     std::mem::replace(&mut s.entries, kept)
                 };
                 freed = true;
-                gone.values().for_each(|o| usage.free(o.generation, shard, o.record_bytes()));
+                s.entry_bytes -= usage.free_entries(shard, gone.values());
                 s.first = r.index;
                 s.prev_term = r.term;
                 usage.keep(generation, shard, MARK_BYTES);

@@ -100,7 +100,7 @@ impl LogReader {
 
     /// Bytes that the shard's live entries take.
     pub fn entry_bytes(&self, shard: ShardId) -> Result<u64, Error> {
-        self.with(shard, |_, s| Ok(s.entries.values().map(Slot::record_bytes).sum()))
+        self.with(shard, |_, s| Ok(s.entry_bytes))
     }
 
     /// The term of an entry, also of the one before the first, if known: 0 at index 0, and after a truncation

@@ -158,6 +158,8 @@ pub fn observe(reader: &LogReader) -> Result<Model, Error> {
             assert_eq!((e.index, e.term), (i, reader.term(shard, i)?));
             s.entries.insert(i, (e.term, e.payload.to_vec()));
         }
+        let sizes = (first..=last).map(|i| reader.position(shard, i).map(|position| position.bytes));
+        assert_eq!(reader.entry_bytes(shard)?, sizes.sum::<Result<u64, Error>>()?);
         out.0.insert(shard.0, s);
     }
     Ok(out)
