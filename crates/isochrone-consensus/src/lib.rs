@@ -233,7 +233,7 @@ pub trait StateMachine: Send + Sync {
     /// it again, unless a snapshot brings it back.
     fn remove(&self, shard: ShardId, done: RemoveDone);
 
-    /// A received snapshot is not wanted.
+    /// A received snapshot is not wanted, or not any more. It may be gone already.
     fn discard(&self, shard: ShardId, snapshot: SnapshotMeta);
 
     /// The node's log has failed: nothing will be acknowledged any more. Several threads may say so.

@@ -55,14 +55,16 @@ impl Staging {
         let _or_later = remove_staged(&*self.disk, path).inspect_err(|error| warn_of_leftover(path, error));
     }
 
-    /// Frees the name of a file at once. The returned job frees its space and syncs the directory, which
-    /// may take long.
+    /// Frees the name of a file at once, if there is one. The returned job frees its space and syncs the
+    /// directory, which may take long.
     pub fn unlink(&self, path: PathBuf) -> impl FnOnce() + use<> {
         let file = self.disk.open(&path, OpenMode::Read);
         let (removed, Staging { disk, dir }) = (self.disk.remove(&path), self.clone());
         move || {
             drop(file);
-            if let Err(error) = removed.and_then(|()| disk.sync_dir(&dir)) {
+            if let Err(error) = removed.and_then(|()| disk.sync_dir(&dir))
+                && error.kind() != std::io::ErrorKind::NotFound
+            {
                 warn_of_leftover(&path, &error);
             }
         }

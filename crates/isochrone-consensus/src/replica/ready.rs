@@ -74,6 +74,8 @@ impl Replica {
         if new.applied != index || new.shard != self.shard {
             return Err(format!("shard {} was installed up to {}, not {index}", new.shard, new.applied));
         }
+        // A repetition of the snapshot may have brought its file back.
+        env.shared.machine.discard(self.shard, installing.meta);
         (self.applied, self.backlog_bytes) = (index, 0);
         self.raft.mut_store().set_applied(index, index);
         self.raft.advance_apply_to(index);

@@ -80,6 +80,7 @@ fn a_blank_replica_is_made_after_a_while_and_filled_by_a_snapshot() {
     let members = meta.members.clone();
     done(Ok(NewGroup { shard, members, applied: meta.index, applied_term: 0, campaign: false }));
     t.until("the rest by the log", |t| t.nodes[2].applied().len() == 3);
+    assert_eq!(*t.nodes[2].machine.discarded.lock().unwrap(), std::slice::from_ref(&meta));
     // The snapshot was of index 21; a restart goes on behind it.
     let log = t.nodes[2].log.clone();
     let mut again = Node::open(VOTERS[2], &VOTERS, log, meta.index, 3);
