@@ -42,19 +42,27 @@ pub(crate) struct Grace {
     from: Option<Key>,
     /// Counts the grace periods.
     number: u64,
-    /// A split has made the shard while this node was granting its locks.
-    is_inherited: bool,
+    /// A split at this node has made the shard, and left its locks in the table.
+    inherited: Option<Inherited>,
+}
+
+#[derive(PartialEq, Eq)]
+enum Inherited {
+    All,
+    /// The left half was in its grace period.
+    Partly,
 }
 
 impl Grace {
     /// For the right half of a shard that this node leads.
     pub(crate) fn of_right_half(&self) -> Grace {
-        Grace { is_inherited: self.from.is_none(), ..Grace::default() }
+        let inherited = if self.from.is_none() { Inherited::All } else { Inherited::Partly };
+        Grace { inherited: Some(inherited), ..Grace::default() }
     }
 
     /// Another node leads the shard. Returns whether a split has left its locks in this node's table.
     pub(crate) fn disinherit(&mut self) -> bool {
-        !bank::has("split-spares-later-terms") && std::mem::take(&mut self.is_inherited)
+        !bank::has("split-spares-later-terms") && self.inherited.take().is_some()
     }
 }
 
@@ -86,7 +94,7 @@ impl Shard {
     /// The shard is about to be served for the first time in its term.
     pub(crate) fn begin_grace_of_term(&self, g: &mut Inner) {
         let is_first = g.term == INIT_TERM + 1 || bank::has("split-spares-later-terms");
-        if !(g.grace.is_inherited && is_first) {
+        if !(g.grace.inherited == Some(Inherited::All) && is_first) {
             self.begin_grace(g, Key::new());
         }
     }

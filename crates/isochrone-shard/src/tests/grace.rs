@@ -62,6 +62,33 @@ fn a_split_needs_a_grace_period_only_if_the_locks_may_be_elsewhere() {
 }
 
 #[test]
+fn a_right_half_that_another_node_leads_leaves_only_own_locks() {
+    for is_in_grace in [false, true] {
+        let (mut w, right) = (world(), ShardId(3));
+        now(ask(&w, 1, HERE, b"g")).unwrap();
+        now(ask(&w, 2, OTHER, b"h")).unwrap();
+        if is_in_grace {
+            w.new_term(LEFT, &[]);
+        }
+        assert_eq!(now(w.client.split(b"f", right)), Ok(true));
+        assert_eq!(w.client.locks().list().len(), 2);
+        w.shards.follow(right, Some(OTHER));
+        now(w.client.tick()).unwrap();
+        assert_eq!(w.client.locks().list().len(), 1, "{is_in_grace}");
+    }
+}
+
+#[test]
+fn a_left_half_admits_no_lock_on_the_keys_that_it_has_lost() {
+    let w = world();
+    let left = w.shards.get(LEFT).unwrap();
+    assert_eq!(left.admits_locks(&left.lock(), b"g"), Ok(true));
+    assert_eq!(now(w.client.split(b"f", ShardId(3))), Ok(true));
+    assert_eq!(left.admits_locks(&left.lock(), b"a"), Ok(true));
+    assert!(matches!(left.admits_locks(&left.lock(), b"g"), Err(Error::NotServed(_))));
+}
+
+#[test]
 fn a_former_leader_exports_its_own_locks_and_grants_no_more() {
     let w = world();
     now(ask(&w, 1, HERE, b"a")).unwrap();
