@@ -70,19 +70,19 @@ fn of_shards_and_nodes(status: &Status) -> Vec<Problem> {
         all.push(critical(
             "IsochroneShardsUnavailable",
             listing(by_reason.into_iter().map(sentence).collect(), " "),
-            "Start the dead nodes. Only if they are lost for good, see \"isochrone recover --help\".",
+            "Start or reconnect the silent nodes. Only if they are lost, see \"isochrone recover --help\".",
         ));
     }
     for id in status.members() {
         if let Some(silent) = status.silent.get(&id) {
             let command = format!("isochrone node decommission {id}");
             let remedy = match status.unavailable.is_empty() {
-                true => format!("Start it. If it is lost, add a node with --join and run \"{command}\"."),
-                false => "Start it.".into(),
+                true => format!("{REVIVE} If it is lost, add a node with --join and run \"{command}\"."),
+                false => REVIVE.into(),
             };
             all.push(warning(
                 "IsochroneNodeDead",
-                format!("Node {id} is dead: it has not answered for at least {}.", time(*silent)),
+                format!("Node {id} is dead or cut off: it has not answered for at least {}.", time(*silent)),
                 remedy,
             ));
         } else if status.survey.nodes[&id].health == Health::Full {
@@ -155,6 +155,7 @@ fn of_pace(report: &Report, reports: &[Report]) -> Option<Problem> {
     }
 }
 
+const REVIVE: &str = "Start it, or repair its network.";
 const DISK_REMEDY: &str =
     "Enlarge the disk or add a node. Drop unread slots, purge dropped tables, and lower gc.ttlseconds.";
 
