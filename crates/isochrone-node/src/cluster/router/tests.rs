@@ -200,6 +200,57 @@ async fn who_has_no_replica_any_more_costs_a_hop() {
     }
 }
 
+/// Each node answers after this long that the next one leads.
+struct Redirecting(Arc<ManualClock>, Duration);
+
+impl Network for Redirecting {
+    fn send(&self, _: NodeId, _: Bytes) -> bool {
+        false
+    }
+    fn call(
+        &self,
+        node: NodeId,
+        _: Lane,
+        _: Bytes,
+        _: Duration,
+    ) -> isochrone_net::BoxFuture<'static, Result<Bytes, CallError>> {
+        self.0.advance(self.1);
+        let error = Error::NotLeader { shard: ShardId(1), leader: Some(NodeId(node.0 % 3 + 1)) };
+        let mut answer = Vec::new();
+        put_ts(&mut answer, Timestamp::MIN);
+        answer.extend_from_slice(&Response::Error(error).encode());
+        Box::pin(std::future::ready(Ok(answer.into())))
+    }
+    fn set_peer(&self, _: NodeId, _: &str) {}
+    fn peers(&self) -> Vec<PeerStatus> {
+        Vec::new()
+    }
+}
+
+#[tokio::test]
+async fn a_lock_that_has_queued_takes_no_further_hop() {
+    for (answer_ms, hops) in [(500, 3), (501, 1)] {
+        let time = Arc::new(ManualClock::new(1_000_000));
+        let clock = Arc::new(Hlc::new(time.clone(), Timestamp::MIN));
+        let shards = Shards::open(Arc::new(MemEngine::new()), NodeId(5), clock.clone(), Config::default());
+        let local = LocalShards::new(shards.unwrap(), Arc::new(Never), Arc::new(NoWait), Routing::Cluster);
+        let network = Arc::new(Redirecting(time, Duration::from_millis(answer_ms)));
+        let observer = Observer::new(NodeId(5), &Default::default(), clock.clone(), network.clone());
+        let router = Router::new(NodeId(5), Arc::new(local), clock, network, observer);
+        router.hear(vec![Descriptor {
+            shard: ShardId(1),
+            range: KeyRange::all(),
+            epoch: 1,
+            members: [1, 2, 3].map(NodeId).to_vec().into(),
+            leader: Some(NodeId(1)),
+            term: 6,
+        }]);
+        let locked = router.lock(TxnId(9), b"k", LockMode::Update, Timestamp::MAX, Duration::from_secs(1));
+        let refusal = Error::NotServed(format!("node {hops} does not lead shard 1"));
+        assert_eq!((locked.await, router.hops()), (Err(refusal), hops));
+    }
+}
+
 /// Node 1 no longer has the shard, and node 2 is delayed.
 #[tokio::test]
 async fn a_delayed_node_is_asked_only_if_it_is_said_to_lead() {
