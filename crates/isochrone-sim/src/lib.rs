@@ -257,16 +257,6 @@ impl Run {
                 return Err(Found::new("SIM4", format!("{what} does not catch up; {}", self.fleet.stages())));
             }
         }
-        // Nor may it be without the supporters of a lost node, until the end of its lease is recorded (LV10).
-        let highest = world.nodes().into_iter().map(|node| node.0).max().unwrap_or(0);
-        if (1..highest).any(|id| !world.is_present(NodeId(id))) {
-            self.fleet.calm();
-            let until = self.fleet.now + 2 * isochrone_node::cluster::liveness::LEASE;
-            while self.fleet.now < until {
-                world.nodes().into_iter().for_each(|node| self.fleet.heal(node));
-                self.step()?;
-            }
-        }
         Ok(())
     }
 

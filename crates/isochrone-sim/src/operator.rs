@@ -1,6 +1,6 @@
 //! Who finishes upgrades, and who replaces nodes, as people with `isochrone node replace` would: one that is
 //! there when the nemesis asks for it, or one whose disk is gone in cluster version 1. Others move shards,
-//! let them be merged, and change the number of replicas.
+//! let them be merged, and change the number of replicas. When the faults are over, lost nodes are removed.
 //!
 //! Every node has somebody who looks once in a while, so that no node's death keeps a lost one from being
 //! replaced. They know what the cluster knows: whom it was asked to have as voters, and who can be reached.
@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::version::{NEWEST, PLACEMENT};
+use isochrone_base::version::{LEASE_SUPPORT, NEWEST, PLACEMENT};
 use isochrone_base::{KeyRange, NodeId};
 use isochrone_env::SplitMix64;
 use isochrone_kv::KvStore;
@@ -39,9 +39,21 @@ pub(crate) async fn operator(world: Arc<World>, node: Arc<Node>, life: u64) {
         if !replaces {
             continue;
         }
+        if world.phase() > Phase::Chaos && node.cluster.version().has(LEASE_SUPPORT) {
+            remove_lost(&world, &node).await;
+        }
         let Some((old, new)) = change(&world, &node).await else { continue };
         let asked = node.cluster.replace(old, new).await;
         world.note("asked to replace", &[u64::from(old.0), u64::from(new.0), u64::from(asked.is_ok())]);
+    }
+}
+
+/// Nothing else ends the lease of a node whose supporters were lost with it (LV5).
+async fn remove_lost(world: &World, node: &Node) {
+    let highest = world.nodes().last().map_or(0, |node| node.0);
+    for lost in (1..highest).map(NodeId).filter(|n| !world.is_present(*n) && !node.cluster.is_fenced(*n)) {
+        let asked = node.cluster.decommission(lost).await;
+        world.note("asked to remove", &[u64::from(lost.0), u64::from(asked.is_ok())]);
     }
 }
 

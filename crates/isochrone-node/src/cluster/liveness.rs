@@ -119,6 +119,18 @@ fn after(ts: Timestamp, by: Duration) -> Timestamp {
     ts.plus_micros(by.as_micros() as u64)
 }
 
+/// Why not every gateway was told. Without `silent` nodes, the records were not read or an earlier lease ran.
+fn unanswered(silent: &[NodeId], waited: Duration) -> String {
+    let what = format!("some nodes neither answered nor lost their lease within {waited:?}");
+    if silent.is_empty() {
+        return what;
+    }
+    let nodes = Vec::from_iter(silent.iter().map(NodeId::to_string)).join(", ");
+    format!(
+        "{what} ({nodes}); start them, or remove those that are lost with \"isochrone node decommission\""
+    )
+}
+
 /// This node's lease, and the way to the others.
 pub struct Liveness {
     node: NodeId,
@@ -467,6 +479,7 @@ impl Liveness {
         }
         let payload = Kind::Gateway.wrap(&message);
         let mut answers: BTreeMap<NodeId, Result<Bytes, String>> = BTreeMap::new();
+        let mut awaited = Vec::new();
         let told = async {
             loop {
                 let (now, records) = self.records().await?;
@@ -480,6 +493,7 @@ impl Liveness {
                 if silent.is_empty() && all {
                     return Ok(());
                 }
+                awaited.clone_from(&silent);
                 let calls =
                     silent.iter().map(|node| self.network.call(*node, Lane::Main, payload.clone(), wait_max));
                 let results = futures_util::future::join_all(calls).await;
@@ -508,9 +522,8 @@ impl Liveness {
         match in_time {
             Some(result) => result?,
             None => {
-                return Err(Error::Unavailable(format!(
-                    "some nodes neither answered nor lost their lease within {wait_max:?}"
-                )));
+                awaited.retain(|node| !answers.contains_key(node));
+                return Err(Error::Unavailable(unanswered(&awaited, wait_max)));
             }
         }
         Ok(answers.into_iter().collect())

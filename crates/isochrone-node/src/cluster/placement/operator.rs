@@ -57,12 +57,17 @@ impl Cluster {
             if self.is_fenced(node) {
                 return Ok(None);
             }
+            // Of a lost node that this one has never met, only the record is left.
+            let (_, records) = self.liveness.stored().await?;
+            let is_recorded = records.iter().any(|r| r.node == node);
             let survey = self.survey().await?;
             self.edit(&|stored| {
                 if matches!(stored.settings.intent(node), Some(Intent::Decommissioning | Intent::Removed)) {
                     return Ok(());
                 }
-                survey.nodes.get(&node).ok_or_else(|| no_such(node))?;
+                if !is_recorded && !survey.nodes.contains_key(&node) {
+                    return Err(no_such(node));
+                }
                 stored.settings.set_intent(node, Some(Intent::Decommissioning));
                 check_enough(&survey, &stored.settings, node)
             })

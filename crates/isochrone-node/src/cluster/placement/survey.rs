@@ -7,10 +7,11 @@ use std::time::Duration;
 use isochrone_base::{NodeId, ShardId, bank};
 use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
-use isochrone_placement::{Descriptor, Health, Node, Policy, Shard, Survey, TargetReplicas, current};
+use isochrone_placement::{Descriptor, Health, Intent, Node, Policy, Shard, Survey, TargetReplicas, current};
 
 use super::Stored;
 use crate::cluster::calls::Call;
+use crate::cluster::liveness::NodeRecord;
 use crate::cluster::mesh::{Pace, Report};
 use crate::cluster::routes::descriptor;
 use crate::cluster::{Cluster, Peer, SILENT_AFTER};
@@ -32,6 +33,11 @@ fn add_handicaps(nodes: &mut BTreeMap<NodeId, Node>, reports: &[Report]) {
     for (end, other) in cut.into_iter().filter(|(_, other)| is_healthy(other)) {
         nodes.entry(end).and_modify(|node| _ = node.detours.insert(other));
     }
+}
+
+/// Is the node being removed, or has its lease no recorded end (LV10)?
+fn is_unsettled(record: &NodeRecord, policy: &Policy) -> bool {
+    !record.supporters.is_empty() || policy.settings.intent(record.node) == Some(Intent::Decommissioning)
 }
 
 impl Cluster {
@@ -93,6 +99,9 @@ impl Cluster {
         let mut named: BTreeSet<NodeId> = self.network.peers().iter().map(|p| p.node).collect();
         named.extend(shards.iter().flat_map(|s| s.at.members.all()));
         named.extend(targets.values().flat_map(|w| &w.voters));
+        // This node may never have met one that is lost, and yet has to see its removal through.
+        let recorded = self.liveness.known().into_iter();
+        named.extend(recorded.filter(|r| is_unsettled(r, &policy)).map(|r| r.node));
         let mut peers = self.peers_lock();
         for node in named {
             let peer = peers.get_mut(&node);
