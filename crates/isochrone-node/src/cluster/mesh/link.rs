@@ -13,7 +13,7 @@ use super::report::{Link, LinkState};
 
 /// A link is down after this long without an answer. A leader's lease over it would have ended by then.
 const SILENCE_MAX: Duration = Duration::from_millis(900);
-/// An answer that comes this much later than the one before has met a stall, such as a lost packet.
+/// An answer that takes this much longer than those before it has met a stall, such as a lost packet.
 const STALL: Duration = Duration::from_millis(200);
 /// So many stalls, each within this time of the one before, put a link on probation.
 const STALLS_MAX: (u32, Duration) = (3, Duration::from_secs(4));
@@ -37,6 +37,13 @@ impl Median {
     /// The lower of the last two samples, which follows a rise sooner than the median does.
     pub(super) fn recent(&self) -> Duration {
         self.0.front().min(self.0.get(1)).copied().unwrap_or_default()
+    }
+
+    /// What a new stall exceeds. The answers that one stall has held come in any order, so this is the lowest
+    /// sample. After one that has met a stall it is that one, so that a lasting rise counts once.
+    fn baseline(&self) -> Option<Duration> {
+        let (last, lowest) = (*self.0.front()?, *self.0.iter().min()?);
+        Some(if last > lowest + STALL || bank::has("stall-hides-in-small-steps") { last } else { lowest })
     }
 
     pub(super) fn get(&self) -> Duration {
@@ -97,7 +104,7 @@ impl Detector {
     /// `process`: `None` if the peer has refused the probe, which shows as well that the link works.
     pub(super) fn answered(&mut self, round_trip: Duration, process: Option<u64>) {
         self.silent_for = Duration::ZERO;
-        if self.round_trips.0.front().is_some_and(|before| round_trip > *before + STALL) {
+        if self.round_trips.baseline().is_some_and(|before| round_trip > before + STALL) {
             let earlier = if self.stalls.1 < STALLS_MAX.1 { self.stalls.0 } else { 0 };
             self.stalls = (earlier.saturating_add(1), Duration::ZERO);
             if self.stalls.0 >= STALLS_MAX.0 && !bank::has("stalling-link-trusted") {

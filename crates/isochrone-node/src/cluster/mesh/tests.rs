@@ -35,6 +35,26 @@ fn probation_doubles_with_a_relapse_and_ends_with_a_restart_of_the_peer() {
 }
 
 #[test]
+fn stalls_count_in_any_order_of_their_answers_and_a_lasting_rise_only_once() {
+    let state_after = |round_trips_ms: &[u32], times| {
+        let mut link = Detector::default();
+        (0..5).for_each(|_| link.answered(MS, Some(1)));
+        for ms in round_trips_ms.repeat(times) {
+            link.advance(ROUND);
+            link.answered(ms * MS, Some(1));
+        }
+        link.state()
+    };
+    isochrone_base::bank::assert_finds("stall-hides-in-small-steps", || {
+        for held in [[420, 270, 70], [70, 270, 420], [270, 70, 420]] {
+            assert_eq!(state_after(&[&held[..], &[1; 9]].concat(), 3), LinkState::Recovering, "{held:?}");
+        }
+    });
+    assert_eq!(state_after(&[70, 270, 420, 1, 1], 2), LinkState::Up);
+    assert_eq!(state_after(&[300], 20), LinkState::Up);
+}
+
+#[test]
 fn only_a_lasting_outlier_is_slow_and_it_recovers_slowly() {
     let mut outlier = Outlier::default();
     let mut after = |rounds, own_ms: u32, peers_ms: [u32; 2]| {

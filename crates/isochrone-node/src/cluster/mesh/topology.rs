@@ -219,7 +219,12 @@ impl Topology {
             via: peer.relay().filter(|_| peer.relayed_for >= DETOUR_REPORTED_AFTER),
             ..peer.detector.link(*node)
         };
-        self.own.links = self.peers.iter().map(link).collect();
+        let links = Vec::from_iter(self.peers.iter().map(link));
+        for new in links.iter().filter(|new| self.own.link(new.to).is_some_and(|old| old.state != new.state))
+        {
+            tracing::debug!(to = %new.to, state = ?new.state, "a link has changed");
+        }
+        self.own.links = links;
         self.own.round += 1;
         let (me, graph) = (self.own.node, Graph::from_iter(self.reports().map(|r| (r.node, &r.links[..]))));
         let mut chosen = paths::choose(&graph, me, |node| self.peers[&node].relay().is_some());
