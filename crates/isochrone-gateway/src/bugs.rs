@@ -22,6 +22,7 @@ isochrone_base::bugs! {
     "login-with-outdated-defaults" [DS4] "a session begins with defaults that are older than the catalog";
     "setval-repeated" [SIM60] "a statement that is retried sets its sequence again";
     "delayed-owner-stays" [SIM90 SIM91] "a delayed gateway keeps the sequences that it owns";
+    "slow-idle-owner-is-asked" [SIM91] "a sequence waits for a slow gateway whose lease has long ended";
     "busy-slow-owner-stays" [SIM93] "a slow gateway keeps a sequence while its own sessions use it";
     "slow-user-gets-the-sequence" [SIM93] "a sequence is handed to a slow gateway that asks often";
 }

@@ -256,6 +256,11 @@ impl NodeSequences {
             if let Some((drawn, _)) = self.draw_as_owner(counter, count) {
                 return Ok(Some(drawn));
             }
+            // A slow owner is asked only while its lease runs. The rest of its block is not worth the wait.
+            let is_spared = |node: &mut NodeId| {
+                silent != Some(*node) && self.queues.is_slow(*node) && !bank::has("slow-idle-owner-is-asked")
+            };
+            silent = owner.take_if(is_spared).or(silent);
             if let Some(node) = owner.take() {
                 match self.ask_to_draw(node, counter, start, count).await? {
                     Some(drawn) => return Ok(Some(drawn)),

@@ -331,6 +331,26 @@ pub fn busy_sequence_at_a_slow_node(seed: u64) -> Result<(), String> {
     busy.take().map_or(Ok(()), |ended| Err(format!("the busy session has ended: {ended:?}")))
 }
 
+/// Nobody uses a sequence until its owner has been delayed for 10 s.
+pub fn idle_sequence_at_a_delayed_node(seed: u64) -> Result<(), String> {
+    let (mut stage, [delayed, b, c]) = open(seed)?;
+    let time_of = |stage: &mut Stage, node, statement: &'static str| {
+        let (gateway, began) = (stage.fleet.life(node).ok_or("a node is down")?.gateway()?, stage.now());
+        stage
+            .play(node, statement, |_| async move { insist(&gateway, statement, &[]).await })?
+            .map_err(said)?;
+        Ok::<_, String>(stage.now() - began)
+    };
+    time_of(&mut stage, delayed, "CREATE SEQUENCE idle")?;
+    time_of(&mut stage, delayed, "SELECT nextval('idle')")?;
+    stage.world.net.set_link_faults(both_ways(&[(delayed, b), (delayed, c)], LinkFault::Delays(150 * MS)));
+    stage.wait(10 * SECOND)?;
+    match time_of(&mut stage, b, "SELECT nextval('idle')")? {
+        time if time < 150 * MS => Ok(()),
+        time => Err(format!("SIM91: the first value after 10 s of the fault takes {time:?}")),
+    }
+}
+
 /// A shard moves away from its leader. Of the voters that stay, the one whose turn it is to lead is slow.
 pub fn leader_leaves_a_slow_node(seed: u64) -> Result<(), String> {
     let (mut stage, [a, b, leader, new], key) =
