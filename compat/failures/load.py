@@ -30,7 +30,7 @@ PACE_SECONDS = 0.4
 LOCK_SECONDS, LONG_JOB_SECONDS = 0.02, (3, 6)
 # Several packets, even if it is compressed.
 PAYLOAD_BYTES = 4000
-# Large rows fill the memtables, so that flushes meet a slow disk.
+# Large rows fill the memtables, so that flushes meet a slow disk. They are random, so merges write as much.
 LARGE_ROW_BYTES = 250_000
 TOKENS = itertools.count(1)
 
@@ -42,7 +42,7 @@ def create(cluster: Hosts) -> None:
         "CREATE TABLE jobs (queue int, id bigint, PRIMARY KEY (queue, id))",
         f"INSERT INTO jobs SELECT n % {QUEUES}, -n FROM generate_series(1, {QUEUES * JOBS_PER_QUEUE}) n",
         "CREATE TABLE entries (id bigserial PRIMARY KEY, token bigint, payload bytea)",
-        "CREATE TABLE documents (node int PRIMARY KEY, body text)",
+        "CREATE TABLE documents (node int PRIMARY KEY, body bytea)",
         f"INSERT INTO documents SELECT generate_series(1, {cluster.size})",
         "CREATE TOPIC events WITH (partitions = 1)",
     ):
@@ -169,8 +169,8 @@ class Client:
         self.history.entries.append((key, token))
 
     def write_large_row(self) -> None:
-        update = "UPDATE documents SET body = rpad(%s, %s, 'x') WHERE node = %s"
-        self.sql("write large row", update, str(next(TOKENS)), LARGE_ROW_BYTES, self.node)
+        update = "UPDATE documents SET body = %s WHERE node = %s"
+        self.sql("write large row", update, random.randbytes(LARGE_ROW_BYTES), self.node)
 
     def read(self) -> None:
         key = random.randrange(ACCOUNTS)
