@@ -36,6 +36,7 @@ pub mod registry;
 pub mod relation;
 pub mod roles;
 pub mod routines;
+pub mod row_changes;
 pub mod rows;
 pub mod schemas;
 pub mod sequence_table;

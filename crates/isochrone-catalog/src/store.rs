@@ -59,6 +59,15 @@ pub fn descriptors_of(database: u32) -> isochrone_base::KeyRange {
     ))
 }
 
+/// The database of a descriptor's key.
+pub(crate) fn database_of(key: &[u8]) -> Result<u32, Error> {
+    match key.get(5..9).and_then(|index| index.try_into().ok()).map(u32::from_be_bytes) {
+        Some(0) => Ok(FIRST_DATABASE),
+        Some(database) => Ok(database),
+        None => Err(Error::corrupted("the key of a descriptor")),
+    }
+}
+
 /// The keys of the descriptors of all databases.
 pub fn all_descriptors() -> isochrone_base::KeyRange {
     table_range(DESCRIPTORS)
@@ -178,12 +187,7 @@ pub async fn load(txn: &mut dyn KvTxn) -> Result<CatalogSnapshot, Error> {
         let options = ScanOptions { reverse: false, rows_max: LOAD_PAGE_ROWS };
         let page = txn.scan(&range, options).await.map_err(kv_error)?;
         for (key, value) in page.rows {
-            let database = match key.get(5..9).and_then(|index| index.try_into().ok()).map(u32::from_be_bytes)
-            {
-                Some(0) => FIRST_DATABASE,
-                Some(database) => database,
-                None => return Err(Error::corrupted("the key of a descriptor")),
-            };
+            let database = database_of(&key)?;
             let root = &mut snapshot;
             let descriptor = codec::decode(value)?;
             if let Descriptor::Database(d) = descriptor {

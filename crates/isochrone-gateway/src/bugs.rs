@@ -7,6 +7,7 @@ isochrone_base::bugs! {
     "wait-graph-lacks-rows" [SIM70] "a deadlock of row and table locks is not found";
     "concurrent-index-queues" [SIM70] "writers queue behind CREATE INDEX CONCURRENTLY";
     "published-ddl-not-read" [SIM71] "a gateway keeps its catalog when it is told of a change";
+    "catalog-skips-a-change" [CAT6] "a gateway applies recent changes of the catalog without an earlier one";
     "new-labels-not-told" [SIM71] "a gateway meets an enum label before it has heard of it";
     "slot-ignores-open-writers" [SIM45] "a slot begins before a transaction that has no journal";
     "new-gateway-keeps-no-journal" [SIM45] "a gateway that starts does not look for slots";

@@ -19,9 +19,11 @@ use std::time::Duration;
 use isochrone_base::Timestamp;
 use isochrone_catalog::snapshot::CatalogSnapshot;
 use isochrone_catalog::store::{decode_version, load, version_key};
-use isochrone_kv::{self as kv, BoxFuture, Isolation, KvStore, Lock, TxnOptions};
+use isochrone_kv::{self as kv, BoxFuture, Isolation, KvStore, KvTxn, Lock, TxnOptions};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
+
+use crate::catalog_update::updated;
 
 /// How long the fence (CAT5) waits for a DDL transaction that is under way, before it makes it fail.
 const FENCE_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -64,6 +66,8 @@ pub(crate) async fn fence(store: &Arc<dyn KvStore>, wait_max: Duration) -> Resul
 pub struct CatalogCache {
     current: RwLock<Arc<CatalogSnapshot>>,
     stamp: AtomicU64,
+    /// `current` has all changes up to this timestamp. It changes under that lock.
+    complete_upto: AtomicU64,
     /// Invalidations so far.
     invalidations: AtomicU64,
     /// Invalidations before the read of the catalog that `current` came from began.
@@ -87,6 +91,7 @@ impl Default for CatalogCache {
         CatalogCache {
             stamp: AtomicU64::new(snapshot.stamp),
             current: RwLock::new(Arc::new(snapshot)),
+            complete_upto: AtomicU64::new(0),
             invalidations: AtomicU64::new(1),
             settled: AtomicU64::new(0),
             losses: AtomicU64::new(1),
@@ -144,14 +149,41 @@ impl CatalogCache {
         self.losses.load(Ordering::Acquire)
     }
 
-    /// CAT2: takes a snapshot with a higher version.
-    pub fn publish(&self, snapshot: Arc<CatalogSnapshot>) {
+    /// CAT2: takes a snapshot with a higher version. It is the committed catalog at this timestamp.
+    pub fn publish(&self, snapshot: Arc<CatalogSnapshot>, at: Timestamp) {
         let mut current = self.current.write().expect("no panic while the lock is held");
         if snapshot.version > current.version {
             self.stamp.store(snapshot.stamp, Ordering::Release);
             *current = snapshot;
             self.changed.notify_waiters();
         }
+        self.complete_upto.fetch_max(at.0, Ordering::AcqRel);
+    }
+
+    /// Reads what the cached catalog lacks. Recovery can take commits back and ends all leases (LV11), so under
+    /// a new lease that is everything.
+    async fn read(
+        &self,
+        store: &dyn KvStore,
+        txn: &mut dyn KvTxn,
+        is_new_lease: bool,
+    ) -> Result<Arc<CatalogSnapshot>, Error> {
+        let (after, cached) = {
+            let current = self.current.read().expect("no panic while the lock is held");
+            (Timestamp(self.complete_upto.load(Ordering::Acquire)), current.clone())
+        };
+        let version = decode_version(txn.get(&version_key(), Lock::None).await.map_err(kv_error)?.as_ref())?;
+        // Every committed change raises the version (CAT1): at the same one the catalog is the same, and so plans stay.
+        if version <= cached.version {
+            return Ok(cached);
+        }
+        if !is_new_lease && let Some(next) = updated(store, &cached, after, txn.read_ts()).await? {
+            return Ok(Arc::new(next));
+        }
+        metrics::counter!("isochrone_catalog_loads_total").increment(1);
+        let mut whole = load(txn).await?;
+        whole.keep_valid_from(&self.current());
+        Ok(Arc::new(whole))
     }
 
     /// CAT4: reads the catalog from the store if it is stale, or waits for who does. False: the schema lease has ended
@@ -181,27 +213,21 @@ impl CatalogCache {
                 }
                 fence(store, FENCE_WAIT_MAX).await?;
             }
-            if self.fenced.load(Ordering::Acquire) != losses {
+            let is_new_lease = self.fenced.load(Ordering::Acquire) != losses;
+            if is_new_lease {
                 under_new_lease.await?;
             }
             let told = self.version_told.load(Ordering::Acquire);
             let options =
                 TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
             let mut txn = store.begin(options);
-            let mut snapshot = match load(&mut *txn).await {
+            let snapshot = match self.read(&**store, &mut *txn, is_new_lease).await {
                 Ok(snapshot) if snapshot.version >= told => snapshot,
                 // DDL that commits during the read is no conflict of the statement that waits for it.
                 Err(e) if e.sqlstate != SqlState::SERIALIZATION_FAILURE => return Err(e),
                 _ => return Ok(false),
             };
-            let mut current = self.current.write().expect("no panic while the lock is held");
-            // Every committed change raises the version (CAT1): at the same one the catalog is the same, and so plans stay.
-            if snapshot.version > current.version {
-                snapshot.keep_valid_from(&current);
-                self.stamp.store(snapshot.stamp, Ordering::Release);
-                *current = Arc::new(snapshot);
-                self.changed.notify_waiters();
-            }
+            self.publish(snapshot, txn.read_ts());
             self.fenced.store(losses, Ordering::Release);
             self.settled.store(invalidations, Ordering::Release);
             Ok(true)

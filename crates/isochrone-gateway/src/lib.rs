@@ -13,6 +13,7 @@ pub mod advisory;
 mod audit;
 pub mod bugs;
 pub mod catalog_cache;
+mod catalog_update;
 pub mod cleanup;
 pub mod commits;
 pub mod database;

@@ -2,6 +2,7 @@
 //! followed by its rows or its SQLSTATE.
 
 use isochrone_catalog::store;
+use isochrone_gateway::catalog_cache::CatalogCache;
 
 use super::*;
 
@@ -17,7 +18,7 @@ async fn wrong_answers(layout: Layout, script: &str, level: &str) -> String {
     let mut c = layout.client().await;
     let db = c.session.database().clone();
     c.ok(&format!("set default_transaction_isolation = '{level}'")).await;
-    let mut wrong = String::new();
+    let (mut wrong, follower) = (String::new(), CatalogCache::default());
     for step in format!("\n{script}").split("\n> ").skip(1) {
         let mut lines = step.lines().filter(|l| !l.starts_with('#'));
         let (sql, want) = (lines.next().unwrap(), lines.collect::<Vec<_>>());
@@ -34,6 +35,7 @@ async fn wrong_answers(layout: Layout, script: &str, level: &str) -> String {
             want.iter().filter(|l| !got.contains(l)).for_each(|l| writeln!(wrong, "- {l}").unwrap());
             out.lines().filter(|l| !want.contains(l)).for_each(|l| writeln!(wrong, "+ {l}").unwrap());
         }
+        super::catalog_updates::follow(&follower, db.store(), sql).await;
         // What another gateway reads is what this one has.
         let (stored, cached) =
             (store::load(&mut *db.store().begin(Default::default())).await.unwrap(), db.catalog().current());

@@ -10,6 +10,7 @@ mod advisory;
 mod as_of;
 mod bulk;
 mod catalog;
+mod catalog_updates;
 mod cluster_sessions;
 mod concurrency;
 mod concurrent_ddl;

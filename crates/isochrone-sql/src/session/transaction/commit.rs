@@ -274,5 +274,5 @@ fn publish(
 ) {
     let mut next = overlay.edit();
     next.set_valid_from(&|table| ddl.changed.contains(&table.table_id), ts);
-    db.catalog().publish(Arc::new(next));
+    db.catalog().publish(Arc::new(next), ts);
 }
