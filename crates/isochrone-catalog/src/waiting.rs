@@ -11,6 +11,8 @@ pub enum WaitingCall {
     Backend(BackendCall),
     /// `pg_relation_size` or one of its kin, by its name.
     Size(&'static str),
+    /// `isochrone.leader_of`.
+    LeaderOf,
     /// A function of the global log, by its name.
     Log(&'static str),
     /// A function on topics, by its name.
@@ -46,6 +48,7 @@ impl WaitingCall {
         match self {
             WaitingCall::Advisory(_) => "pg_advisory",
             WaitingCall::Sleep => "pg_sleep",
+            WaitingCall::LeaderOf => "isochrone.leader_of",
             WaitingCall::InOrder => "",
             WaitingCall::UserName { of_session: true } => "session_user",
             WaitingCall::UserName { of_session: false } => "current_user",

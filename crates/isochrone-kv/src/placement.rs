@@ -36,6 +36,8 @@ pub trait Placement: Send + Sync {
     fn survey(&self) -> BoxFuture<'_, Result<Survey, Error>>;
     /// The same with the shards that have no leader. It answers within seconds, whatever is down.
     fn status(&self) -> BoxFuture<'_, Status>;
+    /// The node that leads the first row of a range, or its start if it has none.
+    fn leader_of_keys(&self, range: KeyRange) -> BoxFuture<'_, Result<NodeId, Error>>;
     /// The shards that start in a range may be merged from now on.
     fn unsplit(&self, range: KeyRange) -> BoxFuture<'_, Result<(), Error>>;
     /// Reads every replica of every shard, and compares them.

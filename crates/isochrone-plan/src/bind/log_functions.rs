@@ -1,4 +1,4 @@
-//! The signatures of the SQL functions that read the global log, and of those on topics.
+//! The signatures of the SQL functions that read the global log, and of Isochrone's other ones.
 
 use isochrone_catalog::waiting::WaitingCall;
 use isochrone_types::Type::{Bool, Bytea, Int4, Int8, Jsonb, Name, Oid, Text, Void};
@@ -38,12 +38,21 @@ pub const PUBLISH: &str = "isochrone.publish";
 pub const CONSUME: &str = "isochrone.consume";
 /// Sets an offset of a group.
 pub const COMMIT_OFFSET: &str = "isochrone.commit_offset";
+/// Names the node that leads a key.
+pub const LEADER_OF: &str = "isochrone.leader_of";
+/// It takes a table, and a value for each column that a key may have.
+const LEADER_OF_ARGS: [Type; 33] = {
+    let mut args = [Text; 33];
+    args[0] = Type::Regclass;
+    args
+};
 
 impl Function {
     /// How the executor calls it.
     pub(super) fn call(&self) -> WaitingCall {
         match self.name {
             PUBLISH | CONSUME | COMMIT_OFFSET => WaitingCall::Topic(self.name),
+            LEADER_OF => WaitingCall::LeaderOf,
             name => WaitingCall::Log(name),
         }
     }
@@ -85,6 +94,7 @@ const FUNCTIONS: &[Function] = &[
     function(PUBLISH, (3, 5), &[Text, Bytea, Bytea, Jsonb, Int4], &[("", Void)]),
     function(CONSUME, (3, 3), &[Text, Text, Int8], isochrone_catalog::topics::COLUMNS),
     function(COMMIT_OFFSET, (4, 4), &[Text, Text, Int4, Int8], &[("", Void)]),
+    function(LEADER_OF, (1, LEADER_OF_ARGS.len()), &LEADER_OF_ARGS, &[("", Int4)]),
     function("pg_logical_emit_message", (3, 3), &[Bool, Text, Text], &[("", LSN)]),
     function("pg_replication_origin_create", (1, 1), &[Text], &[("", Oid)]),
     function("pg_replication_origin_drop", (1, 1), &[Text], &[("", Void)]),

@@ -124,6 +124,10 @@ impl Binder<'_> {
             }
             types = &of_record;
         }
+        // The types of the key are known only when the table is.
+        for value in args.iter_mut().skip(1).filter(|_| call == WaitingCall::LeaderOf) {
+            *value = self.cast_to(value.clone(), Type::Text, CastContext::Explicit)?;
+        }
         // A database or a tablespace is given by its name or its oid.
         let by_oid = types == [Type::Name] && !can_cast(&args[0].ty, &Type::Name, CastContext::Implicit);
         let types = match name {

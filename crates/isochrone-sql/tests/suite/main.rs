@@ -28,6 +28,7 @@ mod hierarchies;
 mod inlining;
 mod inverted;
 mod layouts;
+mod leader_of;
 mod loads;
 mod locks;
 mod memory;

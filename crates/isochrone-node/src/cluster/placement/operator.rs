@@ -2,8 +2,8 @@
 //! it even if the caller stops waiting.
 
 use isochrone_base::{KeyRange, NodeId, ShardId};
-use isochrone_kv::Error;
 use isochrone_kv::placement::{Compared, Placement};
+use isochrone_kv::{Error, ScanOptions};
 use isochrone_net::BoxFuture;
 use isochrone_placement::{
     Health, Intent, Reason, Settings, Status, Survey, Target, TargetReplicas, Unavailable, explain,
@@ -199,6 +199,19 @@ impl Cluster {
 impl Placement for Cluster {
     fn settings(&self) -> BoxFuture<'_, Result<Settings, Error>> {
         Box::pin(async { Ok(self.stored().await?.settings) })
+    }
+
+    fn leader_of_keys(&self, range: KeyRange) -> BoxFuture<'_, Result<NodeId, Error>> {
+        Box::pin(async move {
+            let range = &range;
+            // The read also corrects this node's route.
+            let key = self.transact(|mut txn| async move {
+                let page = txn.scan(range, ScanOptions { reverse: false, rows_max: 1 }).await?;
+                Ok(page.rows.first().map_or(range.start.clone(), |(key, _)| key.to_vec()))
+            });
+            let leader = self.router.leader(&key.await?);
+            leader.ok_or_else(|| Error::Unavailable("the shard of this key has no leader now".into()))
+        })
     }
 
     fn known_policy(&self) -> Option<std::sync::Arc<isochrone_placement::Policy>> {

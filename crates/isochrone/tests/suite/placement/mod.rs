@@ -4,6 +4,7 @@ mod healing;
 mod moving;
 mod outages;
 mod removal;
+mod routing;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
