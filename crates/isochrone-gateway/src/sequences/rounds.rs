@@ -143,6 +143,11 @@ impl NodeSequences {
         *write(&self.queues.slow_nodes) = nodes;
     }
 
+    /// Whether an owner without a lease is asked for the rest of its block. A slow one is not worth the wait.
+    pub(super) fn is_worth_asking(&self, owner: NodeId) -> bool {
+        !self.queues.is_slow(owner) || bank::has("slow-idle-owner-is-asked")
+    }
+
     async fn draw_for(self: &Arc<Self>, user: NodeId, counter: u32, start: i128, count: u32) -> Reply {
         let remote = user != self.store.node();
         let served = self.draw_as_owner(counter, count.into());
@@ -226,7 +231,8 @@ impl NodeSequences {
     /// SQ7: `waiters` only shrinks from here on.
     async fn round(&self, counter: u32, start: i128, mut waiters: Vec<Waiter>, owner: Option<NodeId>) {
         // Who asks this gateway may know better that it is the owner.
-        let owner = owner.filter(|_| waiters.iter().all(|waiter| !waiter.remote));
+        let owner =
+            owner.filter(|node| waiters.iter().all(|waiter| !waiter.remote) && self.is_worth_asking(*node));
         let mut drawn = self.in_time(self.find_values(counter, start, &mut waiters, owner)).await;
         for waiter in waiters {
             let part = match &mut drawn {
@@ -256,11 +262,6 @@ impl NodeSequences {
             if let Some((drawn, _)) = self.draw_as_owner(counter, count) {
                 return Ok(Some(drawn));
             }
-            // A slow owner is asked only while its lease runs. The rest of its block is not worth the wait.
-            let is_spared = |node: &mut NodeId| {
-                silent != Some(*node) && self.queues.is_slow(*node) && !bank::has("slow-idle-owner-is-asked")
-            };
-            silent = owner.take_if(is_spared).or(silent);
             if let Some(node) = owner.take() {
                 match self.ask_to_draw(node, counter, start, count).await? {
                     Some(drawn) => return Ok(Some(drawn)),
