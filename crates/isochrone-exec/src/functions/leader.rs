@@ -50,7 +50,7 @@ fn require_all_keys(names: &Names, table: &TableDescriptor) -> Result<(), Error>
     }
     if names.snapshot.policies_apply(names.role, table) {
         return Err(denied(format!("row-level security hides the keys of table \"{}\"", table.name))
-            .with_hint("Call it in a SECURITY DEFINER function of the table's owner."));
+            .with_hint("Call it in a SECURITY DEFINER function of a role that the policies do not bind."));
     }
     Ok(())
 }
