@@ -499,15 +499,19 @@ impl CatalogSnapshot {
         }
     }
 
+    /// Since when a table has been as it is, if this catalog knows it so. A restored table has its old version
+    /// and another id.
+    fn valid_from_of(&self, table: &TableDescriptor) -> Option<Timestamp> {
+        let known = self.tables.get(&table.oid)?;
+        (known.table.version == table.version && known.table.table_id == table.table_id)
+            .then_some(known.valid_from)
+    }
+
     /// Tables that are as they were in an earlier reading of the same catalog are true since then, and not only since
     /// they were read again.
     pub fn keep_valid_from(&mut self, earlier: &CatalogSnapshot) {
         for entry in self.tables.values_mut(|_| true) {
-            if let Some(before) = earlier.tables.get(&entry.table.oid)
-                && before.table.version == entry.table.version
-            {
-                entry.valid_from = before.valid_from;
-            }
+            entry.valid_from = earlier.valid_from_of(&entry.table).unwrap_or(entry.valid_from);
         }
         for (oid, (_, catalog)) in &mut self.others {
             if let Some((_, before)) = earlier.others.get(oid) {

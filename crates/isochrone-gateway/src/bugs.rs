@@ -8,6 +8,7 @@ isochrone_base::bugs! {
     "concurrent-index-queues" [SIM70] "writers queue behind CREATE INDEX CONCURRENTLY";
     "published-ddl-not-read" [SIM71] "a gateway keeps its catalog when it is told of a change";
     "catalog-skips-a-change" [CAT6] "a gateway applies recent changes of the catalog without an earlier one";
+    "catalog-outlives-recovery" [CAT2] "a gateway keeps a schema change that recovery has taken back";
     "new-labels-not-told" [SIM71] "a gateway meets an enum label before it has heard of it";
     "slot-ignores-open-writers" [SIM45] "a slot begins before a transaction that has no journal";
     "new-gateway-keeps-no-journal" [SIM45] "a gateway that starts does not look for slots";

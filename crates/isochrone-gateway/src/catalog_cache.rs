@@ -1,7 +1,8 @@
 //! The gateway's cached snapshot of the catalog.
 //!
 //! Invariants
-//!   CAT2  The cached snapshot never goes back: `publish` keeps the higher version.
+//!   CAT2  Under one schema lease the cached snapshot never goes back: `publish` keeps the higher version. A new
+//!         lease begins with the stored catalog, even if recovery has taken commits back.
 //!   CAT3  A DDL statement's transaction has returned only after its snapshot was published here, and every other gateway
 //!         was told of it or has lost its schema lease ([`crate::gateways`]).
 //!   CAT4  Nobody uses a stale snapshot: it is fresh when the catalog has been read after the invalidation, not when
@@ -16,8 +17,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use isochrone_base::Timestamp;
+use isochrone_base::{Timestamp, bank};
 use isochrone_catalog::snapshot::CatalogSnapshot;
+use isochrone_catalog::snapshot::delta::Delta;
 use isochrone_catalog::store::{decode_version, load, version_key};
 use isochrone_kv::{self as kv, BoxFuture, Isolation, KvStore, KvTxn, Lock, TxnOptions};
 use isochrone_types::store_error::kv_error;
@@ -137,8 +139,10 @@ impl CatalogCache {
         self.mark_stale();
     }
 
-    /// The schema lease was lost: anything may have changed since.
+    /// The schema lease was lost: anything may have changed since. The fence will be behind all that was told.
     pub fn lease_lost(&self) {
+        self.version_told.store(0, Ordering::Release);
+        self.announced.store(0, Ordering::Relaxed);
         self.losses.fetch_add(1, Ordering::AcqRel);
         self.mark_stale();
     }
@@ -153,20 +157,16 @@ impl CatalogCache {
     pub fn publish(&self, snapshot: Arc<CatalogSnapshot>, at: Timestamp) {
         let mut current = self.current.write().expect("no panic while the lock is held");
         if snapshot.version > current.version {
-            self.stamp.store(snapshot.stamp, Ordering::Release);
-            *current = snapshot;
-            self.changed.notify_waiters();
+            self.install(&mut current, snapshot);
         }
         self.complete_upto.fetch_max(at.0, Ordering::AcqRel);
     }
 
-    /// Reads what the cached catalog lacks. Recovery can take commits back and ends all leases (LV11), so under
-    /// a new lease that is everything.
-    async fn read(
+    /// Reads what the cached catalog lacks.
+    async fn read_changes(
         &self,
         store: &dyn KvStore,
         txn: &mut dyn KvTxn,
-        is_new_lease: bool,
     ) -> Result<Arc<CatalogSnapshot>, Error> {
         let (after, cached) = {
             let current = self.current.read().expect("no panic while the lock is held");
@@ -177,13 +177,35 @@ impl CatalogCache {
         if version <= cached.version {
             return Ok(cached);
         }
-        if !is_new_lease && let Some(next) = updated(store, &cached, after, txn.read_ts()).await? {
-            return Ok(Arc::new(next));
+        match updated(store, &cached, after, txn.read_ts()).await? {
+            Some(next) => Ok(Arc::new(next)),
+            None => self.read_all(txn).await,
         }
+    }
+
+    async fn read_all(&self, txn: &mut dyn KvTxn) -> Result<Arc<CatalogSnapshot>, Error> {
         metrics::counter!("isochrone_catalog_loads_total").increment(1);
         let mut whole = load(txn).await?;
         whole.keep_valid_from(&self.current());
         Ok(Arc::new(whole))
+    }
+
+    /// Takes the first catalog of a lease. Recovery can take commits back, and ends all leases (LV11). So here
+    /// the timestamp says which catalog is newer, and the version does not.
+    fn replace(&self, snapshot: Arc<CatalogSnapshot>, at: Timestamp) {
+        let mut current = self.current.write().expect("no panic while the lock is held");
+        let is_newer = self.complete_upto.fetch_max(at.0, Ordering::AcqRel) <= at.0;
+        if is_newer
+            && (snapshot.version != current.version || !Delta::between(&current, &snapshot).0.is_empty())
+        {
+            self.install(&mut current, snapshot);
+        }
+    }
+
+    fn install(&self, current: &mut Arc<CatalogSnapshot>, snapshot: Arc<CatalogSnapshot>) {
+        self.stamp.store(snapshot.stamp, Ordering::Release);
+        *current = snapshot;
+        self.changed.notify_waiters();
     }
 
     /// CAT4: reads the catalog from the store if it is stale, or waits for who does. False: the schema lease has ended
@@ -221,13 +243,20 @@ impl CatalogCache {
             let options =
                 TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
             let mut txn = store.begin(options);
-            let snapshot = match self.read(&**store, &mut *txn, is_new_lease).await {
+            let read = match is_new_lease {
+                true => self.read_all(&mut *txn).await,
+                false => self.read_changes(&**store, &mut *txn).await,
+            };
+            let snapshot = match read {
                 Ok(snapshot) if snapshot.version >= told => snapshot,
                 // DDL that commits during the read is no conflict of the statement that waits for it.
                 Err(e) if e.sqlstate != SqlState::SERIALIZATION_FAILURE => return Err(e),
                 _ => return Ok(false),
             };
-            self.publish(snapshot, txn.read_ts());
+            match is_new_lease && !bank::has("catalog-outlives-recovery") {
+                true => self.replace(snapshot, txn.read_ts()),
+                false => self.publish(snapshot, txn.read_ts()),
+            }
             self.fenced.store(losses, Ordering::Release);
             self.settled.store(invalidations, Ordering::Release);
             Ok(true)

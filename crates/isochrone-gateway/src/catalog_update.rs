@@ -3,14 +3,12 @@
 //! Invariant CAT6: changes are applied only if the first of the version key among them begins at the catalog's
 //! own version. Every commit of DDL writes that key (CAT1), so none is missing then.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{KeyRange, Timestamp, bank};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::row_changes::RowChanges;
-use isochrone_catalog::snapshot::delta::{Delta, Item};
 use isochrone_catalog::store::{all_descriptors, decode_version, version_key};
 use isochrone_kv::KvStore;
 use isochrone_log::retention::TOO_OLD;
@@ -52,18 +50,7 @@ pub(crate) async fn updated(
         }
     }
     let Some(delta) = rows.into_delta()?.filter(|_| version > base.version) else { return Ok(None) };
-    let (mut next, redefined) = (delta.apply(base), redefined_tables(&delta));
+    let mut next = delta.apply(base, upto);
     next.version = version;
-    next.set_valid_from(&|table| redefined.contains(&(table.oid, table.table_id)), upto);
     Ok(Some(next))
-}
-
-/// The oid and the id of each table that is new or has another version.
-fn redefined_tables(delta: &Delta) -> BTreeSet<(u32, u32)> {
-    let redefined = delta.0.iter().filter_map(|change| match (&change.before, &change.after) {
-        (Some(Item::Table(before)), Some(Item::Table(after))) if before.version == after.version => None,
-        (_, Some(Item::Table(after))) => Some((after.oid, after.table_id)),
-        _ => None,
-    });
-    redefined.collect()
 }

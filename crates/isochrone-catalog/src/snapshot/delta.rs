@@ -162,7 +162,8 @@ impl Delta {
     }
 
     /// Makes these changes in a copy of a root catalog, in which the same rows must be as they were before.
-    pub fn apply(&self, base: &Arc<CatalogSnapshot>) -> CatalogSnapshot {
+    /// New and redefined tables are valid from this timestamp.
+    pub fn apply(&self, base: &Arc<CatalogSnapshot>, valid_from: Timestamp) -> CatalogSnapshot {
         let mut root = base.edit();
         let (of_cluster, of_databases): (Vec<_>, Vec<_>) = self.0.iter().partition(|c| c.database == CLUSTER);
         for &&Change { oid, ref before, ref after, .. } in &of_cluster {
@@ -188,7 +189,7 @@ impl Delta {
             let Some(catalog) = root.part(change.database) else { continue };
             catalog.stamp = next_stamp();
             if let Some(item) = &change.after {
-                catalog.insert(change.oid, item.clone(), &base.of(change.database));
+                catalog.insert(change.oid, item.clone(), &base.of(change.database), valid_from);
             }
         }
         root
@@ -213,13 +214,12 @@ impl CatalogSnapshot {
         }
     }
 
-    fn insert(&mut self, oid: u32, item: Item, base: &CatalogSnapshot) {
+    fn insert(&mut self, oid: u32, item: Item, base: &CatalogSnapshot, valid_from: Timestamp) {
         match item {
             Item::Schema(name) => self.put_schema(SchemaDescriptor { oid, name: Some(name) }),
             Item::Extension(extension) => self.put_extension(extension),
             Item::Table(table) => {
-                let same = base.table_by_oid(oid).filter(|entry| entry.table.version == table.version);
-                let valid_from = same.map_or(Timestamp::MIN, |entry| entry.valid_from);
+                let valid_from = base.valid_from_of(&table).unwrap_or(valid_from);
                 self.put_table(Arc::unwrap_or_clone(table), valid_from);
             }
             Item::Sequence(sequence) => self.put_sequence(Arc::unwrap_or_clone(sequence)),

@@ -16,6 +16,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_base::Timestamp;
 use isochrone_catalog::snapshot::delta::{CLUSTER, Delta, Item};
 use isochrone_catalog::{CatalogSnapshot, store};
 use isochrone_gateway::database::Database;
@@ -60,7 +61,7 @@ impl DdlState {
         if Footprint::of(db, &ours, overlay).conflicts_with(&theirs) {
             return Err(concurrent_change());
         }
-        let mut next = ours.apply(&newer);
+        let mut next = ours.apply(&newer, Timestamp::MIN);
         // Memberships take no common lock, so two new ones may close a circle.
         let is_in_circle = |item: &Option<Item>| {
             let Some(Item::Role(role)) = item else { return false };

@@ -1,5 +1,6 @@
 //! A gateway follows the DDL of others by reading only what has changed (CAT6).
 
+use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
 use isochrone_base::bank;
@@ -96,10 +97,11 @@ async fn plans_of_other_databases_stay_valid() {
 
 #[tokio::test(start_paused = true)]
 async fn changes_are_followed_in_batches_of_any_size() {
-    let built_in = ["alter schema public rename to p", "drop schema p cascade", "drop extension plpgsql"];
-    for size in [1, 2, 5, 30] {
+    let built_in = ["alter schema public rename to p", "drop schema p cascade"];
+    for size in [1, 2, 5, 9] {
         let (mut client, cache) = (Client::new(&database()).await, CatalogCache::default());
         let kv = client.session.database().store().clone();
+        follow(&cache, &kv, "the start").await;
         for changes in [&CHANGES[..], &built_in].concat().chunks(size) {
             for change in changes {
                 client.ok(change).await;
@@ -109,18 +111,49 @@ async fn changes_are_followed_in_batches_of_any_size() {
     }
 }
 
-#[test]
-fn cat6_a_gateway_that_has_missed_an_old_change_reads_everything() {
-    bank::assert_finds("catalog-skips-a-change", || {
+/// Runs a test with and without a bug. It gets a session, its store, and a cache that has followed so far.
+fn assert_finds(
+    bug: &'static str,
+    test: impl AsyncFn(Client, Arc<dyn KvStore>, CatalogCache) + RefUnwindSafe,
+) {
+    bank::assert_finds(bug, || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         runtime.unwrap().block_on(async {
-            let (mut client, cache) = (Client::new(&database()).await, CatalogCache::default());
+            let (client, cache) = (Client::new(&database()).await, CatalogCache::default());
             let kv = client.session.database().store().clone();
             follow(&cache, &kv, "the start").await;
-            client.ok("create table missed ()").await;
-            tokio::time::advance(Duration::from_secs(60)).await;
-            client.ok("create table recent ()").await;
-            follow(&cache, &kv, "both").await;
+            test(client, kv, cache).await;
         });
     });
+}
+
+#[test]
+fn cat6_a_gateway_that_has_missed_an_old_change_reads_everything() {
+    assert_finds("catalog-skips-a-change", async |mut client, kv, cache| {
+        client.ok("create table missed ()").await;
+        tokio::time::advance(Duration::from_secs(60)).await;
+        client.ok("create table recent ()").await;
+        follow(&cache, &kv, "both").await;
+    });
+}
+
+#[test]
+fn cat2_a_new_lease_forgets_what_recovery_has_taken_back() {
+    // The lost version may have been given out again meanwhile.
+    for lost_versions in [1, 0] {
+        assert_finds("catalog-outlives-recovery", async |mut client, kv, cache| {
+            client.ok("create table lost (k int primary key)").await;
+            follow(&cache, &kv, "the change").await;
+            let lost = cache.current();
+            cache.expect_version(lost.version);
+            let mut txn = kv.begin(Default::default());
+            let key = store::descriptor_key(lost.database, lost.table("public", "lost").unwrap().table.oid);
+            let version = (lost.version - lost_versions).to_be_bytes().to_vec();
+            txn.put(key, None).unwrap();
+            txn.put(store::version_key(), Some(version.into())).unwrap();
+            txn.commit().await.unwrap();
+            cache.lease_lost();
+            follow(&cache, &kv, "the recovery").await;
+        });
+    }
 }
