@@ -25,6 +25,7 @@ isochrone_base::bugs! {
     "setval-repeated" [SIM60] "a statement that is retried sets its sequence again";
     "delayed-owner-stays" [SIM90 SIM91] "a delayed gateway keeps the sequences that it owns";
     "slow-idle-owner-is-asked" [SIM91] "a sequence waits for a slow gateway whose lease has long ended";
+    "sequence-reads-one-by-one" [SIM90] "a new lease of a sequence takes five round trips instead of three";
     "busy-slow-owner-stays" [SIM93] "a slow gateway keeps a sequence while its own sessions use it";
     "slow-user-gets-the-sequence" [SIM93] "a sequence is handed to a slow gateway that asks often";
 }

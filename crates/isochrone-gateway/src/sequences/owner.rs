@@ -21,7 +21,8 @@ use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_ts, put_u64};
 use isochrone_base::{Bytes, Key, NodeId, Timestamp, bank, keyspace};
-use isochrone_kv::{KvTxn, Lock, TxnOptions, counter_bytes, counter_value};
+use isochrone_catalog::store::sequence_key;
+use isochrone_kv::{BatchRead, KvTxn, Lock, TxnOptions, counter_bytes, counter_value};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
@@ -140,6 +141,11 @@ impl NodeSequences {
             ));
         }
         let mut txn = self.store.begin(TxnOptions::default());
+        if !bank::has("sequence-reads-one-by-one") {
+            let epoch = self.with(counter, |states| states.get(&counter).map_or(0, |state| state.epoch));
+            let keys = vec![counter_key(counter, epoch), owner_key(counter), sequence_key(counter)];
+            txn.announce(BatchRead::keys(keys, Lock::None)).await;
+        }
         if let Some(owner) = Owner::read(&mut *txn, counter).await?
             && owner.node != node
             && (txn.read_ts() <= owner.until

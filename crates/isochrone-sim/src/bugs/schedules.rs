@@ -40,6 +40,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("delayed-node-is-observed", half_failures::delayed_node),
     ("delayed-owner-stays", half_failures::delayed_node),
     ("slow-idle-owner-is-asked", half_failures::idle_sequence_at_a_delayed_node),
+    ("sequence-reads-one-by-one", half_failures::sequence_over_slow_links),
     ("busy-slow-owner-stays", half_failures::busy_sequence_at_a_slow_node),
     ("slow-user-gets-the-sequence", half_failures::busy_sequence_at_a_slow_node),
     ("transfers-go-in-rounds", half_failures::hanging_transfer),

@@ -331,16 +331,15 @@ pub fn busy_sequence_at_a_slow_node(seed: u64) -> Result<(), String> {
     busy.take().map_or(Ok(()), |ended| Err(format!("the busy session has ended: {ended:?}")))
 }
 
+fn time_of(stage: &mut Stage, node: NodeId, statement: &'static str) -> Result<Duration, String> {
+    let (gateway, began) = (stage.fleet.life(node).ok_or("a node is down")?.gateway()?, stage.now());
+    stage.play(node, statement, |_| async move { insist(&gateway, statement, &[]).await })?.map_err(said)?;
+    Ok(stage.now() - began)
+}
+
 /// Nobody uses a sequence until its owner has been delayed for 10 s.
 pub fn idle_sequence_at_a_delayed_node(seed: u64) -> Result<(), String> {
     let (mut stage, [delayed, b, c]) = open(seed)?;
-    let time_of = |stage: &mut Stage, node, statement: &'static str| {
-        let (gateway, began) = (stage.fleet.life(node).ok_or("a node is down")?.gateway()?, stage.now());
-        stage
-            .play(node, statement, |_| async move { insist(&gateway, statement, &[]).await })?
-            .map_err(said)?;
-        Ok::<_, String>(stage.now() - began)
-    };
     time_of(&mut stage, delayed, "CREATE SEQUENCE idle")?;
     time_of(&mut stage, delayed, "SELECT nextval('idle')")?;
     stage.world.net.set_link_faults(both_ways(&[(delayed, b), (delayed, c)], LinkFault::Delays(150 * MS)));
@@ -348,6 +347,20 @@ pub fn idle_sequence_at_a_delayed_node(seed: u64) -> Result<(), String> {
     match time_of(&mut stage, b, "SELECT nextval('idle')")? {
         time if time < 150 * MS => Ok(()),
         time => Err(format!("SIM91: the first value after 10 s of the fault takes {time:?}")),
+    }
+}
+
+/// A sequence needs a new lease just after the links of the meta range's leader have become slow. A read and a
+/// commit take three round trips.
+pub fn sequence_over_slow_links(seed: u64) -> Result<(), String> {
+    let (mut stage, [delayed, b, c]) = open(seed)?;
+    time_of(&mut stage, b, "CREATE SEQUENCE idle")?;
+    time_of(&mut stage, b, "SELECT nextval('idle')")?;
+    stage.wait(3 * SECOND)?;
+    stage.world.net.set_link_faults(both_ways(&[(delayed, b), (delayed, c)], LinkFault::Delays(50 * MS)));
+    match time_of(&mut stage, b, "SELECT nextval('idle')")? {
+        time if time < 480 * MS => Ok(()),
+        time => Err(format!("SIM90: a value takes {time:?} at round trips of 100 ms")),
     }
 }
 
