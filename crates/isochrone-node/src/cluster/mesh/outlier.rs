@@ -1,7 +1,7 @@
 //! Decides whether this node is much slower than its peers (ADR 91).
 //!
 //!     Normal ── an outlier for 2 s, ──▶ slow ── no outlier for 2 s ──▶ Recovering ── probation ──▶ Normal
-//!               or two long stops
+//!               or a long delay
 //!
 //! Invariant HF4: a node is slow only in comparison with the upper median of its peers. So equal slowness
 //! everywhere makes nobody slow.
@@ -20,8 +20,9 @@ const EVIDENCE: Duration = Duration::from_secs(2);
 const SAMPLE_SPAN_MAX: Duration = Duration::from_millis(300);
 /// From this delay on a statement takes seconds, and the evidence counts twice.
 const SEVERE_DELAY: Duration = Duration::from_millis(150);
-/// Two such stops in a row are proof. They break calls, yet may be too short for an election.
-const LONG_STOP: Duration = Duration::from_millis(500);
+/// Such a delay is proof. Two stops of this length break calls, yet may be too short for an election. Over such
+/// links, a statement of five round trips would outlast the usual evidence.
+const LONG_DELAY: Duration = Duration::from_millis(500);
 /// The first probation and the longest. Each relapse doubles it.
 const PROBATION: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(960));
 
@@ -81,7 +82,8 @@ impl Outlier {
         let delay_span = span.max(elapsed.min(delay.own.unwrap_or_default()));
         let weight = 1 + u32::from(delay.own >= Some(SEVERE_DELAY));
         self.disk.add(sync, span);
-        let is_proof = delay_span >= LONG_STOP && !bank::has("long-stops-need-more-evidence");
+        let judged = if bank::has("slow-links-need-more-evidence") { Some(delay_span) } else { delay.own };
+        let is_proof = judged >= Some(LONG_DELAY) && !bank::has("long-stops-need-more-evidence");
         self.delay.add(delay, if is_proof { EVIDENCE } else { delay_span * weight });
         let is_slow = self.pace().is_slow();
         if !std::mem::replace(&mut self.was_slow, is_slow) && is_slow {

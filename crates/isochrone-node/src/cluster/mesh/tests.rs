@@ -55,6 +55,19 @@ fn stalls_count_in_any_order_of_their_answers_and_a_lasting_rise_only_once() {
 }
 
 #[test]
+fn a_long_delay_of_all_links_is_proof_unless_the_peers_have_it_too() {
+    let pace_at = |own_ms: u32, peers_ms: u32| {
+        let (mut outlier, sync) = (Outlier::default(), Sample { own: Some(MS), peers: vec![MS] });
+        outlier.observe(ROUND, sync, Sample { own: Some(own_ms * MS), peers: vec![peers_ms * MS] });
+        outlier.pace()
+    };
+    isochrone_base::bank::assert_finds("slow-links-need-more-evidence", || {
+        assert_eq!(pace_at(500, 1), Pace::Delayed);
+    });
+    assert_eq!([pace_at(499, 1), pace_at(500, 500)], [Pace::Normal; 2]);
+}
+
+#[test]
 fn only_a_lasting_outlier_is_slow_and_it_recovers_slowly() {
     let mut outlier = Outlier::default();
     let mut after = |rounds, own_ms: u32, peers_ms: [u32; 2]| {
