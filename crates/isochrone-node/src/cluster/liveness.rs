@@ -434,6 +434,14 @@ impl Liveness {
         self.known.lock().expect("nothing panics while it is held").clone()
     }
 
+    /// The nodes whose leases should have a recorded end by now (LV10). Too many of their supporters are
+    /// silent, so [`Liveness::tell`] waits for them.
+    pub async fn lingering(&self) -> Result<BTreeSet<NodeId>, Error> {
+        let (now, records) = self.stored().await?;
+        let is_lingering = |r: &NodeRecord| !r.supporters.is_empty() && after(r.expires, LEASE) < now;
+        Ok(records.into_iter().filter(is_lingering).map(|r| r.node).collect())
+    }
+
     /// The other nodes whose lease runs. While this one lives on an extension, the nodes that are up stand in
     /// for them (LV12). Whoever must reach every lease uses [`Liveness::tell`].
     pub async fn others(&self) -> Result<Vec<NodeId>, Error> {

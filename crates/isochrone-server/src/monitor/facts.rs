@@ -1,6 +1,6 @@
 //! The facts from which problems, metrics and the console are made. None holds a row or a secret.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use isochrone_backup::health::BackupHealth;
@@ -18,6 +18,8 @@ use isochrone_sched::Latencies;
 
 use super::Monitor;
 
+/// Longest wait for the records of the nodes.
+const LEASES_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Longest wait for the records of jobs and slots.
 const RECORDS_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -68,6 +70,8 @@ pub(crate) struct ClusterFacts {
     pub records: Option<Records>,
     /// Commits a second of all nodes, since the facts before these.
     pub commit_rate: Option<u64>,
+    /// The silent nodes whose leases cannot be known to have ended.
+    pub lingering: BTreeSet<NodeId>,
 }
 
 /// The time from one timestamp to a later one.
@@ -126,7 +130,12 @@ impl ClusterFacts {
             (more as f64 / between(before.status.survey.now, status.survey.now).as_secs_f64().max(0.001))
                 as u64
         });
-        ClusterFacts { status, records: records.or_else(|| before?.records.clone()), commit_rate }
+        let liveness = &node.cluster.liveness;
+        let mut lingering = BTreeSet::new();
+        if status.has_meta && !status.silent.is_empty() {
+            lingering = node.cluster.within(LEASES_WAIT_MAX, liveness.lingering()).await.unwrap_or_default();
+        }
+        ClusterFacts { status, records: records.or_else(|| before?.records.clone()), commit_rate, lingering }
     }
 }
 

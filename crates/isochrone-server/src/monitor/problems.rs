@@ -8,7 +8,7 @@ use isochrone_backup::health::BackupHealth;
 use isochrone_base::Timestamp;
 use isochrone_log::slots::Slot;
 use isochrone_node::cluster::mesh::{Pace, Report, Vitals};
-use isochrone_placement::{Health, Status};
+use isochrone_placement::Health;
 
 use super::facts::{ClusterFacts, NodeFacts, Records, between};
 use super::links::{faulty_links, has_only_unstable_links};
@@ -37,7 +37,7 @@ fn critical(alert: &str, what: String, remedy: impl Into<String>) -> Problem {
 
 /// Those of a node, and of its cluster if that is given. The critical ones come first.
 pub(crate) fn problems(node: &NodeFacts, cluster: Option<&ClusterFacts>) -> Vec<Problem> {
-    let mut all = cluster.map(|cluster| of_shards_and_nodes(&cluster.status)).unwrap_or_default();
+    let mut all = cluster.map(of_shards_and_nodes).unwrap_or_default();
     all.extend(of_node(node));
     all.extend(cluster.and_then(|cluster| cluster.records.as_ref()).into_iter().flat_map(of_records));
     if let Some(cluster) = cluster {
@@ -55,7 +55,7 @@ fn listing(mut items: Vec<String>, separator: &str) -> String {
     items.join(separator)
 }
 
-fn of_shards_and_nodes(status: &Status) -> Vec<Problem> {
+fn of_shards_and_nodes(ClusterFacts { status, lingering, .. }: &ClusterFacts) -> Vec<Problem> {
     let mut all = Vec::new();
     if !status.unavailable.is_empty() {
         let mut by_reason = std::collections::BTreeMap::<_, Vec<_>>::new();
@@ -80,11 +80,12 @@ fn of_shards_and_nodes(status: &Status) -> Vec<Problem> {
                 true => format!("{REVIVE} If it is lost, add a node with --join and run \"{command}\"."),
                 false => REVIVE.into(),
             };
-            all.push(warning(
-                "IsochroneNodeDead",
-                format!("Node {id} is dead or cut off: it has not answered for at least {}.", time(*silent)),
-                remedy,
-            ));
+            let mut what =
+                format!("Node {id} is dead or cut off: it has not answered for at least {}.", time(*silent));
+            if lingering.contains(&id) {
+                what += " DDL and setval wait until it is back or decommissioned.";
+            }
+            all.push(warning("IsochroneNodeDead", what, remedy));
         } else if status.survey.nodes[&id].health == Health::Full {
             let what = format!("The disk of node {id} is full.");
             all.push(critical("IsochroneDiskFilling", what, DISK_REMEDY));

@@ -167,3 +167,25 @@ async fn the_console_shows_who_blocks_whom_across_nodes() {
     nodes.sql(2, &format!("SELECT pg_terminate_backend({holder_pid})")).await;
     waiting.await.unwrap().unwrap();
 }
+
+#[tokio::test]
+async fn the_doctor_names_the_lost_nodes_that_ddl_waits_for() {
+    let mut nodes = Nodes::start(5).await;
+    let on_one_node = "ALTER RANGE default CONFIGURE ZONE USING num_replicas = 1, constraints = '[+zone=z1]'";
+    nodes.sql(1, on_one_node).await;
+    nodes.until(1, PLACED, "{1}|in place").await;
+    for node in 1..=5 {
+        nodes.until(node, "SELECT count(uptime) FROM isochrone.nodes", "5").await;
+    }
+    // Every lease is renewed, and so names all five as its supporters.
+    let last_end = nodes.sql(1, "SELECT max(expires) + '1 s' FROM isochrone.nodes").await;
+    nodes.until(1, &format!("SELECT min(expires) > '{last_end}' FROM isochrone.nodes"), "t").await;
+    (3..=5).for_each(|node| nodes.kill(node));
+    let report = || nodes.command(1, "doctor").unwrap_or_else(|report| report);
+    eventually(report, |report| report.matches("DDL and setval wait").count() == 3).await;
+    for node in 3..=5 {
+        nodes.command(1, &format!("node decommission {node} --wait 60")).unwrap();
+    }
+    nodes.until(1, "CREATE ROLE r", "").await;
+    nodes.diagnosis(1, &[]).await;
+}
