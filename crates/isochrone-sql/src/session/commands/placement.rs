@@ -303,7 +303,7 @@ async fn transfer_leader(ctx: &SessionContext, shard: ShardId, to: NodeId) -> Re
         let missing = format!("node {to} has no replica of shard {shard}");
         return Err(Error::new(SqlState::UNDEFINED_OBJECT, missing));
     }
-    if found.leader == Some(to) {
+    if found.replicas == [to] {
         return Ok(());
     }
     store.transfer_leader(shard, to).await.map_err(kv_error)

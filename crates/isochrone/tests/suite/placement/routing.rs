@@ -32,10 +32,13 @@ async fn every_node_names_the_leader_of_a_key() {
     nodes.until(1, &format!("SELECT state, cardinality(voters::int[]) {right}"), "in place|3").await;
     let shard = nodes.sql(1, &format!("SELECT shard {right}")).await;
     for voter in nodes.sql(1, &format!("SELECT unnest(voters::int[]) {right}")).await.split("; ") {
-        nodes.until(1, &format!("ALTER SHARD {shard} TRANSFER LEADER TO {voter}"), "").await;
+        // Each attempt repeats the transfer, which a move that was planned before may undo.
+        let both = format!(
+            "ALTER SHARD {shard} TRANSFER LEADER TO {voter};
+             SELECT isochrone.leader_of('orders', 2), isochrone.leader_of('orders', 2, 9)"
+        );
         for node in 1..=4 {
-            let both = "SELECT isochrone.leader_of('orders', 2), isochrone.leader_of('orders', 2, 9)";
-            nodes.until(node, both, &format!("{voter}|{voter}")).await;
+            nodes.until(node, &both, &format!("{voter}|{voter}")).await;
         }
     }
 }
