@@ -83,11 +83,11 @@ fn key_prefix<'a>(
 ) -> Result<Key, Error> {
     let count = key_columns(table).count();
     if values.len() > count {
-        return Err(Error::invalid_parameter(format!(
-            "the primary key of \"{}\" has {count} columns, but {} values were given",
-            table.name,
-            values.len()
-        )));
+        let message = match count {
+            0 => format!("table \"{}\" has no primary key", table.name),
+            _ => format!("more values were given than the primary key of \"{}\" has columns", table.name),
+        };
+        return Err(Error::invalid_parameter(message));
     }
     // Partitions have the same names for their columns, but other ids.
     let mut given = Vec::new();
@@ -111,17 +111,16 @@ fn partition_of_table<'a>(
     given: &[(&str, Datum)],
     settings: &Settings,
 ) -> Result<&'a Arc<TableDescriptor>, Error> {
-    let no_partition = || {
-        Error::invalid_parameter(format!("these values select no single partition of \"{}\"", table.name))
-            .with_hint("Give all columns of the partition key, or name a partition.")
-    };
+    let no_partition =
+        || Error::invalid_parameter(format!("these values select no single partition of \"{}\"", table.name));
     let map = catalog.partition_map(table.oid).ok_or_else(no_partition)?;
     let value_of = |id: u32| {
         let column = table.column(id)?;
         given.iter().find(|(name, _)| *name == column.name).map(|(_, value)| value.clone())
     };
     let key: Option<Vec<Datum>> = map.key.parts.iter().map(|part| value_of(part.column)).collect();
-    let key = key.ok_or_else(no_partition)?;
+    let hint = "Give all columns of the partition key, or name a partition.";
+    let key = key.ok_or_else(|| no_partition().with_hint(hint))?;
     let oid = match map.key.strategy {
         PartitionStrategy::Hash => map.find_hash(map.hash(&key, settings)?),
         _ => map.find(&key),
