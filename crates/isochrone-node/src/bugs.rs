@@ -14,7 +14,7 @@ isochrone_base::bugs! {
     "flapping-link-trusted" [SIM91] "a link is used again as soon as it answers";
     "stalling-link-trusted" [SIM91] "a link is used although it stalls again and again";
     "stall-hides-in-small-steps" [SIM91] "a stall is missed if its answers come with the newest first";
-    "slow-links-need-more-evidence" [SIM90] "a node whose links all take half a second is not slow at once";
+    "slow-links-need-more-evidence" [SIM90] "a node whose links all take 300 ms is not slow at once";
     "reports-not-passed-on" [SIM90 SIM92] "a node knows only the links of its neighbours";
     "leaders-stay-at-a-cut" [SIM93] "leaders stay where some nodes reach them only through relays";
     "copy-admitted-at-a-cut" [B5] "a copy takes the place of a node that is reached through a relay";

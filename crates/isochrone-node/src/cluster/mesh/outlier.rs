@@ -20,9 +20,9 @@ const EVIDENCE: Duration = Duration::from_secs(2);
 const SAMPLE_SPAN_MAX: Duration = Duration::from_millis(300);
 /// From this delay on a statement takes seconds, and the evidence counts twice.
 const SEVERE_DELAY: Duration = Duration::from_millis(150);
-/// Such a delay is proof. Two stops of this length break calls, yet may be too short for an election. Over such
-/// links, a statement of five round trips would outlast the usual evidence.
-const LONG_DELAY: Duration = Duration::from_millis(500);
+/// Such a delay is proof. An insert that draws from an idle sequence can take eight round trips, which would
+/// outlast the usual evidence. Two stops in a row break calls, yet may be too short for an election.
+const LONG_DELAY: Duration = Duration::from_millis(300);
 /// The first probation and the longest. Each relapse doubles it.
 const PROBATION: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(960));
 

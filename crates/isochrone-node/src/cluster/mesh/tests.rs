@@ -62,9 +62,9 @@ fn a_long_delay_of_all_links_is_proof_unless_the_peers_have_it_too() {
         outlier.pace()
     };
     isochrone_base::bank::assert_finds("slow-links-need-more-evidence", || {
-        assert_eq!(pace_at(500, 1), Pace::Delayed);
+        assert_eq!(pace_at(300, 1), Pace::Delayed);
     });
-    assert_eq!([pace_at(499, 1), pace_at(500, 500)], [Pace::Normal; 2]);
+    assert_eq!([pace_at(299, 1), pace_at(300, 300)], [Pace::Normal; 2]);
 }
 
 #[test]
