@@ -13,17 +13,16 @@ Needs PostgreSQL 15's server and pgbench.
 
 import argparse
 import base64
-import contextlib
 import random
 import re
 import statistics
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from cgroups import cgroups, confine, own_cgroup
 from headline import CLIENTS_PER_NODE, SHARDS, split
 from systems import System, isochrone, number, postgres
 
@@ -35,35 +34,6 @@ ROW_BYTES = 1600
 WARM_ROWS = 100
 SCRIPT = "\\set id random(0, {last})\nSELECT body FROM items WHERE id = :id;"
 COLUMNS = "System|Cold, 1 client|Cold, 30 clients|Read from disk, kB|Warm, ms|Warm beside cold, ms|Leaders lost"
-
-
-def own_cgroup() -> Path:
-    """The memory cgroup of this process, in version 1 or 2."""
-    lines = Path("/proc/self/cgroup").read_text()
-    if found := re.search(r"^\d+:memory:(.*)", lines, re.MULTILINE):
-        return Path(f"/sys/fs/cgroup/memory{found[1]}")
-    return Path("/sys/fs/cgroup" + lines.rpartition("0::")[2].strip())
-
-
-@contextlib.contextmanager
-def cgroups(parent: Path, count: int, cap_bytes: int) -> Iterator[list[Path]]:
-    with contextlib.ExitStack() as stack:
-        groups = [Path(tempfile.mkdtemp(prefix="cold-", dir=parent)) for _ in range(count)]
-        for group in groups:
-            stack.callback(group.rmdir)
-            limits = [group / name for name in ("memory.max", "memory.limit_in_bytes")]
-            limit = next(filter(Path.exists, limits), None)
-            if not limit:
-                sys.exit(f"{parent} does not delegate the memory controller; name another with --cgroup")
-            limit.write_text(str(cap_bytes))
-        yield groups
-
-
-def confine(system: System, groups: list[Path]) -> None:
-    for pid, group in zip(system.pids, groups):
-        for each in [pid, *Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]:
-            with contextlib.suppress(ProcessLookupError):
-                (group / "cgroup.procs").write_text(str(each))
 
 
 def load(system: System, rows: int) -> None:
@@ -131,7 +101,7 @@ def main() -> None:
     parser.add_argument("--cap", type=int, default=256, help="memory of a server, in MiB")
     parser.add_argument("--times", type=float, default=10, help="size of the table, as a multiple of the cap")
     parser.add_argument("--seconds", type=int, default=10, help="length of a run")
-    parser.add_argument("--cgroup", type=Path, default=own_cgroup())
+    parser.add_argument("--cgroup", type=Path, default=own_cgroup("memory"))
     options = parser.parse_args()
     rows = int(options.times * options.cap * 2**20 / ROW_BYTES)
     flags = ["--memory", f"{options.cap // 2}MB"]
@@ -139,8 +109,9 @@ def main() -> None:
     starts = [postgres(1, f"-c shared_buffers={options.cap // 4}MB")]
     starts += [isochrone(name, path.resolve(), 3, flags) for name, path in builds.items() if path]
     print("|", COLUMNS.replace("|", " | "), "|\n" + "|---" * len(COLUMNS.split("|")) + "|")
+    limits = dict.fromkeys(["memory.max", "memory.limit_in_bytes"], options.cap * 2**20)
     for start in starts:
-        with cgroups(options.cgroup, 3, options.cap * 2**20) as groups, start as system:
+        with cgroups(options.cgroup, 3, limits) as groups, start as system:
             confine(system, groups)
             if not system.is_isochrone:
                 system.ports *= 3

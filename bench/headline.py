@@ -102,6 +102,10 @@ def traced(system: System, driver: Driver) -> Run:
     return result
 
 
+def print_heading(columns: str) -> None:
+    print("|", columns.replace("|", " | "), "|\n" + "|---" * len(columns.split("|")) + "|")
+
+
 def print_row(workload: str, system: System, result: Run, base: Run, calls: Run | None = None) -> None:
     def cost(name: str, digits: int, of: Run | None = result) -> str:
         return f"{of.costs[name] / of.transactions:.{digits}f}" if of and of.costs[name] else ""
@@ -118,7 +122,7 @@ def print_row(workload: str, system: System, result: Run, base: Run, calls: Run 
 
 
 def split(system: System, table: str, keys: Iterable[int]) -> None:
-    if system.is_isochrone and len(system.ports) > 1:
+    if system.is_isochrone and system.is_split_by_hand and len(system.ports) > 1:
         system.sql(f"ALTER TABLE {table} SPLIT AT VALUES " + ", ".join(f"({key})" for key in keys))
 
 
@@ -267,18 +271,12 @@ def start(stack: contextlib.ExitStack, options: argparse.Namespace, size: int) -
     return Benchmark([stack.enter_context(system) for system in systems], options)
 
 
-def main() -> None:
-    sharded: dict[str, Callable[[Benchmark], None]] = {
-        "pgbench": Benchmark.pgbench,
-        "sysbench": Benchmark.sysbench,
-        "tpcc": Benchmark.tpcc,
-    }
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("parts", nargs="*", default=[*sharded, "single"])
+def argument_parser(description: str | None, parts: list[str]) -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("parts", nargs="*", default=parts)
     parser.add_argument("--binary", type=Path, default=BINARY)
     parser.add_argument("--before", type=Path, help="another build of Isochrone to compare with")
     parser.add_argument("--seconds", type=int, default=10, help="length of a run")
-    parser.add_argument("--nodes", type=int, choices=(1, 3), default=3)
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--scale", type=int, default=10, help="pgbench's scale factor")
     parser.add_argument("--rows", type=int, default=100_000, help="of sysbench's table")
@@ -286,10 +284,21 @@ def main() -> None:
     parser.add_argument("--items", type=int, default=100_000, help="of TPC-C")
     parser.add_argument("--customers", type=int, default=3000, help="of a district in TPC-C")
     parser.add_argument("--pause", type=int, default=65, help="seconds between pgbench's load and its runs")
+    return parser
+
+
+def main() -> None:
+    sharded: dict[str, Callable[[Benchmark], None]] = {
+        "pgbench": Benchmark.pgbench,
+        "sysbench": Benchmark.sysbench,
+        "tpcc": Benchmark.tpcc,
+    }
+    parser = argument_parser(__doc__, [*sharded, "single"])
+    parser.add_argument("--nodes", type=int, choices=(1, 3), default=3)
     options = parser.parse_args()
     if unknown := set(options.parts) - {*sharded, "single"}:
         parser.error(f"there is no part named {unknown.pop()}")
-    print("|", COLUMNS.replace("|", " | "), "|\n" + "|---" * len(COLUMNS.split("|")) + "|")
+    print_heading(COLUMNS)
     if parts := [sharded[name] for name in options.parts if name in sharded]:
         with contextlib.ExitStack() as stack:
             benchmark = start(stack, options, options.nodes)

@@ -30,6 +30,7 @@ class System:
     ports: list[int]
     pids: list[int]
     http_ports: list[int]
+    is_split_by_hand: bool = True  # Whether the workloads use SPLIT AT.
 
     @property
     def is_isochrone(self) -> bool:
@@ -49,13 +50,16 @@ class System:
         children = subprocess.run(["pgrep", "-P", parents], capture_output=True, check=False).stdout
         return self.pids + [int(pid) for pid in children.split()]
 
+    def processor_times(self) -> list[int]:
+        """Of each node of Isochrone."""
+        return [processor_time(pid) for pid in self.pids]
+
     def counters(self) -> Counter[str]:
         """Totals of all servers. A process's counters include those of the children that have ended."""
         total: Counter[str] = Counter()
         for pid in self.processes():
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15]
-                total["cpu_us"] += sum(map(int, ticks)) * 1_000_000 // os.sysconf("SC_CLK_TCK")
+                total["cpu_us"] += processor_time(pid)
                 total["bytes"] += number(r"^write_bytes: (\d+)", Path(f"/proc/{pid}/io").read_text())
         for port in self.http_ports:
             with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics") as answer:
@@ -74,6 +78,12 @@ class System:
             return (self.counters() - before)["cpu_us"] < 100_000 * len(self.pids)
 
         until(f"{self.name} is idle", is_idle, 0.1, WAIT_SECONDS_MAX)
+
+
+def processor_time(pid: int) -> int:
+    """In microseconds."""
+    ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15]
+    return sum(map(int, ticks)) * 1_000_000 // os.sysconf("SC_CLK_TCK")
 
 
 def number(pattern: str, text: str) -> int:
