@@ -121,10 +121,10 @@ impl Stage {
             && checks::level(&self.nodes())
     }
 
-    /// The stored owner of the only sequence.
+    /// The stored owner of the newest sequence that has one.
     fn sequence_owner(&self, at: NodeId) -> Option<NodeId> {
         let (rows, owners) = (self.node(at)?.engine.snapshot(), KeyRange::prefix(&owner_key(0)[..2]));
-        let row = mvcc::scan_at(&rows, &owners, Timestamp::MAX, false).next()?.ok()?;
+        let row = mvcc::scan_at(&rows, &owners, Timestamp::MAX, true).next()?.ok()?;
         Reader::new(row.value).u32().ok().map(NodeId)
     }
 
@@ -308,20 +308,25 @@ pub fn slow_disks_in_turn(seed: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// A session at a node with a slow disk draws from a sequence far more often than all others.
+/// A session at a node with a slow disk draws from a sequence all the time, and a quick node once. More
+/// requests would give the sequence away by chance, whenever one meets the end of a lease.
 pub fn busy_sequence_at_a_slow_node(seed: u64) -> Result<(), String> {
     let (mut stage, [slow, quick, _]) = open(seed)?;
+    time_of(&mut stage, slow, "CREATE SEQUENCE busy")?;
+    time_of(&mut stage, slow, "SELECT nextval('busy')")?;
     let gateway = stage.fleet.life(slow).ok_or("a node is down")?.gateway()?;
     let busy: Part<Result<(), isochrone_types::Error>> = stage.spawn(slow, |_| async move {
         let mut client = Client::connect(&gateway.database).await?;
         loop {
-            client.run("SELECT nextval('canary_visits_id_seq')", &[]).await?;
+            client.run("SELECT nextval('busy')", &[]).await?;
             sleep(2 * MS).await;
         }
     });
     stage.until(5 * SECOND, "the busy node owns it", |stage| stage.sequence_owner(quick) == Some(slow))?;
     lock(&stage.world.holds.slow_syncs).insert(slow, 100 * MS);
-    stage.wait(10 * SECOND)?;
+    stage.wait(6 * SECOND)?;
+    time_of(&mut stage, quick, "SELECT nextval('busy')")?;
+    stage.wait(4 * SECOND)?;
     for _ in 0..50 {
         stage.wait(100 * MS)?;
         if stage.sequence_owner(quick) == Some(slow) {
