@@ -4,15 +4,15 @@
     cargo build --release && sudo bench/scaling.py
     bench/scaling.py capped --runs 1 --seconds 5 --warm-up 10 --sizes 1 3     a quick look
 
-The parts one-shard, by-size and split-at run workloads of `headline.py` on three nodes, against PostgreSQL with
-two synchronous standbys. They differ in what splits the tables: nothing, a `range_max_bytes` of 8 MiB, or
-SPLIT AT. Only by-size also runs sysbench and TPC-C.
+The parts one-shard, by-size and split-at run workloads of `headline.py` on three nodes, against PostgreSQL
+with two synchronous standbys. They differ in what splits the tables: nothing, a `range_max_bytes` of 8 MiB,
+or SPLIT AT. Only by-size also runs sysbench and TPC-C.
 
 The part capped gives each node the same share of a core, and needs root. Tenants and clients grow with the
 nodes, each client uses any tenant, and only size splits the tables. A transaction reads two tables or writes
 them and an index, within one tenant. In the unaligned one each table has another tenant, so that no placement
-can keep it together. Each workload first runs for --warm-up seconds, in which placement may follow it. A ratio
-is to the next smaller cluster, and the busiest node's processor time is a multiple of the mean.
+can keep it together. Each workload first runs for --warm-up seconds, in which placement may follow it. A
+ratio is to the next smaller cluster, and the busiest node's processor time is a multiple of the mean.
 
 Costs are per transaction, over all servers. Needs PostgreSQL 15's server, pgbench and sysbench.
 """

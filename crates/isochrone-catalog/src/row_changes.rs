@@ -21,8 +21,8 @@ impl RowChanges {
         self.0.entry(at.key).or_insert([old, None])[1] = new;
     }
 
-    /// `None` if a built-in object was dropped or has lost its row, since the result then depends on defaults. Also
-    /// if a row has passed to another object.
+    /// `None` if a built-in object was dropped or has lost its row, since the result then depends on defaults.
+    /// Also if a row has passed to another object.
     pub fn into_delta(self) -> Result<Option<Delta>, Error> {
         let mut delta = Delta::default();
         for (key, [old, new]) in self.0.into_iter().filter(|(_, [old, new])| old != new) {

@@ -499,8 +499,8 @@ impl CatalogSnapshot {
         }
     }
 
-    /// Since when a table has been as it is, if this catalog knows it so. A restored table has its old version
-    /// and another id.
+    /// Since when a table has been as it is, if this catalog knows it so. A restored table has its old
+    /// version and another id.
     fn valid_from_of(&self, table: &TableDescriptor) -> Option<Timestamp> {
         let known = self.tables.get(&table.oid)?;
         (known.table.version == table.version && known.table.table_id == table.table_id)

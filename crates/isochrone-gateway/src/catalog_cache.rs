@@ -1,8 +1,8 @@
 //! The gateway's cached snapshot of the catalog.
 //!
 //! Invariants
-//!   CAT2  Under one schema lease the cached snapshot never goes back: `publish` keeps the higher version. A new
-//!         lease begins with the stored catalog, even if recovery has taken commits back.
+//!   CAT2  Under one schema lease the cached snapshot never goes back: `publish` keeps the higher version.
+//!         A new lease begins with the stored catalog, even if recovery has taken commits back.
 //!   CAT3  A DDL statement's transaction has returned only after its snapshot was published here, and every other gateway
 //!         was told of it or has lost its schema lease ([`crate::gateways`]).
 //!   CAT4  Nobody uses a stale snapshot: it is fresh when the catalog has been read after the invalidation, not when
@@ -139,7 +139,8 @@ impl CatalogCache {
         self.mark_stale();
     }
 
-    /// The schema lease was lost: anything may have changed since. The fence will be behind all that was told.
+    /// The schema lease was lost: anything may have changed since. The next fence follows all
+    /// versions that were told so far.
     pub fn lease_lost(&self) {
         self.version_told.store(0, Ordering::Release);
         self.announced.store(0, Ordering::Relaxed);
@@ -173,7 +174,7 @@ impl CatalogCache {
             (Timestamp(self.complete_upto.load(Ordering::Acquire)), current.clone())
         };
         let version = decode_version(txn.get(&version_key(), Lock::None).await.map_err(kv_error)?.as_ref())?;
-        // Every committed change raises the version (CAT1): at the same one the catalog is the same, and so plans stay.
+        // Every committed change raises the version (CAT1), so at the same one all plans stay valid.
         if version <= cached.version {
             return Ok(cached);
         }
@@ -190,8 +191,8 @@ impl CatalogCache {
         Ok(Arc::new(whole))
     }
 
-    /// Takes the first catalog of a lease. Recovery can take commits back, and ends all leases (LV11). So here
-    /// the timestamp says which catalog is newer, and the version does not.
+    /// Takes the first catalog of a lease. Recovery can take commits back, and ends all leases (LV11).
+    /// So here the timestamp says which catalog is newer, and the version does not.
     fn replace(&self, snapshot: Arc<CatalogSnapshot>, at: Timestamp) {
         let mut current = self.current.write().expect("no panic while the lock is held");
         let is_newer = self.complete_upto.fetch_max(at.0, Ordering::AcqRel) <= at.0;

@@ -1,7 +1,7 @@
 //! Brings a catalog up to date from the global log, at a cost that follows what has changed (ADR 96).
 //!
-//! Invariant CAT6: changes are applied only if the first of the version key among them begins at the catalog's
-//! own version. Every commit of DDL writes that key (CAT1), so none is missing then.
+//! Invariant CAT6: changes are applied only if they take the version key from the catalog's own version
+//! upwards without a gap. Every commit of DDL writes that key (CAT1), so none is missing then.
 
 use std::sync::Arc;
 use std::time::Duration;

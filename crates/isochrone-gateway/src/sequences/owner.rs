@@ -123,8 +123,8 @@ impl NodeSequences {
     /// Takes or renews the lease, and draws `count` values for requests that began before this call. They need no
     /// lease that still runs: at the commit, they were the lowest that nobody had.
     ///
-    /// Another gateway is deposed only if it is `silent` or slow, and its lease is over. One that is merely idle is
-    /// asked first, because it still has the rest of its block.
+    /// Another gateway is deposed only if it is `silent` or slow, and its lease is over. One that is merely
+    /// idle is asked first, because it still has the rest of its block.
     pub(super) async fn acquire(
         &self,
         counter: u32,

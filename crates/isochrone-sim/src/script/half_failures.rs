@@ -355,8 +355,8 @@ pub fn idle_sequence_at_a_delayed_node(seed: u64) -> Result<(), String> {
     }
 }
 
-/// A sequence needs a new lease just after the links of the meta range's leader have become slow. A read and a
-/// commit take three round trips.
+/// A sequence needs a new lease just after the links of the meta range's leader have become slow. A read
+/// and a commit take three round trips.
 pub fn sequence_over_slow_links(seed: u64) -> Result<(), String> {
     let (mut stage, [delayed, b, c]) = open(seed)?;
     time_of(&mut stage, b, "CREATE SEQUENCE idle")?;
