@@ -29,7 +29,7 @@ pub(crate) async fn call(args: &[Datum], x: &mut Exec<'_>) -> Result<Datum, Erro
     };
     require_all_keys(&names, table)?;
     let prefix = match &table.topic {
-        Some(topic) => partition_of_topic(table, topic.partitions, &args[1..], settings)?,
+        Some(_) => partition_of_topic(table, &args[1..], settings)?,
         None => key_prefix(&names.snapshot, table, &args[1..], settings)?,
     };
     let node = match x.store.placement() {
@@ -59,19 +59,13 @@ fn parse(text: &Datum, ty: &Type, settings: &Settings) -> Result<Datum, Error> {
     cast(text.clone(), &Type::Text, ty, CastContext::Explicit, settings)
 }
 
-fn partition_of_topic(
-    topic: &TableDescriptor,
-    partitions: i32,
-    values: &[Datum],
-    settings: &Settings,
-) -> Result<Key, Error> {
+fn partition_of_topic(topic: &TableDescriptor, values: &[Datum], settings: &Settings) -> Result<Key, Error> {
     let number = match values {
         [number] => parse(number, &Type::Int4, settings)?.as_i64(),
         _ => None,
     };
-    let number = number.filter(|number| (0..partitions.into()).contains(number));
     let wrong = || Error::invalid_parameter("the key of a topic is the number of one of its partitions");
-    Ok(keyspace::partition_key(topic.table_id, number.ok_or_else(wrong)? as u32))
+    number.and_then(|number| topic.topic_partition_key(number)).ok_or_else(wrong)
 }
 
 /// The prefix of the rows whose primary keys begin with these values.

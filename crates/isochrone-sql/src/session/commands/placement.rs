@@ -138,13 +138,12 @@ async fn split_keys(
     for row in rows {
         // Each row is planned by itself, and must not pay for a long text again.
         let text = if rows.len() == 1 { text.clone() } else { "".into() };
-        if let Some(topic) = &table.topic {
+        if table.topic.is_some() {
             let wrong =
                 || Error::invalid_parameter("a topic is split at the number of one of its partitions");
             let [_] = row[..] else { return Err(wrong()) };
             let values = values_as(session, tree.derive(|_| row.clone()), &[Type::Int4], &text).await?;
-            let number = values[0].as_i64().filter(|number| (0..topic.partitions.into()).contains(number));
-            keys.push(keyspace::partition_key(table.table_id, number.ok_or_else(wrong)? as u32));
+            keys.push(values[0].as_i64().and_then(|n| table.topic_partition_key(n)).ok_or_else(wrong)?);
             continue;
         }
         let columns: Vec<_> = table
