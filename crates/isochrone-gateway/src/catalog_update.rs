@@ -35,6 +35,7 @@ pub(crate) async fn updated(
             Ok(Some(window)) => window,
             Ok(None) => break,
             Err(e) if [TOO_OLD, SqlState::OUT_OF_MEMORY].contains(&e.sqlstate) => {
+                tracing::debug!(error = %e, "the catalog is loaded anew, since its changes cannot be read");
                 return Ok(None);
             }
             Err(e) => return Err(e),
