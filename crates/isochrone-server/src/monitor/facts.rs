@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::{join, try_join3};
 use isochrone_backup::health::BackupHealth;
 use isochrone_backup::job::Job;
 use isochrone_backup::schedule::Schedule;
@@ -18,9 +19,7 @@ use isochrone_sched::Latencies;
 
 use super::Monitor;
 
-/// Longest wait for the records of the nodes.
-const LEASES_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Longest wait for the records of jobs and slots.
+/// Longest wait for the records of jobs, slots and nodes.
 const RECORDS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// What a node knows of itself. Gathering it waits for nothing.
@@ -53,7 +52,7 @@ impl NodeFacts {
     }
 }
 
-/// What the meta range holds about backups and slots.
+/// What the meta range holds about backups, slots and leases.
 #[derive(Clone)]
 pub(crate) struct Records {
     /// When they were read.
@@ -61,6 +60,8 @@ pub(crate) struct Records {
     pub backups: BackupHealth,
     /// Without those of backups, which lag from one backup to the next by design.
     pub slots: Vec<Slot>,
+    /// The nodes whose leases cannot be known to have ended.
+    pub lingering: BTreeSet<NodeId>,
 }
 
 /// What a node knows of its cluster.
@@ -70,8 +71,6 @@ pub(crate) struct ClusterFacts {
     pub records: Option<Records>,
     /// Commits a second of all nodes, since the facts before these.
     pub commit_rate: Option<u64>,
-    /// The silent nodes whose leases cannot be known to have ended.
-    pub lingering: BTreeSet<NodeId>,
 }
 
 /// The time from one timestamp to a later one.
@@ -113,29 +112,28 @@ impl Monitor {
 
 impl Records {
     async fn read(node: &Node) -> Option<Records> {
-        let store = node.cluster.liveness.is_renewed().then_some(&*node.store)?;
-        let all = futures_util::future::try_join3(Job::all(store), Schedule::all(store), Slot::all(store));
-        let (jobs, schedules, mut slots) = tokio::time::timeout(RECORDS_WAIT_MAX, all).await.ok()?.ok()?;
+        let liveness = &node.cluster.liveness;
+        let store = liveness.is_renewed().then_some(&*node.store)?;
+        let all =
+            join(try_join3(Job::all(store), Schedule::all(store), Slot::all(store)), liveness.lingering());
+        let (records, lingering) = tokio::time::timeout(RECORDS_WAIT_MAX, all).await.ok()?;
+        let ((jobs, schedules, mut slots), lingering) = (records.ok()?, lingering.ok()?);
         slots.retain(|slot| !slot.is_for_backups());
-        Some(Records { read: node.clock.physical(), backups: BackupHealth::of(&jobs, &schedules), slots })
+        let backups = BackupHealth::of(&jobs, &schedules);
+        Some(Records { read: node.clock.physical(), backups, slots, lingering })
     }
 }
 
 impl ClusterFacts {
     pub(super) async fn gather(node: &Node, before: Option<&ClusterFacts>) -> ClusterFacts {
-        let (status, records) = futures_util::future::join(node.cluster.status(), Records::read(node)).await;
+        let (status, records) = join(node.cluster.status(), Records::read(node)).await;
         let commit_rate = before.map(|before| {
             let (old, new) = (commits(&before.status), commits(&status));
             let more: u64 = new.iter().filter_map(|(id, now)| now.checked_sub(*old.get(id)?)).sum();
             (more as f64 / between(before.status.survey.now, status.survey.now).as_secs_f64().max(0.001))
                 as u64
         });
-        let liveness = &node.cluster.liveness;
-        let mut lingering = BTreeSet::new();
-        if status.has_meta && !status.silent.is_empty() {
-            lingering = node.cluster.within(LEASES_WAIT_MAX, liveness.lingering()).await.unwrap_or_default();
-        }
-        ClusterFacts { status, records: records.or_else(|| before?.records.clone()), commit_rate, lingering }
+        ClusterFacts { status, records: records.or_else(|| before?.records.clone()), commit_rate }
     }
 }
 

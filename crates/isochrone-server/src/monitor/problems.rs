@@ -55,7 +55,7 @@ fn listing(mut items: Vec<String>, separator: &str) -> String {
     items.join(separator)
 }
 
-fn of_shards_and_nodes(ClusterFacts { status, lingering, .. }: &ClusterFacts) -> Vec<Problem> {
+fn of_shards_and_nodes(ClusterFacts { status, records, .. }: &ClusterFacts) -> Vec<Problem> {
     let mut all = Vec::new();
     if !status.unavailable.is_empty() {
         let mut by_reason = std::collections::BTreeMap::<_, Vec<_>>::new();
@@ -82,7 +82,7 @@ fn of_shards_and_nodes(ClusterFacts { status, lingering, .. }: &ClusterFacts) ->
             };
             let mut what =
                 format!("Node {id} is dead or cut off: it has not answered for at least {}.", time(*silent));
-            if lingering.contains(&id) {
+            if records.as_ref().is_some_and(|records| records.lingering.contains(&id)) {
                 what += " DDL and setval wait until it is back or decommissioned.";
             }
             all.push(warning("IsochroneNodeDead", what, remedy));
@@ -352,7 +352,7 @@ mod tests {
             slot.position = hour(35);
             let mut backups = BackupHealth::default();
             (backups.last_success, backups.failed_statement) = (Some(hour(10)), failed);
-            Records { read: hour(now), backups, slots: vec![slot] }
+            Records { read: hour(now), backups, slots: vec![slot], lingering: Default::default() }
         };
         assert_eq!(of_records(&records(36, None)), []);
         let expected = ["IsochroneBackupOld", "IsochroneBackupFailed", "IsochroneSlotLagging"];
