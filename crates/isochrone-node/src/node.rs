@@ -538,9 +538,13 @@ impl Node {
                 now.push((meta.shard, allowed));
             }
             let Some(group) = status.get(&meta.shard).filter(|s| s.leader == Some(self.id)) else { continue };
-            // The replica may have been removed since.
-            let Ok(bytes) = self.log.entry_bytes(meta.shard) else { continue };
-            let fill = fill.for_shard(bytes);
+            let fill = match fill {
+                Fill::AtLimit => match self.log.entry_bytes(meta.shard) {
+                    Err(isochrone_wal::Error::UnknownShard(_)) => continue, // It was removed meanwhile.
+                    bytes => fill.for_shard(bytes?),
+                },
+                lower => lower,
+            };
             let upto = truncate_to(group, &nodes, flushed, fill, self.tuning.keep_for_absent);
             // The entry that says so is not worth another one, nor is the mark of a quiet shard behind it.
             if upto > meta.truncate_to + 2 && (fill >= Fill::Full || upto >= meta.truncate_to + TRUNCATE_STEP)
